@@ -121,8 +121,8 @@ impl<'a> Command<'a> {
         Command { clock_ms, id, action: Action::Write(operation) }
     }
 
-    /// Appends the encoded command.
-    pub fn encode(&self, out: &mut impl BufMut) {
+    /// Appends the stamp. The binary form of the action must follow.
+    pub(crate) fn encode_stamp(&self, out: &mut impl BufMut) {
         put_fields::<STAMP_BYTES>(out, |out| match self.id {
             None => {
                 out.put_u8(PLAIN);
@@ -137,6 +137,11 @@ impl<'a> Command<'a> {
                 out.put_u32_le(u32::try_from(behind).unwrap_or(u32::MAX));
             }
         });
+    }
+
+    /// Appends the encoded command.
+    pub fn encode(&self, out: &mut impl BufMut) {
+        self.encode_stamp(out);
         match self.action {
             Action::Write(operation) => operation.encode(out),
             Action::Check { algorithm } => {

@@ -9,7 +9,7 @@ use super::slow_log::Waits;
 
 use crate::ids::WriteIds;
 use crate::limits::{LATE_CHANCE, LIST_DEADLINE, MAX_BATCH_BYTES, REQUEST_DEADLINE};
-use crate::memcached::{Left, Replies, Request};
+use crate::memcached::{EncodedWrites, Left, Replies, Request};
 
 /// Requests that were read from one connection in one go, with a buffer for their replies.
 ///
@@ -22,6 +22,8 @@ use crate::memcached::{Left, Replies, Request};
 pub struct Batch {
     /// The requests, in the order in which they were sent.
     pub requests: Vec<Request>,
+    /// Their writes as they came, if another node has forwarded them.
+    pub encoded: EncodedWrites,
     /// The replies so far.
     pub out: Replies,
     /// The approximate size of `requests`, for bounds on waiting batches.
@@ -95,6 +97,7 @@ impl Batch {
     ) -> Self {
         Batch {
             requests,
+            encoded: EncodedWrites::default(),
             out: out.into(),
             bytes,
             ids: WriteIds::default(),
@@ -174,6 +177,8 @@ impl Batch {
         debug_assert!(!self.has_rest(), "{:?}", self.rest);
         let at = self.requests.len().saturating_sub(left.requests);
         let mut rest = self.requests.split_off(at);
+        // The first half of a `gat` is another write than the one that came.
+        self.encoded.truncate(at);
         if left.keys > 0
             && let Some(request) = rest.first_mut()
             && let Some(second) = request.split_off_last(left.keys)

@@ -35,4 +35,4 @@ pub use texts::{
     LINE_TOO_LONG, NO_SHUTDOWN, NON_NUMERIC, NOT_PERMITTED, OK, SASL_MECHANISMS, SPEAK_TLS, STORED,
     TOO_MANY_CONNECTIONS, UNAUTHENTICATED,
 };
-pub use wire::{DecodeError, decode_requests, encode_requests};
+pub use wire::{DecodeError, EncodedWrites, decode_batch, decode_requests, encode_requests};

@@ -177,22 +177,46 @@ fn put_value(value: &[u8], out: &mut impl BufMut) {
 }
 
 /// Decodes a batch from [`encode_requests`]. Keys and values are slices of `frame`.
-pub fn decode_requests(mut frame: Bytes) -> Result<Vec<Request>, DecodeError> {
+pub fn decode_requests(frame: Bytes) -> Result<Vec<Request>, DecodeError> {
+    decode_batch(frame).map(|(requests, _)| requests)
+}
+
+/// Like [`decode_requests`]. It also returns the writes as they came.
+pub fn decode_batch(mut frame: Bytes) -> Result<(Vec<Request>, EncodedWrites), DecodeError> {
     let count = frame.try_get_u32_le().map_err(|_| DecodeError::Short(0))?;
     // A wrong count must not reserve memory for requests that were never sent.
     let mut requests = Vec::with_capacity((count as usize).min(MAX_BATCH_REQUESTS));
+    let mut writes = EncodedWrites::default();
     for index in 0..count {
-        requests.push(Decoder { frame: &mut frame, index }.request()?);
+        requests.push(Decoder { frame: &mut frame, index, writes: &mut writes }.request()?);
     }
     if frame.has_remaining() {
         return Err(DecodeError::Trailing(frame.len()));
     }
-    Ok(requests)
+    Ok((requests, writes))
+}
+
+/// The operations of a batch in their binary form, which was found to be valid. A leader proposes
+/// these bytes.
+#[derive(Default, Debug)]
+pub struct EncodedWrites(Vec<Bytes>);
+
+impl EncodedWrites {
+    /// The bytes of the request at `position`, if it came as a write.
+    pub fn get(&self, position: usize) -> Option<&[u8]> {
+        self.0.get(position).map(|write| &write[..]).filter(|write| !write.is_empty())
+    }
+
+    /// Forgets the requests from `position` on.
+    pub fn truncate(&mut self, position: usize) {
+        self.0.truncate(position);
+    }
 }
 
 struct Decoder<'a> {
     frame: &'a mut Bytes,
     index: u32,
+    writes: &'a mut EncodedWrites,
 }
 
 impl Decoder<'_> {
@@ -249,7 +273,10 @@ impl Decoder<'_> {
     }
 
     fn write(&mut self, confirm: Confirm) -> Result<Request, DecodeError> {
-        let operation = Operation::decode(self.value()?);
+        let encoded = self.value()?;
+        self.writes.0.resize(self.index as usize, Bytes::new());
+        self.writes.0.push(encoded.clone());
+        let operation = Operation::decode(encoded);
         let operation = operation.map_err(|error| DecodeError::Operation(self.index, error))?;
         Ok(Request::Write { operation, confirm })
     }

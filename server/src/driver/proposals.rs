@@ -9,12 +9,11 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use common::front_end::Wait;
-use common::operation::Operation;
 use raft::{Entry, Index, Term};
 
 use super::job::{Job, Jobs};
 use super::{Node, Now};
-use crate::command::{Command, Payload, RequestId, STAMP_BYTES, to_version};
+use crate::command::{Command, Payload, STAMP_BYTES, to_version};
 
 /// Entries are encoded into buffers of this size, and their payloads share them.
 const ENCODE_CHUNK_BYTES: usize = 64 * 1024;
@@ -68,7 +67,14 @@ impl Proposals {
     ) -> Option<Box<Job>> {
         let mut range = None;
         for (position, operation) in job.writes() {
-            let payload = self.encode(clock_ms, job.id_of(position), operation.borrowed());
+            let command = Command::write(clock_ms, job.id_of(position), operation.borrowed());
+            let payload = match job.batch.encoded.get(position) {
+                Some(encoded) => self.payload(encoded.len(), |out| {
+                    command.encode_stamp(out);
+                    out.extend_from_slice(encoded);
+                }),
+                None => self.payload(operation.encoded_bytes(), |out| command.encode(out)),
+            };
             let Ok((index, term)) = node.propose(now.mono_us, payload) else { break };
             range.get_or_insert((index, index, term)).1 = index;
         }
@@ -84,13 +90,13 @@ impl Proposals {
         None
     }
 
-    /// Encodes an operation with its stamp as the payload of an entry.
-    fn encode(&mut self, clock_ms: u64, id: Option<RequestId>, write: Operation<&[u8]>) -> Payload {
-        let bytes = STAMP_BYTES + write.encoded_bytes();
+    /// The payload of an entry. `encode` appends a stamp, and an operation of this length.
+    fn payload(&mut self, operation_bytes: usize, encode: impl FnOnce(&mut BytesMut)) -> Payload {
+        let bytes = STAMP_BYTES + operation_bytes;
         if self.buffer.capacity() < bytes {
             self.buffer = BytesMut::with_capacity(ENCODE_CHUNK_BYTES.max(bytes));
         }
-        Command::write(clock_ms, id, write).encode(&mut self.buffer);
+        encode(&mut self.buffer);
         to_version(self.version, &mut self.buffer);
         Payload(self.buffer.split().freeze())
     }

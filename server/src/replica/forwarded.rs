@@ -82,10 +82,12 @@ impl Replica {
     ) -> Result<(), String> {
         let ForwardFrame::Requests { number, ids, requests } = request else { return Ok(()) };
         let bytes = requests.len();
-        let requests = memcached::decode_requests(requests).map_err(|error| error.to_string())?;
+        let (requests, encoded) =
+            memcached::decode_batch(requests).map_err(|error| error.to_string())?;
         let id = ForwardId { from, number };
         if let Some(way_back) = devices.way_back(id) {
-            let batch = Batch::new(requests, BytesMut::new(), bytes, way_back);
+            let mut batch = Batch::new(requests, BytesMut::new(), bytes, way_back);
+            batch.encoded = encoded;
             self.driver.forwarded(now, id, ids, batch);
         }
         Ok(())
