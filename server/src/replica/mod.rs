@@ -35,6 +35,7 @@
 //! | `backups.rs` | who writes the next scheduled backup |
 //! | `shipping.rs` | when the log beside the backups is continued |
 //! | `health.rs` | whether this server is slow, and a healthy one should lead |
+//! | `watch.rs` | whether the leader's process has ended |
 //! | `members.rs` | how to follow the membership, and this server's own place in it |
 //! | `orders.rs` | orders of load balancers and operators |
 //! | `forwarded.rs` | requests that other nodes forward to this server |
@@ -57,6 +58,7 @@ mod snapshots;
 #[cfg(test)]
 mod tests;
 mod trouble;
+pub(crate) mod watch;
 
 use std::time::Duration;
 
@@ -85,6 +87,7 @@ use snapshots::Snapshots;
 pub use snapshots::{Arrived, CHUNK_BYTES, Unread};
 pub use trouble::RETRY_LOG_AFTER;
 use trouble::Troubles;
+pub use watch::{DIAL_WITHIN, Dialled, Watch};
 
 /// The longest time between two checks of request deadlines, while requests wait.
 const LONGEST_SLEEP: Duration = Duration::from_millis(50);

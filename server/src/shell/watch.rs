@@ -1,24 +1,13 @@
-//! Notices at once when the leader's process ends.
-//!
-//! Over UDP, a killed process is as silent as a slow one. So each follower keeps an idle TCP
-//! connection to the leader's client address. The kernel closes it the moment the process ends, for
-//! whatever reason. But a device on the path may close it, too, so the follower dials the address
-//! again at once:
-//!
-//! | the new dial | conclusion |
-//! | --- | --- |
-//! | is refused | the host is there, but nothing listens: the leader's process is gone |
-//! | has another result | none; the election timeout decides |
+//! The TCP connection by which a follower notices the end of its leader's process. [`Watch`] decides
+//! what its end means.
 //!
 //! For the leader, this is one more idle client connection. If it takes no more of them, it keeps
 //! this one, as the follower answers that it is [`WATCHING`]. If clients have to log in, the leader
-//! closes the connection every ten seconds, and the follower dials again. If its address cannot be
-//! reached, there is no watch, and only the timeout remains.
+//! closes the connection every ten seconds, and the follower dials again.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use common::front_end::WATCHING;
 use common::memcached::TOO_MANY_CONNECTIONS;
@@ -28,23 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::inbox::Inbox;
-use crate::replica::{Input, Leader};
-
-/// A dial that takes longer proves nothing.
-const DIAL_WITHIN: Duration = Duration::from_secs(1);
-
-/// A connection that lasted this long was a watch. A shorter one has one of these reasons: the
-/// leader refused it, a device on the path cut it, or the process is just ending and closes its
-/// connections before its listener.
-const STEADY_AFTER: Duration = Duration::from_millis(500);
-
-/// This many short connections in a row are replaced quickly, after 1 to 64 ms, doubled each time.
-/// The end of a process takes no longer.
-const QUICK_DIALS: u32 = 7;
-
-/// The pauses before the next dial when no watch was possible. They double each time.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+use crate::replica::{DIAL_WITHIN, Dialled, Input, Leader, Watch};
 
 /// A member's watch on its leader. There is none while it leads, or has no leader.
 #[derive(Default)]
@@ -72,41 +45,30 @@ impl LeaderWatch {
 /// Returns when a connection to `address` was lost and the next one was refused. Otherwise it never
 /// returns.
 async fn until_refused(address: SocketAddr) {
-    let mut pause = FIRST_PAUSE;
-    let mut watched = false;
-    let mut short_ones = 0;
-    loop {
-        let may_hurry = short_ones < QUICK_DIALS;
-        let hurries = match timeout(DIAL_WITHIN, TcpStream::connect(address)).await {
-            Ok(Ok(connection)) => {
-                let since = Instant::now();
-                until_closed(connection).await;
-                watched = true;
-                if since.elapsed() >= STEADY_AFTER {
-                    (short_ones, pause) = (0, FIRST_PAUSE);
-                    continue;
-                }
-                may_hurry
-            }
-            Ok(Err(error)) if watched && error.kind() == ErrorKind::ConnectionRefused => return,
-            // The listener had accepted the connection, and ended with it.
-            Ok(Err(error)) if may_hurry && error.kind() == ErrorKind::ConnectionReset => true,
-            Ok(Err(error)) => {
-                tracing::debug!(%address, %error, "the leader cannot be watched");
-                watched = false;
-                false
-            }
-            Err(_) => {
-                watched = false;
-                false
-            }
-        };
-        if hurries {
-            sleep(Duration::from_millis(1 << short_ones)).await;
-            short_ones += 1;
-        } else {
+    let mut watch = Watch::default();
+    while let Some(pause) = watch.after(dial(address).await) {
+        if !pause.is_zero() {
             sleep(pause).await;
-            pause = (2 * pause).min(LONGEST_PAUSE);
+        }
+    }
+}
+
+/// Dials, and waits for the end of the connection.
+async fn dial(address: SocketAddr) -> Dialled {
+    let Ok(connected) = timeout(DIAL_WITHIN, TcpStream::connect(address)).await else {
+        return Dialled::Failed;
+    };
+    match connected {
+        Ok(connection) => {
+            let since = Instant::now();
+            until_closed(connection).await;
+            Dialled::Closed(since.elapsed())
+        }
+        Err(error) if error.kind() == ErrorKind::ConnectionRefused => Dialled::Refused,
+        Err(error) if error.kind() == ErrorKind::ConnectionReset => Dialled::Reset,
+        Err(error) => {
+            tracing::debug!(%address, %error, "the leader cannot be watched");
+            Dialled::Failed
         }
     }
 }
@@ -125,7 +87,10 @@ async fn until_closed(mut connection: TcpStream) {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::replica::watch::{FIRST_PAUSE, QUICK_DIALS, STEADY_AFTER};
 
     use common::front_end::{Counters, FrontEnd, FrontEndConfig};
     use tokio::net::TcpListener;

@@ -3,10 +3,11 @@
 use bytes::Bytes;
 use common::control::Incarnation;
 use lb::registry::LinkId;
-use raft::{Fetch, Index, NodeId, SnapshotMeta, Term};
+use raft::{Fetch, Index, NodeId, SnapshotMeta};
 use server::keystore::Frozen;
 
 use crate::clients::Answer;
+use crate::dials::Dial;
 use crate::network::{Cut, Lane};
 use crate::queue::Micros;
 use crate::routing::Way;
@@ -64,12 +65,12 @@ pub(crate) enum Event {
         peer: NodeId,
         incarnation: Option<Incarnation>,
     },
-    /// A server believes that the process of its leader has ended.
-    LeaderGone {
+    /// A step of a server's watch on its leader. `number` tells its watches apart.
+    Dial {
         host: usize,
         life: u32,
-        leader: NodeId,
-        term: Term,
+        number: u32,
+        dial: Dial,
     },
     LinkLost {
         host: usize,

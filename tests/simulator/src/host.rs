@@ -110,6 +110,8 @@ pub(crate) struct Outgoing {
 
 /// A task that a server gives to its machine.
 pub(crate) enum Errand {
+    /// Begins the watch on the leader.
+    Dial,
     /// Sync the written batch.
     Sync,
     Fetch(Fetch),

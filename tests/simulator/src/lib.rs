@@ -16,6 +16,7 @@
 //! | --- | --- |
 //! | `queue`, `clock` | virtual time; clocks that drift and jump |
 //! | `links` | the links between hosts, by the server's own decision who dials whom |
+//! | `dials` | the connections by which followers watch their leader |
 //! | `network` | latency, loss, duplicates, delay, reordering, cuts |
 //! | `paths` | slow and lossy paths, and what links measure on them |
 //! | `disk` | the log-file and keystore-file as recovery finds them; a crash keeps all synced data, and perhaps a part of the rest |
@@ -62,8 +63,6 @@
 //! - the bytes of the log-file: its own tests damage those
 //! - QUIC
 //! - answers that a load balancer gives by itself: its front end, `get-servers`, `stats`
-//! - the connection by which followers watch their leader: here, servers also believe without reason
-//!   that a leader's process is gone
 //! - the loop around the decisions of a server that is in no cluster yet: a simple one stands in
 
 mod admin;
@@ -74,6 +73,7 @@ mod client_port;
 mod clients;
 mod clock;
 mod control;
+mod dials;
 mod disk;
 mod ending;
 mod event;

@@ -9,7 +9,7 @@ use server::driver::{Driver, IntegrityOptions, Node};
 use server::keystore::{Keystore, KeystoreLimits};
 use server::membership::reached;
 use server::recovery::{self, Decision};
-use server::replica::{Ending, Found, Input, Leader, Replica, Settings};
+use server::replica::{Ending, Found, Input, Replica, Settings};
 
 use crate::bugs::Bug;
 use crate::checkpoints::Reasons;
@@ -269,23 +269,6 @@ impl World {
         }
     }
 
-    /// Servers that watch a process may notice its end at once, if its host is still alive.
-    fn tell_watchers(&mut self, id: NodeId, host: usize) {
-        let host_goes_on = self.disk_rng.chance(500);
-        for other in 0..self.hosts.len() {
-            let process = self.hosts[other].process.as_ref();
-            let watched = process.and_then(|process| process.ports.watched);
-            let is_cut = self.network.is_cut(host, other) || self.network.is_cut(other, host);
-            if let Some(Leader { id: leader, term, .. }) = watched.filter(|leader| leader.id == id)
-                && host_goes_on
-                && !is_cut
-            {
-                let (at, life) = (self.now + self.network.client_latency(), self.hosts[other].life);
-                self.queue.push(at, Event::LeaderGone { host: other, life, leader, term });
-            }
-        }
-    }
-
     /// Handles a broken link between servers. They often believe that the leader's process has
     /// ended, rightly or wrongly.
     pub(crate) fn link_lost(&mut self, host: usize, peer: NodeId) {
@@ -294,6 +277,8 @@ impl World {
             let term = process.driver().node().term();
             self.give(host, Input::LeaderGone { leader: peer, term });
         }
+        // A device on the path may have closed all connections.
+        self.close_watch(host, peer);
         self.give(host, Input::LinkLost(peer));
     }
 

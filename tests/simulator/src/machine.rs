@@ -19,6 +19,7 @@ use server::replica::{Devices, Leader, ProcessorUse};
 use server::wire;
 
 use crate::control::number_of;
+use crate::dials::Watching;
 use crate::disk::Disk;
 use crate::host::{DiskMode, Errand, Outgoing};
 use crate::network::Lane;
@@ -96,7 +97,11 @@ impl Devices for Machine<'_> {
     fn mind_links(&mut self, _: &Driver) {}
 
     fn watch(&mut self, leader: Option<Leader>) {
-        self.ports.watched = leader;
+        if self.ports.watching.as_ref().map(|watching| watching.leader) != leader {
+            self.ports.watching = leader.map(Watching::new);
+            self.ports.watches += 1;
+            self.out.errands.push(Errand::Dial);
+        }
     }
 
     fn tell_lb(&mut self, lb: SocketAddr, message: ToLb) {

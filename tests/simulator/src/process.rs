@@ -13,9 +13,10 @@ use lb::registry::LinkId;
 use raft::{NodeId, SnapshotMeta, SnapshotTask};
 use server::driver::{Driver, ForwardId, Forwarder, Now};
 use server::membership::gate::{Gate, TurnedAway};
-use server::replica::{self, Leader, Replica};
+use server::replica::{self, Replica};
 
 use crate::checkpoints::Reasons;
+use crate::dials::Watching;
 use crate::host::Outgoing;
 use crate::machine::Machine;
 use crate::network::Lane;
@@ -47,8 +48,9 @@ pub(crate) struct Ports {
     /// Decides who may open a link.
     pub(crate) gate: Gate,
     pub(crate) answers: Answers,
-    /// The leader whose end it would notice.
-    pub(crate) watched: Option<Leader>,
+    /// Its watch on the leader, and how often that was replaced.
+    pub(crate) watching: Option<Watching>,
+    pub(crate) watches: u32,
     /// Whether it accepts no more clients.
     pub(crate) closed: bool,
     /// Checkpoints that are being sent, by receiver.
@@ -128,7 +130,8 @@ impl Ports {
             gate: Gate::new(cluster, id),
             reasons,
             answers: Answers::default(),
-            watched: None,
+            watching: None,
+            watches: 0,
             closed: false,
             sent: BTreeMap::new(),
             chunks: VecDeque::new(),

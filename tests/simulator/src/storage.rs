@@ -13,6 +13,7 @@ use server::keystore_file::WriteError;
 use server::replica::{Arrived, Input, RETRY_LOG_AFTER, Unread};
 
 use crate::control::micros;
+use crate::dials::Dial;
 use crate::disk::{decode_keystore, encode_keystore};
 use crate::event::Event;
 use crate::host::{DiskMode, Errand, Host};
@@ -56,6 +57,7 @@ impl World {
     pub(crate) fn run_errand(&mut self, host: usize, errand: Errand) {
         let life = self.hosts[host].life;
         let (after, event) = match errand {
+            Errand::Dial => return self.dial_after(host, 0, Dial::Begins),
             Errand::Sync => {
                 let Some(process) = &mut self.hosts[host].process else { return };
                 process.wrote_at = self.now;

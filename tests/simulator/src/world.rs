@@ -244,8 +244,8 @@ impl World {
                     replica::Input::LinkUp { peer, incarnation, newest, replaces: false },
                 );
             }
-            Event::LeaderGone { host, life, leader, term } if self.is_alive(host, life) => {
-                self.give(host, replica::Input::LeaderGone { leader, term });
+            Event::Dial { host, life, number, dial } if self.is_alive(host, life) => {
+                self.watch_goes_on(host, number, dial);
             }
             Event::LinkLost { host, life, peer } if self.is_alive(host, life) => {
                 self.link_lost(host, peer);
