@@ -11,17 +11,20 @@
 //!
 //! Distance does not count: if a link has always been that long, that is its best.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use common::udp::PathStats;
 use raft::{NodeId, Time};
 
 use super::{FRESH_US, SECOND_US};
 
-/// A link loses packets if this part of them was lost in each of the last two seconds, and not just
-/// one or two. A fast transfer over a good link loses less.
+/// A link loses packets if this part of them was lost within the last second, at so many different
+/// times. A fast transfer over a good link loses less, and a full buffer loses many at once.
 const LOST_PERMILLE: u64 = 20;
-const FEWEST_LOST: u64 = 3;
+const FEWEST_LOSSES: usize = 3;
+
+/// Packets that are lost within this time count as one loss.
+const ONE_LOSS_US: Time = 40_000;
 
 /// A lost packet delays all after it on its lane. That is about as bad as this delay.
 const LOSSY_US: u64 = 50_000;
@@ -36,10 +39,10 @@ pub(super) struct Network {
 struct Link {
     /// The additional delay of round trips, as a moving average.
     late_us: u64,
-    /// The end of the current second, and the packets that were sent and lost before it.
-    second: (Time, u64, u64),
-    /// For so many seconds, packets have been lost.
-    lossy_seconds: u32,
+    /// The packets that were sent and lost until the last measurement.
+    packets: (u64, u64),
+    /// The losses of the last second: their times, and the packets sent and lost before each.
+    losses: VecDeque<(Time, (u64, u64))>,
     /// The delay by packets that the peer loses on the way here, and when it said so. Only the peer
     /// notices them.
     by_peer: (Time, u64),
@@ -48,20 +51,22 @@ struct Link {
 impl Link {
     fn measure(&mut self, now: Time, path: &PathStats) {
         self.late_us = path.round_trip.saturating_sub(path.best_round_trip).as_micros() as u64;
-        let (ends, sent, lost) = self.second;
-        if now >= ends || path.sent < sent {
-            // If fewer were sent, this is a new link to the same peer.
-            let lost = path.lost.saturating_sub(lost);
-            let is_lossy = lost >= FEWEST_LOST
-                && lost * 1000 >= path.sent.saturating_sub(sent) * LOST_PERMILLE;
-            self.lossy_seconds = if is_lossy { self.lossy_seconds + 1 } else { 0 };
-            self.second = (now + SECOND_US, path.sent, path.lost);
+        let before = std::mem::replace(&mut self.packets, (path.sent, path.lost));
+        // If fewer were sent, this is a new link to the same peer.
+        let is_same = path.sent >= before.0;
+        self.losses.retain(|(at, _)| is_same && now < at + SECOND_US);
+        let is_another = self.losses.back().is_none_or(|(at, _)| now >= at + ONE_LOSS_US);
+        if is_same && path.lost > before.1 && is_another {
+            self.losses.push_back((now, before));
         }
     }
 
     /// The delay by packets that this server loses.
     fn own_lossy_us(&self) -> u64 {
-        if self.lossy_seconds >= 2 { LOSSY_US } else { 0 }
+        let Some((_, before)) = self.losses.front() else { return 0 };
+        let (sent, lost) = (self.packets.0 - before.0, self.packets.1.saturating_sub(before.1));
+        let is_lossy = self.losses.len() >= FEWEST_LOSSES && lost * 1000 >= sent * LOST_PERMILLE;
+        if is_lossy { LOSSY_US } else { 0 }
     }
 
     /// The delay by packets that either side loses.
@@ -166,19 +171,26 @@ mod tests {
     #[test]
     fn lost_packets_are_a_delay() {
         let mut network = network(&[Some(10), Some(10)]);
-        let mut second = |now, sent, lost| {
+        let mut at = |ms, sent, lost| {
             for peer in [2, 3] {
-                network.measure(now * SECOND_US, NodeId(peer), Some(path(10, sent, lost)));
+                network.measure(ms * MS, NodeId(peer), Some(path(10, sent, lost)));
             }
             delay_ms(&network, 3)
         };
-        assert_eq!(second(2, 1_000, 50), 0, "a burst");
-        assert_eq!(second(3, 2_000, 60), 0, "few");
-        assert_eq!(second(4, 3_000, 110), 0);
-        assert_eq!(second(5, 4_000, 160), 50);
-        assert_eq!(second(6, 5_000, 160), 0);
-        assert_eq!(second(7, 6_000, 210), 0);
-        assert_eq!(second(8, 100, 5), 0, "another link");
+        for (ms, lost) in [(1_000, 50), (1_010, 100), (1_020, 150), (1_050, 200)] {
+            assert_eq!(at(ms, ms, lost), 0, "a burst");
+        }
+        for step in 1..=40 {
+            assert_eq!(at(2_000 + 100 * step, 2_000 + 100 * step, 200 + step), 0, "few");
+        }
+        assert_eq!(at(8_000, 8_000, 240), 0);
+        assert_eq!(at(8_100, 8_020, 241), 0);
+        assert_eq!(at(8_200, 8_040, 242), 0);
+        assert_eq!(at(8_300, 8_060, 243), 50, "one in twenty, for 0.3 s");
+        assert_eq!(at(9_200, 8_240, 243), 0, "it is over");
+        let again = [at(9_300, 8_260, 244), at(9_400, 8_280, 245), at(9_500, 8_300, 246)];
+        assert_eq!(again, [0, 0, 50]);
+        assert_eq!(at(9_600, 100, 5), 0, "another link");
     }
 
     #[test]
