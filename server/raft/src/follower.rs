@@ -268,6 +268,9 @@ impl<P: Payload> Node<P> {
         }
         let term = if granted { term } else { self.term() };
         self.out.say_freely(from, term, Message::PreVoteReply { granted });
+        if !last.covers(self.log.last()) {
+            self.go_first();
+        }
     }
 
     /// Handles RequestVote as the receiver (paper, figure 2), in the current term.

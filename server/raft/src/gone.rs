@@ -95,6 +95,17 @@ impl<P: Payload> Node<P> {
         }
     }
 
+    /// A candidate with a shorter log has asked, so this replica does not wait for its turn. That is
+    /// usual: a busy leader lets one follower lag (`thrift.rs`).
+    pub(crate) fn go_first(&mut self) {
+        let waits =
+            self.gone.is_some_and(|gone| self.now < gone.until && gone.gave_way_to.is_none());
+        if waits && matches!(self.role, Role::Follower(_)) && self.may_campaign() {
+            self.election_deadline = self.now;
+            self.tick_follower();
+        }
+    }
+
     /// The votes were divided, and no candidate won. The next election begins soon, at a random
     /// time, unless a winner is heard before.
     pub(crate) fn try_again_soon(&mut self) {
