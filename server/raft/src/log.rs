@@ -14,6 +14,10 @@ mod tests;
 /// The size that an entry counts in addition to its payload, so that empty entries count, too.
 const ENTRY_OVERHEAD_BYTES: usize = 32;
 
+/// The most bytes in the cache that no peer needs. With them, a new leader supplies the others
+/// without its disk. More would only push other data out of the processor's cache.
+const IDLE_CACHE_BYTES: u64 = 512 * 1024;
+
 /// Room for so many entries is never given back.
 const SMALL_CACHE: usize = 1024;
 
@@ -292,12 +296,16 @@ impl<P: Payload> Log<P> {
     }
 
     /// Removes the oldest entries while the cache exceeds its limit. Entries stay if they are not
-    /// durable, or not applied (`applied`).
-    pub(crate) fn trim_cache(&mut self, applied: Index) {
-        let free = applied.min(self.durable);
-        let (mut begin, stays) = (self.cache_begin, self.end().saturating_sub(self.cache_limit));
+    /// durable, or not applied (`applied`). No peer needs those up to `supplied`, so they have a
+    /// lower limit.
+    pub(crate) fn trim_cache(&mut self, applied: Index, supplied: Index) {
+        let (free, end) = (applied.min(self.durable), self.end());
+        let mut begin = self.cache_begin;
         let is_surplus = |cached: &&Cached<P>| {
-            core::mem::replace(&mut begin, cached.end) < stays && cached.entry.index <= free
+            let index = cached.entry.index;
+            let limit =
+                self.cache_limit.min(if index > supplied { u64::MAX } else { IDLE_CACHE_BYTES });
+            end - core::mem::replace(&mut begin, cached.end) > limit && index <= free
         };
         let surplus = self.cache.iter().take_while(is_surplus).count();
         self.drop_oldest(surplus);

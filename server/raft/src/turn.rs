@@ -26,7 +26,7 @@ impl<P: Payload> Node<P> {
             self.log.copy(self.applied + 1, applicable, &mut out.committed);
             self.applied = applicable;
         }
-        self.log.trim_cache(self.applied);
+        self.log.trim_cache(self.applied, self.supplied());
         out.send.append(&mut self.out.send);
         out.reads.append(&mut self.out.reads);
         out.reads_failed.append(&mut self.out.reads_failed);
@@ -51,8 +51,17 @@ impl<P: Payload> Node<P> {
             || self.supply_due()
     }
 
+    /// The last index that this replica has to send to nobody.
+    fn supplied(&self) -> Index {
+        let Role::Leader(leader) = &self.role else { return Index::MAX };
+        leader.peers.iter().map(|peer| peer.matched).min().unwrap_or(Index::MAX)
+    }
+
     fn has_batch(&self) -> bool {
-        self.log.has_unpersisted() || self.ballot.persisted != self.ballot.current
+        let persisted = self.log.persisted();
+        let waits =
+            matches!(&self.role, Role::Leader(leader) if leader.syncs_with_append(persisted));
+        (self.log.has_unpersisted() && !waits) || self.ballot.persisted != self.ballot.current
     }
 
     fn persist(&mut self, out: &mut Output<P>) {

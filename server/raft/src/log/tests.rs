@@ -125,7 +125,7 @@ impl Twin {
                     self.log.compact(first);
                 }
             }
-            Step::Trim => self.log.trim_cache(self.applied),
+            Step::Trim => self.log.trim_cache(self.applied, 0),
         }
     }
 
