@@ -9,6 +9,7 @@ use crate::node::{Node, Role};
 use crate::progress::{Peer, Supply};
 use crate::quorum::reached;
 use crate::reads::Reads;
+use crate::thrift::Thrift;
 use crate::transfer::Transfer;
 use crate::types::{Body, Change, Entry, Index, NodeId, Payload, Suffrage, Term, Time};
 
@@ -18,6 +19,7 @@ pub(crate) struct Leader {
     /// All other members, and those that were just removed, by id.
     pub(crate) peers: Vec<Peer>,
     pub(crate) reads: Reads,
+    pub(crate) thrift: Thrift,
     pub(crate) transfer: Option<Transfer>,
     /// The index of its first entry in this term.
     pub(crate) first_own: Index,
@@ -360,6 +362,7 @@ impl<P: Payload> Node<P> {
         let may_commit = leader.commits_from.is_none_or(|from| from <= self.now);
         if reached > self.commit && own_term && may_commit {
             self.commit = reached;
+            leader.spare(&self.config, self.now, reached);
         }
         let removed = !self.memberships.current().is_voter(self.config.id);
         if removed && self.memberships.index() <= self.commit {

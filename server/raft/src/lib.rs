@@ -34,7 +34,8 @@
 //! - **Replication.** The leader first *probes* a peer to find out where the logs agree. Rejections
 //!   carry a conflicting term as a hint, so this takes a round trip per term, not per entry. Then
 //!   appends are pipelined within a window of bytes. Small appends wait for the answer to the one
-//!   before and travel together (`append_full_bytes`, `append_gap_us`).
+//!   before and travel together (`append_full_bytes`, `append_gap_us`). A busy leader sends each batch
+//!   at once to as many voters as a commit needs, and several together to the others (`thrift.rs`).
 //! - **Heartbeats** are messages of their own and never wait behind entries. If a peer acknowledges
 //!   nothing for a heartbeat, the leader asks it, behind the entries, what it has. So a lost
 //!   message holds replication up for at most two heartbeats, and a slow link carries nothing
@@ -240,6 +241,7 @@ mod rng;
 mod snapshot;
 mod status;
 mod step;
+mod thrift;
 mod transfer;
 mod turn;
 mod types;

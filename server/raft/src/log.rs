@@ -124,6 +124,10 @@ impl<P: Payload> Log<P> {
         self.last
     }
 
+    pub(crate) fn persisted(&self) -> Index {
+        self.persisted
+    }
+
     pub(crate) fn durable(&self) -> Index {
         self.durable
     }

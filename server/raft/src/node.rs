@@ -253,6 +253,11 @@ impl<P: Payload> Node<P> {
         self.commit
     }
 
+    /// The last index of the log.
+    pub fn last_index(&self) -> Index {
+        self.log.last().index
+    }
+
     /// See `Status::floor`.
     pub fn floor(&self) -> Option<Position> {
         self.floor

@@ -45,6 +45,10 @@ pub(crate) struct Peer {
     pub(crate) is_quick: bool,
     /// The first index of entries that were requested from the disk, and the time of the request.
     pub(crate) fetch: Option<(Index, Time)>,
+    /// Until then, its next append waits, because commits do not need it: see `thrift.rs`.
+    pub(crate) spared_until: Time,
+    /// Until then, it counts as serving reads, for which it needs each entry at once.
+    pub(crate) reads_until: Time,
     /// Whether this learner keeps up.
     pub(crate) is_close: bool,
 }
@@ -121,6 +125,8 @@ impl Peer {
             echoed: 0,
             is_quick: false,
             fetch: None,
+            spared_until: 0,
+            reads_until: 0,
             is_close: false,
         }
     }
@@ -222,14 +228,15 @@ impl Peer {
         self.inflight.push_back((last, bytes));
         self.inflight_bytes += bytes;
         self.appended_at = now;
+        self.spared_until = 0;
     }
 
     pub(crate) fn has_inflight(&self) -> bool {
         !self.inflight.is_empty()
     }
 
-    /// Whether an append with `pending` bytes may leave now. If it only has to wait for the gap,
-    /// the error has the time when that ends.
+    /// Whether an append with `pending` bytes may leave now. If it only has to wait, the error
+    /// says until when.
     pub(crate) fn may_append(
         &self,
         config: &Config,
@@ -238,6 +245,9 @@ impl Peer {
     ) -> Result<(), Option<Time>> {
         if self.inflight_bytes >= config.window_bytes {
             return Err(None);
+        }
+        if now < self.spared_until && pending < config.max_append_bytes {
+            return Err(Some(self.spared_until));
         }
         let gap_over = self.appended_at.saturating_add(config.append_gap_us);
         if self.inflight.is_empty() || pending >= config.append_full_bytes || now >= gap_over {

@@ -113,10 +113,12 @@ impl<P: Payload> Node<P> {
             self.out.say(&self.ballot, from, none);
             return;
         };
-        if leader.peer(from).is_none() {
+        let Some(peer) = leader.peer(from) else {
             self.out.reject(from, "asks for a read index, but is no member");
             return;
-        }
+        };
+        peer.spared_until = 0;
+        peer.reads_until = self.now.saturating_add(self.config.heartbeat_us);
         let waiting = &mut leader.reads.waiting;
         waiting.retain(|asker| !matches!(asker, Asker::Peer(peer, _) if *peer == from));
         waiting.push(Asker::Peer(from, request));

@@ -47,6 +47,7 @@ impl<P: Payload> Node<P> {
         let deadline = self.now.saturating_add(longest);
         if let Role::Leader(leader) = &mut self.role {
             leader.transfer = Some(Transfer { to, deadline, told: false });
+            leader.peers.iter_mut().for_each(|peer| peer.spared_until = 0);
         }
         Ok(())
     }

@@ -17,3 +17,4 @@ mod replication;
 mod silence;
 mod snapshots;
 mod support;
+mod thrift;
