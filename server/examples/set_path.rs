@@ -193,11 +193,18 @@ impl Cluster {
         let (now, (replica, devices)) = (self.now, &mut self.replicas[at]);
         loop {
             let mut turn = replica.turn(now, devices);
-            while let Turn::Sync(persist, commit) = turn {
-                let wrote = devices.log(&persist, commit);
-                turn = replica.resume(now, wrote, devices);
+            loop {
+                turn = match turn {
+                    Turn::Sync(persist, commit) => {
+                        let wrote = devices.log(&persist, commit);
+                        replica.resume(now, wrote, devices)
+                    }
+                    Turn::Send => replica.sent(now, devices),
+                    Turn::Rest if replica.wakes_at() == 0 => replica.turn(now, devices),
+                    Turn::Rest => break,
+                    Turn::Ended(ending) => panic!("a replica ends: {ending:?}"),
+                };
             }
-            assert!(matches!(turn, Turn::Rest), "no replica ends");
             let Some((persist, commit)) = devices.batch.take() else { return };
             if let Wrote::Synced { mark, took } = devices.log(&persist, commit) {
                 replica.input(now, Input::Synced { mark, took }, devices);

@@ -9,10 +9,37 @@ use super::{Driver, Now, ahead};
 use crate::command::{Command, Payload};
 use crate::keystore::{AHEAD, Applied};
 
+/// Applying so many entries, or answering so many batches, takes longer than letting messages leave.
+const MANY: usize = 8;
+
 impl Driver {
-    /// Applies all committed entries and sends the answers that are now due.
+    /// Whether [`Driver::apply`] has so much to do that messages should leave before.
+    pub fn has_much_to_apply(&self) -> bool {
+        self.committed.len() + self.reads.next_confirmed() >= MANY
+    }
+
+    /// Whether [`Driver::apply`] has left entries for the next turn.
+    pub fn has_more_to_apply(&self) -> bool {
+        self.committed.len() > 0
+    }
+
+    /// The most entries that are applied at once.
+    ///
+    /// Clients that wait for their answers move in step. If a leader answered all of them before it
+    /// read again, the disks would rest meanwhile, and then the leader while they work. So it answers
+    /// half of them, and proposes their next writes before it answers the others.
+    fn most_at_once(&self) -> usize {
+        // Stamps of earlier terms must be known before the next proposal (`clocks.rs`).
+        if !self.node.is_leader() || !self.committed.begins_in(self.node.term()) {
+            return usize::MAX;
+        }
+        let waiting = self.node.last_index() - self.keystore.applied();
+        (waiting as usize).div_ceil(2).max(2 * MANY)
+    }
+
+    /// Applies committed entries and sends the answers that are now due.
     pub fn apply(&mut self, now: Now) {
-        let entries = self.committed.take();
+        let entries = self.committed.take(self.most_at_once());
         assert!(entries.is_empty() || !self.awaits_state, "the core returns none for now");
         let mut parts = entries.chunks(AHEAD);
         if let Err(why) = parts.try_for_each(|entries| self.apply_entries(now, entries)) {

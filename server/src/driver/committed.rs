@@ -1,6 +1,6 @@
 //! Committed entries that are not applied yet.
 
-use raft::{Entry, Index};
+use raft::{Entry, Index, Term};
 
 use crate::command::Payload;
 
@@ -21,14 +21,26 @@ impl Committed {
         }
     }
 
-    /// Takes all entries, to apply them.
-    pub(super) fn take(&mut self) -> Vec<Entry<Payload>> {
-        if self.unreadable.is_some() { Vec::new() } else { std::mem::take(&mut self.entries) }
+    /// The number of entries that can be applied.
+    pub(super) fn len(&self) -> usize {
+        if self.unreadable.is_some() { 0 } else { self.entries.len() }
+    }
+
+    /// Whether the first entry is of this term.
+    pub(super) fn begins_in(&self, term: Term) -> bool {
+        self.entries.first().is_some_and(|first| first.term == term)
+    }
+
+    /// Takes the first entries, to apply them.
+    pub(super) fn take(&mut self, most: usize) -> Vec<Entry<Payload>> {
+        let rest = self.entries.split_off(self.len().min(most));
+        std::mem::replace(&mut self.entries, rest)
     }
 
     /// Takes back the buffer of the entries that were applied.
     pub(super) fn reuse(&mut self, mut applied: Vec<Entry<Payload>>) {
         applied.clear();
+        applied.append(&mut self.entries);
         self.entries = applied;
     }
 
@@ -63,11 +75,13 @@ mod tests {
         };
         add(&mut committed, 1..=5);
         committed.skip(3);
-        let taken = committed.take();
-        assert_eq!(taken.iter().map(|entry| entry.index).collect::<Vec<_>>(), [4, 5]);
-        committed.reuse(taken);
+        for index in [4, 5] {
+            let taken = committed.take(1);
+            assert_eq!(taken.iter().map(|entry| entry.index).collect::<Vec<_>>(), [index]);
+            committed.reuse(taken);
+        }
         committed.end("of a newer version".to_owned());
         add(&mut committed, 6..=7);
-        assert!(committed.take().is_empty() && committed.unreadable().is_some());
+        assert!(committed.take(9).is_empty() && committed.unreadable().is_some());
     }
 }

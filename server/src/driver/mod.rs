@@ -10,7 +10,8 @@
 //! 3. The shell sends, and hands the batch to the log-file. Disk and network now work beside the
 //!    next step.
 //! 4. [`Driver::apply`] applies committed entries and answers the requests that waited for them.
-//! 5. The turn continues from 2 while [`Driver::wants_flush`] returns true.
+//! 5. The turn continues from 2 while [`Driver::wants_flush`] returns true. If
+//!    [`Driver::has_more_to_apply`], the next turn follows at once instead.
 //!
 //! # The way of a batch of requests
 //!

@@ -66,6 +66,14 @@ impl Reads {
         self.groups.pop_front().map(|group| group.jobs)
     }
 
+    /// The number of batches in the next group, if that is confirmed.
+    pub(super) fn next_confirmed(&self) -> usize {
+        self.groups
+            .front()
+            .filter(|group| group.index.is_some())
+            .map_or(0, |group| group.jobs.len())
+    }
+
     /// Takes out reads whose deadline has passed.
     pub(super) fn take_overdue(&mut self, now: Duration) -> Jobs {
         self.take_if(|job| job.deadline <= now)

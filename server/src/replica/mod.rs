@@ -24,7 +24,8 @@
 //!
 //! A leader's batches go to a thread beside the loop, and [`Input::Synced`] reports when they are
 //! durable. A follower waits for its disk instead: `turn` returns the batch as [`Turn::Sync`], and
-//! [`Replica::resume`] continues the turn.
+//! [`Replica::resume`] continues the turn. Before much is applied, [`Turn::Send`] lets the links send
+//! what they were given. So the other servers work meanwhile.
 //!
 //! | file | decides |
 //! | --- | --- |
@@ -144,6 +145,8 @@ pub enum Turn {
     /// The caller must first write and sync this batch, with this commit index, and then call
     /// [`Replica::resume`].
     Sync(Persist<Payload>, Index),
+    /// The caller must first let the links send, and then call [`Replica::sent`].
+    Send,
     /// The replica has ended.
     Ended(Ending),
 }
@@ -228,6 +231,9 @@ impl Replica {
     /// The latest time for the next call of [`Replica::turn`], as [`Now::mono_us`]. Until then,
     /// inputs can only make it earlier.
     pub fn wakes_at(&self) -> Time {
+        if self.driver.has_more_to_apply() {
+            return 0;
+        }
         self.rings_at.min(self.driver.next_deadline()).min(self.driver.next_piece())
     }
 
@@ -255,11 +261,17 @@ impl Replica {
         self.go_on(now, devices)
     }
 
+    /// Continues a turn whose messages have left.
+    pub fn sent<D: Devices>(&mut self, now: Now, devices: &mut D) -> Turn {
+        if self.apply(now) { self.go_on(now, devices) } else { self.end_turn(now, devices) }
+    }
+
     fn go_on<D: Devices>(&mut self, now: Now, devices: &mut D) -> Turn {
         loop {
             self.actions.log_is_busy = self.log.is_busy();
             let observe = |node: &_, output: &_| devices.observe(node, output);
             self.driver.flush_watched(now, &mut self.actions, observe);
+            let sends = !self.actions.send.is_empty();
             self.send(now, devices);
             if !self.log.is_busy()
                 && let Some(persist) = self.actions.persist.take()
@@ -271,11 +283,22 @@ impl Replica {
                 }
                 devices.write(persist, commit);
             }
-            self.driver.apply(now);
-            if !self.driver.wants_flush(&self.actions) {
-                break;
+            if sends && self.driver.has_much_to_apply() {
+                return Turn::Send;
+            }
+            if !self.apply(now) {
+                return self.end_turn(now, devices);
             }
         }
+    }
+
+    /// Applies committed entries. Returns whether that has led to more work for this turn.
+    fn apply(&mut self, now: Now) -> bool {
+        self.driver.apply(now);
+        !self.driver.has_more_to_apply() && self.driver.wants_flush(&self.actions)
+    }
+
+    fn end_turn<D: Devices>(&mut self, now: Now, devices: &mut D) -> Turn {
         if let Some(why) = self.driver.unreadable() {
             self.leaving.refuse(why.to_owned());
         }

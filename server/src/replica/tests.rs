@@ -201,6 +201,7 @@ impl Alone {
                     let wrote = Wrote::Synced { mark: persist.mark, took };
                     self.replica.resume(self.now, wrote, &mut self.notes)
                 }
+                Turn::Send => self.replica.sent(self.now, &mut self.notes),
                 Turn::Rest => {
                     let mark = self.notes.written.pop()?;
                     self.input(Input::Synced { mark, took });

@@ -1,5 +1,6 @@
 //! A member of a cluster: its replica and its machine.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use common::control::{Hello, Party};
@@ -76,45 +77,61 @@ impl Member {
         let sleep = sleep_until(self.machine.shell.clock.moment(wakes_at));
         tokio::pin!(sleep);
         self.machine.report(self.replica.driver());
-        let (mut is_crowded, mut share) = (false, Share::default());
+        let (mut goes_on, mut share) = (false, Share::default());
         loop {
-            if !is_crowded {
+            if !goes_on {
                 tokio::select! {
                     biased;
                     () = self.machine.shell.inbox.wait() => {}
                     () = &mut sleep => {}
                 }
             }
-            is_crowded = self.machine.shell.inbox.take_share(&share, &mut events);
+            goes_on = self.machine.shell.inbox.take_share(&share, &mut events);
             // Only now: if this process had stood still in between, messages and reads would seem
             // to be from before the pause, and leases rely on the opposite.
             let now = self.machine.shell.clock.now();
             for event in events.drain(..) {
                 self.event(now, event);
             }
-            let (mut waited, mut on_disk) = (false, Duration::ZERO);
-            let mut turn = self.replica.turn(now, &mut self.machine);
-            while let Turn::Sync(persist, commit) = turn {
-                let before = Instant::now();
-                let wrote = self.machine.log.write_here(persist, commit);
-                on_disk += before.elapsed();
-                turn =
-                    self.replica.resume(self.machine.shell.clock.now(), wrote, &mut self.machine);
-                waited = true;
-            }
-            if let Turn::Ended(ending) = turn {
-                return ending;
-            }
-            let round = self.machine.shell.clock.now().mono().saturating_sub(now.mono() + on_disk);
-            share.took(round);
-            if wakes_at != self.replica.wakes_at() {
-                wakes_at = self.replica.wakes_at();
+            let on_disk = match self.turn(now).await {
+                ControlFlow::Continue(on_disk) => on_disk,
+                ControlFlow::Break(ending) => return ending,
+            };
+            let (ended, due) = (self.machine.shell.clock.now(), self.replica.wakes_at());
+            share.took(ended.mono().saturating_sub(now.mono() + on_disk));
+            // A timer would ring only at the next millisecond.
+            goes_on |= due <= ended.mono_us;
+            if !goes_on && wakes_at != due {
+                wakes_at = due;
                 sleep.as_mut().reset(self.machine.shell.clock.moment(wakes_at));
             }
-            if waited || is_crowded {
+            if goes_on || !on_disk.is_zero() {
                 // Acknowledgements leave before the next inputs are taken, and heartbeats arrive.
                 tokio::task::yield_now().await;
             }
+        }
+    }
+
+    /// Runs one turn. Returns how long it has waited for the disk, or why the replica has ended.
+    async fn turn(&mut self, now: Now) -> ControlFlow<Ending, Duration> {
+        let Member { replica, machine } = self;
+        let mut on_disk = Duration::ZERO;
+        let mut turn = replica.turn(now, machine);
+        loop {
+            turn = match turn {
+                Turn::Rest => return ControlFlow::Continue(on_disk),
+                Turn::Ended(ending) => return ControlFlow::Break(ending),
+                Turn::Send => {
+                    tokio::task::yield_now().await;
+                    replica.sent(machine.shell.clock.now(), machine)
+                }
+                Turn::Sync(persist, commit) => {
+                    let before = Instant::now();
+                    let wrote = machine.log.write_here(persist, commit);
+                    on_disk += before.elapsed();
+                    replica.resume(machine.shell.clock.now(), wrote, machine)
+                }
+            };
         }
     }
 

@@ -287,6 +287,7 @@ impl Host {
                     }
                     replica.resume(now, wrote, &mut machine)
                 }
+                Turn::Send => replica.sent(now, &mut machine),
                 Turn::Ended(ending) => {
                     machine.out.ended = Some(ending);
                     break;

@@ -109,3 +109,21 @@ fn stamps_do_not_follow_a_clock_that_goes_back() {
     cluster.play(1, &set("k", "2")).expect("STORED\r\n");
     assert_eq!(cluster.driver(1).keystore().clock_ms(), stamp);
 }
+
+#[test]
+fn a_leader_answers_half_of_its_clients_before_it_reads_again() {
+    let mut cluster = Cluster::led(1);
+    let answers: Vec<_> = (0..40).map(|_| cluster.ask(1, &set("k", "v"))).collect();
+    let (now, mut actions) = (cluster.now(), crate::driver::Actions::default());
+    let driver = cluster.driver(1);
+    driver.flush(now, &mut actions);
+    driver.synced(now, actions.persist.take().unwrap().mark);
+    driver.flush(now, &mut actions);
+    for answered in [20, 36, 40] {
+        assert!(driver.has_more_to_apply());
+        driver.apply(now);
+        answers[..answered].iter().for_each(|answer| answer.expect("STORED\r\n"));
+        answers[answered..].iter().for_each(Answer::expect_none);
+    }
+    assert!(!driver.has_more_to_apply());
+}

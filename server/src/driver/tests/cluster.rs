@@ -327,7 +327,7 @@ impl Cluster {
                 }
             }
             server.driver.apply(now);
-            if !server.driver.wants_flush(&server.actions) {
+            if !server.driver.wants_flush(&server.actions) && !server.driver.has_more_to_apply() {
                 break;
             }
         }
