@@ -33,12 +33,16 @@ impl Keystore {
             return;
         }
         let shard = |hash: u64| self.table.shard_at(hash);
+        black_box(hashes.iter().fold(false, |all, hash| all ^ self.table.is_shared(*hash)));
         black_box(hashes.iter().fold(0, |all, hash| all ^ shard(*hash).len()));
         let mut items = [None; AHEAD];
         for (item, hash) in items.iter_mut().zip(hashes) {
             *item = shard(*hash).guess(*hash);
         }
-        let ends = items.iter().flatten().filter_map(|item| item.bytes().last());
-        black_box(ends.fold(0, |all, end| all ^ end));
+        let items = || items.iter().flatten().map(|item| item.bytes());
+        black_box(items().fold(0, |all, bytes| all ^ bytes.len()));
+        black_box(
+            items().fold(0, |all, bytes| all ^ bytes[bytes.len() / 2] ^ bytes[bytes.len() - 1]),
+        );
     }
 }

@@ -98,6 +98,12 @@ impl Table {
         &self.groups[group_of(hash)].0[shard_of(hash)]
     }
 
+    /// Whether a frozen keystore shares the group of this hash.
+    #[inline]
+    pub(super) fn is_shared(&self, hash: u64) -> bool {
+        !self.groups[group_of(hash)].0.is_unique()
+    }
+
     /// The shard for a write. Its group is copied first if a frozen keystore shares it.
     #[inline]
     pub(super) fn shard_mut(&mut self, hash: u64) -> &mut Shard {
