@@ -22,10 +22,13 @@ const BLOCK_BYTES: usize = 256 * 1024;
 /// long computation here would delay the thread that serves clients.
 const WRITE_BYTES: usize = 64 * 1024;
 
-/// The speed of a server's checkpoints. A million small items take four seconds. That is as slow as
-/// memory allows, since an item that is overwritten meanwhile exists twice; and at four times this
-/// speed, clients notice.
+/// The speed of a server's checkpoints, unless items are overwritten fast. A million small items take
+/// four seconds. At four times this speed, clients notice.
 pub const CHECKPOINT_BYTES_PER_SECOND: u64 = 32 * 1024 * 1024;
+
+/// A checkpoint writes at least so many bytes for each one that is overwritten before its turn. If
+/// writes go to random items, at most a twentieth of them then exist twice: 1 / (8 e).
+const AHEAD_OF_WRITES: u64 = 8;
 
 /// A finished checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,17 +47,13 @@ pub struct Progress {
     /// Bytes of items that were replaced since the keystore was frozen. This is the additional
     /// memory that the checkpoint needs at most.
     pub kept_bytes: u64,
-    /// Bytes of all items, as [`Keystore::memory_bytes`] counts them.
-    ///
-    /// [`Keystore::memory_bytes`]: crate::keystore::Keystore::memory_bytes
-    pub data_bytes: u64,
 }
 
 impl Progress {
-    /// Whether so much was overwritten that the checkpoint should be finished soon, even if it
-    /// delays others.
+    /// Whether so much was overwritten that the checkpoint must go on at once, even if it delays
+    /// others.
     pub fn hurries(&self) -> bool {
-        self.kept_bytes > self.data_bytes / 4
+        self.bytes < AHEAD_OF_WRITES * self.kept_bytes
     }
 }
 
@@ -99,12 +98,14 @@ impl From<WriteError> for io::Error {
 
 /// A pace for [`write_paced`]: at most this many bytes per second, unless there is a hurry.
 pub fn at_rate(bytes_per_second: u64) -> impl FnMut(Progress) -> io::Result<()> {
-    let begun = Instant::now();
+    // The time and the bytes at the start, or at the last hurry.
+    let mut since = (Instant::now(), 0);
     move |progress| {
-        let due = Duration::from_secs_f64(progress.bytes as f64 / bytes_per_second.max(1) as f64);
-        if !progress.hurries() {
-            std::thread::sleep(due.saturating_sub(begun.elapsed()));
+        if progress.hurries() {
+            since = (Instant::now(), progress.bytes);
         }
+        let seconds = (progress.bytes - since.1) as f64 / bytes_per_second.max(1) as f64;
+        std::thread::sleep(Duration::from_secs_f64(seconds).saturating_sub(since.0.elapsed()));
         Ok(())
     }
 }
@@ -175,9 +176,8 @@ fn stream<W: Write>(
         return Err(WriteError::Index { meta: meta.index, keystore: position.applied });
     }
     let kept = frozen.kept();
-    let data_bytes = position.sum.memory_bytes;
     let buffer = Vec::with_capacity(BLOCK_BYTES * 5 / 4);
-    let mut out = Blocks { file, pace, kept, data_bytes, buffer, bytes: 0, blocks: 0, digest: 0 };
+    let mut out = Blocks { file, pace, kept, buffer, bytes: 0, blocks: 0, digest: 0 };
     out.header();
 
     let begin = out.begin(POSITION);
@@ -238,7 +238,6 @@ struct Blocks<'a, W> {
     file: W,
     pace: &'a mut dyn FnMut(Progress) -> io::Result<()>,
     kept: Kept,
-    data_bytes: u64,
     /// Complete blocks that are not written yet, and the current one.
     buffer: Vec<u8>,
     /// Bytes written.
@@ -286,8 +285,6 @@ impl<W: Write> Blocks<'_, W> {
         self.file.write_all(&self.buffer)?;
         self.bytes += self.buffer.len() as u64;
         self.buffer.clear();
-        let (bytes, data_bytes) = (self.bytes, self.data_bytes);
-        let progress = Progress { bytes, kept_bytes: self.kept.bytes(), data_bytes };
-        (self.pace)(progress)
+        (self.pace)(Progress { bytes: self.bytes, kept_bytes: self.kept.bytes() })
     }
 }
