@@ -12,7 +12,8 @@ use super::high_water::{HighWater, HighWaterFiles};
 use super::segment::{ARCHIVE, FREE_SUFFIX, Segment, named, path_of};
 use crate::files::{self, sync_dir};
 
-/// The number of free segments to keep for reuse. Others are removed.
+/// So many free segments are kept for reuse in any case. There may be as many as one checkpoint has
+/// freed: the log needs these again before the next one, and a new segment is written twice.
 const POOL: usize = 4;
 
 /// The data of the thread.
@@ -173,7 +174,12 @@ impl Yard {
 
     /// Removes segments, and keeps those in the list that have to stay for now.
     fn free_all(&mut self, segments: &mut Vec<(u64, PathBuf)>) {
-        segments.retain(|(number, path)| self.is_stuck(*number, path));
+        let room = segments.len().max(POOL);
+        for (path, _) in self.pool.drain(room.min(self.pool.len())..) {
+            // If it cannot be removed, the next start does that.
+            let _ = files::remove_file(&path);
+        }
+        segments.retain(|(number, path)| self.is_stuck(*number, path, room));
         // One sync is enough for all of them: meanwhile, a segment that is needed may wait to be made.
         // A segment whose move is lost is moved again by the next start.
         if self.keep
@@ -184,8 +190,8 @@ impl Yard {
     }
 
     /// Removes a segment. Returns whether it has to stay for now, because the disk refuses.
-    fn is_stuck(&mut self, number: u64, path: &Path) -> bool {
-        match self.free(number, path) {
+    fn is_stuck(&mut self, number: u64, path: &Path, room: usize) -> bool {
+        match self.free(number, path, room) {
             Ok(()) => false,
             // It was already renamed when a later step failed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
@@ -197,16 +203,16 @@ impl Yard {
         }
     }
 
-    /// Removes a segment. The log can be opened after each step, because it already says durably
-    /// that the segment is not needed.
-    fn free(&mut self, number: u64, path: &Path) -> io::Result<()> {
+    /// Removes a segment, or keeps it if the pool has fewer than `room`. The log can be opened after
+    /// each step, because it already says durably that the segment is not needed.
+    fn free(&mut self, number: u64, path: &Path, room: usize) -> io::Result<()> {
         if self.keep {
             let archive = self.dir.join(ARCHIVE);
             files::create_dir_all(&archive)?;
             return files::rename(path, &path_of(&archive, number));
         }
         let size = files::File::open(path)?.len()? as usize;
-        if self.pool.len() >= POOL || size < self.usual_bytes || size > 2 * self.usual_bytes {
+        if self.pool.len() >= room || size < self.usual_bytes || size > 2 * self.usual_bytes {
             return files::remove_file(path);
         }
         let free = named(&self.dir, number, FREE_SUFFIX);

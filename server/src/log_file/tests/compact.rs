@@ -90,6 +90,21 @@ fn whole_segments_below_an_index_are_freed_and_used_again() {
 }
 
 #[test]
+fn as_many_segments_are_kept_as_the_log_needs_until_the_next_checkpoint() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut log, _) = open(&dir, 0);
+    let mut free_after = |last| {
+        fill_to(&mut log, last);
+        log.compact(last).unwrap();
+        log.sync().unwrap();
+        log.settle();
+        free(&dir)
+    };
+    assert!(free_after(300) > 10);
+    assert_eq!(free_after(330), 4, "the log has become shorter");
+}
+
+#[test]
 fn a_recycled_segment_shows_nothing_of_its_past() {
     let dir = tempfile::tempdir().unwrap();
     let mut model = Model::default();
