@@ -27,15 +27,13 @@ impl Keys {
 
     /// Appends a key.
     pub(crate) fn push(&self, number: u32, out: &mut Vec<u8>) {
-        let at = out.len();
         out.extend_from_slice(&self.prefix);
-        out.extend_from_slice(&[b'0'; DIGITS]);
-        self.write(number, &mut out[at..]);
+        out.extend_from_slice(&digits(number));
     }
 
-    /// Overwrites the key at the beginning of `out` with another one.
-    pub(crate) fn write(&self, number: u32, out: &mut [u8]) {
-        out[self.prefix.len()..][..DIGITS].copy_from_slice(&digits(number));
+    /// The length of each key, in bytes.
+    pub(crate) fn length(&self) -> usize {
+        self.prefix.len() + DIGITS
     }
 
     /// Whether `text` is the key with this number.

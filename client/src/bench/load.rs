@@ -99,7 +99,7 @@ impl<'a> Load<'a> {
                 retry_at: Instant::now(),
                 flights: Vec::with_capacity(plan.pipeline),
                 answered: 0,
-                scanner: Scanner::new(),
+                scanner: Scanner::new(plan.redis),
                 unsent: Vec::new(),
                 unread: Vec::new(),
             });
@@ -378,7 +378,7 @@ impl<'a> Load<'a> {
         lane.answered = 0;
         lane.unsent.clear();
         lane.unread.clear();
-        lane.scanner = Scanner::new();
+        lane.scanner = Scanner::new(self.plan.redis);
         lane.retry_at = Instant::now() + RECONNECT_AFTER;
     }
 

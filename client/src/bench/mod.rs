@@ -1,4 +1,5 @@
-//! A load generator for servers with the memcached text protocol.
+//! A load generator for servers with the memcached text protocol. It also speaks enough of Redis's
+//! (`redis.rs`) to put the same load on that.
 //!
 //! It runs on one thread, and needs one write and one read for each round trip, because it shares
 //! the machine with the servers that it measures. The report has its own CPU time per request
@@ -25,6 +26,7 @@
 mod keys;
 mod load;
 mod options;
+mod redis;
 mod report;
 mod scanner;
 mod schedule;

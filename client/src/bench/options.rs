@@ -90,6 +90,9 @@ pub struct Plan {
     /// Do not delete the keys at the end, for another run with --no-prefill
     #[arg(long)]
     pub keep: bool,
+    /// The server is a Redis: speak its protocol, for a comparison
+    #[arg(long, conflicts_with_all = ["exptime", "spread"])]
+    pub redis: bool,
     /// Take the keys in turn instead of at random.
     #[arg(skip)]
     pub sequential: bool,

@@ -1,6 +1,7 @@
 //! Counts and checks replies without storing them.
 
 use super::keys::Keys;
+use super::redis;
 use super::workload::Kind;
 use crate::protocol::{Line, MAX_REPLY_LINE_BYTES};
 
@@ -40,11 +41,12 @@ enum Within {
 pub(crate) struct Scanner {
     within: Within,
     hit: bool,
+    is_redis: bool,
 }
 
 impl Scanner {
-    pub(crate) fn new() -> Self {
-        Scanner { within: Within::Line, hit: false }
+    pub(crate) fn new(is_redis: bool) -> Self {
+        Scanner { within: Within::Line, hit: false, is_redis }
     }
 
     /// Looks in `input` for the end of the reply to a request of `kind` for `key`. Starts at `*at`,
@@ -79,6 +81,9 @@ impl Scanner {
                     }
                     *at += 2;
                     self.within = Within::Line;
+                    if self.is_redis {
+                        return Step::Reply(Reply::Hit);
+                    }
                 }
                 Within::Line => {
                     let Some(end) = memchr::memchr(b'\n', rest) else {
@@ -105,6 +110,11 @@ impl Scanner {
         (keys, key): (&Keys, u32),
         line: &'a [u8],
     ) -> Option<Step<'a>> {
+        if self.is_redis {
+            return redis::line(kind, line)
+                .map_err(|bytes| self.within = Within::Value(bytes))
+                .ok();
+        }
         let reply = match (kind, Line::parse(line)) {
             (Kind::Get, Line::Value { key: found, bytes, .. }) => {
                 if self.hit || !keys.is(key, found) {
@@ -135,7 +145,16 @@ mod tests {
 
     /// Scans `input` in pieces of `piece` bytes.
     fn scan(kinds: &[(Kind, u32)], input: &[u8], piece: usize) -> Vec<String> {
-        let (mut scanner, keys) = (Scanner::new(), Keys::new(1, 10));
+        scan_by(Scanner::new(false), kinds, input, piece)
+    }
+
+    fn scan_by(
+        mut scanner: Scanner,
+        kinds: &[(Kind, u32)],
+        input: &[u8],
+        piece: usize,
+    ) -> Vec<String> {
+        let keys = Keys::new(1, 10);
         let (mut kept, mut found, mut expected) = (Vec::new(), Vec::new(), kinds.iter().copied());
         let mut current = expected.next();
         for part in input.chunks(piece) {
@@ -168,6 +187,10 @@ mod tests {
         let replies = ["Stored", "Hit", "Miss", "Stored", "Deleted", "Deleted"];
         for piece in 1..=input.len() {
             assert_eq!(scan(&kinds, input, piece), replies, "{piece}");
+        }
+        let input = b"+OK\r\n$5\r\n+OK\r\n\r\n$-1\r\n+OK\r\n:1\r\n:0\r\n";
+        for piece in 1..=input.len() {
+            assert_eq!(scan_by(Scanner::new(true), &kinds, input, piece), replies, "{piece}");
         }
     }
 

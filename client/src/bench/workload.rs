@@ -2,6 +2,7 @@
 
 use super::keys::Keys;
 use super::options::{Operation, Plan};
+use super::redis;
 
 /// The kind of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,9 +34,12 @@ pub(crate) struct Workload<'a> {
     /// The next key, unless keys are random.
     next: u32,
     state: u64,
-    /// A complete set request for the first key.
-    set: Vec<u8>,
+    /// The requests, in the order of [`Kind`].
+    forms: [Form; 3],
 }
+
+/// A request without its key: the bytes before the key, and those behind it.
+pub(super) type Form = (Vec<u8>, Vec<u8>);
 
 impl<'a> Workload<'a> {
     /// The requests for `plan`.
@@ -50,12 +54,17 @@ impl<'a> Workload<'a> {
     }
 
     fn of(choice: Choice, plan: &Plan, keys: &'a mut Keys) -> Self {
-        let mut set = b"set ".to_vec();
-        keys.push(0, &mut set);
-        set.extend_from_slice(format!(" 0 {} {}\r\n", plan.exptime, plan.value_size).as_bytes());
         // Text that compresses badly, and needs no escapes when printed.
-        set.extend((0..plan.value_size).map(|at| b'a' + (at * 7 % 26) as u8));
-        set.extend_from_slice(b"\r\n");
+        let value: String =
+            (0..plan.value_size).map(|at| char::from(b'a' + (at * 7 % 26) as u8)).collect();
+        let forms = match plan.redis {
+            true => redis::forms(keys.length(), &value),
+            false => {
+                let block = format!(" 0 {} {}\r\n{value}\r\n", plan.exptime, value.len());
+                [("get ", "\r\n"), ("set ", &block), ("delete ", "\r\n")]
+                    .map(|(before, behind)| (before.into(), behind.into()))
+            }
+        };
         Workload {
             operation: plan.op,
             choice,
@@ -63,7 +72,7 @@ impl<'a> Workload<'a> {
             keys,
             next: 0,
             state: plan.seed,
-            set,
+            forms,
         }
     }
 
@@ -96,18 +105,12 @@ impl<'a> Workload<'a> {
             (_, Operation::Mix) if self.random() < self.get_below => Kind::Get,
             (_, Operation::Mix) => Kind::Set,
         };
-        match kind {
-            Kind::Set => {
-                let at = out.len() + "set ".len();
-                out.extend_from_slice(&self.set);
-                self.keys.write(key, &mut out[at..]);
-                self.keys.note_set(key);
-            }
-            Kind::Get | Kind::Delete => {
-                out.extend_from_slice(if kind == Kind::Get { b"get " } else { b"delete " });
-                self.keys.push(key, out);
-                out.extend_from_slice(b"\r\n");
-            }
+        let (before, behind) = &self.forms[kind as usize];
+        out.extend_from_slice(before);
+        self.keys.push(key, out);
+        out.extend_from_slice(behind);
+        if kind == Kind::Set {
+            self.keys.note_set(key);
         }
         Some((kind, key))
     }
