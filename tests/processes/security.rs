@@ -1,5 +1,5 @@
-//! The cluster key is replaced while clients write and nodes restart, without an error. The audit
-//! log tells who did what.
+//! The cluster key is replaced while clients write and nodes restart, without an error; also by
+//! certificates. The audit log tells who did what.
 
 use crate::support;
 
@@ -10,6 +10,7 @@ use common::udp::ClusterKey;
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
 use support::ports::free_port;
+use support::process::{command, finish};
 use support::pulse::Pulse;
 
 const NODES: [&str; 4] = ["lb-1", "srv-1", "srv-2", "srv-3"];
@@ -63,6 +64,52 @@ fn the_cluster_key_is_replaced_while_clients_write() {
     fs::write(strangers.join("cluster.key"), old).unwrap();
     let refused = cluster.store(&format!("transfer --dir strangers --lb {}", cluster.lb_client()));
     assert!(refused.code != 0 && refused.err.contains("different cluster.key"), "{refused:?}");
+}
+
+/// Makes an authority and a certificate by the commands of `docs/security.md`.
+#[test]
+fn certificates_take_the_place_of_the_key_while_clients_write() {
+    let mut cluster = TestCluster::start(3);
+    let (home, pulse) = (cluster.home(), Pulse::start(vec![cluster.lb_client()]));
+    let strangers = cluster.cwd().join("strangers");
+    fs::create_dir(&strangers).unwrap();
+    fs::copy(home.join("cluster.key"), strangers.join("cluster.key")).unwrap();
+    let page = fs::read_to_string("docs/security.md").unwrap().replace("\\\n", "");
+    let (_, section) = page.split_once("\n## Certificates for nodes\n").unwrap();
+    let section = section.split("\n## ").next().unwrap();
+    let script: Vec<_> = section.lines().filter_map(|line| line.strip_prefix("$ ")).collect();
+    let script = script.join("\n").replace("store-data", &home.display().to_string());
+    finish(&mut command("bash", cluster.cwd(), &["-ec", &script])).expect(0);
+    wait_for_audit(&home, &NODES, "accepts=\"certificates\"", 1);
+    for name in &NODES[1..] {
+        cluster.stop(name);
+        cluster.start_server(name);
+        cluster.wait_for_voters(&NODES[1..]);
+    }
+    cluster.store("transfer").expect(0);
+    cluster.store("backup all.backup").expect(0);
+    pulse.wait_for(20);
+    let beats = pulse.finish();
+    assert_eq!((beats.errors, beats.broken), (vec![], 0));
+    let refused = cluster.store(&format!("transfer --dir strangers --lb {}", cluster.lb_client()));
+    assert!(refused.code != 0 && refused.err.contains("names certificates"), "{refused:?}");
+
+    // Commands also get in by the certificate where clients have to log in.
+    fs::write(home.join("users"), "admin:secret\n").unwrap();
+    cluster.stop_lb();
+    cluster.start_lb_with(&format!("--auth-file {}", home.join("users").display()));
+    eventually("the status", PATIENCE, || match cluster.store("status") {
+        status if status.code == 0 && status.out.contains("leader") => Ok(()),
+        status => Err(format!("{status:?}")),
+    });
+    assert!(cluster.store("doctor").out.contains("valid for more than two weeks"));
+    let shorter = script.lines().find(|line| line.contains("-CAkey")).unwrap();
+    finish(&mut command("bash", cluster.cwd(), &["-ec", &shorter.replace("365", "13")])).expect(0);
+    assert!(cluster.store("doctor").out.contains("expires within two weeks"));
+    eventually("the node warns", PATIENCE, || match cluster.server("srv-1").log_text() {
+        log if log.contains("expires within two weeks") => Ok(()),
+        log => Err(log),
+    });
 }
 
 #[test]

@@ -83,7 +83,10 @@ async fn answer(shared: &Shared, incoming: Incoming) -> Option<(Link, Hello)> {
         }
     };
     match handshake::exchange(connection, &shared.hello()).await {
-        Ok(link) => Some(link),
+        Ok(link) => {
+            shared.close_if_revoked(&link.0);
+            Some(link)
+        }
         Err(Setback::Refused(reason)) => {
             shared.refusals.warn(remote, &reason);
             None
@@ -103,6 +106,9 @@ async fn answer(shared: &Shared, incoming: Incoming) -> Option<(Link, Hello)> {
 }
 
 fn refused(shared: &Shared, remote: SocketAddr, error: &ConnectionError) {
+    if let Some(why) = tls::certificate_refusal(error) {
+        return shared.refusals.warn(remote, why);
+    }
     match error {
         error if tls::is_key_refusal(error) => {
             let why = format!(

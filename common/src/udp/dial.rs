@@ -106,7 +106,10 @@ async fn greet(
 ) -> Result<(Link, Hello), ConnectError> {
     let deadline = deadline.max(Instant::now() + HELLO_TIMEOUT);
     match timeout_at(deadline, handshake::exchange(connection, &shared.hello())).await {
-        Ok(Ok(link)) => Ok(link),
+        Ok(Ok(link)) => {
+            shared.close_if_revoked(&link.0);
+            Ok(link)
+        }
         Ok(Err(Setback::Refused(why))) => Err(ConnectError::Refused { addr, why }),
         Ok(Err(Setback::Lost(error))) => {
             Err(failure(shared, addr, &error)
@@ -118,6 +121,9 @@ async fn greet(
 
 /// Translates the end of a connection for the caller. `None` means that no peer answered.
 fn failure(shared: &Shared, addr: SocketAddr, error: &ConnectionError) -> Option<ConnectError> {
+    if let Some(why) = tls::certificate_refusal(error) {
+        return Some(ConnectError::Refused { addr, why: why.to_owned() });
+    }
     match error {
         ConnectionError::TimedOut => None,
         ConnectionError::LocallyClosed => Some(ConnectError::Closed),

@@ -6,9 +6,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::mpsc;
+use rustls::pki_types::CertificateDer;
+use tokio::sync::{mpsc, watch};
 
 use super::accept;
+use super::certificates::Certificates;
 use super::dial;
 use super::error::ConnectError;
 use super::key::ClusterKey;
@@ -43,7 +45,7 @@ impl Drop for Owner {
 pub(super) struct Shared {
     pub(super) quinn: quinn::Endpoint,
     pub(super) refusals: Refusals,
-    identity: Mutex<Arc<Identity>>,
+    identity: watch::Sender<Arc<Identity>>,
     hello: Mutex<Arc<Hello>>,
 }
 
@@ -53,6 +55,14 @@ pub(super) struct Identity {
     pub(super) client: quinn::ClientConfig,
     /// The fingerprint of the key.
     pub(super) fingerprint: String,
+    certificates: Option<Arc<Certificates>>,
+}
+
+impl Identity {
+    fn of(key: &ClusterKey, client: quinn::ClientConfig) -> Arc<Self> {
+        let certificates = key.certificates.clone();
+        Arc::new(Identity { client, fingerprint: key.fingerprint(), certificates })
+    }
 }
 
 impl Shared {
@@ -61,7 +71,31 @@ impl Shared {
     }
 
     pub(super) fn identity(&self) -> Arc<Identity> {
-        self.identity.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.identity.borrow().clone()
+    }
+
+    /// Closes a new link whenever its peer's certificate is revoked.
+    pub(super) fn close_if_revoked(&self, link: &Link) {
+        if self.identity().certificates.is_none() {
+            return;
+        }
+        let (connection, mut identity) =
+            (link.inner().connection().clone(), self.identity.subscribe());
+        let chain = connection.peer_identity().and_then(|chain| chain.downcast().ok());
+        let chain: Box<Vec<CertificateDer<'static>>> = chain.unwrap_or_default();
+        let revokes = move |identity: &Arc<Identity>| {
+            identity.certificates.as_ref().is_some_and(|certificates| certificates.revoke(&chain))
+        };
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = connection.closed() => {}
+                Ok(_) = identity.wait_for(revokes) => {
+                    let remote = connection.remote_address();
+                    tracing::warn!(%remote, "link closed: the peer's certificate is revoked");
+                    connection.close(CODE_CLOSED, b"the certificate of this host is revoked");
+                }
+            }
+        });
     }
 
     fn close(&self) {
@@ -101,7 +135,7 @@ impl Endpoint {
         let shared = Arc::new(Shared {
             quinn,
             refusals: Refusals::default(),
-            identity: Mutex::new(Arc::new(Identity { client, fingerprint: key.fingerprint() })),
+            identity: watch::Sender::new(Identity::of(key, client)),
             hello: Mutex::new(Arc::new(hello)),
         });
         let (sender, accepted) = mpsc::channel(accept::BACKLOG);
@@ -124,15 +158,15 @@ impl Endpoint {
         Self::new(UdpSocket::bind((from, 0))?, key, hello)
     }
 
-    /// Uses another cluster key for all later links. The others stay.
+    /// Uses another cluster key for all later links. The others stay, unless their certificates are
+    /// revoked.
     ///
     /// Resets of links to this process's successor still depend on the key of its start. So, once
     /// after a change, peers notice a restart by its silence.
     pub fn set_key(&self, key: &ClusterKey) {
         let (client, server) = settings::sides(key);
         self.0.shared.quinn.set_server_config(Some(server));
-        let identity = Arc::new(Identity { client, fingerprint: key.fingerprint() });
-        *self.0.shared.identity.lock().unwrap_or_else(PoisonError::into_inner) = identity;
+        self.0.shared.identity.send_replace(Identity::of(key, client));
     }
 
     /// Sets the hello for all later links.

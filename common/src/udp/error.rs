@@ -37,6 +37,14 @@ pub enum KeyError {
         /// The error in the content.
         why: &'static str,
     },
+    /// The file names certificates that cannot be used.
+    #[error("the certificates that {} names cannot be used: {why}", path.display())]
+    Certificates {
+        /// The path of the file.
+        path: PathBuf,
+        /// What is wrong, and in which file.
+        why: String,
+    },
     /// A new key cannot be written.
     #[error("cannot write a new cluster key to {}: {source}; check that the folder is writable and not full", path.display())]
     Write {
@@ -69,7 +77,7 @@ pub enum ConnectError {
         /// The fingerprint of our own key.
         fingerprint: String,
     },
-    /// The peer has another protocol version, or closed the link during its setup.
+    /// The peer has another protocol version, a certificate was refused, or the peer closed the link during its setup.
     #[error("{addr} is no peer for us: {why}")]
     Refused {
         /// The dialled address.

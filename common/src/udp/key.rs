@@ -7,6 +7,8 @@
 //! 5f1c...   the old key         5f1c...   old          c07a...   new          c07a...   new
 //!                               c07a...   new          5f1c...   old
 //! ```
+//!
+//! Instead of keys, the file can name certificates: see `certificates.rs`.
 
 use std::fmt;
 use std::fs;
@@ -18,6 +20,7 @@ use std::sync::Arc;
 use ring::hkdf;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
+use super::certificates::Certificates;
 use super::error::KeyError;
 use super::tls;
 use crate::files;
@@ -38,6 +41,8 @@ pub struct ClusterKey {
     own: [u8; KEY_BYTES],
     /// Further keys that are accepted from others.
     also: Vec<[u8; KEY_BYTES]>,
+    /// If there are certificates, only they count for others, and `own` is a secret of this host.
+    pub(super) certificates: Option<Arc<Certificates>>,
 }
 
 impl ClusterKey {
@@ -55,7 +60,7 @@ impl ClusterKey {
     /// Makes a key from given bytes, for example in a test.
     #[must_use]
     pub fn from_bytes(bytes: [u8; KEY_BYTES]) -> Self {
-        Self { own: bytes, also: Vec::new() }
+        Self { own: bytes, also: Vec::new(), certificates: None }
     }
 
     /// Reads a key file like [`read`](Self::read). Warns if other users than its owner can read it.
@@ -67,7 +72,7 @@ impl ClusterKey {
         let key = Self::read(path)?;
         let Ok(file) = fs::metadata(path) else { return Ok(key) };
         let (mode, secret) = (file.mode(), if file.uid() == 0 { 0o037 } else { 0o077 });
-        if mode & secret != 0 {
+        if mode & secret != 0 && !key.is_certificate() {
             tracing::warn!(
                 path = %path.display(),
                 mode = format_args!("{:o}", mode & 0o777),
@@ -77,7 +82,7 @@ impl ClusterKey {
         Ok(key)
     }
 
-    /// Reads a key file: 64 hexadecimal digits on a line, for each key.
+    /// Reads a key file: 64 hexadecimal digits on a line, for each key; or the names of certificates.
     ///
     /// # Errors
     /// [`KeyError`] names the file and the way out.
@@ -89,6 +94,15 @@ impl ClusterKey {
         // The file is read as bytes. So a file of another kind counts as malformed, not as
         // unreadable.
         let text = fs::read(path).map_err(read)?;
+        if let Some(text) = str::from_utf8(&text).ok().filter(|it| Certificates::are_named_in(it)) {
+            let read = Certificates::read(text, files::folder_of(path))
+                .map_err(|why| KeyError::Certificates { path: path.to_owned(), why })?;
+            return Ok(Self {
+                own: read.secret,
+                also: Vec::new(),
+                certificates: Some(read.into()),
+            });
+        }
         parse(&text).map_err(|why| KeyError::Malformed { path: path.to_owned(), why })
     }
 
@@ -115,6 +129,16 @@ impl ClusterKey {
         let mut text = hex(&self.own);
         text.push('\n');
         text
+    }
+
+    /// Whether this host shows a certificate, instead of a key that all hosts share.
+    pub fn is_certificate(&self) -> bool {
+        self.certificates.is_some()
+    }
+
+    /// Whether this host shows a certificate that expires within two weeks.
+    pub fn expires_soon(&self) -> bool {
+        self.certificates.as_ref().is_some_and(|certificates| certificates.expire_soon())
     }
 
     /// The accepted keys, each alone. The first is the one that this process shows to others.
@@ -180,7 +204,7 @@ fn parse(text: &[u8]) -> Result<ClusterKey, &'static str> {
     match &keys?[..] {
         [] => Err("it is empty"),
         [_, rest @ ..] if rest.len() >= MAX_KEYS => Err("it has too many lines"),
-        [own, rest @ ..] => Ok(ClusterKey { own: *own, also: rest.to_vec() }),
+        [own, rest @ ..] => Ok(ClusterKey { own: *own, also: rest.to_vec(), certificates: None }),
     }
 }
 

@@ -1,5 +1,5 @@
 //! The UDP side that faces other servers and load balancers: QUIC links, which both sides
-//! authenticate with the cluster key.
+//! authenticate with the cluster key, or with certificates.
 //!
 //! Each process has one [`Endpoint`] on one bound socket, which dials and accepts. Each [`Link`]
 //! carries frames in five [`Lane`]s. A lane is its own QUIC stream in each direction, so an
@@ -46,6 +46,7 @@
 //! - No migration to another address. If a peer's address changes, it is dialled again.
 
 mod accept;
+mod certificates;
 mod dial;
 mod endpoint;
 mod error;

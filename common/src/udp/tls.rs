@@ -11,19 +11,23 @@
 //!
 //! Client and server sign different texts (RFC 8446, section 4.4.3), so a signature cannot be
 //! reflected.
+//!
+//! With certificates (`certificates.rs`), both sides show and check these instead.
 
 use std::sync::Arc;
 
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
+use rustls::client::{AlwaysResolvesClientRawPublicKeys, ResolvesClientCert, Resumption};
 use rustls::crypto::{CryptoProvider, ring as provider, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{
     CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
 };
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{AlwaysResolvesServerRawPublicKeys, NoServerSessionStorage};
-use rustls::sign::{CertifiedKey, SigningKey};
+use rustls::server::{
+    AlwaysResolvesServerRawPublicKeys, NoServerSessionStorage, ResolvesServerCert,
+};
+use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use rustls::{
     AlertDescription, CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme,
 };
@@ -46,6 +50,9 @@ const PKCS8_ED25519: [u8; 16] =
 /// The alert that a verifier below sends when it refuses the other side's key.
 const REFUSAL: AlertDescription = AlertDescription::AccessDenied;
 
+/// Check the other side: a server, and a client.
+type Verifiers = (Arc<dyn ServerCertVerifier>, Arc<dyn ClientCertVerifier>);
+
 /// The TLS configurations over TCP, for dialling and for accepting.
 pub(super) fn over_tcp(key: &ClusterKey) -> (rustls::ClientConfig, rustls::ServerConfig) {
     sides(key, ALPN_TCP, |pin| (Arc::new(pin.clone()), Arc::new(pin)))
@@ -59,7 +66,7 @@ pub(super) fn configs(key: &ClusterKey) -> (Arc<QuicClientConfig>, Arc<QuicServe
 /// Like [`configs`], with other verifiers than the pinned key.
 pub(super) fn configs_verified_by(
     key: &ClusterKey,
-    verifiers: impl FnOnce(Pin) -> (Arc<dyn ServerCertVerifier>, Arc<dyn ClientCertVerifier>),
+    verifiers: impl FnOnce(Pin) -> Verifiers,
 ) -> (Arc<QuicClientConfig>, Arc<QuicServerConfig>) {
     let (client, server) = sides(key, ALPN, verifiers);
     let client = QuicClientConfig::try_from(client).expect("QUIC's first cipher suite is there");
@@ -67,26 +74,37 @@ pub(super) fn configs_verified_by(
     (Arc::new(client), Arc::new(server))
 }
 
+/// What this side shows: as a client, and as a server.
+type Shown = (Arc<dyn ResolvesClientCert>, Arc<dyn ResolvesServerCert>);
+
+/// What this side shows, and how it checks the other one.
+fn proofs(key: &ClusterKey, verifiers: impl FnOnce(Pin) -> Verifiers) -> (Shown, Verifiers) {
+    if let Some(certificates) = &key.certificates {
+        let own = Arc::new(SingleCertAndKey::from(certificates.own.clone()));
+        return ((own.clone(), own), (certificates.clone(), certificates.verifier.clone()));
+    }
+    let (pair, public) = identity(key);
+    let own = Arc::new(CertifiedKey::new(vec![CertificateDer::from(public.to_vec())], pair));
+    let client = Arc::new(AlwaysResolvesClientRawPublicKeys::new(own.clone()));
+    let server = Arc::new(AlwaysResolvesServerRawPublicKeys::new(own));
+    let accepted = key.each().map(|key| identity(&key).1).collect();
+    ((client, server), verifiers(Pin { accepted, provider: Arc::new(crypto_provider()) }))
+}
+
 fn sides(
     key: &ClusterKey,
     alpn: &[u8],
-    verifiers: impl FnOnce(Pin) -> (Arc<dyn ServerCertVerifier>, Arc<dyn ClientCertVerifier>),
+    verifiers: impl FnOnce(Pin) -> Verifiers,
 ) -> (rustls::ClientConfig, rustls::ServerConfig) {
-    let (pair, public) = identity(key);
-    let identity = Arc::new(CertifiedKey::new(vec![CertificateDer::from(public.to_vec())], pair));
     let provider = Arc::new(crypto_provider());
-    let accepted = key.each().map(|key| self::identity(&key).1).collect();
-    let pin = Pin { accepted, provider: provider.clone() };
-    let (servers, clients) = verifiers(pin);
+    let ((as_client, as_server), (servers, clients)) = proofs(key, verifiers);
 
     let mut client = rustls::ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("the provider has TLS 1.3 suites")
         .dangerous()
         .with_custom_certificate_verifier(servers)
-        .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(
-            identity.clone(),
-        )));
+        .with_client_cert_resolver(as_client);
     client.alpn_protocols = vec![alpn.to_vec()];
     client.resumption = Resumption::disabled();
     client.enable_sni = false;
@@ -95,7 +113,7 @@ fn sides(
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("the provider has TLS 1.3 suites")
         .with_client_cert_verifier(clients)
-        .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(identity)));
+        .with_cert_resolver(as_server);
     server.alpn_protocols = vec![alpn.to_vec()];
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
@@ -114,7 +132,7 @@ fn identity(key: &ClusterKey) -> (Arc<dyn SigningKey>, SubjectPublicKeyInfoDer<'
 
 /// AES-128 comes first, because its smaller number of rounds matters on links that carry
 /// everything.
-fn crypto_provider() -> CryptoProvider {
+pub(super) fn crypto_provider() -> CryptoProvider {
     let mut provider = provider::default_provider();
     provider.cipher_suites = vec![
         provider::cipher_suite::TLS13_AES_128_GCM_SHA256,
@@ -126,6 +144,23 @@ fn crypto_provider() -> CryptoProvider {
 /// Whether a handshake ended because one side refused the other's key.
 pub(super) fn is_key_refusal(error: &quinn::ConnectionError) -> bool {
     alert(error) == Some(u8::from(REFUSAL))
+}
+
+/// Why a handshake ended, if that was because of a certificate of either side.
+pub(super) fn certificate_refusal(error: &quinn::ConnectionError) -> Option<&'static str> {
+    Some(match AlertDescription::from(alert(error)?) {
+        AlertDescription::UnknownCA | AlertDescription::DecryptError => {
+            "one side's certificate is not of an authority that the other side's cluster.key names"
+        }
+        AlertDescription::CertificateRevoked => "one side's certificate is revoked",
+        AlertDescription::CertificateExpired => {
+            "one side's certificate has expired, or a clock is wrong: run `store doctor` on both hosts"
+        }
+        AlertDescription::HandshakeFailure | AlertDescription::UnsupportedCertificate => {
+            "one side's cluster.key names certificates, and the other's has a shared key"
+        }
+        _ => return None,
+    })
 }
 
 /// The TLS alert that ended a handshake, sent by either side.

@@ -2,6 +2,7 @@
 //! so that it can die without a word.
 
 mod authentication;
+mod certificates;
 mod keys;
 mod links;
 mod paths;

@@ -90,6 +90,14 @@ fn key(home: &Home, nodes: &[Known]) -> Finding {
     }
     match ClusterKey::load(&path) {
         Err(error) => Finding::failed(ABOUT, error.to_string()),
+        Ok(key) if key.expires_soon() => Finding::problem(
+            ABOUT,
+            format!("the certificate that {} names expires within two weeks", path.display()),
+            "replace it: nodes read it again by themselves",
+        ),
+        Ok(key) if key.is_certificate() => {
+            Finding::ok(ABOUT, "this host's certificate is valid for more than two weeks")
+        }
         Ok(_) if mode.is_ok_and(|mode| mode & OTHERS != 0) => Finding::problem(
             ABOUT,
             format!("other users can read {}, and so take part in the cluster", path.display()),
