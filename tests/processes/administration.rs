@@ -12,6 +12,7 @@ use std::process::{Child, Command, Stdio};
 use rcgen::{CertificateParams, KeyPair};
 use support::cluster::{PATIENCE, TestCluster};
 use support::http::{self, Answer};
+use support::memcached::Connection;
 use support::ports::free_port;
 use support::{eventually, skipped, wait_for_log};
 
@@ -193,6 +194,34 @@ fn what_is_logged_can_be_changed() {
         // Acts are always logged.
         wait_for_log(&cluster.home().join(node), &["INFO audit: log error who=\"http\""]);
     }
+}
+
+#[test]
+fn verbosity_changes_what_is_logged_unless_the_user_is_limited() {
+    let mut cluster = TestCluster::empty(1);
+    fs::write(cluster.cwd().join("users"), "admin:secret\nteam:secret:team/\n").unwrap();
+    cluster.start_lb_with(&format!("--auth-file {}", cluster.cwd().join("users").display()));
+    let [mut admin, mut team] = ["admin secret", "team secret"].map(|login| {
+        let mut client = Connection::open(cluster.lb_client()).unwrap();
+        assert_eq!(client.set("login", login).unwrap(), "STORED");
+        client
+    });
+    assert_eq!(team.ask("verbosity 2\r\n").unwrap(), "OK");
+    assert_eq!(admin.ask("verbosity 1\r\n").unwrap(), "OK");
+    // The load balancer logs each link at this level.
+    let ports = format!("--cport {} --sport {}", free_port(), free_port());
+    cluster.start_server_with("srv-1", &ports);
+    for line in ["audit: verbosity 1 who=\"client\"", "DEBUG"] {
+        wait_for_log(&cluster.home().join("lb-1"), &[line]);
+    }
+    assert_eq!(admin.ask("verbosity 0\r\n").unwrap(), "OK");
+    wait_for_log(&cluster.home().join("lb-1"), &["audit: verbosity 0"]);
+    cluster.stop("srv-1");
+    cluster.start_server("srv-1");
+    cluster.stop_lb();
+    let log = log_of(&cluster, "lb-1");
+    let (_, later) = log.split_once("audit: verbosity 0").unwrap();
+    assert!(!log.contains("verbosity 2") && !later.contains("DEBUG"), "{log}");
 }
 
 #[test]

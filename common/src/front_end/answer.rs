@@ -14,7 +14,7 @@ pub const VERSION_REPLY: &str = "VERSION 1.6.45";
 pub fn answer_local(request: &Request, out: &mut BytesMut) -> bool {
     let reply = match request {
         Request::Version => Some(VERSION_REPLY),
-        Request::Verbosity { noreply } => (!noreply).then_some(OK),
+        Request::Verbosity { noreply, .. } => (!noreply).then_some(OK),
         Request::Answered { reply, silent, .. } => (!silent).then_some(*reply),
         Request::Quit => None,
         Request::Get { .. }

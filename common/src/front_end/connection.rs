@@ -22,6 +22,7 @@ use super::{FrontEndConfig, KEEP_BYTES, Service};
 use crate::ids::WriteIds;
 use crate::limits::{MAX_BATCH_BYTES, MAX_BATCH_REQUESTS};
 use crate::memcached::{Asked, BAD_SHUTDOWN, NO_SHUTDOWN, NOT_PERMITTED, Parsed, Parser, Request};
+use crate::{audit, log_levels};
 
 /// The pause before the answer to a wrong password. It keeps clients from trying many over one
 /// connection.
@@ -189,6 +190,15 @@ impl Connection {
         self.gate.pass(Request::answered(refusal, false))
     }
 
+    /// Handles a `verbosity` of a client that may do everything.
+    fn set_verbosity(&self, level: u8) {
+        if log_levels::set_verbosity(level)
+            && let Some(client) = self.link.client()
+        {
+            audit::note("client", client, &format!("verbosity {}", log_levels::verbosity()));
+        }
+    }
+
     /// Handles the login that the last request of the batch has tried.
     async fn note_login(&mut self, login: Login) {
         self.config.counters.logged_in(login == Login::Succeeded);
@@ -224,6 +234,10 @@ impl Connection {
         }
         let next = match &request {
             Request::Quit => Some(Next::Close),
+            Request::Verbosity { level: Some(level), .. } if self.gate.allows_all() => {
+                self.set_verbosity(*level);
+                None
+            }
             Request::Answered { close, .. } => close.then_some(Next::CloseOnError),
             Request::List(_) | Request::Get { .. } | Request::Write { .. } if request.is_long() => {
                 Some(Next::Parse)

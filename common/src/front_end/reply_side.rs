@@ -1,6 +1,7 @@
 //! The meeting point of a connection and its batch.
 
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
@@ -79,6 +80,11 @@ impl ReplySide {
         ReplySide { socket, tls, counters, slot: Mutex::default() }
     }
 
+    /// The address of the client, unless it has left.
+    pub(super) fn client(&self) -> Option<SocketAddr> {
+        self.socket.peer_addr().ok()
+    }
+
     /// Tells a TLS client that the connection ends on purpose. If its socket is full, it only sees
     /// the end.
     pub(super) fn say_goodbye(&self) {
@@ -129,7 +135,7 @@ impl ReplySide {
                 Turn::Done => {
                     let took = since.elapsed();
                     if self.counters.slow().is_slow(took) {
-                        self.counters.slow().reader(self.socket.peer_addr().ok(), bytes, took);
+                        self.counters.slow().reader(self.client(), bytes, took);
                     }
                     return Ok(());
                 }
@@ -197,7 +203,7 @@ impl ReplySide {
     }
 
     fn log_slow(&self, finished: &Finished, took: Duration) {
-        let client = Sender::Client(self.socket.peer_addr().ok());
+        let client = Sender::Client(self.client());
         self.counters.slow().batch(client, &finished.requests, &finished.waits, took);
     }
 

@@ -148,10 +148,10 @@ impl Stats<'_> {
         put_stat(out, "item_size_max", self.connections.max_value_bytes());
         put_stat(out, "idle_timeout", self.connections.idle_timeout_s());
         put_stat(out, "evictions", if self.evicts { "on" } else { "off" });
+        put_stat(out, "verbosity", u64::from(crate::log_levels::verbosity()));
         let yes_or_no = |is| if is { "yes" } else { "no" };
         let needs_login = yes_or_no(self.connections.needs_login());
         for (name, value) in [
-            ("verbosity", "0"),
             ("shutdown_command", yes_or_no(self.connections.allows_shutdown())),
             ("num_threads", "1"),
             ("stat_key_prefix", ":"),

@@ -326,7 +326,9 @@ fn parsed(command: Command, max_value_bytes: usize, header: &Header, mut frame: 
             return Parsed::Request(Request::Get { keys: Keys::One(key), form: Form::Typed });
         }
         Command::Quit => return Parsed::Request(Request::Quit),
-        Command::Noop => return Parsed::Request(Request::Verbosity { noreply: false }),
+        Command::Noop => {
+            return Parsed::Request(Request::Verbosity { level: None, noreply: false });
+        }
         Command::Version => return Parsed::Request(Request::Version),
         Command::Stat => return Parsed::Request(Request::Stats { what: key }),
         Command::Mechanisms => return Parsed::Login(Credentials::Ask),

@@ -43,8 +43,10 @@ pub enum Request {
         /// The words after `stats`; may be empty.
         what: Bytes,
     },
-    /// `verbosity N`: accepted, without effect.
+    /// `verbosity N`, and the binary protocol's `Noop`.
     Verbosity {
+        /// How much the node that the client has asked should log. It is not forwarded.
+        level: Option<u8>,
         /// Whether the client wants no reply.
         noreply: bool,
     },
@@ -255,7 +257,7 @@ impl Request {
     pub fn noreply(&self) -> bool {
         match self {
             Request::Write { confirm, .. } => *confirm == Confirm::Nothing,
-            Request::Verbosity { noreply } => *noreply,
+            Request::Verbosity { noreply, .. } => *noreply,
             Request::Answered { silent, .. } => *silent,
             Request::Get { .. }
             | Request::MetaGet { .. }

@@ -251,7 +251,7 @@ impl Decoder<'_> {
             }
             VERSION => Request::Version,
             STATS => Request::Stats { what: self.value()? },
-            VERBOSITY => Request::Verbosity { noreply },
+            VERBOSITY => Request::Verbosity { level: None, noreply },
             GET_SERVERS => Request::Discover { elasticache: false },
             CONFIG_GET_CLUSTER => Request::Discover { elasticache: true },
             QUIT => Request::Quit,

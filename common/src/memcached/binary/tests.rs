@@ -165,7 +165,10 @@ fn what_makes_no_sense_is_refused_and_shifts_nothing() {
         for size in [1, 25, usize::MAX] {
             let (requests, asked, broken) = parse(&[&input[..], &noop].concat(), size);
             assert!(!broken && asked.len() == 2, "{expected:?}");
-            assert_eq!(requests, [expected.clone(), Request::Verbosity { noreply: false }]);
+            assert_eq!(
+                requests,
+                [expected.clone(), Request::Verbosity { level: None, noreply: false }]
+            );
         }
     }
     // The lengths contradict each other, so the next frame cannot be found.

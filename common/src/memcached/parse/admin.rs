@@ -19,10 +19,10 @@ impl Rest<'_> {
             return self.refuse(ERROR, false);
         }
         let noreply = arguments.noreply;
-        if unsigned(&self.line()[arguments.word(0)]).is_none() {
+        let Some(level) = unsigned(&self.line()[arguments.word(0)]) else {
             return self.refuse(BAD_FORMAT, noreply);
-        }
-        self.done(Request::Verbosity { noreply })
+        };
+        self.done(Request::Verbosity { level: Some(level.try_into().unwrap_or(u8::MAX)), noreply })
     }
 
     /// `stats [what]`

@@ -48,7 +48,7 @@ fn request() -> impl Strategy<Value = Request> {
         1 => Just(Request::Version),
         1 => Just(Request::Quit),
         1 => value.prop_map(|what| Request::Stats { what }),
-        1 => any::<bool>().prop_map(|noreply| Request::Verbosity { noreply }),
+        1 => any::<bool>().prop_map(|noreply| Request::Verbosity { level: None, noreply }),
         1 => any::<bool>().prop_map(|elasticache| Request::Discover { elasticache }),
         1 => (prop::sample::select(ANSWERS), any::<bool>(), any::<bool>())
             .prop_map(|(reply, silent, close)| Request::Answered { reply, silent, close }),

@@ -1,7 +1,7 @@
 //! Structured logging to standard error, which is `server.log` for a background process.
 //!
 //! `STORE_LOG` chooses what is logged: a level, or a level for each crate. An administrator can change
-//! it at the HTTP port. The audit log is always written.
+//! it at the HTTP port, a client by `verbosity`. The audit log is always written.
 
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -26,12 +26,10 @@ const VARIABLE: &str = "STORE_LOG";
 /// `STORE_LOG` or the address of a collector says something that cannot be understood.
 pub(crate) fn start(name: &str, format: LogFormat, file: Option<PathBuf>) -> Result<(), String> {
     let asked = std::env::var(VARIABLE).ok().filter(|asked| !asked.is_empty());
-    let filter = match &asked {
-        Some(asked) => filter(asked).map_err(|why| format!("{VARIABLE}={why}"))?,
-        None => EnvFilter::new("info"),
-    };
+    let levels = asked.unwrap_or_else(|| "info".to_owned());
+    let filter = filter(&levels).map_err(|why| format!("{VARIABLE}={why}"))?;
     let filter = filter.add_directive(audited());
-    let spans = spans::start(name)?;
+    let spans = spans(name)?;
     let lines = LINES.get_or_init(|| LogLines::start(file, format));
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -44,13 +42,17 @@ pub(crate) fn start(name: &str, format: LogFormat, file: Option<PathBuf>) -> Res
             let is_terminal = std::io::stderr().is_terminal();
             let subscriber = subscriber.with_ansi(is_terminal).with_filter_reloading();
             let handle = subscriber.reload_handle();
-            log_levels::on_change(move |asked| change(asked, |filter| handle.reload(filter)));
+            log_levels::on_change(&levels, move |asked| {
+                change(asked, |filter| handle.reload(filter))
+            });
             subscriber.finish().with(spans).init();
         }
         LogFormat::Json => {
             let subscriber = subscriber.json().with_filter_reloading();
             let handle = subscriber.reload_handle();
-            log_levels::on_change(move |asked| change(asked, |filter| handle.reload(filter)));
+            log_levels::on_change(&levels, move |asked| {
+                change(asked, |filter| handle.reload(filter))
+            });
             subscriber.finish().with(spans).init();
         }
     }
