@@ -23,7 +23,7 @@ ADDRESSES = (
 
 def build():
     """The program as the tests build it, so that nothing is built twice."""
-    command = "cargo test -q --workspace --locked --features s3 --no-run --test tidy".split()
+    command = "cargo test -q --workspace --locked --features s3,otlp --no-run --test tidy".split()
     subprocess.run(command, cwd=ROOT, check=True)
     return ROOT / "target" / "debug" / "store"
 

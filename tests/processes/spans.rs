@@ -49,6 +49,11 @@ fn a_request_that_passes_three_nodes_is_one_trace() {
     let (url, sent) = collector();
     let prefix = vec!["env".to_owned(), format!("OTEL_EXPORTER_OTLP_ENDPOINT={url}")];
     let wired = Wired::start_as(prefix, "--log-slow 1ns");
+    if !cfg!(feature = "otlp") {
+        let log = std::fs::read_to_string(wired.cluster.home().join("lb-1/server.log")).unwrap();
+        assert!(log.contains("--features otlp"), "{log}");
+        return support::skipped("traces", "this build sends none", "Add `--features otlp`");
+    }
     let leader = wired.cut_leader();
     let relay = wired.lb_stat("relay");
     let mut client = Connection::open(wired.cluster.lb_client()).unwrap();

@@ -14,10 +14,12 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use super::log_lines::{LINES, LogFormat, LogLines, append_to, complain};
-use super::spans;
 
 /// Chooses what is logged.
 const VARIABLE: &str = "STORE_LOG";
+
+/// Names a collector of traces, as for other programs that know OpenTelemetry.
+const COLLECTOR: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 
 /// Starts logging for the node `name`. `file` is where standard error goes, if this process is to look
 /// after it.
@@ -57,6 +59,27 @@ pub(crate) fn start(name: &str, format: LogFormat, file: Option<PathBuf>) -> Res
         }
     }
     Ok(())
+}
+
+/// The address of the collector, if there is one.
+fn collector() -> Option<String> {
+    std::env::var(COLLECTOR).ok().filter(|url| !url.is_empty())
+}
+
+/// Sends spans of the node `name`, if there is a collector.
+#[cfg(feature = "otlp")]
+fn spans(name: &str) -> Result<Option<super::spans::Spans>, String> {
+    let Some(url) = collector() else { return Ok(None) };
+    super::spans::start(&url, name).map_err(|why| format!("{COLLECTOR}={url} {why}"))
+}
+
+/// The variable may be meant for other programs, so it is no error.
+#[cfg(not(feature = "otlp"))]
+fn spans(_: &str) -> Result<Option<tracing_subscriber::layer::Identity>, String> {
+    if collector().is_some() {
+        complain(&format!("store: {COLLECTOR} has no effect: build with `--features otlp`"));
+    }
+    Ok(None)
 }
 
 /// Notes in the log file of a stopped node what an administrator has done to it.

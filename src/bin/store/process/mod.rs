@@ -13,6 +13,7 @@ pub(crate) mod logging;
 pub(crate) mod open_files;
 pub(crate) mod restart;
 pub(crate) mod signals;
+#[cfg(feature = "otlp")]
 mod spans;
 
 use nix::sys::signal::{SigSet, SigmaskHow};

@@ -22,9 +22,6 @@ use ureq::tls::{RootCerts, TlsConfig};
 
 use super::spawn_aside;
 
-/// Names the collector, as for other programs that know OpenTelemetry.
-const VARIABLE: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
-
 /// Spans that wait to be sent. The log has at most ten in a second.
 const MAX_WAITING: usize = 256;
 
@@ -34,18 +31,13 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
 /// Takes spans out of what is logged.
 pub(crate) struct Spans(SyncSender<Value>);
 
-/// Starts sending spans, if there is a collector. `name` is that of this node.
+/// Starts sending spans to the collector at `url`. `name` is that of this node.
 ///
 /// # Errors
 /// The address of the collector is not understood.
-pub(crate) fn start(name: &str) -> Result<Option<Spans>, String> {
-    let Some(url) = std::env::var(VARIABLE).ok().filter(|url| !url.is_empty()) else {
-        return Ok(None);
-    };
+pub(crate) fn start(url: &str, name: &str) -> Result<Option<Spans>, String> {
     if !["http://", "https://"].iter().any(|scheme| url.starts_with(scheme)) {
-        return Err(format!(
-            "{VARIABLE}={url} is not understood: write it like http://127.0.0.1:4318"
-        ));
+        return Err("is not understood: write it like http://127.0.0.1:4318".to_owned());
     }
     let url = format!("{}/v1/traces", url.trim_end_matches('/'));
     let name = name.to_owned();
