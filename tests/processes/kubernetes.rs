@@ -1,6 +1,6 @@
 //! The manifests of `packaging/kubernetes`, played without a cluster, and the commands of
-//! `docs/kubernetes.md`. Load balancers and servers are replaced, their number changes, and a volume
-//! is lost, while clients write without an error. Needs root, `ip` and `nft`.
+//! `docs/kubernetes.md`. Load balancers and servers are replaced, their number changes, names lead
+//! to other addresses, and a volume is lost, while clients write without an error. Needs root, `ip` and `nft`.
 
 use crate::support;
 
@@ -96,6 +96,14 @@ fn the_pods_are_replaced_scaled_and_lose_a_volume_while_clients_write() {
         cluster.wait_until_ready();
         wait_for_voters(&cluster, 3);
     }
+    // Once more, and their names lead to other addresses. The servers have to look them up again.
+    for lb in ["store-lb-1", "store-lb-0"] {
+        cluster.stop(lb);
+        cluster.recreate_service(&format!("{lb}-servers"));
+        cluster.start(LBS, lb);
+        cluster.wait_until_ready();
+        wait_for_voters(&cluster, 3);
+    }
     // Each server in turn.
     for number in 0..3 {
         cluster.replace(&format!("{SERVERS}-{number}"));
@@ -127,7 +135,7 @@ fn the_pods_are_replaced_scaled_and_lose_a_volume_while_clients_write() {
     pulse.wait_for(10);
     let beats = pulse.finish();
     assert_eq!(beats.errors, Vec::<String>::new());
-    assert!(beats.broken <= 2, "a replaced load balancer breaks a connection, and nothing else");
+    assert!(beats.broken <= 4, "a replaced load balancer breaks a connection, and nothing else");
 
     let made = fs::read_dir(cluster.folder("store-0").join("store-data")).unwrap();
     let made: Vec<_> = made.map(|entry| entry.unwrap().file_name()).collect();

@@ -44,6 +44,8 @@ pub(crate) struct Kubernetes {
     manifests: Vec<Yaml>,
     /// How many pods have had an address.
     addresses: u8,
+    /// The services that were created again.
+    moved: Vec<String>,
     /// Pods whose volumes are deleted when they end.
     loses_volume: Vec<String>,
 }
@@ -82,15 +84,46 @@ impl Kubernetes {
         // As `kubectl create secret` makes it.
         fs::create_dir(dir.path().join("store-key")).unwrap();
         fs::write(dir.path().join("store-key/cluster.key"), "c0".repeat(32)).unwrap();
-        let names: String = services(&manifests)
-            .map(|(ip, service)| format!("{ip} {}\n", text(&service["metadata"]["name"])))
-            .collect();
         let file = dir.path().join("hosts");
-        fs::write(&file, format!("127.0.0.1 localhost\n{names}")).unwrap();
+        fs::write(&file, "").unwrap();
         let hosts = Namespace::hold("-m", "mount --bind \"$0\" /etc/hosts", &file)?;
-        let (pods, loses_volume) = (BTreeMap::new(), Vec::new());
+        let (pods, addresses, moved, loses_volume) = Default::default();
         let _network = network;
-        Ok(Kubernetes { pods, hosts, _network, dir, manifests, addresses: 0, loses_volume })
+        let cluster =
+            Kubernetes { pods, hosts, _network, dir, manifests, addresses, moved, loses_volume };
+        cluster.publish_names();
+        Ok(cluster)
+    }
+
+    /// Lets the names of the services lead to their addresses.
+    fn publish_names(&self) {
+        let line =
+            |(ip, service): (_, &Yaml)| format!("{ip} {}\n", text(&service["metadata"]["name"]));
+        let names: String = self.services().map(line).collect();
+        fs::write(self.dir.path().join("hosts"), format!("127.0.0.1 localhost\n{names}")).unwrap();
+    }
+
+    /// Deletes a service and creates it again. Its name then leads to another address, and nothing
+    /// answers at the old one.
+    pub(crate) fn recreate_service(&mut self, name: &str) {
+        let before = self.services().map(|(ip, _)| ip).collect::<Vec<_>>();
+        self.moved.push(name.to_owned());
+        assert!(self.services().any(|(ip, _)| !before.contains(&ip)), "there is no service {name}");
+        self.publish_names();
+        self.route();
+    }
+
+    /// The services with an address, and that address.
+    fn services(&self) -> impl Iterator<Item = (String, &Yaml)> {
+        let has_address = |manifest: &&Yaml| {
+            manifest["kind"].as_str() == Some("Service")
+                && manifest["spec"]["clusterIP"].as_str() != Some("None")
+        };
+        (1..).zip(self.manifests.iter().filter(has_address)).map(|(number, service)| {
+            let moves =
+                self.moved.iter().filter(|name| *name == text(&service["metadata"]["name"]));
+            (format!("{SERVICES}{}", number + 10 * moves.count()), service)
+        })
     }
 
     /// The `spec` of a `StatefulSet`.
@@ -248,7 +281,7 @@ impl Kubernetes {
 
     /// Where a service serves clients.
     pub(crate) fn service(&self, name: &str) -> SocketAddr {
-        let mut services = services(&self.manifests);
+        let mut services = self.services();
         let (ip, service) =
             services.find(|(_, service)| text(&service["metadata"]["name"]) == name).unwrap();
         let mut ports = list(&service["spec"]["ports"]);
@@ -292,7 +325,7 @@ impl Kubernetes {
             add chain ip services led { type nat hook output priority -100; }
             flush table ip services\n"
             .to_owned();
-        for (ip, service) in services(&self.manifests) {
+        for (ip, service) in self.services() {
             let spec = &service["spec"];
             let takes_all = spec["publishNotReadyAddresses"].as_bool() == Some(true);
             let mut pods = self.selected(&spec["selector"]);
@@ -362,13 +395,4 @@ impl Kubernetes {
     pub(crate) fn folder(&self, pod: &str) -> PathBuf {
         self.dir.path().join(pod)
     }
-}
-
-/// The services with an address, and that address.
-fn services(manifests: &[Yaml]) -> impl Iterator<Item = (String, &Yaml)> {
-    let services = manifests.iter().filter(|manifest| manifest["kind"].as_str() == Some("Service"));
-    let has_address = |service: &&Yaml| service["spec"]["clusterIP"].as_str() != Some("None");
-    (1..)
-        .zip(services.filter(has_address))
-        .map(|(number, service)| (format!("{SERVICES}{number}"), service))
 }
