@@ -1,4 +1,4 @@
-//! The pause that a client sees when the leader is killed, stops or hands over: through a load
+//! The pause that a client sees when the leader is killed, falls silent, stops or hands over: through a load
 //! balancer, at the servers, and in a fixed cluster. With election timeouts of minutes, the end of
 //! the leader's process is still noticed, and a process that only stands still keeps leading.
 //!
@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use support::cluster::{PATIENCE, TestCluster};
+use support::load::Load;
 use support::memcached::Connection;
 use support::process::signal;
 use support::pulse::{Beats, Pulse};
@@ -60,8 +61,13 @@ fn addresses(cluster: &TestCluster, first: &str) -> Vec<SocketAddr> {
 
 /// Kills the leader while a client writes there, or through the load balancer.
 fn kill(cluster: &mut TestCluster, through_lb: bool) -> Beats {
-    let leader = cluster.wait_for_servers(3);
+    cluster.wait_for_servers(3);
     cluster.wait_until_level();
+    kill_now(cluster, through_lb)
+}
+
+fn kill_now(cluster: &mut TestCluster, through_lb: bool) -> Beats {
+    let leader = cluster.wait_for_leader(PATIENCE);
     let addresses = match through_lb {
         true => vec![cluster.lb_client()],
         false => addresses(cluster, &leader),
@@ -81,6 +87,38 @@ fn killed_with_a_load_balancer() {
     let mut cluster = TestCluster::start(3);
     measure("kill -9, clients at the servers", || kill(&mut cluster, false));
     let trials = measure("kill -9, through the load balancer", || kill(&mut cluster, true));
+    no_errors(&trials);
+}
+
+/// A process that stands still is as silent as a machine whose link is cut.
+#[test]
+fn silent_with_a_load_balancer() {
+    let mut cluster = TestCluster::start(3);
+    let trials = measure("silence, through the load balancer", || {
+        let leader = cluster.wait_for_servers(3);
+        let pulse = Pulse::start(vec![cluster.lb_client()]);
+        pulse.wait_for(AROUND);
+        signal(cluster.server(&leader).pid(), Signal::SIGSTOP);
+        pulse.wait_for(AROUND);
+        let beats = pulse.finish();
+        cluster.kill9(&leader);
+        cluster.start_server(&leader);
+        beats
+    });
+    no_errors(&trials);
+}
+
+/// Under load, one follower lags, and cannot be elected.
+#[test]
+fn killed_under_load() {
+    let mut cluster = TestCluster::start(3);
+    let trials = measure("kill -9 under load, through the load balancer", || {
+        cluster.wait_for_servers(3);
+        let load = Load::at(cluster.lb_client(), 2, "load");
+        let beats = kill_now(&mut cluster, true);
+        load.finish();
+        beats
+    });
     no_errors(&trials);
 }
 

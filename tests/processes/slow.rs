@@ -11,20 +11,19 @@ use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use support::bound;
 use support::cluster::{PATIENCE, TestCluster};
 use support::errors::{Call, Errors, Fault};
-use support::eventually;
-use support::load::Load;
 use support::memcached::Connection;
 use support::ports::free_port;
 use support::process::signal;
-use support::pulse::{AROUND, Pulse};
+use support::pulse::Pulse;
 use support::trio::{SERVERS, Trio};
+use support::{eventually, onset};
 
 /// The message in a leader's log.
 const HANDED_OVER: &str = "handed over: this server is slow";
@@ -146,40 +145,39 @@ fn slow_disk(sync_ms: i32) {
 
 /// Prints what a client of a healthy server waits when another one becomes slow.
 fn measure() {
-    println!("| slow | its trouble | {AROUND}");
-    for (role, servers) in [("leader", 3), ("leader", 5), ("follower", 3), ("follower", 5)] {
+    println!("| slow | its trouble | {}", onset::COLUMNS);
+    for (role, servers) in [("leader", 3), ("follower", 3), ("leader", 5), ("follower", 5)] {
         for (trouble, pause) in [
             ("a sync takes 200 ms", None),
             ("it stands still for 450 of 500 ms", Some(PAUSES[0])),
             ("it stands still for 90 of 100 ms", Some(PAUSES[1])),
         ] {
-            let errors = Errors::new();
-            let mut cluster = TestCluster::empty(servers);
-            cluster.start_lb();
-            for number in 1..=servers {
-                let ports = format!("--cport {} --sport {}", free_port(), free_port());
-                cluster.start_server_as(&errors.prefix(), &format!("srv-{number}"), &ports);
-            }
-            let leader = cluster.wait_for_servers(servers);
-            let mut names = cluster.running();
-            names.sort_by_key(|name| *name != leader);
-            let slow = &names[usize::from(role == "follower")];
-            let healthy = cluster.client_address(&names[2]);
-            let pulse = Pulse::start(vec![healthy]);
-            let load = Load::at(healthy, 4, "load");
-            thread::sleep(Duration::from_secs(5));
-            let onset = Instant::now();
-            let starved = pause.map(|pause| Starved::new(cluster.server(slow).pid(), pause));
-            if starved.is_none() {
-                let path = format!("/{slow}/");
-                let calls = &[Call::Sync];
-                errors.fail(&Fault { calls, errno: -200, times: None, path: &path });
-            }
-            thread::sleep(Duration::from_secs(8));
-            load.finish();
-            println!("| {role} of {servers} | {trouble} | {}", pulse.finish().around(onset));
+            let trial = || trial(servers, role == "follower", pause);
+            onset::row(&format!("{role} of {servers}"), trouble, trial);
         }
     }
+}
+
+/// One server stands still for this `pause` again and again, or else its syncs are slow.
+fn trial(servers: usize, is_follower: bool, pause: Option<Duration>) -> onset::Figures {
+    let errors = Errors::new();
+    let mut cluster = TestCluster::empty(servers);
+    cluster.start_lb();
+    for number in 1..=servers {
+        let ports = format!("--cport {} --sport {}", free_port(), free_port());
+        cluster.start_server_as(&errors.prefix(), &format!("srv-{number}"), &ports);
+    }
+    let leader = cluster.wait_for_servers(servers);
+    let mut names = cluster.running();
+    names.sort_by_key(|name| *name != leader);
+    let slow = &names[usize::from(is_follower)];
+    onset::around(cluster.client_address(&names[2]), || {
+        if pause.is_none() {
+            let path = format!("/{slow}/");
+            errors.fail(&Fault { calls: &[Call::Sync], errno: -200, times: None, path: &path });
+        }
+        pause.map(|pause| Starved::new(cluster.server(slow).pid(), pause))
+    })
 }
 
 /// The servers that do not lead stand still for a while, and a client for as long.

@@ -22,6 +22,7 @@ pub(crate) mod members;
 pub(crate) mod memcached;
 pub(crate) mod namespace;
 pub(crate) mod network;
+pub(crate) mod onset;
 pub(crate) mod places;
 pub(crate) mod ports;
 pub(crate) mod preload;

@@ -11,9 +11,6 @@ use std::time::{Duration, Instant};
 use super::eventually;
 use super::memcached::Connection;
 
-/// The columns of [`Beats::around`]: 99th percentiles in ms.
-pub(crate) const AROUND: &str = "before | 1st second | 2nd second | later |";
-
 /// From one write to the next.
 const INTERVAL: Duration = Duration::from_millis(10);
 
@@ -56,21 +53,6 @@ impl Beats {
         let mut times: Vec<_> = writes.map(|(_, took)| *took).collect();
         times.sort_unstable();
         times.get(times.len() * 99 / 100).copied().unwrap_or_default()
-    }
-
-    /// The cells of [`AROUND`] for a server that became slow at `onset`, at least 8 s before the end.
-    pub(crate) fn around(&self, onset: Instant) -> String {
-        const SECOND: Duration = Duration::from_secs(1);
-        let p99 = |from: Instant, seconds: u32| {
-            self.slowest_hundredth(from, from + seconds * SECOND).as_secs_f64() * 1000.0
-        };
-        format!(
-            "{:.0} | {:.0} | {:.0} | {:.0} |",
-            p99(onset - 4 * SECOND, 4),
-            p99(onset, 1),
-            p99(onset + SECOND, 1),
-            p99(onset + 2 * SECOND, 6),
-        )
     }
 }
 

@@ -16,52 +16,55 @@ use super::ports::free_port;
 use super::process::{Process, STORE, run};
 use super::small_disk::SmallDisk;
 
-/// How many they are.
+/// How many they usually are.
 pub(crate) const SERVERS: usize = 3;
+
+/// The usual cluster.
+pub(crate) type Trio = Fixed<SERVERS>;
 
 /// The servers; gone when it is dropped, with their files.
 #[derive(Debug)]
-pub(crate) struct Trio {
+pub(crate) struct Fixed<const N: usize> {
     // Dropped in this order: processes end before their folder goes.
-    servers: [Option<Process>; SERVERS],
-    clients: [SocketAddr; SERVERS],
+    servers: [Option<Process>; N],
+    clients: [SocketAddr; N],
     /// The words before the command of each server.
-    prefixes: [Vec<String>; SERVERS],
+    prefixes: [Vec<String>; N],
     disk: Option<SmallDisk>,
     errors: Option<Errors>,
     dir: TempDir,
     _places: Places,
 }
 
-impl Trio {
+impl<const N: usize> Fixed<N> {
     /// Starts all of them and waits for a leader.
-    pub(crate) fn start() -> Trio {
+    pub(crate) fn start() -> Self {
         Self::start_on(TempDir::new().unwrap(), None, None)
     }
 
     /// All of them on one small disk; `None` where there can be none.
-    pub(crate) fn start_on_small_disk(mebibytes: u32) -> Option<Trio> {
+    pub(crate) fn start_on_small_disk(mebibytes: u32) -> Option<Self> {
         let dir = TempDir::new().unwrap();
         let disk = SmallDisk::mount(&dir.path().join("disk"), mebibytes)?;
         Some(Self::start_on(dir, Some(disk), None))
     }
 
     /// All of them under a library that makes calls of the file system fail.
-    pub(crate) fn start_with_errors() -> Trio {
+    pub(crate) fn start_with_errors() -> Self {
         Self::start_on(TempDir::new().unwrap(), None, Some(Errors::new()))
     }
 
-    fn start_on(dir: TempDir, disk: Option<SmallDisk>, errors: Option<Errors>) -> Trio {
+    fn start_on(dir: TempDir, disk: Option<SmallDisk>, errors: Option<Errors>) -> Self {
         let mut prefix = disk.as_ref().map_or(&[][..], SmallDisk::prefix).to_vec();
         prefix.extend(errors.iter().flat_map(Errors::prefix));
         let local = || SocketAddr::from(([127, 0, 0, 1], free_port()));
-        let sites = [0; SERVERS].map(|_| (prefix.clone(), local(), local()));
+        let sites = [0; N].map(|_| (prefix.clone(), local(), local()));
         Self::start_at(sites, dir, disk, errors)
     }
 
     /// Each in its place of a network; `peers` are the addresses at which they are for
     /// each other.
-    pub(crate) fn start_in(network: &Network, peers: [Ipv4Addr; SERVERS]) -> Trio {
+    pub(crate) fn start_in(network: &Network, peers: [Ipv4Addr; N]) -> Self {
         let site = |number: usize| {
             let Place { ip, prefix } = network.places()[number].clone();
             let peer = SocketAddr::from((peers[number], free_port()));
@@ -72,15 +75,15 @@ impl Trio {
 
     /// `sites`: what stands before their commands, addresses for clients and peers.
     fn start_at(
-        sites: [(Vec<String>, SocketAddr, SocketAddr); SERVERS],
+        sites: [(Vec<String>, SocketAddr, SocketAddr); N],
         dir: TempDir,
         disk: Option<SmallDisk>,
         errors: Option<Errors>,
-    ) -> Trio {
+    ) -> Self {
         let peers = sites.each_ref().map(|(_, _, peer)| *peer);
-        let mut trio = Trio {
+        let mut fixed = Self {
             _places: alone(),
-            servers: [const { None }; SERVERS],
+            servers: [const { None }; N],
             clients: sites.each_ref().map(|(_, client, _)| *client),
             prefixes: sites.map(|(prefix, _, _)| prefix),
             disk,
@@ -91,19 +94,19 @@ impl Trio {
             let peer = peers[number];
             format!(r#"{{"mypid": {}, "url": "{peer}", "client": "{client}"}}"#, number + 1)
         };
-        let members: Vec<_> = trio.clients.iter().enumerate().map(member).collect();
+        let members: Vec<_> = fixed.clients.iter().enumerate().map(member).collect();
         let config =
-            format!(r#"{{"object": {{"total": {SERVERS}, "Servers": [{}]}}}}"#, members.join(","));
-        std::fs::write(trio.dir.path().join("config.json"), config).unwrap();
-        for number in 0..SERVERS {
-            trio.start_server(number);
+            format!(r#"{{"object": {{"total": {N}, "Servers": [{}]}}}}"#, members.join(","));
+        std::fs::write(fixed.dir.path().join("config.json"), config).unwrap();
+        for number in 0..N {
+            fixed.start_server(number);
         }
-        trio.wait_for_service();
-        trio
+        fixed.wait_for_service();
+        fixed
     }
 
     /// Where clients reach them.
-    pub(crate) fn addresses(&self) -> [SocketAddr; SERVERS] {
+    pub(crate) fn addresses(&self) -> [SocketAddr; N] {
         self.clients
     }
 
@@ -181,7 +184,7 @@ impl Trio {
 
     /// Waits until each of them stores something.
     pub(crate) fn wait_for_service(&mut self) {
-        for number in 0..SERVERS {
+        for number in 0..N {
             let address = self.clients[number];
             eventually("a server stores", PATIENCE, || {
                 let mut connection = Connection::open(address).map_err(|e| e.to_string())?;
@@ -232,7 +235,7 @@ impl Trio {
             run(words[0], self.dir.path(), &words[1..]).expect(0).out
         };
         let first = print(0);
-        for number in 1..SERVERS {
+        for number in 1..N {
             assert_eq!(print(number), first, "the keystores of srv-1 and srv-{}", number + 1);
         }
         first
