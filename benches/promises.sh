@@ -11,6 +11,7 @@
 #   prefix     latencies while all items are deleted by their prefix
 #   tls        throughput with and without TLS
 #   migrate    items that `store migrate` copies from a memcached
+#   large      sets of 1 MiB, beside three files that are written and synced at once
 #
 # Without a FIGURE, it measures them all.
 set -euo pipefail
@@ -18,7 +19,7 @@ set -euo pipefail
 items=1000000 rounds=3 dir='' cport=5002 sport=5001 figures=()
 source "$(dirname "${BASH_SOURCE[0]}")/systems.sh"
 
-read_options "protocols memory expiry prefix tls migrate" "$@"
+read_options "protocols memory expiry prefix tls migrate large" "$@"
 need memcached "install it with: apt-get install memcached"
 need "$store" "build it with: cargo build --release"
 begin "$dir"
@@ -151,6 +152,22 @@ measure_migrate() {
         fail "\`store migrate\` failed: $(tail -3 "$work/migrate.log")"
     took_ms=$(($(date +%s%3N) - begun))
     printf '%s items in %s ms: %s per minute\n' "$items" $took_ms $((items * 60000 / took_ms))
+}
+
+measure_large() {
+    local round begun file
+    start_store large
+    printf '| round | store, MiB per s | each of three files, MiB per s |\n| ---: | ---: | ---: |\n'
+    for ((round = 1; round <= rounds; round++)); do
+        "$client" bench --lb "127.0.0.1:$cport" -c 8 -d 1048576 --keys 16 --duration 4s --keep --json >"$work/large.json"
+        begun=$(date +%s%3N)
+        for file in 1 2 3; do
+            dd if=/dev/zero of="$work/file-$file" bs=4M count=64 oflag=dsync status=none &
+        done
+        wait
+        printf '| %s | %.0f | %s |\n' "$round" "$(field "$work/large.json" ops_per_s)" $((256000 / ($(date +%s%3N) - begun)))
+        rm "$work"/file-*
+    done
 }
 
 printf '%s items, %s cores, load %s\n' "$items" "$(nproc)" "$(cut -d' ' -f1 /proc/loadavg)"

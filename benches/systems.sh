@@ -83,7 +83,7 @@ start_memcached() {
     is_free $memcached_port
     local user=()
     ((EUID == 0)) && user=(-u nobody)
-    memcached "${user[@]}" -l 127.0.0.1 -p $memcached_port -U 0 -m 4096 -c 4096 >"$work/memcached.log" 2>&1 &
+    memcached "${user[@]}" -l 127.0.0.1 -p $memcached_port -U 0 -m 4096 -c 16384 -I 2m >"$work/memcached.log" 2>&1 &
     pids+=($!)
     wait_for "$work/memcached.log" "$client" --server 127.0.0.1:$memcached_port --timeout 1s version
 }
@@ -93,7 +93,7 @@ start_memcached() {
 start_store() {
     is_free "$cport"
     store_runs=$work/store-$1
-    local options=(--servers "${servers:-3}" --dir "$store_runs" --cport "$cport" --sport "$sport" "${@:2}")
+    local options=(--servers "${servers:-3}" --dir "$store_runs" --cport "$cport" --sport "$sport" -c 16384 "${@:2}")
     "$store" up "${options[@]}" >"$work/up.log" 2>&1 ||
         fail "\`$store up ${options[*]}\` failed:
 $(tail -5 "$work/up.log")"
