@@ -101,6 +101,9 @@
 //! checksum of the same bytes always differs. That is also why a free segment needs no zeros. When
 //! a torn tail is cut, it is overwritten with zeros before anything is appended.
 //!
+//! **Zeros behind the records.** A write that reaches a new page of 4 KiB fills it up with zeros.
+//! Otherwise the system would first read the page from the disk, unless its cache still had it.
+//!
 //! **Writing again.** A write that finds no room may leave a part of its batch behind. The next
 //! write begins at the same place. Until then, that part is a torn tail, and nothing in it was
 //! promised:

@@ -22,8 +22,11 @@ use crate::files::File;
 /// The limit that follows from 32-bit offsets.
 pub(super) const MAX_SEGMENT_BYTES: usize = 1 << 31;
 
-/// If a large batch made the buffer larger than this, the rest is freed.
+/// If large batches made the buffer larger than this, the rest is freed once they are small again.
 const BUFFER_BYTES: usize = 1024 * 1024;
+
+/// A write that reaches a new page of the file fills it up with zeros.
+const PAGE_BYTES: usize = 4096;
 
 /// The write-ahead stream, open for writing. The [module's page](super) has its contract.
 #[derive(Debug)]
@@ -272,7 +275,7 @@ impl LogFile {
             self.roll(HEADER_BYTES + START_BYTES + size + LAST_BYTES)?;
         }
         self.buffer.clear();
-        self.buffer.shrink_to(BUFFER_BYTES);
+        self.buffer.shrink_to(BUFFER_BYTES.max(8 * size));
         let place = self.place();
         if !self.started {
             let LogFile { last, promise, commit, first_segment, turns, .. } = *self;
@@ -290,7 +293,10 @@ impl LogFile {
     /// an earlier attempt has left: see "Writing again" on the [module's page](super).
     fn write(&mut self) -> Result<(), LogError> {
         let end = self.end + self.buffer.len();
-        self.buffer.resize(end.max(self.left) - self.end, 0);
+        // If the system's cache lacks a page, a write to a part of it must read the page first.
+        let begins_page = (end - 1) / PAGE_BYTES * PAGE_BYTES >= self.end;
+        let filled = if begins_page { end.next_multiple_of(PAGE_BYTES) } else { end };
+        self.buffer.resize(filled.min(self.active.capacity).max(self.left) - self.end, 0);
         if let Err(source) = self.file.write_all_at(&self.buffer, self.end as u64) {
             self.left = self.left.max(end);
             let error = LogError::of_call("cannot write", &self.active.path, source);
