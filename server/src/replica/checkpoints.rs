@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft::{Index, SnapshotMeta, Time};
+use raft::{Index, NodeId, SnapshotMeta, Time};
 
 use super::log::Log;
 use super::{BeginAgain, Devices, Found, Replica, elapsed};
@@ -15,6 +15,10 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// Data of up to this size are written once more at the end, in some hundredths of a second.
 const MOST_AT_END: u64 = 16 * 1024 * 1024;
+
+/// All logs grow alike, so all servers would write their checkpoints at the same time. Instead they
+/// begin in so many turns, by their ids. While one of them is slower, the others are a majority.
+const TURNS: u64 = 3;
 
 #[derive(Debug)]
 pub(super) struct Checkpoints {
@@ -32,6 +36,8 @@ pub(super) struct Checkpoints {
     /// checkpoint if that is more. So checkpoints cost at most about as much as writing the log,
     /// and a start replays a log of limited length.
     after_bytes: u64,
+    /// The first checkpoint waits for so many bytes more.
+    delay_bytes: u64,
     /// Size of the data in the newest checkpoint.
     data_bytes: u64,
     /// The time of the last attempt, if it failed.
@@ -39,7 +45,8 @@ pub(super) struct Checkpoints {
 }
 
 impl Checkpoints {
-    pub(super) fn new(found: &Found, after_bytes: u64) -> Self {
+    pub(super) fn new(id: NodeId, found: &Found, after_bytes: u64) -> Self {
+        let turn = if found.checkpoint == 0 { id.0.wrapping_sub(1) % TURNS } else { 0 };
         Checkpoints {
             newest: found.checkpoint,
             frozen: None,
@@ -47,6 +54,7 @@ impl Checkpoints {
             renew: found.checkpoint_lost,
             no_tail: false,
             after_bytes,
+            delay_bytes: after_bytes / TURNS * turn,
             data_bytes: found.data_bytes,
             failed: None,
         }
@@ -77,7 +85,7 @@ impl Checkpoints {
         }
         if let Some((state, meta)) = self.frozen.take_if(|(_, meta)| is_durable(driver, meta)) {
             self.is_writing = true;
-            self.renew = false;
+            (self.renew, self.delay_bytes) = (false, 0);
             log.begin_checkpoint();
             self.data_bytes = driver.keystore().memory_bytes();
             devices.write_checkpoint(state, meta);
@@ -90,7 +98,8 @@ impl Checkpoints {
             // The size of a program's state is not known.
             Some(entries) => keystore.applied() >= self.newest.saturating_add(entries),
             None => {
-                log.grown_bytes() >= self.after_bytes.max(self.data_bytes)
+                log.grown_bytes().saturating_sub(self.delay_bytes)
+                    >= self.after_bytes.max(self.data_bytes)
                     && keystore.applied() > self.newest
             }
         };

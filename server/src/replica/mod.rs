@@ -189,7 +189,7 @@ impl Replica {
             },
             open_membership: OpenMembership::default(),
             log: Log::new(first_index..=last, &found, tail_bytes),
-            checkpoints: Checkpoints::new(&found, after_bytes),
+            checkpoints: Checkpoints::new(driver.node().id(), &found, after_bytes),
             snapshots: Snapshots::default(),
             troubles: Troubles::default(),
             health: Health::new(now),

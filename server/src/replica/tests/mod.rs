@@ -1,6 +1,8 @@
 //! A replica that is alone in its cluster, on devices that only note what they are asked for. How
 //! several of them get on is played by the simulator.
 
+mod backups;
+
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
@@ -121,7 +123,10 @@ struct Alone {
 
 impl Alone {
     fn start(found: Found) -> Alone {
-        let id = NodeId(1);
+        Alone::start_as(NodeId(1), found)
+    }
+
+    fn start_as(id: NodeId, found: Found) -> Alone {
         let info = MemberInfo {
             folder: FolderId(1),
             name: "srv-1".to_owned(),
@@ -159,12 +164,15 @@ impl Alone {
 
     /// One that leads, and has applied its first entry.
     fn leading(found: Found) -> Alone {
-        let mut alone = Alone::start(found);
-        while alone.replica.driver().keystore().applied() == 0 {
-            assert!(alone.now.mono_us < 5 * SECOND, "it elects itself");
-            alone.pass(SECOND / 20);
+        Alone::start(found).elected()
+    }
+
+    fn elected(mut self) -> Alone {
+        while self.replica.driver().keystore().applied() == 0 {
+            assert!(self.now.mono_us < 5 * SECOND, "it elects itself");
+            self.pass(SECOND / 20);
         }
-        alone
+        self
     }
 
     fn input(&mut self, input: Input) {
@@ -321,6 +329,18 @@ fn a_checkpoint_hurries_if_the_log_grows_or_a_snapshot_waits_for_it() {
 }
 
 #[test]
+fn servers_take_turns_with_their_checkpoints() {
+    let begins = |id, sixths: u64| {
+        let grown = Found { replayed_bytes: (sixths << 20) / 6, ..Found::default() };
+        let mut alone = Alone::start_as(NodeId(id), grown).elected();
+        alone.pass(SECOND);
+        !alone.notes.checkpoints.is_empty()
+    };
+    let first = |id| [5, 7, 9, 11].into_iter().find(|sixths| begins(id, *sixths));
+    assert_eq!([1, 2, 3, 4].map(first), [7, 9, 11, 7].map(Some));
+}
+
+#[test]
 fn a_checkpoint_that_fails_is_tried_again_after_a_while() {
     let mut alone = Alone::leading(lost_checkpoint());
     alone.pass(SECOND);
@@ -334,85 +354,6 @@ fn a_checkpoint_that_fails_is_tried_again_after_a_while() {
     assert!(alone.notes.compacted.is_empty(), "the log keeps everything");
     alone.input(Input::Checkpointed(Ok(1)));
     assert_eq!(alone.replica.driver().trouble(), None);
-}
-
-#[test]
-fn a_backup_is_written_when_it_is_due_and_again_if_it_fails() {
-    let mut alone = Alone::leading(Found::default());
-    alone.replica.driver_mut().set_backups(Some(control::Backups::every(60)));
-    let mut backups_after = |result, seconds| {
-        if let Some(result) = result {
-            alone.input(Input::BackedUp(result));
-        }
-        alone.pass(seconds * SECOND);
-        alone.now.wall_ms += seconds * 1000;
-        alone.notes.backups
-    };
-    let failure = || Some(Err("no room".to_owned()));
-    assert_eq!(backups_after(None, 1), 0, "other servers may know a backup");
-    assert_eq!(backups_after(None, 3), 1);
-    assert_eq!(backups_after(None, 20), 1, "one at a time");
-    assert_eq!(backups_after(failure(), 1), 2);
-    assert_eq!(backups_after(failure(), 9), 2);
-    assert_eq!(backups_after(None, 1), 3);
-    // The first turn after a minute comes with the time of the one before.
-    let kept = Kept { taken_ms: 1_700_000_035_000, cluster: CLUSTER, bytes: 7 };
-    assert_eq!(backups_after(Some(Ok(Some(kept))), 59), 3);
-    assert_eq!(backups_after(None, 1), 3);
-    assert_eq!(backups_after(None, 1), 4);
-    let known = alone.replica.driver().backups().unwrap();
-    assert_eq!((known.failures, &known.failed, known.last_bytes), (2, &None, 7));
-}
-
-#[test]
-fn a_backup_that_is_dated_yesterday_is_not_followed_by_another_at_once() {
-    let mut alone = Alone::leading(Found::default());
-    alone.replica.driver_mut().set_backups(Some(control::Backups::every(60)));
-    alone.pass(SECOND);
-    alone.pass(3 * SECOND);
-    for (count, day_ms) in [(1, 24 * 3600 * 1000), (2, 23 * 3600 * 1000)] {
-        assert_eq!(alone.notes.backups, count);
-        let kept = Kept { taken_ms: alone.now.wall_ms - day_ms, cluster: CLUSTER, bytes: 7 };
-        alone.input(Input::BackedUp(Ok(Some(kept))));
-        alone.pass(50 * SECOND);
-        assert_eq!(alone.notes.backups, count, "the clock of whoever wrote it is wrong");
-        alone.pass(10 * SECOND);
-    }
-}
-
-#[test]
-fn a_server_that_hangs_over_a_backup_is_left_out() {
-    let mut alone = Alone::leading(Found::default());
-    let daily = control::Backups::every(24 * 3600);
-    alone.replica.driver_mut().set_backups(Some(daily.clone()));
-    let kept = Kept { taken_ms: alone.now.wall_ms, cluster: CLUSTER, bytes: 7 };
-    alone.input(Input::BackedUp(Ok(Some(kept))));
-    alone.pass(SECOND);
-    let order = |alone: &mut Alone| {
-        let busy = control::Backups { is_busy: true, ..daily.clone() };
-        alone.replica.told_of_backups(alone.now, NodeId(2), busy);
-        alone.pass(4 * SECOND);
-        alone.replica.back_up_now(alone.now, &mut alone.notes)
-    };
-    assert!(matches!(order(&mut alone), OrderOutcome::Pending(_)));
-    assert_eq!(alone.notes.backups, 0);
-    alone.now.mono_us += 24 * 3600 * SECOND;
-    order(&mut alone);
-    assert_eq!(alone.notes.backups, 1, "the leader writes the next one itself");
-}
-
-#[test]
-fn a_backup_that_is_dated_tomorrow_holds_up_no_other() {
-    let mut alone = Alone::leading(Found::default());
-    alone.replica.driver_mut().set_backups(Some(control::Backups::every(60)));
-    let taken_ms = alone.now.wall_ms + 24 * 3600 * 1000;
-    let kept = Kept { taken_ms, cluster: CLUSTER, bytes: 7 };
-    alone.input(Input::BackedUp(Ok(Some(kept))));
-    for (seconds, backups) in [(1, 0), (3, 0), (59, 0), (1, 1)] {
-        alone.pass(seconds * SECOND);
-        alone.now.wall_ms += seconds * 1000;
-        assert_eq!(alone.notes.backups, backups);
-    }
 }
 
 #[test]
