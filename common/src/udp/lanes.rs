@@ -73,6 +73,9 @@ pub(super) const HEADER_BYTES: usize = 4;
 /// A queue that has grown beyond this size frees its memory once it is empty.
 const KEPT_CAPACITY_BYTES: usize = 256 * 1024;
 
+/// The same, while frames are large. Getting memory from the system takes longer than filling it.
+const KEPT_FOR_LARGE_BYTES: usize = 8 * 1024 * 1024;
+
 /// The queue of one lane's stream. It has the frames of this turn of the runtime and, if the peer
 /// is slow, those that QUIC has not accepted yet.
 #[derive(Debug)]
@@ -121,6 +124,11 @@ impl Outgoing {
     /// Gives QUIC as much as it accepts. If something remains, QUIC calls the waker in `cx` once it
     /// accepts more. An error means the end of the link, which also ends the writer.
     pub(super) fn flush(&mut self, cx: &mut Context<'_>) {
+        let kept = match self.queue.len() {
+            0 => return,
+            1..KEPT_CAPACITY_BYTES => KEPT_CAPACITY_BYTES,
+            _ => KEPT_FOR_LARGE_BYTES,
+        };
         while !self.queue.is_empty() {
             match Pin::new(&mut self.stream).poll_write(cx, &self.queue) {
                 Poll::Pending => return,
@@ -136,7 +144,7 @@ impl Outgoing {
                 }
             }
         }
-        if self.queue.capacity() > KEPT_CAPACITY_BYTES {
+        if self.queue.capacity() > kept {
             self.queue = BytesMut::new();
         }
     }
