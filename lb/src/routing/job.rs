@@ -23,6 +23,8 @@ pub struct Job {
     pub(super) attempt: Attempt,
     /// What the batch waits for, for the log of slow requests.
     pub(super) waits: Waits,
+    /// Whether there was a server for it when it was parked, but no room.
+    pub(super) lacks_room: bool,
 }
 
 impl Pending for Job {
@@ -74,9 +76,8 @@ fn is_own(request: &Request) -> bool {
 impl Job {
     /// Creates a job for a batch that has just arrived, to be answered by `deadline`.
     pub fn new(batch: Batch, deadline: Duration) -> Self {
-        let attempt = Attempt::default();
-        let waits = Waits::default();
-        Job { batch, cursor: 0, end: 0, is_write: false, deadline, attempt, waits }
+        let (attempt, waits, lacks_room) = Default::default();
+        Job { batch, cursor: 0, end: 0, is_write: false, deadline, attempt, waits, lacks_room }
     }
 
     /// Answers the requests before the next slice that needs a server. `own` answers those that

@@ -260,7 +260,8 @@ impl<W: Wire> Router<W> {
     }
 
     /// Sends a job to a suitable server, or parks it.
-    fn place(&mut self, now: Duration, job: Job) {
+    fn place(&mut self, now: Duration, mut job: Job) {
+        job.lacks_room = false;
         let reader = match job.is_write() {
             true => None,
             false => self.chooser.choose(&self.routes.servers),
@@ -278,8 +279,9 @@ impl<W: Wire> Router<W> {
             match self.session.name(now, &mut job.attempt, requests) {
                 Ok(named) => ids = named,
                 Err(why) => {
-                    if why == Unnamed::NoSession {
-                        self.open_session(now);
+                    match why {
+                        Unnamed::NoSession => self.open_session(now),
+                        Unnamed::Full => job.lacks_room = true,
                     }
                     return self.park(now, job);
                 }
@@ -302,7 +304,10 @@ impl<W: Wire> Router<W> {
             }
             // A full link will have room in a moment. The end of a closed one will be reported soon,
             // and the routes will change.
-            Err(_) => self.park(now, job),
+            Err(why) => {
+                job.lacks_room = matches!(why, SendError::Full);
+                self.park(now, job);
+            }
         }
     }
 
@@ -335,7 +340,7 @@ impl<W: Wire> Router<W> {
     fn park(&mut self, now: Duration, mut job: Job) {
         job.waits.begin(Wait::Leader, now);
         if job.deadline() <= now {
-            self.give_up(job, NO_LEADER);
+            self.expire(job);
         } else if self.stops_by.is_some() && !job.attempt.is_exposed() {
             self.give_up(job, SHUTTING_DOWN);
         } else if let Err(job) = self.parked.park(job) {
@@ -347,10 +352,16 @@ impl<W: Wire> Router<W> {
     fn unpark(&mut self, now: Duration) {
         for job in self.parked.take_all() {
             match job.deadline() <= now {
-                true => self.give_up(job, NO_LEADER),
+                true => self.expire(job),
                 false => self.place(now, job),
             }
         }
+    }
+
+    /// Answers a job whose time is up with what it has waited for.
+    fn expire(&mut self, job: Job) {
+        let why = if job.lacks_room { BUSY } else { NO_LEADER };
+        self.give_up(job, why);
     }
 
     fn give_up(&mut self, job: Job, why: &'static str) {

@@ -20,6 +20,20 @@ fn requests_wait_while_the_link_has_no_room() {
 }
 
 #[test]
+fn a_request_that_never_finds_room_does_not_blame_the_leader() {
+    let mut world = World::new(Policy::Leader);
+    world.links[0].full.set(true);
+    let client = world.ask(SET);
+    world.pass(Duration::from_secs(60));
+    assert_eq!(client.answer().unwrap(), "SERVER_ERROR busy, not executed\r\n");
+
+    let client = world.ask(SET);
+    world.nobody_leads();
+    world.pass(Duration::from_secs(60));
+    assert_eq!(client.answer().unwrap(), NO_LEADER_LINE);
+}
+
+#[test]
 fn what_waits_is_bounded() {
     let mut world = World::new(Policy::Leader);
     world.nobody_leads();
