@@ -32,6 +32,7 @@
 //! | `admin` | how fresh servers react to load balancers; which changes and faults are allowed |
 //! | `nemesis` | the faults, by [`Fault`] |
 //! | `restarts`, `greed` | servers that return soon after a crash; greedy clients |
+//! | `busy` | clients that hardly pause |
 //! | `ending` | the end of all faults, and the recovery |
 //! | `late_minority` | a recovery in which some servers return only when the others serve |
 //!
@@ -41,7 +42,7 @@
 //!   replicas apply the same entries.
 //! - Which servers campaign and vote (see `votes`), and why they write checkpoints.
 //! - The number of messages (see `silence`): they must lead to something, and nothing is repeated
-//!   without a pause.
+//!   without a pause. No leader holds entries back (see `busy`).
 //! - At the end: within 30 virtual seconds after the last fault, all replicas have applied the same
 //!   entries, every server and load balancer writes and reads, and no request is unanswered. Then
 //!   the leader must stay for two seconds.
@@ -68,6 +69,7 @@
 mod admin;
 mod balancers;
 mod bugs;
+mod busy;
 mod checkpoints;
 mod client_port;
 mod clients;

@@ -11,6 +11,7 @@ use server::replica;
 
 use crate::balancers::Lb;
 use crate::bugs::Bug;
+use crate::busy::Held;
 use crate::clients::Clients;
 use crate::control::Control;
 use crate::disk::Disk;
@@ -58,6 +59,7 @@ pub(crate) struct World {
     pub(crate) customers: Customers,
     pub(crate) operators: Operators,
     pub(crate) steady: Steady,
+    pub(crate) held: Vec<Held>,
     pub(crate) measured: Measured,
     pub(crate) ending: Ending,
     pub(crate) disk_rng: Rng,
@@ -121,6 +123,7 @@ impl World {
             customers: Customers::new(&plan),
             operators: Operators::default(),
             steady: Steady::default(),
+            held: Vec::new(),
             measured: Measured::default(),
             ending: Ending::default(),
             disk_rng: Rng::new(plan.seed, 4),
@@ -313,6 +316,7 @@ impl World {
         if awake && self.now >= process.timer_at {
             self.fingerprint(4, host);
             self.turn(host);
+            self.check_supply(host);
         } else if awake {
             self.set_timer(host);
         }
