@@ -96,6 +96,7 @@ use reads::Reads;
 pub use snapshot::Chunk;
 use stats::About;
 pub use stats::Facts;
+pub(crate) use stats::records;
 use versions::Versions;
 
 /// The core, with this server's commands.

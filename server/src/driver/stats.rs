@@ -297,7 +297,8 @@ impl Driver {
     }
 }
 
-fn records(membership: &raft::Membership) -> Vec<MemberRecord> {
+/// The members of a membership, as load balancers are told of them.
+pub(crate) fn records(membership: &raft::Membership) -> Vec<MemberRecord> {
     membership
         .members
         .iter()

@@ -28,7 +28,7 @@ impl Replica {
                 if (envelope.from, envelope.to) != (from, self.id()) {
                     return Err(format!("a message from {} to {}", envelope.from, envelope.to));
                 }
-                self.joining.hear(now, &envelope.message);
+                self.joining.hear(now, envelope.to, &envelope.message);
                 self.driver.message(now, envelope);
                 Ok(())
             }

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use common::control::{MemberRecord, Role};
 use common::ids::ServerId;
-use raft::{Index, Message, Time};
+use raft::{Body, Index, Message, NodeId, Time};
 
 use super::{Devices, elapsed};
 use crate::command::Payload;
 use crate::config::Progress;
-use crate::driver::{Driver, Now};
+use crate::driver::{Driver, Now, records};
 
 /// The shortest pause between two progress reports.
 const OFTEN: Duration = Duration::from_millis(100);
@@ -46,10 +46,18 @@ impl Joining {
         }
     }
 
-    /// Takes the leader's commit index from a peer's message.
-    pub(super) fn hear(&mut self, now: Now, message: &Message<Payload>) {
+    /// Takes the leader's commit index from a peer's message, and the members that this server
+    /// replaces: the same message may already remove them.
+    pub(super) fn hear(&mut self, now: Now, own: NodeId, message: &Message<Payload>) {
         if self.is_over {
             return;
+        }
+        if let Message::Append { entries, .. } = message {
+            for entry in entries {
+                if let Body::Membership(membership) = &entry.body {
+                    self.note_replaced(ServerId(own.0), &records(membership));
+                }
+            }
         }
         let (Message::Append { commit, .. } | Message::Heartbeat { commit, .. }) = message else {
             return;
@@ -73,9 +81,7 @@ impl Joining {
         }
         let members = driver.committed_members();
         let own = members.iter().find(|member| member.id == id);
-        if let Some(own) = own {
-            self.note_replaced(own, &members);
-        }
+        self.note_replaced(id, &members);
         let applied = driver.keystore().applied();
         let heard = if role == Role::Leader {
             Some(node.commit())
@@ -97,7 +103,8 @@ impl Joining {
 
     /// Notes members with this server's address and a lower id. Each of them was a server here
     /// whose data are lost.
-    fn note_replaced(&mut self, own: &MemberRecord, members: &[MemberRecord]) {
+    fn note_replaced(&mut self, own: ServerId, members: &[MemberRecord]) {
+        let Some(own) = members.iter().find(|member| member.id == own) else { return };
         let gone = members.iter().filter(|member| member.id < own.id);
         let gone = gone.filter(|member| member.info.peer == own.info.peer).map(|member| member.id);
         for id in gone {
@@ -124,5 +131,41 @@ impl Joining {
             devices.tell(progress.clone());
             self.told_progress = Some((now.mono_us, progress));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::control::MemberInfo;
+    use common::ids::FolderId;
+    use raft::{Entry, Membership};
+
+    use super::*;
+    use crate::driver::info_bytes;
+
+    /// An entry with these members, each an id and the port of its address.
+    fn membership(index: Index, members: &[(u64, u16)]) -> Entry<Payload> {
+        let voters = members.iter().map(|&(id, port)| {
+            let (folder, name, peer) = (FolderId(id.into()), "srv".into(), ([0; 4], port).into());
+            let info = MemberInfo { folder, name, peer, client: peer, incarnation: None };
+            (NodeId(id), info_bytes(&info))
+        });
+        Entry { index, term: 1, body: Body::Membership(Membership::of_voters(voters)) }
+    }
+
+    #[test]
+    fn a_former_self_is_noticed_though_the_same_message_removes_it() {
+        let entries = vec![
+            membership(1, &[(1, 10), (2, 20)]),
+            membership(2, &[(2, 20), (3, 10)]),
+            membership(3, &[(2, 20), (3, 10), (4, 10)]),
+            membership(4, &[(2, 20), (4, 10)]),
+        ];
+        let append =
+            Message::Append { prev_index: 0, prev_term: 0, commit: 4, read_round: 0, entries };
+        let now = Now { mono_us: 0, wall_ms: 0 };
+        let mut joining = Joining::new(now);
+        joining.hear(now, NodeId(4), &append);
+        assert_eq!(joining.replaces, [ServerId(3)]);
     }
 }
