@@ -81,7 +81,7 @@ const GOLDEN: &[(At, &str, &str)] = &[
     (Both, "mg k\r\n", "HD\r\n"),
     (Both, "mg k v\r\n", "VA 3\r\nabc\r\n"),
     (Both, "mg k h u\r\n", "HD h1\r\n"),
-    (Both, "mg k s v t f k l O123 q h c\r\n", "VA 3 s3 t-1 f5 kk l0 O123 h1 c<cas>\r\nabc\r\n"),
+    (Both, "mg k s v t f k l O123 q h c\r\n", "VA 3 s3 t-1 f5 kk l<cas> O123 h1 c<cas>\r\nabc\r\n"),
     (Both, "mg miss\r\n", "EN\r\n"),
     (Both, "mg miss k Oabc\r\n", "EN kmiss Oabc\r\n"),
     (Both, "mg miss q k\r\nmn\r\n", "MN\r\n"),
@@ -264,7 +264,7 @@ impl Wire {
     }
 }
 
-/// Puts `<cas>` in the place of a token where `expected` has it.
+/// Puts `<cas>` in the place of a number where `expected` has it: a cas token, or a time.
 fn without_tokens(answer: &str, expected: &str) -> String {
     let Some((before, behind)) = expected.split_once("<cas>") else { return answer.to_owned() };
     match answer.strip_prefix(before) {

@@ -146,3 +146,11 @@ fn forms_without_effect_are_answered_empty_and_unknown_ones_refused() {
     let forms = "stats items\r\nstats conns\r\nstats reset\r\nstats bogus\r\n";
     cluster.ask(1, forms).expect("END\r\nEND\r\nRESET\r\nERROR\r\n");
 }
+
+#[test]
+fn the_flag_l_counts_the_seconds_since_the_last_use() {
+    let mut cluster = Cluster::led(3);
+    cluster.play(1, &set("k", "1"));
+    cluster.advance_ms(3000);
+    cluster.play(1, "mg k l u\r\nmg k l\r\nmg k l\r\n").expect("HD l3\r\nHD l3\r\nHD l0\r\n");
+}
