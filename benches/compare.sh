@@ -97,7 +97,7 @@ start_etcd() {
 start_redis-benchmark() { start_redis "$1"; }
 start_store-lb() { start_store "$1"; }
 start_store-lease() { start_store "$1" --reads lease; }
-start_store-spread() { start_store "$1" --policy round-robin; }
+start_store-spread() { start_store "$1"; }
 start_store-5() { servers=5 start_store "$1"; }
 
 # What all server processes have used: processor time in ms, then the resident MiB of the largest.
