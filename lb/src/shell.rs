@@ -338,7 +338,7 @@ impl Receive for Receiver {
     fn frame(&self, lane: Lane, frame: Bytes) {
         match lane {
             Lane::Control => {}
-            Lane::Request => return self.answer(&frame),
+            Lane::Request | Lane::Large => return self.answer(&frame),
             Lane::Urgent | Lane::Bulk | Lane::Snapshot => {
                 return self.link.close("a load balancer takes no Raft messages");
             }

@@ -55,7 +55,7 @@ impl Receive for LbReceiver {
                 let link = self.link.clone();
                 return self.inbox.push(Arrival::Routed { link, frame });
             }
-            Lane::Urgent | Lane::Bulk | Lane::Snapshot => {
+            Lane::Urgent | Lane::Bulk | Lane::Large | Lane::Snapshot => {
                 return self.link.link.close("a load balancer has nothing to say on this lane");
             }
         }

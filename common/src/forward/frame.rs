@@ -1,5 +1,6 @@
 //! Frames on [`Lane::Request`](crate::udp::Lane::Request): forwarded batches of requests, and the
-//! answers to them.
+//! answers to them. Large answers have the same form, and go on
+//! [`Lane::Large`](crate::udp::Lane::Large).
 //!
 //! ```text
 //! requests         1  number u64  session u64  first_sequence u64  done_below u64  requests

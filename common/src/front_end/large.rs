@@ -19,13 +19,10 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
-use crate::limits::{DEFAULT_MAX_CONNECTIONS, MAX_LANE_QUEUE_BYTES, MAX_LARGE_BYTES};
+use crate::limits::{DEFAULT_MAX_CONNECTIONS, MAX_LANE_QUEUE_BYTES, MAX_LARGE_BYTES, SMALL_BYTES};
 
 /// A permit is for so many bytes.
 const PERMIT_BYTES: u64 = 1024;
-
-/// Batches up to this size need no turn.
-const SMALL_BYTES: usize = 4 * 1024;
 
 /// Clients that are sent parts of large answers before it is the turn of all other work. That takes
 /// less than a millisecond.

@@ -198,6 +198,27 @@ impl Buf for Replies {
         }
     }
 
+    /// Shares the bytes if they are in one piece.
+    fn copy_to_bytes(&mut self, count: usize) -> Bytes {
+        if count > self.chunk().len() {
+            assert!(count <= self.len(), "{count} bytes of {}", self.len());
+            let mut bytes = BytesMut::with_capacity(count);
+            bytes.put(self.take(count));
+            return bytes.freeze();
+        }
+        match self.values.front() {
+            Some((place, value)) if *place == self.taken => {
+                let bytes = value.slice(..count);
+                self.advance(count);
+                bytes
+            }
+            _ => {
+                self.taken += count;
+                self.text.split_to(count).freeze()
+            }
+        }
+    }
+
     fn advance(&mut self, mut count: usize) {
         assert!(count <= self.len(), "{count} bytes of {}", self.len());
         if count == self.len() {
@@ -259,6 +280,23 @@ mod tests {
             replies.text.put_slice(b"|");
             replies.share(Bytes::from_static(b"end"));
             assert_eq!(replies.into_text(), [&whole[cut..], b"|end"].concat()[..], "{cut}");
+        }
+    }
+
+    #[test]
+    fn bytes_are_taken_in_order_and_shared_if_they_are_one_piece() {
+        let whole = b"a largeLARGE b";
+        for step in 1..=whole.len() {
+            let mut replies = replies();
+            for expected in whole.chunks(step) {
+                assert_eq!(replies.copy_to_bytes(expected.len()), expected, "{step}");
+            }
+            assert!(replies.is_empty());
+        }
+        let mut replies = replies();
+        while let length @ 1.. = replies.chunk().len() {
+            let place = replies.chunk().as_ptr();
+            assert_eq!(replies.copy_to_bytes(length).as_ptr(), place);
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use quinn::{Connection, ConnectionError, RecvStream, SendStream, VarInt};
 
 use super::error::SendError;
@@ -140,14 +140,28 @@ impl Link {
         lane: Lane,
         encode: impl FnOnce(&mut BytesMut),
     ) -> Result<(), SendError> {
-        let inner = &*self.0.0;
-        let was_idle = locked(&inner.lanes[lane.index()]).append(encode)?;
+        let was_idle = locked(&self.0.0.lanes[lane.index()]).append(encode)?;
+        self.queued(was_idle);
+        Ok(())
+    }
+
+    /// Queues a frame. Its large chunks are not copied, if [`Buf::copy_to_bytes`] shares them. Never
+    /// blocks.
+    ///
+    /// # Errors
+    /// [`SendError`]; no part of the frame is then sent.
+    pub fn send_shared(&self, lane: Lane, frame: impl Buf) -> Result<(), SendError> {
+        let was_idle = locked(&self.0.0.lanes[lane.index()]).share(frame)?;
+        self.queued(was_idle);
+        Ok(())
+    }
+
+    fn queued(&self, was_idle: bool) {
         // If the queue was not empty, the writer is already awake, or QUIC will wake it. If the
         // writer has never run, it will look at all lanes when it does.
-        if was_idle && let Some(writer) = inner.writer.get() {
+        if was_idle && let Some(writer) = self.0.0.writer.get() {
             writer.wake_by_ref();
         }
-        Ok(())
     }
 
     /// The peer's address.
@@ -261,7 +275,8 @@ impl Inner {
 
     /// Writes the waiting frames of all lanes, most urgent first.
     fn flush(&self, cx: &mut Context<'_>) {
-        for lane in [Lane::Urgent, Lane::Control, Lane::Request, Lane::Bulk, Lane::Snapshot] {
+        use Lane::{Bulk, Control, Large, Request, Snapshot, Urgent};
+        for lane in [Urgent, Control, Request, Large, Bulk, Snapshot] {
             locked(&self.lanes[lane.index()]).flush(cx);
         }
     }
@@ -316,6 +331,7 @@ async fn deliver(link: Link, mut control: RecvStream, receive: Arc<dyn Receive>)
     };
     tokio::join!(
         async { checked(read::frames(Lane::Control, &mut control, &*receive).await) },
+        async { checked(read::next_lane(inner, &*receive).await) },
         async { checked(read::next_lane(inner, &*receive).await) },
         async { checked(read::next_lane(inner, &*receive).await) },
         async { checked(read::next_lane(inner, &*receive).await) },

@@ -2,7 +2,7 @@
 //! authenticate with the cluster key, or with certificates.
 //!
 //! Each process has one [`Endpoint`] on one bound socket, which dials and accepts. Each [`Link`]
-//! carries frames in five [`Lane`]s. A lane is its own QUIC stream in each direction, so an
+//! carries frames in six [`Lane`]s. A lane is its own QUIC stream in each direction, so an
 //! acknowledgement never queues behind a snapshot. Incoming frames go to a [`Receive`], which is
 //! called on the link's task.
 //!

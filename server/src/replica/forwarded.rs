@@ -32,7 +32,7 @@ impl Replica {
                 self.driver.message(now, envelope);
                 Ok(())
             }
-            Lane::Request => {
+            Lane::Request | Lane::Large => {
                 match forward::decode_forward(frame).map_err(|error| error.to_string())? {
                     ForwardFrame::Reply { number, reply } => {
                         self.driver.forward_reply(now, from, number, &reply);

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use common::forward;
 use common::front_end::{Counters, Finish, Finished, Sender};
+use common::limits::SMALL_BYTES;
+use common::memcached::{Left, Replies};
 use common::udp::{Lane, Link, SendError};
 
 use super::Shell;
@@ -33,10 +35,7 @@ impl Finish for ForwardOrigin {
                 let sender = Sender::Node(self.link.remote());
                 self.counters.slow().batch(sender, requests, waits, took);
             }
-            let number = self.number;
-            send(&self.link, number, Refusal::Lost, |out| {
-                forward::encode_done(number, left, finished.out, out);
-            });
+            answer(&self.link, self.number, left, finished.out);
         }
     }
 }
@@ -44,17 +43,32 @@ impl Finish for ForwardOrigin {
 /// The pause before a refusal is tried again on a link without room.
 const ROOM_PAUSE: Duration = Duration::from_millis(20);
 
-/// Sends the answer to a forwarder's batch `number`. If it is lost with the link, the forwarder notices
-/// that. If the link only has no room for it, the forwarder gets the refusal `otherwise` as soon as
-/// there is some, and asks again. A write that was executed still takes effect once.
-fn send(link: &Link, number: u64, otherwise: Refusal, encode: impl FnOnce(&mut BytesMut)) {
-    let Err(error) = link.send_with(Lane::Request, encode) else { return };
+/// Sends the replies to a forwarder's batch `number`. Large ones have their own lane. Otherwise, a
+/// client that asks for a counter would wait for all the megabytes that others have asked for.
+fn answer(link: &Link, number: u64, left: Left, replies: Replies) {
+    let (lane, sent) = if replies.len() <= SMALL_BYTES {
+        let encode = |out: &mut BytesMut| forward::encode_done(number, left, replies, out);
+        (Lane::Request, link.send_with(Lane::Request, encode))
+    } else {
+        let mut head = Vec::with_capacity(forward::HEAD_BYTES);
+        forward::encode_done(number, left, Bytes::new(), &mut head);
+        (Lane::Large, link.send_shared(Lane::Large, Buf::chain(&head[..], replies)))
+    };
+    if let Err(error) = sent {
+        refuse_later(link, lane, number, Refusal::Lost, error);
+    }
+}
+
+/// Handles an answer that was not sent. If the link is lost, the forwarder notices that. If the lane
+/// only has no room, the forwarder gets a refusal as soon as there is some, and asks again. A write
+/// that was executed still takes effect once.
+fn refuse_later(link: &Link, lane: Lane, number: u64, why: Refusal, error: SendError) {
     tracing::debug!(remote = %link.remote(), %error, "an answer to a forwarder was lost");
     if error == SendError::Full {
         let link = link.clone();
         tokio::spawn(async move {
-            let refuse = |out: &mut BytesMut| forward::encode_refusal(number, otherwise, out);
-            while link.send_with(Lane::Request, refuse) == Err(SendError::Full) {
+            let refuse = |out: &mut BytesMut| forward::encode_refusal(number, why, out);
+            while link.send_with(lane, refuse) == Err(SendError::Full) {
                 tokio::time::sleep(ROOM_PAUSE).await;
             }
         });
@@ -85,8 +99,10 @@ const NEWS: Duration = Duration::from_millis(25);
 
 /// Tells a load balancer that its batch was not executed.
 pub(super) fn refuse(LbLink { link, .. }: &LbLink, frame: &Bytes) {
-    if let Some((number, why)) = newcomer::refusal(frame) {
-        send(link, number, why, |out| forward::encode_refusal(number, why, out));
+    let Some((number, why)) = newcomer::refusal(frame) else { return };
+    let sent = link.send_with(Lane::Request, |out| forward::encode_refusal(number, why, out));
+    if let Err(error) = sent {
+        refuse_later(link, Lane::Request, number, why, error);
     }
 }
 
@@ -124,7 +140,6 @@ mod tests {
 
     use common::control::{Hello, Party};
     use common::forward::{ForwardFrame, ForwardReply};
-    use common::memcached::Left;
     use common::udp::{ClusterKey, Endpoint, Receive};
     use tokio::sync::mpsc;
 
@@ -148,29 +163,61 @@ mod tests {
         fn closed(&self, _: String) {}
     }
 
-    #[tokio::test]
-    async fn a_forwarder_hears_of_an_answer_for_which_its_link_had_no_room() {
+    /// A server's link to a forwarder that reads nothing until it is started.
+    async fn link() -> (Link, Link, [Endpoint; 2]) {
         let (server, forwarder) = (endpoint("server"), endpoint("forwarder"));
         let address = forwarder.local_addr().unwrap();
         let (dialled, accepted) = tokio::join!(server.connect(address), forwarder.accept());
-        let (to, from) = (dialled.unwrap().0, accepted.unwrap().0);
-        // Not even a refusal finds room.
-        for bytes in [1 << 20, 1 << 10, 1] {
-            while to.send(Lane::Request, &vec![0; bytes]).is_ok() {}
-        }
-        send(&to, 7, Refusal::Lost, |out| forward::encode_done(7, Left::default(), &b"x"[..], out));
+        (dialled.unwrap().0, accepted.unwrap().0, [server, forwarder])
+    }
 
+    /// The first `count` answers that the forwarder gets.
+    async fn answers(link: &Link, count: usize) -> Vec<(u64, ForwardReply)> {
         let (sender, mut frames) = mpsc::unbounded_channel();
-        from.start(Arc::new(Forwarder(sender)));
-        let reply = async {
-            loop {
-                let frame = frames.recv().await.unwrap();
-                if let Ok(ForwardFrame::Reply { number, reply }) = forward::decode_forward(&frame) {
-                    return (number, reply);
-                }
+        link.start(Arc::new(Forwarder(sender)));
+        let mut answers = Vec::new();
+        while answers.len() < count {
+            let frame = tokio::time::timeout(PATIENCE, frames.recv()).await.unwrap().unwrap();
+            if let Ok(ForwardFrame::Reply { number, reply }) = forward::decode_forward(&frame) {
+                answers.push((number, reply));
             }
-        };
-        let reply = tokio::time::timeout(PATIENCE, reply).await.unwrap();
-        assert_eq!(reply, (7, ForwardReply::Refused(Refusal::Lost)));
+        }
+        answers
+    }
+
+    fn replies(value: &Bytes) -> Replies {
+        let mut replies = Replies::default();
+        replies.share(value.clone());
+        replies
+    }
+
+    #[tokio::test]
+    async fn a_forwarder_hears_of_an_answer_for_which_its_link_had_no_room() {
+        for (lane, size) in [(Lane::Request, SMALL_BYTES), (Lane::Large, SMALL_BYTES + 1)] {
+            let (to, from, _endpoints) = link().await;
+            // Not even a refusal finds room.
+            for bytes in [1 << 20, 1 << 10, 1] {
+                while to.send(lane, &vec![0; bytes]).is_ok() {}
+            }
+            answer(&to, 7, Left::default(), replies(&vec![0; size].into()));
+            assert_eq!(answers(&from, 1).await, [(7, ForwardReply::Refused(Refusal::Lost))]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_small_answer_overtakes_more_large_ones_than_there_is_room_for() {
+        let (to, from, _endpoints) = link().await;
+        let (large, small) = (Bytes::from(vec![7; 1 << 20]), Bytes::from_static(b"STORED\r\n"));
+        for number in 0..40 {
+            answer(&to, number, Left::default(), replies(&large));
+        }
+        answer(&to, 40, Left::default(), replies(&small));
+        let answers = answers(&from, 41).await;
+        // It may have to wait for what the lane has under way, but not for the queue.
+        let place = answers.iter().position(|(number, _)| *number == 40).unwrap();
+        assert!(place <= 4, "{place} large answers came first");
+        assert_eq!(answers[place].1, ForwardReply::Done(small));
+        let whole = ForwardReply::Done(large);
+        assert_eq!(answers.iter().filter(|(_, reply)| *reply == whole).count(), 31);
     }
 }

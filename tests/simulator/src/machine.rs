@@ -39,7 +39,7 @@ fn lane_of(lane: udp::Lane) -> Lane {
     match lane {
         udp::Lane::Urgent => Lane::Urgent,
         udp::Lane::Bulk | udp::Lane::Snapshot => Lane::Bulk,
-        udp::Lane::Request => Lane::Request,
+        udp::Lane::Request | udp::Lane::Large => Lane::Request,
         udp::Lane::Control => Lane::Control,
     }
 }

@@ -1,5 +1,7 @@
 use std::time::Duration;
 
+use bytes::{Buf, Bytes};
+
 use super::{PATIENCE, accept, address, endpoint, hello, pair, start};
 use crate::limits::{MAX_FRAME_BYTES, MAX_LANE_QUEUE_BYTES};
 use crate::udp::{ConnectError, Endpoint, Lane, SendError};
@@ -39,8 +41,8 @@ async fn frames_keep_their_order_within_a_lane() {
             tokio::task::yield_now().await;
         }
     }
-    let mut next = [0; 5];
-    for _ in 0..COUNT * 5 {
+    let mut next = Lane::ALL.map(|_| 0);
+    for _ in 0..COUNT as usize * next.len() {
         let (lane, frame) = events.frame().await;
         let number = &mut next[lane as usize];
         assert_eq!(frame[..4], u32::to_le_bytes(*number));
@@ -48,7 +50,35 @@ async fn frames_keep_their_order_within_a_lane() {
         assert!(frame[4..].iter().all(|byte| *byte == *number as u8));
         *number += 1;
     }
-    assert_eq!(next, [COUNT; 5]);
+    assert_eq!(next, Lane::ALL.map(|_| COUNT));
+}
+
+#[tokio::test]
+async fn shared_frames_keep_their_order_among_copied_ones() {
+    let (a, b) = (endpoint("a"), endpoint("b"));
+    let (from, to) = pair(&a, &b).await;
+    // More than the lane may have under way, so that QUIC takes parts of parts.
+    let part = |number: usize| {
+        let bytes = [0, 3, 20_000, 40_000, 700_001][number % 5];
+        (0..bytes).map(|at| (at % 251 + number) as u8).collect::<Bytes>()
+    };
+    let whole = |number: usize| [part(number), part(number / 5)].concat();
+    for number in 0..75 {
+        match number % 3 {
+            0 => from.send(Lane::Large, &whole(number)).unwrap(),
+            _ => from.send_shared(Lane::Large, part(number).chain(part(number / 5))).unwrap(),
+        }
+    }
+    let too_long = from.send_shared(Lane::Large, &vec![0; MAX_FRAME_BYTES + 1][..]);
+    assert_eq!(too_long, Err(SendError::TooLong { bytes: MAX_FRAME_BYTES + 1 }));
+    let no_room = from.send_shared(Lane::Large, &vec![0; MAX_FRAME_BYTES][..]);
+    assert_eq!(no_room, Err(SendError::Full));
+    let mut events = start(&to);
+    for number in 0..75 {
+        assert!(events.frame().await == (Lane::Large, whole(number).into()), "{number}");
+    }
+    // What has left takes no room.
+    from.send_shared(Lane::Large, &vec![0; MAX_FRAME_BYTES][..]).unwrap();
 }
 
 #[tokio::test]
