@@ -16,6 +16,7 @@ use super::large::LargeRequests;
 use super::slow::Slow;
 use super::slow_log::Sender;
 use super::{INITIAL_BYTES, KEEP_BYTES, Replies};
+use crate::limits::SMALL_BYTES;
 
 /// The most that is written to one client before it is the others' turn. It takes a fraction of a
 /// millisecond.
@@ -130,7 +131,11 @@ impl ReplySide {
     ) -> io::Result<()> {
         let (since, bytes) = (Instant::now(), out.len());
         loop {
-            let place = large.to_write().await;
+            // Usually nothing is left. Then the client's next request must not wait for a turn.
+            let place = match out.len() + self.sealed_bytes() {
+                0..=SMALL_BYTES => None,
+                _ => large.to_write().await,
+            };
             match self.write_turn(out)? {
                 Turn::Done => {
                     let took = since.elapsed();
@@ -244,6 +249,33 @@ impl Finish for ReplySide {
             if let Some(waker) = &slot.waker {
                 waker.wake_by_ref();
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_large_replies_wait_for_their_turn() {
+        let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+        let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        socket.writable().await.unwrap();
+        let side = ReplySide::new(socket.into_split().1, None, Arc::default());
+        let (large, mut cx) = (LargeRequests::new(1), Context::from_waker(Waker::noop()));
+        let mut others = Vec::new();
+        while let Poll::Ready(place) = pin!(large.to_write()).poll(&mut cx) {
+            others.push(place);
+        }
+        for (bytes, is_written) in [(0, true), (SMALL_BYTES, true), (SMALL_BYTES + 1, false)] {
+            let mut out = Replies::from(BytesMut::zeroed(bytes));
+            let written = pin!(side.write_all(&mut out, 0, &large)).poll(&mut cx);
+            assert_eq!(matches!(written, Poll::Ready(Ok(()))), is_written, "{bytes} bytes");
         }
     }
 }
