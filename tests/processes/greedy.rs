@@ -44,6 +44,17 @@ fn expect(socket: &mut TcpStream, expected: &str, times: usize) {
     }
 }
 
+/// The bytes that the kernel keeps for this client at the other end of its connection.
+fn unsent_bytes(client: &TcpStream) -> usize {
+    let port = |address: std::io::Result<SocketAddr>| format!(":{:04X}", address.unwrap().port());
+    let (from, to) = (port(client.peer_addr()), port(client.local_addr()));
+    let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let mut lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+    // The table may change while it is read, and then a line is missing.
+    let line = lines.find(|line| line[1].ends_with(&from) && line[2].ends_with(&to));
+    line.map_or(0, |line| usize::from_str_radix(&line[4][..8], 16).unwrap())
+}
+
 #[test]
 fn whoever_asks_for_much_gets_all_of_it() {
     let (mut cluster, leader) = cluster();
@@ -117,6 +128,8 @@ fn who_does_not_read_costs_the_others_nothing() {
     for mut socket in &greedy {
         socket.read_exact(&mut [0; 5]).unwrap();
     }
+    let unsent = greedy.iter().map(unsent_bytes).max().unwrap();
+    assert!((1..VALUE_BYTES).contains(&unsent), "the kernel keeps {unsent} bytes for one of them");
     let grown = resident_kib(pid).saturating_sub(before) / 1024;
     assert!(grown < 100, "the leader has grown by {grown} MiB");
     // On a busy machine, a leader without optimisation may be too slow, and hands over.

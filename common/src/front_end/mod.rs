@@ -321,6 +321,10 @@ async fn serve_one(
     let _ = socket.set_nodelay(true);
     let asks = socket2::TcpKeepalive::new().with_time(ASK_AFTER);
     let _ = socket2::SockRef::from(&socket).set_tcp_keepalive(&asks);
+    // Otherwise Linux keeps up to 4 MiB for each client that does not read, and nobody counts them.
+    // Bytes that are under way are not limited, so a distant client reads as fast as before.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(reply_side::TURN_BYTES as u32);
     config.counters.opened(client);
     let _open = Open(config.counters.clone(), client);
     let entered = tokio::select! {
