@@ -254,3 +254,14 @@ fn a_log_does_not_grow_without_end() {
     let new = fs::read_to_string(log).unwrap();
     assert!(new.len() < 1 << 20 && new.contains("stopped"), "{new}");
 }
+
+/// The kernel stops a process for a moment whenever that table grows.
+#[test]
+fn the_table_of_descriptors_has_room_for_all_clients_from_the_start() {
+    let mut single = Single::new();
+    single.start(single.command());
+    let pid = single.child.as_ref().unwrap().id();
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let size = status.lines().find_map(|line| line.strip_prefix("FDSize:")).unwrap();
+    assert_eq!(size.trim(), "1024");
+}

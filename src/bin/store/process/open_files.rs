@@ -3,6 +3,7 @@
 //! With `ulimit -n 1024`, 896 clients are served and the next one is told that there are too many.
 //! Otherwise the last client would take the file that the log's next segment needs.
 
+use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tracing::warn;
 
@@ -58,7 +59,7 @@ pub(crate) fn limit_of(pid: u32) -> Option<u64> {
     Some(soft.parse().unwrap_or(u64::MAX))
 }
 
-/// How many of the client connections that are `wanted` there is room for.
+/// Makes room for the client connections that are `wanted`, and returns for how many there is some.
 pub(crate) fn for_clients(wanted: usize) -> usize {
     let room = clients_within(limit());
     if room < wanted {
@@ -68,7 +69,18 @@ pub(crate) fn for_clients(wanted: usize) -> usize {
             "fewer clients are served at a time: raise the limit of open files (ulimit -n)"
         );
     }
-    wanted.min(room)
+    let clients = wanted.min(room);
+    grow_table(needed(clients));
+    clients
+}
+
+/// Makes the kernel's table of descriptors large enough for so many files. Otherwise Linux doubles it
+/// while clients arrive, and each time the thread that serves them stands still for 10 ms and more.
+fn grow_table(files: u64) {
+    let Ok(last) = i32::try_from(files - 1) else { return };
+    if let Ok(copy) = fcntl(std::io::stderr(), FcntlArg::F_DUPFD_CLOEXEC(last)) {
+        let _ = nix::unistd::close(copy);
+    }
 }
 
 fn limit() -> u64 {
