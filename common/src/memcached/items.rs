@@ -85,6 +85,23 @@ pub trait Items {
 
     /// The value under `key`, without a copy. It does not change when the item changes.
     fn share(&self, key: &[u8]) -> Bytes;
+
+    /// Hears which keys will be looked up next, [`READ_AHEAD`] at most. That may make it faster.
+    fn expect<'k>(&self, _keys: impl Iterator<Item = &'k [u8]>) {}
+}
+
+/// So many keys of a `get` are announced together.
+pub const READ_AHEAD: usize = 32;
+
+/// The keys, which `items` is told to [expect](Items::expect) in time.
+fn announced<'k>(keys: &'k Keys, items: &impl Items) -> impl Iterator<Item = &'k [u8]> {
+    let mut ahead = keys.iter();
+    keys.iter().enumerate().map(move |(number, key)| {
+        if number % READ_AHEAD == 0 && matches!(keys, Keys::Many(_)) {
+            items.expect(ahead.by_ref().take(READ_AHEAD));
+        }
+        key
+    })
 }
 
 /// Answers a `get`, `mg` or `me`. `out` may grow to `limit` bytes. A larger answer becomes an error,
@@ -102,7 +119,7 @@ pub fn answer_read(
         }
         Request::Get { keys, form } => {
             let with_cas = *form == Form::LinesWithCas;
-            write_lines(items, keys.iter(), with_cas, limit, out, &mut lookups);
+            write_lines(items, announced(keys, items), with_cas, limit, out, &mut lookups);
         }
         Request::MetaGet { key, flags, debug, .. } => {
             match &lookups.note(items.look(key, !debug && !meta::has(flags, b'u'))) {
@@ -264,27 +281,40 @@ pub struct Left {
 }
 
 /// The approximate length of the item under `key` in an answer.
-pub fn answer_bytes(items: &impl Items, key: &[u8]) -> usize {
+fn answer_bytes(items: &impl Items, key: &[u8]) -> usize {
     items.look(key, false).map_or(0, |found| bytes_of(key, &found.item))
 }
 
-/// Finds the requests that do not fit into an answer of about `room` bytes and [`MAX_KEYS`]. `size`
-/// is the length of an item in it. The first request may exceed the room; a `get` of several keys is
-/// then cut at `limit`.
+/// No items at all. [`too_much`] then only counts keys.
+pub struct NoItems;
+
+impl Items for NoItems {
+    fn look(&self, _: &[u8], _: bool) -> Result<Found<'_>, Missing> {
+        Err(Missing::Absent)
+    }
+
+    fn share(&self, _: &[u8]) -> Bytes {
+        Bytes::new()
+    }
+}
+
+/// Finds the requests that do not fit into an answer of about `room` bytes and [`MAX_KEYS`]. The
+/// first request may exceed the room; a `get` of several keys is then cut at `limit`.
 pub fn too_much(
     requests: &[Request],
-    size: impl Fn(&[u8]) -> usize,
+    items: &impl Items,
     (room, limit): (usize, usize),
 ) -> Option<Left> {
     if let [Request::Get { keys: Keys::One(_), .. }] = requests {
         return None;
     }
+    let size = |key| answer_bytes(items, key);
     let (mut bytes, mut looked) = (0, 0);
     for (position, request) in requests.iter().enumerate() {
         let left = requests.len() - position;
         match request {
             Request::Get { keys, .. } => {
-                for (answered, key) in keys.iter().enumerate() {
+                for (answered, key) in announced(keys, items).enumerate() {
                     bytes += size(key);
                     looked += 1;
                     if position > 0 && (bytes > room || looked > MAX_KEYS) {

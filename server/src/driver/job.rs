@@ -8,7 +8,7 @@ use bytes::Bytes;
 use common::forward::{Attempt, Failure, Pending, WriteIds};
 use common::front_end::{Batch, Waits, answer_failed};
 use common::limits::{MAX_FORWARDED_REPLY_BYTES, REPLY_PART_BYTES};
-use common::memcached::{self, Items, Kind, Left, Reply, Request, answer_bytes, too_much};
+use common::memcached::{self, Items, Kind, Left, NoItems, Reply, Request, too_much};
 use common::operation::Operation;
 use common::status::CURRENT;
 
@@ -175,7 +175,7 @@ impl Job {
             };
             let cut = |part: usize| {
                 let room = (part, MAX_FORWARDED_REPLY_BYTES);
-                let left = too_much(self.left(), |key| answer_bytes(items, key), room);
+                let left = too_much(self.left(), items, room);
                 left.filter(|left| !may_be_done(left))
             };
             // The second cut is further behind, perhaps behind the last write.
@@ -189,7 +189,7 @@ impl Job {
     /// long as a batch can go to another server, it must be whole.
     pub(super) fn leave_too_many_keys(&mut self) {
         if !self.batch.has_rest()
-            && let Some(left) = too_much(self.left(), |_| 0, (usize::MAX, usize::MAX))
+            && let Some(left) = too_much(self.left(), &NoItems, (usize::MAX, usize::MAX))
         {
             self.batch.leave(left);
         }

@@ -10,7 +10,7 @@ use super::Keystore;
 use crate::command::{Action, Command};
 
 /// So many items are read together.
-pub(crate) const AHEAD: usize = 32;
+pub(crate) const AHEAD: usize = common::memcached::READ_AHEAD;
 
 impl Keystore {
     /// The hash of a key.

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use common::memcached::{Found, Items, Missing};
 use common::operation::EXPIRY_STEP_MS;
 
-use super::Keystore;
 use super::item::Item;
+use super::{AHEAD, Keystore};
 
 impl Keystore {
     /// The item under `key`, if clients can see it, or if `also` says so.
@@ -25,6 +25,12 @@ impl Items for Keystore {
 
     fn share(&self, key: &[u8]) -> Bytes {
         self.seen(key, |_| false).map_or(Bytes::new(), Item::share_value)
+    }
+
+    fn expect<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        let mut hashes = [0; AHEAD];
+        let count = hashes.iter_mut().zip(keys).map(|(hash, key)| *hash = self.hash(key)).count();
+        self.read_ahead(&hashes[..count]);
     }
 }
 
