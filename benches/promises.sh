@@ -69,11 +69,12 @@ measure_memory() {
     done
 }
 
-# watch SYSTEM WHEN: latencies of a light load of other keys for 5 s.
+# watch SYSTEM WHEN: latencies of a light load of other keys for 12 s. The store needs eight of them to
+# free a million items.
 watch() {
     # shellcheck disable=SC2046 # two words
     "$client" bench $(at "$1") --op mix --ratio 0.5 --connections 10 --rate 2000 --keys 1000 --seed 2 \
-        --warmup 500ms --duration 5s --json >"$work/watch.json"
+        --warmup 500ms --duration 12s --json >"$work/watch.json"
     printf '| %s | %s | %s | %s | %s |\n' "$1" "$2" "$(field "$work/watch.json" p99)" \
         "$(field "$work/watch.json" p999)" "$(field "$work/watch.json" max)"
 }

@@ -6,7 +6,7 @@
 //! expires.
 
 use common::operation::EXPIRY_STEP_MS;
-use raft::Time;
+use raft::{Index, Time};
 
 use super::{Node, Now};
 use crate::keystore::Keystore;
@@ -14,8 +14,15 @@ use crate::keystore::Keystore;
 /// After this time, the leader proposes another such entry, in case the last one was lost.
 const AGAIN_AFTER_US: Time = EXPIRY_STEP_MS * 1000;
 
-/// Number of slots that one step of the sweep searches. That takes a fraction of a millisecond.
+/// Most slots that one step of the sweep searches. That takes a fraction of a millisecond.
 pub(super) const SWEPT_SLOTS: usize = 2 * 1024;
+
+/// A step searches only so many if nobody waits for the sweep, and nobody writes. All replicas sweep
+/// at the same time, so clients would notice a hurry. A million items are freed in eight seconds.
+const LEISURELY_SLOTS: usize = SWEPT_SLOTS / 4;
+
+/// It searches so many more for each entry since the last step, so that it keeps up with writes.
+const SLOTS_PER_ENTRY: usize = 16;
 
 /// The time between two such steps, in microseconds.
 const SWEEP_INTERVAL_US: Time = 2000;
@@ -25,6 +32,8 @@ const SWEEP_INTERVAL_US: Time = 2000;
 pub(super) struct Expiry {
     proposed_at: Option<Time>,
     swept_at: Time,
+    /// The last applied index at that step.
+    swept_after: Index,
 }
 
 impl Expiry {
@@ -43,8 +52,9 @@ impl Expiry {
     /// Clears away a part of what has gone, if it is time.
     pub(super) fn sweep(&mut self, now: Now, keystore: &mut Keystore) {
         if self.next_sweep(keystore).is_some_and(|at| at <= now.mono_us) {
-            self.swept_at = now.mono_us;
-            keystore.sweep(SWEPT_SLOTS);
+            let entries = keystore.applied().saturating_sub(self.swept_after);
+            (self.swept_at, self.swept_after) = (now.mono_us, keystore.applied());
+            keystore.sweep(slots(keystore.is_sweep_awaited(), entries));
         }
     }
 
@@ -52,4 +62,10 @@ impl Expiry {
     pub(super) fn next_sweep(&self, keystore: &Keystore) -> Option<Time> {
         keystore.is_to_be_swept().then_some(self.swept_at + SWEEP_INTERVAL_US)
     }
+}
+
+/// The size of a step of the sweep, after so many entries.
+fn slots(is_awaited: bool, entries: u64) -> usize {
+    let more = (entries as usize).saturating_mul(SLOTS_PER_ENTRY);
+    if is_awaited { SWEPT_SLOTS } else { LEISURELY_SLOTS.saturating_add(more).min(SWEPT_SLOTS) }
 }

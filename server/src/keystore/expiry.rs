@@ -280,8 +280,13 @@ impl Keystore {
 
     /// Whether removed items may still be in the table.
     pub fn is_to_be_swept(&self) -> bool {
+        self.expiry.dead > 0 || self.is_sweep_awaited()
+    }
+
+    /// Whether more than memory depends on the sweep: the sums, or a digest.
+    pub fn is_sweep_awaited(&self) -> bool {
         let digest_waits = |digest: &Digest| digest.waits(self.expiry.swept);
-        self.expiry.dead > 0 || !self.is_settled() || self.digest.as_ref().is_some_and(digest_waits)
+        !self.is_settled() || self.digest.as_ref().is_some_and(digest_waits)
     }
 
     /// Whether the sums are exactly those of the visible items. They are not while items with a
