@@ -6,6 +6,8 @@
 //! | the process | timers that ring late though it did not work | it stood still twice, for 0.4 s of about a second |
 //! | the network | round trips and lost packets of its links | a majority answers 20 ms later than at best, and four times as late as to another server: `pings.rs` |
 //!
+//! The time of a write counts without what its size explains: 0.1 s for each megabyte.
+//!
 //! As long as the followers' disks are fast, a write does not wait for the leader's disk: they are a
 //! majority without it. So only a very slow one matters.
 //!
@@ -124,8 +126,9 @@ impl Health {
         self.process.ran = self.process.ran.max(now);
     }
 
-    pub(super) fn began_sync(&mut self, now: Time) {
-        self.disk.began = Some(now);
+    /// A write has begun. Its time counts from `at` on, which is later if it is large.
+    pub(super) fn began_sync(&mut self, at: Time) {
+        self.disk.began = Some(at);
     }
 
     /// The write has ended. `average` is the moving average of the time that writes take.
@@ -265,7 +268,7 @@ impl Replica {
         let is_due = now >= self.health.reported + REPORT_INTERVAL.as_micros() as Time;
         if let Some(leader) = self.driver.node().leader().filter(|_| is_due) {
             self.health.reported = now;
-            let average = self.log.average().as_micros() as u64;
+            let average = self.log.latency().as_micros() as u64;
             let pace = Pace {
                 stalled_us: self.health.process.stalled_us(),
                 queued_us: self.health.process.queued_us(),

@@ -25,12 +25,19 @@ const SLOW_SYNC: Duration = Duration::from_millis(2);
 /// The newest sync has a weight of one in this many in the moving average.
 const AVERAGE_OF: u32 = 8;
 
+/// A healthy disk writes at least so many bytes in a microsecond: 10 MB/s.
+const BYTES_PER_US: u64 = 10;
+
 #[derive(Debug)]
 pub(super) struct Log {
     /// A batch is being written, or a snapshot replaces the log.
     busy: bool,
     /// The moving average of a sync's time.
     average: Duration,
+    /// The same, without what the sizes of the batches explain.
+    latency: Duration,
+    /// The time that the size of the current batch explains.
+    allowance: Duration,
     /// Bytes written since the last checkpoint began.
     grown_bytes: u64,
     tail: Tail,
@@ -44,10 +51,10 @@ impl Log {
     /// A log with these `entries`, of which a checkpoint has those up to `found.checkpoint`.
     /// Checkpoints leave `tail_bytes` of the log in place.
     pub(super) fn new(entries: RangeInclusive<Index>, found: &Found, tail_bytes: u64) -> Self {
-        let (busy, average, noted_commit) = Default::default();
+        let (busy, average, latency, allowance, noted_commit) = Default::default();
         let (last, grown_bytes) = (*entries.end(), found.replayed_bytes);
         let tail = Tail::new(entries, found.log_bytes, tail_bytes);
-        Log { busy, average, grown_bytes, tail, last, noted_commit }
+        Log { busy, average, latency, allowance, grown_bytes, tail, last, noted_commit }
     }
 
     /// Whether a batch is being written. Until that is done, nothing else may be written.
@@ -72,6 +79,7 @@ impl Log {
         self.noted_commit = self.noted_commit.max(persist.commit.min(self.last));
         let bytes = persist.entries.iter().map(entry_bytes).sum::<u64>();
         self.grown_bytes += bytes;
+        self.allowance = Duration::from_micros(bytes / BYTES_PER_US);
         self.tail.written(self.last, bytes);
         self.noted_commit
     }
@@ -79,12 +87,20 @@ impl Log {
     /// Notes that the batch is durable.
     pub(super) fn done(&mut self, took: Duration) {
         self.busy = false;
-        self.average = (self.average * (AVERAGE_OF - 1) + took) / AVERAGE_OF;
+        let moved = |average, newest| (average * (AVERAGE_OF - 1) + newest) / AVERAGE_OF;
+        self.average = moved(self.average, took);
+        self.latency = moved(self.latency, took.saturating_sub(self.allowance));
     }
 
-    /// The moving average of a write with its sync.
-    pub(super) fn average(&self) -> Duration {
-        self.average
+    /// The moving average of a write with its sync, without the time that its size explains. Clients
+    /// that store megabytes make writes long on any disk, and another leader would be no faster.
+    pub(super) fn latency(&self) -> Duration {
+        self.latency
+    }
+
+    /// The time that the size of the current batch explains.
+    pub(super) fn allowance(&self) -> Duration {
+        self.allowance
     }
 
     /// Notes that a snapshot up to `end` is about to replace the log.
@@ -238,6 +254,23 @@ mod tests {
         assert!(log.prefers_thread(false));
         (0..32).for_each(|_| log.done(SLOW_SYNC / 10));
         assert!(!log.prefers_thread(false));
+    }
+
+    #[test]
+    fn large_batches_do_not_make_a_disk_look_slow() {
+        let latency = |bytes: usize| {
+            let mut log = Log::new(0..=0, &Found::default(), 1);
+            for index in 1..=30 {
+                let body = raft::Body::Command(Payload(vec![0; bytes].into()));
+                let mark = raft::DurableMark { index, ..raft::DurableMark::default() };
+                let entries = vec![raft::Entry { index, term: 1, body }];
+                log.begin(&Persist { hard_state: None, entries, commit: 0, mark });
+                log.done(Duration::from_millis(300));
+            }
+            assert!(log.prefers_thread(false), "the loop must not wait for them all the same");
+            log.latency().as_millis()
+        };
+        assert_eq!([100, 1_000_000, 4_000_000].map(latency), [294, 196, 0]);
     }
 
     #[test]

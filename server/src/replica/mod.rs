@@ -277,7 +277,7 @@ impl Replica {
                 && let Some(persist) = self.actions.persist.take()
             {
                 let commit = self.log.begin(&persist);
-                self.health.began_sync(now.mono_us);
+                self.health.began_sync(now.mono_us + self.log.allowance().as_micros() as Time);
                 if !self.log.prefers_thread(self.driver.is_leader()) {
                     return Turn::Sync(persist, commit);
                 }

@@ -51,7 +51,7 @@ impl Replica {
         devices: &mut D,
     ) {
         self.log.done(took);
-        self.health.synced(now.mono_us, self.log.average());
+        self.health.synced(now.mono_us, self.log.latency());
         self.driver.counters().synced(took);
         self.logged(now, devices);
         self.driver.synced(now, mark);
