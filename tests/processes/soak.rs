@@ -25,6 +25,9 @@ use support::stock::Stock;
 /// Almost the most that memcached stores.
 const LARGE_BYTES: usize = 1_000_000;
 
+/// A wait of this length is worth a look at the logs.
+const LONG: Duration = Duration::from_millis(100);
+
 fn setting(name: &str, default: usize) -> usize {
     std::env::var(name).map_or(default, |text| text.parse().expect(name))
 }
@@ -150,6 +153,8 @@ fn misbehave(mut clients: Vec<Client>, seed: u64, stop: &AtomicBool) {
 struct Behaved {
     /// How long a set and a get took together, in order.
     latencies: Vec<Duration>,
+    /// When a set and a get took longer than [`LONG`], and how long.
+    long_waits: Vec<(Duration, Duration)>,
     /// When requests failed, and their answers.
     failures: Vec<(Duration, String)>,
 }
@@ -163,7 +168,11 @@ fn behave(address: SocketAddr, time: Duration, mut each_minute: impl FnMut(&Beha
         let stored = client.set("good", &value).unwrap_or_else(|error| error.to_string());
         let read = client.get("good").unwrap_or_else(|error| Some(error.to_string()));
         if stored == "STORED" && read.as_ref() == Some(&value) {
-            behaved.latencies.push(asked.elapsed());
+            let took = asked.elapsed();
+            behaved.latencies.push(took);
+            if took > LONG {
+                behaved.long_waits.push((asked - began, took));
+            }
         } else {
             behaved.failures.push((began.elapsed(), format!("{stored}, then {read:?}")));
             client = Connection::open(address).unwrap();
@@ -218,7 +227,7 @@ impl Drop for Stop<'_> {
 
 fn figures(latencies: &[Duration]) -> String {
     let at = |percent: usize| latencies[(latencies.len() * percent / 100).min(latencies.len() - 1)];
-    format!("median {:?}, p99 {:?}, at most {:?}", at(50), at(99), at(100))
+    format!("median {:.1?}, p99 {:.1?}, at most {:.1?}", at(50), at(99), at(100))
 }
 
 /// The memory of a process in MiB, and its open files.
@@ -250,13 +259,22 @@ fn bad_manners_cost_others_neither_answers_nor_a_leader() {
     let large = "v".repeat(LARGE_BYTES);
     assert_eq!(cluster.connect(&leader).set("large", &large).unwrap(), "STORED");
 
-    let calm = behave(targets[1], time.min(Duration::from_secs(10)) / 4, |_| {});
+    let calm_time = (time / 4).min(Duration::from_secs(60));
+    let calm = behave(targets[1], calm_time, |_| {});
     let (before, began_in) = (usage(pid), term(&cluster));
     let names = cluster.running();
-    let pids: Vec<_> = names.iter().map(|name| cluster.server(name).pid()).collect();
+    let mut pids: Vec<_> = names.iter().map(|name| cluster.server(name).pid()).collect();
+    pids.push(cluster.lb_pid());
+    let mut told = 0;
     let busy = behave_among(count, targets, time, |so_far| {
         let usages: Vec<_> = pids.iter().map(|pid| usage(*pid)).collect();
-        println!("servers (MiB, files): {usages:?}, failed: {:?}", so_far.failures);
+        let mut minute = so_far.latencies[told..].to_vec();
+        told = so_far.latencies.len();
+        minute.sort_unstable();
+        let (figures, failed) = (figures(&minute), &so_far.failures);
+        println!(
+            "servers and load balancer (MiB, files): {usages:?}; {figures}; failed: {failed:?}"
+        );
     });
     let after = usage(pid);
     println!(
@@ -265,6 +283,7 @@ fn bad_manners_cost_others_neither_answers_nor_a_leader() {
         figures(&calm.latencies),
         figures(&busy.latencies),
     );
+    println!("long waits (from, for): {:.2?}", busy.long_waits);
     assert_eq!(busy.failures, [], "of a client that behaves well");
     // On a busy machine, a leader without optimisation may be too slow, and hands over.
     assert!(is_short || term(&cluster) == began_in, "another server was elected");
@@ -273,6 +292,10 @@ fn bad_manners_cost_others_neither_answers_nor_a_leader() {
         files if files <= before.1 + 10 => Ok(()),
         files => Err(format!("{files} files, {} before", before.1)),
     });
+    if !is_short {
+        // The machine may have become faster or slower meanwhile.
+        println!("in calm again: {}", figures(&behave(targets[1], calm_time, |_| {}).latencies));
+    }
     if let Some(stock) = (!is_short).then(compare_with).flatten() {
         let time = time.min(Duration::from_secs(60));
         let busy = behave_among(count, [stock.address; 2], time, |_| {});

@@ -92,6 +92,10 @@ impl TestCluster {
         SocketAddr::from(([127, 0, 0, 1], self.lb_client))
     }
 
+    pub(crate) fn lb_pid(&self) -> u32 {
+        self.lb.as_ref().expect("the load balancer runs").pid()
+    }
+
     pub(crate) fn lb_server(&self) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], self.lb_server))
     }
