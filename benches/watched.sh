@@ -8,6 +8,7 @@
 #   scrape   the time of a scrape of all metrics, with seven servers
 #   load     throughput while somebody has a dashboard open and asks for all metrics each second, as a
 #            part of that without them
+#   cpu      the processor time that this takes, in a cluster at rest: a noisy machine hides less of it
 #   streams  the time until the load balancer names another leader after the first one was killed,
 #            alone and while 1,000 clients ask for its dashboard all the time
 #
@@ -17,7 +18,7 @@ set -euo pipefail
 items=1000000 rounds=5 dir='' cport=5002 sport=5001 figures=()
 source "$(dirname "${BASH_SOURCE[0]}")/systems.sh"
 
-read_options "scrape load streams" "$@"
+read_options "scrape load cpu streams" "$@"
 need curl "install it with: apt-get install curl"
 begin "$dir"
 http=$((cport + 78)) server_http=$((cport + 79))
@@ -51,17 +52,20 @@ operations() {
     field "$work/$1.json" ops_per_s
 }
 
-# watched OP: the operations per second while the cluster is watched.
-watched() {
+# while_watched COMMAND...: runs the command while the cluster is watched.
+while_watched() {
     while sleep 1; do curl -s -o /dev/null "http://127.0.0.1:$http/metrics"; done &
     pids+=($!)
     curl -sN -o /dev/null "http://127.0.0.1:$http/api/stream" &
     pids+=($!)
-    operations "$1"
+    "$@"
     kill "${pids[@]}"
     wait "${pids[@]}" 2>/dev/null || true
     pids=()
 }
+
+# watched OP: the operations per second while the cluster is watched.
+watched() { while_watched operations "$1"; }
 
 measure_load() {
     local round op way ways
@@ -79,6 +83,32 @@ measure_load() {
         paste "$work/watched.$op" "$work/operations.$op" | awk '{ print $1 / $2 }' | sort -g |
             awk -v op=$op '{ all[NR] = $1 } END { printf "| %ss | %.2f | %.2f | %.2f |\n", op, all[int((NR + 1) / 2)], all[1], all[NR] }'
     done
+}
+
+# used_us: the processor time of all threads of all nodes so far.
+used_us() {
+    local lock
+    for lock in "$store_runs"/*/lock; do cat "/proc/$(tr -d ' \n' <"$lock")"/task/*/schedstat; done |
+        awk '{ ns += $1 } END { printf "%.0f", ns / 1000 }'
+}
+
+# busy: the milliseconds of processor time that they take in each of the next ten seconds.
+busy() {
+    local before
+    before=$(used_us)
+    sleep 10
+    awk -v us=$(($(used_us) - before)) 'BEGIN { print us / 10000 }'
+}
+
+measure_cpu() {
+    local round
+    start_store cpu --http "$http"
+    for ((round = 1; round <= rounds; round++)); do
+        while_watched busy >>"$work/busy.watched"
+        busy >>"$work/busy.alone"
+    done
+    printf '| ms per s, all nodes | median | highest |\n| --- | ---: | ---: |\n'
+    printf '| not watched | %s\n| watched | %s\n' "$(summary <"$work/busy.alone")" "$(summary <"$work/busy.watched")"
 }
 
 # named: the server that the load balancer names first; `end` if there is none.
