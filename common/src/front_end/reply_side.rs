@@ -146,6 +146,8 @@ impl ReplySide {
                 }
                 Turn::Over => tokio::task::yield_now().await,
                 Turn::Full => {
+                    // It may have written almost all the bytes of a turn.
+                    tokio::task::yield_now().await;
                     drop(place);
                     let counters = &self.counters;
                     let held = || {
