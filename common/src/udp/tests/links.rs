@@ -55,14 +55,13 @@ async fn frames_keep_their_order_within_a_lane() {
 
 #[tokio::test]
 async fn shared_frames_keep_their_order_among_copied_ones() {
+    // More than the lane may have under way, so that QUIC takes parts of parts.
+    let pattern = (0..800_000).map(|at| (at % 251) as u8).collect::<Bytes>();
+    let part =
+        |number: usize| pattern.slice(number..number + [0, 3, 20_000, 40_000, 700_001][number % 5]);
+    let whole = |number: usize| [part(number), part(number / 5)].concat();
     let (a, b) = (endpoint("a"), endpoint("b"));
     let (from, to) = pair(&a, &b).await;
-    // More than the lane may have under way, so that QUIC takes parts of parts.
-    let part = |number: usize| {
-        let bytes = [0, 3, 20_000, 40_000, 700_001][number % 5];
-        (0..bytes).map(|at| (at % 251 + number) as u8).collect::<Bytes>()
-    };
-    let whole = |number: usize| [part(number), part(number / 5)].concat();
     for number in 0..75 {
         match number % 3 {
             0 => from.send(Lane::Large, &whole(number)).unwrap(),
