@@ -134,7 +134,10 @@ pub(crate) fn signal(pid: u32, signal: nix::sys::signal::Signal) {
 /// Whether a process exists and has not ended (a zombie has).
 pub(crate) fn is_alive(pid: u32) -> bool {
     let Ok(stat) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else { return false };
-    !stat.rsplit(')').next().unwrap_or("").trim_start().starts_with('Z')
+    let mut fields = stat.rsplit(')').next().unwrap_or("").split_whitespace();
+    let (state, threads) = (fields.next(), fields.nth(16));
+    // The first thread may have ended while others still hold the sockets.
+    state != Some("Z") || threads.is_some_and(|threads| !matches!(threads, "0" | "1"))
 }
 
 /// The memory of a process.
