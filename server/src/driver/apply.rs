@@ -137,6 +137,12 @@ impl Driver {
         let Some(mut job) = job else { return };
         match applied {
             Applied::Done(outcome) => self.answer_write(&mut job, outcome, cas),
+            // The session has ended between two parts of the batch. Its forwarder opens another one
+            // for the rest, of which nothing is executed.
+            Applied::NoSession if job.has_outlived_its_session() => {
+                self.proposals.abandon(index);
+                return job.leave_rest();
+            }
             Applied::NoSession => job.answer_without_session(),
             Applied::Noted | Applied::Evicted(_) | Applied::Forgotten => {
                 job.answer(Reply::Line(memcached::UNKNOWN));

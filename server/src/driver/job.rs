@@ -92,6 +92,12 @@ impl Job {
         self.no_session > 0 && self.applied == 0
     }
 
+    /// Whether a forwarder's batch that meets an unknown session has had earlier writes applied, and
+    /// can give back the others.
+    pub(super) fn has_outlived_its_session(&self) -> bool {
+        self.forwarded.is_some() && self.applied > 0 && self.is_done_in_part()
+    }
+
     /// Whether the batch is empty: then it only asks to confirm that this server's data are
     /// current.
     fn is_barrier(&self) -> bool {

@@ -154,6 +154,13 @@ impl Proposals {
         }
     }
 
+    /// Like [`Proposals::applied`], for a batch that waits for none of its later entries.
+    pub(super) fn abandon(&mut self, index: Index) {
+        if self.waiting.front().is_some_and(|front| front.last == index) {
+            self.pop_front();
+        }
+    }
+
     /// Takes out all matching batches. `matches` receives the index of a batch's last entry. The
     /// entries may still be committed.
     pub(super) fn take_if(&mut self, matches: impl Fn(Index, &Job) -> bool) -> Jobs {

@@ -8,6 +8,7 @@ use raft::NodeId;
 
 use super::*;
 use crate::driver::{ForwardId, Forwarder, Refusal};
+use crate::keystore::sessions::SESSION_TTL_MS;
 
 const SESSION: u64 = 77;
 
@@ -85,6 +86,31 @@ fn what_the_leader_refuses_goes_back_as_it_is() {
     assert_eq!(cluster.take_sent(3, Kind::Requests), 1);
     assert_eq!(cluster.take_sent(1, Kind::Requests), 0, "it is not sent on");
     assert!(cluster.driver(3).forwarding.parked.is_empty());
+}
+
+/// Seed 404135 of the simulator has found this.
+#[test]
+fn a_session_that_ends_within_a_batch_gives_the_rest_back() {
+    for (to, writes_after) in [(1, 1), (1, 3), (3, 1), (3, 3)] {
+        let mut cluster = Cluster::with(3, |config| config.max_uncommitted_bytes = 2_000);
+        cluster.elect(1);
+        open(&mut cluster, 3, 1).expect("OK\r\n");
+        cluster.slow_disk(2);
+        cluster.slow_disk(3);
+        // The leader takes only the first write at once.
+        let text = set("k", &"x".repeat(3_000)) + "get n\r\n" + &set("n", "1").repeat(writes_after);
+        let answer = send(&mut cluster, to, 2, named(1, false), &text);
+        cluster.set_wall_clock(cluster.now().wall_ms + 2 * SESSION_TTL_MS);
+        for _ in 0..20 {
+            cluster.play_slowly(2);
+            cluster.play_slowly(3);
+        }
+        answer.expect("STORED\r\nEND\r\n");
+        assert_eq!(answer.0.lock().unwrap()[0].left().requests, writes_after);
+        assert_eq!(told(&mut cluster), []);
+        assert!(cluster.driver(1).keystore.get(b"n").is_none());
+        assert_eq!(cluster.driver(1).proposals.len(), 0);
+    }
 }
 
 #[test]
