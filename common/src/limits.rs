@@ -73,8 +73,9 @@ pub const LATE_CHANCE: Duration = Duration::from_millis(500);
 /// As [`REQUEST_DEADLINE`], for a listing: it looks at all items.
 pub const LIST_DEADLINE: Duration = Duration::from_secs(15);
 
-/// Most batches that wait for a leader on one server.
-pub const MAX_PARKED_BATCHES: usize = 8192;
+/// Most batches that wait for a leader on one node. During an election, each connection has one, so
+/// this must be more than any usual limit of connections.
+pub const MAX_PARKED_BATCHES: usize = 65_536;
 /// Most bytes in the batches that wait for a leader on one server.
 pub const MAX_PARKED_BYTES: usize = 64 * 1024 * 1024;
 
@@ -117,6 +118,7 @@ const _: () = assert!(
     SESSION_RENEWED_AFTER.as_secs() + 4 * MAX_REQUEST_DEADLINE.as_secs() < SESSION_TTL.as_secs()
 );
 const _: () = assert!(MAX_UNANSWERED_WRITES > 16 * MAX_BATCH_REQUESTS as u64);
+const _: () = assert!(MAX_PARKED_BATCHES >= 16 * DEFAULT_MAX_CONNECTIONS);
 const _: () = assert!(MAX_LINE_BYTES > MAX_KEY_BYTES + 128);
 const _: () = assert!(MAX_FRAME_BYTES > DEFAULT_MAX_VALUE_BYTES + 2 * MAX_BATCH_BYTES);
 const _: () = assert!(MAX_PAGE_BYTES < MAX_FORWARDED_REPLY_BYTES);
