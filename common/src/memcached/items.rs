@@ -97,7 +97,7 @@ pub const READ_AHEAD: usize = 32;
 fn announced<'k>(keys: &'k Keys, items: &impl Items) -> impl Iterator<Item = &'k [u8]> {
     let mut ahead = keys.iter();
     keys.iter().enumerate().map(move |(number, key)| {
-        if number % READ_AHEAD == 0 && matches!(keys, Keys::Many(_)) {
+        if number % READ_AHEAD == 0 {
             items.expect(ahead.by_ref().take(READ_AHEAD));
         }
         key
@@ -116,6 +116,10 @@ pub fn answer_read(
     match request {
         Request::Get { keys: Keys::One(key), form: Form::Typed } => {
             write_typed(items, key, limit, out, &mut lookups);
+        }
+        Request::Get { keys: Keys::One(key), form } => {
+            let with_cas = *form == Form::LinesWithCas;
+            write_lines(items, std::iter::once(&key[..]), with_cas, limit, out, &mut lookups);
         }
         Request::Get { keys, form } => {
             let with_cas = *form == Form::LinesWithCas;
