@@ -1,5 +1,7 @@
 //! Items expire by the clock of the log, on every server alike.
 
+use std::ops::Range;
+
 use super::{Cluster, hit, set};
 
 fn lives(key: &str, seconds: i64) -> String {
@@ -106,4 +108,31 @@ fn a_prefix_goes_at_once_and_leaves_what_comes() {
         assert!(cluster.driver(server).keystore.is_settled(), "server {server}");
         assert_eq!(cluster.driver(server).keystore.len(), 3, "server {server}");
     }
+}
+
+#[test]
+fn the_sweep_takes_its_time_unless_it_has_to_keep_up_with_writes() {
+    let mut cluster = Cluster::led(1);
+    let sets =
+        |keys: Range<usize>| keys.map(|key| set(&format!("k{key}"), "1")).collect::<String>();
+    for from in (0..20_000).step_by(500) {
+        cluster.play(1, &sets(from..from + 500)).expect(&"STORED\r\n".repeat(500));
+    }
+    cluster.play(1, "flush_all\r\n").expect("OK\r\n");
+    // The first step makes up for all those writes.
+    cluster.advance_ms(10);
+    let mut freed_after = |writes: usize| {
+        if writes > 0 {
+            cluster.play(1, &set("other", "1").repeat(writes));
+        }
+        let before = cluster.driver(1).keystore.dead();
+        cluster.advance_ms(10);
+        before - cluster.driver(1).keystore.dead()
+    };
+    let (at_rest, busy, very_busy) = (freed_after(0), freed_after(100), freed_after(500));
+    assert!((50..500).contains(&at_rest), "{at_rest}");
+    assert!(busy > 2 * at_rest && busy > 100, "{busy} after 100 writes, {at_rest} after none");
+    assert!(very_busy < 1_200, "a step is always short: {very_busy}");
+    cluster.advance_ms(5_000);
+    assert_eq!(cluster.driver(1).keystore.dead(), 0);
 }
