@@ -5,8 +5,9 @@ mod disk_trouble;
 mod repair;
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -34,6 +35,15 @@ pub(super) struct Trio {
 struct Running {
     thread: JoinHandle<anyhow::Result<()>>,
     shutdown: CancellationToken,
+}
+
+/// An address on the loopback device that no other test uses. So nobody takes the ports of a server
+/// while it is stopped.
+fn own_address() -> Ipv4Addr {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    // The tests of whole processes use the addresses up to 127.126.255.255.
+    let number = std::process::id() % 16_000 * 256 + NEXT.fetch_add(1, Ordering::Relaxed) % 256;
+    Ipv4Addr::from_bits(Ipv4Addr::new(127, 128, 0, 0).to_bits() + number)
 }
 
 fn bind(client: SocketAddr, peer: SocketAddr) -> Sockets {
@@ -64,7 +74,7 @@ impl Trio {
 
     pub(super) fn stopped(mut prepare: impl FnMut(u64, &std::path::Path)) -> Trio {
         let dir = tempfile::tempdir().unwrap();
-        let any = SocketAddr::from(([127, 0, 0, 1], 0));
+        let any = SocketAddr::from((own_address(), 0));
         let mut members = Vec::new();
         for id in 1..=3 {
             let sockets = bind(any, any);
