@@ -4,7 +4,8 @@
 //! `STORE_SOAK_SECONDS=3600 STORE_SOAK_CLIENTS=2000` plays an hour with two thousand of them, and
 //! then a minute of the same at a memcached, to compare. With `STORE_SOAK_STEP_MS=4000`, each
 //! client pauses for four seconds between its steps, so that these clients do not keep two cores
-//! busy.
+//! busy. With `STORE_SOAK_HELD_BACK=1`, the slow senders keep their last byte, so their requests stay
+//! half sent. Otherwise they finish, and the good client's sets wait behind theirs in the log.
 
 use crate::support;
 
@@ -61,6 +62,8 @@ struct Client {
     socket: Option<TcpStream>,
     /// Bytes that the socket has not taken yet.
     unsent: Vec<u8>,
+    /// If it sends slowly, it never sends so many bytes at the end of its request.
+    held_back: usize,
 }
 
 impl Client {
@@ -79,7 +82,7 @@ impl Client {
         }
         let (send, read) = match self.manner {
             Manner::ReadsSlowly => (usize::MAX, 16 << 10),
-            Manner::SendsSlowly => (20 << 10, 16 << 10),
+            Manner::SendsSlowly => ((self.unsent.len() - self.held_back).min(20 << 10), 16 << 10),
             Manner::Pipelines | Manner::AsksForMany | Manner::Vanishes => (usize::MAX, usize::MAX),
         };
         let part = send.min(self.unsent.len());
@@ -202,6 +205,7 @@ fn behave_among(
             address: targets[number / 2 % 2],
             socket: None,
             unsent: Vec::new(),
+            held_back: setting("STORE_SOAK_HELD_BACK", 0),
         };
         numbers.map(client).collect::<Vec<_>>()
     };
