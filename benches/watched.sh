@@ -9,6 +9,8 @@
 #   load     throughput while somebody has a dashboard open and asks for all metrics each second, as a
 #            part of that without them
 #   cpu      the processor time that this takes, in a cluster at rest: a noisy machine hides less of it
+#   all      throughput with all of that, as a part of that of a build which counts and times nothing
+#            (uncounted.patch). It makes that build, unless UNCOUNTED names it
 #   streams  the time until the load balancer names another leader after the first one was killed,
 #            alone and while 1,000 clients ask for its dashboard all the time
 #
@@ -18,7 +20,7 @@ set -euo pipefail
 items=1000000 rounds=5 dir='' cport=5002 sport=5001 figures=()
 source "$(dirname "${BASH_SOURCE[0]}")/systems.sh"
 
-read_options "scrape load cpu streams" "$@"
+read_options "scrape load cpu all streams" "$@"
 need curl "install it with: apt-get install curl"
 begin "$dir"
 http=$((cport + 78)) server_http=$((cport + 79))
@@ -109,6 +111,56 @@ measure_cpu() {
     done
     printf '| ms per s, all nodes | median | highest |\n| --- | ---: | ---: |\n'
     printf '| not watched | %s\n| watched | %s\n' "$(summary <"$work/busy.alone")" "$(summary <"$work/busy.watched")"
+}
+
+# build_uncounted: builds a copy of this tree with uncounted.patch, and prints the program's path.
+build_uncounted() {
+    local folder=${CARGO_TARGET_DIR:-$root/target}/uncounted
+    rm -rf "$folder/tree" && mkdir -p "$folder/tree"
+    (cd "$root" && git ls-files -z | xargs -0 cp -p --parents -t "$folder/tree")
+    patch -s -p1 -d "$folder/tree" <"$root/benches/uncounted.patch" &&
+        cargo build -q --release --manifest-path "$folder/tree/Cargo.toml" --target-dir "$folder" --bin store &&
+        printf '%s' "$folder/release/store"
+}
+
+# loads WAY: notes the operations per second of each load under that name.
+loads() {
+    local op
+    for op in set get; do
+        "$client" bench --lb "127.0.0.1:$cport" --op $op --keys 10000 --warmup 200ms --duration 1500ms \
+            --keep --json >"$work/run.json"
+        field "$work/run.json" ops_per_s >>"$work/$1.$op"
+    done
+}
+
+measure_all() {
+    local round way ways op counted=$store uncounted=${UNCOUNTED:-}
+    [[ $uncounted ]] || uncounted=$(build_uncounted) || fail "the build without counters has failed"
+    # Each run has a new cluster, because one cluster can be faster than another all its life.
+    for ((round = 1; round <= 8 * rounds; round++)); do
+        ways=(counted uncounted)
+        ((round % 2)) || ways=(uncounted counted)
+        for way in "${ways[@]}"; do
+            store=${!way}
+            if [[ $way == counted ]]; then
+                start_store all --http "$http" && while_watched loads $way
+            else
+                start_store all --http off --log-slow 0 && loads $way
+            fi
+            stop_processes
+            rm -rf "$work/store-all"
+        done
+    done
+    store=$counted
+    printf '| with / without | geometric mean | 95%% sure from | to |\n| --- | ---: | ---: | ---: |\n'
+    for op in set get; do
+        paste "$work/counted.$op" "$work/uncounted.$op" | awk -v op=$op '
+            { ratio = log($1 / $2); sum += ratio; squares += ratio ^ 2 }
+            END {
+                mean = sum / NR; error = 2 * sqrt((squares / NR - mean ^ 2) / (NR - 1))
+                printf "| %ss | %.3f | %.3f | %.3f |\n", op, exp(mean), exp(mean - error), exp(mean + error)
+            }'
+    done
 }
 
 # named: the server that the load balancer names first; `end` if there is none.
