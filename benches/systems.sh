@@ -8,7 +8,8 @@ target=${CARGO_TARGET_DIR:-$root/target}/release
 client=${CLIENT:-$target/client}
 store=${STORE:-$target/store}
 pids=()
-store_runs=''
+# The folders of the running store, and of one that was started before it and still runs.
+store_runs='' earlier_runs=''
 
 fail() {
     printf '%s: %s\n' "$script" "$*" >&2
@@ -51,11 +52,12 @@ begin() {
 }
 
 stop_processes() {
-    if [[ $store_runs ]]; then
-        "$store" down --dir "$store_runs" >"$work/down.log" 2>&1 ||
-            printf '%s: `%s down --dir %s` failed:\n%s\n' "$script" "$store" "$store_runs" "$(tail -5 "$work/down.log")" >&2
-        store_runs=''
-    fi
+    local runs
+    for runs in "$store_runs" "$earlier_runs"; do
+        [[ ! $runs ]] || "$store" down --dir "$runs" >"$work/down.log" 2>&1 ||
+            printf '%s: `%s down --dir %s` failed:\n%s\n' "$script" "$store" "$runs" "$(tail -5 "$work/down.log")" >&2
+    done
+    store_runs='' earlier_runs=''
     if ((${#pids[@]})); then
         kill "${pids[@]}" 2>/dev/null || true
         wait "${pids[@]}" 2>/dev/null || true
@@ -92,7 +94,7 @@ start_memcached() {
 # store-NAME.
 start_store() {
     is_free "$cport"
-    store_runs=$work/store-$1
+    earlier_runs=$store_runs store_runs=$work/store-$1
     local options=(--servers "${servers:-3}" --dir "$store_runs" --cport "$cport" --sport "$sport" -c 16384 "${@:2}")
     "$store" up "${options[@]}" >"$work/up.log" 2>&1 ||
         fail "\`$store up ${options[*]}\` failed:

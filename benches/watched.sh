@@ -10,7 +10,7 @@
 #            part of that without them
 #   cpu      the processor time that this takes, in a cluster at rest: a noisy machine hides less of it
 #   all      throughput with all of that, as a part of that of a build which counts and times nothing
-#            (uncounted.patch). It makes that build, unless UNCOUNTED names it
+#            (uncounted.patch), both at once on one core. It makes that build, unless UNCOUNTED names it
 #   streams  the time until the load balancer names another leader after the first one was killed,
 #            alone and while 1,000 clients ask for its dashboard all the time
 #
@@ -56,7 +56,8 @@ operations() {
 
 # while_watched COMMAND...: runs the command while the cluster is watched.
 while_watched() {
-    while sleep 1; do curl -s -o /dev/null "http://127.0.0.1:$http/metrics"; done &
+    # One process for all scrapes: to start a curl each second takes 1% of two cores.
+    curl -s --rate 1/s "http://127.0.0.1:$http/metrics#[1-100000]" >/dev/null &
     pids+=($!)
     curl -sN -o /dev/null "http://127.0.0.1:$http/api/stream" &
     pids+=($!)
@@ -123,44 +124,52 @@ build_uncounted() {
         printf '%s' "$folder/release/store"
 }
 
-# loads WAY: notes the operations per second of each load under that name.
-loads() {
+# load WAY PORT OP: notes the operations per second of that cluster, and its processor time for each.
+load() {
+    local store_runs=$work/store-$1 before
+    before=$(used_us)
+    "$client" bench --lb "127.0.0.1:$2" --op "$3" --keys 1000 --warmup 1ms --duration 2s --keep --json >"$work/$1.json"
+    echo "$(field "$work/$1.json" ops_per_s) $(($(used_us) - before)) $(field "$work/$1.json" ops)" |
+        awk '{ print $1, $2 / $3 }' >>"$work/$1.$3"
+}
+
+# both_loads: loads both clusters at the same time, so a machine that changes its speed slows both.
+both_loads() {
     local op
     for op in set get; do
-        "$client" bench --lb "127.0.0.1:$cport" --op $op --keys 10000 --warmup 200ms --duration 1500ms \
-            --keep --json >"$work/run.json"
-        field "$work/run.json" ops_per_s >>"$work/$1.$op"
+        load uncounted $((cport + 10)) $op &
+        load counted "$cport" $op
+        wait $!
     done
 }
 
+# ratio OP COLUMN: the geometric mean of the ratios of all rounds, and its 95% confidence interval.
+ratio() {
+    paste "$work/counted.$1" "$work/uncounted.$1" | awk -v column="$2" '
+        { ratio = log($column / $(column + 2)); sum += ratio; squares += ratio ^ 2 }
+        END {
+            mean = sum / NR; error = 2 * sqrt((squares / NR - mean ^ 2) / (NR - 1))
+            printf "%.3f (%.3f to %.3f)", exp(mean), exp(mean - error), exp(mean + error)
+        }'
+}
+
 measure_all() {
-    local round way ways op counted=$store uncounted=${UNCOUNTED:-}
+    local round op cores uncounted=${UNCOUNTED:-}
     [[ $uncounted ]] || uncounted=$(build_uncounted) || fail "the build without counters has failed"
-    # Each run has a new cluster, because one cluster can be faster than another all its life.
-    for ((round = 1; round <= 8 * rounds; round++)); do
-        ways=(counted uncounted)
-        ((round % 2)) || ways=(uncounted counted)
-        for way in "${ways[@]}"; do
-            store=${!way}
-            if [[ $way == counted ]]; then
-                start_store all --http "$http" && while_watched loads $way
-            else
-                start_store all --http off --log-slow 0 && loads $way
-            fi
-            stop_processes
-            rm -rf "$work/store-all"
-        done
+    # On two cores, the scheduler's choice of a core matters more than the difference.
+    cores=$(taskset -p $$ | awk '{ print $NF }')
+    taskset -pc 0 $$ >/dev/null
+    # Each round has new clusters, because one can be faster than another all its life.
+    for ((round = 1; round <= 6 * rounds; round++)); do
+        store=$uncounted cport=$((cport + 10)) sport=$((sport + 10)) start_store uncounted --http off --log-slow 0
+        start_store counted --http "$http"
+        while_watched both_loads
+        stop_processes
+        rm -rf "$work"/store-*counted
     done
-    store=$counted
-    printf '| with / without | geometric mean | 95%% sure from | to |\n| --- | ---: | ---: | ---: |\n'
-    for op in set get; do
-        paste "$work/counted.$op" "$work/uncounted.$op" | awk -v op=$op '
-            { ratio = log($1 / $2); sum += ratio; squares += ratio ^ 2 }
-            END {
-                mean = sum / NR; error = 2 * sqrt((squares / NR - mean ^ 2) / (NR - 1))
-                printf "| %ss | %.3f | %.3f | %.3f |\n", op, exp(mean), exp(mean - error), exp(mean + error)
-            }'
-    done
+    taskset -p "$cores" $$ >/dev/null
+    printf '| with / without | operations per second | processor time for each |\n| --- | ---: | ---: |\n'
+    for op in set get; do printf '| %ss | %s | %s |\n' $op "$(ratio $op 1)" "$(ratio $op 2)"; done
 }
 
 # named: the server that the load balancer names first; `end` if there is none.
