@@ -279,6 +279,7 @@ impl Driver {
     pub fn tick(&mut self, now: Now) {
         self.tick_core(now);
         self.expire(now);
+        self.hand_on_late_reads(now);
         self.give_up_if_cut_off(now);
         if self.clocks.expiry.tick(now, &self.node, &mut self.keystore) {
             self.propose_own(now, Action::Clock);

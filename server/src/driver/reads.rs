@@ -10,6 +10,9 @@ use super::job::{Job, Jobs};
 use super::lists::Lists;
 use super::{Node, Now};
 
+/// A follower that is still behind its read index after this time leaves the reads to the leader.
+const CATCH_UP_WITHIN: Duration = Duration::from_millis(250);
+
 /// Batches without writes, in groups that share a read index.
 #[derive(Default)]
 pub(super) struct Reads {
@@ -24,6 +27,7 @@ pub(super) struct Reads {
 
 struct Group {
     request: u64,
+    asked_at: Duration,
     /// The read index, once the core has confirmed it. The group is served when this index is
     /// applied.
     index: Option<Index>,
@@ -41,7 +45,7 @@ impl Reads {
         if !self.arrived.is_empty() {
             self.last_request += 1;
             let (request, jobs) = (self.last_request, std::mem::take(&mut self.arrived));
-            self.groups.push_back(Group { request, index: None, jobs });
+            self.groups.push_back(Group { request, asked_at: now.mono(), index: None, jobs });
             node.read(now.mono_us, request);
         }
     }
@@ -79,9 +83,27 @@ impl Reads {
         self.take_if(|job| job.deadline <= now)
     }
 
+    /// Takes out reads that have long waited for this server to catch up, if another server can answer
+    /// them. A batch that was cut to fit into this server's answer stays.
+    pub(super) fn take_behind(&mut self, now: Duration, applied: Index) -> Jobs {
+        let is_behind = |group: &Group| {
+            group.index.is_some_and(|index| index > applied)
+                && group.asked_at + CATCH_UP_WITHIN <= now
+        };
+        self.take_from(is_behind, |job| !job.is_about_this_server() && !job.batch.has_rest())
+    }
+
     pub(super) fn take_if(&mut self, matches: impl Fn(&Job) -> bool) -> Jobs {
+        self.take_from(|_| true, matches)
+    }
+
+    fn take_from(
+        &mut self,
+        is_chosen: impl Fn(&Group) -> bool,
+        matches: impl Fn(&Job) -> bool,
+    ) -> Jobs {
         let mut taken = Jobs::new();
-        for group in &mut self.groups {
+        for group in self.groups.iter_mut().filter(|group| is_chosen(group)) {
             let jobs = std::mem::take(&mut group.jobs).into_iter();
             let (mut matching, others) = jobs.partition(|job| matches(job));
             taken.append(&mut matching);

@@ -143,6 +143,15 @@ impl Driver {
         }
     }
 
+    /// Lets the leader answer the reads for which this follower is too far behind.
+    pub(super) fn hand_on_late_reads(&mut self, now: Now) {
+        if let Some(leader) = self.node.leader().filter(|leader| *leader != self.node.id()) {
+            for job in self.reads.take_behind(now.mono(), self.keystore.applied()) {
+                self.hand_on(now, leader, job);
+            }
+        }
+    }
+
     /// Answers all requests whose deadline has passed.
     pub(super) fn expire(&mut self, now: Now) {
         let time = now.mono();

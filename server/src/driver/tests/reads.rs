@@ -38,6 +38,22 @@ fn reads_write_no_entry() {
     assert_eq!(cluster.last_index(1), before);
 }
 
+/// Seed 415762 of the simulator has found this.
+#[test]
+fn a_follower_that_stays_behind_lets_the_leader_answer() {
+    let mut cluster = Cluster::led(3);
+    cluster.slow_disk(2);
+    cluster.play(1, &set("k", "new")).expect("STORED\r\n");
+    let answer = cluster.play(2, "get k\r\n");
+    let own = cluster.play(2, &format!("stats {}\r\n", common::status::CURRENT));
+    cluster.advance_ms(200);
+    answer.expect_none();
+    cluster.advance_ms(100);
+    answer.expect(&hit("k", "new"));
+    assert_eq!(cluster.take_sent(2, Kind::Requests), 1);
+    own.expect_none();
+}
+
 #[test]
 fn a_read_is_not_answered_before_its_index_is_applied() {
     let mut cluster = Cluster::led(3);
