@@ -20,6 +20,7 @@
 //! | has a write | this server | each write becomes one entry |
 //! | has a write | another server | the rest of it is forwarded; the leader's bytes are the reply |
 //! | only reads | any server | the core confirms one read index for all reads of the turn |
+//! | only reads | another server, far ahead | after 250 ms, it is forwarded like a write |
 //! | any | unknown | it is parked until there is a leader, or until its deadline |
 //!
 //! **Reads beside writes** are answered between the writes, as these are applied. They need no read
