@@ -129,9 +129,13 @@ impl ReplySide {
         replaced: u64,
         large: &LargeRequests,
     ) -> io::Result<()> {
+        // Usually nothing is left. Then the clock is not needed either.
+        if out.is_empty() && self.sealed_bytes() == 0 {
+            return Ok(());
+        }
         let (since, bytes) = (Instant::now(), out.len());
         loop {
-            // Usually nothing is left. Then the client's next request must not wait for a turn.
+            // For a small rest, the client's next request must not wait for a turn.
             let place = match out.len() + self.sealed_bytes() {
                 0..=SMALL_BYTES => None,
                 _ => large.to_write().await,
