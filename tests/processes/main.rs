@@ -71,6 +71,7 @@ mod slow_network;
 mod snapshots;
 mod soak;
 mod spans;
+mod statistics;
 mod stopping;
 mod strangers;
 mod upgrades;

@@ -32,6 +32,17 @@ const GENERAL: &str = "pid uptime time version libevent pointer_size rusage_user
     evicted_active evictions reclaimed crawler_reclaimed crawler_items_checked lrutail_reflocked \
     moves_to_cold moves_to_warm moves_within_lru direct_reclaims lru_bumps_dropped";
 
+/// The names of a class in `stats items`.
+const ITEMS: &str = "number number_hot number_warm number_cold age_hot age_warm age mem_requested \
+    evicted evicted_nonzero evicted_time outofmemory tailrepairs reclaimed expired_unfetched \
+    evicted_unfetched evicted_active crawler_reclaimed crawler_items_checked lrutail_reflocked \
+    moves_to_cold moves_to_warm moves_within_lru direct_reclaims hits_to_hot hits_to_warm \
+    hits_to_cold hits_to_temp";
+
+/// The names of a class in `stats slabs`.
+const SLABS: &str = "chunk_size chunks_per_page total_pages total_chunks used_chunks free_chunks \
+    free_chunks_end get_hits cmd_set delete_hits incr_hits decr_hits cas_hits cas_badval touch_hits";
+
 /// The values that a process has for its answers to `stats`.
 #[derive(Clone, Copy, Debug)]
 pub struct Stats<'a> {
@@ -163,35 +174,58 @@ impl Stats<'_> {
             ("maxconns_fast", "yes"),
             ("slab_reassign", "no"),
             ("slab_automove", "0"),
-            ("lru_crawler", "no"),
+            // Expired items are swept, and `lru_crawler metadump` is answered.
+            ("lru_crawler", "yes"),
+            ("lru_crawler_sleep", "0"),
+            ("lru_crawler_tocrawl", "0"),
             ("flush_enabled", "yes"),
             ("lru_maintainer_thread", "no"),
             ("lru_segmented", "no"),
+            ("hot_lru_pct", "0"),
+            ("warm_lru_pct", "0"),
+            ("hot_max_factor", "0.00"),
+            ("warm_max_factor", "0.00"),
             ("track_sizes", "no"),
         ] {
             put_stat(out, name, value);
         }
     }
 
-    /// There are no slabs, so all items are in one class.
     fn items(&self, out: &mut BytesMut) {
+        let evicted = self.counts.of(Counted::Evictions);
+        let known = [
+            ("number", self.items),
+            ("mem_requested", self.items_bytes),
+            ("evicted", evicted),
+            ("evicted_time", if evicted == 0 { 0 } else { self.evicted_idle_s }),
+            ("outofmemory", self.counts.of(Counted::StoreNoMemory)),
+        ];
+        self.class(out, "items:1", ITEMS, &known);
+    }
+
+    /// Each item is shown as a page with one chunk of the mean size, so the figures fit together.
+    fn slabs(&self, out: &mut BytesMut) {
+        let known = [
+            ("chunk_size", self.items_bytes / self.items.max(1)),
+            ("chunks_per_page", 1),
+            ("total_pages", self.items),
+            ("total_chunks", self.items),
+            ("used_chunks", self.items),
+        ];
+        self.class(out, "1", SLABS, &known);
+        put_stat(out, "active_slabs", u8::from(self.items > 0));
+        put_stat(out, "total_malloced", self.items_bytes);
+    }
+
+    /// There are no slabs, so all items are in one class. As in memcached, an empty one is left out.
+    fn class(&self, out: &mut BytesMut, prefix: &str, names: &str, known: &[(&str, u64)]) {
         if self.items == 0 {
             return;
         }
-        let evicted = self.counts.of(Counted::Evictions);
-        put_stat(out, "items:1:number", self.items);
-        put_stat(out, "items:1:mem_requested", self.items_bytes);
-        for (name, value) in [
-            ("age", 0),
-            ("evicted", evicted),
-            ("evicted_nonzero", self.counts.of(Counted::EvictedNonzero)),
-            ("evicted_time", if evicted == 0 { 0 } else { self.evicted_idle_s }),
-            ("outofmemory", self.counts.of(Counted::StoreNoMemory)),
-            ("reclaimed", self.counts.of(Counted::Reclaimed)),
-            ("expired_unfetched", self.counts.of(Counted::ExpiredUnfetched)),
-            ("evicted_unfetched", self.counts.of(Counted::EvictedUnfetched)),
-        ] {
-            put_stat(out, &format!("items:1:{name}"), value);
+        for name in names.split_ascii_whitespace() {
+            let known = known.iter().find(|(known, _)| *known == name);
+            let value = known.map_or_else(|| self.counts.named(name), |(_, value)| *value);
+            put_stat(out, &format!("{prefix}:{name}"), value);
         }
     }
 
@@ -201,11 +235,6 @@ impl Stats<'_> {
             let protocol = if client.is_ipv6() { "tcp6" } else { "tcp" };
             put_stat(out, &format!("{number}:addr"), format_args!("{protocol}:{client}"));
         }
-    }
-
-    fn slabs(&self, out: &mut BytesMut) {
-        put_stat(out, "active_slabs", u8::from(self.items > 0));
-        put_stat(out, "total_malloced", self.items_bytes);
     }
 }
 
@@ -299,7 +328,9 @@ mod tests {
             assert_eq!(answer(what, 0), answered, "{what}");
         }
         assert!(answer("items", 2).starts_with("STAT items:1:number 2\r\n"));
-        assert!(answer("slabs", 2).contains("STAT total_malloced 200\r\n"));
+        for line in ["1:chunk_size 100", "1:used_chunks 2", "1:get_hits 1", "total_malloced 200"] {
+            assert!(answer("slabs", 2).contains(&format!("STAT {line}\r\n")), "{line}");
+        }
         assert!(answer("settings", 0).contains("STAT tcpport 11211\r\n"));
     }
 }
