@@ -255,6 +255,21 @@ fn deletes_of_a_prefix_are_known_by_the_write_before_them_in_their_batch() {
 }
 
 #[test]
+fn a_delete_of_a_prefix_that_was_given_up_is_not_taken_for_a_later_one() {
+    let mut story = Story::default();
+    let delete = || Action::Write { key: 1, write: Write::DeletePrefix };
+    let given_up = story.call(delete());
+    let batch = [story.set(1, "new"), story.call(delete())];
+    let Op { batch: number, call, .. } = story.history.ops[batch[0] as usize];
+    let later = &mut story.history.ops[batch[1] as usize];
+    (later.batch, later.call) = (number, call);
+    story.apply(given_up);
+    let replies = batch.map(|op| (op, story.apply(op)));
+    replies.into_iter().for_each(|(op, reply)| story.end(op, Outcome::Replied(reply)));
+    assert_eq!(story.rules(), (None, None));
+}
+
+#[test]
 fn a_torn_snapshot_is_found_by_the_witness() {
     let mut story = Story::default();
     let read = story.get(&[0, 1]);

@@ -218,14 +218,27 @@ impl Replay<'_> {
         versions.push((index, now));
     }
 
-    /// Finds the write for an entry without a number.
+    /// Finds the write for an entry without a number. An entry of a write that was given up may be
+    /// applied while a later write of the same form is under way. So a write is preferred whose batch
+    /// has come as far as that write.
     fn match_nameless(&mut self, operation: &Operation<&[u8]>, moment: Moment) -> Option<OpId> {
         let waiting = self.nameless.get_mut(&form_of(operation))?;
         let fits = |number: &OpId| {
             let op = &self.history.ops[*number as usize];
             op.call < moment && op.ret.is_none_or(|ret| ret > moment)
         };
-        let position = waiting.iter().position(fits)?;
+        let is_next = |number: &OpId| {
+            let ops = &self.history.ops;
+            let in_batch = |at: &usize| ops[*at].batch == ops[*number as usize].batch;
+            let is_missing = |at: usize| {
+                matches!(ops[at].outcome, Outcome::Replied(_)) && self.places[at].is_none()
+            };
+            // A leader without room may change the order of a batch.
+            self.room.is_limited()
+                || !(0..*number as usize).rev().take_while(in_batch).any(is_missing)
+        };
+        let position = waiting.iter().position(|number| fits(number) && is_next(number));
+        let position = position.or_else(|| waiting.iter().position(fits))?;
         Some(waiting.remove(position))
     }
 
