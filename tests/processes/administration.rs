@@ -4,7 +4,7 @@
 use crate::support;
 
 use std::fs;
-use std::io::{BufRead, BufReader, ErrorKind};
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -14,6 +14,7 @@ use support::cluster::{PATIENCE, TestCluster};
 use support::http::{self, Answer};
 use support::memcached::Connection;
 use support::ports::free_port;
+use support::process::Said;
 use support::{eventually, skipped, wait_for_log};
 
 const TOKEN: &str = "0123456789abcdef";
@@ -320,8 +321,10 @@ fn a_proxy_with_tls_serves_the_dashboard_under_its_name() {
     });
 
     let mut stream = proxy.curl("/api/stream", &[]).stdout(Stdio::piped()).spawn().unwrap();
-    let lines = BufReader::new(stream.stdout.take().unwrap()).lines().map(Result::unwrap);
-    assert_eq!(lines.filter(|line| line.starts_with("data: ")).take(2).count(), 2);
+    let events = Said::by(&mut stream);
+    for _ in 0..2 {
+        events.wait_for("data: ");
+    }
     stream.kill().unwrap();
     stream.wait().unwrap();
 

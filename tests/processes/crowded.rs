@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use support::Stop;
 use support::bound;
 use support::cluster::{PATIENCE, TestCluster};
 use support::pulse::Pulse;
@@ -16,15 +17,6 @@ use support::pulse::Pulse;
 /// Twice as many threads as processors are busy. They compete like processes, but none can outlive
 /// the test.
 fn with_crowd<T>(work: impl FnOnce() -> T) -> T {
-    /// Ends the threads, also after a panic.
-    struct Stop<'a>(&'a AtomicBool);
-
-    impl Drop for Stop<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, Ordering::Relaxed);
-        }
-    }
-
     let stop = AtomicBool::new(false);
     let processors = thread::available_parallelism().unwrap().get();
     thread::scope(|scope| {

@@ -3,26 +3,27 @@
 
 use crate::support;
 
-use std::io::{BufRead, BufReader, Lines, Write};
+use std::io::{Read, Write};
 use std::net::SocketAddr;
-use std::process::{Child, ChildStdin, ChildStdout, Stdio};
+use std::process::{Child, ChildStdin, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use support::cluster::{PATIENCE, TestCluster};
-use support::eventually;
 use support::memcached::Connection;
 use support::ports::free_port;
-use support::process::{STORE, command, signal};
+use support::process::{STORE, Said, command, signal};
 use support::stock::Stock;
+use support::{Stop, eventually};
 
 /// A running `store migrate --serve`. Killed when dropped.
 struct Move {
     child: Child,
     keys: ChildStdin,
-    said: Lines<BufReader<ChildStdout>>,
+    said: Said,
     at: SocketAddr,
 }
 
@@ -35,13 +36,8 @@ impl Move {
         let mut command = command(STORE, cluster.cwd(), &words);
         let command = command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        let (keys, out) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
-        Move { child, keys, said: BufReader::new(out).lines(), at }
-    }
-
-    fn wait_for(&mut self, text: &str) -> String {
-        let line = self.said.by_ref().map(Result::unwrap).find(|line| line.contains(text));
-        line.unwrap_or_else(|| panic!("it ended before it said `{text}`"))
+        let (keys, said) = (child.stdin.take().unwrap(), Said::by(&mut child));
+        Move { child, keys, said, at }
     }
 
     fn press_enter(&mut self) {
@@ -50,20 +46,19 @@ impl Move {
 
     /// Presses Enter until the clients are switched. On a busy machine, copying may be too slow at
     /// first.
-    fn switch(&mut self) -> String {
-        let (keys, said, is_done) = (&mut self.keys, &mut self.said, AtomicBool::new(false));
-        let line = thread::scope(|scope| {
-            scope.spawn(|| {
-                while !is_done.load(Ordering::Relaxed) {
-                    let _ = keys.write_all(b"\n");
-                    thread::park_timeout(Duration::from_secs(2));
+    fn switch(&mut self) {
+        let (keys, (waiting, over)) = (&mut self.keys, mpsc::channel::<()>());
+        thread::scope(|scope| {
+            // Pressing ends with the wait, also if that fails.
+            let _waiting = waiting;
+            scope.spawn(move || {
+                while keys.write_all(b"\n").is_ok()
+                    && over.recv_timeout(Duration::from_secs(2)) == Err(RecvTimeoutError::Timeout)
+                {
                 }
             });
-            let line = said.map(Result::unwrap).find(|line| line.contains("Switched"));
-            is_done.store(true, Ordering::Relaxed);
-            line
+            self.said.wait_for("Switched");
         });
-        line.expect("it ended before it switched")
     }
 }
 
@@ -122,7 +117,7 @@ fn no_write_is_lost_when_clients_move() {
     assert_eq!(old.ask("md invalidated I\r\n").unwrap(), "HD");
     let cluster = empty_cluster();
     let mut moving = Move::start(&cluster, &stock);
-    moving.wait_for("press Enter");
+    moving.said.wait_for("press Enter");
 
     let mut client = Connection::open(moving.at).unwrap();
     assert_eq!(client.ask("mg invalidated\r\n").unwrap(), "HD X W", "a client makes it anew");
@@ -139,6 +134,7 @@ fn no_write_is_lost_when_clients_move() {
     let (visits, guarded) = thread::scope(|scope| {
         let (stop, done) = (&stop, &done);
         let ways = [0, 1, 2, 3, 3];
+        let stopping = Stop(stop);
         let counting = ways.map(|way| scope.spawn(move || count(at, way, stop, done)));
         let more = || {
             let before = done.load(Ordering::Relaxed);
@@ -150,7 +146,7 @@ fn no_write_is_lost_when_clients_move() {
         more();
         moving.switch();
         more();
-        stop.store(true, Ordering::Relaxed);
+        drop(stopping);
         let counted = counting.map(|client| client.join().unwrap());
         (counted[..3].iter().sum::<u64>(), counted[3..].iter().sum::<u64>())
     });
@@ -171,8 +167,8 @@ fn no_write_is_lost_when_clients_move() {
     // It ends between two requests. If it is started again, it does not go back to the memcached.
     signal(moving.child.id(), Signal::SIGTERM);
     assert!(moving.child.wait().unwrap().success());
-    let mut again = Move::start(&cluster, &stock);
-    again.wait_for("use the cluster");
+    let again = Move::start(&cluster, &stock);
+    again.said.wait_for("use the cluster");
     assert_eq!(Connection::open(again.at).unwrap().get("kept").unwrap(), Some("9".to_owned()));
 }
 
@@ -182,20 +178,24 @@ fn a_flush_meets_all_copies_and_strangers_are_named() {
     Connection::open(stock.address).unwrap().set("old", "1").unwrap();
     let cluster = empty_cluster();
     let mut moving = Move::start(&cluster, &stock);
-    moving.wait_for("press Enter");
+    moving.said.wait_for("press Enter");
     let mut client = Connection::open(moving.at).unwrap();
     assert_eq!(client.ask("flush_all\r\n").unwrap(), "OK");
     client.set("new", "2").unwrap();
 
     // A client of another host, which still uses the memcached itself.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let _stranger = runtime.block_on(async {
+    let mut stranger = runtime.block_on(async {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.9:0".parse().unwrap()).unwrap();
-        socket.connect(stock.address).await.unwrap()
+        socket.connect(stock.address).await.unwrap().into_std().unwrap()
     });
+    // The memcached lists a connection once it has accepted it. An answer shows that it has.
+    stranger.set_nonblocking(false).unwrap();
+    stranger.write_all(b"mn\r\n").unwrap();
+    stranger.read_exact(&mut [0; 4]).unwrap();
     moving.press_enter();
-    moving.wait_for("would be lost: 127.0.0.9.");
+    moving.said.wait_for("would be lost: 127.0.0.9.");
     moving.switch();
     let mut new = Connection::open(cluster.lb_client()).unwrap();
     assert_eq!((new.get("old").unwrap(), new.get("new").unwrap()), (None, Some("2".to_owned())));

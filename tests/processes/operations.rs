@@ -5,7 +5,7 @@
 use crate::support;
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read};
+use std::io::Read;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use support::eventually;
 use support::load::Load;
 use support::memcached::Connection;
 use support::ports::free_port;
-use support::process::STORE;
+use support::process::{STORE, Said};
 
 fn cluster_id(home: &Background) -> String {
     let status: Value = serde_json::from_str(&home.store("status --json").expect(0).out).unwrap();
@@ -67,8 +67,8 @@ fn log_and_keystore_have_ranges_json_and_follow() {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut lines = BufReader::new(follow.stdout.take().unwrap()).lines();
-    let mut next = || lines.next().unwrap().unwrap();
+    let lines = Said::by(&mut follow);
+    let next = || lines.next().unwrap();
     assert_eq!(next(), format!("{} key-4 value 4", index + 1));
     assert_eq!(next(), format!("{} key-5 value 5", index + 2));
     assert!(next().ends_with("\\x7f\""), "raw");
@@ -77,8 +77,8 @@ fn log_and_keystore_have_ranges_json_and_follow() {
         assert!(next().ends_with(&format!(" later {number}")));
     }
     cluster.stop("srv-1");
-    assert!(follow.wait().unwrap().success());
     assert!(lines.next().is_none());
+    assert!(follow.wait().unwrap().success());
     // Of a server that does not run, there is nothing to wait for.
     cluster.store(&format!("log {dir} --follow --json")).expect(0).says("later");
 }

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt, SeedableRng};
+use support::Stop;
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
 use support::memcached::Connection;
@@ -218,15 +219,6 @@ fn behave_among(
         }
         behave(targets[1], time, each_minute)
     })
-}
-
-/// Ends the threads, also after a panic.
-struct Stop<'a>(&'a AtomicBool);
-
-impl Drop for Stop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 fn figures(latencies: &[Duration]) -> String {

@@ -39,6 +39,7 @@ use std::fmt::Display;
 use std::fs;
 use std::io::Write;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// Looks again and again until there is something.
@@ -56,6 +57,16 @@ pub(crate) fn eventually<T>(
                 std::thread::sleep(Duration::from_millis(10));
             }
         }
+    }
+}
+
+/// Tells the threads of a scope to end when it is dropped. Without it, a test that fails within the
+/// scope would wait for them for ever.
+pub(crate) struct Stop<'a>(pub(crate) &'a AtomicBool);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
     }
 }
 

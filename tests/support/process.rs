@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::mpsc::{self, Receiver};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -123,6 +123,40 @@ impl Drop for Process {
         if std::thread::panicking() {
             eprintln!("{}", self.log_text());
         }
+    }
+}
+
+/// What a child prints, line by line. A test that waits for a line in vain fails. If it hung
+/// instead, it would keep its place, and all tests behind it would wait, too.
+#[derive(Debug)]
+pub(crate) struct Said(Receiver<String>);
+
+impl Said {
+    /// Takes the standard output of `child`, which must be a pipe.
+    pub(crate) fn by(child: &mut Child) -> Said {
+        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
+        let (sender, said) = mpsc::channel();
+        std::thread::spawn(move || lines.try_for_each(|line| sender.send(line)));
+        Said(said)
+    }
+
+    /// The next line that contains `text`.
+    pub(crate) fn wait_for(&self, text: &str) -> String {
+        let (until, mut others) = (Instant::now() + PATIENCE, Vec::new());
+        loop {
+            match self.0.recv_timeout(until.saturating_duration_since(Instant::now())) {
+                Ok(line) if line.contains(text) => return line,
+                Ok(line) => others.push(line),
+                Err(why) => panic!("it has not said `{text}` ({why}), but {others:#?}"),
+            }
+        }
+    }
+
+    /// The next line. `None` if the child has closed its output.
+    pub(crate) fn next(&self) -> Option<String> {
+        let line = self.0.recv_timeout(PATIENCE);
+        assert_ne!(line, Err(RecvTimeoutError::Timeout), "it neither ends nor says anything");
+        line.ok()
     }
 }
 
