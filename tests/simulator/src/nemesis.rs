@@ -80,11 +80,7 @@ impl World {
                 self.ask_to_stop(host, length);
             }
             Fault::CrashLeader => self.crash(leader.unwrap_or(host), length),
-            Fault::CrashAll => {
-                for host in 0..self.hosts.len() {
-                    self.crash(host, rng.around(length) + 1);
-                }
-            }
+            Fault::CrashAll => self.cut_power(length, rng),
             Fault::SlowSync => self.disk_mode(host, DiskMode::Slow, length),
             Fault::Upgrade => self.change_program(host, length, rng),
             Fault::FailingSync => self.disk_mode(host, DiskMode::Failing, length),
@@ -140,12 +136,30 @@ impl World {
     }
 
     /// Damages data on a disk. Mostly a restart finds it, otherwise the next reader.
+    ///
+    /// If another server lacks entries that this one had, the power often fails for all. That other
+    /// server may then ask for the vote of the damaged one, before anybody has repaired it.
     fn rot(&mut self, host: usize, length: Micros, rng: &mut Rng) {
         let disk = &mut self.hosts[host].disk;
         let Some(what) = disk.id.and_then(|_| disk.damage(rng)) else { return };
         self.out.watch.trace.note(|| format!("bits rot on h{host}: {what}"));
-        if rng.chance(700) {
-            self.crash(host, length);
+        if !rng.chance(700) {
+            return;
+        }
+        let last = self.hosts[host].disk.last();
+        let is_ahead = self.hosts.iter().any(|other| {
+            let is_member = other.disk.id.is_some();
+            is_member && !other.disk.last().covers(last)
+        });
+        match is_ahead && rng.chance(500) {
+            true => self.cut_power(length, rng),
+            false => self.crash(host, length),
+        }
+    }
+
+    fn cut_power(&mut self, length: Micros, rng: &mut Rng) {
+        for host in 0..self.hosts.len() {
+            self.crash(host, rng.around(length) + 1);
         }
     }
 

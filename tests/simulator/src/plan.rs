@@ -223,7 +223,7 @@ impl Plan {
             sessions: draw_sessions(&mut Rng::new(seed, 10)),
             slow: None,
         };
-        relays.shape(plan).with_slowness().with_busy_leaders().with_restarts()
+        relays.shape(plan).with_slowness().with_busy_leaders().with_restarts().with_damage()
     }
 
     /// Makes this a long run of `length`, in which servers join, leave, die and return.

@@ -47,6 +47,10 @@ impl Plan {
             NetworkPlan { latency: 5 * MS, delay_permille: 300, delay: 300 * MS, ..self.network };
         let work = WorkPlan {
             clients: 6,
+            // A stale read only shows if its key was written meanwhile.
+            registers: 1,
+            counters: 1,
+            mortals: 0,
             think: 10 * MS,
             pipeline: 1,
             read_permille: if leaders { 200 } else { 600 },
@@ -67,6 +71,26 @@ impl Plan {
             ..self
         }
     }
+
+    /// In some runs, servers return with damaged logs, and entries are always on their way. So after
+    /// a power cut, one that has lost entries is asked to vote for one that never had them.
+    pub(crate) fn with_damage(self) -> Self {
+        if self.slow.is_some() || !Rng::new(self.seed, 31).chance(15) {
+            return self;
+        }
+        Plan {
+            servers: 3,
+            hosts: 3,
+            lbs: 1,
+            dead_after: 0,
+            faults: FaultSet::NONE.with(Fault::BitRot),
+            fault_gap: 400 * MS,
+            fault_length: 50 * MS,
+            network: NetworkPlan { latency: 5 * MS, ..self.network },
+            work: WorkPlan { clients: 6, think: 10 * MS, read_permille: 200, ..self.work },
+            ..self
+        }
+    }
 }
 
 impl World {
@@ -77,10 +101,10 @@ impl World {
             _ => host,
         };
         let mut at = self.now;
-        for _ in 0..rng.between(2, 5) {
+        for _ in 0..rng.between(3, 8) {
             let down = rng.between(1, 30) * MS;
             self.queue.push(at, Event::Crash { host, down });
-            at += down + rng.between(20, 300) * MS;
+            at += down + rng.between(20, 150) * MS;
         }
     }
 
