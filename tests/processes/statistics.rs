@@ -55,6 +55,8 @@ fn figures(address: SocketAddr) -> BTreeMap<String, String> {
             };
             // The exporter takes what comes before a colon for the number of a class.
             assert!(!what.is_empty() || !name.contains(':'), "{address}: {line}");
+            // It takes a setting with more than one blank in its value for an error.
+            assert!(what != " settings" || value.matches(' ').count() < 2, "{address}: {line}");
             if what != " settings" || SETTINGS.contains(&name) {
                 figures.insert(name.to_owned(), value.to_owned());
             }
