@@ -11,7 +11,7 @@ use crate::history::{Action, Op, OpId, Outcome, Write, prefix_of};
 use crate::queue::Micros;
 
 /// A write without an answer usually takes effect within this time, or never. Without a leader, it
-/// can take longer. Then the witness tells the writes apart by their batches.
+/// can take longer. Then the witness tries both writes for an entry.
 const LATE_BY: Micros = 4_000_000;
 
 /// The last write of each form, and the time of its call. The form is the prefix that it deletes, or

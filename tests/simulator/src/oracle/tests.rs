@@ -270,6 +270,25 @@ fn a_delete_of_a_prefix_that_was_given_up_is_not_taken_for_a_later_one() {
 }
 
 #[test]
+fn a_delete_of_a_prefix_that_was_given_up_may_come_before_a_read_of_a_later_batch() {
+    let mut story = Story::default();
+    let delete = || Action::Write { key: 1, write: Write::DeletePrefix };
+    let given_up = story.call(delete());
+    let set = story.set(1, "new");
+    let batch = [story.get(&[1]), story.call(delete())];
+    let Op { batch: number, call, .. } = story.history.ops[batch[0] as usize];
+    let later = &mut story.history.ops[batch[1] as usize];
+    (later.batch, later.call) = (number, call);
+    story.apply(given_up);
+    story.apply(set);
+    let seen = story.read(&[1]);
+    let reply = story.apply(batch[1]);
+    story.end(batch[0], seen);
+    story.end(batch[1], Outcome::Replied(reply));
+    assert_eq!(story.rules(), (None, None));
+}
+
+#[test]
 fn a_torn_snapshot_is_found_by_the_witness() {
     let mut story = Story::default();
     let read = story.get(&[0, 1]);

@@ -36,24 +36,24 @@ pub(crate) fn check(
     limits: Limits,
     memory_bytes: Option<u64>,
 ) -> Result<Model, Violation> {
-    let mut replay = Replay {
+    let replay = |late| Replay {
         history,
         model: Model::default(),
         versions: BTreeMap::new(),
         places: vec![None; history.ops.len()],
         nameless: waiting_nameless(history),
+        late,
+        doubtful: Vec::new(),
         sessions: Sessions::new(limits),
         room: Room::new(history, memory_bytes),
         clock_ms: 0,
     };
-    for (position, applied) in log.iter().enumerate() {
-        if let Body::Command(payload) = &applied.body {
-            replay.command(position as Index + 1, applied, payload)?;
-        }
-    }
-    replay.nothing_lost()?;
-    replay.real_time()?;
-    Ok(replay.model)
+    let mut first = replay(None);
+    first.play(log).or_else(|violation| {
+        // Each way to match entries and writes that breaks no rule is a witness.
+        let other = first.doubtful.iter().find_map(|index| replay(Some(*index)).play(log).ok());
+        other.ok_or(violation)
+    })
 }
 
 struct Replay<'a> {
@@ -66,6 +66,10 @@ struct Replay<'a> {
     /// Deletes of a prefix and later flushes have no number. They are matched by their form in the
     /// log and by time: of each form, only one is under way at a time.
     nameless: BTreeMap<Vec<u8>, Vec<OpId>>,
+    /// Entries that may also be those of an earlier write, which was given up.
+    doubtful: Vec<Index>,
+    /// The one of these that is taken for that of the earlier write.
+    late: Option<Index>,
     sessions: Sessions,
     room: Room,
     /// The clock of the last command.
@@ -132,6 +136,17 @@ fn form_of<B: AsRef<[u8]>>(operation: &Operation<B>) -> Vec<u8> {
 }
 
 impl Replay<'_> {
+    fn play(&mut self, log: &[Applied]) -> Result<Model, Violation> {
+        for (position, applied) in log.iter().enumerate() {
+            if let Body::Command(payload) = &applied.body {
+                self.command(position as Index + 1, applied, payload)?;
+            }
+        }
+        self.nothing_lost()?;
+        self.real_time()?;
+        Ok(std::mem::take(&mut self.model))
+    }
+
     fn command(
         &mut self,
         index: Index,
@@ -168,7 +183,7 @@ impl Replay<'_> {
         };
         let number = match number_of(operation) {
             Some(number) => number,
-            None => self.match_nameless(operation, applied.moment).ok_or_else(phantom)?,
+            None => self.match_nameless(operation, index, applied.moment).ok_or_else(phantom)?,
         };
         let op = self.history.ops.get(number as usize).ok_or_else(phantom)?;
         let Action::Write { key, write } = &op.action else { return Err(phantom()) };
@@ -218,28 +233,22 @@ impl Replay<'_> {
         versions.push((index, now));
     }
 
-    /// Finds the write for an entry without a number. An entry of a write that was given up may be
-    /// applied while a later write of the same form is under way. So a write is preferred whose batch
-    /// has come as far as that write.
-    fn match_nameless(&mut self, operation: &Operation<&[u8]>, moment: Moment) -> Option<OpId> {
+    /// Finds the write for an entry without a number: of those under way, the one that ends first.
+    fn match_nameless(
+        &mut self,
+        operation: &Operation<&[u8]>,
+        index: Index,
+        moment: Moment,
+    ) -> Option<OpId> {
         let waiting = self.nameless.get_mut(&form_of(operation))?;
-        let fits = |number: &OpId| {
-            let op = &self.history.ops[*number as usize];
+        let fits = |at: &usize| {
+            let op = &self.history.ops[waiting[*at] as usize];
             op.call < moment && op.ret.is_none_or(|ret| ret > moment)
         };
-        let is_next = |number: &OpId| {
-            let ops = &self.history.ops;
-            let in_batch = |at: &usize| ops[*at].batch == ops[*number as usize].batch;
-            let is_missing = |at: usize| {
-                matches!(ops[at].outcome, Outcome::Replied(_)) && self.places[at].is_none()
-            };
-            // A leader without room may change the order of a batch.
-            self.room.is_limited()
-                || !(0..*number as usize).rev().take_while(in_batch).any(is_missing)
-        };
-        let position = waiting.iter().position(|number| fits(number) && is_next(number));
-        let position = position.or_else(|| waiting.iter().position(fits))?;
-        Some(waiting.remove(position))
+        let mut fitting = (0..waiting.len()).filter(fits);
+        let (first, second) = (fitting.next()?, fitting.next());
+        self.doubtful.extend(second.map(|_| index));
+        Some(waiting.remove(second.filter(|_| self.late == Some(index)).unwrap_or(first)))
     }
 
     fn nothing_lost(&self) -> Result<(), Violation> {
