@@ -69,18 +69,38 @@ measure_memory() {
     done
 }
 
+# longest_sync SECONDS: the longest of small writes with a sync, beside the store's, in microseconds.
+# A request that waits for a disk that stalls takes as long, whatever the store does.
+longest_sync() {
+    python3 - "$work/probe" "$1" <<'END'
+import os, sys, time
+file, longest = os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY), 0
+until = time.monotonic() + float(sys.argv[2])
+while (began := time.monotonic()) < until:
+    os.pwrite(file, b"x" * 200, 0)
+    os.fdatasync(file)
+    longest = max(longest, time.monotonic() - began)
+    time.sleep(0.002)
+print(round(longest * 1e6))
+END
+}
+
 # watch SYSTEM WHEN: latencies of a light load of other keys for 12 s. The store needs eight of them to
 # free a million items.
 watch() {
+    longest_sync 12.5 >"$work/sync" &
+    local probe=$!
     # shellcheck disable=SC2046 # two words
     "$client" bench $(at "$1") --op mix --ratio 0.5 --connections 10 --rate 2000 --keys 1000 --seed 2 \
         --warmup 500ms --duration 12s --json >"$work/watch.json"
-    printf '| %s | %s | %s | %s | %s |\n' "$1" "$2" "$(field "$work/watch.json" p99)" \
-        "$(field "$work/watch.json" p999)" "$(field "$work/watch.json" max)"
+    wait $probe
+    printf '| %s | %s | %s | %s | %s | %s |\n' "$1" "$2" "$(field "$work/watch.json" p99)" \
+        "$(field "$work/watch.json" p999)" "$(field "$work/watch.json" max)" "$(<"$work/sync")"
 }
 
 watch_header() {
-    printf '| system | meanwhile | p99 us | p99.9 us | max us |\n| --- | --- | ---: | ---: | ---: |\n'
+    printf '| system | meanwhile | p99 us | p99.9 us | max us | longest bare sync us |\n'
+    printf '| --- | --- | ---: | ---: | ---: | ---: |\n'
 }
 
 measure_expiry() {
@@ -104,15 +124,16 @@ measure_expiry() {
 }
 
 measure_prefix() {
-    local round
+    local round deleting
     start_store prefix
     watch_header
     for ((round = 1; round <= rounds; round++)); do
         fill store 0
         watch store nothing
         (sleep 2 && "$client" --lb "127.0.0.1:$cport" delete --prefix bench:1: >"$work/delete.log") &
+        deleting=$!
         watch store 'all items are deleted'
-        wait $!
+        wait $deleting
     done
 }
 
