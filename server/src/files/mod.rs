@@ -1,6 +1,6 @@
 //! All file access of this crate: a thin layer over `std::fs`.
 //!
-//! In the product, every function here is one inlined call of `std::fs`, so a preloaded library
+//! In the product, every function here only calls `std::fs`, so a preloaded library
 //! sees each write and sync. Under `cfg(test)`, a test can watch a folder (see `faults`): record
 //! the calls in a journal, slow them down, or let them fail. This is not a feature of the crate,
 //! because Cargo unifies features over a build: a test that enabled it would put it into the
@@ -14,6 +14,7 @@ pub(crate) mod errors;
 pub(crate) mod faults;
 #[cfg(not(test))]
 mod plain;
+mod replaced;
 
 use std::fs;
 use std::io::{self, Read, Seek, Write};
@@ -50,10 +51,14 @@ pub(crate) struct File {
 }
 
 impl File {
-    /// Opens a file for reading.
-    #[inline]
+    /// Opens a file for reading. It stays whole, even if another one replaces it.
     pub(crate) fn open(path: &Path) -> io::Result<File> {
-        Self::open_as(path, Mode::Read)
+        let file = Self::open_as(path, Mode::Read)?;
+        if file.hold() {
+            return Ok(file);
+        }
+        // It was replaced this very moment. The new one lasts for much longer.
+        Self::open_as(path, Mode::Read).inspect(|file| _ = file.hold())
     }
 
     /// Opens an existing file for reading and writing.

@@ -16,6 +16,7 @@ use common::front_end::Counters;
 use raft::SnapshotMeta;
 
 use super::from_disk::write_members;
+use crate::files::File;
 use crate::inbox::Inbox;
 use crate::keystore::Frozen;
 use crate::keystore_file::{self, CHECKPOINT_BYTES_PER_SECOND, Progress};
@@ -53,7 +54,8 @@ impl CheckpointWriter {
                 () if hurries.load(Ordering::Relaxed) => Ok(()),
                 () => at_rate(progress),
             };
-            let began = Instant::now();
+            // While it is open, the old checkpoint keeps its room.
+            let (began, old) = (Instant::now(), File::open_rw(&path));
             let result = keystore_file::write_paced(&path, state, &meta, &mut pace);
             let result = result.map(|written| {
                 // The checkpoint itself has the members, too, and its log can go.
@@ -63,7 +65,13 @@ impl CheckpointWriter {
                 counters.checkpointed(written.bytes, began.elapsed());
                 meta.index
             });
+            // After a failure, the old one may have lost its name only until the next power cut.
+            let old = old.ok().filter(|_| result.is_ok());
             inbox.push(Input::Checkpointed(result));
+            let has_no_time = || stops.load(Ordering::Relaxed);
+            if let Some(Err(error)) = old.map(|old| old.free_slowly(has_no_time)) {
+                tracing::debug!(%error, "the rest of the old checkpoint is freed at once");
+            }
         };
         match std::thread::Builder::new().name("checkpoint".to_owned()).spawn(write) {
             Ok(thread) => self.thread = Some(thread),
@@ -95,7 +103,6 @@ mod tests {
     use raft::{Membership, NodeId};
 
     use super::*;
-    use crate::files::File;
     use crate::files::faults::Faults;
     use crate::keystore::{Keystore, KeystoreLimits};
 
