@@ -81,6 +81,8 @@ struct Root {
 struct State {
     journal: Journal,
     failures: Vec<Failure>,
+    /// The file whose next sync fails.
+    failing_sync: Option<FileId>,
     read_only: bool,
     quota: Option<u64>,
     slow_sync: Duration,
@@ -110,6 +112,12 @@ impl Faults {
     /// Lets `skip` calls of this kind succeed, and the following `times` calls fail.
     pub(crate) fn fail(&self, kind: Kind, skip: u64, times: u64, errno: Errno) {
         lock(&self.root.state).failures.push(Failure { kind, skip, times, errno });
+    }
+
+    /// Lets the next sync of this file fail, whatever other threads sync before.
+    pub(crate) fn fail_sync_of(&self, path: &Path) {
+        let mut state = lock(&self.root.state);
+        state.failing_sync = Some(state.journal.opened(path, Mode::Read));
     }
 
     /// Makes the file system read-only, or writable again.
@@ -344,6 +352,9 @@ impl Watch {
         root.sync_slowly();
         let mut state = lock(&root.state);
         state.admit(Kind::Sync)?;
+        if state.failing_sync.take_if(|failing| failing == id).is_some() {
+            return refuse(Errno::Io);
+        }
         act()?;
         state.journal.push(Op::Sync(*id));
         Ok(())

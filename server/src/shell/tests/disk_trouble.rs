@@ -141,7 +141,9 @@ fn a_failed_sync_ends_the_server_and_a_start_recovers() {
     let leader = trio.leader();
     for broken in [others(leader)[0], leader] {
         trio.wait_until_level();
-        disks[broken as usize - 1].fail(Kind::Sync, 0, 1, Errno::Io);
+        // A server survives other failed syncs, such as that of a high-water file.
+        let segment = trio.home(broken).join("log-file/0000000001.segment");
+        disks[broken as usize - 1].fail_sync_of(&segment);
         let mut client = trio.connect(others(broken)[0]);
         eventually("a set goes on", || client.set("key", &broken.to_string()) == "STORED");
         let error = trio.end(broken).unwrap_err();

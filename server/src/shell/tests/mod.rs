@@ -165,7 +165,9 @@ impl Trio {
 
     /// Waits until a server ends by itself; why it did.
     pub(super) fn end(&mut self, id: u64) -> anyhow::Result<()> {
-        self.running[id as usize - 1].take().unwrap().thread.join().unwrap()
+        let running = &mut self.running[id as usize - 1];
+        eventually("it ends", || running.as_ref().unwrap().thread.is_finished());
+        running.take().unwrap().thread.join().unwrap()
     }
 
     /// Asks a server to stop, and waits.
