@@ -1,10 +1,10 @@
 //! All file access of this crate: a thin layer over `std::fs`.
 //!
-//! In the product, every function here only calls `std::fs`, so a preloaded library
-//! sees each write and sync. Under `cfg(test)`, a test can watch a folder (see `faults`): record
-//! the calls in a journal, slow them down, or let them fail. This is not a feature of the crate,
-//! because Cargo unifies features over a build: a test that enabled it would put it into the
-//! product's binaries of that build.
+//! In the product, every function here only calls `std::fs`, so a preloaded library sees each write
+//! and sync. Under `cfg(test)`, a test can watch a folder (see `faults`): record the calls in a
+//! journal, slow them down, or let them fail. This is not a feature of the crate, because Cargo
+//! unifies features over a build: a test that enabled it would put it into the product's binaries
+//! of that build.
 //!
 //! `tests/tidy.rs` checks that other modules use only this one.
 
