@@ -17,6 +17,7 @@ use super::key::ClusterKey;
 use super::link::{CODE_CLOSED, Link};
 use super::refusals::Refusals;
 use super::settings;
+use super::socket::Socket;
 use crate::audit;
 use crate::control::{Hello, Party};
 
@@ -126,10 +127,10 @@ impl Endpoint {
     ) -> io::Result<Self> {
         settings::enlarge_buffers(&socket);
         let (client, server) = settings::sides(key);
-        let quinn = quinn::Endpoint::new(
+        let quinn = quinn::Endpoint::new_with_abstract_socket(
             settings::endpoint(key, address),
             Some(server),
-            socket,
+            Arc::new(Socket::new(socket)?),
             Arc::new(quinn::TokioRuntime),
         )?;
         let shared = Arc::new(Shared {

@@ -57,6 +57,7 @@ mod link;
 mod read;
 mod refusals;
 mod settings;
+mod socket;
 mod tls;
 
 #[cfg(test)]

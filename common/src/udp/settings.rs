@@ -73,7 +73,7 @@ const LOST_AFTER_ROUND_TRIPS: f32 = 4.0;
 /// and the kernel accepts at most [`MAX_SEND_BYTES`]. With packets of 8952 bytes, it would refuse
 /// every full batch. Those packets would count as lost, and the path as one that carries only 1200
 /// bytes.
-const MAX_PAYLOAD_BYTES: u16 = 6500;
+pub(super) const MAX_PAYLOAD_BYTES: u16 = 6500;
 
 /// Most packets that quinn sends in one system call.
 const SEND_BATCH: usize = 10;
