@@ -6,7 +6,7 @@
 #   benches/promises.sh [FIGURE...] [--items 1000000] [--rounds 3] [--dir DIR] [--cport 5002] [--sport 5001]
 #
 #   protocols  requests that a core parses and answers, for text, meta and binary
-#   memory     resident bytes per item of 16 + 100 bytes with a time to live
+#   memory     resident bytes per item of 16 + 100 bytes with a time to live, and beside the items
 #   expiry     latencies while all items expire in the same second
 #   prefix     latencies while all items are deleted by their prefix
 #   tls        throughput with and without TLS
@@ -51,22 +51,30 @@ measure_protocols() {
     "$target/examples/protocol_bench"
 }
 
+# A process has memory that does not grow with its items. So this measures two numbers of them: the
+# difference is what an item takes, and the rest is beside the items.
 measure_memory() {
-    local system empty loaded overwritten
-    start_memcached
-    start_store memory
-    printf '| system | empty MiB | loaded | all overwritten | bytes per item, loaded | overwritten |\n'
-    printf '| --- | ---: | ---: | ---: | ---: | ---: |\n'
-    for system in memcached store; do
-        empty=$(resident $system)
-        fill $system 86400
-        loaded=$(resident $system)
-        fill $system 86400
-        overwritten=$(resident $system)
-        awk -v name=$system -v items="$items" -v a="$empty" -v b="$loaded" -v c="$overwritten" 'BEGIN {
-            each = 1048576 / items
-            printf "| %s | %d | %d | %d | %d | %d |\n", name, a, b, c, (b - a) * each, (c - a) * each }'
-    done
+    local few=$items items system empty loaded
+    printf '| system | items | empty MiB | loaded | overwritten twice |\n| --- | ---: | ---: | ---: | ---: |\n'
+    for items in "$few" $((4 * few)); do
+        start_memcached
+        start_store "memory-$items"
+        for system in memcached store; do
+            empty=$(resident $system)
+            fill $system 86400
+            loaded=$(resident $system)
+            fill $system 86400
+            fill $system 86400
+            printf '| %s | %s | %.0f | %.0f | %.0f |\n' $system "$items" "$empty" "$loaded" "$(resident $system)"
+        done
+        stop_processes
+    done >"$work/memory"
+    cat "$work/memory"
+    printf '\n| system | bytes per item, loaded | overwritten | MiB beside the items, loaded | overwritten |\n'
+    printf '| --- | ---: | ---: | ---: | ---: |\n'
+    awk -F' *[|] *' '!($2 in few) { few[$2] = $3; loaded[$2] = $5; again[$2] = $6; next } {
+        a = ($5 - loaded[$2]) / ($3 - few[$2]); b = ($6 - again[$2]) / ($3 - few[$2])
+        printf "| %s | %.0f | %.0f | %.0f | %.0f |\n", $2, a * 2^20, b * 2^20, $5 - a * $3, $6 - b * $3 }' "$work/memory"
 }
 
 # longest_sync SECONDS: the longest of small writes with a sync, beside the store's, in microseconds.
