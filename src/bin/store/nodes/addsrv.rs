@@ -309,7 +309,7 @@ fn foreground(
     let end = steps.clone();
     let progress = Arc::new(move |progress: Progress| drop(steps.send(Some(progress))));
     let ended = signals::block_on(args.node.announce, |shutdown| {
-        server::run(config, sockets, progress, shutdown)
+        signals::as_task(server::run(config, sockets, progress, shutdown))
     });
     // All steps are reported before the reason for the end.
     let _ = end.send(None);

@@ -96,7 +96,7 @@ fn serve_member(args: &RunArgs, paths: Paths, cluster: ClusterFile, node: &Node)
         | Progress::NotRegistered { .. }
         | Progress::SetAside { .. } => {}
     });
-    let run = |shutdown| server::run(config, sockets, progress, shutdown);
+    let run = |shutdown| signals::as_task(server::run(config, sockets, progress, shutdown));
     Ok(signals::block_on(false, run)?)
 }
 

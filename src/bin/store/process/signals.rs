@@ -118,6 +118,15 @@ where
     result
 }
 
+/// Runs `body` as a task of the runtime. Use it in [`block_on`] for what is woken often: each time
+/// before the runtime continues the body of `block_on` itself, it asks the kernel for more events.
+pub(crate) async fn as_task<T: Send + 'static>(
+    body: impl Future<Output = T> + Send + 'static,
+) -> T {
+    // Nothing aborts the task, so it can only fail by a panic.
+    tokio::spawn(body).await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}
+
 /// Waits for `pause`. Returns whether Ctrl-C or SIGTERM came during or before it.
 pub(crate) fn is_stopped_within(pause: Duration, background: bool) -> anyhow::Result<bool> {
     if listen(background).is_err() {
