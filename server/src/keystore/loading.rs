@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use common::operation::ItemView;
+
 use super::expiry::{Expiry, Sum};
 use super::item::Item;
 use super::table::{GROUPS, Shard, Table, group_of, shard_of};
@@ -17,6 +19,7 @@ pub(crate) struct Restorer {
     sum: Sum,
     /// The sums of items with a deadline, by deadline.
     mortal: BTreeMap<u64, Sum>,
+    has_stale: bool,
 }
 
 impl Restorer {
@@ -24,7 +27,8 @@ impl Restorer {
     /// of the tables.
     pub(crate) fn new(hasher: KeyHasher, expected: u64) -> Self {
         let groups = (0..GROUPS).map(|_| None).collect();
-        Restorer { groups, hasher, expected, sum: Sum::default(), mortal: BTreeMap::new() }
+        let (sum, mortal, has_stale) = Default::default();
+        Restorer { groups, hasher, expected, sum, mortal, has_stale }
     }
 
     /// Adds an item with its cas token.
@@ -44,7 +48,8 @@ impl Restorer {
         if shard.get(hash, item.key()).is_some() {
             return Err("the same key twice");
         }
-        let (sum, deadline_ms) = (Sum::of(&item), item.view().deadline_ms);
+        let (sum, ItemView { deadline_ms, marks, .. }) = (Sum::of(&item), item.view());
+        self.has_stale |= marks.stale;
         self.sum.add(sum);
         if deadline_ms != 0 {
             self.mortal.entry(deadline_ms).or_default().add(sum);
@@ -61,16 +66,50 @@ impl Restorer {
         parts: impl IntoIterator<Item = Restorer>,
     ) -> Keystore {
         let mut table = Table::new(hasher);
-        let (mut sum, mut mortal) = (Sum::default(), Vec::new());
+        let (mut sum, mut mortal, mut may_be_stale) = (Sum::default(), Vec::new(), false);
         for part in parts {
             sum.add(part.sum);
             mortal.push(part.mortal);
+            may_be_stale |= part.has_stale;
             let groups = part.groups.into_iter().enumerate();
             for (number, shards) in groups.filter_map(|(number, group)| Some((number, group?))) {
                 table.put_group(number, shards);
             }
         }
         let position = Position { sum, ..position };
-        Keystore::with(table, position, Expiry::restored(mortal), KeystoreLimits::default())
+        let (expiry, limits) = (Expiry::restored(mortal), KeystoreLimits::default());
+        Keystore { may_be_stale, ..Keystore::with(table, position, expiry, limits) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::operation::Marks;
+
+    use super::super::item::Head;
+    use super::*;
+
+    /// A keystore with an item from each of several restorers.
+    fn restored(are_stale: &[bool]) -> Keystore {
+        let hasher = KeyHasher::with_seed(1);
+        let parts = (0u8..).zip(are_stale).map(|(key, &stale)| {
+            let marks = Marks { stale, claimed: false };
+            let item =
+                ItemView { key: &[key], flags: 0, cas: 1, deadline_ms: 0, marks, value: b"" };
+            let (head, mut bytes) = (Head { item, index: 1, now_ms: 0 }, Vec::new());
+            Item::build(&mut Vec::new(), &head, b"").encode(&mut bytes);
+            let mut part = Restorer::new(hasher, 1);
+            part.put(None, &bytes).unwrap();
+            part
+        });
+        Restorer::finish(hasher, Position::default(), parts)
+    }
+
+    /// If there may be one, each `mg` looks up its item once more.
+    #[test]
+    fn a_restored_keystore_knows_whether_it_has_a_stale_item() {
+        assert!(!restored(&[]).may_be_stale());
+        assert!(!restored(&[false, false]).may_be_stale());
+        assert!(restored(&[false, true, false]).may_be_stale());
     }
 }

@@ -149,13 +149,12 @@ impl Keystore {
 
     fn empty(hasher: KeyHasher, limits: KeystoreLimits) -> Self {
         let table = Table::new(hasher);
-        let keystore = Keystore::with(table, Position::default(), Expiry::default(), limits);
-        Keystore { may_be_stale: false, ..keystore }
+        Keystore::with(table, Position::default(), Expiry::default(), limits)
     }
 
     fn with(table: Table, position: Position, expiry: Expiry, limits: KeystoreLimits) -> Self {
         let (sessions, scratch, kept) = (Sessions::default(), Vec::new(), Arc::default());
-        let (tombstones, seen_ms, may_be_stale) = (Arc::default(), 0, true);
+        let (tombstones, seen_ms, may_be_stale) = (Arc::default(), 0, false);
         Keystore {
             table,
             position,
