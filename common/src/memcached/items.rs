@@ -90,18 +90,48 @@ pub trait Items {
     fn expect<'k>(&self, _keys: impl Iterator<Item = &'k [u8]>) {}
 }
 
-/// So many keys of a `get` are announced together.
+/// So many keys are announced together.
 pub const READ_AHEAD: usize = 32;
 
-/// The keys, which `items` is told to [expect](Items::expect) in time.
-fn announced<'k>(keys: &'k Keys, items: &impl Items) -> impl Iterator<Item = &'k [u8]> {
-    let mut ahead = keys.iter();
-    keys.iter().enumerate().map(move |(number, key)| {
-        if number % READ_AHEAD == 0 {
-            items.expect(ahead.by_ref().take(READ_AHEAD));
+impl Request {
+    /// The keys that a `get`, `mg` or `me` reads.
+    pub fn keys_to_read(&self) -> impl Iterator<Item = &[u8]> {
+        let (many, one) = match self {
+            Request::Get { keys, .. } => (Some(keys), None),
+            Request::MetaGet { key, .. } => (None, Some(&key[..])),
+            Request::List(_)
+            | Request::Write { .. }
+            | Request::Version
+            | Request::Stats { .. }
+            | Request::Verbosity { .. }
+            | Request::Discover { .. }
+            | Request::Quit
+            | Request::Answered { .. } => (None, None),
+        };
+        many.into_iter().flat_map(|keys| keys.iter()).chain(one)
+    }
+}
+
+/// Keys that will be looked up in this order. It [announces](Items::expect) them in time.
+pub struct Upcoming<I> {
+    keys: I,
+    looked_up: usize,
+}
+
+impl<'k, I: Iterator<Item = &'k [u8]>> Upcoming<I> {
+    /// Begins before the first key.
+    pub fn new(keys: I) -> Self {
+        Upcoming { keys, looked_up: 0 }
+    }
+
+    /// Call this before each lookup.
+    #[inline]
+    pub fn step(&mut self, items: &impl Items) {
+        if self.looked_up.is_multiple_of(READ_AHEAD) {
+            items.expect(self.keys.by_ref().take(READ_AHEAD));
         }
-        key
-    })
+        self.looked_up += 1;
+    }
 }
 
 /// Answers a `get`, `mg` or `me`. `out` may grow to `limit` bytes. A larger answer becomes an error,
@@ -123,7 +153,9 @@ pub fn answer_read(
         }
         Request::Get { keys, form } => {
             let with_cas = *form == Form::LinesWithCas;
-            write_lines(items, announced(keys, items), with_cas, limit, out, &mut lookups);
+            let mut upcoming = Upcoming::new(keys.iter());
+            let keys = keys.iter().inspect(|_| upcoming.step(items));
+            write_lines(items, keys, with_cas, limit, out, &mut lookups);
         }
         Request::MetaGet { key, flags, debug, .. } => {
             match &lookups.note(items.look(key, !debug && !meta::has(flags, b'u'))) {
@@ -312,13 +344,18 @@ pub fn too_much(
     if let [Request::Get { keys: Keys::One(_), .. }] = requests {
         return None;
     }
-    let size = |key| answer_bytes(items, key);
+    // Keys are announced across requests, because those of a pipeline mostly have one each.
+    let mut upcoming = Upcoming::new(requests.iter().flat_map(Request::keys_to_read));
+    let mut size = |key| {
+        upcoming.step(items);
+        answer_bytes(items, key)
+    };
     let (mut bytes, mut looked) = (0, 0);
     for (position, request) in requests.iter().enumerate() {
         let left = requests.len() - position;
         match request {
             Request::Get { keys, .. } => {
-                for (answered, key) in announced(keys, items).enumerate() {
+                for (answered, key) in keys.iter().enumerate() {
                     bytes += size(key);
                     looked += 1;
                     if position > 0 && (bytes > room || looked > MAX_KEYS) {
@@ -333,7 +370,7 @@ pub fn too_much(
             Request::Write { operation: Operation::Touch(touch), .. }
                 if touch.fetch != Fetch::Outcome =>
             {
-                bytes += touch.keys().map(&size).sum::<usize>();
+                bytes += touch.keys().map(|key| answer_bytes(items, key)).sum::<usize>();
             }
             Request::Write { .. }
             | Request::List(_)
@@ -354,4 +391,49 @@ pub fn too_much(
 /// Appends a number.
 pub(super) fn put_number(out: &mut BytesMut, number: impl itoa::Integer) {
     out.put_slice(itoa::Buffer::new().format(number).as_bytes());
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    /// Has no items, and notes each announcement and lookup.
+    #[derive(Default)]
+    struct Watched {
+        announced: RefCell<Vec<Vec<Vec<u8>>>>,
+        looked: RefCell<Vec<Vec<u8>>>,
+    }
+
+    impl Items for Watched {
+        fn look(&self, key: &[u8], _: bool) -> Result<Found<'_>, Missing> {
+            let is_expected = |keys: &Vec<Vec<u8>>| keys.iter().any(|expected| expected == key);
+            assert!(self.announced.borrow().last().is_some_and(is_expected), "{key:?}");
+            self.looked.borrow_mut().push(key.to_vec());
+            Err(Missing::Absent)
+        }
+
+        fn share(&self, _: &[u8]) -> Bytes {
+            Bytes::new()
+        }
+
+        fn expect<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+            self.announced.borrow_mut().push(keys.map(<[u8]>::to_vec).collect());
+        }
+    }
+
+    #[test]
+    fn the_keys_of_a_pipeline_are_announced_together() {
+        let get = |number: usize| Request::Get {
+            keys: Keys::One(number.to_string().into()),
+            form: Form::Lines,
+        };
+        let requests: Vec<_> = (0..READ_AHEAD + 8).map(get).collect();
+        let items = Watched::default();
+        assert_eq!(too_much(&requests, &items, (1000, 1000)), None);
+        let announced = items.announced.into_inner();
+        assert_eq!(announced.iter().map(Vec::len).collect::<Vec<_>>(), [READ_AHEAD, 8]);
+        assert_eq!(announced.concat(), items.looked.into_inner());
+    }
 }

@@ -23,7 +23,8 @@ pub use errors::{
 };
 pub use ids::{write_open_session, write_token};
 pub use items::{
-    Found, Items, Left, Lookups, Missing, NoItems, READ_AHEAD, answer_read, answer_write, too_much,
+    Found, Items, Left, Lookups, Missing, NoItems, READ_AHEAD, Upcoming, answer_read, answer_write,
+    too_much,
 };
 pub use list::{List, ListForm};
 pub use parse::{PROVES_KEY, Parsed, Parser, TLS_HANDSHAKE};

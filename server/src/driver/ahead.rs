@@ -4,7 +4,7 @@
 //! own. `examples/set_path.rs` measures the difference: about a third of the time of a set with a
 //! hundred thousand items.
 
-use common::memcached::Request;
+use common::memcached::{Items as _, Request};
 use raft::{Body, Entry};
 
 use super::job::{Job, Jobs};
@@ -45,23 +45,17 @@ pub(super) fn of_reads(keystore: &Keystore, jobs: &Jobs) -> usize {
     count
 }
 
+/// Reads the items that the next [`AHEAD`] requests of a batch ask for. This is for reads between
+/// writes, and for those of a long batch.
+pub(super) fn of_next_reads(keystore: &Keystore, job: &Job) {
+    if let next @ [_, _, ..] = &job.batch.requests[job.cursor..] {
+        keystore.expect(next.iter().take(AHEAD).flat_map(Request::keys_to_read));
+    }
+}
+
 impl Job {
     /// The keys of all reads.
     pub(super) fn keys_to_read(&self) -> impl Iterator<Item = &[u8]> {
-        self.batch.requests.iter().flat_map(|request| {
-            let (many, one) = match request {
-                Request::Get { keys, .. } => (Some(keys), None),
-                Request::MetaGet { key, .. } => (None, Some(&key[..])),
-                Request::List(_)
-                | Request::Write { .. }
-                | Request::Version
-                | Request::Stats { .. }
-                | Request::Verbosity { .. }
-                | Request::Discover { .. }
-                | Request::Quit
-                | Request::Answered { .. } => (None, None),
-            };
-            many.into_iter().flat_map(|keys| keys.iter()).chain(one)
-        })
+        self.batch.requests.iter().flat_map(Request::keys_to_read)
     }
 }

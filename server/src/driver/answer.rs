@@ -6,10 +6,10 @@ use common::front_end::{Batch, answer_local};
 use common::memcached::{self, Reply, Request, answer_read, answer_write};
 use common::operation::{Marks, Operation, Outcome};
 
-use super::Driver;
 use super::expiry::SWEPT_SLOTS;
 use super::job::Job;
-use crate::keystore::AsWritten;
+use super::{Driver, ahead};
+use crate::keystore::{AHEAD, AsWritten};
 
 impl Driver {
     /// The first reader of a stale item is asked to make a new value. To claim that task is a
@@ -62,6 +62,10 @@ impl Driver {
     /// see later writes.
     pub(super) fn answer_reads(&mut self, job: &mut Job, is_past: bool) {
         while let Some(request) = job.batch.requests.get(job.cursor) {
+            // The caller has done this for the first requests.
+            if job.cursor > 0 && job.cursor.is_multiple_of(AHEAD) {
+                ahead::of_next_reads(&self.keystore, job);
+            }
             match request {
                 Request::Write { .. } => match job.refusal() {
                     Some(why) => {

@@ -115,6 +115,9 @@ impl Driver {
     ) {
         // Reads that came before this write see the state before it.
         if let Some(job) = &mut job {
+            if job.cursor == 0 {
+                ahead::of_next_reads(&self.keystore, job);
+            }
             let is_past = job.attempt.is_exposed() && !self.keystore.is_new(command);
             self.answer_reads(job, is_past);
         }

@@ -179,13 +179,10 @@ impl Job {
                 let at = self.batch.requests.len() - left.requests;
                 self.attempt.is_exposed() && self.batch.requests[at..].iter().any(Request::is_write)
             };
-            let cut = |part: usize| {
-                let room = (part, MAX_FORWARDED_REPLY_BYTES);
-                let left = too_much(self.left(), items, room);
-                left.filter(|left| !may_be_done(left))
-            };
+            let cut = |part| too_much(self.left(), items, (part, MAX_FORWARDED_REPLY_BYTES));
             // The second cut is further behind, perhaps behind the last write.
-            if let Some(left) = cut(REPLY_PART_BYTES).or_else(|| cut(MAX_FORWARDED_REPLY_BYTES)) {
+            let mut cuts = [REPLY_PART_BYTES, MAX_FORWARDED_REPLY_BYTES].into_iter().map_while(cut);
+            if let Some(left) = cuts.find(|left| !may_be_done(left)) {
                 self.batch.leave(left);
             }
         }

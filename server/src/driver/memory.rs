@@ -9,7 +9,7 @@
 //! the rest, but may exceed the limit a little: see [`CREDIT`].
 
 use bytes::Bytes;
-use common::memcached::{OUT_OF_MEMORY, TOO_MANY_SESSIONS};
+use common::memcached::{OUT_OF_MEMORY, TOO_MANY_SESSIONS, Upcoming};
 use common::operation::{OpenSession, Operation};
 
 use super::expiry::SWEPT_SLOTS;
@@ -117,8 +117,10 @@ fn beyond_memory(
     victims: &mut Vec<Victims>,
 ) -> (u64, Vec<usize>) {
     let (mut growth, mut refused, mut sweeps) = (0, Vec::new(), MOST_SWEEPS);
+    let mut upcoming = Upcoming::new(job.writes().filter_map(|(_, write)| write.key()));
     for (position, write) in job.writes() {
         let Some(key) = write.key() else { continue };
+        upcoming.step(keystore);
         let old = keystore.get(key).map(|item| item.value.len());
         let Some(bytes) = write.value_bytes(old) else { continue };
         let more = match old {

@@ -16,6 +16,7 @@
 
 use std::collections::BTreeMap;
 
+use common::memcached::Upcoming;
 use common::operation::{LOCK_SUFFIX, pack_key, packed_keys};
 
 use super::Keystore;
@@ -143,8 +144,9 @@ impl Keystore {
 
     /// Removes the chosen items, except those that were stored after entry `up_to`.
     pub(super) fn evict(&mut self, up_to: u64, keys: &[u8]) -> Evicted {
-        let mut evicted = Evicted::default();
+        let (mut evicted, mut upcoming) = (Evicted::default(), Upcoming::new(packed_keys(keys)));
         for key in packed_keys(keys) {
+            upcoming.step(self);
             let hash = self.table.hash(key);
             self.eviction.remove(hash);
             let Some(item) = self.find_item(hash, key).filter(|item| item.index() <= up_to) else {

@@ -43,7 +43,7 @@ mod tombstones;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use common::memcached::Missing;
+use common::memcached::{Missing, Upcoming};
 pub use common::operation::ItemView;
 use common::operation::{Change, NewValue, OpenSession, Operation, Outcome, Target, packed_keys};
 
@@ -226,8 +226,11 @@ impl Keystore {
                 return Applied::Done(outcome);
             }
             Target::Items(keys) => {
-                let outcomes =
-                    packed_keys(keys).map(|key| self.change_by(operation, self.hash(key), key));
+                let mut upcoming = Upcoming::new(packed_keys(keys));
+                let outcomes = packed_keys(keys).map(|key| {
+                    upcoming.step(self);
+                    self.change_by(operation, self.hash(key), key)
+                });
                 let found = outcomes.filter(|outcome| *outcome != Outcome::NotFound).last();
                 return Applied::Done(found.unwrap_or(Outcome::NotFound));
             }
