@@ -7,8 +7,9 @@ use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
 use support::{eventually, wait_for_log};
 
-/// Small, so that a few megabytes do what many gigabytes do elsewhere.
-const OPTIONS: &str = "--checkpoint-after 256k";
+/// Checkpoints are small, so that a few megabytes do what many gigabytes do elsewhere. A server that
+/// is left behind stays a voter, however long a busy machine takes.
+const OPTIONS: &str = "--checkpoint-after 256k --dead-after 0";
 
 const MEGABYTE: usize = 1 << 20;
 
@@ -128,6 +129,21 @@ fn a_new_server_is_sent_the_checkpoint() {
 fn one_that_was_away_for_long_is_sent_the_checkpoint() {
     let mut cluster = cluster();
     let (_, behind) = leave_one_behind(&mut cluster, 40, MEGABYTE / 8);
+    level(&mut cluster, &behind);
+}
+
+/// Otherwise, the log would fill the leader's disk, unless the server is removed.
+#[test]
+fn a_leader_does_not_keep_its_log_for_a_server_that_is_down() {
+    let mut cluster = cluster();
+    // The next leader never hears of it, and keeps trying to find out what it needs.
+    let behind = cluster.wait_for_leader(PATIENCE);
+    cluster.kill9(&behind);
+    // After the first time, that is a snapshot, and the log after it.
+    for _ in 0..4 {
+        fill(&mut cluster, 8, MEGABYTE / 8);
+    }
+    start(&mut cluster, &behind);
     level(&mut cluster, &behind);
 }
 

@@ -334,7 +334,7 @@ impl Replica {
             devices.fetch(fetch);
         }
         for task in self.actions.snapshots.drain(..) {
-            self.snapshots.task(now, task, devices);
+            self.snapshots.task(now, task, &self.driver, devices);
         }
         if let Some(failure) = self.actions.integrity_failure.take() {
             self.data_differ(now, failure, devices);

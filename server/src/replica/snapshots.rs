@@ -1,6 +1,8 @@
 //! Transfers of snapshots to peers and to this server.
 //!
-//! **To a peer.** While a checkpoint is being sent, it is kept, and so is the log after it.
+//! **To a peer.** While a checkpoint is being sent, it is kept, and so is the log after it. That
+//! ends if the peer is silent or does not get on, because the log would fill the disk. Such a peer
+//! begins again with the newest checkpoint.
 //!
 //! **To this server.**
 //!
@@ -19,7 +21,7 @@ use std::time::Duration;
 use raft::{Index, NodeId, SnapshotMeta, SnapshotTask, Time};
 
 use super::{BeginAgain, Devices, Replica, elapsed};
-use crate::driver::{Chunk, Now};
+use crate::driver::{Chunk, Driver, Now};
 use crate::keystore::Keystore;
 
 /// Bytes of a snapshot in one message.
@@ -33,6 +35,13 @@ pub const CHUNK_BYTES: u64 = 4 * 1024 * 1024;
 /// A checkpoint is released when a peer has not asked for it for this long: the peer has it, or is
 /// gone.
 const FORGET_AFTER: Duration = Duration::from_secs(10);
+
+/// It is also released if the peer has come no further for this long, as when its disk is full. A
+/// peer that has the last chunk may need minutes to read a large snapshot.
+const STUCK_AFTER: Duration = Duration::from_secs(300);
+
+/// No chunk is read for a peer that has not answered for so many of the longest election timeouts.
+const SILENT_AFTER_TIMEOUTS: Time = 2;
 
 /// A snapshot that has arrived. It is whole, and durable beside the keystore-file.
 #[derive(Debug)]
@@ -55,7 +64,7 @@ pub enum Unread {
 }
 
 /// A peer that receives a snapshot.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 struct Sending {
     /// The last index in the snapshot, once its first chunk was read.
     index: Option<Index>,
@@ -63,6 +72,33 @@ struct Sending {
     is_reading: bool,
     /// The time at which the core last asked for a chunk.
     asked: Time,
+    /// The furthest chunk that it has asked for: the index of the snapshot, and the offset.
+    furthest: Option<(Index, u64)>,
+    /// The time at which it first asked for that one.
+    advanced: Time,
+}
+
+impl Sending {
+    /// Notes that the core asks for a chunk.
+    fn asks(&mut self, now: Now, index: Index, offset: u64) {
+        self.asked = now.mono_us;
+        if Some((index, offset)) > self.furthest {
+            (self.furthest, self.advanced) = (Some((index, offset)), now.mono_us);
+        }
+    }
+
+    /// Whether the checkpoint and the log after it are still kept for the peer.
+    fn goes_on(&self, now: Now) -> bool {
+        elapsed(now, self.asked) < FORGET_AFTER && elapsed(now, self.advanced) < STUCK_AFTER
+    }
+}
+
+/// Whether the leader has not heard of the peer for a while. The core goes on asking for chunks.
+fn is_silent(driver: &Driver, now: Now, peer: NodeId) -> bool {
+    let node = driver.node();
+    let limit = SILENT_AFTER_TIMEOUTS * node.config().election_timeout_max_us;
+    let status = node.status().peers.into_iter().find(|status| status.id == peer);
+    status.is_none_or(|status| now.mono_us.saturating_sub(status.last_contact) > limit)
 }
 
 #[derive(Default, Debug)]
@@ -80,16 +116,18 @@ pub(super) struct Snapshots {
 
 impl Snapshots {
     /// Carries out a task of the core.
-    pub(super) fn task<D: Devices>(&mut self, now: Now, task: SnapshotTask, devices: &mut D) {
+    pub(super) fn task<D: Devices>(
+        &mut self,
+        now: Now,
+        task: SnapshotTask,
+        driver: &Driver,
+        devices: &mut D,
+    ) {
         match task {
+            SnapshotTask::Read { peer, .. } if is_silent(driver, now, peer) => {}
             SnapshotTask::Read { peer, index, offset } => {
-                let asked = now.mono_us;
-                let sending = self.sending.entry(peer).or_insert(Sending {
-                    index: None,
-                    is_reading: false,
-                    asked,
-                });
-                sending.asked = asked;
+                let sending = self.sending.entry(peer).or_default();
+                sending.asks(now, index, offset);
                 // If a chunk is being read already, this is a repetition by the core.
                 if !std::mem::replace(&mut sending.is_reading, true) {
                     devices.read_chunk(peer, index, offset);
@@ -105,7 +143,7 @@ impl Snapshots {
     /// The index of the oldest snapshot that is being sent. Its receiver needs the log after it.
     pub(super) fn oldest_sent<D: Devices>(&mut self, now: Now, devices: &mut D) -> Option<Index> {
         self.sending.retain(|peer, sending| {
-            let stays = sending.is_reading || elapsed(now, sending.asked) < FORGET_AFTER;
+            let stays = sending.is_reading || sending.goes_on(now);
             if !stays {
                 devices.forget_snapshot(*peer);
             }
@@ -206,5 +244,32 @@ impl Replica {
         self.checkpoints.installed(meta.index, keystore.memory_bytes());
         let old = self.driver.installed(now, next_offset, meta, keystore);
         devices.let_go(old);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(seconds: u64) -> Now {
+        Now { mono_us: seconds * 1_000_000, wall_ms: 0 }
+    }
+
+    /// The second in which a transfer is given up, if the core asks for these offsets, one a second.
+    fn given_up(offsets: impl Iterator<Item = u64>) -> Option<u64> {
+        let mut sending = Sending::default();
+        let mut is_over = |&(second, offset): &(u64, u64)| {
+            sending.asks(at(1000 + second), 7, offset);
+            !sending.goes_on(at(1000 + second))
+        };
+        (0..3600).zip(offsets).find(&mut is_over).map(|(second, _)| second)
+    }
+
+    #[test]
+    fn the_log_is_kept_for_a_peer_as_long_as_it_gets_on() {
+        assert_eq!(given_up((0..).map(|second| second / 200)), None);
+        assert_eq!(given_up(std::iter::repeat(0)), Some(300));
+        // Its disk is full after three chunks, so it begins again and again.
+        assert_eq!(given_up((0..3).cycle()), Some(302));
     }
 }
