@@ -93,25 +93,6 @@ pub trait Items {
 /// So many keys are announced together.
 pub const READ_AHEAD: usize = 32;
 
-impl Request {
-    /// The keys that a `get`, `mg` or `me` reads.
-    pub fn keys_to_read(&self) -> impl Iterator<Item = &[u8]> {
-        let (many, one) = match self {
-            Request::Get { keys, .. } => (Some(keys), None),
-            Request::MetaGet { key, .. } => (None, Some(&key[..])),
-            Request::List(_)
-            | Request::Write { .. }
-            | Request::Version
-            | Request::Stats { .. }
-            | Request::Verbosity { .. }
-            | Request::Discover { .. }
-            | Request::Quit
-            | Request::Answered { .. } => (None, None),
-        };
-        many.into_iter().flat_map(|keys| keys.iter()).chain(one)
-    }
-}
-
 /// Keys that will be looked up in this order. It [announces](Items::expect) them in time.
 pub struct Upcoming<I> {
     keys: I,

@@ -214,6 +214,23 @@ impl Request {
         }
     }
 
+    /// The keys that a `get`, `mg` or `me` reads.
+    pub fn keys_to_read(&self) -> impl Iterator<Item = &[u8]> {
+        let (many, one) = match self {
+            Request::Get { keys, .. } => (Some(keys), None),
+            Request::MetaGet { key, .. } => (None, Some(&key[..])),
+            Request::List(_)
+            | Request::Write { .. }
+            | Request::Version
+            | Request::Stats { .. }
+            | Request::Verbosity { .. }
+            | Request::Discover { .. }
+            | Request::Quit
+            | Request::Answered { .. } => (None, None),
+        };
+        many.into_iter().flat_map(|keys| keys.iter()).chain(one)
+    }
+
     /// The number of items that a `gat` or `gats` returns. 0 for other requests.
     pub fn touched_items(&self) -> usize {
         if let Request::Write { operation: Operation::Touch(touch), .. } = self
