@@ -80,10 +80,7 @@ const ORDER: &[(&str, &[&str])] = &[
     ("client/src/", &["cli", "cluster", "router", "search", "finder", "connection", "protocol"]),
     (
         "src/bin/store/",
-        &[
-            "aliases", "doctor", "files", "nodes", "cluster", "args", "home", "options", "failure",
-            "messages", "process",
-        ],
+        &["commands", "supervisor", "node", "cluster", "data_dir", "options", "output", "process"],
     ),
     ("embed/src/", &[]),
 ];

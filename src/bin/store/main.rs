@@ -3,41 +3,35 @@
 //!
 //! | room | contents |
 //! | --- | --- |
-//! | `aliases` | the command lines of an earlier release |
-//! | `doctor` | the checks of `store doctor` |
-//! | `files` | servers' files and backups: `log`, `keystore`, `verify`, `backup`, `restore`, `recover` |
-//! | `nodes` | starts, stops and supervises processes: `up`, `addlb`, `addsrv`, `run`, `start`, `restart`, `stop`, `down` |
-//! | `cluster` | asks a running cluster: `status`, `config`, `user`, `removesrv`, `transfer`, `migrate` |
-//! | `sources` | options from variables and configuration files; memcached's flags |
-//! | `args` | the command line: commands and their help |
-//! | `home` | the data folder: its nodes, and their recorded settings |
-//! | `options` | the options of nodes: typed, recorded, or default |
-//! | `failure` | errors, exit codes, and printing |
-//! | `messages` | suggested commands, tables, times, questions |
-//! | `process` | this process: its signals, its log, its open files |
+//! | `commands` | what each command does, in a file or folder of its name |
+//! | `supervisor` | starts nodes as background processes, follows their start, and stops them |
+//! | `node` | the process of a node: its sockets, its start and end, its restart after a failure |
+//! | `cluster` | finds a running cluster, asks it, and gives it orders |
+//! | `data_dir` | the data folder: its nodes, their recorded settings, its lock |
+//! | `options` | the command line, variables and the configuration file |
+//! | `output` | what commands print: errors and exit codes, tables, suggested commands |
+//! | `process` | this process and the operating system: signals, the log, open files |
 //!
 //! Each room imports only those below it.
 
-mod aliases;
-mod args;
 mod cluster;
-mod doctor;
-mod failure;
-mod files;
-mod home;
-mod messages;
-mod nodes;
+mod commands;
+mod data_dir;
+mod node;
 mod options;
+mod output;
 mod process;
-mod sources;
+mod supervisor;
 
 use std::process::ExitCode;
 
 use clap::CommandFactory;
 use client::values::double_dashes;
 
-use args::{Cli, Command};
-use failure::{CommandResult, complain};
+use commands::aliases;
+use options::command_line::Cli;
+use options::sources;
+use output::{CommandResult, complain};
 
 /// glibc's allocator stood still for 100 ms and more when a million items expired.
 #[global_allocator]
@@ -48,7 +42,7 @@ const SINGLE_DASH_NAMES: [&str; 6] = ["cip", "cport", "sip", "sport", "lbip", "l
 
 fn main() -> ExitCode {
     // A node that restarts may have been asked to stop just before.
-    if !process::restart::has_served() {
+    if !process::reexec::has_served() {
         process::signals::let_through();
     }
     let words = double_dashes(&SINGLE_DASH_NAMES, std::env::args_os());
@@ -64,39 +58,10 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: Cli) -> CommandResult {
-    messages::hint::follow(Cli::command, cli.command.needed_again());
-    cluster::entry::follow(&cli.command);
+    output::suggestions::follow(Cli::command, cli.command.needed_again());
+    cluster::access::follow(&cli.command);
     if cli.command.only_looks() {
         client::output::end_with_reader();
     }
-    dispatch(cli.command)
-}
-
-fn dispatch(command: Command) -> CommandResult {
-    match command {
-        Command::Up(args) => nodes::up::run(&args),
-        Command::Addlb(args) => nodes::addlb::run(&args),
-        Command::Addsrv(args) => nodes::addsrv::run(&args),
-        Command::Run(args) => nodes::fixed::run(&args),
-        Command::Status(args) => cluster::status::run(&args),
-        Command::Doctor(args) => doctor::run(&args),
-        Command::Start(args) => nodes::start::run(&args),
-        Command::Restart(args) => nodes::rolling::run(&args),
-        Command::Config(args) => cluster::config::run(&args),
-        Command::User(args) => cluster::users::run(&args),
-        Command::Stop(args) => nodes::stop::stop(&args),
-        Command::Down(args) => nodes::stop::down(&args),
-        Command::Removesrv(args) => cluster::operate::remove(&args),
-        Command::Transfer(args) => cluster::operate::transfer(&args),
-        Command::ResetTime(args) => cluster::operate::reset_time(&args),
-        Command::Log(args) => files::print::log(&args),
-        Command::Keystore(args) => files::print::keystore(&args),
-        Command::Verify(args) => files::verify::run(&args),
-        Command::Backup(args) => files::backup::run(&args),
-        Command::Restore(args) => files::restore::restore(&args),
-        Command::Migrate(args) => cluster::migrate::run(&args),
-        Command::Recover(args) => files::restore::recover(&args),
-        Command::Completions(args) => args::manual::completions(&args),
-        Command::Man(args) => args::manual::pages(&args),
-    }
+    commands::dispatch(cli.command)
 }

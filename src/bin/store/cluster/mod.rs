@@ -2,26 +2,19 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `status`, `config`, `users`, `migrate` | one command each |
-//! | `operate` | `store removesrv`, `store transfer`, and the introduction of load balancers |
-//! | `lookup`, `link` | asking load balancers and servers: as a client, and as an operator |
-//! | `entry` | access to their ports for clients |
-//! | `silent` | why a load balancer does not answer |
-//! | `schedule` | what is said about scheduled backups |
+//! | `query` | asks load balancers and servers, as a client |
+//! | `access` | how commands get in at ports for clients |
+//! | `orders`, `link` | orders for the leader, and the operator's links that carry them |
+//! | `diagnosis` | why a load balancer does not answer |
 //!
 //! This file finds the cluster that a command asks. Its load balancers are given on the command
 //! line, or known from the data folder. `store --help` has the order.
 
-pub(crate) mod config;
-pub(crate) mod entry;
+pub(crate) mod access;
+pub(crate) mod diagnosis;
 pub(crate) mod link;
-pub(crate) mod lookup;
-pub(crate) mod migrate;
-pub(crate) mod operate;
-pub(crate) mod schedule;
-pub(crate) mod silent;
-pub(crate) mod status;
-pub(crate) mod users;
+pub(crate) mod orders;
+pub(crate) mod query;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -32,9 +25,9 @@ use common::remote::Remote;
 use common::status::{State, Status};
 use common::udp::ClusterKey;
 
-use crate::args::ClusterArgs;
-use crate::failure::{CommandResult, Failure, complain};
-use crate::home::{Home, LbSettings, ServerSettings, Settings, is_folder};
+use crate::data_dir::{Home, LbSettings, ServerSettings, Settings, is_folder};
+use crate::options::command_line::ClusterArgs;
+use crate::output::{CommandResult, Failure, complain};
 use link::Way;
 
 /// Why a fixed cluster gives no status.
@@ -136,20 +129,20 @@ impl Cluster {
     /// None answers. The error has the reason of each, and what to do.
     pub(crate) fn status(&self) -> Result<Status, String> {
         match &self.lbs {
-            Lbs::Named(addresses) => lookup::status(addresses)
-                .map_err(|why| silent::for_servers(&self.home, addresses).unwrap_or(why)),
+            Lbs::Named(addresses) => query::status(addresses)
+                .map_err(|why| diagnosis::for_servers(&self.home, addresses).unwrap_or(why)),
             Lbs::Own(lbs) => {
                 let addresses: Vec<_> = lbs.iter().map(|lb| lb.client).collect();
-                lookup::status_or_errors(&addresses).map_err(|errors| {
+                query::status_or_errors(&addresses).map_err(|errors| {
                     // Their folders explain more than a refused connection.
                     let each = addresses.iter().zip(&errors);
-                    let each = each.map(|(lb, error)| silent::why(&self.home, *lb, error));
+                    let each = each.map(|(lb, error)| diagnosis::why(&self.home, *lb, error));
                     let mut each: Vec<_> = each.collect();
                     each.dedup();
                     format!("no load balancer answers: {}", each.join("; "))
                 })
             }
-            Lbs::OfServers(peers) => lookup::status(&[self.introduced(peers)?]),
+            Lbs::OfServers(peers) => query::status(&[self.introduced(peers)?]),
             Lbs::None => Err(FIXED.to_owned()),
         }
     }
@@ -168,7 +161,7 @@ impl Cluster {
         });
         let own: BTreeMap<SocketAddr, bool> = nodes.collect();
         let ask = |addresses: Vec<SocketAddr>| -> CommandResult<Vec<Report>> {
-            let answers = lookup::all(&addresses)?.into_iter();
+            let answers = query::all(&addresses)?.into_iter();
             Ok(answers.filter_map(|answer| answer.ok()?.server().ok()).collect())
         };
         let mut reports = ask(own.keys().copied().collect())?;
@@ -223,7 +216,7 @@ impl Cluster {
     /// that answers, and the one at which it says that it serves clients.
     fn dial(&self, peers: &[SocketAddr]) -> Result<(SocketAddr, SocketAddr), String> {
         let key = ClusterKey::load(&self.home.key_file()).map_err(|error| error.to_string())?;
-        let found = lookup::wait_for(async {
+        let found = query::wait_for(async {
             match race::first_good(peers, |peer| link::dial(peer, &key)).await {
                 Ok((peer, Way { endpoint, client, .. })) => {
                     endpoint.close().await;
@@ -246,7 +239,7 @@ impl Cluster {
 /// One of them does not answer. A server must know all of them.
 pub(crate) fn registration(lbs: &[Vec<SocketAddr>]) -> CommandResult<Vec<SocketAddr>> {
     let peers = lbs.iter().map(|addresses| {
-        let status = lookup::status_or_errors(addresses).map_err(|errors| errors.join("; "));
+        let status = query::status_or_errors(addresses).map_err(|errors| errors.join("; "));
         status.and_then(|status| peer(&status)).map_err(|why| {
             let shown: Vec<_> = addresses.iter().map(SocketAddr::to_string).collect();
             Failure::unreachable(format!(

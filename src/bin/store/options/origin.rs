@@ -6,7 +6,7 @@
 use std::ffi::OsStr;
 
 use super::Typed;
-use crate::process::log_lines::LogFormat;
+use crate::process::logging::writer::LogFormat;
 
 /// The beginning of the names under which origins are kept.
 const ORIGIN: &str = "origin.";

@@ -1,8 +1,14 @@
 //! Tests of the options of nodes.
 
-use super::*;
-use crate::args::{Cli, Command as Typing};
+use super::command_line::{Cli, Command as Typing};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
 use clap::Parser;
+use common::front_end::PortOptions;
+
+use super::node::MAX_HEARTBEAT;
+use super::*;
 
 fn typed(line: &str) -> Typed {
     match Cli::parse_from(line.split_whitespace()).command {
@@ -60,7 +66,7 @@ fn heartbeats_are_shorter_than_the_election_timeout() {
     let read = |line| typed(line).read::<ServerOptions>().unwrap().check();
     assert!(read("store addsrv").is_ok());
     let failure = read("store addsrv --heartbeat 200ms").unwrap_err();
-    assert_eq!(failure.code, crate::failure::USAGE);
+    assert_eq!(failure.code, crate::output::USAGE);
     assert!(failure.message.contains("--election-timeout"), "{failure}");
     assert!(read("store addsrv --heartbeat 200ms --election-timeout 1s..2s").is_ok());
     let slow = typed("store addsrv --heartbeat 2s --election-timeout 9s..12s");
@@ -74,7 +80,7 @@ fn eviction_needs_a_memory_limit() {
     let read = |line| typed(line).read::<ServerOptions>().unwrap().check();
     assert!(read("store addsrv --evict lru -m 64").is_ok());
     let failure = read("store addsrv --evict lru").unwrap_err();
-    assert_eq!(failure.code, crate::failure::USAGE);
+    assert_eq!(failure.code, crate::output::USAGE);
     assert!(failure.message.contains("--memory-limit"), "{failure}");
 }
 

@@ -2,22 +2,16 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `signals`, `restart` | how it ends, and how it starts anew |
+//! | `signals`, `reexec` | how it ends, and how it starts anew |
 //! | `open_files` | how many files it may open |
-//! | `logging`, `log_lines`, `spans` | the log of a node, and slow requests as spans |
-//! | `collector` | where the spans go |
-//! | `condition` | the condition of any process |
+//! | `logging` | the log of a node, and slow requests as spans |
+//! | `state` | whether any process runs, is suspended or exits |
 
-#[cfg(feature = "otlp")]
-mod collector;
-pub(crate) mod condition;
-pub(crate) mod log_lines;
 pub(crate) mod logging;
 pub(crate) mod open_files;
-pub(crate) mod restart;
+pub(crate) mod reexec;
 pub(crate) mod signals;
-#[cfg(feature = "otlp")]
-mod spans;
+pub(crate) mod state;
 
 use nix::sys::signal::{SigSet, SigmaskHow};
 

@@ -17,7 +17,8 @@ use nix::unistd::Pid;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::{condition, log_lines};
+use super::logging::writer;
+use super::state;
 
 /// A node must end in an orderly way within this time. A leader needs half of it to hand over and
 /// wait for its last answers.
@@ -37,7 +38,7 @@ pub(crate) fn let_through() {
 /// command. Must be called before other threads start, because they would receive the signals.
 pub(crate) fn remove_at_end(file: PathBuf) -> anyhow::Result<()> {
     let ends = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP];
-    let signals = SigSet::from_iter(ends.into_iter().filter(|signal| !condition::ignores(*signal)));
+    let signals = SigSet::from_iter(ends.into_iter().filter(|signal| !state::ignores(*signal)));
     signals.thread_block().context("cannot listen to signals")?;
     std::thread::spawn(move || {
         let Ok(signal) = signals.wait() else { return };
@@ -69,7 +70,7 @@ pub(crate) fn listen(background: bool) -> anyhow::Result<CancellationToken> {
                 Ok(Signal::SIGHUP) if has_terminal => {
                     break info!("stopping: its terminal is gone");
                 }
-                Ok(Signal::SIGHUP) => log_lines::reopen(),
+                Ok(Signal::SIGHUP) => writer::reopen(),
                 Ok(Signal::SIGINT) => break info!("stopping: Ctrl-C"),
                 Ok(_) => break info!("stopping: SIGTERM"),
                 Err(error) => return warn!(%error, "cannot listen to signals any more"),
@@ -85,7 +86,7 @@ pub(crate) fn listen(background: bool) -> anyhow::Result<CancellationToken> {
             "not done after {} s: ends at once, and loses nothing that was acknowledged",
             ENDS_WITHIN.as_secs()
         );
-        log_lines::flush();
+        writer::flush();
         std::process::exit(0);
     };
     match std::thread::Builder::new().name("signals".to_owned()).spawn(wait) {

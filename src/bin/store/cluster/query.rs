@@ -1,0 +1,129 @@
+//! Asks load balancers and servers.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::Context;
+use client::race;
+use client::status::{Peer, ask};
+use common::control::Report;
+use common::status::{ClusterEvent, Status};
+
+use super::access;
+use crate::output::CommandResult;
+
+/// A load balancer or a server must answer within this time.
+const ANSWER: Duration = Duration::from_secs(1);
+
+/// Waits for answers from other processes.
+pub(crate) fn wait_for<T>(answers: impl Future<Output = T>) -> CommandResult<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    Ok(runtime.context("cannot start the runtime")?.block_on(answers))
+}
+
+/// Returns the status from the first load balancer that answers. All are asked in parallel, so one
+/// that hangs costs only a moment.
+///
+/// # Errors
+/// None answers. The error has the reason of each, and what to do.
+pub(crate) fn status(addresses: &[SocketAddr]) -> Result<Status, String> {
+    status_or_errors(addresses).map_err(|errors| {
+        let all: Vec<_> =
+            addresses.iter().zip(&errors).map(|(lb, error)| format!("{lb} ({error})")).collect();
+        let all = all.join(", ");
+        match errors.iter().any(|error| client::is_about_access(error)) {
+            true => format!(
+                "no load balancer lets this command in at {all}: copy the cluster's `cluster.key` to \
+                 the data folder"
+            ),
+            false => format!(
+                "no load balancer answers at {all}: `store up` starts one here, --lb names another by \
+                 its address for clients"
+            ),
+        }
+    })
+}
+
+/// Like [`status`].
+///
+/// # Errors
+/// None answers. These are the reasons, one for each address.
+pub(crate) fn status_or_errors(addresses: &[SocketAddr]) -> Result<Status, Vec<String>> {
+    let access = access::access();
+    let ask = async |lb| ask(lb, ANSWER, &access).await?.load_balancer();
+    let first = wait_for(race::first_good(addresses, ask))
+        .map_err(|failure| vec![failure.message; addresses.len()])?;
+    first
+        .map(|(_, status)| status)
+        .map_err(|errors| errors.into_iter().map(|(_, error)| error).collect())
+}
+
+/// The latest events that a load balancer has seen, oldest first.
+///
+/// # Errors
+/// It does not answer.
+pub(crate) fn events(lb: SocketAddr) -> Result<Vec<ClusterEvent>, String> {
+    let access = access::access();
+    let events = wait_for(client::status::events(lb, ANSWER, &access));
+    events.map_err(|failure| failure.message)?
+}
+
+/// The report of a server, once it has applied everything that was acknowledged before.
+///
+/// # Errors
+/// It does not answer.
+pub(crate) fn current(server: SocketAddr) -> Result<Report, String> {
+    let access = access::access();
+    let report = wait_for(client::status::current(server, ANSWER, &access));
+    report.map_err(|failure| failure.message)?
+}
+
+/// Asks all addresses at once, and waits for all answers. They are returned in the order of the
+/// addresses.
+pub(crate) fn all(addresses: &[SocketAddr]) -> CommandResult<Vec<Result<Peer, String>>> {
+    wait_for(async {
+        let access = access::access();
+        let ask = |address| {
+            let access = access.clone();
+            tokio::spawn(async move { ask(address, ANSWER, &access).await })
+        };
+        let asked: Vec<_> = addresses.iter().copied().map(ask).collect();
+        let mut answers = Vec::new();
+        for answer in asked {
+            answers.push(answer.await.unwrap_or_else(|error| Err(error.to_string())));
+        }
+        answers
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_load_balancer_that_hangs_is_not_waited_for() {
+        // Nobody accepts its connections, but the kernel establishes them.
+        let hung = TcpListener::bind("127.0.0.1:0").unwrap();
+        let lb = TcpListener::bind("127.0.0.1:0").unwrap();
+        let addresses = [hung.local_addr().unwrap(), lb.local_addr().unwrap()];
+        let known = Status { leader: Some("srv-7".to_owned()), ..Status::of_servers(&[]) };
+        let text = serde_json::to_string(&known).unwrap();
+        let answers = std::thread::spawn(move || {
+            let (mut stream, _) = lb.accept().unwrap();
+            let mut line = String::new();
+            BufReader::new(stream.try_clone().unwrap()).read_line(&mut line).unwrap();
+            write!(stream, "STAT status {text}\r\nEND\r\n").unwrap();
+            line
+        });
+        assert_eq!(status(&addresses).unwrap(), known);
+        assert_eq!(answers.join().unwrap(), "stats json\r\n");
+        // The first one was asked, and has still not answered.
+        assert!(hung.accept().is_ok());
+        let why = status(&addresses).unwrap_err();
+        assert!(why.contains(&format!("{} (no answer in time)", addresses[0])), "{why}");
+        assert!(why.contains(&format!("{} (Connection refused", addresses[1])), "{why}");
+    }
+}

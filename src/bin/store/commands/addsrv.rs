@@ -1,0 +1,169 @@
+//! `store addsrv`: runs a server, as a background process or in the foreground.
+
+use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
+
+use common::remote::Remote;
+use serde_json::json;
+
+use crate::cluster::Cluster;
+use crate::data_dir::Home;
+use crate::data_dir::command_lock::Turn;
+use crate::node::server::{Plan, foreground, load_balancers, plan};
+use crate::node::sockets::{self, Place, Port};
+use crate::node::{auto_restart, lifecycle};
+use crate::options::Typed;
+use crate::options::command_line::{AddSrvArgs, ServerArgs};
+use crate::output::{CommandResult, Failure, REMOVED, complain, prompt};
+use crate::process::logging::writer::LogFormat;
+use crate::process::reexec;
+use crate::supervisor::background::{Background, Launch};
+use crate::supervisor::reporter::Voice;
+use crate::supervisor::startup::{self, Following};
+
+/// Runs the command.
+pub(crate) fn run(args: &AddSrvArgs) -> CommandResult {
+    let home = Home::create(args.node.home.dir())?;
+    let turn = match () {
+        () if args.node.announce => Some(Turn::inherited()),
+        // It takes the place of a process that served, and waits for no command.
+        () if reexec::has_served() => Turn::try_take(&home)?,
+        () => Some(Turn::to_start(&home)?),
+    };
+    // A restarted command line without a name would choose the next free one.
+    let before = || reexec::began_again().map(|(_, name)| name);
+    let name = match args.name.clone().or_else(before) {
+        Some(name) => name,
+        None => home.next_server_name(&taken_names(&args.server.values, &home)?)?,
+    };
+    let node = home.node(&name);
+    if args.node.foreground {
+        return lifecycle::node(&node, args.node.log_format, args.node.announce, |announcer| {
+            match foreground(args, &home, &node, turn, announcer) {
+                Err(failure) if args.idle_when_removed && failure.code == REMOVED => {
+                    auto_restart::stay_idle(&node, &failure)
+                }
+                ended => ended,
+            }
+        });
+    }
+    let turn = turn.map_or_else(|| Turn::to_start(&home), Ok)?;
+    if let Some(pid) = node.running() {
+        return Err(lifecycle::already_running(&node, pid));
+    }
+    let plan = plan(&args.server, &home, &node)?;
+    if !plan.registered {
+        expect_way(&plan)?;
+        expect_key(&home, &plan.lbs)?;
+    }
+    let stopped = if plan.registered { Vec::new() } else { stopped(&home)? };
+    if args.name.is_some() && !args.json {
+        confirm_new(&name, &stopped)?;
+    }
+    let voice = if args.json { Voice::Json } else { Voice::People };
+    voice.tell(|| {
+        let (client, peer) = (sockets::shown(plan.place.client), sockets::shown(plan.place.peer));
+        format!("Distributed Key Value Store.\nAdding Server @ clients {client}, servers {peer}")
+    });
+    let mut process = start(&home, &name, &args.server.typed, args.node.log_format, &turn)?;
+    let pid = process.pid();
+    voice.own_step(&name, "started", json!({ "pid": pid }));
+    voice.tell(|| format!("Starting Server with pid[{pid}]"));
+    let (client, peer) = startup::wait_serving(&mut process, voice)?;
+    voice.tell(|| format!("{name} serves clients at {client} and servers at {peer}."));
+    if let Some(meant) = stopped.first() {
+        complain!(
+            "store: {name} is a new server, but there are stopped ones: {}. If you meant one of \
+             these: `store removesrv {name}`, then `store addsrv --name {meant}`",
+            stopped.join(", ")
+        );
+    }
+    drop(turn);
+    crate::cluster::access::warn_of(&[plan.options.port.read().access]);
+    if lifecycle::is_open(plan.options.listen.unwrap_or(client.ip()), &plan.options.port.read()) {
+        let warning = format!("anyone who reaches {client} can read and write everything");
+        voice.tell(|| format!("Warning: {warning}, unless the cluster has users."));
+    }
+    Following::new(process, voice, &home, &plan.lbs, plan.registered, args.wait).follow()
+}
+
+/// The names that the cluster's other servers have, as far as a load balancer tells. A server that
+/// is gone, and had the IP address of the new one, may have lost its folder: its name is free.
+fn taken_names(args: &ServerArgs, home: &Home) -> CommandResult<Vec<String>> {
+    let lbs = load_balancers(args, home, None)?;
+    let lbs = lbs.iter().flat_map(Remote::addresses).collect();
+    let Ok(status) = Cluster::registering(home, lbs).status() else { return Ok(Vec::new()) };
+    let (ip, _) = Place::choose(&args.place, None, home, Port::of_server("")).peer;
+    let others = status.servers.into_iter();
+    let others = others.filter(|(_, server)| server.state.is_live() || server.peer.ip() != ip);
+    // A namesake is shown as `srv-1#7`.
+    let name = |shown: String| shown.split('#').next().unwrap_or_default().to_owned();
+    Ok(others.map(|(shown, _)| name(shown)).collect())
+}
+
+/// Checks that a new server can reach a load balancer. A socket for IPv4 sends nothing to IPv6
+/// addresses, and only one for all addresses does the reverse.
+fn expect_way(plan: &Plan) -> CommandResult {
+    let own = plan.options.listen.unwrap_or(plan.place.peer.0);
+    let lbs: Vec<_> = plan.lbs.iter().flat_map(Remote::addresses).collect();
+    let is_alike = |lb: &SocketAddr| lb.ip().to_canonical().is_ipv4() == own.is_ipv4();
+    if own == Ipv6Addr::UNSPECIFIED || lbs.iter().any(is_alike) {
+        return Ok(());
+    }
+    let lbs: Vec<_> = lbs.iter().map(SocketAddr::to_string).collect();
+    Err(Failure::usage(format!(
+        "a server at {own} cannot reach a load balancer at {}, as one is IPv4 and the other IPv6: \
+         choose another address with --sip",
+        lbs.join(" or ")
+    )))
+}
+
+/// Checks that a new server has the key of its cluster. It would make one if there is none, and
+/// could then not join load balancers on other hosts.
+fn expect_key(home: &Home, lbs: &[Remote]) -> CommandResult {
+    let is_here = |lb: SocketAddr| UdpSocket::bind((lb.ip(), 0)).is_ok();
+    if home.key_file().exists() || lbs.iter().flat_map(Remote::addresses).any(is_here) {
+        return Ok(());
+    }
+    let lbs: Vec<_> = lbs.iter().map(Remote::to_string).collect();
+    Err(Failure::usage(format!(
+        "this host has no cluster key: copy cluster.key from the data folder of the load balancer at \
+         {} to {}",
+        lbs.join(" or "),
+        home.key_file().display()
+    )))
+}
+
+/// The stopped servers. If there are some, the name of a new server may be a typing error.
+fn stopped(home: &Home) -> CommandResult<Vec<String>> {
+    let servers = home.servers()?.into_iter();
+    let stopped = servers.filter(|(node, settings)| {
+        settings.registered && !settings.removed && node.running().is_none()
+    });
+    Ok(stopped.map(|(node, _)| node.name).collect())
+}
+
+/// Asks at a terminal whether a new server is meant, and not one of the `stopped` ones.
+fn confirm_new(name: &str, stopped: &[String]) -> CommandResult {
+    let Some(meant) = stopped.first().filter(|_| prompt::is_possible()) else { return Ok(()) };
+    let question = format!(
+        "{name} would be a new server, but there are stopped ones: {}. Type `yes` to add {name}: ",
+        stopped.join(", ")
+    );
+    match prompt::is_answered_yes(&question)? {
+        true => Ok(()),
+        false => Err(Failure::refused(format!(
+            "nothing was changed: `store addsrv --name {meant}` starts a stopped server"
+        ))),
+    }
+}
+
+/// Starts the background process.
+pub(crate) fn start(
+    home: &Home,
+    name: &str,
+    typed: &Typed,
+    log_format: LogFormat,
+    turn: &Turn,
+) -> CommandResult<Background> {
+    Launch { home, command: "addsrv", name, typed, log_format }.start(turn)
+}

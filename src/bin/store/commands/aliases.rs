@@ -1,0 +1,166 @@
+//! The command lines of release b67f1a9 that `store` no longer shows, reworded into today's.
+//!
+//! | then | today |
+//! | --- | --- |
+//! | `--heartbeat 50`, `--dead-after 30000`, `--wait 500`, `--election-timeout 200..400` | with `ms` |
+//! | `addsrv --lb` | `addsrv --join` |
+//! | `run --dir` | `run --folder` |
+//! | `backup --server`, `backup --dir SERVERFOLDER` | `backup --from` |
+//! | `--dir` of a missing folder, where the command needs none | without `--dir` |
+//!
+//! None of them has another meaning today. Two old forms cannot be told from their words:
+//! `--lb HOST:5001` of orders is in `Cluster::peers`, a long heartbeat in `ServerOptions::config`.
+
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
+
+use common::command_line::CommandLine;
+
+use super::server_files::Files;
+use crate::data_dir::Home;
+
+/// The options whose values this file looks at.
+const WITH_VALUES: [&str; 11] = [
+    "dead-after",
+    "dir",
+    "election-timeout",
+    "from",
+    "heartbeat",
+    "key",
+    "lbip",
+    "lbport",
+    "name",
+    "server",
+    "wait",
+];
+
+/// The longest time of today's options, a year.
+const LONGEST_MS: u64 = 366 * 24 * 3600 * 1000;
+
+/// Returns the words of the command line in today's form.
+pub(crate) fn reword(words: &[OsString]) -> Vec<OsString> {
+    let mut line = CommandLine::new(words, |name| WITH_VALUES.contains(&name));
+    match line.command() {
+        Some("addsrv") => {
+            line.rename("lb", "join");
+            times(&mut line);
+        }
+        Some("run") => {
+            line.rename("dir", "folder");
+            times(&mut line);
+        }
+        Some("backup") => {
+            let dir = line.value("dir").map(Path::new);
+            let is_named = line.value("server").is_some() || line.value("from").is_some();
+            if !is_named && dir.is_some_and(is_only_a_servers_folder) {
+                line.rename("dir", "from");
+                line.remove("name");
+            } else if line.value("key").is_some() {
+                without_missing_folder(&mut line);
+            }
+            line.rename("server", "from");
+        }
+        Some("status") => without_missing_folder(&mut line),
+        _ => {}
+    }
+    line.into_words()
+}
+
+fn times(line: &mut CommandLine) {
+    for option in ["heartbeat", "dead-after", "wait"] {
+        line.reword(option, time);
+    }
+    line.reword("election-timeout", |range| {
+        let (low, high) = range.split_once("..")?;
+        let [low, high] = [low, high].map(|end| time(end).unwrap_or_else(|| end.to_owned()));
+        Some(format!("{low}..{high}"))
+    });
+}
+
+/// Rewords a time that only b67f1a9 took: milliseconds without a unit, or more than a year.
+fn time(text: &str) -> Option<String> {
+    let digits = text.trim_end_matches(char::is_alphabetic);
+    let unit_ms = match &text[digits.len()..] {
+        "ms" | "" => 1,
+        "s" => 1000,
+        "m" => 60_000,
+        _ => return None,
+    };
+    let ms = digits.parse::<u64>().ok()?.checked_mul(unit_ms)?;
+    client::values::duration(text).is_err().then(|| format!("{}ms", ms.min(LONGEST_MS)))
+}
+
+/// Whether `dir` is the folder of a server, and no data folder.
+fn is_only_a_servers_folder(dir: &Path) -> bool {
+    let has_nodes = || {
+        let nodes = Home::at(dir).ok().and_then(|home| home.nodes().ok()).unwrap_or_default();
+        nodes.iter().any(|node| node.readable_settings().is_some())
+    };
+    matches!(Files::of(dir), Ok(Some(_))) && !has_nodes()
+}
+
+/// b67f1a9 did not look at `--dir` if `--lbip` or `--lbport` named the cluster.
+fn without_missing_folder(line: &mut CommandLine) {
+    let is_missing = |dir: &OsStr| matches!(Path::new(dir).try_exists(), Ok(false));
+    let is_named = line.value("lbip").or(line.value("lbport")).is_some();
+    if is_named && line.value("dir").is_some_and(is_missing) {
+        line.remove("dir");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reworded(line: &str) -> String {
+        let words: Vec<_> = ["store"].into_iter().chain(line.split(' ')).map(Into::into).collect();
+        reword(&words)[1..].join(OsStr::new(" ")).into_string().unwrap()
+    }
+
+    #[test]
+    fn old_lines_become_todays() {
+        for (old, new) in [
+            ("addsrv --heartbeat 50 --wait=500", "addsrv --heartbeat 50ms --wait=500ms"),
+            ("addsrv --dead-after 30000", "addsrv --dead-after 30000ms"),
+            ("addsrv --dead-after 999999m", "addsrv --dead-after 31622400000ms"),
+            ("addsrv --election-timeout 200..1s", "addsrv --election-timeout 200ms..1s"),
+            ("addsrv --lb a:1,b:2 --lb=c:3", "addsrv --join a:1,b:2 --join=c:3"),
+            ("run 1 c l k --dir d --heartbeat 9", "run 1 c l k --folder d --heartbeat 9ms"),
+            ("backup b --server a:1 --key k", "backup b --from a:1 --key k"),
+            ("status --dir /no/where --lbport 1", "status --lbport 1"),
+        ] {
+            assert_eq!(reworded(old), new);
+        }
+    }
+
+    #[test]
+    fn todays_lines_stay() {
+        for line in [
+            "addsrv --dir d --heartbeat 20ms --dead-after 0 --wait 1m --backup-every 5",
+            "addsrv --heartbeat soon --election-timeout 5",
+            "run --folder d -- 1 --dir l k",
+            "backup b --dir /no/where --lbip a",
+            "status --dir /no/where --lb a",
+            "transfer --lb a:1",
+        ] {
+            assert_eq!(reworded(line), line);
+        }
+    }
+
+    #[test]
+    fn only_a_servers_folder_is_a_source_of_backups() {
+        let home = tempfile::tempdir().unwrap();
+        let server = home.path().join("srv-1");
+        std::fs::create_dir_all(server.join("log-file")).unwrap();
+        let (home, server) = (home.path().display(), server.display());
+        assert_eq!(
+            reworded(&format!("backup b --dir {server}")),
+            format!("backup b --from {server}")
+        );
+        for line in
+            [format!("backup b --dir {home}"), format!("backup b --dir {server} --from a:1")]
+        {
+            assert_eq!(reworded(&line), line);
+        }
+    }
+}

@@ -1,0 +1,324 @@
+//! `store backup`: writes everything that the cluster holds at one index to a file.
+
+use std::io::{self, BufWriter, IsTerminal, Write};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use common::control::Role;
+use common::files::{self, Disk, FileSystem as _, folder_of};
+use common::input::Address;
+use common::status::{self, Status};
+use common::time::unix_ms;
+use common::udp::ClusterKey;
+use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use server::backup::{self, About, FetchError};
+use server::identity::Folder;
+use server::offline::State;
+
+use super::server_files::Files;
+use crate::cluster::Cluster;
+use crate::data_dir::Home;
+use crate::options::command_line::BackupArgs;
+use crate::output::{CommandResult, Failure, complain, time};
+use crate::process::signals;
+
+/// The source of a backup.
+enum Source {
+    /// Running servers, best first.
+    Running { peers: Vec<SocketAddr>, key: PathBuf },
+    /// The files of a stopped server.
+    Stopped(Files),
+}
+
+/// Runs the command.
+pub(crate) fn run(args: &BackupArgs) -> CommandResult {
+    let to_stdout = args.file == Path::new("-");
+    if to_stdout && io::stdout().is_terminal() {
+        return Err(Failure::usage(
+            "a backup is not text: redirect standard output to a file or a program",
+        ));
+    }
+    let file = super::server_files::local(&args.file, "servers write to one with --backup-to")?;
+    if !to_stdout && !args.force && file.exists() {
+        return Err(Failure::refused(format!(
+            "{} exists already: choose another file, or overwrite it with --force",
+            file.display()
+        )));
+    }
+    let source = source(args)?;
+    let began = Instant::now();
+    let (about, bytes) = match to_stdout {
+        true => {
+            let mut out = Counted { out: io::stdout().lock(), bytes: 0 };
+            let about = write(&source, &mut out)?;
+            (about, out.bytes)
+        }
+        false => to_file(&source, &file)?,
+    };
+    let place = if to_stdout { String::new() } else { format!(" in {}", file.display()) };
+    // This goes to standard error, because standard output may be the backup itself.
+    complain!(
+        "Backup of {} items as of entry {} (term {}, {}), from {}: {}{place}, {:.1} s.",
+        about.items,
+        about.index,
+        about.term,
+        time::shown(about.clock_ms),
+        about.server,
+        HumanBytes(bytes),
+        began.elapsed().as_secs_f64()
+    );
+    Ok(())
+}
+
+fn source(args: &BackupArgs) -> CommandResult<Source> {
+    let key = |dir: &Path| match &args.key {
+        Some(key) => CommandResult::Ok(key.clone()),
+        None => Ok(Home::at(dir)?.key_file()),
+    };
+    if let Some(from) = &args.from {
+        let dir = &super::server_files::named(Path::new(from), &args.cluster.home);
+        let Some(files) = Files::of(dir)? else {
+            let address = Address::parse(from).ok().filter(|address| address.port.is_some());
+            let peers = address.and_then(|address| address.resolve(0).ok()).ok_or_else(|| {
+                Failure::usage(format!(
+                    "--from {from} is neither a server's folder, such as store-data/srv-1, nor a \
+                     server's address for servers, such as 127.0.0.1:6001"
+                ))
+            })?;
+            let key = key(args.cluster.home.dir())?;
+            return Ok(Source::Running { peers, key });
+        };
+        return match (files.node.running(), files.node.settings()?) {
+            (None, _) => Ok(Source::Stopped(files)),
+            (Some(_), Some(settings)) => {
+                let key = key(folder_of(dir))?;
+                Ok(Source::Running { peers: vec![settings.peer()], key })
+            }
+            (Some(pid), None) => Err(Failure::refused(format!(
+                "{from} runs (pid {pid}), but its settings.json does not say where: give its address \
+                 with --from",
+            ))),
+        };
+    }
+    let cluster = Cluster::find(&args.cluster)?;
+    let status = match cluster.status() {
+        Ok(status) => status,
+        // The folder's servers can answer instead.
+        Err(why) => cluster.of_servers()?.ok_or_else(|| Failure::unreachable(why))?,
+    };
+    let who = match &status.lb {
+        Some(lb) => format!("the load balancer at {} was", lb.client),
+        None => "no load balancer answers, the servers were".to_owned(),
+    };
+    let peers = choose(&status, args.name.as_deref())
+        .map_err(|why| Failure::refused(format!("{why}; {who} asked, see `store status`")))?;
+    Ok(Source::Running { peers, key: key(cluster.home().dir())? })
+}
+
+/// Chooses the server with that name, or all live servers. Followers that are furthest along come
+/// first, because the leader has the most to do.
+fn choose(status: &Status, name: Option<&str>) -> Result<Vec<SocketAddr>, String> {
+    if let Some(name) = name {
+        return match status.servers.get(name) {
+            None => Err(format!("there is no server {name}")),
+            Some(server) if server.state != status::State::Live => {
+                Err(format!("{name} is not live"))
+            }
+            Some(server) => Ok(vec![server.peer]),
+        };
+    }
+    let live = status.servers.values().filter(|server| server.state == status::State::Live);
+    let mut found: Vec<_> = live
+        .map(|server| {
+            let rank = match server.role {
+                Some(Role::Follower) => 0,
+                Some(Role::Leader) => 1,
+                _ => 2,
+            };
+            let lag = server.said.as_ref().and_then(|said| said.lag).unwrap_or(u64::MAX);
+            (rank, lag, server.peer)
+        })
+        .collect();
+    found.sort_unstable();
+    match found.is_empty() {
+        true => Err("no server is live".to_owned()),
+        false => Ok(found.into_iter().map(|(_, _, peer)| peer).collect()),
+    }
+}
+
+/// The reason why a file did not become a backup.
+enum Trouble {
+    /// The disk failed.
+    Disk(io::Error),
+    /// No server delivered a complete backup.
+    Source(Failure),
+}
+
+impl From<io::Error> for Trouble {
+    fn from(error: io::Error) -> Self {
+        Trouble::Disk(error)
+    }
+}
+
+/// Writes the backup to a file, which is either complete or absent.
+fn to_file(source: &Source, path: &Path) -> CommandResult<(About, u64)> {
+    signals::remove_at_end(files::unfinished(path))?;
+    let written = Disk::replace_with(path, |file| -> Result<_, Trouble> {
+        let mut out = Counted { out: BufWriter::with_capacity(1 << 20, file), bytes: 0 };
+        let about = write(source, &mut out).map_err(Trouble::Source)?;
+        Ok((about, out.bytes))
+    });
+    written.map_err(|trouble| match trouble {
+        Trouble::Source(failure) => failure,
+        Trouble::Disk(error) => {
+            Failure::usage(format!("cannot write the backup {}: {error}", path.display()))
+        }
+    })
+}
+
+fn write<W: Write>(source: &Source, out: &mut Counted<W>) -> CommandResult<About> {
+    let bar = bar();
+    let about = match source {
+        Source::Stopped(files) => of_files(files, out)?,
+        Source::Running { peers, key } => {
+            let key = ClusterKey::load(key).map_err(|error| Failure::usage(error.to_string()))?;
+            fetch(peers, &key, out, &bar)?
+        }
+    };
+    bar.finish_and_clear();
+    out.flush().map_err(|error| Failure::usage(format!("cannot write the backup: {error}")))?;
+    Ok(about)
+}
+
+fn fetch<W: Write>(
+    peers: &[SocketAddr],
+    key: &ClusterKey,
+    out: &mut Counted<W>,
+    bar: &ProgressBar,
+) -> CommandResult<About> {
+    let mut errors = Vec::new();
+    for &peer in peers {
+        let result = backup::fetch(peer, key, out, |about, bytes| {
+            bar.set_length(about.expected_bytes().max(bytes));
+            bar.set_position(bytes);
+        });
+        match result {
+            Ok(fetched) => return Ok(fetched.about),
+            // The next server may succeed, as long as nothing was written.
+            Err(error @ (FetchError::Lost { .. } | FetchError::Refused { .. }))
+                if out.bytes == 0 =>
+            {
+                errors.push(error.to_string());
+            }
+            Err(error @ FetchError::Output(_)) => return Err(Failure::usage(error.to_string())),
+            Err(error) => {
+                let message = format!("the backup is not complete: {error}; start it again");
+                return Err(Failure::unreachable(message));
+            }
+        }
+    }
+    Err(Failure::unreachable(format!("no backup: {}", errors.join("; "))))
+}
+
+/// Makes a backup of the committed entries in a stopped server's files.
+fn of_files(files: &Files, out: &mut dyn Write) -> CommandResult<About> {
+    let refused = |error: String| Failure::refused(error);
+    let state =
+        State::of_files(&files.keystore, &files.log, 0).map_err(|e| refused(e.to_string()))?;
+    let identity = Folder::look(&files.node.dir).map_err(|e| refused(e.to_string()))?;
+    let frozen = state.keystore.freeze();
+    let mut about = About::new(&frozen, &state.meta, unix_ms());
+    about.server.clone_from(&files.node.name);
+    if let Some(identity) = identity {
+        (about.cluster, about.id) = (identity.cluster, identity.server);
+        about.server = identity.name;
+    }
+    backup::write_to(out, &frozen, &state.meta, &about)
+        .map_err(|error| Failure::usage(format!("cannot write the backup: {error}")))?;
+    complain!(
+        "{} does not run: the backup has the entries that it knew to be committed; other servers \
+         may have more.",
+        about.server
+    );
+    Ok(about)
+}
+
+/// The progress bar on standard error. It is only drawn on a terminal.
+fn bar() -> ProgressBar {
+    let style = ProgressStyle::with_template(
+        "{bar:40} {binary_bytes} of about {binary_total_bytes}, {binary_bytes_per_sec}, {elapsed}",
+    );
+    let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(10));
+    if let Ok(style) = style {
+        bar.set_style(style);
+    }
+    bar.enable_steady_tick(Duration::from_millis(200));
+    bar
+}
+
+/// Counts the bytes that are written through it.
+struct Counted<W> {
+    out: W,
+    bytes: u64,
+}
+
+impl<W: Write> Write for Counted<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.out.write(bytes)?;
+        self.bytes += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::control::{MemberInfo, MemberRecord, Report};
+    use common::ids::{ClusterId, FolderId, ServerId};
+
+    use super::*;
+
+    #[test]
+    fn followers_that_are_furthest_along_come_first() {
+        let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        let servers = [
+            (1, Role::Leader, 9),
+            (2, Role::Follower, 1),
+            (3, Role::Follower, 7),
+            (5, Role::Learner, 9),
+        ];
+        let info = |number: u16| MemberInfo {
+            folder: FolderId(number.into()),
+            name: format!("srv-{number}"),
+            peer: at(number),
+            client: at(number),
+            incarnation: None,
+        };
+        let member = |number: u16| MemberRecord {
+            id: ServerId(number.into()),
+            voter: true,
+            info: info(number),
+        };
+        let reports = servers.map(|(number, role, last_index)| Report {
+            member: Some((ClusterId(1), ServerId(number.into()))),
+            role,
+            leader: Some(ServerId(1)),
+            last_index,
+            members: (1..=5).map(member).collect(),
+            ..Report::fresh(info(number), 1)
+        });
+        let status = Status::of_servers(&reports);
+        let ports = |name| {
+            choose(&status, name)
+                .map(|peers| peers.iter().map(SocketAddr::port).collect::<Vec<_>>())
+        };
+        assert_eq!(ports(None).unwrap(), [3, 2, 1, 5]);
+        assert_eq!(ports(Some("srv-1")).unwrap(), [1]);
+        assert!(ports(Some("srv-4")).unwrap_err().contains("srv-4 is not live"));
+        assert!(ports(Some("x")).unwrap_err().contains("no server x"));
+    }
+}

@@ -1,0 +1,235 @@
+//! `store config`: shows and changes the settings of a cluster.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use client::status::Peer;
+use common::audit;
+use common::control::Order;
+use common::front_end::copy_of_users;
+use common::settings::{
+    ALL, AUTH_FILE, BACKUP_TO, Change, ClusterSettings, Conflict, REQUIRE_TLS, RequiredTls, Shown,
+    Source, TOO_MANY_USERS, USER, VOTERS,
+};
+use common::status::Status;
+use serde_json::json;
+
+use crate::cluster::{Cluster, orders, query};
+use crate::options::Typed;
+use crate::options::command_line::{ClusterArgs, ConfigAction, SettingsArgs};
+use crate::output::{CommandResult, Failure, complain, say, table};
+
+/// The row of the users, which `store user` changes.
+const USERS: &str = "users";
+
+/// The nodes that are alive get a committed change within this time.
+const SPREADS_WITHIN: Duration = Duration::from_secs(5);
+
+/// The time between two questions whether they have it.
+const POLL: Duration = Duration::from_millis(20);
+
+/// Runs the command.
+pub(crate) fn run(args: &SettingsArgs) -> CommandResult {
+    let name = args.name.as_deref().map(known_name).transpose()?;
+    match (args.action, name, &args.value) {
+        (ConfigAction::Get, name, None) => get(args, name),
+        (ConfigAction::Set, Some(name), Some(value)) => {
+            let value = read(&args.cluster, name, value)?;
+            let status = change(&args.cluster, [(name.to_owned(), Some(value))].into())?;
+            tell(&status, name, args.json)
+        }
+        (ConfigAction::Unset, Some(name), None) => {
+            let names = match name {
+                USERS => {
+                    let settings = settings(&args.cluster)?;
+                    let added = settings.user_entries().map(|(name, _)| format!("{USER}{name}"));
+                    added.chain([AUTH_FILE.to_owned()]).collect()
+                }
+                name => vec![name.to_owned()],
+            };
+            let status = change(&args.cluster, names.into_iter().map(|it| (it, None)).collect())?;
+            tell(&status, name, args.json)
+        }
+        _ => Err(Failure::usage("only `store config set NAME VALUE` takes a value")),
+    }
+}
+
+/// The name of a setting, also if it is written as an option or a variable.
+fn known_name(typed: &str) -> CommandResult<&'static str> {
+    let typed = typed.trim().to_lowercase().replace('_', "-");
+    let names = || ALL.iter().map(|setting| setting.name).chain([USERS]);
+    names().find(|name| *name == typed).ok_or_else(|| {
+        Failure::usage(format!(
+            "a cluster has no setting {typed:?}, only these: {}. Other options belong to each node",
+            names().collect::<Vec<_>>().join(", ")
+        ))
+    })
+}
+
+/// Reads a value as its option does.
+fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String> {
+    let wrong = |why: &str| Failure::usage(format!("{name} cannot be {value:?}: {why}"));
+    match name {
+        USERS => Err(wrong("`store user add NAME` adds one")),
+        AUTH_FILE | BACKUP_TO if ["", "none"].contains(&&*value.trim().to_lowercase()) => {
+            Ok(String::new())
+        }
+        AUTH_FILE => {
+            let id = status(&Cluster::find(cluster)?)?.cluster;
+            let id = id.ok_or_else(|| Failure::unreachable("the cluster is not formed yet"))?;
+            match copy_of_users(Path::new(value), id).map_err(Failure::usage_of)? {
+                copy if copy == TOO_MANY_USERS => Err(wrong("it has more than 1000 users")),
+                copy => Ok(copy),
+            }
+        }
+        REQUIRE_TLS => Ok(value.parse::<RequiredTls>().map_err(|why| wrong(&why))?.to_string()),
+        VOTERS => match value.trim().parse::<u8>() {
+            Ok(count @ 1..=64) => Ok(count.to_string()),
+            _ => Err(wrong("write a number from 1 to 64")),
+        },
+        name => {
+            let typed = Typed::default().with(&name.replace('-', "_"), value);
+            let read = typed.settings()?.remove(name).ok_or_else(|| wrong("it has no option"))?;
+            // The servers run in other folders than this command.
+            match name == BACKUP_TO && !read.starts_with("s3://") {
+                true => {
+                    Ok(std::path::absolute(read).map_err(Failure::usage_of)?.display().to_string())
+                }
+                false => Ok(read),
+            }
+        }
+    }
+}
+
+fn status(cluster: &Cluster) -> CommandResult<Status> {
+    cluster.status().or_else(|why| cluster.of_servers()?.ok_or_else(|| Failure::unreachable(why)))
+}
+
+fn get(args: &SettingsArgs, name: Option<&str>) -> CommandResult {
+    let status = status(&Cluster::find(&args.cluster)?)?;
+    if status.settings.is_empty() {
+        return Err(Failure::unreachable(
+            "no server reports settings: none runs, or all have an older program; see `store status`",
+        ));
+    }
+    match (name, args.json) {
+        (_, true) => say!("{}", as_json(&status, name)),
+        (Some(_), false) => shown(&status, name).for_each(|setting| say!("{}", setting.value)),
+        (None, false) => {
+            let row = |it: &Shown| vec![it.name.clone(), it.value.clone(), it.source.clone()];
+            let rows: Vec<_> = status.settings.iter().map(row).collect();
+            say!(
+                "{}",
+                table::render(&["SETTING", "VALUE", "SOURCE"], &[false; 3], &rows).trim_end()
+            );
+            warn_of_conflicts(&status);
+        }
+    }
+    Ok(())
+}
+
+fn shown<'a>(status: &'a Status, name: Option<&'a str>) -> impl Iterator<Item = &'a Shown> {
+    status.settings.iter().filter(move |setting| name.is_none_or(|name| setting.name == name))
+}
+
+fn as_json(status: &Status, name: Option<&str>) -> serde_json::Value {
+    let conflicts: BTreeMap<_, _> = nodes(status).map(|(node, all, _)| (node, all)).collect();
+    let settings = shown(status, name).map(|Shown { name, value, source }| {
+        let of_node = |(node, all): (&&str, &&[Conflict])| {
+            Some((node.to_string(), json!(all.iter().find(|it| it.setting == *name)?.node)))
+        };
+        let conflicts: serde_json::Map<_, _> = conflicts.iter().filter_map(of_node).collect();
+        (name.clone(), json!({ "value": value, "source": source, "conflicts": conflicts }))
+    });
+    settings.collect::<serde_json::Map<_, _>>().into()
+}
+
+/// The nodes that are alive, each with its conflicts and the reason why it is closed.
+fn nodes(status: &Status) -> impl Iterator<Item = (&str, &[Conflict], &Option<String>)> {
+    let lb = status.lb.iter().map(|lb| (&*lb.name, &lb.conflicts[..], &lb.closed));
+    let live = status.servers.iter().filter(|(_, server)| server.state.is_live());
+    let said = live.filter_map(|(name, server)| Some((name, server.said.as_ref()?)));
+    lb.chain(said.map(|(name, said)| (&**name, &said.conflicts[..], &said.closed)))
+}
+
+/// Names the nodes whose options differ from the cluster's settings, or that cannot honour them.
+pub(crate) fn warn_of_conflicts(status: &Status) {
+    let mut nodes_by_conflict = BTreeMap::<_, Vec<_>>::new();
+    for (name, conflicts, closed) in nodes(status) {
+        if let Some(why) = closed {
+            complain!("store: warning: {name} serves no clients: {why}");
+        }
+        for Conflict { setting, node, cluster } in conflicts {
+            nodes_by_conflict.entry((setting, node, cluster)).or_default().push(name);
+        }
+    }
+    for ((setting, node, cluster), names) in nodes_by_conflict {
+        let names = names.join(", ");
+        complain!(
+            "store: warning: the cluster's {setting} is {cluster}, the option of {names} {node}"
+        );
+    }
+}
+
+fn tell(status: &Status, name: &str, json: bool) -> CommandResult {
+    if json {
+        say!("{}", as_json(status, Some(name)));
+        return Ok(());
+    }
+    for Shown { name, value, source } in shown(status, Some(name)) {
+        say!("{name}: {value} ({source})");
+    }
+    warn_of_conflicts(status);
+    Ok(())
+}
+
+/// The settings as the leader has them.
+pub(super) fn settings(cluster: &ClusterArgs) -> CommandResult<ClusterSettings> {
+    let json = orders::order(cluster, &Order::ReadSettings)?;
+    serde_json::from_str(&json)
+        .map_err(|error| Failure::refused(format!("the settings cannot be read: {error}")))
+}
+
+/// Changes settings, and waits until the nodes that are alive obey them. Returns the status then.
+pub(super) fn change(
+    args: &ClusterArgs,
+    values: BTreeMap<String, Option<String>>,
+) -> CommandResult<Status> {
+    let unsets = values.values().any(Option::is_none);
+    let source = Source::Operator { who: audit::who(), order: rand::random() };
+    orders::order(args, &Order::Configure { change: Change { source, values } })?;
+    if unsets {
+        // The servers tell their options each second, and the cluster may adopt them again.
+        std::thread::sleep(Duration::from_millis(1200));
+    }
+    let (version, cluster) = (settings(args)?.version(), Cluster::find(args)?);
+    let until = Instant::now() + SPREADS_WITHIN;
+    loop {
+        let late = status(&cluster).map(|status| (behind(&cluster, &status, version), status));
+        match late {
+            Ok((late, status)) if late.is_empty() => return Ok(status),
+            _ if Instant::now() < until => std::thread::sleep(POLL),
+            late => {
+                let why = late.map_or_else(
+                    |failure| failure.message,
+                    |(late, _)| format!("{} did not confirm it yet", late.join(", ")),
+                );
+                return Err(Failure::unreachable(format!(
+                    "the change is committed, and each node obeys it once it hears of it, but {why}"
+                )));
+            }
+        }
+    }
+}
+
+/// The nodes that are alive, and have settings before this `version`.
+fn behind(cluster: &Cluster, status: &Status, version: u64) -> Vec<String> {
+    let live = status.servers.iter().filter(|(_, it)| it.state.is_live() && it.vote.is_some());
+    let servers =
+        live.filter(|(_, it)| it.said.as_ref().is_some_and(|it| it.settings_version < version));
+    let lbs = query::all(&cluster.clients().unwrap_or_default()).unwrap_or_default();
+    let lbs = lbs.into_iter().flatten().filter_map(|peer| Peer::load_balancer(peer).ok()?.lb);
+    let lbs = lbs.filter(|lb| lb.settings_version < version).map(|lb| lb.name);
+    servers.map(|(name, _)| name.clone()).chain(lbs).collect()
+}

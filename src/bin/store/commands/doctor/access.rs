@@ -1,0 +1,31 @@
+//! The files of users and certificates of the folder's nodes.
+
+use super::{Finding, State};
+use crate::cluster::access;
+use crate::data_dir::Home;
+
+const ABOUT: &str = "access";
+
+/// A problem for each file that a node could not start with, and a hint for each warning.
+pub(super) fn check(home: &Home) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let each = access::files(home).into_iter().flat_map(|files| match files.warnings() {
+        Ok(warnings) => warnings.into_iter().map(hint).collect(),
+        Err(error) => vec![Finding::problem(
+            ABOUT,
+            error.to_string(),
+            "mend the file: running nodes keep what they had read, but none starts with it",
+        )],
+    });
+    for finding in each {
+        if !findings.contains(&finding) {
+            findings.push(finding);
+        }
+    }
+    findings
+}
+
+/// A warning says itself what to do.
+fn hint(warning: String) -> Finding {
+    Finding { state: State::Hint, ..Finding::ok(ABOUT, warning) }
+}

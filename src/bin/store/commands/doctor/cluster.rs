@@ -1,0 +1,164 @@
+//! The cluster: asks for its status, and lists the findings about it.
+
+use common::health;
+use common::status::{Balancer, Status};
+
+use super::{Finding, Known, State, network};
+use crate::cluster::{Cluster, query};
+use crate::data_dir::{Home, Settings, last_exit};
+use crate::options::command_line::ClusterArgs;
+use crate::output::{CommandResult, backup_schedule};
+
+const ABOUT: &str = "cluster";
+
+/// Asks the cluster that the command line or the data folder names.
+pub(super) fn check(
+    args: &ClusterArgs,
+    home: &Home,
+    nodes: &[Known],
+) -> CommandResult<Vec<Finding>> {
+    let mut findings = Vec::new();
+    for (node, note) in last_exit::all(home)? {
+        let name = node.name.clone();
+        findings.push(Finding::failed(&name, last_exit::lines(&[(node, note)]).trim_end()));
+    }
+    let is_named = args.lbs.typed().is_some() || client::lbs::of_environment() != Ok(None);
+    if nodes.is_empty() && !is_named {
+        let advice = "`store up` starts one here, and --lb names one elsewhere";
+        findings.push(Finding::hint(ABOUT, "no cluster is known here", advice));
+        return Ok(findings);
+    }
+    let cluster = match Cluster::find(args) {
+        Ok(cluster) => cluster,
+        Err(failure) => {
+            findings.push(Finding::failed(ABOUT, failure.message));
+            return Ok(findings);
+        }
+    };
+    let status = match cluster.status() {
+        Ok(status) => Some(status),
+        Err(why) if !is_named && nodes.iter().all(|known| known.pid.is_none()) => {
+            let is_server = |known: &Known| matches!(known.settings, Some(Settings::Server(_)));
+            if nodes.iter().all(is_server) {
+                // Its load balancers are on other hosts, which may run.
+                findings.push(Finding::failed(ABOUT, why));
+            }
+            findings.push(nothing_runs(nodes));
+            return Ok(findings);
+        }
+        Err(_) if cluster.is_fixed() => cluster.of_servers()?,
+        Err(why) => {
+            findings.push(Finding::failed(ABOUT, why));
+            cluster.of_servers()?
+        }
+    };
+    let mut judged = status.as_ref().map_or_else(Vec::new, health::findings);
+    if let Some(lb) = status.as_ref().and_then(|status| status.lb.as_ref()) {
+        judged.extend(of_other_balancers(&cluster, lb)?);
+    }
+    findings.extend(status.iter().flat_map(|status| listed(status, &judged)));
+    findings.extend(network::check(home, nodes, status.as_ref(), &judged)?);
+    Ok(findings)
+}
+
+/// The folder's nodes were stopped on purpose, or the machine has just started.
+fn nothing_runs(nodes: &[Known]) -> Finding {
+    let is_fixed = |known: &Known| matches!(known.settings, Some(Settings::Fixed(_)));
+    let advice = match nodes.iter().any(is_fixed) {
+        true => "start each of them with the command that has started it before",
+        false => "`store up` starts them",
+    };
+    Finding::hint(ABOUT, "the nodes of this folder do not run, and no other answers", advice)
+}
+
+/// The findings about the load balancers that have not made the status. Only they know them.
+fn of_other_balancers(cluster: &Cluster, asked: &Balancer) -> CommandResult<Vec<health::Finding>> {
+    let mut others = cluster.clients().unwrap_or_default();
+    others.retain(|address| *address != asked.client);
+    // One that does not answer is a finding about the network.
+    let answers = query::all(&others)?.into_iter().flatten();
+    let own = |status: Status| {
+        let name = status.lb.as_ref().filter(|lb| lb.peer != asked.peer).map(|lb| &lb.name);
+        let mut findings = health::findings(&status);
+        findings.retain(|finding| name.is_some() && finding.node.as_ref() == name);
+        findings
+    };
+    Ok(answers.filter_map(|peer| peer.load_balancer().ok()).flat_map(own).collect())
+}
+
+/// The findings, and the facts about each subject that has none.
+fn listed(status: &Status, judged: &[health::Finding]) -> Vec<Finding> {
+    let (live, all, _) = status.voters();
+    let leads = |leader| format!("{leader} leads, and {live} of {all} voters are live");
+    let facts = [
+        status.leader.as_ref().map(|leader| Finding::ok(ABOUT, leads(leader))),
+        version(status),
+        backup_schedule::describe(status).map(|text| Finding::ok("backups", text)),
+    ];
+    let is_open = |fact: &Finding| judged.iter().all(|finding| finding.about() != fact.about);
+    let facts = facts.into_iter().flatten().filter(is_open);
+    judged.iter().cloned().map(Finding::from).chain(facts).collect()
+}
+
+/// Compares the version of this command with that of the nodes, if they all have the same.
+fn version(status: &Status) -> Option<Finding> {
+    let live = status.servers.values().filter(|server| server.state.is_live());
+    let servers = live.filter_map(|server| Some(&server.said.as_ref()?.version));
+    let theirs = status.lb.iter().map(|lb| &lb.version).chain(servers).next()?;
+    let same = Finding::ok("version", format!("all nodes have {theirs}"));
+    Some(match env!("CARGO_PKG_VERSION") {
+        own if own == theirs => same,
+        own => Finding {
+            state: State::Hint,
+            what: format!("{}, but this command has {own}", same.what),
+            advice: Some("use the newer program for both: restart one node after the other".into()),
+            ..same
+        },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use common::control::{MemberInfo, MemberRecord, Report, Role};
+    use common::ids::{ClusterId, FolderId, ServerId};
+
+    use super::*;
+
+    fn info(number: u16) -> MemberInfo {
+        MemberInfo {
+            folder: FolderId(number.into()),
+            name: format!("srv-{number}"),
+            peer: ([127, 0, 0, 1], 6000 + number).into(),
+            client: ([127, 0, 0, 1], 7000 + number).into(),
+            incarnation: None,
+        }
+    }
+
+    /// What is listed if, of three voters, those with these numbers have reported.
+    fn states(live: &[u16], version: &str) -> Vec<String> {
+        let member = |number: u16| MemberRecord {
+            id: ServerId(number.into()),
+            voter: true,
+            info: info(number),
+        };
+        let report = |&number: &u16| Report {
+            member: Some((ClusterId(1), ServerId(number.into()))),
+            role: Role::Follower,
+            leader: Some(ServerId(1)),
+            members: (1..=3).map(member).collect(),
+            version: version.to_owned(),
+            ..Report::fresh(info(number), 1)
+        };
+        let status = Status::of_servers(&live.iter().map(report).collect::<Vec<_>>());
+        let listed = listed(&status, &health::findings(&status)).into_iter();
+        listed.map(|finding| format!("{} {:?}", finding.about, finding.state)).collect()
+    }
+
+    #[test]
+    fn a_subject_is_ok_only_without_a_finding() {
+        let own = env!("CARGO_PKG_VERSION");
+        assert_eq!(states(&[1, 2, 3], own), ["cluster Ok", "version Ok"]);
+        assert_eq!(states(&[1, 3], own), ["srv-2 Problem", "cluster Hint", "version Ok"]);
+        assert_eq!(states(&[1, 2, 3], "0.0.9"), ["cluster Ok", "version Hint"]);
+    }
+}

@@ -1,0 +1,151 @@
+//! The speed of the disk: each write waits for syncs on a majority of the servers.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use common::files::{Disk, FileSystem as _};
+
+use super::folder::existing;
+use super::{Finding, Known, shortest_timeout};
+use crate::data_dir::Home;
+use crate::output::table::micros;
+
+/// How long the disk is measured.
+const DURATION: Duration = Duration::from_secs(1);
+
+/// The file that is written: as the log, its blocks exist before.
+const FILE: &str = "disk-speed.tmp";
+const FILE_BYTES: u64 = 1 << 20;
+const WRITE_BYTES: u64 = 4096;
+
+/// A leader whose writes to the log take this long on average hands over.
+const SLOW: Duration = Duration::from_millis(50);
+
+/// Most disks need less, and clients notice more.
+const MODERATE: Duration = Duration::from_millis(5);
+
+/// Measures the disk of the data folder for a second.
+pub(super) fn check(home: &Home, nodes: &[Known]) -> Finding {
+    let place = existing(home.dir());
+    match measure(place, DURATION) {
+        Ok(times) => judge(&Times::of(times), shortest_timeout(nodes)),
+        Err(error) => Finding::problem(
+            "disk",
+            format!("cannot write and sync a file in {}: {error}", place.display()),
+            "no server can keep its log there: repair the disk, or choose another with --dir",
+        ),
+    }
+}
+
+/// Removes the file in any case.
+struct Removed(PathBuf);
+
+impl Drop for Removed {
+    fn drop(&mut self) {
+        // Another `store doctor` may have removed it.
+        let _ = std::fs::remove_file(&self.0);
+    }
+}
+
+/// Writes and syncs small pieces for `duration`, and returns the time of each.
+fn measure(dir: &Path, duration: Duration) -> io::Result<Vec<Duration>> {
+    let path = Removed(dir.join(FILE));
+    let file: File = Disk::create(&path.0)?;
+    file.write_all_at(&vec![0; FILE_BYTES as usize], 0)?;
+    file.sync_all()?;
+    let began = Instant::now();
+    let mut times = Vec::new();
+    for place in (0..FILE_BYTES).step_by(WRITE_BYTES as usize).cycle() {
+        let start = Instant::now();
+        file.write_all_at(&[1; WRITE_BYTES as usize], place)?;
+        file.sync_data()?;
+        times.push(start.elapsed());
+        if began.elapsed() >= duration {
+            break;
+        }
+    }
+    Ok(times)
+}
+
+/// The distribution of the measured times.
+#[derive(Clone, Copy, Debug)]
+struct Times {
+    count: usize,
+    median: Duration,
+    p99: Duration,
+    longest: Duration,
+}
+
+impl Times {
+    /// `times` has at least one.
+    fn of(mut times: Vec<Duration>) -> Times {
+        times.sort_unstable();
+        let at = |percent: usize| times[(times.len() * percent / 100).min(times.len() - 1)];
+        Times { count: times.len(), median: at(50), p99: at(99), longest: at(100) }
+    }
+}
+
+fn judge(times: &Times, election_timeout: Duration) -> Finding {
+    const ABOUT: &str = "disk";
+    let shown = |time: Duration| micros(time.as_micros().max(1) as u64).unwrap_or_default();
+    let Times { count, median, p99, longest } = *times;
+    let what = format!(
+        "a sync takes {}, 99 of 100 take up to {}, the longest {} ({count} measured)",
+        shown(median),
+        shown(p99),
+        shown(longest)
+    );
+    let find = "find out who else uses the disk, or choose a faster one";
+    if median >= SLOW {
+        let slow = shown(SLOW);
+        let what = format!("{what}: a leader hands over if its disk takes {slow}");
+        return Finding::problem(ABOUT, what, find);
+    }
+    // A vote is on the disks of both sides before it counts.
+    if 2 * p99 >= election_timeout {
+        let timeout = shown(election_timeout);
+        return Finding::problem(
+            ABOUT,
+            format!("{what}: an election needs two, one after the other, within {timeout}"),
+            format!("{find}; or set a longer --election-timeout"),
+        );
+    }
+    if median >= MODERATE {
+        let what = format!("{what}: each write waits for that");
+        return Finding::hint(ABOUT, what, find);
+    }
+    Finding::ok(ABOUT, what)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::State;
+    use super::*;
+
+    fn judged(times: &[u64]) -> Finding {
+        let times = times.iter().copied().map(Duration::from_millis).collect();
+        judge(&Times::of(times), Duration::from_millis(200))
+    }
+
+    #[test]
+    fn a_disk_is_judged_by_what_elections_and_leaders_need() {
+        assert_eq!(judged(&[1, 2, 3]).state, State::Ok);
+        assert_eq!(judged(&[10, 10, 12]).state, State::Hint);
+        let uneven = judged(&[1, 1, 1, 100]);
+        assert_eq!(uneven.state, State::Problem);
+        assert!(uneven.what.contains("200ms"), "{uneven:?}");
+        let slow = judged(&[50, 60, 60]);
+        assert!(slow.state == State::Problem && slow.what.contains("hands over"), "{slow:?}");
+    }
+
+    #[test]
+    fn the_measured_file_is_gone_afterwards() {
+        let temp = tempfile::tempdir().unwrap();
+        assert!(!measure(temp.path(), Duration::ZERO).unwrap().is_empty());
+        assert_eq!(std::fs::read_dir(temp.path()).unwrap().count(), 0);
+        assert!(measure(&temp.path().join("nowhere"), Duration::ZERO).is_err());
+    }
+}

@@ -1,0 +1,213 @@
+//! The data folder: who can read and write it, its cluster key, and free space.
+
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use common::udp::ClusterKey;
+use nix::sys::statvfs::statvfs;
+use nix::unistd::{AccessFlags, access};
+
+use super::{Finding, Known};
+use crate::data_dir::{Home, owner};
+use crate::output::suggestions;
+use crate::output::table::size;
+
+/// The permission bits of all users except the owner.
+const OTHERS: u32 = 0o077;
+
+/// The same without the group.
+const WORLD: u32 = 0o007;
+
+/// The mark of a folder that is meant to be shared with its group.
+const SETGID: u32 = 0o2000;
+
+/// Space that the log of a server takes until its next checkpoint, by default: a segment in use, and
+/// the next one.
+const LOG_BYTES: u64 = 128 << 20;
+
+/// Checks the data folder, which need not exist.
+pub(super) fn check(home: &Home, nodes: &[Known]) -> Vec<Finding> {
+    vec![permissions(home, nodes), key(home, nodes), space(home, nodes)]
+}
+
+/// The folder, or the nearest one above that exists.
+pub(super) fn existing(dir: &Path) -> &Path {
+    dir.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("/"))
+}
+
+fn permissions(home: &Home, nodes: &[Known]) -> Finding {
+    const ABOUT: &str = "folder";
+    let dir = home.dir();
+    let shown = dir.display();
+    let place = existing(dir);
+    if let Err(errno) = access(place, AccessFlags::W_OK | AccessFlags::X_OK) {
+        let advice = owner::advice(place, &io::Error::from(errno));
+        let advice = format!("make it writable, or choose another folder with --dir{advice}");
+        return Finding::problem(
+            ABOUT,
+            format!("{} cannot be written: {}", place.display(), errno.desc()),
+            advice,
+        );
+    }
+    if place != dir {
+        return Finding::ok(ABOUT, format!("{shown} does not exist yet, and can be made"));
+    }
+    let inner = nodes.iter().map(|known| known.node.dir.clone());
+    match open_to_others(dir, inner) {
+        None => {
+            Finding::ok(ABOUT, format!("{shown} can be written, and others cannot look into it"))
+        }
+        Some(open) => Finding::problem(
+            ABOUT,
+            format!("other users can look into {}", open.display()),
+            format!("chmod -R go= {}", suggestions::path(&open)),
+        ),
+    }
+}
+
+/// The first of the `inner` folders that other users can use. What is in a private folder is
+/// private, too.
+fn open_to_others(dir: &Path, inner: impl Iterator<Item = PathBuf>) -> Option<PathBuf> {
+    let is_open = |path: &Path| {
+        let mode = path.metadata().map(|about| about.permissions().mode());
+        // Kubernetes opens a volume to the pod's own group at each start, and marks it so.
+        mode.is_ok_and(|mode| mode & (if mode & SETGID == 0 { OTHERS } else { WORLD }) != 0)
+    };
+    if is_open(dir) { inner.into_iter().find(|path| is_open(path)) } else { None }
+}
+
+fn key(home: &Home, nodes: &[Known]) -> Finding {
+    const ABOUT: &str = "key";
+    let path = home.key_file();
+    let mode = path.metadata().map(|about| about.permissions().mode());
+    if matches!(&mode, Err(error) if error.kind() == io::ErrorKind::NotFound) {
+        return match nodes {
+            [] => Finding::ok(
+                ABOUT,
+                "there is no cluster key yet: a new cluster makes one; to add this host to another \
+                 cluster, copy its cluster.key here",
+            ),
+            _ => Finding::problem(
+                ABOUT,
+                format!("{} is missing", path.display()),
+                "copy it from another host of the cluster: without it, no node gets in",
+            ),
+        };
+    }
+    match ClusterKey::load(&path) {
+        Err(error) => Finding::failed(ABOUT, error.to_string()),
+        Ok(key) if key.expires_soon() => Finding::problem(
+            ABOUT,
+            format!("the certificate that {} names expires within two weeks", path.display()),
+            "replace it: nodes read it again by themselves",
+        ),
+        Ok(key) if key.is_certificate() => {
+            Finding::ok(ABOUT, "this host's certificate is valid for more than two weeks")
+        }
+        Ok(key) => match ClusterKey::exposure(&path) {
+            Some((_, remedy)) => Finding::problem(
+                ABOUT,
+                format!("other users can read {}, and so take part in the cluster", path.display()),
+                remedy,
+            ),
+            None => {
+                let is_shared = mode.is_ok_and(|mode| mode & OTHERS != 0);
+                let who = if is_shared { "root and one group" } else { "its owner" };
+                let what = format!("only {who} can read the cluster key, whose fingerprint is");
+                let print = key.fingerprint();
+                Finding::ok(ABOUT, format!("{what} {print}; every host needs the same"))
+            }
+        },
+    }
+}
+
+fn space(home: &Home, nodes: &[Known]) -> Finding {
+    // The next checkpoint is written beside the last one.
+    let checkpoint = |known: &Known| {
+        known.node.dir.join("keystore-file").metadata().map_or(0, |about| about.len())
+    };
+    let servers = nodes.iter().filter(|known| known.node.dir.join("log-file").exists());
+    let needed = servers.map(|known| checkpoint(known) + LOG_BYTES).sum::<u64>().max(LOG_BYTES);
+    match statvfs(existing(home.dir())) {
+        Ok(disk) => enough(product(disk.blocks_available(), disk.fragment_size()), needed),
+        Err(errno) => Finding::hint(
+            "space",
+            format!("free space is unknown: {}", errno.desc()),
+            "look with df: a full disk stops all writes",
+        ),
+    }
+}
+
+/// The types differ between systems.
+fn product(one: impl Into<u64>, other: impl Into<u64>) -> u64 {
+    one.into() * other.into()
+}
+
+fn enough(free: u64, needed: u64) -> Finding {
+    let what = format!("{} are free", size(free));
+    match free >= needed {
+        true => Finding::ok("space", what),
+        false => Finding::problem(
+            "space",
+            format!("only {what}, and the next checkpoint with its log may need {}", size(needed)),
+            "make room, or move the folder to a larger disk: a full disk stops all writes",
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, Permissions};
+
+    use super::super::State;
+    use super::super::tests::stopped;
+    use super::*;
+
+    fn chmod(path: &Path, mode: u32) {
+        fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+    }
+
+    #[test]
+    fn a_folder_is_private_if_it_or_all_in_it_is() {
+        let temp = tempfile::tempdir().unwrap();
+        let home = Home::create(&temp.path().join("data")).unwrap();
+        let nodes = [stopped(&home, "srv-1")];
+        chmod(&nodes[0].node.dir, 0o755);
+        assert_eq!(permissions(&home, &nodes).state, State::Ok);
+        chmod(home.dir(), 0o755);
+        let open = permissions(&home, &nodes);
+        assert_eq!(open.state, State::Problem);
+        assert!(open.what.ends_with("data/srv-1"), "{open:?}");
+        for (mode, state) in [(0o770, State::Problem), (0o2770, State::Ok), (0o700, State::Ok)] {
+            chmod(&nodes[0].node.dir, mode);
+            assert_eq!(permissions(&home, &nodes).state, state, "{mode:o}");
+        }
+        let none = Home::at(&temp.path().join("a/b")).unwrap();
+        assert!(permissions(&none, &[]).what.contains("does not exist yet"));
+        assert_eq!(existing(none.dir()), temp.path());
+    }
+
+    #[test]
+    fn the_key_is_there_whole_and_private() {
+        let temp = tempfile::tempdir().unwrap();
+        let home = Home::create(temp.path()).unwrap();
+        assert_eq!(key(&home, &[]).state, State::Ok);
+        let nodes = [stopped(&home, "srv-1")];
+        assert!(key(&home, &nodes).what.contains("missing"));
+        ClusterKey::load_or_create(&home.key_file()).unwrap();
+        assert_eq!(key(&home, &nodes).state, State::Ok);
+        chmod(&home.key_file(), 0o644);
+        assert!(key(&home, &nodes).advice.unwrap().contains("chmod 600"));
+        fs::write(home.key_file(), "no key").unwrap();
+        assert!(key(&home, &nodes).what.contains("is not a cluster key"));
+    }
+
+    #[test]
+    fn a_checkpoint_needs_room_beside_the_last_one() {
+        assert_eq!(enough(1 << 30, 1 << 29).state, State::Ok);
+        let full = enough(1 << 29, 1 << 30);
+        assert_eq!(full.state, State::Problem);
+        assert!(full.what.contains("512M") && full.what.contains("1.0G"), "{full:?}");
+    }
+}

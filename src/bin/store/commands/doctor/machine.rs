@@ -1,0 +1,127 @@
+//! Limits of this machine: open files and ports.
+
+use std::net::IpAddr;
+
+use common::limits::DEFAULT_MAX_CONNECTIONS;
+
+use super::{Finding, Known, State};
+use crate::cluster::access;
+use crate::data_dir::Settings;
+use crate::node::sockets::{self, LB_PORTS, LOOPBACK, Place};
+use crate::options::{LbOptions, ServerOptions};
+use crate::process::open_files;
+
+const PORTS: &str = "ports";
+
+/// Compares the limit of open files with the clients that the nodes are to serve.
+pub(super) fn open_files(nodes: &[Known]) -> Finding {
+    let running = nodes.iter().filter_map(|known| {
+        let limit = open_files::limit_of(known.pid?)?;
+        let wanted = access::port(&known.node)?.max_connections;
+        Some((known.node.name.as_str(), limit, wanted))
+    });
+    // A node raises its limit as far as it is allowed to.
+    let here = ("a node", open_files::highest(), DEFAULT_MAX_CONNECTIONS);
+    let all: Vec<_> = running.collect();
+    few_files(if all.is_empty() { std::slice::from_ref(&here) } else { &all })
+}
+
+/// `limits` has a node's name, its limit of open files, and how many clients it is to serve.
+fn few_files(limits: &[(&str, u64, usize)]) -> Finding {
+    const ABOUT: &str = "files";
+    for &(name, limit, wanted) in limits {
+        let clients = open_files::clients_within(limit);
+        if clients < wanted {
+            let needed = open_files::needed(wanted);
+            return Finding::hint(
+                ABOUT,
+                format!(
+                    "{name} may open {limit} files: it serves {clients} clients at a time, not {wanted}"
+                ),
+                format!(
+                    "before it starts, run `ulimit -n {needed}`; for systemd, set LimitNOFILE={needed}"
+                ),
+            );
+        }
+    }
+    let fewest = limits.iter().map(|(_, limit, _)| limit).min().unwrap_or(&0);
+    Finding::ok(ABOUT, format!("a node may open {fewest} files, enough for its clients"))
+}
+
+/// Checks that the ports of stopped nodes are free. Without any node, it checks those that `store
+/// up` needs.
+pub(super) fn ports(nodes: &[Known]) -> Vec<Finding> {
+    if nodes.is_empty() {
+        return vec![default_ports()];
+    }
+    let (mut free, mut findings) = (Vec::new(), Vec::new());
+    for known in nodes.iter().filter(|known| known.pid.is_none()) {
+        let (Some(settings), name) = (&known.settings, known.node.name.as_str()) else { continue };
+        let place = Place::at(settings.client(), settings.peer());
+        match place.bind(listens_at(settings), sockets::choose_another, &[]) {
+            Ok(_) => free.push(name),
+            Err(failure) => {
+                let what = format!("{name} cannot start: {}", failure.message);
+                findings.push(Finding::failed(PORTS, what));
+            }
+        }
+    }
+    if !free.is_empty() {
+        let what = format!("free for {}, which can start", free.join(", "));
+        findings.push(Finding::ok(PORTS, what));
+    }
+    findings
+}
+
+/// The address of a node's own, if others reach it at another one.
+fn listens_at(settings: &Settings) -> Option<IpAddr> {
+    match settings {
+        Settings::Server(server) => server.options.read::<ServerOptions>().ok()?.listen,
+        Settings::LoadBalancer(lb) => lb.options.read::<LbOptions>().ok()?.listen,
+        Settings::Fixed(_) => None,
+    }
+}
+
+fn default_ports() -> Finding {
+    let [client, peer] = LB_PORTS;
+    let place = Place { client: (LOOPBACK, client), peer: (LOOPBACK, peer) };
+    match place.bind(None, sockets::choose_another, &[]) {
+        Ok(_) => Finding::ok(PORTS, "5002 (TCP) and 5001 (UDP) are free for a load balancer"),
+        // It only matters if a load balancer is to run here.
+        Err(failure) => Finding { state: State::Hint, ..Finding::failed(PORTS, failure.message) },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::UdpSocket;
+
+    use super::super::tests::stopped;
+    use super::*;
+    use crate::data_dir::{Home, ServerSettings};
+
+    #[test]
+    fn the_limit_of_files_is_compared_with_the_clients() {
+        assert_eq!(few_files(&[("srv-1", 4224, 4096)]).state, State::Ok);
+        let few = few_files(&[("srv-1", 4224, 4096), ("srv-2", 1024, 4096)]);
+        assert_eq!(few.state, State::Hint);
+        assert!(few.what.contains("srv-2") && few.what.contains("896 clients"), "{few:?}");
+        assert!(few.advice.unwrap().contains("ulimit -n 4224"));
+    }
+
+    #[test]
+    fn the_ports_of_a_stopped_node_are_free_or_a_problem() {
+        let temp = tempfile::tempdir().unwrap();
+        let home = Home::create(temp.path()).unwrap();
+        let taken = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let client = "127.0.0.1:0".parse().unwrap();
+        let at = |peer| Some(Settings::Server(ServerSettings::new(client, peer, Vec::new())));
+        let known = |peer| Known { settings: at(peer), ..stopped(&home, "srv-1") };
+        let found = ports(&[known(taken.local_addr().unwrap())]);
+        assert_eq!((found.len(), found[0].state), (1, State::Problem), "{found:?}");
+        assert!(found[0].what.contains("is taken by"), "{found:?}");
+        assert_eq!(ports(&[known(client)])[0].state, State::Ok);
+        // Its own process has them.
+        assert_eq!(ports(&[Known { pid: Some(1), ..known(client) }]), []);
+    }
+}

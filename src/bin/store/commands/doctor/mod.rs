@@ -1,0 +1,227 @@
+//! `store doctor`: checks this machine, its data folder and the cluster, and says what to do.
+//!
+//! ```text
+//! ok       folder  /srv/store-data: it can be written, and only its owner can read it
+//! hint     files   srv-1 may open 1024 files, so it serves 896 clients at a time, not 4096
+//!                  -> raise the limit ...
+//! PROBLEM  srv-2   srv-2 is down: it is silent
+//!                  -> look at the end of its server.log, then `store addsrv --name srv-2`
+//! ```
+//!
+//! Each module has the checks of one subject. A check first measures or asks, and then judges the
+//! result in a function without input or output, which the tests call. The cluster itself is judged
+//! by [`common::health`]: the checks here are those that need this machine.
+
+mod access;
+mod clocks;
+mod cluster;
+mod disk;
+mod folder;
+mod machine;
+mod network;
+
+use std::time::Duration;
+
+use common::health::{self, Kind};
+use serde::Serialize;
+use serde_json::json;
+
+use crate::data_dir::{Home, Node, Settings, is_folder};
+use crate::options::command_line::DoctorArgs;
+use crate::options::{ServerOptions, Typed};
+use crate::output::{CommandResult, Failure, emit, say, suggestions};
+
+/// How bad a finding is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum State {
+    /// All is well.
+    Ok,
+    /// It works, but could be better.
+    Hint,
+    /// Something does not work, or may soon stop working.
+    Problem,
+}
+
+/// The result of a check.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+struct Finding {
+    /// What was checked: a subject such as `disk`, or the name of a node.
+    about: String,
+    state: State,
+    /// What was found.
+    what: String,
+    /// What to do about it.
+    advice: Option<String>,
+    /// Its kind, if it is a finding about the cluster.
+    id: Option<Kind>,
+}
+
+impl From<health::Finding> for Finding {
+    fn from(found: health::Finding) -> Finding {
+        Finding {
+            about: found.about().to_owned(),
+            state: if found.severity.is_problem() { State::Problem } else { State::Hint },
+            what: found.cause,
+            advice: Some(found.advice),
+            id: Some(found.id),
+        }
+    }
+}
+
+impl Finding {
+    fn ok(about: &str, what: impl Into<String>) -> Finding {
+        let (about, what) = (about.to_owned(), what.into());
+        Finding { about, state: State::Ok, what, advice: None, id: None }
+    }
+
+    fn hint(about: &str, what: impl Into<String>, advice: impl Into<String>) -> Finding {
+        Finding { state: State::Hint, advice: Some(advice.into()), ..Finding::ok(about, what) }
+    }
+
+    fn problem(about: &str, what: impl Into<String>, advice: impl Into<String>) -> Finding {
+        Finding { state: State::Problem, ..Finding::hint(about, what, advice) }
+    }
+
+    /// A problem whose text also says what to do.
+    fn failed(about: &str, what: impl Into<String>) -> Finding {
+        Finding { state: State::Problem, ..Finding::ok(about, what) }
+    }
+
+    /// With suggested commands ready to be typed.
+    fn typeable(self) -> Finding {
+        let advice = self.advice.map(|advice| suggestions::typeable(&advice));
+        Finding { what: suggestions::typeable(&self.what), advice, ..self }
+    }
+}
+
+/// A node of the data folder.
+struct Known {
+    node: Node,
+    /// `None`: its record is damaged.
+    settings: Option<Settings>,
+    /// The process that runs on its folder.
+    pid: Option<u32>,
+}
+
+/// Runs the command.
+pub(crate) fn run(args: &DoctorArgs) -> CommandResult {
+    let home = Home::at(args.cluster.home.dir())?;
+    if args.cluster.home.is_given() && !is_folder(home.dir())? {
+        return Err(Failure::usage(format!(
+            "{} is not a folder: create it first, or choose another with --dir",
+            home.dir().display()
+        )));
+    }
+    let (nodes, mut findings) = nodes(&home)?;
+    findings.extend(folder::check(&home, &nodes));
+    findings.extend(access::check(&home));
+    findings.push(disk::check(&home, &nodes));
+    findings.push(machine::open_files(&nodes));
+    findings.extend(machine::ports(&nodes));
+    findings.extend(cluster::check(&args.cluster, &home, &nodes)?);
+    let findings: Vec<_> = findings.into_iter().map(Finding::typeable).collect();
+    let problems = findings.iter().filter(|finding| finding.state == State::Problem).count();
+    if args.json {
+        emit!("{}", json!({ "well": problems == 0, "checks": findings }));
+    } else {
+        emit!("{}", to_text(&findings).trim_end());
+    }
+    match problems {
+        0 if args.json => Ok(()),
+        0 => {
+            say!("There is no problem.");
+            Ok(())
+        }
+        1 => Err(Failure::refused("there is a problem")),
+        _ => Err(Failure::refused(format!("there are {problems} problems"))),
+    }
+}
+
+/// The nodes of the folder, and a problem for each damaged record.
+fn nodes(home: &Home) -> CommandResult<(Vec<Known>, Vec<Finding>)> {
+    let (mut nodes, mut findings) = (Vec::new(), Vec::new());
+    for node in home.nodes()? {
+        let settings = node.settings().unwrap_or_else(|failure| {
+            findings.push(Finding::failed(&node.name, failure.message));
+            None
+        });
+        let pid = node.running();
+        let is_unused = matches!(&settings, Some(Settings::Server(server)) if !server.registered);
+        if is_unused && pid.is_none() {
+            // No load balancer has ever accepted it. The next new server uses its folder.
+            continue;
+        }
+        nodes.push(Known { node, settings, pid });
+    }
+    Ok((nodes, findings))
+}
+
+/// The shortest election timeout of the folder's servers.
+fn shortest_timeout(nodes: &[Known]) -> Duration {
+    let typed = nodes.iter().filter_map(|known| match &known.settings {
+        Some(Settings::Server(server)) => Some(server.options.clone()),
+        Some(Settings::LoadBalancer(_) | Settings::Fixed(_)) | None => None,
+    });
+    let options = typed.chain([Typed::default()]).filter_map(|typed| typed.read().ok());
+    options.map(|options: ServerOptions| options.election_timeout.0).min().unwrap_or_default()
+}
+
+fn to_text(findings: &[Finding]) -> String {
+    let width = findings.iter().map(|finding| finding.about.chars().count()).max().unwrap_or(0);
+    let mut text = String::new();
+    for Finding { about, state, what, advice, .. } in findings {
+        let state = match state {
+            State::Ok => "ok",
+            State::Hint => "hint",
+            State::Problem => "PROBLEM",
+        };
+        text.push_str(&format!("{state:<7}  {about:<width$}  {what}\n"));
+        if let Some(advice) = advice {
+            text.push_str(&format!("{:<7}  {:<width$}  -> {advice}\n", "", ""));
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data_dir::tests::server;
+
+    /// A node with the settings of srv-1, which does not run.
+    pub(super) fn stopped(home: &Home, name: &str) -> Known {
+        let node = home.node(name);
+        std::fs::create_dir_all(&node.dir).unwrap();
+        node.record(&server(true)).unwrap();
+        Known { node, settings: Some(server(true)), pid: None }
+    }
+
+    #[test]
+    fn advice_stands_below_its_finding() {
+        let findings =
+            [Finding::ok("disk", "fast"), Finding::problem("srv-2", "it is silent", "start it")];
+        let lines = "ok       disk   fast\n\
+                     PROBLEM  srv-2  it is silent\n                -> start it\n";
+        assert_eq!(to_text(&findings), lines);
+    }
+
+    #[test]
+    fn a_damaged_record_is_a_problem_of_its_node_alone() {
+        let temp = tempfile::tempdir().unwrap();
+        let home = Home::create(temp.path()).unwrap();
+        for name in ["srv-1", "srv-2"] {
+            stopped(&home, name);
+        }
+        for file in home.node("srv-2").settings_files() {
+            std::fs::write(file, "{").unwrap();
+        }
+        stopped(&home, "srv-3").node.record(&server(false)).unwrap();
+        let (nodes, findings) = nodes(&home).unwrap();
+        assert_eq!(nodes.len(), 2);
+        assert!(nodes[0].settings.is_some() && nodes[1].settings.is_none());
+        let [finding] = findings.as_slice() else { panic!("{findings:?}") };
+        assert_eq!((&*finding.about, finding.state), ("srv-2", State::Problem));
+        assert!(finding.what.contains("damaged"), "{finding:?}");
+    }
+}

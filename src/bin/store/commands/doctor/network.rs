@@ -1,0 +1,308 @@
+//! The ways to the other nodes, by TCP as clients and by UDP as servers, and their clocks.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use client::Options;
+use common::health::{self, Kind};
+use common::status::Status;
+use common::time::unix_ms;
+use common::udp::{ClusterKey, ConnectError};
+
+use super::clocks::{self, Clock};
+use super::{Finding, Known, shortest_timeout};
+use crate::cluster::{access, diagnosis, link, query};
+use crate::data_dir::{Home, Settings};
+use crate::output::CommandResult;
+use crate::output::table::micros;
+
+/// A node must answer within this time.
+const ANSWER: Duration = Duration::from_secs(1);
+
+/// A node to reach.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Target {
+    name: String,
+    is_lb: bool,
+    /// Its address for clients, if it is known.
+    client: Option<SocketAddr>,
+}
+
+/// What a node has answered.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Reached {
+    /// The time for a request and its answer by TCP. `None`: its address for clients is unknown.
+    tcp: Option<Result<Duration, Miss>>,
+    /// The time for a new link by UDP. `None`: there is no key for it.
+    udp: Option<Result<Duration, Miss>>,
+    /// `None`: it has not answered by TCP.
+    clock: Option<Clock>,
+}
+
+/// Why a node was not reached.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Miss {
+    /// Nothing has come back. Only this looks like a firewall.
+    Silence(String),
+    /// Its host says that nothing listens at the port.
+    Closed(String),
+    /// Its port for clients has answered, and wants a login or a certificate.
+    Access(String),
+    /// It has answered by UDP, and one side refuses the other. The text says what to do.
+    Refusal(String),
+}
+
+impl Miss {
+    fn of_tcp(error: &client::Error) -> Miss {
+        let said = match error {
+            client::Error::Unreachable { tried, .. } => tried.last().map(|it| it.said.clone()),
+            client::Error::ClientError(why) => Some(why.clone()),
+            _ => None,
+        };
+        match said.unwrap_or_else(|| error.to_string()) {
+            why if client::is_about_access(&why) => Miss::Access(why),
+            why if why.contains("Connection refused") => Miss::Closed(why),
+            why if error.is_refusal() => Miss::Refusal(why),
+            why => Miss::Silence(why),
+        }
+    }
+
+    fn of_udp(error: &ConnectError) -> Miss {
+        match error {
+            ConnectError::Timeout { .. } | ConnectError::Broken { .. } => {
+                Miss::Silence(error.to_string())
+            }
+            _ => Miss::Refusal(error.to_string()),
+        }
+    }
+}
+
+impl Reached {
+    /// The error if the node was asked, and has answered in no way.
+    fn silence(&self) -> Option<&str> {
+        match (&self.tcp, &self.udp) {
+            (_, Some(Ok(_) | Err(Miss::Refusal(_)))) => None,
+            (Some(Err(Miss::Silence(why) | Miss::Closed(why))), _) => Some(why),
+            (None, Some(Err(_))) => Some(diagnosis::BY_UDP),
+            _ => None,
+        }
+    }
+}
+
+/// Asks all other nodes that this machine has to reach. `judged` are the findings about the cluster,
+/// which are not repeated.
+pub(super) fn check(
+    home: &Home,
+    nodes: &[Known],
+    status: Option<&Status>,
+    judged: &[health::Finding],
+) -> CommandResult<Vec<Finding>> {
+    let key = ClusterKey::load(&home.key_file()).ok();
+    let has = |name: &str, kind| {
+        judged.iter().any(|finding| finding.id == kind && finding.node.as_deref() == Some(name))
+    };
+    let mut targets = targets(nodes, status);
+    for target in targets.values_mut().filter(|target| has(&target.name, Kind::NodeClosed)) {
+        target.client = None;
+    }
+    // Without the key, which is a finding of its own, these cannot be asked at all.
+    targets.retain(|_, target| target.client.is_some() || key.is_some());
+    let reached = query::wait_for(async {
+        let ask = |(&peer, target): (&SocketAddr, &Target)| {
+            tokio::spawn(reach(peer, target.client, key.clone()))
+        };
+        let asked: Vec<_> = targets.iter().map(ask).collect();
+        let mut reached = Vec::new();
+        for answer in asked {
+            reached.push(answer.await);
+        }
+        reached
+    })?;
+    let timeout = shortest_timeout(nodes);
+    let mut findings = Vec::new();
+    let mut clocks = Vec::new();
+    for ((peer, target), reached) in targets.iter().zip(reached) {
+        let reached = reached.map_err(anyhow::Error::from)?;
+        findings.push(match reached.silence().filter(|_| target.is_lb) {
+            Some(error) => Finding::failed(&target.name, diagnosis::why(home, *peer, error)),
+            None => judge(&target.name, *peer, &reached, timeout),
+        });
+        clocks.extend(reached.clock.map(|clock| (target.name.as_str(), clock)));
+    }
+    if judged.iter().all(|finding| finding.id != Kind::ClockOff) {
+        findings.extend(clocks::compare(&clocks));
+    }
+    Ok(findings)
+}
+
+/// All load balancers and live servers that are known here, by their addresses for servers.
+fn targets(nodes: &[Known], status: Option<&Status>) -> BTreeMap<SocketAddr, Target> {
+    let mut targets = BTreeMap::new();
+    for known in nodes {
+        match &known.settings {
+            Some(Settings::LoadBalancer(lb)) => {
+                let (name, client) = (known.node.name.clone(), Some(lb.client));
+                targets.insert(lb.server, Target { name, is_lb: true, client });
+            }
+            Some(Settings::Server(server)) => {
+                for lb in &server.lbs {
+                    let (name, peer) = (lb.to_string(), lb.clone().looked_up().address());
+                    targets.entry(peer).or_insert(Target { name, is_lb: true, client: None });
+                }
+            }
+            Some(Settings::Fixed(_)) | None => {}
+        }
+    }
+    let Some(status) = status else { return targets };
+    if let Some(lb) = &status.lb {
+        let (name, client) = (lb.name.clone(), Some(lb.client));
+        targets.insert(lb.peer, Target { name, is_lb: true, client });
+    }
+    for (name, server) in status.servers.iter().filter(|(_, server)| server.state.is_live()) {
+        let (name, client) = (name.clone(), Some(server.client));
+        targets.insert(server.peer, Target { name, is_lb: false, client });
+    }
+    targets
+}
+
+async fn reach(peer: SocketAddr, client: Option<SocketAddr>, key: Option<ClusterKey>) -> Reached {
+    let udp = match &key {
+        None => None,
+        Some(key) => {
+            let began = Instant::now();
+            let greeted = link::greet(peer, key).await;
+            let took = began.elapsed();
+            if let Ok((endpoint, ..)) = &greeted {
+                endpoint.close().await;
+            }
+            Some(greeted.map(|_| took).map_err(|error| Miss::of_udp(&error)))
+        }
+    };
+    let (tcp, clock) = match client {
+        None => (None, None),
+        Some(client) => match ask(client).await {
+            Ok((took, clock)) => (Some(Ok(took)), Some(clock)),
+            Err(error) => (Some(Err(Miss::of_tcp(&error))), None),
+        },
+    };
+    Reached { tcp, udp, clock }
+}
+
+/// The time from a request to its answer, and the node's clock.
+async fn ask(client: SocketAddr) -> Result<(Duration, Clock), client::Error> {
+    let access = access::access();
+    let options = Options { deadline: ANSWER, access, ..Options::default() };
+    let node = client::Cluster::with_servers(vec![client], options);
+    // The first request also connects.
+    node.stats("").await?;
+    let (sent_ms, began) = (unix_ms(), Instant::now());
+    let stats = node.stats("").await?;
+    let took = began.elapsed();
+    Ok((took, Clock::of(&stats, sent_ms, unix_ms())))
+}
+
+fn judge(name: &str, peer: SocketAddr, reached: &Reached, election_timeout: Duration) -> Finding {
+    let shown = |time: &Duration| micros(time.as_micros().max(1) as u64).unwrap_or_default();
+    let mut ways = Vec::new();
+    for (way, result) in [("TCP", &reached.tcp), ("UDP", &reached.udp)] {
+        match result {
+            None => {}
+            Some(Ok(took)) => ways.push(format!("by {way} in {}", shown(took))),
+            Some(Err(miss)) => return missed(name, peer, way, miss),
+        }
+    }
+    let what = format!("it answers {}", ways.join(", "));
+    // A heartbeat and its answer, with room for a lost packet.
+    match &reached.tcp {
+        Some(Ok(took)) if 4 * *took >= election_timeout => Finding::hint(
+            name,
+            format!("{what}: that is long for an election timeout of {}", shown(&election_timeout)),
+            "if the network is always like this, set a longer --election-timeout",
+        ),
+        _ => Finding::ok(name, what),
+    }
+}
+
+fn missed(name: &str, peer: SocketAddr, way: &str, miss: &Miss) -> Finding {
+    match miss {
+        Miss::Silence(why) => Finding::problem(
+            name,
+            format!("it is not reached by {way}: {why}"),
+            format!("look whether a firewall is in the way; its UDP address is {peer}"),
+        ),
+        Miss::Closed(why) => Finding::problem(
+            name,
+            format!("nothing listens at its {way} port: {why}"),
+            "look at the end of its server.log, and at the address that it was given",
+        ),
+        Miss::Access(why) => Finding::problem(
+            name,
+            format!("it answers by {way}, but this command does not get in: {why}"),
+            diagnosis::LET_IN,
+        ),
+        Miss::Refusal(why) => Finding::failed(name, format!("it is of no use by {way}: {why}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::State;
+    use super::super::tests::stopped;
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_millis(200);
+
+    fn judged(tcp: Result<u64, &str>, udp: Option<Result<u64, &str>>) -> Finding {
+        let time = |result: Result<u64, &str>| {
+            result.map(Duration::from_millis).map_err(|why| Miss::Silence(why.to_owned()))
+        };
+        let reached = Reached { tcp: Some(time(tcp)), udp: udp.map(time), clock: None };
+        judge("srv-1", ([10, 0, 0, 1], 6001).into(), &reached, TIMEOUT)
+    }
+
+    #[test]
+    fn both_ways_have_to_be_open_and_short() {
+        let well = judged(Ok(1), Some(Ok(2)));
+        assert_eq!(well.what, "it answers by TCP in 1.0ms, by UDP in 2.0ms");
+        assert_eq!((well.state, judged(Ok(1), None).state), (State::Ok, State::Ok));
+        let closed = judged(Ok(1), Some(Err("no answer")));
+        assert_eq!(closed.state, State::Problem);
+        assert!(closed.advice.unwrap().contains("10.0.0.1:6001"));
+        assert_eq!(judged(Ok(60), Some(Ok(60))).state, State::Hint);
+    }
+
+    #[test]
+    fn only_silence_is_blamed_on_a_firewall() {
+        let addr = ([10, 0, 0, 1], 6001).into();
+        let tcp = |said: &str| {
+            let kind = common::status::NodeKind::Server;
+            let tried = vec![client::Tried { address: addr, kind, said: said.to_owned() }];
+            Miss::of_tcp(&client::Error::Unreachable { tried, advice: "" })
+        };
+        let udp = |error| Miss::of_udp(&error);
+        for (miss, is_blamed) in [
+            (tcp("no answer in time"), true),
+            (tcp("Connection refused (os error 111)"), false),
+            (tcp("the name or the password is wrong"), false),
+            (tcp("invalid peer certificate: it has expired"), false),
+            (tcp("it refuses this client's certificate"), false),
+            (udp(ConnectError::Timeout { addr, after: TIMEOUT }), true),
+            (udp(ConnectError::DifferentKey { addr, fingerprint: String::new() }), false),
+            (udp(ConnectError::Refused { addr, why: "revoked".to_owned() }), false),
+        ] {
+            let advice = missed("srv-1", addr, "TCP", &miss).advice.unwrap_or_default();
+            assert_eq!(advice.contains("firewall"), is_blamed, "{miss:?}");
+        }
+    }
+
+    #[test]
+    fn a_server_has_to_reach_its_load_balancers() {
+        let temp = tempfile::tempdir().unwrap();
+        let home = Home::create(temp.path()).unwrap();
+        let targets = targets(&[stopped(&home, "srv-1")], None);
+        let [(peer, target)] = &targets.into_iter().collect::<Vec<_>>()[..] else { panic!() };
+        assert_eq!(peer.to_string(), "127.0.0.1:5001");
+        assert!(target.is_lb && target.client.is_none());
+    }
+}

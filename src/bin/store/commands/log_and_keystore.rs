@@ -1,0 +1,60 @@
+//! `store log` and `store keystore`: print the files of a server in the documented formats, whether
+//! it runs or not.
+
+use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
+
+use common::terminal::Output;
+use server::print::{
+    ItemOptions, PrintError, PrintOptions, follow_log_file, print_keystore_file, print_log_file,
+};
+
+use super::server_files::{Files, named};
+use crate::options::command_line::{KeystoreArgs, LogArgs};
+use crate::output::{CommandResult, Failure};
+
+/// Runs `store log DIR`.
+pub(crate) fn log(args: &LogArgs) -> CommandResult {
+    let files = Files::find(&named(&args.server, &args.home), "log")?;
+    in_order(args.from, args.to)?;
+    let (from, to, all, json) = (args.from, args.to, args.all, args.json);
+    let options = PrintOptions { from, to, committed: files.committed(), all, json };
+    let mut out = output();
+    finished(match args.follow {
+        false => print_log_file(&files.log, &mut out, options),
+        true => follow_log_file(&files.log, &mut out, options, || files.node.running().is_some()),
+    })
+}
+
+/// Runs `store keystore DIR`.
+pub(crate) fn keystore(args: &KeystoreArgs) -> CommandResult {
+    let files = Files::find(&named(&args.server, &args.home), "keystore")?;
+    in_order(args.from.as_deref(), args.to.as_deref())?;
+    let key = |text: &Option<String>| text.as_ref().map(|text| text.as_bytes().to_vec());
+    let (from, to, json) = (key(&args.from), key(&args.to), args.json);
+    let options = ItemOptions { from, to, committed: files.committed(), json };
+    let mut out = output();
+    finished(print_keystore_file(&files.keystore, &files.log, &mut out, &options))
+}
+
+fn output() -> impl Write {
+    Output::new(BufWriter::new(io::stdout().lock()), io::stdout().is_terminal())
+}
+
+fn in_order<T: PartialOrd + std::fmt::Display>(from: Option<T>, to: Option<T>) -> CommandResult {
+    match (from, to) {
+        (Some(from), Some(to)) if from > to => {
+            Err(Failure::usage(format!("--from {from} is after --to {to}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// It is not an error if the reader goes away (`| head`). It has read enough.
+fn finished(result: Result<(), PrintError>) -> CommandResult {
+    match result {
+        Err(PrintError::Output(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+        Err(error @ PrintError::Output(_)) => Err(Failure::usage(error.to_string())),
+        Err(error) => Err(Failure::refused(error.to_string())),
+        Ok(()) => Ok(()),
+    }
+}

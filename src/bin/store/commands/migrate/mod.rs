@@ -1,0 +1,146 @@
+//! `store migrate`: copies the items of a memcached while clients continue to use it. With
+//! `--serve`, it also moves its clients.
+
+mod serve;
+
+use std::fs::File;
+use std::io::{self, BufReader, ErrorKind};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use client::transfer::{self, Progress, Which, Written};
+use client::{Access, AccessArgs, Error, Options, is_about_access};
+use common::text_file::Lines;
+
+use crate::cluster::query::wait_for;
+use crate::cluster::{Cluster, access};
+use crate::options::command_line::MigrateArgs;
+use crate::output::{CommandResult, Failure, complain, say};
+
+/// A failover of the cluster costs time, and nothing else.
+const DEADLINE: Duration = Duration::from_secs(60);
+
+/// A file with a longer line is no list of keys. Shorter ones are refused one by one.
+const MAX_LINE_BYTES: usize = 1024 * 1024;
+
+const ADVICE_SOURCE: &str = "--from-login names a file with its user, --from-tls-ca one with the authority of its certificate";
+
+/// Runs `store migrate`.
+pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
+    let source = source_access(args)?;
+    if let Some(at) = args.serve {
+        return serve::run(args, source, at);
+    }
+    let keys = args.keys_from.as_deref().map(read_keys).transpose()?;
+    let lbs = Cluster::find(&args.cluster)?.clients().map_err(Failure::unreachable)?;
+    let options = |access| Options { deadline: DEADLINE, access, ..Options::default() };
+    let from = client::Cluster::with_servers(args.from.addresses.clone(), options(source));
+    wait_for(check_source(&from, args.from.addresses[0]))??;
+    let to = client::Cluster::new(lbs, options(access::access()));
+    let (written, evicted) = wait_for(migrate(args, keys, &from, &to))?.map_err(|error| {
+        let message = format!("{error}; the items copied before that stay in the cluster");
+        Failure::unreachable(message)
+    })?;
+    show_refused(&written);
+    say!("{written}.");
+    match (written.refused, evicted) {
+        (0, 0) => Ok(()),
+        (refused, 0) => Err(Failure::refused(format!("{refused} items were not copied"))),
+        (_, evicted) => Err(Failure::refused(format!(
+            "{evicted} of the stored items are gone again: the cluster is full, and has evicted them; \
+             raise its memory limit (-m), and copy them again"
+        ))),
+    }
+}
+
+/// The login and the TLS for the memcached. Those of the environment are for the cluster alone.
+fn source_access(args: &MigrateArgs) -> CommandResult<Access> {
+    let access = AccessArgs {
+        login: args.from_login.clone(),
+        tls_ca: args.from_tls_ca.clone(),
+        tls_name: args.from_tls_name.clone(),
+        tls_identity: args.from_tls_identity.clone(),
+    };
+    let access = access.read().map_err(|error| Failure::usage(error.to_string()))?;
+    Ok(access.with_host_names([&args.from.typed]))
+}
+
+/// Fails soon if the memcached does not let us in, and names the options for that.
+async fn check_source(from: &client::Cluster, at: SocketAddr) -> CommandResult {
+    let options = Options { deadline: Options::default().deadline, ..from.options().clone() };
+    let why = match from.another(options).version().await {
+        Ok(_) => return Ok(()),
+        Err(Error::Unreachable { mut tried, .. }) if !tried.is_empty() => tried.swap_remove(0).said,
+        Err(Error::ClientError(why)) => why,
+        Err(error) => error.to_string(),
+    };
+    let advice = match is_about_access(&why) {
+        true => "",
+        false => "check that it runs there. If it demands a login or TLS: ",
+    };
+    Err(Failure::unreachable(format!(
+        "cannot read the memcached at {at}: {why}; {advice}{ADVICE_SOURCE}"
+    )))
+}
+
+fn show_refused(written: &Written) {
+    for refused in &written.first_refused {
+        complain!("store: {refused}");
+    }
+    let others = written.refused - written.first_refused.len() as u64;
+    if others > 0 {
+        complain!("store: {others} more items were refused");
+    }
+}
+
+/// Reads the keys in a file, one per line.
+fn read_keys(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
+    let read = || {
+        let mut lines = Lines::new(BufReader::new(File::open(path)?), MAX_LINE_BYTES);
+        let mut keys = Vec::new();
+        while let Some(line) = lines.next_line()? {
+            keys.extend(Some(line.trim_ascii().to_vec()).filter(|key| !key.is_empty()));
+        }
+        io::Result::Ok(keys)
+    };
+    read().map_err(|error| match error.kind() {
+        ErrorKind::FileTooLarge => {
+            Failure::usage(format!("{} is not a list of keys, one per line", path.display()))
+        }
+        _ => Failure::usage(format!("cannot read {}: {error}", path.display())),
+    })
+}
+
+/// Returns the result, and how many of the stored items the cluster has evicted.
+async fn migrate(
+    args: &MigrateArgs,
+    keys: Option<Vec<Vec<u8>>>,
+    from: &client::Cluster,
+    to: &client::Cluster,
+) -> Result<(Written, u64), Error> {
+    let (total, which) = match keys {
+        Some(keys) => (Some(keys.len() as u64), Which::Keys(keys)),
+        None => (transfer::count(from).await?, Which::Listed { prefix: Vec::new() }),
+    };
+    let (progress, done) = (Progress::new("migrate", total), Arc::new(AtomicU64::new(0)));
+    let show = {
+        let progress = progress.clone();
+        move |more| {
+            let done = done.fetch_add(more, Ordering::Relaxed) + more;
+            progress.show(done, done);
+        }
+    };
+    let (out, batches) = transfer::channel();
+    let (read, written) = tokio::join!(
+        transfer::read(from, which, out),
+        transfer::write_and_check(to, batches, args.keep, show)
+    );
+    progress.finish();
+    // If writing fails, reading fails because of that: the first error counts.
+    let (mut written, evicted) = written?;
+    written.add(read?);
+    Ok((written, evicted))
+}

@@ -1,0 +1,60 @@
+//! What each command does, in a file or folder of its name. Their options and help are in
+//! `options/command_line`.
+
+mod addlb;
+mod addsrv;
+pub(crate) mod aliases;
+mod backup;
+mod config;
+mod doctor;
+mod down;
+mod log_and_keystore;
+mod manual;
+mod migrate;
+mod recover;
+mod removesrv;
+mod reset_time;
+mod restart;
+mod restore;
+mod run;
+mod server_files;
+mod start;
+mod status;
+mod stop;
+mod transfer;
+mod up;
+mod user;
+mod verify;
+
+use crate::options::command_line::Command;
+use crate::output::CommandResult;
+
+/// Runs a command.
+pub(crate) fn dispatch(command: Command) -> CommandResult {
+    match command {
+        Command::Up(args) => up::run(&args),
+        Command::Addlb(args) => addlb::run(&args),
+        Command::Addsrv(args) => addsrv::run(&args),
+        Command::Run(args) => run::run(&args),
+        Command::Status(args) => status::run(&args),
+        Command::Doctor(args) => doctor::run(&args),
+        Command::Start(args) => start::run(&args),
+        Command::Restart(args) => restart::run(&args),
+        Command::Config(args) => config::run(&args),
+        Command::User(args) => user::run(&args),
+        Command::Stop(args) => stop::run(&args),
+        Command::Down(args) => down::run(&args),
+        Command::Removesrv(args) => removesrv::run(&args),
+        Command::Transfer(args) => transfer::run(&args),
+        Command::ResetTime(args) => reset_time::run(&args),
+        Command::Log(args) => log_and_keystore::log(&args),
+        Command::Keystore(args) => log_and_keystore::keystore(&args),
+        Command::Verify(args) => verify::run(&args),
+        Command::Backup(args) => backup::run(&args),
+        Command::Restore(args) => restore::run(&args),
+        Command::Migrate(args) => migrate::run(&args),
+        Command::Recover(args) => recover::run(&args),
+        Command::Completions(args) => manual::completions(&args),
+        Command::Man(args) => manual::pages(&args),
+    }
+}

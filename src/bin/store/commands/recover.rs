@@ -1,0 +1,116 @@
+//! `store recover`: makes a new cluster from a surviving server.
+
+use server::restore::Survivor;
+
+use super::restore::{elsewhere, remember};
+use super::server_files::Files;
+use crate::data_dir::command_lock::{Turn, Work};
+use crate::data_dir::{Home, Node, Settings, owner};
+use crate::options::command_line::RecoverArgs;
+use crate::output::{CommandResult, Failure, prompt, say, suggestions, time};
+use crate::process::logging;
+
+/// Runs `store recover`.
+pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
+    let files = Files::find(&args.dir, "recover")?;
+    if let Some(Settings::Fixed(_)) = files.node.settings()? {
+        return Err(Failure::refused(format!(
+            "{} belongs to a fixed cluster, whose members are those of its configuration: take a \
+             backup with `store backup FILE --from {}` and make a new cluster of it with \
+             `store restore FILE --dir NEW`",
+            args.dir.display(),
+            suggestions::path(&args.dir)
+        )));
+    }
+    let dir = std::path::absolute(&args.dir)
+        .map_err(|error| Failure::usage(format!("{}: {error}", args.dir.display())))?;
+    owner::become_that_of(&dir)?;
+    let home = Home::at(dir.parent().unwrap_or(&dir))?;
+    let mut turn = Turn::wait(&home)?;
+    let lbs = stopped_load_balancers(&home)?;
+    let survivor = Survivor::open(&dir)?;
+    describe(&survivor);
+    if !args.i_understand_data_may_be_lost && !confirmed()? {
+        return Err(Failure::refused("nothing was changed"));
+    }
+    // The answer may have taken a long time.
+    stopped_load_balancers(&home)?;
+    turn.note(Work::Recovers)?;
+    let (name, others) = (survivor.identity().name.clone(), survivor.others());
+    let cluster = survivor.recover()?;
+    for lb in &lbs {
+        remember(&home, &lb.name, cluster)?;
+    }
+    turn.done();
+    let act = format!("recover: it is alone in cluster {cluster}");
+    logging::note_act(&home.node(&name).log_path(), &act);
+    say!("{name} is the only voter of the new cluster {cluster}.");
+    if !others.is_empty() {
+        say!("Never start {} again; move their folders away.", others.join(" and "));
+    }
+    say!("{}", elsewhere(&name));
+    say!(
+        "Type next:\n  {}\n  {}\nand for each further server, which fetches everything from {name}:\n  {}",
+        suggestions::line("store addlb"),
+        suggestions::line(&format!("store addsrv --name {name}")),
+        suggestions::line("store addsrv")
+    );
+    Ok(())
+}
+
+/// The load balancers of the folder.
+///
+/// # Errors
+/// One of them is running.
+fn stopped_load_balancers(home: &Home) -> CommandResult<Vec<Node>> {
+    let lbs: Vec<_> = home.load_balancers()?.into_iter().map(|(node, _)| node).collect();
+    match lbs.iter().find_map(|lb| Some((lb, lb.running()?))) {
+        None => Ok(lbs),
+        Some((lb, pid)) => Err(Failure::refused(format!(
+            "{} runs (pid {pid}) and remembers the lost cluster: stop everything first with \
+             `store down`",
+            lb.name
+        ))),
+    }
+}
+
+fn describe(survivor: &Survivor) {
+    let identity = survivor.identity();
+    let last = survivor.last();
+    let cluster = identity.cluster.map_or("-".to_owned(), |id| id.to_string());
+    let others = survivor.others();
+    let others = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
+    let rows = [
+        ("server", format!("{} of cluster {cluster}", identity.name)),
+        ("last entry", format!("{} of term {}", last.index, last.term)),
+        ("last change", time::shown(survivor.clock_ms())),
+        ("known to be committed", format!("up to entry {}", survivor.commit())),
+        ("items in its checkpoint", survivor.items().to_string()),
+        ("other members", others),
+    ];
+    for (what, value) in rows {
+        say!("{what:>24}  {value}");
+    }
+    for loss in survivor.losses() {
+        say!("{:>24}  {loss}", "damaged");
+    }
+    say!(
+        "\nThis makes a new cluster of what this server holds. Do it only if the majority of the \
+         servers is lost for ever:\n\
+         - What was acknowledged, but had not reached this server, is lost.\n\
+         - If other members still run, or start again, there are two clusters from then on, with \
+         different data.\n\
+         - There is no way back: copy the folder first."
+    );
+}
+
+fn confirmed() -> CommandResult<bool> {
+    if !prompt::is_possible() {
+        return Err(Failure::usage(
+            "nothing was changed: there is no terminal to ask for a confirmation; to continue \
+             without one, add \
+             --i-understand-data-may-be-lost",
+        ));
+    }
+    Ok(prompt::is_answered_yes("Type `yes` to continue: ")?)
+}

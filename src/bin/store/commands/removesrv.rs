@@ -1,0 +1,113 @@
+//! `store removesrv`: removes a server from the cluster, and waits for the end of its process.
+
+use std::time::Duration;
+
+use common::control::{Order, OrderOutcome};
+use common::ids::FolderId;
+use server::identity::Folder;
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::orders::{self, AGAIN, Conversation, ordered};
+use crate::data_dir::{Home, Node, owner};
+use crate::options::command_line::RemoveArgs;
+use crate::output::{CommandResult, Failure, complain};
+
+/// The process of a removed server must end within this time.
+const STOPS_WITHIN: Duration = Duration::from_secs(2);
+
+/// Runs `store removesrv`.
+pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
+    let home = Home::at(args.cluster.home.dir())?;
+    orders::run(&args.cluster, async |mut talk: Conversation| {
+        let removal =
+            |server: String, only_look| Order::Remove { server, force: args.force, only_look };
+        // Once the server is gone, its name may mean another one. And the answer to a removal may
+        // get lost. So the first request only finds the server's id, and changes nothing.
+        let mut wanted = removal(ordered(&args.server), true);
+        let mut removed: Option<(String, Option<FolderId>)> = None;
+        loop {
+            match talk.ask(&wanted).await? {
+                OrderOutcome::Done(text) => return Ok(text),
+                OrderOutcome::Removes { id, name, folder } => {
+                    wanted = removal(format!("#{id}"), false);
+                    if removed.is_some() {
+                        talk.wait(&format!("the removal of {name} is being committed")).await?;
+                    }
+                    removed = Some((name, Some(folder)));
+                }
+                OrderOutcome::Pending(why) | OrderOutcome::HandsOver(why) => {
+                    talk.wait(&why).await?;
+                }
+                OrderOutcome::Stops(_) => {
+                    let (name, folder) = removed.unwrap_or((args.server.clone(), None));
+                    return Ok(see_it_end(&mut talk, &wanted, &home, &name, folder).await);
+                }
+                // The server was a member before, and has been removed since.
+                OrderOutcome::Unknown(why) => match removed {
+                    None => return Err(Failure::refused(why)),
+                    Some((name, folder)) => {
+                        return Ok(see_it_end(&mut talk, &wanted, &home, &name, folder).await);
+                    }
+                },
+                OrderOutcome::Refused(why) => return Err(Failure::refused(why)),
+            }
+        }
+    })
+}
+
+/// The node of the data folder with this folder id, if there is one.
+fn node_of(home: &Home, folder: FolderId) -> Option<Node> {
+    let is_it = |node: &Node| {
+        let identity = Folder::look(&node.dir).ok().flatten();
+        identity.is_some_and(|identity| identity.folder == folder)
+    };
+    home.nodes().ok()?.into_iter().find(is_it)
+}
+
+/// Waits until the process of a removed server has ended. Only then can another process use its
+/// folder.
+///
+/// Both this machine and the load balancer are asked whether it still runs. Returns a report
+/// for people.
+async fn see_it_end(
+    talk: &mut Conversation,
+    wanted: &Order,
+    home: &Home,
+    name: &str,
+    folder: Option<FolderId>,
+) -> String {
+    let by = Instant::now() + STOPS_WITHIN;
+    talk.until = by;
+    let node = folder.and_then(|folder| node_of(home, folder));
+    if let Some(Err(error)) = node.as_ref().map(|node| owner::become_that_of(&node.dir)) {
+        complain!("store: {error}");
+    }
+    loop {
+        let here = node.as_ref().and_then(Node::running);
+        // Without an answer, only the folder counts.
+        let there = matches!(talk.ask(wanted).await, Ok(OrderOutcome::Stops(_)));
+        let is_last = Instant::now() + AGAIN >= by;
+        // Usually the process records this itself as it ends. It does not if it hangs, or ended
+        // before.
+        if (here.is_none() || is_last)
+            && let Some(Err(error)) = node.as_ref().map(Node::record_removed)
+        {
+            complain!("store: `store up` will start {name} again: {error}");
+        }
+        if here.is_none() && !there {
+            let there = if node.is_some() { "" } else { " on its host" };
+            return format!(
+                "{name} is removed. Its data stays{there}: `store addsrv --name {name}` brings \
+                     it back."
+            );
+        }
+        if is_last {
+            let who = here.map_or(String::new(), |pid| format!(" {pid}"));
+            return format!(
+                "{name} is removed. Its process{who} has not ended yet: it stops as soon as \
+                     it responds again."
+            );
+        }
+        sleep(AGAIN).await;
+    }
+}

@@ -1,0 +1,13 @@
+//! `store reset-time`: sets a cluster's time back to that of its servers' clocks.
+
+use common::control::Order;
+
+use crate::cluster::orders;
+use crate::options::command_line::ClusterArgs;
+use crate::output::{CommandResult, say};
+
+/// Runs `store reset-time`.
+pub(crate) fn run(args: &ClusterArgs) -> CommandResult {
+    say!("{}.", orders::order(args, &Order::ResetTime)?);
+    Ok(())
+}

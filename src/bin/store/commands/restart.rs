@@ -1,0 +1,290 @@
+//! `store restart`: restarts nodes one at a time, so that the cluster serves throughout.
+//!
+//! 1. Everything that can be checked is checked before the first node stops.
+//! 2. A server stops only while the other voters that are ready are a majority. Each is asked itself,
+//!    as a load balancer's view may be a second old.
+//! 3. The next one stops only when this one is ready again.
+//! 4. The leader is the last server, so leadership moves once. It hands over as it stops.
+//! 5. Load balancers come last.
+//!
+//! The first failure ends the command, and the remaining nodes run on as they were.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use client::lbs::LbNames;
+use common::status::{Status, Vote};
+
+use super::start::{self, Known};
+use crate::cluster::{Cluster, access, query};
+use crate::data_dir::command_lock::Turn;
+use crate::data_dir::{Home, Node, Settings};
+use crate::options::command_line::{ClusterArgs, RestartArgs};
+use crate::output::{CommandResult, Failure, complain, say};
+use crate::process::logging::writer::LogFormat;
+use crate::supervisor::stop;
+
+/// The time between two looks at the cluster.
+const POLL: Duration = Duration::from_millis(50);
+
+/// The command reports what it waits for after this time.
+const SILENTLY: Duration = Duration::from_secs(2);
+
+/// Runs the command.
+pub(crate) fn run(args: &RestartArgs) -> CommandResult {
+    let home = Home::at(args.again.home.dir())?;
+    let named = start::find(&home, &args.names)?;
+    if home.nodes()?.is_empty() {
+        let dir = home.dir().display();
+        return Err(Failure::usage(format!(
+            "{dir} holds no node: choose another folder with --dir"
+        )));
+    }
+    let turn = Turn::to_start(&home)?;
+    let nodes = if args.all { running(&home)? } else { named };
+    let formats = nodes.iter().map(background_format).collect::<CommandResult<Vec<_>>>()?;
+    let mut left = Known::all(&home, nodes, &args.again.changed.typed)?;
+    for (known, format) in left.iter_mut().zip(formats) {
+        known.log_format = format.unwrap_or(known.log_format);
+    }
+    let restart = Restart { home: &home, turn: &turn, args };
+    let mut done = Vec::new();
+    while !left.is_empty() {
+        let next = left.remove(restart.next(&left));
+        restart.one(&next).map_err(|failure| {
+            let names: Vec<_> = left.iter().map(|known| &*known.node.name).collect();
+            let rest = match names.is_empty() {
+                true => String::new(),
+                false => format!("\nNot restarted: {}.", names.join(", ")),
+            };
+            Failure { message: failure.message + &rest, ..failure }
+        })?;
+        done.push(next.node.name);
+    }
+    say!("Restarted: {}.", done.join(", "));
+    Ok(())
+}
+
+/// The nodes that run. The others stay down: somebody may have stopped them on purpose.
+fn running(home: &Home) -> CommandResult<Vec<Node>> {
+    let (running, down): (Vec<_>, Vec<_>) =
+        home.nodes()?.into_iter().partition(|node| node.running().is_some());
+    if running.is_empty() {
+        let dir = home.dir().display();
+        return Err(Failure::refused(format!(
+            "nothing runs on {dir}: `store up` starts its nodes"
+        )));
+    }
+    for node in down {
+        let is_out = matches!(node.readable_settings(), Some(Settings::Server(server))
+            if server.removed || !server.registered);
+        if !is_out {
+            say!("{0} does not run, and stays down: `store start {0}` starts it.", node.name);
+        }
+    }
+    Ok(running)
+}
+
+/// The format of the log of a node that runs in the background. `None`: it does not run.
+///
+/// # Errors
+/// It runs under a supervisor, which would lose it, or start a second one.
+fn background_format(node: &Node) -> CommandResult<Option<LogFormat>> {
+    let Some(pid) = node.running() else { return Ok(None) };
+    if let Some(why) = node.elsewhere(pid) {
+        return Err(Failure::refused(why));
+    }
+    // Without /proc, nothing is known against it.
+    let Ok(line) = std::fs::read(format!("/proc/{pid}/cmdline")) else { return Ok(None) };
+    let has = |wanted: &[u8]| line.split(|byte| *byte == 0).any(|word| word == wanted);
+    if has(b"--announce") {
+        return Ok(Some(if has(b"--log-format=json") { LogFormat::Json } else { LogFormat::Text }));
+    }
+    let (name, unit) = (&node.name, if has(b"addlb") { "store-lb" } else { "store-server" });
+    Err(Failure::refused(format!(
+        "{name} runs in the foreground (pid {pid}), so whatever has started it must restart it, e.g. \
+         systemctl restart {unit}@{name}. Nothing was changed."
+    )))
+}
+
+struct Restart<'a> {
+    home: &'a Home,
+    turn: &'a Turn,
+    args: &'a RestartArgs,
+}
+
+/// Why the command cannot go on yet.
+enum Not {
+    Yet(String),
+    /// Waiting does not help.
+    Ever(String),
+}
+
+impl Restart<'_> {
+    /// The cluster as a load balancer sees it, or else as its servers do.
+    fn status(&self) -> Result<Status, String> {
+        let folder = ClusterArgs { lbs: LbNames::default(), home: self.args.again.home.clone() };
+        let cluster = Cluster::find(&folder).map_err(|failure| failure.message)?;
+        cluster.status().or_else(|why| cluster.of_servers().ok().flatten().ok_or(why))
+    }
+
+    /// The place of the next node in `left`. Those that are down come first, as they add to the
+    /// majority.
+    fn next(&self, left: &[Known]) -> usize {
+        let status = self.status().ok();
+        let leader = status.as_ref().and_then(Status::leader).map(|leader| leader.peer);
+        let rank = |known: &Known| match known.node.running() {
+            None => (false, !known.is_lb(), false),
+            Some(_) => (true, known.is_lb(), Some(known.settings.peer()) == leader),
+        };
+        (0..left.len()).min_by_key(|place| rank(&left[*place])).unwrap_or(0)
+    }
+
+    fn one(&self, known: &Known) -> CommandResult {
+        let name = &known.node.name;
+        // In a cluster without a leader, no restart can make a node ready.
+        let had_leader = self.status().is_ok_and(|status| status.leader.is_some());
+        if known.node.running().is_some() && !known.is_lb() && !self.args.force {
+            self.wait(|| self.can_spare(known)).map_err(|why| {
+                Failure::refused(format!(
+                    "{name} is not restarted: {why}. With --force it is, and clients wait meanwhile."
+                ))
+            })?;
+        }
+        if let Some(pid) = known.node.running() {
+            stop::end(&[(known.node.clone(), pid)])?;
+        }
+        let began = Instant::now();
+        known.start(self.home, self.turn, Duration::ZERO)?;
+        if !had_leader && (known.is_lb() || self.args.force) {
+            return Ok(());
+        }
+        self.wait(|| is_back(known)).map_err(|why| {
+            let log = known.node.log_path();
+            Failure::unreachable(format!("{name} is not ready: {why}; its log: {}", log.display()))
+        })?;
+        say!("{name} is ready after {:.2} s.", began.elapsed().as_secs_f64());
+        Ok(())
+    }
+
+    /// Whether the cluster has a majority that is ready without this server.
+    fn can_spare(&self, known: &Known) -> Result<(), Not> {
+        let status = self.status().map_err(Not::Yet)?;
+        majority_without(&status, known.settings.peer(), ready)?;
+        if status.leader().is_some_and(|leader| leader.peer == known.settings.peer()) {
+            say!("{} leads, and hands over first.", known.node.name);
+        }
+        Ok(())
+    }
+
+    /// Looks until the look succeeds, or the time is up. Returns the last reason.
+    fn wait(&self, look: impl Fn() -> Result<(), Not>) -> Result<(), String> {
+        let (began, patience, mut told) = (Instant::now(), self.args.again.wait, false);
+        loop {
+            let why = match look() {
+                Ok(()) => return Ok(()),
+                Err(Not::Yet(why)) if began.elapsed() < patience => why,
+                Err(Not::Yet(why) | Not::Ever(why)) => return Err(why),
+            };
+            if began.elapsed() > SILENTLY && !std::mem::replace(&mut told, true) {
+                complain!("store: {why}; waiting up to {} s", patience.as_secs());
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+}
+
+/// Asks the server at this address for clients whether it is ready.
+fn ready(client: SocketAddr) -> Result<(), String> {
+    let access = access::access();
+    query::wait_for(client::status::ready(client, &access)).map_err(|failure| failure.message)?
+}
+
+/// Whether a node that was started is ready. Its file may have given it another address.
+fn is_back(known: &Known) -> Result<(), Not> {
+    if known.node.running().is_none() {
+        return Err(Not::Ever("it has ended".to_owned()));
+    }
+    let client = known.node.readable_settings().as_ref().unwrap_or(&known.settings).client();
+    if !known.is_lb() {
+        return ready(client).map_err(Not::Yet);
+    }
+    let status = query::status(&[client]).map_err(Not::Yet)?;
+    common::readiness::balancer(&status).map_err(|not| Not::Yet(not.why))
+}
+
+/// Checks that the voters that are ready are a majority without the server at `peer`.
+fn majority_without(
+    status: &Status,
+    peer: SocketAddr,
+    ready: impl Fn(SocketAddr) -> Result<(), String>,
+) -> Result<(), Not> {
+    let (_, voters, needed) = status.voters();
+    let all = status.servers.iter().filter(|(_, server)| server.vote == Some(Vote::Voter));
+    let others: Vec<_> = all.filter(|(_, server)| server.peer != peer).collect();
+    if voters == 0 {
+        return Err(Not::Yet("the cluster's members are not known".to_owned()));
+    }
+    if others.len() < needed {
+        return Err(Not::Ever(match voters {
+            1 => "it is the only voter".to_owned(),
+            _ => format!("a cluster of {voters} voters has no majority without it"),
+        }));
+    }
+    let not_ready = others.iter().filter_map(|(name, server)| {
+        ready(server.client).err().map(|why| format!("{name} is not ready ({why})"))
+    });
+    let not_ready: Vec<_> = not_ready.collect();
+    match others.len() - not_ready.len() >= needed {
+        true => Ok(()),
+        false => Err(Not::Yet(format!(
+            "the cluster would have no majority without it, as {}",
+            not_ready.join(" and ")
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::control::{MemberInfo, MemberRecord};
+    use common::ids::{FolderId, ServerId};
+
+    use super::*;
+
+    fn at(number: u16) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], number))
+    }
+
+    /// The verdict on server 1. Servers after the `voters` are learners.
+    fn verdict(voters: u16, learners: u16, down: &[u16]) -> &'static str {
+        let member = |number: u16| {
+            let (folder, name) = (FolderId(number.into()), format!("srv-{number}"));
+            let (peer, client) = (at(number), at(number));
+            let info = MemberInfo { folder, name, peer, client, incarnation: None };
+            MemberRecord { id: ServerId(number.into()), voter: number <= voters, info }
+        };
+        let members: Vec<_> = (1..=voters + learners).map(member).collect();
+        let servers = common::status::servers(&[], &members, None);
+        let status = Status { servers, ..Status::of_servers(&[]) };
+        let ready = |client: SocketAddr| match down.contains(&client.port()) {
+            true => Err("it is down".to_owned()),
+            false => Ok(()),
+        };
+        match majority_without(&status, at(1), ready) {
+            Ok(()) => "now",
+            Err(Not::Yet(_)) => "later",
+            Err(Not::Ever(_)) => "never",
+        }
+    }
+
+    #[test]
+    fn a_server_stops_only_if_ready_voters_are_a_majority_without_it() {
+        assert_eq!([verdict(1, 0, &[]), verdict(2, 0, &[]), verdict(2, 3, &[])], ["never"; 3]);
+        assert_eq!([verdict(3, 0, &[]), verdict(3, 0, &[1]), verdict(5, 0, &[2])], ["now"; 3]);
+        assert_eq!(
+            [verdict(3, 2, &[2]), verdict(4, 0, &[2]), verdict(5, 0, &[2, 3])],
+            ["later"; 3]
+        );
+        assert_eq!(verdict(0, 0, &[]), "later");
+    }
+}

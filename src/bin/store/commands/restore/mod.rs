@@ -1,0 +1,237 @@
+//! `store restore`: makes a new cluster from a backup.
+
+mod replay;
+mod scheduled;
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use common::files::{self, Disk, FileSystem as _};
+use common::ids::ClusterId;
+use common::time::unix_ms;
+use common::udp::ClusterKey;
+use indicatif::HumanBytes;
+use lb::memory::{self, Memory};
+use server::backup;
+use server::keystore_file::KeystoreFileError;
+use server::offline::State;
+use server::restore::{self, Founder};
+
+use crate::data_dir::command_lock::{Turn, Work};
+use crate::data_dir::{Home, LOST_FOUND, RESTORING, ServerSettings, Settings, unreadable};
+use crate::node::sockets::{self, Place, Port};
+use crate::options::command_line::RestoreArgs;
+use crate::output::{CommandResult, Failure, prompt, say, suggestions, time};
+use crate::process::logging;
+
+/// The default name of a load balancer.
+const LB_NAME: &str = "lb-1";
+
+/// Runs `store restore`.
+pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
+    let home = Home::at(args.home.dir())?;
+    refuse_used(&home)?;
+    let is_new = !home.dir().exists();
+    let home = Home::create(args.home.dir())?;
+    let mut turn = Turn::wait(&home)?;
+    // Another command may have used the folder meanwhile.
+    refuse_used(&home)?;
+    turn.note(Work::Restores { node: args.name.clone() })?;
+    let made = clear(&home).and_then(|()| make(args, &home));
+    if made.is_err() {
+        clear(&home)?;
+        if is_new {
+            // Removes only what this command has created. The folder stays if it contains more.
+            for path in [home.own_key_file(), home.lock_file()] {
+                let _ = fs::remove_file(path);
+            }
+            let _ = fs::remove_dir(home.dir());
+        }
+    }
+    turn.done();
+    made?;
+    say!("{}", elsewhere(&args.name));
+    say!("\nType next, for a whole cluster on this machine:\n  {}", suggestions::line("store up"));
+    say!(
+        "or, by hand:\n  {}\n  {}\nand then on this or other hosts, for each further server (it \
+         fetches everything from the first):\n  {}",
+        suggestions::line("store addlb"),
+        suggestions::line(&format!("store addsrv --name {}", args.name)),
+        suggestions::line("store addsrv")
+    );
+    Ok(())
+}
+
+/// Creates the server's folder. It gets its name in the last step, so it is either complete or
+/// absent.
+fn make(args: &RestoreArgs, home: &Home) -> CommandResult {
+    let state = state(args, home)?;
+    let (client, peer) = addresses(home, args)?;
+    ClusterKey::load_or_create(&home.key_file())
+        .map_err(|error| Failure::refused(error.to_string()))?;
+    let founder = Founder { name: args.name.clone(), peer, client };
+    let node = home.node(&args.name);
+    let beside = home.node(&format!("{}{RESTORING}", args.name));
+    let cluster = restore::found(&beside.dir, &founder, &state)?;
+    let mut settings = ServerSettings::new(client, peer, Vec::new());
+    settings.registered = true;
+    beside.record(&Settings::Server(settings))?;
+    // Otherwise a load balancer without knowledge might form a cluster of fresh servers before this
+    // server has read its files.
+    remember(home, LB_NAME, cluster)?;
+    Disk::place(&beside.dir, &node.dir).map_err(|error| {
+        Failure::refused(format!("cannot make the folder {}: {error}", node.dir.display()))
+    })?;
+    let act = format!("restore: it is the first server of cluster {cluster}");
+    logging::note_act(&node.log_path(), &act);
+    say!(
+        "{} holds {} items ({}) as of entry {} (term {}, {}), as the first server of the new \
+         cluster {cluster}.",
+        node.dir.display(),
+        state.keystore.len(),
+        HumanBytes(state.keystore.memory_bytes()),
+        state.meta.index,
+        state.meta.term,
+        time::shown(state.keystore.stamp().unix_ms())
+    );
+    Ok(())
+}
+
+/// Removes the remains of an unfinished restore. The folder contains nothing else.
+fn clear(home: &Home) -> CommandResult {
+    for path in entries(home)?.iter().filter(|path| is_left_over(path)) {
+        let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+        removed.map_err(|error| {
+            Failure::refused(format!("cannot remove {}: {error}", path.display()))
+        })?;
+    }
+    Ok(())
+}
+
+/// Whether this is an unfinished folder of a server, an unfinished key, or the folder of a load
+/// balancer that has never run.
+fn is_left_over(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let only_remembers = || {
+        let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
+        entries.all(|entry| entry.file_name().to_string_lossy().starts_with(memory::FILE_NAME))
+    };
+    match path.is_dir() {
+        true => name.ends_with(RESTORING) || (name == LB_NAME && only_remembers()),
+        false => name.starts_with("cluster.key.") || name.ends_with(RESTORING),
+    }
+}
+
+/// The content of the folder; empty if the folder does not exist.
+fn entries(home: &Home) -> CommandResult<Vec<PathBuf>> {
+    match fs::read_dir(home.dir()) {
+        Ok(entries) => Ok(entries.flatten().map(|entry| entry.path()).collect()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(unreadable(home.dir(), &error)),
+    }
+}
+
+/// Refuses a folder with any other content, because that belongs to someone.
+fn refuse_used(home: &Home) -> CommandResult {
+    let mut foreign = entries(home)?;
+    foreign.retain(|path| {
+        !["cluster.key", "commands.lock", LOST_FOUND].iter().any(|known| path.ends_with(known))
+            && !is_left_over(path)
+    });
+    if let Some(path) = foreign.iter().min() {
+        return Err(Failure::refused(format!(
+            "{} is not empty, it holds {}: a restore makes a new cluster and touches no other; \
+             choose another folder with --dir",
+            home.dir().display(),
+            path.file_name().unwrap_or_default().display()
+        )));
+    }
+    Ok(())
+}
+
+/// Copies standard input to a file, which can be read from the beginning again.
+fn spool(home: &Home) -> CommandResult<PathBuf> {
+    if prompt::is_possible() {
+        return Err(Failure::usage(
+            "a backup is not text: redirect standard input from a file or a program",
+        ));
+    }
+    let path = home.dir().join(format!("backup{RESTORING}"));
+    let spooled = Disk::create(&path);
+    spooled.and_then(|mut file| io::copy(&mut io::stdin().lock(), &mut file)).map_err(|error| {
+        Failure::refused(format!("cannot write standard input to {}: {error}", path.display()))
+    })?;
+    Ok(path)
+}
+
+/// Reads the backup `file`.
+fn of_file(file: &Path, home: &Home) -> CommandResult<(State, Option<ClusterId>)> {
+    let spooled = if file == Path::new("-") { Some(spool(home)?) } else { None };
+    let file = match &spooled {
+        Some(spooled) => spooled.clone(),
+        None => super::server_files::local(file, "read from one with --from s3://BUCKET/PREFIX")?,
+    };
+    if file.is_dir() {
+        return Err(Failure::usage(format!(
+            "{} is a folder: write --from before a folder with scheduled backups, or --log before a \
+             server's",
+            file.display()
+        )));
+    }
+    let read = backup::read(&file).map_err(|error| match error {
+        KeystoreFileError::Io { .. } => Failure::usage(error.to_string()),
+        error => Failure::refused(error.to_string()),
+    })?;
+    if spooled.is_some() {
+        // If this fails, the next restore removes the file.
+        let _ = fs::remove_file(&file);
+    }
+    let cluster = read.about.cluster;
+    Ok((scheduled::complete(&file, read), cluster))
+}
+
+fn state(args: &RestoreArgs, home: &Home) -> CommandResult<State> {
+    let mut state = match (&args.file, &args.from) {
+        (None, Some(location)) => scheduled::state(location, args)?,
+        (file, _) => {
+            let (mut state, cluster) = match file {
+                Some(file) => of_file(file, home)?,
+                None => (State::empty(), None),
+            };
+            if let Some(dir) = &args.log {
+                replay::of_server(&mut state, cluster, dir, args)?.judge(&state, args)?;
+            }
+            state
+        }
+    };
+    if args.keep_ttl {
+        let clock_ms = state.keystore.stamp().unix_ms();
+        state.keystore.postpone(unix_ms().saturating_sub(clock_ms));
+    }
+    Ok(state)
+}
+
+/// Chooses the server's addresses. They are recorded in the membership, so they must be free now.
+fn addresses(home: &Home, args: &RestoreArgs) -> CommandResult<(SocketAddr, SocketAddr)> {
+    let place = Place::choose(&args.place, None, home, Port::of_server(&args.name));
+    let sockets = place.bind(None, sockets::choose_another, &[])?;
+    Ok((sockets.client_address, sockets.peer_address))
+}
+
+/// Makes the folder's load balancer `name` remember that it belongs to `cluster`.
+pub(super) fn remember(home: &Home, name: &str, cluster: ClusterId) -> CommandResult {
+    let dir = home.node(name).dir;
+    files::make_dirs(&dir)
+        .map_err(|error| Failure::refused(format!("cannot make {}: {error}", dir.display())))?;
+    Ok(memory::save(&dir, &Memory { cluster: Some(cluster), ..Memory::default() })?)
+}
+
+/// What to do about load balancers that this command cannot see.
+pub(super) fn elsewhere(server: &str) -> String {
+    let file = memory::FILE_NAME;
+    format!(
+        "A load balancer on another host that served the old cluster remembers that one. Stop it, \
+         remove {file} and {file}.copy in its folder, and start it before {server}."
+    )
+}

@@ -1,0 +1,166 @@
+//! Applies a log during a restore, and judges whether the result is the state that was asked for.
+//!
+//! A restore must be able to show that. For `--until TIME`, it has seen a later entry, or knows that
+//! there was none until then. Without `--until`, it has reached the last entry of which it knows.
+//! Anything less fails, unless the user has allowed it.
+
+use std::path::Path;
+
+use common::control::MemberInfo;
+use common::ids::ClusterId;
+use server::identity::Folder;
+use server::keystore_file::KeystoreFileError;
+use server::log_file::LogArchive;
+use server::offline::State;
+use server::repository::{self, KeptLog};
+use server::restore::{self, Until};
+
+use crate::commands::server_files::Files;
+use crate::options::command_line::RestoreArgs;
+use crate::output::{CommandResult, Failure, complain, say, time};
+
+/// How a replay has ended.
+pub(super) struct Outcome {
+    /// It has got to `--until`, so nothing that it lacks can matter.
+    pub(super) is_reached: bool,
+    /// The reasons why there may have been a later state.
+    pub(super) lacks: Vec<String>,
+}
+
+impl Outcome {
+    /// Of a replay that has led to `state`, with a log whose last entry is `last`.
+    fn of(state: &State, last: u64, until: Option<Until>) -> Outcome {
+        let is_reached = match until {
+            None => false,
+            Some(Until::Index(index)) => state.meta.index == index,
+            Some(Until::ClockMs(clock_ms)) => {
+                state.meta.index < last || state.keystore.stamp().unix_ms() >= clock_ms
+            }
+        };
+        Outcome { is_reached, lacks: Vec::new() }
+    }
+
+    /// Fails if `state` may be older than the one that was asked for, unless that is allowed.
+    pub(super) fn judge(mut self, state: &State, args: &RestoreArgs) -> CommandResult {
+        let index = state.meta.index;
+        if self.is_reached || (self.lacks.is_empty() && args.until.is_none()) {
+            return Ok(());
+        }
+        let wanted = match args.until {
+            None => "the newest state".to_owned(),
+            Some(Until::Index(index)) => format!("entry {index}"),
+            Some(Until::ClockMs(clock_ms)) => time::shown(clock_ms),
+        };
+        if self.lacks.is_empty() {
+            self.lacks.push(match args.until {
+                Some(Until::Index(asked)) => format!(
+                    "there is no log behind entry {index} (write @{asked} if this was meant as a time)"
+                ),
+                _ => format!("there is no log behind entry {index}, so later writes are unknown"),
+            });
+        }
+        let (lacks, at) = (self.lacks.join("; "), time::shown(state.keystore.stamp().unix_ms()));
+        if args.allow_older {
+            complain!("store: this is older than {wanted}, as --allow-older permits: {lacks}");
+            return Ok(());
+        }
+        Err(Failure::refused(format!(
+            "cannot restore {wanted}: {lacks}. Nothing was restored. With --allow-older you get the \
+             state as of entry {index} ({at})"
+        )))
+    }
+}
+
+/// `until`, but no further than a log whose last entry is `last`.
+fn within(until: Option<Until>, state: &State, last: u64) -> Option<Until> {
+    match until {
+        Some(Until::Index(index)) if index > last.max(state.meta.index) => None,
+        until => until,
+    }
+}
+
+/// Applies the log beside the backups.
+pub(super) fn of_place(
+    state: &mut State,
+    log: &KeptLog<'_>,
+    until: Option<Until>,
+) -> CommandResult<Outcome> {
+    let begin = state.meta.index;
+    let outcome = match restore::replay_kept(state, log, within(until, state, log.last())) {
+        Ok(_) => {
+            let gap = log.resumes().map(|first| {
+                format!(
+                    "the log beside the backups lacks entries {} to {}",
+                    log.last() + 1,
+                    first - 1
+                )
+            });
+            Outcome { lacks: gap.into_iter().collect(), ..Outcome::of(state, log.last(), until) }
+        }
+        Err(error) => match error.downcast_ref::<KeystoreFileError>() {
+            Some(error) if repository::is_damage(error) => {
+                state.keystore.settle();
+                Outcome { lacks: vec![error.to_string()], ..Outcome::of(state, 0, until) }
+            }
+            Some(error) => return Err(unread(error)),
+            None => return Err(error.into()),
+        },
+    };
+    if state.meta.index > begin {
+        say!("{} entries from the log beside it were applied on top.", state.meta.index - begin);
+    }
+    Ok(outcome)
+}
+
+/// The failure for a file that is needed, and may be intact. No option skips it.
+pub(super) fn unread(error: &KeystoreFileError) -> Failure {
+    Failure::refused(format!(
+        "{error}. That does not mean that it is damaged, so nothing was restored: try again when it \
+         can be read"
+    ))
+}
+
+/// Applies the log of the server in `dir` to a backup of `cluster`.
+pub(super) fn of_server(
+    state: &mut State,
+    cluster: Option<ClusterId>,
+    dir: &Path,
+    args: &RestoreArgs,
+) -> CommandResult<Outcome> {
+    let files = Files::find(dir, "restore --log")?;
+    let archive = LogArchive::open(&files.log).map_err(anyhow::Error::from)?;
+    let (first, last) = archive.range();
+    // The log of a cluster that was restored from the backup begins right behind it.
+    if !args.allow_other_log && first <= state.meta.index {
+        refuse_other(state, cluster, &files)?;
+    }
+    let replayed = restore::replay(state, &files.log, within(args.until, state, last))?;
+    say!("{replayed} entries from {} were applied on top.", files.log.display());
+    // Damage in the archive lies before the entries that were applied. This may lie behind them.
+    let damage = archive
+        .damage()
+        .iter()
+        .filter(|damage| !damage.file.starts_with(files.log.join("archive")));
+    let lacks =
+        damage.map(|damage| format!("{} is damaged: {}", damage.file.display(), damage.what));
+    Ok(Outcome { lacks: lacks.collect(), ..Outcome::of(state, last, args.until) })
+}
+
+/// Terms do not tell the logs of two clusters apart: both begin with term 1.
+fn refuse_other(state: &State, cluster: Option<ClusterId>, files: &Files) -> CommandResult {
+    let Ok(Some(identity)) = Folder::look(&files.node.dir) else { return Ok(()) };
+    let (Some(of_backup), Some(of_log)) = (cluster, identity.cluster) else { return Ok(()) };
+    // After `store recover`, a member continues its log in a cluster with another id.
+    let was_member = state.meta.membership.members.values().any(|member| {
+        serde_json::from_slice::<MemberInfo>(&member.info)
+            .is_ok_and(|info| info.folder == identity.folder)
+    });
+    if of_backup == of_log || was_member {
+        return Ok(());
+    }
+    Err(Failure::refused(format!(
+        "{} is the log of another cluster: it belongs to {of_log}, the backup to {of_backup}. Give a \
+         server of that cluster, or --allow-other-log if this one was recovered from it",
+        files.log.display()
+    )))
+}

@@ -1,0 +1,173 @@
+//! `store restore --from`: chooses the cluster and the backup.
+//!
+//! | a later backup | the restore |
+//! | --- | --- |
+//! | cannot be read, or a newer program wrote it | fails |
+//! | is damaged | fails, unless `--allow-older` is given |
+//! | either, but the log leads to the same state | succeeds |
+
+use std::path::Path;
+
+use server::backup::{About, Backup};
+use server::keystore_file::KeystoreFileError;
+use server::offline::State;
+use server::repository::{Generation, Kept, Listed, Location, Repository, is_damage};
+use server::restore::Until;
+
+use super::replay::{self, Outcome};
+use crate::options::command_line::RestoreArgs;
+use crate::output::{CommandResult, Failure, complain, say, table, time};
+
+/// Loads the newest backup that has nothing later than `--until`, and applies the log behind it.
+pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<State> {
+    if let Location::Folder(dir) = location
+        && dir.is_file()
+    {
+        return Err(Failure::usage(format!("{location} is a file: give it without --from")));
+    }
+    let repository = Repository::open_patiently(location)?;
+    let generation = choose(&repository, location, args.cluster.as_deref())?;
+    let mut damaged = Vec::new();
+    let Some((kept, read)) = newest(&repository, &generation, args.until, &mut damaged)? else {
+        return Err(none_is_intact(location, &generation, args, &damaged));
+    };
+    let mut state = complete(&repository.path(kept), read);
+    let mut outcome = match &args.log {
+        Some(dir) => replay::of_server(&mut state, Some(generation.cluster), dir, args)?,
+        None => {
+            let log = repository.log_behind(&generation, state.meta.index);
+            replay::of_place(&mut state, &log, args.until)?
+        }
+    };
+    let index = state.meta.index;
+    let unchanged_ms = generation.unchanged_until_ms(index);
+    outcome.is_reached |= matches!(args.until, Some(Until::ClockMs(ms)) if ms <= unchanged_ms);
+    for (about, error) in &damaged {
+        skip(&mut outcome, error, about.index <= index);
+    }
+    // Without its head, only the date says what a backup has.
+    for listed in generation.backups.iter().filter(|listed| listed.kept.taken_ms > kept.taken_ms) {
+        let Err(error) = &listed.about else { continue };
+        let is_passed = listed.kept.taken_ms / 1000 < unchanged_ms / 1000;
+        if !is_damage(error) && !is_passed && !outcome.is_reached {
+            return Err(replay::unread(error));
+        }
+        skip(&mut outcome, error, is_passed);
+    }
+    if outcome.lacks.is_empty() && args.log.is_none() && index < generation.last() {
+        outcome.lacks.push(format!("there is no log from entry {} to the next backup", index + 1));
+    }
+    outcome.judge(&state, args)?;
+    Ok(state)
+}
+
+/// Notes a backup that was not used. It `is_passed` if the log has led to its state, or further.
+fn skip(outcome: &mut Outcome, error: &KeystoreFileError, is_passed: bool) {
+    match is_passed || outcome.is_reached {
+        true => complain!("store: {error}. This restore does not need it."),
+        false => outcome.lacks.push(error.to_string()),
+    }
+}
+
+/// Reads the intact backup with the latest entry that is early enough. Later ones are `damaged`.
+fn newest<'a>(
+    repository: &Repository,
+    generation: &'a Generation,
+    until: Option<Until>,
+    damaged: &mut Vec<(&'a About, KeystoreFileError)>,
+) -> CommandResult<Option<(&'a Kept, Backup)>> {
+    let is_early = |about: &About| until.is_none_or(|until| until.covers(about));
+    for (kept, about) in
+        generation.by_index().into_iter().rev().filter(|(_, about)| is_early(about))
+    {
+        match repository.read(kept) {
+            Ok(read) => return Ok(Some((kept, read))),
+            Err(error) if is_damage(&error) => damaged.push((about, error)),
+            Err(error) => return Err(replay::unread(&error)),
+        }
+    }
+    Ok(None)
+}
+
+fn none_is_intact(
+    location: &Location,
+    generation: &Generation,
+    args: &RestoreArgs,
+    damaged: &[(&About, KeystoreFileError)],
+) -> Failure {
+    let heads = generation.backups.iter().filter_map(|listed| listed.about.as_ref().err());
+    if let Some(error) = heads.clone().rfind(|error| !is_damage(error)) {
+        return replay::unread(error);
+    }
+    for error in heads.chain(damaged.iter().map(|(_, error)| error)) {
+        complain!("store: {error}");
+    }
+    let early = match (args.until, generation.by_index().first()) {
+        (Some(_), Some((_, oldest))) => format!(
+            " that is early enough: the oldest is as of entry {} ({})",
+            oldest.index,
+            time::shown(oldest.clock_ms)
+        ),
+        _ => String::new(),
+    };
+    Failure::refused(format!("{location} has no intact backup{early}"))
+}
+
+/// The only cluster in the place, or the one that the user has named.
+fn choose(
+    repository: &Repository,
+    location: &Location,
+    named: Option<&str>,
+) -> CommandResult<Generation> {
+    let wanted = named.unwrap_or_default().to_ascii_lowercase();
+    let (begin, number) =
+        wanted.split_once('.').map_or((wanted.as_str(), None), |(id, n)| (id, Some(n)));
+    let mut found = repository.generations(|cluster| cluster.to_string().starts_with(begin))?;
+    found.retain(|one| number.is_none_or(|number| number == one.number.unwrap_or(1).to_string()));
+    let problem = match (found.len(), named) {
+        (1, _) => return Ok(found.remove(0)),
+        (0, Some(named)) => {
+            found = repository.generations(|_| true)?;
+            format!("{location} has no backup of cluster {}", named.escape_debug())
+        }
+        (count, _) => format!("{location} has backups of {count} clusters"),
+    };
+    if found.is_empty() {
+        return Err(Failure::refused(match location {
+            Location::Folder(dir) if !dir.exists() => format!("{location} does not exist"),
+            _ => format!("{location} has no intact backup"),
+        }));
+    }
+    found.sort_by_key(|one| one.backups.last().map(|listed| listed.kept.taken_ms));
+    let rows: Vec<_> = found.iter().map(row).collect();
+    let header = ["  CLUSTER", "BACKUPS", "OLDEST", "NEWEST", "ITEMS"];
+    let list = table::render(&header, &[false, true, false, false, true], &rows);
+    Err(Failure::refused(format!("{problem}; choose one with --cluster ID:\n{}", list.trim_end())))
+}
+
+fn row(generation: &Generation) -> Vec<String> {
+    let backups = &generation.backups;
+    let date = |listed: Option<&Listed>| {
+        listed.map_or("-".to_owned(), |listed| time::shown(listed.kept.taken_ms))
+    };
+    let newest = backups.last().and_then(|listed| listed.about.as_ref().ok());
+    vec![
+        format!("  {}", generation.name()),
+        backups.len().to_string(),
+        date(backups.first()),
+        date(backups.last()),
+        newest.map_or("?".to_owned(), |about| about.items.to_string()),
+    ]
+}
+
+/// Describes a backup that was read.
+pub(super) fn complete(file: &Path, read: Backup) -> State {
+    let About { items, index, taken_ms, server, cluster, .. } = read.about;
+    let cluster = cluster.map_or(String::new(), |cluster| format!(" of cluster {cluster}"));
+    let taken = time::shown(taken_ms);
+    say!(
+        "{} is complete: {items} items as of entry {index}, taken {taken} from {server}{cluster}.",
+        file.display()
+    );
+    State { keystore: read.keystore, meta: read.meta }
+}

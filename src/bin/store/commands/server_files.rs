@@ -1,0 +1,139 @@
+//! Finds the files of a server or a backup that an argument names.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use server::repository::Location;
+
+use crate::cluster::query;
+use crate::data_dir::{Home, Node, Settings, is_folder};
+use crate::options::command_line::{DEFAULT_DIR, HomeArgs};
+use crate::options::values;
+use crate::output::{CommandResult, Failure, complain, suggestions};
+
+/// The place that an argument names. It may be a URL.
+pub(super) fn place(path: &Path) -> CommandResult<Location> {
+    match path.to_str() {
+        Some(text) => text.parse().map_err(Failure::usage),
+        None => Ok(Location::Folder(path.to_owned())),
+    }
+}
+
+/// The file on this machine that an argument names. `instead` says how to use a bucket.
+pub(super) fn local(path: &Path, instead: &str) -> CommandResult<PathBuf> {
+    match place(path)? {
+        Location::Folder(path) => Ok(path),
+        bucket @ Location::Bucket { .. } => Err(Failure::usage(format!(
+            "{bucket} is in a bucket, but this takes a file: {instead}"
+        ))),
+    }
+}
+
+/// The folder of the node that an argument names, as in `store log srv-2`. Any other argument is a
+/// path, and so is a name that exists in the current folder, unless `--dir` is given.
+pub(super) fn named(argument: &Path, home: &HomeArgs) -> PathBuf {
+    let node = home.dir().join(argument);
+    let is_name = argument.to_str().is_some_and(|name| values::node_name(name).is_ok());
+    match is_name && node.is_dir() && (home.is_given() || !argument.exists()) {
+        true => node,
+        false => argument.to_owned(),
+    }
+}
+
+/// The files of a server.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Files {
+    /// The server's folder.
+    pub(crate) node: Node,
+    /// The folder with the log's segments.
+    pub(crate) log: PathBuf,
+    /// The file with the checkpoint.
+    pub(crate) keystore: PathBuf,
+}
+
+impl Files {
+    /// Finds the files of the server in `dir`. Returns `None` if it is not a server's folder.
+    pub(crate) fn of(dir: &Path) -> CommandResult<Option<Files>> {
+        let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let node = Node { name, dir: dir.to_owned() };
+        if let Some(Settings::Fixed(server)) = node.readable_settings() {
+            let (log, keystore) = (server.log_file, server.keystore_file);
+            return Ok(Some(Files { node, log, keystore }));
+        }
+        let is_one = ["log-file", "identity"].iter().any(|name| dir.join(name).exists());
+        let (log, keystore) = (dir.join("log-file"), dir.join("keystore-file"));
+        Ok(is_one.then_some(Files { node, log, keystore }))
+    }
+
+    /// Finds the server of a fixed cluster that has this log-file or keystore-file. Its command line
+    /// names these, and not its folder.
+    fn of_fixed(path: &Path) -> CommandResult<Option<Files>> {
+        let path = std::path::absolute(path).context("cannot find the current folder")?;
+        let Some(beside) = path.parent() else { return Ok(None) };
+        let found = Home::at(beside)?.nodes()?.into_iter().find_map(|node| {
+            let files = Files::of(&node.dir).ok()??;
+            (files.log == path || files.keystore == path).then_some(files)
+        });
+        Ok(found)
+    }
+
+    /// The last entry that a running server knows to be committed; 0 if it does not run or does not
+    /// answer.
+    ///
+    /// With it, the printed output includes every write that was acknowledged before.
+    pub(crate) fn committed(&self) -> u64 {
+        let Some(settings) = self.node.running().and_then(|_| self.node.readable_settings()) else {
+            return 0;
+        };
+        match query::current(settings.client()) {
+            Ok(report) => report.commit_index,
+            Err(why) => {
+                complain!(
+                    "store: the newest entries may be missing: {} runs, but did not answer which \
+                     are committed ({why})",
+                    self.node.name
+                );
+                0
+            }
+        }
+    }
+
+    /// Finds the files of the server in `dir`. For a data folder, the error lists its servers.
+    pub(crate) fn find(dir: &Path, command: &str) -> CommandResult<Files> {
+        if let Some(files) = Files::of_fixed(dir)? {
+            return Ok(files);
+        }
+        if !is_folder(dir)? {
+            let meant = Some(Path::new(DEFAULT_DIR).join(dir)).filter(|meant| meant.is_dir());
+            return Err(Failure::usage(format!(
+                "{} is not a folder: give a server's, as in `store {command} {}`",
+                dir.display(),
+                meant.map_or_else(
+                    || "store-data/srv-1".to_owned(),
+                    |meant| suggestions::path(&meant)
+                )
+            )));
+        }
+        if let Some(files) = Files::of(dir)? {
+            return Ok(files);
+        }
+        let servers = Home::at(dir)?.servers()?;
+        if servers.is_empty() {
+            return Err(Failure::usage(format!(
+                "{} is not a server's folder: it holds neither `identity` nor `log-file`",
+                dir.display()
+            )));
+        }
+        let lines: Vec<_> = servers
+            .iter()
+            .map(|(node, _)| {
+                format!("  store {command} {}", suggestions::path(&dir.join(&node.name)))
+            })
+            .collect();
+        Err(Failure::usage(format!(
+            "{} holds several nodes; choose a server:\n{}",
+            dir.display(),
+            lines.join("\n")
+        )))
+    }
+}

@@ -1,0 +1,117 @@
+//! `store status`: shows the cluster as a load balancer sees it. If none answers, it shows what the
+//! servers report themselves.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `view` | the status at one moment, as text and as JSON |
+//! | `servers` | the table of the servers |
+//! | `watch`, `screen` | `--watch` at a terminal: asking and keys, and what is drawn |
+
+mod screen;
+mod servers;
+mod view;
+mod watch;
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use common::status::Status;
+use serde_json::json;
+
+use crate::cluster::Cluster;
+use crate::data_dir::last_exit::{self, Ended};
+use crate::data_dir::{Home, Node, Settings};
+use crate::options::command_line::StatusArgs;
+use crate::output::{CommandResult, Failure, emit, say, table};
+use view::View;
+
+/// The time between two updates in watch mode.
+const WATCH: Duration = Duration::from_secs(1);
+
+/// Everything that is known at one moment.
+struct Known {
+    view: View,
+    /// Why no load balancer answers, if the servers were asked instead.
+    trouble: Option<String>,
+    /// The nodes of the data folder that ended by themselves.
+    ended: Vec<(Node, Ended)>,
+}
+
+/// Runs the command.
+pub(crate) fn run(args: &StatusArgs) -> CommandResult {
+    let cluster = Cluster::find(&args.cluster)?;
+    if args.draws() {
+        return watch::run(cluster, args.wide);
+    }
+    let mut before: Option<View> = None;
+    loop {
+        let Known { view, trouble, ended } = look(&cluster).inspect_err(|_| {
+            if !args.json && cluster.is_of_folder() {
+                // The error itself says more than an unreadable folder.
+                let _ = folders(cluster.home());
+            }
+        })?;
+        if args.json {
+            let mut json = view.to_json(before.as_ref());
+            json["ended"] = ended.iter().map(|(node, ended)| (&*node.name, json!(ended))).collect();
+            emit!("{json}");
+        } else {
+            let text = view.to_text(before.as_ref(), args.wide) + &last_exit::lines(&ended);
+            let gap = if before.is_some() { "\n" } else { "" };
+            say!("{gap}{}", text.trim_end());
+        }
+        match trouble {
+            Some(why) if !args.watch => return Err(Failure::unreachable(why)),
+            None if !args.watch => return Ok(()),
+            _ => {}
+        }
+        before = Some(view);
+        std::thread::sleep(WATCH);
+    }
+}
+
+/// Asks the cluster: a load balancer, or else the servers.
+///
+/// # Errors
+/// None answers.
+fn look(cluster: &Cluster) -> CommandResult<Known> {
+    let (status, trouble): (Status, _) = match cluster.status() {
+        Ok(status) => (status, None),
+        Err(why) => match cluster.of_servers()? {
+            Some(status) => (status, (!cluster.is_fixed()).then_some(why)),
+            None => return Err(Failure::unreachable(why)),
+        },
+    };
+    let ended = match cluster.is_of_folder() {
+        true => last_exit::all(cluster.home())?,
+        false => Vec::new(),
+    };
+    Ok(Known { view: View { status, at: Instant::now() }, trouble, ended })
+}
+
+/// Shows which processes run on the folder, for when nothing answers.
+fn folders(home: &Home) -> CommandResult {
+    let mut rows = Vec::new();
+    for node in home.nodes()? {
+        let running = node.running();
+        let settings = node.readable_settings();
+        let address = |of: fn(&Settings) -> SocketAddr| {
+            settings.as_ref().map_or("-".to_owned(), |settings| of(settings).to_string())
+        };
+        rows.push(vec![
+            node.name.clone(),
+            running.map_or("stopped".into(), |_| "running".into()),
+            running.map_or("-".into(), |pid| pid.to_string()),
+            address(Settings::client),
+            address(Settings::peer),
+        ]);
+    }
+    if rows.is_empty() {
+        say!("{} holds no node.", home.dir().display());
+        return Ok(());
+    }
+    let header = ["NODE", "PROCESS", "PID", "CLIENTS", "SERVERS"];
+    let table = table::render(&header, &[false, false, true, false, false], &rows);
+    say!("{}", (table + &last_exit::lines(&last_exit::all(home)?)).trim_end());
+    Ok(())
+}

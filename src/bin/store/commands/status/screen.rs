@@ -1,0 +1,277 @@
+//! What `store status --watch` draws.
+//!
+//! ```text
+//! Cluster b4b5..., leader srv-2 (pid 5679, term 1), version 0.1.0
+//! lb-1 at 127.0.0.1:5002 (pid 5672, up 16 s), dashboard http://127.0.0.1:5080
+//!
+//! reads/s      17988  ▁▂▄▆▇█▇▇    the last seconds, the newest at the right
+//! writes/s      2310  ▁▂▄▆▇█▇▇
+//! median       0.4ms  ▁▁▁▁▂▁▁▁    times of requests
+//! 99 of 100    1.9ms  ▁▁▁▁█▁▁▁
+//!
+//! SERVER  ROLE      STATE ...     as many columns as there is room for
+//! warning: srv-3 is down ...      the findings
+//!
+//!  12s  srv-2 leads in term 1     the newest event first
+//! ```
+
+use common::samples::{Sample, Samples};
+use common::status::ClusterEvent;
+
+use super::Known;
+use super::servers::{self, Room, Tone};
+use super::view::View;
+use crate::data_dir::last_exit;
+use crate::output::suggestions;
+use crate::output::table::{age, count, micros};
+
+/// The width of a chart's name and of its newest value.
+const CHART_LABEL: usize = 18;
+
+/// Lines that events get before there are charts.
+const FEWEST_EVENTS: usize = 4;
+
+/// The last line.
+const KEYS: &str = "q, Esc or Ctrl-C: leave";
+
+/// What the cluster has said, or why nobody answers.
+pub(super) struct News {
+    pub(super) known: Result<Known, String>,
+    /// Oldest first.
+    pub(super) events: Vec<ClusterEvent>,
+}
+
+/// The state of the view.
+pub(super) struct Screen {
+    is_wide: bool,
+    known: Option<Known>,
+    before: Option<View>,
+    /// Why nobody answers at the moment.
+    silence: Option<String>,
+    events: Vec<ClusterEvent>,
+    samples: Samples,
+}
+
+/// A value with its history.
+struct Chart {
+    name: &'static str,
+    of: fn(&Sample) -> Option<f64>,
+    shown: fn(u64) -> String,
+}
+
+const CHARTS: [Chart; 4] = [
+    Chart { name: "reads/s", of: |sample| Some(sample.reads), shown: count },
+    Chart { name: "writes/s", of: |sample| Some(sample.writes), shown: count },
+    Chart { name: "median", of: |sample| sample.p50_us, shown: time },
+    Chart { name: "99 of 100", of: |sample| sample.p99_us, shown: time },
+];
+
+fn time(us: u64) -> String {
+    micros(us).unwrap_or_else(|| "-".to_owned())
+}
+
+impl Screen {
+    pub(super) fn new(is_wide: bool) -> Screen {
+        Screen {
+            is_wide,
+            known: None,
+            before: None,
+            silence: None,
+            events: Vec::new(),
+            samples: Samples::default(),
+        }
+    }
+
+    /// Takes what the cluster says at `now_ms`, in Unix time.
+    pub(super) fn update(&mut self, news: News, now_ms: u64) {
+        match news.known {
+            // What was last heard stays.
+            Err(why) => self.silence = Some(why),
+            Ok(known) => {
+                self.samples.add(&known.view.status, now_ms);
+                self.before = self.known.replace(known).map(|known| known.view);
+                self.events = news.events;
+                self.silence = None;
+            }
+        }
+    }
+
+    /// The lines for a terminal of this size. The servers come before charts and events.
+    pub(super) fn lines(&self, width: usize, height: usize) -> Vec<(Tone, String)> {
+        let blank = || (Tone::Usual, String::new());
+        let mut lines = self.head(width);
+        lines.push(blank());
+        let table = [self.table(width), self.findings(width)].concat();
+        let taken = lines.len() + table.len() + 2;
+        if taken + CHARTS.len() + 1 + FEWEST_EVENTS <= height {
+            lines.extend(CHARTS.iter().map(|chart| (Tone::Usual, self.chart(chart, width))));
+            lines.push(blank());
+        }
+        lines.extend(table);
+        lines.push(blank());
+        let room = height.saturating_sub(lines.len() + 1);
+        lines.extend(self.events.iter().rev().take(room).map(|event| {
+            let tone = if event.is_warning { Tone::Problem } else { Tone::Usual };
+            (tone, format!("{:>4}  {}", age(event.ago_ms / 1000), event.text))
+        }));
+        lines.resize(height.saturating_sub(1), blank());
+        lines.push((Tone::Usual, KEYS.to_owned()));
+        lines.truncate(height);
+        for (_, line) in &mut lines {
+            if let Some((end, _)) = line.char_indices().nth(width) {
+                line.truncate(end);
+            }
+        }
+        lines
+    }
+
+    /// The lines about the whole cluster, and about what is wrong with it.
+    fn head(&self, width: usize) -> Vec<(Tone, String)> {
+        let mut lines = Vec::new();
+        let mut add = |tone, text: &str| {
+            let text = suggestions::typeable(text);
+            lines.extend(text.lines().flat_map(|line| wrapped(line, width)).map(|it| (tone, it)));
+        };
+        match &self.known {
+            None if self.silence.is_none() => add(Tone::Usual, "Asking the cluster."),
+            None => {}
+            Some(known) => add(Tone::Usual, &known.view.head()),
+        }
+        if let Some(why) = &self.silence {
+            let since = self.known.as_ref().map(|known| known.view.at.elapsed().as_secs());
+            let since = since.map_or(String::new(), |since| format!("No answer for {since} s: "));
+            add(Tone::Problem, &format!("{since}{why}"));
+        }
+        if let Some(known) = &self.known {
+            known.trouble.iter().for_each(|why| add(Tone::Problem, why));
+            add(Tone::Problem, &last_exit::lines(&known.ended));
+        }
+        lines
+    }
+
+    fn table(&self, width: usize) -> Vec<(Tone, String)> {
+        let room = if self.is_wide { Room::All } else { Room::Width(width) };
+        match &self.known {
+            Some(known) if !known.view.status.servers.is_empty() => {
+                servers::lines(&known.view, self.before.as_ref(), room)
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn findings(&self, width: usize) -> Vec<(Tone, String)> {
+        let findings = self.known.iter().flat_map(|known| known.view.findings(false));
+        let parts = |(tone, line): (Tone, String)| {
+            wrapped(&suggestions::typeable(&line), width).into_iter().map(move |part| (tone, part))
+        };
+        findings.flat_map(parts).collect()
+    }
+
+    /// The newest value, and a bar for each second that there is room for.
+    fn chart(&self, chart: &Chart, width: usize) -> String {
+        const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
+        let room = width.saturating_sub(CHART_LABEL + 2);
+        let samples = self.samples.list();
+        let shown = samples.iter().skip(samples.len().saturating_sub(room));
+        let values: Vec<_> = shown.map(chart.of).collect();
+        let highest = values.iter().flatten().copied().fold(0.0, f64::max);
+        let bar = |value: &Option<f64>| match value {
+            None => ' ',
+            Some(value) if highest > 0.0 => BARS[(value / highest * 7.0).round() as usize],
+            Some(_) => BARS[0],
+        };
+        let bars: String = values.iter().map(bar).collect();
+        let newest = values.last().copied().flatten();
+        let newest = newest.map_or("-".to_owned(), |value| (chart.shown)(value as u64));
+        let place = CHART_LABEL - chart.name.len();
+        format!("{}{newest:>place$}  {bars:>room$}", chart.name)
+    }
+}
+
+/// Breaks a line between words, so that none of its parts is longer than `width`, unless a word is.
+fn wrapped(text: &str, width: usize) -> Vec<String> {
+    let mut lines = vec![String::new()];
+    for word in text.split(' ') {
+        let line = lines.last().map_or(0, |line| line.chars().count());
+        if line > 0 && line + 1 + word.chars().count() > width {
+            lines.push(String::new());
+        }
+        if let Some(line) = lines.last_mut() {
+            if !line.is_empty() {
+                line.push(' ');
+            }
+            line.push_str(word);
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::view::tests::{report, view};
+    use super::*;
+
+    fn event(number: u64) -> ClusterEvent {
+        let text = format!("event {number}");
+        ClusterEvent { number, ago_ms: 60_000 - number * 1000, text, ..ClusterEvent::default() }
+    }
+
+    /// After two answers of a cluster that reads ever more.
+    fn screen() -> Screen {
+        let mut screen = Screen::new(false);
+        for (now_ms, reads) in [(1000, 1000), (2000, 5000)] {
+            let view = view(&[report(2, reads), report(10, 0)]);
+            let known = Known { view, trouble: None, ended: Vec::new() };
+            let news = News { known: Ok(known), events: (1..=30).map(event).collect() };
+            screen.update(news, now_ms);
+        }
+        screen
+    }
+
+    /// The lines, which fill a terminal of this size exactly.
+    fn drawn(screen: &Screen, width: usize, height: usize) -> Vec<String> {
+        let lines: Vec<_> = screen.lines(width, height).into_iter().map(|(_, line)| line).collect();
+        assert_eq!(lines.len(), height, "{lines:#?}");
+        assert!(lines.iter().all(|line| line.chars().count() <= width), "{lines:#?}");
+        lines
+    }
+
+    fn row<'a>(rows: &'a [String], begin: &str) -> &'a str {
+        rows.iter().find(|row| row.starts_with(begin)).unwrap_or_else(|| panic!("{rows:#?}"))
+    }
+
+    #[test]
+    fn servers_charts_and_events_are_shown_together() {
+        let rows = drawn(&screen(), 100, 30);
+        assert!(row(&rows, "Cluster").contains("leader srv-2"));
+        assert!(row(&rows, "reads/s").ends_with("▁█"), "{rows:#?}");
+        assert!(row(&rows, "SERVER").contains("READS/S"));
+        assert!(row(&rows, "srv-10").contains("follower"));
+        let newest = rows.iter().position(|row| row.contains("event 30")).unwrap();
+        assert!(rows[newest].starts_with(" 30s  ") && rows[newest + 1].contains("event 29"));
+        assert_eq!(rows.last().unwrap(), KEYS);
+        // All columns, if there is room.
+        assert!(row(&drawn(&screen(), 250, 30), "SERVER").contains("VERSION"));
+    }
+
+    #[test]
+    fn a_small_terminal_shows_the_servers_first() {
+        let rows = drawn(&screen(), 40, 14);
+        assert!(row(&rows, "SERVER").contains("STATE"), "{rows:#?}");
+        assert!(!rows.iter().any(|row| row.contains("reads/s")), "{rows:#?}");
+        assert!(row(&rows, "srv-10").contains("live"));
+        for (width, height) in [(0, 0), (1, 1), (3, 50), (200, 2)] {
+            drawn(&screen(), width, height);
+        }
+    }
+
+    #[test]
+    fn what_was_last_heard_stays_while_nobody_answers() {
+        let mut screen = screen();
+        let known = Err("no load balancer answers".to_owned());
+        screen.update(News { known, events: Vec::new() }, 3000);
+        let rows = drawn(&screen, 100, 30);
+        row(&rows, "No answer for 0 s: no load balancer answers");
+        assert!(row(&rows, "srv-2 ").contains("leader"));
+    }
+}

@@ -1,0 +1,168 @@
+//! `store status --watch` at a terminal. One thread asks the cluster, so that the view reacts to keys
+//! also while nobody answers.
+
+use std::fmt::Write as _;
+use std::io::{self, Write as _};
+use std::sync::mpsc::{self, Receiver, SyncSender, TryRecvError};
+use std::time::Duration;
+
+use anstream::{AutoStream, ColorChoice};
+use anstyle::{AnsiColor, Style};
+use anyhow::Context;
+use common::status::ClusterEvent;
+use common::time::unix_ms;
+use crossterm::cursor::{Hide, MoveTo, Show};
+use crossterm::event::{self, Event, KeyCode, KeyEvent, KeyModifiers};
+use crossterm::terminal::{self, Clear, ClearType, EnterAlternateScreen, LeaveAlternateScreen};
+use crossterm::{Command, execute};
+use tokio_util::sync::CancellationToken;
+
+use super::screen::{News, Screen};
+use super::servers::Tone;
+use super::{Known, WATCH, look};
+use crate::cluster::{Cluster, query};
+use crate::output::CommandResult;
+use crate::process::signals;
+
+/// How long a key is waited for before the next look at news and signals.
+const BLINK: Duration = Duration::from_millis(50);
+
+/// Shows the cluster until somebody leaves.
+pub(super) fn run(cluster: Cluster, is_wide: bool) -> CommandResult {
+    // A signal must not leave a terminal behind that shows no typed letters.
+    let stopped = signals::listen(false)?;
+    // The next question comes only after the last answer was taken.
+    let (sender, news) = mpsc::sync_channel(0);
+    std::thread::Builder::new()
+        .name("status".to_owned())
+        .spawn(move || follow(&cluster, &sender))
+        .context("cannot start a thread")?;
+    let shown = Terminal::enter()
+        .and_then(|terminal| show(&terminal, Screen::new(is_wide), &news, &stopped));
+    Ok(shown.context("cannot draw on this terminal: `store status` prints the same once")?)
+}
+
+/// Asks the cluster each second, until nobody wants to know any more.
+fn follow(cluster: &Cluster, news: &SyncSender<News>) {
+    loop {
+        let known = look(cluster).map_err(|failure| failure.message);
+        let events = known.as_ref().map_or(Vec::new(), events);
+        if news.send(News { known, events }).is_err() {
+            return;
+        }
+        std::thread::sleep(WATCH);
+    }
+}
+
+/// The latest events, which only a load balancer knows.
+fn events(known: &Known) -> Vec<ClusterEvent> {
+    let lb = known.view.status.lb.as_ref();
+    lb.and_then(|lb| query::events(lb.client).ok()).unwrap_or_default()
+}
+
+fn show(
+    terminal: &Terminal,
+    mut screen: Screen,
+    news: &Receiver<News>,
+    stopped: &CancellationToken,
+) -> io::Result<()> {
+    let mut is_new = true;
+    while !stopped.is_cancelled() {
+        if std::mem::take(&mut is_new) {
+            terminal.draw(&screen)?;
+        }
+        if event::poll(BLINK)? {
+            match event::read()? {
+                Event::Key(key) if leaves(&key) => return Ok(()),
+                Event::Resize(..) => is_new = true,
+                _ => {}
+            }
+        }
+        match news.try_recv() {
+            Ok(news) => {
+                screen.update(news, unix_ms());
+                is_new = true;
+            }
+            Err(TryRecvError::Empty) => {}
+            Err(TryRecvError::Disconnected) => {
+                return Err(io::Error::other("the thread that asks the cluster has ended"));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn leaves(key: &KeyEvent) -> bool {
+    match key.code {
+        KeyCode::Char('q') | KeyCode::Esc => true,
+        KeyCode::Char('c') => key.modifiers.contains(KeyModifiers::CONTROL),
+        _ => false,
+    }
+}
+
+/// The terminal, which shows what it had before once this is dropped.
+struct Terminal {
+    has_colors: bool,
+}
+
+impl Terminal {
+    fn enter() -> io::Result<Terminal> {
+        terminal::enable_raw_mode()?;
+        let has_colors = AutoStream::choice(&io::stdout()) != ColorChoice::Never;
+        let terminal = Terminal { has_colors };
+        // A release build ends at a panic without dropping anything.
+        let report = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            leave();
+            report(panic);
+        }));
+        execute!(io::stdout(), EnterAlternateScreen, Hide)?;
+        Ok(terminal)
+    }
+
+    /// Draws everything anew, in one write, so that nothing flickers.
+    fn draw(&self, screen: &Screen) -> io::Result<()> {
+        let (width, height) = terminal::size()?;
+        let mut out = String::new();
+        add(&mut out, MoveTo(0, 0));
+        for (row, (tone, line)) in screen.lines(width.into(), height.into()).iter().enumerate() {
+            if row > 0 {
+                out.push_str("\r\n");
+            }
+            let style = self.style(*tone);
+            let _ = write!(out, "{style}{line}{style:#}");
+            add(&mut out, Clear(ClearType::UntilNewLine));
+        }
+        add(&mut out, Clear(ClearType::FromCursorDown));
+        let mut stdout = io::stdout().lock();
+        stdout.write_all(out.as_bytes())?;
+        stdout.flush()
+    }
+
+    fn style(&self, tone: Tone) -> Style {
+        let color = match tone {
+            Tone::Header => return Style::new().bold(),
+            Tone::Usual => return Style::new(),
+            Tone::Leader => AnsiColor::Green,
+            Tone::Problem => AnsiColor::Red,
+        };
+        if self.has_colors { color.on_default() } else { Style::new() }
+    }
+}
+
+impl Drop for Terminal {
+    fn drop(&mut self) {
+        leave();
+    }
+}
+
+/// Leaves the terminal as it was, as far as it is still there.
+fn leave() {
+    let _ = execute!(io::stdout(), Show, LeaveAlternateScreen);
+    let _ = terminal::disable_raw_mode();
+}
+
+/// Writing to a string cannot fail.
+fn add(out: &mut String, command: impl Command) {
+    let _ = command.write_ansi(out);
+}

@@ -1,0 +1,30 @@
+//! `store transfer`: hands leadership to another server.
+
+use common::control::{Order, OrderOutcome};
+
+use crate::cluster::orders::{self, Conversation};
+use crate::options::command_line::TransferArgs;
+use crate::output::{CommandResult, Failure};
+
+/// Runs `store transfer`.
+pub(crate) fn run(args: &TransferArgs) -> CommandResult {
+    orders::run(&args.cluster, async |mut talk: Conversation| {
+        let mut to = args.server.as_deref().map(orders::ordered);
+        loop {
+            match talk.ask(&Order::Transfer { to: to.clone() }).await? {
+                OrderOutcome::Done(text) => return Ok(format!("{text}.")),
+                OrderOutcome::HandsOver(name) => {
+                    talk.wait(&format!("leadership goes to {name}")).await?;
+                    to = Some(name);
+                }
+                OrderOutcome::Pending(why) | OrderOutcome::Stops(why) => talk.wait(&why).await?,
+                OrderOutcome::Removes { name, .. } => {
+                    return Err(Failure::refused(format!("{name} is being removed instead")));
+                }
+                OrderOutcome::Unknown(why) | OrderOutcome::Refused(why) => {
+                    return Err(Failure::refused(why));
+                }
+            }
+        }
+    })
+}

@@ -1,0 +1,97 @@
+//! The commands that `store up` suggests at its end, ready to be typed.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use client::lbs;
+use common::front_end::AccessFiles;
+use common::input::user_fields;
+use common::text_file;
+
+use crate::cluster::{access, query};
+use crate::data_dir::Home;
+use crate::output::{say, suggestions, table};
+
+/// Prints the next commands to try with the load balancer at `lb`.
+pub(super) fn print(home: &Home, lb: SocketAddr) {
+    let is_open = |files: &AccessFiles| *files == AccessFiles::default();
+    let files = access::files(home).into_iter().find(|files| !is_open(files)).unwrap_or_default();
+    let settings = query::status(&[lb]).map(|status| status.settings).unwrap_or_default();
+    let has_users = settings.iter().any(|it| it.name == "users" && it.source != "default");
+    let mut client = Client::of(&files, has_users);
+    if !lbs::is_asked_anyway(lb) {
+        client.options.insert_str(0, &format!(" --lb {lb}"));
+    }
+    let Client { options, key, writes, missing } = client;
+    let steps = [
+        (format!("client set{options} {key} world"), "store a value"),
+        match writes {
+            true => (format!("client get{options} {key}"), "read it"),
+            false => (format!("client ping{options} {key}"), "log in as a user who only reads"),
+        },
+        ("store status".to_owned(), "see what each server does"),
+        ("store down".to_owned(), "stop everything; the data stays"),
+    ];
+    let row = |(line, what): &(String, &str)| {
+        vec![format!("  {}", suggestions::line(line)), (*what).into()]
+    };
+    let rows: Vec<_> = steps.iter().skip(usize::from(!writes)).map(row).collect();
+    let table = table::render(&["Type next:", ""], &[false, false], &rows);
+    say!("{}", table.trim_end());
+    for file in missing {
+        say!("{file}");
+    }
+}
+
+/// How `client` gets in at a port.
+struct Client {
+    /// Each with a blank before it.
+    options: String,
+    /// A key that the user may use, as a word of a command line.
+    key: String,
+    writes: bool,
+    /// Explains the files in `options` that only the user knows.
+    missing: Vec<&'static str>,
+}
+
+impl Client {
+    /// The cluster may have users that are in no file. Options are left out if their variables are set.
+    fn of(files: &AccessFiles, has_users: bool) -> Client {
+        let is_set = |variable| std::env::var_os(variable).is_some();
+        let mut client =
+            Client { options: String::new(), key: "hello".into(), writes: true, missing: vec![] };
+        match &files.users {
+            _ if is_set("STORE_LOGIN") => {}
+            Some(users) => client.log_in(users),
+            None if has_users => {
+                client.options.push_str(" --login LOGIN");
+                client.missing.push("For LOGIN, name a file with a line name:password.");
+            }
+            None => {}
+        }
+        let Some(tls) = &files.tls else { return client };
+        if !is_set("STORE_TLS_CA") {
+            client.options.push_str(" --tls-ca CA.pem");
+            client.missing.push("For CA.pem, name the authority that has signed the certificate.");
+        }
+        if tls.client_ca.is_some() && !is_set("STORE_TLS_IDENTITY") {
+            client.options.push_str(" --tls-identity CLIENT.pem");
+            client.missing.push("For CLIENT.pem, name a client's certificate with its key.");
+        }
+        client
+    }
+
+    /// `--login` takes the first user of the file, who may have a prefix, or may only read.
+    fn log_in(&mut self, users: &Path) {
+        let here = std::env::current_dir().unwrap_or_default();
+        let shown = suggestions::path(users.strip_prefix(here).unwrap_or(users));
+        self.options.push_str(&format!(" --login {shown}"));
+        let text = text_file::read_decoded(users).unwrap_or_default();
+        let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+        let first = lines.find(|line| !matches!(line.first(), None | Some(b'#')));
+        if let [_, _, prefix, rights @ ..] = &user_fields(first.unwrap_or_default())[..] {
+            self.key = suggestions::quoted(&format!("{}hello", String::from_utf8_lossy(prefix)));
+            self.writes = rights.iter().all(|rights| rights.trim_ascii() != b"r");
+        }
+    }
+}

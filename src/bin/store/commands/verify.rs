@@ -1,0 +1,170 @@
+//! `store verify`: checks all checksums in servers' files and backups.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use serde_json::json;
+use server::repository::{Location, Repository};
+use server::verify::{self, Finding, Health};
+
+use super::server_files::Files;
+use crate::data_dir::{Home, Node, Settings, is_folder};
+use crate::options::command_line::VerifyArgs;
+use crate::output::{CommandResult, Failure, emit, say, table};
+
+/// Advice about damaged files.
+const WAY_OUT: &str = "\
+A server repairs itself from the others when it starts, or says why it cannot; docs/files.md tells
+what each finding means. Of a backup, use another copy, or take a new one with `store backup`.";
+
+/// Advice about files that could not be read.
+const UNREAD: &str = "What is UNREADABLE may be intact: check it again when it can be read.";
+
+/// The findings about one server or backup.
+struct Report {
+    path: String,
+    running: Option<u32>,
+    findings: Vec<Finding>,
+}
+
+/// Runs the command.
+pub(crate) fn run(args: &VerifyArgs) -> CommandResult {
+    let mut reports = Vec::new();
+    for path in &args.paths {
+        look(&super::server_files::named(path, &args.home), &mut reports)?;
+    }
+    let findings = reports.iter().flat_map(|report| &report.findings);
+    let bad = findings.filter(|finding| finding.health != Health::Well);
+    let (unread, flawed): (Vec<_>, Vec<_>) =
+        bad.clone().partition(|finding| finding.health == Health::Unreadable);
+    let bad = bad.map(|finding| &finding.file).collect::<BTreeSet<_>>().len();
+    if args.json {
+        let reports: Vec<_> = reports.iter().map(Report::to_json).collect();
+        emit!("{}", json!({ "well": bad == 0, "reports": reports }));
+    } else {
+        for report in &reports {
+            say!("{}", report.to_text());
+        }
+        if !unread.is_empty() {
+            say!("{UNREAD}");
+        }
+        if !flawed.is_empty() {
+            say!("{WAY_OUT}");
+        }
+    }
+    match bad {
+        0 if args.json => Ok(()),
+        0 => {
+            say!("Everything is well.");
+            Ok(())
+        }
+        1 => Err(Failure::refused("1 file has a problem")),
+        _ => Err(Failure::refused(format!("{bad} files have problems"))),
+    }
+}
+
+fn look(path: &Path, reports: &mut Vec<Report>) -> CommandResult {
+    let path = &match super::server_files::place(path)? {
+        Location::Folder(path) => path,
+        bucket @ Location::Bucket { .. } => {
+            let report = of_backups(&bucket)?;
+            reports
+                .push(report.ok_or_else(|| Failure::usage(format!("{bucket} holds no backup")))?);
+            return Ok(());
+        }
+    };
+    let shown = path.display().to_string();
+    if path.is_file() {
+        let findings = verify::backup_file(path);
+        reports.push(Report { path: shown, running: None, findings });
+        return Ok(());
+    }
+    if !is_folder(path)? {
+        return Err(Failure::usage(format!(
+            "{shown} is not there: give a server's folder, a data folder or a backup"
+        )));
+    }
+    if let Some(files) = Files::of(path)? {
+        reports.push(of_server(&files));
+        return Ok(());
+    }
+    let before = reports.len();
+    for node in Home::at(path)?.nodes()? {
+        if let Some(files) = Files::of(&path.join(&node.name))? {
+            reports.push(of_server(&files));
+        }
+    }
+    reports.extend(of_backups(&Location::Folder(path.to_owned()))?);
+    if reports.len() == before {
+        return Err(Failure::usage(format!(
+            "{shown} holds no server and no scheduled backup: give a server's folder, a data folder \
+             or a backup"
+        )));
+    }
+    Ok(())
+}
+
+/// Checks scheduled backups. `None`: there are none.
+fn of_backups(location: &Location) -> CommandResult<Option<Report>> {
+    let findings = Repository::open_patiently(location)?.verify()?;
+    let report = Report { path: location.to_string(), running: None, findings };
+    Ok((!report.findings.is_empty()).then_some(report))
+}
+
+fn of_server(files: &Files) -> Report {
+    let node = &files.node;
+    let running = node.running();
+    let mut findings = verify::server(&node.dir, &files.log, &files.keystore, running.is_some());
+    for file in node.settings_files() {
+        let (health, what) = match Node::read_settings(&file) {
+            Ok(None) => continue,
+            Ok(Some(Settings::Fixed(_) | Settings::Server(_))) => (Health::Well, "readable".into()),
+            Ok(Some(Settings::LoadBalancer(_))) => {
+                (Health::Foreign, "it is that of a load balancer".into())
+            }
+            Err(failure) => (Health::Damaged, failure.message),
+        };
+        findings.push(Finding { file, health, offset: None, entries: None, what });
+    }
+    Report { path: node.dir.display().to_string(), running, findings }
+}
+
+impl Report {
+    fn to_json(&self) -> serde_json::Value {
+        json!({ "path": self.path, "running_pid": self.running, "files": self.findings })
+    }
+
+    fn to_text(&self) -> String {
+        let mut text = match self.running {
+            None => format!("{}\n", self.path),
+            Some(pid) => format!(
+                "{} is in use by process {pid}: what it writes at this moment is left out.\n",
+                self.path
+            ),
+        };
+        let rows: Vec<_> = self.findings.iter().map(|finding| self.row(finding)).collect();
+        text.push_str(&table::render(&["  FILE", "STATE", ""], &[false; 3], &rows));
+        text
+    }
+
+    fn row(&self, finding: &Finding) -> Vec<String> {
+        let short = finding.file.strip_prefix(&self.path).unwrap_or(&finding.file);
+        let name = if short.as_os_str().is_empty() { &finding.file } else { short };
+        let state = match finding.health {
+            Health::Well => "well",
+            Health::Damaged => "DAMAGED",
+            Health::Missing => "MISSING",
+            Health::Foreign => "FOREIGN",
+            Health::Newer => "NEWER",
+            Health::Unreadable => "UNREADABLE",
+        };
+        let mut what = finding.what.clone();
+        if let Some(offset) = finding.offset {
+            what = format!("at byte {offset}: {what}");
+        }
+        if let Some((from, to)) = finding.entries.filter(|_| !what.contains("entries")) {
+            what.push_str(&format!(", entries {from} to {to}"));
+        }
+        vec![format!("  {}", name.display()), state.to_owned(), what]
+    }
+}

@@ -1,0 +1,261 @@
+//! Turns: only one command at a time changes a data folder, and the next one notices if a command
+//! was killed.
+//!
+//! A command holds the lock of `commands.lock` while it works, and writes its own command line
+//! there. It empties the file when it ends in an orderly way. So if a command finds text there, an
+//! earlier one was killed:
+//!
+//! - After most commands, the next one only reports that. The nodes that were started run, or can
+//!   be started.
+//! - After an unfinished `restore` or `recover`, nothing starts until that command was run again.
+//!   Another start on its folder would form an empty cluster, or a second one.
+//!
+//! A started node has the lock as its standard input until it holds the lock of its own folder. So
+//! a node that is still starting never goes unnoticed, even if the command that started it is gone.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::Context;
+use common::files::FILE_MODE;
+use serde::{Deserialize, Serialize};
+
+use super::{Home, orphans, owner};
+use crate::output::{CommandResult, Failure, complain, suggestions};
+use crate::process::state;
+
+/// A command that waits longer than this reports what it waits for.
+const SILENTLY: Duration = Duration::from_millis(500);
+
+/// The time between two attempts to take the lock.
+const POLL: Duration = Duration::from_millis(10);
+
+/// The kind of change to the folder.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", tag = "work")]
+pub(crate) enum Work {
+    /// It starts nodes.
+    Starts,
+    /// It creates the folder of a server, which gets its name once it is complete.
+    Restores {
+        /// The name of that folder.
+        node: String,
+    },
+    /// It makes a server the only voter of a new cluster, in several steps.
+    Recovers,
+}
+
+/// The content of `commands.lock`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+struct Note {
+    pid: u32,
+    /// The command line, as it was typed.
+    command: String,
+    #[serde(flatten)]
+    work: Work,
+}
+
+/// The right to change a data folder, until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Turn {
+    held: Held,
+}
+
+#[derive(Debug)]
+enum Held {
+    /// This command holds the lock.
+    Own { file: File, dir: PathBuf, noted: Option<Work> },
+    /// The command that started this node holds the lock, and so does the node's standard input.
+    Inherited,
+}
+
+impl Turn {
+    /// Waits for the turn of a command that starts nodes.
+    ///
+    /// # Errors
+    /// The folder cannot be used, an unfinished command has to be run again first, or nodes run whose
+    /// folders were deleted.
+    pub(crate) fn to_start(home: &Home) -> CommandResult<Turn> {
+        let mut turn = Self::wait(home)?;
+        orphans::refuse(home)?;
+        if let Some(note) = turn.left_over() {
+            note.refuse(home)?;
+            note.tell(home)?;
+        }
+        turn.note(Work::Starts)?;
+        Ok(turn)
+    }
+
+    /// The share that a node has in the turn of the command that started it.
+    pub(crate) fn inherited() -> Turn {
+        Turn { held: Held::Inherited }
+    }
+
+    /// Waits until no other command changes the folder. Reports what it waits for if that takes
+    /// long.
+    pub(crate) fn wait(home: &Home) -> CommandResult<Turn> {
+        let mut waited = Duration::ZERO;
+        loop {
+            if let Some(turn) = Self::try_take(home)? {
+                return Ok(turn);
+            }
+            std::thread::sleep(POLL);
+            waited += POLL;
+            if waited == SILENTLY {
+                complain!("store: {}", Self::whose(home));
+            }
+        }
+    }
+
+    /// Takes the turn if it is free.
+    pub(crate) fn try_take(home: &Home) -> CommandResult<Option<Turn>> {
+        let path = home.lock_file();
+        let failed = |error: io::Error| {
+            let advice = owner::advice(&path, &error);
+            Failure::refused(format!("cannot lock {}: {error}{advice}", path.display()))
+        };
+        let mut options = File::options();
+        options.read(true).write(true).create(true).truncate(false).mode(FILE_MODE);
+        let file = options.open(&path);
+        let file = file.map_err(failed)?;
+        match file.try_lock() {
+            Ok(()) => {}
+            Err(fs::TryLockError::WouldBlock) => return Ok(None),
+            Err(fs::TryLockError::Error(error)) => return Err(failed(error)),
+        }
+        // A failed `restore` removes its folder, and this file with it.
+        let is_there = fs::metadata(&path).is_ok_and(|there| {
+            file.metadata().is_ok_and(|held| (held.dev(), held.ino()) == (there.dev(), there.ino()))
+        });
+        let dir = home.dir().to_owned();
+        Ok(is_there.then_some(Turn { held: Held::Own { file, dir, noted: None } }))
+    }
+
+    /// Describes the command that has the turn, for people who wait.
+    pub(crate) fn whose(home: &Home) -> String {
+        let dir = home.dir().display();
+        match fs::read(home.lock_file()).ok().and_then(|text| serde_json::from_slice(&text).ok()) {
+            Some(Note { pid, command, .. }) if state::exists(pid) => {
+                format!("waiting for `{command}` (pid {pid}), which changes {dir}")
+            }
+            Some(Note { command, .. }) => {
+                format!("waiting for nodes that `{command}` had started before it was killed")
+            }
+            None => format!("waiting for another command, which changes {dir}"),
+        }
+    }
+
+    /// The note of a killed command.
+    fn left_over(&self) -> Option<Note> {
+        let Held::Own { file, .. } = &self.held else { return None };
+        let (mut text, mut file) = (Vec::new(), file);
+        file.seek(SeekFrom::Start(0)).and_then(|_| file.read_to_end(&mut text)).ok()?;
+        serde_json::from_slice(&text).ok()
+    }
+
+    /// Fails if a killed command must be run again first.
+    pub(crate) fn refuse_unfinished(&self, home: &Home) -> CommandResult {
+        self.left_over().map_or(Ok(()), |note| note.refuse(home))
+    }
+
+    /// Durably notes the work that begins now. If this command is killed, the next one finds the
+    /// note.
+    pub(crate) fn note(&mut self, work: Work) -> CommandResult {
+        let Held::Own { file, dir, noted } = &mut self.held else { return Ok(()) };
+        let note =
+            Note { pid: std::process::id(), command: suggestions::typed(), work: work.clone() };
+        let mut text = serde_json::to_vec(&note).context("cannot encode a command")?;
+        text.push(b'\n');
+        let written = file
+            .set_len(0)
+            .and_then(|()| file.seek(SeekFrom::Start(0)))
+            .and_then(|_| file.write_all(&text));
+        // A full disk must not keep nodes from starting.
+        if work != Work::Starts {
+            written
+                .and_then(|()| file.sync_all())
+                .and_then(|()| File::open(&*dir)?.sync_all())
+                .with_context(|| format!("cannot write in {}", dir.display()))?;
+        }
+        *noted = Some(work);
+        Ok(())
+    }
+
+    /// Ends the turn. The work is complete, or has changed nothing.
+    pub(crate) fn done(mut self) {
+        self.forget();
+    }
+
+    fn forget(&mut self) {
+        if let Held::Own { file, noted, .. } = &mut self.held {
+            // If this fails, the next command reports a killed command that was not killed. That
+            // does no harm.
+            let _ = file.set_len(0);
+            *noted = None;
+        }
+    }
+
+    /// The lock, as the standard input for a node that is started.
+    pub(crate) fn for_node(&self) -> io::Result<Stdio> {
+        match &self.held {
+            Held::Own { file, .. } => file.try_clone().map(Stdio::from),
+            Held::Inherited => Ok(Stdio::null()),
+        }
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        match &self.held {
+            Held::Own { noted: Some(Work::Starts), .. } => self.forget(),
+            // The note stays, because the command must be run again.
+            Held::Own { .. } => {}
+            Held::Inherited => {
+                if let Ok(nothing) = File::open("/dev/null") {
+                    let _ = nix::unistd::dup2_stdin(nothing);
+                }
+            }
+        }
+    }
+}
+
+impl Note {
+    /// Whether the command has not completed its work on the folder.
+    fn is_unfinished(&self, home: &Home) -> bool {
+        match &self.work {
+            Work::Starts => false,
+            Work::Restores { node } => !home.node(node).dir.exists(),
+            Work::Recovers => true,
+        }
+    }
+
+    fn refuse(&self, home: &Home) -> CommandResult {
+        if !self.is_unfinished(home) {
+            return Ok(());
+        }
+        let (command, dir) = (&self.command, home.dir().display());
+        Err(Failure::refused(match self.work {
+            Work::Restores { .. } => format!(
+                "`{command}` did not get to its end, so {dir} does not hold the data: run it again. \
+                 For an empty cluster, choose another folder with --dir, or remove this one"
+            ),
+            _ => format!(
+                "`{command}` did not get to its end: run it again, before anything starts on {dir}"
+            ),
+        }))
+    }
+
+    /// Reports the running nodes, because the killed command did not.
+    fn tell(&self, home: &Home) -> CommandResult {
+        let nodes = home.nodes()?;
+        let running = nodes.iter().filter_map(|node| Some((&node.name, node.running()?)));
+        let each: Vec<_> = running.map(|(name, pid)| format!("{name} (pid {pid})")).collect();
+        let running = if each.is_empty() { "nothing".to_owned() } else { each.join(", ") };
+        complain!("store: `{}` was killed before it was done; what runs: {running}", self.command);
+        Ok(())
+    }
+}

@@ -1,0 +1,93 @@
+//! The note about a node that ended by itself: the reason, and when it restarts. The note is in the
+//! node's folder, for `store status`. Load balancers do not know it.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use common::files::{Disk, FileSystem as _};
+use common::time::unix_ms;
+use serde::{Deserialize, Serialize};
+
+use super::{Home, Node};
+use crate::output::CommandResult;
+use crate::output::table::uptime;
+
+/// The note.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Ended {
+    /// The reason, for people.
+    pub(crate) why: String,
+    /// The time of the end, in milliseconds since 1970.
+    pub(crate) at_ms: u64,
+    /// The time of the restart, in milliseconds since 1970; `None` if there is none.
+    pub(crate) again_ms: Option<u64>,
+}
+
+fn path(node: &Node) -> PathBuf {
+    node.dir.join("ended")
+}
+
+/// Writes the note: why the node ended, and the pause before it restarts. The note is only a hint,
+/// because the disk itself may have failed.
+pub(crate) fn note(node: &Node, why: &str, pause: Option<Duration>) {
+    let at_ms = unix_ms();
+    let again_ms = pause.map(|pause| at_ms + pause.as_millis() as u64);
+    let ended = Ended { why: why.to_owned(), at_ms, again_ms };
+    let _ = serde_json::to_vec(&ended).map(|text| Disk::replace(&path(node), &text));
+}
+
+/// Removes the note, because the node serves again or was asked to end.
+pub(crate) fn forget(node: &Node) {
+    // Usually there is no note.
+    let _ = fs::remove_file(path(node));
+}
+
+/// The notes of all nodes in the folder.
+pub(crate) fn all(home: &Home) -> CommandResult<Vec<(Node, Ended)>> {
+    let noted = |node: Node| {
+        let text = fs::read(path(&node)).ok()?;
+        Some((node, serde_json::from_slice(&text).ok()?))
+    };
+    Ok(home.nodes()?.into_iter().filter_map(noted).collect())
+}
+
+/// One line for each note.
+pub(crate) fn lines(ended: &[(Node, Ended)]) -> String {
+    let line = |(node, ended): &(Node, Ended)| {
+        let (name, why, now) = (&node.name, &ended.why, unix_ms());
+        match ended.again_ms.filter(|_| node.running().is_some()) {
+            Some(again) => {
+                let wait = uptime(again.saturating_sub(now).div_ceil(1000));
+                format!("{name} restarts in {wait}: {why}\n")
+            }
+            None => {
+                let ago = uptime(now.saturating_sub(ended.at_ms) / 1000);
+                format!("{name} ended {ago} ago: {why}\n")
+            }
+        }
+    };
+    ended.iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_note_says_why_until_the_node_serves_again() {
+        let temp = tempfile::tempdir().unwrap();
+        let home = Home::create(temp.path()).unwrap();
+        let node = home.node("srv-1");
+        fs::create_dir(&node.dir).unwrap();
+        let lock = common::folder::FolderLock::acquire(&node.dir).unwrap();
+        assert_eq!(lines(&all(&home).unwrap()), "");
+        note(&node, "its disk fails", Some(Duration::from_secs(20)));
+        assert_eq!(lines(&all(&home).unwrap()), "srv-1 restarts in 20 s: its disk fails\n");
+        drop(lock);
+        note(&node, "its key is wrong", None);
+        assert_eq!(lines(&all(&home).unwrap()), "srv-1 ended 0 s ago: its key is wrong\n");
+        forget(&node);
+        assert_eq!(all(&home).unwrap(), []);
+    }
+}

@@ -1,0 +1,316 @@
+//! The data folder. It has one folder for each node, the cluster key, and the recorded settings
+//! with which each node can be started again.
+//!
+//! ```text
+//! store-data/
+//!   cluster.key
+//!   commands.lock        held while a command starts nodes
+//!   lb-1/, srv-1/, ...
+//!     lock               held by the running process, holds its pid
+//!     settings.json      addresses and options of the last start; settings.json.copy has the same
+//!     server.log         log of the background process
+//! ```
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `settings` | the recorded settings of a node |
+//! | `format0` | the settings that the first release recorded |
+//! | `turn` | one command at a time on a data folder, and the rest of a killed one |
+//! | `ended` | why a node ended by itself |
+//! | `strays` | nodes that run though their folder was deleted |
+//! | `owner` | the user that a folder belongs to |
+
+pub(crate) mod command_lock;
+pub(crate) mod last_exit;
+pub(crate) mod orphans;
+pub(crate) mod owner;
+pub(crate) mod settings;
+mod settings_format0;
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use common::ids::split_number;
+use common::{files, folder};
+
+use crate::output::{CommandResult, Failure};
+use crate::process::state::Condition;
+pub(crate) use settings::{FixedSettings, LbSettings, ServerSettings, Settings};
+
+/// The file with the settings of the node's last run; see `settings.rs`.
+pub(crate) const SETTINGS: &str = "settings.json";
+const LOCK: &str = "lock";
+
+/// A folder that belongs to root, at the top of a disk.
+pub(crate) const LOST_FOUND: &str = "lost+found";
+
+/// The longest wait for the end of a process that was killed. Its disk may hang.
+const ENDING: Duration = Duration::from_secs(5);
+
+/// The variable with the path of the cluster key, if that is not in the data folder.
+const KEY_VARIABLE: &str = "STORE_KEY_FILE";
+
+/// The end of a folder's name while `restore` creates the server in it. Such a folder is not yet a
+/// node.
+pub(crate) const RESTORING: &str = ".restoring";
+
+/// The data folder.
+#[derive(Clone, Debug)]
+pub(crate) struct Home {
+    dir: PathBuf,
+}
+
+/// The folder of one node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Node {
+    /// The name of the node and of its folder.
+    pub(crate) name: String,
+    /// The path of the folder.
+    pub(crate) dir: PathBuf,
+}
+
+impl Home {
+    /// The data folder at `dir`, which need not exist.
+    pub(crate) fn at(dir: &Path) -> CommandResult<Self> {
+        let dir = std::path::absolute(dir)
+            .with_context(|| format!("cannot find the folder {}", dir.display()))?;
+        Ok(Home { dir })
+    }
+
+    /// The data folder at `dir`, created if it does not exist.
+    pub(crate) fn create(dir: &Path) -> CommandResult<Self> {
+        let home = Home::at(dir)?;
+        files::make_dirs(&home.dir).map_err(|error| {
+            let advice = owner::advice(&home.dir, &error);
+            Failure::usage(format!(
+                "cannot make the folder {}: {error}; choose another with --dir{advice}",
+                home.dir.display()
+            ))
+        })?;
+        Ok(home)
+    }
+
+    /// The absolute path of the folder.
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The path of the cluster key. The variable comes first: containers and hosts with a store of
+    /// secrets have the key elsewhere.
+    pub(crate) fn key_file(&self) -> PathBuf {
+        let named = std::env::var_os(KEY_VARIABLE).filter(|path| !path.is_empty());
+        named.map_or_else(|| self.own_key_file(), PathBuf::from)
+    }
+
+    /// The path of the key that the folder makes for itself.
+    pub(crate) fn own_key_file(&self) -> PathBuf {
+        self.dir.join("cluster.key")
+    }
+
+    /// The path of the file that a command locks while it changes the folder.
+    pub(crate) fn lock_file(&self) -> PathBuf {
+        self.dir.join("commands.lock")
+    }
+
+    /// The folder of a node, which need not exist.
+    pub(crate) fn node(&self, name: &str) -> Node {
+        Node { name: name.to_owned(), dir: self.dir.join(name) }
+    }
+
+    /// All nodes in the folder, sorted by name, with numbers in their order.
+    pub(crate) fn nodes(&self) -> CommandResult<Vec<Node>> {
+        let entries = match fs::read_dir(&self.dir) {
+            Ok(entries) => entries,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            Err(error) => return Err(unreadable(&self.dir, &error)),
+        };
+        let mut nodes = Vec::new();
+        for entry in entries {
+            let entry = entry.with_context(|| format!("cannot read {}", self.dir.display()))?;
+            let Ok(name) = entry.file_name().into_string() else { continue };
+            if name == LOST_FOUND {
+                continue;
+            }
+            let node = self.node(&name);
+            // The file is opened to find out whether this user may read it. Otherwise another
+            // user's running node could be reported as stopped.
+            let has = |file| match fs::File::open(node.dir.join(file)) {
+                Ok(_) => Ok(true),
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                    Err(unreadable(&node.dir, &error))
+                }
+                Err(_) => Ok(false),
+            };
+            if !name.ends_with(RESTORING) && (has(SETTINGS)? || has(LOCK)?) {
+                nodes.push(node);
+            }
+        }
+        nodes.sort_by(|one, other| split_number(&one.name).cmp(&split_number(&other.name)));
+        Ok(nodes)
+    }
+
+    /// The nodes whose recorded settings are damaged, so that their kind is unknown.
+    pub(crate) fn unreadable(&self) -> CommandResult<Vec<Node>> {
+        Ok(self.nodes()?.into_iter().filter(|node| node.settings().is_err()).collect())
+    }
+
+    /// The servers, with their recorded settings.
+    pub(crate) fn servers(&self) -> CommandResult<Vec<(Node, ServerSettings)>> {
+        let mut servers = Vec::new();
+        for node in self.nodes()? {
+            if let Some(Settings::Server(settings)) = node.readable_settings() {
+                servers.push((node, settings));
+            }
+        }
+        Ok(servers)
+    }
+
+    /// The load balancers, with their recorded settings.
+    pub(crate) fn load_balancers(&self) -> CommandResult<Vec<(Node, LbSettings)>> {
+        let mut lbs = Vec::new();
+        for node in self.nodes()? {
+            if let Some(Settings::LoadBalancer(settings)) = node.readable_settings() {
+                lbs.push((node, settings));
+            }
+        }
+        Ok(lbs)
+    }
+
+    /// The name for a new server: the first srv-N whose folder does not exist, or has a stopped
+    /// server that no load balancer has ever accepted.
+    pub(crate) fn next_server_name(&self, reserved: &[String]) -> CommandResult<String> {
+        for number in 1.. {
+            let node = self.node(&format!("srv-{number}"));
+            if reserved.contains(&node.name) {
+                continue;
+            }
+            let unused = match node.settings() {
+                Ok(None) => true,
+                Ok(Some(Settings::Server(server))) => !server.registered,
+                Ok(Some(Settings::LoadBalancer(_) | Settings::Fixed(_))) | Err(_) => false,
+            };
+            if !node.dir.exists() || (unused && node.running().is_none()) {
+                return Ok(node.name);
+            }
+        }
+        unreachable!("there are more numbers than folders")
+    }
+}
+
+impl Node {
+    /// The pid of the process that runs on this folder. The recorded pid counts only while the lock
+    /// is held, so a stale one is never signalled.
+    ///
+    /// Waits for a process that is ending. After `kill -9`, the system may have to close thousands
+    /// of connections before it releases the lock.
+    pub(crate) fn running(&self) -> Option<u32> {
+        let until = Instant::now() + ENDING;
+        loop {
+            let pid = folder::holder(&self.dir)?;
+            if Condition::of(pid) != Condition::Ends || Instant::now() > until {
+                return Some(pid);
+            }
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    /// Why the process that runs on this folder, by the id `pid`, is no process of this system;
+    /// `None`: it is one, as far as can be seen.
+    pub(crate) fn elsewhere(&self, pid: u32) -> Option<String> {
+        let is_here = folder::is_held_by(&self.dir, pid).unwrap_or(true);
+        // It may have ended since.
+        (!is_here && self.running() == Some(pid)).then(|| {
+            format!(
+                "{} runs in a container or on another host that shares {}: no process here has the \
+                 folder, though its lock names process {pid}. Stop it there",
+                self.name,
+                self.dir.display()
+            )
+        })
+    }
+
+    /// The log of the background process.
+    pub(crate) fn log_path(&self) -> PathBuf {
+        self.dir.join("server.log")
+    }
+}
+
+/// Whether this folder exists.
+///
+/// # Errors
+/// This is unknown, for example because the folder belongs to another user.
+pub(crate) fn is_folder(path: &Path) -> CommandResult<bool> {
+    match fs::metadata(path) {
+        Ok(found) => Ok(found.is_dir()),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(false)
+        }
+        Err(error) => Err(Failure::usage(format!("cannot look at {}: {error}", path.display()))),
+    }
+}
+
+/// The error for a folder that cannot be read.
+pub(crate) fn unreadable(dir: &Path, error: &std::io::Error) -> Failure {
+    let advice = owner::advice(dir, error);
+    Failure::usage(format!("cannot read {}: {error}{advice}", dir.display()))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::options::Typed;
+    use common::remote::Remote;
+    use std::fs::File;
+
+    pub(crate) fn server(registered: bool) -> Settings {
+        let [client, peer, lb] =
+            ["127.0.0.1:7001", "127.0.0.1:6001", "127.0.0.1:5001"].map(|at| at.parse().unwrap());
+        let options = Typed::default().with("dead_after", "1s");
+        let settings = ServerSettings::new(client, peer, vec![Remote::Address(lb)]);
+        Settings::Server(ServerSettings { options, registered, ..settings })
+    }
+
+    #[test]
+    fn settings_come_back_and_nodes_are_in_order() {
+        let temp = tempfile::tempdir().unwrap();
+        let home = Home::create(&temp.path().join("a/b")).unwrap();
+        assert!(home.nodes().unwrap().is_empty());
+        for name in ["srv-10", "srv-2", "lb-1"] {
+            let node = home.node(name);
+            fs::create_dir(&node.dir).unwrap();
+            node.record(&server(true)).unwrap();
+            assert_eq!(node.settings().unwrap(), Some(server(true)));
+        }
+        let names: Vec<_> = home.nodes().unwrap().into_iter().map(|node| node.name).collect();
+        assert_eq!(names, ["lb-1", "srv-2", "srv-10"]);
+    }
+
+    #[test]
+    fn a_new_server_never_takes_a_used_folder() {
+        let temp = tempfile::tempdir().unwrap();
+        let home = Home::create(temp.path()).unwrap();
+        assert_eq!(home.next_server_name(&[]).unwrap(), "srv-1");
+        fs::create_dir(home.node("srv-1").dir).unwrap();
+        home.node("srv-1").record(&server(true)).unwrap();
+        fs::create_dir(home.node("srv-2").dir).unwrap();
+        home.node("srv-2").record(&server(false)).unwrap();
+        assert_eq!(home.next_server_name(&[]).unwrap(), "srv-2");
+        assert_eq!(home.next_server_name(&["srv-2".to_owned()]).unwrap(), "srv-3");
+    }
+
+    #[test]
+    fn only_a_held_lock_names_a_process() {
+        let temp = tempfile::tempdir().unwrap();
+        let node = Home::create(temp.path()).unwrap().node("srv-1");
+        assert_eq!(node.running(), None);
+        fs::create_dir(&node.dir).unwrap();
+        fs::write(node.dir.join(LOCK), "4711\n").unwrap();
+        assert_eq!(node.running(), None, "a stale pid");
+        let held = File::options().write(true).open(node.dir.join(LOCK)).unwrap();
+        held.lock().unwrap();
+        assert_eq!(node.running(), Some(4711));
+    }
+}

@@ -1,0 +1,51 @@
+//! Nodes that run although their folder was deleted, for example by `rm -rf store-data`. They keep
+//! their ports, and no lock names them any more. But they still have their lock files open.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::{Home, Node};
+use crate::output::{CommandResult, Failure};
+
+/// Finds those whose folders were in the data folder, which may be gone as well. Returns them with
+/// their process ids.
+pub(crate) fn of(home: &Home) -> Vec<(Node, u32)> {
+    let Ok(processes) = fs::read_dir("/proc") else { return Vec::new() };
+    let dir = canonical(home.dir());
+    let pids = processes.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let stray = |pid| Some((home.node(&deleted(&dir, pid)?), pid));
+    pids.filter_map(stray).collect()
+}
+
+/// The path as the system shows it, also of a folder that does not exist.
+fn canonical(dir: &Path) -> PathBuf {
+    let beside = || Some(dir.parent()?.canonicalize().ok()?.join(dir.file_name()?));
+    dir.canonicalize().ok().or_else(beside).unwrap_or_else(|| dir.to_owned())
+}
+
+/// The name of the deleted folder in `dir` that the process uses.
+fn deleted(dir: &Path, pid: u32) -> Option<String> {
+    let files = fs::read_dir(format!("/proc/{pid}/fd")).ok()?;
+    files.flatten().find_map(|file| {
+        let open = fs::read_link(file.path()).ok()?;
+        let folder = Path::new(open.to_str()?.strip_suffix("/lock (deleted)")?);
+        let name = folder.file_name()?.to_str()?;
+        (folder.parent() == Some(dir)).then(|| name.to_owned())
+    })
+}
+
+/// Fails if there are any. They would be in the way of new nodes.
+pub(crate) fn refuse(home: &Home) -> CommandResult {
+    let strays = of(home);
+    if strays.is_empty() {
+        return Ok(());
+    }
+    let names: Vec<_> = strays.iter().map(|(node, _)| &*node.name).collect();
+    let pids: Vec<_> = strays.iter().map(|(_, pid)| pid.to_string()).collect();
+    Err(Failure::refused(format!(
+        "{} still run, although their folders in {} were deleted: `kill {}` ends them",
+        names.join(", "),
+        home.dir().display(),
+        pids.join(" ")
+    )))
+}

@@ -1,0 +1,82 @@
+//! The common part of all node processes: their log, signals and lock, and a report of the end.
+
+use std::net::IpAddr;
+
+use anyhow::Context;
+use common::files::make_dirs;
+use common::front_end::PortOptions;
+use common::{folder, supervisor};
+use tracing::{error, info};
+
+use super::announce::{Announcement, Announcer};
+use super::auto_restart;
+use crate::data_dir::{Node, last_exit};
+use crate::output::{CommandResult, Failure};
+use crate::process::logging;
+use crate::process::logging::writer::{self, LogFormat};
+use crate::process::{open_files, signals};
+
+/// Runs a node in this process until it is asked to stop, or must stay down. The reason is logged,
+/// reported to the parent, and returned.
+pub(crate) fn node(
+    node: &Node,
+    format: LogFormat,
+    announce: bool,
+    body: impl FnOnce(Announcer) -> CommandResult,
+) -> CommandResult {
+    let (name, announcer) = (&node.name, Announcer::new(announce));
+    // Only a background process has its standard error in a file of its own.
+    let result = logging::start(name, format, announce.then(|| node.log_path()))
+        .map_err(Failure::usage)
+        .and_then(|()| signals::listen(announce).map(drop).map_err(Failure::from))
+        .and_then(|()| Ok(supervisor::extend_start().context("cannot start a thread")?))
+        .and_then(|()| open_files::make_room().map_err(Failure::usage))
+        .and_then(|()| auto_restart::mind_panics(node))
+        .and_then(|()| body(announcer))
+        .or_else(|failure| auto_restart::after(node, announcer, failure));
+    match &result {
+        Ok(()) => {
+            last_exit::forget(node);
+            info!(name, "stopped");
+        }
+        Err(failure) => {
+            error!(name, "ends: {failure}");
+            announcer.say(&Announcement::from(failure));
+        }
+    }
+    writer::flush();
+    result
+}
+
+/// Creates the folder of this process's node, and locks it. Fails if another process uses it.
+pub(crate) fn claim(node: &Node) -> CommandResult {
+    make_dirs(&node.dir)
+        .with_context(|| format!("cannot make the folder {}", node.dir.display()))
+        .map_err(Failure::usage_of)?;
+    // The lock may have been kept over a restart.
+    let is_ours = folder::is_held_by(&node.dir, std::process::id()) == Some(true);
+    match node.running().filter(|_| !is_ours) {
+        None => Ok(folder::lock_for_life(&node.dir).map_err(anyhow::Error::from)?),
+        Some(pid) => Err(already_running(node, pid)),
+    }
+}
+
+/// The error for a folder that another process uses.
+pub(crate) fn already_running(node: &Node, pid: u32) -> Failure {
+    // `store stop` looks for a folder with the node's name. The folder of a server in a fixed
+    // cluster has another one.
+    let stop = match node.dir.ends_with(&node.name) {
+        true => format!("store stop {}", node.name),
+        false => format!("kill {pid}"),
+    };
+    Failure::refused(format!(
+        "{} already runs on {} (pid {pid}): stop it first with `{stop}`",
+        node.name,
+        node.dir.display()
+    ))
+}
+
+/// Whether anyone who can reach this port for clients can read and write everything.
+pub(crate) fn is_open(ip: IpAddr, clients: &PortOptions) -> bool {
+    !ip.is_loopback() && clients.access.are_open()
+}

@@ -1,0 +1,307 @@
+//! The process of a server that registers with load balancers.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, mpsc};
+
+use client::lbs;
+use common::remote::Remote;
+use common::udp::ClusterKey;
+use server::config::{Progress, ServerConfig};
+use tracing::warn;
+
+use super::announce::{Announcement, Announcer};
+use super::sockets::{self, Away, LOOPBACK, Place, Port};
+use super::{auto_restart, lifecycle};
+use crate::cluster;
+use crate::data_dir::command_lock::Turn;
+use crate::data_dir::settings::keep_private;
+use crate::data_dir::{Home, Node, ServerSettings, Settings};
+use crate::options::command_line::{AddSrvArgs, ServerArgs};
+use crate::options::sources::precedence::{self, Table};
+use crate::options::values::{self, LB_SERVER_PORT};
+use crate::options::{ServerOptions, Told, Typed};
+use crate::output::{CommandResult, Failure};
+use crate::process::{reexec, signals};
+
+/// The settings for the start of a server.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(crate) place: Place,
+    pub(crate) lbs: Vec<Remote>,
+    pub(crate) options: ServerOptions,
+    /// The options in the form in which they are recorded.
+    typed: Typed,
+    /// Whether a load balancer has accepted this folder before.
+    pub(crate) registered: bool,
+}
+
+/// Chooses the settings. Given values come first, then the recorded ones of the node, then the
+/// defaults.
+pub(crate) fn plan(told: &Told<ServerArgs>, home: &Home, node: &Node) -> CommandResult<Plan> {
+    let settings = match node.readable_settings() {
+        None => None,
+        Some(Settings::Server(server)) => Some(server),
+        Some(Settings::LoadBalancer(_) | Settings::Fixed(_)) => {
+            return Err(Failure::usage(format!(
+                "{} is the folder of something else: choose another --name",
+                node.dir.display()
+            )));
+        }
+    };
+    // A server that was never registered is unknown to all others, so it may move.
+    let recorded = settings.as_ref().filter(|server| server.registered);
+    let before = recorded.map_or_else(Typed::default, |server| server.options.clone());
+    let told = &precedence::combine(told, &before, Table::Server)?;
+    let typed = told.typed.only::<ServerOptions>();
+    let options: ServerOptions = typed.read()?;
+    options.check()?;
+    let place = recorded.map(|server| [server.client, server.peer]);
+    Ok(Plan {
+        place: Place::choose(&told.values.place, place, home, Port::of_server(&node.name)),
+        lbs: load_balancers(&told.values, home, recorded)?,
+        options,
+        typed,
+        registered: recorded.is_some(),
+    })
+}
+
+/// Chooses the load balancers: those on the command line; otherwise the recorded ones and those of
+/// the same data folder; otherwise those of the variable, or the default.
+pub(crate) fn load_balancers(
+    args: &ServerArgs,
+    home: &Home,
+    recorded: Option<&ServerSettings>,
+) -> CommandResult<Vec<Remote>> {
+    let recorded = recorded.map_or(&[][..], |server| &server.lbs);
+    if !args.join.is_empty() {
+        let mut named: Vec<_> =
+            args.join.iter().map(|lb| found(lb, recorded)).collect::<CommandResult<_>>()?;
+        // A server that restarts by itself also keeps those that were introduced to it.
+        for lb in recorded.iter().filter(|_| reexec::has_served()) {
+            // A name may have another address by now.
+            let is_it = |known: &Remote| {
+                known.address() == lb.address() || known.to_string() == lb.to_string()
+            };
+            if !named.iter().any(is_it) {
+                named.push(lb.clone());
+            }
+        }
+        return Ok(named);
+    }
+    if args.lbip.is_some() || args.lbport.is_some() {
+        let host = args.lbip.as_deref().unwrap_or("127.0.0.1");
+        let lb = values::load_balancer(host, args.lbport.unwrap_or(LB_SERVER_PORT));
+        return Ok(vec![found(&lb.map_err(Failure::usage)?, recorded)?]);
+    }
+    let mut known: Vec<_> = recorded.iter().cloned().map(Remote::looked_up).collect();
+    // Load balancers of this folder may have been added or moved since.
+    for (_, lb) in home.load_balancers()? {
+        if !known.iter().any(|known| known.address() == lb.server) {
+            known.push(lb.server.into());
+        }
+    }
+    if !known.is_empty() {
+        return Ok(known);
+    }
+    match lbs::each_of_environment().map_err(Failure::usage)? {
+        Some(named) => Ok(cluster::registration(&named)?.into_iter().map(Remote::from).collect()),
+        None => Ok(vec![SocketAddr::new(LOOPBACK, LB_SERVER_PORT).into()]),
+    }
+}
+
+/// The load balancer with an address. If its name cannot be looked up now, that is the one that the
+/// server has `recorded`: a member serves without its load balancers, and without a name service.
+fn found(lb: &Remote, recorded: &[Remote]) -> CommandResult<Remote> {
+    if lb.is_found() {
+        return Ok(lb.clone());
+    }
+    let before = recorded.iter().find(|known| known.to_string() == lb.to_string());
+    before.cloned().ok_or_else(|| {
+        Failure::usage(format!(
+            "the name in {lb} cannot be looked up: write it like 192.168.1.10:{LB_SERVER_PORT}"
+        ))
+    })
+}
+
+pub(crate) fn foreground(
+    args: &AddSrvArgs,
+    home: &Home,
+    node: &Node,
+    turn: Option<Turn>,
+    announcer: Announcer,
+) -> CommandResult {
+    lifecycle::claim(node)?;
+    keep_private(&node.dir);
+    let mut plan = plan(&args.server, home, node)?;
+    plan.typed = plan.typed.with_log_format(args.node.log_format);
+    let key_file = home.key_file();
+    ClusterKey::load_or_create(&key_file).map_err(Failure::usage_of)?;
+    let away = Away::others(home, node)?;
+    // The command may have been `store up`, which chooses no ports for servers.
+    let moved = |option: &str| {
+        format!("`store addsrv --name {} {option}=0` starts it at a free one", node.name)
+    };
+    let sockets = plan.place.bind(plan.options.listen, moved, &away)?;
+    let listen = plan.options.listen.unwrap_or(plan.place.client.0);
+    let sockets = sockets.with_http(sockets::bind_http(plan.options.http, listen)?);
+    let config = plan.options.config(&node.name, &node.dir, key_file);
+    let goes_on = reexec::began_again().is_some();
+    let options = plan.typed.settings()?;
+    let config = ServerConfig { lbs: plan.lbs.clone(), options, goes_on, ..config };
+    let mut recorder = Recorder { node: node.clone(), plan, serving: None, recorded: None, turn };
+    // On its own thread, so that heartbeats do not wait for a slow disk.
+    let (steps, next) = mpsc::channel();
+    let telling = std::thread::spawn(move || {
+        while let Ok(Some(progress)) = next.recv() {
+            recorder.note(&progress);
+            announcer.say(&Announcement::Server { progress });
+        }
+    });
+    let end = steps.clone();
+    let progress = Arc::new(move |progress: Progress| drop(steps.send(Some(progress))));
+    let ended = signals::block_on(args.node.announce, |shutdown| {
+        signals::as_task(server::run(config, sockets, progress, shutdown))
+    });
+    // All steps are reported before the reason for the end.
+    let _ = end.send(None);
+    let _ = telling.join();
+    Ok(ended?)
+}
+
+/// Records in the folder how the server runs. New settings count only once a load balancer or the
+/// cluster has accepted the server with them. A folder that was never accepted is claimed as soon
+/// as its server serves.
+struct Recorder {
+    node: Node,
+    plan: Plan,
+    serving: Option<(SocketAddr, SocketAddr)>,
+    /// The settings in the folder, if this start has written them.
+    recorded: Option<ServerSettings>,
+    /// Given back once the name and the ports are taken.
+    turn: Option<Turn>,
+}
+
+impl Recorder {
+    fn note(&mut self, progress: &Progress) {
+        match progress {
+            Progress::Serving { client, peer, .. } => {
+                // This is reported again once a cluster has accepted the server.
+                self.serving = Some((*client, *peer));
+                auto_restart::serves(&self.node);
+                self.record(self.recorded.as_ref().is_some_and(|settings| settings.registered));
+                self.turn = None;
+            }
+            Progress::Registered { lb, .. } => {
+                // Another load balancer may have introduced this one.
+                if !self.plan.lbs.iter().any(|known| known.address() == *lb) {
+                    self.plan.lbs.push((*lb).into());
+                }
+                self.record(true);
+            }
+            Progress::Voter { .. } => self.record(true),
+            Progress::Removed => {
+                if let Err(error) = self.node.record_removed() {
+                    warn!("`store up` will start it again: {error}");
+                }
+            }
+            Progress::NotRegistered { .. }
+            | Progress::Member { .. }
+            | Progress::Rejoins { .. }
+            | Progress::Syncing { .. }
+            | Progress::Repairing { .. }
+            | Progress::SetAside { .. } => {}
+        }
+    }
+
+    fn record(&mut self, accepted: bool) {
+        let Some((client, peer)) = self.serving else { return };
+        if !accepted && self.plan.registered {
+            return;
+        }
+        let settings = ServerSettings {
+            options: self.plan.typed.clone(),
+            registered: accepted,
+            ..ServerSettings::new(client, peer, self.plan.lbs.clone())
+        };
+        if self.recorded.as_ref() == Some(&settings) {
+            return;
+        }
+        if let Err(error) = self.node.record(&Settings::Server(settings.clone())) {
+            warn!("a restart will need its addresses on the command line: {error:#}");
+        }
+        self.recorded = Some(settings);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use common::control::Role;
+    use common::ids::ServerId;
+
+    fn recorder(node: &Node, registered: bool) -> Recorder {
+        let typed = Typed::default();
+        let plan = Plan {
+            place: Place::at(lb(), lb()),
+            lbs: vec![lb().into()],
+            options: typed.read().unwrap(),
+            typed,
+            registered,
+        };
+        Recorder { node: node.clone(), plan, serving: None, recorded: None, turn: None }
+    }
+
+    fn lb() -> SocketAddr {
+        SocketAddr::new(LOOPBACK, 5001)
+    }
+
+    fn serving(port: u16) -> Progress {
+        let (client, peer) = (SocketAddr::new(LOOPBACK, port), SocketAddr::new(LOOPBACK, port));
+        Progress::Serving { client, peer, replayed: 0 }
+    }
+
+    /// The port for clients that is recorded, and whether a load balancer has taken it.
+    fn recorded(node: &Node) -> Option<(u16, bool)> {
+        match node.settings().unwrap() {
+            Some(Settings::Server(server)) => Some((server.client.port(), server.registered)),
+            _ => None,
+        }
+    }
+
+    #[test]
+    fn a_load_balancer_without_a_name_service_is_where_it_was() {
+        let lost = Remote::named("lb.test", 5001);
+        let known = Remote::Named { name: "lb.test:5001".to_owned(), address: lb() };
+        assert_eq!(found(&lost, &[lb().into(), known.clone()]).unwrap(), known);
+        assert!(found(&lost, &[lb().into()]).is_err());
+        assert_eq!(found(&lb().into(), &[]).unwrap(), lb().into());
+    }
+
+    #[test]
+    fn what_a_start_asked_for_counts_once_it_is_taken_in() {
+        let temp = tempfile::tempdir().unwrap();
+        let node = Home::create(temp.path()).unwrap().node("srv-1");
+        std::fs::create_dir(&node.dir).unwrap();
+        let registered = Progress::Registered { lb: lb(), waiting_for: None };
+        // A new one claims its ports at once.
+        let mut first = recorder(&node, false);
+        first.note(&serving(1));
+        assert_eq!(recorded(&node), Some((1, false)));
+        first.note(&registered);
+        assert_eq!(recorded(&node), Some((1, true)));
+        // Starting it again changes nothing by itself.
+        let mut second = recorder(&node, true);
+        second.note(&serving(2));
+        let why = "another key".to_owned();
+        second.note(&Progress::NotRegistered { lb: lb(), refuses: true, why });
+        assert_eq!(recorded(&node), Some((1, true)));
+        second.note(&registered);
+        second.note(&serving(2));
+        assert_eq!(recorded(&node), Some((2, true)));
+        // Its peers will do, when no load balancer is there.
+        let mut third = recorder(&node, true);
+        third.note(&serving(3));
+        third.note(&Progress::Voter { id: ServerId(1), role: Role::Leader, replaces: vec![] });
+        assert_eq!(recorded(&node), Some((3, true)));
+    }
+}

@@ -1,0 +1,341 @@
+//! Binds ports: exactly the requested one, or the next free one.
+
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::time::Duration;
+
+use client::status;
+use common::front_end::PortOptions;
+use common::ids::split_number;
+use common::sockets::Sockets;
+use nix::errno::Errno;
+use tracing::warn;
+
+use crate::cluster::{access, query};
+use crate::data_dir::{Home, Node, Settings};
+use crate::options::command_line::PlaceArgs;
+use crate::options::values::{HttpPlace, LB_SERVER_PORT};
+use crate::output::{CommandResult, Failure};
+use crate::process::reexec;
+
+/// The default address for everything that listens.
+pub(crate) const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+/// The default ports of a load balancer, for clients and for servers.
+pub(crate) const LB_PORTS: [Port; 2] =
+    [Port::Exactly(client::lbs::CLIENT_PORT), Port::Exactly(LB_SERVER_PORT)];
+
+/// The default port of a load balancer for the dashboard and metrics.
+const LB_HTTP_PORT: u16 = 5080;
+
+/// How many ports are tried before giving up.
+const SEARCH: u16 = 200;
+
+/// The choice of a port.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Port {
+    /// This port or none; 0 for any port.
+    Exactly(u16),
+    /// The port that the node had before, or none.
+    Own(u16),
+    /// This port, or the next free one.
+    From(u16),
+}
+
+impl Port {
+    /// The default ports of the server `name`, for clients and for servers. For srv-N they are 7000
+    /// + N and 6000 + N.
+    pub(crate) fn of_server(name: &str) -> [Port; 2] {
+        let number = match split_number(name) {
+            ("srv-", number @ 1..=999) => number as u16,
+            _ => 1,
+        };
+        [Port::From(7000 + number), Port::From(6000 + number)]
+    }
+}
+
+/// The addresses at which a node listens.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Place {
+    pub(crate) client: (IpAddr, Port),
+    pub(crate) peer: (IpAddr, Port),
+}
+
+impl Place {
+    /// Chooses the addresses, each for clients and for servers. Requested ones come first, then the
+    /// recorded ones of the node, then the default: the IP address of the other nodes in the data
+    /// folder.
+    pub(crate) fn choose(
+        asked: &PlaceArgs,
+        recorded: Option<[SocketAddr; 2]>,
+        home: &Home,
+        default: [Port; 2],
+    ) -> Self {
+        let beside = beside(home);
+        let choose = |which: usize, ip: Option<IpAddr>, port: Option<u16>| {
+            let recorded = recorded.map(|recorded| recorded[which]);
+            let own = recorded.map(|address| Port::Own(address.port()));
+            (
+                ip.or(recorded.map(|address| address.ip())).unwrap_or(beside[which]),
+                port.map(Port::Exactly).or(own).unwrap_or(default[which]),
+            )
+        };
+        Place { client: choose(0, asked.cip, asked.cport), peer: choose(1, asked.sip, asked.sport) }
+    }
+
+    /// Exactly these addresses.
+    pub(crate) fn at(client: SocketAddr, peer: SocketAddr) -> Self {
+        let exactly = |address: SocketAddr| (address.ip(), Port::Exactly(address.port()));
+        Place { client: exactly(client), peer: exactly(peer) }
+    }
+
+    /// Binds the sockets, at the IP address `listen` if there is one. `advice` explains how to
+    /// choose another port with the given option.
+    pub(crate) fn bind(
+        &self,
+        listen: Option<IpAddr>,
+        advice: impl Fn(&str) -> String,
+        away: &[Away],
+    ) -> CommandResult<Sockets> {
+        let at = |(ip, port): (IpAddr, Port)| (listen.unwrap_or(ip), port);
+        let (cport, sport) = (advice("--cport"), advice("--sport"));
+        let clients = Purpose { protocol: "TCP", audience: "clients", advice: &cport };
+        let owner = |address| away.iter().find(|away| away.client == address);
+        let client = bind(at(self.client), clients, owner, TcpListener::bind)?;
+        let servers = Purpose { protocol: "UDP", audience: "servers", advice: &sport };
+        let owner = |address| away.iter().find(|away| away.peer == address);
+        let peer = bind(at(self.peer), servers, owner, UdpSocket::bind)?;
+        let sockets = Sockets::new(client, peer).map_err(|error| {
+            Failure::refused(format!("cannot use the ports that it listens on: {error}"))
+        })?;
+        Ok(sockets.reached_at(self.client.0, self.peer.0))
+    }
+}
+
+/// Binds the port of a node for HTTP, if it has one. `client` is the node's IP address for clients.
+pub(crate) fn bind_http(place: HttpPlace, client: IpAddr) -> CommandResult<Option<TcpListener>> {
+    let (ip, port) = match place {
+        HttpPlace::Off => return Ok(None),
+        HttpPlace::Port(port) => (client, port),
+        HttpPlace::At(address) => (address.ip(), address.port()),
+    };
+    let purpose =
+        Purpose { protocol: "TCP", audience: "HTTP", advice: "choose another with --http" };
+    bind((ip, Port::Exactly(port)), purpose, |_| None, listen_at_any_family).map(Some)
+}
+
+/// `[::]` means all addresses, also on a system without IPv6.
+fn listen_at_any_family(address: SocketAddr) -> io::Result<TcpListener> {
+    TcpListener::bind(address).or_else(|error| {
+        let lacks_family = error.raw_os_error() == Some(Errno::EAFNOSUPPORT as i32);
+        match lacks_family && address.ip().is_unspecified() {
+            true => TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())),
+            false => Err(error),
+        }
+    })
+}
+
+/// Binds the default port of a load balancer for HTTP, or the next free one. If there is none, it
+/// does without.
+///
+/// Clients that may ask the client port for `stats` may also see the dashboard. If that port
+/// requires a password or a certificate, the dashboard is only on this machine.
+pub(crate) fn bind_default_http(client: IpAddr, clients: &PortOptions) -> Option<TcpListener> {
+    let ip = if clients.access.are_open() { client } else { LOOPBACK };
+    let purpose = Purpose { protocol: "TCP", audience: "HTTP", advice: "choose one with --http" };
+    let bound = bind((ip, Port::From(LB_HTTP_PORT)), purpose, |_| None, TcpListener::bind);
+    bound.inspect_err(|failure| warn!("no dashboard and no metrics: {failure}")).ok()
+}
+
+/// The IP addresses of the data folder's first node, for clients and for servers. Another node can
+/// be reached at the same ones.
+fn beside(home: &Home) -> [IpAddr; 2] {
+    let nodes = home.nodes().unwrap_or_default();
+    let first = nodes.iter().find_map(Node::readable_settings);
+    first.map_or([LOOPBACK; 2], |first| [first.client().ip(), first.peer().ip()])
+}
+
+/// The advice to choose another port with an option of the same command.
+pub(crate) fn choose_another(option: &str) -> String {
+    format!("choose another with {option}")
+}
+
+/// A requested address, for people.
+pub(crate) fn shown((ip, port): (IpAddr, Port)) -> String {
+    match port {
+        Port::Exactly(port) | Port::Own(port) => SocketAddr::new(ip, port).to_string(),
+        Port::From(port) => format!("{} (or the next free port)", SocketAddr::new(ip, port)),
+    }
+}
+
+/// A stopped node that will return to its addresses. No other node takes them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Away {
+    node: Node,
+    client: SocketAddr,
+    peer: SocketAddr,
+}
+
+impl Away {
+    /// The stopped nodes of the data folder, without `own`.
+    pub(crate) fn others(home: &Home, own: &Node) -> CommandResult<Vec<Away>> {
+        let nodes = home.nodes()?.into_iter().filter(|node| node != own);
+        let away = nodes.filter(|node| node.running().is_none()).filter_map(|node| {
+            let settings = node.readable_settings()?;
+            // A server that was never registered is unknown to all others, so its addresses are
+            // free.
+            let is_known = !matches!(&settings, Settings::Server(server) if !server.registered);
+            let (client, peer) = (settings.client(), settings.peer());
+            is_known.then_some(Away { node, client, peer })
+        });
+        Ok(away.collect())
+    }
+}
+
+/// The purpose of a socket, for errors.
+#[derive(Clone, Copy, Debug)]
+struct Purpose<'a> {
+    /// `TCP` or `UDP`.
+    protocol: &'static str,
+    /// The kind of processes that connect to it.
+    audience: &'static str,
+    /// How to choose another address.
+    advice: &'a str,
+}
+
+impl fmt::Display for Purpose<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, for {}", self.protocol, self.audience)
+    }
+}
+
+fn bind<'a, S>(
+    (ip, port): (IpAddr, Port),
+    purpose: Purpose<'_>,
+    owner: impl Fn(SocketAddr) -> Option<&'a Away>,
+    bind: impl Fn(SocketAddr) -> io::Result<S>,
+) -> CommandResult<S> {
+    let (first, last) = match port {
+        Port::Exactly(port) | Port::Own(port) => (port, port),
+        Port::From(port) => (port, port.saturating_add(SEARCH)),
+    };
+    let advice = purpose.advice;
+    let is_own = matches!(port, Port::Own(_));
+    for port in first..=last {
+        let address = SocketAddr::new(ip, port);
+        if let Some(Away { node, .. }) = owner(address).filter(|_| !is_own) {
+            if first == last {
+                return Err(Failure::usage(format!(
+                    "{address} ({purpose}) belongs to {}, which does not run: {advice}; or, if that \
+                     one is gone for good, move {} away",
+                    node.name,
+                    node.dir.display()
+                )));
+            }
+            continue;
+        }
+        match bind(address) {
+            Ok(socket) => return Ok(socket),
+            Err(error) if error.kind() == ErrorKind::AddrInUse => {}
+            Err(error) => {
+                let why = match error.kind() {
+                    ErrorKind::AddrNotAvailable => format!(
+                        "this machine does not have the address {ip}; if others reach it there, add \
+                         --listen 0.0.0.0"
+                    ),
+                    _ => format!("{error}; {advice}"),
+                };
+                let why = format!("cannot listen on {address} ({purpose}): {why}");
+                return Err(Failure { heals: reexec::has_served(), ..Failure::usage(why) });
+            }
+        }
+    }
+    let taken = if first == last {
+        let address = SocketAddr::new(ip, first);
+        let holder = holder(address, purpose);
+        format!("{address} ({purpose}) is taken by {holder}; {advice}")
+    } else {
+        format!("{ip}, ports {first} to {last} ({purpose}) are all taken; {advice}")
+    };
+    Err(Failure { heals: reexec::has_served(), ..Failure::usage(taken) })
+}
+
+/// Names the process that listens there, if it tells.
+fn holder(address: SocketAddr, purpose: Purpose<'_>) -> String {
+    let asked = (purpose.protocol == "TCP").then(|| {
+        query::wait_for(status::ask(address, Duration::from_millis(300), &access::access()))
+    });
+    match asked {
+        Some(Ok(Ok(peer))) => peer.to_string(),
+        _ => "another process".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data_dir::ServerSettings;
+
+    /// Binds the port for servers alone.
+    fn peer(port: Port, away: &[Away]) -> CommandResult<SocketAddr> {
+        let place = Place { client: (LOOPBACK, Port::Exactly(0)), peer: (LOOPBACK, port) };
+        Ok(place.bind(None, choose_another, away)?.peer_address)
+    }
+
+    #[test]
+    fn a_taken_port_is_named_or_passed_over() {
+        let taken = UdpSocket::bind((LOOPBACK, 0)).unwrap();
+        let port = taken.local_addr().unwrap().port();
+        let failure = peer(Port::Exactly(port), &[]).unwrap_err();
+        assert_eq!(failure.code, crate::output::USAGE);
+        assert!(failure.message.contains(&format!("127.0.0.1:{port}")), "{failure}");
+        assert!(failure.message.contains("--sport"), "{failure}");
+        assert!(peer(Port::From(port), &[]).unwrap().port() > port);
+    }
+
+    #[test]
+    fn an_address_of_another_machine_is_no_matter_of_ports() {
+        // TEST-NET-1 is nobody's.
+        let elsewhere = SocketAddr::from(([192, 0, 2, 1], 0));
+        let failure = Place::at(elsewhere, elsewhere).bind(None, choose_another, &[]).unwrap_err();
+        assert!(failure.message.contains("does not have the address 192.0.2.1"), "{failure}");
+        assert!(!failure.message.contains("--cport"), "{failure}");
+    }
+
+    #[test]
+    fn the_port_of_one_that_is_away_is_kept_for_it() {
+        let taken = UdpSocket::bind((LOOPBACK, 0)).unwrap().local_addr().unwrap();
+        let node = Node { name: "srv-2".to_owned(), dir: "/data/srv-2".into() };
+        let away = [Away { node, client: taken, peer: taken }];
+        let failure = peer(Port::Exactly(taken.port()), &away).unwrap_err().message;
+        assert!(
+            failure.contains("belongs to srv-2") && failure.contains("/data/srv-2"),
+            "{failure}"
+        );
+        assert!(peer(Port::From(taken.port()), &away).unwrap().port() > taken.port());
+        // Copies of a folder name the same addresses: each has what it says itself.
+        assert!(peer(Port::Own(taken.port()), &away).is_ok());
+    }
+
+    #[test]
+    fn what_was_asked_for_comes_first() {
+        let asked = PlaceArgs { cip: None, cport: Some(1), sip: None, sport: None };
+        let recorded = ["127.0.0.2:2", "127.0.0.2:3"].map(|address| address.parse().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let home = Home::at(dir.path()).unwrap();
+        let place = Place::choose(&asked, Some(recorded), &home, LB_PORTS);
+        assert_eq!(place.client, (recorded[0].ip(), Port::Exactly(1)));
+        assert_eq!(place.peer, (recorded[1].ip(), Port::Own(3)));
+        let fresh = Place::choose(&asked, None, &home, Port::of_server("srv-12"));
+        assert_eq!(fresh.peer, (LOOPBACK, Port::From(6012)));
+        // Beside another node.
+        let [client, peer] = recorded;
+        let first = Settings::Server(ServerSettings::new(client, peer, Vec::new()));
+        let node = home.node("srv-1");
+        std::fs::create_dir(&node.dir).unwrap();
+        node.record(&first).unwrap();
+        let second = Place::choose(&asked, None, &home, Port::of_server("srv-2"));
+        assert_eq!(second.peer, (peer.ip(), Port::From(6002)));
+    }
+}

@@ -1,0 +1,155 @@
+//! The commands for a running cluster, and the options that choose it.
+
+use std::io::{IsTerminal, stdin, stdout};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use clap::Args;
+use client::lbs::{self, LbNames};
+
+use super::HomeArgs;
+use crate::options::values;
+
+/// Options that tell a command which cluster to ask.
+#[derive(Args, Clone, Debug)]
+#[command(mut_arg("lb", |argument| argument.help(
+    "Load balancers to ask, e.g. `a:5002,b` [default: see `store --help`]"
+)))]
+pub(crate) struct ClusterArgs {
+    /// Its load balancers.
+    #[command(flatten)]
+    pub(crate) lbs: LbNames,
+    /// A folder that knows it.
+    #[command(flatten)]
+    pub(crate) home: HomeArgs,
+}
+
+/// `store status`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  store status\n  store status --watch\n  \
+    store status --json --lb 192.168.1.10")]
+pub(crate) struct StatusArgs {
+    /// Whom to ask.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+    /// Show the cluster live, with rates, until q or Ctrl-C
+    #[arg(long)]
+    pub(crate) watch: bool,
+    /// Show all columns, with addresses and log indexes
+    #[arg(long, conflicts_with = "json")]
+    pub(crate) wide: bool,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+impl StatusArgs {
+    /// Whether the command draws on a terminal, which it has to leave as it was.
+    pub(crate) fn draws(&self) -> bool {
+        let is_plain = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
+        let is_at_terminal = stdin().is_terminal() && stdout().is_terminal();
+        self.watch && !self.json && !is_plain && is_at_terminal
+    }
+}
+
+/// `store doctor`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  store doctor\n  \
+    store doctor --lb 192.168.1.10     before you add a server here\n\n\
+    It changes nothing. For a second, it writes a small file to measure the disk.\n\
+    Exit codes: 0 no problem, 1 a problem. Hints do not count.")]
+pub(crate) struct DoctorArgs {
+    /// Whom to ask.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// `store removesrv`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    store removesrv srv-3\n  \
+    store removesrv '#3' --force\n\n\
+    The server stops; its data stays. `store addsrv --name srv-3` brings it back.\n\
+    The command refuses if fewer than two voters, or no majority of them, would remain.")]
+pub(crate) struct RemoveArgs {
+    /// Name of the server, or its id, e.g. `#3`
+    pub(crate) server: String,
+    /// Remove it even if fewer than two voters, or no majority of them, would remain
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// The cluster.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+}
+
+/// `store transfer`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  store transfer\n  store transfer srv-2")]
+pub(crate) struct TransferArgs {
+    /// The next leader, by name or id [default: the most up-to-date voter]
+    pub(crate) server: Option<String>,
+    /// The cluster.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+}
+
+/// `store migrate`.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  \
+    store migrate --from 10.0.0.5\n\n\
+    This copies all items with their flags and remaining times, while clients continue to use the\n\
+    memcached. You can run it again: it replaces items that the cluster has under the same keys,\n\
+    unless --keep is given. Use --keep if clients already store items in the cluster.\n\n\
+    The memcached must be 1.6.9 or later. With --keys-from, any 1.6 will do.\n\n\
+    store migrate --from 10.0.0.5 --serve 10.0.0.9:11211\n\n\
+    This also moves the clients, without losing a write. Give them the address 10.0.0.9:11211.\n\
+    They use the memcached until you press Enter, and the cluster from then on.")]
+pub(crate) struct MigrateArgs {
+    /// The memcached
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = memcached)]
+    pub(crate) from: Memcached,
+    /// Log in at the memcached as the first user in FILE, a line `name:password`
+    #[arg(long, value_name = "FILE")]
+    pub(crate) from_login: Option<PathBuf>,
+    /// Use TLS with the memcached. FILE has the authorities that sign its certificate (PEM)
+    #[arg(long, value_name = "FILE")]
+    pub(crate) from_tls_ca: Option<PathBuf>,
+    /// Name in the memcached's certificate [default: the host of --from]
+    #[arg(long, value_name = "NAME", requires = "from_tls_ca")]
+    pub(crate) from_tls_name: Option<String>,
+    /// FILE has the certificate that the memcached asks for, and its key (PEM)
+    #[arg(long, value_name = "FILE", requires = "from_tls_ca")]
+    pub(crate) from_tls_identity: Option<PathBuf>,
+    /// Copy only the keys in FILE, one per line, e.g. if the memcached cannot list its keys
+    #[arg(long, value_name = "FILE")]
+    pub(crate) keys_from: Option<PathBuf>,
+    /// Do not replace items that the cluster already has
+    #[arg(long)]
+    pub(crate) keep: bool,
+    /// Serve the clients of the memcached here, and switch them to the cluster when you press Enter
+    #[arg(long, value_name = "IP:PORT", value_parser = values::listen_at)]
+    #[arg(conflicts_with_all = ["keys_from", "keep"])]
+    pub(crate) serve: Option<SocketAddr>,
+    /// The cluster that gets the items.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+}
+
+/// Where a memcached listens.
+const MEMCACHED_PORT: u16 = 11211;
+
+/// A memcached.
+#[derive(Clone, Debug)]
+pub(crate) struct Memcached {
+    pub(crate) addresses: Vec<SocketAddr>,
+    /// `HOST[:PORT]`, as it was typed.
+    pub(crate) typed: String,
+}
+
+fn memcached(text: &str) -> Result<Memcached, String> {
+    let addresses = lbs::resolve(text, MEMCACHED_PORT)?;
+    Ok(Memcached { addresses, typed: text.to_owned() })
+}

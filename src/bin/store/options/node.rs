@@ -1,0 +1,292 @@
+//! The options of nodes: one struct for servers, and one for load balancers.
+//!
+//! A typed value comes first, then the value that was typed earlier and is recorded in the node's
+//! folder, then the default. Options are recorded as they were typed: `"heartbeat": "50ms"`. So a
+//! new option needs only a field here, with its help and its default, and the code that uses it.
+//! `up`, `addsrv` and `run` then accept it, and `sources` gives it a variable and a key in the
+//! configuration file.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::ValueHint::FilePath;
+use clap::builder::BoolishValueParser;
+use clap::{ArgAction, Args};
+use common::front_end::{AccessFiles, PortOptions, TlsFiles, UnixSocketFile};
+use common::input;
+use lb::config::Policy;
+use server::config::{BackupPlan, HttpAccess, ServerConfig};
+use server::repository::Location;
+
+use super::port_values;
+use super::values::{self, HttpPlace};
+use crate::output::{CommandResult, Failure};
+use crate::process::open_files;
+
+/// Within the time after which a server counts as silent, several heartbeats must come. A longer
+/// interval is shortened to this.
+pub(super) const MAX_HEARTBEAT: Duration = Duration::from_millis(300);
+
+/// How a server runs.
+#[derive(Args, Clone, PartialEq, Debug)]
+pub(crate) struct ServerOptions {
+    /// Interval of the leader's heartbeats, shorter than the election timeout; more than 300ms
+    /// counts as 300ms
+    #[arg(long, default_value = "50ms", value_parser = values::interval, value_name = "TIME")]
+    pub(crate) heartbeat: Duration,
+    /// A server without a leader starts an election after a random time in this range
+    #[arg(long, default_value = "200ms..400ms", value_parser = values::range, value_name = "RANGE")]
+    pub(crate) election_timeout: (Duration, Duration),
+    /// While heartbeats are late or elections fail, the election timeout grows up to this
+    #[arg(long, default_value = "2s", value_parser = input::duration, value_name = "TIME")]
+    election_timeout_limit: Duration,
+    /// For each read, `index` asks a majority; `lease` does not, but relies on the machines' clocks
+    #[arg(long, default_value = "index", value_name = "HOW")]
+    #[arg(ignore_case = true, hide_possible_values = true)]
+    pub(super) reads: Reads,
+    /// The leader removes a voter after this time of silence, if two voters remain; 0: never
+    #[arg(long, default_value = "30s", value_parser = input::duration, value_name = "TIME")]
+    pub(super) dead_after: Duration,
+    /// Largest value, e.g. 512k or 2m; at most 8m
+    #[arg(short = 'I', long, default_value = "1m", value_parser = values::item_size, value_name = "SIZE")]
+    pub(super) max_item_size: usize,
+    /// Memory limit for items, e.g. 512m or 2g; a number alone counts MiB. 0: no limit
+    #[arg(short, long, default_value = "0", value_parser = input::memory_limit, value_name = "SIZE")]
+    pub(super) memory_limit: u64,
+    /// At the memory limit: `none` refuses writes, `lru` evicts the least recently used items
+    #[arg(long, default_value = "none", value_name = "POLICY")]
+    #[arg(ignore_case = true, hide_possible_values = true)]
+    pub(super) evict: Eviction,
+    /// Write a checkpoint after the log has grown by this, or by the size of the data if that is more
+    #[arg(long, default_value = "64m", value_parser = values::checkpoint_after, value_name = "SIZE")]
+    checkpoint_after: u64,
+    /// Keep the log for `store restore --until`: beside the scheduled backups, or all of it in the
+    /// server's folder if there are none; `=false` ends that
+    #[arg(
+        long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, value_name = "BOOL",
+        default_value = "false", default_missing_value = "true", hide_possible_values = true,
+        value_parser = BoolishValueParser::new()
+    )]
+    pub(super) keep_log: bool,
+    /// Write scheduled backups to this folder, or to s3://BUCKET/PREFIX; one server writes each of
+    /// them. Empty: none
+    #[arg(long, value_hint = FilePath, value_parser = values::Place, value_name = "PLACE")]
+    pub(super) backup_to: Option<Location>,
+    /// Time between two scheduled backups, at least 1s
+    #[arg(long, default_value = "1h", value_parser = values::period, value_name = "TIME")]
+    pub(super) backup_every: Duration,
+    /// How many scheduled backups are kept
+    #[arg(long, default_value = "24", value_parser = values::count, value_name = "N")]
+    pub(super) keep: usize,
+    /// Address to listen on, if it differs from the one that others use, e.g. 0.0.0.0
+    #[arg(long, value_parser = values::listen, value_name = "IP")]
+    pub(crate) listen: Option<IpAddr>,
+    /// Serve metrics over HTTP at IP:PORT, or at PORT of the address for clients
+    #[arg(long, default_value = "off", value_parser = values::http, value_name = "[IP:]PORT")]
+    pub(crate) http: HttpPlace,
+    #[command(flatten)]
+    pub(crate) http_port: HttpPort,
+    #[command(flatten)]
+    pub(crate) port: ClientPort,
+}
+
+/// How a leader makes sure that it still leads when it answers reads.
+#[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Reads {
+    Index,
+    Lease,
+}
+
+/// What a leader does when a write would exceed the memory limit.
+#[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Eviction {
+    None,
+    Lru,
+}
+
+impl ServerOptions {
+    /// Checks that the options fit together.
+    pub(crate) fn check(&self) -> CommandResult {
+        if self.evict == Eviction::Lru && self.memory_limit == 0 {
+            let why = "--evict lru needs a memory limit: set one with --memory-limit";
+            return Err(Failure::usage(why));
+        }
+        let (heartbeat, (shortest, longest)) = (self.heartbeat, self.election_timeout);
+        if heartbeat < shortest {
+            return Ok(());
+        }
+        Err(Failure::usage(format!(
+            "the heartbeat ({heartbeat:?}) must be shorter than the election timeout \
+             ({shortest:?}..{longest:?}): choose a shorter --heartbeat or a longer --election-timeout"
+        )))
+    }
+
+    /// The configuration of the server `name` that has its files in `dir`, and knows no others yet.
+    pub(crate) fn config(&self, name: &str, dir: &Path, key_file: PathBuf) -> ServerConfig {
+        let nowhere = Location::Folder(PathBuf::new());
+        let backup_to = self.backup_to.clone().filter(|location| *location != nowhere);
+        ServerConfig {
+            name: name.to_owned(),
+            dir: dir.to_owned(),
+            log_file: dir.join("log-file"),
+            keystore_file: dir.join("keystore-file"),
+            key_file,
+            lbs: Vec::new(),
+            fixed: None,
+            heartbeat: self.heartbeat.min(MAX_HEARTBEAT),
+            election_timeout: self.election_timeout,
+            election_timeout_limit: self.election_timeout_limit,
+            lease_reads: self.reads == Reads::Lease,
+            dead_after: self.dead_after,
+            max_value_bytes: self.max_item_size,
+            checkpoint_after_bytes: self.checkpoint_after,
+            keep_log: self.keep_log && backup_to.is_none(),
+            memory_bytes: Some(self.memory_limit).filter(|bytes| *bytes > 0),
+            evicts: self.evict == Eviction::Lru,
+            backups: backup_to.map(|to| BackupPlan {
+                every: self.backup_every,
+                to,
+                keep: self.keep,
+                keep_log: self.keep_log,
+            }),
+            options: Default::default(),
+            clients: self.port.serve(),
+            http: self.http_port.access(),
+            goes_on: false,
+        }
+    }
+}
+
+/// How a load balancer runs.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct LbOptions {
+    /// Number of new servers that form a cluster
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=64), value_name = "N")]
+    pub(crate) expect: u16,
+    /// Which server answers reads: leader, round-robin or least-loaded
+    #[arg(long, default_value = "leader")]
+    pub(crate) policy: Policy,
+    /// Largest value, e.g. 512k or 2m; at most 8m. Give the servers the same
+    #[arg(short = 'I', long, default_value = "1m", value_parser = values::item_size, value_name = "SIZE")]
+    pub(crate) max_item_size: usize,
+    /// Address to listen on, if it differs from the one that others use, e.g. 0.0.0.0
+    #[arg(long, value_parser = values::listen, value_name = "IP")]
+    pub(crate) listen: Option<IpAddr>,
+    /// Serve the dashboard and metrics over HTTP at IP:PORT, or at PORT of the address for clients;
+    /// off: do not serve them [default: 5080, or the next free port]
+    #[arg(long, value_parser = values::http, value_name = "[IP:]PORT")]
+    pub(crate) http: Option<HttpPlace>,
+    #[command(flatten)]
+    pub(crate) http_port: HttpPort,
+    #[command(flatten)]
+    pub(crate) port: ClientPort,
+}
+
+/// Who may use a node's HTTP port. An empty FILE or NAME takes back earlier ones.
+#[derive(Args, Clone, PartialEq, Debug)]
+pub(crate) struct HttpPort {
+    /// Administrators log in at the HTTP port with the token in FILE
+    #[arg(long, value_parser = values::file, value_hint = FilePath, value_name = "FILE")]
+    http_token_file: Option<PathBuf>,
+    /// Browsers may open the HTTP port by this name, too, e.g. that of a proxy; may be repeated
+    #[arg(long, value_parser = values::host, value_delimiter = ',', value_name = "NAME")]
+    http_host: Vec<String>,
+}
+
+impl HttpPort {
+    pub(crate) fn access(&self) -> HttpAccess {
+        let hosts = self.http_host.iter().filter(|host| !host.is_empty()).cloned().collect();
+        HttpAccess { token_file: named(&self.http_token_file), hosts }
+    }
+}
+
+/// Options of a node's port for clients. An empty FILE takes back an earlier one.
+#[derive(Args, Clone, PartialEq, Debug)]
+pub(crate) struct ClientPort {
+    /// Most client connections at a time
+    #[arg(short = 'c', long, default_value = "4096", value_parser = values::count, value_name = "N")]
+    max_connections: usize,
+    /// Close client connections after this time without a request; 0: never
+    #[arg(long, default_value = "0", value_parser = input::duration, value_name = "TIME")]
+    idle_timeout: Duration,
+    /// Memory limit for unread replies and half-sent requests, for all clients together
+    #[arg(long, default_value = "256m", value_parser = input::size, value_name = "SIZE")]
+    client_buffers: u64,
+    /// Answer clients within this time, if need be with an error; 100ms to 10s
+    #[arg(long, default_value = "2300ms", value_parser = values::answer_within, value_name = "TIME")]
+    answer_within: Duration,
+    /// Log requests that take longer than this, with their keys; 0: never
+    #[arg(long, default_value = "100ms", value_parser = input::duration, value_name = "TIME")]
+    log_slow: Duration,
+    /// Serve clients at a Unix socket, too; with `up`, that of the load balancer
+    #[arg(short = 's', long, value_parser = values::file, value_hint = FilePath, value_name = "PATH")]
+    unix_socket: Option<PathBuf>,
+    /// Permissions of the Unix socket, in octal: 770 lets the group in
+    #[arg(short = 'a', long, default_value = "700", value_parser = port_values::mode, value_name = "MODE")]
+    unix_mask: u32,
+    /// Proxies that may name their clients by the PROXY protocol, e.g. 10.0.0.7,10.0.1.0/24,unix
+    #[arg(long, value_parser = port_values::proxy, value_delimiter = ',', value_name = "FROM")]
+    proxy_protocol: Vec<port_values::Proxy>,
+    /// Clients may end this node by `shutdown`; `=false` forbids it again
+    #[arg(
+        short = 'A', long, action = ArgAction::Set, num_args = 0..=1, require_equals = true,
+        value_name = "BOOL", default_value = "false", default_missing_value = "true",
+        hide_possible_values = true, value_parser = BoolishValueParser::new()
+    )]
+    enable_shutdown: bool,
+    /// Clients must log in as a user in FILE: lines `name:password` or `name:password:prefix:r`
+    #[arg(short = 'Y', long, value_parser = values::file, value_hint = FilePath, value_name = "FILE")]
+    auth_file: Option<PathBuf>,
+    /// Clients must use TLS. FILE has this node's certificate chain (PEM)
+    #[arg(
+        long, value_parser = values::file, value_hint = FilePath, value_name = "FILE",
+        requires = "tls_key"
+    )]
+    tls_cert: Option<PathBuf>,
+    /// The certificate's private key (PEM)
+    #[arg(
+        long, value_parser = values::file, value_hint = FilePath, value_name = "FILE",
+        requires = "tls_cert"
+    )]
+    tls_key: Option<PathBuf>,
+    /// Clients must have a certificate of one of these authorities (PEM)
+    #[arg(
+        long, value_parser = values::file, value_hint = FilePath, value_name = "FILE",
+        requires = "tls_cert"
+    )]
+    tls_client_ca: Option<PathBuf>,
+}
+
+impl ClientPort {
+    /// As [`read`](Self::read), with no more connections than the process may open files.
+    pub(crate) fn serve(&self) -> PortOptions {
+        let max_connections = open_files::for_clients(self.max_connections);
+        PortOptions { max_connections, ..self.read() }
+    }
+
+    pub(crate) fn read(&self) -> PortOptions {
+        let tls = named(&self.tls_cert).zip(named(&self.tls_key));
+        let client_ca = named(&self.tls_client_ca);
+        PortOptions {
+            max_connections: self.max_connections,
+            idle_timeout: Some(self.idle_timeout).filter(|idle| !idle.is_zero()),
+            max_buffer_bytes: self.client_buffers,
+            answer_within: self.answer_within,
+            log_slow: Some(self.log_slow).filter(|slow| !slow.is_zero()),
+            allow_shutdown: self.enable_shutdown,
+            unix_socket: named(&self.unix_socket)
+                .map(|path| UnixSocketFile { path, mode: self.unix_mask }),
+            proxies: self.proxy_protocol.iter().flatten().copied().collect(),
+            access: AccessFiles {
+                users: named(&self.auth_file),
+                tls: tls.map(|(cert, key)| TlsFiles { cert, key, client_ca }),
+            },
+        }
+    }
+}
+
+/// The file that an option names. An empty name takes back an earlier one.
+fn named(file: &Option<PathBuf>) -> Option<PathBuf> {
+    file.clone().filter(|file| !file.as_os_str().is_empty())
+}

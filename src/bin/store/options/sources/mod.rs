@@ -1,0 +1,153 @@
+//! The sources of a node's options: the command line, variables, and a configuration file.
+//!
+//! All three are derived from the definition of the command line. `--max-connections` is also
+//! `STORE_MAX_CONNECTIONS`, and `max-connections` in the file. Their values become words of the
+//! command line before it is parsed, so the commands see no difference. Only the
+//! [origins](crate::options::Origin) are kept.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `line` | which options a command line has |
+//! | `variables`, `file` | one source each |
+//! | `value` | checks a value of either, so that its error names the source |
+//! | `earlier` | combines these with the options of a node's last start |
+//! | `memcached` | memcached's flags |
+
+mod config_file;
+mod line;
+mod memcached_flags;
+pub(crate) mod precedence;
+#[cfg(test)]
+mod tests;
+mod value;
+mod variables;
+
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
+
+use clap::{Arg, CommandFactory, Parser};
+
+use super::command_line::Cli;
+use super::{OF_ONE_NODE, Origin, Typed};
+use crate::output::{CommandResult, Failure, complain};
+use config_file::{ConfigFile, Table};
+use line::Line;
+pub(crate) use variables::Variables;
+
+/// The commands that start nodes.
+const STARTING: [&str; 6] = ["up", "addlb", "addsrv", "run", "start", "restart"];
+
+/// The options of those commands, but not of the nodes themselves.
+const OF_THE_COMMAND: [&str; 9] =
+    ["all", "config", "demo", "folder", "force", "help", "json", "key", "wait"];
+
+/// The options that `ip` stands for.
+const ADDRESSES: [&str; 2] = ["cip", "sip"];
+
+/// Whether variables and files can set this option.
+fn is_of_nodes(option: &Arg) -> bool {
+    option.get_long().is_some_and(|long| !OF_THE_COMMAND.contains(&long)) && !option.is_hide_set()
+}
+
+/// Parses the command line, with the options of variables and of the configuration file. The inner
+/// error is that of the command line itself, or its help.
+///
+/// # Errors
+/// A variable, the file or a flag of memcached cannot be used.
+pub(crate) fn parse(
+    words: Vec<OsString>,
+    variables: &Variables,
+) -> CommandResult<Result<Cli, clap::Error>> {
+    let definition = Cli::command();
+    let name = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
+    let Some(command) = definition.find_subcommand(name) else {
+        memcached_flags::refuse_without_command(&words)?;
+        return Ok(Cli::try_parse_from(words));
+    };
+    let mut line = Line::read(command, words);
+    let mut notes = Typed::default();
+    let starts_nodes = STARTING.contains(&command.get_name());
+    if starts_nodes {
+        memcached_flags::reword(&mut line)?.iter().for_each(|note| complain!("store: {note}"));
+    }
+    if line.has("announce") {
+        // The command that has started this process has read the sources.
+        notes = Typed::of_notes(line.values("note"));
+    } else if starts_nodes && !line.asks_for_help() {
+        variables.misspelt(&definition).iter().for_each(|note| complain!("store: warning: {note}"));
+        notes = add_options(&mut line, variables)?;
+    } else if let Some(dir) = variables.get("dir").filter(|_| line.is_open("dir")) {
+        line.add("dir", dir);
+    }
+    Ok(Cli::try_parse_from(line.into_words()).map(|mut cli| {
+        if let Some(typed) = cli.command.node_options() {
+            *typed = notes.or(typed);
+        }
+        cli
+    }))
+}
+
+/// Adds the options of variables and of the file that were not typed. Returns the notes about them.
+fn add_options(line: &mut Line<'_>, variables: &Variables) -> CommandResult<Typed> {
+    let mut notes = Typed::default();
+    let command = line.command();
+    let options: Vec<_> = command.get_arguments().filter(|option| is_of_nodes(option)).collect();
+    // These commands take several nodes, which have addresses of their own.
+    let keeps_places = matches!(command.get_name(), "start" | "restart");
+    let is_open = |line: &Line<'_>, name: &str| {
+        line.is_open(name) && !(keeps_places && OF_ONE_NODE.contains(&name))
+    };
+    for option in &options {
+        let name = option.get_id().as_str();
+        let ip = || variables.find("ip").filter(|_| ADDRESSES.contains(&name));
+        if let Some((variable, text)) = variables.find(name).or_else(ip)
+            && is_open(line, name)
+        {
+            let fail = |why| Failure::usage(format!("{variable}: {why}"));
+            line.add(name, &value::check(option, text).map_err(fail)?);
+            notes = notes.with_origin(name, Origin::Variable);
+        }
+    }
+    if let Some(path) = config_path(line, variables)? {
+        notes = notes.with_config(&path);
+        let file = (!path.is_empty()).then(|| ConfigFile::read(Path::new(&path))).transpose()?;
+        for option in &options {
+            let name = option.get_id().as_str();
+            let table = match command.get_name() {
+                "addlb" => Table::Lb,
+                "up" if OF_ONE_NODE.contains(&name) => Table::Lb,
+                _ => Table::Server,
+            };
+            if let Some(file) = file.as_ref().filter(|_| is_open(line, name))
+                && let Some(value) = file.value(option, table, true)?
+            {
+                line.add(name, &value);
+                notes = notes.with_origin(name, Origin::File);
+            }
+        }
+    }
+    // `store up` passes its `--ip` on as these.
+    if let origin @ (Origin::Variable | Origin::File) = notes.origin("ip") {
+        notes = ADDRESSES.iter().fold(notes, |notes, name| notes.with_origin(name, origin));
+    }
+    Ok(if line.has("foreground") { notes.with_all_variables() } else { notes })
+}
+
+/// The absolute path of the configuration file, if one is named. Empty: an earlier one is taken back.
+fn config_path(line: &mut Line<'_>, variables: &Variables) -> CommandResult<Option<String>> {
+    let mut typed = line.values("config").last().map(OsStr::to_owned);
+    if line.command().get_name() == "run" {
+        // There, the option may also name the cluster's config.json, in place of the second operand.
+        typed = typed.filter(|path| Path::new(path).extension() == Some(OsStr::new("toml")));
+        typed = typed.filter(|_| line.operands() == 4);
+        if typed.is_some() {
+            line.remove("config");
+        }
+    }
+    let Some(path) = typed.as_deref().or(variables.get("config")) else { return Ok(None) };
+    let absolute = std::path::absolute(path).map_or_else(|_| path.to_owned(), Into::into);
+    absolute
+        .into_string()
+        .map(Some)
+        .map_err(|path| Failure::usage(format!("{}: choose a path that is UTF-8", path.display())))
+}
