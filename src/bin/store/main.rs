@@ -58,8 +58,8 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: Cli) -> CommandResult {
-    output::suggestions::follow(Cli::command, cli.command.needed_again());
-    cluster::access::follow(&cli.command);
+    output::suggestions::init(Cli::command, cli.command.repeated_options());
+    cluster::access::init(&cli.command);
     if cli.command.only_looks() {
         client::output::end_with_reader();
     }

@@ -13,7 +13,7 @@ use client::{Access, AccessArgs};
 use common::front_end::AccessFiles;
 use common::udp::ClusterKey;
 
-use crate::data_dir::{Home, Settings};
+use crate::data_dir::{DataDir, Settings};
 use crate::options::ClientPort;
 use crate::options::command_line::{Command, DEFAULT_DIR};
 use crate::output::complain;
@@ -22,7 +22,7 @@ static DIR: OnceLock<PathBuf> = OnceLock::new();
 static LB_NAMES: OnceLock<Vec<String>> = OnceLock::new();
 
 /// Uses the data folder and the names of load balancers of `command` from now on.
-pub(crate) fn follow(command: &Command) {
+pub(crate) fn init(command: &Command) {
     let dir = command.data_dir().map_or_else(|| PathBuf::from(DEFAULT_DIR), PathBuf::from);
     // Set only once, by `main`.
     let _ = DIR.set(dir);
@@ -43,23 +43,23 @@ fn read() -> anyhow::Result<Access> {
     let access = AccessArgs::from_arg_matches(&variables)?.read()?;
     let access = access.with_host_names(LB_NAMES.get().into_iter().flatten());
     let Some(dir) = DIR.get() else { return Ok(access) };
-    let Ok(home) = Home::at(dir) else { return Ok(access) };
-    let ports = files(&home);
+    let Ok(data_dir) = DataDir::at(dir) else { return Ok(access) };
+    let ports = files(&data_dir);
     // Without files, a port may still ask for what the cluster's settings say.
     let all = |have: fn(&AccessFiles) -> bool| !ports.is_empty() && ports.iter().all(have);
-    if access.is_by_login() || !home.key_file().exists() {
+    if access.is_by_login() || !data_dir.key_file().exists() {
         return Ok(access);
     }
-    let by_key = Access::by_key(&ClusterKey::load(&home.key_file())?);
+    let by_key = Access::by_key(&ClusterKey::load(&data_dir.key_file())?);
     // If all nodes speak TLS, a port that does not is a stranger's. Otherwise, the port is asked first.
     let speak_tls = all(|files| files.tls.is_some());
     Ok(if speak_tls && !access.is_by_tls() { by_key } else { access.or(by_key) })
 }
 
 /// The files of users and certificates that the nodes of a folder have, each set once.
-pub(crate) fn files(home: &Home) -> Vec<AccessFiles> {
+pub(crate) fn files(data_dir: &DataDir) -> Vec<AccessFiles> {
     let mut all = Vec::new();
-    for port in home.nodes().unwrap_or_default().iter().filter_map(port) {
+    for port in data_dir.nodes().unwrap_or_default().iter().filter_map(port) {
         if !all.contains(&port.access) {
             all.push(port.access);
         }

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use super::query;
-use crate::data_dir::{Home, Node};
-use crate::process::state::Condition;
+use crate::data_dir::{DataDir, Node};
+use crate::process::state::ProcessState;
 
 /// The error for a load balancer that does not answer servers.
 pub(crate) const BY_UDP: &str = "no answer by UDP";
@@ -15,8 +15,8 @@ pub(crate) const LET_IN: &str = "commands get in with the cluster's cluster.key 
 
 /// Explains that one of these addresses is a load balancer's address for servers, if the folder knows
 /// it. Nothing listens there for commands.
-pub(crate) fn for_servers(home: &Home, addresses: &[SocketAddr]) -> Option<String> {
-    let known = home.load_balancers().ok()?;
+pub(crate) fn for_servers(data_dir: &DataDir, addresses: &[SocketAddr]) -> Option<String> {
+    let known = data_dir.load_balancers().ok()?;
     let (node, lb) = known.into_iter().find(|(_, lb)| addresses.contains(&lb.server))?;
     let (name, peer, client) = (node.name, lb.server, lb.client);
     Some(format!("{peer} is the address of {name} for servers: commands ask it at {client}"))
@@ -24,14 +24,14 @@ pub(crate) fn for_servers(home: &Home, addresses: &[SocketAddr]) -> Option<Strin
 
 /// Explains why the load balancer at `address` does not answer, and what to do. `error` is what
 /// came instead of an answer.
-pub(crate) fn why(home: &Home, address: SocketAddr, error: &str) -> String {
+pub(crate) fn why(data_dir: &DataDir, address: SocketAddr, error: &str) -> String {
     if client::is_about_access(error) {
         return format!(
             "the load balancer at {address} turns this command away ({error}): {LET_IN}"
         );
     }
     // The caller already reports a problem, so an unreadable folder is ignored here.
-    let known = home.load_balancers().unwrap_or_default();
+    let known = data_dir.load_balancers().unwrap_or_default();
     let found = known.iter().find(|(_, lb)| lb.server == address || lb.client == address);
     let for_clients = |name: &str, peer: SocketAddr| {
         format!("{address} is where {name} serves clients: servers register with it at {peer}")
@@ -57,13 +57,13 @@ pub(crate) fn why(home: &Home, address: SocketAddr, error: &str) -> String {
     }
     let is_stopped = |node: Node| node.running().is_none();
     match pid {
-        None if home.nodes().unwrap_or_default().into_iter().all(is_stopped) => {
+        None if data_dir.nodes().unwrap_or_default().into_iter().all(is_stopped) => {
             "none of the folder's nodes runs: `store up` starts them".to_owned()
         }
         None => format!(
             "load balancer {name} at {address} does not run: start it with `store addlb --name {name}`"
         ),
-        Some(pid) if Condition::of(pid) == Condition::Suspended => format!(
+        Some(pid) if ProcessState::of(pid) == ProcessState::Suspended => format!(
             "load balancer {name} at {address} is suspended (pid {pid}): `kill -CONT {pid}` \
              continues it"
         ),

@@ -6,7 +6,7 @@ use common::control::Party;
 use common::udp::{ClusterKey, ConnectError, Endpoint, Link};
 
 /// A connection to a load balancer.
-pub(crate) struct Way {
+pub(crate) struct LbLink {
     /// Its own socket.
     pub(crate) endpoint: Endpoint,
     /// The link to the load balancer.
@@ -16,9 +16,11 @@ pub(crate) struct Way {
 }
 
 /// Dials the load balancer whose address for servers is `lb`.
-pub(crate) async fn dial(lb: SocketAddr, key: &ClusterKey) -> Result<Way, String> {
+pub(crate) async fn dial(lb: SocketAddr, key: &ClusterKey) -> Result<LbLink, String> {
     match greet(lb, key).await.map_err(|error| error.to_string())? {
-        (endpoint, link, Party::LoadBalancer { client, .. }) => Ok(Way { endpoint, link, client }),
+        (endpoint, link, Party::LoadBalancer { client, .. }) => {
+            Ok(LbLink { endpoint, link, client })
+        }
         _ => Err(format!("{lb} is not a load balancer")),
     }
 }

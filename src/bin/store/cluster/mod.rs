@@ -25,17 +25,17 @@ use common::remote::Remote;
 use common::status::{State, Status};
 use common::udp::ClusterKey;
 
-use crate::data_dir::{Home, LbSettings, ServerSettings, Settings, is_folder};
+use crate::data_dir::{DataDir, LbSettings, ServerSettings, Settings, is_folder};
 use crate::options::command_line::ClusterArgs;
 use crate::output::{CommandResult, Failure, complain};
-use link::Way;
+use link::LbLink;
 
 /// Why a fixed cluster gives no status.
 const FIXED: &str = "its servers are a fixed cluster, without a load balancer";
 
 /// A cluster, identified by its load balancers.
 pub(crate) struct Cluster {
-    home: Home,
+    data_dir: DataDir,
     lbs: Lbs,
 }
 
@@ -58,21 +58,21 @@ impl Cluster {
     /// # Errors
     /// The given folder does not exist, or has nothing to do with a cluster.
     pub(crate) fn find(args: &ClusterArgs) -> CommandResult<Cluster> {
-        let home = Home::at(args.home.dir())?;
+        let data_dir = DataDir::at(args.data_dir.dir())?;
         let no_folder = |why: &str| {
-            let dir = home.dir().display();
+            let dir = data_dir.dir().display();
             Err(Failure::usage(format!("{dir} {why}: choose another folder with --dir")))
         };
-        if args.home.is_given() && !is_folder(home.dir())? {
+        if args.data_dir.is_given() && !is_folder(data_dir.dir())? {
             return no_folder("is not a folder");
         }
         if let Some(named) = args.lbs.addresses().map_err(Failure::usage)? {
-            return Ok(Cluster { home, lbs: Lbs::Named(named) });
+            return Ok(Cluster { data_dir, lbs: Lbs::Named(named) });
         }
-        if let Some(lbs) = of_folder(&home)? {
-            return Ok(Cluster { home, lbs });
+        if let Some(lbs) = of_folder(&data_dir)? {
+            return Ok(Cluster { data_dir, lbs });
         }
-        if args.home.is_given() && !home.key_file().exists() {
+        if args.data_dir.is_given() && !data_dir.key_file().exists() {
             return no_folder("holds neither a node nor a cluster key");
         }
         let lbs = match lbs::of_environment().map_err(Failure::usage)? {
@@ -80,19 +80,19 @@ impl Cluster {
             None => {
                 complain!(
                     "store: {} knows no load balancer, so {} is asked; name others with --lb or {}",
-                    home.dir().display(),
+                    data_dir.dir().display(),
                     lbs::DEFAULT,
                     lbs::VARIABLE
                 );
                 vec![lbs::DEFAULT]
             }
         };
-        Ok(Cluster { home, lbs: Lbs::Named(lbs) })
+        Ok(Cluster { data_dir, lbs: Lbs::Named(lbs) })
     }
 
     /// The cluster with the load balancers at these addresses for servers.
-    pub(crate) fn registering(home: &Home, peers: Vec<SocketAddr>) -> Cluster {
-        Cluster { home: home.clone(), lbs: Lbs::OfServers(peers) }
+    pub(crate) fn registering(data_dir: &DataDir, peers: Vec<SocketAddr>) -> Cluster {
+        Cluster { data_dir: data_dir.clone(), lbs: Lbs::OfServers(peers) }
     }
 
     /// Whether it never has load balancers.
@@ -101,8 +101,8 @@ impl Cluster {
     }
 
     /// The data folder.
-    pub(crate) fn home(&self) -> &Home {
-        &self.home
+    pub(crate) fn data_dir(&self) -> &DataDir {
+        &self.data_dir
     }
 
     /// Whether the cluster is known from the data folder.
@@ -130,13 +130,13 @@ impl Cluster {
     pub(crate) fn status(&self) -> Result<Status, String> {
         match &self.lbs {
             Lbs::Named(addresses) => query::status(addresses)
-                .map_err(|why| diagnosis::for_servers(&self.home, addresses).unwrap_or(why)),
+                .map_err(|why| diagnosis::for_servers(&self.data_dir, addresses).unwrap_or(why)),
             Lbs::Own(lbs) => {
                 let addresses: Vec<_> = lbs.iter().map(|lb| lb.client).collect();
                 query::status_or_errors(&addresses).map_err(|errors| {
                     // Their folders explain more than a refused connection.
                     let each = addresses.iter().zip(&errors);
-                    let each = each.map(|(lb, error)| diagnosis::why(&self.home, *lb, error));
+                    let each = each.map(|(lb, error)| diagnosis::why(&self.data_dir, *lb, error));
                     let mut each: Vec<_> = each.collect();
                     each.dedup();
                     format!("no load balancer answers: {}", each.join("; "))
@@ -154,7 +154,7 @@ impl Cluster {
         if !self.is_of_folder() {
             return Ok(None);
         }
-        let nodes = self.home.nodes()?.into_iter().filter_map(|node| {
+        let nodes = self.data_dir.nodes()?.into_iter().filter_map(|node| {
             let settings = node.readable_settings()?;
             let is_server = !matches!(settings, Settings::LoadBalancer(_));
             is_server.then(|| (settings.client(), node.running().is_some()))
@@ -215,10 +215,10 @@ impl Cluster {
     /// Dials the load balancers at these addresses for servers. Returns the address of the first
     /// that answers, and the one at which it says that it serves clients.
     fn dial(&self, peers: &[SocketAddr]) -> Result<(SocketAddr, SocketAddr), String> {
-        let key = ClusterKey::load(&self.home.key_file()).map_err(|error| error.to_string())?;
+        let key = ClusterKey::load(&self.data_dir.key_file()).map_err(|error| error.to_string())?;
         let found = query::wait_for(async {
             match race::first_good(peers, |peer| link::dial(peer, &key)).await {
-                Ok((peer, Way { endpoint, client, .. })) => {
+                Ok((peer, LbLink { endpoint, client, .. })) => {
                     endpoint.close().await;
                     Ok((peer, client))
                 }
@@ -259,11 +259,12 @@ fn peer(status: &Status) -> Result<SocketAddr, String> {
 }
 
 /// Whether other hosts may have nodes of the folder's cluster, as they can reach those of the folder.
-pub(crate) fn is_spread(home: &Home) -> CommandResult<bool> {
-    let lbs = home.load_balancers()?;
+pub(crate) fn is_spread(data_dir: &DataDir) -> CommandResult<bool> {
+    let lbs = data_dir.load_balancers()?;
     // A restored server knows no load balancer before its first start. It is the whole cluster.
     let is_member = |server: &ServerSettings| server.registered && !server.lbs.is_empty();
-    let servers: Vec<_> = home.servers()?.into_iter().map(|(_, it)| it).filter(is_member).collect();
+    let servers: Vec<_> =
+        data_dir.servers()?.into_iter().map(|(_, it)| it).filter(is_member).collect();
     let of_lbs = lbs.iter().map(|(_, lb)| [lb.client, lb.server]);
     let own: Vec<_> = of_lbs.chain(servers.iter().map(|it| [it.client, it.peer])).collect();
     if own.iter().any(|[client, _]| !client.ip().is_loopback()) {
@@ -277,14 +278,15 @@ pub(crate) fn is_spread(home: &Home) -> CommandResult<bool> {
     Ok(!joined.chain(founders).all(is_here))
 }
 
-fn of_folder(home: &Home) -> CommandResult<Option<Lbs>> {
-    let own: Vec<_> = home.load_balancers()?.into_iter().map(|(_, lb)| lb).collect();
+fn of_folder(data_dir: &DataDir) -> CommandResult<Option<Lbs>> {
+    let own: Vec<_> = data_dir.load_balancers()?.into_iter().map(|(_, lb)| lb).collect();
     if !own.is_empty() {
         return Ok(Some(Lbs::Own(own)));
     }
-    let servers = home.servers()?;
+    let servers = data_dir.servers()?;
     if servers.is_empty() {
-        let mut settings = home.nodes()?.into_iter().filter_map(|node| node.readable_settings());
+        let mut settings =
+            data_dir.nodes()?.into_iter().filter_map(|node| node.readable_settings());
         let is_fixed = settings.any(|settings| matches!(settings, Settings::Fixed(_)));
         return Ok(is_fixed.then_some(Lbs::None));
     }

@@ -11,20 +11,20 @@ use common::udp::{ClusterKey, Endpoint, Lane, Link, Receive};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::link::{self, Way};
+use super::link::{self, LbLink};
 use super::{Cluster, query};
-use crate::data_dir::Home;
+use crate::data_dir::DataDir;
 use crate::options::command_line::ClusterArgs;
 use crate::output::{CommandResult, Failure, complain, say};
 
 /// An order must be carried out within this time.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The command reports what it waits for after this time.
-const SILENTLY: Duration = Duration::from_millis(250);
+const NOTICE_AFTER: Duration = Duration::from_millis(250);
 
 /// The time between two requests.
-pub(crate) const AGAIN: Duration = Duration::from_millis(50);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// The server as orders name it. `store status` shows a namesake as `srv-1#7`, and no name contains
 /// a `#`.
@@ -35,16 +35,16 @@ pub(crate) fn ordered(server: &str) -> String {
 /// Repeats an order that needs no load balancer until the leader has carried it out. Returns the
 /// leader's answer.
 pub(crate) fn order(args: &ClusterArgs, order: &Order) -> CommandResult<String> {
-    let give = async |mut talk: Conversation| loop {
-        match talk.ask(order).await? {
+    let give = async |mut channel: OrderChannel| loop {
+        match channel.ask(order).await? {
             OrderOutcome::Done(text) => return Ok(text),
-            OrderOutcome::Pending(why) => talk.wait(&why).await?,
+            OrderOutcome::Pending(why) => channel.wait(&why).await?,
             OrderOutcome::Refused(why) => return Err(Failure::refused(why)),
             other => return Err(Failure::refused(format!("an odd answer: {other:?}"))),
         }
     };
     let cluster = Cluster::find(args)?;
-    let key = key(cluster.home())?;
+    let key = key(cluster.data_dir())?;
     if !cluster.is_fixed() {
         return converse(&key, &cluster.peers()?, "; name one with --lb", give);
     }
@@ -57,19 +57,19 @@ pub(crate) fn order(args: &ClusterArgs, order: &Order) -> CommandResult<String> 
         let (endpoint, link, _) = link::greet(leader.peer, &key)
             .await
             .map_err(|error| Failure::unreachable(error.to_string()))?;
-        Conversation::over(endpoint, link).hold(give).await
+        OrderChannel::over(endpoint, link).hold(give).await
     })?
 }
 
 /// Has the servers that are registered with one of the load balancers `others` register with that
 /// at `lb`, too. All are known by their addresses for servers. Returns the servers' names.
 pub(crate) fn introduce(
-    home: &Home,
+    data_dir: &DataDir,
     lb: SocketAddr,
     others: &[SocketAddr],
 ) -> CommandResult<String> {
-    converse(&key(home)?, others, "", async |mut talk: Conversation| {
-        match talk.ask(&Order::Introduce { lb }).await? {
+    converse(&key(data_dir)?, others, "", async |mut channel: OrderChannel| {
+        match channel.ask(&Order::Introduce { lb }).await? {
             OrderOutcome::Done(names) => Ok(names),
             other => Err(Failure::refused(format!("an odd answer: {other:?}"))),
         }
@@ -78,16 +78,16 @@ pub(crate) fn introduce(
 
 pub(crate) fn run(
     args: &ClusterArgs,
-    give: impl AsyncFnOnce(Conversation) -> CommandResult<String>,
+    give: impl AsyncFnOnce(OrderChannel) -> CommandResult<String>,
 ) -> CommandResult {
-    let key = key(&Home::at(args.home.dir())?)?;
+    let key = key(&DataDir::at(args.data_dir.dir())?)?;
     let lbs = Cluster::find(args)?.peers()?;
     say!("{}", converse(&key, &lbs, "; name one with --lb", give)?);
     Ok(())
 }
 
-fn key(home: &Home) -> CommandResult<ClusterKey> {
-    ClusterKey::load(&home.key_file())
+fn key(data_dir: &DataDir) -> CommandResult<ClusterKey> {
+    ClusterKey::load(&data_dir.key_file())
         .map_err(|error| Failure::usage(format!("{error}; --dir names the folder that has it")))
 }
 
@@ -97,13 +97,13 @@ fn converse(
     key: &ClusterKey,
     lbs: &[SocketAddr],
     advice: &str,
-    give: impl AsyncFnOnce(Conversation) -> CommandResult<String>,
+    give: impl AsyncFnOnce(OrderChannel) -> CommandResult<String>,
 ) -> CommandResult<String> {
-    query::wait_for(async { Conversation::connect(lbs, key, advice).await?.hold(give).await })?
+    query::wait_for(async { OrderChannel::connect(lbs, key, advice).await?.hold(give).await })?
 }
 
 /// A link to a load balancer, with the remaining time for the order.
-pub(crate) struct Conversation {
+pub(crate) struct OrderChannel {
     endpoint: Endpoint,
     link: Link,
     answers: mpsc::UnboundedReceiver<OrderOutcome>,
@@ -125,17 +125,17 @@ impl Receive for Answers {
     fn closed(&self, _reason: String) {}
 }
 
-impl Conversation {
+impl OrderChannel {
     /// Connects to the first load balancer that answers. One that hangs costs little time.
     async fn connect(
         lbs: &[SocketAddr],
         key: &ClusterKey,
         advice: &str,
-    ) -> CommandResult<Conversation> {
-        let until = Instant::now() + PATIENCE;
+    ) -> CommandResult<OrderChannel> {
+        let until = Instant::now() + TIMEOUT;
         match race::first_good(lbs, |lb| link::dial(lb, key)).await {
-            Ok((_, Way { endpoint, link, .. })) => {
-                Ok(Conversation { until, ..Conversation::over(endpoint, link) })
+            Ok((_, LbLink { endpoint, link, .. })) => {
+                Ok(OrderChannel { until, ..OrderChannel::over(endpoint, link) })
             }
             Err(all) => {
                 let all: Vec<_> = all.into_iter().map(|(_, error)| error).collect();
@@ -147,17 +147,17 @@ impl Conversation {
         }
     }
 
-    fn over(endpoint: Endpoint, link: Link) -> Conversation {
+    fn over(endpoint: Endpoint, link: Link) -> OrderChannel {
         let (sender, answers) = mpsc::unbounded_channel();
         link.start(std::sync::Arc::new(Answers(sender)));
-        let until = Instant::now() + PATIENCE;
-        Conversation { endpoint, link, answers, until, told: Vec::new() }
+        let until = Instant::now() + TIMEOUT;
+        OrderChannel { endpoint, link, answers, until, told: Vec::new() }
     }
 
     /// Lets `give` give its orders, and closes the link.
     async fn hold(
         self,
-        give: impl AsyncFnOnce(Conversation) -> CommandResult<String>,
+        give: impl AsyncFnOnce(OrderChannel) -> CommandResult<String>,
     ) -> CommandResult<String> {
         let endpoint = self.endpoint.clone();
         let done = give(self).await;
@@ -181,15 +181,15 @@ impl Conversation {
 
     /// Waits a moment before the next request. Fails if the time is up.
     pub(crate) async fn wait(&mut self, why: &str) -> CommandResult {
-        if Instant::now() + AGAIN >= self.until {
+        if Instant::now() + RETRY_AFTER >= self.until {
             return Err(late(why));
         }
         let left = self.until.saturating_duration_since(Instant::now());
-        if !self.told.iter().any(|told| told == why) && left + SILENTLY < PATIENCE {
+        if !self.told.iter().any(|told| told == why) && left + NOTICE_AFTER < TIMEOUT {
             self.told.push(why.to_owned());
             complain!("store: {why}; waiting up to {} s", left.as_secs() + 1);
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_AFTER).await;
         Ok(())
     }
 }
@@ -197,6 +197,6 @@ impl Conversation {
 fn late(why: &str) -> Failure {
     Failure::unreachable(format!(
         "not done within {} s: {why}; `store status` shows the outcome",
-        PATIENCE.as_secs()
+        TIMEOUT.as_secs()
     ))
 }

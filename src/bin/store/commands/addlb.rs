@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use crate::cluster::orders;
-use crate::data_dir::command_lock::Turn;
-use crate::data_dir::{Home, Node, ServerSettings};
+use crate::data_dir::command_lock::CommandLock;
+use crate::data_dir::{DataDir, Node, ServerSettings};
 use crate::node::announce::Announcement;
 use crate::node::load_balancer::{Plan, cluster_key, foreground, others, plan};
 use crate::node::{lifecycle, sockets};
-use crate::options::Typed;
+use crate::options::RawOptions;
 use crate::options::command_line::AddLbArgs;
 use crate::output::{CommandResult, complain, say, suggestions};
 use crate::process::logging::writer::LogFormat;
@@ -20,26 +20,26 @@ const START: Duration = Duration::from_secs(10);
 
 /// Runs the command.
 pub(crate) fn run(args: &AddLbArgs) -> CommandResult {
-    let home = Home::create(args.node.home.dir())?;
-    let node = home.node(&args.name);
+    let data_dir = DataDir::create(args.node.data_dir.dir())?;
+    let node = data_dir.node(&args.name);
     if args.node.foreground {
         return lifecycle::node(&node, args.node.log_format, args.node.announce, |announcer| {
-            foreground(args, &home, &node, announcer)
+            foreground(args, &data_dir, &node, announcer)
         });
     }
-    let turn = Turn::to_start(&home)?;
+    let lock = CommandLock::to_start(&data_dir)?;
     if let Some(pid) = node.running() {
         return Err(lifecycle::already_running(&node, pid));
     }
-    let plan = plan(&args.lb, &home, &node)?;
-    let mut others = others(&args.join, &node, &home, plan.place.peer.0)?;
+    let plan = plan(&args.lb, &data_dir, &node)?;
+    let mut others = others(&args.join, &node, &data_dir, plan.place.peer.0)?;
     say!("Distributed Key Value Store.");
     say!(
         "Adding Load Balancer at [clients {}, servers {}]",
         sockets::shown(plan.place.client),
         sockets::shown(plan.place.peer)
     );
-    let mut process = start(&home, &args.name, &args.lb.typed, args.node.log_format, &turn)?;
+    let mut process = start(&data_dir, &args.name, &args.lb.raw, args.node.log_format, &lock)?;
     say!("Starting Load Balancer with pid[{}]", process.pid());
     let Addresses { client, server, http } = wait(&mut process)?;
     say!("{} serves clients at {client} and servers at {server}.", args.name);
@@ -54,8 +54,8 @@ pub(crate) fn run(args: &AddLbArgs) -> CommandResult {
     }
     others.retain(|other| *other != server);
     match others.is_empty() {
-        true => advise(&home, server, &plan)?,
-        false => match orders::introduce(&home, server, &others) {
+        true => advise(&data_dir, server, &plan)?,
+        false => match orders::introduce(&data_dir, server, &others) {
             Ok(names) if !names.is_empty() => {
                 say!("It is introduced to the cluster's servers: {names}.");
             }
@@ -63,7 +63,7 @@ pub(crate) fn run(args: &AddLbArgs) -> CommandResult {
             Ok(_) => say!("Add a server with `store addsrv`, see the cluster with `store status`."),
             Err(failure) => {
                 complain!("store: no server was told of it: {failure}");
-                advise(&home, server, &plan)?;
+                advise(&data_dir, server, &plan)?;
             }
         },
     }
@@ -71,9 +71,9 @@ pub(crate) fn run(args: &AddLbArgs) -> CommandResult {
 }
 
 /// Says what comes next if nobody has introduced the load balancer at `lb`.
-fn advise(home: &Home, lb: SocketAddr, plan: &Plan) -> CommandResult {
+fn advise(data_dir: &DataDir, lb: SocketAddr, plan: &Plan) -> CommandResult {
     let knows = |settings: &ServerSettings| settings.lbs.iter().any(|known| known.address() == lb);
-    let unaware = home.servers()?.into_iter();
+    let unaware = data_dir.servers()?.into_iter();
     let mut unaware =
         unaware.filter(|(node, settings)| !knows(settings) && node.running().is_some()).peekable();
     if unaware.peek().is_some() {
@@ -93,15 +93,15 @@ fn advise(home: &Home, lb: SocketAddr, plan: &Plan) -> CommandResult {
 
 /// Starts the background process.
 pub(crate) fn start(
-    home: &Home,
+    data_dir: &DataDir,
     name: &str,
-    typed: &Typed,
+    raw: &RawOptions,
     log_format: LogFormat,
-    turn: &Turn,
+    lock: &CommandLock,
 ) -> CommandResult<Background> {
     // The command creates the key, so it exists before the first server needs it.
-    cluster_key(home)?;
-    Launch { home, command: "addlb", name, typed, log_format }.start(turn)
+    cluster_key(data_dir)?;
+    Launch { data_dir, command: "addlb", name, raw, log_format }.start(lock)
 }
 
 /// The addresses of a load balancer that serves.

@@ -6,39 +6,39 @@ use common::remote::Remote;
 use serde_json::json;
 
 use crate::cluster::Cluster;
-use crate::data_dir::Home;
-use crate::data_dir::command_lock::Turn;
+use crate::data_dir::DataDir;
+use crate::data_dir::command_lock::CommandLock;
 use crate::node::server::{Plan, foreground, load_balancers, plan};
-use crate::node::sockets::{self, Place, Port};
+use crate::node::sockets::{self, ListenAddresses, Port};
 use crate::node::{auto_restart, lifecycle};
-use crate::options::Typed;
+use crate::options::RawOptions;
 use crate::options::command_line::{AddSrvArgs, ServerArgs};
 use crate::output::{CommandResult, Failure, REMOVED, complain, prompt};
 use crate::process::logging::writer::LogFormat;
 use crate::process::reexec;
 use crate::supervisor::background::{Background, Launch};
-use crate::supervisor::reporter::Voice;
-use crate::supervisor::startup::{self, Following};
+use crate::supervisor::reporter::Reporter;
+use crate::supervisor::startup::{self, Startup};
 
 /// Runs the command.
 pub(crate) fn run(args: &AddSrvArgs) -> CommandResult {
-    let home = Home::create(args.node.home.dir())?;
-    let turn = match () {
-        () if args.node.announce => Some(Turn::inherited()),
+    let data_dir = DataDir::create(args.node.data_dir.dir())?;
+    let lock = match () {
+        () if args.node.announce => Some(CommandLock::inherited()),
         // It takes the place of a process that served, and waits for no command.
-        () if reexec::has_served() => Turn::try_take(&home)?,
-        () => Some(Turn::to_start(&home)?),
+        () if reexec::has_served() => CommandLock::try_take(&data_dir)?,
+        () => Some(CommandLock::to_start(&data_dir)?),
     };
     // A restarted command line without a name would choose the next free one.
-    let before = || reexec::began_again().map(|(_, name)| name);
+    let before = || reexec::last_restart().map(|(_, name)| name);
     let name = match args.name.clone().or_else(before) {
         Some(name) => name,
-        None => home.next_server_name(&taken_names(&args.server.values, &home)?)?,
+        None => data_dir.next_server_name(&taken_names(&args.server.values, &data_dir)?)?,
     };
-    let node = home.node(&name);
+    let node = data_dir.node(&name);
     if args.node.foreground {
         return lifecycle::node(&node, args.node.log_format, args.node.announce, |announcer| {
-            match foreground(args, &home, &node, turn, announcer) {
+            match foreground(args, &data_dir, &node, lock, announcer) {
                 Err(failure) if args.idle_when_removed && failure.code == REMOVED => {
                     auto_restart::stay_idle(&node, &failure)
                 }
@@ -46,30 +46,30 @@ pub(crate) fn run(args: &AddSrvArgs) -> CommandResult {
             }
         });
     }
-    let turn = turn.map_or_else(|| Turn::to_start(&home), Ok)?;
+    let lock = lock.map_or_else(|| CommandLock::to_start(&data_dir), Ok)?;
     if let Some(pid) = node.running() {
         return Err(lifecycle::already_running(&node, pid));
     }
-    let plan = plan(&args.server, &home, &node)?;
+    let plan = plan(&args.server, &data_dir, &node)?;
     if !plan.registered {
         expect_way(&plan)?;
-        expect_key(&home, &plan.lbs)?;
+        expect_key(&data_dir, &plan.lbs)?;
     }
-    let stopped = if plan.registered { Vec::new() } else { stopped(&home)? };
+    let stopped = if plan.registered { Vec::new() } else { stopped(&data_dir)? };
     if args.name.is_some() && !args.json {
         confirm_new(&name, &stopped)?;
     }
-    let voice = if args.json { Voice::Json } else { Voice::People };
-    voice.tell(|| {
+    let reporter = if args.json { Reporter::Json } else { Reporter::Text };
+    reporter.tell(|| {
         let (client, peer) = (sockets::shown(plan.place.client), sockets::shown(plan.place.peer));
         format!("Distributed Key Value Store.\nAdding Server @ clients {client}, servers {peer}")
     });
-    let mut process = start(&home, &name, &args.server.typed, args.node.log_format, &turn)?;
+    let mut process = start(&data_dir, &name, &args.server.raw, args.node.log_format, &lock)?;
     let pid = process.pid();
-    voice.own_step(&name, "started", json!({ "pid": pid }));
-    voice.tell(|| format!("Starting Server with pid[{pid}]"));
-    let (client, peer) = startup::wait_serving(&mut process, voice)?;
-    voice.tell(|| format!("{name} serves clients at {client} and servers at {peer}."));
+    reporter.own_step(&name, "started", json!({ "pid": pid }));
+    reporter.tell(|| format!("Starting Server with pid[{pid}]"));
+    let (client, peer) = startup::wait_serving(&mut process, reporter)?;
+    reporter.tell(|| format!("{name} serves clients at {client} and servers at {peer}."));
     if let Some(meant) = stopped.first() {
         complain!(
             "store: {name} is a new server, but there are stopped ones: {}. If you meant one of \
@@ -77,22 +77,22 @@ pub(crate) fn run(args: &AddSrvArgs) -> CommandResult {
             stopped.join(", ")
         );
     }
-    drop(turn);
+    drop(lock);
     crate::cluster::access::warn_of(&[plan.options.port.read().access]);
     if lifecycle::is_open(plan.options.listen.unwrap_or(client.ip()), &plan.options.port.read()) {
         let warning = format!("anyone who reaches {client} can read and write everything");
-        voice.tell(|| format!("Warning: {warning}, unless the cluster has users."));
+        reporter.tell(|| format!("Warning: {warning}, unless the cluster has users."));
     }
-    Following::new(process, voice, &home, &plan.lbs, plan.registered, args.wait).follow()
+    Startup::new(process, reporter, &data_dir, &plan.lbs, plan.registered, args.wait).follow()
 }
 
 /// The names that the cluster's other servers have, as far as a load balancer tells. A server that
 /// is gone, and had the IP address of the new one, may have lost its folder: its name is free.
-fn taken_names(args: &ServerArgs, home: &Home) -> CommandResult<Vec<String>> {
-    let lbs = load_balancers(args, home, None)?;
+fn taken_names(args: &ServerArgs, data_dir: &DataDir) -> CommandResult<Vec<String>> {
+    let lbs = load_balancers(args, data_dir, None)?;
     let lbs = lbs.iter().flat_map(Remote::addresses).collect();
-    let Ok(status) = Cluster::registering(home, lbs).status() else { return Ok(Vec::new()) };
-    let (ip, _) = Place::choose(&args.place, None, home, Port::of_server("")).peer;
+    let Ok(status) = Cluster::registering(data_dir, lbs).status() else { return Ok(Vec::new()) };
+    let (ip, _) = ListenAddresses::choose(&args.place, None, data_dir, Port::of_server("")).peer;
     let others = status.servers.into_iter();
     let others = others.filter(|(_, server)| server.state.is_live() || server.peer.ip() != ip);
     // A namesake is shown as `srv-1#7`.
@@ -119,9 +119,9 @@ fn expect_way(plan: &Plan) -> CommandResult {
 
 /// Checks that a new server has the key of its cluster. It would make one if there is none, and
 /// could then not join load balancers on other hosts.
-fn expect_key(home: &Home, lbs: &[Remote]) -> CommandResult {
+fn expect_key(data_dir: &DataDir, lbs: &[Remote]) -> CommandResult {
     let is_here = |lb: SocketAddr| UdpSocket::bind((lb.ip(), 0)).is_ok();
-    if home.key_file().exists() || lbs.iter().flat_map(Remote::addresses).any(is_here) {
+    if data_dir.key_file().exists() || lbs.iter().flat_map(Remote::addresses).any(is_here) {
         return Ok(());
     }
     let lbs: Vec<_> = lbs.iter().map(Remote::to_string).collect();
@@ -129,13 +129,13 @@ fn expect_key(home: &Home, lbs: &[Remote]) -> CommandResult {
         "this host has no cluster key: copy cluster.key from the data folder of the load balancer at \
          {} to {}",
         lbs.join(" or "),
-        home.key_file().display()
+        data_dir.key_file().display()
     )))
 }
 
 /// The stopped servers. If there are some, the name of a new server may be a typing error.
-fn stopped(home: &Home) -> CommandResult<Vec<String>> {
-    let servers = home.servers()?.into_iter();
+fn stopped(data_dir: &DataDir) -> CommandResult<Vec<String>> {
+    let servers = data_dir.servers()?.into_iter();
     let stopped = servers.filter(|(node, settings)| {
         settings.registered && !settings.removed && node.running().is_none()
     });
@@ -159,11 +159,11 @@ fn confirm_new(name: &str, stopped: &[String]) -> CommandResult {
 
 /// Starts the background process.
 pub(crate) fn start(
-    home: &Home,
+    data_dir: &DataDir,
     name: &str,
-    typed: &Typed,
+    raw: &RawOptions,
     log_format: LogFormat,
-    turn: &Turn,
+    lock: &CommandLock,
 ) -> CommandResult<Background> {
-    Launch { home, command: "addsrv", name, typed, log_format }.start(turn)
+    Launch { data_dir, command: "addsrv", name, raw, log_format }.start(lock)
 }

@@ -17,7 +17,7 @@ use std::path::Path;
 use common::command_line::CommandLine;
 
 use super::server_files::Files;
-use crate::data_dir::Home;
+use crate::data_dir::DataDir;
 
 /// The options whose values this file looks at.
 const WITH_VALUES: [&str; 11] = [
@@ -93,7 +93,8 @@ fn time(text: &str) -> Option<String> {
 /// Whether `dir` is the folder of a server, and no data folder.
 fn is_only_a_servers_folder(dir: &Path) -> bool {
     let has_nodes = || {
-        let nodes = Home::at(dir).ok().and_then(|home| home.nodes().ok()).unwrap_or_default();
+        let nodes =
+            DataDir::at(dir).ok().and_then(|data_dir| data_dir.nodes().ok()).unwrap_or_default();
         nodes.iter().any(|node| node.readable_settings().is_some())
     };
     matches!(Files::of(dir), Ok(Some(_))) && !has_nodes()
@@ -149,16 +150,16 @@ mod tests {
 
     #[test]
     fn only_a_servers_folder_is_a_source_of_backups() {
-        let home = tempfile::tempdir().unwrap();
-        let server = home.path().join("srv-1");
+        let data_dir = tempfile::tempdir().unwrap();
+        let server = data_dir.path().join("srv-1");
         std::fs::create_dir_all(server.join("log-file")).unwrap();
-        let (home, server) = (home.path().display(), server.display());
+        let (data_dir, server) = (data_dir.path().display(), server.display());
         assert_eq!(
             reworded(&format!("backup b --dir {server}")),
             format!("backup b --from {server}")
         );
         for line in
-            [format!("backup b --dir {home}"), format!("backup b --dir {server} --from a:1")]
+            [format!("backup b --dir {data_dir}"), format!("backup b --dir {server} --from a:1")]
         {
             assert_eq!(reworded(&line), line);
         }

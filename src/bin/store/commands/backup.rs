@@ -18,7 +18,7 @@ use server::offline::State;
 
 use super::server_files::Files;
 use crate::cluster::Cluster;
-use crate::data_dir::Home;
+use crate::data_dir::DataDir;
 use crate::options::command_line::BackupArgs;
 use crate::output::{CommandResult, Failure, complain, time};
 use crate::process::signals;
@@ -74,10 +74,10 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
 fn source(args: &BackupArgs) -> CommandResult<Source> {
     let key = |dir: &Path| match &args.key {
         Some(key) => CommandResult::Ok(key.clone()),
-        None => Ok(Home::at(dir)?.key_file()),
+        None => Ok(DataDir::at(dir)?.key_file()),
     };
     if let Some(from) = &args.from {
-        let dir = &super::server_files::named(Path::new(from), &args.cluster.home);
+        let dir = &super::server_files::named(Path::new(from), &args.cluster.data_dir);
         let Some(files) = Files::of(dir)? else {
             let address = Address::parse(from).ok().filter(|address| address.port.is_some());
             let peers = address.and_then(|address| address.resolve(0).ok()).ok_or_else(|| {
@@ -86,7 +86,7 @@ fn source(args: &BackupArgs) -> CommandResult<Source> {
                      server's address for servers, such as 127.0.0.1:6001"
                 ))
             })?;
-            let key = key(args.cluster.home.dir())?;
+            let key = key(args.cluster.data_dir.dir())?;
             return Ok(Source::Running { peers, key });
         };
         return match (files.node.running(), files.node.settings()?) {
@@ -113,7 +113,7 @@ fn source(args: &BackupArgs) -> CommandResult<Source> {
     };
     let peers = choose(&status, args.name.as_deref())
         .map_err(|why| Failure::refused(format!("{why}; {who} asked, see `store status`")))?;
-    Ok(Source::Running { peers, key: key(cluster.home().dir())? })
+    Ok(Source::Running { peers, key: key(cluster.data_dir().dir())? })
 }
 
 /// Chooses the server with that name, or all live servers. Followers that are furthest along come

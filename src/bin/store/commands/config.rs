@@ -16,7 +16,7 @@ use common::status::Status;
 use serde_json::json;
 
 use crate::cluster::{Cluster, orders, query};
-use crate::options::Typed;
+use crate::options::RawOptions;
 use crate::options::command_line::{ClusterArgs, ConfigAction, SettingsArgs};
 use crate::output::{CommandResult, Failure, complain, say, table};
 
@@ -89,7 +89,7 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
             _ => Err(wrong("write a number from 1 to 64")),
         },
         name => {
-            let typed = Typed::default().with(&name.replace('-', "_"), value);
+            let typed = RawOptions::default().with(&name.replace('-', "_"), value);
             let read = typed.settings()?.remove(name).ok_or_else(|| wrong("it has no option"))?;
             // The servers run in other folders than this command.
             match name == BACKUP_TO && !read.starts_with("s3://") {

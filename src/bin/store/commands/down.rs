@@ -3,46 +3,46 @@
 use std::io::ErrorKind;
 use std::time::Instant;
 
-use crate::data_dir::Home;
-use crate::data_dir::command_lock::Turn;
+use crate::data_dir::DataDir;
+use crate::data_dir::command_lock::CommandLock;
 use crate::options::command_line::DownArgs;
 use crate::output::{CommandResult, Failure, complain, say};
-use crate::supervisor::stop::{MOMENT, POLL, end_all, end_strays};
+use crate::supervisor::stop::{MOMENT, POLL, end_all, end_orphans};
 
 /// Runs `store down`.
 pub(crate) fn run(args: &DownArgs) -> CommandResult {
-    let home = Home::at(args.home.dir())?;
-    let had_strays = end_strays(&home)?;
-    if home.dir().metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
-        if had_strays {
+    let data_dir = DataDir::at(args.data_dir.dir())?;
+    let had_orphans = end_orphans(&data_dir)?;
+    if data_dir.dir().metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+        if had_orphans {
             return Ok(());
         }
         return Err(Failure::usage(format!(
             "there is no folder {}: choose another one with --dir",
-            home.dir().display()
+            data_dir.dir().display()
         )));
     }
     let began = Instant::now();
-    let (mut turn, mut ended, mut told) = (None, false, false);
+    let (mut lock, mut ended, mut told) = (None, false, false);
     loop {
         // The last check happens while no other command can start a node.
-        let is_last = turn.is_some() || !home.lock_file().exists();
-        ended |= end_all(&home)?;
+        let is_last = lock.is_some() || !data_dir.lock_file().exists();
+        ended |= end_all(&data_dir)?;
         if is_last {
             break;
         }
-        turn = Turn::try_take(&home)?;
-        if turn.is_none() {
+        lock = CommandLock::try_take(&data_dir)?;
+        if lock.is_none() {
             if began.elapsed() > MOMENT && !std::mem::replace(&mut told, true) {
-                complain!("store: {}", Turn::whose(&home));
+                complain!("store: {}", CommandLock::whose(&data_dir));
             }
             std::thread::sleep(POLL);
         }
     }
     match ended {
-        true => say!("Everything is stopped; the data stays in {}.", home.dir().display()),
-        false if had_strays => {}
-        false => say!("Nothing runs on {}.", home.dir().display()),
+        true => say!("Everything is stopped; the data stays in {}.", data_dir.dir().display()),
+        false if had_orphans => {}
+        false => say!("Nothing runs on {}.", data_dir.dir().display()),
     }
     Ok(())
 }

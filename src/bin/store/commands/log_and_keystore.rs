@@ -14,7 +14,7 @@ use crate::output::{CommandResult, Failure};
 
 /// Runs `store log DIR`.
 pub(crate) fn log(args: &LogArgs) -> CommandResult {
-    let files = Files::find(&named(&args.server, &args.home), "log")?;
+    let files = Files::find(&named(&args.server, &args.data_dir), "log")?;
     in_order(args.from, args.to)?;
     let (from, to, all, json) = (args.from, args.to, args.all, args.json);
     let options = PrintOptions { from, to, committed: files.committed(), all, json };
@@ -27,7 +27,7 @@ pub(crate) fn log(args: &LogArgs) -> CommandResult {
 
 /// Runs `store keystore DIR`.
 pub(crate) fn keystore(args: &KeystoreArgs) -> CommandResult {
-    let files = Files::find(&named(&args.server, &args.home), "keystore")?;
+    let files = Files::find(&named(&args.server, &args.data_dir), "keystore")?;
     in_order(args.from.as_deref(), args.to.as_deref())?;
     let key = |text: &Option<String>| text.as_ref().map(|text| text.as_bytes().to_vec());
     let (from, to, json) = (key(&args.from), key(&args.to), args.json);

@@ -4,8 +4,8 @@ use server::restore::Survivor;
 
 use super::restore::{elsewhere, remember};
 use super::server_files::Files;
-use crate::data_dir::command_lock::{Turn, Work};
-use crate::data_dir::{Home, Node, Settings, owner};
+use crate::data_dir::command_lock::{CommandLock, Work};
+use crate::data_dir::{DataDir, Node, Settings, owner};
 use crate::options::command_line::RecoverArgs;
 use crate::output::{CommandResult, Failure, prompt, say, suggestions, time};
 use crate::process::logging;
@@ -25,25 +25,25 @@ pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
     let dir = std::path::absolute(&args.dir)
         .map_err(|error| Failure::usage(format!("{}: {error}", args.dir.display())))?;
     owner::become_that_of(&dir)?;
-    let home = Home::at(dir.parent().unwrap_or(&dir))?;
-    let mut turn = Turn::wait(&home)?;
-    let lbs = stopped_load_balancers(&home)?;
+    let data_dir = DataDir::at(dir.parent().unwrap_or(&dir))?;
+    let mut lock = CommandLock::wait(&data_dir)?;
+    let lbs = stopped_load_balancers(&data_dir)?;
     let survivor = Survivor::open(&dir)?;
     describe(&survivor);
     if !args.i_understand_data_may_be_lost && !confirmed()? {
         return Err(Failure::refused("nothing was changed"));
     }
     // The answer may have taken a long time.
-    stopped_load_balancers(&home)?;
-    turn.note(Work::Recovers)?;
+    stopped_load_balancers(&data_dir)?;
+    lock.note(Work::Recovers)?;
     let (name, others) = (survivor.identity().name.clone(), survivor.others());
     let cluster = survivor.recover()?;
     for lb in &lbs {
-        remember(&home, &lb.name, cluster)?;
+        remember(&data_dir, &lb.name, cluster)?;
     }
-    turn.done();
+    lock.done();
     let act = format!("recover: it is alone in cluster {cluster}");
-    logging::note_act(&home.node(&name).log_path(), &act);
+    logging::note_act(&data_dir.node(&name).log_path(), &act);
     say!("{name} is the only voter of the new cluster {cluster}.");
     if !others.is_empty() {
         say!("Never start {} again; move their folders away.", others.join(" and "));
@@ -62,8 +62,8 @@ pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
 ///
 /// # Errors
 /// One of them is running.
-fn stopped_load_balancers(home: &Home) -> CommandResult<Vec<Node>> {
-    let lbs: Vec<_> = home.load_balancers()?.into_iter().map(|(node, _)| node).collect();
+fn stopped_load_balancers(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
+    let lbs: Vec<_> = data_dir.load_balancers()?.into_iter().map(|(node, _)| node).collect();
     match lbs.iter().find_map(|lb| Some((lb, lb.running()?))) {
         None => Ok(lbs),
         Some((lb, pid)) => Err(Failure::refused(format!(

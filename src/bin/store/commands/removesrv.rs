@@ -7,8 +7,8 @@ use common::ids::FolderId;
 use server::identity::Folder;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::orders::{self, AGAIN, Conversation, ordered};
-use crate::data_dir::{Home, Node, owner};
+use crate::cluster::orders::{self, OrderChannel, RETRY_AFTER, ordered};
+use crate::data_dir::{DataDir, Node, owner};
 use crate::options::command_line::RemoveArgs;
 use crate::output::{CommandResult, Failure, complain};
 
@@ -17,8 +17,8 @@ const STOPS_WITHIN: Duration = Duration::from_secs(2);
 
 /// Runs `store removesrv`.
 pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
-    let home = Home::at(args.cluster.home.dir())?;
-    orders::run(&args.cluster, async |mut talk: Conversation| {
+    let data_dir = DataDir::at(args.cluster.data_dir.dir())?;
+    orders::run(&args.cluster, async |mut channel: OrderChannel| {
         let removal =
             |server: String, only_look| Order::Remove { server, force: args.force, only_look };
         // Once the server is gone, its name may mean another one. And the answer to a removal may
@@ -26,27 +26,29 @@ pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
         let mut wanted = removal(ordered(&args.server), true);
         let mut removed: Option<(String, Option<FolderId>)> = None;
         loop {
-            match talk.ask(&wanted).await? {
+            match channel.ask(&wanted).await? {
                 OrderOutcome::Done(text) => return Ok(text),
                 OrderOutcome::Removes { id, name, folder } => {
                     wanted = removal(format!("#{id}"), false);
                     if removed.is_some() {
-                        talk.wait(&format!("the removal of {name} is being committed")).await?;
+                        channel.wait(&format!("the removal of {name} is being committed")).await?;
                     }
                     removed = Some((name, Some(folder)));
                 }
                 OrderOutcome::Pending(why) | OrderOutcome::HandsOver(why) => {
-                    talk.wait(&why).await?;
+                    channel.wait(&why).await?;
                 }
                 OrderOutcome::Stops(_) => {
                     let (name, folder) = removed.unwrap_or((args.server.clone(), None));
-                    return Ok(see_it_end(&mut talk, &wanted, &home, &name, folder).await);
+                    return Ok(see_it_end(&mut channel, &wanted, &data_dir, &name, folder).await);
                 }
                 // The server was a member before, and has been removed since.
                 OrderOutcome::Unknown(why) => match removed {
                     None => return Err(Failure::refused(why)),
                     Some((name, folder)) => {
-                        return Ok(see_it_end(&mut talk, &wanted, &home, &name, folder).await);
+                        return Ok(
+                            see_it_end(&mut channel, &wanted, &data_dir, &name, folder).await
+                        );
                     }
                 },
                 OrderOutcome::Refused(why) => return Err(Failure::refused(why)),
@@ -56,12 +58,12 @@ pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
 }
 
 /// The node of the data folder with this folder id, if there is one.
-fn node_of(home: &Home, folder: FolderId) -> Option<Node> {
+fn node_of(data_dir: &DataDir, folder: FolderId) -> Option<Node> {
     let is_it = |node: &Node| {
         let identity = Folder::look(&node.dir).ok().flatten();
         identity.is_some_and(|identity| identity.folder == folder)
     };
-    home.nodes().ok()?.into_iter().find(is_it)
+    data_dir.nodes().ok()?.into_iter().find(is_it)
 }
 
 /// Waits until the process of a removed server has ended. Only then can another process use its
@@ -70,23 +72,23 @@ fn node_of(home: &Home, folder: FolderId) -> Option<Node> {
 /// Both this machine and the load balancer are asked whether it still runs. Returns a report
 /// for people.
 async fn see_it_end(
-    talk: &mut Conversation,
+    channel: &mut OrderChannel,
     wanted: &Order,
-    home: &Home,
+    data_dir: &DataDir,
     name: &str,
     folder: Option<FolderId>,
 ) -> String {
     let by = Instant::now() + STOPS_WITHIN;
-    talk.until = by;
-    let node = folder.and_then(|folder| node_of(home, folder));
+    channel.until = by;
+    let node = folder.and_then(|folder| node_of(data_dir, folder));
     if let Some(Err(error)) = node.as_ref().map(|node| owner::become_that_of(&node.dir)) {
         complain!("store: {error}");
     }
     loop {
         let here = node.as_ref().and_then(Node::running);
         // Without an answer, only the folder counts.
-        let there = matches!(talk.ask(wanted).await, Ok(OrderOutcome::Stops(_)));
-        let is_last = Instant::now() + AGAIN >= by;
+        let there = matches!(channel.ask(wanted).await, Ok(OrderOutcome::Stops(_)));
+        let is_last = Instant::now() + RETRY_AFTER >= by;
         // Usually the process records this itself as it ends. It does not if it hangs, or ended
         // before.
         if (here.is_none() || is_last)
@@ -108,6 +110,6 @@ async fn see_it_end(
                      it responds again."
             );
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_AFTER).await;
     }
 }

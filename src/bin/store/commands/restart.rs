@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 use client::lbs::LbNames;
 use common::status::{Status, Vote};
 
-use super::start::{self, Known};
+use super::start::{self, CheckedNode};
 use crate::cluster::{Cluster, access, query};
-use crate::data_dir::command_lock::Turn;
-use crate::data_dir::{Home, Node, Settings};
+use crate::data_dir::command_lock::CommandLock;
+use crate::data_dir::{DataDir, Node, Settings};
 use crate::options::command_line::{ClusterArgs, RestartArgs};
 use crate::output::{CommandResult, Failure, complain, say};
 use crate::process::logging::writer::LogFormat;
@@ -28,31 +28,31 @@ use crate::supervisor::stop;
 const POLL: Duration = Duration::from_millis(50);
 
 /// The command reports what it waits for after this time.
-const SILENTLY: Duration = Duration::from_secs(2);
+const NOTICE_AFTER: Duration = Duration::from_secs(2);
 
 /// Runs the command.
 pub(crate) fn run(args: &RestartArgs) -> CommandResult {
-    let home = Home::at(args.again.home.dir())?;
-    let named = start::find(&home, &args.names)?;
-    if home.nodes()?.is_empty() {
-        let dir = home.dir().display();
+    let data_dir = DataDir::at(args.shared.data_dir.dir())?;
+    let named = start::find(&data_dir, &args.names)?;
+    if data_dir.nodes()?.is_empty() {
+        let dir = data_dir.dir().display();
         return Err(Failure::usage(format!(
             "{dir} holds no node: choose another folder with --dir"
         )));
     }
-    let turn = Turn::to_start(&home)?;
-    let nodes = if args.all { running(&home)? } else { named };
+    let lock = CommandLock::to_start(&data_dir)?;
+    let nodes = if args.all { running(&data_dir)? } else { named };
     let formats = nodes.iter().map(background_format).collect::<CommandResult<Vec<_>>>()?;
-    let mut left = Known::all(&home, nodes, &args.again.changed.typed)?;
-    for (known, format) in left.iter_mut().zip(formats) {
-        known.log_format = format.unwrap_or(known.log_format);
+    let mut left = CheckedNode::all(&data_dir, nodes, &args.shared.changed.raw)?;
+    for (checked, format) in left.iter_mut().zip(formats) {
+        checked.log_format = format.unwrap_or(checked.log_format);
     }
-    let restart = Restart { home: &home, turn: &turn, args };
+    let restart = Restart { data_dir: &data_dir, lock: &lock, args };
     let mut done = Vec::new();
     while !left.is_empty() {
         let next = left.remove(restart.next(&left));
         restart.one(&next).map_err(|failure| {
-            let names: Vec<_> = left.iter().map(|known| &*known.node.name).collect();
+            let names: Vec<_> = left.iter().map(|checked| &*checked.node.name).collect();
             let rest = match names.is_empty() {
                 true => String::new(),
                 false => format!("\nNot restarted: {}.", names.join(", ")),
@@ -66,11 +66,11 @@ pub(crate) fn run(args: &RestartArgs) -> CommandResult {
 }
 
 /// The nodes that run. The others stay down: somebody may have stopped them on purpose.
-fn running(home: &Home) -> CommandResult<Vec<Node>> {
+fn running(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
     let (running, down): (Vec<_>, Vec<_>) =
-        home.nodes()?.into_iter().partition(|node| node.running().is_some());
+        data_dir.nodes()?.into_iter().partition(|node| node.running().is_some());
     if running.is_empty() {
-        let dir = home.dir().display();
+        let dir = data_dir.dir().display();
         return Err(Failure::refused(format!(
             "nothing runs on {dir}: `store up` starts its nodes"
         )));
@@ -108,59 +108,60 @@ fn background_format(node: &Node) -> CommandResult<Option<LogFormat>> {
 }
 
 struct Restart<'a> {
-    home: &'a Home,
-    turn: &'a Turn,
+    data_dir: &'a DataDir,
+    lock: &'a CommandLock,
     args: &'a RestartArgs,
 }
 
 /// Why the command cannot go on yet.
-enum Not {
-    Yet(String),
+enum Blocked {
+    ForNow(String),
     /// Waiting does not help.
-    Ever(String),
+    ForGood(String),
 }
 
 impl Restart<'_> {
     /// The cluster as a load balancer sees it, or else as its servers do.
     fn status(&self) -> Result<Status, String> {
-        let folder = ClusterArgs { lbs: LbNames::default(), home: self.args.again.home.clone() };
+        let folder =
+            ClusterArgs { lbs: LbNames::default(), data_dir: self.args.shared.data_dir.clone() };
         let cluster = Cluster::find(&folder).map_err(|failure| failure.message)?;
         cluster.status().or_else(|why| cluster.of_servers().ok().flatten().ok_or(why))
     }
 
     /// The place of the next node in `left`. Those that are down come first, as they add to the
     /// majority.
-    fn next(&self, left: &[Known]) -> usize {
+    fn next(&self, left: &[CheckedNode]) -> usize {
         let status = self.status().ok();
         let leader = status.as_ref().and_then(Status::leader).map(|leader| leader.peer);
-        let rank = |known: &Known| match known.node.running() {
-            None => (false, !known.is_lb(), false),
-            Some(_) => (true, known.is_lb(), Some(known.settings.peer()) == leader),
+        let rank = |checked: &CheckedNode| match checked.node.running() {
+            None => (false, !checked.is_lb(), false),
+            Some(_) => (true, checked.is_lb(), Some(checked.settings.peer()) == leader),
         };
         (0..left.len()).min_by_key(|place| rank(&left[*place])).unwrap_or(0)
     }
 
-    fn one(&self, known: &Known) -> CommandResult {
-        let name = &known.node.name;
+    fn one(&self, checked: &CheckedNode) -> CommandResult {
+        let name = &checked.node.name;
         // In a cluster without a leader, no restart can make a node ready.
         let had_leader = self.status().is_ok_and(|status| status.leader.is_some());
-        if known.node.running().is_some() && !known.is_lb() && !self.args.force {
-            self.wait(|| self.can_spare(known)).map_err(|why| {
+        if checked.node.running().is_some() && !checked.is_lb() && !self.args.force {
+            self.wait(|| self.can_spare(checked)).map_err(|why| {
                 Failure::refused(format!(
                     "{name} is not restarted: {why}. With --force it is, and clients wait meanwhile."
                 ))
             })?;
         }
-        if let Some(pid) = known.node.running() {
-            stop::end(&[(known.node.clone(), pid)])?;
+        if let Some(pid) = checked.node.running() {
+            stop::end(&[(checked.node.clone(), pid)])?;
         }
         let began = Instant::now();
-        known.start(self.home, self.turn, Duration::ZERO)?;
-        if !had_leader && (known.is_lb() || self.args.force) {
+        checked.start(self.data_dir, self.lock, Duration::ZERO)?;
+        if !had_leader && (checked.is_lb() || self.args.force) {
             return Ok(());
         }
-        self.wait(|| is_back(known)).map_err(|why| {
-            let log = known.node.log_path();
+        self.wait(|| is_back(checked)).map_err(|why| {
+            let log = checked.node.log_path();
             Failure::unreachable(format!("{name} is not ready: {why}; its log: {}", log.display()))
         })?;
         say!("{name} is ready after {:.2} s.", began.elapsed().as_secs_f64());
@@ -168,26 +169,26 @@ impl Restart<'_> {
     }
 
     /// Whether the cluster has a majority that is ready without this server.
-    fn can_spare(&self, known: &Known) -> Result<(), Not> {
-        let status = self.status().map_err(Not::Yet)?;
-        majority_without(&status, known.settings.peer(), ready)?;
-        if status.leader().is_some_and(|leader| leader.peer == known.settings.peer()) {
-            say!("{} leads, and hands over first.", known.node.name);
+    fn can_spare(&self, checked: &CheckedNode) -> Result<(), Blocked> {
+        let status = self.status().map_err(Blocked::ForNow)?;
+        majority_without(&status, checked.settings.peer(), ready)?;
+        if status.leader().is_some_and(|leader| leader.peer == checked.settings.peer()) {
+            say!("{} leads, and hands over first.", checked.node.name);
         }
         Ok(())
     }
 
     /// Looks until the look succeeds, or the time is up. Returns the last reason.
-    fn wait(&self, look: impl Fn() -> Result<(), Not>) -> Result<(), String> {
-        let (began, patience, mut told) = (Instant::now(), self.args.again.wait, false);
+    fn wait(&self, look: impl Fn() -> Result<(), Blocked>) -> Result<(), String> {
+        let (began, timeout, mut told) = (Instant::now(), self.args.shared.wait, false);
         loop {
             let why = match look() {
                 Ok(()) => return Ok(()),
-                Err(Not::Yet(why)) if began.elapsed() < patience => why,
-                Err(Not::Yet(why) | Not::Ever(why)) => return Err(why),
+                Err(Blocked::ForNow(why)) if began.elapsed() < timeout => why,
+                Err(Blocked::ForNow(why) | Blocked::ForGood(why)) => return Err(why),
             };
-            if began.elapsed() > SILENTLY && !std::mem::replace(&mut told, true) {
-                complain!("store: {why}; waiting up to {} s", patience.as_secs());
+            if began.elapsed() > NOTICE_AFTER && !std::mem::replace(&mut told, true) {
+                complain!("store: {why}; waiting up to {} s", timeout.as_secs());
             }
             std::thread::sleep(POLL);
         }
@@ -201,16 +202,16 @@ fn ready(client: SocketAddr) -> Result<(), String> {
 }
 
 /// Whether a node that was started is ready. Its file may have given it another address.
-fn is_back(known: &Known) -> Result<(), Not> {
-    if known.node.running().is_none() {
-        return Err(Not::Ever("it has ended".to_owned()));
+fn is_back(checked: &CheckedNode) -> Result<(), Blocked> {
+    if checked.node.running().is_none() {
+        return Err(Blocked::ForGood("it has ended".to_owned()));
     }
-    let client = known.node.readable_settings().as_ref().unwrap_or(&known.settings).client();
-    if !known.is_lb() {
-        return ready(client).map_err(Not::Yet);
+    let client = checked.node.readable_settings().as_ref().unwrap_or(&checked.settings).client();
+    if !checked.is_lb() {
+        return ready(client).map_err(Blocked::ForNow);
     }
-    let status = query::status(&[client]).map_err(Not::Yet)?;
-    common::readiness::balancer(&status).map_err(|not| Not::Yet(not.why))
+    let status = query::status(&[client]).map_err(Blocked::ForNow)?;
+    common::readiness::balancer(&status).map_err(|not| Blocked::ForNow(not.why))
 }
 
 /// Checks that the voters that are ready are a majority without the server at `peer`.
@@ -218,15 +219,15 @@ fn majority_without(
     status: &Status,
     peer: SocketAddr,
     ready: impl Fn(SocketAddr) -> Result<(), String>,
-) -> Result<(), Not> {
+) -> Result<(), Blocked> {
     let (_, voters, needed) = status.voters();
     let all = status.servers.iter().filter(|(_, server)| server.vote == Some(Vote::Voter));
     let others: Vec<_> = all.filter(|(_, server)| server.peer != peer).collect();
     if voters == 0 {
-        return Err(Not::Yet("the cluster's members are not known".to_owned()));
+        return Err(Blocked::ForNow("the cluster's members are not known".to_owned()));
     }
     if others.len() < needed {
-        return Err(Not::Ever(match voters {
+        return Err(Blocked::ForGood(match voters {
             1 => "it is the only voter".to_owned(),
             _ => format!("a cluster of {voters} voters has no majority without it"),
         }));
@@ -237,7 +238,7 @@ fn majority_without(
     let not_ready: Vec<_> = not_ready.collect();
     match others.len() - not_ready.len() >= needed {
         true => Ok(()),
-        false => Err(Not::Yet(format!(
+        false => Err(Blocked::ForNow(format!(
             "the cluster would have no majority without it, as {}",
             not_ready.join(" and ")
         ))),
@@ -272,8 +273,8 @@ mod tests {
         };
         match majority_without(&status, at(1), ready) {
             Ok(()) => "now",
-            Err(Not::Yet(_)) => "later",
-            Err(Not::Ever(_)) => "never",
+            Err(Blocked::ForNow(_)) => "later",
+            Err(Blocked::ForGood(_)) => "never",
         }
     }
 

@@ -6,8 +6,8 @@ use anyhow::Context;
 use server::repository::Location;
 
 use crate::cluster::query;
-use crate::data_dir::{Home, Node, Settings, is_folder};
-use crate::options::command_line::{DEFAULT_DIR, HomeArgs};
+use crate::data_dir::{DataDir, Node, Settings, is_folder};
+use crate::options::command_line::{DEFAULT_DIR, DataDirArgs};
 use crate::options::values;
 use crate::output::{CommandResult, Failure, complain, suggestions};
 
@@ -31,10 +31,10 @@ pub(super) fn local(path: &Path, instead: &str) -> CommandResult<PathBuf> {
 
 /// The folder of the node that an argument names, as in `store log srv-2`. Any other argument is a
 /// path, and so is a name that exists in the current folder, unless `--dir` is given.
-pub(super) fn named(argument: &Path, home: &HomeArgs) -> PathBuf {
-    let node = home.dir().join(argument);
+pub(super) fn named(argument: &Path, data_dir: &DataDirArgs) -> PathBuf {
+    let node = data_dir.dir().join(argument);
     let is_name = argument.to_str().is_some_and(|name| values::node_name(name).is_ok());
-    match is_name && node.is_dir() && (home.is_given() || !argument.exists()) {
+    match is_name && node.is_dir() && (data_dir.is_given() || !argument.exists()) {
         true => node,
         false => argument.to_owned(),
     }
@@ -70,7 +70,7 @@ impl Files {
     fn of_fixed(path: &Path) -> CommandResult<Option<Files>> {
         let path = std::path::absolute(path).context("cannot find the current folder")?;
         let Some(beside) = path.parent() else { return Ok(None) };
-        let found = Home::at(beside)?.nodes()?.into_iter().find_map(|node| {
+        let found = DataDir::at(beside)?.nodes()?.into_iter().find_map(|node| {
             let files = Files::of(&node.dir).ok()??;
             (files.log == path || files.keystore == path).then_some(files)
         });
@@ -117,7 +117,7 @@ impl Files {
         if let Some(files) = Files::of(dir)? {
             return Ok(files);
         }
-        let servers = Home::at(dir)?.servers()?;
+        let servers = DataDir::at(dir)?.servers()?;
         if servers.is_empty() {
             return Err(Failure::usage(format!(
                 "{} is not a server's folder: it holds neither `identity` nor `log-file`",

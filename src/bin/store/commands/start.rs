@@ -3,29 +3,29 @@
 use std::time::Duration;
 
 use super::{addlb, addsrv, stop};
-use crate::data_dir::command_lock::Turn;
-use crate::data_dir::{Home, Node, Settings, owner};
+use crate::data_dir::command_lock::CommandLock;
+use crate::data_dir::{DataDir, Node, Settings, owner};
 use crate::node::{load_balancer, server};
 use crate::options::command_line::{LbArgs, ServerArgs, StartArgs};
-use crate::options::{LbOptions, OF_ONE_NODE, Origin, Told, Typed};
+use crate::options::{LbOptions, OF_ONE_NODE, Origin, Parsed, RawOptions};
 use crate::output::{CommandResult, Failure, say};
 use crate::process::logging::writer::LogFormat;
-use crate::supervisor::reporter::Voice;
-use crate::supervisor::startup::{self, Following};
+use crate::supervisor::reporter::Reporter;
+use crate::supervisor::startup::{self, Startup};
 
 /// Runs the command.
 pub(crate) fn run(args: &StartArgs) -> CommandResult {
-    let home = Home::at(args.again.home.dir())?;
-    let nodes = find(&home, &args.names)?;
-    let turn = Turn::to_start(&home)?;
-    let changed = &args.again.changed.typed;
-    let mut known = Known::all(&home, nodes, changed)?;
+    let data_dir = DataDir::at(args.shared.data_dir.dir())?;
+    let nodes = find(&data_dir, &args.names)?;
+    let lock = CommandLock::to_start(&data_dir)?;
+    let changed = &args.shared.changed.raw;
+    let mut checked = CheckedNode::all(&data_dir, nodes, changed)?;
     // Servers register with the load balancers.
-    known.sort_by_key(|known| !known.is_lb());
+    checked.sort_by_key(|checked| !checked.is_lb());
     let mut failures = Vec::new();
-    for known in &known {
-        let name = &known.node.name;
-        match known.node.running() {
+    for checked in &checked {
+        let name = &checked.node.name;
+        match checked.node.running() {
             Some(pid) if changed.names().any(|name| changed.origin(name) == Origin::Typed) => {
                 failures.push(Failure::refused(format!(
                     "{name} runs already (pid {pid}), with the options that it had: \
@@ -34,7 +34,7 @@ pub(crate) fn run(args: &StartArgs) -> CommandResult {
             }
             Some(pid) => say!("{name} runs already (pid {pid})."),
             // One that does not start must not keep the others down.
-            None => failures.extend(known.start(&home, &turn, args.again.wait).err()),
+            None => failures.extend(checked.start(&data_dir, &lock, args.shared.wait).err()),
         }
     }
     let message = failures.iter().map(|failure| &*failure.message).collect::<Vec<_>>().join("\n");
@@ -42,10 +42,10 @@ pub(crate) fn run(args: &StartArgs) -> CommandResult {
 }
 
 /// The nodes with these names, each once.
-pub(super) fn find(home: &Home, names: &[String]) -> CommandResult<Vec<Node>> {
+pub(super) fn find(data_dir: &DataDir, names: &[String]) -> CommandResult<Vec<Node>> {
     let mut nodes = Vec::new();
     for name in names {
-        let (node, _) = stop::find(home, name)?;
+        let (node, _) = stop::find(data_dir, name)?;
         if !nodes.contains(&node) {
             nodes.push(node);
         }
@@ -54,38 +54,43 @@ pub(super) fn find(home: &Home, names: &[String]) -> CommandResult<Vec<Node>> {
 }
 
 /// A node that has run before, and whose next start has been checked as far as that is possible.
-pub(super) struct Known {
+pub(super) struct CheckedNode {
     pub(super) node: Node,
     pub(super) settings: Settings,
     /// The options that change.
-    changed: Typed,
+    changed: RawOptions,
     pub(super) log_format: LogFormat,
 }
 
-impl Known {
+impl CheckedNode {
     /// Checks that all `nodes` can start with the `changed` options. Nothing is started or stopped.
-    pub(super) fn all(home: &Home, nodes: Vec<Node>, changed: &Typed) -> CommandResult<Vec<Known>> {
+    pub(super) fn all(
+        data_dir: &DataDir,
+        nodes: Vec<Node>,
+        changed: &RawOptions,
+    ) -> CommandResult<Vec<CheckedNode>> {
         let is_typed = |name: &&str| changed.has(name) && changed.origin(name) == Origin::Typed;
         if let Some(name) = OF_ONE_NODE.into_iter().find(is_typed).filter(|_| nodes.len() > 1) {
             let option = name.replace('_', "-");
             return Err(Failure::usage(format!("nodes cannot share --{option}: name only one")));
         }
-        let (mut all, several) = (Vec::<Known>::new(), nodes.len() > 1);
+        let (mut all, several) = (Vec::<CheckedNode>::new(), nodes.len() > 1);
         for node in nodes {
             let settings = settings(&node)?;
             // As with `store up`, what only one node can have is the first load balancer's.
             let is_lb = matches!(settings, Settings::LoadBalancer(_));
-            let is_first = !several || (is_lb && !all.iter().any(Known::is_lb));
+            let is_first = !several || (is_lb && !all.iter().any(CheckedNode::is_lb));
             let changed = if is_first { changed.clone() } else { changed.for_further_nodes() };
             let changed = if is_lb { changed.only::<LbOptions>() } else { changed };
-            let known = Known { log_format: log_format(&settings), node, settings, changed };
-            known.check(home).map_err(|failure| {
-                let message = format!("{} could not start: {}", known.node.name, failure.message);
+            let checked =
+                CheckedNode { log_format: log_format(&settings), node, settings, changed };
+            checked.check(data_dir).map_err(|failure| {
+                let message = format!("{} could not start: {}", checked.node.name, failure.message);
                 Failure { message: message + "\nNothing was changed.", ..failure }
             })?;
-            all.push(known);
+            all.push(checked);
         }
-        let is_taken = |name: &&str| all.iter().any(|known| known.changed.has(name));
+        let is_taken = |name: &&str| all.iter().any(|checked| checked.changed.has(name));
         if let Some(name) = changed.names().filter(is_typed).find(|name| !is_taken(name)) {
             let option = name.replace('_', "-");
             return Err(Failure::usage(format!("--{option} is an option of servers: name those")));
@@ -97,25 +102,27 @@ impl Known {
         matches!(self.settings, Settings::LoadBalancer(_))
     }
 
-    fn told<T: clap::Args>(&self) -> CommandResult<Told<T>> {
-        Ok(Told { values: self.changed.read()?, typed: self.changed.clone() })
+    fn parsed<T: clap::Args>(&self) -> CommandResult<Parsed<T>> {
+        Ok(Parsed { values: self.changed.read()?, raw: self.changed.clone() })
     }
 
-    fn check(&self, home: &Home) -> CommandResult {
+    fn check(&self, data_dir: &DataDir) -> CommandResult {
         owner::expect_own(&self.node.dir)?;
-        if !home.key_file().exists() {
+        if !data_dir.key_file().exists() {
             return Err(Failure::usage(format!(
                 "there is no cluster key at {}; STORE_KEY_FILE names another file",
-                home.key_file().display()
+                data_dir.key_file().display()
             )));
         }
         let port = match self.is_lb() {
-            true => {
-                load_balancer::plan(&self.told::<LbArgs>()?, home, &self.node)?.options.port.read()
-            }
-            false => {
-                server::plan(&self.told::<ServerArgs>()?, home, &self.node)?.options.port.read()
-            }
+            true => load_balancer::plan(&self.parsed::<LbArgs>()?, data_dir, &self.node)?
+                .options
+                .port
+                .read(),
+            false => server::plan(&self.parsed::<ServerArgs>()?, data_dir, &self.node)?
+                .options
+                .port
+                .read(),
         };
         port.access.warnings().map_err(Failure::usage_of)?;
         port.unix_socket.map(|socket| socket.check()).transpose().map_err(Failure::usage_of)?;
@@ -123,19 +130,26 @@ impl Known {
     }
 
     /// Starts the node. A server is followed until it votes, if there is a leader, or for `wait`.
-    pub(super) fn start(&self, home: &Home, turn: &Turn, wait: Duration) -> CommandResult {
+    pub(super) fn start(
+        &self,
+        data_dir: &DataDir,
+        lock: &CommandLock,
+        wait: Duration,
+    ) -> CommandResult {
         let name = &self.node.name;
         if self.is_lb() {
-            let mut process = addlb::start(home, name, &self.changed, self.log_format, turn)?;
+            let mut process = addlb::start(data_dir, name, &self.changed, self.log_format, lock)?;
             let client = addlb::wait(&mut process)?.client;
             say!("{name} (pid {}) serves clients at {client}.", process.pid());
             return Ok(());
         }
-        let lbs = server::plan(&self.told()?, home, &self.node)?.lbs;
-        let mut process = addsrv::start(home, name, &self.changed, self.log_format, turn)?;
-        let (client, _) = startup::wait_serving(&mut process, Voice::People)?;
+        let lbs = server::plan(&self.parsed()?, data_dir, &self.node)?.lbs;
+        let mut process = addsrv::start(data_dir, name, &self.changed, self.log_format, lock)?;
+        let (client, _) = startup::wait_serving(&mut process, Reporter::Text)?;
         say!("{name} (pid {}) serves clients at {client}.", process.pid());
-        Following::new(process, Voice::People, home, &lbs, true, wait).before_more_work().follow()
+        Startup::new(process, Reporter::Text, data_dir, &lbs, true, wait)
+            .before_more_work()
+            .follow()
     }
 }
 

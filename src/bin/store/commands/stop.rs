@@ -1,19 +1,19 @@
 //! `store stop`: stops one node.
 
-use crate::data_dir::command_lock::Turn;
-use crate::data_dir::{Home, Node};
+use crate::data_dir::command_lock::CommandLock;
+use crate::data_dir::{DataDir, Node};
 use crate::options::command_line::StopArgs;
 use crate::output::{CommandResult, Failure, say};
 use crate::supervisor::stop::end;
 
 /// Runs `store stop NAME`.
 pub(crate) fn run(args: &StopArgs) -> CommandResult {
-    let home = Home::at(args.home.dir())?;
-    let mut found = find(&home, &args.name);
-    if !matches!(found, Ok((_, Some(_)))) && home.lock_file().exists() {
+    let data_dir = DataDir::at(args.data_dir.dir())?;
+    let mut found = find(&data_dir, &args.name);
+    if !matches!(found, Ok((_, Some(_)))) && data_dir.lock_file().exists() {
         // Another command may be starting the node.
-        let _turn = Turn::wait(&home)?;
-        found = find(&home, &args.name);
+        let _lock = CommandLock::wait(&data_dir)?;
+        found = find(&data_dir, &args.name);
     }
     match found? {
         (node, Some(pid)) => end(&[(node, pid)]),
@@ -25,8 +25,8 @@ pub(crate) fn run(args: &StopArgs) -> CommandResult {
 }
 
 /// Finds the node with that name, and its process.
-pub(super) fn find(home: &Home, name: &str) -> CommandResult<(Node, Option<u32>)> {
-    let nodes = home.nodes()?;
+pub(super) fn find(data_dir: &DataDir, name: &str) -> CommandResult<(Node, Option<u32>)> {
+    let nodes = data_dir.nodes()?;
     if let Some(node) = nodes.iter().find(|node| node.name == name) {
         return Ok((node.clone(), node.running()));
     }
@@ -37,6 +37,6 @@ pub(super) fn find(home: &Home, name: &str) -> CommandResult<(Node, Option<u32>)
     };
     Err(Failure::usage(format!(
         "there is no node {name} in {}: {known}; choose another folder with --dir",
-        home.dir().display()
+        data_dir.dir().display()
     )))
 }

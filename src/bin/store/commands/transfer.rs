@@ -2,22 +2,22 @@
 
 use common::control::{Order, OrderOutcome};
 
-use crate::cluster::orders::{self, Conversation};
+use crate::cluster::orders::{self, OrderChannel};
 use crate::options::command_line::TransferArgs;
 use crate::output::{CommandResult, Failure};
 
 /// Runs `store transfer`.
 pub(crate) fn run(args: &TransferArgs) -> CommandResult {
-    orders::run(&args.cluster, async |mut talk: Conversation| {
+    orders::run(&args.cluster, async |mut channel: OrderChannel| {
         let mut to = args.server.as_deref().map(orders::ordered);
         loop {
-            match talk.ask(&Order::Transfer { to: to.clone() }).await? {
+            match channel.ask(&Order::Transfer { to: to.clone() }).await? {
                 OrderOutcome::Done(text) => return Ok(format!("{text}.")),
                 OrderOutcome::HandsOver(name) => {
-                    talk.wait(&format!("leadership goes to {name}")).await?;
+                    channel.wait(&format!("leadership goes to {name}")).await?;
                     to = Some(name);
                 }
-                OrderOutcome::Pending(why) | OrderOutcome::Stops(why) => talk.wait(&why).await?,
+                OrderOutcome::Pending(why) | OrderOutcome::Stops(why) => channel.wait(&why).await?,
                 OrderOutcome::Removes { name, .. } => {
                     return Err(Failure::refused(format!("{name} is being removed instead")));
                 }

@@ -8,7 +8,7 @@ use server::repository::{Location, Repository};
 use server::verify::{self, Finding, Health};
 
 use super::server_files::Files;
-use crate::data_dir::{Home, Node, Settings, is_folder};
+use crate::data_dir::{DataDir, Node, Settings, is_folder};
 use crate::options::command_line::VerifyArgs;
 use crate::output::{CommandResult, Failure, emit, say, table};
 
@@ -31,7 +31,7 @@ struct Report {
 pub(crate) fn run(args: &VerifyArgs) -> CommandResult {
     let mut reports = Vec::new();
     for path in &args.paths {
-        look(&super::server_files::named(path, &args.home), &mut reports)?;
+        look(&super::server_files::named(path, &args.data_dir), &mut reports)?;
     }
     let findings = reports.iter().flat_map(|report| &report.findings);
     let bad = findings.filter(|finding| finding.health != Health::Well);
@@ -89,7 +89,7 @@ fn look(path: &Path, reports: &mut Vec<Report>) -> CommandResult {
         return Ok(());
     }
     let before = reports.len();
-    for node in Home::at(path)?.nodes()? {
+    for node in DataDir::at(path)?.nodes()? {
         if let Some(files) = Files::of(&path.join(&node.name))? {
             reports.push(of_server(&files));
         }

@@ -24,12 +24,12 @@ use anyhow::Context;
 use common::files::FILE_MODE;
 use serde::{Deserialize, Serialize};
 
-use super::{Home, orphans, owner};
+use super::{DataDir, orphans, owner};
 use crate::output::{CommandResult, Failure, complain, suggestions};
 use crate::process::state;
 
 /// A command that waits longer than this reports what it waits for.
-const SILENTLY: Duration = Duration::from_millis(500);
+const NOTICE_AFTER: Duration = Duration::from_millis(500);
 
 /// The time between two attempts to take the lock.
 const POLL: Duration = Duration::from_millis(10);
@@ -61,7 +61,7 @@ struct Note {
 
 /// The right to change a data folder, until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Turn {
+pub(crate) struct CommandLock {
     held: Held,
 }
 
@@ -73,47 +73,47 @@ enum Held {
     Inherited,
 }
 
-impl Turn {
+impl CommandLock {
     /// Waits for the turn of a command that starts nodes.
     ///
     /// # Errors
     /// The folder cannot be used, an unfinished command has to be run again first, or nodes run whose
     /// folders were deleted.
-    pub(crate) fn to_start(home: &Home) -> CommandResult<Turn> {
-        let mut turn = Self::wait(home)?;
-        orphans::refuse(home)?;
-        if let Some(note) = turn.left_over() {
-            note.refuse(home)?;
-            note.tell(home)?;
+    pub(crate) fn to_start(data_dir: &DataDir) -> CommandResult<CommandLock> {
+        let mut lock = Self::wait(data_dir)?;
+        orphans::refuse(data_dir)?;
+        if let Some(note) = lock.left_over() {
+            note.refuse(data_dir)?;
+            note.tell(data_dir)?;
         }
-        turn.note(Work::Starts)?;
-        Ok(turn)
+        lock.note(Work::Starts)?;
+        Ok(lock)
     }
 
     /// The share that a node has in the turn of the command that started it.
-    pub(crate) fn inherited() -> Turn {
-        Turn { held: Held::Inherited }
+    pub(crate) fn inherited() -> CommandLock {
+        CommandLock { held: Held::Inherited }
     }
 
     /// Waits until no other command changes the folder. Reports what it waits for if that takes
     /// long.
-    pub(crate) fn wait(home: &Home) -> CommandResult<Turn> {
+    pub(crate) fn wait(data_dir: &DataDir) -> CommandResult<CommandLock> {
         let mut waited = Duration::ZERO;
         loop {
-            if let Some(turn) = Self::try_take(home)? {
-                return Ok(turn);
+            if let Some(lock) = Self::try_take(data_dir)? {
+                return Ok(lock);
             }
             std::thread::sleep(POLL);
             waited += POLL;
-            if waited == SILENTLY {
-                complain!("store: {}", Self::whose(home));
+            if waited == NOTICE_AFTER {
+                complain!("store: {}", Self::whose(data_dir));
             }
         }
     }
 
     /// Takes the turn if it is free.
-    pub(crate) fn try_take(home: &Home) -> CommandResult<Option<Turn>> {
-        let path = home.lock_file();
+    pub(crate) fn try_take(data_dir: &DataDir) -> CommandResult<Option<CommandLock>> {
+        let path = data_dir.lock_file();
         let failed = |error: io::Error| {
             let advice = owner::advice(&path, &error);
             Failure::refused(format!("cannot lock {}: {error}{advice}", path.display()))
@@ -131,14 +131,17 @@ impl Turn {
         let is_there = fs::metadata(&path).is_ok_and(|there| {
             file.metadata().is_ok_and(|held| (held.dev(), held.ino()) == (there.dev(), there.ino()))
         });
-        let dir = home.dir().to_owned();
-        Ok(is_there.then_some(Turn { held: Held::Own { file, dir, noted: None } }))
+        let dir = data_dir.dir().to_owned();
+        Ok(is_there.then_some(CommandLock { held: Held::Own { file, dir, noted: None } }))
     }
 
     /// Describes the command that has the turn, for people who wait.
-    pub(crate) fn whose(home: &Home) -> String {
-        let dir = home.dir().display();
-        match fs::read(home.lock_file()).ok().and_then(|text| serde_json::from_slice(&text).ok()) {
+    pub(crate) fn whose(data_dir: &DataDir) -> String {
+        let dir = data_dir.dir().display();
+        match fs::read(data_dir.lock_file())
+            .ok()
+            .and_then(|text| serde_json::from_slice(&text).ok())
+        {
             Some(Note { pid, command, .. }) if state::exists(pid) => {
                 format!("waiting for `{command}` (pid {pid}), which changes {dir}")
             }
@@ -158,16 +161,19 @@ impl Turn {
     }
 
     /// Fails if a killed command must be run again first.
-    pub(crate) fn refuse_unfinished(&self, home: &Home) -> CommandResult {
-        self.left_over().map_or(Ok(()), |note| note.refuse(home))
+    pub(crate) fn refuse_unfinished(&self, data_dir: &DataDir) -> CommandResult {
+        self.left_over().map_or(Ok(()), |note| note.refuse(data_dir))
     }
 
     /// Durably notes the work that begins now. If this command is killed, the next one finds the
     /// note.
     pub(crate) fn note(&mut self, work: Work) -> CommandResult {
         let Held::Own { file, dir, noted } = &mut self.held else { return Ok(()) };
-        let note =
-            Note { pid: std::process::id(), command: suggestions::typed(), work: work.clone() };
+        let note = Note {
+            pid: std::process::id(),
+            command: suggestions::own_command_line(),
+            work: work.clone(),
+        };
         let mut text = serde_json::to_vec(&note).context("cannot encode a command")?;
         text.push(b'\n');
         let written = file
@@ -208,7 +214,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for CommandLock {
     fn drop(&mut self) {
         match &self.held {
             Held::Own { noted: Some(Work::Starts), .. } => self.forget(),
@@ -225,19 +231,19 @@ impl Drop for Turn {
 
 impl Note {
     /// Whether the command has not completed its work on the folder.
-    fn is_unfinished(&self, home: &Home) -> bool {
+    fn is_unfinished(&self, data_dir: &DataDir) -> bool {
         match &self.work {
             Work::Starts => false,
-            Work::Restores { node } => !home.node(node).dir.exists(),
+            Work::Restores { node } => !data_dir.node(node).dir.exists(),
             Work::Recovers => true,
         }
     }
 
-    fn refuse(&self, home: &Home) -> CommandResult {
-        if !self.is_unfinished(home) {
+    fn refuse(&self, data_dir: &DataDir) -> CommandResult {
+        if !self.is_unfinished(data_dir) {
             return Ok(());
         }
-        let (command, dir) = (&self.command, home.dir().display());
+        let (command, dir) = (&self.command, data_dir.dir().display());
         Err(Failure::refused(match self.work {
             Work::Restores { .. } => format!(
                 "`{command}` did not get to its end, so {dir} does not hold the data: run it again. \
@@ -250,8 +256,8 @@ impl Note {
     }
 
     /// Reports the running nodes, because the killed command did not.
-    fn tell(&self, home: &Home) -> CommandResult {
-        let nodes = home.nodes()?;
+    fn tell(&self, data_dir: &DataDir) -> CommandResult {
+        let nodes = data_dir.nodes()?;
         let running = nodes.iter().filter_map(|node| Some((&node.name, node.running()?)));
         let each: Vec<_> = running.map(|(name, pid)| format!("{name} (pid {pid})")).collect();
         let running = if each.is_empty() { "nothing".to_owned() } else { each.join(", ") };

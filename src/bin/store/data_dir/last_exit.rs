@@ -9,13 +9,13 @@ use common::files::{Disk, FileSystem as _};
 use common::time::unix_ms;
 use serde::{Deserialize, Serialize};
 
-use super::{Home, Node};
+use super::{DataDir, Node};
 use crate::output::CommandResult;
 use crate::output::table::uptime;
 
 /// The note.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Ended {
+pub(crate) struct LastExit {
     /// The reason, for people.
     pub(crate) why: String,
     /// The time of the end, in milliseconds since 1970.
@@ -33,7 +33,7 @@ fn path(node: &Node) -> PathBuf {
 pub(crate) fn note(node: &Node, why: &str, pause: Option<Duration>) {
     let at_ms = unix_ms();
     let again_ms = pause.map(|pause| at_ms + pause.as_millis() as u64);
-    let ended = Ended { why: why.to_owned(), at_ms, again_ms };
+    let ended = LastExit { why: why.to_owned(), at_ms, again_ms };
     let _ = serde_json::to_vec(&ended).map(|text| Disk::replace(&path(node), &text));
 }
 
@@ -44,17 +44,17 @@ pub(crate) fn forget(node: &Node) {
 }
 
 /// The notes of all nodes in the folder.
-pub(crate) fn all(home: &Home) -> CommandResult<Vec<(Node, Ended)>> {
+pub(crate) fn all(data_dir: &DataDir) -> CommandResult<Vec<(Node, LastExit)>> {
     let noted = |node: Node| {
         let text = fs::read(path(&node)).ok()?;
         Some((node, serde_json::from_slice(&text).ok()?))
     };
-    Ok(home.nodes()?.into_iter().filter_map(noted).collect())
+    Ok(data_dir.nodes()?.into_iter().filter_map(noted).collect())
 }
 
 /// One line for each note.
-pub(crate) fn lines(ended: &[(Node, Ended)]) -> String {
-    let line = |(node, ended): &(Node, Ended)| {
+pub(crate) fn lines(ended: &[(Node, LastExit)]) -> String {
+    let line = |(node, ended): &(Node, LastExit)| {
         let (name, why, now) = (&node.name, &ended.why, unix_ms());
         match ended.again_ms.filter(|_| node.running().is_some()) {
             Some(again) => {
@@ -77,17 +77,17 @@ mod tests {
     #[test]
     fn a_note_says_why_until_the_node_serves_again() {
         let temp = tempfile::tempdir().unwrap();
-        let home = Home::create(temp.path()).unwrap();
-        let node = home.node("srv-1");
+        let data_dir = DataDir::create(temp.path()).unwrap();
+        let node = data_dir.node("srv-1");
         fs::create_dir(&node.dir).unwrap();
         let lock = common::folder::FolderLock::acquire(&node.dir).unwrap();
-        assert_eq!(lines(&all(&home).unwrap()), "");
+        assert_eq!(lines(&all(&data_dir).unwrap()), "");
         note(&node, "its disk fails", Some(Duration::from_secs(20)));
-        assert_eq!(lines(&all(&home).unwrap()), "srv-1 restarts in 20 s: its disk fails\n");
+        assert_eq!(lines(&all(&data_dir).unwrap()), "srv-1 restarts in 20 s: its disk fails\n");
         drop(lock);
         note(&node, "its key is wrong", None);
-        assert_eq!(lines(&all(&home).unwrap()), "srv-1 ended 0 s ago: its key is wrong\n");
+        assert_eq!(lines(&all(&data_dir).unwrap()), "srv-1 ended 0 s ago: its key is wrong\n");
         forget(&node);
-        assert_eq!(all(&home).unwrap(), []);
+        assert_eq!(all(&data_dir).unwrap(), []);
     }
 }

@@ -14,10 +14,10 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `settings` | the recorded settings of a node |
-//! | `format0` | the settings that the first release recorded |
-//! | `turn` | one command at a time on a data folder, and the rest of a killed one |
-//! | `ended` | why a node ended by itself |
-//! | `strays` | nodes that run though their folder was deleted |
+//! | `settings_format0` | the settings that the first release recorded |
+//! | `command_lock` | one command at a time on a data folder, and the rest of a killed one |
+//! | `last_exit` | why a node ended by itself |
+//! | `orphans` | nodes that run though their folder was deleted |
 //! | `owner` | the user that a folder belongs to |
 
 pub(crate) mod command_lock;
@@ -37,7 +37,7 @@ use common::ids::split_number;
 use common::{files, folder};
 
 use crate::output::{CommandResult, Failure};
-use crate::process::state::Condition;
+use crate::process::state::ProcessState;
 pub(crate) use settings::{FixedSettings, LbSettings, ServerSettings, Settings};
 
 /// The file with the settings of the node's last run; see `settings.rs`.
@@ -59,7 +59,7 @@ pub(crate) const RESTORING: &str = ".restoring";
 
 /// The data folder.
 #[derive(Clone, Debug)]
-pub(crate) struct Home {
+pub(crate) struct DataDir {
     dir: PathBuf,
 }
 
@@ -72,25 +72,25 @@ pub(crate) struct Node {
     pub(crate) dir: PathBuf,
 }
 
-impl Home {
+impl DataDir {
     /// The data folder at `dir`, which need not exist.
     pub(crate) fn at(dir: &Path) -> CommandResult<Self> {
         let dir = std::path::absolute(dir)
             .with_context(|| format!("cannot find the folder {}", dir.display()))?;
-        Ok(Home { dir })
+        Ok(DataDir { dir })
     }
 
     /// The data folder at `dir`, created if it does not exist.
     pub(crate) fn create(dir: &Path) -> CommandResult<Self> {
-        let home = Home::at(dir)?;
-        files::make_dirs(&home.dir).map_err(|error| {
-            let advice = owner::advice(&home.dir, &error);
+        let data_dir = DataDir::at(dir)?;
+        files::make_dirs(&data_dir.dir).map_err(|error| {
+            let advice = owner::advice(&data_dir.dir, &error);
             Failure::usage(format!(
                 "cannot make the folder {}: {error}; choose another with --dir{advice}",
-                home.dir.display()
+                data_dir.dir.display()
             ))
         })?;
-        Ok(home)
+        Ok(data_dir)
     }
 
     /// The absolute path of the folder.
@@ -210,7 +210,7 @@ impl Node {
         let until = Instant::now() + ENDING;
         loop {
             let pid = folder::holder(&self.dir)?;
-            if Condition::of(pid) != Condition::Ends || Instant::now() > until {
+            if ProcessState::of(pid) != ProcessState::Exiting || Instant::now() > until {
                 return Some(pid);
             }
             std::thread::sleep(Duration::from_millis(5));
@@ -261,14 +261,14 @@ pub(crate) fn unreadable(dir: &Path, error: &std::io::Error) -> Failure {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::options::Typed;
+    use crate::options::RawOptions;
     use common::remote::Remote;
     use std::fs::File;
 
     pub(crate) fn server(registered: bool) -> Settings {
         let [client, peer, lb] =
             ["127.0.0.1:7001", "127.0.0.1:6001", "127.0.0.1:5001"].map(|at| at.parse().unwrap());
-        let options = Typed::default().with("dead_after", "1s");
+        let options = RawOptions::default().with("dead_after", "1s");
         let settings = ServerSettings::new(client, peer, vec![Remote::Address(lb)]);
         Settings::Server(ServerSettings { options, registered, ..settings })
     }
@@ -276,35 +276,35 @@ pub(crate) mod tests {
     #[test]
     fn settings_come_back_and_nodes_are_in_order() {
         let temp = tempfile::tempdir().unwrap();
-        let home = Home::create(&temp.path().join("a/b")).unwrap();
-        assert!(home.nodes().unwrap().is_empty());
+        let data_dir = DataDir::create(&temp.path().join("a/b")).unwrap();
+        assert!(data_dir.nodes().unwrap().is_empty());
         for name in ["srv-10", "srv-2", "lb-1"] {
-            let node = home.node(name);
+            let node = data_dir.node(name);
             fs::create_dir(&node.dir).unwrap();
             node.record(&server(true)).unwrap();
             assert_eq!(node.settings().unwrap(), Some(server(true)));
         }
-        let names: Vec<_> = home.nodes().unwrap().into_iter().map(|node| node.name).collect();
+        let names: Vec<_> = data_dir.nodes().unwrap().into_iter().map(|node| node.name).collect();
         assert_eq!(names, ["lb-1", "srv-2", "srv-10"]);
     }
 
     #[test]
     fn a_new_server_never_takes_a_used_folder() {
         let temp = tempfile::tempdir().unwrap();
-        let home = Home::create(temp.path()).unwrap();
-        assert_eq!(home.next_server_name(&[]).unwrap(), "srv-1");
-        fs::create_dir(home.node("srv-1").dir).unwrap();
-        home.node("srv-1").record(&server(true)).unwrap();
-        fs::create_dir(home.node("srv-2").dir).unwrap();
-        home.node("srv-2").record(&server(false)).unwrap();
-        assert_eq!(home.next_server_name(&[]).unwrap(), "srv-2");
-        assert_eq!(home.next_server_name(&["srv-2".to_owned()]).unwrap(), "srv-3");
+        let data_dir = DataDir::create(temp.path()).unwrap();
+        assert_eq!(data_dir.next_server_name(&[]).unwrap(), "srv-1");
+        fs::create_dir(data_dir.node("srv-1").dir).unwrap();
+        data_dir.node("srv-1").record(&server(true)).unwrap();
+        fs::create_dir(data_dir.node("srv-2").dir).unwrap();
+        data_dir.node("srv-2").record(&server(false)).unwrap();
+        assert_eq!(data_dir.next_server_name(&[]).unwrap(), "srv-2");
+        assert_eq!(data_dir.next_server_name(&["srv-2".to_owned()]).unwrap(), "srv-3");
     }
 
     #[test]
     fn only_a_held_lock_names_a_process() {
         let temp = tempfile::tempdir().unwrap();
-        let node = Home::create(temp.path()).unwrap().node("srv-1");
+        let node = DataDir::create(temp.path()).unwrap().node("srv-1");
         assert_eq!(node.running(), None);
         fs::create_dir(&node.dir).unwrap();
         fs::write(node.dir.join(LOCK), "4711\n").unwrap();

@@ -4,17 +4,17 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{Home, Node};
+use super::{DataDir, Node};
 use crate::output::{CommandResult, Failure};
 
 /// Finds those whose folders were in the data folder, which may be gone as well. Returns them with
 /// their process ids.
-pub(crate) fn of(home: &Home) -> Vec<(Node, u32)> {
+pub(crate) fn of(data_dir: &DataDir) -> Vec<(Node, u32)> {
     let Ok(processes) = fs::read_dir("/proc") else { return Vec::new() };
-    let dir = canonical(home.dir());
+    let dir = canonical(data_dir.dir());
     let pids = processes.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let stray = |pid| Some((home.node(&deleted(&dir, pid)?), pid));
-    pids.filter_map(stray).collect()
+    let orphan = |pid| Some((data_dir.node(&deleted(&dir, pid)?), pid));
+    pids.filter_map(orphan).collect()
 }
 
 /// The path as the system shows it, also of a folder that does not exist.
@@ -35,17 +35,17 @@ fn deleted(dir: &Path, pid: u32) -> Option<String> {
 }
 
 /// Fails if there are any. They would be in the way of new nodes.
-pub(crate) fn refuse(home: &Home) -> CommandResult {
-    let strays = of(home);
-    if strays.is_empty() {
+pub(crate) fn refuse(data_dir: &DataDir) -> CommandResult {
+    let orphans = of(data_dir);
+    if orphans.is_empty() {
         return Ok(());
     }
-    let names: Vec<_> = strays.iter().map(|(node, _)| &*node.name).collect();
-    let pids: Vec<_> = strays.iter().map(|(_, pid)| pid.to_string()).collect();
+    let names: Vec<_> = orphans.iter().map(|(node, _)| &*node.name).collect();
+    let pids: Vec<_> = orphans.iter().map(|(_, pid)| pid.to_string()).collect();
     Err(Failure::refused(format!(
         "{} still run, although their folders in {} were deleted: `kill {}` ends them",
         names.join(", "),
-        home.dir().display(),
+        data_dir.dir().display(),
         pids.join(" ")
     )))
 }

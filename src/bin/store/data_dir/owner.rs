@@ -63,5 +63,8 @@ fn run_as(uid: u32) -> String {
         Some(user) => (user.name.clone(), user.name),
         None => (uid.to_string(), format!("'#{uid}'")),
     };
-    format!("user {name}: run this as that user, `sudo -u {sudo} {}`", suggestions::typed())
+    format!(
+        "user {name}: run this as that user, `sudo -u {sudo} {}`",
+        suggestions::own_command_line()
+    )
 }

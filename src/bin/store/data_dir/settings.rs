@@ -18,7 +18,7 @@ use server::identity::Folder;
 use tracing::warn;
 
 use super::{Node, SETTINGS, settings_format0};
-use crate::options::Typed;
+use crate::options::RawOptions;
 use crate::output::{CommandResult, Failure, complain};
 
 /// The settings of a node's last start.
@@ -41,7 +41,7 @@ pub(crate) struct LbSettings {
     /// Its address for servers.
     pub(crate) server: SocketAddr,
     /// The typed values of `LbOptions`.
-    pub(crate) options: Typed,
+    pub(crate) options: RawOptions,
 }
 
 /// The settings of a server's last start.
@@ -54,7 +54,7 @@ pub(crate) struct ServerSettings {
     /// Its load balancers.
     pub(crate) lbs: Vec<Remote>,
     /// The typed values of `ServerOptions`.
-    pub(crate) options: Typed,
+    pub(crate) options: RawOptions,
     /// Whether a load balancer has ever accepted it. A folder that was never registered can be used
     /// for the next new server.
     pub(crate) registered: bool,
@@ -65,7 +65,7 @@ pub(crate) struct ServerSettings {
 impl ServerSettings {
     /// The settings of a server that was never accepted, and that has only addresses.
     pub(crate) fn new(client: SocketAddr, peer: SocketAddr, lbs: Vec<Remote>) -> Self {
-        let (options, registered, removed) = (Typed::default(), false, false);
+        let (options, registered, removed) = (RawOptions::default(), false, false);
         ServerSettings { client, peer, lbs, options, registered, removed }
     }
 }
@@ -241,35 +241,35 @@ mod tests {
     use server::identity::Identity;
 
     use super::*;
-    use crate::data_dir::Home;
+    use crate::data_dir::DataDir;
     use crate::data_dir::tests::server;
 
     #[test]
     fn a_damaged_record_leaves_out_only_its_own_node() {
         let temp = tempfile::tempdir().unwrap();
-        let home = Home::create(temp.path()).unwrap();
+        let data_dir = DataDir::create(temp.path()).unwrap();
         for name in ["srv-1", "srv-2", "srv-3"] {
-            fs::create_dir(home.node(name).dir).unwrap();
-            home.node(name).record(&server(true)).unwrap();
+            fs::create_dir(data_dir.node(name).dir).unwrap();
+            data_dir.node(name).record(&server(true)).unwrap();
         }
         let servers = || -> Vec<_> {
-            home.servers().unwrap().into_iter().map(|(node, _)| node.name).collect()
+            data_dir.servers().unwrap().into_iter().map(|(node, _)| node.name).collect()
         };
-        let [first, copy] = home.node("srv-2").settings_files();
+        let [first, copy] = data_dir.node("srv-2").settings_files();
         fs::write(&first, "{").unwrap();
         assert_eq!(servers(), ["srv-1", "srv-2", "srv-3"], "its copy counts");
         fs::write(copy, "").unwrap();
         assert_eq!(servers(), ["srv-1", "srv-3"]);
-        assert_eq!(home.unreadable().unwrap(), [home.node("srv-2")]);
-        assert!(home.load_balancers().unwrap().is_empty());
-        assert_eq!(home.next_server_name(&[]).unwrap(), "srv-4", "it is not free");
-        let failure = home.node("srv-2").settings().unwrap_err().to_string();
+        assert_eq!(data_dir.unreadable().unwrap(), [data_dir.node("srv-2")]);
+        assert!(data_dir.load_balancers().unwrap().is_empty());
+        assert_eq!(data_dir.next_server_name(&[]).unwrap(), "srv-4", "it is not free");
+        let failure = data_dir.node("srv-2").settings().unwrap_err().to_string();
         assert!(
             failure.contains("srv-2/settings.json") && failure.contains("command line"),
             "{failure}"
         );
         // The next start writes it again.
-        home.node("srv-2").record(&server(true)).unwrap();
+        data_dir.node("srv-2").record(&server(true)).unwrap();
         assert_eq!(servers(), ["srv-1", "srv-2", "srv-3"]);
         assert_eq!(fs::read(files::beside(&first, ".damaged")).unwrap(), b"{");
     }
@@ -277,7 +277,7 @@ mod tests {
     #[test]
     fn a_server_without_settings_is_where_its_identity_says() {
         let temp = tempfile::tempdir().unwrap();
-        let node = Home::create(temp.path()).unwrap().node("srv-1");
+        let node = DataDir::create(temp.path()).unwrap().node("srv-1");
         let Settings::Server(known) = server(false) else { unreachable!() };
         let lbs = known.lbs.iter().map(Remote::address).collect();
         let identity = Identity::new("srv-1", known.peer, known.client, lbs);

@@ -25,7 +25,7 @@ use super::announce::{Announcement, Announcer};
 use crate::data_dir::{Node, last_exit};
 use crate::output::{CommandResult, Failure};
 use crate::process::logging::writer;
-use crate::process::reexec::{self, SERVES_SINCE, began_again, take_place};
+use crate::process::reexec::{self, SERVES_SINCE, exec, last_restart};
 use crate::process::signals;
 
 /// The pause after the first failure. It doubles with each further one.
@@ -54,7 +54,7 @@ fn failures(node: &Node) -> Option<u32> {
     }
     // Settings, readable or not, are recorded only when a node serves.
     let has_ever = reexec::has_served() || !matches!(node.settings(), Ok(None));
-    has_ever.then(|| began_again().map_or(0, |(failures, _)| failures))
+    has_ever.then(|| last_restart().map_or(0, |(failures, _)| failures))
 }
 
 fn pause_after(failures: u32) -> Duration {
@@ -63,7 +63,7 @@ fn pause_after(failures: u32) -> Duration {
 
 /// Treats a panic of any thread as a failure of the node from now on. Fails with the panic after
 /// which this program was restarted, if there was one.
-pub(crate) fn mind_panics(node: &Node) -> CommandResult {
+pub(crate) fn restart_on_panic(node: &Node) -> CommandResult {
     let node = node.clone();
     panic::set_hook(Box::new(move |panicked| {
         // Through the log, because the usual hook would wait for a full pipe at standard error.
@@ -74,7 +74,7 @@ pub(crate) fn mind_panics(node: &Node) -> CommandResult {
         }
         match failures(&node) {
             // If the restart fails, the process ends, as it would have without this hook.
-            Some(failures) => drop(take_place(&node.name, failures, Some(&panicked.to_string()))),
+            Some(failures) => drop(exec(&node.name, failures, Some(&panicked.to_string()))),
             None => writer::flush(),
         }
     }));
@@ -111,7 +111,7 @@ pub(crate) fn after(node: &Node, announcer: Announcer, failure: Failure) -> Comm
     if signals::is_stopped_within(pause, announcer.is_enabled())? {
         return Ok(());
     }
-    let why = take_place(&node.name, failures + 1, None);
+    let why = exec(&node.name, failures + 1, None);
     Err(Failure::refused(format!("{failure}. It cannot restart by itself: {why}")))
 }
 

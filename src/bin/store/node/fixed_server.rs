@@ -14,14 +14,14 @@ use server::config::{FixedCluster, NamedMember, Progress, ServerConfig};
 use server::identity::{Folder, Identity};
 use tracing::warn;
 
-use super::sockets::{self, Place};
+use super::sockets::{self, ListenAddresses};
 use super::{auto_restart, lifecycle};
 use crate::data_dir::settings::keep_private;
 use crate::data_dir::{FixedSettings, Node, Settings};
 use crate::options::command_line::RunArgs;
-use crate::options::{ServerOptions, Told};
+use crate::options::{Parsed, ServerOptions};
 use crate::output::{CommandResult, Failure, say};
-use crate::process::{signals, spawn_aside};
+use crate::process::{signals, spawn_without_signals};
 
 /// Lines for people that wait to be printed. A start has fewer.
 const MAX_WAITING: usize = 16;
@@ -47,7 +47,7 @@ pub(crate) fn serve_member(
     let advice = |_: &str| format!("its address comes from {}", paths.config.display());
     let options = options(&args.server, &cluster, &own)?;
     let listen = options.listen;
-    let sockets = Place::at(client, peer).bind(listen, advice, &[])?;
+    let sockets = ListenAddresses::at(client, peer).bind(listen, advice, &[])?;
     let http = sockets::bind_http(options.http, listen.unwrap_or(client.ip()))?;
     let sockets = sockets.with_http(http);
     let config = ServerConfig {
@@ -56,11 +56,11 @@ pub(crate) fn serve_member(
         fixed: Some(fixed_cluster(&cluster, args.pid)),
         // A fixed membership never loses a member.
         dead_after: Duration::ZERO,
-        options: args.server.typed.settings()?,
+        options: args.server.raw.settings()?,
         ..options.config(&node.name, &node.dir, key_file)
     };
     let node = node.clone();
-    let told = tell_aside();
+    let told = spawn_printer();
     let tell = move |line: String| drop(told.try_send(line));
     let progress = Arc::new(move |progress: Progress| match progress {
         Progress::Serving { client, peer, .. } => {
@@ -98,10 +98,10 @@ pub(crate) fn serve_member(
 
 /// Takes lines for people. A thread prints them, because a terminal or a pipe may take nothing for a
 /// while, and the server must not wait for it.
-fn tell_aside() -> SyncSender<String> {
+fn spawn_printer() -> SyncSender<String> {
     let (lines, told) = sync_channel(MAX_WAITING);
     // Without a thread, nobody takes the lines, and they are dropped.
-    spawn_aside("progress", move || told.iter().for_each(|line: String| say!("{line}")));
+    spawn_without_signals("progress", move || told.iter().for_each(|line: String| say!("{line}")));
     lines
 }
 
@@ -131,20 +131,20 @@ fn look_up(cluster: ClusterFile, pid: u64, node: &Node) -> CommandResult<Option<
 
 /// Chooses the options. Typed values come first, then those of the configuration.
 fn options(
-    told: &Told<ServerOptions>,
+    parsed: &Parsed<ServerOptions>,
     cluster: &ClusterFile,
     own: &ClusterServer,
 ) -> CommandResult<ServerOptions> {
-    let mut options = told.values.clone();
-    if told.typed.has("dead_after") {
+    let mut options = parsed.values.clone();
+    if parsed.raw.has("dead_after") {
         return Err(Failure::usage(
             "--dead-after is for clusters with a load balancer: the members of this one are fixed",
         ));
     }
-    if let Some(heartbeat) = cluster.heartbeat.filter(|_| !told.typed.has("heartbeat")) {
+    if let Some(heartbeat) = cluster.heartbeat.filter(|_| !parsed.raw.has("heartbeat")) {
         options.heartbeat = heartbeat;
     }
-    if let Some(shortest) = own.election_timeout.filter(|_| !told.typed.has("election_timeout")) {
+    if let Some(shortest) = own.election_timeout.filter(|_| !parsed.raw.has("election_timeout")) {
         // The file has one number for each server: the shortest wait. The random part on top of it
         // keeps elections from colliding.
         options.election_timeout = (shortest, shortest * 2);

@@ -30,8 +30,8 @@ pub(crate) fn node(
         .map_err(Failure::usage)
         .and_then(|()| signals::listen(announce).map(drop).map_err(Failure::from))
         .and_then(|()| Ok(supervisor::extend_start().context("cannot start a thread")?))
-        .and_then(|()| open_files::make_room().map_err(Failure::usage))
-        .and_then(|()| auto_restart::mind_panics(node))
+        .and_then(|()| open_files::raise_limit().map_err(Failure::usage))
+        .and_then(|()| auto_restart::restart_on_panic(node))
         .and_then(|()| body(announcer))
         .or_else(|failure| auto_restart::after(node, announcer, failure));
     match &result {

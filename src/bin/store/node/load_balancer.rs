@@ -9,17 +9,17 @@ use lb::config::LbConfig;
 use tracing::{info, warn};
 
 use super::announce::{Announcement, Announcer};
-use super::sockets::{self, Away, LB_PORTS, Place};
+use super::sockets::{self, LB_PORTS, ListenAddresses, Reserved};
 use super::{auto_restart, lifecycle};
 use crate::cluster::orders;
-use crate::data_dir::command_lock::Turn;
+use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::settings::keep_private;
-use crate::data_dir::{Home, LbSettings, Node, Settings};
+use crate::data_dir::{DataDir, LbSettings, Node, Settings};
 use crate::options::command_line::{AddLbArgs, LbArgs};
 use crate::options::sources::precedence::{self, Table};
-use crate::options::{LbOptions, Told, Typed};
+use crate::options::{LbOptions, Parsed, RawOptions};
 use crate::output::{CommandResult, Failure};
-use crate::process::{signals, spawn_aside};
+use crate::process::{signals, spawn_without_signals};
 
 /// The pause before a failed introduction is repeated.
 const INTRODUCE_EVERY: Duration = Duration::from_secs(10);
@@ -27,15 +27,19 @@ const INTRODUCE_EVERY: Duration = Duration::from_secs(10);
 /// The settings for the start of a load balancer.
 #[derive(Debug)]
 pub(crate) struct Plan {
-    pub(crate) place: Place,
+    pub(crate) place: ListenAddresses,
     pub(crate) options: LbOptions,
     /// The options in the form in which they are recorded.
-    typed: Typed,
+    raw: RawOptions,
     /// Whether it has never run before.
     pub(crate) is_new: bool,
 }
 
-pub(crate) fn plan(told: &Told<LbArgs>, home: &Home, node: &Node) -> CommandResult<Plan> {
+pub(crate) fn plan(
+    parsed: &Parsed<LbArgs>,
+    data_dir: &DataDir,
+    node: &Node,
+) -> CommandResult<Plan> {
     let recorded = match node.readable_settings() {
         None => None,
         Some(Settings::LoadBalancer(lb)) => Some(lb),
@@ -46,37 +50,37 @@ pub(crate) fn plan(told: &Told<LbArgs>, home: &Home, node: &Node) -> CommandResu
             )));
         }
     };
-    let before = recorded.as_ref().map_or_else(Typed::default, |lb| lb.options.clone());
-    let told = precedence::combine(told, &before, Table::Lb)?;
-    let typed = told.typed.only::<LbOptions>();
+    let before = recorded.as_ref().map_or_else(RawOptions::default, |lb| lb.options.clone());
+    let parsed = precedence::combine(parsed, &before, Table::Lb)?;
+    let raw = parsed.raw.only::<LbOptions>();
     let place = recorded.map(|lb| [lb.client, lb.server]);
     let is_new = place.is_none();
-    let place = Place::choose(&told.values.place, place, home, LB_PORTS);
-    Ok(Plan { place, options: typed.read()?, typed, is_new })
+    let place = ListenAddresses::choose(&parsed.values.place, place, data_dir, LB_PORTS);
+    Ok(Plan { place, options: raw.read()?, raw, is_new })
 }
 
 pub(crate) fn foreground(
     args: &AddLbArgs,
-    home: &Home,
+    data_dir: &DataDir,
     node: &Node,
     announcer: Announcer,
 ) -> CommandResult {
-    let turn = match args.node.announce {
-        true => Some(Turn::inherited()),
+    let lock = match args.node.announce {
+        true => Some(CommandLock::inherited()),
         // It does not wait for the turn. After a boot of the machine, servers may read their files
         // for a long time.
-        false => Turn::try_take(home)?,
+        false => CommandLock::try_take(data_dir)?,
     };
-    if let Some(turn) = &turn {
-        turn.refuse_unfinished(home)?;
+    if let Some(lock) = &lock {
+        lock.refuse_unfinished(data_dir)?;
     }
     lifecycle::claim(node)?;
     keep_private(&node.dir);
-    let Plan { place, options, typed, is_new: _ } = plan(&args.lb, home, node)?;
-    let typed = typed.with_log_format(args.node.log_format);
-    cluster_key(home)?;
-    let away = Away::others(home, node)?;
-    let sockets = place.bind(options.listen, sockets::choose_another, &away)?;
+    let Plan { place, options, raw, is_new: _ } = plan(&args.lb, data_dir, node)?;
+    let raw = raw.with_log_format(args.node.log_format);
+    cluster_key(data_dir)?;
+    let reserved = Reserved::others(data_dir, node)?;
+    let sockets = place.bind(options.listen, sockets::choose_another, &reserved)?;
     let listen = options.listen.unwrap_or(place.client.0);
     let http = match options.http {
         Some(http) => sockets::bind_http(http, listen)?,
@@ -85,11 +89,11 @@ pub(crate) fn foreground(
     let sockets = sockets.with_http(http);
     let http = sockets.http_address;
     let settings =
-        LbSettings { client: sockets.client_address, server: sockets.peer_address, options: typed };
+        LbSettings { client: sockets.client_address, server: sockets.peer_address, options: raw };
     let config = LbConfig {
         name: args.name.clone(),
         dir: node.dir.clone(),
-        key_file: home.key_file(),
+        key_file: data_dir.key_file(),
         expect: usize::from(options.expect),
         policy: options.policy,
         clients: options.port.serve(),
@@ -100,7 +104,7 @@ pub(crate) fn foreground(
     // Otherwise, the command that started this process has it introduced.
     let introduces_itself = !args.node.announce;
     let (join, own) = (args.join.clone(), place.peer.0);
-    let (home, node) = (home.clone(), node.clone());
+    let (data_dir, node) = (data_dir.clone(), node.clone());
     let ready = move || {
         info!(client = %settings.client, server = %settings.server, expect = options.expect, "serving");
         let LbSettings { client, server, .. } = settings;
@@ -108,12 +112,12 @@ pub(crate) fn foreground(
         if let Err(error) = node.record(&Settings::LoadBalancer(settings)) {
             warn!("a restart will need its addresses on the command line: {error:#}");
         }
-        drop(turn);
+        drop(lock);
         auto_restart::serves(&node);
         announcer.say(&announcement);
         if introduces_itself {
-            spawn_aside("introduction", move || {
-                introduce(&join, &node, &home, server, own);
+            spawn_without_signals("introduction", move || {
+                introduce(&join, &node, &data_dir, server, own);
             });
         }
     };
@@ -121,8 +125,8 @@ pub(crate) fn foreground(
     Ok(signals::block_on(args.node.announce, run)?)
 }
 
-pub(crate) fn cluster_key(home: &Home) -> CommandResult {
-    ClusterKey::load_or_create(&home.key_file()).map_err(Failure::usage_of)?;
+pub(crate) fn cluster_key(data_dir: &DataDir) -> CommandResult {
+    ClusterKey::load_or_create(&data_dir.key_file()).map_err(Failure::usage_of)?;
     Ok(())
 }
 
@@ -131,11 +135,11 @@ pub(crate) fn cluster_key(home: &Home) -> CommandResult {
 pub(crate) fn others(
     join: &[Remote],
     node: &Node,
-    home: &Home,
+    data_dir: &DataDir,
     own: IpAddr,
 ) -> CommandResult<Vec<SocketAddr>> {
     if join.is_empty() {
-        let here = home.load_balancers()?.into_iter();
+        let here = data_dir.load_balancers()?.into_iter();
         let others = here.filter(|(other, _)| other.name != node.name && other.running().is_some());
         return Ok(others.map(|(_, settings)| settings.server).collect());
     }
@@ -155,15 +159,15 @@ pub(crate) fn others(
 
 /// Has this load balancer introduced to the servers of a running cluster. The others may be away for
 /// now, and their names with them.
-fn introduce(join: &[Remote], node: &Node, home: &Home, server: SocketAddr, own: IpAddr) {
+fn introduce(join: &[Remote], node: &Node, data_dir: &DataDir, server: SocketAddr, own: IpAddr) {
     loop {
-        let told = others(join, node, home, own).and_then(|mut others| {
+        let told = others(join, node, data_dir, own).and_then(|mut others| {
             // Hosts may share one configuration, which names them all.
             others.retain(|other| *other != server);
             if others.is_empty() {
                 Ok(None)
             } else {
-                orders::introduce(home, server, &others).map(Some)
+                orders::introduce(data_dir, server, &others).map(Some)
             }
         });
         match told {

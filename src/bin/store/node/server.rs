@@ -10,34 +10,38 @@ use server::config::{Progress, ServerConfig};
 use tracing::warn;
 
 use super::announce::{Announcement, Announcer};
-use super::sockets::{self, Away, LOOPBACK, Place, Port};
+use super::sockets::{self, LOOPBACK, ListenAddresses, Port, Reserved};
 use super::{auto_restart, lifecycle};
 use crate::cluster;
-use crate::data_dir::command_lock::Turn;
+use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::settings::keep_private;
-use crate::data_dir::{Home, Node, ServerSettings, Settings};
+use crate::data_dir::{DataDir, Node, ServerSettings, Settings};
 use crate::options::command_line::{AddSrvArgs, ServerArgs};
 use crate::options::sources::precedence::{self, Table};
 use crate::options::values::{self, LB_SERVER_PORT};
-use crate::options::{ServerOptions, Told, Typed};
+use crate::options::{Parsed, RawOptions, ServerOptions};
 use crate::output::{CommandResult, Failure};
 use crate::process::{reexec, signals};
 
 /// The settings for the start of a server.
 #[derive(Debug)]
 pub(crate) struct Plan {
-    pub(crate) place: Place,
+    pub(crate) place: ListenAddresses,
     pub(crate) lbs: Vec<Remote>,
     pub(crate) options: ServerOptions,
     /// The options in the form in which they are recorded.
-    typed: Typed,
+    raw: RawOptions,
     /// Whether a load balancer has accepted this folder before.
     pub(crate) registered: bool,
 }
 
 /// Chooses the settings. Given values come first, then the recorded ones of the node, then the
 /// defaults.
-pub(crate) fn plan(told: &Told<ServerArgs>, home: &Home, node: &Node) -> CommandResult<Plan> {
+pub(crate) fn plan(
+    parsed: &Parsed<ServerArgs>,
+    data_dir: &DataDir,
+    node: &Node,
+) -> CommandResult<Plan> {
     let settings = match node.readable_settings() {
         None => None,
         Some(Settings::Server(server)) => Some(server),
@@ -50,17 +54,22 @@ pub(crate) fn plan(told: &Told<ServerArgs>, home: &Home, node: &Node) -> Command
     };
     // A server that was never registered is unknown to all others, so it may move.
     let recorded = settings.as_ref().filter(|server| server.registered);
-    let before = recorded.map_or_else(Typed::default, |server| server.options.clone());
-    let told = &precedence::combine(told, &before, Table::Server)?;
-    let typed = told.typed.only::<ServerOptions>();
-    let options: ServerOptions = typed.read()?;
+    let before = recorded.map_or_else(RawOptions::default, |server| server.options.clone());
+    let parsed = &precedence::combine(parsed, &before, Table::Server)?;
+    let raw = parsed.raw.only::<ServerOptions>();
+    let options: ServerOptions = raw.read()?;
     options.check()?;
     let place = recorded.map(|server| [server.client, server.peer]);
     Ok(Plan {
-        place: Place::choose(&told.values.place, place, home, Port::of_server(&node.name)),
-        lbs: load_balancers(&told.values, home, recorded)?,
+        place: ListenAddresses::choose(
+            &parsed.values.place,
+            place,
+            data_dir,
+            Port::of_server(&node.name),
+        ),
+        lbs: load_balancers(&parsed.values, data_dir, recorded)?,
         options,
-        typed,
+        raw,
         registered: recorded.is_some(),
     })
 }
@@ -69,7 +78,7 @@ pub(crate) fn plan(told: &Told<ServerArgs>, home: &Home, node: &Node) -> Command
 /// the same data folder; otherwise those of the variable, or the default.
 pub(crate) fn load_balancers(
     args: &ServerArgs,
-    home: &Home,
+    data_dir: &DataDir,
     recorded: Option<&ServerSettings>,
 ) -> CommandResult<Vec<Remote>> {
     let recorded = recorded.map_or(&[][..], |server| &server.lbs);
@@ -95,7 +104,7 @@ pub(crate) fn load_balancers(
     }
     let mut known: Vec<_> = recorded.iter().cloned().map(Remote::looked_up).collect();
     // Load balancers of this folder may have been added or moved since.
-    for (_, lb) in home.load_balancers()? {
+    for (_, lb) in data_dir.load_balancers()? {
         if !known.iter().any(|known| known.address() == lb.server) {
             known.push(lb.server.into());
         }
@@ -125,30 +134,30 @@ fn found(lb: &Remote, recorded: &[Remote]) -> CommandResult<Remote> {
 
 pub(crate) fn foreground(
     args: &AddSrvArgs,
-    home: &Home,
+    data_dir: &DataDir,
     node: &Node,
-    turn: Option<Turn>,
+    lock: Option<CommandLock>,
     announcer: Announcer,
 ) -> CommandResult {
     lifecycle::claim(node)?;
     keep_private(&node.dir);
-    let mut plan = plan(&args.server, home, node)?;
-    plan.typed = plan.typed.with_log_format(args.node.log_format);
-    let key_file = home.key_file();
+    let mut plan = plan(&args.server, data_dir, node)?;
+    plan.raw = plan.raw.with_log_format(args.node.log_format);
+    let key_file = data_dir.key_file();
     ClusterKey::load_or_create(&key_file).map_err(Failure::usage_of)?;
-    let away = Away::others(home, node)?;
+    let reserved = Reserved::others(data_dir, node)?;
     // The command may have been `store up`, which chooses no ports for servers.
     let moved = |option: &str| {
         format!("`store addsrv --name {} {option}=0` starts it at a free one", node.name)
     };
-    let sockets = plan.place.bind(plan.options.listen, moved, &away)?;
+    let sockets = plan.place.bind(plan.options.listen, moved, &reserved)?;
     let listen = plan.options.listen.unwrap_or(plan.place.client.0);
     let sockets = sockets.with_http(sockets::bind_http(plan.options.http, listen)?);
     let config = plan.options.config(&node.name, &node.dir, key_file);
-    let goes_on = reexec::began_again().is_some();
-    let options = plan.typed.settings()?;
+    let goes_on = reexec::last_restart().is_some();
+    let options = plan.raw.settings()?;
     let config = ServerConfig { lbs: plan.lbs.clone(), options, goes_on, ..config };
-    let mut recorder = Recorder { node: node.clone(), plan, serving: None, recorded: None, turn };
+    let mut recorder = Recorder { node: node.clone(), plan, serving: None, recorded: None, lock };
     // On its own thread, so that heartbeats do not wait for a slow disk.
     let (steps, next) = mpsc::channel();
     let telling = std::thread::spawn(move || {
@@ -178,7 +187,7 @@ struct Recorder {
     /// The settings in the folder, if this start has written them.
     recorded: Option<ServerSettings>,
     /// Given back once the name and the ports are taken.
-    turn: Option<Turn>,
+    lock: Option<CommandLock>,
 }
 
 impl Recorder {
@@ -189,7 +198,7 @@ impl Recorder {
                 self.serving = Some((*client, *peer));
                 auto_restart::serves(&self.node);
                 self.record(self.recorded.as_ref().is_some_and(|settings| settings.registered));
-                self.turn = None;
+                self.lock = None;
             }
             Progress::Registered { lb, .. } => {
                 // Another load balancer may have introduced this one.
@@ -219,7 +228,7 @@ impl Recorder {
             return;
         }
         let settings = ServerSettings {
-            options: self.plan.typed.clone(),
+            options: self.plan.raw.clone(),
             registered: accepted,
             ..ServerSettings::new(client, peer, self.plan.lbs.clone())
         };
@@ -240,15 +249,15 @@ mod tests {
     use common::ids::ServerId;
 
     fn recorder(node: &Node, registered: bool) -> Recorder {
-        let typed = Typed::default();
+        let raw = RawOptions::default();
         let plan = Plan {
-            place: Place::at(lb(), lb()),
+            place: ListenAddresses::at(lb(), lb()),
             lbs: vec![lb().into()],
-            options: typed.read().unwrap(),
-            typed,
+            options: raw.read().unwrap(),
+            raw,
             registered,
         };
-        Recorder { node: node.clone(), plan, serving: None, recorded: None, turn: None }
+        Recorder { node: node.clone(), plan, serving: None, recorded: None, lock: None }
     }
 
     fn lb() -> SocketAddr {
@@ -280,7 +289,7 @@ mod tests {
     #[test]
     fn what_a_start_asked_for_counts_once_it_is_taken_in() {
         let temp = tempfile::tempdir().unwrap();
-        let node = Home::create(temp.path()).unwrap().node("srv-1");
+        let node = DataDir::create(temp.path()).unwrap().node("srv-1");
         std::fs::create_dir(&node.dir).unwrap();
         let registered = Progress::Registered { lb: lb(), waiting_for: None };
         // A new one claims its ports at once.

@@ -13,9 +13,9 @@ use nix::errno::Errno;
 use tracing::warn;
 
 use crate::cluster::{access, query};
-use crate::data_dir::{Home, Node, Settings};
-use crate::options::command_line::PlaceArgs;
-use crate::options::values::{HttpPlace, LB_SERVER_PORT};
+use crate::data_dir::{DataDir, Node, Settings};
+use crate::options::command_line::AddressArgs;
+use crate::options::values::{HttpAddress, LB_SERVER_PORT};
 use crate::output::{CommandResult, Failure};
 use crate::process::reexec;
 
@@ -57,22 +57,22 @@ impl Port {
 
 /// The addresses at which a node listens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Place {
+pub(crate) struct ListenAddresses {
     pub(crate) client: (IpAddr, Port),
     pub(crate) peer: (IpAddr, Port),
 }
 
-impl Place {
+impl ListenAddresses {
     /// Chooses the addresses, each for clients and for servers. Requested ones come first, then the
     /// recorded ones of the node, then the default: the IP address of the other nodes in the data
     /// folder.
     pub(crate) fn choose(
-        asked: &PlaceArgs,
+        asked: &AddressArgs,
         recorded: Option<[SocketAddr; 2]>,
-        home: &Home,
+        data_dir: &DataDir,
         default: [Port; 2],
     ) -> Self {
-        let beside = beside(home);
+        let beside = beside(data_dir);
         let choose = |which: usize, ip: Option<IpAddr>, port: Option<u16>| {
             let recorded = recorded.map(|recorded| recorded[which]);
             let own = recorded.map(|address| Port::Own(address.port()));
@@ -81,13 +81,16 @@ impl Place {
                 port.map(Port::Exactly).or(own).unwrap_or(default[which]),
             )
         };
-        Place { client: choose(0, asked.cip, asked.cport), peer: choose(1, asked.sip, asked.sport) }
+        ListenAddresses {
+            client: choose(0, asked.cip, asked.cport),
+            peer: choose(1, asked.sip, asked.sport),
+        }
     }
 
     /// Exactly these addresses.
     pub(crate) fn at(client: SocketAddr, peer: SocketAddr) -> Self {
         let exactly = |address: SocketAddr| (address.ip(), Port::Exactly(address.port()));
-        Place { client: exactly(client), peer: exactly(peer) }
+        ListenAddresses { client: exactly(client), peer: exactly(peer) }
     }
 
     /// Binds the sockets, at the IP address `listen` if there is one. `advice` explains how to
@@ -96,15 +99,15 @@ impl Place {
         &self,
         listen: Option<IpAddr>,
         advice: impl Fn(&str) -> String,
-        away: &[Away],
+        reserved: &[Reserved],
     ) -> CommandResult<Sockets> {
         let at = |(ip, port): (IpAddr, Port)| (listen.unwrap_or(ip), port);
         let (cport, sport) = (advice("--cport"), advice("--sport"));
         let clients = Purpose { protocol: "TCP", audience: "clients", advice: &cport };
-        let owner = |address| away.iter().find(|away| away.client == address);
+        let owner = |address| reserved.iter().find(|reserved| reserved.client == address);
         let client = bind(at(self.client), clients, owner, TcpListener::bind)?;
         let servers = Purpose { protocol: "UDP", audience: "servers", advice: &sport };
-        let owner = |address| away.iter().find(|away| away.peer == address);
+        let owner = |address| reserved.iter().find(|reserved| reserved.peer == address);
         let peer = bind(at(self.peer), servers, owner, UdpSocket::bind)?;
         let sockets = Sockets::new(client, peer).map_err(|error| {
             Failure::refused(format!("cannot use the ports that it listens on: {error}"))
@@ -114,11 +117,11 @@ impl Place {
 }
 
 /// Binds the port of a node for HTTP, if it has one. `client` is the node's IP address for clients.
-pub(crate) fn bind_http(place: HttpPlace, client: IpAddr) -> CommandResult<Option<TcpListener>> {
+pub(crate) fn bind_http(place: HttpAddress, client: IpAddr) -> CommandResult<Option<TcpListener>> {
     let (ip, port) = match place {
-        HttpPlace::Off => return Ok(None),
-        HttpPlace::Port(port) => (client, port),
-        HttpPlace::At(address) => (address.ip(), address.port()),
+        HttpAddress::Off => return Ok(None),
+        HttpAddress::Port(port) => (client, port),
+        HttpAddress::At(address) => (address.ip(), address.port()),
     };
     let purpose =
         Purpose { protocol: "TCP", audience: "HTTP", advice: "choose another with --http" };
@@ -150,8 +153,8 @@ pub(crate) fn bind_default_http(client: IpAddr, clients: &PortOptions) -> Option
 
 /// The IP addresses of the data folder's first node, for clients and for servers. Another node can
 /// be reached at the same ones.
-fn beside(home: &Home) -> [IpAddr; 2] {
-    let nodes = home.nodes().unwrap_or_default();
+fn beside(data_dir: &DataDir) -> [IpAddr; 2] {
+    let nodes = data_dir.nodes().unwrap_or_default();
     let first = nodes.iter().find_map(Node::readable_settings);
     first.map_or([LOOPBACK; 2], |first| [first.client().ip(), first.peer().ip()])
 }
@@ -171,25 +174,25 @@ pub(crate) fn shown((ip, port): (IpAddr, Port)) -> String {
 
 /// A stopped node that will return to its addresses. No other node takes them.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Away {
+pub(crate) struct Reserved {
     node: Node,
     client: SocketAddr,
     peer: SocketAddr,
 }
 
-impl Away {
+impl Reserved {
     /// The stopped nodes of the data folder, without `own`.
-    pub(crate) fn others(home: &Home, own: &Node) -> CommandResult<Vec<Away>> {
-        let nodes = home.nodes()?.into_iter().filter(|node| node != own);
-        let away = nodes.filter(|node| node.running().is_none()).filter_map(|node| {
+    pub(crate) fn others(data_dir: &DataDir, own: &Node) -> CommandResult<Vec<Reserved>> {
+        let nodes = data_dir.nodes()?.into_iter().filter(|node| node != own);
+        let reserved = nodes.filter(|node| node.running().is_none()).filter_map(|node| {
             let settings = node.readable_settings()?;
             // A server that was never registered is unknown to all others, so its addresses are
             // free.
             let is_known = !matches!(&settings, Settings::Server(server) if !server.registered);
             let (client, peer) = (settings.client(), settings.peer());
-            is_known.then_some(Away { node, client, peer })
+            is_known.then_some(Reserved { node, client, peer })
         });
-        Ok(away.collect())
+        Ok(reserved.collect())
     }
 }
 
@@ -213,7 +216,7 @@ impl fmt::Display for Purpose<'_> {
 fn bind<'a, S>(
     (ip, port): (IpAddr, Port),
     purpose: Purpose<'_>,
-    owner: impl Fn(SocketAddr) -> Option<&'a Away>,
+    owner: impl Fn(SocketAddr) -> Option<&'a Reserved>,
     bind: impl Fn(SocketAddr) -> io::Result<S>,
 ) -> CommandResult<S> {
     let (first, last) = match port {
@@ -224,7 +227,7 @@ fn bind<'a, S>(
     let is_own = matches!(port, Port::Own(_));
     for port in first..=last {
         let address = SocketAddr::new(ip, port);
-        if let Some(Away { node, .. }) = owner(address).filter(|_| !is_own) {
+        if let Some(Reserved { node, .. }) = owner(address).filter(|_| !is_own) {
             if first == last {
                 return Err(Failure::usage(format!(
                     "{address} ({purpose}) belongs to {}, which does not run: {advice}; or, if that \
@@ -278,9 +281,10 @@ mod tests {
     use crate::data_dir::ServerSettings;
 
     /// Binds the port for servers alone.
-    fn peer(port: Port, away: &[Away]) -> CommandResult<SocketAddr> {
-        let place = Place { client: (LOOPBACK, Port::Exactly(0)), peer: (LOOPBACK, port) };
-        Ok(place.bind(None, choose_another, away)?.peer_address)
+    fn peer(port: Port, reserved: &[Reserved]) -> CommandResult<SocketAddr> {
+        let place =
+            ListenAddresses { client: (LOOPBACK, Port::Exactly(0)), peer: (LOOPBACK, port) };
+        Ok(place.bind(None, choose_another, reserved)?.peer_address)
     }
 
     #[test]
@@ -298,7 +302,8 @@ mod tests {
     fn an_address_of_another_machine_is_no_matter_of_ports() {
         // TEST-NET-1 is nobody's.
         let elsewhere = SocketAddr::from(([192, 0, 2, 1], 0));
-        let failure = Place::at(elsewhere, elsewhere).bind(None, choose_another, &[]).unwrap_err();
+        let failure =
+            ListenAddresses::at(elsewhere, elsewhere).bind(None, choose_another, &[]).unwrap_err();
         assert!(failure.message.contains("does not have the address 192.0.2.1"), "{failure}");
         assert!(!failure.message.contains("--cport"), "{failure}");
     }
@@ -307,35 +312,35 @@ mod tests {
     fn the_port_of_one_that_is_away_is_kept_for_it() {
         let taken = UdpSocket::bind((LOOPBACK, 0)).unwrap().local_addr().unwrap();
         let node = Node { name: "srv-2".to_owned(), dir: "/data/srv-2".into() };
-        let away = [Away { node, client: taken, peer: taken }];
-        let failure = peer(Port::Exactly(taken.port()), &away).unwrap_err().message;
+        let reserved = [Reserved { node, client: taken, peer: taken }];
+        let failure = peer(Port::Exactly(taken.port()), &reserved).unwrap_err().message;
         assert!(
             failure.contains("belongs to srv-2") && failure.contains("/data/srv-2"),
             "{failure}"
         );
-        assert!(peer(Port::From(taken.port()), &away).unwrap().port() > taken.port());
+        assert!(peer(Port::From(taken.port()), &reserved).unwrap().port() > taken.port());
         // Copies of a folder name the same addresses: each has what it says itself.
-        assert!(peer(Port::Own(taken.port()), &away).is_ok());
+        assert!(peer(Port::Own(taken.port()), &reserved).is_ok());
     }
 
     #[test]
     fn what_was_asked_for_comes_first() {
-        let asked = PlaceArgs { cip: None, cport: Some(1), sip: None, sport: None };
+        let asked = AddressArgs { cip: None, cport: Some(1), sip: None, sport: None };
         let recorded = ["127.0.0.2:2", "127.0.0.2:3"].map(|address| address.parse().unwrap());
         let dir = tempfile::tempdir().unwrap();
-        let home = Home::at(dir.path()).unwrap();
-        let place = Place::choose(&asked, Some(recorded), &home, LB_PORTS);
+        let data_dir = DataDir::at(dir.path()).unwrap();
+        let place = ListenAddresses::choose(&asked, Some(recorded), &data_dir, LB_PORTS);
         assert_eq!(place.client, (recorded[0].ip(), Port::Exactly(1)));
         assert_eq!(place.peer, (recorded[1].ip(), Port::Own(3)));
-        let fresh = Place::choose(&asked, None, &home, Port::of_server("srv-12"));
+        let fresh = ListenAddresses::choose(&asked, None, &data_dir, Port::of_server("srv-12"));
         assert_eq!(fresh.peer, (LOOPBACK, Port::From(6012)));
         // Beside another node.
         let [client, peer] = recorded;
         let first = Settings::Server(ServerSettings::new(client, peer, Vec::new()));
-        let node = home.node("srv-1");
+        let node = data_dir.node("srv-1");
         std::fs::create_dir(&node.dir).unwrap();
         node.record(&first).unwrap();
-        let second = Place::choose(&asked, None, &home, Port::of_server("srv-2"));
+        let second = ListenAddresses::choose(&asked, None, &data_dir, Port::of_server("srv-2"));
         assert_eq!(second.peer, (peer.ip(), Port::From(6002)));
     }
 }

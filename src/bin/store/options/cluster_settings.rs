@@ -6,7 +6,7 @@ use common::settings::{
     MEMORY_LIMIT, Options, READS, REQUIRE_TLS,
 };
 
-use super::{ServerOptions, Typed};
+use super::{RawOptions, ServerOptions};
 use crate::output::CommandResult;
 
 impl ServerOptions {
@@ -35,7 +35,7 @@ fn word(value: &impl ValueEnum) -> String {
     value.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
-impl Typed {
+impl RawOptions {
     /// The settings that these options give. A node leaves all others to its cluster.
     pub(crate) fn settings(&self) -> CommandResult<Options> {
         let mut settings = self.read::<ServerOptions>()?.settings();
@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn the_defaults_of_settings_are_those_of_the_options() {
-        let options = Typed::default().with("backup_to", "/b").read::<ServerOptions>().unwrap();
+        let options =
+            RawOptions::default().with("backup_to", "/b").read::<ServerOptions>().unwrap();
         for (name, value) in options.settings().iter().filter(|(name, _)| *name != BACKUP_TO) {
             assert_eq!(ALL.iter().find(|it| it.name == name).unwrap().default, value, "{name}");
         }
@@ -66,7 +67,8 @@ mod tests {
 
     #[test]
     fn only_given_options_count_and_equal_values_are_equal_texts() {
-        let settings = |name, value: &str| Typed::default().with(name, value).settings().unwrap();
+        let settings =
+            |name, value: &str| RawOptions::default().with(name, value).settings().unwrap();
         assert_eq!(settings("heartbeat", "20ms"), Options::new());
         assert_eq!(settings("dead_after", "1m"), settings("dead_after", "60s"));
         assert_eq!(settings("auth_file", ""), Options::from([(AUTH_FILE.into(), String::new())]));

@@ -22,4 +22,4 @@ pub(crate) mod values;
 
 pub(crate) use node::{ClientPort, LbOptions, ServerOptions};
 pub(crate) use origin::{OF_ONE_NODE, Origin};
-pub(crate) use raw::{Told, Typed};
+pub(crate) use raw::{Parsed, RawOptions};

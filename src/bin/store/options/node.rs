@@ -20,7 +20,7 @@ use server::config::{BackupPlan, HttpAccess, ServerConfig};
 use server::repository::Location;
 
 use super::port_values;
-use super::values::{self, HttpPlace};
+use super::values::{self, HttpAddress};
 use crate::output::{CommandResult, Failure};
 use crate::process::open_files;
 
@@ -71,7 +71,7 @@ pub(crate) struct ServerOptions {
     pub(super) keep_log: bool,
     /// Write scheduled backups to this folder, or to s3://BUCKET/PREFIX; one server writes each of
     /// them. Empty: none
-    #[arg(long, value_hint = FilePath, value_parser = values::Place, value_name = "PLACE")]
+    #[arg(long, value_hint = FilePath, value_parser = values::LocationParser, value_name = "PLACE")]
     pub(super) backup_to: Option<Location>,
     /// Time between two scheduled backups, at least 1s
     #[arg(long, default_value = "1h", value_parser = values::period, value_name = "TIME")]
@@ -84,7 +84,7 @@ pub(crate) struct ServerOptions {
     pub(crate) listen: Option<IpAddr>,
     /// Serve metrics over HTTP at IP:PORT, or at PORT of the address for clients
     #[arg(long, default_value = "off", value_parser = values::http, value_name = "[IP:]PORT")]
-    pub(crate) http: HttpPlace,
+    pub(crate) http: HttpAddress,
     #[command(flatten)]
     pub(crate) http_port: HttpPort,
     #[command(flatten)]
@@ -176,7 +176,7 @@ pub(crate) struct LbOptions {
     /// Serve the dashboard and metrics over HTTP at IP:PORT, or at PORT of the address for clients;
     /// off: do not serve them [default: 5080, or the next free port]
     #[arg(long, value_parser = values::http, value_name = "[IP:]PORT")]
-    pub(crate) http: Option<HttpPlace>,
+    pub(crate) http: Option<HttpAddress>,
     #[command(flatten)]
     pub(crate) http_port: HttpPort,
     #[command(flatten)]

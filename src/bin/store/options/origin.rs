@@ -5,7 +5,7 @@
 
 use std::ffi::OsStr;
 
-use super::Typed;
+use super::RawOptions;
 use crate::process::logging::writer::LogFormat;
 
 /// The beginning of the names under which origins are kept.
@@ -30,7 +30,7 @@ pub(crate) enum Origin {
     Typed,
     /// A variable `STORE_*`.
     Variable,
-    /// The configuration file, [`Typed::config`].
+    /// The configuration file, [`RawOptions::config`].
     File,
     /// Nobody has given the option.
     Default,
@@ -58,15 +58,15 @@ pub(super) fn note_of(name: &str) -> String {
     format!("{ORIGIN}{name}")
 }
 
-impl Typed {
+impl RawOptions {
     /// The notes that a background process was given, each as `NAME=VALUE`.
-    pub(crate) fn of_notes<'a>(notes: impl Iterator<Item = &'a OsStr>) -> Typed {
+    pub(crate) fn of_notes<'a>(notes: impl Iterator<Item = &'a OsStr>) -> RawOptions {
         let notes = notes.filter_map(|note| note.to_str()?.split_once('='));
         let notes = notes.filter(|(name, _)| is_note(name));
-        notes.fold(Typed::default(), |all, (name, value)| all.with(name, value))
+        notes.fold(RawOptions::default(), |all, (name, value)| all.with(name, value))
     }
 
-    pub(crate) fn with_log_format(self, format: LogFormat) -> Typed {
+    pub(crate) fn with_log_format(self, format: LogFormat) -> RawOptions {
         match format {
             LogFormat::Json => self.with(JSON_LOG, "true"),
             LogFormat::Text => self.without(JSON_LOG),
@@ -86,23 +86,23 @@ impl Typed {
     }
 
     /// Notes the origin of an option.
-    pub(crate) fn with_origin(self, name: &str, origin: Origin) -> Typed {
+    pub(crate) fn with_origin(self, name: &str, origin: Origin) -> RawOptions {
         self.with(&note_of(name), origin.name())
     }
 
     /// Leaves out the options that have this origin.
-    pub(crate) fn without_origin(&self, origin: Origin) -> Typed {
+    pub(crate) fn without_origin(&self, origin: Origin) -> RawOptions {
         self.filtered(|name| self.origin(name.strip_prefix(ORIGIN).unwrap_or(name)) != origin)
     }
 
     /// Leaves out the notes about options that have no value here.
-    pub(crate) fn without_idle_notes(&self) -> Typed {
+    pub(crate) fn without_idle_notes(&self) -> RawOptions {
         self.filtered(|name| name.strip_prefix(ORIGIN).is_none_or(|option| self.has(option)))
     }
 
     /// Notes the origin of each option, so that it is known of those whose values are not recorded
     /// here: the addresses.
-    pub(crate) fn with_all_origins(&self) -> Typed {
+    pub(crate) fn with_all_origins(&self) -> RawOptions {
         self.names().fold(self.clone(), |all, name| all.with_origin(name, self.origin(name)))
     }
 
@@ -111,16 +111,16 @@ impl Typed {
         self.get(CONFIG)
     }
 
-    pub(crate) fn with_config(self, path: &str) -> Typed {
+    pub(crate) fn with_config(self, path: &str) -> RawOptions {
         self.with(CONFIG, path)
     }
 
-    pub(crate) fn without_config(self) -> Typed {
+    pub(crate) fn without_config(self) -> RawOptions {
         self.without(CONFIG).without(SHARED)
     }
 
     /// The options for the nodes beside the first load balancer of a command that starts several.
-    pub(crate) fn for_further_nodes(&self) -> Typed {
+    pub(crate) fn for_further_nodes(&self) -> RawOptions {
         let rest = OF_ONE_NODE.iter().fold(self.clone(), |rest, name| rest.without(name));
         if self.config().is_some() { rest.with(SHARED, "true") } else { rest }
     }
@@ -131,12 +131,12 @@ impl Typed {
     }
 
     /// Notes that variables of earlier starts do not count.
-    pub(crate) fn with_all_variables(self) -> Typed {
+    pub(crate) fn with_all_variables(self) -> RawOptions {
         self.with(ALL_VARIABLES, "true")
     }
 
     /// Takes back [`Self::with_all_variables`], and returns whether that was noted.
-    pub(crate) fn take_all_variables(self) -> (Typed, bool) {
+    pub(crate) fn take_all_variables(self) -> (RawOptions, bool) {
         let was_noted = self.has(ALL_VARIABLES);
         (self.without(ALL_VARIABLES), was_noted)
     }

@@ -14,14 +14,14 @@ use crate::output::{CommandResult, Failure};
 
 /// The options of `T`, and which of them were typed.
 #[derive(Clone, Debug)]
-pub(crate) struct Told<T> {
+pub(crate) struct Parsed<T> {
     /// All options.
     pub(crate) values: T,
     /// The typed options, without the defaults.
-    pub(crate) typed: Typed,
+    pub(crate) raw: RawOptions,
 }
 
-impl<T: Args> Args for Told<T> {
+impl<T: Args> Args for Parsed<T> {
     fn augment_args(command: Command) -> Command {
         T::augment_args(command)
     }
@@ -31,9 +31,9 @@ impl<T: Args> Args for Told<T> {
     }
 }
 
-impl<T: Args> FromArgMatches for Told<T> {
+impl<T: Args> FromArgMatches for Parsed<T> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Told { values: T::from_arg_matches(matches)?, typed: Typed::of::<T>(matches) })
+        Ok(Parsed { values: T::from_arg_matches(matches)?, raw: RawOptions::of::<T>(matches) })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -45,7 +45,7 @@ impl<T: Args> FromArgMatches for Told<T> {
 /// Options in the form in which they were typed: `heartbeat` is `50ms`.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Typed(BTreeMap<String, String>);
+pub(crate) struct RawOptions(BTreeMap<String, String>);
 
 /// The names of the options of `T`.
 fn names<T: Args>() -> Vec<String> {
@@ -58,10 +58,10 @@ fn absolute(path: &OsStr) -> OsString {
     std::path::absolute(path).map_or_else(|_| path.to_owned(), Into::into)
 }
 
-impl Typed {
-    fn of<T: Args>(matches: &ArgMatches) -> Typed {
+impl RawOptions {
+    fn of<T: Args>(matches: &ArgMatches) -> RawOptions {
         let command = T::augment_args(Command::new("options"));
-        let mut typed = BTreeMap::new();
+        let mut raw = BTreeMap::new();
         for argument in command.get_arguments() {
             let name = argument.get_id().as_str();
             if matches.value_source(name) != Some(ValueSource::CommandLine) {
@@ -72,26 +72,26 @@ impl Typed {
                     Location::Folder(dir) => absolute(dir.as_os_str()).display().to_string(),
                     bucket @ Location::Bucket { .. } => bucket.to_string(),
                 };
-                typed.insert(name.to_owned(), place);
+                raw.insert(name.to_owned(), place);
                 continue;
             }
             let is_file = argument.get_value_hint() == FilePath;
             let words = matches.get_raw(name).into_iter().flatten();
             let words = words.map(|word| if is_file { absolute(word) } else { word.to_owned() });
             let words: Vec<_> = words.map(|word| word.to_string_lossy().into_owned()).collect();
-            typed.insert(name.to_owned(), words.join(","));
+            raw.insert(name.to_owned(), words.join(","));
         }
-        Typed(typed)
+        RawOptions(raw)
     }
 
     /// Adds one option.
-    pub(crate) fn with(mut self, name: &str, value: impl Into<String>) -> Typed {
+    pub(crate) fn with(mut self, name: &str, value: impl Into<String>) -> RawOptions {
         self.0.insert(name.to_owned(), value.into());
         self
     }
 
     /// Leaves out one option.
-    pub(crate) fn without(mut self, name: &str) -> Typed {
+    pub(crate) fn without(mut self, name: &str) -> RawOptions {
         self.0.remove(name);
         self
     }
@@ -106,7 +106,7 @@ impl Typed {
     }
 
     /// Merges the options that were typed now with those from `before`. The new ones win.
-    pub(crate) fn or(&self, before: &Typed) -> Typed {
+    pub(crate) fn or(&self, before: &RawOptions) -> RawOptions {
         let mut both = before.clone();
         for name in self.names() {
             both.0.remove(&note_of(name));
@@ -121,14 +121,14 @@ impl Typed {
     }
 
     /// Only the options and notes with the `wanted` names.
-    pub(super) fn filtered(&self, wanted: impl Fn(&str) -> bool) -> Typed {
+    pub(super) fn filtered(&self, wanted: impl Fn(&str) -> bool) -> RawOptions {
         let mut own = self.clone();
         own.0.retain(|name, _| wanted(name));
         own
     }
 
     /// Only the options of `T`, and the notes about origins.
-    pub(crate) fn only<T: Args>(&self) -> Typed {
+    pub(crate) fn only<T: Args>(&self) -> RawOptions {
         let names = names::<T>();
         self.filtered(|name| is_note(name) || names.iter().any(|known| known == name))
     }

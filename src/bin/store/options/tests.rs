@@ -10,9 +10,9 @@ use common::front_end::PortOptions;
 use super::node::MAX_HEARTBEAT;
 use super::*;
 
-fn typed(line: &str) -> Typed {
+fn typed(line: &str) -> RawOptions {
     match Cli::parse_from(line.split_whitespace()).command {
-        Typing::Addsrv(args) => args.server.typed,
+        Typing::Addsrv(args) => args.server.raw,
         other => panic!("{other:?} is not addsrv"),
     }
 }
@@ -42,7 +42,8 @@ fn a_port_for_clients_gets_its_options() {
 
 #[test]
 fn names_of_the_http_port_are_recorded_together() {
-    let hosts = |typed: &Typed| typed.read::<ServerOptions>().unwrap().http_port.access().hosts;
+    let hosts =
+        |typed: &RawOptions| typed.read::<ServerOptions>().unwrap().http_port.access().hosts;
     let told = typed("store addsrv --http-host Store.example.com --http-host lb.example.com");
     assert_eq!(told.get("http_host"), Some("Store.example.com,lb.example.com"));
     assert_eq!(hosts(&told), ["store.example.com", "lb.example.com"]);
@@ -86,7 +87,7 @@ fn eviction_needs_a_memory_limit() {
 
 #[test]
 fn a_record_that_nobody_could_have_typed_is_refused() {
-    let odd = Typed::default().with("heartbeat", "soon").with("colour", "blue");
+    let odd = RawOptions::default().with("heartbeat", "soon").with("colour", "blue");
     let failure = odd.read::<ServerOptions>().unwrap_err();
     assert!(failure.message.contains("soon") && !failure.message.contains("blue"), "{failure}");
 }

@@ -46,9 +46,9 @@ pub(crate) fn period(text: &str) -> Result<Duration, String> {
 /// Parses the place of backups. Unlike other errors of values, its errors do not repeat the value, which
 /// may have a password.
 #[derive(Clone)]
-pub(crate) struct Place;
+pub(crate) struct LocationParser;
 
-impl TypedValueParser for Place {
+impl TypedValueParser for LocationParser {
     type Value = Location;
 
     fn parse_ref(
@@ -171,7 +171,7 @@ pub(crate) fn ip(text: &str) -> Result<IpAddr, String> {
 
 /// The place where a node serves HTTP.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum HttpPlace {
+pub(crate) enum HttpAddress {
     /// It does not serve HTTP.
     Off,
     /// At this port of the node's address for clients.
@@ -181,13 +181,13 @@ pub(crate) enum HttpPlace {
 }
 
 /// Parses the address for HTTP: `192.168.1.10:7080`, `7080`, or `off`.
-pub(crate) fn http(text: &str) -> Result<HttpPlace, String> {
+pub(crate) fn http(text: &str) -> Result<HttpAddress, String> {
     let typed = text.trim();
     if typed.is_empty() || typed.eq_ignore_ascii_case("off") {
-        return Ok(HttpPlace::Off);
+        return Ok(HttpAddress::Off);
     }
-    let at = || with_port(&Address::with_schemes(typed, &["http"]).ok()?).map(HttpPlace::At);
-    typed.parse().map(HttpPlace::Port).ok().or_else(at).ok_or_else(|| {
+    let at = || with_port(&Address::with_schemes(typed, &["http"]).ok()?).map(HttpAddress::At);
+    typed.parse().map(HttpAddress::Port).ok().or_else(at).ok_or_else(|| {
         format!(
             "`{text}` is not a valid address for HTTP: write it like 192.168.1.10:7080, 7080 \
             or off"
@@ -314,12 +314,12 @@ mod tests {
 
     #[test]
     fn http_has_an_address_or_a_port_alone() {
-        let at = |text: &str| Ok(HttpPlace::At(text.parse().unwrap()));
-        assert_eq!(http("7080"), Ok(HttpPlace::Port(7080)));
+        let at = |text: &str| Ok(HttpAddress::At(text.parse().unwrap()));
+        assert_eq!(http("7080"), Ok(HttpAddress::Port(7080)));
         assert_eq!(http("0.0.0.0:7080"), at("0.0.0.0:7080"));
         assert_eq!(http("[::1]:7080"), at("[::1]:7080"));
         assert_eq!(http("http://LocalHost:7080/"), at("127.0.0.1:7080"));
-        assert_eq!((http("OFF"), http("")), (Ok(HttpPlace::Off), Ok(HttpPlace::Off)));
+        assert_eq!((http("OFF"), http("")), (Ok(HttpAddress::Off), Ok(HttpAddress::Off)));
         for bad in ["on", "localhost", "1.2.3.4", ":7080", "70000"] {
             assert!(http(bad).unwrap_err().contains("7080"), "{bad}");
         }

@@ -10,10 +10,10 @@ use std::sync::OnceLock;
 
 use clap::Command;
 
-static TOLD: OnceLock<Told> = OnceLock::new();
+static COMPLETION: OnceLock<Completion> = OnceLock::new();
 
 /// What suggestions are completed with.
-struct Told {
+struct Completion {
     /// Makes the definition of the command line.
     definition: fn() -> Command,
     /// The long options of this process, with their values, that a following command needs again.
@@ -22,9 +22,9 @@ struct Told {
 
 /// Completes suggestions with `options` from now on. The `definition` of the command line tells which
 /// command takes which.
-pub(crate) fn follow(definition: fn() -> Command, options: Vec<(&'static str, String)>) {
+pub(crate) fn init(definition: fn() -> Command, options: Vec<(&'static str, String)>) {
     // Set only once, by `main`.
-    let _ = TOLD.set(Told { definition, options });
+    let _ = COMPLETION.set(Completion { definition, options });
 }
 
 /// Makes the commands in a text ready to be typed. A mere mention of a command stays as it is, as
@@ -40,22 +40,24 @@ pub(crate) fn typeable(text: &str) -> String {
 /// Completes a command line of `store` or `client`, such as `store status`, with everything that it
 /// needs here.
 pub(crate) fn line(command: &str) -> String {
-    TOLD.get().map_or_else(|| command.to_owned(), |told| complete(command, told, &program))
+    COMPLETION
+        .get()
+        .map_or_else(|| command.to_owned(), |completion| complete(command, completion, &program))
 }
 
-fn complete(command: &str, told: &Told, program: &dyn Fn(&str) -> String) -> String {
+fn complete(command: &str, completion: &Completion, program: &dyn Fn(&str) -> String) -> String {
     let (name, rest) = command.split_once(' ').unwrap_or((command, ""));
     if name != "store" {
         return format!("{} {rest}", program(name));
     }
     let words = shlex::split(command).unwrap_or_default();
-    if (told.definition)().try_get_matches_from(&words).is_err() {
+    if (completion.definition)().try_get_matches_from(&words).is_err() {
         return command.to_owned();
     }
     let mut line = format!("{} {rest}", program(name));
-    let known = (told.definition)();
+    let known = (completion.definition)();
     let known = known.find_subcommand(&words[1]);
-    for (option, value) in &told.options {
+    for (option, value) in &completion.options {
         let takes_it = known
             .is_some_and(|known| known.get_arguments().any(|arg| arg.get_long() == Some(*option)));
         if takes_it && !words.contains(&format!("--{option}")) {
@@ -72,7 +74,7 @@ pub(crate) fn quoted(word: &str) -> String {
 }
 
 /// This process's command line, ready to be typed again.
-pub(crate) fn typed() -> String {
+pub(crate) fn own_command_line() -> String {
     let words = std::env::args_os().map(|word| quoted(&word.to_string_lossy()));
     words.collect::<Vec<_>>().join(" ")
 }
@@ -117,8 +119,8 @@ mod tests {
 
     fn completed(command: &str) -> String {
         let options = vec![("dir", "my data/it's".to_owned()), ("lb", "a:1".to_owned())];
-        let told = Told { definition: Cli::command, options };
-        complete(command, &told, &|name| format!("bin/{name}"))
+        let completion = Completion { definition: Cli::command, options };
+        complete(command, &completion, &|name| format!("bin/{name}"))
     }
 
     #[test]

@@ -16,7 +16,7 @@ pub(crate) mod state;
 use nix::sys::signal::{SigSet, SigmaskHow};
 
 /// Starts a thread that takes no signals. Returns false if the machine has no more threads.
-pub(crate) fn spawn_aside(name: &str, work: impl FnOnce() + Send + 'static) -> bool {
+pub(crate) fn spawn_without_signals(name: &str, work: impl FnOnce() + Send + 'static) -> bool {
     // A thread has the signal mask of the one that starts it.
     let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK);
     let thread = std::thread::Builder::new().name(name.to_owned()).spawn(work);

@@ -20,7 +20,7 @@ const ENOUGH: u64 = 1 << 20;
 ///
 /// # Errors
 /// They are too few for a node.
-pub(crate) fn make_room() -> Result<(), String> {
+pub(crate) fn raise_limit() -> Result<(), String> {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return Ok(()) };
     let wanted = hard.min(ENOUGH).max(soft);
     // Where that is refused, what there is has to do.

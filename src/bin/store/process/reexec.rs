@@ -1,5 +1,5 @@
 //! Replaces this process by a new start of its program, with the same command line and process id.
-//! `nodes/again.rs` decides when.
+//! `node/auto_restart.rs` decides when.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use common::supervisor;
 use super::logging::writer;
 
 /// Set for a restarted program: the number of failures in a row, a space, and the node's name.
-const BEGAN_AGAIN: &str = "STORE_BEGAN_AGAIN";
+const RESTARTED: &str = "STORE_BEGAN_AGAIN";
 
 /// Set for a program that was restarted after a panic: the panic's message.
 const PANICKED: &str = "STORE_PANICKED";
@@ -22,13 +22,13 @@ pub(crate) static SERVES_SINCE: OnceLock<Instant> = OnceLock::new();
 
 /// Whether the node has served since it was started by a command.
 pub(crate) fn has_served() -> bool {
-    SERVES_SINCE.get().is_some() || began_again().is_some()
+    SERVES_SINCE.get().is_some() || last_restart().is_some()
 }
 
 /// The number of failures in a row before this start, and the name of the node. `None`: a command has
 /// started it.
-pub(crate) fn began_again() -> Option<(u32, String)> {
-    let text = std::env::var(BEGAN_AGAIN).ok()?;
+pub(crate) fn last_restart() -> Option<(u32, String)> {
+    let text = std::env::var(RESTARTED).ok()?;
     let (failures, name) = text.split_once(' ')?;
     Some((failures.parse().ok()?, name.to_owned()))
 }
@@ -41,7 +41,7 @@ pub(crate) fn panicked() -> Option<String> {
 /// Replaces the process by a new start of the program, which closes all files and ends all other
 /// threads. The process keeps the lock of its folder, and signals that it has not obeyed yet. Returns
 /// only if that fails, with the reason.
-pub(crate) fn take_place(name: &str, failures: u32, panicked: Option<&str>) -> std::io::Error {
+pub(crate) fn exec(name: &str, failures: u32, panicked: Option<&str>) -> std::io::Error {
     let program = match running_program() {
         Ok(program) => program,
         Err(error) => return error,
@@ -49,7 +49,7 @@ pub(crate) fn take_place(name: &str, failures: u32, panicked: Option<&str>) -> s
     let mut line = std::env::args_os();
     let own_name = line.next().unwrap_or_else(|| program.clone().into());
     let mut command = Command::new(program);
-    command.arg0(own_name).args(line).env(BEGAN_AGAIN, format!("{failures} {name}"));
+    command.arg0(own_name).args(line).env(RESTARTED, format!("{failures} {name}"));
     match panicked {
         Some(why) => command.env(PANICKED, why),
         None => command.env_remove(PANICKED),

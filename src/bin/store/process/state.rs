@@ -7,20 +7,20 @@ use nix::sys::signal::Signal;
 /// The flag in `/proc/PID/stat` of a process that is ending.
 const IS_ENDING: u64 = 0x4;
 
-/// The condition of a process.
+/// The state of a process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Condition {
+pub(crate) enum ProcessState {
     /// It runs, or waits for something to do. Also if the system does not tell.
-    Runs,
+    Running,
     /// A signal has suspended it.
     Suspended,
     /// It was killed or ends by itself. The system is still closing its files and connections.
-    Ends,
+    Exiting,
 }
 
-impl Condition {
-    /// The condition of the process `pid`.
-    pub(crate) fn of(pid: u32) -> Condition {
+impl ProcessState {
+    /// The state of the process `pid`.
+    pub(crate) fn of(pid: u32) -> ProcessState {
         let read = |file: &str| {
             let path = Path::new("/proc").join(pid.to_string()).join(file);
             std::fs::read_to_string(path).unwrap_or_default()
@@ -33,10 +33,10 @@ impl Condition {
         let status = read("status");
         let pending = signals(&status, "SigPnd") | signals(&status, "ShdPnd");
         match state {
-            _ if is_ending || pending & bit(Signal::SIGKILL) != 0 => Condition::Ends,
-            Some("Z" | "X") => Condition::Ends,
-            Some("T" | "t") => Condition::Suspended,
-            _ => Condition::Runs,
+            _ if is_ending || pending & bit(Signal::SIGKILL) != 0 => ProcessState::Exiting,
+            Some("Z" | "X") => ProcessState::Exiting,
+            Some("T" | "t") => ProcessState::Suspended,
+            _ => ProcessState::Running,
         }
     }
 }
@@ -72,15 +72,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_in_the_condition_that_signals_bring_about() {
-        assert_eq!(Condition::of(std::process::id()), Condition::Runs);
+    fn a_process_is_in_the_state_that_signals_bring_about() {
+        assert_eq!(ProcessState::of(std::process::id()), ProcessState::Running);
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         let (id, pid) = (child.id(), Pid::from_raw(child.id() as i32));
-        for (signal, condition) in
-            [(Signal::SIGSTOP, Condition::Suspended), (Signal::SIGKILL, Condition::Ends)]
+        for (signal, wanted) in
+            [(Signal::SIGSTOP, ProcessState::Suspended), (Signal::SIGKILL, ProcessState::Exiting)]
         {
             kill(pid, signal).unwrap();
-            while Condition::of(id) != condition {
+            while ProcessState::of(id) != wanted {
                 std::thread::yield_now();
             }
         }

@@ -14,10 +14,10 @@ use anyhow::Context;
 use common::files;
 use common::supervisor;
 
-use crate::data_dir::command_lock::Turn;
-use crate::data_dir::{Home, Node};
+use crate::data_dir::command_lock::CommandLock;
+use crate::data_dir::{DataDir, Node};
 use crate::node::announce::Announcement;
-use crate::options::Typed;
+use crate::options::RawOptions;
 use crate::output::{CommandResult, Failure};
 use crate::process::logging::writer::{LogFormat, append_to};
 
@@ -36,33 +36,33 @@ pub(crate) struct Background {
 
 /// A node to start as a background process.
 pub(crate) struct Launch<'a> {
-    pub(crate) home: &'a Home,
+    pub(crate) data_dir: &'a DataDir,
     /// `addlb` or `addsrv`.
     pub(crate) command: &'static str,
     /// The name of the node.
     pub(crate) name: &'a str,
     /// The options for its process.
-    pub(crate) typed: &'a Typed,
+    pub(crate) raw: &'a RawOptions,
     pub(crate) log_format: LogFormat,
 }
 
 impl Launch<'_> {
     /// Starts this program as the node's process. The process shares `turn` until it holds its
     /// folder's lock.
-    pub(crate) fn start(self, turn: &Turn) -> CommandResult<Background> {
+    pub(crate) fn start(self, lock: &CommandLock) -> CommandResult<Background> {
         let mut dir = OsString::from("--dir=");
-        dir.push(self.home.dir());
+        dir.push(self.data_dir.dir());
         let name = format!("--name={}", self.name);
         let log_format = format!("--log-format={}", self.log_format.as_str());
         let mut line: Vec<OsString> =
             vec![self.command.into(), "--foreground".into(), "--announce".into(), dir];
         line.extend([name.into(), log_format.into()]);
-        line.extend(self.typed.words());
-        start(&self.home.node(self.name), &line, turn)
+        line.extend(self.raw.words());
+        start(&self.data_dir.node(self.name), &line, lock)
     }
 }
 
-fn start(node: &Node, line: &[OsString], turn: &Turn) -> CommandResult<Background> {
+fn start(node: &Node, line: &[OsString], lock: &CommandLock) -> CommandResult<Background> {
     files::make_dirs(&node.dir).map_err(|error| {
         Failure::usage(format!("cannot make the folder {}: {error}", node.dir.display()))
     })?;
@@ -73,7 +73,7 @@ fn start(node: &Node, line: &[OsString], turn: &Turn) -> CommandResult<Backgroun
         .args(line)
         // The supervisor of this command has not started this node, and hears nothing of it.
         .env_remove(supervisor::SOCKET)
-        .stdin(turn.for_node().context("cannot share the lock")?)
+        .stdin(lock.for_node().context("cannot share the lock")?)
         .stdout(Stdio::piped())
         .stderr(stderr)
         // Its own process group, so Ctrl-C in the terminal does not reach it.
@@ -142,10 +142,10 @@ impl Background {
 
     /// Ends the process, because its start has failed.
     pub(crate) fn terminate(mut self) {
-        let patience = Instant::now() + Duration::from_secs(2);
+        let timeout = Instant::now() + Duration::from_secs(2);
         // Cannot fail for lack of permission, because the process is our own child.
         let _ = super::stop::terminate(self.pid());
-        while Instant::now() < patience {
+        while Instant::now() < timeout {
             if !matches!(self.child.try_wait(), Ok(None)) {
                 return;
             }
@@ -156,12 +156,12 @@ impl Background {
     }
 
     /// The error for a node that does not serve within `patience`.
-    pub(crate) fn too_slow(&self, patience: Duration) -> Failure {
+    pub(crate) fn too_slow(&self, timeout: Duration) -> Failure {
         Failure::refused(format!(
             "{} (pid {}) does not serve after {} s; its log: {}",
             self.node.name,
             self.pid(),
-            patience.as_secs(),
+            timeout.as_secs(),
             self.log.display()
         ))
     }

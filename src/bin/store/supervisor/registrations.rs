@@ -10,7 +10,7 @@ use server::config::Progress;
 
 use super::background::Background;
 use crate::cluster::diagnosis;
-use crate::data_dir::Home;
+use crate::data_dir::DataDir;
 use crate::node::announce::Announcement;
 use crate::output::{CommandResult, Failure};
 
@@ -25,7 +25,7 @@ const VOTES_ALREADY: Duration = Duration::from_secs(1);
 
 /// The reason why a load balancer has not registered the server.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct No {
+struct Rejection {
     /// Whether the load balancer was reached and refuses the server.
     refuses: bool,
     why: String,
@@ -33,23 +33,23 @@ struct No {
 
 /// The state of the registrations.
 #[derive(Debug)]
-pub(crate) struct Standing {
-    home: Home,
+pub(crate) struct Registrations {
+    data_dir: DataDir,
     lbs: Vec<Remote>,
     /// Whether a load balancer has accepted the folder before. The server may then hold data, and
     /// others may know it.
     was_registered: bool,
     registered: BTreeSet<SocketAddr>,
-    others: BTreeMap<SocketAddr, No>,
+    others: BTreeMap<SocketAddr, Rejection>,
     has_vote: bool,
     until: Instant,
 }
 
-impl Standing {
+impl Registrations {
     /// The state for a server that has just begun to serve.
-    pub(crate) fn new(home: &Home, lbs: &[Remote], was_registered: bool) -> Self {
-        Standing {
-            home: home.clone(),
+    pub(crate) fn new(data_dir: &DataDir, lbs: &[Remote], was_registered: bool) -> Self {
+        Registrations {
+            data_dir: data_dir.clone(),
             lbs: lbs.to_vec(),
             was_registered,
             registered: BTreeSet::new(),
@@ -67,7 +67,7 @@ impl Standing {
                 self.registered.insert(*lb);
             }
             Progress::NotRegistered { lb, refuses, why } => {
-                self.others.insert(*lb, No { refuses: *refuses, why: why.clone() });
+                self.others.insert(*lb, Rejection { refuses: *refuses, why: why.clone() });
                 if self.was_registered && self.is_out() {
                     self.until = self.until.min(now + PEERS);
                 }
@@ -112,8 +112,8 @@ impl Standing {
         let missing = self.lbs.iter().map(Remote::address);
         let missing = missing.filter(|lb| !self.registered.contains(lb));
         let each = missing.map(|lb| match self.others.get(&lb) {
-            Some(No { refuses: true, why }) => why.clone(),
-            _ => diagnosis::why(&self.home, lb, diagnosis::BY_UDP),
+            Some(Rejection { refuses: true, why }) => why.clone(),
+            _ => diagnosis::why(&self.data_dir, lb, diagnosis::BY_UDP),
         });
         each.collect::<Vec<_>>().join("; ")
     }
@@ -144,13 +144,13 @@ impl Standing {
 /// The server ends, or is not accepted.
 pub(crate) fn wait_accepted(
     mut process: Background,
-    mut standing: Standing,
+    mut registrations: Registrations,
 ) -> CommandResult<Background> {
-    while !standing.is_accepted() {
-        match process.next(standing.until())? {
-            Some(Announcement::Server { progress }) => standing.note(&progress),
+    while !registrations.is_accepted() {
+        match process.next(registrations.until())? {
+            Some(Announcement::Server { progress }) => registrations.note(&progress),
             Some(_) => {}
-            None => return Err(standing.give_up(process)),
+            None => return Err(registrations.give_up(process)),
         }
     }
     Ok(process)
@@ -167,22 +167,22 @@ mod tests {
         SocketAddr::from(([127, 0, 0, 1], port))
     }
 
-    fn standing(was_registered: bool) -> Standing {
-        let home = Home::at(Path::new("/nowhere")).unwrap();
-        Standing::new(&home, &[lb(1).into(), lb(2).into()], was_registered)
+    fn registrations(was_registered: bool) -> Registrations {
+        let data_dir = DataDir::at(Path::new("/nowhere")).unwrap();
+        Registrations::new(&data_dir, &[lb(1).into(), lb(2).into()], was_registered)
     }
 
     fn no(port: u16, refuses: bool) -> Progress {
         Progress::NotRegistered { lb: lb(port), refuses, why: format!("{port} says no") }
     }
 
-    fn waits(standing: &Standing) -> Duration {
-        standing.until().saturating_duration_since(Instant::now())
+    fn waits(registrations: &Registrations) -> Duration {
+        registrations.until().saturating_duration_since(Instant::now())
     }
 
     #[test]
     fn a_fresh_server_waits_until_everybody_has_said_no() {
-        let mut fresh = standing(false);
+        let mut fresh = registrations(false);
         fresh.note(&no(1, true));
         assert!(waits(&fresh) > Duration::from_secs(4), "the other one may take it");
         fresh.note(&no(2, true));
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn one_that_takes_it_is_enough() {
-        let mut server = standing(false);
+        let mut server = registrations(false);
         server.note(&no(1, true));
         server.note(&Progress::Registered { lb: lb(2), waiting_for: None });
         assert!(server.is_accepted());
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_member_waits_a_moment_for_its_peers_and_then_for_nobody() {
-        let mut member = standing(true);
+        let mut member = registrations(true);
         for port in [1, 2] {
             member.note(&no(port, true));
         }
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn one_that_votes_waits_only_a_moment_for_load_balancers_that_are_away() {
-        let mut member = standing(true);
+        let mut member = registrations(true);
         member.note(&Progress::Voter { id: ServerId(1), role: Role::Leader, replaces: vec![] });
         assert!(waits(&member) > Duration::ZERO && waits(&member) <= VOTES_ALREADY);
         assert!(member.missing().contains("127.0.0.1:1"), "{}", member.missing());

@@ -15,9 +15,9 @@ const LINES: Duration = Duration::from_secs(2);
 
 /// The form of the reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Voice {
+pub(crate) enum Reporter {
     /// Sentences, with a progress bar on a terminal.
-    People,
+    Text,
     /// One JSON object per line.
     Json,
 }
@@ -29,17 +29,17 @@ struct Line<'a> {
     progress: &'a Progress,
 }
 
-impl Voice {
+impl Reporter {
     /// Prints a text for people.
     pub(crate) fn tell(self, text: impl FnOnce() -> String) {
-        if self == Voice::People {
+        if self == Reporter::Text {
             say!("{}", text());
         }
     }
 
     /// Reports a step of the command itself, and not of the server.
     pub(crate) fn own_step(self, name: &str, step: &str, mut more: serde_json::Value) {
-        if self == Voice::Json {
+        if self == Reporter::Json {
             more["name"] = json!(name);
             more["step"] = json!(step);
             emit!("{more}");
@@ -47,7 +47,7 @@ impl Voice {
     }
 
     pub(crate) fn step(self, name: &str, progress: &Progress) {
-        if self == Voice::Json
+        if self == Reporter::Json
             && let Ok(line) = serde_json::to_string(&Line { name, progress })
         {
             emit!("{line}");
@@ -59,14 +59,14 @@ impl Voice {
 /// occasional line.
 pub(crate) struct Bar {
     bar: Option<ProgressBar>,
-    voice: Voice,
+    reporter: Reporter,
     said: Option<Instant>,
 }
 
 impl Bar {
-    pub(crate) fn new(voice: Voice) -> Self {
-        let drawn = voice == Voice::People && stderr().is_terminal();
-        Bar { bar: drawn.then(bar), voice, said: None }
+    pub(crate) fn new(reporter: Reporter) -> Self {
+        let drawn = reporter == Reporter::Text && stderr().is_terminal();
+        Bar { bar: drawn.then(bar), reporter, said: None }
     }
 
     /// Shows how much of a snapshot has arrived, or of the entries after it.
@@ -88,7 +88,7 @@ impl Bar {
             bar.set_message(format!("{name} fetches {what}"));
         } else if self.said.is_none_or(|said| said.elapsed() >= LINES) {
             self.said = Some(Instant::now());
-            self.voice.tell(|| format!("{name} fetches {what}, {} %.", permille / 10));
+            self.reporter.tell(|| format!("{name} fetches {what}, {} %.", permille / 10));
         }
     }
 

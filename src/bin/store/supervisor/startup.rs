@@ -12,9 +12,9 @@ use serde_json::json;
 use server::config::{Progress, founder};
 
 use super::background::Background;
-use super::registrations::Standing;
-use super::reporter::{Bar, Voice};
-use crate::data_dir::Home;
+use super::registrations::Registrations;
+use super::reporter::{Bar, Reporter};
+use crate::data_dir::DataDir;
 use crate::node::announce::Announcement;
 use crate::output::{CommandResult, suggestions};
 
@@ -30,24 +30,24 @@ const QUIET: Duration = Duration::from_millis(700);
 /// Waits until the server has read its files. Returns its addresses for clients and for servers.
 pub(crate) fn wait_serving(
     process: &mut Background,
-    voice: Voice,
+    reporter: Reporter,
 ) -> CommandResult<(SocketAddr, SocketAddr)> {
     let name = process.node.name.clone();
     let until = Instant::now() + RECOVERY;
-    let mut patience = Instant::now() + Duration::from_secs(3);
+    let mut timeout = Instant::now() + Duration::from_secs(3);
     loop {
-        match process.next(patience.min(until))? {
+        match process.next(timeout.min(until))? {
             Some(Announcement::Server { progress }) => {
-                voice.step(&name, &progress);
+                reporter.step(&name, &progress);
                 match progress {
                     Progress::Serving { client, peer, .. } => return Ok((client, peer)),
-                    progress => tell_repair(voice, &name, &progress),
+                    progress => tell_repair(reporter, &name, &progress),
                 }
             }
             Some(_) => {}
             None if Instant::now() < until => {
-                voice.tell(|| format!("{name} still reads its files ..."));
-                patience = Instant::now() + Duration::from_secs(10);
+                reporter.tell(|| format!("{name} still reads its files ..."));
+                timeout = Instant::now() + Duration::from_secs(10);
             }
             None => return Err(process.too_slow(RECOVERY)),
         }
@@ -55,12 +55,12 @@ pub(crate) fn wait_serving(
 }
 
 /// Reports damage that was found at the start, and what happens about it.
-fn tell_repair(voice: Voice, name: &str, progress: &Progress) {
+fn tell_repair(reporter: Reporter, name: &str, progress: &Progress) {
     match progress {
         Progress::Repairing { what } => {
-            voice.tell(|| format!("{name} repairs its files: {what}"));
+            reporter.tell(|| format!("{name} repairs its files: {what}"));
         }
-        Progress::SetAside { why, aside } => voice.tell(|| {
+        Progress::SetAside { why, aside } => reporter.tell(|| {
             format!(
                 "{name} joins as a new server, because its files are damaged: {why}\n\
                  Its old files are in {}.",
@@ -72,15 +72,15 @@ fn tell_repair(voice: Voice, name: &str, progress: &Progress) {
 }
 
 /// Follows a serving server until it has its vote.
-pub(crate) struct Following {
+pub(crate) struct Startup {
     process: Background,
     name: String,
-    voice: Voice,
+    reporter: Reporter,
     /// The load balancer that may form a cluster with the server. Its answers decide.
     founder: Option<SocketAddr>,
-    standing: Standing,
+    registrations: Registrations,
     /// The longest time from the membership to the vote.
-    patience: Duration,
+    timeout: Duration,
     began: Instant,
     until: Instant,
     /// When to report that there is no leader.
@@ -92,36 +92,36 @@ pub(crate) struct Following {
     is_last: bool,
 }
 
-impl Following {
+impl Startup {
     pub(crate) fn new(
         process: Background,
-        voice: Voice,
-        home: &Home,
+        reporter: Reporter,
+        data_dir: &DataDir,
         lbs: &[Remote],
         was_registered: bool,
-        patience: Duration,
+        timeout: Duration,
     ) -> Self {
         let (name, now) = (process.node.name.clone(), Instant::now());
-        Following {
+        Startup {
             process,
             name,
-            voice,
+            reporter,
             founder: founder(lbs),
-            standing: Standing::new(home, lbs, was_registered),
-            patience,
+            registrations: Registrations::new(data_dir, lbs, was_registered),
+            timeout,
             began: now,
             until: now,
             quiet: None,
             registered: None,
             member: None,
-            bar: Bar::new(voice),
+            bar: Bar::new(reporter),
             is_last: true,
         }
     }
 
     /// For a command that has more to do, and so must go on if nobody reads its output.
     pub(crate) fn before_more_work(self) -> Self {
-        Following { is_last: false, ..self }
+        Startup { is_last: false, ..self }
     }
 
     /// Follows the server until it has its vote, needs something that only others can provide, or
@@ -131,16 +131,16 @@ impl Following {
     /// The server ends, or is not registered.
     pub(crate) fn follow(mut self) -> CommandResult {
         loop {
-            let until = match self.standing.is_registered() {
+            let until = match self.registrations.is_registered() {
                 true => self.until,
-                false => self.standing.until(),
+                false => self.registrations.until(),
             };
             match self.process.next(self.quiet.map_or(until, |quiet| quiet.min(until))) {
                 // This is reported again once a cluster has accepted the server.
                 Ok(Some(Announcement::Server { progress: Progress::Serving { .. } })) => {}
                 Ok(Some(Announcement::Server { progress })) => {
-                    self.voice.step(&self.name, &progress);
-                    self.standing.note(&progress);
+                    self.reporter.step(&self.name, &progress);
+                    self.registrations.note(&progress);
                     if self.step(progress) {
                         return Ok(());
                     }
@@ -148,7 +148,7 @@ impl Following {
                 Ok(Some(_)) => {}
                 Ok(None) if self.quiet.take().is_some_and(|quiet| quiet < until) => {
                     let (name, seconds) = (&self.name, ROLE.as_secs());
-                    self.voice.tell(|| {
+                    self.reporter.tell(|| {
                         format!("No server leads: {name} waits up to {seconds} s for a leader.")
                     });
                 }
@@ -170,13 +170,13 @@ impl Following {
                 self.member = Some((id, role));
                 self.quiet = None;
                 if self.registered.is_some() {
-                    self.until = Instant::now() + self.patience;
+                    self.until = Instant::now() + self.timeout;
                 }
                 let role = role.name();
-                self.voice.tell(|| format!("{name} is server {id}, {role}."));
-                return self.registered.is_some() && self.patience.is_zero();
+                self.reporter.tell(|| format!("{name} is server {id}, {role}."));
+                return self.registered.is_some() && self.timeout.is_zero();
             }
-            Progress::Rejoins { before, id } => self.voice.tell(|| {
+            Progress::Rejoins { before, id } => self.reporter.tell(|| {
                 format!(
                     "{name} was removed from the cluster, as server {before}: it returns as \
                      server {id} with its data."
@@ -189,19 +189,19 @@ impl Following {
                 self.bar.clear();
                 let after = self.began.elapsed().as_secs_f64();
                 let role = role.name();
-                self.voice.tell(|| {
+                self.reporter.tell(|| {
                     format!("{name} is a voter: server {id}, {role}, in sync after {after:.2} s.")
                 });
                 for before in replaces {
-                    self.voice.tell(|| {
+                    self.reporter.tell(|| {
                         format!("It takes the place of server {before}, which had its address.")
                     });
                 }
                 self.member = Some((id, Role::Follower));
-                self.patience = Duration::ZERO;
+                self.timeout = Duration::ZERO;
                 return self.registered.is_some();
             }
-            progress => tell_repair(self.voice, name, &progress),
+            progress => tell_repair(self.reporter, name, &progress),
         }
         false
     }
@@ -211,13 +211,13 @@ impl Following {
             return false;
         }
         let (name, now) = (&self.name, Instant::now());
-        let shown = self.standing.name_of(lb);
+        let shown = self.registrations.name_of(lb);
         let again = self.registered.is_some();
         if !again && self.is_last {
             // The server continues by itself from here. This command only reports on it.
             output::end_with_reader();
         }
-        self.voice.tell(|| match &waiting_for {
+        self.reporter.tell(|| match &waiting_for {
             Some(Waiting { what, .. }) if again => format!("It waits for {what}."),
             Some(Waiting { what, .. }) => {
                 format!("{name} is registered with {shown} and waits for {what}.")
@@ -231,37 +231,37 @@ impl Following {
         self.quiet = is_quiet.then_some(now + QUIET);
         self.registered = Some(waiting_for);
         if Some(lb) == self.founder && missing > 0 && self.member.is_none() {
-            self.voice.tell(|| {
+            self.reporter.tell(|| {
                 let servers = if missing == 1 { "a server" } else { "servers" };
                 format!("Add {servers} with `store addsrv`.")
             });
             return true;
         }
-        let patience = if self.member.is_some() { self.patience } else { ROLE };
-        self.until = now + patience;
+        let timeout = if self.member.is_some() { self.timeout } else { ROLE };
+        self.until = now + timeout;
         // The server had its vote before a load balancer registered it.
-        self.member.is_some() && self.patience.is_zero()
+        self.member.is_some() && self.timeout.is_zero()
     }
 
     fn too_long(mut self) -> CommandResult {
         self.bar.clear();
-        let (name, waited) = (&self.name, self.patience.as_secs());
+        let (name, waited) = (&self.name, self.timeout.as_secs());
         let why = match (&self.registered, self.member) {
             (None, Some(_)) => {
-                format!("no load balancer has registered it: {}", self.standing.missing())
+                format!("no load balancer has registered it: {}", self.registrations.missing())
             }
-            (None, _) => return Err(self.standing.give_up(self.process)),
+            (None, _) => return Err(self.registrations.give_up(self.process)),
             (Some(_), Some(_)) => format!("it has no vote after {waited} s"),
             (Some(Some(waiting)), None) => format!("it waits for {}", waiting.what),
             (Some(None), None) => "it has no contact with a leader".to_owned(),
         };
         let pid = self.process.pid();
-        self.voice.own_step(
+        self.reporter.own_step(
             name,
             "goes-on",
             json!({ "pid": pid, "why": suggestions::typeable(&why) }),
         );
-        self.voice.tell(|| match &self.registered {
+        self.reporter.tell(|| match &self.registered {
             None => format!("{name} serves (pid {pid}), its peers know it, but {why}."),
             Some(_) => format!(
                 "{name} continues in the background (pid {pid}): {why}. `store status` shows its \

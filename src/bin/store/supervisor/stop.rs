@@ -6,12 +6,12 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::data_dir::{Home, Node, Settings, orphans, owner};
+use crate::data_dir::{DataDir, Node, Settings, orphans, owner};
 use crate::output::{CommandResult, Failure, complain, say};
-use crate::process::state::{self, Condition};
+use crate::process::state::{self, ProcessState};
 
 /// A process must hand over, flush and end within this time.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Suspended processes get this long to be resumed.
 pub(crate) const MOMENT: Duration = Duration::from_secs(1);
@@ -32,18 +32,18 @@ pub(crate) fn terminate(pid: u32) -> CommandResult {
 }
 
 /// Ends the nodes that run though their folder was deleted. Returns whether there were any.
-pub(crate) fn end_strays(home: &Home) -> CommandResult<bool> {
-    let strays = orphans::of(home);
-    for (_, pid) in &strays {
+pub(crate) fn end_orphans(data_dir: &DataDir) -> CommandResult<bool> {
+    let orphans = orphans::of(data_dir);
+    for (_, pid) in &orphans {
         terminate(*pid)?;
     }
     let began = Instant::now();
-    for (Node { name, .. }, pid) in &strays {
-        while state::exists(*pid) && Condition::of(*pid) != Condition::Ends {
-            if began.elapsed() > PATIENCE {
-                let waited = PATIENCE.as_secs();
-                return Err(Failure::unreachable(match Condition::of(*pid) {
-                    Condition::Suspended => is_suspended(name, *pid),
+    for (Node { name, .. }, pid) in &orphans {
+        while state::exists(*pid) && ProcessState::of(*pid) != ProcessState::Exiting {
+            if began.elapsed() > TIMEOUT {
+                let waited = TIMEOUT.as_secs();
+                return Err(Failure::unreachable(match ProcessState::of(*pid) {
+                    ProcessState::Suspended => is_suspended(name, *pid),
                     _ => format!(
                         "{name} has not ended after {waited} s (pid {pid}): `store down` waits again"
                     ),
@@ -53,14 +53,14 @@ pub(crate) fn end_strays(home: &Home) -> CommandResult<bool> {
         }
         say!("{name} (pid {pid}) stopped. Its folder was deleted before.");
     }
-    Ok(!strays.is_empty())
+    Ok(!orphans.is_empty())
 }
 
 /// Ends all running nodes. Returns whether there were any.
-pub(crate) fn end_all(home: &Home) -> CommandResult<bool> {
+pub(crate) fn end_all(data_dir: &DataDir) -> CommandResult<bool> {
     let mut servers = Vec::new();
     let mut lbs = Vec::new();
-    for node in home.nodes()? {
+    for node in data_dir.nodes()? {
         let Some(pid) = node.running() else { continue };
         match node.readable_settings() {
             Some(Settings::LoadBalancer(_)) => lbs.push((node, pid)),
@@ -112,14 +112,15 @@ fn wait(nodes: &[(Node, u32)]) -> CommandResult {
             return Ok(());
         }
         let waited = began.elapsed();
-        let is_suspended = |(_, pid): &&(Node, u32)| Condition::of(*pid) == Condition::Suspended;
-        if waited > PATIENCE || (waited > MOMENT && left.iter().all(is_suspended)) {
+        let is_suspended =
+            |(_, pid): &&(Node, u32)| ProcessState::of(*pid) == ProcessState::Suspended;
+        if waited > TIMEOUT || (waited > MOMENT && left.iter().all(is_suspended)) {
             let each = left.iter().map(|(node, pid)| why_not_ended(node, *pid, waited));
             return Err(Failure::unreachable(each.collect::<Vec<_>>().join("\n")));
         }
         if waited > MOMENT && !std::mem::replace(&mut told, true) {
             let each = left.iter().map(|(node, pid)| format!("{} (pid {pid})", node.name));
-            let (each, seconds) = (each.collect::<Vec<_>>().join(", "), PATIENCE.as_secs());
+            let (each, seconds) = (each.collect::<Vec<_>>().join(", "), TIMEOUT.as_secs());
             complain!("store: waiting up to {seconds} s for the end of {each}");
         }
         std::thread::sleep(POLL);
@@ -133,9 +134,9 @@ fn is_suspended(name: &str, pid: u32) -> String {
 
 fn why_not_ended(node: &Node, pid: u32, waited: Duration) -> String {
     let (name, waited) = (&node.name, waited.as_secs());
-    match Condition::of(pid) {
-        Condition::Suspended => is_suspended(name, pid),
-        Condition::Runs | Condition::Ends => format!(
+    match ProcessState::of(pid) {
+        ProcessState::Suspended => is_suspended(name, pid),
+        ProcessState::Running | ProcessState::Exiting => format!(
             "{name} has not ended after {waited} s (pid {pid}): `store stop {name}` waits again; \
              its log: {}",
             node.log_path().display()

@@ -2,14 +2,14 @@
 
 use super::{Finding, State};
 use crate::cluster::access;
-use crate::data_dir::Home;
+use crate::data_dir::DataDir;
 
 const ABOUT: &str = "access";
 
 /// A problem for each file that a node could not start with, and a hint for each warning.
-pub(super) fn check(home: &Home) -> Vec<Finding> {
+pub(super) fn check(data_dir: &DataDir) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let each = access::files(home).into_iter().flat_map(|files| match files.warnings() {
+    let each = access::files(data_dir).into_iter().flat_map(|files| match files.warnings() {
         Ok(warnings) => warnings.into_iter().map(hint).collect(),
         Err(error) => vec![Finding::problem(
             ABOUT,

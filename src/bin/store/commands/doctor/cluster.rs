@@ -3,9 +3,9 @@
 use common::health;
 use common::status::{Balancer, Status};
 
-use super::{Finding, Known, State, network};
+use super::{Finding, LocalNode, State, network};
 use crate::cluster::{Cluster, query};
-use crate::data_dir::{Home, Settings, last_exit};
+use crate::data_dir::{DataDir, Settings, last_exit};
 use crate::options::command_line::ClusterArgs;
 use crate::output::{CommandResult, backup_schedule};
 
@@ -14,11 +14,11 @@ const ABOUT: &str = "cluster";
 /// Asks the cluster that the command line or the data folder names.
 pub(super) fn check(
     args: &ClusterArgs,
-    home: &Home,
-    nodes: &[Known],
+    data_dir: &DataDir,
+    nodes: &[LocalNode],
 ) -> CommandResult<Vec<Finding>> {
     let mut findings = Vec::new();
-    for (node, note) in last_exit::all(home)? {
+    for (node, note) in last_exit::all(data_dir)? {
         let name = node.name.clone();
         findings.push(Finding::failed(&name, last_exit::lines(&[(node, note)]).trim_end()));
     }
@@ -38,7 +38,7 @@ pub(super) fn check(
     let status = match cluster.status() {
         Ok(status) => Some(status),
         Err(why) if !is_named && nodes.iter().all(|known| known.pid.is_none()) => {
-            let is_server = |known: &Known| matches!(known.settings, Some(Settings::Server(_)));
+            let is_server = |known: &LocalNode| matches!(known.settings, Some(Settings::Server(_)));
             if nodes.iter().all(is_server) {
                 // Its load balancers are on other hosts, which may run.
                 findings.push(Finding::failed(ABOUT, why));
@@ -57,13 +57,13 @@ pub(super) fn check(
         judged.extend(of_other_balancers(&cluster, lb)?);
     }
     findings.extend(status.iter().flat_map(|status| listed(status, &judged)));
-    findings.extend(network::check(home, nodes, status.as_ref(), &judged)?);
+    findings.extend(network::check(data_dir, nodes, status.as_ref(), &judged)?);
     Ok(findings)
 }
 
 /// The folder's nodes were stopped on purpose, or the machine has just started.
-fn nothing_runs(nodes: &[Known]) -> Finding {
-    let is_fixed = |known: &Known| matches!(known.settings, Some(Settings::Fixed(_)));
+fn nothing_runs(nodes: &[LocalNode]) -> Finding {
+    let is_fixed = |known: &LocalNode| matches!(known.settings, Some(Settings::Fixed(_)));
     let advice = match nodes.iter().any(is_fixed) {
         true => "start each of them with the command that has started it before",
         false => "`store up` starts them",

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use common::files::{Disk, FileSystem as _};
 
 use super::folder::existing;
-use super::{Finding, Known, shortest_timeout};
-use crate::data_dir::Home;
+use super::{Finding, LocalNode, shortest_timeout};
+use crate::data_dir::DataDir;
 use crate::output::table::micros;
 
 /// How long the disk is measured.
@@ -28,8 +28,8 @@ const SLOW: Duration = Duration::from_millis(50);
 const MODERATE: Duration = Duration::from_millis(5);
 
 /// Measures the disk of the data folder for a second.
-pub(super) fn check(home: &Home, nodes: &[Known]) -> Finding {
-    let place = existing(home.dir());
+pub(super) fn check(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
+    let place = existing(data_dir.dir());
     match measure(place, DURATION) {
         Ok(times) => judge(&Times::of(times), shortest_timeout(nodes)),
         Err(error) => Finding::problem(

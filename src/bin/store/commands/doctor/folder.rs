@@ -8,8 +8,8 @@ use common::udp::ClusterKey;
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, access};
 
-use super::{Finding, Known};
-use crate::data_dir::{Home, owner};
+use super::{Finding, LocalNode};
+use crate::data_dir::{DataDir, owner};
 use crate::output::suggestions;
 use crate::output::table::size;
 
@@ -27,8 +27,8 @@ const SETGID: u32 = 0o2000;
 const LOG_BYTES: u64 = 128 << 20;
 
 /// Checks the data folder, which need not exist.
-pub(super) fn check(home: &Home, nodes: &[Known]) -> Vec<Finding> {
-    vec![permissions(home, nodes), key(home, nodes), space(home, nodes)]
+pub(super) fn check(data_dir: &DataDir, nodes: &[LocalNode]) -> Vec<Finding> {
+    vec![permissions(data_dir, nodes), key(data_dir, nodes), space(data_dir, nodes)]
 }
 
 /// The folder, or the nearest one above that exists.
@@ -36,9 +36,9 @@ pub(super) fn existing(dir: &Path) -> &Path {
     dir.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("/"))
 }
 
-fn permissions(home: &Home, nodes: &[Known]) -> Finding {
+fn permissions(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
     const ABOUT: &str = "folder";
-    let dir = home.dir();
+    let dir = data_dir.dir();
     let shown = dir.display();
     let place = existing(dir);
     if let Err(errno) = access(place, AccessFlags::W_OK | AccessFlags::X_OK) {
@@ -77,9 +77,9 @@ fn open_to_others(dir: &Path, inner: impl Iterator<Item = PathBuf>) -> Option<Pa
     if is_open(dir) { inner.into_iter().find(|path| is_open(path)) } else { None }
 }
 
-fn key(home: &Home, nodes: &[Known]) -> Finding {
+fn key(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
     const ABOUT: &str = "key";
-    let path = home.key_file();
+    let path = data_dir.key_file();
     let mode = path.metadata().map(|about| about.permissions().mode());
     if matches!(&mode, Err(error) if error.kind() == io::ErrorKind::NotFound) {
         return match nodes {
@@ -122,14 +122,14 @@ fn key(home: &Home, nodes: &[Known]) -> Finding {
     }
 }
 
-fn space(home: &Home, nodes: &[Known]) -> Finding {
+fn space(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
     // The next checkpoint is written beside the last one.
-    let checkpoint = |known: &Known| {
+    let checkpoint = |known: &LocalNode| {
         known.node.dir.join("keystore-file").metadata().map_or(0, |about| about.len())
     };
     let servers = nodes.iter().filter(|known| known.node.dir.join("log-file").exists());
     let needed = servers.map(|known| checkpoint(known) + LOG_BYTES).sum::<u64>().max(LOG_BYTES);
-    match statvfs(existing(home.dir())) {
+    match statvfs(existing(data_dir.dir())) {
         Ok(disk) => enough(product(disk.blocks_available(), disk.fragment_size()), needed),
         Err(errno) => Finding::hint(
             "space",
@@ -171,19 +171,19 @@ mod tests {
     #[test]
     fn a_folder_is_private_if_it_or_all_in_it_is() {
         let temp = tempfile::tempdir().unwrap();
-        let home = Home::create(&temp.path().join("data")).unwrap();
-        let nodes = [stopped(&home, "srv-1")];
+        let data_dir = DataDir::create(&temp.path().join("data")).unwrap();
+        let nodes = [stopped(&data_dir, "srv-1")];
         chmod(&nodes[0].node.dir, 0o755);
-        assert_eq!(permissions(&home, &nodes).state, State::Ok);
-        chmod(home.dir(), 0o755);
-        let open = permissions(&home, &nodes);
+        assert_eq!(permissions(&data_dir, &nodes).state, State::Ok);
+        chmod(data_dir.dir(), 0o755);
+        let open = permissions(&data_dir, &nodes);
         assert_eq!(open.state, State::Problem);
         assert!(open.what.ends_with("data/srv-1"), "{open:?}");
         for (mode, state) in [(0o770, State::Problem), (0o2770, State::Ok), (0o700, State::Ok)] {
             chmod(&nodes[0].node.dir, mode);
-            assert_eq!(permissions(&home, &nodes).state, state, "{mode:o}");
+            assert_eq!(permissions(&data_dir, &nodes).state, state, "{mode:o}");
         }
-        let none = Home::at(&temp.path().join("a/b")).unwrap();
+        let none = DataDir::at(&temp.path().join("a/b")).unwrap();
         assert!(permissions(&none, &[]).what.contains("does not exist yet"));
         assert_eq!(existing(none.dir()), temp.path());
     }
@@ -191,16 +191,16 @@ mod tests {
     #[test]
     fn the_key_is_there_whole_and_private() {
         let temp = tempfile::tempdir().unwrap();
-        let home = Home::create(temp.path()).unwrap();
-        assert_eq!(key(&home, &[]).state, State::Ok);
-        let nodes = [stopped(&home, "srv-1")];
-        assert!(key(&home, &nodes).what.contains("missing"));
-        ClusterKey::load_or_create(&home.key_file()).unwrap();
-        assert_eq!(key(&home, &nodes).state, State::Ok);
-        chmod(&home.key_file(), 0o644);
-        assert!(key(&home, &nodes).advice.unwrap().contains("chmod 600"));
-        fs::write(home.key_file(), "no key").unwrap();
-        assert!(key(&home, &nodes).what.contains("is not a cluster key"));
+        let data_dir = DataDir::create(temp.path()).unwrap();
+        assert_eq!(key(&data_dir, &[]).state, State::Ok);
+        let nodes = [stopped(&data_dir, "srv-1")];
+        assert!(key(&data_dir, &nodes).what.contains("missing"));
+        ClusterKey::load_or_create(&data_dir.key_file()).unwrap();
+        assert_eq!(key(&data_dir, &nodes).state, State::Ok);
+        chmod(&data_dir.key_file(), 0o644);
+        assert!(key(&data_dir, &nodes).advice.unwrap().contains("chmod 600"));
+        fs::write(data_dir.key_file(), "no key").unwrap();
+        assert!(key(&data_dir, &nodes).what.contains("is not a cluster key"));
     }
 
     #[test]

@@ -4,17 +4,17 @@ use std::net::IpAddr;
 
 use common::limits::DEFAULT_MAX_CONNECTIONS;
 
-use super::{Finding, Known, State};
+use super::{Finding, LocalNode, State};
 use crate::cluster::access;
 use crate::data_dir::Settings;
-use crate::node::sockets::{self, LB_PORTS, LOOPBACK, Place};
+use crate::node::sockets::{self, LB_PORTS, LOOPBACK, ListenAddresses};
 use crate::options::{LbOptions, ServerOptions};
 use crate::process::open_files;
 
 const PORTS: &str = "ports";
 
 /// Compares the limit of open files with the clients that the nodes are to serve.
-pub(super) fn open_files(nodes: &[Known]) -> Finding {
+pub(super) fn open_files(nodes: &[LocalNode]) -> Finding {
     let running = nodes.iter().filter_map(|known| {
         let limit = open_files::limit_of(known.pid?)?;
         let wanted = access::port(&known.node)?.max_connections;
@@ -50,14 +50,14 @@ fn few_files(limits: &[(&str, u64, usize)]) -> Finding {
 
 /// Checks that the ports of stopped nodes are free. Without any node, it checks those that `store
 /// up` needs.
-pub(super) fn ports(nodes: &[Known]) -> Vec<Finding> {
+pub(super) fn ports(nodes: &[LocalNode]) -> Vec<Finding> {
     if nodes.is_empty() {
         return vec![default_ports()];
     }
     let (mut free, mut findings) = (Vec::new(), Vec::new());
     for known in nodes.iter().filter(|known| known.pid.is_none()) {
         let (Some(settings), name) = (&known.settings, known.node.name.as_str()) else { continue };
-        let place = Place::at(settings.client(), settings.peer());
+        let place = ListenAddresses::at(settings.client(), settings.peer());
         match place.bind(listens_at(settings), sockets::choose_another, &[]) {
             Ok(_) => free.push(name),
             Err(failure) => {
@@ -84,7 +84,7 @@ fn listens_at(settings: &Settings) -> Option<IpAddr> {
 
 fn default_ports() -> Finding {
     let [client, peer] = LB_PORTS;
-    let place = Place { client: (LOOPBACK, client), peer: (LOOPBACK, peer) };
+    let place = ListenAddresses { client: (LOOPBACK, client), peer: (LOOPBACK, peer) };
     match place.bind(None, sockets::choose_another, &[]) {
         Ok(_) => Finding::ok(PORTS, "5002 (TCP) and 5001 (UDP) are free for a load balancer"),
         // It only matters if a load balancer is to run here.
@@ -98,7 +98,7 @@ mod tests {
 
     use super::super::tests::stopped;
     use super::*;
-    use crate::data_dir::{Home, ServerSettings};
+    use crate::data_dir::{DataDir, ServerSettings};
 
     #[test]
     fn the_limit_of_files_is_compared_with_the_clients() {
@@ -112,16 +112,16 @@ mod tests {
     #[test]
     fn the_ports_of_a_stopped_node_are_free_or_a_problem() {
         let temp = tempfile::tempdir().unwrap();
-        let home = Home::create(temp.path()).unwrap();
+        let data_dir = DataDir::create(temp.path()).unwrap();
         let taken = UdpSocket::bind("127.0.0.1:0").unwrap();
         let client = "127.0.0.1:0".parse().unwrap();
         let at = |peer| Some(Settings::Server(ServerSettings::new(client, peer, Vec::new())));
-        let known = |peer| Known { settings: at(peer), ..stopped(&home, "srv-1") };
+        let known = |peer| LocalNode { settings: at(peer), ..stopped(&data_dir, "srv-1") };
         let found = ports(&[known(taken.local_addr().unwrap())]);
         assert_eq!((found.len(), found[0].state), (1, State::Problem), "{found:?}");
         assert!(found[0].what.contains("is taken by"), "{found:?}");
         assert_eq!(ports(&[known(client)])[0].state, State::Ok);
         // Its own process has them.
-        assert_eq!(ports(&[Known { pid: Some(1), ..known(client) }]), []);
+        assert_eq!(ports(&[LocalNode { pid: Some(1), ..known(client) }]), []);
     }
 }

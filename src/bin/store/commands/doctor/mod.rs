@@ -26,9 +26,9 @@ use common::health::{self, Kind};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::data_dir::{Home, Node, Settings, is_folder};
+use crate::data_dir::{DataDir, Node, Settings, is_folder};
 use crate::options::command_line::DoctorArgs;
-use crate::options::{ServerOptions, Typed};
+use crate::options::{RawOptions, ServerOptions};
 use crate::output::{CommandResult, Failure, emit, say, suggestions};
 
 /// How bad a finding is.
@@ -96,7 +96,7 @@ impl Finding {
 }
 
 /// A node of the data folder.
-struct Known {
+struct LocalNode {
     node: Node,
     /// `None`: its record is damaged.
     settings: Option<Settings>,
@@ -106,20 +106,20 @@ struct Known {
 
 /// Runs the command.
 pub(crate) fn run(args: &DoctorArgs) -> CommandResult {
-    let home = Home::at(args.cluster.home.dir())?;
-    if args.cluster.home.is_given() && !is_folder(home.dir())? {
+    let data_dir = DataDir::at(args.cluster.data_dir.dir())?;
+    if args.cluster.data_dir.is_given() && !is_folder(data_dir.dir())? {
         return Err(Failure::usage(format!(
             "{} is not a folder: create it first, or choose another with --dir",
-            home.dir().display()
+            data_dir.dir().display()
         )));
     }
-    let (nodes, mut findings) = nodes(&home)?;
-    findings.extend(folder::check(&home, &nodes));
-    findings.extend(access::check(&home));
-    findings.push(disk::check(&home, &nodes));
+    let (nodes, mut findings) = nodes(&data_dir)?;
+    findings.extend(folder::check(&data_dir, &nodes));
+    findings.extend(access::check(&data_dir));
+    findings.push(disk::check(&data_dir, &nodes));
     findings.push(machine::open_files(&nodes));
     findings.extend(machine::ports(&nodes));
-    findings.extend(cluster::check(&args.cluster, &home, &nodes)?);
+    findings.extend(cluster::check(&args.cluster, &data_dir, &nodes)?);
     let findings: Vec<_> = findings.into_iter().map(Finding::typeable).collect();
     let problems = findings.iter().filter(|finding| finding.state == State::Problem).count();
     if args.json {
@@ -139,9 +139,9 @@ pub(crate) fn run(args: &DoctorArgs) -> CommandResult {
 }
 
 /// The nodes of the folder, and a problem for each damaged record.
-fn nodes(home: &Home) -> CommandResult<(Vec<Known>, Vec<Finding>)> {
+fn nodes(data_dir: &DataDir) -> CommandResult<(Vec<LocalNode>, Vec<Finding>)> {
     let (mut nodes, mut findings) = (Vec::new(), Vec::new());
-    for node in home.nodes()? {
+    for node in data_dir.nodes()? {
         let settings = node.settings().unwrap_or_else(|failure| {
             findings.push(Finding::failed(&node.name, failure.message));
             None
@@ -152,18 +152,18 @@ fn nodes(home: &Home) -> CommandResult<(Vec<Known>, Vec<Finding>)> {
             // No load balancer has ever accepted it. The next new server uses its folder.
             continue;
         }
-        nodes.push(Known { node, settings, pid });
+        nodes.push(LocalNode { node, settings, pid });
     }
     Ok((nodes, findings))
 }
 
 /// The shortest election timeout of the folder's servers.
-fn shortest_timeout(nodes: &[Known]) -> Duration {
+fn shortest_timeout(nodes: &[LocalNode]) -> Duration {
     let typed = nodes.iter().filter_map(|known| match &known.settings {
         Some(Settings::Server(server)) => Some(server.options.clone()),
         Some(Settings::LoadBalancer(_) | Settings::Fixed(_)) | None => None,
     });
-    let options = typed.chain([Typed::default()]).filter_map(|typed| typed.read().ok());
+    let options = typed.chain([RawOptions::default()]).filter_map(|typed| typed.read().ok());
     options.map(|options: ServerOptions| options.election_timeout.0).min().unwrap_or_default()
 }
 
@@ -190,11 +190,11 @@ mod tests {
     use crate::data_dir::tests::server;
 
     /// A node with the settings of srv-1, which does not run.
-    pub(super) fn stopped(home: &Home, name: &str) -> Known {
-        let node = home.node(name);
+    pub(super) fn stopped(data_dir: &DataDir, name: &str) -> LocalNode {
+        let node = data_dir.node(name);
         std::fs::create_dir_all(&node.dir).unwrap();
         node.record(&server(true)).unwrap();
-        Known { node, settings: Some(server(true)), pid: None }
+        LocalNode { node, settings: Some(server(true)), pid: None }
     }
 
     #[test]
@@ -209,15 +209,15 @@ mod tests {
     #[test]
     fn a_damaged_record_is_a_problem_of_its_node_alone() {
         let temp = tempfile::tempdir().unwrap();
-        let home = Home::create(temp.path()).unwrap();
+        let data_dir = DataDir::create(temp.path()).unwrap();
         for name in ["srv-1", "srv-2"] {
-            stopped(&home, name);
+            stopped(&data_dir, name);
         }
-        for file in home.node("srv-2").settings_files() {
+        for file in data_dir.node("srv-2").settings_files() {
             std::fs::write(file, "{").unwrap();
         }
-        stopped(&home, "srv-3").node.record(&server(false)).unwrap();
-        let (nodes, findings) = nodes(&home).unwrap();
+        stopped(&data_dir, "srv-3").node.record(&server(false)).unwrap();
+        let (nodes, findings) = nodes(&data_dir).unwrap();
         assert_eq!(nodes.len(), 2);
         assert!(nodes[0].settings.is_some() && nodes[1].settings.is_none());
         let [finding] = findings.as_slice() else { panic!("{findings:?}") };

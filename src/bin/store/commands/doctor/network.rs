@@ -11,9 +11,9 @@ use common::time::unix_ms;
 use common::udp::{ClusterKey, ConnectError};
 
 use super::clocks::{self, Clock};
-use super::{Finding, Known, shortest_timeout};
+use super::{Finding, LocalNode, shortest_timeout};
 use crate::cluster::{access, diagnosis, link, query};
-use crate::data_dir::{Home, Settings};
+use crate::data_dir::{DataDir, Settings};
 use crate::output::CommandResult;
 use crate::output::table::micros;
 
@@ -93,12 +93,12 @@ impl Reached {
 /// Asks all other nodes that this machine has to reach. `judged` are the findings about the cluster,
 /// which are not repeated.
 pub(super) fn check(
-    home: &Home,
-    nodes: &[Known],
+    data_dir: &DataDir,
+    nodes: &[LocalNode],
     status: Option<&Status>,
     judged: &[health::Finding],
 ) -> CommandResult<Vec<Finding>> {
-    let key = ClusterKey::load(&home.key_file()).ok();
+    let key = ClusterKey::load(&data_dir.key_file()).ok();
     let has = |name: &str, kind| {
         judged.iter().any(|finding| finding.id == kind && finding.node.as_deref() == Some(name))
     };
@@ -125,7 +125,7 @@ pub(super) fn check(
     for ((peer, target), reached) in targets.iter().zip(reached) {
         let reached = reached.map_err(anyhow::Error::from)?;
         findings.push(match reached.silence().filter(|_| target.is_lb) {
-            Some(error) => Finding::failed(&target.name, diagnosis::why(home, *peer, error)),
+            Some(error) => Finding::failed(&target.name, diagnosis::why(data_dir, *peer, error)),
             None => judge(&target.name, *peer, &reached, timeout),
         });
         clocks.extend(reached.clock.map(|clock| (target.name.as_str(), clock)));
@@ -137,7 +137,7 @@ pub(super) fn check(
 }
 
 /// All load balancers and live servers that are known here, by their addresses for servers.
-fn targets(nodes: &[Known], status: Option<&Status>) -> BTreeMap<SocketAddr, Target> {
+fn targets(nodes: &[LocalNode], status: Option<&Status>) -> BTreeMap<SocketAddr, Target> {
     let mut targets = BTreeMap::new();
     for known in nodes {
         match &known.settings {
@@ -299,8 +299,8 @@ mod tests {
     #[test]
     fn a_server_has_to_reach_its_load_balancers() {
         let temp = tempfile::tempdir().unwrap();
-        let home = Home::create(temp.path()).unwrap();
-        let targets = targets(&[stopped(&home, "srv-1")], None);
+        let data_dir = DataDir::create(temp.path()).unwrap();
+        let targets = targets(&[stopped(&data_dir, "srv-1")], None);
         let [(peer, target)] = &targets.into_iter().collect::<Vec<_>>()[..] else { panic!() };
         assert_eq!(peer.to_string(), "127.0.0.1:5001");
         assert!(target.is_lb && target.client.is_none());

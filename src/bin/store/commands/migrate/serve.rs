@@ -28,7 +28,7 @@ const REMEMBER_EVERY: Duration = Duration::from_secs(1);
 pub(super) fn run(args: &MigrateArgs, source: Access, at: SocketAddr) -> CommandResult {
     let lbs = Cluster::find(&args.cluster)?.clients().map_err(Failure::unreachable)?;
     let stop = signals::listen(false)?;
-    open_files::make_room().map_err(Failure::usage)?;
+    open_files::raise_limit().map_err(Failure::usage)?;
     let lb = lbs[0];
     wait_for(async {
         let (from, is_by_tls) = (args.from.addresses.clone(), source.is_by_tls());

@@ -18,9 +18,9 @@ use server::keystore_file::KeystoreFileError;
 use server::offline::State;
 use server::restore::{self, Founder};
 
-use crate::data_dir::command_lock::{Turn, Work};
-use crate::data_dir::{Home, LOST_FOUND, RESTORING, ServerSettings, Settings, unreadable};
-use crate::node::sockets::{self, Place, Port};
+use crate::data_dir::command_lock::{CommandLock, Work};
+use crate::data_dir::{DataDir, LOST_FOUND, RESTORING, ServerSettings, Settings, unreadable};
+use crate::node::sockets::{self, ListenAddresses, Port};
 use crate::options::command_line::RestoreArgs;
 use crate::output::{CommandResult, Failure, prompt, say, suggestions, time};
 use crate::process::logging;
@@ -30,26 +30,26 @@ const LB_NAME: &str = "lb-1";
 
 /// Runs `store restore`.
 pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
-    let home = Home::at(args.home.dir())?;
-    refuse_used(&home)?;
-    let is_new = !home.dir().exists();
-    let home = Home::create(args.home.dir())?;
-    let mut turn = Turn::wait(&home)?;
+    let data_dir = DataDir::at(args.data_dir.dir())?;
+    refuse_used(&data_dir)?;
+    let is_new = !data_dir.dir().exists();
+    let data_dir = DataDir::create(args.data_dir.dir())?;
+    let mut lock = CommandLock::wait(&data_dir)?;
     // Another command may have used the folder meanwhile.
-    refuse_used(&home)?;
-    turn.note(Work::Restores { node: args.name.clone() })?;
-    let made = clear(&home).and_then(|()| make(args, &home));
+    refuse_used(&data_dir)?;
+    lock.note(Work::Restores { node: args.name.clone() })?;
+    let made = clear(&data_dir).and_then(|()| make(args, &data_dir));
     if made.is_err() {
-        clear(&home)?;
+        clear(&data_dir)?;
         if is_new {
             // Removes only what this command has created. The folder stays if it contains more.
-            for path in [home.own_key_file(), home.lock_file()] {
+            for path in [data_dir.own_key_file(), data_dir.lock_file()] {
                 let _ = fs::remove_file(path);
             }
-            let _ = fs::remove_dir(home.dir());
+            let _ = fs::remove_dir(data_dir.dir());
         }
     }
-    turn.done();
+    lock.done();
     made?;
     say!("{}", elsewhere(&args.name));
     say!("\nType next, for a whole cluster on this machine:\n  {}", suggestions::line("store up"));
@@ -65,21 +65,21 @@ pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
 
 /// Creates the server's folder. It gets its name in the last step, so it is either complete or
 /// absent.
-fn make(args: &RestoreArgs, home: &Home) -> CommandResult {
-    let state = state(args, home)?;
-    let (client, peer) = addresses(home, args)?;
-    ClusterKey::load_or_create(&home.key_file())
+fn make(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult {
+    let state = state(args, data_dir)?;
+    let (client, peer) = addresses(data_dir, args)?;
+    ClusterKey::load_or_create(&data_dir.key_file())
         .map_err(|error| Failure::refused(error.to_string()))?;
     let founder = Founder { name: args.name.clone(), peer, client };
-    let node = home.node(&args.name);
-    let beside = home.node(&format!("{}{RESTORING}", args.name));
+    let node = data_dir.node(&args.name);
+    let beside = data_dir.node(&format!("{}{RESTORING}", args.name));
     let cluster = restore::found(&beside.dir, &founder, &state)?;
     let mut settings = ServerSettings::new(client, peer, Vec::new());
     settings.registered = true;
     beside.record(&Settings::Server(settings))?;
     // Otherwise a load balancer without knowledge might form a cluster of fresh servers before this
     // server has read its files.
-    remember(home, LB_NAME, cluster)?;
+    remember(data_dir, LB_NAME, cluster)?;
     Disk::place(&beside.dir, &node.dir).map_err(|error| {
         Failure::refused(format!("cannot make the folder {}: {error}", node.dir.display()))
     })?;
@@ -99,8 +99,8 @@ fn make(args: &RestoreArgs, home: &Home) -> CommandResult {
 }
 
 /// Removes the remains of an unfinished restore. The folder contains nothing else.
-fn clear(home: &Home) -> CommandResult {
-    for path in entries(home)?.iter().filter(|path| is_left_over(path)) {
+fn clear(data_dir: &DataDir) -> CommandResult {
+    for path in entries(data_dir)?.iter().filter(|path| is_left_over(path)) {
         let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
         removed.map_err(|error| {
             Failure::refused(format!("cannot remove {}: {error}", path.display()))
@@ -124,17 +124,17 @@ fn is_left_over(path: &Path) -> bool {
 }
 
 /// The content of the folder; empty if the folder does not exist.
-fn entries(home: &Home) -> CommandResult<Vec<PathBuf>> {
-    match fs::read_dir(home.dir()) {
+fn entries(data_dir: &DataDir) -> CommandResult<Vec<PathBuf>> {
+    match fs::read_dir(data_dir.dir()) {
         Ok(entries) => Ok(entries.flatten().map(|entry| entry.path()).collect()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(unreadable(home.dir(), &error)),
+        Err(error) => Err(unreadable(data_dir.dir(), &error)),
     }
 }
 
 /// Refuses a folder with any other content, because that belongs to someone.
-fn refuse_used(home: &Home) -> CommandResult {
-    let mut foreign = entries(home)?;
+fn refuse_used(data_dir: &DataDir) -> CommandResult {
+    let mut foreign = entries(data_dir)?;
     foreign.retain(|path| {
         !["cluster.key", "commands.lock", LOST_FOUND].iter().any(|known| path.ends_with(known))
             && !is_left_over(path)
@@ -143,7 +143,7 @@ fn refuse_used(home: &Home) -> CommandResult {
         return Err(Failure::refused(format!(
             "{} is not empty, it holds {}: a restore makes a new cluster and touches no other; \
              choose another folder with --dir",
-            home.dir().display(),
+            data_dir.dir().display(),
             path.file_name().unwrap_or_default().display()
         )));
     }
@@ -151,13 +151,13 @@ fn refuse_used(home: &Home) -> CommandResult {
 }
 
 /// Copies standard input to a file, which can be read from the beginning again.
-fn spool(home: &Home) -> CommandResult<PathBuf> {
+fn spool(data_dir: &DataDir) -> CommandResult<PathBuf> {
     if prompt::is_possible() {
         return Err(Failure::usage(
             "a backup is not text: redirect standard input from a file or a program",
         ));
     }
-    let path = home.dir().join(format!("backup{RESTORING}"));
+    let path = data_dir.dir().join(format!("backup{RESTORING}"));
     let spooled = Disk::create(&path);
     spooled.and_then(|mut file| io::copy(&mut io::stdin().lock(), &mut file)).map_err(|error| {
         Failure::refused(format!("cannot write standard input to {}: {error}", path.display()))
@@ -166,8 +166,8 @@ fn spool(home: &Home) -> CommandResult<PathBuf> {
 }
 
 /// Reads the backup `file`.
-fn of_file(file: &Path, home: &Home) -> CommandResult<(State, Option<ClusterId>)> {
-    let spooled = if file == Path::new("-") { Some(spool(home)?) } else { None };
+fn of_file(file: &Path, data_dir: &DataDir) -> CommandResult<(State, Option<ClusterId>)> {
+    let spooled = if file == Path::new("-") { Some(spool(data_dir)?) } else { None };
     let file = match &spooled {
         Some(spooled) => spooled.clone(),
         None => super::server_files::local(file, "read from one with --from s3://BUCKET/PREFIX")?,
@@ -191,12 +191,12 @@ fn of_file(file: &Path, home: &Home) -> CommandResult<(State, Option<ClusterId>)
     Ok((scheduled::complete(&file, read), cluster))
 }
 
-fn state(args: &RestoreArgs, home: &Home) -> CommandResult<State> {
+fn state(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult<State> {
     let mut state = match (&args.file, &args.from) {
         (None, Some(location)) => scheduled::state(location, args)?,
         (file, _) => {
             let (mut state, cluster) = match file {
-                Some(file) => of_file(file, home)?,
+                Some(file) => of_file(file, data_dir)?,
                 None => (State::empty(), None),
             };
             if let Some(dir) = &args.log {
@@ -213,15 +213,15 @@ fn state(args: &RestoreArgs, home: &Home) -> CommandResult<State> {
 }
 
 /// Chooses the server's addresses. They are recorded in the membership, so they must be free now.
-fn addresses(home: &Home, args: &RestoreArgs) -> CommandResult<(SocketAddr, SocketAddr)> {
-    let place = Place::choose(&args.place, None, home, Port::of_server(&args.name));
+fn addresses(data_dir: &DataDir, args: &RestoreArgs) -> CommandResult<(SocketAddr, SocketAddr)> {
+    let place = ListenAddresses::choose(&args.place, None, data_dir, Port::of_server(&args.name));
     let sockets = place.bind(None, sockets::choose_another, &[])?;
     Ok((sockets.client_address, sockets.peer_address))
 }
 
 /// Makes the folder's load balancer `name` remember that it belongs to `cluster`.
-pub(super) fn remember(home: &Home, name: &str, cluster: ClusterId) -> CommandResult {
-    let dir = home.node(name).dir;
+pub(super) fn remember(data_dir: &DataDir, name: &str, cluster: ClusterId) -> CommandResult {
+    let dir = data_dir.node(name).dir;
     files::make_dirs(&dir)
         .map_err(|error| Failure::refused(format!("cannot make {}: {error}", dir.display())))?;
     Ok(memory::save(&dir, &Memory { cluster: Some(cluster), ..Memory::default() })?)

@@ -19,8 +19,8 @@ use common::status::Status;
 use serde_json::json;
 
 use crate::cluster::Cluster;
-use crate::data_dir::last_exit::{self, Ended};
-use crate::data_dir::{Home, Node, Settings};
+use crate::data_dir::last_exit::{self, LastExit};
+use crate::data_dir::{DataDir, Node, Settings};
 use crate::options::command_line::StatusArgs;
 use crate::output::{CommandResult, Failure, emit, say, table};
 use view::View;
@@ -29,12 +29,12 @@ use view::View;
 const WATCH: Duration = Duration::from_secs(1);
 
 /// Everything that is known at one moment.
-struct Known {
+struct Observation {
     view: View,
     /// Why no load balancer answers, if the servers were asked instead.
     trouble: Option<String>,
     /// The nodes of the data folder that ended by themselves.
-    ended: Vec<(Node, Ended)>,
+    ended: Vec<(Node, LastExit)>,
 }
 
 /// Runs the command.
@@ -45,10 +45,10 @@ pub(crate) fn run(args: &StatusArgs) -> CommandResult {
     }
     let mut before: Option<View> = None;
     loop {
-        let Known { view, trouble, ended } = look(&cluster).inspect_err(|_| {
+        let Observation { view, trouble, ended } = look(&cluster).inspect_err(|_| {
             if !args.json && cluster.is_of_folder() {
                 // The error itself says more than an unreadable folder.
-                let _ = folders(cluster.home());
+                let _ = folders(cluster.data_dir());
             }
         })?;
         if args.json {
@@ -74,7 +74,7 @@ pub(crate) fn run(args: &StatusArgs) -> CommandResult {
 ///
 /// # Errors
 /// None answers.
-fn look(cluster: &Cluster) -> CommandResult<Known> {
+fn look(cluster: &Cluster) -> CommandResult<Observation> {
     let (status, trouble): (Status, _) = match cluster.status() {
         Ok(status) => (status, None),
         Err(why) => match cluster.of_servers()? {
@@ -83,16 +83,16 @@ fn look(cluster: &Cluster) -> CommandResult<Known> {
         },
     };
     let ended = match cluster.is_of_folder() {
-        true => last_exit::all(cluster.home())?,
+        true => last_exit::all(cluster.data_dir())?,
         false => Vec::new(),
     };
-    Ok(Known { view: View { status, at: Instant::now() }, trouble, ended })
+    Ok(Observation { view: View { status, at: Instant::now() }, trouble, ended })
 }
 
 /// Shows which processes run on the folder, for when nothing answers.
-fn folders(home: &Home) -> CommandResult {
+fn folders(data_dir: &DataDir) -> CommandResult {
     let mut rows = Vec::new();
-    for node in home.nodes()? {
+    for node in data_dir.nodes()? {
         let running = node.running();
         let settings = node.readable_settings();
         let address = |of: fn(&Settings) -> SocketAddr| {
@@ -107,11 +107,11 @@ fn folders(home: &Home) -> CommandResult {
         ]);
     }
     if rows.is_empty() {
-        say!("{} holds no node.", home.dir().display());
+        say!("{} holds no node.", data_dir.dir().display());
         return Ok(());
     }
     let header = ["NODE", "PROCESS", "PID", "CLIENTS", "SERVERS"];
     let table = table::render(&header, &[false, false, true, false, false], &rows);
-    say!("{}", (table + &last_exit::lines(&last_exit::all(home)?)).trim_end());
+    say!("{}", (table + &last_exit::lines(&last_exit::all(data_dir)?)).trim_end());
     Ok(())
 }

@@ -18,8 +18,8 @@
 use common::samples::{Sample, Samples};
 use common::status::ClusterEvent;
 
-use super::Known;
-use super::servers::{self, Room, Tone};
+use super::Observation;
+use super::servers::{self, Columns, Tone};
 use super::view::View;
 use crate::data_dir::last_exit;
 use crate::output::suggestions;
@@ -35,8 +35,8 @@ const FEWEST_EVENTS: usize = 4;
 const KEYS: &str = "q, Esc or Ctrl-C: leave";
 
 /// What the cluster has said, or why nobody answers.
-pub(super) struct News {
-    pub(super) known: Result<Known, String>,
+pub(super) struct Update {
+    pub(super) observed: Result<Observation, String>,
     /// Oldest first.
     pub(super) events: Vec<ClusterEvent>,
 }
@@ -44,7 +44,7 @@ pub(super) struct News {
 /// The state of the view.
 pub(super) struct Screen {
     is_wide: bool,
-    known: Option<Known>,
+    observed: Option<Observation>,
     before: Option<View>,
     /// Why nobody answers at the moment.
     silence: Option<String>,
@@ -74,7 +74,7 @@ impl Screen {
     pub(super) fn new(is_wide: bool) -> Screen {
         Screen {
             is_wide,
-            known: None,
+            observed: None,
             before: None,
             silence: None,
             events: Vec::new(),
@@ -83,14 +83,14 @@ impl Screen {
     }
 
     /// Takes what the cluster says at `now_ms`, in Unix time.
-    pub(super) fn update(&mut self, news: News, now_ms: u64) {
-        match news.known {
+    pub(super) fn update(&mut self, update: Update, now_ms: u64) {
+        match update.observed {
             // What was last heard stays.
             Err(why) => self.silence = Some(why),
-            Ok(known) => {
-                self.samples.add(&known.view.status, now_ms);
-                self.before = self.known.replace(known).map(|known| known.view);
-                self.events = news.events;
+            Ok(observed) => {
+                self.samples.add(&observed.view.status, now_ms);
+                self.before = self.observed.replace(observed).map(|observed| observed.view);
+                self.events = update.events;
                 self.silence = None;
             }
         }
@@ -132,35 +132,35 @@ impl Screen {
             let text = suggestions::typeable(text);
             lines.extend(text.lines().flat_map(|line| wrapped(line, width)).map(|it| (tone, it)));
         };
-        match &self.known {
+        match &self.observed {
             None if self.silence.is_none() => add(Tone::Usual, "Asking the cluster."),
             None => {}
-            Some(known) => add(Tone::Usual, &known.view.head()),
+            Some(observed) => add(Tone::Usual, &observed.view.head()),
         }
         if let Some(why) = &self.silence {
-            let since = self.known.as_ref().map(|known| known.view.at.elapsed().as_secs());
+            let since = self.observed.as_ref().map(|observed| observed.view.at.elapsed().as_secs());
             let since = since.map_or(String::new(), |since| format!("No answer for {since} s: "));
             add(Tone::Problem, &format!("{since}{why}"));
         }
-        if let Some(known) = &self.known {
-            known.trouble.iter().for_each(|why| add(Tone::Problem, why));
-            add(Tone::Problem, &last_exit::lines(&known.ended));
+        if let Some(observed) = &self.observed {
+            observed.trouble.iter().for_each(|why| add(Tone::Problem, why));
+            add(Tone::Problem, &last_exit::lines(&observed.ended));
         }
         lines
     }
 
     fn table(&self, width: usize) -> Vec<(Tone, String)> {
-        let room = if self.is_wide { Room::All } else { Room::Width(width) };
-        match &self.known {
-            Some(known) if !known.view.status.servers.is_empty() => {
-                servers::lines(&known.view, self.before.as_ref(), room)
+        let room = if self.is_wide { Columns::All } else { Columns::Width(width) };
+        match &self.observed {
+            Some(observed) if !observed.view.status.servers.is_empty() => {
+                servers::lines(&observed.view, self.before.as_ref(), room)
             }
             _ => Vec::new(),
         }
     }
 
     fn findings(&self, width: usize) -> Vec<(Tone, String)> {
-        let findings = self.known.iter().flat_map(|known| known.view.findings(false));
+        let findings = self.observed.iter().flat_map(|observed| observed.view.findings(false));
         let parts = |(tone, line): (Tone, String)| {
             wrapped(&suggestions::typeable(&line), width).into_iter().map(move |part| (tone, part))
         };
@@ -221,9 +221,9 @@ mod tests {
         let mut screen = Screen::new(false);
         for (now_ms, reads) in [(1000, 1000), (2000, 5000)] {
             let view = view(&[report(2, reads), report(10, 0)]);
-            let known = Known { view, trouble: None, ended: Vec::new() };
-            let news = News { known: Ok(known), events: (1..=30).map(event).collect() };
-            screen.update(news, now_ms);
+            let observed = Observation { view, trouble: None, ended: Vec::new() };
+            let update = Update { observed: Ok(observed), events: (1..=30).map(event).collect() };
+            screen.update(update, now_ms);
         }
         screen
     }
@@ -268,8 +268,8 @@ mod tests {
     #[test]
     fn what_was_last_heard_stays_while_nobody_answers() {
         let mut screen = screen();
-        let known = Err("no load balancer answers".to_owned());
-        screen.update(News { known, events: Vec::new() }, 3000);
+        let observed = Err("no load balancer answers".to_owned());
+        screen.update(Update { observed, events: Vec::new() }, 3000);
         let rows = drawn(&screen, 100, 30);
         row(&rows, "No answer for 0 s: no load balancer answers");
         assert!(row(&rows, "srv-2 ").contains("leader"));

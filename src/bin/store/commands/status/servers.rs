@@ -10,7 +10,7 @@ use crate::output::table::{self, age, count, micros, size};
 
 /// The columns that there is room for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Room {
+pub(super) enum Columns {
     /// The most important ones, in 100 characters.
     Usual,
     /// All.
@@ -150,7 +150,11 @@ impl Row<'_> {
 }
 
 /// The lines of the table: a header, then the servers in the order of their numbers.
-pub(super) fn lines(view: &View, before: Option<&View>, room: Room) -> Vec<(Tone, String)> {
+pub(super) fn lines(
+    view: &View,
+    before: Option<&View>,
+    shown_columns: Columns,
+) -> Vec<(Tone, String)> {
     let mut servers: Vec<_> = view.status.servers.iter().collect();
     servers.sort_by_key(|(name, _)| split_number(name));
     let rows = servers.into_iter().map(|(name, server)| Row {
@@ -162,10 +166,10 @@ pub(super) fn lines(view: &View, before: Option<&View>, room: Room) -> Vec<(Tone
     let draw = |columns: &[&Column]| render(columns, &rows, before.is_some());
     let all: Vec<_> = COLUMNS.iter().collect();
     let usual: Vec<_> = COLUMNS.iter().filter(|column| !column.is_wide).collect();
-    let text = match room {
-        Room::All => draw(&all),
-        Room::Usual => draw(&usual),
-        Room::Width(width) => {
+    let text = match shown_columns {
+        Columns::All => draw(&all),
+        Columns::Usual => draw(&usual),
+        Columns::Width(width) => {
             let fits = |text: &String| text.lines().all(|line| line.chars().count() <= width);
             // The usual columns are sorted by importance.
             let fewer = (1..=usual.len()).rev().map(|count| draw(&usual[..count]));

@@ -8,7 +8,7 @@ use common::health::{self, Finding};
 use common::status::{Said, Status, Vote};
 use serde_json::json;
 
-use super::servers::{self, Room, Tone};
+use super::servers::{self, Columns, Tone};
 use crate::output::backup_schedule;
 use crate::output::table::uptime;
 
@@ -34,9 +34,10 @@ impl View {
     /// With colours. `before` is the previous view, which turns counts into rates.
     pub(super) fn to_text(&self, before: Option<&View>, is_wide: bool) -> String {
         let mut out = self.head();
-        let room = if is_wide { Room::All } else { Room::Usual };
+        let shown_columns = if is_wide { Columns::All } else { Columns::Usual };
         let has_servers = !self.status.servers.is_empty();
-        let table = if has_servers { servers::lines(self, before, room) } else { Vec::new() };
+        let table =
+            if has_servers { servers::lines(self, before, shown_columns) } else { Vec::new() };
         let parts = [table, self.findings(true)].into_iter().filter(|part| !part.is_empty());
         let blank = || std::iter::once((Tone::Usual, String::new()));
         for (tone, line) in parts.flat_map(|part| blank().chain(part)) {

@@ -17,9 +17,9 @@ use crossterm::terminal::{self, Clear, ClearType, EnterAlternateScreen, LeaveAlt
 use crossterm::{Command, execute};
 use tokio_util::sync::CancellationToken;
 
-use super::screen::{News, Screen};
+use super::screen::{Screen, Update};
 use super::servers::Tone;
-use super::{Known, WATCH, look};
+use super::{Observation, WATCH, look};
 use crate::cluster::{Cluster, query};
 use crate::output::CommandResult;
 use crate::process::signals;
@@ -32,22 +32,22 @@ pub(super) fn run(cluster: Cluster, is_wide: bool) -> CommandResult {
     // A signal must not leave a terminal behind that shows no typed letters.
     let stopped = signals::listen(false)?;
     // The next question comes only after the last answer was taken.
-    let (sender, news) = mpsc::sync_channel(0);
+    let (sender, update) = mpsc::sync_channel(0);
     std::thread::Builder::new()
         .name("status".to_owned())
         .spawn(move || follow(&cluster, &sender))
         .context("cannot start a thread")?;
     let shown = Terminal::enter()
-        .and_then(|terminal| show(&terminal, Screen::new(is_wide), &news, &stopped));
+        .and_then(|terminal| show(&terminal, Screen::new(is_wide), &update, &stopped));
     Ok(shown.context("cannot draw on this terminal: `store status` prints the same once")?)
 }
 
 /// Asks the cluster each second, until nobody wants to know any more.
-fn follow(cluster: &Cluster, news: &SyncSender<News>) {
+fn follow(cluster: &Cluster, update: &SyncSender<Update>) {
     loop {
-        let known = look(cluster).map_err(|failure| failure.message);
-        let events = known.as_ref().map_or(Vec::new(), events);
-        if news.send(News { known, events }).is_err() {
+        let observed = look(cluster).map_err(|failure| failure.message);
+        let events = observed.as_ref().map_or(Vec::new(), events);
+        if update.send(Update { observed, events }).is_err() {
             return;
         }
         std::thread::sleep(WATCH);
@@ -55,15 +55,15 @@ fn follow(cluster: &Cluster, news: &SyncSender<News>) {
 }
 
 /// The latest events, which only a load balancer knows.
-fn events(known: &Known) -> Vec<ClusterEvent> {
-    let lb = known.view.status.lb.as_ref();
+fn events(observed: &Observation) -> Vec<ClusterEvent> {
+    let lb = observed.view.status.lb.as_ref();
     lb.and_then(|lb| query::events(lb.client).ok()).unwrap_or_default()
 }
 
 fn show(
     terminal: &Terminal,
     mut screen: Screen,
-    news: &Receiver<News>,
+    update: &Receiver<Update>,
     stopped: &CancellationToken,
 ) -> io::Result<()> {
     let mut is_new = true;
@@ -78,9 +78,9 @@ fn show(
                 _ => {}
             }
         }
-        match news.try_recv() {
-            Ok(news) => {
-                screen.update(news, unix_ms());
+        match update.try_recv() {
+            Ok(update) => {
+                screen.update(update, unix_ms());
                 is_new = true;
             }
             Err(TryRecvError::Empty) => {}

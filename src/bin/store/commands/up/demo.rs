@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::cluster::{access, query};
-use crate::data_dir::Home;
+use crate::data_dir::DataDir;
 use crate::output::{CommandResult, Failure, prompt, say};
 
 /// The data set: `demo:1`, `demo:2` and so on.
@@ -23,19 +23,19 @@ const BEAT: Duration = Duration::from_millis(10);
 const PHASE: Duration = Duration::from_secs(3);
 
 /// Whoever waits longer for an answer gives up.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Shows what happens when the leader dies. `bring_back` starts the killed server again.
 ///
 /// # Errors
 /// The cluster does not answer, or is too small to lose a server.
 pub(crate) fn run(
-    home: &Home,
+    data_dir: &DataDir,
     lb: SocketAddr,
     bring_back: impl FnOnce(&str) -> CommandResult,
 ) -> CommandResult {
     // A plain connection to the load balancer, like that of any memcached client.
-    let options = Options { deadline: PATIENCE, access: access::access(), ..Options::default() };
+    let options = Options { deadline: TIMEOUT, access: access::access(), ..Options::default() };
     let client = Cluster::with_servers(vec![lb], options);
     let failed = |error: Error| Failure::unreachable(format!("the demo ends: {error}"));
     query::wait_for(fill(&client))?.map_err(failed)?;
@@ -44,7 +44,7 @@ pub(crate) fn run(
     say!("{calm}\n");
 
     let status = || query::status(&[lb]).map_err(Failure::unreachable);
-    let (name, pid) = victim(home, &status()?)?;
+    let (name, pid) = victim(data_dir, &status()?)?;
     if prompt::is_possible() {
         prompt::wait_for_enter(&format!("Press Enter to kill the leader, {name}: "))?;
     }
@@ -111,13 +111,13 @@ fn leader(status: &Status) -> CommandResult<String> {
 }
 
 /// The leader's name and process, if it runs on this folder and others can take over.
-fn victim(home: &Home, status: &Status) -> CommandResult<(String, u32)> {
+fn victim(data_dir: &DataDir, status: &Status) -> CommandResult<(String, u32)> {
     let name = leader(status)?;
     let live = status.servers.values().filter(|server| server.state.is_live()).count();
     if live < 3 {
         return Err(Failure::refused("the demo needs three servers: with fewer, none takes over"));
     }
-    match home.node(&name).running() {
+    match data_dir.node(&name).running() {
         Some(pid) => Ok((name, pid)),
         None => Err(Failure::refused(format!("{name} leads, and does not run on this folder"))),
     }

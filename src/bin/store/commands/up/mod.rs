@@ -12,15 +12,15 @@ use common::ids::split_number;
 use super::addlb::{self, Addresses};
 use super::addsrv;
 use crate::cluster::{self, Cluster, access, diagnosis, query};
-use crate::data_dir::command_lock::Turn;
-use crate::data_dir::{Home, LbSettings, Node, ServerSettings};
+use crate::data_dir::command_lock::CommandLock;
+use crate::data_dir::{DataDir, LbSettings, Node, ServerSettings};
 use crate::node::server;
 use crate::options::command_line::{ClusterArgs, ServerArgs, UpArgs};
-use crate::options::{LbOptions, OF_ONE_NODE, ServerOptions, Told, Typed};
+use crate::options::{LbOptions, OF_ONE_NODE, Parsed, RawOptions, ServerOptions};
 use crate::output::{CommandResult, Failure, say, table};
 use crate::supervisor::background::Background;
-use crate::supervisor::registrations::{self, Standing};
-use crate::supervisor::reporter::Voice;
+use crate::supervisor::registrations::{self, Registrations};
+use crate::supervisor::reporter::Reporter;
 use crate::supervisor::startup;
 
 /// The default number of servers in a new cluster.
@@ -49,20 +49,20 @@ struct Nodes {
 /// Runs the command.
 pub(crate) fn run(args: &UpArgs) -> CommandResult {
     let began = Instant::now();
-    let home = Home::create(args.home.dir())?;
-    let turn = Turn::to_start(&home)?;
+    let data_dir = DataDir::create(args.data_dir.dir())?;
+    let lock = CommandLock::to_start(&data_dir)?;
     let mut nodes = Nodes::default();
     // One host of several has only a part of the cluster. Nodes that it lacks run elsewhere.
-    let is_part = args.servers.is_none() && args.ip.is_none() && cluster::is_spread(&home)?;
-    let names = server_names(args, &home, is_part, &mut nodes)?;
-    let lb = match is_part && home.load_balancers()?.is_empty() {
+    let is_part = args.servers.is_none() && args.ip.is_none() && cluster::is_spread(&data_dir)?;
+    let names = server_names(args, &data_dir, is_part, &mut nodes)?;
+    let lb = match is_part && data_dir.load_balancers()?.is_empty() {
         true => None,
-        false => Some(load_balancers(args, &home, names.len(), &turn, &mut nodes)?),
+        false => Some(load_balancers(args, &data_dir, names.len(), &lock, &mut nodes)?),
     };
-    servers(args, &home, &names, &turn, &mut nodes)?;
+    servers(args, &data_dir, &names, &lock, &mut nodes)?;
     nodes.list(args, &names);
-    access::warn_of(&access::files(&home));
-    drop(turn);
+    access::warn_of(&access::files(&data_dir));
+    drop(lock);
     nodes.check()?;
     nodes.check_options()?;
     let lb = lb.map_or_else(|| load_balancer_elsewhere(args), Ok)?;
@@ -79,23 +79,23 @@ pub(crate) fn run(args: &UpArgs) -> CommandResult {
         say!("The dashboard is at http://{dashboard}\n");
     }
     if args.demo {
-        demo::run(&home, lb, |name| bring_back(args, &home, name))?;
+        demo::run(&data_dir, lb, |name| bring_back(args, &data_dir, name))?;
     }
-    next_steps::print(&home, lb);
+    next_steps::print(&data_dir, lb);
     Ok(())
 }
 
 /// Starts a server that has ended, and waits until it is accepted.
-fn bring_back(args: &UpArgs, home: &Home, name: &str) -> CommandResult {
-    let turn = Turn::to_start(home)?;
+fn bring_back(args: &UpArgs, data_dir: &DataDir, name: &str) -> CommandResult {
+    let lock = CommandLock::to_start(data_dir)?;
     let mut nodes = Nodes::default();
-    servers(args, home, &[name.to_owned()], &turn, &mut nodes)?;
+    servers(args, data_dir, &[name.to_owned()], &lock, &mut nodes)?;
     nodes.check()
 }
 
 /// The address for clients of a load balancer that the folder's servers register with.
 fn load_balancer_elsewhere(args: &UpArgs) -> CommandResult<SocketAddr> {
-    let cluster = ClusterArgs { lbs: LbNames::default(), home: args.home.clone() };
+    let cluster = ClusterArgs { lbs: LbNames::default(), data_dir: args.data_dir.clone() };
     let lbs = Cluster::find(&cluster)?.clients().map_err(Failure::unreachable)?;
     lbs.first().copied().ok_or_else(|| Failure::unreachable("no load balancer is known"))
 }
@@ -150,12 +150,12 @@ impl Nodes {
 /// the folder `is_part` of a cluster on several hosts. Removed servers are not part of the cluster.
 fn server_names(
     args: &UpArgs,
-    home: &Home,
+    data_dir: &DataDir,
     is_part: bool,
     nodes: &mut Nodes,
 ) -> CommandResult<Vec<String>> {
     let mut names: Vec<String> = Vec::new();
-    for (node, settings) in home.servers()? {
+    for (node, settings) in data_dir.servers()? {
         if settings.removed && node.running().is_none() {
             let (client, peer) = (settings.client.to_string(), settings.peer.to_string());
             nodes.rows.push(vec![node.name.clone(), "-".into(), client, peer, "removed".into()]);
@@ -169,7 +169,7 @@ fn server_names(
         }
     }
     // A server with a damaged record counts too.
-    let unreadable = home.unreadable()?;
+    let unreadable = data_dir.unreadable()?;
     let left_out = unreadable.iter().filter(|node| split_number(&node.name).0 == "srv-").count();
     // Removed servers are replaced only on request.
     let default = if is_part { 0 } else { DEFAULT_SERVERS.saturating_sub(nodes.removed.len()) };
@@ -178,7 +178,7 @@ fn server_names(
         args.server.values.check()?;
     }
     while names.len() + left_out < wanted {
-        names.push(home.next_server_name(&names)?);
+        names.push(data_dir.next_server_name(&names)?);
     }
     Ok(names)
 }
@@ -188,8 +188,8 @@ fn server_names(
 /// # Errors
 /// The server could not run with them.
 fn with_options(args: &UpArgs, settings: &ServerSettings) -> CommandResult<bool> {
-    let typed = args.server.typed.for_further_nodes();
-    let options: ServerOptions = typed.or(&settings.options).read()?;
+    let raw = args.server.raw.for_further_nodes();
+    let options: ServerOptions = raw.or(&settings.options).read()?;
     options.check()?;
     Ok(options != settings.options.read()?)
 }
@@ -202,28 +202,27 @@ fn row(name: &str, pid: u32, client: SocketAddr, peer: SocketAddr, what: &str) -
 /// It will be asked for the leader.
 fn load_balancers(
     args: &UpArgs,
-    home: &Home,
+    data_dir: &DataDir,
     servers: usize,
-    turn: &Turn,
+    lock: &CommandLock,
     nodes: &mut Nodes,
 ) -> CommandResult<SocketAddr> {
     // Load balancers must accept the same value sizes as the servers.
-    let typed = args.server.typed.only::<LbOptions>();
-    let common = at(args.ip, typed.for_further_nodes());
+    let raw = args.server.raw.only::<LbOptions>();
+    let common = at(args.ip, raw.for_further_nodes());
     let port = |port: Option<u16>| port.map(|port| port.to_string());
     let own = [("cport", port(args.cport)), ("sport", port(args.sport))];
-    let first =
-        own.into_iter().fold(at(args.ip, typed.clone()), |typed, (name, value)| match value {
-            Some(value) => typed.with(name, value),
-            None => typed,
-        });
-    let start = |nodes: &mut Nodes, name: &str, typed: &Typed, what: &str| {
-        let mut process = addlb::start(home, name, typed, args.log_format, turn)?;
+    let first = own.into_iter().fold(at(args.ip, raw.clone()), |raw, (name, value)| match value {
+        Some(value) => raw.with(name, value),
+        None => raw,
+    });
+    let start = |nodes: &mut Nodes, name: &str, raw: &RawOptions, what: &str| {
+        let mut process = addlb::start(data_dir, name, raw, args.log_format, lock)?;
         let Addresses { client, server, .. } = addlb::wait(&mut process)?;
         nodes.rows.push(row(name, process.pid(), client, server, what));
         Ok(client)
     };
-    let known = home.load_balancers()?;
+    let known = data_dir.load_balancers()?;
     if known.is_empty() {
         return start(nodes, "lb-1", &first.with("expect", servers.to_string()), "started");
     }
@@ -231,14 +230,14 @@ fn load_balancers(
     for (place, (node, settings)) in known.iter().enumerate() {
         let Some(pid) = node.running() else {
             // The requested ports are for the first load balancer only.
-            let typed = if place == 0 { &first } else { &common };
-            let started = start(nodes, &node.name, typed, "restarted")?;
+            let raw = if place == 0 { &first } else { &common };
+            let started = start(nodes, &node.name, raw, "restarted")?;
             answers = answers.or(Some(started));
             continue;
         };
         if place == 0 {
             stays_where_it_is(args, &node.name, pid, settings)?;
-            let differs = |name| typed.has(name) && typed.get(name) != settings.options.get(name);
+            let differs = |name| raw.has(name) && raw.get(name) != settings.options.get(name);
             if OF_ONE_NODE.into_iter().any(differs) {
                 nodes.otherwise.push(node.name.clone());
             }
@@ -249,7 +248,7 @@ fn load_balancers(
         match asked {
             Ok(_) => answers = answers.or(Some(settings.client)),
             Err(errors) => {
-                let why = diagnosis::why(home, settings.server, &errors.join(", "));
+                let why = diagnosis::why(data_dir, settings.server, &errors.join(", "));
                 nodes.failures.push(Failure::unreachable(why));
             }
         }
@@ -261,10 +260,10 @@ fn load_balancers(
 }
 
 /// Adds the IP address for everything that listens.
-fn at(ip: Option<IpAddr>, typed: Typed) -> Typed {
+fn at(ip: Option<IpAddr>, raw: RawOptions) -> RawOptions {
     match ip {
-        Some(ip) => typed.with("cip", ip.to_string()).with("sip", ip.to_string()),
-        None => typed,
+        Some(ip) => raw.with("cip", ip.to_string()).with("sip", ip.to_string()),
+        None => raw,
     }
 }
 
@@ -290,40 +289,40 @@ fn stays_where_it_is(args: &UpArgs, name: &str, pid: u32, settings: &LbSettings)
 /// Starts the servers that do not run, all at once, and waits until each is accepted.
 fn servers(
     args: &UpArgs,
-    home: &Home,
+    data_dir: &DataDir,
     names: &[String],
-    turn: &Turn,
+    lock: &CommandLock,
     nodes: &mut Nodes,
 ) -> CommandResult {
-    let typed = at(args.ip, args.server.typed.for_further_nodes());
-    let told = Told { values: typed.read::<ServerArgs>()?, typed };
+    let raw = at(args.ip, args.server.raw.for_further_nodes());
+    let parsed = Parsed { values: raw.read::<ServerArgs>()?, raw };
     let mut starting = Vec::new();
     for name in names {
-        let node = home.node(name);
+        let node = data_dir.node(name);
         if let Some(pid) = node.running()
             && let Some(settings) = node.settings()?
         {
             nodes.rows.push(row(name, pid, settings.client(), settings.peer(), "runs already"));
             continue;
         }
-        let plan = server::plan(&told, home, &node)?;
-        let process = addsrv::start(home, name, &told.typed, args.log_format, turn)?;
+        let plan = server::plan(&parsed, data_dir, &node)?;
+        let process = addsrv::start(data_dir, name, &parsed.raw, args.log_format, lock)?;
         starting.push((process, plan.lbs, plan.registered));
     }
     // All of them read their files at the same time, and then register.
     let mut serving = Vec::new();
     for (mut process, lbs, restarted) in starting {
-        match startup::wait_serving(&mut process, Voice::People) {
+        match startup::wait_serving(&mut process, Reporter::Text) {
             Ok(addresses) => {
-                let standing = Standing::new(home, &lbs, restarted);
-                serving.push((process, addresses, standing, restarted));
+                let registrations = Registrations::new(data_dir, &lbs, restarted);
+                serving.push((process, addresses, registrations, restarted));
             }
             Err(failure) => nodes.is_refused(&process.node.name, None, failure),
         }
     }
-    for (process, (client, peer), standing, restarted) in serving {
+    for (process, (client, peer), registrations, restarted) in serving {
         let name = process.node.name.clone();
-        match registrations::wait_accepted(process, standing) {
+        match registrations::wait_accepted(process, registrations) {
             Ok(process) => {
                 let what = if restarted { "restarted" } else { "started" };
                 nodes.rows.push(row(&name, process.pid(), client, peer, what));

@@ -9,13 +9,14 @@ use common::input::user_fields;
 use common::text_file;
 
 use crate::cluster::{access, query};
-use crate::data_dir::Home;
+use crate::data_dir::DataDir;
 use crate::output::{say, suggestions, table};
 
 /// Prints the next commands to try with the load balancer at `lb`.
-pub(super) fn print(home: &Home, lb: SocketAddr) {
+pub(super) fn print(data_dir: &DataDir, lb: SocketAddr) {
     let is_open = |files: &AccessFiles| *files == AccessFiles::default();
-    let files = access::files(home).into_iter().find(|files| !is_open(files)).unwrap_or_default();
+    let files =
+        access::files(data_dir).into_iter().find(|files| !is_open(files)).unwrap_or_default();
     let settings = query::status(&[lb]).map(|status| status.settings).unwrap_or_default();
     let has_users = settings.iter().any(|it| it.name == "users" && it.source != "default");
     let mut client = Client::of(&files, has_users);

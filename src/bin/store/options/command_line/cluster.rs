@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::Args;
 use client::lbs::{self, LbNames};
 
-use super::HomeArgs;
+use super::DataDirArgs;
 use crate::options::values;
 
 /// Options that tell a command which cluster to ask.
@@ -21,7 +21,7 @@ pub(crate) struct ClusterArgs {
     pub(crate) lbs: LbNames,
     /// A folder that knows it.
     #[command(flatten)]
-    pub(crate) home: HomeArgs,
+    pub(crate) data_dir: DataDirArgs,
 }
 
 /// `store status`.

@@ -6,7 +6,7 @@ use clap::{ArgGroup, Args};
 use server::repository::Location;
 use server::restore::Until;
 
-use super::{ClusterArgs, HomeArgs, PlaceArgs};
+use super::{AddressArgs, ClusterArgs, DataDirArgs};
 use crate::options::values;
 use crate::output::time;
 
@@ -20,7 +20,7 @@ pub(crate) struct LogArgs {
     pub(crate) server: PathBuf,
     /// Where a server of that name is.
     #[command(flatten)]
-    pub(crate) home: HomeArgs,
+    pub(crate) data_dir: DataDirArgs,
     /// Also print entries without data: no-ops and memberships
     #[arg(long)]
     pub(crate) all: bool,
@@ -47,7 +47,7 @@ pub(crate) struct KeystoreArgs {
     pub(crate) server: PathBuf,
     /// Where a server of that name is.
     #[command(flatten)]
-    pub(crate) home: HomeArgs,
+    pub(crate) data_dir: DataDirArgs,
     /// First key
     #[arg(long, value_name = "KEY")]
     pub(crate) from: Option<String>,
@@ -72,7 +72,7 @@ pub(crate) struct VerifyArgs {
     pub(crate) paths: Vec<PathBuf>,
     /// Where servers of these names are.
     #[command(flatten)]
-    pub(crate) home: HomeArgs,
+    pub(crate) data_dir: DataDirArgs,
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
@@ -132,7 +132,7 @@ pub(crate) struct RestoreArgs {
     #[arg(required_unless_present_any = ["log", "from"])]
     pub(crate) file: Option<PathBuf>,
     /// Use the scheduled backups in this folder, or at s3://BUCKET/PREFIX (--backup-to)
-    #[arg(long, value_name = "PLACE", conflicts_with = "file", value_parser = values::Place)]
+    #[arg(long, value_name = "PLACE", conflicts_with = "file", value_parser = values::LocationParser)]
     pub(crate) from: Option<Location>,
     /// With --from: whose backups to use, if several clusters have some there; the beginning of its
     /// id is enough
@@ -140,7 +140,7 @@ pub(crate) struct RestoreArgs {
     pub(crate) cluster: Option<String>,
     /// The folder to make.
     #[command(flatten)]
-    pub(crate) home: HomeArgs,
+    pub(crate) data_dir: DataDirArgs,
     /// Give items the time to live that they had left at the backup. Without this, they expire when
     /// they would have
     #[arg(long)]
@@ -150,7 +150,7 @@ pub(crate) struct RestoreArgs {
     pub(crate) name: String,
     /// Where the server will listen.
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: AddressArgs,
     /// Also apply the log entries in this server's folder
     #[arg(long, value_name = "DIR")]
     pub(crate) log: Option<PathBuf>,

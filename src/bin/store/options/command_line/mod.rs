@@ -110,13 +110,13 @@ pub(crate) enum Command {
 
 /// The option of all commands that use a data folder.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct HomeArgs {
+pub(crate) struct DataDirArgs {
     /// Data folder, with one folder for each node [default: the variable STORE_DIR, or store-data]
     #[arg(long)]
     dir: Option<PathBuf>,
 }
 
-impl HomeArgs {
+impl DataDirArgs {
     /// The data folder to use.
     pub(crate) fn dir(&self) -> &Path {
         self.dir.as_deref().unwrap_or(Path::new(DEFAULT_DIR))
@@ -150,7 +150,7 @@ impl Command {
     }
 
     /// The long options, with their values, that a following command needs again.
-    pub(crate) fn needed_again(&self) -> Vec<(&'static str, String)> {
+    pub(crate) fn repeated_options(&self) -> Vec<(&'static str, String)> {
         let dir = self.data_dir().map(|dir| ("dir", dir.to_string_lossy().into_owned()));
         let lbs = self.cluster().and_then(|args| args.lbs.typed()).map(|lbs| ("lb", lbs));
         dir.into_iter().chain(lbs).collect()
@@ -158,24 +158,24 @@ impl Command {
 
     /// The data folder that the command works on, unless that is the default one.
     pub(crate) fn data_dir(&self) -> Option<&Path> {
-        let home = match self {
-            Command::Up(args) => &args.home,
-            Command::Addlb(args) => &args.node.home,
-            Command::Addsrv(args) => &args.node.home,
-            Command::Start(args) => &args.again.home,
-            Command::Restart(args) => &args.again.home,
-            Command::Stop(args) => &args.home,
-            Command::Down(args) => &args.home,
-            Command::Restore(args) => &args.home,
+        let data_dir = match self {
+            Command::Up(args) => &args.data_dir,
+            Command::Addlb(args) => &args.node.data_dir,
+            Command::Addsrv(args) => &args.node.data_dir,
+            Command::Start(args) => &args.shared.data_dir,
+            Command::Restart(args) => &args.shared.data_dir,
+            Command::Stop(args) => &args.data_dir,
+            Command::Down(args) => &args.data_dir,
+            Command::Restore(args) => &args.data_dir,
             // This command gets the folder of a server within the data folder.
             Command::Recover(args) => {
                 let parent = args.dir.parent()?;
                 let here = parent.as_os_str().is_empty();
                 return unless_default(if here { Path::new(".") } else { parent });
             }
-            Command::Log(args) => &args.home,
-            Command::Keystore(args) => &args.home,
-            Command::Verify(args) => &args.home,
+            Command::Log(args) => &args.data_dir,
+            Command::Keystore(args) => &args.data_dir,
+            Command::Verify(args) => &args.data_dir,
             Command::Run(_) | Command::Completions(_) | Command::Man(_) => return None,
             Command::Status(_)
             | Command::Doctor(_)
@@ -185,9 +185,9 @@ impl Command {
             | Command::Config(_)
             | Command::User(_)
             | Command::ResetTime(_)
-            | Command::Transfer(_) => &self.cluster()?.home,
+            | Command::Transfer(_) => &self.cluster()?.data_dir,
         };
-        unless_default(home.dir())
+        unless_default(data_dir.dir())
     }
 
     /// Whether the command changes nothing, not even the terminal, so that it may end at any time.

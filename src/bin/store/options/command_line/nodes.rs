@@ -8,8 +8,8 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, ValueHint};
 use common::remote::Remote;
 
-use super::{Command, HomeArgs};
-use crate::options::{LbOptions, ServerOptions, Told, Typed, values};
+use super::{Command, DataDirArgs};
+use crate::options::{LbOptions, Parsed, RawOptions, ServerOptions, values};
 use crate::process::logging::writer::LogFormat;
 
 /// The option for the configuration file. `sources` reads both fields before the line is parsed.
@@ -41,7 +41,7 @@ pub(crate) struct UpArgs {
     pub(crate) servers: Option<u16>,
     /// Where it is.
     #[command(flatten)]
-    pub(crate) home: HomeArgs,
+    pub(crate) data_dir: DataDirArgs,
     /// Address that all nodes listen on [default: that of the folder's nodes, or 127.0.0.1]
     #[arg(long, value_parser = values::ip, value_name = "IP")]
     pub(crate) ip: Option<IpAddr>,
@@ -62,7 +62,7 @@ pub(crate) struct UpArgs {
     config: ConfigArgs,
     /// How the servers run.
     #[command(flatten, next_help_heading = "Servers that are started")]
-    pub(crate) server: Told<ServerOptions>,
+    pub(crate) server: Parsed<ServerOptions>,
 }
 
 /// Options that every node process has.
@@ -70,7 +70,7 @@ pub(crate) struct UpArgs {
 pub(crate) struct NodeArgs {
     /// Where its folder is.
     #[command(flatten)]
-    pub(crate) home: HomeArgs,
+    pub(crate) data_dir: DataDirArgs,
     #[command(flatten)]
     config: ConfigArgs,
     /// Stay in the foreground, for systemd and containers
@@ -87,7 +87,7 @@ pub(crate) struct NodeArgs {
 
 /// Where a node listens.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct PlaceArgs {
+pub(crate) struct AddressArgs {
     /// Address for clients [default: that of the folder's nodes, or 127.0.0.1]
     #[arg(long, value_parser = values::ip, value_name = "IP")]
     pub(crate) cip: Option<IpAddr>,
@@ -118,7 +118,7 @@ pub(crate) struct PlaceArgs {
 pub(crate) struct AddLbArgs {
     /// Options that its process gets, too.
     #[command(flatten)]
-    pub(crate) lb: Told<LbArgs>,
+    pub(crate) lb: Parsed<LbArgs>,
     /// Name of the load balancer and of its folder
     #[arg(long, default_value = "lb-1", value_parser = values::node_name)]
     pub(crate) name: String,
@@ -143,7 +143,7 @@ pub(crate) struct AddLbArgs {
 pub(crate) struct LbArgs {
     /// Where it listens.
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: AddressArgs,
     /// How it runs.
     #[command(flatten)]
     options: LbOptions,
@@ -161,7 +161,7 @@ pub(crate) struct LbArgs {
 pub(crate) struct AddSrvArgs {
     /// Options that its process gets, too.
     #[command(flatten)]
-    pub(crate) server: Told<ServerArgs>,
+    pub(crate) server: Parsed<ServerArgs>,
     /// Name of the server and of its folder [default: the next free srv-N]
     #[arg(long, value_parser = values::node_name)]
     pub(crate) name: Option<String>,
@@ -185,7 +185,7 @@ pub(crate) struct AddSrvArgs {
 pub(crate) struct ServerArgs {
     /// Where it listens.
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: AddressArgs,
     /// Load balancers to register with, by their addresses for servers, e.g. `a:5001,b` [default:
     /// those that the data folder knows, those of the variable STORE_LB, or 127.0.0.1:5001]
     #[arg(long, value_delimiter = ',', value_parser = values::join, value_name = "HOST[:PORT]")]
@@ -231,7 +231,7 @@ pub(crate) struct RunArgs {
     pub(crate) folder: Option<PathBuf>,
     /// How it runs.
     #[command(flatten)]
-    pub(crate) server: Told<ServerOptions>,
+    pub(crate) server: Parsed<ServerOptions>,
     /// How the log is written: text or json
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     #[arg(ignore_case = true, hide_possible_values = true)]
@@ -240,10 +240,10 @@ pub(crate) struct RunArgs {
 
 /// What `store start` and `store restart` share.
 #[derive(Args, Debug)]
-pub(crate) struct AgainArgs {
+pub(crate) struct StartOrRestartArgs {
     /// Where their folders are.
     #[command(flatten)]
-    pub(crate) home: HomeArgs,
+    pub(crate) data_dir: DataDirArgs,
     /// Longest wait until a server has caught up
     #[arg(long, default_value = "60s", value_parser = client::values::duration, value_name = "TIME")]
     pub(crate) wait: Duration,
@@ -251,7 +251,7 @@ pub(crate) struct AgainArgs {
     config: ConfigArgs,
     /// The options that change.
     #[command(flatten, next_help_heading = "Options that change; the others stay as they were")]
-    pub(crate) changed: Told<ServerOptions>,
+    pub(crate) changed: Parsed<ServerOptions>,
 }
 
 /// `store start`.
@@ -265,7 +265,7 @@ pub(crate) struct StartArgs {
     #[arg(required = true, value_parser = values::node_name, value_name = "NAME")]
     pub(crate) names: Vec<String>,
     #[command(flatten)]
-    pub(crate) again: AgainArgs,
+    pub(crate) shared: StartOrRestartArgs,
 }
 
 /// `store restart`.
@@ -290,7 +290,7 @@ pub(crate) struct RestartArgs {
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]
-    pub(crate) again: AgainArgs,
+    pub(crate) shared: StartOrRestartArgs,
 }
 
 /// `store stop`.
@@ -301,7 +301,7 @@ pub(crate) struct StopArgs {
     pub(crate) name: String,
     /// Where its folder is.
     #[command(flatten)]
-    pub(crate) home: HomeArgs,
+    pub(crate) data_dir: DataDirArgs,
 }
 
 /// `store down`.
@@ -309,19 +309,19 @@ pub(crate) struct StopArgs {
 pub(crate) struct DownArgs {
     /// Whose nodes.
     #[command(flatten)]
-    pub(crate) home: HomeArgs,
+    pub(crate) data_dir: DataDirArgs,
 }
 
 impl Command {
     /// The options for the nodes that the command starts.
-    pub(crate) fn node_options(&mut self) -> Option<&mut Typed> {
+    pub(crate) fn node_options(&mut self) -> Option<&mut RawOptions> {
         match self {
-            Command::Up(args) => Some(&mut args.server.typed),
-            Command::Addlb(args) => Some(&mut args.lb.typed),
-            Command::Addsrv(args) => Some(&mut args.server.typed),
-            Command::Run(args) => Some(&mut args.server.typed),
-            Command::Start(args) => Some(&mut args.again.changed.typed),
-            Command::Restart(args) => Some(&mut args.again.changed.typed),
+            Command::Up(args) => Some(&mut args.server.raw),
+            Command::Addlb(args) => Some(&mut args.lb.raw),
+            Command::Addsrv(args) => Some(&mut args.server.raw),
+            Command::Run(args) => Some(&mut args.server.raw),
+            Command::Start(args) => Some(&mut args.shared.changed.raw),
+            Command::Restart(args) => Some(&mut args.shared.changed.raw),
             _ => None,
         }
     }

@@ -9,7 +9,7 @@ use crate::output::{CommandResult, Failure};
 
 /// What becomes of a flag.
 #[derive(Clone, Copy)]
-enum Fate {
+enum Handling {
     /// It is this option.
     Is(&'static str),
     /// It is `--evict none`.
@@ -26,13 +26,13 @@ enum Fate {
     Refused(&'static str),
 }
 
-use Fate::{Address, Background, Is, Needless, NoEviction, Only, Refused};
+use Handling::{Address, Background, Is, Needless, NoEviction, Only, Refused};
 
-const NO_SLABS: Fate = Needless("there are no slabs");
-const BY_USERS: Fate = Refused("give users fewer rights, by their lines in --auth-file");
+const NO_SLABS: Handling = Needless("there are no slabs");
+const BY_USERS: Handling = Refused("give users fewer rights, by their lines in --auth-file");
 
-/// The letter, the long name, whether it takes a value, and its fate.
-const FLAGS: [(char, &str, bool, Fate); 27] = [
+/// The letter, the long name, whether it takes a value, and what becomes of it.
+const FLAGS: [(char, &str, bool, Handling); 27] = [
     ('p', "port", true, Is("cport")),
     ('c', "conn-limit", true, Is("max_connections")),
     ('l', "listen", true, Address),
@@ -75,12 +75,12 @@ const FLAGS: [(char, &str, bool, Fate); 27] = [
     ),
 ];
 
-fn find(flag: &str) -> Option<(bool, Fate)> {
+fn find(flag: &str) -> Option<(bool, Handling)> {
     let is_it = |letter: char, long: &str| {
         flag == format!("-{letter}") || (!long.is_empty() && flag == format!("--{long}"))
     };
     let found = FLAGS.iter().find(|(letter, long, ..)| is_it(*letter, long));
-    found.map(|(_, _, takes_value, fate)| (*takes_value, *fate))
+    found.map(|(_, _, takes_value, handling)| (*takes_value, *handling))
 }
 
 /// Whether memcached has this flag, such as `-p` or `--port`, and `store` has not.
@@ -123,7 +123,7 @@ pub(super) fn reword(line: &mut Line<'_>) -> CommandResult<Vec<String>> {
             Kind::Unknown(flag) => find(flag).map(|found| (flag.clone(), found)),
             Kind::Known(_) | Kind::Operand => None,
         };
-        let Some((flag, (takes_value, fate))) = found else {
+        let Some((flag, (takes_value, handling))) = found else {
             line.parts.push(part);
             continue;
         };
@@ -133,7 +133,7 @@ pub(super) fn reword(line: &mut Line<'_>) -> CommandResult<Vec<String>> {
             return Err(Failure::usage(format!("{flag} needs a value")));
         }
         let value = part.value.unwrap_or_default().to_string_lossy().into_owned();
-        let options = match fate {
+        let options = match handling {
             Is(name) => vec![(name, value)],
             // A load balancer has no items.
             NoEviction if line.option("evict").is_none() => vec![],

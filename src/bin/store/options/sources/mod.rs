@@ -8,10 +8,10 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `line` | which options a command line has |
-//! | `variables`, `file` | one source each |
+//! | `variables`, `config_file` | one source each |
 //! | `value` | checks a value of either, so that its error names the source |
-//! | `earlier` | combines these with the options of a node's last start |
-//! | `memcached` | memcached's flags |
+//! | `precedence` | combines these with the options of a node's last start |
+//! | `memcached_flags` | memcached's flags |
 
 mod config_file;
 mod line;
@@ -28,7 +28,7 @@ use std::path::Path;
 use clap::{Arg, CommandFactory, Parser};
 
 use super::command_line::Cli;
-use super::{OF_ONE_NODE, Origin, Typed};
+use super::{OF_ONE_NODE, Origin, RawOptions};
 use crate::output::{CommandResult, Failure, complain};
 use config_file::{ConfigFile, Table};
 use line::Line;
@@ -65,14 +65,14 @@ pub(crate) fn parse(
         return Ok(Cli::try_parse_from(words));
     };
     let mut line = Line::read(command, words);
-    let mut notes = Typed::default();
+    let mut notes = RawOptions::default();
     let starts_nodes = STARTING.contains(&command.get_name());
     if starts_nodes {
         memcached_flags::reword(&mut line)?.iter().for_each(|note| complain!("store: {note}"));
     }
     if line.has("announce") {
         // The command that has started this process has read the sources.
-        notes = Typed::of_notes(line.values("note"));
+        notes = RawOptions::of_notes(line.values("note"));
     } else if starts_nodes && !line.asks_for_help() {
         variables.misspelt(&definition).iter().for_each(|note| complain!("store: warning: {note}"));
         notes = add_options(&mut line, variables)?;
@@ -80,16 +80,16 @@ pub(crate) fn parse(
         line.add("dir", dir);
     }
     Ok(Cli::try_parse_from(line.into_words()).map(|mut cli| {
-        if let Some(typed) = cli.command.node_options() {
-            *typed = notes.or(typed);
+        if let Some(raw) = cli.command.node_options() {
+            *raw = notes.or(raw);
         }
         cli
     }))
 }
 
 /// Adds the options of variables and of the file that were not typed. Returns the notes about them.
-fn add_options(line: &mut Line<'_>, variables: &Variables) -> CommandResult<Typed> {
-    let mut notes = Typed::default();
+fn add_options(line: &mut Line<'_>, variables: &Variables) -> CommandResult<RawOptions> {
+    let mut notes = RawOptions::default();
     let command = line.command();
     let options: Vec<_> = command.get_arguments().filter(|option| is_of_nodes(option)).collect();
     // These commands take several nodes, which have addresses of their own.
@@ -135,16 +135,16 @@ fn add_options(line: &mut Line<'_>, variables: &Variables) -> CommandResult<Type
 
 /// The absolute path of the configuration file, if one is named. Empty: an earlier one is taken back.
 fn config_path(line: &mut Line<'_>, variables: &Variables) -> CommandResult<Option<String>> {
-    let mut typed = line.values("config").last().map(OsStr::to_owned);
+    let mut raw = line.values("config").last().map(OsStr::to_owned);
     if line.command().get_name() == "run" {
         // There, the option may also name the cluster's config.json, in place of the second operand.
-        typed = typed.filter(|path| Path::new(path).extension() == Some(OsStr::new("toml")));
-        typed = typed.filter(|_| line.operands() == 4);
-        if typed.is_some() {
+        raw = raw.filter(|path| Path::new(path).extension() == Some(OsStr::new("toml")));
+        raw = raw.filter(|_| line.operands() == 4);
+        if raw.is_some() {
             line.remove("config");
         }
     }
-    let Some(path) = typed.as_deref().or(variables.get("config")) else { return Ok(None) };
+    let Some(path) = raw.as_deref().or(variables.get("config")) else { return Ok(None) };
     let absolute = std::path::absolute(path).map_or_else(|_| path.to_owned(), Into::into);
     absolute
         .into_string()

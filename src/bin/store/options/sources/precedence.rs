@@ -18,7 +18,7 @@ use clap::{Args, Command};
 use super::config_file::ConfigFile;
 pub(crate) use super::config_file::Table;
 use super::is_of_nodes;
-use crate::options::{OF_ONE_NODE, Origin, Told, Typed};
+use crate::options::{OF_ONE_NODE, Origin, Parsed, RawOptions};
 use crate::output::{CommandResult, complain};
 use crate::process::reexec;
 
@@ -27,30 +27,30 @@ use crate::process::reexec;
 ///
 /// Prints a warning for each line of the file that has no effect.
 pub(crate) fn combine<T: Args + Clone>(
-    now: &Told<T>,
-    before: &Typed,
+    now: &Parsed<T>,
+    before: &RawOptions,
     table: Table,
-) -> CommandResult<Told<T>> {
+) -> CommandResult<Parsed<T>> {
     static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if reexec::has_served() {
         // After a crash, the node runs on as it did. Its file may be in the middle of an edit.
-        let (given, _) = now.typed.without_idle_notes().take_all_variables();
-        return Ok(Told { values: now.values.clone(), typed: given.or(before) });
+        let (given, _) = now.raw.without_idle_notes().take_all_variables();
+        return Ok(Parsed { values: now.values.clone(), raw: given.or(before) });
     }
-    let (told, warnings) = with_warnings(now, before, table)?;
+    let (parsed, warnings) = with_warnings(now, before, table)?;
     let mut warned = WARNED.lock().unwrap_or_else(PoisonError::into_inner);
     for warning in warnings.iter().filter(|warning| warned.insert((*warning).clone())) {
         complain!("store: warning: {warning}");
     }
-    Ok(told)
+    Ok(parsed)
 }
 
 pub(super) fn with_warnings<T: Args + Clone>(
-    now: &Told<T>,
-    before: &Typed,
+    now: &Parsed<T>,
+    before: &RawOptions,
     table: Table,
-) -> CommandResult<(Told<T>, Vec<String>)> {
-    let (given, has_all_variables) = now.typed.without_idle_notes().take_all_variables();
+) -> CommandResult<(Parsed<T>, Vec<String>)> {
+    let (given, has_all_variables) = now.raw.without_idle_notes().take_all_variables();
     let mut warnings = Vec::new();
     let given = given.without_origin(Origin::File);
     let mut kept = before.without_origin(Origin::File);
@@ -60,10 +60,10 @@ pub(super) fn with_warnings<T: Args + Clone>(
     if given.config().is_some_and(|named| Some(named) != kept.config()) {
         kept = kept.without_config();
     }
-    let mut typed = given.or(&kept);
-    let Some(path) = typed.config().filter(|path| !path.is_empty()).map(str::to_owned) else {
-        let told = Told { values: now.values.clone(), typed: typed.without_config() };
-        return Ok((told, warnings));
+    let mut raw = given.or(&kept);
+    let Some(path) = raw.config().filter(|path| !path.is_empty()).map(str::to_owned) else {
+        let parsed = Parsed { values: now.values.clone(), raw: raw.without_config() };
+        return Ok((parsed, warnings));
     };
     let file = ConfigFile::read(Path::new(&path))?;
     let options = T::augment_args(Command::new("options"));
@@ -72,11 +72,11 @@ pub(super) fn with_warnings<T: Args + Clone>(
         if given.has(name) || (name == "join" && (given.has("lbip") || given.has("lbport"))) {
             continue;
         }
-        let use_top = !(typed.shares_config() && OF_ONE_NODE.contains(&name));
+        let use_top = !(raw.shares_config() && OF_ONE_NODE.contains(&name));
         let Some(value) = file.value(option, table, use_top)? else { continue };
         let value = value.to_string_lossy();
         if given.config().is_some() || kept.origin(name) == Origin::Default {
-            typed = typed.with(name, value).with_origin(name, Origin::File);
+            raw = raw.with(name, value).with_origin(name, Origin::File);
         } else if kept.get(name) != Some(&value) {
             let long = option.get_long().unwrap_or_default();
             warnings.push(format!(
@@ -85,6 +85,6 @@ pub(super) fn with_warnings<T: Args + Clone>(
             ));
         }
     }
-    let typed = typed.with_all_origins();
-    Ok((Told { values: typed.read()?, typed }, warnings))
+    let raw = raw.with_all_origins();
+    Ok((Parsed { values: raw.read()?, raw }, warnings))
 }

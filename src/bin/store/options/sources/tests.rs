@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::options::command_line::{Command, LbArgs, ServerArgs};
-use crate::options::{ServerOptions, Told};
+use crate::options::{Parsed, ServerOptions};
 
 /// A folder for a configuration file. In lines and variables, `FILE` stands for that file.
 struct Host(TempDir);
@@ -42,29 +42,33 @@ impl Host {
         parsed.map(|cli| cli.command).map_err(|error| error.to_string())
     }
 
-    fn typed(&self, line: &str) -> Typed {
+    fn typed(&self, line: &str) -> RawOptions {
         self.parse(line).unwrap().node_options().unwrap().clone()
     }
 
     /// What a server records that starts by `line` after `before`, and the warnings.
-    fn start(&self, line: &str, before: &Typed) -> (Typed, Vec<String>) {
+    fn start(&self, line: &str, before: &RawOptions) -> (RawOptions, Vec<String>) {
         let (typed, warnings) = combined::<ServerArgs>(self.typed(line), before, Table::Server);
         (typed.only::<ServerOptions>(), warnings)
     }
 }
 
-fn combined<T: Args + Clone>(typed: Typed, before: &Typed, table: Table) -> (Typed, Vec<String>) {
-    let told = Told::<T> { values: typed.read().unwrap(), typed };
+fn combined<T: Args + Clone>(
+    typed: RawOptions,
+    before: &RawOptions,
+    table: Table,
+) -> (RawOptions, Vec<String>) {
+    let told = Parsed::<T> { values: typed.read().unwrap(), raw: typed };
     let (told, warnings) = precedence::with_warnings(&told, before, table).unwrap();
-    (told.typed, warnings)
+    (told.raw, warnings)
 }
 
-fn shown(typed: &Typed) -> String {
+fn shown(typed: &RawOptions) -> String {
     let one = |name| format!("{name}={} ({})", typed.get(name).unwrap(), typed.origin(name).name());
     typed.names().map(one).collect::<Vec<_>>().join(", ")
 }
 
-fn values(typed: &Typed) -> String {
+fn values(typed: &RawOptions) -> String {
     let one = |name| format!("{name}={}", typed.get(name).unwrap());
     typed.names().map(one).collect::<Vec<_>>().join(" ")
 }
@@ -73,7 +77,7 @@ fn values(typed: &Typed) -> String {
 fn typed_counts_then_a_variable_then_the_file_then_the_record() {
     let host = Host::with("keep = 3\nlog-slow = '3s'\nidle-timeout = '3s'\n");
     let (before, _) =
-        host.start("addsrv --keep 4 --log-slow 4s --idle-timeout 4s -c 4", &Typed::default());
+        host.start("addsrv --keep 4 --log-slow 4s --idle-timeout 4s -c 4", &RawOptions::default());
     let line = "STORE_KEEP=2 STORE_LOG_SLOW=2s STORE_IDLE_TIMEOUT= addsrv --keep 1 --config FILE";
     let (now, warnings) = host.start(line, &before);
     let wanted = "idle_timeout=3s (file), keep=1 (typed), log_slow=2s (variable), \
@@ -97,7 +101,7 @@ fn typed_counts_then_a_variable_then_the_file_then_the_record() {
 #[test]
 fn a_typed_address_outlasts_the_file_and_an_edited_one_moves() {
     let host = Host::with("cport = 1\nsport = 2");
-    let (before, _) = host.start("addsrv --config FILE --cport 3", &Typed::default());
+    let (before, _) = host.start("addsrv --config FILE --cport 3", &RawOptions::default());
     host.save("cport = 4\nsport = 5");
     let (now, _) = combined::<ServerArgs>(host.typed("addsrv"), &before, Table::Server);
     assert_eq!(values(&now), "sport=5");
@@ -131,7 +135,7 @@ fn variables_with_another_meaning_keep_it() {
         STORE_SERVICE_HOST=l STORE_LBIP=m STORE_JSON=n STORE_FORCE=o STORE_BEGAN_AGAIN=p";
     let host = Host::with("");
     for command in ["up", "addlb", "addsrv", "run 1 c l k", "start a", "restart --all"] {
-        assert_eq!(host.typed(&format!("{others} {command}")), Typed::default(), "{command}");
+        assert_eq!(host.typed(&format!("{others} {command}")), RawOptions::default(), "{command}");
     }
     let warnings = |names: &str| {
         let all = names.split(' ').map(|name| (name.split('=').next().unwrap().into(), "1".into()));
@@ -206,7 +210,7 @@ fn a_mistake_in_the_file_is_named_with_its_line() {
 fn the_ports_of_a_file_for_up_are_the_load_balancers() {
     let host =
         Host::with("http = 9\nlog-slow = '1s'\n[lb]\npolicy = 'round-robin'\n[server]\nkeep = 1");
-    let (typed, none) = (host.typed("up --config FILE"), Typed::default());
+    let (typed, none) = (host.typed("up --config FILE"), RawOptions::default());
     let (lb, _) = combined::<LbArgs>(typed.only::<LbArgs>(), &none, Table::Lb);
     assert_eq!(values(&lb), "http=9 log_slow=1s policy=round-robin");
     let (server, _) = combined::<ServerArgs>(typed.for_further_nodes(), &none, Table::Server);

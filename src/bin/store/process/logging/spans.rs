@@ -19,7 +19,7 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
 use super::collector::{self, Collector};
-use crate::process::spawn_aside;
+use crate::process::spawn_without_signals;
 
 /// Spans that wait to be sent. The log has at most ten in a second.
 const MAX_WAITING: usize = 256;
@@ -34,7 +34,8 @@ pub(crate) fn start(name: &str) -> (Option<Spans>, Vec<String>) {
     let (collector, warnings) = collector::of(&get, name);
     let spans = collector.and_then(|collector| {
         let (queue, waiting) = sync_channel(MAX_WAITING);
-        spawn_aside("spans", move || send_all(&collector, &waiting)).then_some(Spans(queue))
+        spawn_without_signals("spans", move || send_all(&collector, &waiting))
+            .then_some(Spans(queue))
     });
     (spans, warnings)
 }

@@ -22,7 +22,7 @@ use common::log_queue::{LogQueue, LogReader, log_queue};
 use jiff::Timestamp;
 use nix::unistd::dup2_stderr;
 
-use crate::process::spawn_aside;
+use crate::process::spawn_without_signals;
 
 /// Lines that wait to be written: what a node says in its busiest second.
 const MAX_WAITING: usize = 4096;
@@ -118,7 +118,7 @@ impl LogLines {
     pub(super) fn start(file: Option<PathBuf>, format: LogFormat) -> Self {
         let (queue, tasks) = log_queue(MAX_WAITING);
         let writer = Writer { out: io::stderr(), file: file.map(LogFile::new), format };
-        let is_started = spawn_aside("log-lines", move || writer.run(&tasks));
+        let is_started = spawn_without_signals("log-lines", move || writer.run(&tasks));
         LogLines { queue: is_started.then_some(queue) }
     }
 
@@ -199,7 +199,7 @@ impl<W: Write> Writer<W> {
 
     fn write(&mut self, line: &[u8]) {
         if let Some(file) = &mut self.file {
-            file.make_room(line.len());
+            file.rotate_if_full(line.len());
         }
         // There is nowhere to complain of the place for complaints.
         let _ = self.out.write_all(line);
@@ -218,7 +218,7 @@ impl LogFile {
         LogFile { path, bytes }
     }
 
-    fn make_room(&mut self, bytes: usize) {
+    fn rotate_if_full(&mut self, bytes: usize) {
         self.bytes += bytes as u64;
         if self.bytes > MAX_FILE_BYTES {
             // Where that fails the file grows on: a log is worth more than its bound.
