@@ -6,7 +6,7 @@
 #   cargo build --release --workspace --bins --examples
 #   benches/compare.sh [--rounds 3] [--seconds 10] [--loads 50] [--only memcached,redis,etcd,store]
 #                      [--ops set,get] [--json FILE] [--dir DIR] [--cport 5002] [--sport 5001]
-#   benches/compare.sh --targets     all that docs/performance.md has aims for; takes half an hour
+#   benches/compare.sh --targets     all systems under five loads, for docs/performance.md; takes half an hour
 #
 # A load is a number of connections, with one request in flight each, 100,000 keys and values of 100
 # bytes. Letters change that: 50x16k1000000d500 sends 16 requests at a time, for a million keys with
