@@ -98,3 +98,8 @@ pub use server::embedding::{
     Failure, MAX_COMMAND_BYTES, Network, ProposeError, ReadError, Replica, ReplicaConfig,
     RestoreError, StartError, State, StateMachine, Status,
 };
+
+/// The example of the manual is a test.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/embed.md")]
+struct Manual;

@@ -1,5 +1,32 @@
 //! All kinds of faults at once, on real processes under load. In the end, every answer must have
-//! been true. `docs/testing.md` has the faults and the checks.
+//! been true.
+//!
+//! A seed chooses faults on three independent tracks:
+//!
+//! | track | faults |
+//! | --- | --- |
+//! | network | two halves; one direction only; the leader alone; a load balancer without the leader; two parts that share one server |
+//! | processes | `kill -9` of a server, of the leader, of all servers at once, of a load balancer; SIGSTOP; a stop and a start |
+//! | operator | a lost disk, `addsrv` of one more server, `removesrv` and its return, `transfer` |
+//!
+//! Faults last from 60 ms to 3.5 s and overlap. All are taken back, except a lost disk. Until all
+//! servers vote again, no other disk is lost and no server removed.
+//!
+//! Meanwhile, clients of every node send pipelined reads and writes, and note every request with
+//! its time. In the end all faults stop. Within seconds every node must store a value, and every
+//! server must vote. Then:
+//!
+//! - The history of each key is linearizable. After `outcome unknown` or a broken connection, a
+//!   write may take effect once, at any later time, or never. After `not executed` it must not.
+//! - No two increments of a counter got the same number, and a later one never got a lower number.
+//!   Each counter equals its acknowledged increments, plus at most those of unknown outcome.
+//! - While a load balancer was cut off from the leader, and nothing else went wrong, its clients
+//!   got answers.
+//! - A `cas` token belongs to one value, all keystores print the same, no process ended by itself,
+//!   and every answer is one that is documented.
+//!
+//! If the test fails, it prints the seed, a timeline, and the history around the first answer
+//! without an explanation. It keeps all folders, logs and the whole history.
 //!
 //! As root, each node has a network namespace of its own, so that the network can be cut in any
 //! way. Otherwise the test leaves out that part, and says so.

@@ -1,4 +1,4 @@
-//! A cluster on several hosts, made with the commands of `docs/operating.md`. A host that restarts
+//! A cluster on several hosts, made with the commands of `docs/hosts.md`. A host that restarts
 //! starts only its own nodes.
 //!
 //! Each host is a network namespace with a data folder. This needs root, `ip` and `nft`.
