@@ -65,7 +65,7 @@ fn safety() {
             no_leader();
         }),
         "a node panics before a deadline" => {
-            eprintln!("ERROR panicked at server/raft/src/log.rs:1:1:\nan invariant is broken");
+            eprintln!("ERROR panicked at server/raft/src/log/mod.rs:1:1:\nan invariant is broken");
             no_leader();
         }
         "half an answer" => get_from("VALUE key 0 1\r\n"),

@@ -25,7 +25,7 @@
 //!   `election_timeout_min_us ..= election_timeout_max_us`. A server that was cut off does not
 //!   disturb the others when it returns. On a crowded machine, where leaders are silent now and
 //!   then, and while elections fail, these timeouts grow up to `election_timeout_limit_us`
-//!   (`patience.rs`).
+//!   (`election/adaptive_timeout.rs`).
 //! - **Stickiness.** A replica that has heard a leader within the minimum timeout refuses votes and
 //!   pre-votes. It does not even take the candidate's term (dissertation 4.2.3), unless the vote
 //!   says that the leader itself asked for the election (transfer). So a removed server cannot
@@ -35,7 +35,7 @@
 //!   carry a conflicting term as a hint, so this takes a round trip per term, not per entry. Then
 //!   appends are pipelined within a window of bytes. Small appends wait for the answer to the one
 //!   before and travel together (`append_full_bytes`, `append_gap_us`). A busy leader sends each batch
-//!   at once to as many voters as a commit needs, and several together to the others (`thrift.rs`).
+//!   at once to as many voters as a commit needs, and several together to the others (`replication/deferred_appends.rs`).
 //! - **Heartbeats** are messages of their own and never wait behind entries. If a peer acknowledges
 //!   nothing for a heartbeat, the leader asks it, behind the entries, what it has. So a lost
 //!   message holds replication up for at most two heartbeats, and a slow link carries nothing
@@ -218,44 +218,25 @@
 
 extern crate alloc;
 
-mod candidate;
-mod config;
-mod error;
-mod follower;
-mod gone;
+mod election;
+mod interface;
 pub mod invariants;
-mod leader;
-mod lease;
 mod log;
 mod membership;
-mod message;
 mod node;
-mod outbox;
-mod output;
-mod patience;
-mod progress;
-mod quorum;
 mod reads;
-mod replicate;
-mod rng;
-mod snapshot;
-mod status;
-mod step;
-mod thrift;
-mod transfer;
-mod turn;
-mod types;
+mod replication;
 
-pub use config::{Config, Restored};
-pub use error::{ChangeError, ProposeError, TransferError};
-pub use message::{Envelope, Message};
-pub use node::Node;
-pub use output::{
+pub use interface::config::{Config, Restored};
+pub use interface::error::{ChangeError, ProposeError, TransferError};
+pub use interface::message::{Envelope, Message};
+pub use interface::output::{
     COMMITTED_DIFFERS, DurableMark, Event, Fetch, Output, Persist, ReadReady, RoleKind,
     SnapshotTask,
 };
-pub use status::{PeerState, PeerStatus, Status};
-pub use types::{
+pub use interface::status::{PeerState, PeerStatus, Status};
+pub use interface::types::{
     Body, Change, Entry, HardState, Index, MAX_DISMISSED, Member, Membership, NodeId, Payload,
     Position, SnapshotMeta, Suffrage, Term, Time,
 };
+pub use node::Node;

@@ -3,8 +3,8 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::error::ChangeError;
-use crate::types::{Change, Index, MAX_DISMISSED, Member, Membership, NodeId, Suffrage};
+use crate::interface::error::ChangeError;
+use crate::interface::types::{Change, Index, MAX_DISMISSED, Member, Membership, NodeId, Suffrage};
 
 /// The memberships in the log, from that of the newest checkpoint on. The last one is in force as
 /// soon as it is appended, committed or not (dissertation, section 4.1). If the log is truncated,

@@ -3,8 +3,8 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use crate::output::DurableMark;
-use crate::types::{HardState, Index, Membership, Position, Term};
+use crate::interface::output::DurableMark;
+use crate::interface::types::{HardState, Index, Membership, Position, Term};
 
 /// The checker's knowledge about a node.
 #[derive(Clone, Debug)]

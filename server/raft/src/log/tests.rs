@@ -5,9 +5,11 @@ use alloc::vec::Vec;
 use proptest::prelude::*;
 
 use super::{Log, Position};
-use crate::config::Restored;
-use crate::output::Persist;
-use crate::types::{Body, Entry, HardState, Index, Membership, Payload, SnapshotMeta, Term};
+use crate::interface::config::Restored;
+use crate::interface::output::Persist;
+use crate::interface::types::{
+    Body, Entry, HardState, Index, Membership, Payload, SnapshotMeta, Term,
+};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Sized(usize);

@@ -4,6 +4,7 @@
 extern crate store_raft as raft;
 
 mod damage;
+mod deferred_appends;
 #[path = "../disk/mod.rs"]
 mod disk;
 mod dismissed;
@@ -17,4 +18,3 @@ mod replication;
 mod silence;
 mod snapshots;
 mod support;
-mod thrift;

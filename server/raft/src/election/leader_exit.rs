@@ -4,8 +4,8 @@
 //! only stops waiting for the leader. It grants votes and asks for them as it would after the
 //! timeout.
 
+use crate::interface::types::{NodeId, Payload, Position, Term, Time};
 use crate::node::{Node, Role};
-use crate::types::{NodeId, Payload, Position, Term, Time};
 
 /// Voters campaign one after the other, by id, with a pause of this part of a heartbeat. That is
 /// long enough for an election, so two candidates hardly ever divide the votes. And the wait stays
@@ -96,7 +96,7 @@ impl<P: Payload> Node<P> {
     }
 
     /// A candidate with a shorter log has asked, so this replica does not wait for its turn. That is
-    /// usual: a busy leader lets one follower lag (`thrift.rs`).
+    /// usual: a busy leader lets one follower lag (`replication/deferred_appends.rs`).
     pub(crate) fn go_first(&mut self) {
         let waits =
             self.gone.is_some_and(|gone| self.now < gone.until && gone.gave_way_to.is_none());

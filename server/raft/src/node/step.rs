@@ -1,10 +1,10 @@
 //! Takes messages. This is the only place that refuses impossible ones and checks the term.
 
-use crate::follower::AppendHeader;
-use crate::message::{Envelope, Message};
-use crate::node::{Node, Role};
-use crate::snapshot::ChunkHeader;
-use crate::types::{Body, Entry, Index, NodeId, Payload, Position, Term, Time};
+use super::{Node, Role};
+use crate::interface::message::{Envelope, Message};
+use crate::interface::types::{Body, Entry, Index, NodeId, Payload, Position, Term, Time};
+use crate::replication::follower::AppendHeader;
+use crate::replication::snapshot::ChunkHeader;
 
 /// The limit for terms and indexes from outside. Beyond it, counting on could overflow. At a
 /// million a second, it takes 140,000 years to reach it.

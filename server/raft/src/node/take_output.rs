@@ -1,8 +1,8 @@
 //! The end of a turn. The results of all its inputs come out together, so that they are batched.
 
-use crate::node::{Node, Role};
-use crate::output::{Output, Persist};
-use crate::types::{Index, Payload, Time};
+use super::{Node, Role};
+use crate::interface::output::{Output, Persist};
+use crate::interface::types::{Index, Payload, Time};
 
 impl<P: Payload> Node<P> {
     /// Appends the output of this turn to `out`. The driver has emptied the buffers of `out`, and

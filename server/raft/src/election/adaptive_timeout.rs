@@ -19,9 +19,9 @@
 //! Safety does not depend on any of this: it only decides when a replica asks for votes, and how
 //! long it refuses its own.
 
-use crate::config::Config;
+use crate::interface::config::Config;
+use crate::interface::types::{Payload, Term, Time};
 use crate::node::Node;
-use crate::types::{Payload, Term, Time};
 
 /// A silence counts in its window and in the next one.
 const WINDOW_US: Time = 15_000_000;
@@ -31,7 +31,7 @@ const SILENCES_PER_TIMEOUT: u64 = 3;
 
 /// The silences of leaders that were alive all the time.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct AdaptiveTimeout {
     /// The term and time at which a leader was last heard.
     heard: Option<(Term, Time)>,
     /// The same for the previous leader.
@@ -42,7 +42,7 @@ pub(crate) struct Patience {
     window_ends: Time,
 }
 
-impl Patience {
+impl AdaptiveTimeout {
     fn note(&mut self, now: Time, silence: u64) {
         if now >= self.window_ends {
             let last = if now < self.window_ends + WINDOW_US { self.longest.0 } else { [0; 2] };
@@ -93,7 +93,7 @@ impl<P: Payload> Node<P> {
     /// The range of the election timeout for now, in microseconds. It is the configured one while
     /// heartbeats arrive in time.
     pub fn election_timeouts(&self) -> (u64, u64) {
-        self.patience.timeouts(self.now, &self.config)
+        self.adaptive_timeout.timeouts(self.now, &self.config)
     }
 
     /// The range of the time after which a replica without a leader begins the next election.
@@ -123,16 +123,16 @@ impl<P: Payload> Node<P> {
             return;
         }
         let heard = (self.term(), self.now);
-        match self.patience.heard.replace(heard) {
+        match self.adaptive_timeout.heard.replace(heard) {
             Some((term, at)) if term == self.term() => self.note_silence(self.now - at),
-            before => self.patience.before = before,
+            before => self.adaptive_timeout.before = before,
         }
     }
 
     /// The leader of an earlier term is heard. If its silence was short, it had only stood still,
     /// and was replaced for no good reason.
     pub(crate) fn note_deposed(&mut self, term: Term) {
-        if let Some(at) = self.patience.take_heard(term) {
+        if let Some(at) = self.adaptive_timeout.take_heard(term) {
             self.note_silence(self.now - at);
         }
     }
@@ -141,7 +141,7 @@ impl<P: Payload> Node<P> {
     /// could outlast, they or the way to them had failed, and that says nothing about the next one.
     pub(crate) fn note_silence(&mut self, silence: u64) {
         if self.is_patient() && silence <= self.config.election_timeout_limit_us {
-            self.patience.note(self.now, silence);
+            self.adaptive_timeout.note(self.now, silence);
         }
     }
 
@@ -153,47 +153,47 @@ impl<P: Payload> Node<P> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::NodeId;
+    use crate::interface::types::NodeId;
 
     #[test]
     fn the_timeout_follows_silences_and_forgets_them() {
         let config = Config::new(NodeId(1), 1);
-        let mut patience = Patience::default();
+        let mut adaptive_timeout = AdaptiveTimeout::default();
         let ms = |(min, max): (u64, u64)| (min / 1000, max / 1000);
         let mut now = 5_000_000;
-        patience.note(now, 60_000);
-        assert_eq!(ms(patience.timeouts(now, &config)), (200, 400));
-        patience.note(now, 100_000);
-        assert_eq!(ms(patience.timeouts(now, &config)), (200, 400), "once is not usual");
-        patience.note(now, 100_000);
-        patience.note(now, 50_000);
-        assert_eq!(ms(patience.timeouts(now, &config)), (300, 600));
-        patience.note(now, 700_000);
-        patience.note(now, 800_000);
-        assert_eq!(ms(patience.timeouts(now, &config)), (1_000, 2_000));
+        adaptive_timeout.note(now, 60_000);
+        assert_eq!(ms(adaptive_timeout.timeouts(now, &config)), (200, 400));
+        adaptive_timeout.note(now, 100_000);
+        assert_eq!(ms(adaptive_timeout.timeouts(now, &config)), (200, 400), "once is not usual");
+        adaptive_timeout.note(now, 100_000);
+        adaptive_timeout.note(now, 50_000);
+        assert_eq!(ms(adaptive_timeout.timeouts(now, &config)), (300, 600));
+        adaptive_timeout.note(now, 700_000);
+        adaptive_timeout.note(now, 800_000);
+        assert_eq!(ms(adaptive_timeout.timeouts(now, &config)), (1_000, 2_000));
         // In the next window it still counts, then no more.
         now += WINDOW_US;
-        patience.note(now, 50_000);
-        assert_eq!(ms(patience.timeouts(now, &config)), (1_000, 2_000));
+        adaptive_timeout.note(now, 50_000);
+        assert_eq!(ms(adaptive_timeout.timeouts(now, &config)), (1_000, 2_000));
         now += WINDOW_US;
-        patience.note(now, 50_000);
-        assert_eq!(ms(patience.timeouts(now, &config)), (200, 400));
+        adaptive_timeout.note(now, 50_000);
+        assert_eq!(ms(adaptive_timeout.timeouts(now, &config)), (200, 400));
         // It is forgotten without news, too.
-        patience.note(now, 700_000);
-        patience.note(now, 700_000);
-        assert_eq!(ms(patience.timeouts(now + 2 * WINDOW_US, &config)), (200, 400));
+        adaptive_timeout.note(now, 700_000);
+        adaptive_timeout.note(now, 700_000);
+        assert_eq!(ms(adaptive_timeout.timeouts(now + 2 * WINDOW_US, &config)), (200, 400));
     }
 
     #[test]
     fn a_leader_that_comes_back_ends_one_silence() {
-        let mut patience = Patience {
+        let mut adaptive_timeout = AdaptiveTimeout {
             heard: Some((2, 900_000)),
             before: Some((1, 300_000)),
-            ..Patience::default()
+            ..AdaptiveTimeout::default()
         };
-        assert_eq!(patience.take_heard(1), Some(300_000));
-        assert_eq!(patience.take_heard(1), None, "its next message tells nothing new");
-        assert_eq!(patience.take_heard(3), None);
-        assert_eq!(patience.take_heard(2), Some(900_000));
+        assert_eq!(adaptive_timeout.take_heard(1), Some(300_000));
+        assert_eq!(adaptive_timeout.take_heard(1), None, "its next message tells nothing new");
+        assert_eq!(adaptive_timeout.take_heard(3), None);
+        assert_eq!(adaptive_timeout.take_heard(2), Some(900_000));
     }
 }

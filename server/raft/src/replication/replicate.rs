@@ -2,15 +2,15 @@
 
 use alloc::vec::Vec;
 
-use crate::config::Config;
-use crate::leader::Leader;
+use super::leader::Leader;
+use super::progress::{Peer, Probing, Supply, Wait, fetch_retry_at};
+use crate::interface::config::Config;
+use crate::interface::message::Message;
+use crate::interface::output::{Fetch, SnapshotTask};
+use crate::interface::types::{Entry, Index, NodeId, Payload, Time};
 use crate::log::{Log, entry_bytes};
-use crate::message::Message;
+use crate::node::outbox::{Ballot, Outbox};
 use crate::node::{Node, Role};
-use crate::outbox::{Ballot, Outbox};
-use crate::output::{Fetch, SnapshotTask};
-use crate::progress::{Peer, Probing, Supply, Wait, fetch_retry_at};
-use crate::types::{Entry, Index, NodeId, Payload, Time};
 
 /// The parts of a leader that are needed to supply a peer.
 struct Supplier<'a, P> {

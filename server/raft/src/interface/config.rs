@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use crate::types::{Entry, HardState, Index, Membership, NodeId, Position, SnapshotMeta, Term};
+use super::types::{Entry, HardState, Index, Membership, NodeId, Position, SnapshotMeta, Term};
 
 /// Settings of one replica. Times are microseconds.
 #[derive(Clone, Debug)]

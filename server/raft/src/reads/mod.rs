@@ -2,22 +2,24 @@
 //! waiting reads at once that it still leads, or relies on its lease (`lease.rs`). Other replicas
 //! ask the leader.
 
+pub(crate) mod lease;
+
 use alloc::vec::Vec;
 
-use crate::config::Config;
-use crate::leader::Leader;
-use crate::message::Message;
+use crate::interface::config::Config;
+use crate::interface::message::Message;
+use crate::interface::output::ReadReady;
+use crate::interface::types::{Index, NodeId, Payload, Time};
+use crate::node::outbox::{Ballot, Outbox};
 use crate::node::{Node, Role};
-use crate::outbox::{Ballot, Outbox};
-use crate::output::ReadReady;
-use crate::progress::Peer;
-use crate::quorum::is_majority;
-use crate::types::{Index, NodeId, Payload, Time};
+use crate::replication::leader::Leader;
+use crate::replication::progress::Peer;
+use crate::replication::quorum::is_majority;
 
 /// A round of reads goes only to the voters that were the first to answer the one before, if they
 /// are enough for a majority. In three servers, that spares one of two followers the work. If they
 /// take longer than this share of a heartbeat, the others are asked, too.
-const PATIENCE_SHARE: Time = 16;
+const RETRY_SHARE: Time = 16;
 
 /// The reads at a leader.
 #[derive(Clone, Debug, Default)]
@@ -117,7 +119,7 @@ impl<P: Payload> Node<P> {
             self.out.reject(from, "asks for a read index, but is no member");
             return;
         };
-        peer.spared_until = 0;
+        peer.deferred_until = 0;
         peer.reads_until = self.now.saturating_add(self.config.heartbeat_us);
         let waiting = &mut leader.reads.waiting;
         waiting.retain(|asker| !matches!(asker, Asker::Peer(peer, _) if *peer == from));
@@ -136,7 +138,7 @@ impl<P: Payload> Node<P> {
     }
 
     /// Begins a round for all waiting reads, once per turn. It asks no more voters than necessary:
-    /// see [`PATIENCE_SHARE`].
+    /// see [`RETRY_SHARE`].
     pub(crate) fn begin_read_round(&mut self) {
         while self.read_round_due() {
             let has_lease = self.has_lease();
@@ -154,7 +156,7 @@ impl<P: Payload> Node<P> {
             let quick = peers.iter().filter(|peer| peer.voter && peer.is_quick).count();
             let spares = quick < voters && is_majority(own + quick, own + voters);
             reads.ask_others_at =
-                spares.then(|| self.now.saturating_add(self.config.heartbeat_us / PATIENCE_SHARE));
+                spares.then(|| self.now.saturating_add(self.config.heartbeat_us / RETRY_SHARE));
             self.ask_voters(|peer| peer.is_quick || !spares);
             self.confirm_reads();
         }

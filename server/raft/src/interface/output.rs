@@ -2,8 +2,8 @@
 
 use alloc::vec::Vec;
 
-use crate::message::Envelope;
-use crate::types::{Entry, HardState, Index, Membership, NodeId, Position, SnapshotMeta, Term};
+use super::message::Envelope;
+use super::types::{Entry, HardState, Index, Membership, NodeId, Position, SnapshotMeta, Term};
 
 /// The reason of an [`Event::Rejected`] for an append that contradicts committed entries in this
 /// server's log. One of the two logs must have changed.

@@ -2,9 +2,9 @@
 
 use alloc::vec::Vec;
 
-use crate::message::{Envelope, Message};
-use crate::output::{Event, Fetch, ReadReady, SnapshotTask};
-use crate::types::{HardState, NodeId, Term};
+use crate::interface::message::{Envelope, Message};
+use crate::interface::output::{Event, Fetch, ReadReady, SnapshotTask};
+use crate::interface::types::{HardState, NodeId, Term};
 
 /// The limit for messages that are held back while the disk is stuck. They are answers, and the
 /// peers that wait for them ask again.

@@ -2,11 +2,11 @@
 
 use alloc::vec::Vec;
 
-use crate::message::Message;
+use crate::interface::message::Message;
+use crate::interface::types::{NodeId, Payload, Term, Time};
+use crate::node::step::MAX_TERM;
 use crate::node::{Node, Role};
-use crate::quorum::is_majority;
-use crate::step::MAX_TERM;
-use crate::types::{NodeId, Payload, Term, Time};
+use crate::replication::quorum::is_majority;
 
 /// The reason for an election.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -3,8 +3,8 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::output::RoleKind;
-use crate::types::{Index, Membership, NodeId, Position, Suffrage, Term, Time};
+use super::output::RoleKind;
+use super::types::{Index, Membership, NodeId, Position, Suffrage, Term, Time};
 
 /// The state of a replica.
 #[derive(Clone, PartialEq, Eq, Debug)]

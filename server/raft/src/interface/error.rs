@@ -3,7 +3,7 @@
 
 use core::fmt;
 
-use crate::types::NodeId;
+use super::types::NodeId;
 
 /// The reason why a proposal was refused. Nothing was appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -3,13 +3,13 @@
 
 use alloc::vec::Vec;
 
-use crate::leader::Leader;
+use super::leader::Leader;
+use super::progress::{Supply, Wait};
+use crate::interface::message::Message;
+use crate::interface::output::SnapshotTask;
+use crate::interface::types::{Index, NodeId, Payload, Position, SnapshotMeta, Time};
 use crate::membership::Memberships;
-use crate::message::Message;
 use crate::node::{Node, Role};
-use crate::output::SnapshotTask;
-use crate::progress::{Supply, Wait};
-use crate::types::{Index, NodeId, Payload, Position, SnapshotMeta, Time};
 
 /// A snapshot that is being received.
 #[derive(Clone, Debug)]

@@ -24,10 +24,10 @@
 //! the leader's own disk is the slowest, no follower is. With few commits there is nothing to gain,
 //! and all voters get each entry at once.
 
-use crate::config::Config;
-use crate::leader::Leader;
-use crate::progress::Supply;
-use crate::types::{Index, Time};
+use super::leader::Leader;
+use super::progress::Supply;
+use crate::interface::config::Config;
+use crate::interface::types::{Index, Time};
 
 /// A leader is busy if its commits are closer than this share of a heartbeat. No commit waits for
 /// longer because a voter is spared.
@@ -41,13 +41,13 @@ const AVERAGE_OF: Time = 8;
 
 /// How often a leader commits.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Thrift {
+pub(crate) struct CommitRate {
     /// The time of the last commit, and the moving average of the time between two.
     commits: Option<(Time, Time)>,
     is_busy: bool,
 }
 
-impl Thrift {
+impl CommitRate {
     /// Notes a commit. If the leader is busy, returns the time at which the next one is overdue.
     fn committed(&mut self, config: &Config, now: Time) -> Option<Time> {
         let (heartbeat, longest) = (config.heartbeat_us, config.heartbeat_us / BUSY_SHARE);
@@ -64,11 +64,11 @@ impl Thrift {
 impl Leader {
     /// Decides who is spared, now that the entries up to `commit` are committed.
     pub(crate) fn spare(&mut self, config: &Config, now: Time, commit: Index) {
-        let overdue = self.thrift.committed(config, now).filter(|_| self.transfer.is_none());
+        let overdue = self.commit_rate.committed(config, now).filter(|_| self.transfer.is_none());
         for peer in &mut self.peers {
             let is_spared = peer.voter && peer.matched < commit && now >= peer.reads_until;
             let due = peer.appended_at.saturating_add(config.heartbeat_us / 2);
-            peer.spared_until = overdue.filter(|_| is_spared).map_or(0, |at| at.min(due));
+            peer.deferred_until = overdue.filter(|_| is_spared).map_or(0, |at| at.min(due));
         }
     }
 
@@ -77,7 +77,7 @@ impl Leader {
     /// they leave, with all that have come by then.
     pub(crate) fn syncs_with_append(&self, persisted: Index) -> bool {
         let mut voters = self.peers.iter().filter(|peer| peer.voter).peekable();
-        self.thrift.is_busy
+        self.commit_rate.is_busy
             && voters.peek().is_some()
             && voters
                 .all(|peer| matches!(peer.supply, Supply::Replicate) && peer.next <= persisted + 1)

@@ -3,15 +3,15 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::error::{ChangeError, ProposeError};
-use crate::message::Message;
+use super::deferred_appends::CommitRate;
+use super::progress::{Peer, Supply};
+use super::quorum::reached;
+use crate::election::transfer::Transfer;
+use crate::interface::error::{ChangeError, ProposeError};
+use crate::interface::message::Message;
+use crate::interface::types::{Body, Change, Entry, Index, NodeId, Payload, Suffrage, Term, Time};
 use crate::node::{Node, Role};
-use crate::progress::{Peer, Supply};
-use crate::quorum::reached;
 use crate::reads::Reads;
-use crate::thrift::Thrift;
-use crate::transfer::Transfer;
-use crate::types::{Body, Change, Entry, Index, NodeId, Payload, Suffrage, Term, Time};
 
 /// The data that only a leader needs.
 #[derive(Clone, Debug, Default)]
@@ -19,7 +19,7 @@ pub(crate) struct Leader {
     /// All other members, and those that were just removed, by id.
     pub(crate) peers: Vec<Peer>,
     pub(crate) reads: Reads,
-    pub(crate) thrift: Thrift,
+    pub(crate) commit_rate: CommitRate,
     pub(crate) transfer: Option<Transfer>,
     /// The index of its first entry in this term.
     pub(crate) first_own: Index,

@@ -27,9 +27,9 @@
 //! the time, but on how long `lease_us` is: see [`LEASE_PERMILLE`]. And the leader's clock must run
 //! on while the leader stands still.
 
-use crate::candidate::Call;
+use crate::election::candidate::Call;
+use crate::interface::types::{Payload, Time};
 use crate::node::{Node, Role};
-use crate::types::{Payload, Time};
 
 /// A lease lasts for this part of `lease_us`, in thousandths. That is enough if all clocks run at
 /// 90 to 110 % of the true rate. Linux lets no time service change the rate by more (`adjtimex`).

@@ -1,22 +1,30 @@
 //! The replica: its state, its clock, and the calls of its driver.
 
+pub(crate) mod outbox;
+pub(crate) mod rng;
+mod step;
+mod take_output;
+
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::candidate::Candidate;
-use crate::config::{Config, Restored};
-use crate::follower::Follower;
-use crate::gone::Gone;
-use crate::leader::Leader;
+use outbox::{Ballot, Outbox};
+use rng::Rng;
+
+use crate::election::adaptive_timeout::AdaptiveTimeout;
+use crate::election::candidate::Candidate;
+use crate::election::leader_exit::Gone;
+use crate::interface::config::{Config, Restored};
+use crate::interface::output::{DurableMark, Event, RoleKind};
+use crate::interface::status::Status;
+use crate::interface::types::{
+    Index, Membership, NodeId, Payload, Position, SnapshotMeta, Term, Time,
+};
 use crate::log::Log;
 use crate::membership::Memberships;
-use crate::outbox::{Ballot, Outbox};
-use crate::output::{DurableMark, Event, RoleKind};
-use crate::patience::Patience;
-use crate::rng::Rng;
-use crate::snapshot::Incoming;
-use crate::status::Status;
-use crate::types::{Index, Membership, NodeId, Payload, Position, SnapshotMeta, Term, Time};
+use crate::replication::follower::Follower;
+use crate::replication::leader::Leader;
+use crate::replication::snapshot::Incoming;
 
 /// A replica. The crate's page describes how to drive it.
 #[derive(Clone, Debug)]
@@ -46,7 +54,7 @@ pub struct Node<P: Payload> {
     /// Set while the last leader is known to have ended, and no other one is known.
     pub(crate) gone: Option<Gone>,
     pub(crate) election_deadline: Time,
-    pub(crate) patience: Patience,
+    pub(crate) adaptive_timeout: AdaptiveTimeout,
     /// This replica's own timer was late, so it waits for another heartbeat before it campaigns.
     pub(crate) was_late: bool,
     pub(crate) incoming: Option<Incoming>,
@@ -111,7 +119,7 @@ impl<P: Payload> Node<P> {
             role: Role::Follower(Follower::default()),
             leader: None,
             election_deadline: now,
-            patience: Patience::default(),
+            adaptive_timeout: AdaptiveTimeout::default(),
             was_late: false,
             incoming: None,
             unwritten_chunks: 0,

@@ -4,9 +4,9 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use crate::config::Restored;
-use crate::output::{DurableMark, Persist};
-use crate::types::{Body, Entry, HardState, Index, Payload, Position, Term};
+use crate::interface::config::Restored;
+use crate::interface::output::{DurableMark, Persist};
+use crate::interface::types::{Body, Entry, HardState, Index, Payload, Position, Term};
 
 #[cfg(test)]
 mod tests;

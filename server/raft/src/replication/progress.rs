@@ -2,9 +2,9 @@
 
 use alloc::collections::VecDeque;
 
-use crate::config::Config;
-use crate::status::{PeerState, PeerStatus};
-use crate::types::{Index, NodeId, Suffrage, Term, Time};
+use crate::interface::config::Config;
+use crate::interface::status::{PeerState, PeerStatus};
+use crate::interface::types::{Index, NodeId, Suffrage, Term, Time};
 
 /// One peer of a leader.
 #[derive(Clone, Debug)]
@@ -45,8 +45,8 @@ pub(crate) struct Peer {
     pub(crate) is_quick: bool,
     /// The first index of entries that were requested from the disk, and the time of the request.
     pub(crate) fetch: Option<(Index, Time)>,
-    /// Until then, its next append waits, because commits do not need it: see `thrift.rs`.
-    pub(crate) spared_until: Time,
+    /// Until then, its next append waits, because commits do not need it: see `replication/deferred_appends.rs`.
+    pub(crate) deferred_until: Time,
     /// Until then, it counts as serving reads, for which it needs each entry at once.
     pub(crate) reads_until: Time,
     /// Whether this learner keeps up.
@@ -125,7 +125,7 @@ impl Peer {
             echoed: 0,
             is_quick: false,
             fetch: None,
-            spared_until: 0,
+            deferred_until: 0,
             reads_until: 0,
             is_close: false,
         }
@@ -228,7 +228,7 @@ impl Peer {
         self.inflight.push_back((last, bytes));
         self.inflight_bytes += bytes;
         self.appended_at = now;
-        self.spared_until = 0;
+        self.deferred_until = 0;
     }
 
     pub(crate) fn has_inflight(&self) -> bool {
@@ -246,8 +246,8 @@ impl Peer {
         if self.inflight_bytes >= config.window_bytes {
             return Err(None);
         }
-        if now < self.spared_until && pending < config.max_append_bytes {
-            return Err(Some(self.spared_until));
+        if now < self.deferred_until && pending < config.max_append_bytes {
+            return Err(Some(self.deferred_until));
         }
         let gap_over = self.appended_at.saturating_add(config.append_gap_us);
         if self.inflight.is_empty() || pending >= config.append_full_bytes || now >= gap_over {

@@ -1,10 +1,10 @@
 //! Hands leadership over (dissertation, section 3.10).
 
-use crate::candidate::Call;
-use crate::error::TransferError;
-use crate::message::Message;
+use super::candidate::Call;
+use crate::interface::error::TransferError;
+use crate::interface::message::Message;
+use crate::interface::types::{NodeId, Payload, Time};
 use crate::node::{Node, Role};
-use crate::types::{NodeId, Payload, Time};
 
 /// A transfer that works takes milliseconds. Clients wait while it fails, so it never takes longer
 /// than this, whatever the election timeout.
@@ -47,7 +47,7 @@ impl<P: Payload> Node<P> {
         let deadline = self.now.saturating_add(longest);
         if let Role::Leader(leader) = &mut self.role {
             leader.transfer = Some(Transfer { to, deadline, told: false });
-            leader.peers.iter_mut().for_each(|peer| peer.spared_until = 0);
+            leader.peers.iter_mut().for_each(|peer| peer.deferred_until = 0);
         }
         Ok(())
     }

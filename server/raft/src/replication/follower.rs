@@ -2,11 +2,11 @@
 
 use alloc::vec::Vec;
 
-use crate::message::Message;
+use crate::interface::message::Message;
+use crate::interface::output::{COMMITTED_DIFFERS, Event};
+use crate::interface::types::{Body, Entry, Index, NodeId, Payload, Position, Term, Time};
 use crate::node::{Node, Role};
-use crate::output::{COMMITTED_DIFFERS, Event};
 use crate::reads::Forward;
-use crate::types::{Body, Entry, Index, NodeId, Payload, Position, Term, Time};
 
 /// A follower's knowledge about its leader's log in this term.
 #[derive(Clone, Debug, Default)]

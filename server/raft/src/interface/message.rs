@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use crate::types::{Entry, Index, NodeId, SnapshotMeta, Term};
+use super::types::{Entry, Index, NodeId, SnapshotMeta, Term};
 
 /// A message with its sender's term, as it travels between replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]

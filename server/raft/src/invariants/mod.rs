@@ -36,16 +36,15 @@ use alloc::vec::Vec;
 
 mod watched;
 
-use watched::{Batch, Disk, Lost, Watched};
-
-use crate::config::Restored;
-use crate::message::{Envelope, Message};
-use crate::node::{Node, Role};
-use crate::output::{DurableMark, Event, Output, Persist};
-use crate::quorum::is_majority;
-use crate::types::{
+use crate::interface::config::Restored;
+use crate::interface::message::{Envelope, Message};
+use crate::interface::output::{DurableMark, Event, Output, Persist};
+use crate::interface::types::{
     Body, Entry, HardState, Index, Membership, NodeId, Payload, Position, SnapshotMeta, Term,
 };
+use crate::node::{Node, Role};
+use crate::replication::quorum::is_majority;
+use watched::{Batch, Disk, Lost, Watched};
 
 /// A broken rule.
 #[derive(Clone, PartialEq, Eq, Debug)]
