@@ -8,18 +8,19 @@ use std::fs;
 use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
-use common::config::ClusterFile;
-use common::control::{Hello, MemberInfo, ToLb, ToPeer, ToServer};
-use common::forward::{ForwardFrame, decode_forward};
-use common::memcached::{Parsed, Parser, decode_requests, encode_requests};
-use common::operation::{Operation, Store, StoreVerb};
-use common::udp::ClusterKey;
+use common::cluster::control::{Hello, MemberInfo, ToLb, ToPeer, ToServer};
+use common::cluster::forward::{ForwardFrame, decode_forward};
+use common::input::cluster_file::ClusterFile;
+use common::protocol::memcached::{Parsed, Parser, decode_requests, encode_requests};
+use common::quic::ClusterKey;
+use model::operation::{Operation, Store, StoreVerb};
+use state::command::Command;
+use state::keystore::{Keystore, KeystoreLimits};
+use storage::identity::{Folder, Identity};
+use storage::keystore_file::{self, CheckpointMeta};
+use storage::log_file::{LogFile, LogOptions, look};
+
 use fuzzing::{Dice, corpus, fuzz, mutate};
-use server::command::Command;
-use server::identity::{Folder, Identity};
-use server::keystore::{Keystore, KeystoreLimits};
-use server::keystore_file::{self, CheckpointMeta};
-use server::log_file::{LogFile, LogOptions, look};
 
 /// Memory that does not depend on the input, such as error texts and hash tables.
 const FIXED_BYTES: usize = 64 * 1024;
@@ -27,10 +28,14 @@ const FIXED_BYTES: usize = 64 * 1024;
 #[test]
 fn messages_between_servers() {
     fuzz("wire::decode", &corpus::envelopes(), 100_000, FIXED_BYTES, |input| {
-        if let Ok(envelope) = server::wire::decode(&Bytes::copy_from_slice(input)) {
+        if let Ok(envelope) = server::control::wire::decode(&Bytes::copy_from_slice(input)) {
             let mut again = Vec::new();
-            server::wire::encode(&envelope, &mut again);
-            assert_eq!(server::wire::decode(&again.into()), Ok(envelope), "reads what it writes");
+            server::control::wire::encode(&envelope, &mut again);
+            assert_eq!(
+                server::control::wire::decode(&again.into()),
+                Ok(envelope),
+                "reads what it writes"
+            );
         }
     });
 }

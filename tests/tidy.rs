@@ -41,29 +41,34 @@ const BANNED: &[Ban] = &[
         why: "the core is pure: inputs in, outputs out, the same on every run",
     },
     Ban {
-        room: "server/src/keystore/",
+        room: "server/state/src/",
         calls: &["SystemTime", "Instant::now", "std::fs", "std::net", "tokio::"],
         why: "applying an entry must give the same on every server: time is the entry's",
     },
     Ban {
-        room: "server/src/driver/",
+        room: "server/src/requests/",
         calls: &["SystemTime", "Instant::now", "std::fs", "TcpStream", "UdpSocket", "tokio::net"],
         why: "the driver stays free of IO, so that every layout of threads remains possible",
     },
     Ban {
-        room: "server/src/membership",
-        calls: &["SystemTime", "Instant::now", "std::fs", "std::net", "tokio::", "rand::"],
+        room: "server/src/control/membership",
+        calls: &["std::net"],
         why: "what is decided about members is pure: the simulator runs it, too",
     },
     Ban {
-        room: "server/src/replica/",
+        room: "server/src/control/",
         calls: &["SystemTime", "Instant::now", "std::fs", "std::thread", "tokio::", "rand::"],
         why: "the loop of a server is free of devices: the simulator runs it, too",
     },
     Ban {
-        room: "common/src/memcached/",
+        room: "common/src/protocol/memcached/",
         calls: &["std::fs", "std::net", "tokio::", "Instant::now", "SystemTime"],
         why: "the codec is pure: bytes in, requests out",
+    },
+    Ban {
+        room: "common/model/src/",
+        calls: &["std::fs", "std::net", "Instant::now", "SystemTime"],
+        why: "the model is pure",
     },
     Ban {
         room: "lb/src/balancer",
@@ -78,16 +83,18 @@ const BANNED: &[Ban] = &[
     planted("embed/"),
     planted("src/"),
     Ban {
-        room: "server/src/",
+        room: "server/",
         calls: &["mmap", "io_uring", "rustix", "tokio::fs"],
         why: "all file access goes through std::fs, so that every write and sync can be seen",
     },
-    Ban {
-        room: "server/src/",
-        calls: &["std::fs", "std::os::unix::fs", "fs::File", "OpenOptions"],
-        why: "files are reached through server/src/files, where tests put faults and a journal",
-    },
+    through_files("server/src/"),
+    through_files("server/storage/src/"),
 ];
+
+const fn through_files(room: &'static str) -> Ban {
+    let why = "files are reached through storage::files, where tests put faults and a journal";
+    Ban { room, calls: &["std::fs", "std::os::unix::fs", "fs::File", "OpenOptions"], why }
+}
 
 /// Bugs that tests have to find are patches, so the product has no code for them.
 const fn planted(room: &'static str) -> Ban {
@@ -98,7 +105,7 @@ const fn planted(room: &'static str) -> Ban {
 /// Rooms that a ban does not concern: where, and how the ban's reason begins.
 const FREE: &[(&str, &str)] = &[
     // It is what the others go through.
-    ("server/src/files/", "files are reached through server/src/files"),
+    ("server/storage/src/files/", "files are reached through storage::files"),
 ];
 
 /// Most lines of the README: two screens.
@@ -290,8 +297,8 @@ fn what_protocols_carry_is_classified_without_a_wildcard() {
     let indent = |line: &str| line.len() - line.trim_start().len();
     let mut found = Vec::new();
     for (name, lines) in sources() {
-        let is_product =
-            ["common/src/", "server/src/", "lb/src/"].iter().any(|room| name.starts_with(room));
+        let is_product = ["common/", "server/", "lb/"].iter().any(|room| name.starts_with(room))
+            && name.contains("/src/");
         if !is_product || name.ends_with("tests.rs") || name.contains("/tests/") {
             continue;
         }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::operation::{Delta, StoreVerb};
+use model::operation::{Delta, StoreVerb};
 use tokio::time::Instant;
 
 use crate::connection::{Answer, Connection, Expect, Value};

@@ -8,8 +8,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use common::limits::MAX_DISCOVERY_LINES;
-use common::memcached::UNAUTHENTICATED;
+use common::protocol::memcached::UNAUTHENTICATED;
+use model::limits::MAX_DISCOVERY_LINES;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};

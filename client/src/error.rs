@@ -3,8 +3,8 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use common::memcached::{Fate, PORT_CLOSED, SPEAK_TLS, UNAUTHENTICATED};
-use common::status::NodeKind;
+use common::cluster::status::NodeKind;
+use common::protocol::memcached::{Fate, PORT_CLOSED, SPEAK_TLS, UNAUTHENTICATED};
 
 /// The reason why a request failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

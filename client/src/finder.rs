@@ -10,7 +10,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::status::NodeKind;
+use common::cluster::status::NodeKind;
 use tokio::time::Instant;
 
 use crate::error::Tried;

@@ -1,5 +1,6 @@
+use common::cluster::status::NodeKind::LoadBalancer;
+
 use super::*;
-use common::status::NodeKind::LoadBalancer;
 
 fn at(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))

@@ -74,13 +74,13 @@ pub mod values;
 pub use access::{Access, AccessArgs};
 pub use cli::{Console, command_line, run};
 pub use cluster::{Cluster, Outcome};
-pub use common::operation::{Delta, StoreVerb};
-pub use common::status::NodeKind;
+pub use common::cluster::status::NodeKind;
 pub use connection::Value;
 #[expect(deprecated, reason = "programs for release b67f1a9 use it")]
 pub use error::Role;
 pub use error::{Error, Tried, is_about_access};
 pub use lock::{Lock, LockOptions};
 pub use meta::{Item, MetaCount, MetaDelete, MetaGet, MetaSet};
+pub use model::operation::{Delta, StoreVerb};
 pub use protocol::Page;
 pub use router::Options;

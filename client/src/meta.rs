@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use common::operation::{Delta, StoreVerb};
+use model::operation::{Delta, StoreVerb};
 
 use crate::cluster::{Cluster, Outcome, misfit};
 use crate::connection::{Answer, Expect, Flags, Value};

@@ -5,8 +5,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use common::limits::{MAX_GET_LINE_BYTES, MAX_KEY_BYTES};
-use common::operation::{Delta, StoreVerb};
+use model::limits::{MAX_GET_LINE_BYTES, MAX_KEY_BYTES};
+use model::operation::{Delta, StoreVerb};
 
 use crate::error::Error;
 

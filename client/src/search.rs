@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use common::status::NodeKind;
+use common::cluster::status::NodeKind;
 use tokio::time::{Instant, timeout_at};
 
 use crate::access::Access;

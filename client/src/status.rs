@@ -4,9 +4,9 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::control::Report;
-use common::readiness;
-use common::status::{CURRENT, ClusterEvent, Status};
+use common::cluster::control::Report;
+use common::cluster::readiness;
+use common::cluster::status::{CURRENT, ClusterEvent, Status};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 

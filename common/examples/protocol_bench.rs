@@ -7,12 +7,12 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use store_common::limits::DEFAULT_MAX_VALUE_BYTES;
-use store_common::memcached::{
+use model::limits::DEFAULT_MAX_VALUE_BYTES;
+use model::operation::{ItemView, Marks, Outcome};
+use store_common::protocol::memcached::{
     Found, Items, Missing, Parsed, Parser, Replies, Request, answer_read, answer_write,
     write_replies,
 };
-use store_common::operation::{ItemView, Marks, Outcome};
 
 /// Requests that arrive together.
 const PIPELINE: usize = 64;

@@ -36,9 +36,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use netpath::{Bottleneck, Namespace, Path, Switch};
-use nix::sys::socket::{setsockopt, sockopt::TcpCongestion};
-use store_common::control::{Hello, Party};
-use store_common::udp::{ClusterKey, Endpoint, Lane, Link, Receive};
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::TcpCongestion;
+use store_common::cluster::control::{Hello, Party};
+use store_common::quic::{ClusterKey, Endpoint, Lane, Link, Receive};
 use tokio::sync::mpsc;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;

@@ -92,7 +92,7 @@
 #[cfg(test)]
 mod tests;
 
-pub use common::udp::ClusterKey;
+pub use common::quic::ClusterKey;
 pub use raft::{Index, NodeId, Term};
 pub use server::embedding::{
     Failure, MAX_COMMAND_BYTES, Network, ProposeError, ReadError, Replica, ReplicaConfig,

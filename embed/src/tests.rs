@@ -74,7 +74,7 @@ impl Cluster {
             while snapshots.len() < 4 {
                 said.push(said.len().to_string());
                 replica.propose(said[said.len() - 1].clone()).await.unwrap();
-                let (_, meta) = server::keystore_file::load(&path).unwrap().unwrap();
+                let (_, meta) = storage::keystore_file::load(&path).unwrap().unwrap();
                 snapshots.insert(meta.index);
             }
         }

@@ -17,10 +17,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use common::control::{Report, Role, ToLb, ToServer, Waiting};
-use common::discovery::{ServerList, write_get_servers};
-use common::ids::{ClusterId, FolderId, ServerId};
-use common::limits::{SILENT_AFTER, UNSEEN_AFTER};
+use common::cluster::control::{Report, Role, ToLb, ToServer, Waiting};
+use common::cluster::discovery::{ServerList, write_get_servers};
+use common::cluster::ids::{ClusterId, FolderId, ServerId};
+use model::limits::{SILENT_AFTER, UNSEEN_AFTER};
 
 use crate::config::Policy;
 use crate::discovery::{self, View};
@@ -45,11 +45,12 @@ mod settings;
 mod tests;
 
 use hint::Hints;
-pub use io::{Input, Output, Settings};
 use links::{OpenLink, Phase};
 use operator::Operators;
 use remembered::Remembered;
 use settings::KnownSettings;
+
+pub use io::{Input, Output, Settings};
 
 /// A server that is gone, and in no membership, is forgotten after this time.
 const FORGET_AFTER: Duration = Duration::from_secs(60);

@@ -14,9 +14,9 @@
 
 use std::time::Duration;
 
-use common::control::{MemberInfo, MemberRecord, Waiting};
-use common::ids::{ServerId, split_number};
-use common::limits::REPORT_INTERVAL;
+use common::cluster::control::{MemberInfo, MemberRecord, Waiting};
+use common::cluster::ids::{ServerId, split_number};
+use model::limits::REPORT_INTERVAL;
 
 /// A load balancer that has just started listens this long for members of an existing cluster
 /// before it forms one.
@@ -74,7 +74,7 @@ pub fn decide<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::ids::FolderId;
+    use common::cluster::ids::FolderId;
 
     fn servers(count: u16) -> Vec<MemberInfo> {
         (1..=count)

@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use common::front_end::stats::{Stats, put_stat, resets};
-use common::front_end::{Batch, Counters, Service};
-use common::memcached::{Request, write_end};
-use common::status::write_json;
-use common::time::unix_ms;
-use common::udp::Link;
+use common::cluster::status::write_json;
+use common::os::time::unix_ms;
+use common::port::stats::{Stats, put_stat, resets};
+use common::port::{Batch, Counters, Service};
+use common::protocol::memcached::{Request, write_end};
+use common::quic::Link;
 use tokio::time::Instant;
 
 use crate::balancer::Balancer;
@@ -158,7 +158,7 @@ mod tests {
     use crate::balancer::Settings;
     use crate::memory::Memory;
     use bytes::Bytes;
-    use common::ids::ClusterId;
+    use common::cluster::ids::ClusterId;
 
     fn answer(request: &Request) -> String {
         let settings = Settings {

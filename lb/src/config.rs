@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use common::front_end::PortOptions;
+use common::port::PortOptions;
 use serde::{Deserialize, Serialize};
 use web::HttpAccess;
 
@@ -72,5 +72,5 @@ pub struct LbConfig {
     /// Largest value accepted, in bytes.
     pub max_value_bytes: usize,
     /// The options that were given, of those that are settings of the cluster.
-    pub options: common::settings::Options,
+    pub options: model::settings::Options,
 }

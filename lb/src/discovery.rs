@@ -12,10 +12,10 @@
 
 use std::net::SocketAddr;
 
-use common::control::Role;
-use common::discovery::ServerList;
-use common::ids::ClusterId;
-use common::limits::MAX_DISCOVERY_LINES;
+use common::cluster::control::Role;
+use common::cluster::discovery::ServerList;
+use common::cluster::ids::ClusterId;
+use model::limits::MAX_DISCOVERY_LINES;
 
 use crate::config::Policy;
 use crate::leading::{Leading, leading};

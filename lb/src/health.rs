@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use common::limits::{REPORT_INTERVAL, SILENT_AFTER};
+use model::limits::{REPORT_INTERVAL, SILENT_AFTER};
 
 use crate::registry::{Contact, Registry};
 

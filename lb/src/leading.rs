@@ -10,8 +10,8 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use common::control::{Cause, HandOver, MemberRecord, Role, Trouble};
-use common::ids::{ClusterId, ServerId};
+use common::cluster::control::{Cause, HandOver, MemberRecord, Role, Trouble};
+use common::cluster::ids::{ClusterId, ServerId};
 
 use crate::registry::{Entry, LinkId, Registry};
 

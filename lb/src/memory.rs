@@ -14,9 +14,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use common::control::MemberRecord;
-use common::files::{Disk, FileSystem as _, copy_of, either};
-use common::ids::{ClusterId, FolderId};
+use common::cluster::control::MemberRecord;
+use common::cluster::ids::{ClusterId, FolderId};
+use common::os::files::{Disk, FileSystem as _, copy_of, either};
 use serde::{Deserialize, Serialize};
 
 /// The version of the file's format. Files with a newer one are refused.
@@ -133,8 +133,8 @@ pub fn save(dir: &Path, memory: &Memory) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::control::MemberInfo;
-    use common::ids::ServerId;
+    use common::cluster::control::MemberInfo;
+    use common::cluster::ids::ServerId;
 
     fn example() -> Memory {
         let info = MemberInfo {

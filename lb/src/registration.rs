@@ -12,10 +12,10 @@
 
 use std::time::Duration;
 
-use common::control::{MemberInfo, MemberRecord, Report};
-use common::ids::ClusterId;
-use common::incarnations::stale;
-use common::limits::REPORT_INTERVAL;
+use common::cluster::control::{MemberInfo, MemberRecord, Report};
+use common::cluster::ids::ClusterId;
+use common::cluster::incarnations::stale;
+use model::limits::REPORT_INTERVAL;
 
 use crate::memory;
 use crate::registry::{Entry, LinkId, MAX_SERVERS, Registry};

@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::control::{MemberInfo, MemberRecord, Report, Role, ToServer, Trouble, Waiting};
-use common::counts::Counts;
-use common::ids::{ClusterId, FolderId, ServerId};
+use common::cluster::control::{
+    MemberInfo, MemberRecord, Report, Role, ToServer, Trouble, Waiting,
+};
+use common::cluster::ids::{ClusterId, FolderId, ServerId};
+use common::telemetry::counts::Counts;
 
 /// Identifies one link between this load balancer and a server. Never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

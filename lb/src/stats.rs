@@ -16,11 +16,11 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use common::control::{Report, Role};
-use common::counts::Counts;
-use common::front_end::Counters;
-use common::status::{self, ClusterEvent, Heard, Routing, State, Status, Vote};
-use common::time::unix_ms;
+use common::cluster::control::{Report, Role};
+use common::cluster::status::{self, ClusterEvent, Heard, Routing, State, Status, Vote};
+use common::os::time::unix_ms;
+use common::port::Counters;
+use common::telemetry::counts::Counts;
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -7,11 +7,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::control::{Hello, MemberInfo, MemberRecord, Party, Report, Role, ToLb, ToServer};
-use common::front_end::PortOptions;
-use common::ids::{ClusterId, FolderId, ServerId};
-use common::sockets::Sockets;
-use common::udp::{ClusterKey, Endpoint, Lane, Link, Receive};
+use common::cluster::control::{
+    Hello, MemberInfo, MemberRecord, Party, Report, Role, ToLb, ToServer,
+};
+use common::cluster::ids::{ClusterId, FolderId, ServerId};
+use common::os::sockets::Sockets;
+use common::port::PortOptions;
+use common::quic::{ClusterKey, Endpoint, Lane, Link, Receive};
 use store_lb as lb;
 use store_lb::config::{LbConfig, Policy};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

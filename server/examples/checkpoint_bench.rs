@@ -31,12 +31,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use common::operation::{Operation, Store, StoreVerb};
+use model::operation::{Operation, Store, StoreVerb};
 use raft::{Body, Entry, Membership};
-use store_server::command::{Command, Payload};
-use store_server::keystore::{Frozen, Keystore, KeystoreLimits};
-use store_server::keystore_file::{self, CHECKPOINT_BYTES_PER_SECOND, CheckpointMeta, Written};
-use store_server::log_file::{LogFile, LogOptions};
+use state::command::{Command, Payload};
+use state::keystore::{Frozen, Keystore, KeystoreLimits};
+use storage::keystore_file::{self, CHECKPOINT_BYTES_PER_SECOND, CheckpointMeta, Written};
+use storage::log_file::{LogFile, LogOptions};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 

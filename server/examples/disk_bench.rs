@@ -28,12 +28,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use common::operation::{Operation, Store, StoreVerb};
+use model::operation::{Operation, Store, StoreVerb};
 use raft::{Body, Entry, Membership};
-use store_server::command::{Command, Payload};
-use store_server::keystore::{Keystore, KeystoreLimits};
-use store_server::keystore_file::{self, CheckpointMeta};
-use store_server::log_file::{LogFile, LogOptions};
+use state::command::{Command, Payload};
+use state::keystore::{Keystore, KeystoreLimits};
+use storage::keystore_file::{self, CheckpointMeta};
+use storage::log_file::{LogFile, LogOptions};
 
 const BATCHES: usize = 2000;
 const ROUNDS: usize = 20;

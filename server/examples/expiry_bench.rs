@@ -9,15 +9,15 @@
 
 use std::time::Duration;
 
-use common::operation::{Operation, Store, StoreVerb};
+use model::operation::{Operation, Store, StoreVerb};
 use nix::time::{ClockId, clock_gettime};
-use store_server::command::{Action, Command};
-use store_server::keystore::{Keystore, KeystoreLimits};
+use state::command::{Action, Command};
+use state::keystore::{Keystore, KeystoreLimits};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// As in a server: see `SWEPT_SLOTS` in `server/src/driver/expiry.rs`.
+/// As in a server: see `SWEPT_SLOTS` in `server/src/requests/expiry.rs`.
 const SLOTS: usize = 2 * 1024;
 
 /// Sets between two steps.

@@ -21,24 +21,23 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use common::control::{Incarnation, MemberInfo, ToLb};
-use common::front_end::{Batch, Finish, Finished};
-use common::ids::{ClusterId, FolderId, ServerId};
-use common::limits::DEFAULT_MAX_VALUE_BYTES;
-use common::memcached::{Parsed, Parser, Request};
-use common::udp::{Lane, PathStats};
-use common::version::NEWEST;
+use common::cluster::control::{Incarnation, MemberInfo, ToLb};
+use common::cluster::ids::{ClusterId, FolderId, ServerId};
+use common::port::{Batch, Finish, Finished};
+use common::protocol::memcached::{Parsed, Parser, Request};
+use common::quic::{Lane, PathStats};
+use model::limits::DEFAULT_MAX_VALUE_BYTES;
+use model::version::NEWEST;
 use nix::time::{ClockId, clock_gettime};
 use raft::{Config, Envelope, Fetch, Index, Membership, NodeId, Persist, Restored, SnapshotMeta};
-use store_server::command::Payload;
+use state::command::Payload;
+use state::keystore::{Frozen, Keystore, KeystoreLimits};
+use storage::log_file::{LogFile, LogOptions};
 use store_server::config::{Arriving, Progress};
-use store_server::driver::{Driver, Facts, ForwardId, Forwarder, Node, Now, info_bytes};
-use store_server::keystore::{Frozen, Keystore, KeystoreLimits};
-use store_server::log_file::{LogFile, LogOptions};
-use store_server::replica::{
-    Devices, Found, Input, Leader, ProcessorUse, Replica, Settings, Turn, Wrote,
+use store_server::control::{
+    Devices, Found, Input, Leader, ProcessorUse, Replica, Settings, Turn, Wrote, wire,
 };
-use store_server::wire;
+use store_server::requests::{Driver, Facts, ForwardId, Forwarder, Node, Now, info_bytes};
 
 const SERVERS: u64 = 3;
 const VALUE: [u8; 100] = [b'v'; 100];

@@ -5,15 +5,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::control::{MemberRecord, Role, Waiting};
-use common::front_end::PortOptions;
-use common::ids::{ClusterId, FolderId, ServerId};
-use common::remote::Remote;
-use common::settings::Options;
-pub use web::HttpAccess;
+use common::cluster::control::{MemberRecord, Role, Waiting};
+use common::cluster::ids::{ClusterId, FolderId, ServerId};
+use common::os::dns::Remote;
+use common::port::PortOptions;
+use model::settings::Options;
+use storage::log_file::LogOptions;
 
-use crate::log_file::LogOptions;
-use crate::repository::Location;
+use crate::backup::repository::Location;
+
+pub use web::HttpAccess;
 
 /// Settings of one server process.
 #[derive(Clone, Debug)]

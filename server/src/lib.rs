@@ -6,69 +6,31 @@
 //! connection bytes -> parse -> propose -> raft -> log-file + transport -> commit -> apply -> reply
 //! ```
 //!
-//! | module | contents |
+//! The core, the state machine and the files are the crates `raft`, `state` and `storage`. Each room
+//! here may use those above it:
+//!
+//! | room | contents |
 //! | --- | --- |
-//! | [`driver`] | owns the Raft node, the keystore and all requests that wait for them; pure |
-//! | [`command`] | the commands in the log's entries, and their encoding |
-//! | [`keystore`] | the state machine, in memory |
-//! | [`keystore_file`] | its checkpoint on disk |
-//! | [`log_file`] | the write-ahead log |
-//! | `files` | access to the file system for all of the above, with faults for tests |
-//! | `format0` | converts what the first release stored, for the readers of these files; pure |
-//! | [`dialling`] | decides which of two servers dials the other, and when; pure |
-//! | [`membership`] | a leader's decisions about members, a server's about its own place; pure |
-//! | [`newcomer`] | a server that is not a member yet; pure |
-//! | [`recovery`] | decides how a server starts from a damaged disk; pure |
-//! | [`identity`] | the folder of a server, and its identity |
-//! | [`replica`] | the loop of a member, and all decisions around the driver; pure |
-//! | [`wire`] | frames between servers |
-//! | `transport` | links to the other servers |
-//! | `registration` | links to the load balancers |
-//! | `names` | looks up names whose addresses may change |
-//! | `inbox` | one queue for everything that arrives at a server |
-//! | `shell` | sockets, timers, threads and files, on the replica's orders |
-//! | [`backup`] | backups: format, serving, fetching |
-//! | [`offline`] | reads a server's state from its files |
-//! | [`mod@print`] | prints the log and the keystore in the documented text formats |
-//! | [`repository`] | the folder with scheduled backups |
+//! | [`inspect`] | prints and verifies a server's files |
+//! | [`backup`] | backups, their places, and restores |
+//! | [`config`] | the options of a server |
+//! | [`requests`] | the way of a request: propose, read, forward, answer; pure |
+//! | [`control`] | the loop of a server: membership, snapshots, hand-over; pure |
+//! | `runtime` | the real devices: sockets, timers, threads, files |
 //! | [`embedding`] | replicas of other programs' state machines, for the crate `store-embed` |
 //! | [`embed`] | their interface in release b67f1a9 |
-//! | [`verify`] | checks every checksum of a server's files |
-//! | [`restore`] | creates a cluster from a state, or from a surviving server |
 
 pub mod backup;
-pub mod command;
 pub mod config;
-pub mod dialling;
-pub mod driver;
+pub mod control;
 #[deprecated(note = "use the crate `store-embed`: docs/upgrades.md maps the names")]
 pub mod embed;
 pub mod embedding;
-mod files;
-mod format0;
-pub mod identity;
-mod inbox;
-pub mod keystore;
-pub mod keystore_file;
-pub mod log_file;
-pub mod membership;
-mod names;
-pub mod newcomer;
-pub mod offline;
-pub mod print;
-pub mod recovery;
-mod registration;
-pub mod replica;
-pub mod repository;
-pub mod restore;
-mod shell;
-#[cfg(test)]
-mod tests;
-mod transport;
-pub mod verify;
-pub mod wire;
+pub mod inspect;
+pub mod requests;
+mod runtime;
 
 pub use config::ProgressFn;
-pub use keystore::Program;
-pub use replica::BeginAgain;
-pub use shell::{Embedded, Embedding, NO_CLIENTS, Removed, may_heal, run};
+pub use control::BeginAgain;
+pub use runtime::{Embedded, Embedding, NO_CLIENTS, Removed, may_heal, run};
+pub use state::keystore::Program;

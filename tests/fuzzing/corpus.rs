@@ -3,18 +3,18 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use common::control::{
+use common::cluster::control::{
     Hello, Incarnation, MemberInfo, MemberRecord, Party, Reached, Report, Role, ToLb, ToPeer,
     ToServer,
 };
-use common::counts::Counts;
-use common::forward::{self, Pace, Refusal, WriteIds};
-use common::histogram::Durations;
-use common::ids::{ClusterId, FolderId, ServerId};
-use common::memcached::{Left, encode_requests};
-use common::operation::{Arithmetic, Delete, Delta, OpenSession, Operation, Store, StoreVerb};
+use common::cluster::forward::{self, Pace, Refusal, WriteIds};
+use common::cluster::ids::{ClusterId, FolderId, ServerId};
+use common::protocol::memcached::{Left, encode_requests};
+use common::telemetry::counts::Counts;
+use common::telemetry::histogram::Durations;
+use model::operation::{Arithmetic, Delete, Delta, OpenSession, Operation, Store, StoreVerb};
 use raft::{Body, Entry, Envelope, Member, Membership, Message, NodeId, SnapshotMeta, Suffrage};
-use server::command::{Action, Command, Payload, RequestId};
+use state::command::{Action, Command, Payload, RequestId};
 
 pub(crate) fn membership() -> Membership {
     let mut membership = Membership::of_voters([
@@ -99,7 +99,7 @@ pub(crate) fn envelopes() -> Vec<Vec<u8>> {
     let encode = |message| {
         let mut out = Vec::new();
         let envelope = Envelope { from: NodeId(1), to: NodeId(2), term: 3, message };
-        server::wire::encode(&envelope, &mut out);
+        server::control::wire::encode(&envelope, &mut out);
         out
     };
     messages().into_iter().map(encode).collect()
@@ -132,10 +132,10 @@ pub(crate) fn streams() -> Vec<Vec<u8>> {
 /// Batches of requests as servers forward them.
 pub(crate) fn batches() -> Vec<Vec<u8>> {
     let parse = |stream: Vec<u8>| {
-        let mut parser = common::memcached::Parser::new(1024);
+        let mut parser = common::protocol::memcached::Parser::new(1024);
         let mut input = stream.as_slice().into();
         let mut requests = Vec::new();
-        while let common::memcached::Parsed::Request(request) = parser.next(&mut input) {
+        while let common::protocol::memcached::Parsed::Request(request) = parser.next(&mut input) {
             requests.push(request);
         }
         let mut out = Vec::new();
@@ -193,24 +193,27 @@ fn report(cluster: ClusterId, record: &MemberRecord) -> Report {
         sync_us: 200,
         resident_bytes: 1 << 20,
         disk_bytes: 1 << 30,
-        disk: common::control::WrittenToDisk { log_syncs: 9, ..Default::default() },
+        disk: common::cluster::control::WrittenToDisk { log_syncs: 9, ..Default::default() },
         pid: 1,
         version: "0.1.0".to_owned(),
         may_found: true,
         heard_of: Some(ClusterId(9)),
         unheard: vec![address],
-        trouble: Some(common::control::Trouble::DiskFull),
+        trouble: Some(common::cluster::control::Trouble::DiskFull),
         was_slow: true,
-        backups: Some(common::control::Backups::every(3600)),
+        backups: Some(common::cluster::control::Backups::every(3600)),
         gone_leader: Some((ServerId(2), 2)),
-        elected: Some(common::control::Cause::Gone(ServerId(2))),
-        handed_over: Some((2, common::control::HandOver::Stop)),
+        elected: Some(common::cluster::control::Cause::Gone(ServerId(2))),
+        handed_over: Some((2, common::cluster::control::HandOver::Stop)),
         dismissed: vec![record.clone()],
         incarnations: vec![Incarnation { count: 1, nonce: 7 }],
         settings: Default::default(),
         closed: None,
         vitals: Default::default(),
-        driver: common::control::DriverCounts { refused_messages: 1, ..Default::default() },
+        driver: common::cluster::control::DriverCounts {
+            refused_messages: 1,
+            ..Default::default()
+        },
     }
 }
 
@@ -270,7 +273,7 @@ fn controls_of_servers(lb: SocketAddr) -> impl Iterator<Item = Vec<u8>> {
     let messages = [
         ToPeer::Order { lb, order: Box::new(ToServer::Campaign { term: 3 }) },
         ToPeer::Answer { lb, answer: Box::new(ToLb::Goodbye) },
-        ToPeer::Backups(common::control::Backups::every(3600)),
+        ToPeer::Backups(common::cluster::control::Backups::every(3600)),
         ToPeer::BackUp,
         ToPeer::Options { confirmed: Some(3), differing: [("keep".into(), "3".into())].into() },
         ToPeer::Settings { settings: Box::default() },

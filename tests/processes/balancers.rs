@@ -286,7 +286,8 @@ fn commands_do_not_wait_for_a_load_balancer_that_stands_still() {
         || run(CLIENT, two.cluster.cwd(), &["--lb", &lbs, "get", "k"]).expect(0).says("k k");
     let status = || two.cluster.store(&format!("status --dir {dir}")).expect(0);
     let took = [client().took, status().took];
-    let stopped = common::folder::holder(&two.cluster.home().join("lb-1")).expect("it runs");
+    let stopped =
+        common::os::folder_lock::holder(&two.cluster.home().join("lb-1")).expect("it runs");
     signal(stopped, SIGSTOP);
     let all = [
         client(),

@@ -1,20 +1,20 @@
 //! Certificates and keys as OpenSSL makes them. Each is accepted, or its flaw is named with a command
 //! that mends it. These commands are run here.
 
-use crate::support;
-
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use client::AccessArgs;
-use common::front_end::{AccessFiles, TlsFiles};
-use common::udp::ClusterKey;
+use common::port::{AccessFiles, TlsFiles};
+use common::quic::ClusterKey;
 use support::background::Background;
 use support::cluster::TestCluster;
 use support::ports::free_port;
 use support::process::{CLIENT, STORE, command, finish};
 use support::wait_for_log;
+
+use crate::support;
 
 const P256: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256";
 const LEAF: &str = "-addext basicConstraints=CA:FALSE";

@@ -28,7 +28,7 @@ fn settings(home: &Background, name: &str) -> PathBuf {
 }
 
 fn pid(home: &Background, name: &str) -> u32 {
-    common::folder::holder(&home.home().join(name)).expect("it runs")
+    common::os::folder_lock::holder(&home.home().join(name)).expect("it runs")
 }
 
 #[test]

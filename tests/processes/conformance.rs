@@ -2,19 +2,18 @@
 //! exact answers of leader and followers; large answers; numbered writes; our client at a real
 //! memcached, if one is installed.
 
-use crate::support;
-
 use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::Arc;
 
-use common::limits::DEFAULT_MAX_VALUE_BYTES;
 use memcache::{Client, CommandError, MemcacheError};
+use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use support::cluster::{PATIENCE, TestCluster};
-use support::eventually;
 use support::memcached::Connection;
-use support::skipped;
 use support::stock::Stock;
+use support::{eventually, skipped};
+
+use crate::support;
 
 const PROTOCOLS: [&str; 2] = ["ascii", "binary"];
 

@@ -237,12 +237,12 @@ fn commands_end_with_their_reader_also_while_they_wait() {
         ends(child, code, "shell");
     }
     // The server continues, only the command does not wait any more.
-    let suspended = common::folder::holder(&home.home().join("srv-1")).unwrap();
+    let suspended = common::os::folder_lock::holder(&home.home().join("srv-1")).unwrap();
     signal(suspended, Signal::SIGSTOP);
     let (child, reader) = reading(&mut command(STORE, home.cwd(), &["addsrv"]), 5);
     drop(reader);
     ends(child, 0, "addsrv");
-    assert!(common::folder::holder(&home.home().join("srv-3")).is_some());
+    assert!(common::os::folder_lock::holder(&home.home().join("srv-3")).is_some());
     signal(suspended, Signal::SIGCONT);
     home.store("down").expect(0);
 }
@@ -310,7 +310,7 @@ fn a_node_that_ends_slowly_is_waited_for_and_named() {
     let script = "trap '' TERM; exec 9>lock; flock 9; echo $$ >&9; while :; do sleep 0.1; done";
     let mut node = Command::new("sh").args(["-c", script]).current_dir(&folder).spawn().unwrap();
     eventually("it holds the folder", PATIENCE, || {
-        common::folder::holder(&folder).ok_or_else(|| "nobody does".to_owned())
+        common::os::folder_lock::holder(&folder).ok_or_else(|| "nobody does".to_owned())
     });
     let mut stop = command(STORE, home.cwd(), &["stop", "srv-1"]);
     let mut stop = stop.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();

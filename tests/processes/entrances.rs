@@ -1,18 +1,18 @@
 //! The other ways to a port for clients: its Unix socket, and a proxy that names its clients.
 
-use crate::support;
-
 use std::fs;
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 
-use common::folder::holder;
+use common::os::folder_lock::holder;
 use nix::sys::signal::Signal;
 use support::background::Background;
 use support::memcached::Connection;
 use support::process::{CLIENT, Finished, run, signal};
 use support::wait_for_log;
+
+use crate::support;
 
 fn client(home: &Background, line: &str) -> Finished {
     run(CLIENT, home.cwd(), &line.split(' ').collect::<Vec<_>>())

@@ -1,14 +1,12 @@
 //! Bad states of real clusters. Each is the same finding in `store status`, `store doctor`, the
 //! dashboard, the metrics and `/health/cluster`, and ends when its advice is followed.
 
-use crate::support;
-
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::time::unix_ms;
+use common::os::time::unix_ms;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 use serde_json::Value;
 use support::cluster::{PATIENCE, TestCluster};
@@ -17,6 +15,8 @@ use support::memcached::Connection;
 use support::namespace::Namespace;
 use support::ports::free_port;
 use support::{eventually, skipped};
+
+use crate::support;
 
 /// A cluster whose load balancer serves HTTP.
 struct Watched {

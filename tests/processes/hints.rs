@@ -1,18 +1,18 @@
 //! Every command that a message advises works as it is printed: in folders with a blank and a quote
 //! in their names, on default ports and on others.
 
-use crate::support;
-
 use std::cell::RefCell;
 use std::path::Path;
 
-use common::folder::holder;
+use common::os::folder_lock::holder;
 use nix::sys::signal::Signal;
 use support::background::Background;
 use support::cluster::PATIENCE;
 use support::eventually;
 use support::namespace::Namespace;
 use support::process::{Finished, signal};
+
+use crate::support;
 
 /// As it is typed, and as it lies on the disk.
 const TYPED: &str = r#""it's my data""#;

@@ -205,7 +205,7 @@ fn new_clusters_from_old_data() {
     };
     survivor(&home.home());
     let identity = |dir: &Path| {
-        server::identity::Folder::look(&dir.join("srv-2")).unwrap().unwrap().cluster.unwrap()
+        storage::identity::Folder::look(&dir.join("srv-2")).unwrap().unwrap().cluster.unwrap()
     };
     at_each_step(&home, 9, recover, |step, finished| {
         if finished.is_none() && noted(&home) {
@@ -236,7 +236,7 @@ fn an_interrupted_backup_leaves_nothing() {
     let home = Background::new();
     found(&home, 2);
     // The other one is no majority, so the backup waits.
-    let lost = common::folder::holder(&home.home().join("srv-2")).unwrap();
+    let lost = common::os::folder_lock::holder(&home.home().join("srv-2")).unwrap();
     signal(lost, Signal::SIGKILL);
     for end in [Signal::SIGINT, Signal::SIGTERM] {
         // Shells ignore SIGINT for what they run in the background, such as this test.

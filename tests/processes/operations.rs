@@ -297,7 +297,7 @@ fn a_backup_holds_what_was_acknowledged_whoever_leads() {
                 .store(&format!("backup {round}.backup {ports} --dir {}", cluster.home().display()))
                 .expect(0);
         }
-        let backup = server::backup::read(&file).unwrap();
+        let backup = storage::backup_file::read(&file).unwrap();
         assert!(backup.keystore.get(key.as_bytes()).is_some(), "{key}");
     }
     load.finish();

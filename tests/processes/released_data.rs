@@ -2,24 +2,24 @@
 //! archives in `tests/released/` were written by the programs of those releases, at the default
 //! ports. So the clusters run in a network of their own.
 
-use crate::support;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use common::operation::Outcome;
+use model::operation::Outcome;
 use serde_json::{Value, json};
-use server::command::RequestId;
-use server::keystore::sessions::Known;
-use server::log_file::LogArchive;
-use server::offline::State;
-use server::restore::{Until, replay};
+use server::backup::restore::{Until, replay};
+use state::command::RequestId;
+use state::keystore::sessions::Known;
+use storage::log_file::LogArchive;
+use storage::replay::State;
 use support::background::Background;
 use support::cluster::PATIENCE;
 use support::namespace::Namespace;
 use support::process::{Finished, Process};
 use support::{eventually, releases};
+
+use crate::support;
 
 /// An unpacked archive, with a network for it.
 struct Stored {
@@ -133,7 +133,7 @@ impl Stored {
 /// The state of the server in `dir` after the entry `index`, or its checkpoint if that is later.
 fn state_at(dir: &Path, index: u64) -> State {
     let (keystore, meta) =
-        server::keystore_file::load(&dir.join("keystore-file")).unwrap().unwrap();
+        storage::keystore_file::load(&dir.join("keystore-file")).unwrap().unwrap();
     let mut state = State { keystore, meta };
     if state.meta.index < index {
         replay(&mut state, &dir.join("log-file"), Some(Until::Index(index))).unwrap();

@@ -1,14 +1,14 @@
 //! `store start` and `store restart`, and the configuration file that they read again.
 
-use crate::support;
-
 use std::fs;
 
-use common::folder::holder;
+use common::os::folder_lock::holder;
 use support::background::Background;
 use support::load::Load;
 use support::memcached::Connection;
 use support::process::{STORE, command, finish};
+
+use crate::support;
 
 const SERVERS: [&str; 3] = ["srv-1", "srv-2", "srv-3"];
 

@@ -2,20 +2,20 @@
 //! under load. It goes back once, while one server still runs the release. No write is lost or
 //! applied twice, and old and new servers agree on their data.
 
-use crate::support;
-
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use common::version::Versions;
+use model::version::Versions;
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
 use support::ports::free_port;
 use support::process::run;
 use support::releases::LAST;
 use support::{Stop, eventually, look_in_log, wait_for_log};
+
+use crate::support;
 
 const SERVERS: [&str; 3] = ["srv-1", "srv-2", "srv-3"];
 
@@ -172,7 +172,7 @@ impl Upgrade<'_> {
             lb.and_then(|mut lb| lb.set("large", &value)).map_err(|error| error.to_string())?;
             SERVERS[..2].iter().try_for_each(|name| {
                 let log = self.cluster.home().join(name).join("log-file");
-                match server::log_file::look(&log).map_err(|error| error.to_string())?.0.range() {
+                match storage::log_file::look(&log).map_err(|error| error.to_string())?.0.range() {
                     (first, _) if first > needed => Ok(()),
                     (first, _) => Err(format!("the log of {name} begins at {first}")),
                 }

@@ -26,7 +26,9 @@ fn backups(dir: &Path) -> Vec<PathBuf> {
 /// The server that has written the newest backup.
 fn writer(dir: &Path) -> Result<String, String> {
     let newest = backups(dir).pop().ok_or("there is none yet")?;
-    server::backup::about(&newest).map(|about| about.server).map_err(|error| error.to_string())
+    storage::backup_file::about(&newest)
+        .map(|about| about.server)
+        .map_err(|error| error.to_string())
 }
 
 #[test]

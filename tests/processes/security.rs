@@ -1,17 +1,17 @@
 //! The cluster key is replaced while clients write and nodes restart, without an error; also by
 //! certificates. The audit log tells who did what.
 
-use crate::support;
-
 use std::fs;
 use std::path::Path;
 
-use common::udp::ClusterKey;
+use common::quic::ClusterKey;
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
 use support::ports::free_port;
 use support::process::{command, finish};
 use support::pulse::Pulse;
+
+use crate::support;
 
 const NODES: [&str; 4] = ["lb-1", "srv-1", "srv-2", "srv-3"];
 

@@ -126,7 +126,7 @@ fn each_step_of_a_start_can_be_the_last() {
     let _ = std::fs::remove_file(&keystore);
     assert!(Command::new("mkfifo").arg(&keystore).status().unwrap().success());
     let reads = joins();
-    eventually("it has its folder", PATIENCE, || match common::folder::holder(&dir) {
+    eventually("it has its folder", PATIENCE, || match common::os::folder_lock::holder(&dir) {
         Some(pid) if pid == reads.pid() => Ok(()),
         other => Err(format!("{other:?}")),
     });

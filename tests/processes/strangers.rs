@@ -2,22 +2,22 @@
 //! silent address, or with an id, name or address that is alive elsewhere. Each is refused, and
 //! both sides get the reason.
 
-use crate::support;
-
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::control::{Hello, MemberInfo, Party, Report, Role, ToLb, ToServer, Waiting};
-use common::ids::{ClusterId, FolderId, ServerId};
-use common::udp::{ClusterKey, Endpoint, Lane, Receive};
-use common::version::Versions;
+use common::cluster::control::{Hello, MemberInfo, Party, Report, Role, ToLb, ToServer, Waiting};
+use common::cluster::ids::{ClusterId, FolderId, ServerId};
+use common::quic::{ClusterKey, Endpoint, Lane, Receive};
+use model::version::Versions;
 use support::cluster::{PATIENCE, TestCluster};
 use support::ports::free_port;
 use support::process::{STORE, run};
 use support::{eventually, wait_for_log};
 use tokio::sync::mpsc;
+
+use crate::support;
 
 const OWN_FOLDER: FolderId = FolderId(0xF0);
 

@@ -3,15 +3,13 @@
 //!
 //! No test depends on speed: each read is judged by when it began and when it ended.
 
-use crate::support;
-
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use common::time::unix_ms;
+use common::os::time::unix_ms;
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
@@ -19,6 +17,8 @@ use support::ports::free_port;
 use support::process::{STORE, run};
 use support::trio::Trio;
 use support::{eventually, preload};
+
+use crate::support;
 
 const SERVERS: [&str; 3] = ["srv-1", "srv-2", "srv-3"];
 const DAY_S: i64 = 86_400;

@@ -258,7 +258,7 @@ impl TestCluster {
         eventually("all servers in rotation", PATIENCE, || {
             let mut lb = Connection::open(self.lb_client()).map_err(|error| error.to_string())?;
             let listed = lb.servers().map_err(|error| error.to_string())?;
-            match listed.len() == count.min(common::limits::MAX_DISCOVERY_LINES) {
+            match listed.len() == count.min(model::limits::MAX_DISCOVERY_LINES) {
                 true => Ok(()),
                 false => Err(format!("{listed:?}")),
             }

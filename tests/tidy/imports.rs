@@ -1,31 +1,39 @@
-//! Which modules of a crate may import which others.
+//! The rooms of each crate, and which may import which others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{assert_none, product, sources};
 
-/// Modules of a crate from top to bottom. Each may only import those below it. Modules that are not
-/// listed may be anywhere, as long as [no circle](modules_form_no_circles) results.
+/// Most rooms at the top level of a crate.
+const MAX_ROOMS: usize = 9;
+
+/// Its rooms are parts of one algorithm, and have no order.
+const RAFT: &str = "server/raft/src/";
+
+/// The rooms of a crate from top to bottom. Each may only import those below it.
 const ORDER: &[(&str, &[&str])] = &[
+    ("common/model/src/", &["settings", "units", "operation", "version", "limits"]),
     (
-        "server/src/",
+        "common/src/",
+        &["released", "quic", "port", "cluster", "protocol", "auth", "telemetry", "input", "os"],
+    ),
+    ("server/state/src/", &["keystore", "command"]),
+    (
+        "server/storage/src/",
         &[
-            "shell",
-            "registration",
-            "names",
-            "transport",
-            "inbox",
-            "backup",
-            "replica",
-            "membership",
-            "driver",
-            "wire",
+            "replay",
+            "identity",
+            "backup_file",
             "keystore_file",
-            "keystore",
             "log_file",
-            "command",
+            "recovery",
+            "format0",
             "files",
         ],
+    ),
+    (
+        "server/src/",
+        &["embed", "embedding", "runtime", "control", "requests", "config", "backup", "inspect"],
     ),
     (
         "lb/src/",
@@ -41,25 +49,6 @@ const ORDER: &[(&str, &[&str])] = &[
             "leading",
             "registry",
             "config",
-        ],
-    ),
-    (
-        "common/src/",
-        &[
-            "health",
-            "samples",
-            "status",
-            "incarnations",
-            "front_end",
-            "udp",
-            "control",
-            "forward",
-            "counts",
-            "memcached",
-            "operation",
-            "files",
-            "ids",
-            "limits",
         ],
     ),
     (
@@ -158,4 +147,35 @@ fn modules_form_no_circles() {
         }
     }
     assert_none("modules that need each other in a circle", &circles);
+}
+
+#[test]
+fn each_crate_has_few_rooms_and_all_are_in_its_order() {
+    let mut found = Vec::new();
+    for root in ORDER.iter().map(|(root, _)| *root).chain([RAFT]) {
+        let mut rooms = needs(root);
+        rooms.retain(|name, _| !["lib", "main"].contains(&name.as_str()));
+        if rooms.len() > MAX_ROOMS {
+            found.push(format!("{root} has {} rooms", rooms.len()));
+        }
+        for (_, order) in ORDER.iter().filter(|(ordered, _)| *ordered == root) {
+            let unlisted = rooms.keys().filter(|room| !order.contains(&room.as_str()));
+            found.extend(unlisted.map(|room| format!("{root}{room} is not in ORDER")));
+        }
+    }
+    assert_none("rooms", &found);
+}
+
+/// A module with children is a folder with a `mod.rs`. Unit tests are at the end of their file, or
+/// the module `tests` of their folder.
+#[test]
+fn modules_and_their_tests_have_one_layout() {
+    let names: BTreeSet<_> = sources().into_iter().map(|(name, _)| name).collect();
+    let is_odd = |name: &&String| {
+        let folder = format!("{}/", name.trim_end_matches(".rs"));
+        name.ends_with("_tests.rs") || names.iter().any(|other| other.starts_with(&folder))
+    };
+    let in_crates = names.iter().filter(|name| name.starts_with("src/") || name.contains("/src/"));
+    let odd: Vec<_> = in_crates.filter(is_odd).cloned().collect();
+    assert_none("files beside a folder of their name, or of tests under another name", &odd);
 }

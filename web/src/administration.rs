@@ -24,10 +24,10 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use bytes::{Bytes, BytesMut};
-use common::control::{Order, OrderOutcome};
-use common::memcached::{ListForm, Parsed, Parser, Request};
-use common::operation::{Target, packed_keys};
-use common::{audit, log_levels};
+use common::cluster::control::{Order, OrderOutcome};
+use common::protocol::memcached::{ListForm, Parsed, Parser, Request};
+use common::telemetry::{audit, log_levels};
+use model::operation::{Target, packed_keys};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -259,8 +259,8 @@ mod tests {
             only_look,
         };
         let meant = OrderOutcome::Removes {
-            id: common::ids::ServerId(3),
-            folder: common::ids::FolderId(9),
+            id: common::cluster::ids::ServerId(3),
+            folder: common::cluster::ids::FolderId(9),
             name: "srv-3".to_owned(),
         };
         let unknown = OrderOutcome::Unknown("no server has this name".to_owned());

@@ -1,8 +1,8 @@
 //! Metrics by which the alerts of `docs/monitoring/alerts.yml` fire when only load balancers are
 //! scraped, and by which they tell clusters apart.
 
-use common::ids::ClusterId;
-use common::status::{Said, Status};
+use common::cluster::ids::ClusterId;
+use common::cluster::status::{Said, Status};
 
 use crate::exposition::{Exposition, Type};
 

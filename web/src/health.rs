@@ -6,8 +6,8 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, HeaderName};
-use common::health::{self, Finding, Kind};
-use common::status::{NodeKind, Status};
+use common::cluster::health::{self, Finding, Kind};
+use common::cluster::status::{NodeKind, Status};
 use serde_json::json;
 
 use crate::exposition::{Exposition, Type};

@@ -4,16 +4,15 @@ use std::sync::{Arc, OnceLock};
 
 use axum::extract::State;
 use axum::http::header::{CONTENT_TYPE, HeaderName};
-use common::control::{Backups, Report, Role, Trouble, WrittenToDisk};
-use common::counts::Counted;
-use common::front_end::Counters;
-use common::status::{Balancer, NodeKind, Said, Server, Status, Vote};
-use common::time::unix_ms;
+use common::cluster::control::{Backups, Report, Role, Trouble, WrittenToDisk};
+use common::cluster::status::{Balancer, NodeKind, Said, Server, Status, Vote};
+use common::os::time::unix_ms;
+use common::port::Counters;
+use common::telemetry::counts::Counted;
 
-use crate::alerted;
 use crate::exposition::{Exposition, Type};
-use crate::health;
 use crate::node::Node;
+use crate::{alerted, health};
 
 // What is told of a server's disk, by itself and by load balancers.
 const LOG_WRITTEN: &str = "Bytes of entries written to the log.";

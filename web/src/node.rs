@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use common::control::{Order, OrderOutcome, Report};
-use common::front_end::{Batch, Counters, Finish, Finished, Service};
-use common::memcached::Request;
-use common::readiness::{self, Needs, NotReady};
-use common::status::{NodeKind, Status, read_json};
-use common::supervisor;
+use common::cluster::control::{Order, OrderOutcome, Report};
+use common::cluster::readiness::{self, Needs, NotReady};
+use common::cluster::status::{NodeKind, Status, read_json};
+use common::os::systemd;
+use common::port::{Batch, Counters, Finish, Finished, Service};
+use common::protocol::memcached::Request;
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
 
@@ -134,7 +134,7 @@ impl Node {
     /// # Errors
     /// The reason why not.
     pub(crate) async fn ready(&self) -> Readiness {
-        if supervisor::is_stopping() {
+        if systemd::is_stopping() {
             return Err(NotReady { needs: Needs::Time, why: "the node is stopping".to_owned() });
         }
         // Whoever else asks meanwhile waits here, and gets the same answer.

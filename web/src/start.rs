@@ -14,8 +14,8 @@
 
 use std::time::{Duration, Instant};
 
-use common::readiness::Needs;
-use common::supervisor;
+use common::cluster::readiness::Needs;
+use common::os::systemd;
 
 use crate::node::Node;
 
@@ -33,19 +33,19 @@ const POLL: Duration = Duration::from_secs(1);
 /// supervisor.
 pub async fn report_start(node: Node) {
     let (mut told, mut start) = (String::new(), Start::default());
-    while supervisor::listens() {
+    while systemd::listens() {
         let (needs, status) = match node.ready().await {
             Ok(()) => (None, "takes clients".to_owned()),
             Err(not) => (Some(not.needs), not.why),
         };
-        supervisor::set_stuck(needs == Some(Needs::Operator));
-        if supervisor::waits() && start.is_complete(Instant::now(), needs) {
-            supervisor::started(&status);
+        systemd::set_stuck(needs == Some(Needs::Operator));
+        if systemd::waits() && start.is_complete(Instant::now(), needs) {
+            systemd::started(&status);
             told = status;
-        } else if status != told && supervisor::status(&status) {
+        } else if status != told && systemd::status(&status) {
             told = status;
         }
-        tokio::time::sleep(if supervisor::waits() { POLL_AT_START } else { POLL }).await;
+        tokio::time::sleep(if systemd::waits() { POLL_AT_START } else { POLL }).await;
     }
 }
 

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
-use common::status::NodeKind;
+use common::cluster::status::NodeKind;
 use indicatif::ProgressBar;
 use mio::net::TcpStream;
 use mio::unix::SourceFd;

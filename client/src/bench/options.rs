@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, ValueEnum, value_parser};
 use common::input;
-use common::limits::DEFAULT_MAX_VALUE_BYTES;
+use model::limits::DEFAULT_MAX_VALUE_BYTES;
 
 use crate::expiry::Expiry;
 use crate::values;

@@ -7,8 +7,8 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use clap::Args;
-use common::limits::DEFAULT_MAX_VALUE_BYTES;
 use indicatif::ProgressBar;
+use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use serde::Serialize;
 
 use super::{Operation, Results, Tally};

@@ -15,7 +15,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
 use clap::{CommandFactory, Parser};
-use common::command_line::CommandLine;
+use common::input::command_line::CommandLine;
 
 use super::args::Arguments;
 use super::words::split_word;

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read, Write};
 
-use common::operation::StoreVerb;
+use model::operation::StoreVerb;
 use serde_json::{Map, Value as Json};
 use tokio::time::sleep;
 

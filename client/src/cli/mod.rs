@@ -18,7 +18,7 @@ use std::ffi::OsString;
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use clap::CommandFactory;
-use common::terminal::Output;
+use common::os::terminal::Output;
 use tokio::runtime::Runtime;
 
 use crate::error::Error;

@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, ErrorKind};
 
 use clap::Parser;
-use common::text_file::Lines;
+use common::input::text_file::Lines;
 use tokio::runtime::Runtime;
 
 use super::commands::Talk;

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, IsTerminal};
 use std::thread;
 
-use common::text_file::Lines;
+use common::input::text_file::Lines;
 use tokio::runtime::Runtime;
 
 use super::args::{DumpArgs, LoadArgs};

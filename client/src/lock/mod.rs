@@ -18,7 +18,7 @@
 //! so only one client succeeds. It expires after the time limit, unless the holder renews it, which
 //! happens after each third of that time. The holder renews and releases the lock by `cas`, after
 //! it has read its own name there. So a client never changes the lock of another one. Servers know
-//! a lock by its form, and neither evict nor flush it: see `common/src/operation/lock.rs`.
+//! a lock by its form, and neither evict nor flush it: see `common/model/src/operation/lock.rs`.
 //!
 //! **The token** is the cas token that `add` gave to the item. All tokens come from one counter,
 //! which never goes back, so each holder has a larger token than all earlier ones. A holder that
@@ -32,7 +32,7 @@ mod queue;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::operation::{LOCK_SUFFIX, StoreVerb, lock_holder, lock_value};
+use model::operation::{LOCK_SUFFIX, StoreVerb, lock_holder, lock_value};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use common::operation::StoreVerb;
+use model::operation::StoreVerb;
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Outcome};

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use common::operation::{Operation, Target, packed_keys};
+use model::operation::{Operation, Target, packed_keys};
 
 /// A memcached counts seconds, so a `flush_all` with a delay takes effect up to this much earlier or
 /// later.
@@ -69,7 +69,7 @@ impl Changed {
 
 #[cfg(test)]
 mod tests {
-    use common::operation::Flush;
+    use model::operation::Flush;
 
     use super::*;
 

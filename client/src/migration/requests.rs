@@ -3,8 +3,8 @@
 use std::io;
 
 use bytes::BytesMut;
-use common::memcached::{Parsed, Parser, Request};
-use common::time::unix_ms;
+use common::os::time::unix_ms;
+use common::protocol::memcached::{Parsed, Parser, Request};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::changed::Changed;

@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use common::memcached::Fate;
+use common::protocol::memcached::Fate;
 use tokio::time::{Instant, sleep};
 
 use super::spool::{Spool, Spooled, spool_failed};

@@ -1,6 +1,6 @@
 //! Makes items the same in another store, also if they are gone.
 
-use common::operation::StoreVerb;
+use model::operation::StoreVerb;
 use tokio::sync::mpsc;
 
 use super::{Copied, Entry, Listed, WAITING, Which, Written, get_valid, list, now};

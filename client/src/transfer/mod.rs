@@ -24,7 +24,7 @@ mod write;
 
 use std::sync::Arc;
 
-use common::time::unix_ms;
+use common::os::time::unix_ms;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
@@ -33,8 +33,9 @@ use crate::connection::Value;
 use crate::error::Error;
 use crate::meta::{self, Item, MetaDelete, MetaGet};
 use crate::protocol::Listed;
-pub(crate) use evictions::{Copied, Memory};
 use listing::Listing;
+
+pub(crate) use evictions::{Copied, Memory};
 pub(crate) use mirror::mirror;
 pub use progress::Progress;
 pub(crate) use progress::bar;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 
-use common::operation::StoreVerb;
+use model::operation::StoreVerb;
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

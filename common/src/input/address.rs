@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
-use crate::remote::Remote;
+use crate::os::dns::Remote;
 
 /// The schemes by which clients and frameworks name a memcached.
 const SCHEMES: [&str; 3] = ["memcached", "memcache", "tcp"];

@@ -2,14 +2,15 @@
 //! reads them here, so a form that works in one place works in all.
 //!
 //! Letter case and blanks around a value make no difference. An error quotes the value, and shows a
-//! form that works. Files that people write are read by [`text_file`](crate::text_file).
+//! form that works. Files that people write are read by [`text_file`](crate::input::text_file).
 
 mod address;
-mod size;
-mod time;
+pub mod cluster_file;
+pub mod command_line;
+pub mod text_file;
 mod user;
 
 pub use address::{Address, list};
-pub use size::{memory_limit, memory_limit_text, size, size_text};
-pub use time::{duration, duration_text, long_duration, point_in_time};
+pub use model::units::size::{memory_limit, memory_limit_text, size, size_text};
+pub use model::units::time::{duration, duration_text, long_duration, point_in_time};
 pub use user::user_fields;

@@ -1,7 +1,7 @@
 //! How this load balancer comes to know its cluster: it forms, sees or remembers one.
 
-use common::control::Waiting;
-use common::ids::ClusterId;
+use common::cluster::control::Waiting;
+use common::cluster::ids::ClusterId;
 
 use super::{Balancer, Output};
 use crate::bootstrap::{self, Decision};

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::control::{MemberRecord, ToServer, Waiting};
-use common::ids::{FolderId, ServerId};
+use common::cluster::control::{MemberRecord, ToServer, Waiting};
+use common::cluster::ids::{FolderId, ServerId};
 
 use super::{Balancer, Output};
 use crate::bootstrap::{BOOTSTRAP_WAIT, Decision};

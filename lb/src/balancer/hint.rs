@@ -9,8 +9,8 @@
 
 use std::cmp::Reverse;
 
-use common::control::{MemberRecord, Report, Role, ToServer};
-use common::ids::{ClusterId, ServerId};
+use common::cluster::control::{MemberRecord, Report, Role, ToServer};
+use common::cluster::ids::{ClusterId, ServerId};
 
 use super::Balancer;
 use crate::events::{Kind, Severity};

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use common::control::{Hello, ToLb, ToServer};
-use common::ids::{ClusterId, FolderId};
+use common::cluster::control::{Hello, ToLb, ToServer};
+use common::cluster::ids::{ClusterId, FolderId};
 
 use crate::events::Noted;
 use crate::memory::Memory;

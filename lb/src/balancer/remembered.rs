@@ -7,7 +7,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::ids::ClusterId;
+use common::cluster::ids::ClusterId;
 
 use crate::memory::Memory;
 

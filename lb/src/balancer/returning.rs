@@ -14,8 +14,8 @@
 
 use std::net::SocketAddr;
 
-use common::control::{MemberRecord, ToServer};
-use common::ids::{FolderId, ServerId};
+use common::cluster::control::{MemberRecord, ToServer};
+use common::cluster::ids::{FolderId, ServerId};
 
 use super::Balancer;
 use crate::registry::{Entry, LinkId};

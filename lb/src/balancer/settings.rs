@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::control::ToServer;
-use common::settings::{ClusterSettings, Conflict, Options};
+use common::cluster::control::ToServer;
+use model::settings::{ClusterSettings, Conflict, Options};
 
 use super::Balancer;
 use crate::registry::LinkId;

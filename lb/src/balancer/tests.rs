@@ -1,10 +1,13 @@
 //! Tests of the balancer on virtual time. A server consists only of its reports, and the test
 //! decides which messages are lost.
 
-use super::*;
 use std::net::SocketAddr;
 
-use common::control::{Backups, Hello, Incarnation, MemberInfo, MemberRecord, Party, Role};
+use common::cluster::control::{
+    Backups, Hello, Incarnation, MemberInfo, MemberRecord, Party, Role,
+};
+
+use super::*;
 
 mod bootstrap;
 mod churn;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use common::forward::{Attempt, Failure, Pending, WriteIds};
-use common::front_end::{Batch, Waits, answer_failed, answer_local};
-use common::memcached::{Kind, Left, Request};
+use common::cluster::forward::{Attempt, Failure, Pending, WriteIds};
+use common::port::{Batch, Waits, answer_failed, answer_local};
+use common::protocol::memcached::{Kind, Left, Request};
 
 /// A batch with its progress. It is answered in slices: first what the load balancer answers
 /// itself, then a slice that a server answers, and so on.

@@ -1,7 +1,7 @@
 //! The way of a client's requests to the servers and back.
 //!
 //! Servers dial the load balancer to register, and the same links carry the requests
-//! ([`common::forward`]). One read from a client becomes one frame to a server, and the answer
+//! ([`common::cluster::forward`]). One read from a client becomes one frame to a server, and the answer
 //! becomes one write to the client. Frames from several connections share packets if they are sent
 //! in the same turn of the runtime.
 //!
@@ -12,7 +12,7 @@
 //!   accepts every request, and passes on what only the leader can do. If that follower is lost, or
 //!   does not pass requests on, another one takes its place.
 //! - **If a server is lost** or does not execute a slice, the table in
-//!   `common/src/forward/attempt.rs` decides. Servers and the client library use the same table.
+//!   `common/src/cluster/forward/attempt.rs` decides. Servers and the client library use the same table.
 //!   Repeated writes keep their ids, so they take effect once. The ids are the client's own, or
 //!   from a [`Session`] of this process.
 //! - **If there is no way to a server**, requests are parked, within bounds and until their
@@ -32,20 +32,23 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use common::forward::{
+use common::cluster::forward::{
     self, Attempt, Ended, Failure, ForwardReply, InFlight, Next, ParkingLot, Pending, Session,
     Unnamed,
 };
-use common::front_end::Wait;
-use common::limits::MAX_ROUTED_BYTES;
-use common::memcached::{BUSY, Left, NO_LEADER, SHUTTING_DOWN, TOO_LARGE, encode_requests};
-use common::status::Routing;
-use common::udp::{Lane, Link, SendError};
+use common::cluster::status::Routing;
+use common::port::Wait;
+use common::protocol::memcached::{
+    BUSY, Left, NO_LEADER, SHUTTING_DOWN, TOO_LARGE, encode_requests,
+};
+use common::quic::{Lane, Link, SendError};
+use model::limits::MAX_ROUTED_BYTES;
 
 use crate::config::Policy;
 use crate::registry::LinkId;
-pub use job::{Job, proceed};
 use policy::Chooser;
+
+pub use job::{Job, proceed};
 pub use routes::Routes;
 
 /// A load balancer that stops answers everything within this time, before its front end closes the

@@ -5,11 +5,11 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use common::forward::{ForwardFrame, Refusal, WriteIds, decode_forward};
-use common::front_end::{Batch, Finish, Finished};
-use common::limits::{LATE_CHANCE, REQUEST_DEADLINE};
-use common::memcached::{Parsed, Parser, Request, decode_requests};
-use common::operation::{OpenSession, Operation};
+use common::cluster::forward::{ForwardFrame, Refusal, WriteIds, decode_forward};
+use common::port::{Batch, Finish, Finished};
+use common::protocol::memcached::{Parsed, Parser, Request, decode_requests};
+use model::limits::{LATE_CHANCE, REQUEST_DEADLINE};
+use model::operation::{OpenSession, Operation};
 
 use super::*;
 

@@ -7,11 +7,11 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use common::control::Party;
-use common::udp::{ClusterKey, Endpoint, Lane, Link, Receive};
+use common::cluster::control::Party;
+use common::quic::{ClusterKey, Endpoint, Lane, Link, Receive};
+use storage::backup_file::About;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::About;
 use super::link::{DATA, MESSAGE, ToMember, ToOperator, WINDOW_BYTES};
 
 /// A backup ends with an error after this time without data from the server.

@@ -1,13 +1,12 @@
 //! The messages between an operator's command and a server during a backup.
 //!
-//! The operator sends JSON on [`Lane::Control`](common::udp::Lane::Control). The server answers on
-//! [`Lane::Bulk`](common::udp::Lane::Bulk), so data and messages stay in order. The first byte of a
+//! The operator sends JSON on [`Lane::Control`](common::quic::Lane::Control). The server answers on
+//! [`Lane::Bulk`](common::quic::Lane::Bulk), so data and messages stay in order. The first byte of a
 //! frame says which of the two it is. The server sends only as many bytes as the operator has asked
 //! for. So a slow operator delays only its own backup.
 
 use serde::{Deserialize, Serialize};
-
-use super::About;
+use storage::backup_file::About;
 
 /// A frame of data.
 pub(crate) const DATA: u8 = b'D';

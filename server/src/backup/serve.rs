@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use common::audit;
-use common::udp::{Lane, Link, Receive};
+use common::quic::{Lane, Link, Receive};
+use common::telemetry::audit;
+use state::keystore::Frozen;
+use storage::backup_file::About;
+use storage::keystore_file::{CheckpointMeta, WriteError};
 use tokio::sync::{Semaphore, mpsc};
 
-use super::About;
 use super::link::{CHUNK_BYTES, DATA, MESSAGE, ToMember, ToOperator, WINDOW_BYTES};
-use crate::keystore::Frozen;
-use crate::keystore_file::{CheckpointMeta, WriteError};
 
 /// After this time without requests for more data, the backup ends, because the frozen keystore
 /// takes memory.
@@ -124,7 +124,9 @@ impl Asked {
         let (sender, mut chunks) = mpsc::channel::<Bytes>(CHUNKS_AHEAD);
         let encoding = tokio::task::spawn_blocking(move || {
             let out = Chunks { sender, buffer: BytesMut::with_capacity(CHUNK_BYTES) };
-            Ok::<_, WriteError>(super::write_to(out, &frozen, &meta, &about)?.flush()?)
+            Ok::<_, WriteError>(
+                storage::backup_file::write_to(out, &frozen, &meta, &about)?.flush()?,
+            )
         });
         let (mut bytes, mut crc32c) = (0u64, 0);
         while let Some(chunk) = chunks.recv().await {

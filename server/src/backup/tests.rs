@@ -1,18 +1,22 @@
 //! Backups are written, read, damaged, and sent over a link.
 
 use std::fs;
+use std::io::{self, Write};
 use std::net::UdpSocket;
 use std::sync::mpsc;
 
-use common::control::{Hello, Party};
-use common::ids::FolderId;
-use common::operation::{Operation, Store, StoreVerb};
-use common::udp::{ClusterKey, Endpoint};
+use common::cluster::control::{Hello, Party};
+use common::cluster::ids::{ClusterId, FolderId, ServerId};
+use common::quic::{ClusterKey, Endpoint};
+use model::operation::{Operation, Store, StoreVerb};
 use raft::{Membership, NodeId};
+use state::command::Command;
+use state::keystore::{Keystore, KeystoreLimits};
+use storage::backup_file::{About, about, read, write_to};
+use storage::files::File;
+use storage::keystore_file::{CheckpointMeta, KeystoreFileError};
 
 use super::*;
-use crate::command::Command;
-use crate::keystore::KeystoreLimits;
 
 fn keystore(items: u64, value_bytes: usize) -> Keystore {
     let mut keystore = Keystore::new(KeystoreLimits::default());
@@ -97,7 +101,7 @@ fn a_newer_format_is_refused() {
     let path = dir.path().join("backup");
     let mut whole = bytes(&keystore(1, 1));
     whole[8] = 2;
-    let end = HEAD_BYTES + u32::from_le_bytes(whole[12..16].try_into().unwrap()) as usize;
+    let end = 16 + u32::from_le_bytes(whole[12..16].try_into().unwrap()) as usize;
     let crc = crc32c::crc32c(&whole[..end]);
     whole[end..end + 4].copy_from_slice(&crc.to_le_bytes());
     fs::write(&path, whole).unwrap();

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use common::udp::ClusterKey;
+use common::quic::ClusterKey;
 
 use super::{NodeId, Status};
 use crate::embedding;

@@ -4,11 +4,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use common::folder::FolderLockError;
+use common::os::folder_lock::FolderLockError;
+use storage::log_file::LogError;
 
 use super::NodeId;
 use crate::embedding;
-use crate::log_file::LogError;
 
 /// The reason why a replica cannot be started.
 #[derive(Debug, thiserror::Error)]
@@ -73,7 +73,7 @@ impl StartError {
             }
             embedding::StartError::Folder(_)
             | embedding::StartError::Thread(_)
-            | embedding::StartError::Panicked => match common::folder::holder(dir) {
+            | embedding::StartError::Panicked => match common::os::folder_lock::holder(dir) {
                 None => StartError::Io { path: dir.to_owned(), source: io::Error::other(error) },
                 pid => FolderLockError::Held { dir: dir.to_owned(), pid }.into(),
             },

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use storage::files;
 use tokio::sync::{broadcast, watch};
 
 use super::{
@@ -14,7 +15,6 @@ use super::{
 };
 use crate::config::ServerConfig;
 use crate::embedding::{self, Hooks};
-use crate::files;
 
 /// A running replica of the state machine `M`. It stops when this is dropped.
 pub struct Replica<M: StateMachine> {

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use common::control::{Report, Role};
-use common::front_end::PortOptions;
+use common::cluster::control::{Report, Role};
+use common::port::PortOptions;
 use raft::{NodeId, Term};
 
 use super::Network;

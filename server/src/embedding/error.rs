@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use raft::NodeId;
 
-use crate::replica::Ending;
+use crate::control::Ending;
 
 /// The reason why a replica cannot be started.
 #[derive(Debug, thiserror::Error)]

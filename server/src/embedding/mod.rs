@@ -24,7 +24,7 @@ pub(crate) use replica::Hooks;
 pub use replica::Replica;
 
 /// Longest command in bytes. A longer one would not fit into a message between replicas.
-pub const MAX_COMMAND_BYTES: usize = common::limits::MAX_FRAME_BYTES - 64 * 1024;
+pub const MAX_COMMAND_BYTES: usize = model::limits::MAX_FRAME_BYTES - 64 * 1024;
 
 /// The state that is replicated.
 pub trait StateMachine: Send + 'static {

@@ -5,9 +5,9 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
-use common::control::{MemberInfo, MemberRecord};
-use common::ids::{ClusterId, FolderId, ServerId};
-use common::udp::ClusterKey;
+use common::cluster::control::{MemberInfo, MemberRecord};
+use common::cluster::ids::{ClusterId, FolderId, ServerId};
+use common::quic::ClusterKey;
 use raft::NodeId;
 
 use super::error::StartError;

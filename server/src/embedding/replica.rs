@@ -4,10 +4,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use common::control::Report;
-use common::front_end::{Batch, Finish, Finished, Service};
-use common::memcached::{Confirm, Fate, Request};
-use common::operation::{Operation, Store, StoreVerb};
+use common::cluster::control::Report;
+use common::port::{Batch, Finish, Finished, Service};
+use common::protocol::memcached::{Confirm, Fate, Request};
+use model::operation::{Operation, Store, StoreVerb};
 use raft::{Index, NodeId};
 use tokio::runtime::Runtime;
 use tokio::sync::{oneshot, watch};

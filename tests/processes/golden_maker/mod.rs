@@ -5,18 +5,18 @@
 use std::fs;
 use std::path::Path;
 
-use common::control::MemberInfo;
-use common::ids::{ClusterId, ServerId};
-use common::operation::{
+use common::cluster::control::MemberInfo;
+use common::cluster::ids::{ClusterId, ServerId};
+use model::operation::{
     Arithmetic, Delete, DeletePrefix, Delta, Operation, Stamp, Store, StoreVerb,
 };
 use raft::{Body, Entry, HardState, Member, Membership, NodeId, Suffrage};
-use server::backup::{self, About};
-use server::command::{Action, Command, Payload};
-use server::identity::{Folder, Identity};
-use server::keystore_file;
-use server::log_file::{LogFile, LogOptions};
-use server::offline::State;
+use state::command::{Action, Command, Payload};
+use storage::backup_file::{self, About};
+use storage::identity::{Folder, Identity};
+use storage::keystore_file;
+use storage::log_file::{LogFile, LogOptions};
+use storage::replay::State;
 
 /// Small, so that there are several segments.
 const SEGMENT_BYTES: usize = 4096;
@@ -69,7 +69,7 @@ pub(crate) fn make(dir: &Path) -> anyhow::Result<()> {
         ..About::new(&frozen, &state.meta, BEGIN_MS + 1_000_000)
     };
     let file = fs::File::create(dir.join("backup"))?;
-    backup::write_to(file, &frozen, &state.meta, &about)?.sync_all()?;
+    backup_file::write_to(file, &frozen, &state.meta, &about)?.sync_all()?;
     fs::remove_file(server.join("lock"))?;
     Ok(())
 }

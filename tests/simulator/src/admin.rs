@@ -1,12 +1,12 @@
 //! Changes of the membership from outside: hosts join the cluster, start over, leave and return.
 //! Also decides which faults are allowed, so that the cluster is certain to recover.
 
-use common::ids::{ClusterId, ServerId};
-use common::udp::Lane;
+use common::cluster::ids::{ClusterId, ServerId};
+use common::quic::Lane;
 use raft::{Membership, NodeId};
-use server::membership::{self, Place};
-use server::newcomer::Heard;
-use server::replica;
+use server::control::membership::{self, Place};
+use server::control::pending_member::Heard;
+use server::control::{self};
 
 use crate::control::{address_of, is_removal};
 use crate::event::Event;
@@ -45,7 +45,7 @@ impl World {
         &mut self,
         host: usize,
         lb: usize,
-        message: common::control::ToServer,
+        message: common::cluster::control::ToServer,
     ) {
         let heard = self.hosts[host].newcomer.hear(address_of(lb), message);
         if matches!(heard, Heard::Dismissed(_)) {
@@ -77,8 +77,9 @@ impl World {
         self.start(host);
         if campaign {
             let Place { cluster, id, voters, campaign } = place;
-            let message = common::control::ToServer::Adopt { cluster, id, voters, campaign };
-            self.give(host, replica::Input::FromLb { lb: address_of(lb), message });
+            let message =
+                common::cluster::control::ToServer::Adopt { cluster, id, voters, campaign };
+            self.give(host, control::Input::FromLb { lb: address_of(lb), message });
         }
     }
 
@@ -213,10 +214,10 @@ impl World {
     /// Whether an order may still be carried out after its operator has given up.
     fn removal_is_ordered(&self) -> bool {
         let waits = |input: &Input| match input {
-            Input::Replica { input: replica::Input::FromLb { message, .. }, .. } => {
+            Input::Replica { input: control::Input::FromLb { message, .. }, .. } => {
                 is_removal(message)
             }
-            Input::Replica { input: replica::Input::Frame { lane, .. }, .. } => {
+            Input::Replica { input: control::Input::Frame { lane, .. }, .. } => {
                 *lane == Lane::Control
             }
             _ => false,

@@ -9,7 +9,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::ids::{ClusterId, FolderId};
+use common::cluster::ids::{ClusterId, FolderId};
 use lb::Balancer;
 use lb::balancer::{Input, Output, Settings};
 use lb::memory::Memory;
@@ -17,10 +17,9 @@ use lb::memory::Memory;
 use crate::client_port::ClientPort;
 use crate::clients::Answer;
 use crate::control::micros;
+use crate::event::Event;
 use crate::plan::Plan;
 use crate::queue::Micros;
-
-use crate::event::Event;
 use crate::world::World;
 
 /// A server must answer at its address within this time.

@@ -2,8 +2,8 @@
 //! failed, or something on the disk is damaged or missing.
 
 use raft::Persist;
-use server::command::Payload;
-use server::replica::Found;
+use server::control::Found;
+use state::command::Payload;
 
 use crate::disk::entry_bytes;
 use crate::oracle::Violation;

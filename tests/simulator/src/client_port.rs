@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use common::front_end::{Batch, Finish, Finished};
-use common::memcached::Request;
-use common::udp::SendError;
+use common::port::{Batch, Finish, Finished};
+use common::protocol::memcached::Request;
+use common::quic::SendError;
 use lb::registry::LinkId;
 use lb::routing::{Job, Router, Wire, proceed};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use common::forward::WriteIds;
-use common::memcached::{self, Confirm, Form, Request};
-use common::operation::{self, Operation, StoreVerb};
+use common::cluster::forward::WriteIds;
+use common::protocol::memcached::{self, Confirm, Form, Request};
+use model::operation::{self, Operation, StoreVerb};
 use raft::Index;
 
 use crate::history::{

@@ -1,6 +1,6 @@
 //! The clocks of a host, which may differ from all others.
 
-use server::driver::Now;
+use server::requests::Now;
 
 use crate::queue::Micros;
 

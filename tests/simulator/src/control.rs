@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::control::{Hello, Order, Party, Report, ToLb, ToServer};
-use common::limits::REPORT_INTERVAL;
-use common::udp::SILENCE_LIMIT;
+use common::cluster::control::{Hello, Order, Party, Report, ToLb, ToServer};
+use common::quic::SILENCE_LIMIT;
 use lb::balancer;
 use lb::registry::LinkId;
-use server::replica::Input;
+use model::limits::REPORT_INTERVAL;
+use server::control::Input;
 
 use crate::client_port::Frames;
 use crate::event::Event;
@@ -164,7 +164,7 @@ impl World {
         let (folder, peer) = (info.folder, info.peer);
         let from = match (at.disk.cluster, at.disk.id) {
             (Some(cluster), Some(id)) => {
-                let id = common::ids::ServerId(id.0);
+                let id = common::cluster::ids::ServerId(id.0);
                 Party::Member {
                     cluster,
                     id,

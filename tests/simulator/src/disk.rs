@@ -13,12 +13,12 @@
 use std::collections::VecDeque;
 use std::path::Path;
 
-use common::ids::ClusterId;
-use common::incarnations::Incarnations;
+use common::cluster::ids::ClusterId;
+use common::cluster::incarnations::Incarnations;
 use raft::{Body, Entry, HardState, Index, Membership, NodeId, Persist, Position, SnapshotMeta};
-use server::command::Payload;
-use server::keystore::{Frozen, Keystore, KeystoreLimits};
-use server::keystore_file::{self, WriteError};
+use state::command::Payload;
+use state::keystore::{Frozen, Keystore, KeystoreLimits};
+use storage::keystore_file::{self, WriteError};
 
 use crate::lost_writes::LastBatch;
 use crate::rng::Rng;

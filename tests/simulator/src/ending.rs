@@ -3,8 +3,8 @@
 //! The leader refuses new sessions while the table is full of sessions in use. So once all clients
 //! have been silent for a while, a new session must be granted.
 
-use common::memcached::{self, Request};
-use common::operation::StoreVerb;
+use common::protocol::memcached::{self, Request};
+use model::operation::StoreVerb;
 
 use crate::clients::Answer;
 use crate::event::Event;

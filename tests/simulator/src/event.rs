@@ -1,10 +1,10 @@
 //! What can happen in a run.
 
 use bytes::Bytes;
-use common::control::Incarnation;
+use common::cluster::control::Incarnation;
 use lb::registry::LinkId;
 use raft::{Fetch, Index, NodeId, SnapshotMeta};
-use server::keystore::Frozen;
+use state::keystore::Frozen;
 
 use crate::clients::Answer;
 use crate::dials::Dial;

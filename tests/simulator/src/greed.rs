@@ -17,11 +17,11 @@
 
 use std::time::Duration;
 
-use common::forward::WriteIds;
-use common::limits::{MAX_PARKED_BYTES, MAX_ROUTED_BYTES, REQUEST_DEADLINE};
-use common::memcached::{Form, Request};
+use common::cluster::forward::WriteIds;
+use common::protocol::memcached::{Form, Request};
 use lb::routing::Job;
-use server::replica::Input;
+use model::limits::{MAX_PARKED_BYTES, MAX_ROUTED_BYTES, REQUEST_DEADLINE};
+use server::control::Input;
 
 use crate::history::key_name;
 use crate::world::World;

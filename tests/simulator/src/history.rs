@@ -1,13 +1,14 @@
 //! The requests of the clients, and their answers.
 
 use bytes::{Bytes, BytesMut};
-pub(crate) use common::operation::Outcome as Reply;
-use common::operation::{
+use model::operation::{
     self, Delta, Fetch, Operation, Plain, Store, StoreVerb, Terms, Touch, pack_key,
 };
 use raft::Index;
 
 use crate::queue::Micros;
+
+pub(crate) use model::operation::Outcome as Reply;
 
 /// Position of an event in the order of the whole run; no two are equal.
 pub(crate) type Moment = u64;

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use common::control::{MemberInfo, Party, Reached, Report, ToLb, Trouble};
-use common::front_end::Finished;
-use common::ids::{ClusterId, FolderId, ServerId};
-use common::version::NEWEST;
+use common::cluster::control::{MemberInfo, Party, Reached, Report, ToLb, Trouble};
+use common::cluster::ids::{ClusterId, FolderId, ServerId};
+use common::port::Finished;
 use lb::registry::LinkId;
+use model::version::NEWEST;
 use raft::{Fetch, NodeId, SnapshotMeta, SnapshotTask};
-use server::driver::{Driver, Facts, Now};
-use server::keystore::Frozen;
-use server::membership::{self, gate::TurnedAway};
-use server::newcomer::Newcomer;
-use server::replica::{self, Devices as _, Ending, Replica, Turn, Wrote};
+use server::control::membership::gate::TurnedAway;
+use server::control::pending_member::Newcomer;
+use server::control::{self, Devices as _, Ending, Replica, Turn, Wrote, membership};
+use server::requests::{Driver, Facts, Now};
+use state::keystore::Frozen;
 
 use crate::clock::Clock;
 use crate::control::address_of;
@@ -326,7 +326,7 @@ impl Host {
         out.watch.synced(process.id, &mark);
         if !out.acks_before_sync {
             let took = Duration::from_micros(at - process.wrote_at);
-            let input = replica::Input::Synced { mark, took };
+            let input = control::Input::Synced { mark, took };
             self.wrote(at, Wrote::Synced { mark, took }, input, out);
         }
     }
@@ -334,7 +334,7 @@ impl Host {
     /// A sync has failed, so the content of the disk is uncertain.
     pub(crate) fn sync_failed(&mut self, at: Micros, out: &mut Outgoing) {
         let error = || "input/output error".to_owned();
-        self.wrote(at, Wrote::Failed(error()), replica::Input::LogFailed(error()), out);
+        self.wrote(at, Wrote::Failed(error()), control::Input::LogFailed(error()), out);
     }
 
     /// The batch cannot be written for now. It waits, and the server continues.
@@ -349,13 +349,13 @@ impl Host {
                 true => replica.resume(now, Wrote::Waits, machine),
                 false => Turn::Rest,
             };
-            replica.input(now, replica::Input::NotLogged { trouble, error }, machine);
+            replica.input(now, control::Input::NotLogged { trouble, error }, machine);
             turn
         });
     }
 
     /// Reports the result of a batch to the turn that waits for it, or else to the loop as `input`.
-    fn wrote(&mut self, at: Micros, wrote: Wrote, input: replica::Input, out: &mut Outgoing) {
+    fn wrote(&mut self, at: Micros, wrote: Wrote, input: control::Input, out: &mut Outgoing) {
         let Some(process) = &mut self.process else { return };
         let waits = std::mem::take(&mut process.inline);
         out.watch.silence.begin(0);

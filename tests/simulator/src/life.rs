@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft::{Config, NodeId, Restored};
-use server::command::Payload;
-use server::driver::{Driver, IntegrityOptions, Node};
-use server::keystore::{Keystore, KeystoreLimits};
-use server::membership::reached;
-use server::recovery::{self, Decision};
-use server::replica::{Ending, Found, Input, Replica, Settings};
+use server::control::membership::reached;
+use server::control::{Ending, Found, Input, Replica, Settings};
+use server::requests::{Driver, IntegrityOptions, Node};
+use state::command::Payload;
+use state::keystore::{Keystore, KeystoreLimits};
+use storage::recovery::{self, Decision};
 
 use crate::bugs::Bug;
 use crate::checkpoints::Reasons;

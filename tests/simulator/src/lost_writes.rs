@@ -11,9 +11,9 @@
 //! reaches.
 
 use raft::{Entry, HardState, Index, Persist, Position};
-use server::command::Payload;
-use server::driver::Driver;
-use server::membership::reached;
+use server::control::membership::reached;
+use server::requests::Driver;
+use state::command::Payload;
 
 use crate::disk::Disk;
 use crate::queue::Micros;

@@ -5,18 +5,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use common::control::{Incarnation, ToLb};
-use common::front_end::Finish;
-use common::ids::ServerId;
-use common::udp;
+use common::cluster::control::{Incarnation, ToLb};
+use common::cluster::ids::ServerId;
+use common::port::Finish;
+use common::quic;
 use lb::registry::LinkId;
 use raft::{Envelope, Fetch, Index, NodeId, Output, Persist, SnapshotMeta, SnapshotTask};
-use server::command::Payload;
 use server::config::{Arriving, Progress};
-use server::driver::{Driver, ForwardId, Forwarder, Node};
-use server::keystore::{Frozen, Keystore};
-use server::replica::{Devices, Leader, ProcessorUse};
-use server::wire;
+use server::control::{Devices, Leader, ProcessorUse, wire};
+use server::requests::{Driver, ForwardId, Forwarder, Node};
+use state::command::Payload;
+use state::keystore::{Frozen, Keystore};
 
 use crate::control::number_of;
 use crate::dials::Watching;
@@ -35,12 +34,12 @@ pub(crate) struct Machine<'a> {
     pub(crate) out: &'a mut Outgoing,
 }
 
-fn lane_of(lane: udp::Lane) -> Lane {
+fn lane_of(lane: quic::Lane) -> Lane {
     match lane {
-        udp::Lane::Urgent => Lane::Urgent,
-        udp::Lane::Bulk | udp::Lane::Snapshot => Lane::Bulk,
-        udp::Lane::Request | udp::Lane::Large => Lane::Request,
-        udp::Lane::Control => Lane::Control,
+        quic::Lane::Urgent => Lane::Urgent,
+        quic::Lane::Bulk | quic::Lane::Snapshot => Lane::Bulk,
+        quic::Lane::Request | quic::Lane::Large => Lane::Request,
+        quic::Lane::Control => Lane::Control,
     }
 }
 
@@ -53,7 +52,7 @@ impl Devices for Machine<'_> {
         }
     }
 
-    fn say(&mut self, to: Forwarder, lane: udp::Lane, write: impl FnOnce(&mut BytesMut)) -> bool {
+    fn say(&mut self, to: Forwarder, lane: quic::Lane, write: impl FnOnce(&mut BytesMut)) -> bool {
         match to {
             Forwarder::Peer(peer) => self.out.say(peer, lane_of(lane), write),
             Forwarder::LoadBalancer(link) => {
@@ -81,13 +80,13 @@ impl Devices for Machine<'_> {
     }
 
     /// Hosts with slow links only exist in runs in which server 1 is on host 0, and so on.
-    fn path(&self, peer: NodeId) -> Option<udp::PathStats> {
+    fn path(&self, peer: NodeId) -> Option<quic::PathStats> {
         let peer = (peer.0 as usize - 1).min(MAX_HOSTS - 1);
         Some(self.out.paths.measured(self.out.watch.trace.now, self.host, peer))
     }
 
     /// Links are opened when a message is sent. The loop hears of closed ones through
-    /// [`Input::LinkLost`](server::replica::Input::LinkLost).
+    /// [`Input::LinkLost`](server::control::Input::LinkLost).
     fn set_members(&mut self, driver: &Driver) -> Vec<NodeId> {
         let turned_away = self.ports.set_members(driver).into_iter();
         self.out.errands.extend(turned_away.map(|(id, why)| Errand::TurnAway(id, why)));

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::forward::WriteIds;
-use common::memcached;
+use common::cluster::forward::WriteIds;
+use common::protocol::memcached;
 
 use crate::clients::Answer;
 use crate::queue::Micros;

@@ -21,12 +21,12 @@ pub(crate) enum Lane {
 
 impl Lane {
     /// The lane of a real link.
-    pub(crate) fn of_link(self) -> common::udp::Lane {
+    pub(crate) fn of_link(self) -> common::quic::Lane {
         match self {
-            Lane::Urgent => common::udp::Lane::Urgent,
-            Lane::Bulk => common::udp::Lane::Bulk,
-            Lane::Request => common::udp::Lane::Request,
-            Lane::Control => common::udp::Lane::Control,
+            Lane::Urgent => common::quic::Lane::Urgent,
+            Lane::Bulk => common::quic::Lane::Bulk,
+            Lane::Request => common::quic::Lane::Request,
+            Lane::Control => common::quic::Lane::Control,
         }
     }
 

@@ -11,10 +11,10 @@
 //! A removed server must not become a member again in that incarnation or an earlier one, whichever
 //! server leads, and whatever load balancers have forgotten.
 
-use common::control::{Hello, Order, OrderOutcome, Party, ToLb, ToServer};
-use common::settings::Change;
+use common::cluster::control::{Hello, Order, OrderOutcome, Party, ToLb, ToServer};
 use lb::balancer::Input;
 use lb::registry::LinkId;
+use model::settings::Change;
 use raft::NodeId;
 
 use crate::event::Event;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use common::udp::PathStats;
+use common::quic::PathStats;
 
 use crate::plan::MAX_HOSTS;
 use crate::queue::Micros;

@@ -2,7 +2,7 @@
 //! faults.
 
 use lb::config::Policy;
-use server::keystore::sessions::Limits;
+use state::keystore::sessions::Limits;
 
 use crate::faults::{ALL_FAULTS, Fault, FaultSet};
 use crate::queue::Micros;

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::BytesMut;
-use common::control::{HandOver, Party};
-use common::forward::{self, WriteIds};
-use common::front_end::{Batch, Finish, Finished};
-use common::ids::ClusterId;
-use common::memcached::Request;
+use common::cluster::control::{HandOver, Party};
+use common::cluster::forward::{self, WriteIds};
+use common::cluster::ids::ClusterId;
+use common::port::{Batch, Finish, Finished};
+use common::protocol::memcached::Request;
 use lb::registry::LinkId;
 use raft::{NodeId, SnapshotMeta, SnapshotTask};
-use server::driver::{Driver, ForwardId, Forwarder, Now};
-use server::membership::gate::{Gate, TurnedAway};
-use server::replica::{self, Replica};
+use server::control::membership::gate::{Gate, TurnedAway};
+use server::control::{self, Replica};
+use server::requests::{Driver, ForwardId, Forwarder, Now};
 
 use crate::bounds::Bounds;
 use crate::checkpoints::Reasons;
@@ -67,7 +67,7 @@ pub(crate) struct Ports {
 #[expect(clippy::large_enum_variant, reason = "nearly all inputs are the large ones")]
 pub(crate) enum Input {
     /// An input of its loop. `chain` is the number of messages that led to it.
-    Replica { input: replica::Input, chain: u32 },
+    Replica { input: control::Input, chain: u32 },
     /// Makes its core campaign.
     Campaign,
     /// Makes its core transfer leadership.
@@ -76,8 +76,8 @@ pub(crate) enum Input {
     Change(raft::Change),
 }
 
-impl From<replica::Input> for Input {
-    fn from(input: replica::Input) -> Self {
+impl From<control::Input> for Input {
+    fn from(input: control::Input) -> Self {
         Input::Replica { input, chain: 0 }
     }
 }

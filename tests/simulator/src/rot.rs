@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use raft::{Body, Entry, Index, NodeId, Position, Term};
-use server::command::Payload;
-use server::recovery::{
+use state::command::Payload;
+use storage::recovery::{
     Damage, Found, FoundCheckpoint, FoundLog, LogRepair, LogScan, Recovery, Stretch,
 };
 

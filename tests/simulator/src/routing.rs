@@ -7,15 +7,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use common::forward::{self, ForwardFrame};
-use common::front_end::Finished;
-use common::limits::REQUEST_DEADLINE;
-use common::memcached::Request;
+use common::cluster::forward::{self, ForwardFrame};
+use common::port::Finished;
+use common::protocol::memcached::Request;
 use lb::config::Policy;
 use lb::registry::LinkId;
 use lb::routing::{Job, Router};
-use server::newcomer;
-use server::replica::Input;
+use model::limits::REQUEST_DEADLINE;
+use server::control::{Input, pending_member};
 
 use crate::client_port::{ClientPort, LbEnd};
 use crate::clients::Answer;
@@ -283,7 +282,7 @@ impl World {
         let Some(frame) = link.frames.next_to_host() else { return };
         self.fingerprint(11, host);
         if self.hosts[host].is_fresh_and_up(self.now)
-            && let Some((batch, why)) = newcomer::refusal(&frame)
+            && let Some((batch, why)) = pending_member::refusal(&frame)
         {
             let mut refusal = BytesMut::new();
             forward::encode_refusal(batch, why, &mut refusal);

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::settings::{BACKUP_EVERY, Change, ClusterSettings, KEEP, Options, READS, Source, USER};
+use model::settings::{BACKUP_EVERY, Change, ClusterSettings, KEEP, Options, READS, Source, USER};
 use raft::NodeId;
-use server::replica::Input;
+use server::control::Input;
 
 use crate::operator::Wish;
 use crate::queue::Micros;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use raft::{DurableMark, Envelope, Event, Message, NodeId, Output};
-use server::command::Payload;
+use state::command::Payload;
 
 use crate::oracle::Violation;
 use crate::queue::Micros;

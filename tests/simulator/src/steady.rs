@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use common::memcached::{NO_LEADER, UNKNOWN};
+use common::protocol::memcached::{NO_LEADER, UNKNOWN};
 use raft::{NodeId, RoleKind};
 
 use crate::faults::Fault;
@@ -122,7 +122,7 @@ impl World {
 
     /// Notes that a load balancer must answer this batch.
     pub(crate) fn expect_answer(&mut self, lb: usize, batch: u64) {
-        // Some repeated requests must be refused: see `server::driver`, "What is certain".
+        // Some repeated requests must be refused: see `server::requests`, "What is certain".
         if self.clients.ids(batch).again {
             return;
         }

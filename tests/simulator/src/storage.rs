@@ -5,12 +5,12 @@
 use std::io::{Error, ErrorKind};
 use std::sync::mpsc;
 
-use common::control::Trouble;
+use common::cluster::control::Trouble;
 use raft::{Fetch, Index, SnapshotMeta, SnapshotTask};
-use server::driver::Chunk;
-use server::keystore::Frozen;
-use server::keystore_file::WriteError;
-use server::replica::{Arrived, Input, RETRY_LOG_AFTER, Unread};
+use server::control::{Arrived, Input, RETRY_LOG_AFTER, Unread};
+use server::requests::Chunk;
+use state::keystore::Frozen;
+use storage::keystore_file::WriteError;
 
 use crate::control::micros;
 use crate::dials::Dial;

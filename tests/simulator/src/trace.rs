@@ -1,7 +1,7 @@
 //! The timeline of a run, for people.
 
 use raft::{Envelope, Message, NodeId};
-use server::command::Payload;
+use state::command::Payload;
 
 use crate::queue::Micros;
 

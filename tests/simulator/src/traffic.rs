@@ -1,9 +1,9 @@
 //! Sends batches from the clients to the hosts.
 
-use common::front_end::Finished;
-use common::ids::WriteIds;
-use common::memcached::Request;
-use server::replica::Input;
+use common::cluster::ids::WriteIds;
+use common::port::Finished;
+use common::protocol::memcached::Request;
+use server::control::Input;
 
 use crate::clients::{Answer, When};
 use crate::event::Event;

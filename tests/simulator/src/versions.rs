@@ -5,7 +5,7 @@
 //! the older program in runs in which host 0 keeps it, and remains a member. In the others, servers
 //! that join after that get the later program.
 
-use common::version::OLDEST;
+use model::version::OLDEST;
 use raft::NodeId;
 
 use crate::faults::Fault;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft::{Event, Membership, Message, NodeId, Output, RoleKind, Term};
-use server::command::Payload;
-use server::driver::Node;
+use server::requests::Node;
+use state::command::Payload;
 
 use crate::oracle::Violation;
 

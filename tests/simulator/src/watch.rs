@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::control::MemberInfo;
-use common::ids::FolderId;
+use common::cluster::control::MemberInfo;
+use common::cluster::ids::FolderId;
 use raft::invariants::Checker;
 use raft::{
     Body, DurableMark, Event, Index, Membership, NodeId, Output, Restored, RoleKind, SnapshotMeta,
     Term,
 };
-use server::command::Payload;
-use server::driver::Node;
-use server::membership::info_of;
+use server::control::membership::info_of;
+use server::requests::Node;
+use state::command::Payload;
 
 use crate::history::Moment;
 use crate::oracle::Violation;

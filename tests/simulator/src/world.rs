@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::BytesMut;
-use common::ids::ClusterId;
-use common::memcached::Request;
+use common::cluster::ids::ClusterId;
+use common::protocol::memcached::Request;
 use lb::memory::Memory;
+use model::version::OLDEST;
 use raft::{Membership, NodeId};
-use server::replica;
-
-use common::version::OLDEST;
+use server::control;
 
 use crate::absence::Absence;
 use crate::balancers::Lb;
@@ -235,7 +234,7 @@ impl World {
                 let is_there = |p: &Process| p.id == to.1;
                 if self.hosts[to.0].process.as_ref().is_some_and(is_there) {
                     let (from, lane) = (from.1, lane.of_link());
-                    let input = replica::Input::Frame { from, lane, frame };
+                    let input = control::Input::Frame { from, lane, frame };
                     self.give(to.0, Input::Replica { input, chain });
                 }
             }
@@ -258,7 +257,7 @@ impl World {
                 let newest = self.newest_of(peer);
                 self.give(
                     host,
-                    replica::Input::LinkUp { peer, incarnation, newest, replaces: false },
+                    control::Input::LinkUp { peer, incarnation, newest, replaces: false },
                 );
             }
             Event::Dial { host, life, number, dial } if self.is_alive(host, life) => {
@@ -268,7 +267,7 @@ impl World {
                 self.link_lost(host, peer);
             }
             Event::TurnedAway { host, life, why } if self.is_alive(host, life) => {
-                self.give(host, replica::Input::TurnedAway(why));
+                self.give(host, control::Input::TurnedAway(why));
             }
             Event::Start { host, life } if self.hosts[host].life == life => self.start(host),
             Event::Crash { host, down } if !self.healed => {

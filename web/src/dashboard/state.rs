@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use common::control::Backups;
-use common::health::{self, Finding};
-use common::samples::{Sample, Samples};
-use common::status::{ClusterEvent, Status};
+use common::cluster::control::Backups;
+use common::cluster::health::{self, Finding};
+use common::cluster::samples::{Sample, Samples};
+use common::cluster::status::{ClusterEvent, Status};
 use serde::Serialize;
 use tokio::sync::broadcast;
 

@@ -67,7 +67,7 @@ impl Churn {
         for server in &self.servers {
             assert!(server.report.member.is_some(), "{} is left out", server.report.info.name);
         }
-        assert_eq!(self.world.rotation().len(), common::limits::MAX_DISCOVERY_LINES);
+        assert_eq!(self.world.rotation().len(), model::limits::MAX_DISCOVERY_LINES);
     }
 
     fn disturb(&mut self) {

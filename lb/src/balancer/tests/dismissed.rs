@@ -1,7 +1,8 @@
 //! Servers that an operator has removed stop, and stay removed until they are started again.
 
+use common::cluster::control::{Order, OrderOutcome};
+
 use super::*;
-use common::control::{Order, OrderOutcome};
 
 const INCARNATION: Incarnation = Incarnation { count: 3, nonce: 7 };
 const NEXT: Incarnation = Incarnation { count: 4, nonce: 9 };

@@ -1,5 +1,6 @@
+use common::cluster::control::Incarnation;
+
 use super::*;
-use common::control::Incarnation;
 
 /// A change that makes a server invalid, and words of the refusal.
 type Case = (fn(&mut MemberInfo), &'static str);

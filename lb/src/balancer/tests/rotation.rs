@@ -1,5 +1,5 @@
-use common::control::Trouble;
-use common::counts::{Counted, Counts};
+use common::cluster::control::Trouble;
+use common::telemetry::counts::{Counted, Counts};
 
 use super::*;
 

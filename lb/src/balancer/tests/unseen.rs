@@ -1,7 +1,8 @@
 //! The link to the leader is lost, but other servers still follow it.
 
+use common::cluster::control::{Order, OrderOutcome, Trouble};
+
 use super::*;
-use common::control::{Order, OrderOutcome, Trouble};
 
 /// Server 1 leads, but only the others report.
 fn unseen(world: &mut World, count: u16) -> Vec<Server> {

@@ -1,6 +1,6 @@
 //! What happens when there is no room.
 
-use common::limits::{MAX_PARKED_BATCHES, MAX_UNANSWERED_WRITES};
+use model::limits::{MAX_PARKED_BATCHES, MAX_UNANSWERED_WRITES};
 
 use super::*;
 

@@ -2,7 +2,7 @@
 
 pub(crate) mod outbox;
 pub(crate) mod rng;
-mod step;
+pub(crate) mod step;
 mod take_output;
 
 use alloc::boxed::Box;

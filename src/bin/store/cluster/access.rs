@@ -10,8 +10,8 @@ use std::sync::OnceLock;
 
 use clap::{Args, FromArgMatches};
 use client::{Access, AccessArgs};
-use common::front_end::AccessFiles;
-use common::udp::ClusterKey;
+use common::port::AccessFiles;
+use common::quic::ClusterKey;
 
 use crate::data_dir::{DataDir, Settings};
 use crate::options::ClientPort;
@@ -77,7 +77,7 @@ pub(crate) fn warn_of(files: &[AccessFiles]) {
 }
 
 /// The options of a node's port for clients.
-pub(crate) fn port(node: &crate::data_dir::Node) -> Option<common::front_end::PortOptions> {
+pub(crate) fn port(node: &crate::data_dir::Node) -> Option<common::port::PortOptions> {
     let typed = match node.readable_settings()? {
         Settings::LoadBalancer(lb) => lb.options,
         Settings::Server(server) => server.options,

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use common::control::Party;
-use common::udp::{ClusterKey, ConnectError, Endpoint, Link};
+use common::cluster::control::Party;
+use common::quic::{ClusterKey, ConnectError, Endpoint, Link};
 
 /// A connection to a load balancer.
 pub(crate) struct LbLink {

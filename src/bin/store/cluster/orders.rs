@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::race;
-use common::control::{Order, OrderOutcome, Role, ToLb, ToServer};
-use common::udp::{ClusterKey, Endpoint, Lane, Link, Receive};
+use common::cluster::control::{Order, OrderOutcome, Role, ToLb, ToServer};
+use common::quic::{ClusterKey, Endpoint, Lane, Link, Receive};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 

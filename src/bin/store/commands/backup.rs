@@ -5,16 +5,17 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use common::control::Role;
-use common::files::{self, Disk, FileSystem as _, folder_of};
+use common::cluster::control::Role;
+use common::cluster::status::{self, Status};
 use common::input::Address;
-use common::status::{self, Status};
-use common::time::unix_ms;
-use common::udp::ClusterKey;
+use common::os::files::{self, Disk, FileSystem as _, folder_of};
+use common::os::time::unix_ms;
+use common::quic::ClusterKey;
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use server::backup::{self, About, FetchError};
-use server::identity::Folder;
-use server::offline::State;
+use server::backup::{self, FetchError};
+use storage::backup_file::{self, About};
+use storage::identity::Folder;
+use storage::replay::State;
 
 use super::server_files::Files;
 use crate::cluster::Cluster;
@@ -234,7 +235,7 @@ fn of_files(files: &Files, out: &mut dyn Write) -> CommandResult<About> {
         (about.cluster, about.id) = (identity.cluster, identity.server);
         about.server = identity.name;
     }
-    backup::write_to(out, &frozen, &state.meta, &about)
+    backup_file::write_to(out, &frozen, &state.meta, &about)
         .map_err(|error| Failure::usage(format!("cannot write the backup: {error}")))?;
     complain!(
         "{} does not run: the backup has the entries that it knew to be committed; other servers \
@@ -277,8 +278,8 @@ impl<W: Write> Write for Counted<W> {
 
 #[cfg(test)]
 mod tests {
-    use common::control::{MemberInfo, MemberRecord, Report};
-    use common::ids::{ClusterId, FolderId, ServerId};
+    use common::cluster::control::{MemberInfo, MemberRecord, Report};
+    use common::cluster::ids::{ClusterId, FolderId, ServerId};
 
     use super::*;
 

@@ -5,14 +5,14 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use client::status::Peer;
-use common::audit;
-use common::control::Order;
-use common::front_end::copy_of_users;
-use common::settings::{
+use common::cluster::control::Order;
+use common::cluster::status::Status;
+use common::port::copy_of_users;
+use common::telemetry::audit;
+use model::settings::{
     ALL, AUTH_FILE, BACKUP_TO, Change, ClusterSettings, Conflict, REQUIRE_TLS, RequiredTls, Shown,
     Source, TOO_MANY_USERS, USER, VOTERS,
 };
-use common::status::Status;
 use serde_json::json;
 
 use crate::cluster::{Cluster, orders, query};

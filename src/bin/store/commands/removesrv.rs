@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use common::control::{Order, OrderOutcome};
-use common::ids::FolderId;
-use server::identity::Folder;
+use common::cluster::control::{Order, OrderOutcome};
+use common::cluster::ids::FolderId;
+use storage::identity::Folder;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::orders::{self, OrderChannel, RETRY_AFTER, ordered};

@@ -2,9 +2,9 @@
 
 use std::io::{IsTerminal, Read, stdin};
 
-use common::limits::MAX_LOGIN_BYTES;
-use common::settings::{AUTH_FILE, ClusterSettings, PasswordHash, StoredUser, USER};
-use common::text_file;
+use common::input::text_file;
+use model::limits::MAX_LOGIN_BYTES;
+use model::settings::{AUTH_FILE, ClusterSettings, PasswordHash, StoredUser, USER};
 use serde_json::json;
 
 use super::config;

@@ -21,7 +21,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::Context;
-use common::files::FILE_MODE;
+use common::os::files::FILE_MODE;
 use serde::{Deserialize, Serialize};
 
 use super::{DataDir, orphans, owner};

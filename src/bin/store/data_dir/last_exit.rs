@@ -5,8 +5,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use common::files::{Disk, FileSystem as _};
-use common::time::unix_ms;
+use common::os::files::{Disk, FileSystem as _};
+use common::os::time::unix_ms;
 use serde::{Deserialize, Serialize};
 
 use super::{DataDir, Node};
@@ -80,7 +80,7 @@ mod tests {
         let data_dir = DataDir::create(temp.path()).unwrap();
         let node = data_dir.node("srv-1");
         fs::create_dir(&node.dir).unwrap();
-        let lock = common::folder::FolderLock::acquire(&node.dir).unwrap();
+        let lock = common::os::folder_lock::FolderLock::acquire(&node.dir).unwrap();
         assert_eq!(lines(&all(&data_dir).unwrap()), "");
         note(&node, "its disk fails", Some(Duration::from_secs(20)));
         assert_eq!(lines(&all(&data_dir).unwrap()), "srv-1 restarts in 20 s: its disk fails\n");

@@ -33,11 +33,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use common::ids::split_number;
-use common::{files, folder};
+use common::cluster::ids::split_number;
+use common::os::{files, folder_lock};
 
 use crate::output::{CommandResult, Failure};
 use crate::process::state::ProcessState;
+
 pub(crate) use settings::{FixedSettings, LbSettings, ServerSettings, Settings};
 
 /// The file with the settings of the node's last run; see `settings.rs`.
@@ -209,7 +210,7 @@ impl Node {
     pub(crate) fn running(&self) -> Option<u32> {
         let until = Instant::now() + ENDING;
         loop {
-            let pid = folder::holder(&self.dir)?;
+            let pid = folder_lock::holder(&self.dir)?;
             if ProcessState::of(pid) != ProcessState::Exiting || Instant::now() > until {
                 return Some(pid);
             }
@@ -220,7 +221,7 @@ impl Node {
     /// Why the process that runs on this folder, by the id `pid`, is no process of this system;
     /// `None`: it is one, as far as can be seen.
     pub(crate) fn elsewhere(&self, pid: u32) -> Option<String> {
-        let is_here = folder::is_held_by(&self.dir, pid).unwrap_or(true);
+        let is_here = folder_lock::is_held_by(&self.dir, pid).unwrap_or(true);
         // It may have ended since.
         (!is_here && self.running() == Some(pid)).then(|| {
             format!(
@@ -262,7 +263,7 @@ pub(crate) fn unreadable(dir: &Path, error: &std::io::Error) -> Failure {
 pub(crate) mod tests {
     use super::*;
     use crate::options::RawOptions;
-    use common::remote::Remote;
+    use common::os::dns::Remote;
     use std::fs::File;
 
     pub(crate) fn server(registered: bool) -> Settings {

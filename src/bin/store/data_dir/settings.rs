@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::Context;
-use common::files::{self, Disk, FileSystem as _};
-use common::remote::Remote;
+use common::os::dns::Remote;
+use common::os::files::{self, Disk, FileSystem as _};
 use serde::{Deserialize, Serialize};
-use server::identity::Folder;
+use storage::identity::Folder;
 use tracing::warn;
 
 use super::{Node, SETTINGS, settings_format0};
@@ -238,7 +238,7 @@ pub(crate) fn keep_private(path: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use server::identity::Identity;
+    use storage::identity::Identity;
 
     use super::*;
     use crate::data_dir::DataDir;

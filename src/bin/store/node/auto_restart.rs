@@ -18,7 +18,7 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::panic;
 use std::time::{Duration, Instant};
 
-use common::{folder, supervisor};
+use common::os::{folder_lock, systemd};
 use tracing::{error, warn};
 
 use super::announce::{Announcement, Announcer};
@@ -92,10 +92,10 @@ pub(crate) fn restart_on_panic(node: &Node) -> CommandResult {
 pub(crate) fn after(node: &Node, announcer: Announcer, failure: Failure) -> CommandResult {
     // The lock is kept, so others see that the node runs. If another process has the folder, this
     // one must not write the note there.
-    let lock = folder::lock_for_life(&node.dir);
-    let may_wait = |failures: &u32| *failures < MAX_RESTARTS_AT_START || !supervisor::waits();
+    let lock = folder_lock::lock_for_life(&node.dir);
+    let may_wait = |failures: &u32| *failures < MAX_RESTARTS_AT_START || !systemd::waits();
     let Some(failures) = failures(node).filter(|_| failure.heals).filter(may_wait) else {
-        supervisor::status(&failure.message);
+        systemd::status(&failure.message);
         if lock.is_ok() {
             last_exit::note(node, &failure.message, None);
         }
@@ -106,7 +106,7 @@ pub(crate) fn after(node: &Node, announcer: Announcer, failure: Failure) -> Comm
     if lock.is_ok() {
         last_exit::note(node, &failure.message, Some(pause));
     }
-    supervisor::status(&format!("restarts after a pause: {}", failure.message));
+    systemd::status(&format!("restarts after a pause: {}", failure.message));
     announcer.say(&Announcement::Waits { why: failure.message.clone() });
     if signals::is_stopped_within(pause, announcer.is_enabled())? {
         return Ok(());
@@ -120,7 +120,7 @@ pub(crate) fn after(node: &Node, announcer: Announcer, failure: Failure) -> Comm
 pub(crate) fn stay_idle(node: &Node, removed: &Failure) -> CommandResult {
     warn!(name = node.name, "idle until it is stopped: {removed}");
     // A start that does not complete would be repeated, too.
-    supervisor::started(&format!("idle until it is stopped: {}", removed.message));
+    systemd::started(&format!("idle until it is stopped: {}", removed.message));
     signals::is_stopped_within(Duration::MAX, false)?;
     Ok(())
 }

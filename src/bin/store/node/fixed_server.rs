@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
-use common::config::{ClusterFile, ClusterServer};
-use common::control::{MemberInfo, MemberRecord};
-use common::ids::{ClusterId, FolderId, ServerId};
-use common::remote::Remote;
-use common::udp::ClusterKey;
+use common::cluster::control::{MemberInfo, MemberRecord};
+use common::cluster::ids::{ClusterId, FolderId, ServerId};
+use common::input::cluster_file::{ClusterFile, ClusterServer};
+use common::os::dns::Remote;
+use common::quic::ClusterKey;
 use server::config::{FixedCluster, NamedMember, Progress, ServerConfig};
-use server::identity::{Folder, Identity};
+use storage::identity::{Folder, Identity};
 use tracing::warn;
 
 use super::sockets::{self, ListenAddresses};

@@ -3,17 +3,17 @@
 use std::net::IpAddr;
 
 use anyhow::Context;
-use common::files::make_dirs;
-use common::front_end::PortOptions;
-use common::{folder, supervisor};
+use common::os::files::make_dirs;
+use common::os::{folder_lock, systemd};
+use common::port::PortOptions;
 use tracing::{error, info};
 
 use super::announce::{Announcement, Announcer};
 use super::auto_restart;
 use crate::data_dir::{Node, last_exit};
 use crate::output::{CommandResult, Failure};
-use crate::process::logging;
 use crate::process::logging::writer::{self, LogFormat};
+use crate::process::logging::{self};
 use crate::process::{open_files, signals};
 
 /// Runs a node in this process until it is asked to stop, or must stay down. The reason is logged,
@@ -29,7 +29,7 @@ pub(crate) fn node(
     let result = logging::start(name, format, announce.then(|| node.log_path()))
         .map_err(Failure::usage)
         .and_then(|()| signals::listen(announce).map(drop).map_err(Failure::from))
-        .and_then(|()| Ok(supervisor::extend_start().context("cannot start a thread")?))
+        .and_then(|()| Ok(systemd::extend_start().context("cannot start a thread")?))
         .and_then(|()| open_files::raise_limit().map_err(Failure::usage))
         .and_then(|()| auto_restart::restart_on_panic(node))
         .and_then(|()| body(announcer))
@@ -54,9 +54,9 @@ pub(crate) fn claim(node: &Node) -> CommandResult {
         .with_context(|| format!("cannot make the folder {}", node.dir.display()))
         .map_err(Failure::usage_of)?;
     // The lock may have been kept over a restart.
-    let is_ours = folder::is_held_by(&node.dir, std::process::id()) == Some(true);
+    let is_ours = folder_lock::is_held_by(&node.dir, std::process::id()) == Some(true);
     match node.running().filter(|_| !is_ours) {
-        None => Ok(folder::lock_for_life(&node.dir).map_err(anyhow::Error::from)?),
+        None => Ok(folder_lock::lock_for_life(&node.dir).map_err(anyhow::Error::from)?),
         Some(pid) => Err(already_running(node, pid)),
     }
 }

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use common::remote::Remote;
-use common::udp::ClusterKey;
+use common::os::dns::Remote;
+use common::quic::ClusterKey;
 use lb::config::LbConfig;
 use tracing::{info, warn};
 

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
 
 use client::lbs;
-use common::remote::Remote;
-use common::udp::ClusterKey;
+use common::os::dns::Remote;
+use common::quic::ClusterKey;
 use server::config::{Progress, ServerConfig};
 use tracing::warn;
 
@@ -245,8 +245,8 @@ impl Recorder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::control::Role;
-    use common::ids::ServerId;
+    use common::cluster::control::Role;
+    use common::cluster::ids::ServerId;
 
     fn recorder(node: &Node, registered: bool) -> Recorder {
         let raw = RawOptions::default();

@@ -6,9 +6,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::time::Duration;
 
 use client::status;
-use common::front_end::PortOptions;
-use common::ids::split_number;
-use common::sockets::Sockets;
+use common::cluster::ids::split_number;
+use common::os::sockets::Sockets;
+use common::port::PortOptions;
 use nix::errno::Errno;
 use tracing::warn;
 

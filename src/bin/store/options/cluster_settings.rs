@@ -1,7 +1,7 @@
 //! The options that are settings of the cluster, in the form in which the cluster stores them.
 
 use clap::ValueEnum;
-use common::settings::{
+use model::settings::{
     AUTH_FILE, BACKUP_EVERY, BACKUP_TO, DEAD_AFTER, EVICT, KEEP, KEEP_LOG, MAX_ITEM_SIZE,
     MEMORY_LIMIT, Options, READS, REQUIRE_TLS,
 };
@@ -49,7 +49,7 @@ impl RawOptions {
 
 #[cfg(test)]
 mod tests {
-    use common::settings::ALL;
+    use model::settings::ALL;
     use server::config::BackupPlan;
 
     use super::*;

@@ -13,11 +13,11 @@ use std::time::Duration;
 use clap::ValueHint::FilePath;
 use clap::builder::BoolishValueParser;
 use clap::{ArgAction, Args};
-use common::front_end::{AccessFiles, PortOptions, TlsFiles, UnixSocketFile};
 use common::input;
+use common::port::{AccessFiles, PortOptions, TlsFiles, UnixSocketFile};
 use lb::config::Policy;
+use server::backup::repository::Location;
 use server::config::{BackupPlan, HttpAccess, ServerConfig};
-use server::repository::Location;
 
 use super::port_values;
 use super::values::{self, HttpAddress};

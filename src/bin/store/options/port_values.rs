@@ -1,6 +1,6 @@
 //! Parsers for the options of the Unix socket and of the PROXY protocol.
 
-use common::front_end::ProxyPlace;
+use common::port::ProxyPlace;
 
 /// Where trusted proxies are. `None` takes back earlier places.
 pub(super) type Proxy = Option<ProxyPlace>;

@@ -1,12 +1,12 @@
 //! Tests of the options of nodes.
 
-use super::command_line::{Cli, Command as Typing};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Parser;
-use common::front_end::PortOptions;
+use common::port::PortOptions;
 
+use super::command_line::{Cli, Command as Typing};
 use super::node::MAX_HEARTBEAT;
 use super::*;
 

@@ -9,9 +9,9 @@ use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, Command};
 use common::input::{Address, duration, size};
-use common::limits::MAX_REQUEST_DEADLINE;
-use common::remote::Remote;
-use server::repository::Location;
+use common::os::dns::Remote;
+use model::limits::MAX_REQUEST_DEADLINE;
+use server::backup::repository::Location;
 
 /// The default port of a load balancer for servers.
 pub(crate) const LB_SERVER_PORT: u16 = 5001;

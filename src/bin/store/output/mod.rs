@@ -16,7 +16,7 @@ pub(crate) mod time;
 
 use std::io::{self, IsTerminal, Write};
 
-use common::terminal;
+use common::os::terminal;
 
 #[cfg(test)]
 pub(crate) use failure::USAGE;

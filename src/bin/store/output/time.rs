@@ -2,7 +2,7 @@
 
 use common::input;
 use jiff::Timestamp;
-use server::restore::Until;
+use server::backup::restore::Until;
 
 /// Parses the end of a restore: an index, `@seconds` since 1970, or a time like
 /// `2026-03-01T12:00:00Z`.

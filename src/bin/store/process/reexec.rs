@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Instant;
 
-use common::supervisor;
+use common::os::systemd;
 
 use super::logging::writer;
 
@@ -54,8 +54,8 @@ pub(crate) fn exec(name: &str, failures: u32, panicked: Option<&str>) -> std::io
         Some(why) => command.env(PANICKED, why),
         None => command.env_remove(PANICKED),
     };
-    if supervisor::listens() && !supervisor::waits() {
-        command.env(supervisor::STARTED, "1");
+    if systemd::listens() && !systemd::waits() {
+        command.env(systemd::STARTED, "1");
     }
     writer::flush();
     command.exec()

@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::Context;
-use common::supervisor;
+use common::os::systemd;
 use nix::sys::signal::{SigSet, Signal, kill, raise};
 use nix::unistd::Pid;
 use tokio_util::sync::CancellationToken;
@@ -80,7 +80,7 @@ pub(crate) fn listen(background: bool) -> anyhow::Result<CancellationToken> {
         // next one obeys.
         let _ = kill(Pid::this(), Signal::SIGTERM);
         shutdown.cancel();
-        supervisor::stopping();
+        systemd::stopping();
         std::thread::sleep(ENDS_WITHIN);
         warn!(
             "not done after {} s: ends at once, and loses nothing that was acknowledged",

@@ -11,8 +11,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use common::files;
-use common::supervisor;
+use common::os::{files, systemd};
 
 use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::{DataDir, Node};
@@ -72,7 +71,7 @@ fn start(node: &Node, line: &[OsString], lock: &CommandLock) -> CommandResult<Ba
     let mut child = Command::new(program)
         .args(line)
         // The supervisor of this command has not started this node, and hears nothing of it.
-        .env_remove(supervisor::SOCKET)
+        .env_remove(systemd::SOCKET)
         .stdin(lock.for_node().context("cannot share the lock")?)
         .stdout(Stdio::piped())
         .stderr(stderr)

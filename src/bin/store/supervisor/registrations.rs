@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::remote::Remote;
+use common::os::dns::Remote;
 use server::config::Progress;
 
 use super::background::Background;
@@ -159,8 +159,8 @@ pub(crate) fn wait_accepted(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::control::Role;
-    use common::ids::ServerId;
+    use common::cluster::control::Role;
+    use common::cluster::ids::ServerId;
     use std::path::Path;
 
     fn lb(port: u16) -> SocketAddr {

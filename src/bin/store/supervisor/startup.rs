@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use client::output;
-use common::control::{Role, Waiting};
-use common::ids::ServerId;
-use common::remote::Remote;
+use common::cluster::control::{Role, Waiting};
+use common::cluster::ids::ServerId;
+use common::os::dns::Remote;
 use serde_json::json;
 use server::config::{Progress, founder};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use common::operation::{Marks, Stamp, StoreVerb};
+use model::operation::{Marks, Stamp, StoreVerb};
 use raft::Index;
 
 use crate::history::{

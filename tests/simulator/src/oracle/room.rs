@@ -2,7 +2,7 @@
 //! items only. The leader must evict no item that was stored since it chose, and not many more than a
 //! new item needs.
 
-use server::keystore::ITEM_OVERHEAD_BYTES;
+use state::keystore::ITEM_OVERHEAD_BYTES;
 
 use super::model::Item;
 use crate::history::{Action, History, Key, Write, key_name};

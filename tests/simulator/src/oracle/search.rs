@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 
 use bytes::Bytes;
-use common::operation::StoreVerb;
 use linearizability::{Call as Times, Object};
+use model::operation::StoreVerb;
 
 use super::Violation;
 use super::model::{Effect, step};

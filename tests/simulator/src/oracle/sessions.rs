@@ -8,10 +8,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::operation::{OpenSession, Operation};
+use model::operation::{OpenSession, Operation};
 use raft::Index;
-use server::command::{Action, Command, RequestId};
-use server::keystore::sessions::{Limits, SESSION_TTL_MS};
+use state::command::{Action, Command, RequestId};
+use state::keystore::sessions::{Limits, SESSION_TTL_MS};
 
 /// The time of the last use is rounded to this, in milliseconds.
 const USE_STEP_MS: u64 = 1000;

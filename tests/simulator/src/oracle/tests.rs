@@ -1,14 +1,14 @@
 //! Tests the oracle with histories that are known to be right or wrong.
 
 use bytes::{Bytes, BytesMut};
-use common::operation::{StoreVerb, pack_key};
+use model::operation::{StoreVerb, pack_key};
 use proptest::prelude::*;
 use raft::Body;
-use server::command::{self, Command, Payload};
-use server::keystore::sessions::Limits;
+use state::command::{self, Command, Payload};
+use state::keystore::sessions::Limits;
 
-use super::witness::Applied;
-use super::{Model, Violation, search, witness};
+use super::witness::{self, Applied};
+use super::{Model, Violation, search};
 use crate::history::{
     Action, Arithmetic, History, Key, Moment, Op, OpId, Outcome, Reply, Seen, Write, key_name,
 };

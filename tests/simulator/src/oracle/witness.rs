@@ -10,10 +10,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use common::operation::{Delta, Operation, StoreVerb, packed_keys};
+use model::operation::{Delta, Operation, StoreVerb, packed_keys};
 use raft::{Body, Index};
-use server::command::{self, Command, Payload};
-use server::keystore::sessions::Limits;
+use state::command::{self, Command, Payload};
+use state::keystore::sessions::Limits;
 
 use super::Violation;
 use super::model::Model;

@@ -4,7 +4,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use common::udp::ClusterKey;
+use common::quic::ClusterKey;
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, access};
 

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use common::limits::DEFAULT_MAX_CONNECTIONS;
+use model::limits::DEFAULT_MAX_CONNECTIONS;
 
 use super::{Finding, LocalNode, State};
 use crate::cluster::access;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use client::transfer::{self, Progress, Which, Written};
 use client::{Access, AccessArgs, Error, Options, is_about_access};
-use common::text_file::Lines;
+use common::input::text_file::Lines;
 
 use crate::cluster::query::wait_for;
 use crate::cluster::{Cluster, access};

@@ -7,16 +7,16 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use common::files::{self, Disk, FileSystem as _};
-use common::ids::ClusterId;
-use common::time::unix_ms;
-use common::udp::ClusterKey;
+use common::cluster::ids::ClusterId;
+use common::os::files::{self, Disk, FileSystem as _};
+use common::os::time::unix_ms;
+use common::quic::ClusterKey;
 use indicatif::HumanBytes;
 use lb::memory::{self, Memory};
-use server::backup;
-use server::keystore_file::KeystoreFileError;
-use server::offline::State;
-use server::restore::{self, Founder};
+use server::backup::restore::{self, Founder};
+use storage::backup_file;
+use storage::keystore_file::KeystoreFileError;
+use storage::replay::State;
 
 use crate::data_dir::command_lock::{CommandLock, Work};
 use crate::data_dir::{DataDir, LOST_FOUND, RESTORING, ServerSettings, Settings, unreadable};
@@ -179,7 +179,7 @@ fn of_file(file: &Path, data_dir: &DataDir) -> CommandResult<(State, Option<Clus
             file.display()
         )));
     }
-    let read = backup::read(&file).map_err(|error| match error {
+    let read = backup_file::read(&file).map_err(|error| match error {
         KeystoreFileError::Io { .. } => Failure::usage(error.to_string()),
         error => Failure::refused(error.to_string()),
     })?;

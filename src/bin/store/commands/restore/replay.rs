@@ -6,14 +6,14 @@
 
 use std::path::Path;
 
-use common::control::MemberInfo;
-use common::ids::ClusterId;
-use server::identity::Folder;
-use server::keystore_file::KeystoreFileError;
-use server::log_file::LogArchive;
-use server::offline::State;
-use server::repository::{self, KeptLog};
-use server::restore::{self, Until};
+use common::cluster::control::MemberInfo;
+use common::cluster::ids::ClusterId;
+use server::backup::repository::{self, KeptLog};
+use server::backup::restore::{self, Until};
+use storage::identity::Folder;
+use storage::keystore_file::KeystoreFileError;
+use storage::log_file::LogArchive;
+use storage::replay::State;
 
 use crate::commands::server_files::Files;
 use crate::options::command_line::RestoreArgs;

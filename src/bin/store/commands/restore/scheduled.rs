@@ -8,11 +8,11 @@
 
 use std::path::Path;
 
-use server::backup::{About, Backup};
-use server::keystore_file::KeystoreFileError;
-use server::offline::State;
-use server::repository::{Generation, Kept, Listed, Location, Repository, is_damage};
-use server::restore::Until;
+use server::backup::repository::{Generation, Kept, Listed, Location, Repository, is_damage};
+use server::backup::restore::Until;
+use storage::backup_file::{About, Backup};
+use storage::keystore_file::KeystoreFileError;
+use storage::replay::State;
 
 use super::replay::{self, Outcome};
 use crate::options::command_line::RestoreArgs;

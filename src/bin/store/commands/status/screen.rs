@@ -15,8 +15,8 @@
 //!  12s  srv-2 leads in term 1     the newest event first
 //! ```
 
-use common::samples::{Sample, Samples};
-use common::status::ClusterEvent;
+use common::cluster::samples::{Sample, Samples};
+use common::cluster::status::ClusterEvent;
 
 use super::Observation;
 use super::servers::{self, Columns, Tone};

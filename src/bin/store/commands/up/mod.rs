@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use client::lbs::LbNames;
-use common::ids::split_number;
+use common::cluster::ids::split_number;
 
 use super::addlb::{self, Addresses};
 use super::addsrv;

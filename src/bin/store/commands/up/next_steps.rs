@@ -4,9 +4,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use client::lbs;
-use common::front_end::AccessFiles;
-use common::input::user_fields;
-use common::text_file;
+use common::input::{text_file, user_fields};
+use common::port::AccessFiles;
 
 use crate::cluster::{access, query};
 use crate::data_dir::DataDir;

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
-use server::repository::Location;
-use server::restore::Until;
+use server::backup::repository::Location;
+use server::backup::restore::Until;
 
 use super::{AddressArgs, ClusterArgs, DataDirArgs};
 use crate::options::values;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, ValueHint};
-use common::remote::Remote;
+use common::os::dns::Remote;
 
 use super::{Command, DataDirArgs};
 use crate::options::{LbOptions, Parsed, RawOptions, ServerOptions, values};

@@ -15,7 +15,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, Command, CommandFactory, ValueHint};
-use common::text_file;
+use common::input::text_file;
 use toml::de::{DeTable, DeValue};
 
 use super::{ADDRESSES, is_of_nodes, memcached_flags, value};

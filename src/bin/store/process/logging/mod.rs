@@ -12,7 +12,7 @@ pub(crate) mod writer;
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
-use common::{audit, log_levels};
+use common::telemetry::{audit, log_levels};
 use jiff::Timestamp;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::{Directive, LevelFilter};

@@ -1,0 +1,162 @@
+//! `incr` and `decr`: add to or subtract from a value that is a number.
+//!
+//! Numbers are unsigned with 64 bits: `incr` wraps around at 2^64, `decr` stops at 0. Flags and
+//! expiry stay. The outcome is `NonNumeric` if the value is not a number. If there is no item, the
+//! initial number is stored; without one, the outcome is `NotFound`.
+//!
+//! ```text
+//! arithmetic  code:u8 delta:u64 [number:u64 exptime:i64 with an initial number] key
+//! ```
+
+use bytes::BufMut;
+
+use super::codec::{self, Input, OperationError};
+use super::description::Description;
+use super::expiry::{Stamp, deadline_ms};
+use super::item::{Change, ItemView, Marks, NewValue};
+use super::outcome::Outcome;
+
+pub(super) const INCR: u8 = 8;
+pub(super) const DECR: u8 = 9;
+pub(super) const INCR_OR_MAKE: u8 = 14;
+pub(super) const DECR_OR_MAKE: u8 = 15;
+
+/// Most digits of a number: those of the largest 64-bit number.
+pub const MAX_DIGITS: usize = 20;
+
+/// An addition or subtraction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Arithmetic<B> {
+    /// The key of the item.
+    pub key: B,
+    /// The change of the number.
+    pub delta: Delta,
+    /// The item to store if there is none. Its number is then the outcome.
+    pub initial: Option<Initial>,
+}
+
+/// The item that is stored if there is none.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Initial {
+    /// Its number.
+    pub number: u64,
+    /// Its expiry: see [`deadline_ms`].
+    pub exptime: i64,
+}
+
+/// The change of a number.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Delta {
+    /// Adds, wraps around at 2^64.
+    Incr(u64),
+    /// Subtracts, stops at 0.
+    Decr(u64),
+}
+
+impl<B: AsRef<[u8]>> Arithmetic<B> {
+    pub(super) fn borrowed(&self) -> Arithmetic<&[u8]> {
+        Arithmetic { key: self.key.as_ref(), delta: self.delta, initial: self.initial }
+    }
+
+    pub(super) fn describe(&self) -> Description<'_> {
+        let (name, delta) = match self.delta {
+            Delta::Incr(delta) => ("incr", delta),
+            Delta::Decr(delta) => ("decr", delta),
+        };
+        let key = Some(self.key.as_ref());
+        Description { name, key, delta: Some(delta), ..Description::default() }
+    }
+
+    pub(super) fn encode(&self, out: &mut impl BufMut) {
+        let (code, delta) = match (self.delta, self.initial) {
+            (Delta::Incr(delta), None) => (INCR, delta),
+            (Delta::Decr(delta), None) => (DECR, delta),
+            (Delta::Incr(delta), Some(_)) => (INCR_OR_MAKE, delta),
+            (Delta::Decr(delta), Some(_)) => (DECR_OR_MAKE, delta),
+        };
+        out.put_u8(code);
+        out.put_u64_le(delta);
+        if let Some(Initial { number, exptime }) = self.initial {
+            out.put_u64_le(number);
+            out.put_i64_le(exptime);
+        }
+        codec::put_key(&self.key, out);
+    }
+
+    pub(super) fn encoded_bytes(&self) -> usize {
+        let initial = if self.initial.is_some() { 8 + 8 } else { 0 };
+        1 + 8 + initial + codec::key_bytes(&self.key)
+    }
+
+    pub(super) fn decode<I: Input<Slice = B>>(
+        code: u8,
+        input: &mut I,
+    ) -> Result<Self, OperationError> {
+        let delta = codec::u64(input)?;
+        let (delta, makes) = match code {
+            INCR => (Delta::Incr(delta), false),
+            DECR => (Delta::Decr(delta), false),
+            INCR_OR_MAKE => (Delta::Incr(delta), true),
+            DECR_OR_MAKE => (Delta::Decr(delta), true),
+            other => return Err(OperationError::Unknown(other)),
+        };
+        let initial = match makes {
+            true => {
+                let (number, exptime) = (codec::u64(input)?, codec::u64(input)?.cast_signed());
+                Some(Initial { number, exptime })
+            }
+            false => None,
+        };
+        Ok(Arithmetic { key: codec::key(input)?, delta, initial })
+    }
+
+    /// The rule; see the top of this file.
+    pub fn apply(&self, old: Option<ItemView<'_>>, stamp: Stamp) -> (Change<'static>, Outcome) {
+        let Some(old) = old else {
+            let Some(initial) = self.initial else { return (Change::Keep, Outcome::NotFound) };
+            let deadline_ms = deadline_ms(initial.exptime, stamp);
+            let value = NewValue::Number(initial.number);
+            let outcome = Outcome::Number(initial.number);
+            let marks = Marks::default();
+            return (Change::Put { flags: 0, deadline_ms, marks, cas: None, value }, outcome);
+        };
+        let Some(number) = unsigned(old.value) else {
+            return (Change::Keep, Outcome::NonNumeric);
+        };
+        let number = match self.delta {
+            Delta::Incr(delta) => number.wrapping_add(delta),
+            Delta::Decr(delta) => number.saturating_sub(delta),
+        };
+        let ItemView { flags, deadline_ms, marks, .. } = old;
+        let value = NewValue::Number(number);
+        (Change::Put { flags, deadline_ms, marks, cas: None, value }, Outcome::Number(number))
+    }
+}
+
+/// Parses an unsigned number like memcached, which uses C's `strtoull`. White space and a sign may
+/// come before it, and anything after white space or a NUL. A negative number counts from 2^64
+/// downwards, and is valid only if the result is below 2^63.
+pub fn unsigned(text: &[u8]) -> Option<u64> {
+    match sign_and_digits(text)? {
+        (true, digits) => Some(digits.wrapping_neg()).filter(|number| number.cast_signed() >= 0),
+        (false, digits) => Some(digits),
+    }
+}
+
+/// Whether the number in `text` is negative, and its digits.
+pub fn sign_and_digits(text: &[u8]) -> Option<(bool, u64)> {
+    let is_space = |byte: u8| matches!(byte, b'\t'..=b'\r' | b' ');
+    let text = &text[text.iter().position(|byte| !is_space(*byte))?..];
+    let (is_negative, digits) = match text {
+        [b'-', digits @ ..] => (true, digits),
+        [b'+', digits @ ..] => (false, digits),
+        digits => (false, digits),
+    };
+    let (mut number, mut rest) = (0_u64, digits);
+    while let [digit @ b'0'..=b'9', after @ ..] = rest {
+        number = number.checked_mul(10)?.checked_add(u64::from(digit - b'0'))?;
+        rest = after;
+    }
+    let ends_well = rest.first().is_none_or(|byte| is_space(*byte) || *byte == 0);
+    (rest.len() < digits.len() && ends_well).then_some((is_negative, number))
+}

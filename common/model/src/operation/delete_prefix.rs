@@ -1,0 +1,43 @@
+//! `mx`: removes all items whose keys begin with a prefix. Locks, and items that are stored
+//! later, stay. The outcome is `Flushed`, even if there was no such item.
+//!
+//! It is one log entry for any number of items, so no client sees only a part of them gone.
+//! `server/state/src/keystore/tombstones.rs` explains how.
+//!
+//! ```text
+//! delete_prefix  code:u8 prefix, in the form of a key
+//! ```
+
+use bytes::BufMut;
+
+use super::codec::{self, Input, OperationError};
+use super::description::Description;
+
+pub(super) const CODE: u8 = 19;
+
+/// The removal of all items with a prefix.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DeletePrefix<B> {
+    /// The prefix: 1 to 250 bytes.
+    pub prefix: B,
+}
+
+impl<B: AsRef<[u8]>> DeletePrefix<B> {
+    pub(super) fn describe(&self) -> Description<'_> {
+        let key = Some(self.prefix.as_ref());
+        Description { name: "delete-prefix", key, ..Description::default() }
+    }
+
+    pub(super) fn encode(&self, out: &mut impl BufMut) {
+        out.put_u8(CODE);
+        codec::put_key(&self.prefix, out);
+    }
+
+    pub(super) fn encoded_bytes(&self) -> usize {
+        1 + codec::key_bytes(&self.prefix)
+    }
+
+    pub(super) fn decode<I: Input<Slice = B>>(input: &mut I) -> Result<Self, OperationError> {
+        Ok(DeletePrefix { prefix: codec::key(input)? })
+    }
+}

@@ -1,0 +1,319 @@
+//! The meaning of writes. Each family of commands has a file with its documentation, its binary
+//! form and its rule.
+//!
+//! For example, `incr hits 1` arrives as text. The parser makes an [`Operation`] from it, which is
+//! then used everywhere:
+//!
+//! ```text
+//! client's bytes -> Operation -> its binary form in a frame to the leader
+//!                             -> the same bytes in the log, behind their stamp
+//!                             -> rule: (old item, time of the entry) -> (new item, Outcome)
+//!                             -> Outcome -> client's bytes
+//! ```
+//!
+//! A protocol only converts between its own bytes, [`Operation`] and [`Outcome`]. The rule is a
+//! pure function, so the result is the same on all replicas.
+//!
+//! # Binary form
+//!
+//! ```text
+//! operation   code:u8, then the fields in the family's file
+//! store       1 set, 2 add, 3 replace, 4 append, 5 prepend, 6 cas
+//! delete      7
+//! arithmetic  8 incr, 9 decr; 14 and 15 with an initial number
+//! touch       10 touch, 11 gat, 12 gats
+//! flush       13
+//! session     16
+//! refresh     17
+//! meta        18, then one of the first three families
+//! delete_prefix  19
+//! key         length:u8 bytes, at least one
+//! ```
+//!
+//! Integers are little-endian.
+//!
+//! # To add a write
+//!
+//! Write its file, then follow the compiler's errors: add a variant of [`Operation`], a code, and a
+//! line in each protocol that has the command. The keystore needs no change if the command concerns
+//! single items ([`Target`]).
+
+mod arithmetic;
+mod codec;
+mod delete;
+mod delete_prefix;
+mod description;
+mod expiry;
+mod flush;
+mod item;
+mod lock;
+mod meta;
+mod outcome;
+mod refresh;
+mod session;
+mod store;
+#[cfg(any(test, feature = "strategies"))]
+pub mod strategies;
+#[cfg(test)]
+mod tests;
+mod touch;
+
+use bytes::BufMut;
+
+pub use arithmetic::{Arithmetic, Delta, Initial, MAX_DIGITS};
+pub use arithmetic::{sign_and_digits, unsigned};
+pub use codec::{Input, OperationError, check_packed, pack_key, packed_keys, put_fields};
+pub use delete::Delete;
+pub use delete_prefix::DeletePrefix;
+pub use description::Description;
+pub use expiry::{EXPIRY_STEP_MS, Stamp, deadline_ms, step_of};
+pub use flush::Flush;
+pub use item::{Change, ItemView, Marks, NewValue};
+pub use lock::{LOCK_SUFFIX, lock_holder, lock_value, migration_mark};
+pub use meta::{Meta, Plain, Terms};
+pub use outcome::Outcome;
+pub use refresh::Refresh;
+pub use session::OpenSession;
+pub use store::{Store, StoreVerb};
+pub use touch::{Fetch, Touch};
+
+/// A write. `B` is the type of its key and value: `Bytes` from a client or a frame, `&[u8]` from a
+/// log entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Operation<B> {
+    /// `set`, `add`, `replace`, `append`, `prepend`, `cas`.
+    Store(Store<B>),
+    /// `delete`.
+    Delete(Delete<B>),
+    /// `incr`, `decr`.
+    Arithmetic(Arithmetic<B>),
+    /// `touch`, `gat`, `gats`.
+    Touch(Touch<B>),
+    /// `flush_all`.
+    Flush(Flush),
+    /// `mx`.
+    DeletePrefix(DeletePrefix<B>),
+    /// `session`.
+    OpenSession(OpenSession),
+    /// `mg` with flags that write.
+    Refresh(Refresh<B>),
+    /// `ms`, `md`, `ma` with flags that no other command has.
+    Meta(Meta<B>),
+}
+
+/// What a write changes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Target<'a> {
+    /// The item with this key.
+    Item(&'a [u8]),
+    /// The items with these keys, which are [packed](pack_key). The outcome is `NotFound` if none
+    /// of them exists.
+    Items(&'a [u8]),
+    /// All items with this prefix.
+    Prefix(&'a [u8]),
+    /// All items.
+    All(Flush),
+    /// No item: it opens a session.
+    Session(OpenSession),
+}
+
+impl<'a> Operation<&'a [u8]> {
+    /// The rule: the change of one item, and the outcome. It depends only on the old item and on
+    /// the stamp of the entry. Writes without single items change none here.
+    #[inline]
+    pub fn apply(
+        &self,
+        old: Option<ItemView<'_>>,
+        stamp: impl Into<Stamp>,
+    ) -> (Change<'a>, Outcome) {
+        let stamp = stamp.into();
+        match self {
+            Operation::Store(store) => store.apply(old, stamp),
+            Operation::Delete(delete) => delete.apply(old),
+            Operation::Arithmetic(arithmetic) => arithmetic.apply(old, stamp),
+            Operation::Touch(touch) => touch.apply(old, stamp),
+            Operation::Refresh(refresh) => refresh.apply(old, stamp),
+            Operation::Meta(meta) => meta.apply(old, stamp),
+            Operation::Flush(_) | Operation::DeletePrefix(_) => (Change::Keep, Outcome::Flushed),
+            Operation::OpenSession(_) => (Change::Keep, Outcome::Opened),
+        }
+    }
+
+    /// Whether the result does not depend on the old item.
+    #[inline]
+    pub fn is_unconditional(&self) -> bool {
+        matches!(self, Operation::Store(Store { verb: StoreVerb::Set, .. }))
+    }
+}
+
+impl<B: AsRef<[u8]>> Operation<B> {
+    /// What it changes.
+    #[inline]
+    pub fn target(&self) -> Target<'_> {
+        match self {
+            Operation::Store(store) => Target::Item(store.key.as_ref()),
+            Operation::Delete(delete) => Target::Item(delete.key.as_ref()),
+            Operation::Arithmetic(arithmetic) => Target::Item(arithmetic.key.as_ref()),
+            Operation::Refresh(refresh) => Target::Item(refresh.key.as_ref()),
+            Operation::Meta(meta) => Target::Item(meta.key().as_ref()),
+            Operation::Touch(touch) => Target::Items(touch.keys.as_ref()),
+            Operation::DeletePrefix(delete) => Target::Prefix(delete.prefix.as_ref()),
+            Operation::Flush(flush) => Target::All(*flush),
+            Operation::OpenSession(open) => Target::Session(*open),
+        }
+    }
+
+    /// The key, if the command concerns one item.
+    #[inline]
+    pub fn key(&self) -> Option<&[u8]> {
+        if let Target::Item(key) = self.target() { Some(key) } else { None }
+    }
+
+    /// Whether it concerns only keys with this prefix.
+    pub fn stays_within(&self, prefix: &[u8]) -> bool {
+        match self.target() {
+            Target::Item(key) | Target::Prefix(key) => key.starts_with(prefix),
+            Target::Items(keys) => packed_keys(keys).all(|key| key.starts_with(prefix)),
+            Target::All(_) => prefix.is_empty(),
+            Target::Session(_) => true,
+        }
+    }
+
+    /// The storage command in it, if it has one.
+    pub fn store(&self) -> Option<&Store<B>> {
+        let (Operation::Store(store) | Operation::Meta(Meta { write: Plain::Store(store), .. })) =
+            self
+        else {
+            return None;
+        };
+        Some(store)
+    }
+
+    /// The longest value that it may leave, in bytes, if the old value has `old` bytes. `None` if
+    /// it makes no value longer.
+    pub fn value_bytes(&self, old: Option<usize>) -> Option<usize> {
+        match self {
+            Operation::Store(store) | Operation::Meta(Meta { write: Plain::Store(store), .. }) => {
+                Some(store.value_bytes(old))
+            }
+            Operation::Arithmetic(count)
+            | Operation::Meta(Meta { write: Plain::Arithmetic(count), .. }) => {
+                count.initial.map(|_| old.unwrap_or(MAX_DIGITS))
+            }
+            Operation::Refresh(refresh) => refresh.vivify.map(|_| old.unwrap_or(0)),
+            Operation::Delete(_)
+            | Operation::Touch(_)
+            | Operation::Flush(_)
+            | Operation::DeletePrefix(_)
+            | Operation::OpenSession(_)
+            | Operation::Meta(_) => None,
+        }
+    }
+
+    /// The same operation with borrowed key and value.
+    pub fn borrowed(&self) -> Operation<&[u8]> {
+        match self {
+            Operation::Store(store) => Operation::Store(store.borrowed()),
+            Operation::Delete(delete) => Operation::Delete(delete.borrowed()),
+            Operation::Arithmetic(arithmetic) => Operation::Arithmetic(arithmetic.borrowed()),
+            Operation::Touch(Touch { fetch, exptime, keys }) => {
+                Operation::Touch(Touch { fetch: *fetch, exptime: *exptime, keys: keys.as_ref() })
+            }
+            Operation::Flush(flush) => Operation::Flush(*flush),
+            Operation::DeletePrefix(delete) => {
+                Operation::DeletePrefix(DeletePrefix { prefix: delete.prefix.as_ref() })
+            }
+            Operation::OpenSession(open) => Operation::OpenSession(*open),
+            Operation::Refresh(Refresh { key, exptime, vivify, recache, cas }) => {
+                let (exptime, vivify, recache, cas) = (*exptime, *vivify, *recache, *cas);
+                Operation::Refresh(Refresh { key: key.as_ref(), exptime, vivify, recache, cas })
+            }
+            Operation::Meta(Meta { terms, write }) => {
+                let write = match write {
+                    Plain::Store(store) => Plain::Store(store.borrowed()),
+                    Plain::Delete(delete) => Plain::Delete(delete.borrowed()),
+                    Plain::Arithmetic(arithmetic) => Plain::Arithmetic(arithmetic.borrowed()),
+                };
+                Operation::Meta(Meta { terms: *terms, write })
+            }
+        }
+    }
+
+    /// The write as people read it.
+    pub fn describe(&self) -> Description<'_> {
+        match self {
+            Operation::Store(store) => store.describe(),
+            Operation::Delete(delete) => delete.describe(),
+            Operation::Arithmetic(arithmetic) => arithmetic.describe(),
+            Operation::Touch(touch) => touch.describe(),
+            Operation::Flush(flush) => flush.describe(),
+            Operation::DeletePrefix(delete) => delete.describe(),
+            Operation::OpenSession(open) => open.describe(),
+            Operation::Refresh(refresh) => refresh.describe(),
+            Operation::Meta(meta) => meta.describe(),
+        }
+    }
+
+    /// Appends the binary form.
+    pub fn encode(&self, out: &mut impl BufMut) {
+        match self {
+            Operation::Store(store) => store.encode(out),
+            Operation::Delete(delete) => delete.encode(out),
+            Operation::Arithmetic(arithmetic) => arithmetic.encode(out),
+            Operation::Touch(touch) => touch.encode(out),
+            Operation::Flush(flush) => flush.encode(out),
+            Operation::DeletePrefix(delete) => delete.encode(out),
+            Operation::OpenSession(open) => open.encode(out),
+            Operation::Refresh(refresh) => refresh.encode(out),
+            Operation::Meta(meta) => meta.encode(out),
+        }
+    }
+
+    /// Length of the binary form in bytes.
+    pub fn encoded_bytes(&self) -> usize {
+        match self {
+            Operation::Store(store) => store.encoded_bytes(),
+            Operation::Delete(delete) => delete.encoded_bytes(),
+            Operation::Arithmetic(arithmetic) => arithmetic.encoded_bytes(),
+            Operation::Touch(touch) => touch.encoded_bytes(),
+            Operation::Flush(flush) => flush.encoded_bytes(),
+            Operation::DeletePrefix(delete) => delete.encoded_bytes(),
+            Operation::OpenSession(open) => open.encoded_bytes(),
+            Operation::Refresh(refresh) => refresh.encoded_bytes(),
+            Operation::Meta(meta) => meta.encoded_bytes(),
+        }
+    }
+
+    /// Decodes the binary form. All of `input` must be one operation. Keys and values are slices of
+    /// it.
+    ///
+    /// # Errors
+    /// `input` is not a valid operation.
+    #[inline]
+    pub fn decode<I: Input<Slice = B>>(mut input: I) -> Result<Self, OperationError> {
+        let code = codec::u8(&mut input)?;
+        let operation = match code {
+            store::CODE_FIRST..=store::CODE_LAST => {
+                Operation::Store(Store::decode(code, &mut input)?)
+            }
+            delete::CODE => Operation::Delete(Delete::decode(&mut input)?),
+            arithmetic::INCR
+            | arithmetic::DECR
+            | arithmetic::INCR_OR_MAKE
+            | arithmetic::DECR_OR_MAKE => {
+                Operation::Arithmetic(Arithmetic::decode(code, &mut input)?)
+            }
+            touch::TOUCH..=touch::GATS => Operation::Touch(Touch::decode(code, &mut input)?),
+            flush::CODE => Operation::Flush(Flush::decode(&mut input)?),
+            delete_prefix::CODE => Operation::DeletePrefix(DeletePrefix::decode(&mut input)?),
+            session::CODE => Operation::OpenSession(OpenSession::decode(&mut input)?),
+            refresh::CODE => Operation::Refresh(Refresh::decode(&mut input)?),
+            meta::CODE => Operation::Meta(Meta::decode(&mut input)?),
+            other => return Err(OperationError::Unknown(other)),
+        };
+        match input.remaining() {
+            0 => Ok(operation),
+            trailing => Err(OperationError::Long(trailing)),
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The settings that there are. Each is named as the option of nodes that it stands for.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use crate::units::size::memory_limit_text;
+use crate::units::time::duration_text;
+
+use super::TOO_MANY_USERS;
+
+/// A copy of the file of users: a [`StoredUser`](super::StoredUser) in each line.
+pub const AUTH_FILE: &str = "auth-file";
+/// A [`RequiredTls`].
+pub const REQUIRE_TLS: &str = "require-tls";
+/// The memory limit for items in bytes; 0 for none.
+pub const MEMORY_LIMIT: &str = "memory-limit";
+/// `none` or `lru`.
+pub const EVICT: &str = "evict";
+/// The largest value in bytes.
+pub const MAX_ITEM_SIZE: &str = "max-item-size";
+/// `index` or `lease`.
+pub const READS: &str = "reads";
+/// The silence in milliseconds after which a voter is removed; 0 for never.
+pub const DEAD_AFTER: &str = "dead-after";
+/// The place of scheduled backups; empty for none.
+pub const BACKUP_TO: &str = "backup-to";
+/// Milliseconds between two scheduled backups.
+pub const BACKUP_EVERY: &str = "backup-every";
+/// How many scheduled backups are kept.
+pub const KEEP: &str = "keep";
+/// Whether the log is kept beside the backups.
+pub const KEEP_LOG: &str = "keep-log";
+/// How many voters the cluster should have.
+pub const VOTERS: &str = "voters";
+
+/// One setting.
+#[derive(Clone, Copy, Debug)]
+pub struct Setting {
+    /// Its name.
+    pub name: &'static str,
+    /// Its default, in the form of [`Options`](super::Options).
+    pub default: &'static str,
+    unit: Unit,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Unit {
+    Text,
+    Bytes,
+    Milliseconds,
+    Users,
+}
+
+const fn setting(name: &'static str, default: &'static str, unit: Unit) -> Setting {
+    Setting { name, default, unit }
+}
+
+/// All settings, in the order in which they are shown.
+pub const ALL: [Setting; 12] = [
+    setting(AUTH_FILE, "", Unit::Users),
+    setting(REQUIRE_TLS, "false", Unit::Text),
+    setting(MEMORY_LIMIT, "0", Unit::Bytes),
+    setting(EVICT, "none", Unit::Text),
+    setting(MAX_ITEM_SIZE, "1048576", Unit::Bytes),
+    setting(READS, "index", Unit::Text),
+    setting(DEAD_AFTER, "30000", Unit::Milliseconds),
+    setting(BACKUP_TO, "", Unit::Text),
+    setting(BACKUP_EVERY, "3600000", Unit::Milliseconds),
+    setting(KEEP, "24", Unit::Text),
+    setting(KEEP_LOG, "false", Unit::Text),
+    setting(VOTERS, "", Unit::Text),
+];
+
+fn find(name: &str) -> Option<&'static Setting> {
+    ALL.iter().find(|setting| setting.name == name)
+}
+
+pub(super) fn default(name: &str) -> &'static str {
+    find(name).map_or("", |setting| setting.default)
+}
+
+/// A value as people read and type it. Users are only counted.
+pub(super) fn show(name: &str, value: &str) -> String {
+    match (find(name).map_or(Unit::Text, |setting| setting.unit), value.parse::<u64>()) {
+        _ if value.is_empty() => "none".to_owned(),
+        (Unit::Users, _) if value == TOO_MANY_USERS => value.to_owned(),
+        (Unit::Users, _) => match value.lines().count() {
+            1 => "1 user".to_owned(),
+            count => format!("{count} users"),
+        },
+        // Always with a unit: without one, a memory limit counts MiB.
+        (Unit::Bytes, Ok(bytes @ 1..)) => memory_limit_text(bytes),
+        (Unit::Milliseconds, Ok(ms @ 1..)) => duration_text(Duration::from_millis(ms)),
+        _ => value.to_owned(),
+    }
+}
+
+/// What a port asks of its clients. Each variant includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub enum RequiredTls {
+    /// Nothing.
+    #[default]
+    No,
+    /// TLS.
+    Yes,
+    /// TLS, and a certificate of their own.
+    ClientCertificate,
+}
+
+impl fmt::Display for RequiredTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            RequiredTls::No => "false",
+            RequiredTls::Yes => "true",
+            RequiredTls::ClientCertificate => "client-cert",
+        })
+    }
+}
+
+impl FromStr for RequiredTls {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let all = [RequiredTls::No, RequiredTls::Yes, RequiredTls::ClientCertificate];
+        let found = all.into_iter().find(|it| it.to_string().eq_ignore_ascii_case(text.trim()));
+        found.ok_or_else(|| "write false, true or client-cert".to_owned())
+    }
+}

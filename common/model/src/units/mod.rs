@@ -1,0 +1,4 @@
+//! Sizes and times as people write them.
+
+pub mod size;
+pub mod time;

@@ -1,0 +1,76 @@
+//! The versions of everything that nodes write for each other: messages, log entries, files.
+//!
+//! Each program speaks a range of versions, and says so in its [`Hello`](common::cluster::control::Hello). A
+//! leader writes the newest version that all members speak. So two releases can run side by side in
+//! one cluster. `docs/upgrades.md` has the promises, and how to change a format.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The oldest version that this program speaks.
+pub const OLDEST: u32 = 1;
+
+/// The newest version that this program speaks.
+pub const NEWEST: u32 = 2;
+
+/// The versions that a program speaks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Versions {
+    /// The first one.
+    pub oldest: u32,
+    /// The last one.
+    pub newest: u32,
+}
+
+impl Versions {
+    /// Those of this program.
+    pub fn own() -> Versions {
+        Versions { oldest: OLDEST, newest: NEWEST + u32::from(rehearses()) }
+    }
+
+    /// The newest version that both speak.
+    pub fn shared(self, other: Versions) -> Option<u32> {
+        let newest = self.newest.min(other.newest);
+        (newest >= self.oldest.max(other.oldest)).then_some(newest)
+    }
+}
+
+impl fmt::Display for Versions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.oldest == self.newest {
+            true => write!(f, "version {}", self.newest),
+            false => write!(f, "versions {} to {}", self.oldest, self.newest),
+        }
+    }
+}
+
+/// Whether this process plays a later release in a test: a debug build with `STORE_REHEARSE=1`. It
+/// speaks one version more, whose log entries have other codes.
+#[cfg(debug_assertions)]
+pub fn rehearses() -> bool {
+    static REHEARSES: std::sync::LazyLock<bool> =
+        std::sync::LazyLock::new(|| std::env::var_os("STORE_REHEARSE").is_some_and(|it| it == "1"));
+    *REHEARSES
+}
+
+/// Whether this process plays a later release in a test. Only a debug build does.
+#[cfg(not(debug_assertions))]
+pub fn rehearses() -> bool {
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_programs_share_the_newest_version_that_both_speak() {
+        let speaks = |oldest, newest| Versions { oldest, newest };
+        assert_eq!(speaks(1, 1).shared(speaks(1, 1)), Some(1));
+        assert_eq!(speaks(1, 2).shared(speaks(1, 1)), Some(1));
+        assert_eq!(speaks(2, 3).shared(speaks(1, 2)), Some(2));
+        assert_eq!(speaks(1, 1).shared(speaks(2, 3)), None);
+        assert_eq!(speaks(4, 5).shared(speaks(2, 3)), None);
+    }
+}

@@ -1,0 +1,4 @@
+//! How clients and nodes prove who they are, as far as ports and links share it.
+
+pub mod pki;
+pub(crate) mod unauthenticated;

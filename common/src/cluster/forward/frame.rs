@@ -1,0 +1,346 @@
+//! Frames on [`Lane::Request`](crate::quic::Lane::Request): forwarded batches of requests, and the
+//! answers to them. Large answers have the same form, and go on
+//! [`Lane::Large`](crate::quic::Lane::Large).
+//!
+//! ```text
+//! requests         1  number u64  session u64  first_sequence u64  done_below u64  requests
+//! requests again   2  as 1
+//! done             3  number u64  replies
+//! not leader       4  number u64
+//! session unknown  5  number u64
+//! lost             6  number u64
+//! digest           7  index u64  digest u64
+//! done in part     8  number u64  requests u32  keys u32  replies
+//! pace             9  stalled u64  queued u64  sync u64  majority u64  lossy u64
+//! ```
+//!
+//! Integers are little-endian. `requests` has the format of [`encode_requests`]. `replies` are the
+//! bytes for the client, in order. "Done in part" also says how many requests are left, and how
+//! many keys of the first of them ([`Left`]).
+//!
+//! A *forwarder* (a load balancer, or a server that does not lead) numbers its sendings, and an
+//! answer carries the number of its sending. A batch that is sent again gets another number. So a
+//! late answer to the first sending is recognised and dropped.
+//!
+//! A digest is for the leader, and is not answered. The server has computed it at the integrity
+//! check with that index in the log.
+//!
+//! A pace is for the leader, too: it says how fast the server works.
+
+use bytes::{Buf, BufMut, Bytes};
+use model::operation::{OpenSession, Operation};
+
+use crate::cluster::ids::WriteIds;
+use crate::protocol::memcached::{Confirm, Left, Request, encode_requests};
+
+/// A frame of the request lane.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ForwardFrame {
+    /// Requests to execute.
+    Requests {
+        /// The sender's number of this sending.
+        number: u64,
+        /// The ids of the writes among them.
+        ids: WriteIds,
+        /// The requests, encoded by [`encode_requests`].
+        requests: Bytes,
+    },
+    /// The answer to a sending of the receiver.
+    Reply {
+        /// The receiver's number of that sending.
+        number: u64,
+        /// The outcome.
+        reply: ForwardReply,
+    },
+    /// The sender's result of an integrity check.
+    Digest {
+        /// The index of the check's entry.
+        index: u64,
+        /// The digest of the sender's data at that entry.
+        digest: u64,
+    },
+    /// How fast the sender works.
+    Pace(Pace),
+}
+
+/// How fast a server works, in microseconds. A healthy one has some hundred for `sync_us`, and
+/// hardly anything else.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Pace {
+    /// The time in each of the last seconds for which its process stood still.
+    pub stalled_us: u64,
+    /// The time for which it waits whenever it needs a processor, on average.
+    pub queued_us: u64,
+    /// The time for a write to the log with its sync, as a moving average.
+    pub sync_us: u64,
+    /// The additional delay until it reaches a majority of the servers, compared with its best
+    /// time.
+    pub majority_us: u64,
+    /// The additional delay by packets that it loses on the way to the receiver.
+    pub lossy_us: u64,
+}
+
+/// The outcome of a forwarded batch.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ForwardReply {
+    /// The batch was executed, with these reply bytes.
+    Done(Bytes),
+    /// The beginning of the batch was executed, with these reply bytes. The rest was not, and is to
+    /// be sent again.
+    DoneInPart(Left, Bytes),
+    /// The batch was not executed, or not to its end.
+    Refused(Refusal),
+}
+
+impl ForwardReply {
+    /// Whether the reply is `OK`, as for a session that was opened.
+    pub fn is_ok(&self) -> bool {
+        matches!(self, ForwardReply::Done(replies) if replies == &b"OK\r\n"[..])
+    }
+}
+
+/// The reason why a forwarded batch has no replies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Refusal {
+    /// This sending was certainly not executed: the peer does not lead, or has no room for it.
+    NotLeader,
+    /// This sending was certainly not executed: the session was never opened, or has expired.
+    SessionUnknown,
+    /// The batch may have been executed, or a part of it: the peer lost leadership meanwhile. It
+    /// should be sent again with the same ids.
+    Lost,
+}
+
+/// The reason why bytes are not a valid frame of the request lane.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ForwardError {
+    /// The frame ends early.
+    #[error("a frame of the request lane is cut short")]
+    Short,
+    /// This version does not know the kind of the frame.
+    #[error("a frame of the request lane has the unknown kind {0}; is the peer a newer version?")]
+    UnknownKind(u8),
+    /// Bytes follow the end of the frame.
+    #[error("{0} bytes follow a frame of the request lane")]
+    Trailing(usize),
+}
+
+const REQUESTS: u8 = 1;
+const REQUESTS_AGAIN: u8 = 2;
+const DONE: u8 = 3;
+const NOT_LEADER: u8 = 4;
+const SESSION_UNKNOWN: u8 = 5;
+const LOST: u8 = 6;
+const DIGEST: u8 = 7;
+const DONE_IN_PART: u8 = 8;
+const PACE: u8 = 9;
+
+/// The number of bytes before the requests of a [`ForwardFrame::Requests`]. This is the longest
+/// head of all frames.
+pub const HEAD_BYTES: usize = 1 + 4 * 8;
+
+/// Begins a [`ForwardFrame::Requests`]. The caller appends the encoded requests.
+pub fn encode_requests_head(number: u64, ids: &WriteIds, out: &mut impl BufMut) {
+    put_head(if ids.again { REQUESTS_AGAIN } else { REQUESTS }, number, out);
+    out.put_u64_le(ids.session);
+    out.put_u64_le(ids.first_sequence);
+    out.put_u64_le(ids.done_below);
+}
+
+/// Whether a frame on [`Lane::Request`](crate::quic::Lane) has requests of clients.
+pub fn is_requests(frame: &[u8]) -> bool {
+    matches!(frame.first(), Some(&(REQUESTS | REQUESTS_AGAIN)))
+}
+
+/// The request that opens `session`, which must not be 0.
+pub fn open_session(session: u64) -> Request {
+    let operation = Operation::OpenSession(OpenSession { session });
+    Request::Write { operation, confirm: Confirm::Outcome }
+}
+
+/// Encodes a [`ForwardFrame::Requests`] that opens `session`.
+pub fn encode_open_session(number: u64, session: u64, out: &mut impl BufMut) {
+    encode_requests_head(number, &WriteIds::default(), out);
+    encode_requests(&[open_session(session)], out);
+}
+
+/// Encodes [`ForwardReply::Done`], or [`ForwardReply::DoneInPart`] if something is left.
+pub fn encode_done(number: u64, left: Left, replies: impl Buf, out: &mut impl BufMut) {
+    if left == Left::default() {
+        put_head(DONE, number, out);
+    } else {
+        put_head(DONE_IN_PART, number, out);
+        out.put_u32_le(left.requests as u32);
+        out.put_u32_le(left.keys as u32);
+    }
+    out.put(replies);
+}
+
+/// Encodes [`ForwardReply::Refused`].
+pub fn encode_refusal(number: u64, why: Refusal, out: &mut impl BufMut) {
+    let kind = match why {
+        Refusal::NotLeader => NOT_LEADER,
+        Refusal::SessionUnknown => SESSION_UNKNOWN,
+        Refusal::Lost => LOST,
+    };
+    put_head(kind, number, out);
+}
+
+/// Encodes [`ForwardFrame::Digest`].
+pub fn encode_digest(index: u64, digest: u64, out: &mut impl BufMut) {
+    put_head(DIGEST, index, out);
+    out.put_u64_le(digest);
+}
+
+/// Encodes [`ForwardFrame::Pace`].
+pub fn encode_pace(pace: Pace, out: &mut impl BufMut) {
+    put_head(PACE, pace.stalled_us, out);
+    out.put_u64_le(pace.queued_us);
+    out.put_u64_le(pace.sync_us);
+    out.put_u64_le(pace.majority_us);
+    out.put_u64_le(pace.lossy_us);
+}
+
+fn put_head(kind: u8, number: u64, out: &mut impl BufMut) {
+    out.put_u8(kind);
+    out.put_u64_le(number);
+}
+
+/// Decodes a frame. Requests and replies are slices of it, not copies.
+///
+/// # Errors
+/// The bytes are not a valid frame.
+pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
+    let mut input = frame.clone();
+    let kind = input.try_get_u8().map_err(|_| ForwardError::Short)?;
+    let number = u64(&mut input)?;
+    let decoded = match kind {
+        REQUESTS | REQUESTS_AGAIN => {
+            let ids = WriteIds {
+                session: u64(&mut input)?,
+                first_sequence: u64(&mut input)?,
+                done_below: u64(&mut input)?,
+                again: kind == REQUESTS_AGAIN,
+            };
+            ForwardFrame::Requests { number, ids, requests: std::mem::take(&mut input) }
+        }
+        DONE => {
+            let reply = ForwardReply::Done(std::mem::take(&mut input));
+            ForwardFrame::Reply { number, reply }
+        }
+        DONE_IN_PART => {
+            let left = Left { requests: u32(&mut input)?, keys: u32(&mut input)? };
+            let reply = ForwardReply::DoneInPart(left, std::mem::take(&mut input));
+            ForwardFrame::Reply { number, reply }
+        }
+        NOT_LEADER => refused(number, Refusal::NotLeader),
+        SESSION_UNKNOWN => refused(number, Refusal::SessionUnknown),
+        LOST => refused(number, Refusal::Lost),
+        DIGEST => ForwardFrame::Digest { index: number, digest: u64(&mut input)? },
+        PACE => ForwardFrame::Pace(Pace {
+            stalled_us: number,
+            queued_us: u64(&mut input)?,
+            sync_us: u64(&mut input)?,
+            majority_us: u64(&mut input)?,
+            lossy_us: u64(&mut input)?,
+        }),
+        other => return Err(ForwardError::UnknownKind(other)),
+    };
+    match input.len() {
+        0 => Ok(decoded),
+        more => Err(ForwardError::Trailing(more)),
+    }
+}
+
+fn refused(number: u64, why: Refusal) -> ForwardFrame {
+    ForwardFrame::Reply { number, reply: ForwardReply::Refused(why) }
+}
+
+fn u64(input: &mut Bytes) -> Result<u64, ForwardError> {
+    input.try_get_u64_le().map_err(|_| ForwardError::Short)
+}
+
+fn u32(input: &mut Bytes) -> Result<usize, ForwardError> {
+    input.try_get_u32_le().map(|number| number as usize).map_err(|_| ForwardError::Short)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::memcached::decode_requests;
+
+    fn frame(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
+        let mut frame = Vec::new();
+        write(&mut frame);
+        frame.into()
+    }
+
+    #[test]
+    fn every_frame_survives() {
+        for again in [false, true] {
+            let ids = WriteIds { session: 3, first_sequence: u64::MAX, done_below: 5, again };
+            let requests = [Request::Version, Request::Quit];
+            let encoded = frame(|out| {
+                encode_requests_head(7, &ids, out);
+                assert_eq!(out.len(), HEAD_BYTES);
+                encode_requests(&requests, out);
+            });
+            match decode_forward(&encoded) {
+                Ok(ForwardFrame::Requests { number: 7, ids: decoded, requests: bytes }) => {
+                    assert_eq!(decoded, ids);
+                    assert_eq!(decode_requests(bytes).unwrap(), requests);
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+
+        let open = frame(|out| encode_open_session(8, 9, out));
+        match decode_forward(&open) {
+            Ok(ForwardFrame::Requests { number: 8, ids, requests }) => {
+                assert_eq!(ids, WriteIds::default());
+                assert_eq!(decode_requests(requests).unwrap(), [open_session(9)]);
+            }
+            other => panic!("{other:?}"),
+        }
+        let replies = [
+            (frame(|out| encode_done(1, Left::default(), &b"STORED\r\n"[..], out)), {
+                ForwardReply::Done(Bytes::from_static(b"STORED\r\n"))
+            }),
+            (frame(|out| encode_done(1, Left::default(), &b""[..], out)), {
+                ForwardReply::Done(Bytes::new())
+            }),
+            (frame(|out| encode_done(1, Left { requests: 3, keys: 2 }, &b"V"[..], out)), {
+                ForwardReply::DoneInPart(Left { requests: 3, keys: 2 }, Bytes::from_static(b"V"))
+            }),
+        ];
+        let refusals = [Refusal::NotLeader, Refusal::SessionUnknown, Refusal::Lost]
+            .map(|why| (frame(|out| encode_refusal(1, why, out)), ForwardReply::Refused(why)));
+        let digest = frame(|out| encode_digest(4, u64::MAX, out));
+        let expected = ForwardFrame::Digest { index: 4, digest: u64::MAX };
+        assert_eq!(decode_forward(&digest), Ok(expected));
+        let pace =
+            Pace { stalled_us: 3, queued_us: 4, sync_us: u64::MAX, majority_us: 5, lossy_us: 7 };
+        assert_eq!(
+            decode_forward(&frame(|out| encode_pace(pace, out))),
+            Ok(ForwardFrame::Pace(pace))
+        );
+        for (encoded, reply) in replies.into_iter().chain(refusals) {
+            assert_eq!(decode_forward(&encoded), Ok(ForwardFrame::Reply { number: 1, reply }));
+        }
+    }
+
+    #[test]
+    fn what_is_no_frame_is_refused() {
+        let requests = frame(|out| encode_requests_head(7, &WriteIds::default(), out));
+        for length in 0..requests.len() {
+            assert_eq!(decode_forward(&requests.slice(..length)), Err(ForwardError::Short));
+        }
+        let refusal = frame(|out| {
+            encode_refusal(1, Refusal::NotLeader, out);
+            out.push(0);
+        });
+        assert_eq!(decode_forward(&refusal), Err(ForwardError::Trailing(1)));
+        let unknown = frame(|out| put_head(99, 1, out));
+        assert_eq!(decode_forward(&unknown), Err(ForwardError::UnknownKind(99)));
+    }
+}

@@ -1,0 +1,125 @@
+//! Batches that wait for a server, within bounds.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use model::limits::{MAX_PARKED_BATCHES, MAX_PARKED_BYTES};
+
+use super::Pending;
+
+/// Batches that wait for a leader, in order of arrival. There are at most [`MAX_PARKED_BATCHES`],
+/// with at most [`MAX_PARKED_BYTES`].
+#[derive(Debug)]
+pub struct ParkingLot<J> {
+    waiting: VecDeque<J>,
+    bytes: usize,
+}
+
+impl<J> Default for ParkingLot<J> {
+    fn default() -> Self {
+        ParkingLot { waiting: VecDeque::new(), bytes: 0 }
+    }
+}
+
+impl<J: Pending> ParkingLot<J> {
+    /// Adds a batch.
+    ///
+    /// # Errors
+    /// Returns the batch if there is no room.
+    pub fn park(&mut self, job: J) -> Result<(), J> {
+        let bytes = self.bytes + job.bytes();
+        if self.waiting.len() >= MAX_PARKED_BATCHES || bytes > MAX_PARKED_BYTES {
+            return Err(job);
+        }
+        self.bytes = bytes;
+        self.waiting.push_back(job);
+        Ok(())
+    }
+
+    /// Removes all batches, to try them again.
+    pub fn take_all(&mut self) -> VecDeque<J> {
+        self.bytes = 0;
+        std::mem::take(&mut self.waiting)
+    }
+
+    /// Removes the batches that have reached their deadline.
+    pub fn take_overdue(&mut self, now: Duration) -> VecDeque<J> {
+        if self.waiting.iter().all(|job| job.deadline() > now) {
+            return VecDeque::new();
+        }
+        let (overdue, others) = self.take_all().into_iter().partition(|job| job.deadline() <= now);
+        self.waiting = others;
+        self.bytes = self.held_bytes();
+        overdue
+    }
+
+    /// The size of all batches, counted one by one.
+    pub fn held_bytes(&self) -> usize {
+        self.waiting.iter().map(Pending::bytes).sum()
+    }
+
+    /// The number of batches.
+    pub fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Whether there are no batches.
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Its deadline in seconds, and its size.
+    #[derive(Clone, PartialEq, Debug)]
+    struct Job(u64, usize);
+
+    impl Pending for Job {
+        fn deadline(&self) -> Duration {
+            Duration::from_secs(self.0)
+        }
+
+        fn bytes(&self) -> usize {
+            self.1
+        }
+    }
+
+    #[test]
+    fn the_number_of_batches_is_bounded() {
+        let mut lot = ParkingLot::default();
+        for _ in 0..MAX_PARKED_BATCHES {
+            lot.park(Job(1, 0)).unwrap();
+        }
+        assert_eq!(lot.park(Job(7, 0)), Err(Job(7, 0)));
+        assert_eq!(lot.take_all().len(), MAX_PARKED_BATCHES);
+        assert!(lot.is_empty() && lot.park(Job(1, 0)).is_ok());
+    }
+
+    #[test]
+    fn their_bytes_are_bounded_however_they_leave() {
+        let mut lot = ParkingLot::default();
+        let half = MAX_PARKED_BYTES / 2;
+        lot.park(Job(1, half)).unwrap();
+        lot.park(Job(2, half)).unwrap();
+        assert_eq!(lot.park(Job(3, 1)), Err(Job(3, 1)));
+        assert_eq!(lot.take_overdue(Duration::from_secs(1)), [Job(1, half)]);
+        lot.park(Job(3, half)).unwrap();
+        assert_eq!(lot.park(Job(4, 1)), Err(Job(4, 1)));
+        assert_eq!(lot.take_all(), [Job(2, half), Job(3, half)], "in order of arrival");
+        assert!(lot.park(Job(5, 2 * half)).is_ok());
+    }
+
+    #[test]
+    fn what_is_overdue_goes_at_its_deadline() {
+        let mut lot = ParkingLot::default();
+        for deadline in [3, 1, 2] {
+            lot.park(Job(deadline, 1)).unwrap();
+        }
+        assert_eq!(lot.take_overdue(Duration::from_millis(999)), []);
+        assert_eq!(lot.take_overdue(Duration::from_secs(2)), [Job(1, 1), Job(2, 1)]);
+        assert_eq!(lot.len(), 1);
+    }
+}

@@ -1,0 +1,340 @@
+//! The session in which a forwarder sends writes; pure.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use model::limits::{MAX_UNANSWERED_WRITES, SESSION_RENEWED_AFTER};
+
+use super::{Attempt, Ended, Next, WriteIds};
+
+/// If an open shows no effect in this time, another one follows.
+const REPEAT_AFTER: Duration = Duration::from_millis(500);
+
+/// A forwarder's session, and the sequences that it has assigned. `L` is the link or the server
+/// that is asked to open one.
+///
+/// Each attempt to open a session uses a new id. Otherwise a late open could reopen a session that
+/// has ended. The cluster would have forgotten the session's writes, and might apply them again.
+#[derive(Debug)]
+pub struct Session<L> {
+    state: State<L>,
+    /// The id of the session that is open, or was asked for last.
+    id: u64,
+    /// The state of the generator for ids.
+    random: u64,
+    next_sequence: u64,
+    /// The first sequences of the unanswered batches.
+    unanswered: BTreeSet<u64>,
+    /// The batches that were answered since the last look.
+    answered: Answered,
+    used: Duration,
+}
+
+/// The sessions and first sequences of answered batches.
+type Answered = Arc<Mutex<Vec<(u64, u64)>>>;
+
+/// Reports that a batch is answered. It does so when it is dropped with the batch, in whatever way
+/// the batch ends.
+#[derive(Debug)]
+pub(super) struct Ticket {
+    batch: (u64, u64),
+    answered: Answered,
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        self.answered.lock().unwrap_or_else(PoisonError::into_inner).push(self.batch);
+    }
+}
+
+/// The reason why a batch has no ids yet.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Unnamed {
+    /// No session is open. One must be opened first.
+    NoSession,
+    /// Too many writes are unanswered.
+    Full,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum State<L> {
+    Closed,
+    /// `over` was asked to open it at `at`, with `number`.
+    Opening {
+        over: L,
+        number: u64,
+        at: Duration,
+    },
+    Open,
+}
+
+impl<L: Copy + PartialEq> Session<L> {
+    /// Creates a closed session. All ids are derived from `seed`, which must be random: neither two
+    /// forwarders nor two lives of one may use the same ids.
+    pub fn new(seed: u64) -> Self {
+        Session {
+            state: State::Closed,
+            id: 0,
+            random: seed,
+            next_sequence: 1,
+            unanswered: BTreeSet::new(),
+            answered: Answered::default(),
+            used: Duration::ZERO,
+        }
+    }
+
+    /// Whether the session can assign ids. A session that was not used for a long time counts as
+    /// closed, because it might end while a write waits for an answer.
+    pub fn is_open(&mut self, now: Duration) -> bool {
+        if self.state == State::Open && now >= self.used + SESSION_RENEWED_AFTER {
+            self.state = State::Closed;
+        }
+        self.state == State::Open
+    }
+
+    /// Returns the id of a new session to open now, if one is needed. The caller asks `over` for
+    /// it, with `number`.
+    pub fn open(&mut self, now: Duration, over: L, number: u64) -> Option<u64> {
+        let waits = match self.state {
+            State::Closed => false,
+            State::Opening { at, .. } => now < at + REPEAT_AFTER,
+            State::Open => true,
+        };
+        if waits {
+            return None;
+        }
+        self.id = draw(&mut self.random);
+        self.next_sequence = 1;
+        self.unanswered.clear();
+        self.state = State::Opening { over, number, at: now };
+        Some(self.id)
+    }
+
+    /// Whether this is the answer to the last open.
+    pub fn is_opening(&self, by: L, answer: u64) -> bool {
+        matches!(self.state, State::Opening { over, number, .. } if (over, number) == (by, answer))
+    }
+
+    /// Handles the answer to the open: `is_open` says whether the session is open now.
+    pub fn opened(&mut self, now: Duration, is_open: bool) {
+        self.state = if is_open { State::Open } else { State::Closed };
+        self.used = now;
+    }
+
+    /// Handles the loss of `link`, which will bring no more answers.
+    pub fn link_lost(&mut self, link: L) {
+        if matches!(self.state, State::Opening { over, .. } if over == link) {
+            self.state = State::Closed;
+        }
+    }
+
+    /// Forgets an open that was sent to another than `over`.
+    pub fn ask_only(&mut self, over: L) {
+        if matches!(self.state, State::Opening { over: other, .. } if other != over) {
+            self.state = State::Closed;
+        }
+    }
+
+    /// Returns the ids for a batch of `requests` requests that is sent now.
+    ///
+    /// Assigns new ids, unless the batch has ids that must stay: those from the client, or those of
+    /// a sending that may have taken effect.
+    ///
+    /// # Errors
+    /// The reason why no ids can be assigned now.
+    pub fn name(
+        &mut self,
+        now: Duration,
+        attempt: &mut Attempt,
+        requests: usize,
+    ) -> Result<WriteIds, Unnamed> {
+        self.note_answered();
+        let is_of_sender = attempt.is_named() && !attempt.is_named_here();
+        if !is_of_sender && !attempt.is_exposed() && !self.gave(&attempt.ids) {
+            if !self.is_open(now) {
+                return Err(Unnamed::NoSession);
+            }
+            *attempt = self.assign(now, requests as u64).ok_or(Unnamed::Full)?;
+        }
+        let done_below = match attempt.ids.session == self.id {
+            true => self.done_below(),
+            false => attempt.ids.done_below,
+        };
+        Ok(WriteIds { done_below, ..attempt.ids })
+    }
+
+    /// Returns ids for a batch that only reads. It is in no session.
+    pub fn name_reads(&mut self) -> WriteIds {
+        WriteIds { first_sequence: draw(&mut self.random), ..WriteIds::default() }
+    }
+
+    /// Decides what to do with a batch after a sending: see [`Attempt::on`].
+    pub fn ended(&mut self, attempt: &mut Attempt, ended: Ended, has_writes: bool) -> Next {
+        let is_over = matches!(ended, Ended::SessionUnknown | Ended::SessionOver);
+        if is_over && self.gave(&attempt.ids) {
+            self.state = State::Closed;
+        }
+        attempt.on(ended, has_writes)
+    }
+
+    /// Whether `ids` belong to the open session.
+    fn gave(&self, ids: &WriteIds) -> bool {
+        self.state == State::Open && ids.session == self.id
+    }
+
+    fn assign(&mut self, now: Duration, requests: u64) -> Option<Attempt> {
+        if self.next_sequence + requests - self.done_below() > MAX_UNANSWERED_WRITES {
+            return None;
+        }
+        self.used = now;
+        let (session, first_sequence) = (self.id, self.next_sequence);
+        self.next_sequence += requests;
+        self.unanswered.insert(first_sequence);
+        let batch = (session, first_sequence);
+        let ticket = Some(Ticket { batch, answered: Arc::clone(&self.answered) });
+        let ids = WriteIds { session, first_sequence, ..WriteIds::default() };
+        Some(Attempt { ids, ticket })
+    }
+
+    fn note_answered(&mut self) {
+        for (session, first) in
+            self.answered.lock().unwrap_or_else(PoisonError::into_inner).drain(..)
+        {
+            if session == self.id {
+                self.unanswered.remove(&first);
+            }
+        }
+    }
+
+    fn done_below(&self) -> u64 {
+        self.unanswered.first().copied().unwrap_or(self.next_sequence)
+    }
+}
+
+/// Draws the next id, never 0 (SplitMix64).
+fn draw(state: &mut u64) -> u64 {
+    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let mut id = *state;
+    id = (id ^ (id >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    id = (id ^ (id >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    (id ^ (id >> 31)).max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SOON: Duration = Duration::from_secs(1);
+
+    /// One that server 7 has opened, and its id.
+    fn open() -> (Session<u64>, u64) {
+        let mut session = Session::new(5);
+        let id = session.open(SOON, 7, 1).unwrap();
+        session.opened(SOON, true);
+        assert!(session.is_open(SOON));
+        (session, id)
+    }
+
+    /// A batch that is named now, and its ids.
+    fn send(session: &mut Session<u64>, requests: usize) -> Result<(Attempt, WriteIds), Unnamed> {
+        let mut attempt = Attempt::default();
+        let ids = session.name(SOON, &mut attempt, requests)?;
+        Ok((attempt, ids))
+    }
+
+    #[test]
+    fn every_attempt_to_open_has_an_id_of_its_own() {
+        let mut session = Session::new(5);
+        let first = session.open(SOON, 7, 1).unwrap();
+        assert_eq!(session.open(SOON, 7, 2), None, "one at a time");
+        let second = session.open(SOON + REPEAT_AFTER, 7, 3).unwrap();
+        assert!(!session.is_opening(7, 1), "the first one's answer is late");
+        session.link_lost(8);
+        session.ask_only(7);
+        assert!(session.is_opening(7, 3));
+        session.link_lost(7);
+        let third = session.open(SOON, 8, 4).unwrap();
+        session.ask_only(9);
+        let fourth = session.open(SOON, 9, 5).unwrap();
+        session.opened(SOON, false);
+        assert!(!session.is_open(SOON));
+        assert_eq!(send(&mut session, 1).unwrap_err(), Unnamed::NoSession);
+        let fifth = session.open(SOON, 9, 6).unwrap();
+        session.opened(SOON, true);
+        session.ask_only(7);
+        assert!(session.is_open(SOON), "for all servers");
+        let ids = BTreeSet::from([first, second, third, fourth, fifth]);
+        assert_eq!(ids.len(), 5);
+        assert!(!ids.contains(&0));
+        assert_eq!(send(&mut session, 1).unwrap().1.session, fifth);
+    }
+
+    #[test]
+    fn what_is_below_the_first_unanswered_one_is_done() {
+        let (mut session, _) = open();
+        let [(a, _), (b, _), (mut c, ids)] =
+            [2, 3, 1].map(|count| send(&mut session, count).unwrap());
+        assert_eq!([&a, &b, &c].map(|batch| batch.ids.first_sequence), [1, 3, 6]);
+        assert_eq!(ids.done_below, 1);
+        let mut done_below = || session.name(SOON, &mut c, 1).unwrap().done_below;
+        drop(b);
+        assert_eq!(done_below(), 1);
+        drop(a);
+        assert_eq!(done_below(), 6);
+        drop(c);
+        assert_eq!(send(&mut session, 1).unwrap().1.done_below, 7);
+    }
+
+    #[test]
+    fn names_that_must_stay_stay() {
+        let (mut session, id) = open();
+        let ids = WriteIds { session: id + 1, first_sequence: 9, done_below: 8, again: false };
+        let mut of_sender = Attempt::named(ids);
+        let (mut once, _) = send(&mut session, 1).unwrap();
+        let (mut twice, sent) = send(&mut session, 1).unwrap();
+        assert_eq!(session.ended(&mut twice, Ended::Lost, true), Next::Park);
+        assert_eq!(session.name(SOON, &mut of_sender, 1), Ok(ids));
+
+        // The session is over.
+        assert_eq!(session.ended(&mut of_sender, Ended::SessionUnknown, false), Next::Park);
+        assert!(session.is_open(SOON), "another one was");
+        let (mut unlucky, _) = send(&mut session, 1).unwrap();
+        assert_eq!(session.ended(&mut unlucky, Ended::SessionUnknown, true), Next::Retry);
+        assert!(!session.is_open(SOON));
+        let again = WriteIds { again: true, done_below: 1, ..sent };
+        assert_eq!(session.name(SOON, &mut twice, 1), Ok(again));
+        assert_eq!(session.name(SOON, &mut of_sender, 1), Ok(ids));
+        assert_eq!(session.name(SOON, &mut once, 1), Err(Unnamed::NoSession));
+        let next = session.open(SOON, 7, 2).unwrap();
+        session.opened(SOON, true);
+        assert_eq!(session.name(SOON, &mut once, 1).unwrap().session, next);
+        // What is told late of the old one changes nothing.
+        assert_ne!(session.ended(&mut twice, Ended::SessionUnknown, true), Next::Retry);
+        drop(twice);
+        assert!(session.is_open(SOON));
+        assert_eq!(session.name(SOON, &mut once, 1).unwrap().done_below, 1);
+    }
+
+    #[test]
+    fn a_session_that_rested_for_long_is_left() {
+        let (mut session, id) = open();
+        session.name(2 * SOON, &mut Attempt::default(), 1).unwrap();
+        assert!(session.is_open(SOON + SESSION_RENEWED_AFTER));
+        let late = 2 * SOON + SESSION_RENEWED_AFTER;
+        assert!(!session.is_open(late));
+        assert_ne!(session.open(late, 7, 2).unwrap(), id);
+    }
+
+    #[test]
+    fn the_unanswered_are_bounded() {
+        let (mut session, _) = open();
+        let first = send(&mut session, 1).unwrap();
+        let most = send(&mut session, MAX_UNANSWERED_WRITES as usize - 1).unwrap();
+        assert_eq!(send(&mut session, 1).unwrap_err(), Unnamed::Full);
+        drop(most);
+        assert_eq!(send(&mut session, 1).unwrap_err(), Unnamed::Full, "the oldest counts");
+        drop(first);
+        assert!(send(&mut session, 1).is_ok());
+    }
+}

@@ -1,0 +1,68 @@
+//! The health of a cluster: one pure function from its [`Status`] to [`Finding`]s.
+//!
+//! ```text
+//! warning  fewer-voters  the cluster has 2 voters, but 3 are wanted
+//!                        -> replace what was lost with `store addsrv`, or accept it with ...
+//! ```
+//!
+//! `store status`, `store doctor`, the dashboard, the metrics and `/health/cluster` show these
+//! findings, and judge nothing about the cluster themselves. Nothing here reads a clock or remembers
+//! anything: a check that needs history gets it as a fact in the servers' reports.
+//!
+//! | file | judges |
+//! | --- | --- |
+//! | `members.rs` | the leader, the voters, and each server's part in replication |
+//! | `capacity.rs` | the memory limit, the memory of processes, connections |
+//! | `nodes.rs` | certificates, settings, open ports, versions |
+//! | `clocks.rs` | the cluster's time, and the nodes' clocks |
+//! | `backups.rs` | scheduled backups |
+//!
+//! A new check needs a [`Kind`], a test, and a row in `docs/health.md`.
+
+mod backups;
+mod capacity;
+mod clocks;
+mod finding;
+mod members;
+mod nodes;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+
+use super::control::Report;
+use super::status::{State, Status};
+
+pub use finding::{Finding, Kind, Severity};
+
+/// Everything that is wrong with the cluster or could be better, the worst first.
+pub fn findings(status: &Status) -> Vec<Finding> {
+    let checks = [members::check, capacity::check, nodes::check, clocks::check, backups::check];
+    let mut found: Vec<_> = checks.iter().flat_map(|check| check(status)).collect();
+    found.sort_by_key(|finding| Reverse(finding.severity));
+    found
+}
+
+/// The status as one server knows it. It has no reports of the others, so they count as live, and
+/// [`findings`] says nothing that would need their reports.
+pub fn status_of_server(report: &Report) -> Status {
+    let mut status = Status::of_servers(std::slice::from_ref(report));
+    for server in status.servers.values_mut().filter(|server| server.said.is_none()) {
+        server.state = State::Live;
+    }
+    status
+}
+
+/// The finding in place of all others, if a node gives no status.
+pub fn no_answer() -> Finding {
+    Finding::new(
+        Kind::NoAnswer,
+        "the node does not tell its state",
+        "a server that starts reads its disk first; if this lasts, look at its server.log",
+    )
+}
+
+/// Whether there is nothing but hints.
+pub fn is_well(findings: &[Finding]) -> bool {
+    !findings.iter().any(|finding| finding.severity.is_problem())
+}

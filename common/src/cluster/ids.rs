@@ -1,0 +1,119 @@
+//! The ids of clusters, servers, folders and writes.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+/// The id of a server in its cluster. The replicated membership assigns it, starting at 1, and
+/// never reuses it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ServerId(pub u64);
+
+impl fmt::Display for ServerId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.0)
+    }
+}
+
+/// Splits `srv-12` into (`srv-`, 12), so that srv-2 is sorted before srv-12.
+pub fn split_number(name: &str) -> (&str, u32) {
+    let stem = name.trim_end_matches(|c: char| c.is_ascii_digit());
+    (stem, name[stem.len()..].parse().unwrap_or(0))
+}
+
+/// The ids of a batch's writes; see the page of [`super::forward`].
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct WriteIds {
+    /// The forwarder's session; 0 for none.
+    pub session: u64,
+    /// The sequence of the batch's first request. Without a session, it is random and only names
+    /// the batch in logs.
+    pub first_sequence: u64,
+    /// All requests with lower sequences were answered to their clients, so their replies need not
+    /// be kept any longer.
+    pub done_below: u64,
+    /// Whether an earlier sending may have taken effect.
+    pub again: bool,
+}
+
+impl WriteIds {
+    /// The name of the batch in logs. `None`: no other node knows the batch.
+    pub fn trace(&self) -> Option<TraceId> {
+        let trace = TraceId { session: self.session, first_sequence: self.first_sequence };
+        (trace != TraceId::default()).then_some(trace)
+    }
+}
+
+/// Names a batch of requests in the logs of all nodes that it passes. Written as 32 hexadecimal
+/// digits.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct TraceId {
+    session: u64,
+    first_sequence: u64,
+}
+
+impl fmt::Display for TraceId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}{:016x}", self.session, self.first_sequence)
+    }
+}
+
+/// Defines an id of 128 random bits, written as 32 hexadecimal digits.
+macro_rules! random_id {
+    ($(#[$doc:meta])* $name:ident) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub struct $name(pub u128);
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                write!(f, "{:032x}", self.0)
+            }
+        }
+
+        impl fmt::Debug for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                write!(f, "{:032x}", self.0)
+            }
+        }
+
+        impl FromStr for $name {
+            type Err = String;
+
+            fn from_str(text: &str) -> Result<Self, String> {
+                if text.len() != 32 {
+                    return Err(format!("`{text}` is not 32 hexadecimal digits"));
+                }
+                u128::from_str_radix(text, 16)
+                    .map($name)
+                    .map_err(|_| format!("`{text}` is not 32 hexadecimal digits"))
+            }
+        }
+
+        impl Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_str(self)
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                let text = String::deserialize(deserializer)?;
+                text.parse().map_err(serde::de::Error::custom)
+            }
+        }
+    };
+}
+
+random_id! {
+    /// The id of a cluster. It is drawn when the cluster is formed, and never changes.
+    ClusterId
+}
+
+random_id! {
+    /// The id of a server's folder. It is drawn when the folder is created. A wiped folder gets
+    /// another one, so a server that lost its disk is never taken for the one that voted.
+    FolderId
+}

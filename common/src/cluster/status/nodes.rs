@@ -1,0 +1,90 @@
+//! The parts of a status that its health is judged by.
+
+use model::settings::Conflict;
+use serde::{Deserialize, Serialize};
+
+use super::{Said, Server, Status, Vote};
+use crate::cluster::control::Report;
+use crate::telemetry::vitals::Vitals;
+
+/// What a server knows of its items, its clock and its place in the log.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Condition {
+    /// The limit for the memory of the items; 0 for none.
+    pub limit_bytes: u64,
+    /// Whether items are evicted at that limit.
+    pub evicts: bool,
+    /// Seconds since it last refused a write at that limit, unless room was made since.
+    pub refused_ago_secs: Option<u64>,
+    /// The cluster's time at the report, in Unix milliseconds.
+    pub time_ms: Option<u64>,
+    /// How many milliseconds its clock is behind the cluster's time.
+    pub clock_behind_ms: u64,
+    /// How many milliseconds its clock is ahead of the cluster's time.
+    pub clock_ahead_ms: u64,
+    /// Its commit index of five to ten seconds ago.
+    pub earlier_commit_index: Option<u64>,
+    /// Whether no majority had the same data in the last check that it knows of.
+    pub data_disagree: bool,
+}
+
+impl Condition {
+    pub(super) fn of(report: &Report) -> Condition {
+        let driver = &report.driver;
+        Condition {
+            limit_bytes: report.limit_bytes,
+            evicts: report.evicts,
+            refused_ago_secs: driver.refused_ago_secs,
+            time_ms: driver.time_ms,
+            clock_behind_ms: driver.clock_behind_ms,
+            clock_ahead_ms: driver.clock_ahead_ms,
+            earlier_commit_index: driver.earlier_commit_index,
+            data_disagree: driver.data_disagree,
+        }
+    }
+}
+
+/// What servers and load balancers report alike.
+pub(crate) struct Node<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) version: &'a str,
+    pub(crate) connections: u64,
+    pub(crate) vitals: &'a Vitals,
+    pub(crate) conflicts: &'a [Conflict],
+    pub(crate) closed: Option<&'a str>,
+}
+
+impl Status {
+    /// The servers that are in contact and not removed, with their names and reports.
+    pub(crate) fn live(&self) -> impl Iterator<Item = (&str, &Server, &Said)> {
+        let live = self.servers.iter();
+        let live = live.filter(|(_, it)| it.state.is_live() && it.vote != Some(Vote::Removed));
+        live.filter_map(|(name, server)| Some((name.as_str(), server, server.said.as_ref()?)))
+    }
+
+    /// The load balancer, and the [live](Status::live) servers.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = Node<'_>> {
+        let lb = self.lb.iter().map(|lb| Node {
+            name: &lb.name,
+            version: &lb.version,
+            connections: lb.connections,
+            vitals: &lb.vitals,
+            conflicts: &lb.conflicts,
+            closed: lb.closed.as_deref(),
+        });
+        lb.chain(self.live().map(|(name, _, said)| Node {
+            name,
+            version: &said.version,
+            connections: said.connections,
+            vitals: &said.vitals,
+            conflicts: &said.conflicts,
+            closed: said.closed.as_deref(),
+        }))
+    }
+
+    /// False for the [status of one server](crate::cluster::health::status_of_server) among several.
+    pub(crate) fn has_all_reports(&self) -> bool {
+        self.servers.values().all(|server| server.said.is_some() || !server.state.is_live())
+    }
+}

@@ -1,0 +1,11 @@
+//! The operating system: files, sockets, names, clocks, terminals, systemd.
+
+pub mod dns;
+pub mod files;
+pub mod folder_lock;
+pub(crate) mod reload;
+pub mod sockets;
+pub mod systemd;
+pub mod terminal;
+pub mod time;
+pub mod usage;

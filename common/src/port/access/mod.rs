@@ -1,0 +1,316 @@
+//! Access to a client port: who may use it, and for what.
+//!
+//! Three kinds of files decide, and each is optional:
+//!
+//! ```text
+//! users      alice:secret            may do everything
+//!            reports:pw:stats/:r     may read the keys that begin with stats/
+//! TLS        a certificate chain and its key: the port speaks nothing but TLS
+//! client CA  only clients with a certificate of this authority get in
+//! ```
+//!
+//! The commands that manage the cluster need none of that: they prove by TLS that they have the
+//! cluster key. So does the port, and a stranger who listens in its place learns nothing.
+//!
+//! ```text
+//! first byte   what follows
+//! 1            TLS with the cluster key; then the client may do everything
+//! 22           TLS with the port's certificate, if it has one
+//! others       requests, unless the port has a certificate
+//! ```
+//!
+//! The cluster's settings add users, and may require TLS ([`Access::set_settings`]).
+//! [`Access::reload`] reads files that have changed. If a file cannot be read or understood, nothing
+//! changes. Connections stay, unless the new rules would not admit them (`in_force.rs`).
+
+mod expiries;
+mod gate;
+mod in_force;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod users;
+
+use std::collections::HashSet;
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::{Buf as _, BytesMut};
+use model::settings::ClusterSettings;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::ClientAddress;
+use super::request_side::LINGER;
+use crate::auth::unauthenticated::Newcomer;
+use crate::input::text_file::{self, FileError};
+use crate::os::time::unix_ms;
+use crate::protocol::memcached::{PORT_CLOSED, PROVES_KEY, SPEAK_TLS, TLS_HANDSHAKE};
+use crate::quic::ClusterKey;
+use crate::telemetry::limited_log::Refusals;
+use crate::telemetry::vitals::{ClientCertificate, Vitals};
+use expiries::Expiries;
+use in_force::{Admitted, InForce};
+use tls::Tls;
+use users::Users;
+
+pub(super) use gate::{Gate, Login};
+pub use settings::copy_of_users;
+pub use tls::TlsFiles;
+pub(super) use tls::TlsSession;
+
+/// The reason why a file that decides about access cannot be used.
+pub type AccessError = FileError;
+
+/// The files that decide about access. By default there are none.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct AccessFiles {
+    /// Names and passwords, like memcached's `-Y`.
+    pub users: Option<PathBuf>,
+    /// The files for TLS, if the port uses it.
+    pub tls: Option<TlsFiles>,
+}
+
+impl AccessFiles {
+    /// Whether every client that can reach the port gets in.
+    pub fn are_open(&self) -> bool {
+        let asks_for_certificate = self.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
+        self.users.is_none() && !asks_for_certificate
+    }
+
+    /// Reads the files, and returns what may not work as their author expects. Each warning names
+    /// its file and the remedy.
+    ///
+    /// # Errors
+    /// As [`Access::load`].
+    pub fn warnings(&self) -> Result<Vec<String>, AccessError> {
+        Ok(Rules::read(self)?.warnings)
+    }
+}
+
+/// The current content of the files.
+#[derive(Default)]
+struct Rules {
+    users: Option<Arc<Users>>,
+    tls: Option<Arc<rustls::ServerConfig>>,
+    /// The bytes of the files. They show whether anything has changed.
+    bytes: Vec<Vec<u8>>,
+    warnings: Vec<String>,
+    expires_ms: Option<u64>,
+}
+
+/// The access rules of a client port.
+#[derive(Default)]
+pub struct Access {
+    files: AccessFiles,
+    /// The TLS for commands that have the cluster key.
+    by_key: Mutex<Option<Arc<rustls::ServerConfig>>>,
+    rules: Mutex<Arc<Rules>>,
+    /// Its lock also puts changes of the rules in order.
+    settings: Mutex<Arc<ClusterSettings>>,
+    is_unconfirmed: AtomicBool,
+    /// The cluster's limit for values; 0 if it has none.
+    max_value_bytes: AtomicUsize,
+    admitted: Admitted,
+    changes: watch::Sender<()>,
+    refusals: Refusals,
+    expiries: Expiries,
+}
+
+impl Access {
+    /// Reads the files. Commands that have the cluster key also get in.
+    ///
+    /// # Errors
+    /// The file that cannot be read or understood, and the reason.
+    pub fn load(files: AccessFiles, key: &ClusterKey) -> Result<Self, AccessError> {
+        let rules = Rules::read(&files)?;
+        rules.warn(&Rules::default());
+        let (by_key, rules) = (Mutex::new(Some(key.accepting_tls())), Mutex::new(Arc::new(rules)));
+        let access = Access { files, by_key, rules, ..Access::default() };
+        access.expiries.set_host_ms(key.expires_ms());
+        access.combine(&ClusterSettings::default());
+        Ok(access)
+    }
+
+    /// Lets commands in that have this cluster key, from now on.
+    pub fn set_key(&self, key: &ClusterKey) {
+        let by_key = Some(key.accepting_tls());
+        *self.by_key.lock().unwrap_or_else(PoisonError::into_inner) = by_key;
+        self.expiries.set_host_ms(key.expires_ms());
+    }
+
+    /// When the certificates expire. The other fields are empty.
+    pub(super) fn vitals(&self) -> Vitals {
+        Vitals {
+            tls_cert_expires_ms: self.rules().expires_ms,
+            host_cert_expires_ms: self.expiries.host_ms(),
+            expiring_client_cert: self.expiries.client(unix_ms()),
+            ..Vitals::default()
+        }
+    }
+
+    /// Reads the files again, and uses them if they have changed. Returns whether they have. Blocks
+    /// on the disk.
+    ///
+    /// # Errors
+    /// As [`Access::load`]. The previous rules then stay in force.
+    pub fn reload(&self) -> Result<bool, AccessError> {
+        let (before, new) = (self.rules(), Rules::read(&self.files)?);
+        new.warn(&before);
+        let is_new = before.bytes != new.bytes;
+        // A certificate expires without a change of its file.
+        if is_new || before.warnings != new.warnings {
+            *self.rules.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
+            self.combine(&self.settings.lock().unwrap_or_else(PoisonError::into_inner));
+        }
+        Ok(is_new)
+    }
+
+    /// Whether there are files that may change.
+    pub(super) fn has_files(&self) -> bool {
+        self.files != AccessFiles::default()
+    }
+
+    /// Whether every client that can reach the port gets in.
+    pub(super) fn is_open(&self) -> bool {
+        self.files.are_open() && !self.needs_login() && self.closed().is_none()
+    }
+
+    /// Whether a client needs TLS or a login, or does not get in at all.
+    pub(super) fn is_guarded(&self) -> bool {
+        let InForce { users, closed } = self.admitted.rules();
+        self.has_files() || users.is_some() || closed.is_some()
+    }
+
+    /// Why no client gets in, if that is so.
+    pub(super) fn closed(&self) -> Option<String> {
+        self.admitted.rules().closed
+    }
+
+    /// Whether clients need a name and a password.
+    pub(super) fn needs_login(&self) -> bool {
+        self.admitted.rules().users.is_some()
+    }
+
+    fn rules(&self) -> Arc<Rules> {
+        self.rules.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Waits for the first bytes of a client, and performs the TLS handshake if there is one. Returns
+    /// the TLS session and the gate of the connection. `input` gets the first bytes for the parser.
+    /// `ends` is cancelled when the rules no longer admit the client.
+    ///
+    /// # Errors
+    /// The client has left, or lacks the TLS or the certificate that the port requires.
+    pub(super) async fn admit(
+        &self,
+        (newcomer, ends): (Newcomer, &CancellationToken),
+        client: ClientAddress,
+        from: &mut OwnedReadHalf,
+        to: &mut OwnedWriteHalf,
+        input: &mut BytesMut,
+    ) -> io::Result<(Option<TlsSession>, Gate)> {
+        // Where everybody gets in, a client may be silent for as long as it likes.
+        let newcomer = Some(newcomer).filter(|_| self.is_guarded()).unwrap_or_default();
+        if input.is_empty() && from.read_buf(input).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let tls = self.rules().tls.clone();
+        let by_key = self.by_key.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let is_by_key = input[0] == PROVES_KEY;
+        let (InForce { users, closed }, admission) = self.admitted.add(ends);
+        let (config, admission) = match (input[0], tls, by_key, closed) {
+            (PROVES_KEY, _, Some(by_key), _) => {
+                input.advance(1);
+                drop(admission);
+                (by_key, None)
+            }
+            (_, _, _, Some(why)) => {
+                to.write_all(format!("{PORT_CLOSED}: {why}\r\n").as_bytes()).await?;
+                linger(from, to).await;
+                return Err(io::Error::other(why));
+            }
+            (TLS_HANDSHAKE, Some(tls), ..) => (tls, Some(admission)),
+            (_, None, ..) => return Ok((None, Gate::new(users, newcomer).admitted(admission))),
+            (_, Some(_), ..) => {
+                to.write_all([SPEAK_TLS, "\r\n"].concat().as_bytes()).await?;
+                return Err(io::Error::other("it does not speak TLS"));
+            }
+        };
+        let session = TlsSession::new(config).map_err(io::Error::other)?;
+        let shaken = session.handshake(from, to, input).await;
+        let expires_ms =
+            shaken.as_ref().map_or_else(tls::expired_ms, |()| session.client_expires_ms());
+        if let Some(expires_ms) = expires_ms.filter(|_| !is_by_key) {
+            self.expiries.shown(ClientCertificate { from: client.ip(), expires_ms }, unix_ms());
+        }
+        if let Err(error) = shaken {
+            if let Some(why) = tls::refusal(&error).filter(|_| !is_by_key) {
+                self.note_refusal(client, &why);
+                linger(from, to).await;
+            }
+            return Err(error);
+        }
+        let gate = admission.map(|admission| Gate::new(users, newcomer).admitted(admission));
+        Ok((Some(session), gate.unwrap_or_default()))
+    }
+
+    /// Logs a failed handshake, unless one of the same host was logged a moment ago.
+    fn note_refusal(&self, client: ClientAddress, why: &str) {
+        if self.refusals.is_due(client.host(), std::time::Instant::now()) {
+            let why = why.replace(char::is_control, " ");
+            tracing::warn!(%client, "no TLS with a client: {why}");
+        }
+    }
+}
+
+impl std::fmt::Debug for Access {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Access").field("files", &self.files).finish_non_exhaustive()
+    }
+}
+
+impl Rules {
+    fn read(files: &AccessFiles) -> Result<Self, FileError> {
+        let mut rules = Rules::default();
+        if let Some(path) = &files.users {
+            let bytes = text_file::read(path)?;
+            let (users, warnings) = Users::parse(path, &bytes)?;
+            rules.users = Some(Arc::new(users));
+            rules.bytes.push(bytes);
+            rules.warnings.extend(warnings.iter().map(FileError::to_string));
+        }
+        if let Some(files) = &files.tls {
+            let Tls { config, bytes, warnings, expires_ms } = Tls::read(files)?;
+            rules.tls = Some(config);
+            rules.expires_ms = expires_ms;
+            rules.bytes.extend(bytes);
+            rules.warnings.extend(warnings.iter().map(FileError::to_string));
+        }
+        Ok(rules)
+    }
+
+    /// Logs the warnings that the rules `before` did not have.
+    fn warn(&self, before: &Rules) {
+        let known: HashSet<_> = before.warnings.iter().collect();
+        for warning in self.warnings.iter().filter(|warning| !known.contains(warning)) {
+            tracing::warn!("{warning}");
+        }
+    }
+}
+
+/// Announces the end, and discards what the client still sends. Closing with unread bytes would reset
+/// the connection, and the client could miss the reason.
+async fn linger(from: &mut OwnedReadHalf, to: &mut OwnedWriteHalf) {
+    let drain = async {
+        to.shutdown().await?;
+        tokio::io::copy(from, &mut tokio::io::sink()).await
+    };
+    // Either the client has closed, or the time is up.
+    let _ = tokio::time::timeout(LINGER, drain).await;
+}

@@ -1,0 +1,69 @@
+//! Ports that follow the cluster's settings.
+
+use model::settings::{Change, PasswordHash, Source, StoredUser};
+
+use super::*;
+
+const UNAUTHENTICATED: &str = "CLIENT_ERROR unauthenticated\r\n";
+
+fn with_alice() -> Arc<ClusterSettings> {
+    let password = PasswordHash::new(b"secret", b"salt");
+    let user = StoredUser { name: "alice".into(), prefix: Vec::new(), writes: true, password };
+    let mut settings = ClusterSettings::default();
+    settings.apply(1, Change::of(Source::Options, "user.alice", Some(user.to_string())));
+    Arc::new(settings)
+}
+
+/// A client whose write waits at a port that does not know the settings yet.
+async fn waiting(running: &Running, access: &Access) -> TcpStream {
+    access.set_settings(&Arc::default(), false);
+    let mut client = running.connect().await;
+    exchange(&mut client, "version\r\n", "VERSION 1.6.45\r\n").await;
+    client.write_all(b"set a 0 0 1\r\n1\r\n").await.unwrap();
+    client
+}
+
+#[tokio::test]
+async fn a_request_waits_for_the_settings_and_is_executed_if_they_admit_its_client() {
+    let (running, access) = start(AccessFiles::default()).await;
+    let mut client = waiting(&running, &access).await;
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    access.set_settings(&Arc::default(), true);
+    exchange(&mut client, "", "STORED\r\n").await;
+}
+
+#[tokio::test]
+async fn a_request_that_has_waited_is_dropped_if_the_cluster_has_users() {
+    let (running, access) = start(AccessFiles::default()).await;
+    let mut client = waiting(&running, &access).await;
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    access.set_settings(&with_alice(), true);
+    assert!(!matches!(client.read(&mut [0]).await, Ok(1..)), "it got an answer");
+    let mut client = running.connect().await;
+    exchange(&mut client, "get a\r\n", UNAUTHENTICATED).await;
+    // The first login is checked against the hash, the second one against the first.
+    let login = "set x 0 0 12\r\nalice secret\r\nget a\r\n";
+    exchange(&mut client, login, "STORED\r\nEND\r\n").await;
+    exchange(&mut running.connect().await, login, "STORED\r\nEND\r\n").await;
+}
+
+#[tokio::test]
+async fn without_settings_a_request_fails_in_time() {
+    let (access, answer_within) = (Arc::<Access>::default(), Duration::from_millis(100));
+    let config =
+        FrontEndConfig { access: Arc::clone(&access), answer_within, ..Default::default() };
+    let running = start_with(Memory::default(), config).await;
+    let refusal = format!("{}\r\n", crate::protocol::memcached::NO_LEADER);
+    exchange(&mut waiting(&running, &access).await, "", &refusal).await;
+}
+
+#[test]
+fn files_with_the_same_users_have_the_same_copy_in_one_cluster_only() {
+    let copy = |text: &str, cluster| {
+        let users = Users::parse(Path::new("users"), text.as_bytes()).unwrap().0;
+        users.copy(crate::cluster::ids::ClusterId(cluster))
+    };
+    assert_eq!(copy("a:1\nb:2\n", 1), copy("# others\r\nb:2\r\na:1", 1));
+    assert_ne!(copy("a:1", 1), copy("a:2", 1));
+    assert_ne!(copy("a:1", 1), copy("a:1", 2));
+}

@@ -1,0 +1,248 @@
+//! Batches: requests on their way to a service, and the replies on their way back.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use model::limits::{LATE_CHANCE, LIST_DEADLINE, MAX_BATCH_BYTES, REQUEST_DEADLINE};
+
+use super::slow_log::Waits;
+use crate::cluster::ids::WriteIds;
+use crate::protocol::memcached::{EncodedWrites, Left, Replies, Request};
+
+/// Requests that were read from one connection in one go, with a buffer for their replies.
+///
+/// The service appends the replies to `out`, in the order of the requests. Requests that want no
+/// reply get none. Then it calls [`Batch::finish`]. If it drops the batch instead, the connection
+/// is closed, so no client waits for an answer that will never come.
+///
+/// A service may also [leave](Batch::leave) requests for later, for example because their replies
+/// are too large. Once the client has read the replies so far, they come again as another batch.
+pub struct Batch {
+    /// The requests, in the order in which they were sent.
+    pub requests: Vec<Request>,
+    /// Their writes as they came, if another node has forwarded them.
+    pub encoded: EncodedWrites,
+    /// The replies so far.
+    pub out: Replies,
+    /// The approximate size of `requests`, for bounds on waiting batches.
+    pub bytes: usize,
+    /// The ids of the requests, if their client has assigned them. Then all requests are writes,
+    /// with consecutive sequences. Session 0 means that the client has not.
+    pub ids: WriteIds,
+    /// How long the batch has waited behind others that were read together with it.
+    pub waited: Duration,
+    /// Whether it must fail at a server that does not lead, instead of going on to the leader.
+    pub stays_here: bool,
+    /// The time limit for the answer.
+    answer_within: Duration,
+    /// What is left for later.
+    rest: Rest,
+    /// Whether the connection must close if the first reply is an error.
+    breaks_on_error: bool,
+    /// Whether the connection has cut the last request, a `gat`. Its reply still has the `END`.
+    is_cut: bool,
+    origin: Option<Arc<dyn Finish>>,
+}
+
+/// Requests that a service has left unanswered.
+#[derive(Default, Debug)]
+pub struct Rest {
+    /// In their order.
+    pub requests: Vec<Request>,
+    /// Whether the first one is the second half of a `get` or `gat` whose first half is answered. Its
+    /// `END` is still to come.
+    pub is_halved: bool,
+}
+
+/// The origin of a batch, which gets it back.
+pub trait Finish: Send + Sync {
+    /// Takes back the buffers of a batch, answered or not.
+    fn finish(&self, finished: Finished);
+}
+
+/// The parts of a finished batch, for its origin.
+pub struct Finished {
+    /// The requests, whose buffer can be cleared and used again.
+    pub requests: Vec<Request>,
+    /// The replies.
+    pub out: Replies,
+    /// The requests that are not answered.
+    pub rest: Rest,
+    /// What it has waited for.
+    pub waits: Waits,
+    /// Whether all requests are answered. If not, the batch was dropped.
+    pub complete: bool,
+}
+
+impl Finished {
+    /// The requests that are not answered, for [`Batch::leave`] at the sender of the batch.
+    pub fn left(&self) -> Left {
+        let mut keys = 0;
+        if self.rest.is_halved
+            && let Some(Request::Get { keys: second, .. }) = self.rest.requests.first()
+        {
+            keys = second.iter().count();
+        }
+        Left { requests: self.rest.requests.len(), keys }
+    }
+}
+
+impl Batch {
+    /// Creates a batch that returns to `origin`.
+    pub fn new(
+        requests: Vec<Request>,
+        out: BytesMut,
+        bytes: usize,
+        origin: Arc<dyn Finish>,
+    ) -> Self {
+        Batch {
+            requests,
+            encoded: EncodedWrites::default(),
+            out: out.into(),
+            bytes,
+            ids: WriteIds::default(),
+            waited: Duration::ZERO,
+            stays_here: false,
+            answer_within: REQUEST_DEADLINE,
+            rest: Rest::default(),
+            breaks_on_error: false,
+            is_cut: false,
+            origin: Some(origin),
+        }
+    }
+
+    /// The same batch with ids from the client.
+    #[must_use]
+    pub fn named(mut self, ids: WriteIds) -> Self {
+        self.ids = ids;
+        self
+    }
+
+    /// The same batch after it has waited behind others.
+    #[must_use]
+    pub fn after(mut self, waited: Duration) -> Self {
+        self.waited = waited;
+        self
+    }
+
+    /// The same batch with another time limit for the answer.
+    #[must_use]
+    pub fn within(mut self, limit: Duration) -> Self {
+        self.answer_within = limit;
+        self
+    }
+
+    /// The remaining time for the answer. The time runs from the moment when the batch was read.
+    /// Otherwise, each batch of a deep pipeline could wait in vain for the full time, one after the
+    /// other.
+    pub fn time_left(&self) -> Duration {
+        let is_listing = matches!(self.requests[..], [Request::List(_)]);
+        let deadline = if is_listing { LIST_DEADLINE } else { self.answer_within };
+        deadline.saturating_sub(self.waited)
+    }
+
+    /// The least time for this batch if there is a leader, however long it has waited. A large value
+    /// takes longer, and has also waited for its turn behind those of other clients.
+    pub fn late_chance(&self) -> Duration {
+        let least = if self.bytes > MAX_BATCH_BYTES { REQUEST_DEADLINE } else { LATE_CHANCE };
+        least.min(self.answer_within)
+    }
+
+    /// The same batch. If `breaks` is true and the first reply is an error, it is dropped, so that
+    /// the connection closes.
+    #[must_use]
+    pub(super) fn breaking_on_error(mut self, breaks: bool) -> Self {
+        self.breaks_on_error = breaks;
+        self
+    }
+
+    /// The same batch. If it is a `gat` of more than `most` items, the others are left for later. So
+    /// the reply fits into an answer between servers, however large the values are.
+    ///
+    /// It is cut before anybody executes it, and always at the same place. So if a part is sent
+    /// again, it touches the same items, and takes effect once.
+    #[must_use]
+    pub(super) fn with_items(mut self, most: usize) -> Self {
+        if let [request] = &self.requests[..]
+            && let keys @ 1.. = request.touched_items().saturating_sub(most)
+        {
+            self.leave(Left { requests: 1, keys });
+            self.is_cut = true;
+        }
+        self
+    }
+
+    /// Leaves requests for later. They are no longer in `requests`. If `left` cuts a `get`, its
+    /// first half stays there, and its reply must have no `END`: see [`Batch::end_half`].
+    pub fn leave(&mut self, left: Left) {
+        debug_assert!(!self.has_rest(), "{:?}", self.rest);
+        let at = self.requests.len().saturating_sub(left.requests);
+        let mut rest = self.requests.split_off(at);
+        // The first half of a `gat` is another write than the one that came.
+        self.encoded.truncate(at);
+        if left.keys > 0
+            && let Some(request) = rest.first_mut()
+            && let Some(second) = request.split_off_last(left.keys)
+        {
+            self.requests.push(std::mem::replace(request, second));
+        }
+        self.rest = Rest { requests: rest, is_halved: left.keys > 0 };
+    }
+
+    /// Whether requests were left for later.
+    pub fn has_rest(&self) -> bool {
+        !self.rest.requests.is_empty()
+    }
+
+    /// Takes the `END` off the last reply, if that is for the first half of a `get`. If that reply
+    /// is an error, it is the reply to the whole `get`.
+    pub fn end_half(&mut self) {
+        self.is_cut = false;
+        if self.rest.is_halved && !self.out.take_end() {
+            self.rest.requests.remove(0);
+            self.rest.is_halved = false;
+        }
+    }
+
+    /// Returns the batch to its origin. All requests must be answered in `out`.
+    pub fn finish(self) {
+        self.finish_after(Waits::default());
+    }
+
+    /// As [`Batch::finish`], with what the batch has waited for, for the log of slow requests.
+    pub fn finish_after(mut self, waits: Waits) {
+        self.give_back(true, waits);
+    }
+
+    fn give_back(&mut self, complete: bool, waits: Waits) {
+        if let Some(origin) = self.origin.take() {
+            let is_broken = self.breaks_on_error && self.out.begins_with_error();
+            if self.is_cut && complete {
+                self.end_half();
+            }
+            origin.finish(Finished {
+                requests: std::mem::take(&mut self.requests),
+                out: std::mem::take(&mut self.out),
+                rest: std::mem::take(&mut self.rest),
+                waits,
+                complete: complete && !is_broken,
+            });
+        }
+    }
+}
+
+impl Drop for Batch {
+    fn drop(&mut self) {
+        self.give_back(false, Waits::default());
+    }
+}
+
+impl std::fmt::Debug for Batch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Batch")
+            .field("requests", &self.requests)
+            .field("out", &self.out.len())
+            .finish_non_exhaustive()
+    }
+}

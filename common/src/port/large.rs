@@ -1,0 +1,102 @@
+//! Large requests and answers take turns. So a crowd of requests is neither refused, nor does it fill
+//! the memory, and other clients need not wait for a crowd of answers.
+//!
+//! An example: 500 clients send a value of 1 MiB each, all at once.
+//!
+//! | of these | happens | the limit |
+//! | --- | --- | --- |
+//! | 256 | are read | [`PortOptions::max_buffer_bytes`](super::PortOptions::max_buffer_bytes) |
+//! | 3 of them | are with the service | [`MAX_LARGE_BYTES`] |
+//! | the others | wait in the sockets, and their clients with them | |
+//!
+//! Each answer makes room for the next request, in order of arrival.
+//!
+//! The same for 500 clients that ask for such a value each: [`WRITERS`] of them are sent a part of it.
+//! Then this thread looks for other work, and the next ones get a part.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use model::limits::{DEFAULT_MAX_CONNECTIONS, MAX_LANE_QUEUE_BYTES, MAX_LARGE_BYTES, SMALL_BYTES};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+
+/// A permit is for so many bytes.
+const PERMIT_BYTES: u64 = 1024;
+
+/// Clients that are sent parts of large answers before it is the turn of all other work. That takes
+/// less than a millisecond.
+const WRITERS: usize = 4;
+
+// A load balancer can send what all of its clients ask for at once to one server.
+const _: () =
+    assert!(MAX_LARGE_BYTES + DEFAULT_MAX_CONNECTIONS * SMALL_BYTES <= MAX_LANE_QUEUE_BYTES);
+
+/// The room for the large requests and answers of a port.
+pub(super) struct LargeRequests {
+    /// For reading them.
+    reading: Room,
+    /// For giving them to the service.
+    under_way: Room,
+    /// For writing answers.
+    writing: Semaphore,
+}
+
+/// A request's place. It is free again once this is dropped.
+pub(super) type Place = OwnedSemaphorePermit;
+
+struct Room {
+    free: Arc<Semaphore>,
+    permits: u32,
+}
+
+impl Room {
+    fn new(bytes: u64) -> Self {
+        let permits = u32::try_from(bytes / PERMIT_BYTES).unwrap_or(u32::MAX).max(1);
+        Room { free: Arc::new(Semaphore::new(permits as usize)), permits }
+    }
+
+    /// Waits for a place. A request that is larger than all the room takes all of it.
+    async fn place(&self, bytes: usize) -> Option<Place> {
+        let permits = (bytes as u64).div_ceil(PERMIT_BYTES).min(self.permits.into()) as u32;
+        // It fails only if the semaphore is closed, and nobody does that.
+        Arc::clone(&self.free).acquire_many_owned(permits).await.ok()
+    }
+}
+
+impl LargeRequests {
+    /// Room for reading `max_buffer_bytes` of requests.
+    pub(super) fn new(max_buffer_bytes: u64) -> Self {
+        LargeRequests {
+            reading: Room::new(max_buffer_bytes),
+            under_way: Room::new(MAX_LARGE_BYTES as u64),
+            writing: Semaphore::new(WRITERS),
+        }
+    }
+
+    /// Waits until a part of a large answer may be written. The place must be kept until other work
+    /// had its turn.
+    pub(super) async fn to_write(&self) -> Option<SemaphorePermit<'_>> {
+        self.writing.acquire().await.ok()
+    }
+
+    /// Waits until there is room to read a request of this size.
+    pub(super) async fn to_read(&self, bytes: usize) -> Option<Place> {
+        self.reading.place(bytes).await
+    }
+
+    /// Whether somebody waits to be read.
+    pub(super) fn are_waiting(&self) -> bool {
+        // The first one in the queue takes whatever becomes free.
+        self.reading.free.available_permits() == 0
+    }
+
+    /// Waits until the service may have a batch of this size, and returns how long that took. Small
+    /// batches need no place.
+    pub(super) async fn turn(&self, bytes: usize) -> (Option<Place>, Duration) {
+        if bytes <= SMALL_BYTES {
+            return (None, Duration::ZERO);
+        }
+        let since = Instant::now();
+        (self.under_way.place(bytes).await, since.elapsed())
+    }
+}

@@ -1,0 +1,436 @@
+//! The TCP side that faces clients.
+//!
+//! Each connection is a loop:
+//!
+//! 1. Read.
+//! 2. Parse all complete requests, up to a bound, into one [`Batch`].
+//! 3. Give the batch to the [`Service`], and wait until it returns with the replies.
+//! 4. Write all replies at once.
+//!
+//! So each batch takes one read, one hand-over and one write. Nothing more is read while the
+//! service has a batch. The kernel's socket buffers hold back a client that pipelines, and a client
+//! that reads slowly cannot make any buffer grow.
+//!
+//! The requests and the reply buffer travel with the batch and return with it. Both are used again,
+//! so a busy connection does not allocate. The thread that finishes a batch also writes its replies
+//! to the socket (see `reply_side.rs`). The connection's task sleeps on until the client's next
+//! bytes.
+//!
+//! # Memory of a connection
+//!
+//! | connection | memory |
+//! | --- | --- |
+//! | idle | at most [`KEEP_BYTES`] each for input and output, usually a few KiB |
+//! | busy | one incomplete request, or the bytes read of a pipeline; and the replies of one batch |
+//!
+//! An incomplete request may be a `get` line of
+//! [`MAX_GET_LINE_BYTES`](model::limits::MAX_GET_LINE_BYTES), or a line and the largest value. Large
+//! values in replies take no memory on a server, which shares them with its keystore
+//! ([`Replies`]). Batches that were forwarded are answered in parts ([`Batch::leave`]).
+//!
+//! # Greedy clients
+//!
+//! Nobody may hold up the others:
+//!
+//! - A connection writes at most 256 KiB before it is the others' turn (`reply_side.rs`).
+//! - Large requests wait for their turn in the sockets, and large answers in memory (`large.rs`).
+//! - Some clients do not read their replies, or send half a request. While all of these together
+//!   take more memory than [`PortOptions::max_buffer_bytes`], those are cut off that have taken
+//!   longer than a second (`slow.rs`).
+//! - Some clients never log in, or never complete their TLS handshake. They have ten seconds. If all
+//!   places are taken, the oldest of them gives way to the next client (`common/src/auth/unauthenticated.rs`).
+//!   Until the login, only short lines are read.
+
+mod access;
+mod answer;
+mod batch;
+mod client_address;
+mod connection;
+mod counters;
+mod dump;
+mod framed;
+mod large;
+mod proxy;
+mod reply_side;
+mod request_side;
+mod slow;
+mod slow_log;
+pub mod stats;
+mod turned_away;
+mod unix_socket;
+pub mod usage;
+
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use model::limits::{
+    DEFAULT_MAX_BUFFER_BYTES, DEFAULT_MAX_CONNECTIONS, DEFAULT_MAX_VALUE_BYTES,
+    MAX_FORWARDED_REPLY_BYTES, MAX_KEY_BYTES, REQUEST_DEADLINE,
+};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::auth::unauthenticated::{Newcomer, Newcomers};
+use crate::os::reload;
+use crate::protocol::memcached::Replies;
+use crate::quic::ClusterKey;
+use crate::telemetry::audit;
+use access::{Gate, TlsSession};
+use connection::Connection;
+use large::LargeRequests;
+use turned_away::TurnedAway;
+
+pub use access::{Access, AccessError, AccessFiles, TlsFiles, copy_of_users};
+pub use answer::{VERSION_REPLY, answer_failed, answer_local};
+pub use batch::{Batch, Finish, Finished, Rest};
+pub use client_address::ClientAddress;
+pub use counters::Counters;
+pub use proxy::{Proxies, ProxyPlace};
+pub use slow_log::{Sender, SlowLog, Wait, Waits};
+pub use turned_away::WATCHING;
+pub use unix_socket::{UnixSocket, UnixSocketFile};
+
+/// The initial size of buffers.
+const INITIAL_BYTES: usize = 4 * 1024;
+/// A buffer that has grown above this size is not kept once it is empty.
+pub const KEEP_BYTES: usize = 64 * 1024;
+
+/// After a shutdown, the service has this long to return the batches that it still has.
+const DRAIN: Duration = Duration::from_secs(1);
+
+/// A client must complete its TLS handshake and log in within this time, if the port requires it.
+const ENTER_WITHIN: Duration = Duration::from_secs(10);
+
+/// Clients that may connect at once and wait until they are accepted. The system may have a bound
+/// of its own (`net.core.somaxconn`).
+const BACKLOG: i32 = 4096;
+
+/// After this time without a packet, the system asks whether the client's machine is still there. With
+/// its usual settings, it closes the connection eleven minutes later. Otherwise, clients that vanished
+/// would take all places in the course of months.
+const ASK_AFTER: Duration = Duration::from_secs(300);
+
+/// The pause after a failed accept. The most likely reason is a lack of file descriptors, and
+/// without a pause the loop would spin until some are free.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The interval for repeating the warning while accepting fails.
+const ACCEPT_WARNING: Duration = Duration::from_secs(60);
+
+/// Answers the requests of clients: a server's driver, or a load balancer's router.
+pub trait Service: Send + Sync + 'static {
+    /// Takes over a batch. This is called on the connection's task, so it must not block. The batch
+    /// may be finished at once, or later on any thread.
+    fn call(&self, batch: Batch);
+}
+
+/// The options of a client port.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PortOptions {
+    /// Most connections. Further clients are told so, and closed.
+    pub max_connections: usize,
+    /// A connection is closed after this time without bytes from the client; `None` for never.
+    pub idle_timeout: Option<Duration>,
+    /// Most memory for unread replies and half-sent requests of all clients, in bytes.
+    pub max_buffer_bytes: u64,
+    /// The time limit for an answer. If there is none by then, the client gets an error.
+    pub answer_within: Duration,
+    /// Requests that take longer are logged; `None` for none.
+    pub log_slow: Option<Duration>,
+    /// Clients may end this process by `shutdown`.
+    pub allow_shutdown: bool,
+    /// The files that decide about access.
+    pub access: AccessFiles,
+    /// The Unix socket at which clients are served, too.
+    pub unix_socket: Option<UnixSocketFile>,
+    /// The proxies that may name their clients by the PROXY protocol.
+    pub proxies: Vec<ProxyPlace>,
+}
+
+impl Default for PortOptions {
+    fn default() -> Self {
+        PortOptions {
+            max_connections: DEFAULT_MAX_CONNECTIONS,
+            idle_timeout: None,
+            max_buffer_bytes: DEFAULT_MAX_BUFFER_BYTES,
+            answer_within: REQUEST_DEADLINE,
+            log_slow: None,
+            allow_shutdown: false,
+            access: AccessFiles::default(),
+            unix_socket: None,
+            proxies: Vec::new(),
+        }
+    }
+}
+
+/// The configuration of a front end.
+#[derive(Clone, Debug)]
+pub struct FrontEndConfig {
+    /// Most connections. Further clients are told so, and closed.
+    pub max_connections: usize,
+    /// The longest value in bytes, unless the cluster has a limit. Longer ones are refused, and their
+    /// data skipped.
+    pub max_value_bytes: usize,
+    /// Who gets in, and what they may do.
+    pub access: Arc<Access>,
+    /// A connection is closed after this time without bytes from the client; `None` for never.
+    pub idle_timeout: Option<Duration>,
+    /// Most memory for unread replies and half-sent requests of all clients, in bytes.
+    pub max_buffer_bytes: u64,
+    /// The time limit for an answer. If there is none by then, the client gets an error.
+    pub answer_within: Duration,
+    /// Requests that take longer are logged; `None` for none.
+    pub log_slow: Option<Duration>,
+    /// Clients may end this process by `shutdown`.
+    pub allow_shutdown: bool,
+    /// The Unix socket at which clients are served, too.
+    pub unix_socket: Option<Arc<UnixSocket>>,
+    /// The proxies that may name their clients.
+    pub proxies: Arc<Proxies>,
+    /// The counters. Keep a clone to show them.
+    pub counters: Arc<Counters>,
+}
+
+impl FrontEndConfig {
+    /// Makes the configuration from `options`. Clients with `key` also get in. A Unix socket is bound
+    /// now, which needs a runtime.
+    ///
+    /// # Errors
+    /// The file that cannot be read or understood.
+    pub fn new(
+        options: &PortOptions,
+        key: &ClusterKey,
+        max_value_bytes: usize,
+    ) -> Result<Self, AccessError> {
+        let access = Access::load(options.access.clone(), key)?;
+        let unix_socket = options.unix_socket.as_ref().map(UnixSocketFile::bind).transpose()?;
+        Ok(FrontEndConfig {
+            unix_socket: unix_socket.map(Arc::new),
+            proxies: Arc::new(Proxies::new(options.proxies.clone())),
+            max_connections: options.max_connections,
+            idle_timeout: options.idle_timeout,
+            max_buffer_bytes: options.max_buffer_bytes,
+            answer_within: options.answer_within,
+            log_slow: options.log_slow,
+            allow_shutdown: options.allow_shutdown,
+            access: Arc::new(access),
+            max_value_bytes,
+            counters: Arc::default(),
+        })
+    }
+
+    /// The longest value that is accepted now.
+    #[inline]
+    fn value_limit(&self) -> usize {
+        self.access.max_value_bytes().unwrap_or(self.max_value_bytes)
+    }
+
+    /// So many items fit into an answer between servers, with their keys and the rest of their lines.
+    fn items_in_an_answer(&self) -> usize {
+        (MAX_FORWARDED_REPLY_BYTES / (self.value_limit() + 2 * MAX_KEY_BYTES)).max(1)
+    }
+}
+
+impl Default for FrontEndConfig {
+    fn default() -> Self {
+        FrontEndConfig {
+            max_connections: DEFAULT_MAX_CONNECTIONS,
+            max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
+            access: Arc::default(),
+            unix_socket: None,
+            proxies: Arc::default(),
+            idle_timeout: None,
+            max_buffer_bytes: DEFAULT_MAX_BUFFER_BYTES,
+            answer_within: REQUEST_DEADLINE,
+            log_slow: None,
+            allow_shutdown: false,
+            counters: Arc::default(),
+        }
+    }
+}
+
+/// Accepts connections and serves them.
+#[derive(Debug)]
+pub struct FrontEnd;
+
+impl FrontEnd {
+    /// Serves the clients of `listener` until `shutdown` is cancelled. Then it accepts and reads no
+    /// more, waits up to a second for batches that the service still has, and closes all
+    /// connections.
+    ///
+    /// Connections are tasks of the runtime that runs this future. That runtime must have IO and
+    /// time enabled. Dropping the future closes everything at once.
+    pub async fn serve(
+        listener: TcpListener,
+        mut config: FrontEndConfig,
+        service: Arc<dyn Service>,
+        shutdown: CancellationToken,
+    ) {
+        config.counters.set_limits(&config);
+        let is_reached = listener.local_addr().is_ok_and(|at| !at.ip().is_loopback());
+        let mut changes = config.access.changes();
+        show_rules(&config, is_reached);
+        // Where that is refused there is room for fewer at once, and the others try again.
+        let _ = socket2::SockRef::from(&listener).listen(BACKLOG);
+        let unix = config.unix_socket.take();
+        let large = Arc::new(LargeRequests::new(config.max_buffer_bytes));
+        let (mut connections, mut turned_away) = (JoinSet::new(), TurnedAway::default());
+        let mut newcomers = Newcomers::default();
+        let mut warned = None;
+        let rereading = reread(Arc::clone(&config.access));
+        tokio::pin!(rereading);
+        loop {
+            tokio::select! {
+                // The shutdown comes first, so a flood of connections cannot delay it.
+                biased;
+                () = shutdown.cancelled() => break,
+                Some(_) = connections.join_next() => {}
+                () = &mut rereading => {}
+                _ = changes.changed() => show_rules(&config, is_reached),
+                () = newcomers.end_late(ENTER_WITHIN) => {}
+                accepted = unix_socket::accept(&listener, unix.as_deref()) => match accepted {
+                    Ok(client) => {
+                        let is_full = connections.len() >= config.max_connections;
+                        // Where everybody gets in, a client whose task has not begun yet may stay.
+                        if is_full && !(config.access.is_guarded() && newcomers.end_oldest()) {
+                            turned_away.add(client.0, &config.counters);
+                            continue;
+                        }
+                        let (config, large) = (config.clone(), large.clone());
+                        let (service, shutdown) = (service.clone(), shutdown.child_token());
+                        newcomers.add(|newcomer| {
+                            connections.spawn(serve_one(
+                                client, newcomer, config, large, service, shutdown,
+                            ))
+                        });
+                    }
+                    Err(error) => pause(&error, &mut warned).await,
+                },
+            }
+        }
+        drop((listener, unix));
+        let drained = async { while connections.join_next().await.is_some() {} };
+        if tokio::time::timeout(DRAIN, drained).await.is_err() {
+            tracing::warn!("closed connections whose requests were not answered in time");
+        }
+    }
+}
+
+/// Makes the counters show the rules in force. `is_reached`: other hosts can reach the port.
+fn show_rules(config: &FrontEndConfig, is_reached: bool) {
+    let is_open = is_reached && config.access.is_open();
+    if is_open && !config.counters.open_to_all() {
+        tracing::warn!(
+            "unless the cluster has users, anyone who reaches the client port can read and write \
+             everything: add one by `store user add NAME`, set --auth-file, or use a firewall"
+        );
+    }
+    config.counters.set_rules(config, is_open);
+}
+
+async fn serve_one(
+    (mut socket, client): (TcpStream, ClientAddress),
+    newcomer: Newcomer,
+    config: FrontEndConfig,
+    large: Arc<LargeRequests>,
+    service: Arc<dyn Service>,
+    shutdown: CancellationToken,
+) {
+    /// Counts the connection as closed, however its task ends.
+    struct Open(Arc<Counters>, ClientAddress);
+
+    impl Drop for Open {
+        fn drop(&mut self) {
+            self.0.closed(self.1);
+        }
+    }
+
+    // Otherwise small replies would wait for the client's delayed acknowledgement. If this fails,
+    // the socket is a Unix socket, or it is broken and the next read will show it.
+    let _ = socket.set_nodelay(true);
+    let asks = socket2::TcpKeepalive::new().with_time(ASK_AFTER);
+    let _ = socket2::SockRef::from(&socket).set_tcp_keepalive(&asks);
+    // Otherwise Linux keeps up to 4 MiB for each client that does not read, and nobody counts them.
+    // Bytes that are under way are not limited, so a distant client reads as fast as before.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(reply_side::TURN_BYTES as u32);
+    config.counters.opened(client);
+    let mut open = Open(config.counters.clone(), client);
+    let mut input = BytesMut::with_capacity(INITIAL_BYTES);
+    let named = config.proxies.client(client, &mut socket, &mut input);
+    let Some(Some(client)) = shutdown.run_until_cancelled(named).await else { return };
+    config.counters.renamed(std::mem::replace(&mut open.1, client), client);
+    let entered = tokio::select! {
+        biased;
+        () = shutdown.cancelled() => return,
+        () = idle(config.idle_timeout.filter(|_| !config.access.is_guarded())) => return,
+        entered = enter((socket, client, input), (newcomer, &shutdown), &config.access) => entered,
+    };
+    match entered {
+        Ok((socket, entry)) => {
+            let (_, _, input) = &entry;
+            config.counters.read(input.len());
+            let connection = Connection::new((socket, client), entry, config, large, service);
+            if connection.serve(shutdown).await {
+                audit::note("client", client, "shutdown");
+                // The program ends as with any other SIGTERM. The call cannot fail.
+                let _ = kill(Pid::this(), Signal::SIGTERM);
+            }
+        }
+        Err(error) => tracing::debug!(%error, "a client was not admitted"),
+    }
+}
+
+/// Ends after `timeout`, or never.
+async fn idle(timeout: Option<Duration>) {
+    match timeout {
+        Some(timeout) => tokio::time::sleep(timeout).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Admits a client, with a TLS handshake if the port requires it.
+async fn enter(
+    (socket, client, mut input): (TcpStream, ClientAddress, BytesMut),
+    newcomer: (Newcomer, &CancellationToken),
+    access: &Access,
+) -> io::Result<((OwnedReadHalf, OwnedWriteHalf), (Option<Arc<TlsSession>>, Gate, BytesMut))> {
+    let (mut from, mut to) = socket.into_split();
+    let (session, gate) = access.admit(newcomer, client, &mut from, &mut to, &mut input).await?;
+    Ok(((from, to), (session.map(Arc::new), gate, input)))
+}
+
+/// Reloads the files that decide about access when they change. Never returns.
+async fn reread(access: Arc<Access>) {
+    if !access.has_files() {
+        return std::future::pending().await;
+    }
+    let read = move || {
+        if access.reload()? {
+            tracing::info!("users or certificates have changed");
+        }
+        Ok(())
+    };
+    reload::regularly(read, "users and certificates stay as they were").await;
+}
+
+async fn pause(error: &io::Error, warned: &mut Option<Instant>) {
+    if warned.is_none_or(|at| at.elapsed() >= ACCEPT_WARNING) {
+        *warned = Some(Instant::now());
+        tracing::warn!(
+            %error,
+            "could not accept a client connection; trying again. If files are the problem, \
+             raise the limit (ulimit -n) or lower the number of connections"
+        );
+    }
+    tokio::time::sleep(ACCEPT_PAUSE).await;
+}

@@ -1,0 +1,117 @@
+//! Many large requests at once.
+
+use model::limits::MAX_LARGE_BYTES;
+
+use super::*;
+
+const VALUE_BYTES: usize = 1 << 20;
+
+/// Clients that each store a large value.
+async fn crowd(running: &Running, clients: usize) -> JoinSet<()> {
+    let mut crowd = JoinSet::new();
+    for _ in 0..clients {
+        let mut client = running.connect().await;
+        crowd.spawn(async move {
+            let set = format!("set k 0 0 {VALUE_BYTES}\r\n{}\r\n", "v".repeat(VALUE_BYTES));
+            exchange(&mut client, &set, "STORED\r\n").await;
+        });
+    }
+    crowd
+}
+
+/// Takes as many batches.
+async fn take(running: &Running, count: usize) -> Vec<Batch> {
+    let mut batches = Vec::new();
+    while batches.len() < count {
+        batches.push(running.service.take().await);
+    }
+    batches
+}
+
+/// Answers all that come.
+async fn answer(running: &Running, batches: Vec<Batch>, mut crowd: JoinSet<()>) {
+    batches.into_iter().for_each(|batch| running.service.answer(batch));
+    loop {
+        tokio::select! {
+            batch = running.service.take() => running.service.answer(batch),
+            client = crowd.join_next() => match client {
+                Some(client) => client.expect("it is answered"),
+                None => return,
+            },
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_service_has_only_some_of_them_at_a_time() {
+    const CLIENTS: usize = 40;
+    let running = start(Memory::holding(), CLIENTS).await;
+    let crowd = crowd(&running, CLIENTS).await;
+    // Each is a bit longer than its value.
+    let batches = take(&running, MAX_LARGE_BYTES / VALUE_BYTES - 1).await;
+    running.until(|counters| counters.bytes_read() > (CLIENTS * VALUE_BYTES) as u64).await;
+    let held = running.service.held.as_ref().expect("a holding service");
+    assert_eq!(held.lock().expect("no panic").len(), 0);
+    answer(&running, batches, crowd).await;
+}
+
+#[tokio::test]
+async fn idle_clients_keep_no_place() {
+    const CLIENTS: usize = 2 * MAX_LARGE_BYTES / 100_000;
+    let running = start(Memory::holding(), CLIENTS).await;
+    let set = format!("set k 0 0 100000\r\n{}\r\n", "v".repeat(100_000));
+    let mut clients = Vec::new();
+    for _ in 0..CLIENTS {
+        let mut client = running.connect().await;
+        for _ in 0..2 {
+            client.write_all(set.as_bytes()).await.expect("sent");
+            let taken = tokio::time::timeout(Duration::from_secs(10), running.service.take()).await;
+            running.service.answer(taken.expect("the service gets it"));
+            expect(&mut client, "STORED\r\n").await;
+        }
+        clients.push(client);
+    }
+}
+
+#[tokio::test]
+async fn they_are_read_as_far_as_there_is_memory() {
+    const CLIENTS: usize = 12;
+    let max_buffer_bytes = 4 * VALUE_BYTES as u64;
+    let config = FrontEndConfig { max_buffer_bytes, ..FrontEndConfig::default() };
+    let running = start_with(Memory::holding(), config).await;
+    let crowd = crowd(&running, CLIENTS).await;
+    let batches = take(&running, 3).await;
+    // Small requests go on meanwhile.
+    let mut other = running.connect().await;
+    for _ in 0..100 {
+        other.write_all(b"get none\r\n").await.expect("sent");
+        running.service.answer(running.service.take().await);
+        expect(&mut other, "END\r\n").await;
+    }
+    let most = max_buffer_bytes + (CLIENTS * 2 * KEEP_BYTES) as u64;
+    assert!(running.counters.bytes_read() < most, "{}", running.counters.bytes_read());
+    answer(&running, batches, crowd).await;
+}
+
+#[tokio::test]
+async fn answers_to_a_crowd_leave_time_for_others() {
+    const CLIENTS: usize = 50;
+    let running = start(Memory::holding(), CLIENTS).await;
+    let value = Bytes::from(vec![b'v'; VALUE_BYTES]);
+    running.service.values.lock().expect("no panic").insert(Bytes::from_static(b"k"), value);
+    let mut crowd = Vec::new();
+    for _ in 0..CLIENTS {
+        let mut client = running.connect().await;
+        client.write_all(b"get k\r\n").await.expect("sent");
+        crowd.push(client);
+    }
+    let (batches, mut written) = (take(&running, CLIENTS).await, vec![0]);
+    batches.into_iter().for_each(|batch| running.service.answer(batch));
+    // Whoever has something else to do is served in each of these rounds.
+    for _ in 0..CLIENTS {
+        written.push(running.counters.bytes_written());
+        tokio::task::yield_now().await;
+    }
+    let most = written.windows(2).map(|pair| pair[1] - pair[0]).max();
+    assert!(most > Some(0) && most <= Some(2 * VALUE_BYTES as u64), "{most:?} bytes in a round");
+}

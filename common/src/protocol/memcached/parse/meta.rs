@@ -1,0 +1,440 @@
+//! Parses the lines of meta commands.
+//!
+//! ```text
+//! mg|md|ma <key> <flags>*
+//! mx|ml <prefix> <flags>*
+//! ms <key> <bytes> <flags>*
+//! ```
+//!
+//! Each flag is a letter, some with a value right after it. Flags that only ask for data stay
+//! unparsed ([`Confirm::Meta`]). The order of the flags has no effect on the operation, except that
+//! a missing item is made with the last of `T` and `N`. The flag `P` has the
+//! [token](crate::protocol::memcached::write_token) of a write; memcached ignores it.
+
+use std::ops::Range;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use model::operation::{
+    Arithmetic, Delete, DeletePrefix, Delta, Initial, Operation, Plain, Refresh, Store, StoreVerb,
+    Terms,
+};
+
+use super::line::{Announced, Header, LENGTHS, Line, Rest, keep, too_large};
+use crate::cluster::ids::WriteIds;
+use crate::protocol::memcached::errors::TOO_LARGE;
+use crate::protocol::memcached::ids;
+use crate::protocol::memcached::list::{self, List, ListForm};
+use crate::protocol::memcached::request::{Confirm, Request};
+use crate::protocol::memcached::texts::{
+    BAD_FLAG, BAD_FORMAT, BAD_KEY, BAD_META_DELTA, BAD_META_INITIAL, BAD_META_MODE,
+    BAD_MODE_LENGTH, BAD_SET_MODE, BAD_TOKEN, BAD_WRITE_ID, DUPLICATE_FLAG, ERROR, INVALID_FLAG,
+    LONG_OPAQUE, TOO_MANY_FLAGS,
+};
+use crate::protocol::memcached::words::{Words, expiry, is_valid_key, signed, unsigned};
+
+/// Most words after the command (memcached's `MFLAG_MAX_OPT_LENGTH`, which also counts the command
+/// and the end).
+const MAX_WORDS: usize = 18;
+/// Longest opaque flag, including its letter.
+const MAX_OPAQUE_BYTES: usize = 32;
+
+/// The flags that change what is done.
+#[derive(Default, Debug)]
+struct Flags {
+    /// `b`: the key is in base64.
+    is_base64: bool,
+    /// `T`
+    exptime: Option<i64>,
+    /// `N`
+    vivify: Option<i64>,
+    /// The last of `T` and `N`.
+    last_exptime: Option<i64>,
+    /// `R`
+    recache: Option<i64>,
+    /// `F`
+    client_flags: u32,
+    /// `C`
+    compare: Option<u64>,
+    /// `E`
+    cas: Option<u64>,
+    /// `M`
+    mode: Option<u8>,
+    /// `J`
+    initial: u64,
+    /// `D`
+    delta: Option<u64>,
+    /// `I`
+    invalidates: bool,
+    /// `x`
+    empties: bool,
+    /// `P`
+    ids: Option<WriteIds>,
+}
+
+impl Flags {
+    /// Reads the words from `at` on. As in memcached, the last error counts.
+    fn read(line: &[u8], at: usize) -> Result<Self, &'static str> {
+        let (mut flags, mut seen, mut errors) = (Flags::default(), 0_u128, Errors::default());
+        for word in Words::new(line, at) {
+            let [letter, value @ ..] = &line[word] else { continue };
+            if *letter >= 127 || seen & 1 << letter != 0 {
+                return Err(DUPLICATE_FLAG);
+            }
+            seen |= 1 << letter;
+            match letter {
+                b'T' => {
+                    flags.exptime = errors.unless(expiry(value), BAD_TOKEN);
+                    flags.last_exptime = flags.exptime;
+                }
+                b'N' => {
+                    flags.vivify = errors.unless(expiry(value), BAD_TOKEN);
+                    flags.last_exptime = flags.vivify;
+                }
+                b'R' => flags.recache = errors.unless(expiry(value), BAD_TOKEN),
+                b'C' => flags.compare = errors.unless(unsigned(value), BAD_TOKEN),
+                b'E' => flags.cas = errors.unless(unsigned(value), BAD_TOKEN),
+                b'F' => match unsigned(value) {
+                    // memcached also takes the lower 32 bits of a larger number.
+                    Some(number) => flags.client_flags = number as u32,
+                    None => drop(errors.0.get_or_insert(BAD_FORMAT)),
+                },
+                b'J' => {
+                    flags.initial = errors.unless(unsigned(value), BAD_META_INITIAL).unwrap_or(0);
+                }
+                b'D' => flags.delta = errors.unless(unsigned(value), BAD_META_DELTA),
+                b'M' => {
+                    let mode = value.first().copied().filter(|_| value.len() == 1);
+                    flags.mode = errors.unless(mode, BAD_MODE_LENGTH);
+                }
+                b'P' if value.first() == Some(&b'@') => {
+                    flags.ids = errors.unless(ids::token(value), BAD_WRITE_ID);
+                }
+                b'O' if value.len() >= MAX_OPAQUE_BYTES => errors.0 = Some(LONG_OPAQUE),
+                b'b' => flags.is_base64 = true,
+                b'I' => flags.invalidates = true,
+                b'x' => flags.empties = true,
+                b'O' | b'P' | b'L' | b'k' | b's' | b't' | b'c' | b'f' | b'v' | b'h' | b'l'
+                | b'u' | b'q' => {}
+                _ => return Err(INVALID_FLAG),
+            }
+        }
+        errors.0.map_or(Ok(flags), Err)
+    }
+
+    /// The expiry of the item that `mg` or `ma` makes if there is none.
+    fn made_exptime(&self) -> Option<i64> {
+        self.vivify.and(self.last_exptime)
+    }
+}
+
+/// The error found so far.
+#[derive(Default)]
+struct Errors(Option<&'static str>);
+
+impl Errors {
+    fn unless<T>(&mut self, value: Option<T>, text: &'static str) -> Option<T> {
+        if value.is_none() {
+            self.0 = Some(text);
+        }
+        value
+    }
+}
+
+/// The key of a meta command.
+#[derive(Debug)]
+enum Key {
+    /// At this place in the line.
+    At(Range<usize>),
+    /// Decoded from base64.
+    Decoded(Bytes),
+}
+
+impl Key {
+    fn read(line: &[u8], at: Range<usize>, flags: &Flags) -> Result<Self, &'static str> {
+        if !flags.is_base64 {
+            return Ok(Key::At(at));
+        }
+        match STANDARD.decode(&line[at]) {
+            Ok(key) if !key.is_empty() => Ok(Key::Decoded(key.into())),
+            _ => Err(BAD_KEY),
+        }
+    }
+
+    /// Returns the key. `whole` begins with the line.
+    fn take(&self, whole: Bytes) -> Bytes {
+        match self {
+            Key::At(range) => keep(whole, range.clone()),
+            Key::Decoded(key) => key.clone(),
+        }
+    }
+}
+
+/// In a listing, this word stands for the empty prefix.
+const ALL: &[u8] = b"*";
+
+/// An `ms` whose value is still to come.
+#[derive(Debug)]
+pub(super) struct MetaSet {
+    key: Key,
+    words: Range<usize>,
+    verb: StoreVerb,
+    client_flags: u32,
+    exptime: i64,
+    terms: Terms,
+}
+
+impl MetaSet {
+    fn new(key: Key, words: Range<usize>, flags: &Flags) -> Result<Self, &'static str> {
+        use StoreVerb::{Add, Cas, Replace, Set};
+
+        let verb = match (flags.mode, flags.compare) {
+            (None | Some(b'S' | b'R'), Some(token)) => Cas(token),
+            (None | Some(b'S'), None) => Set,
+            (Some(b'R'), None) => Replace,
+            (Some(b'E'), _) => Add,
+            (Some(b'A'), _) => StoreVerb::APPEND,
+            (Some(b'P'), _) => StoreVerb::PREPEND,
+            (Some(_), _) => return Err(BAD_SET_MODE),
+        };
+        let concatenates = matches!(verb, StoreVerb::Append(_) | StoreVerb::Prepend(_));
+        let terms = Terms {
+            compare: flags.compare.filter(|token| concatenates && *token != 0),
+            cas: flags.cas,
+            exptime: flags.vivify.filter(|_| concatenates),
+            // 0 is no token, not even an old one.
+            stale: flags.invalidates && matches!(verb, Cas(1..)),
+            empty: false,
+        };
+        let (client_flags, exptime) = (flags.client_flags, flags.exptime.unwrap_or(0));
+        Ok(MetaSet { key, words, verb, client_flags, exptime, terms })
+    }
+
+    /// Returns the complete request. `whole` begins with the line, and has the value at `value`.
+    pub(super) fn take(&self, whole: Bytes, value: Range<usize>) -> Request {
+        let MetaSet { verb, client_flags: flags, exptime, terms, .. } = *self;
+        let confirm = Confirm::Meta(whole.slice(self.words.clone()));
+        let value = whole.slice(value);
+        let store = Store { verb, key: self.key.take(whole), flags, exptime, value };
+        Request::Write { operation: Plain::Store(store).on(terms), confirm }
+    }
+}
+
+impl Rest<'_> {
+    /// The key in the line, and the start of the words after it.
+    fn meta_key(&self) -> Result<(Range<usize>, usize), &'static str> {
+        let line = self.line();
+        let mut words = Words::new(line, self.at);
+        let key = words.next().ok_or(ERROR)?;
+        let end = key.end;
+        match () {
+            () if !is_valid_key(&line[key.clone()]) => Err(BAD_FORMAT),
+            // Shorter lines cannot have so many.
+            () if line.len() - end >= 2 * MAX_WORDS && words.count() >= MAX_WORDS => {
+                Err(TOO_MANY_FLAGS)
+            }
+            () => Ok((key, end)),
+        }
+    }
+
+    /// Removes the line. Returns its key, the words after the key, and the parsed flags.
+    fn meta(&mut self) -> Result<(Bytes, Bytes, Flags), &'static str> {
+        let (at, end) = self.meta_key()?;
+        let line = self.line();
+        let flags = Flags::read(line, end)?;
+        let (key, words) = (Key::read(line, at, &flags)?, end..line.len());
+        let whole = self.input.split_to(self.line_bytes).freeze();
+        let words = whole.slice(words);
+        Ok((key.take(whole), words, flags))
+    }
+
+    /// `mg <key> <flags>*`
+    pub(super) fn meta_get(&mut self) -> Request {
+        let (key, words, flags) = match self.meta() {
+            Ok(read) => read,
+            Err(text) => return self.refuse(text, false),
+        };
+        let vivify = flags.made_exptime();
+        let Flags { exptime, recache, ids, .. } = flags;
+        if (exptime, vivify, recache) == (None, None, None) {
+            return Request::MetaGet { key, flags: words, debug: false, claims: true };
+        }
+        *self.ids = ids;
+        let cas = flags.cas.filter(|_| vivify.is_some());
+        let refresh = Refresh { key, exptime, vivify, recache, cas };
+        let operation = Operation::Refresh(refresh);
+        Request::Write { operation, confirm: Confirm::Meta(words) }
+    }
+
+    /// `me <key> [b]`
+    pub(super) fn meta_debug(&mut self) -> Request {
+        let is_base64 =
+            |line: &[u8], end| Words::new(line, end).next().is_some_and(|word| &line[word] == b"b");
+        let read = self.meta_key().and_then(|(at, end)| {
+            let line = self.line();
+            let flags = Flags { is_base64: is_base64(line, end), ..Flags::default() };
+            Key::read(line, at, &flags)
+        });
+        match read {
+            Ok(key) => {
+                let whole = self.input.split_to(self.line_bytes).freeze();
+                let flags = Bytes::from(if matches!(key, Key::Decoded(_)) { " b" } else { "" });
+                let key = key.take(whole);
+                Request::MetaGet { key, flags, debug: true, claims: false }
+            }
+            Err(_) => self.refuse(BAD_FORMAT, false),
+        }
+    }
+
+    /// `md <key> <flags>*`
+    pub(super) fn meta_delete(&mut self) -> Request {
+        let (key, words, flags) = match self.meta() {
+            Ok(read) => read,
+            Err(text) => return self.refuse(of_write(text), false),
+        };
+        let keeps = flags.invalidates || flags.empties;
+        let terms = Terms {
+            compare: flags.compare,
+            cas: flags.cas.filter(|_| keeps),
+            exptime: flags.exptime.filter(|_| keeps),
+            stale: flags.invalidates,
+            empty: flags.empties,
+        };
+        *self.ids = flags.ids;
+        let operation = Plain::Delete(Delete { key }).on(terms);
+        Request::Write { operation, confirm: Confirm::Meta(words) }
+    }
+
+    /// `mx <prefix> <flags>*`. As memcached does not have it, unknown flags are errors.
+    pub(super) fn meta_delete_prefix(&mut self) -> Request {
+        let (prefix, words, flags) = match self.meta() {
+            Ok(read) => read,
+            Err(text) => return self.refuse(text, false),
+        };
+        if Words::new(&words, 0).any(|word| !b"bkqOPL".contains(&words[word.start])) {
+            return Request::answered(INVALID_FLAG, false);
+        }
+        *self.ids = flags.ids;
+        let operation = Operation::DeletePrefix(DeletePrefix { prefix });
+        Request::Write { operation, confirm: Confirm::Meta(words) }
+    }
+
+    /// `ml <prefix> <flags>*`. `C` and `N` have their own meaning here.
+    pub(super) fn meta_list(&mut self) -> Request {
+        let read = self.meta_key().and_then(|(at, end)| {
+            let (line, mut flags, mut seen) = (self.line(), Flags::default(), 0_u128);
+            let (mut after, mut count) = (Bytes::new(), u32::MAX);
+            for word in Words::new(line, end) {
+                let [letter, value @ ..] = &line[word] else { continue };
+                if *letter >= 127 || seen & 1 << letter != 0 {
+                    return Err(DUPLICATE_FLAG);
+                }
+                seen |= 1 << letter;
+                match letter {
+                    b'b' => flags.is_base64 = true,
+                    b'C' => after = list::cursor(value).ok_or(BAD_TOKEN)?,
+                    b'N' => {
+                        let number = unsigned(value).filter(|count| *count > 0).ok_or(BAD_TOKEN)?;
+                        count = u32::try_from(number).unwrap_or(u32::MAX);
+                    }
+                    b'c' | b'e' | b'f' | b'h' | b'l' | b's' | b't' | b'x' => {}
+                    _ => return Err(INVALID_FLAG),
+                }
+            }
+            let key = match &line[at.clone()] {
+                ALL => Key::Decoded(Bytes::new()),
+                _ => Key::read(line, at, &flags)?,
+            };
+            Ok((key, end..line.len(), after, count))
+        });
+        match read {
+            Ok((key, words, after, count)) => {
+                let whole = self.input.split_to(self.line_bytes).freeze();
+                let form = ListForm::Keys(whole.slice(words));
+                Request::List(List { prefix: key.take(whole), after, count, form })
+            }
+            Err(text) => self.refuse(text, false),
+        }
+    }
+
+    /// `ma <key> <flags>*`
+    pub(super) fn meta_arithmetic(&mut self) -> Request {
+        let (key, words, flags) = match self.meta() {
+            Ok(read) => read,
+            Err(text) => return self.refuse(of_write(text), false),
+        };
+        let delta = flags.delta.unwrap_or(1);
+        let delta = match flags.mode {
+            None | Some(b'I' | b'+') => Delta::Incr(delta),
+            Some(b'D' | b'-') => Delta::Decr(delta),
+            Some(_) => {
+                return Request::answered(BAD_META_MODE, false);
+            }
+        };
+        let (number, compare) = (flags.initial, flags.compare.filter(|token| *token != 0));
+        let initial = flags.made_exptime().map(|exptime| Initial { number, exptime });
+        let (cas, exptime) = (flags.cas, flags.exptime);
+        let terms = Terms { compare, cas, exptime, ..Terms::default() };
+        *self.ids = flags.ids;
+        let operation = Plain::Arithmetic(Arithmetic { key, delta, initial }).on(terms);
+        Request::Write { operation, confirm: Confirm::Meta(words) }
+    }
+
+    /// `ms <key> <bytes> <flags>*`
+    pub(super) fn meta_set(&mut self, max_value_bytes: usize) -> Line {
+        let line = self.line();
+        let length = |(at, end): (Range<usize>, usize)| {
+            let length = Words::new(line, end).next().ok_or(BAD_FORMAT)?;
+            let value_bytes = signed(&line[length.clone()]).filter(|bytes| LENGTHS.contains(bytes));
+            Ok((at, length.end, value_bytes.ok_or(BAD_FORMAT)? as usize))
+        };
+        let (at, end, value_bytes) = match self.meta_key().and_then(length) {
+            Ok(read) => read,
+            Err(text) => {
+                // Even then, the value must not be read as commands.
+                let length = Words::new(line, self.at).nth(1).and_then(|word| signed(&line[word]));
+                let request = self.refuse(text, false);
+                return match length.filter(|bytes| LENGTHS.contains(bytes)) {
+                    Some(bytes) => Line::Refused { request, block_bytes: bytes as u64 + 2 },
+                    None => Line::Request(request),
+                };
+            }
+        };
+        let (block_bytes, words) = (value_bytes as u64 + 2, end..line.len());
+        let set = Flags::read(line, end).and_then(|flags| {
+            let set = MetaSet::new(Key::read(line, at, &flags)?, words, &flags)?;
+            Ok((set, flags.ids))
+        });
+        let (mut set, ids) = match set {
+            Ok(read) => read,
+            Err(text) => {
+                return Line::Refused { request: self.refuse(text, false), block_bytes };
+            }
+        };
+        *self.ids = ids;
+        let line_bytes = self.line_bytes;
+        if value_bytes <= max_value_bytes {
+            set.verb = set.verb.within(max_value_bytes);
+            let command = Announced::Meta(set);
+            return Line::Block(Header { command, line_bytes, value_bytes });
+        }
+        let request = match set.verb {
+            StoreVerb::Set => {
+                let whole = self.input.split_to(line_bytes).freeze();
+                too_large(set.key.take(whole), false)
+            }
+            // These may not replace the item, so they do not remove it either.
+            _ => self.refuse(TOO_LARGE, false),
+        };
+        Line::Refused { request, block_bytes }
+    }
+}
+
+/// `md` and `ma` have the same text for most errors in flags.
+fn of_write(text: &'static str) -> &'static str {
+    match text {
+        ERROR | BAD_FORMAT | TOO_MANY_FLAGS | LONG_OPAQUE | BAD_WRITE_ID => text,
+        _ => BAD_FLAG,
+    }
+}

@@ -1,0 +1,288 @@
+//! The requests of clients.
+
+use bytes::{Bytes, BytesMut};
+use model::limits::MAX_LINE_BYTES;
+use model::operation::{Fetch, Operation, Refresh, Touch, pack_key, packed_keys};
+
+use super::list::List;
+
+/// One request of a client. Keys and values are slices of the received bytes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Request {
+    /// `get` and `gets`.
+    Get {
+        /// The keys.
+        keys: Keys,
+        /// The form of the items in the answer.
+        form: Form,
+    },
+    /// `mg` without flags that write, and `me`.
+    MetaGet {
+        /// The key.
+        key: Bytes,
+        /// The flags that ask for data, as in the request.
+        flags: Bytes,
+        /// Whether it is `me`, which returns everything known about the item.
+        debug: bool,
+        /// Whether the client may be told to make a new value of a stale item. That is a write.
+        claims: bool,
+    },
+    /// `ml`, `lru_crawler metadump` and `mgdump`. It has a batch of its own.
+    List(List),
+    /// A change of the replicated state.
+    Write {
+        /// The change.
+        operation: Operation<Bytes>,
+        /// The form of the answer.
+        confirm: Confirm,
+    },
+    /// `version`.
+    Version,
+    /// `stats [what]`.
+    Stats {
+        /// The words after `stats`; may be empty.
+        what: Bytes,
+    },
+    /// `verbosity N`, and the binary protocol's `Noop`.
+    Verbosity {
+        /// How much the node that the client has asked should log. It is not forwarded.
+        level: Option<u8>,
+        /// Whether the client wants no reply.
+        noreply: bool,
+    },
+    /// `get-servers` and `config get cluster`: lists the servers, the leader first.
+    Discover {
+        /// Whether the answer has the form of ElastiCache.
+        elasticache: bool,
+    },
+    /// `quit`: close the connection.
+    Quit,
+    /// A request whose answer is known before anybody executes it: an invalid one, one that its
+    /// client may not make, a login, or `mn`.
+    Answered {
+        /// The whole reply line without CRLF.
+        reply: &'static str,
+        /// Whether the client gets no answer. memcached does not answer all errors after `noreply`.
+        silent: bool,
+        /// Whether to close the connection after the reply.
+        close: bool,
+    },
+}
+
+/// The keys of a get in the order of the request, at least one.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Keys {
+    /// One key, the usual case.
+    One(Bytes),
+    /// Several keys, [packed](pack_key).
+    Many(Bytes),
+}
+
+impl Keys {
+    /// Iterates over the keys.
+    pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        let (one, many) = match self {
+            Keys::One(key) => (Some(&key[..]), &[][..]),
+            Keys::Many(packed) => (None, &packed[..]),
+        };
+        one.into_iter().chain(packed_keys(many))
+    }
+
+    /// Splits off the last `count` keys. At least one key must stay.
+    #[must_use]
+    fn split_off_last(&mut self, count: usize) -> Self {
+        let Keys::Many(packed) = self else { return Keys::Many(Bytes::new()) };
+        let last = split_off_last(packed, count);
+        *self = Keys::packed(std::mem::take(packed));
+        Keys::packed(last)
+    }
+
+    /// Takes keys that [`pack_key`] has packed.
+    pub(super) fn packed(packed: Bytes) -> Self {
+        match packed.first() {
+            Some(length) if usize::from(*length) + 1 == packed.len() => {
+                Keys::One(packed.slice(1..))
+            }
+            _ => Keys::Many(packed),
+        }
+    }
+}
+
+/// Splits off the last `count` of packed keys.
+fn split_off_last(packed: &mut Bytes, count: usize) -> Bytes {
+    let stay = packed_keys(packed).count().saturating_sub(count);
+    let at = packed_keys(packed).take(stay).map(|key| 1 + key.len()).sum();
+    packed.split_off(at)
+}
+
+impl<B: AsRef<[u8]>> FromIterator<B> for Keys {
+    fn from_iter<I: IntoIterator<Item = B>>(keys: I) -> Self {
+        let mut packed = BytesMut::new();
+        keys.into_iter().for_each(|key| pack_key(key.as_ref(), &mut packed));
+        Keys::packed(packed.freeze())
+    }
+}
+
+/// The form of the items in the answer to a get.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Form {
+    /// Lines, for `get`.
+    Lines,
+    /// Lines with cas tokens, for `gets`.
+    LinesWithCas,
+    /// Typed values for a frame of the binary protocol, whose requests have one key.
+    Typed,
+}
+
+/// The form of the answer to a write.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Confirm {
+    /// No answer: `noreply`.
+    Nothing,
+    /// The outcome.
+    Outcome,
+    /// Typed values for a frame of the binary protocol: the outcome, and the new cas token if there
+    /// is one. A touch returns the item.
+    Typed,
+    /// [`TOO_LARGE`](super::TOO_LARGE). The value is over the limit, and the write deletes the old
+    /// value, so that clients do not take that for the new one.
+    TooLarge,
+    /// The answer to a meta command with these flags.
+    Meta(Bytes),
+}
+
+impl Confirm {
+    /// The form for a text command.
+    pub fn unless(noreply: bool) -> Self {
+        if noreply { Confirm::Nothing } else { Confirm::Outcome }
+    }
+}
+
+/// What is needed to answer a request. All code that treats requests differently uses this, or a
+/// match without a wildcard.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    /// A log entry.
+    Write,
+    /// The current items.
+    Read,
+    /// What the receiver knows about the cluster or itself.
+    Cluster,
+    /// Nothing: every node gives the same answer.
+    Local,
+}
+
+impl Request {
+    /// A request with this answer: see [`Request::Answered`].
+    pub fn answered(reply: &'static str, silent: bool) -> Self {
+        Request::Answered { reply, silent, close: false }
+    }
+
+    /// What the request needs.
+    pub fn kind(&self) -> Kind {
+        match self {
+            Request::Write { .. } => Kind::Write,
+            Request::Get { .. } | Request::MetaGet { .. } | Request::List(_) => Kind::Read,
+            Request::Stats { .. } | Request::Discover { .. } => Kind::Cluster,
+            Request::Version
+            | Request::Verbosity { .. }
+            | Request::Quit
+            | Request::Answered { .. } => Kind::Local,
+        }
+    }
+
+    /// Whether it must go through the log.
+    pub fn is_write(&self) -> bool {
+        self.kind() == Kind::Write
+    }
+
+    /// Whether it may take long to answer. It then has a batch of its own, which is answered in
+    /// parts.
+    pub fn is_long(&self) -> bool {
+        match self {
+            Request::List(_) => true,
+            Request::Get { keys: Keys::Many(packed), .. } => packed.len() > MAX_LINE_BYTES,
+            Request::Write { .. } => self.touched_items() > 1,
+            Request::Get { keys: Keys::One(_), .. }
+            | Request::MetaGet { .. }
+            | Request::Version
+            | Request::Stats { .. }
+            | Request::Verbosity { .. }
+            | Request::Discover { .. }
+            | Request::Quit
+            | Request::Answered { .. } => false,
+        }
+    }
+
+    /// The keys that a `get`, `mg` or `me` reads.
+    pub fn keys_to_read(&self) -> impl Iterator<Item = &[u8]> {
+        let (many, one) = match self {
+            Request::Get { keys, .. } => (Some(keys), None),
+            Request::MetaGet { key, .. } => (None, Some(&key[..])),
+            Request::List(_)
+            | Request::Write { .. }
+            | Request::Version
+            | Request::Stats { .. }
+            | Request::Verbosity { .. }
+            | Request::Discover { .. }
+            | Request::Quit
+            | Request::Answered { .. } => (None, None),
+        };
+        many.into_iter().flat_map(|keys| keys.iter()).chain(one)
+    }
+
+    /// The number of items that a `gat` or `gats` returns. 0 for other requests.
+    pub fn touched_items(&self) -> usize {
+        if let Request::Write { operation: Operation::Touch(touch), .. } = self
+            && touch.fetch != Fetch::Outcome
+        {
+            return touch.keys().count();
+        }
+        0
+    }
+
+    /// Splits off a request for the last `count` keys of a `get` or `gat`. At least one key must
+    /// stay. `None` for other requests.
+    #[must_use]
+    pub fn split_off_last(&mut self, count: usize) -> Option<Request> {
+        if let Request::Get { keys, form } = self {
+            return Some(Request::Get { keys: keys.split_off_last(count), form: *form });
+        }
+        let Request::Write { operation: Operation::Touch(touch), confirm } = self else {
+            return None;
+        };
+        let keys = split_off_last(&mut touch.keys, count);
+        let operation = Operation::Touch(Touch { keys, ..*touch });
+        Some(Request::Write { operation, confirm: confirm.clone() })
+    }
+
+    /// Whether widespread clients of the text protocol take an error for a miss: libmemcached does so
+    /// after a `get`, and PHP and Python with it. docs/clients.md has the others.
+    pub fn hides_errors(&self) -> bool {
+        matches!(self, Request::Get { form: Form::Lines | Form::LinesWithCas, .. })
+    }
+
+    /// Turns an `mg` that can win a stale item into a write.
+    pub fn claim(&mut self) {
+        if let Request::MetaGet { key, flags, claims: true, .. } = self {
+            let operation = Operation::Refresh(Refresh::of(std::mem::take(key)));
+            *self = Request::Write { operation, confirm: Confirm::Meta(std::mem::take(flags)) };
+        }
+    }
+
+    /// Whether the client wants no answer.
+    pub fn noreply(&self) -> bool {
+        match self {
+            Request::Write { confirm, .. } => *confirm == Confirm::Nothing,
+            Request::Verbosity { noreply, .. } => *noreply,
+            Request::Answered { silent, .. } => *silent,
+            Request::Get { .. }
+            | Request::MetaGet { .. }
+            | Request::List(_)
+            | Request::Version
+            | Request::Stats { .. }
+            | Request::Discover { .. }
+            | Request::Quit => false,
+        }
+    }
+}

@@ -1,0 +1,303 @@
+//! A batch of requests in a frame between servers.
+//!
+//! The follower or load balancer that received the requests has parsed them. The leader gets the
+//! fields, not the text:
+//!
+//! ```text
+//! batch      count:u32 request*
+//! request    kind:u8 (the highest bit: noreply or silent), fields
+//! get        its keys as a value, packed
+//! write      length:u32 operation, as model::operation has it: the bytes that enter the log
+//! write of a meta command   its flags as a value, then as above
+//! mg, me     key and flags as values
+//! listing    count:u32, prefix, last key before it and, of ml, flags as values
+//! stats      what as a value
+//! answered   close:u8, reply as a value
+//! value      length:u32 bytes
+//! ```
+//!
+//! Other requests have no fields. Integers are little-endian. Decoded keys and values are slices of
+//! the frame. All lengths are checked against the frame; the caller checks the limit for values.
+
+use bytes::{Buf, BufMut, Bytes};
+use model::limits::MAX_BATCH_REQUESTS;
+use model::operation::{Operation, OperationError, check_packed, pack_key};
+
+use super::list::{List, ListForm};
+use super::request::{Confirm, Form, Keys, Request};
+use super::texts::{ANSWERS, ERROR};
+
+#[cfg(test)]
+mod tests;
+
+/// `noreply` of a request, or `silent` of an answered one.
+const QUIET: u8 = 0x80;
+
+const GET: u8 = 1;
+const GETS: u8 = 2;
+const WRITE: u8 = 3;
+const VERSION: u8 = 4;
+const STATS: u8 = 5;
+const VERBOSITY: u8 = 6;
+const GET_SERVERS: u8 = 7;
+const CONFIG_GET_CLUSTER: u8 = 8;
+const QUIT: u8 = 9;
+const ANSWERED: u8 = 10;
+/// A write with [`Confirm::Typed`].
+const WRITE_TYPED: u8 = 11;
+/// A write with [`Confirm::TooLarge`].
+const WRITE_TOO_LARGE: u8 = 12;
+/// A write with [`Confirm::Meta`].
+const WRITE_META: u8 = 13;
+const META_GET: u8 = 14;
+const META_DEBUG: u8 = 15;
+const LIST: u8 = 16;
+const METADUMP: u8 = 17;
+const MGDUMP: u8 = 18;
+/// An `mg` of a client that must not write.
+const META_ONLY_GET: u8 = 19;
+/// A get with [`Form::Typed`].
+const GET_TYPED: u8 = 20;
+const CACHEDUMP: u8 = 21;
+
+/// The reason why a frame is not a batch of requests.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum DecodeError {
+    /// The frame ends within a request.
+    #[error("a batch of requests ends early: request {0} is cut off")]
+    Short(
+        /// The number of the request, from 0.
+        u32,
+    ),
+    /// An unknown kind of request.
+    #[error("request {0} of a batch has the unknown kind {1}; is the peer a newer version?")]
+    UnknownKind(
+        /// The number of the request, from 0.
+        u32,
+        /// The kind without the quiet bit.
+        u8,
+    ),
+    /// An invalid write or key.
+    #[error("request {0} of a batch: {1}")]
+    Operation(
+        /// The number of the request, from 0.
+        u32,
+        /// The error.
+        OperationError,
+    ),
+    /// Bytes after the last request.
+    #[error("{0} bytes follow the last request of a batch")]
+    Trailing(
+        /// The number of bytes.
+        usize,
+    ),
+}
+
+/// Writes a batch. Values must be shorter than 4 GiB, which the parser ensures.
+pub fn encode_requests(requests: &[Request], out: &mut impl BufMut) {
+    out.put_u32_le(requests.len() as u32);
+    for request in requests {
+        encode(request, out);
+    }
+}
+
+fn encode(request: &Request, out: &mut impl BufMut) {
+    let quiet = if request.noreply() { QUIET } else { 0 };
+    match request {
+        Request::Get { keys, form } => {
+            out.put_u8(match form {
+                Form::Lines => GET,
+                Form::LinesWithCas => GETS,
+                Form::Typed => GET_TYPED,
+            });
+            match keys {
+                Keys::One(key) => {
+                    out.put_u32_le(1 + key.len() as u32);
+                    pack_key(key, out);
+                }
+                Keys::Many(packed) => put_value(packed, out),
+            }
+        }
+        Request::Write { operation, confirm } => {
+            match confirm {
+                Confirm::Nothing | Confirm::Outcome => out.put_u8(WRITE | quiet),
+                Confirm::Typed => out.put_u8(WRITE_TYPED),
+                Confirm::TooLarge => out.put_u8(WRITE_TOO_LARGE),
+                Confirm::Meta(flags) => {
+                    out.put_u8(WRITE_META);
+                    put_value(flags, out);
+                }
+            }
+            out.put_u32_le(operation.encoded_bytes() as u32);
+            operation.encode(out);
+        }
+        Request::MetaGet { key, flags, debug, claims } => {
+            out.put_u8(match (debug, claims) {
+                (true, _) => META_DEBUG,
+                (false, true) => META_GET,
+                (false, false) => META_ONLY_GET,
+            });
+            put_value(key, out);
+            put_value(flags, out);
+        }
+        Request::List(List { prefix, after, count, form }) => {
+            out.put_u8(match form {
+                ListForm::Keys(_) => LIST,
+                ListForm::Metadump => METADUMP,
+                ListForm::Mgdump => MGDUMP,
+                ListForm::Cachedump => CACHEDUMP,
+            });
+            out.put_u32_le(*count);
+            put_value(prefix, out);
+            put_value(after, out);
+            if let ListForm::Keys(flags) = form {
+                put_value(flags, out);
+            }
+        }
+        Request::Version => out.put_u8(VERSION),
+        Request::Stats { what } => {
+            out.put_u8(STATS);
+            put_value(what, out);
+        }
+        Request::Verbosity { .. } => out.put_u8(VERBOSITY | quiet),
+        Request::Discover { elasticache: false } => out.put_u8(GET_SERVERS),
+        Request::Discover { elasticache: true } => out.put_u8(CONFIG_GET_CLUSTER),
+        Request::Quit => out.put_u8(QUIT),
+        Request::Answered { reply, close, .. } => {
+            out.put_u8(ANSWERED | quiet);
+            out.put_u8(u8::from(*close));
+            put_value(reply.as_bytes(), out);
+        }
+    }
+}
+
+fn put_value(value: &[u8], out: &mut impl BufMut) {
+    out.put_u32_le(value.len() as u32);
+    out.put_slice(value);
+}
+
+/// Decodes a batch from [`encode_requests`]. Keys and values are slices of `frame`.
+pub fn decode_requests(frame: Bytes) -> Result<Vec<Request>, DecodeError> {
+    decode_batch(frame).map(|(requests, _)| requests)
+}
+
+/// Like [`decode_requests`]. It also returns the writes as they came.
+pub fn decode_batch(mut frame: Bytes) -> Result<(Vec<Request>, EncodedWrites), DecodeError> {
+    let count = frame.try_get_u32_le().map_err(|_| DecodeError::Short(0))?;
+    // A wrong count must not reserve memory for requests that were never sent.
+    let mut requests = Vec::with_capacity((count as usize).min(MAX_BATCH_REQUESTS));
+    let mut writes = EncodedWrites::default();
+    for index in 0..count {
+        requests.push(Decoder { frame: &mut frame, index, writes: &mut writes }.request()?);
+    }
+    if frame.has_remaining() {
+        return Err(DecodeError::Trailing(frame.len()));
+    }
+    Ok((requests, writes))
+}
+
+/// The operations of a batch in their binary form, which was found to be valid. A leader proposes
+/// these bytes.
+#[derive(Default, Debug)]
+pub struct EncodedWrites(Vec<Bytes>);
+
+impl EncodedWrites {
+    /// The bytes of the request at `position`, if it came as a write.
+    pub fn get(&self, position: usize) -> Option<&[u8]> {
+        self.0.get(position).map(|write| &write[..]).filter(|write| !write.is_empty())
+    }
+
+    /// Forgets the requests from `position` on.
+    pub fn truncate(&mut self, position: usize) {
+        self.0.truncate(position);
+    }
+}
+
+struct Decoder<'a> {
+    frame: &'a mut Bytes,
+    index: u32,
+    writes: &'a mut EncodedWrites,
+}
+
+impl Decoder<'_> {
+    fn request(mut self) -> Result<Request, DecodeError> {
+        let first = self.u8()?;
+        let noreply = first & QUIET != 0;
+        Ok(match first & !QUIET {
+            GET => Request::Get { keys: self.keys()?, form: Form::Lines },
+            GETS => Request::Get { keys: self.keys()?, form: Form::LinesWithCas },
+            GET_TYPED => Request::Get { keys: self.keys()?, form: Form::Typed },
+            WRITE => self.write(Confirm::unless(noreply))?,
+            WRITE_TYPED => self.write(Confirm::Typed)?,
+            WRITE_TOO_LARGE => self.write(Confirm::TooLarge)?,
+            WRITE_META => {
+                let flags = self.value()?;
+                self.write(Confirm::Meta(flags))?
+            }
+            kind @ (META_GET | META_DEBUG | META_ONLY_GET) => {
+                let (key, flags) = (self.value()?, self.value()?);
+                let (debug, claims) = (kind == META_DEBUG, kind == META_GET);
+                Request::MetaGet { key, flags, debug, claims }
+            }
+            kind @ (LIST | METADUMP | MGDUMP | CACHEDUMP) => {
+                let (count, prefix, after) = (self.u32()?, self.value()?, self.value()?);
+                let form = match kind {
+                    LIST => ListForm::Keys(self.value()?),
+                    METADUMP => ListForm::Metadump,
+                    MGDUMP => ListForm::Mgdump,
+                    _ => ListForm::Cachedump,
+                };
+                Request::List(List { prefix, after, count, form })
+            }
+            VERSION => Request::Version,
+            STATS => Request::Stats { what: self.value()? },
+            VERBOSITY => Request::Verbosity { level: None, noreply },
+            GET_SERVERS => Request::Discover { elasticache: false },
+            CONFIG_GET_CLUSTER => Request::Discover { elasticache: true },
+            QUIT => Request::Quit,
+            ANSWERED => {
+                let close = self.u8()? != 0;
+                let text = self.value()?;
+                // An unknown text, perhaps of a newer version, is still an error.
+                let known = ANSWERS.iter().find(|known| known.as_bytes() == text);
+                Request::Answered { reply: known.unwrap_or(&ERROR), silent: noreply, close }
+            }
+            kind => return Err(DecodeError::UnknownKind(self.index, kind)),
+        })
+    }
+
+    fn keys(&mut self) -> Result<Keys, DecodeError> {
+        let packed = self.value()?;
+        check_packed(&packed).map_err(|error| DecodeError::Operation(self.index, error))?;
+        Ok(Keys::packed(packed))
+    }
+
+    fn write(&mut self, confirm: Confirm) -> Result<Request, DecodeError> {
+        let encoded = self.value()?;
+        self.writes.0.resize(self.index as usize, Bytes::new());
+        self.writes.0.push(encoded.clone());
+        let operation = Operation::decode(encoded);
+        let operation = operation.map_err(|error| DecodeError::Operation(self.index, error))?;
+        Ok(Request::Write { operation, confirm })
+    }
+
+    fn value(&mut self) -> Result<Bytes, DecodeError> {
+        let length = self.u32()? as usize;
+        self.take(length)
+    }
+
+    fn take(&mut self, length: usize) -> Result<Bytes, DecodeError> {
+        if self.frame.len() < length {
+            return Err(DecodeError::Short(self.index));
+        }
+        Ok(self.frame.split_to(length))
+    }
+
+    fn u8(&mut self) -> Result<u8, DecodeError> {
+        self.frame.try_get_u8().map_err(|_| DecodeError::Short(self.index))
+    }
+
+    fn u32(&mut self) -> Result<u32, DecodeError> {
+        self.frame.try_get_u32_le().map_err(|_| DecodeError::Short(self.index))
+    }
+}

@@ -1,0 +1,100 @@
+//! The words and numbers of a command line.
+
+use std::ops::Range;
+
+use model::limits::MAX_KEY_BYTES;
+use model::operation::sign_and_digits;
+
+pub(super) use model::operation::unsigned;
+
+/// The words of a line, as ranges. As in memcached, only blanks separate words.
+pub(super) struct Words<'a> {
+    line: &'a [u8],
+    at: usize,
+}
+
+impl<'a> Words<'a> {
+    /// The words after position `at`.
+    pub(super) fn new(line: &'a [u8], at: usize) -> Self {
+        Words { line, at }
+    }
+}
+
+impl Iterator for Words<'_> {
+    type Item = Range<usize>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Range<usize>> {
+        let mut start = self.at;
+        while *self.line.get(start)? == b' ' {
+            start += 1;
+        }
+        let rest = &self.line[start..];
+        let end = match rest.len() {
+            // A call of `memchr` would take longer.
+            0..32 => rest.iter().position(|&byte| byte == b' '),
+            _ => memchr::memchr(b' ', rest),
+        };
+        self.at = start + end.unwrap_or(rest.len());
+        Some(start..self.at)
+    }
+}
+
+/// Up to `N` words after a command, and their real number.
+pub(super) struct Arguments<const N: usize> {
+    words: [Range<usize>; N],
+    /// The number of words, which may be more than `N`.
+    pub(super) count: usize,
+    /// The last word; empty if there is none.
+    pub(super) last: Range<usize>,
+    /// Whether the last word is `noreply`. memcached also looks only there.
+    pub(super) noreply: bool,
+}
+
+impl<const N: usize> Arguments<N> {
+    pub(super) fn collect(line: &[u8], at: usize) -> Self {
+        let mut arguments = Arguments {
+            words: std::array::from_fn(|_| 0..0),
+            count: 0,
+            last: 0..0,
+            noreply: false,
+        };
+        for word in Words::new(line, at) {
+            if let Some(place) = arguments.words.get_mut(arguments.count) {
+                *place = word.clone();
+            }
+            arguments.count += 1;
+            arguments.last = word;
+        }
+        arguments.noreply = &line[arguments.last.clone()] == b"noreply";
+        arguments
+    }
+
+    /// The word at `index`, or an empty range.
+    pub(super) fn word(&self, index: usize) -> Range<usize> {
+        self.words[index].clone()
+    }
+}
+
+/// Whether this word is a valid key, with up to 250 bytes. A word contains no blanks, line ends or
+/// NULs.
+pub(super) fn is_valid_key(key: &[u8]) -> bool {
+    (1..=MAX_KEY_BYTES).contains(&key.len())
+}
+
+/// Parses a signed number like memcached.
+pub(super) fn signed(word: &[u8]) -> Option<i64> {
+    match sign_and_digits(word)? {
+        (true, digits) => 0_i64.checked_sub_unsigned(digits),
+        (false, digits) => i64::try_from(digits).ok(),
+    }
+}
+
+/// Parses an expiry time. libmemcached sends -1 as 4294967295, and Django uses -1 for "expires at
+/// once". So the last 30 days of the 32-bit range count as negative.
+pub(super) fn expiry(word: &[u8]) -> Option<i64> {
+    const END: i64 = 1 << 32;
+    const BELOW_ZERO: Range<i64> = END - 30 * 24 * 60 * 60..END;
+    let seconds = signed(word)?;
+    Some(if BELOW_ZERO.contains(&seconds) { seconds - END } else { seconds })
+}

@@ -1,0 +1,3 @@
+//! The protocols of clients. Each has a folder, and only translates.
+
+pub mod memcached;

@@ -1,0 +1,221 @@
+//! The owner of the UDP socket. It dials, accepts, and closes all links at the end.
+
+use std::fmt;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use rustls::pki_types::CertificateDer;
+use tokio::sync::{mpsc, watch};
+
+use super::certificates::Certificates;
+use super::error::ConnectError;
+use super::key::ClusterKey;
+use super::link::{CODE_CLOSED, Link};
+use super::socket::Socket;
+use super::{accept, dial, settings};
+use crate::cluster::control::{Hello, Party};
+use crate::telemetry::audit;
+use crate::telemetry::limited_log::Refusals;
+
+/// How long [`Endpoint::connect`] tries.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
+
+/// How long [`Endpoint::close`] waits for the peers to notice.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// The UDP side of one process. Cheap to clone. Dropping the last clone closes its links.
+#[derive(Clone)]
+pub struct Endpoint(Arc<Owner>);
+
+struct Owner {
+    shared: Arc<Shared>,
+    accepted: tokio::sync::Mutex<mpsc::Receiver<(Link, Hello)>>,
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.shared.close();
+    }
+}
+
+/// The state that dialling and accepting share.
+pub(super) struct Shared {
+    pub(super) quinn: quinn::Endpoint,
+    pub(super) refusals: Refusals,
+    identity: watch::Sender<Arc<Identity>>,
+    hello: Mutex<Arc<Hello>>,
+}
+
+/// What this side shows of the cluster key.
+pub(super) struct Identity {
+    /// The settings for dialling.
+    pub(super) client: quinn::ClientConfig,
+    /// The fingerprint of the key.
+    pub(super) fingerprint: String,
+    certificates: Option<Arc<Certificates>>,
+}
+
+impl Identity {
+    fn of(key: &ClusterKey, client: quinn::ClientConfig) -> Arc<Self> {
+        let certificates = key.certificates.clone();
+        Arc::new(Identity { client, fingerprint: key.fingerprint(), certificates })
+    }
+}
+
+impl Shared {
+    pub(super) fn hello(&self) -> Arc<Hello> {
+        self.hello.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn identity(&self) -> Arc<Identity> {
+        self.identity.borrow().clone()
+    }
+
+    /// Closes a new link whenever its peer's certificate is revoked.
+    pub(super) fn close_if_revoked(&self, link: &Link) {
+        if self.identity().certificates.is_none() {
+            return;
+        }
+        let (connection, mut identity) =
+            (link.inner().connection().clone(), self.identity.subscribe());
+        let chain = connection.peer_identity().and_then(|chain| chain.downcast().ok());
+        let chain: Box<Vec<CertificateDer<'static>>> = chain.unwrap_or_default();
+        let revokes = move |identity: &Arc<Identity>| {
+            identity.certificates.as_ref().is_some_and(|certificates| certificates.revoke(&chain))
+        };
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = connection.closed() => {}
+                Ok(_) = identity.wait_for(revokes) => {
+                    let remote = connection.remote_address();
+                    tracing::warn!(%remote, "link closed: the peer's certificate is revoked");
+                    connection.close(CODE_CLOSED, b"the certificate of this host is revoked");
+                }
+            }
+        });
+    }
+
+    fn close(&self) {
+        self.quinn.close(CODE_CLOSED, b"the peer's process ends");
+    }
+}
+
+impl Endpoint {
+    /// Takes over a socket that others reach where it is bound. Must be called within a tokio
+    /// runtime.
+    ///
+    /// # Errors
+    /// The system's error about the socket.
+    pub fn new(socket: UdpSocket, key: &ClusterKey, hello: Hello) -> io::Result<Self> {
+        let address = socket.local_addr()?;
+        Self::reached_at(address, socket, key, hello)
+    }
+
+    /// Like [`new`](Self::new), for a socket that others reach at `address`.
+    ///
+    /// # Errors
+    /// The system's error about the socket.
+    pub fn reached_at(
+        address: SocketAddr,
+        socket: UdpSocket,
+        key: &ClusterKey,
+        hello: Hello,
+    ) -> io::Result<Self> {
+        settings::enlarge_buffers(&socket);
+        let (client, server) = settings::sides(key);
+        let quinn = quinn::Endpoint::new_with_abstract_socket(
+            settings::endpoint(key, address),
+            Some(server),
+            Arc::new(Socket::new(socket)?),
+            Arc::new(quinn::TokioRuntime),
+        )?;
+        let shared = Arc::new(Shared {
+            quinn,
+            refusals: Refusals::default(),
+            identity: watch::Sender::new(Identity::of(key, client)),
+            hello: Mutex::new(Arc::new(hello)),
+        });
+        let (sender, accepted) = mpsc::channel(accept::BACKLOG);
+        tokio::spawn(accept::run(shared.clone(), sender));
+        Ok(Self(Arc::new(Owner { shared, accepted: tokio::sync::Mutex::new(accepted) })))
+    }
+
+    /// The endpoint of a command, whose operator wants something from the node at `peer`. Must be
+    /// called within a tokio runtime.
+    ///
+    /// # Errors
+    /// The system's error about the socket.
+    pub fn of_operator(peer: SocketAddr, key: &ClusterKey) -> io::Result<Self> {
+        let from = match peer.ip() {
+            ip if ip.is_loopback() => ip,
+            IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+            IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+        };
+        let hello = Hello::new(Party::Operator { name: audit::who() });
+        Self::new(UdpSocket::bind((from, 0))?, key, hello)
+    }
+
+    /// Uses another cluster key for all later links. The others stay, unless their certificates are
+    /// revoked.
+    ///
+    /// Resets of links to this process's successor still depend on the key of its start. So, once
+    /// after a change, peers notice a restart by its silence.
+    pub fn set_key(&self, key: &ClusterKey) {
+        let (client, server) = settings::sides(key);
+        self.0.shared.quinn.set_server_config(Some(server));
+        self.0.shared.identity.send_replace(Identity::of(key, client));
+    }
+
+    /// Sets the hello for all later links.
+    pub fn set_hello(&self, hello: Hello) {
+        *self.0.shared.hello.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(hello);
+    }
+
+    /// The address of the socket.
+    ///
+    /// # Errors
+    /// The system's error about the socket.
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.0.shared.quinn.local_addr()
+    }
+
+    /// Dials a peer for up to a second. Returns the link and the peer's hello.
+    ///
+    /// # Errors
+    /// [`ConnectError`]. The caller may try again after [`ConnectError::retry_after`].
+    pub async fn connect(&self, addr: SocketAddr) -> Result<(Link, Hello), ConnectError> {
+        self.connect_with_timeout(addr, CONNECT_TIMEOUT).await
+    }
+
+    /// Like [`connect`](Self::connect), with another timeout.
+    ///
+    /// # Errors
+    /// [`ConnectError`]
+    pub async fn connect_with_timeout(
+        &self,
+        addr: SocketAddr,
+        timeout: Duration,
+    ) -> Result<(Link, Hello), ConnectError> {
+        dial::connect(&self.0.shared, addr, timeout).await
+    }
+
+    /// Waits for the next peer that has dialled, proved its key and sent its hello. Returns `None`
+    /// once the endpoint is closed.
+    pub async fn accept(&self) -> Option<(Link, Hello)> {
+        self.0.accepted.lock().await.recv().await
+    }
+
+    /// Closes all links, and waits briefly until the peers have noticed.
+    pub async fn close(&self) {
+        self.0.shared.close();
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.0.shared.quinn.wait_idle()).await;
+    }
+}
+
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Endpoint({:?})", self.local_addr())
+    }
+}

@@ -1,0 +1,141 @@
+//! The errors of the UDP side, in words for the operator.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The reason why there is no cluster key.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum KeyError {
+    /// The file does not exist.
+    #[error(
+        "no cluster key at {}: copy cluster.key there from a host of the cluster, or start the first load balancer, which makes one",
+        path.display()
+    )]
+    Missing {
+        /// The expected path of the file.
+        path: PathBuf,
+    },
+    /// The file exists, but cannot be read.
+    #[error("cannot read the cluster key {}: {source}; its owner must be the user who runs the store", path.display())]
+    Read {
+        /// The path of the file.
+        path: PathBuf,
+        /// The system's error.
+        source: io::Error,
+    },
+    /// The file contains something else.
+    #[error(
+        "{} is not a cluster key ({why}): it must hold 64 hexadecimal digits on a line; copy cluster.key again from a host of the cluster",
+        path.display()
+    )]
+    Malformed {
+        /// The path of the file.
+        path: PathBuf,
+        /// The error in the content.
+        why: &'static str,
+    },
+    /// The file names certificates that cannot be used.
+    #[error("the certificates that {} names cannot be used: {why}", path.display())]
+    Certificates {
+        /// The path of the file.
+        path: PathBuf,
+        /// What is wrong, and in which file.
+        why: String,
+    },
+    /// A new key cannot be written.
+    #[error("cannot write a new cluster key to {}: {source}; check that the folder is writable and not full", path.display())]
+    Write {
+        /// The path of the file.
+        path: PathBuf,
+        /// The system's error.
+        source: io::Error,
+    },
+}
+
+/// The reason why there is no link.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConnectError {
+    /// No peer answered.
+    #[error("{addr} did not answer within {} ms: is it running, and does UDP reach it?", after.as_millis())]
+    Timeout {
+        /// The dialled address.
+        addr: SocketAddr,
+        /// How long it was dialled.
+        after: Duration,
+    },
+    /// The peer has another cluster key.
+    #[error(
+        "{addr} has a different cluster.key (ours has fingerprint {fingerprint}): copy cluster.key from a host of the cluster to the one that is to join it"
+    )]
+    DifferentKey {
+        /// The dialled address.
+        addr: SocketAddr,
+        /// The fingerprint of our own key.
+        fingerprint: String,
+    },
+    /// The peer has another protocol version, a certificate was refused, or the peer closed the link during its setup.
+    #[error("{addr} is no peer for us: {why}")]
+    Refused {
+        /// The dialled address.
+        addr: SocketAddr,
+        /// The reason, in words.
+        why: String,
+    },
+    /// The peer answered, but the link broke during its setup.
+    #[error("the link to {addr} broke while it was being set up: {why}")]
+    Broken {
+        /// The dialled address.
+        addr: SocketAddr,
+        /// The reason, in words.
+        why: String,
+    },
+    /// This socket cannot dial the address.
+    #[error("{addr} cannot be dialled: {why}")]
+    Unusable {
+        /// The address.
+        addr: SocketAddr,
+        /// The reason, in words.
+        why: String,
+    },
+    /// Our own endpoint is closed.
+    #[error("this process is closing its UDP side")]
+    Closed,
+}
+
+impl ConnectError {
+    /// How long to wait before dialling again. It is zero if no peer answered: the time was already
+    /// spent on waiting, and the next attempt must not start late.
+    #[must_use]
+    pub fn retry_after(&self) -> Duration {
+        match self {
+            Self::Timeout { .. } => Duration::ZERO,
+            Self::Broken { .. } => Duration::from_millis(50),
+            Self::DifferentKey { .. }
+            | Self::Refused { .. }
+            | Self::Unusable { .. }
+            | Self::Closed => Duration::from_secs(1),
+        }
+    }
+}
+
+/// The reason why a frame was refused. No part of it is sent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SendError {
+    /// The queue is full: the peer receives more slowly than this side sends.
+    #[error("the lane's queue is full: the peer is too slow, try again later or shed")]
+    Full,
+    /// The link is closed.
+    #[error("the link is closed")]
+    Closed,
+    /// The frame is longer than [`MAX_FRAME_BYTES`](model::limits::MAX_FRAME_BYTES).
+    #[error("a frame of {bytes} bytes is longer than a link carries: split it")]
+    TooLong {
+        /// The length of the frame.
+        bytes: usize,
+    },
+}

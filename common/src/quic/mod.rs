@@ -1,0 +1,71 @@
+//! The UDP side that faces other servers and load balancers: QUIC links, which both sides
+//! authenticate with the cluster key, or with certificates.
+//!
+//! Each process has one [`Endpoint`] on one bound socket, which dials and accepts. Each [`Link`]
+//! carries frames in six [`Lane`]s. A lane is its own QUIC stream in each direction, so an
+//! acknowledgement never queues behind a snapshot. Incoming frames go to a [`Receive`], which is
+//! called on the link's task.
+//!
+//! # Dialling, and dialling again
+//!
+//! A caller that keeps a peer connected needs only this loop:
+//!
+//! ```text
+//! loop {
+//!     match endpoint.connect(addr).await {
+//!         Ok((link, hello)) => {
+//!             link.start(receive);
+//!             link.closed().await;                 // then dial again, at once
+//!         }
+//!         Err(error) => sleep(error.retry_after()).await,   // zero when nobody answered
+//!     }
+//! }
+//! ```
+//!
+//! [`Endpoint::connect`] starts a new QUIC handshake every 100 ms until one is answered. A single
+//! handshake would not do: if it began while the peer was down, its repetitions come at longer and
+//! longer intervals.
+//!
+//! A restarted peer is noticed at the next send. Its new process cannot read the packets of the old
+//! link, and answers with a stateless reset. This side recognises the reset, because its key is
+//! derived from the cluster key and the address, and not drawn for each process. A peer that
+//! vanished is noticed by its silence, see [`SILENCE_LIMIT`].
+//!
+//! # On the wire
+//!
+//! A stream starts with one byte that names its lane. Then frames follow: a little-endian `u32`
+//! with the length, then that many bytes. The first frame on [`Lane::Control`] is the sender's
+//! [`Hello`](crate::cluster::control::Hello) as JSON. A [`Link`] exists once both hellos have been read and
+//! they share a version.
+//!
+//! # What is not here
+//!
+//! - No datagrams.
+//! - No 0-RTT, because a replayed request would be executed twice.
+//! - No session resumption, because a restarted process could not resume anyway.
+//! - No migration to another address. If a peer's address changes, it is dialled again.
+
+mod accept;
+mod certificates;
+mod dial;
+mod endpoint;
+mod error;
+mod handshake;
+mod key;
+pub mod key_rotation;
+mod lanes;
+mod link;
+mod read;
+mod settings;
+mod socket;
+mod tls;
+
+#[cfg(test)]
+mod tests;
+
+pub use endpoint::Endpoint;
+pub use error::{ConnectError, KeyError, SendError};
+pub use key::ClusterKey;
+pub use lanes::Lane;
+pub use link::{Link, PathStats, Receive};
+pub use settings::{KEEP_ALIVE_INTERVAL, SILENCE_LIMIT};

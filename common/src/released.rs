@@ -1,0 +1,22 @@
+//! The places that the types of the public API had in earlier releases. Programs name them so.
+
+macro_rules! moved {
+    ($($old:ident { $($today:tt)+ })*) => {$(
+        #[deprecated(note = "docs/upgrades.md says where this is now")]
+        #[doc(hidden)]
+        pub mod $old {
+            pub use $($today)+;
+        }
+    )*};
+}
+
+moved! {
+    control { crate::cluster::control::* }
+    counts { crate::telemetry::counts::* }
+    histogram { crate::telemetry::histogram::* }
+    ids { crate::cluster::ids::* }
+    memcached { model::operation::StoreVerb }
+    operation { model::operation::* }
+    status { crate::cluster::status::* }
+    udp { crate::quic::ClusterKey }
+}

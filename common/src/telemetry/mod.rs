@@ -1,0 +1,9 @@
+//! What a node counts, measures and logs.
+
+pub mod audit;
+pub mod counts;
+pub mod histogram;
+pub(crate) mod limited_log;
+pub mod log_levels;
+pub mod log_queue;
+pub mod vitals;

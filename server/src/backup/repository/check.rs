@@ -1,0 +1,138 @@
+//! Checks every byte in a repository, and that its log has no gap.
+
+use raft::Index;
+use storage::keystore_file::KeystoreFileError;
+
+use super::generations::clusters_in;
+use super::log::{Excerpt, SUFFIX};
+use super::{Generation, Repository, backups_in, is_away};
+use crate::inspect::verify::{self, Finding, Health};
+
+impl Repository {
+    /// Checks all backups, and the log beside them. If the place stops answering, that is the last
+    /// finding.
+    ///
+    /// # Errors
+    /// When the place cannot be listed.
+    pub fn verify(&self) -> anyhow::Result<Vec<Finding>> {
+        let names = self.names()?;
+        let mut findings = Vec::new();
+        let checked = clusters_in(&names).into_iter().try_for_each(|cluster| {
+            self.generations_of(cluster, &names)?.iter().try_for_each(|generation| {
+                self.verify_backups(generation, &mut findings)?;
+                self.verify_log(generation, &mut findings)
+            })
+        });
+        let Err(error) = checked else { return Ok(self.without_removed(findings)) };
+        let what = format!("{error}; the other files were not checked");
+        findings.push(Finding::new(&self.location.path("*"), Health::Unreadable, what));
+        Ok(findings)
+    }
+
+    /// Fails if the place does not answer.
+    fn verify_backups(
+        &self,
+        generation: &Generation,
+        findings: &mut Vec<Finding>,
+    ) -> Result<(), KeystoreFileError> {
+        for listed in &generation.backups {
+            match self.opened(&listed.kept) {
+                Err(error) if is_away(&error) => return Err(error),
+                opened => findings.extend(verify::opened_backup(&self.path(&listed.kept), opened)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Leaves out files that servers have removed since they were listed.
+    fn without_removed(&self, mut findings: Vec<Finding>) -> Vec<Finding> {
+        let is_unread = |finding: &Finding| finding.health == Health::Unreadable;
+        if findings.iter().any(is_unread)
+            && let Ok(names) = self.names()
+            && !backups_in(&names).is_empty()
+        {
+            let there = names.iter().map(|(name, _)| self.location.path(name));
+            let there: std::collections::BTreeSet<_> = there.collect();
+            findings.retain(|finding| !is_unread(finding) || there.contains(&finding.file));
+        }
+        findings
+    }
+
+    /// Excerpts that are well become one finding. Fails if the place does not answer.
+    fn verify_log(
+        &self,
+        generation: &Generation,
+        findings: &mut Vec<Finding>,
+    ) -> Result<(), KeystoreFileError> {
+        let mut well = Vec::new();
+        for excerpt in &generation.excerpts {
+            match self.read_excerpt(excerpt) {
+                Ok(_) => well.push(excerpt),
+                Err(error) if is_away(&error) => return Err(error),
+                Err(error) => {
+                    let path = self.location.path(&excerpt.name());
+                    let entries = Some((excerpt.first, excerpt.last));
+                    let (health, what) = match error {
+                        KeystoreFileError::Damaged { what, .. } => {
+                            (Health::Damaged, what.to_owned())
+                        }
+                        KeystoreFileError::Io { source, .. } => {
+                            (Health::Unreadable, source.to_string())
+                        }
+                        other => (Health::Unreadable, other.to_string()),
+                    };
+                    findings.push(Finding { entries, ..Finding::new(&path, health, what) });
+                }
+            }
+        }
+        let cluster = generation.cluster;
+        if !well.is_empty() {
+            let path = self.location.path(&format!("*-{cluster}-*{SUFFIX}"));
+            findings.push(Finding::new(&path, Health::Well, ranges(&well)));
+        }
+        if generation.backups.is_empty() {
+            let path = self.location.path(&format!("*-{cluster}{}", super::SUFFIX));
+            let what = "this cluster has a log here, but no backup that it continues";
+            findings.push(Finding::new(&path, Health::Missing, what));
+        }
+        findings.extend(gaps(generation).into_iter().map(|(first, last)| {
+            let path = self.location.path(&format!("*-{cluster}-{first}-{last}{SUFFIX}"));
+            let what =
+                format!("the log lacks entries {first} to {last}: no restore gets past them");
+            Finding { entries: Some((first, last)), ..Finding::new(&path, Health::Missing, what) }
+        }));
+        Ok(())
+    }
+}
+
+/// `the log has entries 1 to 10, then 21 to 30`.
+fn ranges(excerpts: &[&Excerpt]) -> String {
+    let (mut what, mut last) = ("the log has entries".to_owned(), None::<Index>);
+    for excerpt in excerpts {
+        match last {
+            Some(last) if excerpt.first <= last.saturating_add(1) => {}
+            Some(last) => what.push_str(&format!(" to {last}, then {}", excerpt.first)),
+            None => what.push_str(&format!(" {}", excerpt.first)),
+        }
+        last = last.max(Some(excerpt.last));
+    }
+    format!("{what} to {}", last.unwrap_or(0))
+}
+
+/// The first and last entries of the gaps between the oldest backup and the end of the log.
+fn gaps(generation: &Generation) -> Vec<(Index, Index)> {
+    let mut backups = generation.by_index();
+    // It is kept for longer than its log.
+    if backups.len() > 1 {
+        backups.retain(|(kept, _)| Some(*kept) != generation.proof());
+    }
+    let mut reached = backups.first().map(|(_, oldest)| oldest.index);
+    let mut gaps = Vec::new();
+    for excerpt in &generation.excerpts {
+        if let Some(reached) = reached.filter(|reached| excerpt.first - 1 > *reached) {
+            gaps.push((reached + 1, excerpt.first - 1));
+        }
+        reached = reached.max(Some(excerpt.last));
+    }
+    gaps
+}

@@ -1,0 +1,250 @@
+//! Lines of JSON, as the [module](super) describes them.
+
+use std::io;
+
+use model::operation::{Description, Operation, Stamp, deadline_ms, packed_keys};
+use raft::{Body, Entry, Membership, Suffrage};
+use serde::Serialize;
+use serde_json::Value;
+use state::command::{Action, Command, Payload, change_of};
+use state::keystore::ItemView;
+use storage::replay::command;
+
+use super::{PrintError, hex};
+
+/// A line. Fields that an entry does not have are left out.
+#[derive(Serialize, Default)]
+struct Line<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    term: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clock_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    session: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sequence: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    op: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_hex: Option<String>,
+    /// The keys of a touch or an eviction.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    keys: Vec<String>,
+    /// All of them in hexadecimal, if one is not UTF-8.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    keys_hex: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_hex: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    flags: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cas: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deadline_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    delta: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    algorithm: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    at: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    digest: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    change: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    members: Option<Vec<Member>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    dismissed: Vec<Dismissed>,
+}
+
+#[derive(Serialize)]
+struct Member {
+    id: u64,
+    voter: bool,
+    /// The member's info: folder, name and addresses.
+    info: Value,
+}
+
+/// A server that an operator has removed.
+#[derive(Serialize)]
+struct Dismissed {
+    id: u64,
+    info: Value,
+}
+
+impl<'a> Line<'a> {
+    fn key(mut self, key: &'a [u8]) -> Self {
+        (self.key, self.key_hex) = text_or_hex(key);
+        self
+    }
+
+    fn value(mut self, value: &'a [u8]) -> Self {
+        (self.value, self.value_hex) = text_or_hex(value);
+        self
+    }
+
+    fn put(&self, out: &mut Vec<u8>) -> io::Result<()> {
+        serde_json::to_writer(&mut *out, self)?;
+        out.push(b'\n');
+        Ok(())
+    }
+}
+
+fn text_or_hex(bytes: &[u8]) -> (Option<&str>, Option<String>) {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => (Some(text), None),
+        Err(_) => (None, Some(hex_text(bytes))),
+    }
+}
+
+/// Writes a line for an entry. Without `all`, entries that store nothing are left out.
+pub(super) fn log_line(
+    out: &mut Vec<u8>,
+    entry: &Entry<Payload>,
+    all: bool,
+) -> Result<(), PrintError> {
+    let mut put =
+        |line: Line<'_>| Line { index: Some(entry.index), term: Some(entry.term), ..line }.put(out);
+    let line = match &entry.body {
+        Body::Noop if all => Line { op: Some("noop"), ..Line::default() },
+        Body::Membership(membership) if all => {
+            let members = Some(members(membership));
+            let dismissed = dismissed(membership);
+            Line { op: Some("membership"), members, dismissed, ..Line::default() }
+        }
+        Body::Noop | Body::Membership(_) => return Ok(()),
+        Body::Command(payload) => {
+            let command = command(entry.index, payload)?;
+            let inner = matches!(
+                command.action,
+                Action::Check { .. }
+                    | Action::Verdict { .. }
+                    | Action::Clock
+                    | Action::Configure { .. }
+                    | Action::Write(Operation::OpenSession(_))
+            );
+            if inner && !all {
+                return Ok(());
+            }
+            return Ok(put(command_line(&command))?);
+        }
+    };
+    Ok(put(line)?)
+}
+
+fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
+    let line = Line {
+        clock_ms: Some(command.stamp().unix_ms()),
+        session: command.id.map(|id| format!("{:016x}", id.session)),
+        sequence: command.id.map(|id| id.sequence),
+        ..Line::default()
+    };
+    match &command.action {
+        Action::Write(operation) => operation_line(line, command.stamp(), operation),
+        Action::Format0(operation) => {
+            // That release has printed these for appends and prepends, too.
+            let line = operation_line(line, command.stamp(), operation);
+            let flags = operation.store().map(|store| store.flags);
+            Line { flags, deadline_ms: flags.and(line.deadline_ms.or(Some(0))), ..line }
+        }
+        Action::Clock => Line { op: Some("clock"), ..line },
+        Action::Configure { change } => {
+            let change = change_of(change).map(|change| change.in_words()).ok();
+            Line { op: Some("configure"), change, ..line }
+        }
+        Action::Evict { keys, .. } => Line {
+            op: Some("evict"),
+            keys: texts(packed_keys(keys)),
+            keys_hex: hex_if_binary(keys),
+            ..line
+        },
+        Action::Check { algorithm } => {
+            Line { op: Some("check"), algorithm: Some(*algorithm), ..line }
+        }
+        Action::Verdict { index, digest } => {
+            let digest = Some(format!("{digest:016x}"));
+            Line { op: Some("verdict"), at: Some(*index), digest, ..line }
+        }
+    }
+}
+
+fn texts<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
+    keys.map(|key| String::from_utf8_lossy(key).into_owned()).collect()
+}
+
+fn hex_if_binary(packed: &[u8]) -> Vec<String> {
+    let is_binary = packed_keys(packed).any(|key| str::from_utf8(key).is_err());
+    packed_keys(packed).filter(|_| is_binary).map(hex_text).collect()
+}
+
+fn hex_text(bytes: &[u8]) -> String {
+    bytes.iter().flat_map(|byte| hex(*byte)).map(char::from).collect()
+}
+
+fn operation_line<'a>(
+    line: Line<'a>,
+    stamp: Stamp,
+    operation: &'a Operation<&'a [u8]>,
+) -> Line<'a> {
+    let Description { name, key, keys, value, is_part: _, flags, cas, delta, exptime, session } =
+        operation.describe();
+    let (key, key_hex) = key.map(text_or_hex).unwrap_or_default();
+    let (value, value_hex) = value.map(text_or_hex).unwrap_or_default();
+    Line {
+        op: Some(name),
+        key,
+        key_hex,
+        keys: texts(packed_keys(keys)),
+        keys_hex: hex_if_binary(keys),
+        value,
+        value_hex,
+        flags,
+        cas,
+        delta,
+        deadline_ms: exptime.map(|exptime| stamp.deadline_in_unix_ms(deadline_ms(exptime, stamp))),
+        session: session.map(|session| format!("{session:016x}")).or(line.session),
+        ..line
+    }
+}
+
+/// What a membership says about a server. Release b67f1a9 called the incarnation `run`.
+fn info(bytes: &[u8]) -> Value {
+    let mut info: Value = serde_json::from_slice(bytes).unwrap_or_default();
+    if let Some(incarnation) = info.get("incarnation").filter(|it| !it.is_null()).cloned() {
+        info["run"] = incarnation;
+    }
+    info
+}
+
+fn members(membership: &Membership) -> Vec<Member> {
+    let members = membership.members.iter();
+    members
+        .map(|(id, member)| Member {
+            id: id.0,
+            voter: member.suffrage == Suffrage::Voter,
+            info: info(&member.info),
+        })
+        .collect()
+}
+
+fn dismissed(membership: &Membership) -> Vec<Dismissed> {
+    let dismissed = membership.dismissed.iter();
+    dismissed.map(|(id, bytes)| Dismissed { id: id.0, info: info(bytes) }).collect()
+}
+
+/// Writes a line for an item.
+pub(super) fn item_line(out: &mut Vec<u8>, item: ItemView<'_>) -> io::Result<()> {
+    let line = Line {
+        flags: Some(item.flags),
+        cas: Some(item.cas),
+        deadline_ms: Some(item.deadline_ms),
+        ..Line::default()
+    };
+    line.key(item.key).value(item.value).put(out)
+}

@@ -1,0 +1,209 @@
+//! The printed lines.
+
+use bytes::Bytes;
+use model::operation::{
+    Arithmetic, Delete, DeletePrefix, Delta, Fetch, Flush, OpenSession, Operation, Plain, Refresh,
+    Store, StoreVerb, Terms, Touch, pack_key,
+};
+use raft::{Body, Entry, Membership, NodeId};
+use state::command::{Command, Payload};
+use state::keystore::{Keystore, KeystoreLimits};
+use storage::keystore_file::{self, CheckpointMeta};
+use storage::log_file::{LogFile, LogOptions};
+use storage::replay::command;
+
+use super::text::{put_key, put_value};
+use super::*;
+
+fn store(verb: StoreVerb, key: &'static [u8], value: &'static [u8]) -> Operation<&'static [u8]> {
+    Operation::Store(Store { verb, key, flags: 0, exptime: 0, value })
+}
+
+fn entry(index: Index, operation: Operation<&[u8]>) -> Entry<Payload> {
+    let mut bytes = Vec::new();
+    Command::write(1, None, operation).encode(&mut bytes);
+    Entry { index, term: 1, body: Body::Command(Payload(Bytes::from(bytes))) }
+}
+
+fn entries() -> Vec<Entry<Payload>> {
+    let arithmetic =
+        |delta| Operation::Arithmetic(Arithmetic { key: b"n".as_slice(), delta, initial: None });
+    vec![
+        Entry { index: 1, term: 1, body: Body::Noop },
+        Entry {
+            index: 2,
+            term: 1,
+            body: Body::Membership(Membership::of_voters([(NodeId(1), b"".as_slice().into())])),
+        },
+        entry(3, store(StoreVerb::Set, b"greeting", b"hello world")),
+        entry(4, store(StoreVerb::APPEND, b"greeting", b"!\r\n")),
+        entry(5, store(StoreVerb::PREPEND, b"greeting", b"\"")),
+        entry(6, store(StoreVerb::Set, b"n", b"10")),
+        entry(7, arithmetic(Delta::Incr(5))),
+        entry(8, arithmetic(Delta::Decr(1))),
+        entry(9, store(StoreVerb::Add, b"gone", b"(x)")),
+        entry(10, Operation::Delete(Delete { key: b"gone" })),
+        entry(11, store(StoreVerb::Set, "schl\u{fc}ssel".as_bytes(), "gr\u{fc}n".as_bytes())),
+        entry(12, store(StoreVerb::Set, b"later", b"not committed")),
+    ]
+}
+
+const LOG: &str = "\
+3 greeting hello world
+4 greeting (append \"!\\r\\n\")
+5 greeting (prepend \"\\\"\")
+6 n 10
+7 n (incr 5)
+8 n (decr 1)
+9 gone \"(x)\"
+10 gone (delete)
+11 schl\u{fc}ssel gr\u{fc}n
+";
+
+const KEYSTORE: &str = "\
+greeting \"\\\"hello world!\\r\\n\"
+n 14
+schl\u{fc}ssel gr\u{fc}n
+";
+
+fn log_text(dir: &Path, options: PrintOptions) -> String {
+    let mut out = Vec::new();
+    print_log_file(&dir.join("log-file"), &mut out, options).unwrap();
+    String::from_utf8(out).unwrap()
+}
+
+fn keystore_text(dir: &Path) -> String {
+    let mut out = Vec::new();
+    let (keystore_file, log_file) = (dir.join("keystore-file"), dir.join("log-file"));
+    let all = ItemOptions::default();
+    print_keystore_file(&keystore_file, &log_file, &mut out, &all).unwrap();
+    String::from_utf8(out).unwrap()
+}
+
+#[test]
+fn committed_entries_and_items_are_printed() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (mut log, _) = LogFile::open(&dir.join("log-file"), LogOptions::default(), 0).unwrap();
+    log.append(None, &entries(), 11).unwrap();
+    // Once while the server has the files open, and once after.
+    assert_eq!(log_text(dir, PrintOptions::default()), LOG);
+    assert_eq!(keystore_text(dir), KEYSTORE);
+    drop(log);
+    assert_eq!(log_text(dir, PrintOptions::default()), LOG);
+    let some = PrintOptions { from: Some(6), to: Some(7), ..PrintOptions::default() };
+    assert_eq!(log_text(dir, some), "6 n 10\n7 n (incr 5)\n");
+    let all = PrintOptions { to: Some(3), all: true, ..PrintOptions::default() };
+    let expected = "1 (noop)\n2 (membership 1 voters, 0 learners)\n3 greeting hello world\n";
+    assert_eq!(log_text(dir, all), expected);
+    // More is known to be committed than the log says.
+    let known = |committed| PrintOptions { from: Some(11), committed, ..PrintOptions::default() };
+    let newest = log_text(dir, known(12));
+    assert!(newest.starts_with("11 ") && newest.contains("\n12 "), "{newest}");
+    assert_eq!(log_text(dir, known(11)).lines().count(), 1);
+    let beyond = PrintOptions { from: Some(50), ..PrintOptions::default() };
+    assert_eq!(log_text(dir, beyond), "");
+}
+
+#[test]
+fn the_keystore_is_the_checkpoint_and_the_log_behind_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (mut log, _) = LogFile::open(&dir.join("log-file"), LogOptions::default(), 0).unwrap();
+    log.append(None, &entries(), 11).unwrap();
+    let mut keystore = Keystore::new(KeystoreLimits::default());
+    for entry in &entries()[..7] {
+        match &entry.body {
+            Body::Command(payload) => {
+                keystore.apply(entry.index, &command(entry.index, payload).unwrap());
+            }
+            _ => keystore.advance(entry.index),
+        }
+    }
+    let meta = CheckpointMeta { index: 7, term: 1, membership: Membership::default() };
+    keystore_file::write(&dir.join("keystore-file"), &keystore.freeze(), &meta).unwrap();
+    assert_eq!(keystore_text(dir), KEYSTORE);
+}
+
+#[test]
+fn nothing_there_is_an_error_that_says_where() {
+    let dir = tempfile::tempdir().unwrap();
+    let (log_file, options) = (dir.path().join("log-file"), PrintOptions::default());
+    let error = print_log_file(&log_file, &mut Vec::new(), options).unwrap_err();
+    assert!(error.to_string().contains("log-file"), "{error}");
+}
+
+#[test]
+fn every_write_has_its_line() {
+    let mut keys = Vec::new();
+    pack_key(b"a", &mut keys);
+    let mut binary = keys.clone();
+    pack_key(b"\xff\n", &mut binary);
+    pack_key(b"b c", &mut keys);
+    let touch = Touch { fetch: Fetch::Items, exptime: 60, keys: keys.as_slice() };
+    let stale = Terms { stale: true, ..Terms::default() };
+    let delete = Plain::Delete(Delete { key: b"k".as_slice() });
+    for (operation, text, json) in [
+        (
+            Operation::Touch(touch),
+            r#"(touch 60 a "b c")"#,
+            r#""op":"touch","keys":["a","b c"],"deadline_ms":60500"#,
+        ),
+        (
+            Operation::Touch(Touch { fetch: Fetch::Items, exptime: 0, keys: binary.as_slice() }),
+            r#"(touch 0 a "\xff\n")"#,
+            "\"op\":\"touch\",\"keys\":[\"a\",\"\u{fffd}\\n\"],\"keys_hex\":[\"61\",\"ff0a\"],\"deadline_ms\":0",
+        ),
+        (Operation::Flush(Flush { exptime: 0 }), "(flush)", r#""op":"flush""#),
+        (Operation::Flush(Flush { exptime: 9 }), "(flush 9)", r#""op":"flush","deadline_ms":9500"#),
+        (
+            Operation::DeletePrefix(DeletePrefix { prefix: b"user:" }),
+            "user: (delete-prefix)",
+            r#""op":"delete-prefix","key":"user:""#,
+        ),
+        (Operation::Refresh(Refresh::of(b"k")), "k (refresh)", r#""op":"refresh","key":"k""#),
+        (delete.on(stale), "k (invalidate)", r#""op":"invalidate","key":"k""#),
+        (
+            Operation::OpenSession(OpenSession { session: 7 }),
+            "(session 0000000000000007)",
+            r#""session":"0000000000000007","op":"session""#,
+        ),
+        (
+            store(StoreVerb::Cas(5), b"k", b"\xff"),
+            r#"k "\xff""#,
+            r#""op":"cas","key":"k","value_hex":"ff","flags":0,"cas":5,"deadline_ms":0"#,
+        ),
+        (
+            store(StoreVerb::APPEND, b"k", b"x"),
+            r#"k (append "x")"#,
+            r#""op":"append","key":"k","value":"x""#,
+        ),
+    ] {
+        let mut lines = [Vec::new(), Vec::new()];
+        text::log_line(&mut lines[0], &entry(3, operation), true).unwrap();
+        json::log_line(&mut lines[1], &entry(3, operation), true).unwrap();
+        let lines = lines.map(|line| String::from_utf8(line).unwrap());
+        let json = format!("{{\"index\":3,\"term\":1,\"clock_ms\":1,{json}}}\n");
+        assert_eq!(lines, [format!("3 {text}\n"), json]);
+    }
+}
+
+#[test]
+fn every_value_is_one_line() {
+    let value = |bytes: &[u8]| {
+        let mut out = Vec::new();
+        put_value(&mut out, bytes);
+        String::from_utf8(out).unwrap()
+    };
+    assert_eq!(value(b"plain text (really) \\ \"so\""), "plain text (really) \\ \"so\"");
+    assert_eq!(value(b""), "\"\"");
+    assert_eq!(value(b" x"), "\" x\"");
+    assert_eq!(value(b"x "), "\"x \"");
+    assert_eq!(value(b"(x"), "\"(x\"");
+    assert_eq!(value(b"\"x\\"), "\"\\\"x\\\\\"");
+    assert_eq!(value(b"a\xff\x00\tb"), "\"a\\xff\\x00\\tb\"");
+    assert_eq!(value("a\u{85}b\u{2028}".as_bytes()), "\"a\\xc2\\x85b\\xe2\\x80\\xa8\"");
+    let mut key = Vec::new();
+    put_key(&mut key, b"a b");
+    assert_eq!(key, b"\"a b\"");
+}

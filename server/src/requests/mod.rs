@@ -1,0 +1,421 @@
+//! The driver owns the Raft node, the keystore and all requests that wait for them. Like the core,
+//! it has no clock, socket, file or task. The shell (or the simulator) feeds it inputs, takes its
+//! [`Actions`] and carries them out.
+//!
+//! One turn, in this order:
+//!
+//! 1. The shell passes the inputs: [`Driver::client`], [`Driver::message`], [`Driver::synced`], ...
+//! 2. [`Driver::flush`] returns their results as [`Actions`]: messages to send at once, a batch for
+//!    the log-file, forwarded requests.
+//! 3. The shell sends, and hands the batch to the log-file. Disk and network now work beside the
+//!    next step.
+//! 4. [`Driver::apply`] applies committed entries and answers the requests that waited for them.
+//! 5. The turn continues from 2 while [`Driver::wants_flush`] returns true. If
+//!    [`Driver::has_more_to_apply`], the next turn follows at once instead.
+//!
+//! # The way of a batch of requests
+//!
+//! | the batch | the leader is | its way |
+//! | --- | --- | --- |
+//! | has a write | this server | each write becomes one entry |
+//! | has a write | another server | the rest of it is forwarded; the leader's bytes are the reply |
+//! | only reads | any server | the core confirms one read index for all reads of the turn |
+//! | only reads | another server, far ahead | after 250 ms, it is forwarded like a write |
+//! | any | unknown | it is parked until there is a leader, or until its deadline |
+//!
+//! **Reads beside writes** are answered between the writes, as these are applied. They need no read
+//! round: the commit of an entry that was proposed after the read arrived proves leadership as
+//! well.
+//!
+//! **Time.** Writes, and reads of items near their deadline, need the cluster's time (`time`,
+//! `deadlines.rs`).
+//!
+//! **Forwarded writes have ids**, so the batch can be sent again to the next leader and still takes
+//! effect once. The ids are the client's if it has named its writes, else this server's. A batch
+//! from a load balancer keeps its ids. A batch from a peer is not forwarded again
+//! (`forwarding.rs`).
+//!
+//! **A leader that was cut off from the others** refuses batches at once instead of parking them
+//! (`cut_off.rs`).
+//!
+//! # When an outcome is certain
+//!
+//! A proposed entry is known not to be executed only when another entry was *committed* at its
+//! index (`proposals.rs`). Until either of them is applied, the outcome is unknown. If the deadline
+//! passes before, the client is told exactly that.
+//!
+//! A forwarded batch is known not to be executed only if *every* sending of it was refused. Once an
+//! answer was lost and the batch is sent again, no leader may refuse it like a new one, for example
+//! for lack of room. The leader either executes the batch, or lets the forwarder try again.
+
+mod actions;
+mod answer;
+mod apply;
+mod committed;
+mod cut_off;
+mod deadlines;
+mod discovery;
+mod expiry;
+mod forwarding;
+mod history;
+mod info;
+mod integrity;
+mod job;
+mod leadership;
+mod lists;
+mod memory;
+mod obstacles;
+mod prefetch;
+mod proposals;
+mod reads;
+mod route;
+mod session_activity;
+mod settings;
+mod snapshot;
+mod stamps;
+mod stats;
+#[cfg(test)]
+mod tests;
+mod time;
+mod versions;
+
+use std::time::Duration;
+
+use common::cluster::control::{HandOver, Trouble};
+use common::cluster::forward::{Ended, WriteIds};
+use common::port::Batch;
+use raft::{Envelope, NodeId, Output, Time};
+use state::command::{Action, Payload};
+use state::keystore::Keystore;
+
+use committed::Committed;
+use expiry::Expiry;
+use forwarding::Forwarding;
+use integrity::Integrity;
+use job::Job;
+use memory::Room;
+use obstacles::Obstacles;
+use proposals::Proposals;
+use reads::Reads;
+use stats::About;
+use time::Clock;
+use versions::Versions;
+
+pub use actions::Actions;
+pub use common::cluster::forward::Refusal;
+pub use forwarding::{Forward, ForwardId, Forwarder, Refused};
+pub use info::{info_bytes, info_of};
+pub use integrity::{DigestReport, IntegrityFailure, IntegrityOptions};
+pub use snapshot::Chunk;
+pub use stats::Facts;
+pub(crate) use stats::records;
+
+/// The core, with this server's commands.
+pub type Node = raft::Node<Payload>;
+
+/// The current time, as the shell sees it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Now {
+    /// Monotonic, microseconds from an arbitrary origin.
+    pub mono_us: Time,
+    /// Unix milliseconds; may jump. It is one vote for the cluster's time.
+    pub wall_ms: u64,
+}
+
+impl Now {
+    /// The monotonic time.
+    pub fn mono(self) -> Duration {
+        Duration::from_micros(self.mono_us)
+    }
+}
+
+/// The state of a server between its inputs and its [`Actions`]; see the module's page.
+pub struct Driver {
+    node: Node,
+    /// The core's output, whose buffers are used again.
+    output: Output<Payload>,
+    /// Entries for [`Driver::apply`].
+    committed: Committed,
+    keystore: Keystore,
+    /// The keystore is empty, because its state made room for that of a snapshot.
+    awaits_state: bool,
+    /// Compares the keystore with those of the others.
+    integrity: Integrity,
+    clock: Clock,
+    expiry: Expiry,
+    /// Batches that wait for their entries.
+    proposals: Proposals,
+    /// Batches that wait for a read index.
+    reads: Reads,
+    /// Batches that wait for a leader, or for its answer.
+    forwarding: Forwarding,
+    obstacles: Obstacles,
+    room: Room,
+    versions: Versions,
+    about: About,
+}
+
+impl Driver {
+    /// A driver of `node`. `keystore` is the state at the checkpoint that the node was restored
+    /// from.
+    pub fn new(node: Node, keystore: Keystore, facts: Facts) -> Self {
+        Driver {
+            node,
+            output: Output::default(),
+            committed: Committed::default(),
+            keystore,
+            awaits_state: false,
+            integrity: Integrity::default(),
+            clock: Clock::default(),
+            expiry: Expiry::default(),
+            proposals: Proposals::default(),
+            reads: Reads::default(),
+            forwarding: Forwarding::new(&facts),
+            obstacles: Obstacles::default(),
+            room: Room::default(),
+            versions: Versions::new(facts.newest),
+            about: About::new(facts),
+        }
+    }
+
+    /// Takes requests from a client of this server, which may have given ids to its writes.
+    ///
+    /// An empty batch is a barrier. It is finished once this server has applied everything that was
+    /// acknowledged before, and dropped if that cannot be confirmed.
+    pub fn client(&mut self, now: Now, batch: Batch) {
+        let deadline = self.deadline(now, &batch);
+        let ids = batch.ids;
+        self.route(now, Job::new(batch, ids, deadline, None));
+    }
+
+    /// Takes requests from a load balancer, or from a peer that takes this server for the leader.
+    /// `ids` name the writes.
+    pub fn forwarded(&mut self, now: Now, from: ForwardId, ids: WriteIds, batch: Batch) {
+        let deadline = self.deadline(now, &batch);
+        self.route(now, Job::new(batch, ids, deadline, Some(from)));
+    }
+
+    /// Takes a Raft message from an authenticated peer.
+    pub fn message(&mut self, now: Now, envelope: Envelope<Payload>) {
+        self.node.step(now.mono_us, envelope);
+    }
+
+    /// The log is durable up to `mark`.
+    pub fn synced(&mut self, now: Now, mark: raft::DurableMark) {
+        self.proposals.synced(now, mark.index);
+        self.node.synced(now.mono_us, mark);
+    }
+
+    /// Entries read for a slow peer. An empty list means that they could not be read.
+    pub fn fetched(&mut self, now: Now, peer: NodeId, entries: Vec<raft::Entry<Payload>>) {
+        self.node.fetched(now.mono_us, peer, entries);
+    }
+
+    /// A link to `peer` is up: requests that waited for it continue.
+    pub fn link_up(&mut self, _peer: NodeId) {
+        self.forwarding.unpark = true;
+    }
+
+    /// Proposes a change of the membership.
+    ///
+    /// # Errors
+    /// The core's reason.
+    pub fn change(&mut self, now: Now, change: raft::Change) -> Result<(), raft::ChangeError> {
+        self.node.change(now.mono_us, change).map(|_| ())
+    }
+
+    /// Stops taking requests. A leader that has not handed over yet does so now.
+    pub fn begin_stop(&mut self, now: Now) {
+        self.obstacles.stopping = true;
+        if self.node.is_leader() {
+            // Without a candidate this fails, and the others elect after their timeout.
+            let _ = self.transfer(now, None, HandOver::Stop);
+        }
+        for job in self.forwarding.parked.take_all() {
+            job.give_up(common::protocol::memcached::SHUTTING_DOWN);
+        }
+    }
+
+    /// Whether this server, once stopping, has nothing left to wait for.
+    pub fn is_idle(&self) -> bool {
+        let hands_over = self.node.is_leader() && self.node.membership().voters().count() > 1;
+        !hands_over
+            && self.proposals.is_idle()
+            && self.reads.is_idle()
+            && self.forwarding.sent.is_empty()
+    }
+
+    /// The time at which [`Driver::tick_core`] is due.
+    pub fn next_deadline(&self) -> Time {
+        self.node.next_deadline()
+    }
+
+    /// When to call [`Driver::go_on`] next; never, if there is no long work in pieces.
+    pub fn next_piece(&self) -> Time {
+        if self.awaits_state {
+            return Time::MAX;
+        }
+        let pieces = [self.expiry.next_sweep(&self.keystore), self.reads.lists.next()];
+        pieces.into_iter().flatten().min().unwrap_or(Time::MAX)
+    }
+
+    /// Does a piece of the long work, if it is time: sweeping the keystore, and listings.
+    pub fn go_on(&mut self, now: Now) {
+        if self.awaits_state {
+            return;
+        }
+        self.expiry.sweep(now, &mut self.keystore);
+        let reclaimed = self.keystore.take_reclaimed();
+        // All servers free the memory of dead items, each at its own time. The leader alone counts.
+        if self.node.is_leader() {
+            self.about.count_reclaimed(reclaimed);
+        }
+        self.reads.lists.tick(now, &mut self.keystore);
+        if let Some(verdict) = self.integrity.note(&self.node, &mut self.keystore) {
+            self.propose_own(now, verdict);
+        }
+    }
+
+    /// Does the core's work that is due by now. On a leader, that is so whenever it has something new
+    /// for its peers.
+    pub fn tick_core(&mut self, now: Now) {
+        if now.mono_us >= self.node.next_deadline() {
+            self.node.tick(now.mono_us);
+        }
+    }
+
+    /// Does all work that is due by now. This looks at everything that waits, so it is for several
+    /// times a second.
+    pub fn tick(&mut self, now: Now) {
+        self.tick_core(now);
+        self.expire(now);
+        self.hand_on_late_reads(now);
+        self.give_up_if_cut_off(now);
+        let (clock, context) = self.clock();
+        let time_ms = clock.tick(now, context);
+        self.keystore.see_time(time_ms);
+        if self.expiry.tick(now, &self.node, &self.keystore) {
+            self.propose_own(now, Action::Clock);
+        }
+        if let Some(check) = self.integrity.tick(now, &self.node) {
+            self.propose_own(now, check);
+        }
+        self.go_on(now);
+        self.forwarding.unpark |= !self.forwarding.parked.is_empty();
+        self.about.history.tick(now.mono_us, self.node.commit(), &self.keystore);
+    }
+
+    /// Collects the results of this turn's inputs.
+    pub fn flush(&mut self, now: Now, actions: &mut Actions) {
+        self.flush_watched(now, actions, |_, _| {});
+    }
+
+    /// Like [`Driver::flush`]. `watch` sees the core and its output, for example to check
+    /// invariants.
+    pub fn flush_watched(
+        &mut self,
+        now: Now,
+        actions: &mut Actions,
+        watch: impl FnOnce(&Node, &Output<Payload>),
+    ) {
+        if self.integrity.has_failed() && self.node.is_leader() {
+            // Without a candidate this fails, but the shell stops serving anyway.
+            let _ = self.transfer(now, None, HandOver::Trouble(Trouble::DataDiffer));
+        }
+        self.unpark(now);
+        self.evict(now);
+        self.reads.ask(now, &mut self.node);
+        // While the disk cannot take a batch, the core holds back what must not overtake it.
+        self.output.persist = actions.persist.take();
+        self.output.holds_batch = actions.log_is_busy;
+        self.node.take_output(now.mono_us, &mut self.output);
+        watch(&self.node, &self.output);
+        if self.clock.wants_to_ask(now, &self.node) {
+            let (clock, context) = self.clock();
+            clock.ask(now, context, &mut actions.tell);
+        }
+        let output = &mut self.output;
+        actions.send.append(&mut output.send);
+        actions.persist = output.persist.take();
+        actions.fetch.append(&mut output.fetch);
+        actions.snapshots.append(&mut output.snapshots);
+        self.committed.append(&mut output.committed);
+        for ready in output.reads.drain(..) {
+            self.reads.confirmed(ready.request, ready.index);
+        }
+        self.note_events(now, actions);
+        for request in std::mem::take(&mut self.output.reads_failed) {
+            for job in self.reads.failed(request) {
+                self.ended(now, job, Ended::NotExecuted);
+            }
+        }
+        self.forwarding.flush(&mut actions.forward, &mut actions.refuse);
+        self.integrity.flush(actions);
+    }
+
+    /// Whether another flush into `actions` would produce anything. Output that waits for the disk
+    /// to take the current batch does not count.
+    pub fn wants_flush(&self, actions: &Actions) -> bool {
+        let core = match actions.persist.is_some() || actions.log_is_busy {
+            true => self.node.has_output_beside_batch(),
+            false => self.node.has_output(),
+        };
+        core || self.forwarding.has_output() || self.integrity.has_output()
+    }
+
+    /// The keystore, for checkpoints and statistics.
+    pub fn keystore(&self) -> &Keystore {
+        &self.keystore
+    }
+
+    /// The core, for statistics.
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// Sets the intervals of integrity checks.
+    pub fn set_integrity(&mut self, options: IntegrityOptions) {
+        self.integrity.set(options);
+    }
+
+    /// Takes a peer's digest from an integrity check.
+    pub fn digest_reported(&mut self, now: Now, from: NodeId, report: DigestReport) {
+        if let Some(verdict) = self.integrity.reported(&self.node, from, report) {
+            self.propose_own(now, verdict);
+        }
+    }
+
+    /// Corrupts an item, as failing memory would; see [`Keystore::rot`].
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn rot(&mut self, key: &[u8]) -> bool {
+        self.keystore.rot(key)
+    }
+
+    /// Sets the current trouble, or `None` when it is over. While the log cannot be written, a
+    /// leader refuses writes; reads go on.
+    pub fn set_trouble(&mut self, trouble: Option<Trouble>) {
+        self.obstacles.trouble = trouble;
+    }
+
+    /// The current trouble of this server.
+    pub fn trouble(&self) -> Option<Trouble> {
+        let repairs = || self.node.status().floor.is_some().then_some(Trouble::Repairing);
+        self.obstacles.trouble.or_else(repairs)
+    }
+
+    /// The program of this member speaks versions up to `newest`.
+    pub fn set_newest(&mut self, peer: NodeId, newest: u32) {
+        self.versions.set(peer, newest);
+        self.clock.meet(peer);
+    }
+
+    /// The newest version that all members speak: see `versions.rs`.
+    pub fn version(&self) -> u32 {
+        self.versions.to_write(&self.node, self.newest_stamp())
+    }
+
+    /// Whether this server leads.
+    pub fn is_leader(&self) -> bool {
+        self.node.is_leader()
+    }
+}

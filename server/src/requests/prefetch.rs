@@ -1,0 +1,61 @@
+//! Reads items into the processor's cache before they are needed.
+//!
+//! A turn often has dozens of writes to apply, or reads to answer. Each would wait for memory on its
+//! own. `examples/set_path.rs` measures the difference: about a third of the time of a set with a
+//! hundred thousand items.
+
+use common::protocol::memcached::{Items as _, Request};
+use raft::{Body, Entry};
+use state::command::{Command, CommandError, Payload};
+use state::keystore::{AHEAD, Keystore};
+
+use super::job::{Job, Jobs};
+
+/// The command of an entry, if it has one.
+pub(super) type Decoded<'a> = Option<Result<Command<'a>, CommandError>>;
+
+/// Decodes the command of an entry.
+pub(super) fn decode(entry: &Entry<Payload>) -> Decoded<'_> {
+    match &entry.body {
+        Body::Command(payload) => Some(Command::decode(&payload.0)),
+        Body::Noop | Body::Membership(_) => None,
+    }
+}
+
+/// Reads the items that these commands write, [`AHEAD`] at most. Returns the hashes of their keys.
+pub(super) fn of_writes(keystore: &Keystore, commands: &[Decoded<'_>]) -> [u64; AHEAD] {
+    let mut hashes = [0; AHEAD];
+    for (hash, command) in hashes.iter_mut().zip(commands) {
+        if let Some(Ok(command)) = command {
+            *hash = keystore.hash_of(command);
+        }
+    }
+    keystore.read_ahead(&hashes[..commands.len()]);
+    hashes
+}
+
+/// Reads the items that the first of these batches ask for. Returns their number, [`AHEAD`] at most.
+pub(super) fn of_reads(keystore: &Keystore, jobs: &Jobs) -> usize {
+    let (mut hashes, mut count) = ([0; AHEAD], 0);
+    for (hash, key) in hashes.iter_mut().zip(jobs.iter().flat_map(|job| job.keys_to_read())) {
+        *hash = keystore.hash(key);
+        count += 1;
+    }
+    keystore.read_ahead(&hashes[..count]);
+    count
+}
+
+/// Reads the items that the next [`AHEAD`] requests of a batch ask for. This is for reads between
+/// writes, and for those of a long batch.
+pub(super) fn of_next_reads(keystore: &Keystore, job: &Job) {
+    if let next @ [_, _, ..] = &job.batch.requests[job.cursor..] {
+        keystore.expect(next.iter().take(AHEAD).flat_map(Request::keys_to_read));
+    }
+}
+
+impl Job {
+    /// The keys of all reads.
+    pub(super) fn keys_to_read(&self) -> impl Iterator<Item = &[u8]> {
+        self.batch.requests.iter().flat_map(Request::keys_to_read)
+    }
+}

@@ -1,0 +1,34 @@
+//! The clocks of a cluster's machines.
+
+use super::*;
+
+impl Cluster {
+    pub(in crate::requests::tests) fn now(&self) -> Now {
+        self.now
+    }
+
+    pub(in crate::requests::tests) fn set_wall_clock(&mut self, wall_ms: u64) {
+        self.now.wall_ms = wall_ms;
+    }
+
+    /// All wall clocks jump, and the leader asks for them.
+    pub(in crate::requests::tests) fn jump_clocks(&mut self, wall_ms: u64) {
+        self.set_wall_clock(wall_ms);
+        let count = self.servers.len() as u64;
+        for server in &mut self.servers {
+            (1..=count).for_each(|peer| server.driver.clock.meet(NodeId(peer)));
+        }
+        self.run();
+    }
+
+    /// The time on the machine of a server.
+    pub(in crate::requests::tests) fn now_at(&self, id: u64) -> Now {
+        let ahead_ms = self.servers[id as usize - 1].wall_ahead_ms;
+        Now { wall_ms: self.now.wall_ms.saturating_add_signed(ahead_ms), ..self.now }
+    }
+
+    /// The wall clock of one server is this far ahead from now on.
+    pub(in crate::requests::tests) fn set_ahead(&mut self, id: u64, ahead_ms: i64) {
+        self.server(id).wall_ahead_ms = ahead_ms;
+    }
+}

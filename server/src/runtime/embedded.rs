@@ -1,0 +1,98 @@
+//! A server inside another program. It is a member of a fixed cluster, has no port for clients, and
+//! replicates the program's state machine.
+
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use common::cluster::control::Report;
+use common::cluster::incarnations::FIXED_WAY_ON;
+use common::port::Service;
+use common::quic::ClusterKey;
+use raft::NodeId;
+use state::keystore::Program;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::from_disk::{self, Opened};
+use super::member::Member;
+use super::{Addresses, Shell, embedded_format0};
+use crate::config::ServerConfig;
+use crate::control::{Ending, Input};
+
+/// The address for clients of a server that has none.
+pub const NO_CLIENTS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+
+/// What a program gives to the server inside it.
+pub struct Embedding {
+    /// The key of the cluster.
+    pub key: ClusterKey,
+    /// The socket for the other servers.
+    pub socket: UdpSocket,
+    /// The state machine.
+    pub program: Box<dyn Program>,
+    /// Whether everything from this server is lost, because a test has cut the link.
+    pub is_cut_from: Box<dyn Fn(NodeId) -> bool + Send + Sync>,
+}
+
+/// A server inside another program.
+pub struct Embedded(Member);
+
+impl Embedded {
+    /// Reads the folder and opens the links. Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    /// When the folder or the socket cannot be used, or the program refuses its state.
+    pub fn start(config: ServerConfig, embedding: Embedding) -> anyhow::Result<Self> {
+        let Embedding { key, socket, program, is_cut_from } = embedding;
+        let addresses = Addresses { client: NO_CLIENTS, peer: socket.local_addr()? };
+        if let Some(cluster) = &config.fixed {
+            embedded_format0::convert(&config, cluster)?;
+        }
+        let mut shell = Shell::start(config, &key, socket, addresses, Arc::new(|_| ()))?;
+        let (cluster, id) =
+            shell.membership()?.context("an embedded server has a fixed cluster")?;
+        // The program's state machine needs each entry after the checkpoint, and runs only later.
+        let mut disk = match from_disk::open(&shell, id, u64::MAX)? {
+            Opened::Disk(disk) => *disk,
+            Opened::Amnesia(why) => anyhow::bail!("{why}. {FIXED_WAY_ON}"),
+        };
+        let path = shell.config.keystore_file.display().to_string();
+        let taken = disk.keystore.run(program).map_err(anyhow::Error::msg);
+        taken.with_context(|| format!("the state machine cannot take its state in {path}"))?;
+        let mut member = Member::start(shell, cluster, id, disk)?;
+        member.machine.transport.cut_by(is_cut_from);
+        Ok(Embedded(member))
+    }
+
+    /// Takes the requests of the program.
+    pub fn service(&self) -> Arc<dyn Service> {
+        Arc::clone(&self.0.machine.shell.inbox) as Arc<dyn Service>
+    }
+
+    /// The server's reports about itself, several times a second, and whenever its role changes.
+    pub fn reports(&self) -> watch::Receiver<Report> {
+        self.0.machine.shell.reports.subscribe()
+    }
+
+    /// Runs until `stop`. The server then ends at once, as in a crash, except that it closes its
+    /// links.
+    pub async fn run(mut self, stop: CancellationToken) -> Ending {
+        let shell = &self.0.machine.shell;
+        // The others may have other addresses than the log says.
+        if let Some(fixed) = &shell.config.fixed {
+            let others = fixed.members.iter().filter(|member| member.id != fixed.id);
+            shell.inbox.push(Input::LookedUp(others.cloned().collect()));
+        }
+        let endpoint = shell.endpoint.clone();
+        let ending = tokio::select! {
+            biased;
+            () = stop.cancelled() => Ending::Stopped,
+            ending = self.0.serve() => ending,
+        };
+        // This waits for the disk.
+        drop(self);
+        endpoint.close().await;
+        ending
+    }
+}

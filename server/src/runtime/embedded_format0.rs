@@ -1,0 +1,166 @@
+//! Converts the folder of a replica that a program had embedded in the release with
+//! [format 0](storage::format0).
+//!
+//! Such a folder has no identity. Its log has the program's commands without a stamp, and the file
+//! `snapshot` has the program's state:
+//!
+//! ```text
+//! snapshot  "STORESNA" version:u32 (1) CRC32C of the rest:u32
+//!           index:u64 term:u64 length:u64 membership state
+//! ```
+//!
+//! 1. The log is renamed to `log-file.format-0`.
+//! 2. A new log and a checkpoint are written. After a crash, they are written again.
+//! 3. The identity is written. From then on, the new files count.
+//! 4. The originals are removed.
+
+use std::io;
+use std::path::Path;
+
+use anyhow::{Context as _, bail, ensure};
+use bytes::{Buf, Bytes};
+use common::os::files::beside;
+use common::os::folder_lock::FolderLock;
+use model::operation::{Operation, Store, StoreVerb};
+use raft::{Body, Entry, Membership, NodeId, Position};
+use state::command::{Command, Payload};
+use storage::identity::{Folder, Identity};
+use storage::log_file::{self, LogFile, take_membership};
+use storage::recovery::LogScan;
+use storage::replay::State;
+use storage::{files, keystore_file};
+
+use crate::config::{FixedCluster, ServerConfig};
+use crate::control::membership::info_bytes;
+
+/// Entries per write of the new log.
+const BATCH: usize = 64;
+
+/// Converts the folder if it is of that release. The members are those of `cluster`.
+///
+/// # Errors
+/// When its files are damaged or of other members, or the disk fails. The originals are then kept.
+pub(crate) fn convert(config: &ServerConfig, cluster: &FixedCluster) -> anyhow::Result<()> {
+    let (dir, log) = (&config.dir, &config.log_file);
+    let (old_log, snapshot) = (beside(log, ".format-0"), dir.join("snapshot"));
+    let is_converted = || anyhow::Ok(Folder::look(dir)?.is_some());
+    let is_set_aside = old_log.try_exists()?;
+    if !is_set_aside && (is_converted()? || !log_file::has_format0(log)?) {
+        return Ok(());
+    }
+    let lock = FolderLock::acquire(dir)?;
+    if !is_converted()? {
+        let state = read_snapshot(&snapshot, cluster)?;
+        let found = read_log(if is_set_aside { &old_log } else { log }, &state)?;
+        if !is_set_aside {
+            files::rename(log, &old_log)?;
+            files::sync_dir(dir)?;
+        }
+        files::remove_all(log)?;
+        files::remove_all(&config.keystore_file)?;
+        drop(lock);
+        write(config, cluster, &state, found)?;
+    }
+    files::remove_all(&snapshot)?;
+    files::sync_dir(dir)?;
+    files::remove_all(&old_log)?;
+    Ok(files::sync_dir(dir)?)
+}
+
+/// The state in the file `path`, or that before the first entry if there is no such file.
+fn read_snapshot(path: &Path, cluster: &FixedCluster) -> anyhow::Result<State> {
+    let mut state = State::empty();
+    let members = cluster.members.iter().map(|it| (NodeId(it.id.0), info_bytes(&it.info)));
+    state.meta.membership = Membership::of_voters(members);
+    let bytes = match files::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(state),
+        read => read.with_context(|| format!("cannot read {}", path.display()))?,
+    };
+    let Some((at, membership, saved)) = decode_snapshot(bytes.into()) else {
+        bail!("{} is damaged: put a copy of it back", path.display());
+    };
+    has_same_members(path, &membership, &state)?;
+    if at.index > 0 {
+        state.keystore.advance(at.index);
+        state.keystore.restore_program(saved);
+        (state.meta.index, state.meta.term) = (at.index, at.term);
+    }
+    Ok(state)
+}
+
+fn has_same_members(path: &Path, old: &Membership, state: &State) -> anyhow::Result<()> {
+    ensure!(
+        old.members.keys().eq(state.meta.membership.members.keys()),
+        "{} belongs to a cluster with other members: use the network that it was made with",
+        path.display()
+    );
+    Ok(())
+}
+
+fn decode_snapshot(mut bytes: Bytes) -> Option<(Position, Membership, Bytes)> {
+    bytes = bytes.slice_ref(bytes.strip_prefix(b"STORESNA\x01\0\0\0")?);
+    bytes.try_get_u32_le().ok().filter(|crc| *crc == crc32c::crc32c(&bytes))?;
+    let mut number = || bytes.try_get_u64_le().ok();
+    let (index, term, length) = (number()?, number()?, number()?);
+    let membership = take_membership(&mut bytes)?;
+    (bytes.len() as u64 == length).then_some((Position { index, term }, membership, bytes))
+}
+
+/// The old log, with the entries that continue `state`.
+fn read_log(path: &Path, state: &State) -> anyhow::Result<LogScan<Payload>> {
+    let (index, term) = (state.meta.index, state.meta.term);
+    let mut found = log_file::read_unconverted(path, index)?;
+    let is_reached = found.stretches.iter().all(|log| log.first <= index + 1);
+    ensure!(is_reached, "{} begins after the snapshot beside it: put that back", path.display());
+    for (_, membership) in found.stretches.iter().flat_map(|log| &log.memberships) {
+        has_same_members(path, membership, state)?;
+    }
+    // A snapshot from the leader replaces a log that does not lead to it.
+    found.stretches.retain(|log| index == 0 || log.term_at(index) == Some(term));
+    Ok(found)
+}
+
+/// Writes the new files, the identity last.
+fn write(
+    config: &ServerConfig,
+    cluster: &FixedCluster,
+    state: &State,
+    found: LogScan<Payload>,
+) -> anyhow::Result<()> {
+    let mut folder = Folder::open(&config.dir)?;
+    let (mut log, _) = LogFile::open(&config.log_file, config.log_options(), 0)?;
+    log.append(Some(found.hard_state), &[], 0)?;
+    log.reset(Position { index: state.meta.index, term: state.meta.term })?;
+    for stretch in found.stretches {
+        for entries in stretch.entries.chunks(BATCH) {
+            log.append(None, &entries.iter().map(stamped).collect::<Vec<_>>(), stretch.commit)?;
+        }
+    }
+    log.finish()?;
+    drop(log);
+    keystore_file::write(&config.keystore_file, &state.keystore.freeze(), &state.meta)?;
+    keystore_file::write_members(&config.keystore_file, &state.meta.membership)?;
+    let own = cluster.members.iter().find(|member| member.id == cluster.id);
+    let own = &own.context("the replica is not a member of its network")?.info;
+    Ok(folder.save(Identity {
+        folder: own.folder,
+        cluster: Some(cluster.cluster),
+        server: Some(cluster.id),
+        log: log_file::high_water(&config.log_file)?,
+        ..Identity::new(&config.name, own.peer, own.client, Vec::new())
+    })?)
+}
+
+/// The entry in today's form. The program gets the value of each storage command. This one finds
+/// no item to replace, so the keystore is the same wherever the replica's snapshot was taken.
+fn stamped(entry: &Entry<Payload>) -> Entry<Payload> {
+    let Body::Command(Payload(value)) = &entry.body else {
+        // Its memberships have no addresses. The members were fixed, and the checkpoint has them.
+        return Entry { body: Body::Noop, ..*entry };
+    };
+    let (verb, key, value) = (StoreVerb::Replace, &b"format-0"[..], &value[..]);
+    let store = Store { verb, key, flags: 0, exptime: 0, value };
+    let mut bytes = Vec::new();
+    Command::write(0, None, Operation::Store(store)).encode(&mut bytes);
+    Entry { body: Body::Command(Payload(bytes.into())), ..*entry }
+}

@@ -1,0 +1,449 @@
+//! The async shell around a [`Replica`](crate::control::Replica): sockets, timers and the disk. It
+//! makes no decisions.
+//!
+//! | thread | carries |
+//! | --- | --- |
+//! | main | a current-thread runtime: client connections, the QUIC endpoint, the replica |
+//! | log-file | writes of the log (see [`log_writer`]) |
+//! | checkpoint, now and then | writes of a checkpoint (see [`checkpoint_writer`]) |
+//! | others, now and then | other long work on files |
+//!
+//! The main loop waits until something arrives in its [`inbox`](crate::runtime::inbox). It passes everything
+//! that has arrived to the replica, and lets it take a turn. [`machine`] carries out what the
+//! replica asks for.
+
+mod backups;
+mod checkpoint_writer;
+mod clock;
+#[cfg(test)]
+pub(crate) mod disk_tests;
+pub(crate) mod dns;
+mod embedded;
+pub(crate) mod embedded_format0;
+mod ends;
+mod fresh;
+pub(crate) mod from_disk;
+pub(crate) mod inbox;
+mod log_writer;
+mod machine;
+mod member;
+mod operators;
+mod refetch;
+pub(crate) mod registration;
+mod routed;
+mod set_aside;
+mod settings;
+mod snapshots;
+#[cfg(test)]
+mod tests;
+pub(crate) mod transport;
+mod watch;
+
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use common::cluster::control::{Hello, Incarnation, MemberInfo, Party, Report, ToLb};
+use common::cluster::ids::{ClusterId, ServerId};
+use common::cluster::status::NodeKind;
+use common::os::dns::Remote;
+use common::os::sockets::Sockets;
+use common::os::time::unix_ms;
+use common::port::usage;
+use common::port::{Access, Counters, FrontEnd, FrontEndConfig, Service};
+use common::quic::{ClusterKey, Endpoint, Link, key_rotation};
+use inbox::{Arrival, Inbox};
+use model::limits::PROBE_TIMEOUT;
+use registration::{Lb, Linked};
+use storage::identity::{Folder, FolderError, Identity};
+use storage::log_file;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use web::{HttpPort, Node};
+
+use crate::config::{self, BackupPlan, Progress, ProgressFn, ServerConfig};
+use crate::control::{Ending, Input};
+use clock::Clock;
+use from_disk::Opened;
+
+pub use embedded::{Embedded, Embedding, NO_CLIENTS};
+pub use ends::{Removed, may_heal};
+
+/// The parts of a server that exist before it is a member of a cluster.
+struct Shell {
+    config: ServerConfig,
+    folder: Folder,
+    info: MemberInfo,
+    endpoint: Endpoint,
+    inbox: Arc<Inbox>,
+    counters: Arc<Counters>,
+    /// The rules of its port for clients.
+    access: Arc<Access>,
+    /// The scheduled backups that are in force.
+    backups: Option<BackupPlan>,
+    reports: tokio::sync::watch::Sender<Report>,
+    to_lbs: Vec<(SocketAddr, mpsc::UnboundedSender<ToLb>)>,
+    linked: Linked,
+    progress: ProgressFn,
+    clock: Clock,
+    started_ms: u64,
+    front_end: CancellationToken,
+    /// Tasks of the shell. They end when this is dropped.
+    tasks: Vec<AbortOnDropHandle<()>>,
+    /// Serves metrics until this is dropped.
+    _http: Option<HttpPort>,
+}
+
+/// Runs a server until it is asked to stop or cannot go on.
+///
+/// # Errors
+/// When the folder, the key or the sockets cannot be used, when a load
+/// balancer refuses the server, or when the disk fails.
+pub async fn run(
+    config: ServerConfig,
+    sockets: Sockets,
+    progress: ProgressFn,
+    shutdown: CancellationToken,
+) -> anyhow::Result<()> {
+    let key = ClusterKey::load_or_create(&config.key_file)?;
+    let Sockets { client, peer, http, client_address, peer_address, .. } = sockets;
+    let addresses = Addresses { client: client_address, peer: peer_address };
+    let mut shell = Shell::start(config, &key, peer, addresses, progress)?;
+    shell.serve_clients(client, http, key)?;
+    shell.tasks.push(spawn(stop_on(shutdown, Arc::clone(&shell.inbox))));
+    shell.register();
+    loop {
+        let (cluster, id, disk) = loop {
+            let (cluster, id) = match shell.membership()? {
+                Some(member) => member,
+                None => match fresh::wait_for_adoption(&mut shell).await? {
+                    Some(member) => member,
+                    None => return shell.end().await,
+                },
+            };
+            match from_disk::open(&shell, id, storage::replay::streaming::NEWEST_BYTES)? {
+                Opened::Disk(disk) => break (cluster, id, *disk),
+                Opened::Amnesia(why) => shell.forget_itself(&why)?,
+            }
+        };
+        let mut member = member::Member::start(shell, cluster, id, disk)?;
+        shell = match member.serve().await {
+            Ending::Rejoins(id) => member.rejoin(id)?,
+            ending => return member.end(ending).await,
+        };
+    }
+}
+
+/// Where a server is reached.
+#[derive(Clone, Copy)]
+struct Addresses {
+    client: SocketAddr,
+    peer: SocketAddr,
+}
+
+impl Shell {
+    /// Opens the folder, and `socket` for other servers and load balancers.
+    fn start(
+        config: ServerConfig,
+        key: &ClusterKey,
+        socket: UdpSocket,
+        addresses: Addresses,
+        progress: ProgressFn,
+    ) -> anyhow::Result<Self> {
+        let Addresses { client, peer } = addresses;
+        let mut folder = open_folder(&config, &progress)?;
+        let info = identify(&mut folder, &config, peer, client)?;
+        let endpoint = Endpoint::reached_at(peer, socket, key, hello_of(&folder, &info))
+            .with_context(|| format!("cannot serve UDP on {peer}"))?;
+        let inbox = Arc::new(Inbox::default());
+        let accepting = accept(endpoint.clone(), Arc::clone(&inbox));
+        let report = fresh_report(&config, &folder, &info);
+        Ok(Shell {
+            config,
+            folder,
+            info,
+            endpoint,
+            inbox,
+            counters: Arc::default(),
+            access: Arc::default(),
+            backups: None,
+            reports: tokio::sync::watch::channel(report).0,
+            to_lbs: Vec::new(),
+            linked: Linked::default(),
+            progress,
+            clock: Clock::start(),
+            started_ms: unix_ms(),
+            front_end: CancellationToken::new(),
+            tasks: vec![spawn(accepting)],
+            _http: None,
+        })
+    }
+
+    /// Opens the ports for clients and for HTTP.
+    fn serve_clients(
+        &mut self,
+        client: TcpListener,
+        http: Option<TcpListener>,
+        key: ClusterKey,
+    ) -> anyhow::Result<()> {
+        let listener = tokio::net::TcpListener::from_std(client)?;
+        let ServerConfig { clients, max_value_bytes, key_file, .. } = &self.config;
+        let counters = Arc::clone(&self.counters);
+        let front_end = FrontEndConfig::new(clients, &key, *max_value_bytes)?;
+        let front_end = FrontEndConfig { counters: Arc::clone(&counters), ..front_end };
+        let access = Arc::clone(&front_end.access);
+        access.set_settings(&Arc::default(), false);
+        self.access = Arc::clone(&access);
+        let service: Arc<dyn Service> = Arc::clone(&self.inbox) as Arc<dyn Service>;
+        let node = || Node::new(NodeKind::Server, service.clone(), Arc::clone(&counters));
+        let open = || node().open_to(self.config.http.clone(), None);
+        let http = http.map(|socket| HttpPort::start(socket, open()));
+        let reporting = web::report_start(node());
+        self._http = http.transpose().context("cannot serve HTTP")?;
+        usage::watch(files_of(&self.config), &counters);
+        let rotating = key_rotation::follow(key_file.clone(), key, self.endpoint.clone(), access);
+        let serving = FrontEnd::serve(listener, front_end, service, self.front_end.clone());
+        self.tasks.extend([spawn(serving), spawn(reporting), spawn(rotating)]);
+        Ok(())
+    }
+
+    /// Starts one task for each load balancer, or one that looks the other servers up.
+    fn register(&mut self) {
+        if let Some(cluster) = self.config.fixed.clone().filter(|fixed| !fixed.named.is_empty()) {
+            self.tasks.push(spawn(dns::follow(cluster, Arc::clone(&self.inbox))));
+        }
+        let founder = config::founder(&self.config.lbs);
+        let mut lbs = self.config.lbs.clone();
+        // One that was introduced by its address may also be known by its name. Two names may only
+        // seem to have one address: one of them had it earlier.
+        lbs.sort_by_key(|lb| (lb.address(), lb.host().is_empty(), lb.to_string()));
+        lbs.dedup_by(|lb, before| {
+            lb.address() == before.address() && (lb.host().is_empty() || lb == before)
+        });
+        for lb in lbs {
+            let may_found = Some(lb.address()) == founder;
+            // A recorded address may be that of one that is also known by its name.
+            let yields = lb.host().is_empty();
+            self.keep_registered(lb, may_found, yields);
+        }
+    }
+
+    /// Registers with the load balancer at `lb`, too, if that is a new one.
+    fn register_with(&mut self, lb: SocketAddr) {
+        if !self.config.lbs.iter().any(|known| known.address() == lb) {
+            tracing::info!(%lb, "there is another load balancer");
+            self.config.lbs.push(lb.into());
+            self.keep_registered(lb.into(), false, true);
+        }
+    }
+
+    fn keep_registered(&mut self, lb: Remote, may_found: bool, yields: bool) {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        self.to_lbs.push((lb.address(), sender));
+        self.tasks.push(spawn(registration::keep_registered(
+            Lb {
+                remote: lb,
+                may_found,
+                key_file: self.config.key_file.clone(),
+                linked: self.linked.clone(),
+                yields,
+            },
+            self.endpoint.clone(),
+            Arc::clone(&self.inbox),
+            self.reports.subscribe(),
+            receiver,
+            Arc::clone(&self.progress),
+        )));
+    }
+
+    /// Continues as a new server, because the folder's contents cannot be relied on.
+    fn forget_itself(&mut self, why: &str) -> anyhow::Result<()> {
+        told_set_aside(&self.config, &self.progress, why)?;
+        self.folder.forget();
+        let MemberInfo { peer, client, .. } = self.info;
+        self.info = identify(&mut self.folder, &self.config, peer, client)?;
+        self.endpoint.set_hello(hello_of(&self.folder, &self.info));
+        self.reports.send_replace(fresh_report(&self.config, &self.folder, &self.info));
+        Ok(())
+    }
+
+    /// The cluster and id that the folder or a fixed configuration names.
+    fn membership(&mut self) -> anyhow::Result<Option<(ClusterId, ServerId)>> {
+        let on_disk = member_of(&self.folder);
+        let Some(fixed) = self.config.fixed.clone() else { return Ok(on_disk) };
+        if let Some((cluster, id)) = on_disk {
+            anyhow::ensure!(
+                (cluster, id) == (fixed.cluster, fixed.id),
+                "{} holds server {id} of cluster {cluster}, but the configuration names server {} \
+                 of cluster {}: use another folder, or the configuration it was made with",
+                self.config.dir.display(),
+                fixed.id,
+                fixed.cluster
+            );
+        } else {
+            from_disk::adopt(self, fixed.cluster, fixed.id, &fixed.members)?;
+        }
+        Ok(Some((fixed.cluster, fixed.id)))
+    }
+
+    fn uptime_secs(&self) -> u64 {
+        self.clock.uptime().as_secs()
+    }
+
+    fn tell_lb(&self, lb: SocketAddr, message: ToLb) {
+        if let Some((_, sender)) = self.to_lbs.iter().find(|(address, _)| *address == lb) {
+            // The task lives as long as this sender.
+            let _ = sender.send(message);
+        }
+    }
+
+    /// Says goodbye to the load balancers and closes the sockets.
+    async fn end(mut self) -> anyhow::Result<()> {
+        self.front_end.cancel();
+        for (_, sender) in &self.to_lbs {
+            let _ = sender.send(ToLb::Goodbye);
+        }
+        self.refuse_routed().await;
+        self.tasks.clear();
+        self.endpoint.close().await;
+        Ok(())
+    }
+}
+
+fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<()> {
+    AbortOnDropHandle::new(tokio::spawn(task))
+}
+
+/// The folder, and the files outside of it.
+fn files_of(config: &ServerConfig) -> Vec<PathBuf> {
+    let others = [&config.log_file, &config.keystore_file].into_iter();
+    let outside = others.filter(|path| !path.starts_with(&config.dir)).cloned();
+    std::iter::once(config.dir.clone()).chain(outside).collect()
+}
+
+/// Opens the folder. If its identity is damaged or outdated, the data are set aside, and the server
+/// starts as a new one.
+fn open_folder(config: &ServerConfig, progress: &ProgressFn) -> anyhow::Result<Folder> {
+    let why = match Folder::open(&config.dir) {
+        Err(error @ FolderError::Damaged { .. }) => error.to_string(),
+        opened => {
+            let folder = opened?;
+            match from_disk::older_than_its_log(&folder, &config.log_file)? {
+                None => return Ok(folder),
+                Some(why) => why,
+            }
+        }
+    };
+    told_set_aside(config, progress, &why)?;
+    Ok(Folder::open(&config.dir)?)
+}
+
+/// Sets the folder's data aside, and reports that.
+fn told_set_aside(config: &ServerConfig, progress: &ProgressFn, why: &str) -> anyhow::Result<()> {
+    let aside = set_aside::set_aside(config, why)?;
+    tracing::error!(
+        why,
+        kept = %aside.display(),
+        "this server does not know any more what it has promised: its data are set aside, and it \
+         joins as a new server"
+    );
+    progress(Progress::SetAside { why: why.to_owned(), aside });
+    Ok(())
+}
+
+/// Records the start of an incarnation, with its name and addresses. The folder id stays the same,
+/// and so does the cluster, if there is one.
+fn identify(
+    folder: &mut Folder,
+    config: &ServerConfig,
+    peer: SocketAddr,
+    client: SocketAddr,
+) -> anyhow::Result<MemberInfo> {
+    let lbs = config.lbs.iter().map(Remote::address).collect();
+    let fresh = Identity::new(&config.name, peer, client, lbs);
+    let mut identity = match folder.identity() {
+        Some(known) => {
+            let known = known.clone();
+            let Identity { folder, cluster, server, incarnations, log, .. } = known;
+            let log = log_file::high_water(&config.log_file)?.max(log);
+            Identity { folder, cluster, server, incarnations, log, ..fresh }
+        }
+        // All servers of a fixed cluster derive each other's folder ids from the configuration, so
+        // this one must use the same.
+        None => match &config.fixed {
+            Some(fixed) => Identity { folder: fixed.own_folder().unwrap_or(fresh.folder), ..fresh },
+            None => fresh,
+        },
+    };
+    let last = identity.incarnations.last().filter(|_| config.goes_on);
+    let mut incarnation = Some(last.unwrap_or_else(|| identity.incarnations.begin(rand::random())));
+    let (name, own) = (config.name.clone(), identity.folder);
+    if let Err(error) = folder.save(identity) {
+        // With a full disk, the server still serves reads.
+        let Some(known) = folder.identity().filter(|_| error.is_want_of_room()) else {
+            return Err(error.into());
+        };
+        incarnation = known.incarnations.last();
+        tracing::warn!(%error, "this start could not be recorded: it counts as the one before it");
+    }
+    Ok(MemberInfo { folder: own, name, peer, client, incarnation })
+}
+
+/// The cluster that a folder belongs to, and the server's id in it.
+fn member_of(folder: &Folder) -> Option<(ClusterId, ServerId)> {
+    let identity = folder.identity()?;
+    identity.cluster.zip(identity.server)
+}
+
+/// The incarnations of a folder, oldest first.
+fn incarnations_of(folder: &Folder) -> Vec<Incarnation> {
+    folder.identity().map_or_else(Vec::new, |identity| identity.incarnations.chain())
+}
+
+fn hello_of(folder: &Folder, info: &MemberInfo) -> Hello {
+    let from = match member_of(folder) {
+        Some((cluster, id)) => Party::Member {
+            cluster,
+            id,
+            folder: info.folder,
+            peer: info.peer,
+            incarnations: incarnations_of(folder),
+            disk: None,
+        },
+        None => Party::Fresh { folder: info.folder },
+    };
+    Hello::new(from)
+}
+
+fn fresh_report(config: &ServerConfig, folder: &Folder, info: &MemberInfo) -> Report {
+    let founder = config::founder(&config.lbs);
+    let others = config.lbs.iter().map(Remote::address).filter(|lb| Some(*lb) != founder);
+    Report {
+        incarnations: incarnations_of(folder),
+        unheard: others.collect(),
+        ..Report::fresh(info.clone(), std::process::id())
+    }
+}
+
+async fn accept(endpoint: Endpoint, inbox: Arc<Inbox>) {
+    while let Some((link, hello)) = endpoint.accept().await {
+        match hello.from {
+            Party::LoadBalancer { .. } => drop(tokio::spawn(answer_probe(link))),
+            _ => inbox.push(Arrival::Link { link, hello }),
+        }
+    }
+}
+
+/// A load balancer dials only to check the address of a fresh server, and closes the link once it
+/// has read the hello. A close from this side would discard a hello that is still under way.
+async fn answer_probe(link: Link) {
+    let _ = tokio::time::timeout(PROBE_TIMEOUT, link.closed()).await;
+    link.close("servers dial load balancers, not the reverse");
+}
+
+async fn stop_on(shutdown: CancellationToken, inbox: Arc<Inbox>) {
+    shutdown.cancelled().await;
+    inbox.push(Input::Stop);
+}

@@ -1,0 +1,287 @@
+//! The contents of an entry in the log: a stamp, and an action.
+//!
+//! ```text
+//! command    stamp action
+//! stamp      kind:u8 clock_ms:u64 [offset_ms:u64] [session:u64 sequence:u64 behind:u32]
+//!              bit 0 of the kind: the write may be sent again, and has its session, its number
+//!                there, and the distance back to the lowest number without an answer
+//!              bit 1: the entry has format 2, else format 1
+//!              bit 2: it has an offset; only in format 2
+//! action     an operation as in common/model/src/operation, or one of the cluster's own:
+//! check      32 algorithm:u8
+//! verdict    33 index:u64 digest:u64
+//! clock      34
+//! evict      35 up_to:u64 key, at least one
+//! configure  36 a `settings::Change` as JSON
+//! format 0   48 operation
+//! ```
+//!
+//! Integers are little-endian. The leader creates the stamp. The operation is exactly as the
+//! client's server or load balancer has sent it.
+
+use bytes::{Buf, BufMut, Bytes};
+use model::operation::{Operation, OperationError, Stamp, check_packed, put_fields};
+use model::settings::Change;
+use model::version::{NEWEST, rehearses};
+
+/// One decoded command; borrows from the entry's payload.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Command<'a> {
+    /// The replicated clock at the proposal. It never goes back along the log.
+    pub clock_ms: u64,
+    /// See [`Stamp::offset_ms`].
+    pub offset_ms: u64,
+    /// See [`Stamp::version`].
+    pub version: u32,
+    /// The id of a write that may be sent again. The write is applied once.
+    pub id: Option<RequestId>,
+    /// The action.
+    pub action: Action<'a>,
+}
+
+/// The id of a write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RequestId {
+    /// The session; never 0.
+    pub session: u64,
+    /// The number of the write in its session.
+    pub sequence: u64,
+    /// The sender has the answers to all writes below this number.
+    pub done_below: u64,
+}
+
+/// The action of a command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Action<'a> {
+    /// A write of a client.
+    Write(Operation<&'a [u8]>),
+    /// A write from a log of format 0. It is applied by the rules of that format, and its item does
+    /// not get the entry's index, because the checkpoints of that format have none.
+    Format0(Operation<&'a [u8]>),
+    /// Each replica notes the digest of its keystore at this entry. Changes nothing.
+    Check {
+        /// The version of the digest's computation. A replica with another version takes no part.
+        algorithm: u8,
+    },
+    /// Only moves the time, so that items expire even without writes.
+    Clock,
+    /// Removes items to make room. The leader has chosen them: see `keystore/eviction.rs`.
+    Evict {
+        /// The last entry that was applied at the choice. What a later one has stored stays.
+        up_to: u64,
+        /// The keys, packed: see [`pack_key`](model::operation::pack_key).
+        keys: &'a [u8],
+    },
+    /// Changes the cluster's settings.
+    Configure {
+        /// The change: see [`change_of`].
+        change: &'a [u8],
+    },
+    /// The digest that the majority has noted at an earlier check. Changes nothing.
+    Verdict {
+        /// Index of the check's entry.
+        index: u64,
+        /// The digest of a majority of the voters.
+        digest: u64,
+    },
+}
+
+const NAMED: u8 = 1;
+const FORMAT_2: u8 = 2;
+const OFFSET: u8 = 4;
+
+const CHECK: u8 = 32;
+const VERDICT: u8 = 33;
+const CLOCK: u8 = 34;
+const EVICT: u8 = 35;
+const CONFIGURE: u8 = 36;
+const FORMAT_0: u8 = 48;
+
+/// The bit that marks the stamps of the version that a rehearsal adds.
+const REHEARSED: u8 = 0x80;
+
+/// The length of the longest stamp.
+pub const STAMP_BYTES: usize = 1 + 8 + 8 + 8 + 8 + 4;
+
+/// The payload of a Raft entry: an encoded [`Command`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Payload(pub Bytes);
+
+impl raft::Payload for Payload {
+    fn size(&self) -> usize {
+        self.0.len()
+    }
+}
+
+/// The reason why bytes are not a command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum CommandError {
+    /// They end too early.
+    #[error("the command is cut short")]
+    Short,
+    /// The kind of stamp is unknown.
+    #[error("unknown stamp {0}: written by a newer version?")]
+    Stamp(u8),
+    /// The session is 0, which is not a session.
+    #[error("a write under the session 0")]
+    NoSession,
+    /// The distance is larger than the write's own number.
+    #[error("the write {0} of a session says that it is {1} behind")]
+    Behind(u64, u64),
+    /// The bytes after the stamp are no change of settings.
+    #[error("a change of settings that cannot be read: written by a newer version?")]
+    Change,
+    /// The operation after the stamp is invalid.
+    #[error(transparent)]
+    Operation(#[from] OperationError),
+}
+
+impl<'a> Command<'a> {
+    /// A command with this stamp.
+    pub fn new(stamp: impl Into<Stamp>, id: Option<RequestId>, action: Action<'a>) -> Self {
+        let Stamp { clock_ms, offset_ms, version } = stamp.into();
+        Command { clock_ms, offset_ms, version, id, action }
+    }
+
+    /// A client's write with its stamp.
+    pub fn write(
+        stamp: impl Into<Stamp>,
+        id: Option<RequestId>,
+        operation: Operation<&'a [u8]>,
+    ) -> Self {
+        Command::new(stamp, id, Action::Write(operation))
+    }
+
+    /// Its time and its format.
+    pub fn stamp(&self) -> Stamp {
+        let Command { clock_ms, offset_ms, version, .. } = *self;
+        Stamp { clock_ms, offset_ms, version }
+    }
+
+    /// Appends the stamp. The binary form of the action must follow.
+    pub fn encode_stamp(&self, out: &mut impl BufMut) {
+        let bit = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
+        let kind = bit(self.id.is_some(), NAMED)
+            | bit(self.version >= 2, FORMAT_2)
+            | bit(self.offset_ms != 0, OFFSET)
+            | bit(self.version > NEWEST, REHEARSED);
+        put_fields::<STAMP_BYTES>(out, |out| {
+            out.put_u8(kind);
+            out.put_u64_le(self.clock_ms);
+            if self.offset_ms != 0 {
+                out.put_u64_le(self.offset_ms);
+            }
+            if let Some(id) = self.id {
+                out.put_u64_le(id.session);
+                out.put_u64_le(id.sequence);
+                let behind = id.sequence.saturating_sub(id.done_below);
+                out.put_u32_le(u32::try_from(behind).unwrap_or(u32::MAX));
+            }
+        });
+    }
+
+    /// Appends the encoded command.
+    pub fn encode(&self, out: &mut impl BufMut) {
+        self.encode_stamp(out);
+        match self.action {
+            Action::Write(operation) => operation.encode(out),
+            Action::Format0(operation) => {
+                out.put_u8(FORMAT_0);
+                operation.encode(out);
+            }
+            Action::Check { algorithm } => {
+                out.put_u8(CHECK);
+                out.put_u8(algorithm);
+            }
+            Action::Clock => out.put_u8(CLOCK),
+            Action::Configure { change } => {
+                out.put_u8(CONFIGURE);
+                out.put_slice(change);
+            }
+            Action::Evict { up_to, keys } => {
+                out.put_u8(EVICT);
+                out.put_u64_le(up_to);
+                out.put_slice(keys);
+            }
+            Action::Verdict { index, digest } => {
+                out.put_u8(VERDICT);
+                out.put_u64_le(index);
+                out.put_u64_le(digest);
+            }
+        }
+    }
+
+    /// Reads only the time and the format. The rest may be a command of a newer version.
+    ///
+    /// # Errors
+    /// When there are too few bytes, or the stamp is unknown.
+    pub fn stamp_of(mut bytes: &[u8]) -> Result<Stamp, CommandError> {
+        Ok(take_stamp(&mut bytes)?.0)
+    }
+
+    /// Decodes a command.
+    ///
+    /// # Errors
+    /// When the bytes are not exactly one command.
+    #[inline]
+    pub fn decode(mut bytes: &'a [u8]) -> Result<Self, CommandError> {
+        let (stamp, id) = take_stamp(&mut bytes)?;
+        let action = match bytes {
+            [CLOCK] => Action::Clock,
+            [CHECK, algorithm] => Action::Check { algorithm: *algorithm },
+            [VERDICT, rest @ ..] if rest.len() == 16 => {
+                let mut rest = rest;
+                Action::Verdict { index: rest.get_u64_le(), digest: rest.get_u64_le() }
+            }
+            [EVICT, rest @ ..] => {
+                let mut keys = rest;
+                let up_to = keys.try_get_u64_le().map_err(|_| CommandError::Short)?;
+                check_packed(keys)?;
+                Action::Evict { up_to, keys }
+            }
+            [CONFIGURE, change @ ..] => change_of(change).map(|_| Action::Configure { change })?,
+            [FORMAT_0, operation @ ..] => Action::Format0(Operation::decode(operation)?),
+            operation => Action::Write(Operation::decode(operation)?),
+        };
+        Ok(Command::new(stamp, id, action))
+    }
+}
+
+/// Reads the change of an [`Action::Configure`].
+///
+/// # Errors
+/// When the bytes are none.
+#[cold]
+pub fn change_of(json: &[u8]) -> Result<Change, CommandError> {
+    serde_json::from_slice(json).map_err(|_| CommandError::Change)
+}
+
+#[inline]
+fn take_stamp(bytes: &mut &[u8]) -> Result<(Stamp, Option<RequestId>), CommandError> {
+    let short = |_| CommandError::Short;
+    let mut kind = bytes.try_get_u8().map_err(short)?;
+    if rehearses() {
+        kind &= !REHEARSED;
+    }
+    if kind > NAMED | FORMAT_2 | OFFSET || kind & (FORMAT_2 | OFFSET) == OFFSET {
+        return Err(CommandError::Stamp(kind));
+    }
+    let clock_ms = bytes.try_get_u64_le().map_err(short)?;
+    let offset_ms = if kind & OFFSET == 0 { 0 } else { bytes.try_get_u64_le().map_err(short)? };
+    // Each command has one encoding.
+    if kind & OFFSET != 0 && offset_ms == 0 {
+        return Err(CommandError::Stamp(kind));
+    }
+    let stamp = Stamp { clock_ms, offset_ms, version: if kind & FORMAT_2 == 0 { 1 } else { 2 } };
+    if kind & NAMED == 0 {
+        return Ok((stamp, None));
+    }
+    let session = bytes.try_get_u64_le().map_err(short)?;
+    let sequence = bytes.try_get_u64_le().map_err(short)?;
+    let behind = u64::from(bytes.try_get_u32_le().map_err(short)?);
+    if session == 0 {
+        return Err(CommandError::NoSession);
+    }
+    let done_below = sequence.checked_sub(behind).ok_or(CommandError::Behind(sequence, behind))?;
+    Ok((stamp, Some(RequestId { session, sequence, done_below })))
+}

@@ -1,0 +1,375 @@
+//! Expiry and flushes.
+//!
+//! An item expires when the replicated clock reaches its deadline, or by a flush. All replicas see
+//! that at the same entry, whatever their own clocks say. Nothing is done to the item at that
+//! moment:
+//!
+//! - For each step of half a second, the keystore knows the sums of the items that expire in it
+//!   (number, memory, hash of the contents). So any number of items can expire at once. Sums for
+//!   each millisecond would take more memory than small items do.
+//! - Clients stop seeing an item at its deadline. It counts in the sums, and is in checkpoints, until
+//!   the end of its step.
+//! - Each item has the index of the entry that stored it. If that is lower than the index of the
+//!   last flush, the item is flushed.
+//! - Expired and flushed items stay in the table until another item takes their place, or until
+//!   [`Keystore::sweep`] removes them. Clients cannot see them, so each server may do that at its
+//!   own time.
+//!
+//! Items that were deleted by their prefix are hidden by
+//! [`Tombstones`](super::tombstones::Tombstones), and count in the sums until they are swept.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use common::protocol::memcached::Missing;
+use model::operation::{Change, EXPIRY_STEP_MS, Stamp, step_of};
+
+use super::digest::Digest;
+use super::item::Item;
+use super::table::{SHARDS, Swept};
+use super::tombstones::Tombstones;
+use super::{Keystore, keep};
+
+/// Hashing this many bytes takes about as long as examining an item.
+const BYTES_PER_SLOT: usize = 1024;
+
+/// The state that decides whether an item is alive.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Alive {
+    /// The replicated clock: the highest time of any entry so far.
+    pub clock_ms: u64,
+    /// Items that were stored before this index are flushed.
+    pub flushed: u64,
+    /// This is not replicated, and ends with the next entry.
+    pub hidden: Hidden,
+}
+
+/// What reads do not see, although no entry has removed it: see [`Keystore::hide_until`].
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Hidden {
+    /// The items that expire up to this time.
+    until_ms: u64,
+    /// Whether a later flush is due by then.
+    is_flushed: bool,
+    keeps_locks: bool,
+}
+
+impl Alive {
+    /// Whether the item counts in the sums.
+    #[inline]
+    pub(crate) fn holds(&self, item: &Item) -> bool {
+        let step_ms = item.step_ms();
+        item.index() >= self.flushed && (step_ms == 0 || step_ms > self.clock_ms)
+    }
+
+    /// Whether the item must stay in the table, and belongs in a checkpoint.
+    #[inline]
+    pub(super) fn keeps(&self, item: &Item, tombstones: &Tombstones) -> bool {
+        self.holds(item) && !tombstones.hide(item)
+    }
+
+    /// Whether clients can see the item.
+    #[inline]
+    pub(super) fn shows(&self, item: &Item, tombstones: &Tombstones) -> bool {
+        self.keeps(item, tombstones) && !self.has_expired(item)
+    }
+
+    #[inline]
+    fn has_expired(&self, item: &Item) -> bool {
+        let Hidden { until_ms, is_flushed, keeps_locks } = self.hidden;
+        (is_flushed && !(keeps_locks && item.view().is_lock()))
+            || (1..=self.clock_ms.max(until_ms)).contains(&item.deadline_ms())
+    }
+
+    /// Why clients cannot see an item that is still in the table.
+    pub(super) fn why_gone(&self, item: &Item) -> Missing {
+        if item.index() < self.flushed {
+            Missing::Flushed
+        } else if self.has_expired(item) {
+            Missing::Expired
+        } else {
+            // It was deleted by its prefix.
+            Missing::Absent
+        }
+    }
+}
+
+/// Expired and flushed items whose memory was freed, or taken by a new item with the same key.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Reclaimed {
+    /// Number of items.
+    pub items: u64,
+    /// Number of those that the sweep has freed, and that were never read on this server.
+    pub unread: u64,
+}
+
+/// The sums over some items.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Sum {
+    /// The number of items.
+    pub items: u64,
+    /// Their memory, as [`Keystore::memory_bytes`] counts it.
+    pub memory_bytes: u64,
+    /// The wrapping sum of their hashes.
+    pub contents: u64,
+}
+
+impl Sum {
+    #[inline]
+    pub(super) fn of(item: &Item) -> Self {
+        Sum { items: 1, memory_bytes: item.memory_bytes(), contents: item.contents() }
+    }
+
+    #[inline]
+    pub(super) fn add(&mut self, other: Sum) {
+        self.items = self.items.wrapping_add(other.items);
+        self.memory_bytes = self.memory_bytes.wrapping_add(other.memory_bytes);
+        self.contents = self.contents.wrapping_add(other.contents);
+    }
+
+    /// The subtraction wraps around. If a memory error has changed an item, the sums become wrong,
+    /// and the replicas notice that when they compare their digests.
+    #[inline]
+    pub(super) fn subtract(&mut self, other: Sum) {
+        self.items = self.items.wrapping_sub(other.items);
+        self.memory_bytes = self.memory_bytes.wrapping_sub(other.memory_bytes);
+        self.contents = self.contents.wrapping_sub(other.contents);
+    }
+}
+
+/// The sums of the live items by the step of their deadline, and the number of expired items that
+/// are still in the table.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Expiry {
+    /// Live items by the [step](step_of) of their deadline.
+    living: BTreeMap<u64, Sum>,
+    dead: u64,
+    /// Number of shards swept so far, over all rounds.
+    pub(super) swept: usize,
+    reclaimed: Reclaimed,
+}
+
+impl Expiry {
+    /// Restored items are all alive.
+    pub(super) fn restored(parts: impl IntoIterator<Item = BTreeMap<u64, Sum>>) -> Self {
+        let mut living = BTreeMap::<u64, Sum>::new();
+        for (step_ms, sum) in parts.into_iter().flatten() {
+            living.entry(step_ms).or_default().add(sum);
+        }
+        Expiry { living, ..Expiry::default() }
+    }
+}
+
+impl Keystore {
+    /// Adds an item to the sums. It may already have expired.
+    #[inline]
+    pub(super) fn born(&mut self, deadline_ms: u64, sum: Sum) {
+        let step_ms = step_of(deadline_ms);
+        if (1..=self.position.alive.clock_ms).contains(&step_ms) {
+            self.expiry.dead += 1;
+            return;
+        }
+        self.position.sum.add(sum);
+        if deadline_ms != 0 {
+            self.expiry.living.entry(step_ms).or_default().add(sum);
+        }
+    }
+
+    /// Subtracts an item that has left the table or was changed.
+    #[inline]
+    pub(super) fn gone(&mut self, was_alive: bool, deadline_ms: u64, sum: Sum) {
+        if !was_alive {
+            self.expiry.dead = self.expiry.dead.saturating_sub(1);
+            self.expiry.reclaimed.items += 1;
+            return;
+        }
+        self.position.sum.subtract(sum);
+        let step_ms = step_of(deadline_ms);
+        if step_ms != 0
+            && let Some(living) = self.expiry.living.get_mut(&step_ms)
+        {
+            living.subtract(sum);
+            if living.items == 0 {
+                self.expiry.living.remove(&step_ms);
+            }
+        }
+    }
+
+    /// Takes the time and the format of an entry.
+    #[inline]
+    pub(super) fn take_stamp(&mut self, stamp: Stamp) {
+        self.position.version = self.position.version.max(stamp.version);
+        self.position.offset_ms = stamp.offset_ms;
+        self.advance_clock(stamp.clock_ms);
+    }
+
+    /// Advances the clock. Items whose deadline has come expire.
+    pub(crate) fn advance_clock(&mut self, clock_ms: u64) {
+        if clock_ms <= self.position.alive.clock_ms {
+            return;
+        }
+        self.position.alive.clock_ms = clock_ms;
+        if (1..=clock_ms).contains(&self.position.flush_at_ms) {
+            self.flush();
+        }
+        while let Some(first) = self.expiry.living.first_entry()
+            && *first.key() <= clock_ms
+        {
+            let sum = first.remove();
+            self.position.sum.subtract(sum);
+            self.expiry.dead = self.expiry.dead.saturating_add(sum.items);
+        }
+    }
+
+    /// Flushes all items but locks.
+    pub(super) fn flush(&mut self) {
+        let locks = self.keep_locks(b"");
+        self.position.flush_at_ms = 0;
+        self.position.alive.flushed = self.position.applied;
+        self.tombstones = Arc::default();
+        let gone = std::mem::take(&mut self.position.sum).items.saturating_sub(locks.len() as u64);
+        self.expiry.dead = self.expiry.dead.saturating_add(gone);
+        self.expiry.living.clear();
+        locks.into_iter().for_each(|(deadline_ms, sum)| self.born(deadline_ms, sum));
+    }
+
+    /// Deletes all items whose keys begin with `prefix`, but no locks.
+    pub(super) fn delete_prefix(&mut self, prefix: &[u8]) {
+        self.keep_locks(prefix);
+        let (index, swept) = (self.position.applied, self.expiry.swept);
+        Arc::make_mut(&mut self.tombstones).add(prefix, index, swept);
+        // So a tombstone is removed after at most two rounds, and there are never more than 65,536.
+        self.sweep_shard();
+    }
+
+    /// Moves the deadlines of all items by `by_ms`, and a later flush as well. Use it only where no
+    /// other replica exists.
+    pub fn postpone(&mut self, by_ms: u64) {
+        // Format 1 has only whole steps.
+        let by_ms = by_ms.next_multiple_of(EXPIRY_STEP_MS);
+        let hasher = self.table.hasher();
+        let groups = self.table.occupied_groups().flat_map(|(_, group)| group.items(hasher));
+        let mortal = groups.filter(|item| item.deadline_ms() != 0);
+        let keys: Vec<Box<[u8]>> = mortal.map(|item| item.key().into()).collect();
+        for key in keys {
+            let Some(item) = self.get(&key) else { continue };
+            let deadline_ms = item.deadline_ms.saturating_add(by_ms);
+            let change = Change::Mark { deadline_ms, marks: item.marks };
+            self.change(self.table.hash(&key), &key, change);
+        }
+        if self.position.flush_at_ms != 0 {
+            self.position.flush_at_ms = self.position.flush_at_ms.saturating_add(by_ms);
+        }
+    }
+
+    /// When the sums change next: at the end of a step, or at a later flush.
+    pub fn next_deadline_ms(&self) -> Option<u64> {
+        let flush = Some(self.position.flush_at_ms).filter(|at| *at != 0);
+        let first = self.expiry.living.first_key_value().map(|(step_ms, _)| *step_ms);
+        flush.into_iter().chain(first).min()
+    }
+
+    /// Whether any item may expire after the replicated clock, and up to `until_ms`.
+    #[inline]
+    pub fn may_expire_by(&self, until_ms: u64) -> bool {
+        let soonest_ms = |step_ms: u64| step_ms.saturating_sub(EXPIRY_STEP_MS);
+        until_ms > self.clock_ms()
+            && self.next_deadline_ms().is_some_and(|step_ms| soonest_ms(step_ms) < until_ms)
+    }
+
+    /// When the item under `key` expires or is flushed, if it is alive by the replicated clock.
+    pub fn end_of(&self, key: &[u8]) -> Option<u64> {
+        let alive = Alive { hidden: Hidden::default(), ..self.position.alive };
+        let item = self.table.get(self.table.hash(key), key)?;
+        let stays = self.keeps_locks() && item.view().is_lock();
+        let ends = [item.deadline_ms(), if stays { 0 } else { self.position.flush_at_ms }];
+        let end_ms = ends.into_iter().filter(|end_ms| *end_ms != 0).min();
+        end_ms.filter(|_| alive.shows(item, &self.tombstones))
+    }
+
+    /// Hides from reads what expires up to `until_ms`, until the next entry is applied. It is for a
+    /// leader whose log cannot take that time.
+    pub fn hide_until(&mut self, until_ms: u64) {
+        let is_flushed = (1..=until_ms).contains(&self.position.flush_at_ms);
+        let keeps_locks = self.keeps_locks();
+        self.position.alive.hidden = Hidden { until_ms, is_flushed, keeps_locks };
+    }
+
+    /// Frees the memory of removed items, if there are any. It takes about as long as examining
+    /// this many `slots` of the table.
+    pub fn sweep(&mut self, slots: usize) {
+        let mut left = slots;
+        while left > 0 && self.is_to_be_swept() {
+            left = left.saturating_sub(self.sweep_shard());
+        }
+    }
+
+    /// Sweeps until the keystore is [settled](Keystore::is_settled). Use it where the time does not
+    /// matter.
+    pub fn settle(&mut self) {
+        while !self.is_settled() {
+            self.sweep_shard();
+        }
+    }
+
+    /// Sweeps the next shard. Returns the cost in slots.
+    fn sweep_shard(&mut self) -> usize {
+        let (alive, tombstones) = (self.position.alive, &self.tombstones);
+        let is_gone = |item: &Item| !alive.keeps(item, tombstones);
+        let Swept { shards, looked, gone } = self.table.sweep(self.expiry.swept, is_gone);
+        let mut cost = looked.max(1);
+        for item in gone {
+            cost += 1 + item.encoded_bytes() / BYTES_PER_SLOT;
+            let why = alive.why_gone(&item);
+            let was_read = item.use_at(self.now_ms(), false).0;
+            self.expiry.reclaimed.unread += u64::from(why != Missing::Absent && !was_read);
+            self.departed.note(self.table.hash(item.key()), why);
+            self.leave(&item);
+        }
+        self.expiry.swept += shards;
+        if self.expiry.swept.is_multiple_of(SHARDS) && !self.tombstones.is_empty() {
+            Arc::make_mut(&mut self.tombstones).forget(self.expiry.swept, SHARDS);
+        }
+        cost
+    }
+
+    /// Updates the sums for an item that has left the table.
+    pub(super) fn leave(&mut self, item: &Item) {
+        keep(&self.kept, item);
+        self.locks.left(item);
+        if let Some(digest) = &mut self.digest {
+            digest.leaves(item, Sum::of(item));
+        }
+        match self.position.alive.holds(item) {
+            true => self.gone(true, item.deadline_ms(), Sum::of(item)),
+            false => self.gone(false, 0, Sum::default()),
+        }
+    }
+
+    /// Whether removed items may still be in the table.
+    pub fn is_to_be_swept(&self) -> bool {
+        self.expiry.dead > 0 || self.is_sweep_awaited()
+    }
+
+    /// Whether more than memory depends on the sweep: the sums, or a digest.
+    pub fn is_sweep_awaited(&self) -> bool {
+        let digest_waits = |digest: &Digest| digest.waits(self.expiry.swept);
+        !self.is_settled() || self.digest.as_ref().is_some_and(digest_waits)
+    }
+
+    /// Whether the sums are exactly those of the visible items. They are not while items with a
+    /// deleted prefix are not swept yet.
+    pub fn is_settled(&self) -> bool {
+        self.tombstones.is_empty()
+    }
+
+    /// What was reclaimed since the last call.
+    pub fn take_reclaimed(&mut self) -> Reclaimed {
+        std::mem::take(&mut self.expiry.reclaimed)
+    }
+
+    /// Number of expired items that are still in the table.
+    pub fn dead(&self) -> u64 {
+        self.expiry.dead
+    }
+}

@@ -1,0 +1,124 @@
+//! Lists keys in order, although the table has no order.
+//!
+//! A page shows a frozen keystore, and is made in small steps, so that it delays no other request.
+//! There are two ways to make it, with the same result:
+//!
+//! - `walk` follows the [index](super::index). It costs as much as the keys on the page.
+//! - `scan` examines all items. It serves clients that cannot wait until the index is built.
+//!
+//! The index belongs to this server alone. Cursors are keys, so they are valid on all servers.
+
+mod scan;
+mod walk;
+
+use bytes::BytesMut;
+use common::protocol::memcached::List;
+
+use super::Keystore;
+use super::table::SHARDS;
+use scan::Scan;
+use walk::Walk;
+
+/// A listing of one page.
+pub struct Listing {
+    list: List,
+    way: Way,
+}
+
+enum Way {
+    Scan(Scan),
+    Walk(Walk),
+}
+
+impl Listing {
+    /// Starts a page with the current content of `keystore`. Until it is complete, do not call
+    /// [`Keystore::index_keys`] or [`Keystore::discard_index`], and start no other page.
+    pub fn new(keystore: &Keystore, list: List) -> Self {
+        let way = Way::best(keystore, &list);
+        Listing { list, way }
+    }
+
+    /// Continues for about as long as examining this many `slots` of the table takes. Returns
+    /// whether the page is complete. `out` has nothing but this page.
+    pub fn go_on(&mut self, keystore: &mut Keystore, slots: usize, out: &mut BytesMut) -> bool {
+        let starts_again = match self.way {
+            Way::Scan(_) => keystore.is_indexed(&self.list.prefix),
+            // A snapshot has replaced the keystore.
+            Way::Walk(_) => keystore.index_prefix().is_none(),
+        };
+        if starts_again {
+            out.clear();
+            self.way = Way::best(keystore, &self.list);
+        }
+        match &mut self.way {
+            Way::Scan(scan) => scan.go_on(&self.list, slots, out),
+            Way::Walk(walk) => walk.go_on(&self.list, &mut keystore.table, slots, out),
+        }
+    }
+}
+
+impl Way {
+    fn best(keystore: &Keystore, list: &List) -> Self {
+        match keystore.is_indexed(&list.prefix) {
+            true => Way::Walk(Walk::new(keystore, list)),
+            false => Way::Scan(Scan::new(keystore)),
+        }
+    }
+}
+
+impl std::fmt::Debug for Listing {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Listing").field("list", &self.list).finish_non_exhaustive()
+    }
+}
+
+impl Keystore {
+    /// Asks for an index of the keys that begin with `prefix`, besides those that are indexed now.
+    /// [`Keystore::work_on_index`] builds it.
+    pub fn index_keys(&mut self, prefix: &[u8]) {
+        self.table.index.extend_to(prefix);
+    }
+
+    /// Whether a page of keys with this prefix needs no scan.
+    pub fn is_indexed(&self, prefix: &[u8]) -> bool {
+        self.table.index.covers(prefix)
+    }
+
+    /// The prefix of the keys in the index, if there is one, complete or not.
+    pub fn index_prefix(&self) -> Option<&[u8]> {
+        self.table.index.prefix()
+    }
+
+    /// Gives the index up. [`Keystore::work_on_index`] frees its memory.
+    pub fn discard_index(&mut self) {
+        self.table.index.discard();
+    }
+
+    /// Frees and builds the index for about as long as examining this many `slots` of the table
+    /// takes. Returns whether there is more to do.
+    pub fn work_on_index(&mut self, slots: usize) -> bool {
+        let mut left = slots;
+        while left > 0 {
+            match self.table.index.free().or_else(|| self.index_next_shard()) {
+                Some(cost) => left = left.saturating_sub(cost),
+                None => return false,
+            }
+        }
+        true
+    }
+
+    /// Returns the cost in slots, or `None` if no index is being built.
+    fn index_next_shard(&mut self) -> Option<usize> {
+        let at = self.table.index.next_shard()?;
+        let items = self.len() as usize;
+        Some(self.table.with_index(|table, index| {
+            let (passed, found) = table.next_items(at);
+            let cost = found.map(|item| 1 + index.add(item.key())).sum::<usize>();
+            match at + passed {
+                SHARDS => index.complete(items),
+                next => index.built_up_to(next),
+            }
+            cost.max(1)
+        }))
+    }
+}

@@ -1,0 +1,127 @@
+//! A page without the index: it examines all items of a frozen keystore, and keeps the first keys
+//! that it finds, as many as fit on the page.
+
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+
+use bytes::BytesMut;
+use common::protocol::memcached::List;
+use model::limits::MAX_PAGE_BYTES;
+use model::operation::Stamp;
+
+use crate::keystore::item::Item;
+use crate::keystore::table::SHARDS;
+use crate::keystore::{Frozen, Keystore, found};
+
+/// Keeping an item takes about as long as examining this many slots.
+const SLOTS_PER_KEPT: usize = 4;
+
+pub(super) struct Scan {
+    frozen: Frozen,
+    present: Stamp,
+    /// Number of examined shards.
+    looked: usize,
+    page: BTreeSet<Listed>,
+    bytes: usize,
+    /// The first key after the page.
+    end: Option<Listed>,
+    /// The last key that was written.
+    last: Option<Listed>,
+}
+
+/// An item, ordered by its key.
+#[derive(Clone)]
+struct Listed(Item);
+
+impl Ord for Listed {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.0.key().cmp(other.0.key())
+    }
+}
+
+impl PartialOrd for Listed {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Listed {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other) == Ordering::Equal
+    }
+}
+
+impl Eq for Listed {}
+
+impl Scan {
+    pub(super) fn new(keystore: &Keystore) -> Self {
+        Scan {
+            frozen: keystore.freeze(),
+            present: keystore.present(),
+            looked: 0,
+            page: BTreeSet::new(),
+            bytes: 0,
+            end: None,
+            last: None,
+        }
+    }
+
+    /// See [`Listing::go_on`](super::Listing::go_on).
+    pub(super) fn go_on(&mut self, list: &List, slots: usize, out: &mut BytesMut) -> bool {
+        let mut left = slots;
+        while left > 0 {
+            let cost = match self.looked < SHARDS {
+                true => self.look(list),
+                false => match self.page.pop_first() {
+                    Some(listed) => self.write(list, listed, out),
+                    None => {
+                        let last = self.last.as_ref().filter(|_| self.end.is_some());
+                        list.write_end(last.map(|last| last.0.key()), out);
+                        return true;
+                    }
+                },
+            };
+            left = left.saturating_sub(cost);
+        }
+        false
+    }
+
+    /// Examines the next shard.
+    fn look(&mut self, list: &List) -> usize {
+        let List { prefix, after, .. } = list;
+        let (mut cost, mut fitting) = (1, Vec::new());
+        for item in self.frozen.shard(self.looked) {
+            cost += 1;
+            let key = item.key();
+            let is_behind = self.end.as_ref().is_some_and(|end| key >= end.0.key());
+            if key.starts_with(prefix) && key > &after[..] && !is_behind {
+                fitting.push(Listed(item.clone()));
+            }
+        }
+        cost += fitting.len() * SLOTS_PER_KEPT;
+        self.looked += 1;
+        for listed in fitting {
+            self.keep(list, listed);
+        }
+        cost
+    }
+
+    /// Keeps an item, and drops the last ones if they exceed the page.
+    fn keep(&mut self, list: &List, listed: Listed) {
+        if self.end.as_ref().is_some_and(|end| listed >= *end) {
+            return;
+        }
+        self.bytes += list.line_bytes(listed.0.key());
+        self.page.insert(listed);
+        while self.page.len() > list.count as usize || self.bytes > MAX_PAGE_BYTES {
+            self.end = self.page.pop_last();
+            self.bytes -= self.end.as_ref().map_or(0, |end| list.line_bytes(end.0.key()));
+        }
+    }
+
+    fn write(&mut self, list: &List, listed: Listed, out: &mut BytesMut) -> usize {
+        list.write_item(&found(&listed.0, self.present, false), self.present.unix_ms(), out);
+        self.last = Some(listed);
+        SLOTS_PER_KEPT
+    }
+}

@@ -1,0 +1,120 @@
+//! Builds a keystore from the items of a checkpoint.
+
+use std::collections::BTreeMap;
+
+use model::operation::ItemView;
+
+use super::expiry::{Expiry, Sum};
+use super::hash::KeyHasher;
+use super::item::Item;
+use super::locks::Locks;
+use super::table::{GROUPS, Shard, Table, group_of, shard_of};
+use super::{Keystore, KeystoreLimits, Position};
+
+/// Collects the items of some groups. Several restorers can work in parallel, each on its own
+/// groups.
+pub struct Restorer {
+    groups: Vec<Option<Vec<Shard>>>,
+    hasher: KeyHasher,
+    expected: u64,
+    sum: Sum,
+    /// The sums of items with a deadline, by its step.
+    mortal: BTreeMap<u64, Sum>,
+    has_stale: bool,
+    locks: Locks,
+}
+
+impl Restorer {
+    /// `expected` is the approximate number of items in the whole keystore. It determines the size
+    /// of the tables.
+    pub fn new(hasher: KeyHasher, expected: u64) -> Self {
+        let groups = (0..GROUPS).map(|_| None).collect();
+        let (sum, mortal, has_stale, locks) = Default::default();
+        Restorer { groups, hasher, expected, sum, mortal, has_stale, locks }
+    }
+
+    /// Adds an item with its cas token.
+    ///
+    /// # Errors
+    /// The bytes are invalid, the key exists already, or it does not belong to `group`.
+    pub fn put(&mut self, group: Option<usize>, bytes: &[u8]) -> Result<(), &'static str> {
+        let item = Item::decode(bytes).ok_or("these bytes are no item")?;
+        let hash = self.hasher.hash(item.key());
+        let number = group_of(hash);
+        if group.is_some_and(|group| group != number) {
+            return Err("an item in the wrong group");
+        }
+        let expected = self.expected;
+        let shards = self.groups[number].get_or_insert_with(|| Shard::group(expected));
+        let shard = &mut shards[shard_of(hash)];
+        if shard.get(hash, item.key()).is_some() {
+            return Err("the same key twice");
+        }
+        let (sum, ItemView { deadline_ms, marks, .. }) = (Sum::of(&item), item.view());
+        self.has_stale |= marks.stale;
+        self.locks.stored(&item);
+        self.sum.add(sum);
+        if deadline_ms != 0 {
+            self.mortal.entry(item.step_ms()).or_default().add(sum);
+        }
+        shard.insert(hash, item, self.hasher);
+        Ok(())
+    }
+
+    /// Combines the parts. Index, clock and cas counter come from `position`, everything else from
+    /// the items.
+    pub fn finish(
+        hasher: KeyHasher,
+        position: Position,
+        parts: impl IntoIterator<Item = Restorer>,
+    ) -> Keystore {
+        let mut table = Table::new(hasher);
+        let mut locks = Locks::default();
+        let (mut sum, mut mortal, mut may_be_stale) = (Sum::default(), Vec::new(), false);
+        for part in parts {
+            sum.add(part.sum);
+            mortal.push(part.mortal);
+            may_be_stale |= part.has_stale;
+            locks.extend(part.locks);
+            let groups = part.groups.into_iter().enumerate();
+            for (number, shards) in groups.filter_map(|(number, group)| Some((number, group?))) {
+                table.put_group(number, shards);
+            }
+        }
+        let position = Position { sum, ..position };
+        let (expiry, limits) = (Expiry::restored(mortal), KeystoreLimits::default());
+        Keystore { locks, may_be_stale, ..Keystore::with(table, position, expiry, limits) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::operation::Marks;
+
+    use super::super::item::Head;
+    use super::*;
+
+    /// A keystore with an item from each of several restorers.
+    fn restored(are_stale: &[bool]) -> Keystore {
+        let hasher = KeyHasher::with_seed(1);
+        let parts = (0u8..).zip(are_stale).map(|(key, &stale)| {
+            let marks = Marks { stale, claimed: false };
+            let item =
+                ItemView { key: &[key], flags: 0, cas: 1, deadline_ms: 0, marks, value: b"" };
+            let (head, mut bytes) = (Head { item, index: 1, now_ms: 0 }, Vec::new());
+            Item::build(&mut Vec::new(), &head, b"").encode(&mut bytes);
+            let mut part = Restorer::new(hasher, 1);
+            part.put(None, &bytes).unwrap();
+            part
+        });
+        Restorer::finish(hasher, Position::default(), parts)
+    }
+
+    /// If there may be one, each `mg` looks up its item once more.
+    #[test]
+    fn a_restored_keystore_knows_whether_it_has_a_stale_item() {
+        assert!(!restored(&[]).may_be_stale());
+        assert!(!restored(&[false, false]).may_be_stale());
+        assert!(restored(&[false, true, false]).may_be_stale());
+    }
+}

@@ -1,0 +1,485 @@
+//! The keystore: the replicated state machine, in memory.
+//!
+//! The result of [`Keystore::apply`] depends only on the state and the entry. It does not depend on
+//! the local clock, on limits of this process, or on the order of a hash table. So all replicas
+//! stay equal.
+//!
+//! - **Items** are one allocation each (see `item`).
+//! - **The table** is copy-on-write in small parts (see `table`). [`Keystore::freeze`] takes
+//!   references to the parts, and thereby a snapshot of everything. A later write copies little
+//!   more than the item that it changes.
+//! - **Hashing** has a random seed, so that clients cannot choose keys that collide.
+//! - **The contents hash** is a sum of the hashes of all items, which every change updates. With
+//!   it, replicas compare their data at any entry ([`Keystore::digest`]), and a checkpoint shows
+//!   whether the items are still those that were applied.
+//! - **cas tokens** come from one counter, which starts at 1. Each successful change takes the next
+//!   number.
+//! - **Expiry, flushes and deletes of a prefix** take the same short time for any number of items
+//!   (see `expiry` and `tombstones`). Only locks outlast the last two (see `locks`).
+//!
+//! The rules for writes are in [`model::operation`].
+//!
+//! `apply` ignores the memory limit. The leader asks
+//! [`Keystore::has_room`] before it proposes a write.
+
+mod digest;
+mod eviction;
+mod expiry;
+pub mod format0;
+mod frozen;
+mod hash;
+mod index;
+mod item;
+mod limits;
+mod listing;
+mod loading;
+mod locks;
+mod lookup;
+mod miss_reasons;
+mod prefetch;
+mod program;
+pub mod sessions;
+mod settings;
+mod table;
+#[cfg(test)]
+mod tests;
+mod time;
+mod tombstones;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use common::protocol::memcached::{Missing, Upcoming};
+use lookup::found;
+use miss_reasons::Departed;
+use model::operation::{
+    Change, NewValue, OpenSession, Operation, Outcome, Stamp, Target, packed_keys,
+};
+use model::settings::ClusterSettings;
+
+use crate::command::{Action, Command};
+use digest::Digest;
+use eviction::Eviction;
+use expiry::{Expiry, Hidden};
+use item::{Head, Item};
+use locks::Locks;
+use sessions::{Known, Sessions};
+use table::Table;
+use tombstones::Tombstones;
+
+pub use eviction::{Evicted, Victims};
+pub use expiry::Reclaimed;
+pub use expiry::{Alive, Sum};
+pub use frozen::Frozen;
+pub use frozen::Kept;
+pub use hash::KeyHasher;
+pub use index::common_prefix;
+pub use item::ITEM_OVERHEAD_BYTES;
+pub use limits::KeystoreLimits;
+pub use listing::Listing;
+pub use loading::Restorer;
+pub use lookup::AsWritten;
+pub use model::operation::ItemView;
+pub use prefetch::AHEAD;
+pub use program::Program;
+pub use settings::encode as encode_settings;
+pub use table::GROUPS;
+
+/// The result of [`Keystore::apply`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Applied {
+    /// The command was applied, now or earlier, with this outcome.
+    Done(Outcome),
+    /// The command was one of the cluster's own. No client waits for it.
+    Noted,
+    /// The command has evicted these items. No client waits for it.
+    Evicted(Evicted),
+    /// The command was not applied, because its session is unknown or has expired. A session with
+    /// the same id may have applied it long ago.
+    NoSession,
+    /// The command was not applied. Whether it was applied earlier is no longer known.
+    Forgotten,
+}
+
+/// The replicated state besides the items and the sessions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Position {
+    /// Index of the last entry applied.
+    pub applied: u64,
+    /// The last cas token.
+    pub cas_counter: u64,
+    /// The replicated clock and the last flush.
+    pub alive: Alive,
+    /// The replicated clock minus Unix time.
+    pub offset_ms: u64,
+    /// The newest format of any entry so far.
+    pub version: u32,
+    /// The time of a later flush on the replicated clock; 0 for none.
+    pub flush_at_ms: u64,
+    /// The sums of the live items.
+    pub sum: Sum,
+}
+
+/// The keystore.
+pub struct Keystore {
+    table: Table,
+    position: Position,
+    expiry: Expiry,
+    /// Shared with frozen keystores.
+    tombstones: Arc<Tombstones>,
+    locks: Locks,
+    departed: Departed,
+    /// A requested digest that is not complete yet.
+    digest: Option<Digest>,
+    sessions: Sessions,
+    settings: Arc<ClusterSettings>,
+    limits: KeystoreLimits,
+    eviction: Eviction,
+    scratch: Vec<u8>,
+    /// The cluster's time as this server has estimated it last.
+    seen_ms: u64,
+    /// Whether there may be stale items.
+    may_be_stale: bool,
+    /// See [`Keystore::replaced_bytes`].
+    kept: Arc<AtomicU64>,
+    program: program::Part,
+}
+
+impl Keystore {
+    /// An empty keystore, before the first entry.
+    pub fn new(limits: KeystoreLimits) -> Self {
+        Keystore::empty(KeyHasher::random(), limits)
+    }
+
+    /// As [`Keystore::new`], with a given hash seed. The checkpoints of repeated runs are then
+    /// identical.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn seeded(limits: KeystoreLimits, seed: u64) -> Self {
+        Keystore::empty(KeyHasher::with_seed(seed), limits)
+    }
+
+    fn empty(hasher: KeyHasher, limits: KeystoreLimits) -> Self {
+        let table = Table::new(hasher);
+        Keystore::with(table, Position::default(), Expiry::default(), limits)
+    }
+
+    fn with(table: Table, position: Position, expiry: Expiry, limits: KeystoreLimits) -> Self {
+        let (sessions, scratch, kept) = (Sessions::default(), Vec::new(), Arc::default());
+        let (tombstones, seen_ms, may_be_stale) = (Arc::default(), 0, false);
+        Keystore {
+            table,
+            position,
+            expiry,
+            tombstones,
+            locks: Locks::default(),
+            departed: Departed::default(),
+            digest: None,
+            sessions,
+            settings: Arc::default(),
+            limits,
+            eviction: Eviction::default(),
+            scratch,
+            seen_ms,
+            may_be_stale,
+            kept,
+            program: program::Part::default(),
+        }
+    }
+
+    /// Applies the command of the entry at `index`. A command that was applied before is not
+    /// applied again, and has the same outcome.
+    pub fn apply(&mut self, index: u64, command: &Command<'_>) -> Applied {
+        self.begin(index, command);
+        self.apply_begun(command, self.hash_of(command))
+    }
+
+    /// The first half of [`Keystore::apply`]: time moves on to that of the entry.
+    #[inline]
+    pub fn begin(&mut self, index: u64, command: &Command<'_>) {
+        self.advance(index);
+        self.take_stamp(command.stamp());
+    }
+
+    /// The second half of [`Keystore::apply`]. `hash` is [`Keystore::hash_of`] the command.
+    pub fn apply_begun(&mut self, command: &Command<'_>, hash: u64) -> Applied {
+        let index = self.position.applied;
+        let clock_ms = self.clock_ms();
+        let operation = match &command.action {
+            Action::Write(operation) | Action::Format0(operation) => operation,
+            Action::Evict { up_to, keys } => return Applied::Evicted(self.evict(*up_to, keys)),
+            Action::Configure { change } => {
+                self.configure(change);
+                return Applied::Noted;
+            }
+            Action::Check { .. } | Action::Clock | Action::Verdict { .. } => return Applied::Noted,
+        };
+        if let Some(id) = command.id {
+            match self.sessions.look(id, command.clock_ms, clock_ms) {
+                Known::New => {}
+                Known::Applied(outcome) => return Applied::Done(outcome),
+                Known::NoSession => return Applied::NoSession,
+                Known::Forgotten => return Applied::Forgotten,
+            }
+            if matches!(operation, Operation::OpenSession(_)) {
+                // This must come first, or a new session might replace this one.
+                self.sessions.touch(id.session, clock_ms, index);
+            }
+        }
+        let applied = match command.action {
+            Action::Format0(_) => self.execute_format0(command.stamp(), operation, hash),
+            _ => self.execute(command.stamp(), operation, hash),
+        };
+        if let (Some(id), Applied::Done(outcome)) = (command.id, applied) {
+            self.sessions.record(id, outcome, clock_ms, index);
+        }
+        applied
+    }
+
+    /// Whether the command would be applied for the first time now.
+    pub fn is_new(&self, command: &Command<'_>) -> bool {
+        let clock_ms = self.clock_ms().max(command.clock_ms);
+        let look = |id| self.sessions.look(id, command.clock_ms, clock_ms);
+        command.id.is_none_or(|id| look(id) == Known::New)
+    }
+
+    /// Executes an operation. `own` is the entry's stamp, and `hash` that of its only key.
+    #[inline]
+    fn execute(&mut self, own: Stamp, operation: &Operation<&[u8]>, hash: u64) -> Applied {
+        let clock_ms = self.clock_ms();
+        let stamp = Stamp { clock_ms, ..own };
+        match operation.target() {
+            Target::Item(key) => {
+                let outcome = self.change_by(operation, stamp, hash, key);
+                self.program.executed(self.position.applied, operation);
+                return Applied::Done(outcome);
+            }
+            Target::Items(keys) => {
+                let mut upcoming = Upcoming::new(packed_keys(keys));
+                let outcomes = packed_keys(keys).map(|key| {
+                    upcoming.step(self);
+                    self.change_by(operation, stamp, self.hash(key), key)
+                });
+                let found = outcomes.filter(|outcome| *outcome != Outcome::NotFound).last();
+                return Applied::Done(found.unwrap_or(Outcome::NotFound));
+            }
+            Target::Prefix(prefix) => self.delete_prefix(prefix),
+            Target::All(flush) => match flush.later(stamp) {
+                Some(at) => self.position.flush_at_ms = at,
+                None => self.flush(),
+            },
+            Target::Session(OpenSession { session }) => {
+                let applied = self.position.applied;
+                if !self.sessions.open(session, own.clock_ms, clock_ms, applied) {
+                    return Applied::NoSession;
+                }
+            }
+        }
+        Applied::Done(operation.apply(None, stamp).1)
+    }
+
+    /// Changes the item under `key` by the rule of `operation`. It first reads the item, and writes
+    /// only if something changes, because a write may copy a frozen part of the table.
+    #[inline]
+    fn change_by(
+        &mut self,
+        operation: &Operation<&[u8]>,
+        stamp: Stamp,
+        hash: u64,
+        key: &[u8],
+    ) -> Outcome {
+        // A `set` skips the lookup.
+        let old = if operation.is_unconditional() { None } else { self.find(hash, key) };
+        let (change, outcome) = operation.apply(old, stamp);
+        self.change(hash, key, change);
+        outcome
+    }
+
+    /// Skips an entry without a command, such as a no-op or a membership.
+    pub fn advance(&mut self, index: u64) {
+        assert!(index > self.position.applied, "entries are applied once, in order");
+        self.position.applied = index;
+        self.position.alive.hidden = Hidden::default();
+    }
+
+    /// The item under `key`, if it is alive.
+    #[inline]
+    pub fn get(&self, key: &[u8]) -> Option<ItemView<'_>> {
+        self.find(self.table.hash(key), key)
+    }
+
+    #[inline]
+    fn find(&self, hash: u64, key: &[u8]) -> Option<ItemView<'_>> {
+        self.find_item(hash, key).map(Item::view)
+    }
+
+    #[inline]
+    fn find_item(&self, hash: u64, key: &[u8]) -> Option<&Item> {
+        let item = self.table.get(hash, key)?;
+        self.position.alive.shows(item, &self.tombstones).then_some(item)
+    }
+
+    /// Number of items. Expired ones count for up to half a second more, and those with a deleted
+    /// prefix until they are swept: see [`Keystore::is_settled`].
+    pub fn len(&self) -> u64 {
+        self.position.sum.items
+    }
+
+    /// Whether there are no items.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The memory of all items: keys, values and [`ITEM_OVERHEAD_BYTES`] each. It is equal on all
+    /// replicas that are [settled](Keystore::is_settled).
+    pub fn memory_bytes(&self) -> u64 {
+        self.position.sum.memory_bytes
+    }
+
+    /// Bytes of items that were replaced or removed while a frozen keystore or a reply shared them.
+    pub fn replaced_bytes(&self) -> u64 {
+        self.kept.load(Ordering::Relaxed)
+    }
+
+    /// Index of the last entry applied.
+    pub fn applied(&self) -> u64 {
+        self.position.applied
+    }
+
+    /// The last cas token; 0 if there was none.
+    pub fn cas_counter(&self) -> u64 {
+        self.position.cas_counter
+    }
+
+    /// Whether there may be a stale item.
+    pub fn may_be_stale(&self) -> bool {
+        self.may_be_stale
+    }
+
+    /// The sessions of forwarded writes.
+    pub fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    /// Reduces the limits of the table of sessions, for tests. All replicas need the same limits.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn limit_sessions(&mut self, limits: sessions::Limits) {
+        self.sessions.set_limits(limits);
+    }
+
+    /// Restores the sessions of a checkpoint.
+    pub fn restore_sessions(&mut self, sessions: Sessions) {
+        self.sessions = sessions;
+    }
+
+    /// Takes a snapshot of the store, while writes continue. It costs a reference for each part of
+    /// the table, not for each item.
+    pub fn freeze(&self) -> Frozen {
+        Frozen::of(self)
+    }
+
+    /// Simulates a memory error: flips a bit of the item under `key`. Returns false if there is no
+    /// such item.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn rot(&mut self, key: &[u8]) -> bool {
+        let hash = self.table.hash(key);
+        let hasher = self.table.hasher();
+        let Some(item) = self.table.shard_mut(hash).get_mut(hash, key, hasher) else {
+            return false;
+        };
+        *item = item.rotten();
+        true
+    }
+
+    /// The index, the clock and the counters that a checkpoint records.
+    pub fn position(&self) -> Position {
+        self.position
+    }
+
+    #[inline]
+    fn change(&mut self, hash: u64, key: &[u8], change: Change<'_>) {
+        match change {
+            Change::Keep => {}
+            Change::Remove => self.remove(hash, key),
+            Change::Mark { deadline_ms, marks } => {
+                if let Some(old) = self.find(hash, key) {
+                    let (flags, cas) = (old.flags, old.cas);
+                    let head = ItemView { key, flags, cas, deadline_ms, marks, value: b"" };
+                    self.put(hash, head, NewValue::Appended(b""));
+                }
+            }
+            Change::Put { flags, deadline_ms, marks, cas, value } => {
+                self.position.cas_counter += 1;
+                let cas = cas.unwrap_or(self.position.cas_counter);
+                self.put(hash, ItemView { key, flags, cas, deadline_ms, marks, value: b"" }, value);
+            }
+        }
+    }
+
+    /// Stores an item like `item` with this value.
+    fn put(&mut self, hash: u64, item: ItemView<'_>, value: NewValue<'_>) {
+        self.may_be_stale |= item.marks.stale;
+        let deadline_ms = item.deadline_ms;
+        let head = Head { item, index: self.position.applied, now_ms: self.now_ms() };
+        let mut digits = itoa::Buffer::new();
+        let hasher = self.table.hasher();
+        let shard = self.table.shard_mut(hash);
+        let Some(item) = shard.get_mut(hash, head.item.key, hasher) else {
+            let value = item::whole(value, &mut digits);
+            let item = Item::build(&mut self.scratch, &head.with(value), b"");
+            let sum = Sum::of(&item);
+            self.locks.stored(&item);
+            shard.insert(hash, item, hasher);
+            self.table.index.add(head.item.key);
+            return self.born(deadline_ms, sum);
+        };
+        let (was_alive, old_deadline_ms) = (self.position.alive.holds(item), item.deadline_ms());
+        let before = Sum::of(item);
+        if let Some(digest) = &mut self.digest {
+            digest.leaves(item, before);
+        }
+        let new = match value {
+            NewValue::Appended(value) => {
+                Some(Item::build(&mut self.scratch, &head.with(item.view().value), value))
+            }
+            NewValue::Prepended(value) => {
+                Some(Item::build(&mut self.scratch, &head.with(value), item.view().value))
+            }
+            NewValue::Whole(_) | NewValue::Number(_) => {
+                let head = head.with(item::whole(value, &mut digits));
+                match item.overwrite(&head) {
+                    true => None,
+                    false => Some(Item::build(&mut self.scratch, &head, b"")),
+                }
+            }
+        };
+        if let Some(new) = new {
+            keep(&self.kept, item);
+            *item = new;
+        }
+        self.locks.stored(item);
+        let after = Sum::of(item);
+        self.gone(was_alive, old_deadline_ms, before);
+        self.born(deadline_ms, after);
+    }
+
+    fn remove(&mut self, hash: u64, key: &[u8]) {
+        self.departed.note(hash, Missing::Absent);
+        let hasher = self.table.hasher();
+        if let Some(item) = self.table.shard_mut(hash).remove(hash, key, hasher) {
+            self.leave(&item);
+        }
+    }
+}
+
+/// Counts an item that was replaced or removed, if something else still shares it.
+#[inline]
+fn keep(kept: &AtomicU64, item: &Item) {
+    if item.is_shared() {
+        kept.fetch_add(item.encoded_bytes() as u64, Ordering::Relaxed);
+    }
+}
+impl std::fmt::Debug for Keystore {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Keystore").field("position", &self.position).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,50 @@
+//! Reads many items into the processor's cache at once.
+//!
+//! An access to one item waits for about six reads of memory, one after the other: its group, its
+//! shard, the slots, and the item itself. Here each step reads one level for all items, so the
+//! processor waits for many of them at the same time.
+
+use std::hint::black_box;
+
+use super::Keystore;
+use crate::command::{Action, Command};
+
+/// So many items are read together.
+pub const AHEAD: usize = common::protocol::memcached::READ_AHEAD;
+
+impl Keystore {
+    /// The hash of a key.
+    #[inline]
+    pub fn hash(&self, key: &[u8]) -> u64 {
+        self.table.hash(key)
+    }
+
+    /// The hash of the key whose item a command changes. Any number if there is no such key.
+    #[inline]
+    pub fn hash_of(&self, command: &Command<'_>) -> u64 {
+        let (Action::Write(operation) | Action::Format0(operation)) = &command.action else {
+            return 0;
+        };
+        if let Some(key) = operation.key() { self.hash(key) } else { 0 }
+    }
+
+    /// Makes the next accesses to items with these hashes faster; [`AHEAD`] at most.
+    pub fn read_ahead(&self, hashes: &[u64]) {
+        // A single one gains nothing.
+        if hashes.len() < 2 {
+            return;
+        }
+        let shard = |hash: u64| self.table.shard_at(hash);
+        black_box(hashes.iter().fold(false, |all, hash| all ^ self.table.is_shared(*hash)));
+        black_box(hashes.iter().fold(0, |all, hash| all ^ shard(*hash).len()));
+        let mut items = [None; AHEAD];
+        for (item, hash) in items.iter_mut().zip(hashes) {
+            *item = shard(*hash).guess(*hash);
+        }
+        let items = || items.iter().flatten().map(|item| item.bytes());
+        black_box(items().fold(0, |all, bytes| all ^ bytes.len()));
+        black_box(
+            items().fold(0, |all, bytes| all ^ bytes[bytes.len() / 2] ^ bytes[bytes.len() - 1]),
+        );
+    }
+}

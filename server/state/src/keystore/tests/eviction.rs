@@ -1,0 +1,72 @@
+//! Choosing the items to evict.
+
+use common::protocol::memcached::Items;
+use model::operation::packed_keys;
+
+use super::*;
+
+/// A full keystore with `items` items, stored one per second.
+fn full(items: u64) -> Keystore {
+    let mut keystore = Keystore::new(KeystoreLimits::default());
+    for number in 0..items {
+        keystore.see_time(1_700_000_000_000 + number * 1000);
+        let (key, value) = (number.to_string(), b"value");
+        let store = Store {
+            verb: StoreVerb::Set,
+            key: key.as_bytes(),
+            flags: 0,
+            exptime: 0,
+            value: &value[..],
+        };
+        keystore.apply(number + 1, &Command::write(0, None, Operation::Store(store)));
+    }
+    let memory_bytes = Some(keystore.memory_bytes());
+    keystore.set_limits(KeystoreLimits { memory_bytes, evicts: true });
+    keystore
+}
+
+fn evict(keystore: &mut Keystore, victims: &Victims) -> Evicted {
+    let action = Action::Evict { up_to: victims.up_to, keys: &victims.keys };
+    let index = keystore.applied() + 1;
+    match keystore.apply(index, &Command::new(0, None, action)) {
+        Applied::Evicted(evicted) => evicted,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn items_in_use_survive_the_eviction_of_most_others() {
+    let mut keystore = full(20_000);
+    let hot = |number: u64| number.is_multiple_of(10);
+    for _ in 0..30 {
+        keystore.see_time(keystore.now_ms() + 1000);
+        for number in (0..20_000).filter(|number| hot(*number)) {
+            assert!(keystore.look(number.to_string().as_bytes(), true).is_ok(), "{number}");
+        }
+        let before = keystore.memory_bytes();
+        let victims = keystore.choose_victims(10_000, b"new").unwrap();
+        let evicted = evict(&mut keystore, &victims);
+        let freed = before - keystore.memory_bytes();
+        assert!((10_000..80_000).contains(&freed), "{freed}");
+        assert_eq!(evicted.unread, evicted.items);
+    }
+    assert!(keystore.len() < 10_000, "{}", keystore.len());
+}
+
+#[test]
+fn a_chosen_item_is_not_chosen_again_and_stays_if_it_is_stored_again() {
+    let mut keystore = full(10);
+    let all = keystore.memory_bytes();
+    let victims = keystore.choose_victims(all, b"new").unwrap();
+    assert_eq!(packed_keys(&victims.keys).count(), 10);
+    assert_eq!(keystore.choose_victims(1, b"new"), None, "nothing is left");
+    assert!(keystore.has_room(b"new", 5), "as they are as good as gone");
+    keystore.forget_victims();
+    assert!(!keystore.has_room(b"new", 5), "their eviction is lost");
+    let write = Operation::Delete(Delete { key: &b"3"[..] });
+    keystore.apply(11, &Command::write(0, None, write));
+    let set = Store { verb: StoreVerb::Set, key: &b"4"[..], flags: 0, exptime: 0, value: b"new" };
+    keystore.apply(12, &Command::write(0, None, Operation::Store(set)));
+    assert_eq!(evict(&mut keystore, &victims).items, 8);
+    assert_eq!((keystore.len(), keystore.get(b"4").unwrap().value), (1, &b"new"[..]));
+}

@@ -1,0 +1,253 @@
+//! Reads the blocks of a checkpoint.
+
+use std::io::Read;
+use std::path::Path;
+
+use bytes::{Buf, Bytes, BytesMut};
+use model::settings::ClusterSettings;
+use state::keystore::sessions::Sessions;
+use state::keystore::{Alive, KeyHasher, Position, Sum};
+
+use super::{
+    BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, KeystoreFileError, MAGIC, POSITION,
+    PROGRAM, SESSIONS, SETTINGS, VERSION, digest_of,
+};
+use crate::format0::checkpoint as format0;
+use crate::log_file::{REJOIN, take_membership};
+
+pub(super) const BAD_CRC: &str = "the checksum of the block does not match";
+
+/// The content of the first block.
+pub(super) struct Start {
+    pub(super) position: Position,
+    pub(super) hasher: KeyHasher,
+    pub(super) meta: CheckpointMeta,
+}
+
+pub(super) struct Footer {
+    pub(super) items: u64,
+    pub(super) contents: u64,
+    pub(super) block: Block,
+}
+
+fn take_start(mut body: Bytes, version: u32) -> Option<Start> {
+    let mut number = || body.try_get_u64_le().ok();
+    let (index, term) = (number()?, number()?);
+    let mut position = Position {
+        applied: index,
+        cas_counter: number()?,
+        alive: Alive { clock_ms: number()?, ..Alive::default() },
+        offset_ms: 0,
+        version,
+        flush_at_ms: number()?,
+        sum: Sum { items: number()?, ..Sum::default() },
+    };
+    let hasher = KeyHasher::with_seed(number()?);
+    let _id = number()?;
+    if version >= 2 {
+        position.offset_ms = number()?;
+    }
+    let membership = take_membership(&mut body)?;
+    let meta = CheckpointMeta { index, term, membership };
+    body.is_empty().then_some(Start { position, hasher, meta })
+}
+
+fn take_footer(mut body: &[u8]) -> Option<[u64; 4]> {
+    let mut numbers = [0; 4];
+    for number in &mut numbers {
+        *number = body.try_get_u64_le().ok()?;
+    }
+    body.is_empty().then_some(numbers)
+}
+
+/// A block that is not checked yet.
+pub(super) struct Block {
+    number: u64,
+    pub(super) offset: u64,
+    header: [u8; BLOCK_HEADER_BYTES],
+    pub(super) kind: u32,
+    pub(super) body: Vec<u8>,
+    /// Its file has format 0.
+    pub(super) is_format0: bool,
+}
+
+impl Block {
+    pub(super) fn is_whole(&self) -> bool {
+        let sum = crc32c::crc32c_append(self.number as u32, &self.header[4..]);
+        self.header[..4] == crc32c::crc32c_append(sum, &self.body).to_le_bytes()
+    }
+}
+
+/// The blocks of a file.
+pub(super) struct Blocks<'a, R> {
+    path: &'a Path,
+    file: R,
+    pub(super) size: u64,
+    /// Number of bytes read.
+    pub(super) at: u64,
+    /// Number of blocks read.
+    pub(super) number: u64,
+    pub(super) digest: u64,
+    /// The sessions, if their block was read.
+    pub(super) sessions: Option<Sessions>,
+    pub(super) settings: ClusterSettings,
+    /// The pieces so far of a program's state.
+    pub(super) program: BytesMut,
+    /// `Some` if the file has format 0: the block of its sessions, which the next one completes.
+    format0: Option<Vec<u8>>,
+}
+
+impl<'a, R: Read> Blocks<'a, R> {
+    pub(super) fn new(path: &'a Path, file: R, size: u64) -> Self {
+        let (sessions, settings, program, format0) = Default::default();
+        Blocks {
+            path,
+            file,
+            size,
+            at: 0,
+            number: 0,
+            digest: 0,
+            sessions,
+            settings,
+            program,
+            format0,
+        }
+    }
+
+    /// Reads the blocks before the items.
+    pub(super) fn start(&mut self) -> Result<Start, KeystoreFileError> {
+        let version = self.header()?;
+        let first = self.next(Vec::new())?;
+        self.check(&first)?;
+        let start = (first.kind == POSITION).then(|| self.position(&first.body, version));
+        start.flatten().ok_or_else(|| self.damaged(&first, "it does not begin with its position"))
+    }
+
+    /// Decodes the first block, whose length tells format 0 from the others.
+    fn position(&mut self, body: &[u8], version: u32) -> Option<Start> {
+        take_start(Bytes::copy_from_slice(body), version).or_else(|| {
+            let converted = format0::position(body).filter(|_| version == 1)?;
+            self.format0 = Some(Vec::new());
+            take_start(converted.into(), version)
+        })
+    }
+
+    /// Decodes a block with sessions, or with their uses.
+    fn sessions_with(&mut self, block: &Block) -> Option<Sessions> {
+        let Some(old) = &mut self.format0 else { return Sessions::decode(&block.body) };
+        if block.kind == SESSIONS {
+            old.clone_from(&block.body);
+        }
+        let uses = (block.kind == format0::USES).then_some(&block.body[..]);
+        Sessions::decode(&format0::sessions(old, uses)?)
+    }
+
+    /// Handles a block without items. `number` and `digest` are of the blocks before it. Returns
+    /// the footer.
+    pub(super) fn beside_items(
+        &mut self,
+        block: Block,
+        count: u64,
+        digest: u64,
+    ) -> Result<Option<Footer>, KeystoreFileError> {
+        self.check(&block)?;
+        match block.kind {
+            FOOTER => {
+                let footer = take_footer(&block.body);
+                let Some([_, items, contents, _]) =
+                    footer.filter(|footer| (footer[0], footer[3]) == (count, digest))
+                else {
+                    let what = "the footer does not match what is before it";
+                    return Err(self.damaged(&block, what));
+                };
+                if self.at != self.size {
+                    return Err(self.damaged(&block, "there are bytes behind the footer"));
+                }
+                Ok(Some(Footer { items, contents, block }))
+            }
+            SESSIONS if self.sessions.is_some() => {
+                Err(self.damaged(&block, "its sessions come twice"))
+            }
+            kind if kind == SESSIONS || (kind == format0::USES && block.is_format0) => {
+                self.sessions = self.sessions_with(&block);
+                match self.sessions {
+                    None => Err(self.damaged(&block, "these are no sessions")),
+                    Some(_) => Ok(None),
+                }
+            }
+            SETTINGS => {
+                let settings = serde_json::from_slice(&block.body);
+                self.settings =
+                    settings.map_err(|_| self.damaged(&block, "these are no settings"))?;
+                Ok(None)
+            }
+            PROGRAM => {
+                self.program.extend_from_slice(&block.body);
+                Ok(None)
+            }
+            POSITION => Err(self.damaged(&block, "its position comes twice")),
+            _ => Err(self.damaged(&block, "there is no such kind of block")),
+        }
+    }
+
+    /// Returns the version.
+    fn header(&mut self) -> Result<u32, KeystoreFileError> {
+        let mut header = [0; HEADER_BYTES];
+        self.read(&mut header)?;
+        if &header[..8] != MAGIC {
+            let what = "is not a keystore-file; move it away, or give another name";
+            return Err(KeystoreFileError::Foreign { file: self.path.to_owned(), what });
+        }
+        let mut rest = &header[8..];
+        let version = rest.get_u32_le();
+        if rest.get_u32_le() != crc32c::crc32c(&header[..12]) {
+            let what = "the checksum of its header does not match";
+            return Err(KeystoreFileError::damaged(self.path, 0, what));
+        }
+        if !(1..=VERSION).contains(&version) {
+            let file = self.path.to_owned();
+            return Err(KeystoreFileError::NewerVersion { file, version, known: VERSION });
+        }
+        Ok(version)
+    }
+
+    /// Reads the next block into `body`, without checking it.
+    pub(super) fn next(&mut self, mut body: Vec<u8>) -> Result<Block, KeystoreFileError> {
+        let (number, offset) = (self.number, self.at);
+        let mut header = [0; BLOCK_HEADER_BYTES];
+        self.read(&mut header)?;
+        let mut rest = &header[4..];
+        let (kind, length) = (rest.get_u32_le(), rest.get_u32_le());
+        if u64::from(length) > self.size - self.at {
+            return Err(self.truncated());
+        }
+        body.resize(length as usize, 0);
+        self.read(&mut body)?;
+        self.digest = digest_of(&header, self.digest);
+        self.number += 1;
+        Ok(Block { number, offset, header, kind, body, is_format0: self.format0.is_some() })
+    }
+
+    fn read(&mut self, bytes: &mut [u8]) -> Result<(), KeystoreFileError> {
+        if bytes.len() as u64 > self.size - self.at {
+            return Err(self.truncated());
+        }
+        let read = self.file.read_exact(bytes);
+        read.map_err(|error| KeystoreFileError::io(self.path, error))?;
+        self.at += bytes.len() as u64;
+        Ok(())
+    }
+
+    pub(super) fn check(&self, block: &Block) -> Result<(), KeystoreFileError> {
+        if block.is_whole() { Ok(()) } else { Err(self.damaged(block, BAD_CRC)) }
+    }
+
+    pub(super) fn truncated(&self) -> KeystoreFileError {
+        let (file, offset) = (self.path.to_owned(), self.size);
+        KeystoreFileError::Truncated { file, offset, way_out: REJOIN }
+    }
+
+    pub(super) fn damaged(&self, block: &Block, what: &'static str) -> KeystoreFileError {
+        KeystoreFileError::damaged(self.path, block.offset, what)
+    }
+}

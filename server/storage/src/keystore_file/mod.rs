@@ -1,0 +1,172 @@
+//! The keystore-file: the keystore as of one index of the log.
+//!
+//! [`write_paced`] writes a [`Frozen`] keystore to a side file, syncs it, renames it, and syncs the
+//! folder. So there is always a complete checkpoint under the name, either the old or the new one.
+//! [`read()`] loads it.
+//!
+//! # Format
+//!
+//! Integers are little-endian. `NAME.tmp` is an unfinished checkpoint, and is ignored. Files of
+//! format 0 have the header of version 1: see `crate::format0`.
+//!
+//! ```text
+//! file      header block* (kinds: one 1, any number of others, one 3 at the end)
+//! header    0   8  "STOREKEY"
+//!           8   4  version: 2 once an entry of format 2 was applied, else 1
+//!           12  4  CRC32C of bytes 0..12
+//! block     0   4  CRC32C of bytes 4.. of the block, started from its number
+//!                  (0, 1, ...), so that blocks cannot change places
+//!           4   4  kind
+//!           8   4  length of the body
+//!           12  .  body
+//! kind 1    position: index:u64 term:u64 cas counter:u64 clock_ms:u64 flush_at_ms:u64
+//!           items:u64 seed:u64 id:u64, in version 2 offset_ms:u64, then the
+//!           membership as of that index, as in a log-file
+//! kind 2    items of one group: group:u32, then each length:u32 and so many
+//!           bytes of the item, as described in `keystore/item.rs`
+//! kind 4    sessions, when there are any; once, right behind the position:
+//!           the table of `keystore/sessions.rs`, as described there
+//! kind 5    the state of a program that embeds the server, in pieces; none in a store
+//! kind 6    the cluster's settings as JSON, when there are any; only in version 2
+//! kind 3    footer: blocks before it:u64 items:u64 contents:u64 digest:u64;
+//!           the file ends behind it
+//! ```
+//!
+//! - **`id`** is random for each checkpoint.
+//! - **Groups.** The group of a key is in bits 47 to 56 of its XXH3-64 with `seed`. The blocks of a
+//!   group can be read independently of all others, so several threads can read a file. The items
+//!   of a group have no particular order.
+//! - **`contents`** is the wrapping sum of a hash of each item: XXH3-64 of its bytes behind the
+//!   deadline, hashed again with the deadline as seed. The keystore maintains it while it applies
+//!   entries, and the writer computes it again from the items. If the two differ, there is a memory
+//!   error, and no checkpoint is written.
+//! - **`digest`** covers all blocks before. It begins with 0. For each block, it becomes the
+//!   XXH3-64 of the block's first 12 bytes, with the previous digest as seed.
+
+mod blocks;
+mod check;
+mod growth;
+mod members;
+mod read;
+#[cfg(test)]
+mod tests;
+mod write;
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::files::errors::{Meaning, judge};
+use crate::log_file::REJOIN;
+
+pub use check::{Checked, examine, verified_prefix, verify};
+pub use growth::Growth;
+pub use members::{MEMBERS, write_members};
+pub use raft::SnapshotMeta as CheckpointMeta;
+pub use read::{load, read, read_from};
+pub use write::write_beside_log;
+pub use write::{
+    CHECKPOINT_BYTES_PER_SECOND, Progress, WriteError, Written, at_rate, write, write_paced,
+    write_to,
+};
+
+#[cfg(doc)]
+use state::keystore::Frozen;
+
+const MAGIC: &[u8; 8] = b"STOREKEY";
+/// The newest version.
+const VERSION: u32 = 2;
+const HEADER_BYTES: usize = 16;
+const BLOCK_HEADER_BYTES: usize = 12;
+
+const POSITION: u32 = 1;
+const ITEMS: u32 = 2;
+const FOOTER: u32 = 3;
+const SESSIONS: u32 = 4;
+const PROGRAM: u32 = 5;
+const SETTINGS: u32 = 6;
+
+/// The digest after one more block, given the first bytes of that block.
+fn digest_of(header: &[u8], before: u64) -> u64 {
+    xxhash_rust::xxh3::xxh3_64_with_seed(header, before)
+}
+
+/// The reason why a checkpoint or a backup cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum KeystoreFileError {
+    /// The operating system returned an error.
+    #[error("cannot read {file}: {source}", file = file.display())]
+    Io {
+        /// The file.
+        file: PathBuf,
+        /// The error.
+        source: io::Error,
+    },
+    /// The file is damaged.
+    #[error("{file} is damaged at byte {offset}: {what}; {way_out}", file = file.display())]
+    Damaged {
+        /// The file.
+        file: PathBuf,
+        /// The start of the damaged block.
+        offset: u64,
+        /// The kind of damage.
+        what: &'static str,
+        /// Advice for the operator.
+        way_out: &'static str,
+    },
+    /// The end of the file is missing.
+    #[error("{file} ends at byte {offset}, before its footer; {way_out}", file = file.display())]
+    Truncated {
+        /// The file.
+        file: PathBuf,
+        /// Its length.
+        offset: u64,
+        /// Advice for the operator.
+        way_out: &'static str,
+    },
+    /// The file has another format.
+    #[error("{file} {what}", file = file.display())]
+    Foreign {
+        /// The file.
+        file: PathBuf,
+        /// The missing property.
+        what: &'static str,
+    },
+    /// The file was written by a newer program.
+    #[error(
+        "{file} has format version {version}, this program reads up to {known}: \
+         start the newer program again", file = file.display()
+    )]
+    NewerVersion {
+        /// The file.
+        file: PathBuf,
+        /// The version of the file.
+        version: u32,
+        /// The newest version that this program can read.
+        known: u32,
+    },
+}
+
+impl KeystoreFileError {
+    fn io(file: &Path, source: io::Error) -> Self {
+        KeystoreFileError::Io { file: file.to_owned(), source }
+    }
+
+    fn damaged(file: &Path, offset: u64, what: &'static str) -> Self {
+        KeystoreFileError::Damaged { file: file.to_owned(), offset, what, way_out: REJOIN }
+    }
+
+    /// Whether the disk cannot read the file any more.
+    fn is_unreadable(&self) -> bool {
+        matches!(self, KeystoreFileError::Io { source, .. } if judge(source).meaning == Meaning::BeginAgain)
+    }
+
+    /// Whether the file may be whole, and only cannot be read for now.
+    pub fn passes(&self) -> bool {
+        matches!(self, KeystoreFileError::Io { source, .. } if judge(source).meaning == Meaning::Wait)
+    }
+}
+
+/// The name of a checkpoint while it is being written.
+fn side_path(path: &Path) -> PathBuf {
+    common::os::files::beside(path, ".tmp")
+}

@@ -1,0 +1,268 @@
+//! Reading a checkpoint.
+
+use std::io::{self, Read};
+use std::path::Path;
+use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
+use std::thread::{self, Scope, ScopedJoinHandle};
+
+use bytes::Buf;
+use state::keystore::{GROUPS, Keystore, Restorer};
+
+use super::blocks::{BAD_CRC, Block, Blocks, Footer};
+use super::{CheckpointMeta, ITEMS, KeystoreFileError, side_path};
+use crate::files::{self, File};
+use crate::format0::checkpoint as format0;
+
+/// Smaller files are read by one thread, because starting others would take longer.
+const PARALLEL_BYTES: u64 = 1024 * 1024;
+
+/// More threads would only wait for the one that reads the file.
+const MAX_THREADS: usize = 6;
+
+/// Most blocks that wait for one thread. Consecutive blocks mostly go to the same one, and a group
+/// usually has fewer.
+const QUEUED_BLOCKS: usize = 32;
+
+/// The size of the smallest item with its length, in bytes. It limits the number of items in a
+/// file.
+const SMALLEST_ITEM_BYTES: u64 = 13;
+
+/// Reads the checkpoint at `path` when a server starts, and removes an unfinished one. `None` if
+/// there is none. What the disk cannot read counts as damaged.
+///
+/// # Errors
+/// [`KeystoreFileError`], with file, offset and advice. Nothing of a damaged checkpoint is
+/// returned.
+pub fn read(path: &Path) -> Result<Option<(Keystore, CheckpointMeta)>, KeystoreFileError> {
+    let side = side_path(path);
+    match files::remove_file(&side) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            return Err(KeystoreFileError::io(&side, error));
+        }
+        _ => {}
+    }
+    let damaged = |error: KeystoreFileError| match error.is_unreadable() {
+        true => KeystoreFileError::damaged(path, 0, "the disk cannot read it"),
+        false => error,
+    };
+    match load(path) {
+        // A disk may fail once, and then never again.
+        Err(error) if error.is_unreadable() => load(path).map_err(damaged),
+        read => read,
+    }
+}
+
+/// Reads the checkpoint at `path` without changing anything.
+///
+/// # Errors
+/// As [`read`].
+pub fn load(path: &Path) -> Result<Option<(Keystore, CheckpointMeta)>, KeystoreFileError> {
+    let file = match File::open(path) {
+        Ok(file) => file,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(KeystoreFileError::io(path, error)),
+    };
+    let size = file.len().map_err(|error| KeystoreFileError::io(path, error))?;
+    read_from(path, file, size).map(Some)
+}
+
+/// Reads a checkpoint of `size` bytes from `file`. `path` is only for error messages.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_from<R: Read>(
+    path: &Path,
+    file: R,
+    size: u64,
+) -> Result<(Keystore, CheckpointMeta), KeystoreFileError> {
+    let mut blocks = Blocks::new(path, file, size);
+    let start = blocks.start()?;
+    let expected = start.position.sum.items.min(size / SMALLEST_ITEM_BYTES);
+    let threads = match size {
+        PARALLEL_BYTES.. => thread::available_parallelism().map_or(1, |n| n.get().min(MAX_THREADS)),
+        // The question alone would take longer than reading a small file.
+        _ => 1,
+    };
+    thread::scope(|scope| {
+        let mut crew = Crew::new(scope, threads, || Restorer::new(start.hasher, expected));
+        let mut contents = None;
+        let read = read_items(&mut blocks, &mut crew, &mut contents);
+        // The first error in the order of the file is the cause of the others.
+        let (footer, parts) = match (read, crew.finish()) {
+            (Ok(footer), Ok(parts)) => (footer, parts),
+            (Err(error), Ok(_)) => return Err(error),
+            (_, Err(flaw)) => return Err(KeystoreFileError::damaged(path, flaw.offset, flaw.what)),
+        };
+        let mut keystore = Restorer::finish(start.hasher, start.position, parts);
+        keystore.restore_sessions(blocks.sessions.take().unwrap_or_default());
+        keystore.restore_settings(std::mem::take(&mut blocks.settings));
+        keystore.restore_program(std::mem::take(&mut blocks.program).freeze());
+        let found = keystore.position().sum;
+        if found.items != footer.items || found.items != start.position.sum.items {
+            return Err(blocks.damaged(&footer.block, "there are more or fewer items than it says"));
+        }
+        if contents.unwrap_or(found.contents) != footer.contents {
+            let what = "the items are not those that were written";
+            return Err(blocks.damaged(&footer.block, what));
+        }
+        Ok((keystore, start.meta))
+    })
+}
+
+/// Distributes the blocks up to the footer. For items of format 0, which have another hash, it adds
+/// up their `contents`.
+fn read_items<R: Read>(
+    blocks: &mut Blocks<'_, R>,
+    crew: &mut Crew<'_>,
+    contents: &mut Option<u64>,
+) -> Result<Footer, KeystoreFileError> {
+    loop {
+        let (count, digest) = (blocks.number, blocks.digest);
+        let block = blocks.next(crew.buffer())?;
+        if block.kind == ITEMS {
+            if block.is_format0 {
+                let sum = contents.get_or_insert(0);
+                *sum = sum.wrapping_add(format0::contents(&block.body));
+            }
+            // A thread that found damage has ended, and reports it below.
+            if !crew.give(block) {
+                return Err(blocks.truncated());
+            }
+            continue;
+        }
+        if let Some(footer) = blocks.beside_items(block, count, digest)? {
+            return Ok(footer);
+        }
+    }
+}
+
+/// Damage in a block.
+#[derive(Debug)]
+struct Flaw {
+    offset: u64,
+    what: &'static str,
+}
+
+fn restore(restorer: &mut Restorer, block: &Block) -> Result<(), Flaw> {
+    let mut take = || {
+        if !block.is_whole() {
+            return Err(BAD_CRC);
+        }
+        let mut body = &block.body[..];
+        let group = body.try_get_u32_le().map_err(|_| "a group without its number")? as usize;
+        if group >= GROUPS {
+            return Err("the number of a group is out of range");
+        }
+        let mut converted = Vec::new();
+        while !body.is_empty() {
+            let length = body.try_get_u32_le().map_err(|_| "an item is cut short")? as usize;
+            let (mut item, rest) = body.split_at_checked(length).ok_or("an item is cut short")?;
+            if block.is_format0 {
+                format0::item(item, &mut converted).ok_or("these bytes are no item")?;
+                item = &converted;
+            }
+            restorer.put(Some(group), item)?;
+            body = rest;
+        }
+        Ok(())
+    };
+    take().map_err(|what| Flaw { offset: block.offset, what })
+}
+
+/// The threads that check blocks and fill the tables. Each thread has its own groups, so they never
+/// wait for each other.
+enum Crew<'scope> {
+    Here { restorer: Restorer, flaw: Option<Flaw>, spare: Vec<u8> },
+    Threads { threads: Vec<Worker<'scope>>, spare: Receiver<Vec<u8>> },
+}
+
+struct Worker<'scope> {
+    blocks: SyncSender<Block>,
+    handle: ScopedJoinHandle<'scope, Result<Restorer, Flaw>>,
+}
+
+impl<'scope> Crew<'scope> {
+    fn new(
+        scope: &'scope Scope<'scope, '_>,
+        threads: usize,
+        restorer: impl Fn() -> Restorer,
+    ) -> Self {
+        if threads < 2 {
+            return Crew::Here { restorer: restorer(), flaw: None, spare: Vec::new() };
+        }
+        let (give_back, spare) = channel();
+        let start = |_| {
+            let (blocks, queue) = sync_channel(QUEUED_BLOCKS);
+            let (restorer, give_back) = (restorer(), give_back.clone());
+            let handle = scope.spawn(move || work(restorer, &queue, &give_back));
+            Worker { blocks, handle }
+        };
+        Crew::Threads { threads: (0..threads).map(start).collect(), spare }
+    }
+
+    /// A used buffer, if there is one.
+    fn buffer(&mut self) -> Vec<u8> {
+        match self {
+            Crew::Here { spare, .. } => std::mem::take(spare),
+            Crew::Threads { spare, .. } => spare.try_recv().unwrap_or_default(),
+        }
+    }
+
+    /// Returns false if damage was found and no more blocks are needed.
+    fn give(&mut self, block: Block) -> bool {
+        match self {
+            Crew::Here { restorer, flaw, spare } => {
+                *flaw = restore(restorer, &block).err();
+                *spare = block.body;
+                flaw.is_none()
+            }
+            Crew::Threads { threads, .. } => {
+                // The number is not checked yet. A wrong one only leads to the wrong thread.
+                let group = block.body.first_chunk().map_or(0, |group| u32::from_le_bytes(*group));
+                let worker = &threads[group as usize % threads.len()];
+                worker.blocks.send(block).is_ok()
+            }
+        }
+    }
+
+    /// The tables, or the first damage in the order of the file.
+    fn finish(self) -> Result<Vec<Restorer>, Flaw> {
+        let results = match self {
+            Crew::Here { flaw: Some(flaw), .. } => vec![Err(flaw)],
+            Crew::Here { restorer, .. } => vec![Ok(restorer)],
+            Crew::Threads { threads, .. } => {
+                let end = |worker: Worker<'scope>| {
+                    drop(worker.blocks);
+                    worker.handle
+                };
+                let handles: Vec<_> = threads.into_iter().map(end).collect();
+                let join = |handle: ScopedJoinHandle<'scope, _>| {
+                    handle.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+                };
+                handles.into_iter().map(join).collect()
+            }
+        };
+        let (mut parts, mut first): (Vec<_>, Option<Flaw>) = (Vec::new(), None);
+        for result in results {
+            match result {
+                Ok(part) => parts.push(part),
+                Err(flaw) if first.as_ref().is_some_and(|first| first.offset < flaw.offset) => {}
+                Err(flaw) => first = Some(flaw),
+            }
+        }
+        first.map_or(Ok(parts), Err)
+    }
+}
+
+fn work(
+    mut restorer: Restorer,
+    blocks: &Receiver<Block>,
+    give_back: &Sender<Vec<u8>>,
+) -> Result<Restorer, Flaw> {
+    for block in blocks {
+        restore(&mut restorer, &block)?;
+        // At the end, the receiver is gone.
+        let _ = give_back.send(block.body);
+    }
+    Ok(restorer)
+}

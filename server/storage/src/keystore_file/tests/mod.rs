@@ -1,0 +1,392 @@
+//! Checkpoints are written and read, and damaged in many ways.
+
+mod program;
+mod random;
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use model::operation::{Arithmetic, Delta, OpenSession, Operation, Outcome, Store, StoreVerb};
+use raft::{Membership, NodeId};
+use state::command::{Command, RequestId};
+use state::keystore::{Applied, Keystore, KeystoreLimits};
+
+use super::*;
+use crate::files::faults::{Errno, Faults, Kind};
+
+fn keystore(items: u64, value_bytes: usize) -> Keystore {
+    let mut keystore = Keystore::new(KeystoreLimits::default());
+    for index in 1..=items {
+        let key = format!("key-{index}");
+        let value = vec![index as u8; value_bytes];
+        let operation = Operation::Store(Store {
+            verb: StoreVerb::Set,
+            key: key.as_bytes(),
+            flags: index as u32,
+            exptime: (index % 3) as i64 * 4_000_000_000,
+            value: &value,
+        });
+        keystore.apply(index, &Command::write(77 + index, None, operation));
+    }
+    keystore.advance(items + 1);
+    keystore
+}
+
+fn meta(keystore: &Keystore) -> CheckpointMeta {
+    let membership = Membership::of_voters([(NodeId(4), b"there".as_slice().into())]);
+    CheckpointMeta { index: keystore.applied(), term: 9, membership }
+}
+
+type Contents = BTreeMap<Vec<u8>, (u32, u64, u64, Vec<u8>)>;
+
+fn contents(keystore: &Keystore) -> (Contents, [u64; 5]) {
+    let frozen = keystore.freeze();
+    let items = frozen.items();
+    let items = items.map(|i| (i.key.to_vec(), (i.flags, i.cas, i.deadline_ms, i.value.to_vec())));
+    let counters = [
+        keystore.applied(),
+        keystore.cas_counter(),
+        keystore.clock_ms(),
+        keystore.len(),
+        keystore.memory_bytes(),
+    ];
+    (items.collect(), counters)
+}
+
+#[test]
+fn sessions_are_read_back_and_still_know_what_was_applied() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("keystore-file");
+    let mut keystore = keystore(10, 10);
+    let (session, clock_ms) = (42, 1_000);
+    let mut apply = |index, sequence: Option<u64>, operation| {
+        let id = sequence.map(|sequence| RequestId { session, sequence, done_below: 1 });
+        keystore.apply(index, &Command::write(clock_ms, id, operation))
+    };
+    let incr = Operation::Arithmetic(Arithmetic {
+        key: b"n".as_slice(),
+        delta: Delta::Incr(5),
+        initial: None,
+    });
+    let (verb, key, value) = (StoreVerb::Set, b"n".as_slice(), b"1".as_slice());
+    let set = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
+    let open = Operation::OpenSession(OpenSession { session });
+    assert_eq!(apply(12, None, open), Applied::Done(Outcome::Opened));
+    assert_eq!(apply(13, Some(1), set), Applied::Done(Outcome::Stored));
+    assert_eq!(apply(14, Some(2), incr), Applied::Done(Outcome::Number(6)));
+    write(&path, &keystore.freeze(), &meta(&keystore)).unwrap();
+
+    let (mut found, _) = read(&path).unwrap().unwrap();
+    assert_eq!(found.sessions(), keystore.sessions());
+    let again = RequestId { session, sequence: 2, done_below: 1 };
+    let again = Command::write(clock_ms, Some(again), incr);
+    assert_eq!(found.apply(15, &again), Applied::Done(Outcome::Number(6)));
+    assert_eq!(found.get(b"n").unwrap().value, b"6");
+    // The transfer of half a checkpoint continues after its sessions.
+    let bytes = fs::read(&path).unwrap();
+    let side = dir.path().join("side");
+    fs::write(&side, &bytes[..bytes.len() - 1]).unwrap();
+    let (_, whole) = verified_prefix(&side).unwrap();
+    assert!(whole > bytes.len() as u64 / 2, "{whole} of {}", bytes.len());
+}
+
+#[test]
+fn a_growing_file_tells_how_much_of_it_is_there() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("keystore-file");
+    let keystore = keystore(3000, 300);
+    let written = write(&path, &keystore.freeze(), &meta(&keystore)).unwrap();
+    let mut growth = Growth::default();
+    assert_eq!(growth.look(&path, 10), 0);
+    for part in 1..=10 {
+        let permille = growth.look(&path, written.bytes * part / 10);
+        assert!(permille.abs_diff(part as u16 * 100) < 50, "{permille} at {part} tenths");
+    }
+    let other = dir.path().join("other");
+    fs::write(&other, [0xff; 1000]).unwrap();
+    assert_eq!(Growth::default().look(&other, 1000), 0, "what is no such file has no size");
+}
+
+#[test]
+fn what_was_written_is_read_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("keystore-file");
+    assert!(read(&path).unwrap().is_none());
+    // One block, several blocks, items larger than a block.
+    for (items, value_bytes) in [(0, 0), (5, 100), (3000, 300), (3, 1 << 20)] {
+        let keystore = keystore(items, value_bytes);
+        let meta = meta(&keystore);
+        let written = write(&path, &keystore.freeze(), &meta).unwrap();
+        assert_eq!(written.items, items);
+        assert_eq!(written.bytes, fs::metadata(&path).unwrap().len());
+        let (restored, restored_meta) = read(&path).unwrap().unwrap();
+        assert_eq!(restored_meta, meta);
+        assert_eq!(contents(&restored), contents(&keystore));
+    }
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "nothing is left beside it");
+}
+
+#[test]
+fn no_flipped_bit_and_no_lost_end_goes_unnoticed() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("keystore-file");
+    let keystore = keystore(4, 20);
+    write(&path, &keystore.freeze(), &meta(&keystore)).unwrap();
+    let whole = fs::read(&path).unwrap();
+    let other = dir.path().join("other");
+    for bit in 0..whole.len() * 8 {
+        let mut flipped = whole.clone();
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        fs::write(&other, &flipped).unwrap();
+        let error = load(&other).unwrap_err();
+        assert!(error.to_string().contains("other"), "{error}");
+        fs::remove_file(&other).unwrap();
+    }
+    for end in 0..whole.len() {
+        fs::write(&other, &whole[..end]).unwrap();
+        let error = load(&other).unwrap_err();
+        assert!(matches!(error, KeystoreFileError::Truncated { .. }), "{error}");
+        fs::remove_file(&other).unwrap();
+    }
+    fs::write(&other, [&whole[..], b"x"].concat()).unwrap();
+    let error = load(&other).unwrap_err();
+    assert!(matches!(error, KeystoreFileError::Damaged { .. }), "{error}");
+    assert!(error.to_string().contains("move this server's folder away"), "{error}");
+}
+
+#[test]
+fn foreign_and_newer_files_are_told_apart_from_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("keystore-file");
+    let keystore = keystore(1, 1);
+    write(&path, &keystore.freeze(), &meta(&keystore)).unwrap();
+    let mut newer = fs::read(&path).unwrap();
+    newer[8] = 3;
+    let crc = crc32c::crc32c(&newer[..12]);
+    newer[12..16].copy_from_slice(&crc.to_le_bytes());
+    fs::write(&path, &newer).unwrap();
+    assert!(matches!(load(&path), Err(KeystoreFileError::NewerVersion { version: 3, .. })));
+    fs::write(&path, b"something else, long enough").unwrap();
+    assert!(matches!(load(&path), Err(KeystoreFileError::Foreign { .. })));
+}
+
+#[test]
+fn a_write_that_fails_or_never_ends_leaves_the_old_checkpoint() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("keystore-file");
+    let old = keystore(3, 10);
+    write(&path, &old.freeze(), &meta(&old)).unwrap();
+    let new = keystore(9, 10);
+    let wrong = CheckpointMeta { index: 1, ..meta(&new) };
+    assert!(write(&path, &new.freeze(), &wrong).is_err());
+    let side = side_path(&path);
+    fs::create_dir(&side).unwrap();
+    assert!(write(&path, &new.freeze(), &meta(&new)).is_err(), "its side file cannot be made");
+    fs::remove_dir(&side).unwrap();
+    fs::write(&side, b"half a checkpoint").unwrap();
+    let (restored, _) = load(&path).unwrap().unwrap();
+    assert!(side.exists(), "who only looks changes nothing");
+    assert_eq!(contents(&restored), contents(&old));
+    read(&path).unwrap().unwrap();
+    assert!(!side.exists());
+}
+
+#[test]
+fn a_full_disk_is_an_error_and_leaves_nothing_behind() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("keystore-file");
+    std::os::unix::fs::symlink("/dev/full", side_path(&path)).unwrap();
+    let keystore = keystore(3, 10);
+    let error = write(&path, &keystore.freeze(), &meta(&keystore)).unwrap_err();
+    let full = |error: &io::Error| error.kind() == io::ErrorKind::StorageFull;
+    assert!(matches!(&error, WriteError::Io(error) if full(error)), "{error}");
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
+/// The start and the kind of each block of a checkpoint.
+fn blocks_of(bytes: &[u8]) -> Vec<(usize, u32)> {
+    let number = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap());
+    let (mut at, mut blocks) = (HEADER_BYTES, Vec::new());
+    while at < bytes.len() {
+        blocks.push((at, number(at + 4)));
+        at += BLOCK_HEADER_BYTES + number(at + 8) as usize;
+    }
+    blocks
+}
+
+/// Large enough for several threads.
+fn large() -> (Vec<u8>, Keystore) {
+    let keystore = keystore(3000, 700);
+    let (bytes, _) = write_to(Vec::new(), &keystore.freeze(), &meta(&keystore)).unwrap();
+    assert!(bytes.len() > 2 << 20);
+    (bytes, keystore)
+}
+
+fn read_bytes(bytes: &[u8]) -> Result<(Keystore, CheckpointMeta), KeystoreFileError> {
+    read_from(Path::new("here"), bytes, bytes.len() as u64)
+}
+
+fn check_bytes(bytes: &[u8]) -> Result<CheckpointMeta, KeystoreFileError> {
+    verify(Path::new("here"), bytes, bytes.len() as u64)
+}
+
+#[test]
+fn damage_in_any_block_is_named_by_its_offset_however_many_threads_read() {
+    let (whole, keystore) = large();
+    let (restored, _) = read_bytes(&whole).unwrap();
+    assert_eq!(contents(&restored), contents(&keystore));
+    assert_eq!(check_bytes(&whole).unwrap(), meta(&keystore));
+    for (at, kind) in blocks_of(&whole).into_iter().step_by(37) {
+        // In the body, because a wrong length in the head would hide the end of the block.
+        let mut damaged = whole.clone();
+        damaged[at + BLOCK_HEADER_BYTES + 4] ^= 4;
+        for error in [read_bytes(&damaged).unwrap_err(), check_bytes(&damaged).unwrap_err()] {
+            let KeystoreFileError::Damaged { offset, .. } = error else {
+                panic!("a block of kind {kind}: {error}")
+            };
+            assert_eq!(offset, at as u64);
+        }
+        // With two damaged places, the first one counts.
+        let later = whole.len() - 10;
+        damaged[later] ^= 1;
+        let error = read_bytes(&damaged).unwrap_err();
+        let first =
+            matches!(error, KeystoreFileError::Damaged { offset, .. } if offset == at as u64);
+        assert!(first, "{error}");
+    }
+}
+
+#[test]
+fn blocks_that_are_missing_or_change_places_are_damage() {
+    let (whole, _) = large();
+    let blocks = blocks_of(&whole);
+    let block = |number: usize| &whole[blocks[number].0..blocks[number + 1].0];
+    let (front, back) = (&whole[..blocks[5].0], &whole[blocks[7].0..]);
+    for middle in
+        [[block(6), block(5)].concat(), block(5).to_vec(), [block(5), block(6), block(6)].concat()]
+    {
+        let changed = [front, &middle, back].concat();
+        assert!(matches!(read_bytes(&changed), Err(KeystoreFileError::Damaged { .. })));
+        assert!(matches!(check_bytes(&changed), Err(KeystoreFileError::Damaged { .. })));
+    }
+}
+
+fn put_block(bytes: &mut Vec<u8>, number: u32, kind: u32, body: &[u8]) {
+    let rest = [&kind.to_le_bytes()[..], &(body.len() as u32).to_le_bytes(), body].concat();
+    let crc = crc32c::crc32c_append(number, &rest);
+    bytes.extend_from_slice(&[&crc.to_le_bytes(), &rest[..]].concat());
+}
+
+/// Puts a valid block of `kind` before the footer.
+fn with_block(whole: &[u8], kind: u32) -> Vec<u8> {
+    let blocks = blocks_of(whole);
+    let (footer, _) = blocks[blocks.len() - 1];
+    let mut bytes = whole[..footer].to_vec();
+    put_block(&mut bytes, blocks.len() as u32 - 1, kind, b"from the future");
+    let mut digest = 0;
+    for (at, _) in blocks_of(&bytes) {
+        digest = digest_of(&bytes[at..at + BLOCK_HEADER_BYTES], digest);
+    }
+    let mut body = whole[footer + BLOCK_HEADER_BYTES..].to_vec();
+    body[..8].copy_from_slice(&(blocks.len() as u64).to_le_bytes());
+    body[24..32].copy_from_slice(&digest.to_le_bytes());
+    put_block(&mut bytes, blocks.len() as u32, FOOTER, &body);
+    bytes
+}
+
+#[test]
+fn a_block_of_an_unknown_kind_is_damage() {
+    let (whole, _) = large();
+    let unknown = with_block(&whole, SETTINGS + 1);
+    for error in [read_bytes(&unknown).unwrap_err(), check_bytes(&unknown).unwrap_err()] {
+        assert!(error.to_string().contains("no such kind"), "{error}");
+    }
+}
+
+#[test]
+fn the_whole_beginning_of_what_has_arrived_can_be_gone_on_with() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("keystore-file.new");
+    assert!(verified_prefix(&path).is_none());
+    let keystore = keystore(300, 100);
+    let (whole, _) = write_to(Vec::new(), &keystore.freeze(), &meta(&keystore)).unwrap();
+    let blocks = blocks_of(&whole);
+    let (footer, _) = blocks[blocks.len() - 1];
+    for end in (0..whole.len()).step_by(131).chain([footer, whole.len()]) {
+        fs::write(&path, &whole[..end]).unwrap();
+        let expected = blocks[1..].iter().map(|(at, _)| *at).rfind(|at| *at <= end);
+        let expected = expected.map(|at| (meta(&keystore), at as u64));
+        assert_eq!(verified_prefix(&path), expected, "{end} bytes");
+    }
+}
+
+#[test]
+fn memory_that_has_changed_makes_no_checkpoint() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("keystore-file");
+    let mut keystore = keystore(100, 10);
+    write(&path, &keystore.freeze(), &meta(&keystore)).unwrap();
+    let good = fs::read(&path).unwrap();
+    assert!(keystore.rot(b"key-55"));
+    let error = write(&path, &keystore.freeze(), &meta(&keystore)).unwrap_err();
+    assert!(matches!(error, WriteError::Contents { index: 101, .. }), "{error}");
+    assert!(error.to_string().contains("check this machine's memory"), "{error}");
+    assert_eq!(fs::read(&path).unwrap(), good, "the old one is untouched");
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+}
+
+#[test]
+fn a_checkpoint_goes_at_the_pace_that_it_is_given() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("keystore-file");
+    let mut keystore = keystore(20_000, 500);
+    let (mut asked, mut last) = (0, 0);
+    let frozen = keystore.freeze();
+    let meta = meta(&keystore);
+    let written = write_paced(&path, frozen, &meta, &mut |progress| {
+        // Half of the data is overwritten while the checkpoint is being written.
+        for number in (1..=10_000).filter(|_| asked == 0) {
+            let key = format!("key-{number}");
+            let operation = Operation::Store(Store {
+                verb: StoreVerb::Set,
+                key: key.as_bytes(),
+                flags: 0,
+                exptime: 0,
+                value: &[7; 500],
+            });
+            let index = keystore.applied() + 1;
+            keystore.apply(index, &Command::write(0, None, operation));
+        }
+        asked += 1;
+        assert!(progress.bytes > last && progress.bytes - last < 5 << 20, "{progress:?}");
+        assert_eq!(progress.hurries(), asked > 1, "{progress:?}");
+        last = progress.bytes;
+        Ok(())
+    });
+    assert!(asked >= 2 && written.unwrap().items == 20_000);
+    let stopped = write_paced(
+        &path,
+        keystore.freeze(),
+        &CheckpointMeta { index: keystore.applied(), ..meta },
+        &mut |_| Err(io::Error::other("the server stops")),
+    );
+    assert!(stopped.unwrap_err().to_string().contains("the server stops"));
+    assert_eq!(load(&path).unwrap().unwrap().0.applied(), 20_001);
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+}
+
+/// The other servers have what was there. A disk that recovers costs nothing.
+#[test]
+fn a_checkpoint_that_the_disk_cannot_read_is_damaged() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("keystore-file");
+    let keystore = keystore(4, 20);
+    write(&path, &keystore.freeze(), &meta(&keystore)).unwrap();
+    let read_with = |times| {
+        let disk = Faults::watch(dir.path());
+        disk.fail(Kind::Read, 0, times, Errno::Io);
+        read(&path)
+    };
+    assert!(matches!(read_with(1), Ok(Some(_))));
+    assert!(matches!(read_with(2), Err(KeystoreFileError::Damaged { .. })));
+}

@@ -1,0 +1,300 @@
+//! Writing a checkpoint.
+
+use std::io::{self, Write};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use bytes::BufMut;
+use common::os::files::FileSystem as _;
+use state::keystore::{Frozen, Kept, encode_settings};
+
+use super::{
+    BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, ITEMS, MAGIC, POSITION, PROGRAM,
+    SESSIONS, SETTINGS, VERSION, digest_of,
+};
+use crate::files::{DirectWriter, Disk, write_directly};
+use crate::log_file::put_membership;
+
+/// A block ends when its items have this size.
+const BLOCK_BYTES: usize = 256 * 1024;
+
+/// Size of one write, after each of which `pace` is called. It is small, because on few cores a
+/// long computation here would delay the thread that serves clients.
+const WRITE_BYTES: usize = 64 * 1024;
+
+/// The speed of a server's checkpoints, unless items are overwritten fast. A million small items take
+/// four seconds. At four times this speed, clients notice.
+pub const CHECKPOINT_BYTES_PER_SECOND: u64 = 32 * 1024 * 1024;
+
+/// A checkpoint writes at least so many bytes for each one that is overwritten before its turn. If
+/// writes go to random items, at most a twentieth of them then exist twice: 1 / (8 e).
+const AHEAD_OF_WRITES: u64 = 8;
+
+/// A finished checkpoint.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Written {
+    /// Size of the file.
+    pub bytes: u64,
+    /// Items in it.
+    pub items: u64,
+}
+
+/// The progress of a checkpoint.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Progress {
+    /// Bytes written.
+    pub bytes: u64,
+    /// Bytes of items that were replaced since the keystore was frozen. This is the additional
+    /// memory that the checkpoint needs at most.
+    pub kept_bytes: u64,
+}
+
+impl Progress {
+    /// Whether so much was overwritten that the checkpoint must go on at once, even if it delays
+    /// others.
+    pub fn hurries(&self) -> bool {
+        self.bytes < AHEAD_OF_WRITES * self.kept_bytes
+    }
+}
+
+/// The reason why no checkpoint was written. The old one is unchanged.
+#[derive(Debug, thiserror::Error)]
+pub enum WriteError {
+    /// An error of the operating system or of `pace`.
+    #[error("the checkpoint cannot be written: {0}")]
+    Io(#[from] io::Error),
+    /// The index in `meta` is wrong.
+    #[error("a checkpoint at {meta} of a keystore at {keystore}")]
+    Index {
+        /// Index of the meta data.
+        meta: u64,
+        /// Index of the keystore.
+        keystore: u64,
+    },
+    /// The items have changed through a memory error.
+    #[error(
+        "the items in memory are not those that were applied up to index {index} (their hash is \
+         {found:016x}, not {applied:016x}): check this machine's memory; the server must fetch its \
+         data from the others again"
+    )]
+    Contents {
+        /// Index of the checkpoint.
+        index: u64,
+        /// The hash that the keystore has maintained.
+        applied: u64,
+        /// The hash computed from the items.
+        found: u64,
+    },
+}
+
+impl From<WriteError> for io::Error {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::Io(error) => error,
+            other => io::Error::new(io::ErrorKind::InvalidData, other),
+        }
+    }
+}
+
+/// A pace for [`write_paced`]: at most this many bytes per second, unless there is a hurry.
+pub fn at_rate(bytes_per_second: u64) -> impl FnMut(Progress) -> io::Result<()> {
+    // The time and the bytes at the start, or at the last hurry.
+    let mut since = (Instant::now(), 0);
+    move |progress| {
+        if progress.hurries() {
+            since = (Instant::now(), progress.bytes);
+        }
+        let seconds = (progress.bytes - since.1) as f64 / bytes_per_second.max(1) as f64;
+        std::thread::sleep(Duration::from_secs_f64(seconds).saturating_sub(since.0.elapsed()));
+        Ok(())
+    }
+}
+
+/// Like [`write_paced`], at full speed.
+///
+/// # Errors
+/// As [`write_paced`].
+pub fn write(path: &Path, frozen: &Frozen, meta: &CheckpointMeta) -> Result<Written, WriteError> {
+    write_paced(path, frozen.clone(), meta, &mut |_| Ok(()))
+}
+
+/// Durably writes `frozen` as the checkpoint at `path`, and replaces the old one. Frees `frozen`
+/// part by part. `meta.index` must be `frozen.applied()`.
+///
+/// This takes long for large stores, so call it on its own thread. `pace` is called after each
+/// write. It may sleep, or end the writing with an error.
+///
+/// # Errors
+/// [`WriteError`]. The old checkpoint is then unchanged.
+pub fn write_paced(
+    path: &Path,
+    frozen: Frozen,
+    meta: &CheckpointMeta,
+    pace: &mut dyn FnMut(Progress) -> io::Result<()>,
+) -> Result<Written, WriteError> {
+    Disk::replace_with(path, |file| {
+        write_directly(file, |out| write_beside_log(out, frozen, meta, pace))
+    })
+}
+
+/// Writes `frozen` to `out` like [`write_paced`], but does not make it durable.
+///
+/// # Errors
+/// [`WriteError`].
+pub fn write_beside_log(
+    out: &mut DirectWriter<'_>,
+    frozen: Frozen,
+    meta: &CheckpointMeta,
+    pace: &mut dyn FnMut(Progress) -> io::Result<()>,
+) -> Result<Written, WriteError> {
+    stream(out, frozen, meta, pace).map(|(_, written)| written)
+}
+
+/// Writes `frozen` to `file` in the format of the keystore-file, and returns `file`. `meta.index`
+/// must be `frozen.applied()`.
+///
+/// # Errors
+/// [`WriteError`].
+pub fn write_to<W: Write>(
+    file: W,
+    frozen: &Frozen,
+    meta: &CheckpointMeta,
+) -> Result<(W, Written), WriteError> {
+    stream(file, frozen.clone(), meta, &mut |_| Ok(()))
+}
+
+/// Calls `pace` after each write.
+fn stream<W: Write>(
+    file: W,
+    frozen: Frozen,
+    meta: &CheckpointMeta,
+    pace: &mut dyn FnMut(Progress) -> io::Result<()>,
+) -> Result<(W, Written), WriteError> {
+    let frozen = frozen.settled();
+    let position = frozen.position();
+    if meta.index != position.applied {
+        return Err(WriteError::Index { meta: meta.index, keystore: position.applied });
+    }
+    let kept = frozen.kept();
+    let buffer = Vec::with_capacity(BLOCK_BYTES * 5 / 4);
+    let mut out = Blocks { file, pace, kept, buffer, bytes: 0, blocks: 0, digest: 0 };
+    let version = position.stamp().version.min(VERSION);
+    out.header(version);
+
+    let begin = out.begin(POSITION);
+    for number in [meta.index, meta.term, position.cas_counter, position.alive.clock_ms] {
+        out.buffer.put_u64_le(number);
+    }
+    let (seed, id) = (frozen.hasher().seed(), rand::random());
+    for number in [position.flush_at_ms, position.sum.items, seed, id] {
+        out.buffer.put_u64_le(number);
+    }
+    if version >= 2 {
+        out.buffer.put_u64_le(position.offset_ms);
+    }
+    put_membership(&mut out.buffer, &meta.membership);
+    out.end(begin)?;
+
+    if !frozen.sessions().is_empty() {
+        let begin = out.begin(SESSIONS);
+        frozen.sessions().encode(&mut out.buffer);
+        out.end(begin)?;
+    }
+
+    if let Some(settings) = encode_settings(frozen.settings()) {
+        let begin = out.begin(SETTINGS);
+        out.buffer.put_slice(&settings);
+        out.end(begin)?;
+    }
+
+    for piece in frozen.program().chunks(BLOCK_BYTES) {
+        let begin = out.begin(PROGRAM);
+        out.buffer.put_slice(piece);
+        out.end(begin)?;
+    }
+
+    let (mut items, mut contents) = (0, 0u64);
+    for (number, group) in frozen.into_groups() {
+        let mut begin = out.begin_items(number);
+        for item in group.items() {
+            if out.buffer.len() - begin >= BLOCK_BYTES {
+                out.end(begin)?;
+                begin = out.begin_items(number);
+            }
+            contents = contents.wrapping_add(item.contents());
+            items += 1;
+            out.buffer.put_u32_le(item.encoded_bytes() as u32);
+            item.encode(&mut out.buffer);
+        }
+        out.end(begin)?;
+    }
+    if (items, contents) != (position.sum.items, position.sum.contents) {
+        let (index, applied) = (meta.index, position.sum.contents);
+        return Err(WriteError::Contents { index, applied, found: contents });
+    }
+    let (blocks, digest) = (out.blocks, out.digest);
+    let begin = out.begin(FOOTER);
+    for number in [blocks, items, contents, digest] {
+        out.buffer.put_u64_le(number);
+    }
+    out.end(begin)?;
+    out.flush()?;
+    let written = Written { bytes: out.bytes, items };
+    Ok((out.file, written))
+}
+
+/// Writes blocks to a file.
+struct Blocks<'a, W> {
+    file: W,
+    pace: &'a mut dyn FnMut(Progress) -> io::Result<()>,
+    kept: Kept,
+    /// Complete blocks that are not written yet, and the current one.
+    buffer: Vec<u8>,
+    /// Bytes written.
+    bytes: u64,
+    blocks: u64,
+    digest: u64,
+}
+
+impl<W: Write> Blocks<'_, W> {
+    fn header(&mut self, version: u32) {
+        let mut header = Vec::with_capacity(HEADER_BYTES);
+        header.put_slice(MAGIC);
+        header.put_u32_le(version);
+        header.put_u32_le(crc32c::crc32c(&header));
+        self.buffer.extend_from_slice(&header);
+    }
+
+    /// Begins a block. Returns its position in the buffer.
+    fn begin(&mut self, kind: u32) -> usize {
+        let begin = self.buffer.len();
+        self.buffer.put_bytes(0, 4);
+        self.buffer.put_u32_le(kind);
+        self.buffer.put_bytes(0, 4);
+        begin
+    }
+
+    fn begin_items(&mut self, group: usize) -> usize {
+        let begin = self.begin(ITEMS);
+        self.buffer.put_u32_le(group as u32);
+        begin
+    }
+
+    fn end(&mut self, begin: usize) -> io::Result<()> {
+        let block = &mut self.buffer[begin..];
+        let length = (block.len() - BLOCK_HEADER_BYTES) as u32;
+        block[8..12].copy_from_slice(&length.to_le_bytes());
+        let crc = crc32c::crc32c_append(self.blocks as u32, &block[4..]);
+        block[..4].copy_from_slice(&crc.to_le_bytes());
+        self.digest = digest_of(&block[..BLOCK_HEADER_BYTES], self.digest);
+        self.blocks += 1;
+        if self.buffer.len() >= WRITE_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.write_all(&self.buffer)?;
+        self.bytes += self.buffer.len() as u64;
+        self.buffer.clear();
+        (self.pace)(Progress { bytes: self.bytes, kept_bytes: self.kept.bytes() })
+    }
+}

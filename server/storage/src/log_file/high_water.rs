@@ -1,0 +1,183 @@
+//! The high-water files: a second place that records which position the stream has reached at
+//! least.
+//!
+//! The page of [`log_file`](super) has the layout, and the reason: see "What is not there tells
+//! nothing".
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use bytes::{Buf, BufMut};
+use serde::{Deserialize, Serialize};
+use state::command::Payload;
+
+use super::error::{Context, LogError};
+use super::segment::HEADER_BYTES;
+use crate::files::{File, sync_dir};
+use crate::recovery::{Damage, LogScan};
+
+/// The two files, beside the segments.
+pub(super) const COPIES: [&str; 2] = ["high-water", "high-water.copy"];
+
+const MAGIC: &[u8; 8] = b"STOREEND";
+const VERSION: u32 = 1;
+const BYTES: usize = 44;
+
+/// A position in the stream of a log-file. Everything before it was durable once. Of two positions,
+/// the greater one is later.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct LogEnd {
+    /// Number of the segment.
+    pub segment: u64,
+    /// The offset in its file, in bytes.
+    pub offset: u32,
+}
+
+impl LogEnd {
+    /// Whether there is any record before this position.
+    pub fn is_behind_records(self) -> bool {
+        (self.segment, self.offset as usize) > (1, HEADER_BYTES)
+    }
+
+    /// The segment with the last record before this position, if there is one.
+    pub(super) fn last_written(self) -> u64 {
+        let is_begun = self.offset as usize > HEADER_BYTES;
+        if is_begun { self.segment } else { (self.segment - 1).max(1) }
+    }
+}
+
+/// The position that a certain log had reached.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct HighWater {
+    pub(super) end: LogEnd,
+    /// The log's id.
+    pub(super) log: u128,
+}
+
+impl HighWater {
+    fn encode(self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(BYTES);
+        bytes.put_slice(MAGIC);
+        bytes.put_u32_le(VERSION);
+        bytes.put_u128_le(self.log);
+        bytes.put_u64_le(self.end.segment);
+        bytes.put_u32_le(self.end.offset);
+        bytes.put_u32_le(crc32c::crc32c(&bytes));
+        bytes
+    }
+
+    /// `None`: the bytes have changed.
+    fn decode(bytes: &[u8; BYTES], path: &Path) -> Result<Option<Self>, LogError> {
+        let (content, mut crc) = bytes.split_at(BYTES - 4);
+        if !content.starts_with(MAGIC) || crc.get_u32_le() != crc32c::crc32c(content) {
+            return Ok(None);
+        }
+        let mut fields = &content[MAGIC.len()..];
+        let version = fields.get_u32_le();
+        if version != VERSION {
+            return Err(LogError::NewerVersion { file: path.to_owned(), version, known: VERSION });
+        }
+        let log = fields.get_u128_le();
+        let end = LogEnd { segment: fields.get_u64_le(), offset: fields.get_u32_le() };
+        Ok(Some(HighWater { end, log }))
+    }
+}
+
+/// The later position in the two files of the folder `dir`. `None`: neither has one.
+///
+/// # Errors
+/// When a newer program wrote one.
+pub(super) fn read(dir: &Path) -> Result<Option<HighWater>, LogError> {
+    let mut known = None;
+    for path in COPIES.map(|name| dir.join(name)) {
+        known = known.max(read_one(&path)?);
+    }
+    Ok(known)
+}
+
+fn read_one(path: &Path) -> Result<Option<HighWater>, LogError> {
+    // A file that cannot be read counts as missing.
+    let Ok(bytes) = bytes_of(path) else { return Ok(None) };
+    HighWater::decode(&bytes, path)
+}
+
+fn bytes_of(path: &Path) -> io::Result<[u8; BYTES]> {
+    let mut bytes = [0; BYTES];
+    File::open(path)?.read_exact_at(&mut bytes, 0)?;
+    Ok(bytes)
+}
+
+/// If nothing tells which position the log had reached, there may have been more records, with an
+/// unknown vote.
+pub(super) fn demand(dir: &Path, untold: bool, found: &mut LogScan<Payload>) {
+    if untold {
+        let what = "neither this file nor its copy tells how far the log had come".to_owned();
+        found.damage.push(Damage { file: dir.join(COPIES[0]), offset: 0, bytes: 0, what });
+        found.hard_state_certain = false;
+    }
+}
+
+/// The damage to the two files. The next start writes both anew.
+pub(super) fn flaws(dir: &Path) -> Vec<Damage> {
+    let flaw = |path: PathBuf| {
+        let what = match bytes_of(&path) {
+            Ok(bytes) => match HighWater::decode(&bytes, &path) {
+                Ok(None) => "its checksum does not match".to_owned(),
+                _ => return None,
+            },
+            Err(error) if error.kind() == ErrorKind::NotFound => "it is missing".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        Some(Damage { file: path, offset: 0, bytes: 0, what })
+    };
+    COPIES.into_iter().filter_map(|name| flaw(dir.join(name))).collect()
+}
+
+/// Both copies, open for writing.
+#[derive(Debug)]
+pub(super) struct HighWaterFiles {
+    files: [File; 2],
+    paths: [PathBuf; 2],
+}
+
+impl HighWaterFiles {
+    /// Opens or creates both files, and durably writes `now` into them.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    pub(super) fn open(dir: &Path, now: HighWater) -> Result<Self, LogError> {
+        let paths = COPIES.map(|name| dir.join(name));
+        let open = |path: &Path| match File::open_rw(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => File::create(path),
+            opened => opened,
+        };
+        let [first, second] = &paths;
+        let files = [
+            open(first).context("cannot open", first)?,
+            open(second).context("cannot open", second)?,
+        ];
+        // The file with the later position is written last, so that a crash leaves one of the two
+        // positions intact.
+        if read_one(first)? > read_one(second)? {
+            write(&files[1], now).context("cannot write", second)?;
+        }
+        let opened = HighWaterFiles { files, paths };
+        opened.write(now)?;
+        sync_dir(dir).context("cannot sync", dir)?;
+        Ok(opened)
+    }
+
+    /// Writes one file after the other, so a crash damages at most one. They are overwritten in
+    /// place, which syncs fastest.
+    pub(super) fn write(&self, now: HighWater) -> Result<(), LogError> {
+        for (file, path) in self.files.iter().zip(&self.paths) {
+            write(file, now).context("cannot write", path)?;
+        }
+        Ok(())
+    }
+}
+
+fn write(file: &File, now: HighWater) -> io::Result<()> {
+    file.write_all_at(&now.encode(), 0)?;
+    file.sync_data()
+}

@@ -1,0 +1,467 @@
+//! Reads the whole stream: its contents and its end.
+
+use std::collections::{BTreeMap, HashSet};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, sync_channel};
+
+use bytes::Bytes;
+use raft::{Entry, Index, Position, Term};
+use state::command::Payload;
+
+use super::error::{Context, LogError};
+use super::format0;
+use super::frame::{self, Found, HEAD_BYTES, Head, is_zero};
+use super::high_water::{self, LogEnd};
+use super::index::LogIndex;
+use super::record::{Promise, Record, START_BYTES, Start, decode};
+use super::replay::Replay;
+use super::segment::{
+    ARCHIVE, HEADER_BYTES, Header, HeaderFound, Listing, Segment, list, path_of, read_all,
+    read_head,
+};
+use super::walk::{Gap, Known, Walk, walk};
+use crate::files::errors::{Meaning, judge};
+use crate::recovery::LogScan;
+
+/// The remains of an unfinished last write.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TornTail {
+    /// The segment.
+    pub file: PathBuf,
+    /// The offset at which it begins.
+    pub offset: u64,
+    /// Its length.
+    pub bytes: u64,
+}
+
+/// The state that is needed to write after the end of the log.
+#[derive(Debug)]
+pub(super) struct Scan {
+    /// Nothing was ever written here, or only to a log that was being created.
+    pub(super) fresh: bool,
+    /// There is no segment.
+    pub(super) absent: bool,
+    /// No source tells which position the log had reached.
+    pub(super) untold: bool,
+    pub(super) torn: Option<TornTail>,
+    pub(super) log: u128,
+    /// The highest number that a segment has or had.
+    pub(super) highest: u64,
+    pub(super) first_segment: u64,
+    pub(super) promise: Promise,
+    pub(super) votes: u16,
+    pub(super) turns: u64,
+    pub(super) commit: Index,
+    pub(super) last: Position,
+    pub(super) index: LogIndex,
+    /// The segment for the next write. `None`: it is lost.
+    pub(super) active: Option<Active>,
+    /// A prepared segment that was never used.
+    pub(super) spare: Option<Segment>,
+    /// Segments that are no longer needed.
+    pub(super) leftovers: Vec<(u64, PathBuf)>,
+    /// Free segments. `side` has the unfinished files of a process that ended.
+    pub(super) free: Vec<(u64, PathBuf)>,
+    pub(super) side: Vec<PathBuf>,
+}
+
+/// The segment for the next write, with its offset.
+#[derive(Debug)]
+pub(super) struct Active {
+    pub(super) segment: Segment,
+    pub(super) end: usize,
+    pub(super) started: bool,
+}
+
+/// How much of the stream to read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Depth {
+    /// Only what is needed. A segment without entries after the checkpoint is skipped if its
+    /// neighbours show its contents.
+    Needed,
+    /// Every byte.
+    Everything,
+    /// Archived segments too, as if the log had never been compacted. Segments may be skipped.
+    History,
+    /// As `Needed`, and the entries of format 0 stay as they are.
+    Unconverted,
+}
+
+/// Applies committed entries while the log is read.
+///
+/// It gets all entries that are in memory, consecutive after the last one that it took, and the
+/// index up to which they are committed. It removes those that it applies from the front, and
+/// returns the position of the last entry that its state contains.
+pub(crate) type Take<'a> = &'a mut (dyn FnMut(&mut Vec<Entry<Payload>>, Index) -> Position + 'a);
+
+/// The first bytes of a segment.
+#[derive(Debug)]
+struct Opening {
+    path: PathBuf,
+    size: usize,
+    header: HeaderFound,
+    start: Option<(Head, Start)>,
+    /// Whether there are zeros in the place of the first record.
+    blank: bool,
+}
+
+impl Opening {
+    fn read(path: &Path, number: u64) -> Result<Self, LogError> {
+        let path = path.to_owned();
+        let (bytes, size) = match read_head(&path, HEADER_BYTES + START_BYTES) {
+            Ok(read) => read,
+            // Otherwise the file may be whole: too many files are open, or it is not this user's.
+            Err(error) if judge(&error).meaning != Meaning::BeginAgain => {
+                return Err(error).context("cannot open", &path);
+            }
+            Err(_) => {
+                let header = HeaderFound::Damaged("its header cannot be read");
+                return Ok(Opening { path, size: 0, header, start: None, blank: false });
+            }
+        };
+        let header = Header::decode(&bytes, &path, number)?;
+        let blank = is_zero(bytes.get(HEADER_BYTES..).unwrap_or_default());
+        let mut opening = Opening { path, size, header, start: None, blank };
+        if let Some(header) = opening.header() {
+            opening.start = start_of(&bytes, header.seed);
+        }
+        Ok(opening)
+    }
+
+    fn header(&self) -> Option<&Header> {
+        match &self.header {
+            HeaderFound::Good(header) | HeaderFound::Mended(header) => Some(header),
+            HeaderFound::Damaged(_) => None,
+        }
+    }
+
+    fn segment(&self) -> Option<Segment> {
+        let mut segment = Segment::found(&self.path, *self.header()?, self.size);
+        segment.before = self.start.map(|(_, start)| start.last.index);
+        segment.is_format0 = self.start.is_some_and(|(head, _)| format0::starts(head));
+        Some(segment)
+    }
+}
+
+fn start_of(bytes: &[u8], seed: u32) -> Option<(Head, Start)> {
+    let bytes = bytes.get(HEADER_BYTES..)?;
+    let Found::Record(head) = frame::look(bytes, seed, HEADER_BYTES) else { return None };
+    match decode(head, Bytes::copy_from_slice(&bytes[HEAD_BYTES..][..head.length]))? {
+        Record::Start(start) => Some((head, start)),
+        _ => None,
+    }
+}
+
+/// Reads the log in `dir` and keeps the entries after `after`. `told` is a position that the log
+/// had reached at least, whatever its own files say.
+pub(super) fn scan(
+    dir: &Path,
+    after: Index,
+    depth: Depth,
+    told: Option<LogEnd>,
+) -> Result<(LogScan<Payload>, Scan), LogError> {
+    scan_taking(dir, after, depth, told, None)
+}
+
+/// Like [`scan`], without the entries that `take` removes. With it comes the term of the entry at
+/// `after`.
+pub(super) fn scan_taking(
+    dir: &Path,
+    after: Index,
+    depth: Depth,
+    told: Option<LogEnd>,
+    take: Option<(Term, Take<'_>)>,
+) -> Result<(LogScan<Payload>, Scan), LogError> {
+    // This comes first: a process that writes the log meanwhile can then only be further ahead.
+    let high_water = high_water::read(dir)?;
+    let known = high_water.map(|high_water| high_water.end).max(told);
+    let mut listing = list_if_there(dir)?;
+    if depth == Depth::History {
+        listing.segments.extend(list_if_there(&dir.join(ARCHIVE))?.segments);
+    }
+    let mut openings = BTreeMap::new();
+    for (number, path) in &listing.segments {
+        openings.insert(*number, Opening::read(path, *number)?);
+    }
+    let log = same_log(&openings, high_water.map(|high_water| high_water.log))?;
+    // Nothing is written before the high-water mark exists.
+    let fresh = known.is_none() && openings.values().all(|opening| opening.blank);
+    let started = openings.iter().filter(|(_, opening)| opening.start.is_some());
+    let last_started = started.map(|(number, _)| *number).max();
+    let last_used = last_started.max(known.map(|known| known.segment));
+    let first = first_to_read(&openings, depth, known);
+    let mut reading = Reading {
+        dir,
+        after,
+        depth,
+        openings: &openings,
+        last_used: last_used.unwrap_or(first),
+        known,
+        replay: Replay::new(after, depth == Depth::History),
+        applied: Position { index: after, term: take.as_ref().map_or(0, |(term, _)| *term) },
+        take: take.map(|(_, take)| take as Take<'_>),
+        torn: None,
+        active: None,
+    };
+    if !fresh {
+        reading.run(first)?;
+    }
+    let Reading { mut replay, torn, active, .. } = reading;
+    let sum = replay.finish();
+    let behind = match &active {
+        Some(active) => active.segment.number + 1,
+        None if fresh => 0,
+        None => u64::MAX,
+    };
+    let needed = replay.first_segment.max(first)..behind;
+    let good = |opening: &&Opening| matches!(opening.header, HeaderFound::Good(_));
+    let spare = openings.get(&behind).filter(good).and_then(Opening::segment);
+    let left = |number: &u64| !needed.contains(number) && (spare.is_none() || *number != behind);
+    let leftovers = listing.segments.iter().filter(|(number, _)| left(number)).cloned().collect();
+    let scan = LogScan {
+        hard_state: replay.promise.hard_state,
+        hard_state_certain: replay.promise_certain,
+        stretches: sum.stretches,
+        end: sum.end,
+        floor: sum.floor,
+        damage: sum.damage,
+    };
+    let free = listing.free.iter().map(|(number, _)| *number);
+    let rest = Scan {
+        fresh,
+        absent: openings.is_empty(),
+        untold: known.is_none() && !fresh,
+        torn,
+        log,
+        highest: openings.keys().copied().chain(free).chain(last_used).max().unwrap_or(0),
+        first_segment: needed.start,
+        promise: replay.promise,
+        votes: replay.votes,
+        turns: replay.turns,
+        commit: replay.commit,
+        last: replay.last(),
+        index: replay.index,
+        active,
+        spare,
+        leftovers,
+        free: listing.free,
+        side: listing.side,
+    };
+    Ok((scan, rest))
+}
+
+fn first_to_read(openings: &BTreeMap<u64, Opening>, depth: Depth, known: Option<LogEnd>) -> u64 {
+    let starts = openings.iter().filter_map(|(number, found)| Some((*number, found.start?.1)));
+    let lowest = openings.keys().next().copied().unwrap_or(1);
+    if depth == Depth::History {
+        // If the log was begun anew after damage, its history begins there.
+        let anew = starts.filter(|(number, start)| start.first_segment == *number);
+        anew.map(|(number, _)| number).max().unwrap_or(lowest).max(lowest)
+    } else {
+        let first = starts.map(|(_, start)| start.first_segment).max();
+        first.or(known.map(LogEnd::last_written)).unwrap_or(lowest)
+    }
+}
+
+fn list_if_there(dir: &Path) -> Result<Listing, LogError> {
+    match list(dir) {
+        Err(LogError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {
+            Ok(Listing::default())
+        }
+        listing => listing,
+    }
+}
+
+/// Checks that all segments belong to the same log, and returns its id.
+fn same_log(openings: &BTreeMap<u64, Opening>, mut known: Option<u128>) -> Result<u128, LogError> {
+    for opening in openings.values() {
+        let Some(header) = opening.header() else { continue };
+        if *known.get_or_insert(header.log) != header.log {
+            let what = "it belongs to another one".to_owned();
+            return Err(LogError::Foreign { file: opening.path.clone(), what });
+        }
+    }
+    Ok(known.unwrap_or_default())
+}
+
+/// A segment to read, with the facts that [`Known`] explains.
+struct Wanted {
+    segment: Segment,
+    complete: bool,
+    durable: usize,
+    length: usize,
+}
+
+/// A segment whose bytes were read and whose records were found.
+struct Walked {
+    bytes: Bytes,
+    walk: Walk,
+}
+
+struct Reading<'a> {
+    dir: &'a Path,
+    after: Index,
+    depth: Depth,
+    openings: &'a BTreeMap<u64, Opening>,
+    /// The last segment that has a start record, or had one.
+    last_used: u64,
+    known: Option<LogEnd>,
+    replay: Replay,
+    /// The last entry that `take` has applied, or that the checkpoint contains.
+    applied: Position,
+    take: Option<Take<'a>>,
+    torn: Option<TornTail>,
+    active: Option<Active>,
+}
+
+impl Reading<'_> {
+    /// Reads the segments from `first` on. One thread reads and checks bytes, while the other one
+    /// processes the records of the segment before.
+    fn run(&mut self, first: u64) -> Result<(), LogError> {
+        let skipped: HashSet<u64> =
+            (first..self.last_used).filter(|number| self.may_skip(*number)).collect();
+        let wanted: Vec<Wanted> = (first..=self.last_used)
+            .filter(|number| !skipped.contains(number))
+            .filter_map(|number| self.wanted(number))
+            .collect();
+        std::thread::scope(|scope| {
+            // The receiver is dropped at the end of this closure. So the thread does not wait
+            // forever if processing ends with an error.
+            let (sender, walked) = sync_channel(1);
+            if wanted.len() <= 1 {
+                drop(sender);
+                return self.play(first, &skipped, &walked);
+            }
+            scope.spawn(move || {
+                for wanted in wanted {
+                    if sender.send(read_and_walk(&wanted)).is_err() {
+                        return;
+                    }
+                }
+            });
+            self.play(first, &skipped, &walked)
+        })
+    }
+
+    fn play(
+        &mut self,
+        first: u64,
+        skipped: &HashSet<u64>,
+        walked: &Receiver<Result<Walked, LogError>>,
+    ) -> Result<(), LogError> {
+        let mut number = first;
+        loop {
+            let sealed = if skipped.contains(&number) {
+                self.skip(number)?;
+                true
+            } else if let Some(wanted) = self.wanted(number) {
+                // After the last segment with a start record, there is at most one more.
+                let walked = walked.recv().unwrap_or_else(|_| read_and_walk(&wanted));
+                self.segment(wanted.segment, &walked?)?
+            } else if number >= self.last_used {
+                let (path, what) = self.absent(number);
+                self.replay.end_lost(&path, 0, what);
+                return Ok(());
+            } else {
+                let (path, what) = self.absent(number);
+                let gap = Gap { at: 0, end: usize::MAX, kind: None, what };
+                self.replay.gap(number, &path, gap);
+                true
+            };
+            if number >= self.last_used && !sealed {
+                return Ok(());
+            }
+            number += 1;
+        }
+    }
+
+    /// A segment that can be read, with the known facts about it.
+    fn wanted(&self, number: u64) -> Option<Wanted> {
+        let opening = self.openings.get(&number)?;
+        let known = self.known.filter(|known| known.segment == number);
+        Some(Wanted {
+            segment: opening.segment()?,
+            complete: number < self.last_used,
+            durable: known.map_or(0, |known| known.offset as usize),
+            length: opening.start.map_or(0, |(_, start)| start.bytes as usize),
+        })
+    }
+
+    fn absent(&self, number: u64) -> (PathBuf, &'static str) {
+        match self.openings.get(&number) {
+            Some(Opening { header: HeaderFound::Damaged(what), path, .. }) => (path.clone(), *what),
+            _ => (path_of(self.dir, number), "the segment is missing"),
+        }
+    }
+
+    /// Whether the segment's start record and the next one's show that nothing in the segment is
+    /// needed.
+    fn may_skip(&self, number: u64) -> bool {
+        let start = |number| Some(self.openings.get(&number)?.start?.1);
+        let (Some(here), Some(next)) = (start(number), start(number + 1)) else { return false };
+        let mended = |opening: &Opening| matches!(opening.header, HeaderFound::Mended(_));
+        self.depth != Depth::Everything
+            && !self.openings.get(&number).is_some_and(mended)
+            && next.last.index <= self.after
+            && here.turns == next.turns
+            && here.last.term == next.last.term
+    }
+
+    fn skip(&mut self, number: u64) -> Result<(), LogError> {
+        let opening = |number| self.openings.get(&number);
+        let (Some(here), Some(next)) = (opening(number), opening(number + 1)) else {
+            return Ok(());
+        };
+        if let (Some(segment), Some(start), Some(next)) = (here.segment(), here.start, next.start) {
+            self.replay.skip(&segment, start, next)?;
+            self.replay.index.add_segment(segment);
+        }
+        Ok(())
+    }
+
+    /// Processes a segment. Returns whether another one follows.
+    fn segment(&mut self, mut segment: Segment, walked: &Walked) -> Result<bool, LogError> {
+        let Walked { bytes, walk } = walked;
+        let number = segment.number;
+        segment.is_format0 = self.depth != Depth::Unconverted && format0::is_segment(bytes, walk);
+        if self.openings.get(&number).is_some_and(|o| matches!(o.header, HeaderFound::Mended(_))) {
+            let what = "one bit of its header has changed";
+            self.replay.note(number, &segment.path, HEADER_BYTES as u64, what);
+        }
+        self.replay.segment(bytes, &segment, walk)?;
+        if let Some(take) = &mut self.take {
+            self.applied = self.replay.hand_over(self.applied, take);
+        }
+        let complete = walk.sealed || number < self.last_used;
+        if let Some(to) = walk.torn_to {
+            self.torn = Some(TornTail {
+                file: segment.path.to_path_buf(),
+                offset: walk.end as u64,
+                bytes: (to - walk.end) as u64,
+            });
+        }
+        self.replay.index.add_segment(segment.clone());
+        if let Some(what) = walk.lost {
+            self.replay.end_lost(&segment.path, walk.end, what);
+        } else if !complete {
+            self.active = Some(Active { segment, end: walk.end, started: walk.end > HEADER_BYTES });
+        }
+        Ok(complete)
+    }
+}
+
+fn read_and_walk(wanted: &Wanted) -> Result<Walked, LogError> {
+    let Wanted { segment, complete, durable, length } = wanted;
+    let content = read_all(&segment.path)?;
+    let known = Known {
+        seed: segment.seed,
+        zeroed: segment.zeroed,
+        complete: *complete,
+        durable: *durable,
+        length: *length,
+        unreadable: &content.unreadable,
+    };
+    let walk = walk(&content.bytes, known);
+    Ok(Walked { bytes: content.bytes, walk })
+}

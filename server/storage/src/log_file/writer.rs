@@ -1,0 +1,376 @@
+//! Writes the stream.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use raft::{Entry, HardState, Index, Position};
+use state::command::Payload;
+
+use super::LogOptions;
+use super::error::LogError;
+use super::frame::Place;
+use super::high_water::{HighWater, LogEnd};
+use super::reader::LogReader;
+use super::record::{
+    COMMIT_BYTES, COMPACTED_BYTES, LAST_BYTES, PROMISE_BYTES, Promise, RESET_BYTES, Record,
+    START_BYTES, STOP_BYTES, Start, entry_bytes, put, put_entry,
+};
+use super::segment::{HEADER_BYTES, Segment};
+use super::spare::SpareMaker;
+use crate::files::File;
+
+/// The limit that follows from 32-bit offsets.
+pub(super) const MAX_SEGMENT_BYTES: usize = 1 << 31;
+
+/// If large batches made the buffer larger than this, the rest is freed once they are small again.
+const BUFFER_BYTES: usize = 1024 * 1024;
+
+/// A write that reaches a new page of the file fills it up with zeros.
+const PAGE_BYTES: usize = 4096;
+
+/// The write-ahead stream, open for writing. The [module's page](super) has its contract.
+#[derive(Debug)]
+pub struct LogFile {
+    pub(super) dir: PathBuf,
+    pub(super) options: LogOptions,
+    /// The id of the log.
+    pub(super) log: u128,
+    pub(super) active: Segment,
+    /// The file of the active segment.
+    pub(super) file: Arc<File>,
+    /// Whether the active segment has its start record.
+    pub(super) started: bool,
+    /// The offset of the next record.
+    pub(super) end: usize,
+    /// Everything before this offset of the active segment is durable.
+    pub(super) durable: usize,
+    pub(super) last: Position,
+    pub(super) promise: Promise,
+    /// The number of promises in the stream, modulo 65536.
+    pub(super) votes: u16,
+    pub(super) turns: u64,
+    pub(super) commit: Index,
+    pub(super) first_segment: u64,
+    /// Segments that are no longer needed, as soon as the mark about that is durable.
+    pub(super) freed: Vec<Segment>,
+    pub(super) buffer: Vec<u8>,
+    /// The end of the bytes that a failed attempt may have left after `end`.
+    pub(super) left: usize,
+    pub(super) spare: SpareMaker,
+    pub(super) reader: LogReader,
+    /// The next sync must be recorded in the high-water files.
+    pub(super) noteworthy: bool,
+    pub(super) poisoned: bool,
+}
+
+impl LogFile {
+    /// Waits until the thread that makes and frees segments has nothing to do. So a test has the
+    /// same order of operations each time.
+    #[cfg(any(test, feature = "faults"))]
+    pub fn settle(&self) {
+        self.spare.settle();
+    }
+
+    /// Writes a batch: first term and vote, then the entries, then a mark if `commit` has moved. It
+    /// is durable after the next [`LogFile::sync`]. An entry with an existing index replaces all
+    /// entries from there on.
+    ///
+    /// # Errors
+    /// [`LogError::NoRoom`] and [`LogError::OutOfOrder`]: nothing was written. [`LogError::Io`]:
+    /// end the process.
+    pub fn append(
+        &mut self,
+        hard_state: Option<HardState>,
+        entries: &[Entry<Payload>],
+        commit: Index,
+    ) -> Result<(), LogError> {
+        let last = self.check_order(entries)?;
+        let commit = commit.min(last);
+        let mark = commit > self.commit;
+        let size = if hard_state.is_some() { PROMISE_BYTES } else { 0 }
+            + entries.iter().map(entry_bytes).sum::<usize>()
+            + if mark { COMMIT_BYTES } else { 0 };
+        if size == 0 {
+            return if self.poisoned { Err(LogError::Poisoned) } else { Ok(()) };
+        }
+        let mut place = self.begin(size)?;
+        let before = (self.promise, self.votes, self.commit);
+        if let Some(hard_state) = hard_state {
+            self.promise.hard_state = hard_state;
+            put(&mut self.buffer, place, &Record::Promise(self.promise));
+            self.votes = self.votes.wrapping_add(1);
+            place.votes = self.votes;
+            self.noteworthy = true;
+        }
+        let at = self.end + self.buffer.len();
+        for entry in entries {
+            put_entry(&mut self.buffer, place, entry);
+        }
+        if mark {
+            put(&mut self.buffer, place, &Record::Commit(commit));
+            self.commit = commit;
+        }
+        self.write().inspect_err(|_| (self.promise, self.votes, self.commit) = before)?;
+        if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
+            self.turns += u64::from(first.index <= self.last.index);
+            self.last = Position { index: last.index, term: last.term };
+            self.promise.reached(self.last);
+            self.reader.lock().appended_batch(entries, self.active.number, at);
+        }
+        Ok(())
+    }
+
+    /// Makes everything so far durable, with one fdatasync.
+    ///
+    /// # Errors
+    /// [`LogError::Io`]: end the process, because nothing can be promised any more.
+    pub fn sync(&mut self) -> Result<(), LogError> {
+        if self.poisoned {
+            return Err(LogError::Poisoned);
+        }
+        if self.durable != self.end {
+            if let Err(source) = self.file.sync_data() {
+                self.poisoned = true;
+                let (what, path) = ("cannot sync", self.active.path.to_path_buf());
+                return Err(LogError::Io { what, path, source });
+            }
+            self.durable = self.end;
+        }
+        if std::mem::take(&mut self.noteworthy) {
+            self.spare.note(self.high_water());
+        }
+        if !self.freed.is_empty() {
+            let freed = self.freed.drain(..);
+            self.spare.free(freed.map(|freed| (freed.number, freed.path.to_path_buf())).collect());
+        }
+        Ok(())
+    }
+
+    /// Writes a mark that entries up to `commit` are committed. It needs no sync. Use it in idle
+    /// moments, so that commands which read the files see all committed entries. There is no mark
+    /// if the segment has no room for it.
+    ///
+    /// # Errors
+    /// As [`LogFile::append`].
+    pub fn note_commit(&mut self, commit: Index) -> Result<(), LogError> {
+        let commit = commit.min(self.last.index);
+        if commit > self.commit && self.started && self.fits(COMMIT_BYTES) {
+            return self.append(None, &[], commit);
+        }
+        Ok(())
+    }
+
+    /// Empties the log and continues after `base`, where a snapshot ends. This is durable after the
+    /// next [`LogFile::sync`], which also frees the earlier segments.
+    ///
+    /// # Errors
+    /// As [`LogFile::append`].
+    pub fn reset(&mut self, base: Position) -> Result<(), LogError> {
+        let place = self.begin(RESET_BYTES + COMPACTED_BYTES)?;
+        put(&mut self.buffer, place, &Record::Reset(base));
+        let segment = self.active.number;
+        put(&mut self.buffer, place, &Record::Compacted { segment, base });
+        self.write()?;
+        self.turns += 1;
+        self.last = base;
+        self.commit = self.commit.max(base.index);
+        self.promise.reached(base);
+        self.first_segment = segment;
+        self.noteworthy = true;
+        let mut index = self.reader.lock();
+        index.reset(base);
+        self.freed.extend(index.drop_segments(segment));
+        Ok(())
+    }
+
+    /// Frees the segments without entries from `first` on, and returns the first index that
+    /// remains. The freed entries must be committed and in a durable checkpoint. The active segment
+    /// always stays.
+    ///
+    /// This call writes a mark. After the next [`LogFile::sync`], another thread reuses, removes or
+    /// archives the segments.
+    ///
+    /// # Errors
+    /// As [`LogFile::append`].
+    pub fn compact(&mut self, first: Index) -> Result<Index, LogError> {
+        let first = first.min(self.commit + 1);
+        let found = {
+            let index = self.reader.lock();
+            let starts = index.segments().filter_map(|segment| {
+                let before = segment.before?;
+                (before < first && before >= index.range().0).then_some((segment.number, before))
+            });
+            starts.last().and_then(|(segment, before)| {
+                let term = index.term_at(before)?;
+                Some((segment, Position { index: before, term }))
+            })
+        };
+        let Some((segment, base)) = found else { return Ok(self.reader.range().0) };
+        // There is room for the mark beside that for other records.
+        let place = self.begin(0)?;
+        put(&mut self.buffer, place, &Record::Compacted { segment, base });
+        self.write()?;
+        self.first_segment = segment;
+        self.noteworthy = true;
+        let mut index = self.reader.lock();
+        index.compact(base);
+        self.freed.extend(index.drop_segments(segment));
+        Ok(base.index + 1)
+    }
+
+    /// Durably ends the stream in good order. It is then known to be complete, so damage in the
+    /// last batch does not look like an unfinished write. More records may still follow.
+    ///
+    /// # Errors
+    /// As [`LogFile::sync`].
+    pub fn finish(&mut self) -> Result<(), LogError> {
+        self.sync()?;
+        if self.started && self.fits(STOP_BYTES) {
+            self.buffer.clear();
+            let place = self.place();
+            put(&mut self.buffer, place, &Record::Stop);
+            self.write()?;
+        }
+        self.noteworthy = true;
+        self.sync()
+    }
+
+    /// A reader for entries, for use on any thread.
+    pub fn reader(&self) -> LogReader {
+        self.reader.clone()
+    }
+
+    /// The size of the log, without what is free in its segments: exact to about one segment.
+    pub fn bytes(&self) -> u64 {
+        let index = self.reader.lock();
+        let full = index
+            .segments()
+            .filter(|segment| segment.before.is_some() && segment.number != self.active.number);
+        full.map(|segment| segment.capacity as u64).sum::<u64>() + self.end as u64
+    }
+
+    /// Index of the last entry.
+    pub fn last_index(&self) -> Index {
+        self.last.index
+    }
+
+    fn check_order(&self, entries: &[Entry<Payload>]) -> Result<Index, LogError> {
+        let mut last = self.last.index;
+        for (position, entry) in entries.iter().enumerate() {
+            let index = entry.index;
+            let commit = self.commit;
+            if index <= commit || index > last + 1 || (position > 0 && index != last + 1) {
+                return Err(LogError::OutOfOrder { index, last, commit });
+            }
+            last = index;
+        }
+        Ok(last)
+    }
+
+    /// Whether a record fits into the active segment, with those that may come last.
+    fn fits(&self, size: usize) -> bool {
+        self.end + size + LAST_BYTES <= self.active.capacity
+    }
+
+    /// Makes room for `size` bytes of records, and begins a batch.
+    fn begin(&mut self, size: usize) -> Result<Place, LogError> {
+        if self.poisoned {
+            return Err(LogError::Poisoned);
+        }
+        let start = if self.started { 0 } else { START_BYTES };
+        if !self.fits(start + size) || (self.active.is_format0 && size > 0) {
+            self.roll(HEADER_BYTES + START_BYTES + size + LAST_BYTES)?;
+        }
+        self.buffer.clear();
+        self.buffer.shrink_to(BUFFER_BYTES.max(8 * size));
+        let place = self.place();
+        if !self.started {
+            let LogFile { last, promise, commit, first_segment, turns, .. } = *self;
+            let bytes = self.active.capacity as u64;
+            let start = Start { last, promise, commit, first_segment, turns, bytes };
+            put(&mut self.buffer, place, &Record::Start(start));
+            self.noteworthy = true;
+            self.active.before = Some(last.index);
+            self.reader.lock().add_segment(self.active.clone());
+        }
+        Ok(place)
+    }
+
+    /// Writes the batch in the buffer at the end of the stream. It also overwrites everything that
+    /// an earlier attempt has left: see "Writing again" on the [module's page](super).
+    fn write(&mut self) -> Result<(), LogError> {
+        let end = self.end + self.buffer.len();
+        // If the system's cache lacks a page, a write to a part of it must read the page first.
+        let begins_page = (end - 1) / PAGE_BYTES * PAGE_BYTES >= self.end;
+        let filled = if begins_page { end.next_multiple_of(PAGE_BYTES) } else { end };
+        self.buffer.resize(filled.min(self.active.capacity).max(self.left) - self.end, 0);
+        if let Err(source) = self.file.write_all_at(&self.buffer, self.end as u64) {
+            self.left = self.left.max(end);
+            let error = LogError::of_call("cannot write", &self.active.path, source);
+            self.poisoned = !matches!(error, LogError::NoRoom { .. });
+            return Err(error);
+        }
+        self.end = end;
+        self.left = 0;
+        self.started = true;
+        Ok(())
+    }
+
+    /// Continues in the next segment, which must have room for `needed` bytes.
+    fn roll(&mut self, needed: usize) -> Result<(), LogError> {
+        if needed > MAX_SEGMENT_BYTES {
+            return Err(self.no_room(std::io::ErrorKind::InvalidInput.into()));
+        }
+        if !self.started {
+            // The active segment is still empty, so it is enlarged instead.
+            return self.active.grow(needed).map_err(|source| self.no_room(source));
+        }
+        self.order_spare();
+        let dir = &self.dir;
+        let no_room = |source| LogError::NoRoom { path: dir.clone(), source };
+        let spare = self.spare.wait().map_err(no_room)?;
+        if spare.capacity < needed {
+            spare.grow(needed).map_err(no_room)?;
+        }
+        let file = spare.open().map_err(no_room)?;
+        self.seal()?;
+        if let Some(next) = self.spare.take() {
+            self.reader.lock().add_segment(self.active.closed());
+            self.active = next;
+            self.file = file;
+            self.started = false;
+            self.end = HEADER_BYTES;
+            self.durable = HEADER_BYTES;
+        }
+        self.order_spare();
+        Ok(())
+    }
+
+    /// Durably completes the active segment.
+    fn seal(&mut self) -> Result<(), LogError> {
+        self.buffer.clear();
+        let place = self.place();
+        put(&mut self.buffer, place, &Record::Seal);
+        self.write()?;
+        self.sync()
+    }
+
+    fn high_water(&self) -> HighWater {
+        let end = LogEnd { segment: self.active.number, offset: self.durable as u32 };
+        HighWater { end, log: self.log }
+    }
+
+    fn place(&self) -> Place {
+        let (offset, durable) = (self.end as u32, self.durable as u32);
+        Place { seed: self.active.seed, offset, durable, votes: self.votes }
+    }
+
+    pub(super) fn order_spare(&mut self) {
+        let capacity = (self.active.capacity * 2).min(self.options.segment_bytes);
+        self.spare.order(self.active.number + 1, capacity);
+    }
+
+    fn no_room(&self, source: std::io::Error) -> LogError {
+        LogError::NoRoom { path: self.dir.clone(), source }
+    }
+}
