@@ -28,11 +28,12 @@ const FIXED_BYTES: usize = 64 * 1024;
 #[test]
 fn messages_between_servers() {
     fuzz("wire::decode", &corpus::envelopes(), 100_000, FIXED_BYTES, |input| {
-        if let Ok(envelope) = server::control::wire::decode(&Bytes::copy_from_slice(input)) {
+        if let Ok(envelope) = server::control::network::wire::decode(&Bytes::copy_from_slice(input))
+        {
             let mut again = Vec::new();
-            server::control::wire::encode(&envelope, &mut again);
+            server::control::network::wire::encode(&envelope, &mut again);
             assert_eq!(
-                server::control::wire::decode(&again.into()),
+                server::control::network::wire::decode(&again.into()),
                 Ok(envelope),
                 "reads what it writes"
             );

@@ -34,8 +34,9 @@ use state::command::Payload;
 use state::keystore::{Frozen, Keystore, KeystoreLimits};
 use storage::log_file::{LogFile, LogOptions};
 use store_server::config::{Arriving, Progress};
+use store_server::control::network::wire;
 use store_server::control::{
-    Devices, Found, Input, Leader, ProcessorUse, Replica, Settings, Turn, Wrote, wire,
+    Devices, Found, Input, Leader, ProcessorUse, Replica, Settings, Turn, Wrote,
 };
 use store_server::requests::{Driver, Facts, ForwardId, Forwarder, Node, Now, info_bytes};
 

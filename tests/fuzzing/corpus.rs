@@ -99,7 +99,7 @@ pub(crate) fn envelopes() -> Vec<Vec<u8>> {
     let encode = |message| {
         let mut out = Vec::new();
         let envelope = Envelope { from: NodeId(1), to: NodeId(2), term: 3, message };
-        server::control::wire::encode(&envelope, &mut out);
+        server::control::network::wire::encode(&envelope, &mut out);
         out
     };
     messages().into_iter().map(encode).collect()

@@ -14,7 +14,7 @@ use state::command::Payload;
 use state::keystore::Keystore;
 use storage::keystore_file::WriteError;
 
-use super::snapshots::{Arrived, Unread};
+use super::disk::snapshots::{Arrived, Unread};
 use super::{BeginAgain, Devices, Replica};
 use crate::backup::repository::{Kept, Shipped};
 use crate::requests::{Chunk, Forwarder, Now};

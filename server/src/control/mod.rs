@@ -45,33 +45,27 @@
 //! | `joining.rs` | progress reports to the starting command until the server votes |
 
 mod backups;
-mod checkpoints;
 mod devices;
-pub mod dialling;
-mod forwarded;
+mod disk;
 mod health;
 mod input;
-mod joining;
-mod leaving;
-mod log;
-mod members;
+pub mod lifecycle;
 pub mod membership;
+pub mod network;
 mod orders;
-pub mod pending_member;
 mod settings;
-mod shipping;
-mod snapshots;
 #[cfg(test)]
 mod tests;
-mod trouble;
-pub(crate) mod watch;
-pub mod wire;
 
 use std::time::Duration;
 
 use common::cluster::control::Reached;
 use common::quic::Lane;
-use membership::Members;
+use disk::checkpoints::Checkpoints;
+use disk::log::Log;
+use disk::snapshots::Snapshots;
+use lifecycle::joining::Joining;
+use lifecycle::shutdown::Leaving;
 use model::limits::REPORT_INTERVAL;
 use raft::{Index, NodeId, Persist, Restored, SnapshotMeta, Status, Time};
 use state::command::Payload;
@@ -80,23 +74,19 @@ use storage::replay::streaming::entry_bytes;
 
 use crate::requests::{Actions, Driver, Forwarder, Now};
 use backups::Backups;
-use checkpoints::Checkpoints;
+use backups::log_shipping::Shipping;
 use health::Health;
-use joining::Joining;
-use leaving::Leaving;
-use log::Log;
-use members::OpenMembership;
+use health::faults::Troubles;
+use membership::Members;
+use membership::tracker::OpenMembership;
 use settings::InForce;
-use shipping::Shipping;
-use snapshots::Snapshots;
-use trouble::Troubles;
 
 pub use devices::{Devices, Leader, ProcessorUse};
+pub use disk::snapshots::{Arrived, CHUNK_BYTES, Unread};
+pub use health::faults::RETRY_LOG_AFTER;
 pub use input::{Input, Wrote};
-pub use leaving::{BeginAgain, Ending};
-pub use snapshots::{Arrived, CHUNK_BYTES, Unread};
-pub use trouble::RETRY_LOG_AFTER;
-pub use watch::{DIAL_WITHIN, Dialled, Watch};
+pub use lifecycle::shutdown::{BeginAgain, Ending};
+pub use network::leader_watch::{DIAL_WITHIN, Dialled, Watch};
 
 /// The longest time between two checks of request deadlines, while requests wait.
 const LONGEST_SLEEP: Duration = Duration::from_millis(50);
@@ -186,7 +176,7 @@ impl Replica {
     pub fn new(now: Now, driver: Driver, settings: Settings, found: Found) -> Self {
         let Status { first_index, last_index: last, .. } = driver.node().status();
         let after_bytes = settings.checkpoint_after_bytes;
-        let tail_bytes = shipping::tail_bytes(&driver, after_bytes);
+        let tail_bytes = backups::log_shipping::tail_bytes(&driver, after_bytes);
         Replica {
             settings,
             in_force: InForce::new(&driver),

@@ -7,8 +7,8 @@ use common::protocol::memcached::{self, Reply, Request, answer_read, answer_writ
 use model::operation::{Marks, Operation, Outcome};
 use state::keystore::{AHEAD, AsWritten};
 
-use super::expiry::SWEPT_SLOTS;
 use super::job::Job;
+use super::time::expiry::SWEPT_SLOTS;
 use super::{Driver, prefetch};
 
 impl Driver {
@@ -82,7 +82,7 @@ impl Driver {
                     let lookups = answer_read(request, &self.keystore, limit, &mut job.batch.out);
                     self.about.counts.add_read(request, &lookups);
                 }
-                // It has a batch of its own, and [`Lists`](super::lists::Lists) answer that.
+                // It has a batch of its own, and [`Lists`](super::reads::lists::Lists) answer that.
                 Request::List(_) => {
                     Reply::Line(memcached::ERROR).write(&mut job.batch.out.text);
                 }

@@ -49,66 +49,51 @@
 //! for lack of room. The leader either executes the batch, or lets the forwarder try again.
 
 mod actions;
+mod admission;
 mod answer;
 mod apply;
-mod committed;
-mod cut_off;
-mod deadlines;
-mod discovery;
-mod expiry;
+mod cluster;
 mod forwarding;
-mod history;
-mod info;
-mod integrity;
 mod job;
-mod leadership;
-mod lists;
-mod memory;
-mod obstacles;
 mod prefetch;
 mod proposals;
 mod reads;
 mod route;
-mod session_activity;
-mod settings;
-mod snapshot;
-mod stamps;
-mod stats;
+mod status;
 #[cfg(test)]
 mod tests;
 mod time;
-mod versions;
 
 use std::time::Duration;
 
+use admission::memory::Room;
+use admission::obstacles::Obstacles;
+use cluster::versions::Versions;
 use common::cluster::control::{HandOver, Trouble};
 use common::cluster::forward::{Ended, WriteIds};
 use common::port::Batch;
 use raft::{Envelope, NodeId, Output, Time};
 use state::command::{Action, Payload};
 use state::keystore::Keystore;
+use status::stats::About;
 
-use committed::Committed;
-use expiry::Expiry;
+use apply::committed::Committed;
+use apply::integrity::Integrity;
 use forwarding::Forwarding;
-use integrity::Integrity;
 use job::Job;
-use memory::Room;
-use obstacles::Obstacles;
 use proposals::Proposals;
 use reads::Reads;
-use stats::About;
 use time::Clock;
-use versions::Versions;
+use time::expiry::Expiry;
 
 pub use actions::Actions;
+pub use apply::integrity::{DigestReport, IntegrityFailure, IntegrityOptions};
+pub use apply::replace_state::Chunk;
+pub use cluster::members::{info_bytes, info_of};
 pub use common::cluster::forward::Refusal;
 pub use forwarding::{Forward, ForwardId, Forwarder, Refused};
-pub use info::{info_bytes, info_of};
-pub use integrity::{DigestReport, IntegrityFailure, IntegrityOptions};
-pub use snapshot::Chunk;
-pub use stats::Facts;
-pub(crate) use stats::records;
+pub use status::stats::Facts;
+pub(crate) use status::stats::records;
 
 /// The core, with this server's commands.
 pub type Node = raft::Node<Payload>;

@@ -14,9 +14,9 @@ use state::keystore::Program;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::from_disk::{self, Opened};
 use super::member::Member;
-use super::{Addresses, Shell, embedded_format0};
+use super::startup::{self, Opened, embedded_format0};
+use super::{Addresses, Shell};
 use crate::config::ServerConfig;
 use crate::control::{Ending, Input};
 
@@ -53,7 +53,7 @@ impl Embedded {
         let (cluster, id) =
             shell.membership()?.context("an embedded server has a fixed cluster")?;
         // The program's state machine needs each entry after the checkpoint, and runs only later.
-        let mut disk = match from_disk::open(&shell, id, u64::MAX)? {
+        let mut disk = match startup::open(&shell, id, u64::MAX)? {
             Opened::Disk(disk) => *disk,
             Opened::Amnesia(why) => anyhow::bail!("{why}. {FIXED_WAY_ON}"),
         };

@@ -12,11 +12,11 @@ use storage::{keystore_file, log_file};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::from_disk::Disk;
+use super::devices::{Machine, backup_writer};
 use super::inbox::{Arrival, Share};
-use super::machine::Machine;
-use super::settings::{backup_plan, follow_options};
-use super::{Shell, backups, hello_of, incarnations_of, spawn};
+use super::options::{backup_plan, follow_options};
+use super::startup::Disk;
+use super::{Shell, hello_of, incarnations_of, spawn};
 use crate::config::Progress;
 use crate::control::membership::{reached, stale_here};
 use crate::control::{Devices as _, Ending, Input, Replica, Settings, Turn};
@@ -52,7 +52,8 @@ impl Member {
         shell.backups = backup_plan(&shell.config, driver.keystore().settings());
         let plan = shell.backups.as_ref();
         let is_new = shell.config.fixed.is_some() && driver.node().status().last_index == 0;
-        driver.set_backups(plan.map(|plan| backups::look(plan, cluster, is_new, &shell.inbox)));
+        driver
+            .set_backups(plan.map(|plan| backup_writer::look(plan, cluster, is_new, &shell.inbox)));
         let settings = Settings {
             dead_after: shell.config.dead_after,
             checkpoint_after_bytes: shell.config.checkpoint_after_bytes,
@@ -168,7 +169,7 @@ impl Member {
                 return replica.knows_lbs(machine.shell.config.lbs.len());
             }
             Arrival::Link { link, hello: Hello { from: Party::Operator { name }, .. } } => {
-                return super::operators::listen(&link, &name, &machine.shell.inbox);
+                return super::network::operators::listen(&link, &name, &machine.shell.inbox);
             }
             Arrival::Link { link, hello } => {
                 let acknowledged = match &hello.from {
@@ -198,7 +199,7 @@ impl Member {
             Arrival::Order(link, order) => {
                 let refused = || OrderOutcome::Refused("this order needs a load balancer".into());
                 let outcome = replica.operate(now, &order, machine).unwrap_or_else(refused);
-                return super::operators::answer(&link, outcome);
+                return super::network::operators::answer(&link, outcome);
             }
             Arrival::BackupAsked(asker) => return self.confirm_backup(now, asker),
             Arrival::BackupConfirmed(asker, Ok(())) => return self.back_up(asker),

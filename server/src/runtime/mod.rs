@@ -12,32 +12,17 @@
 //! that has arrived to the replica, and lets it take a turn. [`machine`] carries out what the
 //! replica asks for.
 
-mod backups;
-mod checkpoint_writer;
-mod clock;
-#[cfg(test)]
-pub(crate) mod disk_tests;
-pub(crate) mod dns;
+mod adoption;
+mod devices;
 mod embedded;
-pub(crate) mod embedded_format0;
-mod ends;
-mod fresh;
-pub(crate) mod from_disk;
-pub(crate) mod inbox;
-mod log_writer;
-mod machine;
+mod exit;
+mod inbox;
 mod member;
-mod operators;
-mod refetch;
-pub(crate) mod registration;
-mod routed;
-mod set_aside;
-mod settings;
-mod snapshots;
+mod network;
+mod options;
+mod startup;
 #[cfg(test)]
 mod tests;
-pub(crate) mod transport;
-mod watch;
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::PathBuf;
@@ -50,12 +35,12 @@ use common::cluster::status::NodeKind;
 use common::os::dns::Remote;
 use common::os::sockets::Sockets;
 use common::os::time::unix_ms;
-use common::port::usage;
-use common::port::{Access, Counters, FrontEnd, FrontEndConfig, Service};
+use common::port::{Access, Counters, FrontEnd, FrontEndConfig, Service, usage};
 use common::quic::{ClusterKey, Endpoint, Link, key_rotation};
-use inbox::{Arrival, Inbox};
+use devices::clock::Clock;
 use model::limits::PROBE_TIMEOUT;
-use registration::{Lb, Linked};
+use network::registration::{Lb, Linked};
+use startup::Opened;
 use storage::identity::{Folder, FolderError, Identity};
 use storage::log_file;
 use tokio::sync::mpsc;
@@ -65,11 +50,10 @@ use web::{HttpPort, Node};
 
 use crate::config::{self, BackupPlan, Progress, ProgressFn, ServerConfig};
 use crate::control::{Ending, Input};
-use clock::Clock;
-use from_disk::Opened;
+use inbox::{Arrival, Inbox};
 
 pub use embedded::{Embedded, Embedding, NO_CLIENTS};
-pub use ends::{Removed, may_heal};
+pub use exit::{Removed, may_heal};
 
 /// The parts of a server that exist before it is a member of a cluster.
 struct Shell {
@@ -118,12 +102,12 @@ pub async fn run(
         let (cluster, id, disk) = loop {
             let (cluster, id) = match shell.membership()? {
                 Some(member) => member,
-                None => match fresh::wait_for_adoption(&mut shell).await? {
+                None => match adoption::wait_for_adoption(&mut shell).await? {
                     Some(member) => member,
                     None => return shell.end().await,
                 },
             };
-            match from_disk::open(&shell, id, storage::replay::streaming::NEWEST_BYTES)? {
+            match startup::open(&shell, id, storage::replay::streaming::NEWEST_BYTES)? {
                 Opened::Disk(disk) => break (cluster, id, *disk),
                 Opened::Amnesia(why) => shell.forget_itself(&why)?,
             }
@@ -212,7 +196,7 @@ impl Shell {
     /// Starts one task for each load balancer, or one that looks the other servers up.
     fn register(&mut self) {
         if let Some(cluster) = self.config.fixed.clone().filter(|fixed| !fixed.named.is_empty()) {
-            self.tasks.push(spawn(dns::follow(cluster, Arc::clone(&self.inbox))));
+            self.tasks.push(spawn(network::dns::follow(cluster, Arc::clone(&self.inbox))));
         }
         let founder = config::founder(&self.config.lbs);
         let mut lbs = self.config.lbs.clone();
@@ -242,7 +226,7 @@ impl Shell {
     fn keep_registered(&mut self, lb: Remote, may_found: bool, yields: bool) {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.to_lbs.push((lb.address(), sender));
-        self.tasks.push(spawn(registration::keep_registered(
+        self.tasks.push(spawn(network::registration::keep_registered(
             Lb {
                 remote: lb,
                 may_found,
@@ -283,7 +267,7 @@ impl Shell {
                 fixed.cluster
             );
         } else {
-            from_disk::adopt(self, fixed.cluster, fixed.id, &fixed.members)?;
+            startup::adopt(self, fixed.cluster, fixed.id, &fixed.members)?;
         }
         Ok(Some((fixed.cluster, fixed.id)))
     }
@@ -330,7 +314,7 @@ fn open_folder(config: &ServerConfig, progress: &ProgressFn) -> anyhow::Result<F
         Err(error @ FolderError::Damaged { .. }) => error.to_string(),
         opened => {
             let folder = opened?;
-            match from_disk::older_than_its_log(&folder, &config.log_file)? {
+            match startup::older_than_its_log(&folder, &config.log_file)? {
                 None => return Ok(folder),
                 Some(why) => why,
             }
@@ -342,7 +326,7 @@ fn open_folder(config: &ServerConfig, progress: &ProgressFn) -> anyhow::Result<F
 
 /// Sets the folder's data aside, and reports that.
 fn told_set_aside(config: &ServerConfig, progress: &ProgressFn, why: &str) -> anyhow::Result<()> {
-    let aside = set_aside::set_aside(config, why)?;
+    let aside = startup::quarantine::set_aside(config, why)?;
     tracing::error!(
         why,
         kept = %aside.display(),

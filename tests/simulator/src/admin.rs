@@ -4,8 +4,8 @@
 use common::cluster::ids::{ClusterId, ServerId};
 use common::quic::Lane;
 use raft::{Membership, NodeId};
+use server::control::lifecycle::pending_member::Heard;
 use server::control::membership::{self, Place};
-use server::control::pending_member::Heard;
 use server::control::{self};
 
 use crate::control::{address_of, is_removal};

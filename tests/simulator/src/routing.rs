@@ -14,7 +14,8 @@ use lb::config::Policy;
 use lb::registry::LinkId;
 use lb::routing::{Job, Router};
 use model::limits::REQUEST_DEADLINE;
-use server::control::{Input, pending_member};
+use server::control::Input;
+use server::control::lifecycle::pending_member;
 
 use crate::client_port::{ClientPort, LbEnd};
 use crate::clients::Answer;

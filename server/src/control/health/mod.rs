@@ -21,6 +21,7 @@
 //! twice at first, and then once in that time.
 
 mod disk;
+pub(super) mod faults;
 mod network;
 mod pings;
 mod process;

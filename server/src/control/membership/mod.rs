@@ -27,6 +27,7 @@ mod orders;
 mod replaced;
 #[cfg(test)]
 mod tests;
+pub(super) mod tracker;
 
 use incarnations::HeardIncarnations;
 use replaced::{follows_a_voter, replaced};

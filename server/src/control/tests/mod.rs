@@ -21,7 +21,8 @@ use state::keystore::{Keystore, KeystoreLimits};
 use storage::keystore_file::WriteError;
 
 use super::membership::info_bytes;
-use super::{wire, *};
+use super::network::wire;
+use super::*;
 use crate::backup::repository::Kept;
 use crate::config::{Arriving, Progress};
 use crate::requests::{Facts, ForwardId, Node};

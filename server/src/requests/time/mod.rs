@@ -17,7 +17,9 @@
 //! - It never goes back along the log, nor behind a time that a majority was told.
 //! - A leader has no time until a majority has answered. Writes wait for that.
 
+pub(super) mod expiry;
 mod poll;
+pub(super) mod stamps;
 
 use std::collections::BTreeSet;
 
@@ -25,7 +27,7 @@ use common::cluster::control::{OrderOutcome, ToPeer};
 use model::operation::Stamp;
 use raft::{NodeId, Term, Time};
 
-use super::versions::Versions;
+use super::cluster::versions::Versions;
 use super::{Node, Now};
 use poll::{AGREE_MS, Poll, Reading, Voters};
 

@@ -18,7 +18,7 @@ use raft::{
 };
 use state::keystore::{Keystore, KeystoreLimits};
 
-use crate::control::wire;
+use crate::control::network::wire;
 use crate::requests::{
     Actions, DigestReport, Driver, Facts, Forward, ForwardId, Forwarder, IntegrityFailure, Node,
     Now, Refusal,

@@ -20,7 +20,7 @@
 //! depend on clocks.
 //!
 //! New sessions of clients must not push out those that are in use. The leader decides about that
-//! before it proposes a session, by its own monotonic clock (`server/src/requests/session_activity.rs`).
+//! before it proposes a session, by its own monotonic clock (`server/src/requests/admission/session_activity.rs`).
 //!
 //! # A clock that is wrong
 //!

@@ -1,0 +1,66 @@
+//! Decides when the log beside the scheduled backups is continued.
+//!
+//! The leader does that, as one more follower that is sent everything a minute late. A new leader
+//! looks how far the log there goes.
+
+use std::time::Duration;
+
+use raft::Index;
+
+use crate::backup::repository::Shipped;
+use crate::control::{Devices, Replica, elapsed};
+use crate::requests::{Driver, Now};
+
+/// The newest entries are added as often as this, or as often as backups are due.
+const SHIP_EVERY: Duration = Duration::from_secs(60);
+
+/// With a log beside the backups, a server keeps at least this much of its own. So the place can be
+/// out of reach for some minutes, even under load.
+const TAIL_BYTES: u64 = 1024 * 1024 * 1024;
+
+/// How much of its log a server keeps behind a checkpoint. Slow servers need `least_bytes`.
+pub(crate) fn tail_bytes(driver: &Driver, least_bytes: u64) -> u64 {
+    let keeps_log = driver.backups().is_some_and(|own| own.log_ms.is_some());
+    if keeps_log { least_bytes.max(TAIL_BYTES) } else { least_bytes }
+}
+
+/// What a leader remembers of the log beside the backups.
+#[derive(Default)]
+pub(crate) struct Shipping {
+    /// Its last entry. `None`: unknown.
+    last: Option<Index>,
+    /// When the newest attempt began.
+    begun: Option<Now>,
+    pub(crate) is_busy: bool,
+}
+
+impl Replica {
+    /// As the leader, has the newest entries added if that is due.
+    pub(crate) fn mind_shipping<D: Devices>(&mut self, now: Now, devices: &mut D) {
+        let Some(own) = self.driver.backups().filter(|own| own.log_ms.is_some()) else { return };
+        let every = SHIP_EVERY.min(Duration::from_secs(own.every_secs));
+        let shipping = &mut self.shipping;
+        if !shipping.is_busy
+            && shipping.begun.is_none_or(|begun| elapsed(now, begun.mono_us) >= every)
+        {
+            (shipping.begun, shipping.is_busy) = (Some(now), true);
+            devices.ship_log(shipping.last, self.driver.node().status().commit);
+        }
+    }
+
+    /// Another server leads, and continues the log.
+    pub(crate) fn forget_shipping(&mut self) {
+        self.shipping.last = None;
+    }
+
+    /// The log was continued, or the attempt failed.
+    pub(crate) fn shipped(&mut self, shipped: Option<Shipped>) {
+        self.shipping.is_busy = false;
+        let (Some(shipped), Some(begun)) = (shipped, self.shipping.begun) else { return };
+        self.shipping.last = Some(shipped.last);
+        self.change_backups(|own| own.log_ms = own.log_ms.max(Some(begun.wall_ms)));
+        if shipped.has_gap {
+            self.want_backup();
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Decides when a checkpoint is written, and how much of the log it replaces.
+
+use std::time::Duration;
+
+use raft::{Index, NodeId, SnapshotMeta, Time};
+use state::keystore::{Frozen, Keystore};
+use storage::keystore_file::WriteError;
+
+use super::log::Log;
+use crate::control::{BeginAgain, Devices, Found, Replica, elapsed};
+use crate::requests::{Driver, Now};
+
+/// The pause after a checkpoint that could not be written.
+pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
+
+/// Data of up to this size are written once more at the end, in some hundredths of a second.
+const MOST_AT_END: u64 = 16 * 1024 * 1024;
+
+/// All logs grow alike, so all servers would write their checkpoints at the same time. Instead they
+/// begin in so many turns, by their ids. While one of them is slower, the others are a majority.
+const TURNS: u64 = 3;
+
+#[derive(Debug)]
+pub(crate) struct Checkpoints {
+    /// The last index in the newest checkpoint.
+    newest: Index,
+    /// The state of the next checkpoint, until the log on this disk reaches it.
+    frozen: Option<(Frozen, SnapshotMeta)>,
+    is_writing: bool,
+    /// Write a checkpoint even without new entries, because the newest one, or the log before it,
+    /// is damaged.
+    renew: bool,
+    /// The next checkpoint replaces the whole log before it, without a tail.
+    no_tail: bool,
+    /// A checkpoint is due when the log has grown by this many bytes, or by the size of the last
+    /// checkpoint if that is more. So checkpoints cost at most about as much as writing the log,
+    /// and a start replays a log of limited length.
+    after_bytes: u64,
+    /// The first checkpoint waits for so many bytes more.
+    delay_bytes: u64,
+    /// Size of the data in the newest checkpoint.
+    data_bytes: u64,
+    /// The time of the last attempt, if it failed.
+    failed: Option<Time>,
+}
+
+impl Checkpoints {
+    pub(crate) fn new(id: NodeId, found: &Found, after_bytes: u64) -> Self {
+        let turn = if found.checkpoint == 0 { id.0.wrapping_sub(1) % TURNS } else { 0 };
+        Checkpoints {
+            newest: found.checkpoint,
+            frozen: None,
+            is_writing: false,
+            renew: found.checkpoint_lost,
+            no_tail: false,
+            after_bytes,
+            delay_bytes: after_bytes / TURNS * turn,
+            data_bytes: found.data_bytes,
+            failed: None,
+        }
+    }
+
+    /// Begins a checkpoint when one is due. Freezing the keystore takes microseconds. A thread
+    /// writes it while the server continues.
+    ///
+    /// A leader applies entries that a majority has, perhaps before they are on its own disk. A
+    /// checkpoint ahead of the log would leave a gap between them. So it waits for the log, which
+    /// may always be a little behind.
+    pub(crate) fn consider<D: Devices>(
+        &mut self,
+        now: Now,
+        driver: &Driver,
+        log: &mut Log,
+        devices: &mut D,
+    ) {
+        if driver.node().is_installing() {
+            self.frozen = None;
+            return;
+        }
+        if self.is_writing {
+            return;
+        }
+        if self.frozen.is_none() && self.is_due(now, driver, log) {
+            self.frozen = freeze(driver);
+        }
+        if let Some((state, meta)) = self.frozen.take_if(|(_, meta)| is_durable(driver, meta)) {
+            self.is_writing = true;
+            (self.renew, self.delay_bytes) = (false, 0);
+            log.begin_checkpoint();
+            self.data_bytes = driver.keystore().memory_bytes();
+            devices.write_checkpoint(state, meta);
+        }
+    }
+
+    fn is_due(&self, now: Now, driver: &Driver, log: &Log) -> bool {
+        let keystore = driver.keystore();
+        let due = match keystore.checkpoint_after() {
+            // The size of a program's state is not known.
+            Some(entries) => keystore.applied() >= self.newest.saturating_add(entries),
+            None => {
+                log.grown_bytes().saturating_sub(self.delay_bytes)
+                    >= self.after_bytes.max(self.data_bytes)
+                    && keystore.applied() > self.newest
+            }
+        };
+        let pauses = self.failed.is_some_and(|at| elapsed(now, at) < RETRY_AFTER);
+        !pauses && (due || self.renew || self.failed.is_some())
+    }
+
+    /// Whether a checkpoint is being written while the log has grown by a quarter of what makes the
+    /// next one due. The disk has no room for much more, as the old log goes only afterwards.
+    pub(crate) fn lags_behind(&self, log: &Log, keystore: &Keystore) -> bool {
+        let has_grown = match keystore.checkpoint_after() {
+            Some(entries) => {
+                keystore.applied() > self.newest.saturating_add(entries.saturating_mul(2))
+            }
+            None => log.grown_bytes() > self.after_bytes.max(self.data_bytes) / 4,
+        };
+        self.is_writing && has_grown
+    }
+
+    /// Whether the last attempt failed.
+    pub(crate) fn have_failed(&self) -> bool {
+        self.failed.is_some()
+    }
+
+    /// Whether a checkpoint is being written.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.is_writing
+    }
+
+    /// Requests a new checkpoint, because the newest one is damaged.
+    pub(crate) fn renew(&mut self) {
+        self.renew = true;
+    }
+
+    /// Requests a checkpoint that replaces the whole log, because an old entry is damaged. Peers
+    /// that need the entry get a snapshot instead.
+    pub(crate) fn replace_log(&mut self) {
+        self.renew = true;
+        self.no_tail = true;
+    }
+
+    /// The last checkpoint of a server that ends, if there is anything new. A stop does not wait
+    /// until many data are written: the next start replays the log instead.
+    pub(crate) fn last(&self, driver: &Driver) -> Option<(Frozen, SnapshotMeta)> {
+        let keystore = driver.keystore();
+        if keystore.applied() <= self.newest || keystore.memory_bytes() > MOST_AT_END {
+            return None;
+        }
+        freeze(driver).filter(|(_, meta)| is_durable(driver, meta))
+    }
+
+    /// Notes that a snapshot has replaced the newest checkpoint.
+    pub(crate) fn installed(&mut self, index: Index, data_bytes: u64) {
+        self.newest = index;
+        self.frozen = None;
+        self.data_bytes = data_bytes;
+    }
+
+    /// Notes that a checkpoint is written, and returns the first entry of the log to keep. Slow
+    /// servers need the tail, which begins at `tail`, and a peer that receives the snapshot at
+    /// `sent` needs the entries after it.
+    fn written(&mut self, index: Index, sent: Option<Index>, tail: Index) -> Index {
+        self.is_writing = false;
+        self.newest = index;
+        self.failed = None;
+        match std::mem::take(&mut self.no_tail) {
+            true => index + 1,
+            false => tail.min(sent.unwrap_or(index) + 1),
+        }
+    }
+
+    /// Notes that the attempt failed.
+    fn not_written(&mut self, now: Now, error: &WriteError) {
+        self.is_writing = false;
+        // Log the first failure only.
+        if self.failed.replace(now.mono_us).is_none() {
+            tracing::error!(
+                %error,
+                "no checkpoint was written: the log-file keeps everything, and it is tried again \
+                 every {} seconds",
+                RETRY_AFTER.as_secs()
+            );
+        }
+    }
+}
+
+impl Replica {
+    /// A checkpoint was written, or the attempt failed. If it was written, the log before it can
+    /// go.
+    pub(crate) fn checkpointed<D: Devices>(
+        &mut self,
+        now: Now,
+        result: Result<Index, WriteError>,
+        devices: &mut D,
+    ) {
+        let sent = self.snapshots.oldest_sent(now, devices);
+        match result {
+            Ok(index) => {
+                let tail = match self.driver.keystore().checkpoint_after() {
+                    Some(entries) => (index + 1).saturating_sub(entries),
+                    None => self.log.first_of_tail(),
+                };
+                let first = self.checkpoints.written(index, sent, tail);
+                self.driver.checkpointed(index);
+                self.driver.compact(first);
+                devices.compact(self.driver.node().status().first_index);
+                tracing::info!(index, log_from = first, "checkpoint written");
+            }
+            Err(error) => {
+                self.checkpoints.not_written(now, &error);
+                if matches!(error, WriteError::Contents { .. }) {
+                    self.leaving.end(BeginAgain::memory_failed(error).into());
+                }
+            }
+        }
+        self.checkpoint_ended(now);
+        self.note_trouble(now, devices);
+        self.consider_leftover(now, devices);
+    }
+}
+
+/// Whether the log on this disk has everything in a checkpoint.
+fn is_durable(driver: &Driver, meta: &SnapshotMeta) -> bool {
+    driver.node().status().durable >= meta.index
+}
+
+/// The current state of the keystore, with its index and membership. `None`: it cannot become a
+/// checkpoint now.
+fn freeze(driver: &Driver) -> Option<(Frozen, SnapshotMeta)> {
+    let index = driver.keystore().applied();
+    if index == 0 {
+        return None;
+    }
+    let meta = driver.node().snapshot_meta(index)?;
+    // A server that lost its checkpoint may not know the members yet.
+    meta.membership.voters().next()?;
+    Some((driver.keystore().freeze(), meta))
+}

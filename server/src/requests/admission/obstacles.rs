@@ -1,0 +1,67 @@
+//! What keeps this server from executing requests.
+//!
+//! | obstacle | refused |
+//! | --- | --- |
+//! | it stops, or its data differ from those of the others | everything |
+//! | its log cannot be written | writes, if it leads |
+//! | it is cut off from the others | what would wait for a leader: see `cut_off.rs` |
+
+use common::cluster::control::Trouble;
+use common::protocol::memcached::{DATA_DIFFER, DISK_FULL, NOT_LOGGED, SHUTTING_DOWN};
+
+use super::cut_off::CutOff;
+
+/// The obstacles of this moment.
+#[derive(Default)]
+pub(crate) struct Obstacles {
+    pub(crate) stopping: bool,
+    pub(crate) trouble: Option<Trouble>,
+    pub(crate) cut_off: CutOff,
+}
+
+impl Obstacles {
+    /// The reply to all reads and writes, if none is executed.
+    pub(crate) fn to_all(&self) -> Option<&'static str> {
+        match self.trouble {
+            Some(Trouble::DataDiffer) => Some(DATA_DIFFER),
+            _ => self.stopping.then_some(SHUTTING_DOWN),
+        }
+    }
+
+    /// The reply to writes while the log cannot be written. A write that is proposed now might wait
+    /// there until its deadline.
+    pub(crate) fn to_writes(&self) -> Option<&'static str> {
+        match self.trouble? {
+            Trouble::DiskFull | Trouble::OverQuota => Some(DISK_FULL),
+            Trouble::ReadOnly
+            | Trouble::TooManyFiles
+            | Trouble::NoMemory
+            | Trouble::NoPermission
+            | Trouble::DiskFails => Some(NOT_LOGGED),
+            Trouble::DataDiffer
+            | Trouble::NoCheckpoint
+            | Trouble::Repairing
+            | Trouble::SlowDisk
+            | Trouble::SlowCpu
+            | Trouble::SlowNetwork => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wrong_data_are_worse_than_a_stop_and_a_full_disk_serves_reads() {
+        let mut obstacles = Obstacles::default();
+        assert_eq!((obstacles.to_all(), obstacles.to_writes()), (None, None));
+        obstacles.trouble = Some(Trouble::DiskFull);
+        assert_eq!((obstacles.to_all(), obstacles.to_writes()), (None, Some(DISK_FULL)));
+        obstacles.stopping = true;
+        assert_eq!(obstacles.to_all(), Some(SHUTTING_DOWN));
+        // A client would come back to a server that is only restarted.
+        obstacles.trouble = Some(Trouble::DataDiffer);
+        assert_eq!(obstacles.to_all(), Some(DATA_DIFFER));
+    }
+}

@@ -1,0 +1,212 @@
+//! Applies committed entries, and answers the requests that waited for them.
+
+pub(super) mod committed;
+pub(super) mod integrity;
+pub(super) mod replace_state;
+
+use common::cluster::forward::{Ended, Refusal};
+use common::protocol::memcached::{self, Reply};
+use raft::{Entry, Index};
+use state::command::{Command, Payload};
+use state::keystore::{AHEAD, Applied};
+
+use super::job::{Job, Jobs};
+use super::{Driver, Now, prefetch};
+
+/// Applying so many entries, or answering so many batches, takes longer than letting messages leave.
+const MANY: usize = 8;
+
+impl Driver {
+    /// Whether [`Driver::apply`] has so much to do that messages should leave before.
+    pub fn has_much_to_apply(&self) -> bool {
+        self.committed.len() + self.reads.next_confirmed() >= MANY
+    }
+
+    /// Whether [`Driver::apply`] has left entries for the next turn.
+    pub fn has_more_to_apply(&self) -> bool {
+        self.committed.len() > 0
+    }
+
+    /// The most entries that are applied at once.
+    ///
+    /// Clients that wait for their answers move in step. If a leader answered all of them before it
+    /// read again, the disks would rest meanwhile, and then the leader while they work. So it answers
+    /// half of them, and proposes their next writes before it answers the others.
+    fn most_at_once(&self) -> usize {
+        // Entries of earlier terms have no clients that wait here.
+        if !self.node.is_leader() || !self.committed.begins_in(self.node.term()) {
+            return usize::MAX;
+        }
+        let waiting = self.node.last_index() - self.keystore.applied();
+        (waiting as usize).div_ceil(2).max(2 * MANY)
+    }
+
+    /// Applies committed entries and sends the answers that are now due.
+    pub fn apply(&mut self, now: Now) {
+        let entries = self.committed.take(self.most_at_once());
+        assert!(entries.is_empty() || !self.awaits_state, "the core returns none for now");
+        let mut parts = entries.chunks(AHEAD);
+        if let Err(why) = parts.try_for_each(|entries| self.apply_entries(now, entries)) {
+            self.committed.end(why);
+        }
+        self.committed.reuse(entries);
+        if let Some(jobs) = self.reads.take_awaiting_time() {
+            self.resume(now, jobs);
+        }
+        while let Some(jobs) = self.reads.take_confirmed(self.keystore.applied()) {
+            self.answer_confirmed(now, jobs);
+        }
+        self.about.facts.counters.set_replaced_bytes(self.keystore.replaced_bytes());
+    }
+
+    /// Continues with batches that have waited for the time.
+    fn resume(&mut self, now: Now, jobs: Jobs) {
+        // The state that their read index was for may have made room for a snapshot.
+        let is_read = |job: &Job| !job.has_writes() && !self.awaits_state;
+        let (reads, others): (Jobs, Jobs) = jobs.into_iter().partition(|job| is_read(job));
+        self.answer_confirmed(now, reads);
+        for job in others {
+            self.route(now, job);
+        }
+    }
+
+    /// Answers batches of reads.
+    fn answer_confirmed(&mut self, now: Now, mut jobs: Jobs) {
+        let mut ahead = 0;
+        loop {
+            if ahead == 0 {
+                ahead = prefetch::of_reads(&self.keystore, &jobs);
+            }
+            let Some(job) = jobs.pop_front() else { return };
+            ahead = ahead.saturating_sub(job.keys_to_read().count());
+            let Some(job) = self.mind_deadlines(now, job) else { continue };
+            let Some(mut job) = self.reads.lists.take(job) else { continue };
+            if self.claim_stale(&mut job) {
+                self.route(now, job);
+                continue;
+            }
+            job.leave_too_many_keys();
+            self.answer_until_log(&mut job);
+            job.finish();
+        }
+    }
+
+    /// Why this server cannot apply the next committed entry, if that is so.
+    pub fn unreadable(&self) -> Option<&str> {
+        self.committed.unreadable()
+    }
+
+    /// Applies entries whose items are read into the processor's cache together.
+    ///
+    /// # Errors
+    /// The reason why one of them, and so none after it, can be applied.
+    fn apply_entries(&mut self, now: Now, entries: &[Entry<Payload>]) -> Result<(), String> {
+        let commands: Vec<_> = entries.iter().map(prefetch::decode).collect();
+        let hashes = prefetch::of_writes(&self.keystore, &commands);
+        for ((entry, command), hash) in entries.iter().zip(&commands).zip(hashes) {
+            let job = self.take_job(now, entry);
+            match command {
+                None => self.keystore.advance(entry.index),
+                Some(Ok(command)) => self.apply_command(now, entry.index, (command, hash), job),
+                // It must come from a newer program.
+                Some(Err(error)) => {
+                    if let Some(job) = job {
+                        job.give_up(memcached::UNKNOWN);
+                    }
+                    return Err(format!(
+                        "entry {} of the log cannot be applied: {error}. Start this server with the \
+                         newest program of its cluster. Its files are unharmed",
+                        entry.index
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies a command, and answers the batch that waits for it.
+    fn apply_command(
+        &mut self,
+        now: Now,
+        index: Index,
+        (command, hash): (&Command<'_>, u64),
+        mut job: Option<Box<Job>>,
+    ) {
+        // Reads that came before this write see the state before it, at the time of its entry.
+        self.keystore.begin(index, command);
+        if let Some(job) = &mut job {
+            if job.cursor == 0 {
+                prefetch::of_next_reads(&self.keystore, job);
+            }
+            let is_past = job.attempt.is_exposed() && !self.keystore.is_new(command);
+            self.answer_reads(job, is_past);
+        }
+        let before = self.keystore.cas_counter();
+        let applied = self.keystore.apply_begun(command, hash);
+        // The token of the item that this entry stores.
+        let cas = Some(self.keystore.cas_counter()).filter(|cas| *cas != before);
+        self.room.uses.note_applied(now, &self.node, &self.keystore);
+        let verdict = self.integrity.applied(&self.node, &mut self.keystore, &command.action);
+        if let Some(verdict) = verdict {
+            self.propose_own(now, verdict);
+        }
+        // Each eviction is counted by the leader alone.
+        if let Applied::Evicted(evicted) = applied
+            && self.node.is_leader()
+        {
+            self.about.count_evicted(evicted);
+        }
+        let Some(mut job) = job else { return };
+        match applied {
+            Applied::Done(outcome) => self.answer_write(&mut job, outcome, cas),
+            // The session has ended between two parts of the batch. Its forwarder opens another one
+            // for the rest, of which nothing is executed.
+            Applied::NoSession if job.has_outlived_its_session() => {
+                self.proposals.abandon(index);
+                return job.leave_rest();
+            }
+            Applied::NoSession => job.answer_without_session(),
+            Applied::Noted | Applied::Evicted(_) | Applied::Forgotten => {
+                job.answer(Reply::Line(memcached::UNKNOWN));
+                job.applied();
+            }
+        }
+        // If the next write may have taken effect before, the reads in front of it wait until that
+        // is known.
+        if !job.attempt.is_exposed() || !job.has_writes() {
+            self.answer_until_log(&mut job);
+        }
+        let Some(job) = self.proposals.applied(index, job) else { return };
+        // Writes of such a batch that the core did not take were not executed either.
+        let is_whole = job.cursor == job.batch.requests.len();
+        if is_whole || (job.forwarded.is_some() && job.has_no_session()) {
+            self.finish(job);
+        } else {
+            // The core took only a part of the batch. If the sender had to begin again, a large
+            // batch would never come to its end.
+            self.route(now, job);
+        }
+    }
+
+    /// Ends a batch whose requests are all answered.
+    fn finish(&mut self, job: Box<Job>) {
+        match job.forwarded {
+            // If the forwarder sent the batch only once, it can send it again under another
+            // session.
+            Some(id) if job.has_no_session() => {
+                self.forwarding.refuse(id, Refusal::SessionUnknown);
+            }
+            _ => job.finish(),
+        }
+    }
+
+    /// Takes the batch that waits for this entry. Batches that have lost their place in the log are
+    /// routed again.
+    fn take_job(&mut self, now: Now, entry: &Entry<Payload>) -> Option<Box<Job>> {
+        while let Some(lost) = self.proposals.take_lost(entry) {
+            self.ended(now, lost, Ended::NotExecuted);
+            self.forwarding.unpark = true;
+        }
+        self.proposals.take(entry)
+    }
+}

@@ -1,0 +1,117 @@
+//! Reads of items whose deadline has come, although the replicated clock has not reached it yet.
+//!
+//! Such a read must miss. It must also stay a miss for every later read at every server, whoever
+//! leads next. So the log decides, and only these reads pay for that:
+//!
+//! | this server | the read |
+//! | --- | --- |
+//! | follows, and the deadline is near or past | goes to the leader |
+//! | leads | waits for an entry that carries the time |
+//! | leads, but its log is stuck, as with full disks | misses once a majority was told the time |
+//!
+//! In the last case, a write of the same key may be stuck in the log, and still give the item more
+//! time. Then the read waits for that write.
+
+use common::cluster::forward::Ended;
+use common::protocol::memcached::Request;
+use model::operation::{Target, packed_keys};
+use state::command::{Action, Command};
+
+use crate::requests::job::Job;
+use crate::requests::{Driver, Now};
+
+/// The log is stuck if an entry is not applied after this many milliseconds.
+const STUCK_AFTER_MS: u64 = 1000;
+
+impl Job {
+    fn lists(&self) -> bool {
+        matches!(self.left(), [Request::List(_)])
+    }
+}
+
+impl Driver {
+    /// Returns a batch of confirmed reads if it can be answered now.
+    #[inline]
+    pub(crate) fn mind_deadlines(&mut self, now: Now, mut job: Box<Job>) -> Option<Box<Job>> {
+        if self.keystore.next_deadline_ms().is_none() {
+            return Some(job);
+        }
+        let (clock, context) = self.clock();
+        let time_ms = match context.node.is_leader() {
+            // Later deadlines must not hold up a batch that has waited.
+            true => job.read_at_ms.or_else(|| clock.time_ms(now, context)),
+            false => clock.bound_ms(now, context),
+        };
+        if !self.reads_what_ends(&job, 0, time_ms.unwrap_or(u64::MAX)) {
+            return Some(job);
+        }
+        match (self.node.leader(), time_ms) {
+            (None, _) => self.ended(now, job, Ended::NotExecuted),
+            (Some(leader), _) if leader != self.node.id() => self.hand_on(now, leader, job),
+            (Some(_), None) => self.reads.await_time(job),
+            (Some(_), Some(time_ms)) => {
+                job.read_at_ms = Some(time_ms);
+                if self.is_stuck(now) {
+                    return self.without_the_log(job, time_ms);
+                }
+                if self.newest_stamp().clock_ms < time_ms {
+                    self.propose_own(now, Action::Clock);
+                }
+                self.reads.await_time(job);
+            }
+        }
+        None
+    }
+
+    /// Whether the batch reads an item that ends after `after_ms`, and up to `until_ms`.
+    fn reads_what_ends(&self, job: &Job, after_ms: u64, until_ms: u64) -> bool {
+        let ends =
+            |key| self.keystore.end_of(key).is_some_and(|at| at > after_ms && at <= until_ms);
+        self.keystore.may_expire_by(until_ms)
+            && after_ms < until_ms
+            && (job.lists() || job.keys_to_read().any(ends))
+    }
+
+    /// The commands in this server's log that are not applied yet.
+    fn unapplied(&self) -> impl Iterator<Item = Command<'_>> {
+        let payloads = self.node.commands_after(self.keystore.applied());
+        payloads.filter_map(|payload| Command::decode(&payload.0).ok())
+    }
+
+    fn is_stuck(&mut self, now: Now) -> bool {
+        let time_ms = self.stamp(now).map_or(0, |stamp| stamp.clock_ms);
+        let is_old = |oldest: Command<'_>| oldest.clock_ms + STUCK_AFTER_MS < time_ms;
+        self.obstacles.to_writes().is_some() || self.unapplied().next().is_some_and(is_old)
+    }
+
+    /// Returns the batch if the time that a majority was told is enough to answer it.
+    fn without_the_log(&mut self, job: Box<Job>, time_ms: u64) -> Option<Box<Job>> {
+        let promised_ms = self.clock.promised_ms();
+        let has_ended = |key: &[u8]| self.keystore.end_of(key).is_some_and(|at| at <= promised_ms);
+        let matters = |key: &[u8]| has_ended(key) && job.keys_to_read().any(|read| read == key);
+        let may_prolong = |command: Command<'_>| match &command.action {
+            Action::Write(operation) => match operation.target() {
+                Target::Item(key) => matters(key),
+                Target::Items(keys) => packed_keys(keys).any(matters),
+                // It would replace a later flush.
+                Target::All(_) => true,
+                Target::Prefix(_) | Target::Session(_) => false,
+            },
+            _ => false,
+        };
+        if self.reads_what_ends(&job, promised_ms, time_ms) || self.unapplied().any(may_prolong) {
+            self.reads.await_time(job);
+            return None;
+        }
+        self.keystore.hide_until(promised_ms);
+        #[cfg(any(test, feature = "simulation"))]
+        self.reads.hidden_ms.replace(promised_ms);
+        Some(job)
+    }
+
+    /// The latest time by which this server has let reads miss without an entry.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn hidden_ms(&self) -> u64 {
+        self.reads.hidden_ms.unwrap_or(0)
+    }
+}

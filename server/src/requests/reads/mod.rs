@@ -1,0 +1,148 @@
+//! Reads that wait for their read index. The core confirms one index for all reads of a turn. Once
+//! this server has applied up to it, its data are current enough to answer them.
+
+pub(super) mod deadlines;
+pub(super) mod lists;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use raft::Index;
+
+use super::job::{Job, Jobs};
+use super::reads::lists::Lists;
+use super::{Node, Now};
+
+/// A follower that is still behind its read index after this time leaves the reads to the leader.
+const CATCH_UP_WITHIN: Duration = Duration::from_millis(250);
+
+/// Batches without writes, in groups that share a read index.
+#[derive(Default)]
+pub(super) struct Reads {
+    /// The reads of this turn.
+    arrived: Jobs,
+    /// Groups in the order of their requests to the core.
+    groups: VecDeque<Group>,
+    last_request: u64,
+    /// Batches that wait for the cluster's time, or for an entry that carries it. Those without
+    /// writes have their read index.
+    awaiting_time: Jobs,
+    #[cfg(any(test, feature = "simulation"))]
+    pub(super) hidden_ms: Option<u64>,
+    /// Reads that are answered in pieces.
+    pub(super) lists: Lists,
+}
+
+struct Group {
+    request: u64,
+    asked_at: Duration,
+    /// The read index, once the core has confirmed it. The group is served when this index is
+    /// applied.
+    index: Option<Index>,
+    jobs: Jobs,
+}
+
+impl Reads {
+    /// Adds a batch to the group of this turn.
+    pub(super) fn push(&mut self, job: Box<Job>) {
+        self.arrived.push_back(job);
+    }
+
+    /// Keeps a batch until [`Reads::take_awaiting_time`].
+    pub(super) fn await_time(&mut self, job: Box<Job>) {
+        self.awaiting_time.push_back(job);
+    }
+
+    /// Takes out the batches that wait for the time, if there are any.
+    #[inline]
+    pub(super) fn take_awaiting_time(&mut self) -> Option<Jobs> {
+        (!self.awaiting_time.is_empty()).then(|| std::mem::take(&mut self.awaiting_time))
+    }
+
+    /// Asks the core for a read index for all reads of this turn.
+    pub(super) fn ask(&mut self, now: Now, node: &mut Node) {
+        if !self.arrived.is_empty() {
+            self.last_request += 1;
+            let (request, jobs) = (self.last_request, std::mem::take(&mut self.arrived));
+            self.groups.push_back(Group { request, asked_at: now.mono(), index: None, jobs });
+            node.read(now.mono_us, request);
+        }
+    }
+
+    /// Notes the read index that the core has confirmed for `request`.
+    pub(super) fn confirmed(&mut self, request: u64, index: Index) {
+        if let Some(group) = self.groups.iter_mut().find(|group| group.request == request) {
+            group.index = Some(index);
+        }
+    }
+
+    /// Takes the reads of a request that the core could not confirm.
+    pub(super) fn failed(&mut self, request: u64) -> Jobs {
+        let place = self.groups.iter().position(|group| group.request == request);
+        let group = place.and_then(|place| self.groups.remove(place));
+        group.map_or(Jobs::new(), |group| group.jobs)
+    }
+
+    /// Takes the next group that can be answered when everything up to `applied` is applied.
+    pub(super) fn take_confirmed(&mut self, applied: Index) -> Option<Jobs> {
+        self.groups.front()?.index.filter(|index| *index <= applied)?;
+        self.groups.pop_front().map(|group| group.jobs)
+    }
+
+    /// The number of batches in the next group, if that is confirmed.
+    pub(super) fn next_confirmed(&self) -> usize {
+        self.groups
+            .front()
+            .filter(|group| group.index.is_some())
+            .map_or(0, |group| group.jobs.len())
+    }
+
+    /// Takes out reads whose deadline has passed.
+    pub(super) fn take_overdue(&mut self, now: Duration) -> Jobs {
+        self.take_if(|job| job.deadline <= now)
+    }
+
+    /// Takes out reads that have long waited for this server to catch up, if another server can answer
+    /// them. A batch that was cut to fit into this server's answer stays.
+    pub(super) fn take_behind(&mut self, now: Duration, applied: Index) -> Jobs {
+        let is_behind = |group: &Group| {
+            group.index.is_some_and(|index| index > applied)
+                && group.asked_at + CATCH_UP_WITHIN <= now
+        };
+        self.take_from(is_behind, |job| !job.is_about_this_server() && !job.batch.has_rest())
+    }
+
+    pub(super) fn take_if(&mut self, matches: impl Fn(&Job) -> bool) -> Jobs {
+        let awaiting = std::mem::take(&mut self.awaiting_time).into_iter();
+        let (mut taken, others): (Jobs, _) = awaiting.partition(|job| matches(job));
+        self.awaiting_time = others;
+        taken.append(&mut self.take_from(|_| true, matches));
+        taken
+    }
+
+    fn take_from(
+        &mut self,
+        is_chosen: impl Fn(&Group) -> bool,
+        matches: impl Fn(&Job) -> bool,
+    ) -> Jobs {
+        let mut taken = Jobs::new();
+        for group in self.groups.iter_mut().filter(|group| is_chosen(group)) {
+            let jobs = std::mem::take(&mut group.jobs).into_iter();
+            let (mut matching, others) = jobs.partition(|job| matches(job));
+            taken.append(&mut matching);
+            group.jobs = others;
+        }
+        self.groups.retain(|group| !group.jobs.is_empty());
+        taken
+    }
+
+    /// Whether nobody waits for a read.
+    pub(super) fn is_idle(&self) -> bool {
+        self.groups.is_empty() && self.awaiting_time.is_empty() && self.lists.is_idle()
+    }
+
+    /// The number of waiting groups.
+    pub(super) fn len(&self) -> usize {
+        self.groups.len()
+    }
+}

@@ -1,0 +1,67 @@
+//! The servers that clients are told of: `get-servers` and `config get cluster`.
+
+use std::net::SocketAddr;
+
+use bytes::BytesMut;
+use common::cluster::control::MemberInfo;
+use common::cluster::discovery::{ServerList, write_get_servers};
+use common::cluster::ids::ServerId;
+use raft::{Change, Membership, NodeId};
+
+use crate::requests::Driver;
+use crate::requests::cluster::members::{info_bytes, info_of, moved_bytes, moves_of};
+
+/// In an earlier release, the first version of a load balancer was the Unix time of its start.
+/// Clients that still run would ignore every lower one. A signed number of 32 bits leaves room for
+/// 7,000 servers that come and go.
+const FIRST_VERSION: u64 = 2_000_000_000;
+
+/// What a step in the life of a member adds to the version. The moves of a member no longer count
+/// once it is removed, so this is more than it will ever move.
+const STEP: u64 = 10_000;
+
+/// The version of the list of voters. It is higher after each change of that list.
+///
+/// It is derived from the membership alone, so all servers agree on it. The index of the membership's
+/// entry cannot serve, as checkpoints do not keep it. Each id goes one way: learner, voter, removed.
+/// So the steps of all ids only ever grow, and between two steps, the moves do.
+fn list_version(membership: &Membership) -> u64 {
+    let removed = (membership.next_id - 1).saturating_sub(membership.members.len() as u64);
+    let steps = membership.voters().count() as u64 + 2 * removed;
+    let moves: u64 = membership.members.values().map(|member| moves_of(&member.info)).sum();
+    FIRST_VERSION.saturating_add(steps.saturating_mul(STEP)).saturating_add(moves)
+}
+
+impl Driver {
+    /// The change that gives a member this record. It counts a new address for clients as a move.
+    pub fn update_of(&self, id: ServerId, info: &MemberInfo) -> Change {
+        let id = NodeId(id.0);
+        let moves = self.node.membership().members.get(&id).map_or(0, |member| {
+            let has_moved = info_of(&member.info).is_none_or(|old| old.client != info.client);
+            moves_of(&member.info) + u64::from(has_moved)
+        });
+        let info = if moves == 0 { info_bytes(info) } else { moved_bytes(info, moves) };
+        Change::Update { id, info }
+    }
+
+    /// The version of the voters among [`Driver::committed_members`]; 0 while there are none.
+    pub(crate) fn list_version(&self) -> u64 {
+        self.node.committed_membership().map_or(0, list_version)
+    }
+
+    /// Answers `config get cluster`; or `get-servers` with the leader first, and with no server if
+    /// there is no leader.
+    pub(crate) fn write_servers(&self, elasticache: bool, out: &mut BytesMut) {
+        if elasticache {
+            return ServerList::of(self.list_version(), &self.committed_members()).write(out);
+        }
+        let mut servers: Vec<SocketAddr> = Vec::new();
+        if let Some(leader) = self.node.leader() {
+            let members = self.members();
+            let (first, rest): (Vec<_>, Vec<_>) =
+                members.iter().partition(|member| member.id.0 == leader.0);
+            servers.extend(first.iter().chain(&rest).map(|member| member.info.client));
+        }
+        write_get_servers(&servers, out);
+    }
+}

@@ -1,0 +1,83 @@
+//! What a server remembers of the last moments, for its reports. The cluster's health is judged from
+//! one status, which has no past.
+
+use raft::{Index, Time};
+use state::keystore::Keystore;
+
+/// The commit index is noted as often as this. A healthy follower applies an entry much sooner.
+const NOTE_EVERY_US: Time = 5_000_000;
+
+#[derive(Default)]
+pub(crate) struct History {
+    /// The time of the last tick.
+    now_us: Time,
+    /// The commit index at the last note, with its time, and at the note before.
+    noted: (Index, Time),
+    earlier_commit: Index,
+    refusal: Option<Refusal>,
+}
+
+/// The last write that was refused for want of memory.
+#[derive(Clone, Copy)]
+struct Refusal {
+    at_us: Time,
+    items_bytes: u64,
+    limit_bytes: Option<u64>,
+}
+
+impl History {
+    pub(crate) fn tick(&mut self, now_us: Time, commit: Index, keystore: &Keystore) {
+        self.now_us = now_us;
+        if now_us >= self.noted.1 + NOTE_EVERY_US {
+            self.earlier_commit = std::mem::replace(&mut self.noted, (commit, now_us)).0;
+        }
+        self.refusal.take_if(|then| {
+            keystore.memory_bytes() < then.items_bytes
+                || keystore.limits().memory_bytes != then.limit_bytes
+        });
+    }
+
+    /// Notes that a write was refused for want of memory.
+    pub(crate) fn refused(&mut self, at_us: Time, keystore: &Keystore) {
+        let (items_bytes, limit_bytes) = (keystore.memory_bytes(), keystore.limits().memory_bytes);
+        self.refusal = Some(Refusal { at_us, items_bytes, limit_bytes });
+    }
+
+    /// The commit index of at least five seconds ago.
+    pub(crate) fn earlier_commit(&self) -> Index {
+        self.earlier_commit
+    }
+
+    /// Seconds since a write was refused for want of memory, unless room was made since.
+    pub(crate) fn refused_ago_secs(&self) -> Option<u64> {
+        self.refusal.map(|refusal| self.now_us.saturating_sub(refusal.at_us) / 1_000_000)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use state::keystore::KeystoreLimits;
+
+    #[test]
+    fn the_earlier_commit_index_is_five_to_ten_seconds_old() {
+        let (mut history, keystore) = (History::default(), Keystore::new(Default::default()));
+        for second in 1..=60 {
+            history.tick(second * 1_000_000, second, &keystore);
+            let age = second - history.earlier_commit();
+            assert!((5..10).contains(&age) || second < 5, "{age} at {second}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_is_forgotten_once_the_limit_changes() {
+        let limits = |bytes| KeystoreLimits { memory_bytes: Some(bytes), evicts: false };
+        let (mut history, mut keystore) = (History::default(), Keystore::new(limits(10)));
+        history.refused(1_000_000, &keystore);
+        history.tick(4_000_000, 0, &keystore);
+        assert_eq!(history.refused_ago_secs(), Some(3));
+        keystore.set_limits(limits(20));
+        history.tick(5_000_000, 0, &keystore);
+        assert_eq!(history.refused_ago_secs(), None);
+    }
+}

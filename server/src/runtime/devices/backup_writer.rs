@@ -1,0 +1,181 @@
+//! Backups: for operators, who ask for them over links of their own, and for the repository of
+//! scheduled backups, when the leader says so.
+//!
+//! A backup is linearizable: it contains everything that was acknowledged before the request. To
+//! ensure that, the request becomes a barrier in the driver, and the keystore is frozen when the
+//! barrier is reached.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use common::cluster::control::{Backups, MemberInfo};
+use common::cluster::ids::ClusterId;
+use common::port::{Batch, Finish, Finished};
+use raft::Index;
+use state::keystore::Frozen;
+use storage::backup_file::About;
+use storage::keystore_file::CheckpointMeta;
+use storage::log_file::LogReader;
+
+use crate::backup::repository::Repository;
+use crate::config::BackupPlan;
+use crate::control::Input;
+use crate::requests::Now;
+use crate::runtime::inbox::{Arrival, Asker, Inbox};
+use crate::runtime::member::Member;
+use crate::runtime::{Shell, unix_ms};
+
+/// Looks for the newest scheduled backup of `cluster`. [`Input::BackedUp`] follows. Returns what the
+/// server knows until then.
+///
+/// A server that `is_new` claims to know none. If all are new, the backups with their id are those of
+/// a fixed cluster that was wiped, and a backup must mark the new generation before its log grows.
+pub(crate) fn look(
+    plan: &BackupPlan,
+    cluster: ClusterId,
+    is_new: bool,
+    inbox: &Arc<Inbox>,
+) -> Backups {
+    let (location, inbox) = (plan.to.clone(), Arc::clone(inbox));
+    tokio::task::spawn_blocking(move || {
+        let all = Repository::open(&location).and_then(|repository| repository.list());
+        let newest =
+            all.map(|all| all.into_iter().rfind(|kept| !is_new && kept.cluster == cluster));
+        inbox.push(Input::BackedUp(newest.map_err(|error| noted(&error))));
+    });
+    let log_ms = plan.keep_log.then_some(0);
+    Backups { is_busy: true, log_ms, ..Backups::every(plan.every.as_secs()) }
+}
+
+/// Asks for a scheduled backup, if its place can be reached. Otherwise the keystore would be frozen,
+/// and all of it written, each few seconds in vain.
+pub(crate) fn begin(shell: &Shell) {
+    let Some(plan) = shell.backups.clone() else { return };
+    let inbox = Arc::clone(&shell.inbox);
+    tokio::task::spawn_blocking(move || {
+        match Repository::open(&plan.to).and_then(|repository| repository.list()) {
+            Ok(_) => inbox.push(Arrival::BackupAsked(Asker::Schedule)),
+            Err(error) => inbox.push(Input::BackedUp(Err(noted(&error)))),
+        }
+    });
+}
+
+/// Adds the entries of `log` up to `commit` to the log beside the backups. [`Input::Shipped`]
+/// follows.
+pub(crate) fn ship_log(
+    shell: &Shell,
+    cluster: ClusterId,
+    log: LogReader,
+    shipped: Option<Index>,
+    commit: Index,
+) {
+    let Some(plan) = shell.backups.clone() else { return };
+    let (dir, inbox) = (shell.config.dir.clone(), Arc::clone(&shell.inbox));
+    tokio::task::spawn_blocking(move || {
+        let continued = Repository::open(&plan.to).and_then(|repository| {
+            repository.ship(&dir, cluster, &log, shipped, commit, unix_ms())
+        });
+        if let Err(error) = &continued {
+            tracing::warn!(
+                error = format!("{error:#}"),
+                "the log beside the backups cannot be continued for now"
+            );
+        }
+        inbox.push(Input::Shipped(continued.ok()));
+    });
+}
+
+/// Logs why there is no backup, and returns that as text.
+fn noted(error: &anyhow::Error) -> String {
+    let why = format!("{error:#}");
+    tracing::warn!(why, "a scheduled backup has failed");
+    why
+}
+
+/// The barrier for a backup.
+struct Confirmation {
+    asker: Asker,
+    inbox: Arc<Inbox>,
+}
+
+impl Finish for Confirmation {
+    fn finish(&self, finished: Finished) {
+        let result = match finished.complete {
+            true => Ok(()),
+            false => Err("it cannot tell now whether its data are current".to_owned()),
+        };
+        self.inbox.push(Arrival::BackupConfirmed(self.asker.clone(), result));
+    }
+}
+
+impl Member {
+    /// Makes the driver reach a barrier for a backup.
+    pub(crate) fn confirm_backup(&mut self, now: Now, asker: Asker) {
+        let inbox = Arc::clone(&self.machine.shell.inbox);
+        let origin = Arc::new(Confirmation { asker, inbox });
+        let barrier = Batch::new(Vec::new(), BytesMut::new(), 0, origin);
+        self.replica.input(now, Input::Client(barrier), &mut self.machine);
+    }
+
+    pub(crate) fn refuse_backup(&self, asker: &Asker, why: &str) {
+        match asker {
+            Asker::Operator(asked) => asked.refuse(why, true),
+            Asker::Schedule => {
+                let why = noted(&anyhow::anyhow!("{why}"));
+                self.machine.shell.inbox.push(Input::BackedUp(Err(why)));
+            }
+        }
+    }
+
+    pub(crate) fn back_up(&self, asker: Asker) {
+        let driver = self.replica.driver();
+        if driver.awaits_state() {
+            return self.refuse_backup(&asker, "it is taking over a snapshot");
+        }
+        let frozen = driver.keystore().freeze();
+        let Some(meta) = driver.node().snapshot_meta(frozen.applied()) else {
+            return self.refuse_backup(&asker, "it has just taken over a snapshot");
+        };
+        let meta = CheckpointMeta {
+            index: frozen.applied(),
+            term: meta.term,
+            membership: meta.membership,
+        };
+        let MemberInfo { name, .. } = &self.machine.shell.info;
+        let (cluster, server) = (Some(driver.cluster()), name.clone());
+        let id = Some(common::cluster::ids::ServerId(driver.node().id().0));
+        let about = move |frozen: &Frozen, meta: &CheckpointMeta| {
+            let about = About { cluster, server, id, ..About::new(frozen, meta, unix_ms()) };
+            tracing::info!(index = about.index, items = about.items, "a backup begins");
+            about
+        };
+        match asker {
+            Asker::Operator(asked) => {
+                // That may take a look at all items.
+                let settled = tokio::task::spawn_blocking(|| frozen.settled());
+                tokio::spawn(async move {
+                    let Ok(frozen) = settled.await else { return };
+                    let about = about(&frozen, &meta);
+                    asked.send(frozen, meta, about).await;
+                });
+            }
+            Asker::Schedule => {
+                let shell = &self.machine.shell;
+                let Some(plan) = shell.backups.clone() else { return };
+                let (dir, inbox) = (shell.config.dir.clone(), Arc::clone(&shell.inbox));
+                tokio::task::spawn_blocking(move || {
+                    let frozen = frozen.settled();
+                    let about = about(&frozen, &meta);
+                    let added = Repository::open(&plan.to).and_then(|repository| {
+                        repository.add(plan.keep, &dir, frozen, &meta, &about)
+                    });
+                    if let Ok(kept) = &added {
+                        let (file, bytes) = (kept.name(), kept.bytes);
+                        tracing::info!(location = %plan.to, file, bytes, "a backup is complete");
+                    }
+                    inbox.push(Input::BackedUp(added.map(Some).map_err(|error| noted(&error))));
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! Writes the log-file, either on the driver's thread or on a thread beside it. The
+//! [replica](crate::control) decides which.
+//!
+//! If the disk has no room for a batch or for the next segment, the thread tries until there is
+//! room. The driver meanwhile continues with everything that needs no disk.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, TryLockError, mpsc};
+use std::time::{Duration, Instant};
+
+use common::os::files::folder_of;
+use raft::{Index, Persist, Position, SnapshotMeta};
+use state::command::Payload;
+use storage::files;
+use storage::log_file::{Context as _, LogError, LogFile};
+
+use crate::control::{Input, RETRY_LOG_AFTER, Wrote};
+use crate::runtime::inbox::Inbox;
+
+enum Work {
+    /// Write and sync a batch.
+    Write(Persist<Payload>, Index),
+    /// Remove the log before this entry.
+    Compact(Index),
+    /// Replace the keystore-file by a snapshot that has arrived, and start the log anew after it.
+    Place { side: PathBuf, path: PathBuf, meta: SnapshotMeta },
+}
+
+pub(crate) struct LogWriter {
+    log: Arc<Mutex<LogFile>>,
+    work: mpsc::Sender<Work>,
+    thread: Option<std::thread::JoinHandle<()>>,
+    /// How far the log was committed when that was last to be noted.
+    commit: Index,
+}
+
+impl LogWriter {
+    pub(crate) fn start(log: LogFile, inbox: Arc<Inbox>) -> std::io::Result<Self> {
+        let log = Arc::new(Mutex::new(log));
+        let (work, queue) = mpsc::channel();
+        let thread_log = Arc::clone(&log);
+        let thread = std::thread::Builder::new()
+            .name("log-file".to_owned())
+            .spawn(move || run(&thread_log, &queue, &inbox))?;
+        Ok(LogWriter { log, work, thread: Some(thread), commit: 0 })
+    }
+
+    /// Writes and syncs a batch on the caller's thread.
+    pub(crate) fn write_here(&mut self, persist: Persist<Payload>, commit: Index) -> Wrote {
+        let started = Instant::now();
+        match write(&self.log, &persist, commit) {
+            Ok(()) => Wrote::Synced { mark: persist.mark, took: started.elapsed() },
+            Err(LogError::NoRoom { .. }) => {
+                self.write_in_thread(persist, commit);
+                Wrote::Waits
+            }
+            Err(error) => Wrote::Failed(error.to_string()),
+        }
+    }
+
+    /// Passes the batch to the thread; [`Input::Synced`] reports when it is durable.
+    pub(crate) fn write_in_thread(&mut self, persist: Persist<Payload>, commit: Index) {
+        // The thread only ends after the sender does.
+        let _ = self.work.send(Work::Write(persist, commit));
+    }
+
+    /// Replaces the keystore-file at `path` by the snapshot at `side`, which is whole and durable;
+    /// [`Input::Placed`] reports when that is done.
+    pub(crate) fn place(&mut self, side: PathBuf, path: PathBuf, meta: SnapshotMeta) {
+        let _ = self.work.send(Work::Place { side, path, meta });
+    }
+
+    /// Lets the thread remove the log before `first`.
+    pub(crate) fn compact(&self, first: Index) {
+        let _ = self.work.send(Work::Compact(first));
+    }
+
+    /// Notes in the log how far it is committed, for the commands that print it. This happens only
+    /// while no batch is being written, and is not synced, because it is only a hint. Returns false
+    /// if there is no room for it, or the thread is busy with the log.
+    pub(crate) fn note_commit(&mut self, commit: Index) -> Result<bool, LogError> {
+        self.commit = commit;
+        let mut log = match self.log.try_lock() {
+            Ok(log) => log,
+            Err(TryLockError::Poisoned(log)) => log.into_inner(),
+            Err(TryLockError::WouldBlock) => return Ok(false),
+        };
+        match log.note_commit(commit) {
+            Err(LogError::NoRoom { .. }) => Ok(false),
+            done => done.map(|()| true),
+        }
+    }
+}
+
+impl Drop for LogWriter {
+    fn drop(&mut self) {
+        let (closed, _) = mpsc::channel();
+        self.work = closed;
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+        let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Err(error) = log.note_commit(self.commit).and_then(|()| log.finish()) {
+            tracing::debug!(%error, "the log ends without its mark");
+        }
+    }
+}
+
+fn write(log: &Mutex<LogFile>, persist: &Persist<Payload>, commit: Index) -> Result<(), LogError> {
+    let mut log = log.lock().unwrap_or_else(PoisonError::into_inner);
+    log.append(persist.hard_state, &persist.entries, commit)?;
+    log.sync()
+}
+
+fn run(log: &Mutex<LogFile>, queue: &mpsc::Receiver<Work>, inbox: &Inbox) {
+    while let Ok(work) = queue.recv() {
+        let done = match work {
+            Work::Write(persist, commit) => {
+                // Only the attempt that succeeds says how fast the disk is.
+                let mut took = Duration::ZERO;
+                let attempt = || {
+                    let started = Instant::now();
+                    let done = write(log, &persist, commit);
+                    took = started.elapsed();
+                    done
+                };
+                until_there_is_room(log, queue, inbox, attempt)
+                    .map(|()| Input::Synced { mark: persist.mark, took })
+            }
+            Work::Compact(first) => match compact(log, first) {
+                Ok(()) => continue,
+                Err(error) => Err(error),
+            },
+            Work::Place { side, path, meta } => {
+                note_members(&path, &meta);
+                let end = Position { index: meta.index, term: meta.term };
+                until_there_is_room(log, queue, inbox, || place(&side, &path))
+                    .and_then(|()| files::sync_dir(folder_of(&path)).context("cannot sync", &path))
+                    .and_then(|()| until_there_is_room(log, queue, inbox, || restart(log, end)))
+                    .map(|()| Input::Placed)
+            }
+        };
+        match done {
+            Ok(input) => inbox.push(input),
+            Err(error) => return inbox.push(Input::LogFailed(error.to_string())),
+        }
+    }
+}
+
+/// Repeats `attempt` until the disk has room for it, or nobody waits for the result any more.
+/// Meanwhile the queue can only hold orders to remove old segments. They are carried out in
+/// between, because they may make the room.
+fn until_there_is_room(
+    log: &Mutex<LogFile>,
+    queue: &mpsc::Receiver<Work>,
+    inbox: &Inbox,
+    mut attempt: impl FnMut() -> Result<(), LogError>,
+) -> Result<(), LogError> {
+    let mut is_first = true;
+    loop {
+        match attempt() {
+            // The error may be older than the room that there is now: a segment is made long before it
+            // is needed.
+            Err(LogError::NoRoom { .. }) if is_first => is_first = false,
+            Err(error @ LogError::NoRoom { .. }) => {
+                match queue.try_recv() {
+                    Ok(Work::Compact(first)) => compact(log, first)?,
+                    Err(mpsc::TryRecvError::Disconnected) => return Err(error),
+                    _ => {}
+                }
+                let (trouble, error) = (error.trouble(), error.to_string());
+                inbox.push(Input::NotLogged { trouble, error });
+                std::thread::sleep(RETRY_LOG_AFTER);
+            }
+            done => return done,
+        }
+    }
+}
+
+/// Removes the log before `first`. If there is no room to note that, the segments stay until the
+/// next time.
+fn compact(log: &Mutex<LogFile>, first: Index) -> Result<(), LogError> {
+    let mut log = log.lock().unwrap_or_else(PoisonError::into_inner);
+    match log.compact(first) {
+        Ok(first) => {
+            tracing::debug!(first, "the log begins here");
+            log.sync()
+        }
+        Err(LogError::NoRoom { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Notes the members beside the keystore-file. If there is no room for that, the snapshot itself
+/// still has them.
+fn note_members(path: &Path, meta: &SnapshotMeta) {
+    if let Err(error) = storage::keystore_file::write_members(path, &meta.membership) {
+        tracing::warn!(%error, "the members could not be recorded");
+    }
+}
+
+fn place(side: &Path, path: &Path) -> Result<(), LogError> {
+    let what = "cannot put a snapshot in the place of";
+    files::rename(side, path).map_err(|source| LogError::of_call(what, path, source))
+}
+
+/// Starts the log anew after a snapshot. If the process crashes before this, the log does not
+/// connect to the checkpoint. The next start recognises that and starts the log anew.
+fn restart(log: &Mutex<LogFile>, end: Position) -> Result<(), LogError> {
+    let mut log = log.lock().unwrap_or_else(PoisonError::into_inner);
+    log.reset(end)?;
+    log.sync()
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::DurableMark;
+
+    use super::*;
+    use crate::runtime::inbox::Arrival;
+    use storage::files::faults::Faults;
+    use storage::log_file::LogOptions;
+
+    fn batch(index: Index, bytes: usize) -> Persist<Payload> {
+        let body = raft::Body::Command(Payload(vec![7; bytes].into()));
+        let mark = DurableMark { index, term: 1, ..DurableMark::default() };
+        let entries = vec![raft::Entry { index, term: 1, body }];
+        Persist { hard_state: None, entries, commit: 0, mark }
+    }
+
+    #[test]
+    fn what_is_compacted_is_room_for_a_batch_that_waits() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = LogOptions { segment_bytes: 2048, keep: false };
+        let log = Mutex::new(LogFile::open(dir.path(), options, 0).unwrap().0);
+        (1..20).for_each(|index| write(&log, &batch(index, 280), index).unwrap());
+        log.lock().unwrap().settle();
+        let faults = Faults::watch(dir.path());
+        faults.quota(Some(faults.used()));
+        // The segment that is ready is used up, and no other can be made. The mark about old segments
+        // still fits where not even the smallest batch does.
+        let fill = |from: Index, bytes| {
+            (from..).find(|&index| write(&log, &batch(index, bytes), index).is_err()).unwrap()
+        };
+        let full = fill(fill(20, 280), 1);
+        let (inbox, (orders, queue)) = (Inbox::default(), mpsc::channel());
+        orders.send(Work::Write(batch(full, 280), full)).unwrap();
+        let heard = std::thread::scope(|scope| {
+            let (log, inbox) = (&log, &inbox);
+            scope.spawn(move || run(log, &queue, inbox));
+            let waits = next(inbox);
+            orders.send(Work::Compact(full)).unwrap();
+            // It waits again until the room is there.
+            let mut later = std::iter::repeat_with(|| next(inbox)).take(50);
+            let then = later.find(|input| !matches!(input, Input::NotLogged { .. }));
+            drop(orders);
+            [Some(waits), then]
+        });
+        let [Some(Input::NotLogged { .. }), Some(Input::Synced { .. })] = heard else {
+            panic!("{heard:?}");
+        };
+    }
+
+    /// What the thread says next.
+    fn next(inbox: &Inbox) -> Input {
+        let (began, mut heard) = (Instant::now(), Vec::new());
+        while heard.is_empty() && began.elapsed() < Duration::from_secs(10) {
+            std::thread::sleep(Duration::from_millis(5));
+            inbox.take(&mut heard);
+        }
+        match heard.pop() {
+            Some(Arrival::Replica(input)) => input,
+            _ => panic!("the thread says nothing"),
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! The product's implementation of [`Devices`]: real links, files and threads.
+
+pub(super) mod backup_writer;
+pub(super) mod checkpoint_writer;
+pub(super) mod clock;
+pub(super) mod log_writer;
+pub(super) mod snapshot_files;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use common::cluster::control::{Backups, Incarnation, Report, ToLb};
+use common::cluster::ids::{ClusterId, ServerId};
+use common::os::usage;
+use common::port::Finish;
+use common::quic::{Lane, Link, PathStats};
+use model::settings::ClusterSettings;
+use nix::time::{ClockId, clock_gettime};
+use raft::{Envelope, Fetch, Index, NodeId, Persist, SnapshotMeta, Time};
+use state::command::Payload;
+use state::keystore::{Frozen, Keystore};
+use storage::log_file::{LogFile, LogReader, LogUsage};
+
+use super::devices::checkpoint_writer::CheckpointWriter;
+use super::devices::log_writer::LogWriter;
+use super::devices::snapshot_files::SnapshotFiles;
+use super::network::reply_path::{ForwardOrigin, LbLinks};
+use super::network::transport::{Me, Transport};
+use super::network::watch_connection::LeaderWatch;
+use super::startup::refetch;
+use super::{Shell, incarnations_of};
+use crate::config::{Arriving, Progress};
+use crate::control::{Devices, Input, Leader, ProcessorUse};
+use crate::requests::{Driver, ForwardId, Forwarder};
+
+pub(super) struct Machine {
+    cluster: ClusterId,
+    pub(super) transport: Transport,
+    pub(super) lbs: LbLinks,
+    watch: LeaderWatch,
+    pub(super) log: LogWriter,
+    reader: LogReader,
+    checkpoints: CheckpointWriter,
+    snapshots: SnapshotFiles,
+    /// The last field, so that nothing writes to the folder any more when its lock is released.
+    pub(super) shell: Shell,
+}
+
+impl Machine {
+    pub(super) fn new(
+        shell: Shell,
+        cluster: ClusterId,
+        id: NodeId,
+        log: LogFile,
+    ) -> anyhow::Result<Self> {
+        let me = Me { cluster, id };
+        let keystore_file = shell.config.keystore_file.clone();
+        Ok(Machine {
+            cluster,
+            transport: Transport::new(me, shell.endpoint.clone(), Arc::clone(&shell.inbox)),
+            lbs: LbLinks::default(),
+            watch: LeaderWatch::default(),
+            reader: log.reader(),
+            log: LogWriter::start(log, Arc::clone(&shell.inbox))?,
+            checkpoints: CheckpointWriter::new(
+                keystore_file.clone(),
+                Arc::clone(&shell.inbox),
+                Arc::clone(&shell.counters),
+            ),
+            snapshots: SnapshotFiles::new(keystore_file, Arc::clone(&shell.inbox)),
+            shell,
+        })
+    }
+
+    /// Closes the log-file, and ends an unfinished checkpoint.
+    pub(super) fn close(self) -> Shell {
+        self.shell
+    }
+
+    fn link(&self, to: Forwarder) -> Option<&Link> {
+        match to {
+            Forwarder::Peer(peer) => self.transport.link_to(peer),
+            Forwarder::LoadBalancer(number) => self.lbs.link(number),
+        }
+    }
+}
+
+/// The members that the core supplies with entries, including those that were removed only now.
+fn supplied(driver: &Driver) -> Vec<NodeId> {
+    driver.node().status().peers.iter().map(|peer| peer.id).collect()
+}
+
+impl Devices for Machine {
+    fn send(&mut self, envelope: &Envelope<Payload>) {
+        self.transport.send(envelope);
+    }
+
+    fn say(&mut self, to: Forwarder, lane: Lane, write: impl FnOnce(&mut BytesMut)) -> bool {
+        self.link(to).is_some_and(|link| link.send_with(lane, write).is_ok())
+    }
+
+    fn way_back(&mut self, id: ForwardId) -> Option<Arc<dyn Finish>> {
+        let link = self.link(id.from)?.clone();
+        let (number, counters) = (id.number, Arc::clone(&self.shell.counters));
+        Some(Arc::new(ForwardOrigin { link, number, counters, arrived: Instant::now() }))
+    }
+
+    fn close_link(&mut self, to: Forwarder, why: &str) -> bool {
+        match to {
+            Forwarder::Peer(peer) => self.transport.drop_link(peer, why),
+            Forwarder::LoadBalancer(number) => {
+                let link = self.lbs.link(number);
+                link.inspect(|link| link.close(why)).is_some()
+            }
+        }
+    }
+
+    fn path(&self, peer: NodeId) -> Option<PathStats> {
+        self.transport.link_to(peer).map(Link::path)
+    }
+
+    fn set_members(&mut self, driver: &Driver) -> Vec<NodeId> {
+        let next_id = driver.node().membership().next_id;
+        self.transport.set_noted(&driver.committed_members());
+        self.transport.set_members(&driver.linked_members(), next_id, &supplied(driver))
+    }
+
+    fn mind_links(&mut self, driver: &Driver) {
+        if self.transport.keeps_removed() {
+            self.transport.let_go(&supplied(driver));
+        }
+    }
+
+    fn watch(&mut self, leader: Option<Leader>) {
+        self.watch.follow(leader, &self.shell.inbox);
+    }
+
+    fn tell_lb(&mut self, lb: SocketAddr, message: ToLb) {
+        self.shell.tell_lb(lb, message);
+    }
+
+    fn report(&mut self, driver: &Driver) {
+        let LogUsage { written_bytes, bytes, segments } = self.reader.usage();
+        self.shell.counters.set_log(written_bytes, bytes, segments);
+        let incarnations = incarnations_of(&self.shell.folder);
+        let report = Report { incarnations, ..driver.report(self.shell.uptime_secs()) };
+        self.shell.reports.send_replace(report);
+    }
+
+    fn set_whereabouts(&mut self, members: &[(ServerId, SocketAddr)]) {
+        self.transport.set_whereabouts(members);
+    }
+
+    fn set_client_rules(&mut self, settings: &Arc<ClusterSettings>, are_confirmed: bool) {
+        self.shell.access.set_settings(settings, are_confirmed);
+    }
+
+    fn close_to_clients(&mut self) {
+        self.shell.front_end.cancel();
+    }
+
+    fn processor(&self) -> ProcessorUse {
+        // The loop never leaves its thread. Linux always has this clock.
+        let ran = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from);
+        let (runs, queued) = usage::waits_for_processor();
+        let [ran, queued] = [ran.unwrap_or_default(), queued].map(|time| time.as_micros() as Time);
+        ProcessorUse { ran, queued, runs }
+    }
+
+    fn tell(&mut self, step: Progress) {
+        (self.shell.progress)(step);
+    }
+
+    fn write(&mut self, persist: Persist<Payload>, commit: Index) {
+        self.log.write_in_thread(persist, commit);
+    }
+
+    fn note_commit(&mut self, commit: Index) -> bool {
+        self.log.note_commit(commit).unwrap_or_else(|error| {
+            self.shell.inbox.push(Input::LogFailed(error.to_string()));
+            false
+        })
+    }
+
+    fn fetch(&mut self, fetch: Fetch) {
+        let (reader, inbox) = (self.reader.clone(), Arc::clone(&self.shell.inbox));
+        tokio::task::spawn_blocking(move || {
+            let read = reader.read(fetch.from, fetch.to, fetch.max_bytes);
+            let entries = read.unwrap_or_else(|error| {
+                tracing::warn!(from = fetch.from, %error, "entries for a slow peer cannot be read");
+                if error.is_damage() {
+                    inbox.push(Input::LogDamaged);
+                }
+                Vec::new()
+            });
+            inbox.push(Input::Fetched { peer: fetch.peer, entries });
+        });
+    }
+
+    fn compact(&mut self, first: Index) {
+        self.log.compact(first);
+    }
+
+    fn write_checkpoint(&mut self, state: Frozen, meta: SnapshotMeta) {
+        self.checkpoints.write(state, meta);
+    }
+
+    fn hurry_checkpoint(&mut self) {
+        self.checkpoints.hurry();
+    }
+
+    fn read_chunk(&mut self, peer: NodeId, index: Index, offset: u64) {
+        self.snapshots.read(peer, index, offset);
+    }
+
+    fn forget_snapshot(&mut self, peer: NodeId) {
+        self.snapshots.forget(peer);
+    }
+
+    fn write_chunk(&mut self, meta: SnapshotMeta, offset: u64, data: Vec<u8>, done: bool) {
+        self.snapshots.write(meta, offset, data, done);
+    }
+
+    fn arriving(&self) -> Option<Arriving> {
+        self.snapshots.arriving()
+    }
+
+    fn place_snapshot(&mut self, meta: &SnapshotMeta) {
+        let path = self.shell.config.keystore_file.clone();
+        self.log.place(super::devices::snapshot_files::side_path(&path), path, meta.clone());
+    }
+
+    fn remove_leftover(&mut self) {
+        self.snapshots.remove_leftover();
+    }
+
+    fn let_go(&mut self, state: Keystore) {
+        tokio::task::spawn_blocking(move || drop(state));
+    }
+
+    fn plan_backups(&mut self, settings: &ClusterSettings, known: &mut Option<Backups>) -> bool {
+        let plan = super::options::backup_plan(&self.shell.config, settings);
+        if plan == self.shell.backups {
+            return false;
+        }
+        let look = |plan| {
+            super::devices::backup_writer::look(plan, self.cluster, false, &self.shell.inbox)
+        };
+        *known = plan.as_ref().map(look);
+        self.shell.backups = plan;
+        true
+    }
+
+    fn back_up(&mut self) {
+        super::devices::backup_writer::begin(&self.shell);
+    }
+
+    fn ship_log(&mut self, shipped: Option<Index>, commit: Index) {
+        let reader = self.reader.clone();
+        super::devices::backup_writer::ship_log(&self.shell, self.cluster, reader, shipped, commit);
+    }
+
+    fn incarnations(&self) -> Vec<Incarnation> {
+        incarnations_of(&self.shell.folder)
+    }
+
+    fn confirm_incarnation(&mut self, incarnation: Incarnation) {
+        self.shell.folder.confirm(incarnation);
+    }
+
+    fn want_refetch(&mut self, why: &str) -> bool {
+        let noted = refetch::want(&self.shell.config.dir, why);
+        noted.inspect_err(|error| tracing::debug!(%error, "`refetch` is not written")).is_ok()
+    }
+}

@@ -1,0 +1,423 @@
+//! The files of snapshots that travel to peers or to this server.
+//!
+//! Nothing here blocks the driver's thread. Threads of the runtime read chunks, and one more thread
+//! writes those that arrive.
+//!
+//! - **To a peer.** The file of a snapshot stays open while it is sent, so that a newer checkpoint
+//!   can take its name.
+//! - **To this server.** An arriving snapshot is written beside the keystore-file. It is only used
+//!   after it was read back and found whole. Then it is read once more, into the memory that the old
+//!   state has left. The part that has arrived survives a restart.
+//!
+//! The writing thread ends before the server gives up its folder. Otherwise it might write there beside
+//! the next server, which may run in this process, too.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use raft::{Index, NodeId, SnapshotMeta};
+use state::keystore::Keystore;
+use storage::files::{self, File};
+use storage::keystore_file::{self, Growth, KeystoreFileError};
+
+use crate::config::Arriving;
+use crate::control::{Arrived, CHUNK_BYTES, Input, Unread};
+use crate::requests::Chunk;
+use crate::runtime::inbox::Inbox;
+
+/// The interval for syncing an arriving snapshot, so that there is no long sync at its end.
+const SYNC_EVERY_BYTES: u64 = 8 * 1024 * 1024;
+
+/// The pause before a transfer starts anew after the disk was full.
+const FULL_PAUSE: Duration = Duration::from_secs(1);
+
+/// While a whole snapshot waits for room, its thread looks this often whether the server ends.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// A checkpoint that is being sent.
+#[derive(Clone, Debug)]
+struct Outgoing {
+    file: Arc<File>,
+    meta: SnapshotMeta,
+    size: u64,
+}
+
+struct Write {
+    meta: SnapshotMeta,
+    offset: u64,
+    data: Vec<u8>,
+    done: bool,
+}
+
+pub(crate) struct SnapshotFiles {
+    /// The keystore-file.
+    path: PathBuf,
+    inbox: Arc<Inbox>,
+    /// The open snapshot of each peer. It is missing while a thread reads from it.
+    outgoing: Arc<Mutex<BTreeMap<NodeId, Outgoing>>>,
+    writer: Option<Writer>,
+    /// The writer is to end.
+    stops: Arc<AtomicBool>,
+    arrival: Arc<Arrival>,
+}
+
+/// The thread that writes arriving snapshots.
+struct Writer {
+    queue: mpsc::Sender<Write>,
+    thread: JoinHandle<()>,
+}
+
+impl Drop for SnapshotFiles {
+    fn drop(&mut self) {
+        self.stops.store(true, Ordering::Relaxed);
+        if let Some(Writer { queue, thread }) = self.writer.take() {
+            drop(queue);
+            // After a panic there, the next server checks what has arrived.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// The progress of an arriving snapshot.
+#[derive(Debug, Default)]
+struct Arrival {
+    bytes: AtomicU64,
+    permille: AtomicU16,
+}
+
+impl Arrival {
+    fn note(&self, bytes: u64, permille: u16) {
+        self.permille.store(permille, Ordering::Relaxed);
+        self.bytes.store(bytes, Ordering::Relaxed);
+    }
+}
+
+/// The path of a snapshot until it is whole.
+pub(crate) fn side_path(path: &Path) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(".incoming");
+    name.into()
+}
+
+impl SnapshotFiles {
+    pub(crate) fn new(path: PathBuf, inbox: Arc<Inbox>) -> Self {
+        let (outgoing, writer, stops, arrival) = Default::default();
+        SnapshotFiles { path, inbox, outgoing, writer, stops, arrival }
+    }
+
+    /// The progress of the arriving snapshot. `None`: there is none.
+    pub(crate) fn arriving(&self) -> Option<Arriving> {
+        let bytes = self.arrival.bytes.load(Ordering::Relaxed);
+        let permille = self.arrival.permille.load(Ordering::Relaxed);
+        (bytes > 0).then_some(Arriving { bytes, permille })
+    }
+
+    /// Reads a chunk for `peer`; [`Input::ChunkRead`] follows.
+    pub(crate) fn read(&self, peer: NodeId, index: Index, offset: u64) {
+        let (path, inbox) = (self.path.clone(), Arc::clone(&self.inbox));
+        let outgoing = Arc::clone(&self.outgoing);
+        tokio::task::spawn_blocking(move || {
+            let locked = || outgoing.lock().unwrap_or_else(PoisonError::into_inner);
+            let open = locked().remove(&peer).filter(|open| open.meta.index == index);
+            let read = read_chunk(&path, open, index, offset).map(|(open, chunk)| {
+                locked().insert(peer, open);
+                chunk
+            });
+            let chunk = read.map_err(|error| match error.passes() {
+                true => Unread::ForNow(error.to_string()),
+                false => Unread::Damaged(error.to_string()),
+            });
+            inbox.push(Input::ChunkRead { peer, chunk });
+        });
+    }
+
+    /// Closes the snapshot that was sent to `peer`.
+    pub(crate) fn forget(&self, peer: NodeId) {
+        self.outgoing.lock().unwrap_or_else(PoisonError::into_inner).remove(&peer);
+    }
+
+    /// Removes an abandoned snapshot. It only takes room, so if this fails, the next attempt is
+    /// soon enough.
+    pub(crate) fn remove_leftover(&self) {
+        let _ = files::remove_file(&side_path(&self.path));
+    }
+
+    /// Writes a chunk that has arrived; [`Input::ChunkWritten`] follows, or [`Input::Arrived`]
+    /// after the last one.
+    pub(crate) fn write(&mut self, meta: SnapshotMeta, offset: u64, data: Vec<u8>, done: bool) {
+        let index = meta.index;
+        let writer = match &self.writer {
+            Some(writer) => writer,
+            None => match self.start_writer() {
+                Ok(writer) => self.writer.insert(writer),
+                Err(error) => {
+                    tracing::error!(index, %error, "no thread to receive a snapshot");
+                    return self.inbox.push(Input::ChunkWritten { index, next_offset: 0 });
+                }
+            },
+        };
+        // The thread lives as long as this sender.
+        let _ = writer.queue.send(Write { meta, offset, data, done });
+    }
+
+    fn start_writer(&self) -> io::Result<Writer> {
+        let (queue, chunks) = mpsc::channel();
+        let (path, inbox) = (side_path(&self.path), Arc::clone(&self.inbox));
+        let (stops, arrival) = (Arc::clone(&self.stops), Arc::clone(&self.arrival));
+        let side = Side { path, open: None, stops, arrival, given_up: None };
+        let thread = std::thread::Builder::new().name("snapshot".to_owned());
+        let thread = thread.spawn(move || side.run(&chunks, &inbox))?;
+        Ok(Writer { queue, thread })
+    }
+}
+
+/// Reads a chunk of the `open` snapshot, or of the newest checkpoint if there is none.
+fn read_chunk(
+    path: &Path,
+    open: Option<Outgoing>,
+    index: Index,
+    offset: u64,
+) -> Result<(Outgoing, Chunk), KeystoreFileError> {
+    let failed = |source| KeystoreFileError::Io { file: path.to_owned(), source };
+    let open = match open {
+        Some(open) => open,
+        None => {
+            // The whole checkpoint is verified before any part of it is sent, so that no damaged
+            // one becomes a snapshot.
+            let mut file = File::open(path).map_err(failed)?;
+            let size = file.len().map_err(failed)?;
+            let meta = keystore_file::verify(path, &mut file, size)?;
+            Outgoing { file: Arc::new(file), meta, size }
+        }
+    };
+    // If this is another snapshot than requested, it is sent from its beginning.
+    let offset = if open.meta.index == index { offset } else { 0 };
+    let end = open.size.min(offset.saturating_add(CHUNK_BYTES)).max(offset);
+    let mut data = Vec::new();
+    // An offset beyond the end gives an empty chunk that is not `done`.
+    let done = offset < open.size && end == open.size;
+    if offset < open.size {
+        data.resize((end - offset) as usize, 0);
+        open.file.read_exact_at(&mut data, offset).map_err(failed)?;
+    }
+    let meta = open.meta.clone();
+    Ok((open, Chunk { meta, offset, data, done }))
+}
+
+/// The file of an arriving snapshot.
+struct Side {
+    path: PathBuf,
+    open: Option<Incoming>,
+    stops: Arc<AtomicBool>,
+    arrival: Arc<Arrival>,
+    /// The error of the last snapshot, if it was given up and none has arrived since.
+    given_up: Option<String>,
+}
+
+struct Incoming {
+    meta: SnapshotMeta,
+    file: File,
+    length: u64,
+    synced: u64,
+    growth: Growth,
+}
+
+/// A file that can be read until the server ends.
+struct Reading<'a> {
+    file: File,
+    stops: &'a AtomicBool,
+}
+
+impl Read for Reading<'_> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        match self.stops.load(Ordering::Relaxed) {
+            true => Err(io::Error::other("the server ends")),
+            false => self.file.read(bytes),
+        }
+    }
+}
+
+impl Side {
+    fn run(mut self, chunks: &mpsc::Receiver<Write>, inbox: &Inbox) {
+        while let Ok(Write { meta, offset, data, done }) = chunks.recv()
+            && !self.stops.load(Ordering::Relaxed)
+        {
+            let index = meta.index;
+            let written = self.write(&meta, offset, &data);
+            let next_offset = match written {
+                Ok(next_offset) => next_offset,
+                Err(error) => self.give_up(index, &error.to_string(), FULL_PAUSE),
+            };
+            if !done || next_offset != offset + data.len() as u64 {
+                inbox.push(Input::ChunkWritten { index, next_offset });
+                continue;
+            }
+            match self.load(&meta, inbox) {
+                Ok(keystore) => {
+                    tracing::info!(index, bytes = next_offset, "snapshot received");
+                    self.given_up = None;
+                    let arrived = Arrived { meta, next_offset, keystore };
+                    inbox.push(Input::Arrived(Box::new(arrived)));
+                }
+                // What has arrived stays for the next start.
+                Err(_) if self.stops.load(Ordering::Relaxed) => return,
+                Err(error) => {
+                    let next_offset = self.give_up(index, &error, Duration::ZERO);
+                    inbox.push(Input::ChunkWritten { index, next_offset });
+                }
+            }
+        }
+    }
+
+    /// Writes a chunk and returns the file's new length.
+    fn write(&mut self, meta: &SnapshotMeta, offset: u64, data: &[u8]) -> io::Result<u64> {
+        if offset == 0 {
+            let file = File::create(&self.path)?;
+            tracing::info!(index = meta.index, "receiving a snapshot");
+            let (meta, growth) = (meta.clone(), Growth::default());
+            self.open = Some(Incoming { meta, file, length: 0, synced: 0, growth });
+        } else if self.open.as_ref().is_none_or(|open| open.meta != *meta) {
+            self.open = self.resume(meta)?;
+        }
+        let Some(open) = &mut self.open else { return Ok(0) };
+        if offset > open.length {
+            return Ok(open.length);
+        }
+        open.file.write_all_at(data, offset)?;
+        open.length = offset + data.len() as u64;
+        open.file.set_len(open.length)?;
+        if open.length >= open.synced + SYNC_EVERY_BYTES {
+            open.file.sync_data()?;
+            open.synced = open.length;
+        }
+        self.arrival.note(open.length, open.growth.look(&self.path, open.length));
+        Ok(open.length)
+    }
+
+    /// Continues the same snapshot after a restart, with the part that had arrived.
+    fn resume(&self, meta: &SnapshotMeta) -> io::Result<Option<Incoming>> {
+        let Some((found, length)) = keystore_file::verified_prefix(&self.path) else {
+            return Ok(None);
+        };
+        if found != *meta {
+            return Ok(None);
+        }
+        let file = File::open_rw(&self.path)?;
+        file.set_len(length)?;
+        tracing::info!(index = meta.index, bytes = length, "resuming a snapshot");
+        let (meta, growth) = (meta.clone(), Growth::default());
+        Ok(Some(Incoming { meta, file, length, synced: 0, growth }))
+    }
+
+    /// Checks the whole snapshot, makes it durable, and reads it once the old state is freed. It has
+    /// not replaced any file yet.
+    fn load(&mut self, meta: &SnapshotMeta, inbox: &Inbox) -> Result<Keystore, String> {
+        let Some(open) = self.open.take() else { return Err("nothing has arrived".to_owned()) };
+        self.arrival.note(0, 0);
+        let file = || match File::open(&self.path) {
+            Ok(file) => Ok(Reading { file, stops: &self.stops }),
+            Err(error) => Err(error.to_string()),
+        };
+        let found = keystore_file::verify(&self.path, file()?, open.length)
+            .map_err(|error| error.to_string())?;
+        if found != *meta {
+            return Err("it stands for something else than was announced".to_owned());
+        }
+        open.file.sync_all().map_err(|error| error.to_string())?;
+        let (sender, old) = mpsc::channel();
+        inbox.push(Input::MakeRoom(sender));
+        while let Err(mpsc::RecvTimeoutError::Timeout) = old.recv_timeout(LOOK_EVERY)
+            && !self.stops.load(Ordering::Relaxed)
+        {}
+        let read = keystore_file::read_from(&self.path, file()?, open.length);
+        read.map(|(keystore, _)| keystore).map_err(|error| error.to_string())
+    }
+
+    fn give_up(&mut self, index: Index, error: &str, pause: Duration) -> u64 {
+        // Log each error once, not every second.
+        if self.given_up.replace(error.to_owned()).as_deref() != Some(error) {
+            tracing::error!(
+                index,
+                error,
+                "a snapshot could not be received: it is requested again"
+            );
+        }
+        self.open = None;
+        self.arrival.note(0, 0);
+        // Make room again if the snapshot has filled the disk.
+        let _ = files::remove_file(&self.path);
+        std::thread::sleep(pause);
+        0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::{Membership, NodeId};
+
+    use super::*;
+    use crate::runtime::inbox::{Arrival, Share};
+    use state::keystore::KeystoreLimits;
+
+    /// The next event for the server.
+    fn next(inbox: &Inbox) -> Input {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        runtime.block_on(inbox.wait());
+        let mut events = Vec::new();
+        inbox.take_share(&Share::default(), &mut events);
+        match events.pop() {
+            Some(Arrival::Replica(input)) if events.is_empty() => input,
+            _ => panic!("one input"),
+        }
+    }
+
+    /// Writes a checkpoint to `path`, and returns it.
+    fn snapshot(path: &Path) -> (SnapshotMeta, Vec<u8>) {
+        let membership = Membership::of_voters([(NodeId(1), b"here".as_slice().into())]);
+        let meta = SnapshotMeta { index: 7, term: 1, membership };
+        let mut keystore = Keystore::new(KeystoreLimits::default());
+        keystore.advance(7);
+        keystore_file::write(path, &keystore.freeze(), &meta).unwrap();
+        (meta, std::fs::read(path).unwrap())
+    }
+
+    #[test]
+    fn a_snapshot_is_read_once_the_old_state_is_there_to_be_freed() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("keystore-file");
+        let (meta, data) = snapshot(&path);
+        let inbox = Arc::new(Inbox::default());
+        let mut files = SnapshotFiles::new(path, Arc::clone(&inbox));
+        files.write(meta.clone(), 0, data.clone(), true);
+        let Input::MakeRoom(reader) = next(&inbox) else { panic!("it needs room first") };
+        reader.send(Keystore::new(KeystoreLimits::default())).unwrap();
+        let Input::Arrived(arrived) = next(&inbox) else { panic!("it is read") };
+        assert_eq!((arrived.meta, arrived.keystore.applied()), (meta.clone(), 7));
+
+        // A damaged one costs the server nothing.
+        let mut damaged = data;
+        let middle = damaged.len() / 2;
+        damaged[middle] ^= 1;
+        files.write(meta, 0, damaged, true);
+        assert!(matches!(next(&inbox), Input::ChunkWritten { next_offset: 0, .. }));
+    }
+
+    #[test]
+    fn the_thread_ends_with_the_server_and_leaves_what_has_arrived() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("keystore-file");
+        let (meta, data) = snapshot(&path);
+        let inbox = Arc::new(Inbox::default());
+        let mut files = SnapshotFiles::new(path.clone(), Arc::clone(&inbox));
+        files.write(meta, 0, data.clone(), true);
+        let Input::MakeRoom(_reader) = next(&inbox) else { panic!("it waits for room") };
+        drop(files);
+        assert_eq!(Arc::strong_count(&inbox), 1, "the thread has let go of everything");
+        assert_eq!(std::fs::read(side_path(&path)).unwrap(), data);
+    }
+}

@@ -1,0 +1,8 @@
+//! The real links: to peers, load balancers and operators.
+
+pub(super) mod dns;
+pub(super) mod operators;
+pub(super) mod registration;
+pub(super) mod reply_path;
+pub(super) mod transport;
+pub(super) mod watch_connection;

@@ -1,0 +1,34 @@
+//! Links of operators to this server. They ask for a backup, or give orders where the cluster has no
+//! load balancer.
+
+use std::sync::Arc;
+
+use common::cluster::control::{Order, OrderOutcome, ToLb, ToServer};
+use common::quic::{Lane, Link};
+use common::telemetry::audit;
+
+use crate::backup::serve;
+use crate::runtime::inbox::{Arrival, Asker, Inbox};
+
+/// Waits for the requests of the operator `who` on this link.
+pub(crate) fn listen(link: &Link, who: &str, inbox: &Arc<Inbox>) {
+    let backups = Arc::clone(inbox);
+    let asked = move |asked| backups.push(Arrival::BackupAsked(Asker::Operator(asked)));
+    let (inbox, operator, name) = (Arc::clone(inbox), link.clone(), who.to_owned());
+    serve::listen(link, who, asked, move |frame| {
+        let Ok(ToLb::Operate(order)) = serde_json::from_slice(frame) else { return false };
+        if order == Order::ResetTime {
+            audit::note(&name, operator.remote(), "reset-time");
+        }
+        inbox.push(Arrival::Order(operator.clone(), order));
+        true
+    });
+}
+
+/// Tells an operator the outcome of its order.
+pub(crate) fn answer(link: &Link, outcome: OrderOutcome) {
+    let json = serde_json::to_vec(&ToServer::Operated(outcome)).unwrap_or_default();
+    if let Err(error) = link.send(Lane::Control, &json) {
+        tracing::debug!(%error, "an operator is gone");
+    }
+}

@@ -1,0 +1,257 @@
+//! Registers this server with its load balancers, and sends them reports.
+//!
+//! There is one task for each load balancer. It dials, reports at once, and then after each change
+//! and each [`REPORT_INTERVAL`]. If the link is lost, it dials again. A load balancer that was
+//! given by name may have another address by then, so the name is looked up again. The load
+//! balancer's messages go to the driver's queue. An unreachable load balancer holds nothing up.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use common::cluster::control::{Hello, Party, Report, ToLb, ToServer};
+use common::os::dns::Remote;
+use common::quic::{ConnectError, Endpoint, Lane, Link, Receive};
+use model::limits::REPORT_INTERVAL;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use super::dns::{LOOK_UP, look_up};
+use crate::config::{Progress, ProgressFn};
+use crate::control::Input;
+use crate::runtime::inbox::{Arrival, Inbox, LbLink};
+
+/// Pause after a link was lost or an attempt failed.
+const REDIAL_PAUSE: Duration = Duration::from_millis(50);
+
+/// Pause if a load balancer turns out to be known by another address, too.
+const KNOWN_PAUSE: Duration = Duration::from_secs(5);
+
+/// If a name has several addresses, each is dialled this long after the one before. Otherwise a
+/// load balancer with two of them would get two links.
+const HEAD_START: Duration = Duration::from_millis(250);
+
+/// The starting command is told when a load balancer has not answered for this long. That is a
+/// little less than the five seconds after which `addsrv` gives up.
+const TELL_AFTER: Duration = Duration::from_millis(4000);
+
+/// The number of links to load balancers so far. It gives each link its number.
+static LINKS: AtomicU64 = AtomicU64::new(0);
+
+struct LbReceiver {
+    inbox: Arc<Inbox>,
+    lb: SocketAddr,
+    link: LbLink,
+}
+
+impl Receive for LbReceiver {
+    fn frame(&self, lane: Lane, frame: Bytes) {
+        match lane {
+            Lane::Control => {}
+            Lane::Request => {
+                let link = self.link.clone();
+                return self.inbox.push(Arrival::Routed { link, frame });
+            }
+            Lane::Urgent | Lane::Bulk | Lane::Large | Lane::Snapshot => {
+                return self.link.link.close("a load balancer has nothing to say on this lane");
+            }
+        }
+        match serde_json::from_slice::<ToServer>(&frame) {
+            Ok(ToServer::RegisterWith { lb }) => self.inbox.push(Arrival::Introduced(lb)),
+            Ok(message) => self.inbox.push(Input::FromLb { lb: self.lb, message }),
+            Err(error) => {
+                tracing::warn!(lb = %self.lb, %error, "message of a load balancer refused");
+            }
+        }
+    }
+
+    fn closed(&self, reason: String) {
+        tracing::info!(lb = %self.lb, reason, "load balancer lost");
+        self.inbox.push(Arrival::LbLost(self.link.number));
+    }
+}
+
+/// A load balancer that this server registers with.
+#[derive(Clone)]
+pub(crate) struct Lb {
+    pub(crate) remote: Remote,
+    /// Only one load balancer in a server's list may found a cluster: [`crate::config::founder`].
+    pub(crate) may_found: bool,
+    /// The file with this server's cluster key, which the load balancer must have as well.
+    pub(crate) key_file: PathBuf,
+    /// The load balancers that this server has links to.
+    pub(crate) linked: Linked,
+    /// If there is a link to the same load balancer already, this one is closed.
+    pub(crate) yields: bool,
+}
+
+/// The processes of load balancers with a link. One that is known by a name may be introduced by its
+/// address. Two links to it would replace each other for ever.
+#[derive(Clone, Default)]
+pub(crate) struct Linked(Arc<Mutex<Vec<u64>>>);
+
+impl Linked {
+    fn with<T>(&self, act: impl FnOnce(&mut Vec<u64>) -> T) -> T {
+        act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn remove(&self, process: u64) {
+        self.with(|linked| {
+            if let Some(at) = linked.iter().position(|known| *known == process) {
+                linked.swap_remove(at);
+            }
+        });
+    }
+}
+
+/// Keeps the server registered with `lb` for as long as it runs.
+pub(crate) async fn keep_registered(
+    lb: Lb,
+    endpoint: Endpoint,
+    inbox: Arc<Inbox>,
+    mut reports: watch::Receiver<Report>,
+    mut messages: mpsc::UnboundedReceiver<ToLb>,
+    progress: ProgressFn,
+) {
+    let Lb { mut remote, may_found, key_file, linked, yields } = lb;
+    let lb = remote.address();
+    let started = Instant::now();
+    let mut told = false;
+    let (mut addresses, mut looked_up) = (vec![lb], None::<Instant>);
+    loop {
+        if looked_up.is_none_or(|at| at.elapsed() > LOOK_UP) {
+            if let Some(found) = look_up(&remote).await {
+                remote.note(found[0]);
+                addresses = found;
+            }
+            looked_up = Some(Instant::now());
+        }
+        match dial(&endpoint, &addresses).await {
+            Ok((link, Hello { from: Party::LoadBalancer { process, .. }, .. })) => {
+                told = true;
+                if yields && linked.with(|linked| linked.contains(&process)) {
+                    link.close("this server knows the load balancer by another address");
+                    tokio::time::sleep(KNOWN_PAUSE).await;
+                    continue;
+                }
+                linked.with(|linked| linked.push(process));
+                tracing::info!(lb = %link.remote(), "load balancer reached");
+                let number = LINKS.fetch_add(1, Ordering::Relaxed);
+                let known = LbLink { number, link: link.clone() };
+                link.start(Arc::new(LbReceiver { inbox: Arc::clone(&inbox), lb, link: known }));
+                report_while_open(&link, may_found, &mut reports, &mut messages).await;
+                linked.remove(process);
+            }
+            Ok((link, _)) => {
+                link.close("a load balancer was expected at this address");
+                tell(&progress, &mut told, lb, true, format!("{lb} is not a load balancer"));
+            }
+            Err(errors) => {
+                tracing::debug!(%lb, ?errors, "load balancer not reached");
+                if let Some(why) = errors.iter().find_map(|error| refusal(error, &key_file)) {
+                    tell(&progress, &mut told, lb, true, why);
+                } else if started.elapsed() > TELL_AFTER {
+                    let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
+                    let why =
+                        format!("load balancer {remote} did not answer: {}", errors.join("; "));
+                    tell(&progress, &mut told, lb, false, why);
+                }
+            }
+        }
+        tokio::time::sleep(REDIAL_PAUSE).await;
+    }
+}
+
+/// Dials all addresses until one answers.
+async fn dial(
+    endpoint: &Endpoint,
+    addresses: &[SocketAddr],
+) -> Result<(Link, Hello), Vec<ConnectError>> {
+    let mut attempts = JoinSet::new();
+    for (place, &address) in (0..).zip(addresses) {
+        let endpoint = endpoint.clone();
+        attempts.spawn(async move {
+            tokio::time::sleep(HEAD_START * place).await;
+            endpoint.connect(address).await
+        });
+    }
+    let mut errors = Vec::new();
+    while let Some(Ok(attempt)) = attempts.join_next().await {
+        match attempt {
+            Ok(reached) => return Ok(reached),
+            Err(error) => errors.push(error),
+        }
+    }
+    Err(errors)
+}
+
+/// The reason why a load balancer that answers will never accept this server. `None`: it is worth
+/// trying again.
+fn refusal(error: &ConnectError, key_file: &Path) -> Option<String> {
+    match error {
+        ConnectError::DifferentKey { addr, fingerprint } => Some(format!(
+            "load balancer {addr} has another cluster key than {} (fingerprint {fingerprint}): copy \
+             cluster.key from a host of the cluster",
+            key_file.display()
+        )),
+        ConnectError::Refused { .. } => Some(format!("load balancer {error}")),
+        _ => None,
+    }
+}
+
+fn tell(progress: &ProgressFn, told: &mut bool, lb: SocketAddr, refuses: bool, why: String) {
+    if !*told {
+        *told = true;
+        tracing::warn!(why, "not registered");
+        progress(Progress::NotRegistered { lb, refuses, why });
+    }
+}
+
+async fn report_while_open(
+    link: &Link,
+    may_found: bool,
+    reports: &mut watch::Receiver<Report>,
+    messages: &mut mpsc::UnboundedReceiver<ToLb>,
+) {
+    let report = |report: &Report| ToLb::Report(Box::new(Report { may_found, ..report.clone() }));
+    let mut message = report(&reports.borrow_and_update());
+    loop {
+        if let Err(error) = send(link, &message) {
+            return tracing::warn!(lb = %link.remote(), %error, "report not sent");
+        }
+        message = tokio::select! {
+            Some(message) = messages.recv() => message,
+            Ok(()) = reports.changed() => report(&reports.borrow_and_update()),
+            () = tokio::time::sleep(REPORT_INTERVAL) => report(&reports.borrow()),
+            _ = link.closed() => return,
+        };
+    }
+}
+
+fn send(link: &Link, message: &ToLb) -> Result<(), common::quic::SendError> {
+    let json = serde_json::to_vec(message).unwrap_or_default();
+    link.send(Lane::Control, &json)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_key_is_told_with_its_file_and_silence_is_not() {
+        let lb = SocketAddr::from(([127, 0, 0, 1], 5001));
+        let key = Path::new("/data/cluster.key");
+        let wrong = ConnectError::DifferentKey { addr: lb, fingerprint: "abcd".to_owned() };
+        let why = refusal(&wrong, key).unwrap();
+        for text in ["127.0.0.1:5001", "/data/cluster.key", "abcd", "another cluster key"] {
+            assert!(why.contains(text), "no `{text}` in {why}");
+        }
+        let old = ConnectError::Refused { addr: lb, why: "update the older one".to_owned() };
+        assert!(refusal(&old, key).unwrap().contains("update the older one"));
+        let silent = ConnectError::Timeout { addr: lb, after: Duration::from_secs(1) };
+        assert_eq!(refusal(&silent, key), None);
+    }
+}

@@ -1,0 +1,223 @@
+//! The way back for replies to forwarded batches, and refusals by a server that ends.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::{Buf, Bytes, BytesMut};
+use common::cluster::forward;
+use common::port::{Counters, Finish, Finished, Sender};
+use common::protocol::memcached::{Left, Replies};
+use common::quic::{Lane, Link, SendError};
+use model::limits::SMALL_BYTES;
+
+use crate::control::lifecycle::pending_member;
+use crate::requests::Refusal;
+use crate::runtime::Shell;
+use crate::runtime::inbox::{Arrival, LbLink};
+
+/// Sends the replies to a forwarded batch back to its sender.
+pub(crate) struct ForwardOrigin {
+    pub(crate) link: Link,
+    pub(crate) number: u64,
+    pub(crate) counters: Arc<Counters>,
+    /// When the batch has arrived.
+    pub(crate) arrived: Instant,
+}
+
+impl Finish for ForwardOrigin {
+    fn finish(&self, finished: Finished) {
+        // If the batch was dropped, the driver sends a refusal itself.
+        if finished.complete {
+            let (left, took) = (finished.left(), self.arrived.elapsed());
+            if self.counters.slow().is_slow(took) {
+                let Finished { requests, waits, .. } = &finished;
+                let sender = Sender::Node(self.link.remote());
+                self.counters.slow().batch(sender, requests, waits, took);
+            }
+            answer(&self.link, self.number, left, finished.out);
+        }
+    }
+}
+
+/// The pause before a refusal is tried again on a link without room.
+const ROOM_PAUSE: Duration = Duration::from_millis(20);
+
+/// Sends the replies to a forwarder's batch `number`. Large ones have their own lane. Otherwise, a
+/// client that asks for a counter would wait for all the megabytes that others have asked for.
+fn answer(link: &Link, number: u64, left: Left, replies: Replies) {
+    let (lane, sent) = if replies.len() <= SMALL_BYTES {
+        let encode = |out: &mut BytesMut| forward::encode_done(number, left, replies, out);
+        (Lane::Request, link.send_with(Lane::Request, encode))
+    } else {
+        let mut head = Vec::with_capacity(forward::HEAD_BYTES);
+        forward::encode_done(number, left, Bytes::new(), &mut head);
+        (Lane::Large, link.send_shared(Lane::Large, Buf::chain(&head[..], replies)))
+    };
+    if let Err(error) = sent {
+        refuse_later(link, lane, number, Refusal::Lost, error);
+    }
+}
+
+/// Handles an answer that was not sent. If the link is lost, the forwarder notices that. If the lane
+/// only has no room, the forwarder gets a refusal as soon as there is some, and asks again. A write
+/// that was executed still takes effect once.
+fn refuse_later(link: &Link, lane: Lane, number: u64, why: Refusal, error: SendError) {
+    tracing::debug!(remote = %link.remote(), %error, "an answer to a forwarder was lost");
+    if error == SendError::Full {
+        let link = link.clone();
+        tokio::spawn(async move {
+            let refuse = |out: &mut BytesMut| forward::encode_refusal(number, why, out);
+            while link.send_with(lane, refuse) == Err(SendError::Full) {
+                tokio::time::sleep(ROOM_PAUSE).await;
+            }
+        });
+    }
+}
+
+/// The links of load balancers that have forwarded requests to this server.
+#[derive(Default)]
+pub(crate) struct LbLinks(BTreeMap<u64, Link>);
+
+impl LbLinks {
+    /// Notes the link of a request.
+    pub(crate) fn note(&mut self, LbLink { number, link }: LbLink) {
+        self.0.entry(number).or_insert(link);
+    }
+
+    pub(crate) fn link(&self, number: u64) -> Option<&Link> {
+        self.0.get(&number)
+    }
+
+    pub(crate) fn lost(&mut self, number: u64) {
+        self.0.remove(&number);
+    }
+}
+
+/// The time that load balancers may need to learn of another leader, or of a goodbye.
+const NEWS: Duration = Duration::from_millis(25);
+
+/// Tells a load balancer that its batch was not executed.
+pub(crate) fn refuse(LbLink { link, .. }: &LbLink, frame: &Bytes) {
+    let Some((number, why)) = pending_member::refusal(frame) else { return };
+    let sent = link.send_with(Lane::Request, |out| forward::encode_refusal(number, why, out));
+    if let Err(error) = sent {
+        refuse_later(link, Lane::Request, number, why, error);
+    }
+}
+
+impl Shell {
+    /// Refuses batches from load balancers until they know that this server ends. A batch without
+    /// an answer would have an unknown outcome.
+    pub(crate) async fn refuse_routed(&self) {
+        let until = tokio::time::Instant::now() + NEWS;
+        let mut events = Vec::new();
+        loop {
+            self.inbox.take(&mut events);
+            for event in events.drain(..) {
+                if let Arrival::Routed { link, frame } = event {
+                    refuse(&link, &frame);
+                }
+            }
+            if tokio::time::timeout_at(until, self.inbox.wait()).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Refuses the batches that load balancers have sent so far, because this server starts anew.
+    /// That may take long, and the links stay open meanwhile.
+    pub(crate) fn refuse_routed_so_far(&self) {
+        for (link, frame) in self.inbox.take_routed() {
+            refuse(&link, &frame);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::UdpSocket;
+
+    use common::cluster::control::{Hello, Party};
+    use common::cluster::forward::{ForwardFrame, ForwardReply};
+    use common::quic::{ClusterKey, Endpoint, Receive};
+    use tokio::sync::mpsc;
+
+    use super::*;
+
+    const PATIENCE: Duration = Duration::from_secs(20);
+
+    fn endpoint(name: &str) -> Endpoint {
+        let socket = UdpSocket::bind(("127.0.0.1", 0)).unwrap();
+        let hello = Hello::new(Party::Operator { name: name.to_owned() });
+        Endpoint::new(socket, &ClusterKey::from_bytes([1; 32]), hello).unwrap()
+    }
+
+    struct Forwarder(mpsc::UnboundedSender<Bytes>);
+
+    impl Receive for Forwarder {
+        fn frame(&self, _: Lane, frame: Bytes) {
+            let _ = self.0.send(frame);
+        }
+
+        fn closed(&self, _: String) {}
+    }
+
+    /// A server's link to a forwarder that reads nothing until it is started.
+    async fn link() -> (Link, Link, [Endpoint; 2]) {
+        let (server, forwarder) = (endpoint("server"), endpoint("forwarder"));
+        let address = forwarder.local_addr().unwrap();
+        let (dialled, accepted) = tokio::join!(server.connect(address), forwarder.accept());
+        (dialled.unwrap().0, accepted.unwrap().0, [server, forwarder])
+    }
+
+    /// The first `count` answers that the forwarder gets.
+    async fn answers(link: &Link, count: usize) -> Vec<(u64, ForwardReply)> {
+        let (sender, mut frames) = mpsc::unbounded_channel();
+        link.start(Arc::new(Forwarder(sender)));
+        let mut answers = Vec::new();
+        while answers.len() < count {
+            let frame = tokio::time::timeout(PATIENCE, frames.recv()).await.unwrap().unwrap();
+            if let Ok(ForwardFrame::Reply { number, reply }) = forward::decode_forward(&frame) {
+                answers.push((number, reply));
+            }
+        }
+        answers
+    }
+
+    fn replies(value: &Bytes) -> Replies {
+        let mut replies = Replies::default();
+        replies.share(value.clone());
+        replies
+    }
+
+    #[tokio::test]
+    async fn a_forwarder_hears_of_an_answer_for_which_its_link_had_no_room() {
+        for (lane, size) in [(Lane::Request, SMALL_BYTES), (Lane::Large, SMALL_BYTES + 1)] {
+            let (to, from, _endpoints) = link().await;
+            // Not even a refusal finds room.
+            for bytes in [1 << 20, 1 << 10, 1] {
+                while to.send(lane, &vec![0; bytes]).is_ok() {}
+            }
+            answer(&to, 7, Left::default(), replies(&vec![0; size].into()));
+            assert_eq!(answers(&from, 1).await, [(7, ForwardReply::Refused(Refusal::Lost))]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_small_answer_overtakes_more_large_ones_than_there_is_room_for() {
+        let (to, from, _endpoints) = link().await;
+        let (large, small) = (Bytes::from(vec![7; 1 << 20]), Bytes::from_static(b"STORED\r\n"));
+        for number in 0..40 {
+            answer(&to, number, Left::default(), replies(&large));
+        }
+        answer(&to, 40, Left::default(), replies(&small));
+        let answers = answers(&from, 41).await;
+        // It may have to wait for what the lane has under way, but not for the queue.
+        let place = answers.iter().position(|(number, _)| *number == 40).unwrap();
+        assert!(place <= 4, "{place} large answers came first");
+        assert_eq!(answers[place].1, ForwardReply::Done(small));
+        let whole = ForwardReply::Done(large);
+        assert_eq!(answers.iter().filter(|(_, reply)| *reply == whole).count(), 31);
+    }
+}

@@ -1,0 +1,198 @@
+//! The TCP connection by which a follower notices the end of its leader's process. [`Watch`] decides
+//! what its end means.
+//!
+//! For the leader, this is one more idle client connection. If it takes no more of them, it keeps
+//! this one, as the follower answers that it is [`WATCHING`]. If clients have to log in, the leader
+//! closes the connection every ten seconds, and the follower dials again.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use common::port::WATCHING;
+use common::protocol::memcached::TOO_MANY_CONNECTIONS;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::control::{DIAL_WITHIN, Dialled, Input, Leader, Watch};
+use crate::runtime::inbox::Inbox;
+
+/// A member's watch on its leader. There is none while it leads, or has no leader.
+#[derive(Default)]
+pub(crate) struct LeaderWatch {
+    task: Option<(Leader, AbortOnDropHandle<()>)>,
+}
+
+impl LeaderWatch {
+    /// Watches this leader from now on, and no other.
+    pub(crate) fn follow(&mut self, leader: Option<Leader>, inbox: &Arc<Inbox>) {
+        if self.task.as_ref().map(|(watched, _)| *watched) == leader {
+            return;
+        }
+        self.task = leader.map(|leader| {
+            let inbox = Arc::clone(inbox);
+            let watching = async move {
+                until_refused(leader.client).await;
+                inbox.push(Input::LeaderGone { leader: leader.id, term: leader.term });
+            };
+            (leader, AbortOnDropHandle::new(tokio::spawn(watching)))
+        });
+    }
+}
+
+/// Returns when a connection to `address` was lost and the next one was refused. Otherwise it never
+/// returns.
+async fn until_refused(address: SocketAddr) {
+    let mut watch = Watch::default();
+    while let Some(pause) = watch.after(dial(address).await) {
+        if !pause.is_zero() {
+            sleep(pause).await;
+        }
+    }
+}
+
+/// Dials, and waits for the end of the connection.
+async fn dial(address: SocketAddr) -> Dialled {
+    let Ok(connected) = timeout(DIAL_WITHIN, TcpStream::connect(address)).await else {
+        return Dialled::Failed;
+    };
+    match connected {
+        Ok(connection) => {
+            let since = Instant::now();
+            until_closed(connection).await;
+            Dialled::Closed(since.elapsed())
+        }
+        Err(error) if error.kind() == ErrorKind::ConnectionRefused => Dialled::Refused,
+        Err(error) if error.kind() == ErrorKind::ConnectionReset => Dialled::Reset,
+        Err(error) => {
+            tracing::debug!(%address, %error, "the leader cannot be watched");
+            Dialled::Failed
+        }
+    }
+}
+
+/// Waits for the end of a connection.
+async fn until_closed(mut connection: TcpStream) {
+    let mut said = [0; 256];
+    while let Ok(1..) = connection.read(&mut said).await {
+        if said.starts_with(TOO_MANY_CONNECTIONS.as_bytes()) {
+            // It is short, and the first that this side says.
+            let _ = connection.try_write(WATCHING);
+            said = [0; 256];
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::control::network::leader_watch::{FIRST_PAUSE, QUICK_DIALS, STEADY_AFTER};
+
+    use common::port::{Counters, FrontEnd, FrontEndConfig};
+    use tokio::net::TcpListener;
+    use tokio_util::sync::CancellationToken;
+
+    /// As long as a test waits for what must come.
+    const LONG: Duration = Duration::from_secs(20);
+
+    /// Long enough for a wrong conclusion to show: loopback takes microseconds.
+    const A_WHILE: Duration = Duration::from_millis(100);
+
+    async fn listen() -> (TcpListener, SocketAddr) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        (listener, address)
+    }
+
+    #[tokio::test]
+    async fn a_process_that_is_gone_is_noticed_at_once() {
+        let (listener, address) = listen().await;
+        let watching = tokio::spawn(until_refused(address));
+        let (connection, _) = timeout(LONG, listener.accept()).await.unwrap().unwrap();
+        assert!(!watching.is_finished());
+        drop(listener);
+        drop(connection);
+        timeout(LONG, watching).await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_lost_connection_alone_proves_nothing() {
+        let (listener, address) = listen().await;
+        let watching = tokio::spawn(until_refused(address));
+        let (connection, _) = timeout(LONG, listener.accept()).await.unwrap().unwrap();
+        drop(connection);
+        // It dials again, and goes on watching over the new connection.
+        let (connection, _) = timeout(LONG, listener.accept()).await.unwrap().unwrap();
+        tokio::time::sleep(A_WHILE).await;
+        assert!(!watching.is_finished());
+        drop(listener);
+        drop(connection);
+        timeout(LONG, watching).await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_process_in_the_middle_of_its_end_is_noticed_too() {
+        let (listener, address) = listen().await;
+        let watching = tokio::spawn(until_refused(address));
+        let began = Instant::now();
+        for _ in 0..3 {
+            let (connection, _) = timeout(LONG, listener.accept()).await.unwrap().unwrap();
+            drop(connection);
+        }
+        drop(listener);
+        timeout(LONG, watching).await.unwrap().unwrap();
+        // Without a pause between its attempts. A debug build may stand still meanwhile.
+        let within = if cfg!(debug_assertions) { LONG } else { FIRST_PAUSE };
+        assert!(began.elapsed() < within, "{:?}", began.elapsed());
+    }
+
+    #[tokio::test]
+    async fn an_address_that_was_never_reached_proves_nothing() {
+        let (listener, address) = listen().await;
+        drop(listener);
+        let watching = tokio::spawn(until_refused(address));
+        tokio::time::sleep(A_WHILE).await;
+        assert!(!watching.is_finished());
+    }
+
+    #[tokio::test]
+    async fn a_leader_without_room_for_clients_is_watched_too() {
+        let (listener, address) = listen().await;
+        let (shutdown, counters) = (CancellationToken::new(), Arc::<Counters>::default());
+        let config = FrontEndConfig {
+            max_connections: 0,
+            counters: Arc::clone(&counters),
+            ..FrontEndConfig::default()
+        };
+        let (inbox, ending) = (Arc::<Inbox>::default(), shutdown.clone());
+        let leader = tokio::spawn(FrontEnd::serve(listener, config, inbox, ending));
+        let watching = tokio::spawn(until_refused(address));
+        tokio::time::sleep(2 * STEADY_AFTER).await;
+        assert_eq!(counters.rejected_connections(), 1, "the first connection stays");
+        shutdown.cancel();
+        leader.await.unwrap();
+        timeout(LONG, watching).await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn being_turned_away_is_not_answered_with_a_storm() {
+        let (listener, address) = listen().await;
+        let watching = tokio::spawn(until_refused(address));
+        let mut turned_away = 0;
+        let counting = async {
+            loop {
+                let (connection, _) = listener.accept().await.unwrap();
+                connection.try_write(b"ERROR Too many open connections\r\n").unwrap();
+                turned_away += 1;
+            }
+        };
+        assert!(timeout(2 * FIRST_PAUSE, counting).await.is_err());
+        assert!(!watching.is_finished());
+        let most = 3 + QUICK_DIALS;
+        assert!((2..=most).contains(&turned_away), "{turned_away} connections");
+    }
+}

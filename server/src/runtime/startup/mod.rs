@@ -1,0 +1,276 @@
+//! Creates a server's state from its folder, when a cluster adopts it and at each start.
+
+pub(super) mod embedded_format0;
+pub(super) mod quarantine;
+pub(super) mod refetch;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use common::cluster::control::MemberRecord;
+use common::cluster::ids::{ClusterId, ServerId};
+use common::os::files::beside;
+use raft::{Membership, NodeId, Restored};
+use state::command::Payload;
+use state::keystore::{Keystore, KeystoreLimits};
+use storage::files;
+use storage::files::errors::{Meaning, judge};
+use storage::identity::Folder;
+use storage::keystore_file::{self, CheckpointMeta, KeystoreFileError};
+use storage::log_file::{self, LogEnd, LogError, LogFile, LogOptions};
+use storage::recovery::{self, Damage, Decision, Found, FoundCheckpoint, FoundLog, Recovery};
+use storage::replay::State;
+use storage::replay::streaming::{self, Advancing};
+
+use super::{Shell, hello_of};
+use crate::config::{Progress, ServerConfig};
+use crate::control;
+use crate::control::membership::info_bytes;
+
+/// The length of a lease of any leader (`raft::Config::lease_us`). After a failover, writes wait for
+/// its end. No option changes it, because all servers must have the same value.
+const LEASE: Duration = Duration::from_millis(200);
+
+/// Records that this folder belongs to `cluster` as server `id`.
+///
+/// The first membership becomes a checkpoint at index 0. That checkpoint and an empty log are
+/// durable before the identity names the cluster. So a crash in between leaves a fresh server,
+/// which a cluster adopts again.
+pub(super) fn adopt(
+    shell: &mut Shell,
+    cluster: ClusterId,
+    id: ServerId,
+    voters: &[MemberRecord],
+) -> anyhow::Result<()> {
+    // The log-file exists from now on. If it is missing later, it is known to be lost, and a server
+    // without its log must not vote. This comes first, so that a log-file in use is left alone.
+    LogFile::open(&shell.config.log_file, shell.config.log_options(), 0)?;
+    let membership = Membership::of_voters(
+        voters.iter().map(|voter| (NodeId(voter.id.0), info_bytes(&voter.info))),
+    );
+    let meta = CheckpointMeta { index: 0, term: 0, membership };
+    let empty = Keystore::new(KeystoreLimits::default());
+    keystore_file::write(&shell.config.keystore_file, &empty.freeze(), &meta)?;
+    keystore_file::write_members(&shell.config.keystore_file, &meta.membership)?;
+    shell.folder.adopt(cluster, id, log_file::high_water(&shell.config.log_file)?)?;
+    shell.endpoint.set_hello(hello_of(&shell.folder, &shell.info));
+    Ok(())
+}
+
+/// Whether the identity is older than the log: it names no cluster, but the log was written in one.
+/// Then both copies of the identity are outdated. Returns a description of that.
+pub(crate) fn older_than_its_log(
+    folder: &Folder,
+    log_file: &Path,
+) -> Result<Option<String>, LogError> {
+    let is_member = folder.identity().is_some_and(|identity| identity.cluster.is_some());
+    let high_water = log_file::high_water(log_file)?;
+    let is_older = !is_member && high_water.is_some_and(LogEnd::is_behind_records);
+    Ok(is_older.then(|| {
+        let (dir, log_file) = (folder.dir().display(), log_file.display());
+        format!("the identity in {dir} names no cluster, but {log_file} was written in one")
+    }))
+}
+
+/// The server's state, as read from the disk.
+pub(super) struct Disk {
+    pub(super) node: raft::Node<Payload>,
+    pub(super) keystore: Keystore,
+    pub(super) log: LogFile,
+    /// The number of replayed entries.
+    pub(super) replayed: u64,
+    pub(super) found: control::Found,
+}
+
+/// The result of opening the folder.
+pub(super) enum Opened {
+    Disk(Box<Disk>),
+    /// The server must not return under its id, for this reason.
+    Amnesia(String),
+}
+
+/// The state that was read from a folder.
+#[derive(Debug)]
+pub(crate) struct Start {
+    pub(crate) restored: Restored<Payload>,
+    pub(crate) keystore: Keystore,
+    pub(crate) log: LogFile,
+    /// The number of replayed entries.
+    pub(crate) replayed: u64,
+    pub(crate) found: control::Found,
+}
+
+/// The result of reading a folder.
+#[derive(Debug)]
+pub(crate) enum Read {
+    Start(Box<Start>),
+    /// The server must not return under its id, for this reason.
+    Amnesia(String),
+}
+
+/// Reads the disk and creates a node from it. Of the committed entries after the checkpoint, the
+/// node gets the newest ones, of `newest_bytes`. The keystore contains the others.
+pub(super) fn open(shell: &Shell, id: ServerId, newest_bytes: u64) -> anyhow::Result<Opened> {
+    let options = shell.config.log_options();
+    let told = shell.folder.identity().and_then(|identity| identity.log);
+    let start = match read(&shell.config, id, told, (options, newest_bytes), &*shell.progress)? {
+        Read::Start(start) => *start,
+        Read::Amnesia(why) => return Ok(Opened::Amnesia(why)),
+    };
+    let Start { restored, keystore, log, replayed, found } = start;
+    tracing::info!(
+        checkpoint = found.checkpoint,
+        keys = keystore.len(),
+        replayed,
+        commit = restored.commit,
+        term = restored.hard_state.term,
+        "disk read"
+    );
+    let mut node = raft::Node::new(shell.clock.now().mono_us, raft_config(shell, id), restored);
+    node.set_checkpoint(found.checkpoint);
+    let disk = Disk { node, keystore, log, replayed, found };
+    Ok(Opened::Disk(Box::new(disk)))
+}
+
+/// Reads the checkpoint and the log after it, and repairs damage as far as that is safe (see
+/// [`recovery`]). `told` is the end that the log had reached at least. `newest_bytes` is as in
+/// [`open`].
+pub(crate) fn read(
+    config: &ServerConfig,
+    id: ServerId,
+    told: Option<LogEnd>,
+    (options, newest_bytes): (LogOptions, u64),
+    say: &dyn Fn(Progress),
+) -> anyhow::Result<Read> {
+    let (state, mut checkpoint) = read_checkpoint(config)?;
+    let lost = state.is_none();
+    let log_file = &config.log_file;
+    let mut state = state.map(|state| Advancing::new(state, newest_bytes));
+    let (scan, opener) = streaming::read_log(&mut state, &mut checkpoint, log_file, told)?;
+    let log = match opener.is_missing() {
+        true => FoundLog::Missing(log_file.clone()),
+        false => FoundLog::Read(scan),
+    };
+    if let Some(torn) = opener.torn() {
+        tracing::warn!(
+            file = %torn.file.display(),
+            offset = torn.offset,
+            bytes = torn.bytes,
+            "a torn write at the end of the log was cut; nothing of it was acknowledged"
+        );
+    }
+    let mut found = match recovery::decide(Found { id: NodeId(id.0), checkpoint, log }) {
+        Decision::Start(found) => found,
+        Decision::Amnesia(why) => return Ok(Read::Amnesia(why)),
+        Decision::Refuse(why) => anyhow::bail!(
+            "{why}: put the damaged files back from a copy, or begin anew from a backup"
+        ),
+    };
+    if lost {
+        found.notes.push(format!(
+            "{} is lost: its state is made anew from the log and the other servers",
+            config.keystore_file.display()
+        ));
+    }
+    if let Some(why) = refetch::wanted(&config.dir)? {
+        found.notes.push(format!("{why}: everything is fetched anew from the other servers"));
+        forget_state(config, &mut found)?;
+        state = None;
+    }
+    if !found.notes.is_empty() || found.restored.floor.is_some() {
+        for note in &found.notes {
+            tracing::warn!("the disk is repaired: {note}");
+        }
+        say(Progress::Repairing { what: found.notes.join("; ") });
+    }
+    if let Some(state) = &mut state {
+        state.prepare(&config.keystore_file, &mut found)?;
+    }
+    let Recovery { mut restored, repair, .. } = *found;
+    let log = opener.repair(options, repair, &mut restored)?;
+    refetch::done(&config.dir)?;
+    let data_bytes = state.as_ref().map_or(0, Advancing::data_bytes);
+    let mut found = control::Found::new(&restored, data_bytes, lost);
+    found.log_bytes = log.bytes();
+    let mut replayed = restored.entries.len() as u64;
+    let mut keystore = match state {
+        Some(state) => {
+            found.checkpoint = state.checkpoint();
+            found.replayed_bytes += state.ahead_bytes();
+            replayed += state.applied();
+            state.into_keystore()
+        }
+        None => Keystore::new(KeystoreLimits::default()),
+    };
+    let (memory_bytes, evicts) = (config.memory_bytes, config.evicts);
+    keystore.set_limits(KeystoreLimits { memory_bytes, evicts });
+    Ok(Read::Start(Box::new(Start { restored, keystore, log, replayed, found })))
+}
+
+/// Reads the checkpoint. Without a state in the result, it is lost. A damaged checkpoint is
+/// moved out of the way.
+fn read_checkpoint(config: &ServerConfig) -> anyhow::Result<(Option<State>, FoundCheckpoint)> {
+    let path = &config.keystore_file;
+    let damage = match keystore_file::read(path) {
+        Ok(Some((keystore, meta))) => {
+            let found = FoundCheckpoint::Whole(meta.clone());
+            return Ok((Some(State { keystore, meta }), found));
+        }
+        Ok(None) => None,
+        Err(KeystoreFileError::Damaged { offset, what, .. }) => Some((offset, what)),
+        Err(KeystoreFileError::Truncated { offset, .. }) => Some((offset, "its end is missing")),
+        Err(error) => return Err(error.into()),
+    };
+    let mut found = match damage {
+        None => FoundCheckpoint::Missing(path.clone()),
+        Some((offset, what)) => {
+            let aside = beside(path, ".damaged");
+            tracing::warn!(file = %path.display(), offset, what, kept = %aside.display(), "damaged");
+            files::rename(path, &aside)
+                .with_context(|| format!("cannot move {} out of the way", path.display()))?;
+            let (file, what) = (path.clone(), what.to_owned());
+            FoundCheckpoint::Damaged(Damage { file, offset, bytes: 0, what })
+        }
+    };
+    // No entry contains the first membership, so it comes from the list of members.
+    match keystore_file::load(&beside(path, keystore_file::MEMBERS)) {
+        Ok(Some((_, meta))) => found = FoundCheckpoint::Whole(meta),
+        // The list may be intact, though it cannot be read now.
+        Err(KeystoreFileError::Io { file, source }) if judge(&source).meaning == Meaning::Wait => {
+            return Err(source).with_context(|| format!("cannot read {}", file.display()));
+        }
+        _ => {}
+    }
+    Ok((None, found))
+}
+
+/// Discards the state, but keeps the server's votes and acknowledgements.
+fn forget_state(config: &ServerConfig, found: &mut Recovery<Payload>) -> anyhow::Result<()> {
+    let path = &config.keystore_file;
+    found.forget_state();
+    keystore_file::write_members(path, &found.restored.snapshot.membership)?;
+    match files::rename(path, &beside(path, ".damaged")) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            return Err(error).context(format!("cannot move {} out of the way", path.display()));
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+fn raft_config(shell: &Shell, id: ServerId) -> raft::Config {
+    let micros = |duration: Duration| duration.as_micros() as u64;
+    raft::Config {
+        election_timeout_min_us: micros(shell.config.election_timeout.0),
+        election_timeout_max_us: micros(shell.config.election_timeout.1),
+        election_timeout_limit_us: micros(shell.config.election_timeout_limit),
+        heartbeat_us: micros(shell.config.heartbeat),
+        lease_reads: shell.config.lease_reads,
+        lease_us: micros(LEASE),
+        ..raft::Config::new(NodeId(id.0), rand::random())
+    }
+}

@@ -1,0 +1,66 @@
+//! Amnesia: the folder no longer says what the server has voted and acknowledged. So the server
+//! must not return under its old id.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use common::cluster::incarnations::FIXED_WAY_ON;
+use common::os::files::beside;
+use storage::files;
+
+use crate::config::ServerConfig;
+
+/// Moves all files of the server into the folder `damaged-1` inside its own, and returns that
+/// folder. A person can look at them there. The files of an earlier time are removed, so that
+/// damage does not fill the disk.
+///
+/// # Errors
+/// In a cluster without load balancers, because no one could admit the server as a new one; and
+/// those of the file system.
+pub(crate) fn set_aside(config: &ServerConfig, why: &str) -> anyhow::Result<PathBuf> {
+    anyhow::ensure!(config.fixed.is_none() && !config.lbs.is_empty(), "{why}. {FIXED_WAY_ON}");
+    let aside = config.dir.join("damaged-1");
+    files::create_dir_all(&aside)?;
+    let keystore = &config.keystore_file;
+    let mut paths = vec![config.log_file.clone(), keystore.clone()];
+    paths.extend([".members", ".incoming", ".damaged", ".tmp"].map(|part| beside(keystore, part)));
+    // The identity goes last: after that, the old server no longer exists.
+    paths.extend(["identity", "identity.copy"].map(|name| config.dir.join(name)));
+    for path in &paths {
+        move_into(&aside, path).with_context(|| {
+            format!("{why}. Cannot move {} to {}", path.display(), aside.display())
+        })?;
+    }
+    files::sync_dir(&aside)?;
+    files::sync_dir(&config.dir)?;
+    Ok(aside)
+}
+
+fn move_into(aside: &Path, path: &Path) -> io::Result<()> {
+    let Some(name) = path.file_name() else { return Ok(()) };
+    // An earlier attempt that was interrupted may have moved it already.
+    if !path.try_exists()? {
+        return Ok(());
+    }
+    let to = aside.join(name);
+    files::remove_all(&to)?;
+    files::rename(path, &to)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_attempt_that_is_repeated_keeps_what_was_moved() {
+        let dir = tempfile::tempdir().unwrap();
+        let (aside, log) = (dir.path().join("damaged-1"), dir.path().join("log-file"));
+        files::create_dir_all(&aside).unwrap();
+        files::create_dir_all(&log).unwrap();
+        for _ in 0..2 {
+            move_into(&aside, &log).unwrap();
+            assert!(aside.join("log-file").exists() && !log.exists());
+        }
+    }
+}
