@@ -71,7 +71,7 @@ const BANNED: &[Ban] = &[
         why: "the model is pure",
     },
     Ban {
-        room: "lb/src/balancer",
+        room: "lb/src/balancer/",
         calls: &["std::fs", "tokio::", "Instant::now", "SystemTime", "rand::"],
         why: "what the load balancer decides is a state machine without IO",
     },

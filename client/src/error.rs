@@ -155,7 +155,7 @@ impl std::ops::Deref for Tried {
 
 impl fmt::Display for Tried {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.address == crate::unix_socket::ADDRESS {
+        if self.address == crate::connection::unix_socket::ADDRESS {
             return write!(f, "Unix socket: {}", self.said);
         }
         let kind = match self.kind {

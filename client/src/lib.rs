@@ -41,46 +41,31 @@
 //! # }
 //! ```
 
-mod access;
+mod api;
 pub mod bench;
 mod cli;
-mod cluster;
 mod connection;
 mod error;
-mod expiry;
-mod finder;
-mod keys;
-pub mod lbs;
-mod lock;
-mod meta;
 pub mod migration;
-mod names;
-pub mod output;
-mod pool;
-mod protocol;
-pub mod race;
-mod retry;
-mod router;
-mod search;
-pub mod status;
+mod routing;
 #[cfg(test)]
-mod testing;
+mod tests;
 pub mod transfer;
-mod unix_socket;
 #[deprecated(note = "use the names at the root of the crate: docs/upgrades.md maps them")]
 pub mod v0;
-pub mod values;
 
-pub use access::{Access, AccessArgs};
-pub use cli::{Console, command_line, run};
-pub use cluster::{Cluster, Outcome};
+pub use api::cluster::{Cluster, Outcome};
+pub use api::lock::{Lock, LockOptions};
+pub use api::meta::{Item, MetaCount, MetaDelete, MetaGet, MetaSet};
+pub use api::status;
+pub use cli::{Console, closed_pipe as output, command_line, lbs, run, values};
 pub use common::cluster::status::NodeKind;
 pub use connection::Value;
+pub use connection::access::{Access, AccessArgs};
+pub use connection::protocol::Page;
 #[expect(deprecated, reason = "programs for release b67f1a9 use it")]
 pub use error::Role;
 pub use error::{Error, Tried, is_about_access};
-pub use lock::{Lock, LockOptions};
-pub use meta::{Item, MetaCount, MetaDelete, MetaGet, MetaSet};
 pub use model::operation::{Delta, StoreVerb};
-pub use protocol::Page;
-pub use router::Options;
+pub use routing::hedge as race;
+pub use routing::router::Options;

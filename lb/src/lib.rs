@@ -3,43 +3,27 @@
 //!
 //! Raft alone elects leaders; the load balancer observes and asks. All its knowledge comes from the
 //! reports that servers send to it, every 250 ms and on every change. It can lose that knowledge at
-//! any time. It must never form a second cluster where one exists: [`bootstrap`] and [`memory`]
-//! prevent that.
+//! any time. It must never form a second cluster where one exists: [`cluster::bootstrap`] and
+//! [`cluster::saved_state`] prevent that.
 //!
-//! [`Balancer`] holds the knowledge and makes the decisions. It is a pure state machine: no socket,
-//! no clock, no disk, nothing random. [`routing::Router`] is a second state machine, for the
-//! requests of clients. It sends them along the balancer's [`routes`](Balancer::routes). The
-//! modules:
+//! Two state machines make the decisions, without sockets, clock or disk: [`Balancer`] for the
+//! cluster, and [`routing::Router`] for the requests of clients. Each room may use those above it:
 //!
-//! | module | decides |
+//! | room | contents |
 //! | --- | --- |
-//! | [`registry`] | what is known of each server, by its folder; which one leads |
-//! | `leading` | the leader, and a way to it when this load balancer cannot see it |
-//! | `registration` | whether a reporting server is accepted, held or refused |
-//! | `health` | which servers are in contact |
-//! | [`bootstrap`] | when a cluster is formed, and of which servers |
-//! | [`discovery`] | which servers clients are told to use, and the text of the answers |
+//! | [`config`] | the options of a load balancer |
+//! | [`cluster`] | what is known: servers, the leader, events; the rules for bootstrap and discovery |
 //! | [`routing`] | the way of a client's requests to the servers and back |
+//! | [`balancer`] | what to do about that knowledge: form the cluster, admit servers, fail over |
 //! | [`stats`] | the state of the cluster, for `stats` and `store status` |
-//! | [`events`] | the list of recent events |
-//!
-//! [`run`] connects the state machines to links (QUIC over UDP), a clock, a disk for the
-//! [`memory`], and the client port.
+//! | `runtime` | [`run`]: links, the clock, the disk and the port for clients |
 
 pub mod balancer;
-pub mod bootstrap;
-mod client_port;
+pub mod cluster;
 pub mod config;
-pub mod discovery;
-pub mod events;
-mod health;
-mod leading;
-pub mod memory;
-mod registration;
-pub mod registry;
 pub mod routing;
-mod shell;
+mod runtime;
 pub mod stats;
 
 pub use balancer::Balancer;
-pub use shell::run;
+pub use runtime::run;

@@ -25,9 +25,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::balancer::Balancer;
-use crate::events::{Noted, Severity};
-use crate::leading::{Leading, leading};
-use crate::registry::{Contact, Entry};
+use crate::cluster::events::{Noted, Severity};
+use crate::cluster::leader::{Leading, leading};
+use crate::cluster::registry::{Contact, Entry};
 
 /// The whole state as data. `counters` are those of the port for clients.
 pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: Duration) -> Status {

@@ -213,7 +213,8 @@ fn new_clusters_from_old_data() {
         } else if finished.is_none() {
             // Nothing was changed yet, or everything.
             let now = identity(&home.home());
-            let lb = lb::memory::load(&home.home().join("lb-1")).unwrap().cluster.unwrap();
+            let lb =
+                lb::cluster::saved_state::load(&home.home().join("lb-1")).unwrap().cluster.unwrap();
             assert!(now == lb, "step {step} is not noted: {now}, and {lb} at the load balancer");
         }
         if finished.is_none() {

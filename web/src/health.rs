@@ -10,7 +10,7 @@ use common::cluster::health::{self, Finding, Kind};
 use common::cluster::status::{NodeKind, Status};
 use serde_json::json;
 
-use crate::exposition::{Exposition, Type};
+use crate::metrics::exposition::{Exposition, Type};
 use crate::node::Node;
 
 /// The cluster as this node knows it. `None` if the node does not answer.

@@ -17,18 +17,15 @@
 //!
 //! [`report_start`] tells systemd the same as `/ready`.
 
-mod administration;
-mod alerted;
+mod admin;
+mod auth;
 mod dashboard;
-mod exposition;
 mod health;
 mod metrics;
 mod node;
 mod port;
-mod sites;
-mod start;
-mod token;
+mod systemd;
 
 pub use node::{Administrator, HttpAccess, Node};
 pub use port::HttpPort;
-pub use start::report_start;
+pub use systemd::report_start;

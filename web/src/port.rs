@@ -25,9 +25,10 @@ use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::auth::origin;
 use crate::dashboard::Dashboard;
 use crate::node::Node;
-use crate::{administration, health, metrics, sites};
+use crate::{admin, health, metrics};
 
 /// Most connections at a time. A process keeps 128 files for itself when it decides how many
 /// clients it serves, and these are among them.
@@ -109,7 +110,7 @@ async fn serve(listener: &tokio::net::TcpListener, node: Node) {
 
 /// The paths that every node has.
 fn paths(node: &Arc<Node>) -> Router {
-    let own_pages = from_fn_with_state(Arc::clone(&node.hosts), sites::refuse_other_pages);
+    let own_pages = from_fn_with_state(Arc::clone(&node.hosts), origin::refuse_other_pages);
     Router::new()
         // haproxy checks with OPTIONS, unless it is told otherwise.
         .route("/health", get("alive\n").options("alive\n"))
@@ -120,7 +121,7 @@ fn paths(node: &Arc<Node>) -> Router {
         )
         .route("/metrics", get(metrics::scrape).layer(own_pages))
         .with_state(Arc::clone(node))
-        .merge(administration::paths(node))
+        .merge(admin::paths(node))
 }
 
 async fn ready(State(node): State<Arc<Node>>) -> (StatusCode, String) {

@@ -22,8 +22,8 @@ use super::socket::Socket;
 use super::targets::Targets;
 use super::workload::{Kind, Workload};
 use super::{Ends, Stopwatch, local};
+use crate::connection::unix_socket;
 use crate::error::{ADVICE_SERVER, Error, Tried};
-use crate::unix_socket;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RECONNECT_AFTER: Duration = Duration::from_millis(20);

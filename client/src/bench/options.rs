@@ -5,10 +5,8 @@ use std::time::Duration;
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, ValueEnum, value_parser};
 use common::input;
+use common::input::expiry::Expiry;
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
-
-use crate::expiry::Expiry;
-use crate::values;
 
 /// Limits for one thread.
 const MAX_CONNECTIONS: u64 = 10_000;
@@ -66,13 +64,13 @@ pub struct Plan {
     #[arg(long, default_value_t = 0, value_parser = exptime, value_name = "TIME")]
     pub exptime: u64,
     /// How long to measure
-    #[arg(long, default_value = "10s", value_parser = values::some_time, value_name = "TIME")]
+    #[arg(long, default_value = "10s", value_parser = input::positive_duration, value_name = "TIME")]
     pub duration: Duration,
     /// Number of requests to measure, instead of a duration
     #[arg(long, short = 'n', conflicts_with = "duration", value_parser = value_parser!(u64).range(1..), value_name = "N")]
     pub requests: Option<u64>,
     /// Time of load before the measurement [default: 1s, or none with --requests]
-    #[arg(long, value_parser = values::some_time, value_name = "TIME")]
+    #[arg(long, value_parser = input::positive_duration, value_name = "TIME")]
     pub warmup: Option<Duration>,
     /// Requests per second, instead of as many as possible
     #[arg(long, value_parser = within(0.1, 1e7), value_name = "N")]

@@ -3,7 +3,7 @@
 use super::keys::Keys;
 use super::redis;
 use super::workload::Kind;
-use crate::protocol::{Line, MAX_REPLY_LINE_BYTES};
+use crate::connection::protocol::{Line, MAX_REPLY_LINE_BYTES};
 
 /// The outcome of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -7,8 +7,8 @@ use std::time::Duration;
 use mio::net::TcpStream;
 use rustls::{ClientConnection, StreamOwned};
 
-use crate::access::Access;
 use crate::connection::ANYTHING;
+use crate::connection::access::Access;
 
 /// A login must be answered within this time. A wrong password is answered after half a second.
 const GET_IN_WAIT: Duration = Duration::from_secs(2);

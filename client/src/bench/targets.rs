@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use crate::access::Access;
-use crate::cluster::Cluster;
+use crate::api::cluster::Cluster;
+use crate::connection::access::Access;
 use crate::error::Error;
-use crate::router::Options;
+use crate::routing::router::Options;
 
 /// Longest wait for a load balancer during the measurement, because the load stops meanwhile.
 const REFRESH_WAIT: Duration = Duration::from_millis(200);
@@ -69,7 +69,7 @@ impl Targets {
 
     pub(crate) fn first(&self) -> String {
         let texts: Vec<String> =
-            self.servers.iter().copied().map(crate::unix_socket::shown).collect();
+            self.servers.iter().copied().map(crate::connection::unix_socket::shown).collect();
         texts.join(",")
     }
 

@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex};
 use clap::Parser;
 
 use super::*;
-use crate::access::Access;
-use crate::router::Options;
-use crate::testing::{Act, Fake, refusing_address, reply};
+use crate::connection::access::Access;
+use crate::routing::router::Options;
+use crate::tests::{Act, Fake, refusing_address, reply};
 
 #[derive(Parser)]
 struct Line {

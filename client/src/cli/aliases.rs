@@ -18,9 +18,9 @@ use clap::{CommandFactory, Parser};
 use common::input::command_line::CommandLine;
 
 use super::args::Arguments;
-use super::words::split_word;
+use super::shell::split::split_word;
+use super::values;
 use crate::bench::v0::time;
-use crate::values;
 
 /// Parses the command line, in today's form or the earlier one.
 pub(super) fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {

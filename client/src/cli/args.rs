@@ -8,16 +8,14 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use common::input;
 
-use crate::access::AccessArgs;
-use crate::bench::Plan;
-use crate::cluster::Cluster;
-use crate::lbs::{self, LbNames};
-use crate::router::Options;
-use crate::values;
-
 use super::Stop;
+use super::lbs::{self, LbNames};
 use super::lock::{LockArgs, RunLockedArgs, SuperviseArgs};
 use super::request::Request;
+use crate::api::cluster::Cluster;
+use crate::bench::Plan;
+use crate::connection::access::AccessArgs;
+use crate::routing::router::Options;
 
 /// Options that are also accepted with a single dash, such as `-lbip`.
 pub(super) const SINGLE_DASH_NAMES: [&str; 8] =
@@ -83,7 +81,7 @@ pub(crate) struct Target {
     #[arg(short = 's', long, global = true, value_name = "PATH", conflicts_with_all = ["lb", "server"])]
     unix_socket: Option<PathBuf>,
     /// Time limit for a request with all its retries, e.g. 500ms, 5s or 1m
-    #[arg(long, global = true, default_value = "5s", value_parser = values::some_time, value_name = "TIME")]
+    #[arg(long, global = true, default_value = "5s", value_parser = input::positive_duration, value_name = "TIME")]
     pub(crate) timeout: Duration,
 }
 
@@ -119,7 +117,7 @@ impl Target {
 
     pub(super) fn addresses(&self) -> Result<Addresses, String> {
         if self.unix_socket.is_some() {
-            return Ok(Addresses::Servers(vec![crate::unix_socket::ADDRESS]));
+            return Ok(Addresses::Servers(vec![crate::connection::unix_socket::ADDRESS]));
         }
         if !self.server.is_empty() {
             return Ok(Addresses::Servers(lbs::resolve_each(&self.server, SERVER_PORT)?.concat()));

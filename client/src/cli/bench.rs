@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::args::{Addresses, Target};
-use super::{Console, DONE, Stop, UNREACHABLE, ends};
+use super::{Console, DONE, Stop, UNREACHABLE, interrupt};
 use crate::bench::{self, Plan, Targets};
 
 /// Runs the measurement and prints the report. It also goes to `json_file`, as JSON.
@@ -21,7 +21,7 @@ pub(super) fn run(
         Addresses::Servers(servers) => Targets::fixed(servers, options.access),
     };
     let ends = match console.is_process {
-        true => ends::listen()?,
+        true => interrupt::listen()?,
         false => Arc::default(),
     };
     let report = bench::run(plan, targets, &ends)?;

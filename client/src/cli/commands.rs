@@ -5,16 +5,16 @@ use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read, Write};
 
+use common::input::expiry::Expiry;
 use model::operation::StoreVerb;
 use serde_json::{Map, Value as Json};
 use tokio::time::sleep;
 
 use super::request::{Request, StatsArgs, StoreArgs, Style, ValueArgs, bytes};
 use super::{Console, DONE, SAID_NO, Stop};
-use crate::cluster::{Cluster, Outcome};
+use crate::api::cluster::{Cluster, Outcome};
 use crate::connection::Value;
 use crate::error::Error;
-use crate::expiry::Expiry;
 use crate::transfer::{Entry, lines};
 
 /// Runs requests and prints their results.
@@ -89,7 +89,7 @@ impl Talk<'_, '_> {
             }
             Request::Ping { key } => {
                 let (server, took) = cluster.ping(bytes(key)).await?;
-                let server = crate::unix_socket::shown(server);
+                let server = crate::connection::unix_socket::shown(server);
                 let text = format!("{server} answers in {:.2} ms", took.as_secs_f64() * 1000.0);
                 let took_us = took.as_micros() as u64;
                 self.print(text, || [("server", server.to_string().into()), ("us", took_us.into())])

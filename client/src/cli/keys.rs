@@ -7,7 +7,7 @@ use clap::Args;
 use super::commands::{Talk, is_plain_text};
 use super::request::bytes;
 use super::{DONE, SAID_NO, Stop};
-use crate::keys::SHORT_PAGE_KEYS;
+use crate::api::keys::SHORT_PAGE_KEYS;
 use crate::transfer::lines;
 
 #[derive(Args, Debug)]

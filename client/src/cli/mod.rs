@@ -4,15 +4,16 @@
 mod aliases;
 mod args;
 mod bench;
+pub mod closed_pipe;
 mod commands;
-mod ends;
+mod interrupt;
 mod keys;
+pub mod lbs;
 mod lock;
-mod prompt;
 mod request;
 mod shell;
 mod transfer;
-mod words;
+pub mod values;
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, IsTerminal, Write};
@@ -20,10 +21,9 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use clap::CommandFactory;
 use common::os::terminal::Output;
 use tokio::runtime::Runtime;
+use values::double_dashes;
 
 use crate::error::Error;
-use crate::output;
-use crate::values::double_dashes;
 use args::{Arguments, Command};
 use commands::Talk;
 
@@ -158,7 +158,7 @@ fn explain(error: &clap::Error, console: &mut Console<'_>) -> u8 {
 fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop> {
     let Arguments { target, json, json_file, command } = arguments;
     if console.is_process && command.ends_with_reader(console.interactive) {
-        output::end_with_reader();
+        closed_pipe::end_with_reader();
     }
     match command {
         Command::Request(request) => {
@@ -184,5 +184,3 @@ fn runtime() -> io::Result<Runtime> {
 
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod unheard_tests;

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use common::input;
+use common::input::expiry::{self, Expiry};
 
 use super::keys::{FlushArgs, ListArgs};
-use crate::expiry::{self, Expiry};
-use crate::values;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Request {
@@ -231,7 +231,7 @@ pub(crate) struct StatsArgs {
     /// Topic, e.g. `raft` or `items`
     pub(super) what: Vec<String>,
     /// Keep printing the counters that change, every second or every TIME
-    #[arg(long, value_name = "TIME", value_parser = values::some_time)]
+    #[arg(long, value_name = "TIME", value_parser = input::positive_duration)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "1s")]
     pub(super) watch: Option<Duration>,
 }

@@ -11,7 +11,7 @@ use tokio::runtime::Runtime;
 use super::args::{DumpArgs, LoadArgs};
 use super::request::bytes;
 use super::{Console, DONE, SAID_NO, Stop};
-use crate::cluster::Cluster;
+use crate::api::cluster::Cluster;
 use crate::error::Error;
 use crate::transfer::{self, Batch, Batches, Progress, Which, Written, lines};
 

@@ -8,9 +8,9 @@ use common::protocol::memcached::UNAUTHENTICATED;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::end::End;
 use super::login;
-use crate::access::{Access, Stream};
+use super::sentinel::End;
+use crate::connection::access::{Access, Stream};
 
 /// Time limit for a connection with its handshake.
 const CONNECTS_WITHIN: Duration = Duration::from_secs(5);

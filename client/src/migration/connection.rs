@@ -9,10 +9,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::end::End;
 use super::requests::Requests;
+use super::sentinel::End;
 use super::{Behind, Migration, login};
-use crate::access::Stream;
+use crate::connection::access::Stream;
 
 /// A store that sends nothing for this long does not answer. Load balancers answer within 10 s, and
 /// list keys within 15 s.

@@ -13,8 +13,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::access::Stream;
-use crate::protocol::parse_number;
+use crate::connection::access::Stream;
+use crate::connection::protocol::parse_number;
 
 /// Most bytes in the line of a login, in its value, and in its answer.
 const MOST_BYTES: usize = 4096;

@@ -21,11 +21,11 @@
 //! That requires that all clients use this one proxy: see [`Migration::others`].
 
 mod backend;
-mod changed;
 mod connection;
-mod end;
+mod dirty_keys;
 mod login;
 mod requests;
+mod sentinel;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -33,18 +33,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use common::os::time::unix_ms;
+use dirty_keys::Changed;
 use model::operation::migration_mark;
 use tokio::net::TcpListener;
 use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::access::Access;
-use crate::cluster::Cluster;
+use crate::api::cluster::Cluster;
+use crate::connection::access::Access;
 use crate::error::Error;
-use crate::router::Options;
+use crate::routing::router::Options;
 use crate::transfer::{self, Copied, Memory, Progress, Which, Written};
 use backend::Backend;
-use changed::Changed;
 
 /// The switch tries for this long to find a moment without requests. Meanwhile all clients wait.
 const HOLD: Duration = Duration::from_secs(1);

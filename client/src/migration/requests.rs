@@ -7,7 +7,7 @@ use common::os::time::unix_ms;
 use common::protocol::memcached::{Parsed, Parser, Request};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::changed::Changed;
+use super::dirty_keys::Changed;
 
 /// Room for one read.
 const READ_BYTES: usize = 16 * 1024;

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::spool::{Spool, spool_failed};
 use super::{Batch, get_valid, now};
-use crate::cluster::Cluster;
+use crate::api::cluster::Cluster;
+use crate::connection::protocol::Listed;
 use crate::error::Error;
-use crate::protocol::Listed;
 
 /// Expiries are exact to this many seconds.
 const INEXACT_S: u64 = 2;

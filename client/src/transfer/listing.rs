@@ -6,11 +6,11 @@
 
 use super::metadump;
 use super::spool::{Spooled, spool_failed};
-use crate::cluster::Cluster;
+use crate::api::cluster::Cluster;
+use crate::api::keys::{SHORT_PAGE_KEYS, is_unknown};
+use crate::api::meta::ENCODED_KEY_BYTES;
+use crate::connection::protocol::Listed;
 use crate::error::Error;
-use crate::keys::{SHORT_PAGE_KEYS, is_unknown};
-use crate::meta::ENCODED_KEY_BYTES;
-use crate::protocol::Listed;
 
 /// How often a listing of all keys at once may break off. It then begins anew.
 const ATTEMPTS: usize = 5;

@@ -19,10 +19,10 @@ use common::protocol::memcached::Fate;
 use tokio::time::{Instant, sleep};
 
 use super::spool::{Spool, Spooled, spool_failed};
-use crate::cluster::Cluster;
+use crate::api::cluster::Cluster;
+use crate::connection::protocol::{Listed, parse_number};
 use crate::connection::{Connection, NoReply};
 use crate::error::Error;
-use crate::protocol::{Listed, parse_number};
 
 /// Longest wait for a line. memcached scans all of its memory.
 const LINE_WAIT: Duration = Duration::from_secs(60);

@@ -4,9 +4,9 @@ use model::operation::StoreVerb;
 use tokio::sync::mpsc;
 
 use super::{Copied, Entry, Listed, WAITING, Which, Written, get_valid, list, now};
-use crate::cluster::Cluster;
+use crate::api::cluster::Cluster;
+use crate::api::meta::{self, MetaDelete, MetaSet};
 use crate::error::Error;
-use crate::meta::{self, MetaDelete, MetaSet};
 
 /// Gives `to` the items that `from` has: value, flags, expiry and cas token. Deletes those that
 /// `from` does not have, and those that `to` refuses: clients notice that an item is missing, but not

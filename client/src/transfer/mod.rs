@@ -28,11 +28,11 @@ use common::os::time::unix_ms;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
-use crate::cluster::Cluster;
+use crate::api::cluster::Cluster;
+use crate::api::meta::{self, Item, MetaDelete, MetaGet};
 use crate::connection::Value;
+use crate::connection::protocol::Listed;
 use crate::error::Error;
-use crate::meta::{self, Item, MetaDelete, MetaGet};
-use crate::protocol::Listed;
 use listing::Listing;
 
 pub(crate) use evictions::{Copied, Memory};

@@ -6,8 +6,8 @@ use std::io::{self, BufRead, BufReader, Cursor, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
+use crate::connection::protocol::Listed;
 use crate::error::Error;
-use crate::protocol::Listed;
 
 /// Most bytes in memory.
 const MEMORY_BYTES: usize = 1024 * 1024;

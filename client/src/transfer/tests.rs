@@ -1,8 +1,8 @@
 use std::time::Duration;
 
 use super::*;
-use crate::router::Options;
-use crate::testing::{Act, Fake, reply};
+use crate::routing::router::Options;
+use crate::tests::{Act, Fake, reply};
 
 fn cluster(store: &Fake) -> Cluster {
     let options = Options { deadline: Duration::from_secs(10), ..Options::default() };

@@ -9,9 +9,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::{Copied, Entry, LANES, now};
-use crate::cluster::{Cluster, Outcome};
+use crate::api::cluster::{Cluster, Outcome};
+use crate::api::meta::{self, MetaSet};
 use crate::error::Error;
-use crate::meta::{self, MetaSet};
 
 /// Most refused items that are reported with their reason.
 const REFUSED_SHOWN: usize = 10;

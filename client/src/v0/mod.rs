@@ -19,10 +19,9 @@ mod error;
 use std::ffi::OsString;
 use std::io::{BufRead, Write};
 
+pub use crate::{Outcome, Role, Value, race};
 pub use cluster::{Cluster, Options};
 pub use error::{Error, Tried};
-
-pub use crate::{Outcome, Role, Value, race};
 
 /// The input and output of the command.
 pub struct Console<'a> {

@@ -7,10 +7,24 @@
 mod address;
 pub mod cluster_file;
 pub mod command_line;
+pub mod expiry;
 pub mod text_file;
 mod user;
+
+use std::time::Duration;
 
 pub use address::{Address, list};
 pub use model::units::size::{memory_limit, memory_limit_text, size, size_text};
 pub use model::units::time::{duration, duration_text, long_duration, point_in_time};
 pub use user::user_fields;
+
+/// Parses a [`duration`] that is more than 0.
+///
+/// # Errors
+/// The text is no time, or is 0.
+pub fn positive_duration(text: &str) -> Result<Duration, String> {
+    match duration(text)? {
+        Duration::ZERO => Err("it must be more than 0".to_owned()),
+        duration => Ok(duration),
+    }
+}

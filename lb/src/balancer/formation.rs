@@ -4,10 +4,10 @@ use common::cluster::control::Waiting;
 use common::cluster::ids::ClusterId;
 
 use super::{Balancer, Output};
-use crate::bootstrap::{self, Decision};
-use crate::events::Severity;
-use crate::memory::Memory;
-use crate::registry::Entry;
+use crate::cluster::bootstrap::{self, Decision};
+use crate::cluster::events::Severity;
+use crate::cluster::registry::Entry;
+use crate::cluster::saved_state::Memory;
 
 impl Balancer {
     /// Adopts the cluster of a member that reports, if this load balancer has none yet. If it is

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use common::cluster::control::{Hello, ToLb, ToServer};
 use common::cluster::ids::{ClusterId, FolderId};
 
-use crate::events::Noted;
-use crate::memory::Memory;
-use crate::registry::LinkId;
+use crate::cluster::events::Noted;
+use crate::cluster::registry::LinkId;
+use crate::cluster::saved_state::Memory;
 
 /// The settings of a balancer, fixed at its creation.
 #[derive(Clone, Debug)]

@@ -7,8 +7,8 @@ use common::cluster::control::{Hello, Party, ToServer};
 use common::cluster::ids::FolderId;
 
 use super::{Balancer, Output};
-use crate::events::Severity;
-use crate::registry::{Contact, LinkId};
+use crate::cluster::events::Severity;
+use crate::cluster::registry::{Contact, LinkId};
 
 /// A refused server has this long to read the reason and leave. Then its link is closed.
 const LINGER: Duration = Duration::from_millis(1000);

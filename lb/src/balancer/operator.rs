@@ -9,8 +9,8 @@ use common::cluster::control::{Order, OrderOutcome, ToLb, ToServer};
 use common::cluster::ids::ServerId;
 
 use super::{Balancer, Output};
-use crate::events::{Noted, Severity};
-use crate::registry::{Entry, LinkId};
+use crate::cluster::events::{Noted, Severity};
+use crate::cluster::registry::{Entry, LinkId};
 
 /// An operator's link is closed after this time. Its command has ended long before.
 const OVERDUE: Duration = Duration::from_secs(30);

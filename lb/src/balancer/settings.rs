@@ -10,7 +10,7 @@ use common::cluster::control::ToServer;
 use model::settings::{ClusterSettings, Conflict, Options};
 
 use super::Balancer;
-use crate::registry::LinkId;
+use crate::cluster::registry::LinkId;
 
 /// A question without an answer is repeated after this time.
 const REPEAT_AFTER: Duration = Duration::from_millis(100);

@@ -44,8 +44,8 @@ use common::protocol::memcached::{
 use common::quic::{Lane, Link, SendError};
 use model::limits::MAX_ROUTED_BYTES;
 
+use crate::cluster::registry::LinkId;
 use crate::config::Policy;
-use crate::registry::LinkId;
 use policy::Chooser;
 
 pub use job::{Job, proceed};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster::registry::LinkId;
 use crate::config::Policy;
-use crate::registry::LinkId;
 
 /// Chooses a server for each slice of reads, by the policy.
 #[derive(Debug)]

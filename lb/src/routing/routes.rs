@@ -1,6 +1,6 @@
 //! The servers that requests may go to.
 
-use crate::registry::LinkId;
+use crate::cluster::registry::LinkId;
 
 /// The links that requests may go over.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]

@@ -12,7 +12,7 @@ use std::time::Duration;
 use common::cluster::ids::{ClusterId, FolderId};
 use lb::Balancer;
 use lb::balancer::{Input, Output, Settings};
-use lb::memory::Memory;
+use lb::cluster::saved_state::Memory;
 
 use crate::client_port::ClientPort;
 use crate::clients::Answer;
@@ -254,6 +254,6 @@ impl World {
     /// When the cluster exists. A load balancer forms it a second after its start, because members
     /// of another cluster could report until then.
     pub(crate) fn founding_time(&self) -> Micros {
-        micros(lb::bootstrap::BOOTSTRAP_WAIT)
+        micros(lb::cluster::bootstrap::BOOTSTRAP_WAIT)
     }
 }

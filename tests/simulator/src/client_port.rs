@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use common::port::{Batch, Finish, Finished};
 use common::protocol::memcached::Request;
 use common::quic::SendError;
-use lb::registry::LinkId;
+use lb::cluster::registry::LinkId;
 use lb::routing::{Job, Router, Wire, proceed};
 
 use crate::plan::Plan;

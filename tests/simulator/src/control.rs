@@ -9,7 +9,7 @@ use std::time::Duration;
 use common::cluster::control::{Hello, Order, Party, Report, ToLb, ToServer};
 use common::quic::SILENCE_LIMIT;
 use lb::balancer;
-use lb::registry::LinkId;
+use lb::cluster::registry::LinkId;
 use model::limits::REPORT_INTERVAL;
 use server::control::Input;
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use common::cluster::control::Incarnation;
-use lb::registry::LinkId;
+use lb::cluster::registry::LinkId;
 use raft::{Fetch, Index, NodeId, SnapshotMeta};
 use state::keystore::Frozen;
 

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use common::cluster::control::{MemberInfo, Party, Reached, Report, ToLb, Trouble};
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
 use common::port::Finished;
-use lb::registry::LinkId;
+use lb::cluster::registry::LinkId;
 use model::version::NEWEST;
 use raft::{Fetch, NodeId, SnapshotMeta, SnapshotTask};
 use server::control::lifecycle::pending_member::Newcomer;

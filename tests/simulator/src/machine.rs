@@ -9,7 +9,7 @@ use common::cluster::control::{Incarnation, ToLb};
 use common::cluster::ids::ServerId;
 use common::port::Finish;
 use common::quic;
-use lb::registry::LinkId;
+use lb::cluster::registry::LinkId;
 use raft::{Envelope, Fetch, Index, NodeId, Output, Persist, SnapshotMeta, SnapshotTask};
 use server::config::{Arriving, Progress};
 use server::control::network::wire;

@@ -13,7 +13,7 @@
 
 use common::cluster::control::{Hello, Order, OrderOutcome, Party, ToLb, ToServer};
 use lb::balancer::Input;
-use lb::registry::LinkId;
+use lb::cluster::registry::LinkId;
 use model::settings::Change;
 use raft::NodeId;
 

@@ -9,7 +9,7 @@ use common::cluster::forward::{self, WriteIds};
 use common::cluster::ids::ClusterId;
 use common::port::{Batch, Finish, Finished};
 use common::protocol::memcached::Request;
-use lb::registry::LinkId;
+use lb::cluster::registry::LinkId;
 use raft::{NodeId, SnapshotMeta, SnapshotTask};
 use server::control::membership::gate::{Gate, TurnedAway};
 use server::control::{self, Replica};

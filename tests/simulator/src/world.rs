@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::BytesMut;
 use common::cluster::ids::ClusterId;
 use common::protocol::memcached::Request;
-use lb::memory::Memory;
+use lb::cluster::saved_state::Memory;
 use model::version::OLDEST;
 use raft::{Membership, NodeId};
 use server::control;

@@ -18,8 +18,8 @@ use common::os::time::unix_ms;
 use futures_util::{Stream, StreamExt, stream};
 use tokio::time::{MissedTickBehavior, interval};
 
+use crate::auth::origin;
 use crate::node::Node;
-use crate::sites;
 use state::Current;
 
 /// The time between two updates.
@@ -98,7 +98,7 @@ impl Dashboard {
             .route("/api/stream", get(open))
             .with_state(Arc::clone(self))
             .fallback(move || async move { nothing })
-            .layer(from_fn_with_state(Arc::clone(&self.hosts), sites::refuse_others))
+            .layer(from_fn_with_state(Arc::clone(&self.hosts), origin::refuse_others))
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::values;
+use crate::cli::values;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\

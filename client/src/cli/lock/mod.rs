@@ -33,17 +33,18 @@ use tokio::net::unix::pipe::Receiver;
 use tokio::process::Child;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::ends::by_signal;
+use super::interrupt::by_signal;
 use super::{Console, Stop, UNREACHABLE};
-use crate::cluster::Cluster;
-use crate::lock::{Lock, LockOptions};
-pub(super) use args::{LockArgs, RunLockedArgs, SuperviseArgs};
-pub(super) use command::become_command;
+use crate::api::cluster::Cluster;
+use crate::api::lock::{Lock, LockOptions};
 use command::{NOT_RUN, this_program};
 use messages::{Order, Report};
 use signals::{Listener, Received};
-pub(super) use supervisor::supervise;
 use tree::Tree;
+
+pub(super) use args::{LockArgs, RunLockedArgs, SuperviseArgs};
+pub(super) use command::become_command;
+pub(super) use supervisor::supervise;
 
 /// The environment variable with the token.
 const TOKEN: &str = "STORE_LOCK_TOKEN";

@@ -74,7 +74,7 @@ fn a_flapping_server_comes_and_goes_and_nothing_grows() {
     }
     assert_eq!(world.balancer.registry().len(), 3);
     assert_eq!(world.balancer.links.len(), 3);
-    assert_eq!(world.balancer.events().iter().count(), crate::events::MAX_EVENTS);
+    assert_eq!(world.balancer.events().iter().count(), crate::cluster::events::MAX_EVENTS);
     assert_eq!(world.balancer.view().version, 100 + 3 + 600, "each change counts");
 }
 

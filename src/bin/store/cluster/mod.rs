@@ -272,7 +272,7 @@ pub(crate) fn is_spread(data_dir: &DataDir) -> CommandResult<bool> {
     }
     // People try several hosts on one machine, each at its own address 127.0.0.x.
     let joined = servers.iter().flat_map(|server| &server.lbs).map(Remote::address);
-    let memories = lbs.iter().filter_map(|(node, _)| lb::memory::peek(&node.dir));
+    let memories = lbs.iter().filter_map(|(node, _)| lb::cluster::saved_state::peek(&node.dir));
     let founders = memories.flat_map(|memory| memory.voters).map(|voter| voter.info.peer);
     let is_here = |place: SocketAddr| own.iter().flatten().any(|own| own.ip() == place.ip());
     Ok(!joined.chain(founders).all(is_here))

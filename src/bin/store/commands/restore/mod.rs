@@ -12,7 +12,7 @@ use common::os::files::{self, Disk, FileSystem as _};
 use common::os::time::unix_ms;
 use common::quic::ClusterKey;
 use indicatif::HumanBytes;
-use lb::memory::{self, Memory};
+use lb::cluster::saved_state::{self, Memory};
 use server::backup::restore::{self, Founder};
 use storage::backup_file;
 use storage::keystore_file::KeystoreFileError;
@@ -115,7 +115,7 @@ fn is_left_over(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let only_remembers = || {
         let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
-        entries.all(|entry| entry.file_name().to_string_lossy().starts_with(memory::FILE_NAME))
+        entries.all(|entry| entry.file_name().to_string_lossy().starts_with(saved_state::FILE_NAME))
     };
     match path.is_dir() {
         true => name.ends_with(RESTORING) || (name == LB_NAME && only_remembers()),
@@ -224,12 +224,12 @@ pub(super) fn remember(data_dir: &DataDir, name: &str, cluster: ClusterId) -> Co
     let dir = data_dir.node(name).dir;
     files::make_dirs(&dir)
         .map_err(|error| Failure::refused(format!("cannot make {}: {error}", dir.display())))?;
-    Ok(memory::save(&dir, &Memory { cluster: Some(cluster), ..Memory::default() })?)
+    Ok(saved_state::save(&dir, &Memory { cluster: Some(cluster), ..Memory::default() })?)
 }
 
 /// What to do about load balancers that this command cannot see.
 pub(super) fn elsewhere(server: &str) -> String {
-    let file = memory::FILE_NAME;
+    let file = saved_state::FILE_NAME;
     format!(
         "A load balancer on another host that served the old cluster remembers that one. Stop it, \
          remove {file} and {file}.copy in its folder, and start it before {server}."

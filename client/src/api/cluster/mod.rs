@@ -1,0 +1,324 @@
+//! The commands of the store as methods.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::operation::{Delta, StoreVerb};
+use tokio::time::Instant;
+
+use crate::connection::{Answer, Connection, Expect, Value, protocol};
+use crate::error::Error;
+use crate::routing::pool::Pool;
+use crate::routing::router::Options;
+use crate::routing::server_list::Finder;
+use crate::routing::session::Call;
+
+/// The outcome of a storage command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Outcome {
+    /// The value is stored.
+    Stored,
+    /// The condition of `add`, `replace`, `append` or `prepend` is not met.
+    NotStored,
+    /// `cas`: the item was changed since `gets`.
+    Exists,
+    /// `cas`: there is no such item.
+    NotFound,
+}
+
+/// A client of the cluster. Clones share its connections, which are opened when they are needed.
+/// After a connection is lost, the client connects to the new leader.
+///
+/// Any number of tasks may use it at once. A connection has one pending request at a time. So a
+/// request takes a free connection, or opens another one, up to [`Options::connections`].
+///
+/// The first write opens a session, which costs as much as a write. From then on, if the server of
+/// a write is lost, the client repeats the write at the next server until the deadline, and the
+/// write takes effect once.
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    pool: Arc<Pool>,
+}
+
+impl Cluster {
+    /// A client that asks the load balancers `lbs` for the leader. Once it knows servers, it asks
+    /// them, too, so it keeps working if all load balancers are gone.
+    pub fn new(lbs: Vec<SocketAddr>, options: Options) -> Self {
+        Cluster { pool: Arc::new(Pool::new(Finder::of_lbs(lbs), options)) }
+    }
+
+    /// A client of fixed servers. It prefers the first one, and never looks for others.
+    pub fn with_servers(servers: Vec<SocketAddr>, options: Options) -> Self {
+        Cluster { pool: Arc::new(Pool::new(Finder::of_servers(servers), options)) }
+    }
+
+    /// A client of the load balancer or server that listens at the Unix socket `path`. It never
+    /// looks for others. In results and errors, that node has the address 127.0.0.1:0.
+    pub fn with_unix_socket(path: impl AsRef<std::path::Path>, options: Options) -> Self {
+        let access = options.access.at_unix_socket(path.as_ref().into());
+        Cluster::with_servers(
+            vec![crate::connection::unix_socket::ADDRESS],
+            Options { access, ..options },
+        )
+    }
+
+    /// Another client with other options and its own connections. Both share what they learn about
+    /// the servers, and only one of them looks for servers at a time.
+    pub fn another(&self, mut options: Options) -> Self {
+        if let Some(path) = &self.options().access.unix_socket {
+            options.access = options.access.at_unix_socket(path.clone());
+        }
+        Cluster { pool: Arc::new(self.pool.another(options)) }
+    }
+
+    /// The options of this client.
+    pub fn options(&self) -> &Options {
+        self.pool.options()
+    }
+
+    /// The server of the last request, if the connection still exists.
+    pub fn connected_to(&self) -> Option<SocketAddr> {
+        self.pool.connected_to()
+    }
+
+    /// Waits until a server is available. Returns all known servers in the load balancer's order:
+    /// the leader first, unless its policy is another.
+    pub async fn discover(&self) -> Result<Vec<SocketAddr>, Error> {
+        self.pool.take().await?.discover().await
+    }
+
+    pub(crate) async fn run(&self, call: Call) -> Result<Answer, Error> {
+        let answer = self.pool.take().await?.run(vec![call]).await.pop();
+        answer.expect("one answer for each request")
+    }
+
+    /// Opens a connection that is not shared.
+    pub(crate) async fn open(&self) -> Result<Connection, Error> {
+        self.pool.take().await?.open().await
+    }
+
+    /// Sends several requests together.
+    pub(crate) async fn run_all(
+        &self,
+        calls: Vec<Call>,
+    ) -> Result<Vec<Result<Answer, Error>>, Error> {
+        Ok(self.pool.take().await?.run(calls).await)
+    }
+
+    /// Sends the requests of a transfer together. Each has its own deadline.
+    pub(crate) async fn run_each(
+        &self,
+        calls: Vec<Call>,
+    ) -> Result<Vec<Result<Answer, Error>>, Error> {
+        Ok(self.pool.take().await?.run_each(calls).await)
+    }
+
+    /// Reads the items that exist under `keys`. Several keys are one snapshot.
+    pub async fn get(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Value>, Error> {
+        self.read_keys("get", keys).await
+    }
+
+    /// As [`get`](Cluster::get), with the token of each item for [`cas`](Cluster::cas).
+    pub async fn gets(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Value>, Error> {
+        self.read_keys("gets", keys).await
+    }
+
+    /// Stores `value` under `key`.
+    pub async fn set(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), Error> {
+        match self.store(StoreVerb::Set, key.as_ref(), 0, 0, value.as_ref()).await? {
+            Outcome::Stored => Ok(()),
+            other => Err(Error::ServerError(format!("{other:?} in answer to set"))),
+        }
+    }
+
+    /// Stores a value if the key does not exist. Returns whether it was stored.
+    pub async fn add(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<bool, Error> {
+        self.store_if(StoreVerb::Add, key.as_ref(), value.as_ref()).await
+    }
+
+    /// Stores a value if the key exists. Returns whether it was stored.
+    pub async fn replace(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+    ) -> Result<bool, Error> {
+        self.store_if(StoreVerb::Replace, key.as_ref(), value.as_ref()).await
+    }
+
+    /// Appends to an existing value. Returns false if there is none.
+    pub async fn append(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+    ) -> Result<bool, Error> {
+        self.store_if(StoreVerb::APPEND, key.as_ref(), value.as_ref()).await
+    }
+
+    /// Prepends to an existing value. Returns false if there is none.
+    pub async fn prepend(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+    ) -> Result<bool, Error> {
+        self.store_if(StoreVerb::PREPEND, key.as_ref(), value.as_ref()).await
+    }
+
+    /// Stores a value if the item was not changed since `gets` returned `token`.
+    pub async fn cas(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        token: u64,
+    ) -> Result<Outcome, Error> {
+        self.store(StoreVerb::Cas(token), key.as_ref(), 0, 0, value.as_ref()).await
+    }
+
+    /// Runs any storage command. `exptime` is as in the protocol: 0 for never, up to 30 days in
+    /// seconds from now, or else a Unix time.
+    pub async fn store(
+        &self,
+        verb: StoreVerb,
+        key: &[u8],
+        flags: u32,
+        exptime: i64,
+        value: &[u8],
+    ) -> Result<Outcome, Error> {
+        self.check_size(value)?;
+        let request = protocol::encode_store(verb, key, flags, exptime, value)?;
+        let answer = self.run(Call::write(request, Expect::Store)).await;
+        match answer.map_err(|error| error.of_value(value.len()))? {
+            Answer::Stored => Ok(Outcome::Stored),
+            Answer::NotStored => Ok(Outcome::NotStored),
+            Answer::Exists => Ok(Outcome::Exists),
+            Answer::NotFound => Ok(Outcome::NotFound),
+            other => Err(misfit(&other)),
+        }
+    }
+
+    /// Deletes `key`. Returns whether it existed.
+    pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
+        let request = protocol::encode_delete(key.as_ref())?;
+        match self.run(Call::write(request, Expect::Delete)).await? {
+            Answer::Deleted => Ok(true),
+            Answer::NotFound => Ok(false),
+            other => Err(misfit(&other)),
+        }
+    }
+
+    /// Sets when `key` expires, with `exptime` as in [`Cluster::store`]. Returns whether the key
+    /// exists.
+    pub async fn touch(&self, key: impl AsRef<[u8]>, exptime: i64) -> Result<bool, Error> {
+        let request = protocol::encode_touch(key.as_ref(), exptime)?;
+        match self.run(Call::write(request, Expect::Touch)).await? {
+            Answer::Touched => Ok(true),
+            Answer::NotFound => Ok(false),
+            other => Err(misfit(&other)),
+        }
+    }
+
+    /// Reads `key`, which need not exist. Returns the server that answered, and the time for the
+    /// request without connecting. A majority must confirm the read, so the answer shows that the
+    /// cluster works.
+    pub async fn ping(&self, key: impl AsRef<[u8]>) -> Result<(SocketAddr, Duration), Error> {
+        let mut router = self.pool.take().await?;
+        let mut before = None;
+        loop {
+            let began = Instant::now();
+            let call = self.read_call("get", &[&key])?;
+            router.run(vec![call]).await.pop().expect("one answer for each request")?;
+            match router.connected_to() {
+                Some(server) if before == Some(server) => return Ok((server, began.elapsed())),
+                // The client had to connect first, so measure again.
+                connected => before = connected,
+            }
+        }
+    }
+
+    /// Deletes everything, now or after this many seconds.
+    pub async fn flush_all(&self, delay_s: u32) -> Result<(), Error> {
+        let line = format!("flush_all {delay_s}\r\n").into_bytes();
+        match self.run(Call::nameless(line, Expect::Ok)).await? {
+            Answer::Ok => Ok(()),
+            other => Err(misfit(&other)),
+        }
+    }
+
+    /// Adds to a number, wrapping at 2^64. Returns the new number, or `None` if the key does not
+    /// exist.
+    pub async fn incr(&self, key: impl AsRef<[u8]>, delta: u64) -> Result<Option<u64>, Error> {
+        self.arithmetic(key.as_ref(), Delta::Incr(delta)).await
+    }
+
+    /// Subtracts from a number, stopping at 0. Returns the new number, or `None` if the key does
+    /// not exist.
+    pub async fn decr(&self, key: impl AsRef<[u8]>, delta: u64) -> Result<Option<u64>, Error> {
+        self.arithmetic(key.as_ref(), Delta::Decr(delta)).await
+    }
+
+    /// The server's version.
+    pub async fn version(&self) -> Result<String, Error> {
+        match self.run(Call::read(b"version\r\n".to_vec(), Expect::Version)).await? {
+            Answer::Version(text) => Ok(text),
+            other => Err(misfit(&other)),
+        }
+    }
+
+    /// The server's statistics, in its order. `what` may be empty.
+    pub async fn stats(&self, what: &str) -> Result<Vec<(String, String)>, Error> {
+        match self.run(Call::read(protocol::encode_stats(what)?, Expect::Stats)).await? {
+            Answer::Stats(stats) => Ok(stats),
+            other => Err(misfit(&other)),
+        }
+    }
+
+    /// Refuses a value above this client's limit.
+    pub(crate) fn check_size(&self, value: &[u8]) -> Result<(), Error> {
+        let limit = self.pool.options().max_value_bytes;
+        match value.len() <= limit {
+            true => Ok(()),
+            false => Err(Error::TooLarge { bytes: value.len(), limit: Some(limit) }),
+        }
+    }
+
+    async fn read_keys(&self, verb: &str, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Value>, Error> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        match self.run(self.read_call(verb, keys)?).await? {
+            Answer::Values(values) => Ok(values),
+            other => Err(misfit(&other)),
+        }
+    }
+
+    fn read_call(&self, verb: &str, keys: &[impl AsRef<[u8]>]) -> Result<Call, Error> {
+        let request = protocol::encode_get(verb, keys)?;
+        let max_value_bytes = self.pool.options().max_value_bytes;
+        Ok(Call::read(request, Expect::Values { at_most: keys.len(), max_value_bytes }))
+    }
+
+    async fn store_if(&self, verb: StoreVerb, key: &[u8], value: &[u8]) -> Result<bool, Error> {
+        match self.store(verb, key, 0, 0, value).await? {
+            Outcome::Stored => Ok(true),
+            Outcome::NotStored | Outcome::NotFound => Ok(false),
+            Outcome::Exists => Err(misfit(&Answer::Exists)),
+        }
+    }
+
+    async fn arithmetic(&self, key: &[u8], delta: Delta) -> Result<Option<u64>, Error> {
+        let request = protocol::encode_arithmetic(key, delta)?;
+        match self.run(Call::write(request, Expect::Number)).await? {
+            Answer::Number(number) => Ok(Some(number)),
+            Answer::NotFound => Ok(None),
+            other => Err(misfit(&other)),
+        }
+    }
+}
+
+/// An answer of the wrong kind. The connection checks replies, so this does not happen.
+pub(crate) fn misfit(answer: &Answer) -> Error {
+    Error::ServerError(format!("an answer that does not fit the request: {answer:?}"))
+}
+
+#[cfg(test)]
+mod tests;

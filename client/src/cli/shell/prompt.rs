@@ -1,0 +1,137 @@
+//! The prompt of `client shell`, with line editing, a history in `~/.store_history`, and completion
+//! of commands and options by Tab. Lines that begin with a blank do not enter the history.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::PathBuf;
+
+use clap::CommandFactory;
+use rustyline::completion::Completer;
+use rustyline::config::Config;
+use rustyline::error::ReadlineError;
+use rustyline::highlight::Highlighter;
+use rustyline::hint::Hinter;
+use rustyline::history::FileHistory;
+use rustyline::validate::Validator;
+use rustyline::{Context, Editor, Helper};
+
+use super::Line;
+
+const HISTORY: &str = ".store_history";
+
+pub(super) struct Prompt {
+    editor: Editor<Names, FileHistory>,
+    history: Option<PathBuf>,
+    /// Lines that were pasted together, and have not run yet.
+    pasted: VecDeque<String>,
+}
+
+impl Prompt {
+    pub(super) fn new() -> io::Result<Self> {
+        let config = Config::builder().history_ignore_space(true).build();
+        let mut editor = Editor::with_config(config).map_err(other)?;
+        editor.set_helper(Some(Names::new()));
+        let history = std::env::home_dir().map(|home| home.join(HISTORY));
+        if let Some(path) = &history {
+            // The file may not exist yet.
+            let _ = editor.load_history(path);
+        }
+        Ok(Prompt { editor, history, pasted: VecDeque::new() })
+    }
+
+    /// Reads the next line. `None` after Ctrl-D.
+    pub(super) fn line(&mut self) -> io::Result<Option<Vec<u8>>> {
+        if self.pasted.is_empty() {
+            match self.editor.readline("store> ") {
+                Ok(text) => self.pasted.extend(text.split(['\r', '\n']).map(str::to_owned)),
+                // Ctrl-C discards the line.
+                Err(ReadlineError::Interrupted) => {}
+                Err(ReadlineError::Eof) => return Ok(None),
+                Err(error) => return Err(other(error)),
+            }
+        }
+        let line = self.pasted.pop_front().unwrap_or_default();
+        // If the file cannot be written, only the history is lost.
+        let _ = self.editor.add_history_entry(&line);
+        if let Some(path) = &self.history {
+            let _ = self.editor.append_history(path);
+        }
+        Ok(Some(line.into_bytes()))
+    }
+}
+
+fn other(error: ReadlineError) -> io::Error {
+    match error {
+        ReadlineError::Io(error) => error,
+        error => io::Error::other(error),
+    }
+}
+
+/// The commands, each with its options.
+struct Names(Vec<(String, Vec<String>)>);
+
+impl Names {
+    fn new() -> Self {
+        let mut line = Line::command();
+        line.build();
+        let commands = line.get_subcommands().map(|command| {
+            let options = command.get_arguments().filter_map(|option| option.get_long());
+            (command.get_name().to_owned(), options.map(|name| format!("--{name}")).collect())
+        });
+        Names(commands.chain([("quit".to_owned(), Vec::new())]).collect())
+    }
+
+    /// The start of the last word of `typed`, and its possible completions.
+    fn find(&self, typed: &str) -> (usize, Vec<String>) {
+        let begin = typed.rfind(' ').map_or(0, |blank| blank + 1);
+        let (before, word) = typed.split_at(begin);
+        let command = before.split_whitespace().next().map(str::to_ascii_lowercase);
+        let command = command.as_deref();
+        let names: Vec<&String> = match self.0.iter().find(|(name, _)| Some(&**name) == command) {
+            None if command.is_none() => self.0.iter().map(|(name, _)| name).collect(),
+            None => Vec::new(),
+            Some((_, options)) => options.iter().filter(|_| word.starts_with('-')).collect(),
+        };
+        let fitting = names.into_iter().filter(|name| name.starts_with(word));
+        (begin, fitting.map(|name| format!("{name} ")).collect())
+    }
+}
+
+impl Completer for Names {
+    type Candidate = String;
+
+    fn complete(
+        &self,
+        line: &str,
+        position: usize,
+        _: &Context<'_>,
+    ) -> rustyline::Result<(usize, Vec<String>)> {
+        Ok(self.find(&line[..position]))
+    }
+}
+
+impl Hinter for Names {
+    type Hint = String;
+}
+
+impl Highlighter for Names {}
+
+impl Validator for Names {}
+
+impl Helper for Names {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_and_their_options_are_completed() {
+        let names = Names::new();
+        assert_eq!(names.find("inc"), (0, vec!["incr ".to_owned()]));
+        assert_eq!(names.find("get"), (0, vec!["get ".to_owned(), "gets ".to_owned()]));
+        assert_eq!(names.find("set --ex"), (4, vec!["--exptime ".to_owned()]));
+        for nothing in ["set gr", "huh --", "nothing", "get größe --x"] {
+            assert_eq!(names.find(nothing).1, [""; 0], "{nothing}");
+        }
+    }
+}

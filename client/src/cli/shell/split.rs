@@ -1,0 +1,127 @@
+//! Splits a line of `client shell` into the words of a command line.
+//!
+//! Blanks separate words, but a value is the rest of its line, unchanged. Only the command's own
+//! options are taken from its two ends, and after `--` not even those:
+//!
+//! ```text
+//! store> set greeting hello "world"
+//! store> set greeting hello --exptime 60
+//! store> set -- usage client set k v --exptime 60
+//! ```
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+
+/// The options of the commands that store a value. Each takes a word.
+const VALUE_OPTIONS: [&[u8]; 3] = [b"--exptime", b"--flags", b"--file"];
+
+fn is_blank(byte: &u8) -> bool {
+    matches!(byte, b' ' | b'\t')
+}
+
+/// Splits off the first word.
+pub(crate) fn split_word(line: &[u8]) -> (&[u8], &[u8]) {
+    let at = line.iter().position(is_blank).unwrap_or(line.len());
+    (&line[..at], line[at..].trim_ascii_start())
+}
+
+/// Splits off the last word.
+fn split_last_word(line: &[u8]) -> (&[u8], &[u8]) {
+    let at = line.iter().rposition(is_blank).map_or(0, |blank| blank + 1);
+    (line[..at].trim_ascii_end(), &line[at..])
+}
+
+/// The line with its command in lower case.
+pub(super) fn with_lower_case_command(line: &[u8]) -> Vec<u8> {
+    let (command, rest) = line.split_at(split_word(line).0.len());
+    [&command.to_ascii_lowercase(), rest].concat()
+}
+
+/// The words of a line without blanks at its ends.
+pub(super) fn words(line: &[u8]) -> Vec<OsString> {
+    let (command, rest) = split_word(line);
+    let words = match command {
+        b"set" | b"add" | b"replace" | b"append" | b"prepend" => with_value(rest, 1),
+        b"cas" => with_value(rest, 2),
+        _ => rest.split(is_blank).filter(|word| !word.is_empty()).collect(),
+    };
+    [command].into_iter().chain(words).map(|word| OsString::from_vec(word.to_vec())).collect()
+}
+
+/// The words after a command that has `before_value` operands, and then a value.
+fn with_value(mut rest: &[u8], before_value: usize) -> Vec<&[u8]> {
+    let (mut options, mut operands, mut is_literal) = (Vec::new(), Vec::new(), false);
+    while !rest.is_empty() {
+        let (word, behind) = split_word(rest);
+        let is_option = is_value_option(word) || operands.is_empty() && word.starts_with(b"--");
+        if is_option && !is_literal {
+            rest = behind;
+            is_literal = word == b"--";
+            options.extend(Some(word).filter(|_| !is_literal));
+            if !is_literal && !word.contains(&b'=') && !rest.is_empty() {
+                let (value, behind) = split_word(rest);
+                options.push(value);
+                rest = behind;
+            }
+        } else if operands.len() < before_value {
+            operands.push(word);
+            rest = behind;
+        } else {
+            break;
+        }
+    }
+    if !is_literal {
+        rest = take_last_options(rest, &mut options);
+    }
+    operands.extend(Some(rest).filter(|value| !value.is_empty()));
+    // The operands are no options, even if they begin with a dash.
+    [options, vec![b"--"], operands].concat()
+}
+
+/// Moves the options at the end of `value` to `options`, and returns the rest.
+fn take_last_options<'a>(mut value: &'a [u8], options: &mut Vec<&'a [u8]>) -> &'a [u8] {
+    loop {
+        let (before, last) = split_last_word(value);
+        let (before_option, option) = split_last_word(before);
+        if is_value_option(last) {
+            options.push(last);
+            value = before;
+        } else if VALUE_OPTIONS.contains(&option) {
+            options.extend([option, last]);
+            value = before_option;
+        } else {
+            return value;
+        }
+    }
+}
+
+fn is_value_option(word: &[u8]) -> bool {
+    word.split(|byte| *byte == b'=').next().is_some_and(|name| VALUE_OPTIONS.contains(&name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_stand_anywhere_but_within_a_value() {
+        for (line, wanted) in [
+            ("set s v --exptime 60", "set|--exptime|60|--|s|v"),
+            ("set s --exptime 60 v", "set|--exptime|60|--|s|v"),
+            ("set --exptime 60 s v", "set|--exptime|60|--|s|v"),
+            ("set s a  b --flags=7\t--exptime -1", "set|--exptime|-1|--flags=7|--|s|a  b"),
+            ("set s --file photo.jpg", "set|--file|photo.jpg|--|s"),
+            ("set s v --exptime", "set|--exptime|--|s|v"),
+            ("cas s 7 v --flags 1", "cas|--flags|1|--|s|7|v"),
+            ("set\ts\ta\tb", "set|--|s|a\tb"),
+            ("set s ls --all # now", "set|--|s|ls --all # now"),
+            ("set s a --exptime 60 b", "set|--|s|a --exptime 60 b"),
+            ("set s -- a", "set|--|s|-- a"),
+            ("set -- s v --exptime 60", "set|--|s|v --exptime 60"),
+            ("set --flags 1 -- --s --file f", "set|--flags|1|--|--s|--file f"),
+            ("get a\t b --raw", "get|a|b|--raw"),
+        ] {
+            assert_eq!(words(line.as_bytes()), wanted.split('|').collect::<Vec<_>>(), "{line}");
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Exit codes when a standard stream takes nothing.
+
+use crate::cli::*;
+use crate::tests::Fake;
+
+/// A stream whose writes fail.
+struct Failing(io::ErrorKind);
+
+impl Write for Failing {
+    fn write(&mut self, _: &[u8]) -> io::Result<usize> {
+        Err(self.0.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn client(
+    store: &Fake,
+    line: &str,
+    (input, interactive): (&str, bool),
+    stdout: &mut dyn Write,
+    stderr: &mut dyn Write,
+) -> u8 {
+    let stdin = &mut input.as_bytes();
+    let mut console = Console { stdin, stdout, stderr, interactive, is_process: false };
+    let line = format!("client --server={} {line}", store.address);
+    run(line.split(' ').map(OsString::from), &mut console)
+}
+
+fn has(store: &Fake, key: &str) -> bool {
+    client(store, &format!("get {key}"), ("", false), &mut io::sink(), &mut io::sink()) == DONE
+}
+
+#[test]
+fn a_failed_message_changes_no_result() {
+    for kind in [io::ErrorKind::BrokenPipe, io::ErrorKind::StorageFull] {
+        let store = Fake::store();
+        for (line, input, code) in [
+            ("set a 1", "", DONE),
+            ("get missing", "", SAID_NO),
+            ("get a missing", "", SAID_NO),
+            ("add a 2", "", SAID_NO),
+            ("replace missing 2", "", SAID_NO),
+            ("delete missing", "", SAID_NO),
+            ("incr missing 1", "", SAID_NO),
+            ("shell", "get missing\nset after-a-miss 1\n", SAID_NO),
+            ("shell", "get a b --value-only\nset after-an-error 1\n", USAGE),
+        ] {
+            let found = client(&store, line, (input, false), &mut io::sink(), &mut Failing(kind));
+            assert_eq!(found, code, "{line} {input:?} {kind}");
+        }
+        assert!(has(&store, "after-a-miss") && has(&store, "after-an-error"));
+    }
+}
+
+#[test]
+fn what_a_closed_output_has_prevented_is_not_done() {
+    let (store, mut said) = (Fake::store(), Vec::new());
+    let mut closed = |line, input| {
+        client(&store, line, input, &mut Failing(io::ErrorKind::BrokenPipe), &mut said)
+    };
+    assert_eq!(closed("set a 1", ("", false)), DONE);
+    assert_eq!(closed("shell", ("set b 1\n\nquit\n", false)), DONE);
+    assert_eq!(closed("shell", ("get missing\nget a\n", false)), SAID_NO);
+    assert_eq!(closed("shell", ("get a\nset c 1\n", false)), USAGE);
+    assert_eq!(closed("flush", ("yes\n", true)), USAGE);
+    assert_eq!(["a", "b", "c"].map(|key| has(&store, key)), [true, true, false]);
+    let said = String::from_utf8(said).unwrap();
+    assert!(said.contains("was not executed") && said.contains("nothing is deleted"), "{said}");
+}

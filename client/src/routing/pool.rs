@@ -1,0 +1,96 @@
+//! The connections of a client. A request takes a free one, or opens another one up to a limit.
+
+use std::net::SocketAddr;
+use std::ops::{Deref, DerefMut};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout};
+
+use super::discovery::Search;
+use super::router::{Options, Router};
+use super::server_list::Finder;
+use crate::error::Error;
+
+#[derive(Debug)]
+pub(crate) struct Pool {
+    search: Arc<Search>,
+    options: Options,
+    /// The free connections, the last used one at the end.
+    idle: Mutex<Vec<Router>>,
+    places: Semaphore,
+}
+
+/// A connection in use. It returns to the pool when this is dropped, even in the middle of a
+/// request.
+#[derive(Debug)]
+pub(crate) struct Taken<'a> {
+    /// Present until the connection returns.
+    router: Option<Router>,
+    pool: &'a Pool,
+    _place: SemaphorePermit<'a>,
+}
+
+impl Pool {
+    pub(crate) fn new(finder: Finder, options: Options) -> Self {
+        let search = Search::new(finder, options.access.clone());
+        Pool::with_search(Arc::new(search), options)
+    }
+
+    fn with_search(search: Arc<Search>, options: Options) -> Self {
+        let places = Semaphore::new(options.connections.clamp(1, Semaphore::MAX_PERMITS));
+        Pool { search, options, idle: Mutex::default(), places }
+    }
+
+    /// A pool with its own connections. It shares what is known about the servers.
+    pub(crate) fn another(&self, options: Options) -> Self {
+        Pool::with_search(self.search.clone(), options)
+    }
+
+    pub(crate) fn options(&self) -> &Options {
+        &self.options
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Vec<Router>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The server of the connection that was used last.
+    pub(crate) fn connected_to(&self) -> Option<SocketAddr> {
+        self.idle().last().and_then(Router::connected_to)
+    }
+
+    /// Waits for a free connection, up to half the deadline of a request. If it were all of it, then
+    /// under constant load each request would get its connection just before its end.
+    pub(crate) async fn take(&self) -> Result<Taken<'_>, Error> {
+        let began = Instant::now();
+        let busy = || Error::Busy { connections: self.options.connections };
+        let place = timeout(self.options.deadline / 2, self.places.acquire()).await;
+        let place = place.map_err(|_| busy())?.map_err(|_| busy())?;
+        let idle = self.idle().pop();
+        let mut router =
+            idle.unwrap_or_else(|| Router::with_search(self.search.clone(), self.options.clone()));
+        router.waited = began.elapsed();
+        Ok(Taken { router: Some(router), pool: self, _place: place })
+    }
+}
+
+impl Deref for Taken<'_> {
+    type Target = Router;
+
+    fn deref(&self) -> &Router {
+        self.router.as_ref().expect("there until it is dropped")
+    }
+}
+
+impl DerefMut for Taken<'_> {
+    fn deref_mut(&mut self) -> &mut Router {
+        self.router.as_mut().expect("there until it is dropped")
+    }
+}
+
+impl Drop for Taken<'_> {
+    fn drop(&mut self) {
+        self.pool.idle().extend(self.router.take());
+    }
+}

@@ -1,0 +1,357 @@
+//! Sends requests to the best server, and repeats them when that is safe.
+//!
+//! The finder knows the servers. The first one in its list is the leader, unless the load
+//! balancer's policy is another. Every server accepts every command, so the router stays with a
+//! server until that fails, then takes the next one.
+//!
+//! The table in `common/src/cluster/forward/attempt.rs` says when it is safe to repeat a request. A write
+//! has ids once the server has opened a session. A write without ids is sent once; if its answer is
+//! lost, it ends with [`Error::OutcomeUnknown`]. There is a pause before each repetition. At the
+//! deadline, a write that may have been executed ends with [`Error::OutcomeUnknown`], and any other
+//! request with [`Error::Unreachable`].
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use common::cluster::forward::{Ended, Next};
+use common::protocol::memcached::Fate;
+use model::limits::REQUEST_DEADLINE;
+use tokio::time::Instant;
+
+use super::discovery::Search;
+use super::hedge::first_good_after;
+use super::retry::{Attempts, Backoff};
+use super::session::{Call, Names};
+use crate::connection::access::Access;
+use crate::connection::{Answer, Connection, Expect, NoReply, unix_socket};
+use crate::error::{ADVICE_LB, ADVICE_MAJORITY, ADVICE_SERVER, Error};
+
+/// The time for connecting to a server before the next one is also tried. It is longer than almost
+/// any round trip (RFC 8305 recommends the same).
+const SERVER_HEAD_START: Duration = Duration::from_millis(250);
+
+/// The limits and the access data of a client.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Time limit for a request with all its repetitions.
+    pub deadline: Duration,
+    /// Time limit for one attempt. Servers answer or refuse within [`REQUEST_DEADLINE`], so it must
+    /// be longer than that.
+    pub attempt_timeout: Duration,
+    /// Time limit for connecting to one address.
+    pub connect_timeout: Duration,
+    /// Largest value to send or accept, in bytes. It limits this client's memory; the server has a
+    /// limit of its own.
+    pub max_value_bytes: usize,
+    /// Most connections. Further requests wait for one of them.
+    pub connections: usize,
+    /// The user and the TLS settings.
+    pub access: Access,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Options {
+            deadline: Duration::from_secs(5),
+            attempt_timeout: REQUEST_DEADLINE + Duration::from_millis(500),
+            connect_timeout: Duration::from_millis(500),
+            max_value_bytes: 128 * 1024 * 1024,
+            connections: 16,
+            access: Access::default(),
+        }
+    }
+}
+
+/// A connection to a server.
+#[derive(Debug)]
+struct Held {
+    server: SocketAddr,
+    connection: Connection,
+    /// The number of lookups at that time, and whether the server was the first choice.
+    lookups: u64,
+    first: bool,
+}
+
+/// One connection to the cluster, which can move to another server.
+#[derive(Debug)]
+pub(crate) struct Router {
+    search: Arc<Search>,
+    options: Options,
+    held: Option<Held>,
+    names: Names,
+    /// How long the next request has waited for this connection.
+    pub(crate) waited: Duration,
+}
+
+impl Router {
+    /// A router that shares its knowledge about servers with others through `search`.
+    pub(crate) fn with_search(search: Arc<Search>, options: Options) -> Self {
+        Router { search, options, held: None, names: Names::new(), waited: Duration::ZERO }
+    }
+
+    pub(crate) fn connected_to(&self) -> Option<SocketAddr> {
+        self.held.as_ref().map(|held| held.server)
+    }
+
+    fn attempts(&mut self) -> Attempts {
+        let left = self.options.deadline.saturating_sub(std::mem::take(&mut self.waited));
+        Attempts::new(left, self.search.finder().was_reached())
+    }
+
+    pub(crate) async fn discover(&mut self) -> Result<Vec<SocketAddr>, Error> {
+        let mut attempts = self.attempts();
+        let mut backoff = Backoff::default();
+        loop {
+            let servers = self.search.servers(&mut attempts, self.options.connect_timeout).await;
+            if !servers.is_empty() {
+                return Ok(servers);
+            }
+            if !backoff.wait(&attempts).await {
+                return Err(self.unreachable(&attempts));
+            }
+        }
+    }
+
+    /// Opens a connection that is not shared, for a long answer.
+    pub(crate) async fn open(&mut self) -> Result<Connection, Error> {
+        let mut attempts = self.attempts();
+        let mut backoff = Backoff::default();
+        loop {
+            match self.take_connection(&mut attempts).await {
+                Ok(held) => return Ok(held.connection),
+                Err(failure) => attempts.note(failure.cause),
+            }
+            if !backoff.wait(&attempts).await {
+                return Err(self.unreachable(&attempts));
+            }
+        }
+    }
+
+    /// Runs requests to their end. They are sent together, and take effect in order unless a server
+    /// is lost.
+    pub(crate) async fn run(&mut self, calls: Vec<Call>) -> Vec<Result<Answer, Error>> {
+        let attempts = self.attempts();
+        self.run_within(calls, attempts).await
+    }
+
+    /// As [`Router::run`], but the time of each request begins with the answer before it. So any
+    /// number of them get through a slow network.
+    pub(crate) async fn run_each(&mut self, calls: Vec<Call>) -> Vec<Result<Answer, Error>> {
+        let attempts = self.attempts().with_time_for_each(self.options.deadline);
+        self.run_within(calls, attempts).await
+    }
+
+    async fn run_within(
+        &mut self,
+        mut calls: Vec<Call>,
+        mut attempts: Attempts,
+    ) -> Vec<Result<Answer, Error>> {
+        let mut backoff = Backoff::default();
+        loop {
+            self.send_all(&mut calls, &mut attempts).await;
+            if calls.iter().all(Call::is_settled) {
+                break;
+            }
+            if !backoff.wait(&attempts).await {
+                for call in calls.iter_mut().filter(|call| !call.is_settled()) {
+                    call.settle(Err(match call.is_exposed() {
+                        true => Error::OutcomeUnknown { cause: attempts.cause() },
+                        false => self.unreachable(&attempts),
+                    }));
+                }
+                break;
+            }
+        }
+        calls.into_iter().map(Call::into_result).collect()
+    }
+
+    /// Sends all requests that have no result yet, once.
+    async fn send_all(&mut self, calls: &mut [Call], attempts: &mut Attempts) {
+        let mut left: Vec<_> = calls.iter_mut().filter(|call| !call.is_settled()).collect();
+        let mut answers = Vec::with_capacity(left.len());
+        let ended = self.attempt(&mut left, &mut answers, attempts).await;
+        let answers = answers.into_iter().map(Ok).chain(ended.err().map(Err).into_iter().cycle());
+        for (call, answer) in left.into_iter().zip(answers) {
+            self.judge(call, answer, attempts);
+        }
+    }
+
+    /// Ends a request, unless it must be sent again.
+    fn judge(&mut self, call: &mut Call, answer: Result<Answer, NoReply>, attempts: &mut Attempts) {
+        let (ended, cause) = match answer {
+            Ok(Answer::ServerError(text)) => match Ended::of_text(&text) {
+                Some(ended) => {
+                    let cause = attempts.answered(&text);
+                    self.refused(ended, &text, &cause, attempts);
+                    (ended, cause)
+                }
+                None => {
+                    let text = String::from_utf8_lossy(&text).into_owned();
+                    return call.settle(Err(Error::ServerError(text)));
+                }
+            },
+            Ok(Answer::ClientError(text)) => return call.settle(Err(Error::ClientError(text))),
+            Ok(answer) => return call.settle(Ok(answer)),
+            Err(NoReply { sent: true, cause }) => (Ended::Unanswered, cause),
+            Err(NoReply { sent: false, cause }) => (Ended::NotExecuted, cause),
+        };
+        match self.names.ended(call, ended) {
+            Next::Fail(_) => call.settle(Err(Error::OutcomeUnknown { cause })),
+            Next::Retry | Next::Park => attempts.note(cause),
+        }
+    }
+
+    /// Handles a refusal. The connection stays if the server is only busy or does not know the
+    /// session. If the server stops or has no leader, another one may be better.
+    fn refused(&mut self, ended: Ended, text: &[u8], cause: &str, attempts: &mut Attempts) {
+        match ended {
+            Ended::SessionUnknown | Ended::SessionOver => {}
+            Ended::NotExecuted if Fate::of(text) == Some(Fate::Busy) => {
+                if let Some(held) = &self.held {
+                    attempts.says(held.server, cause);
+                }
+            }
+            Ended::NotExecuted | Ended::Lost | Ended::Unanswered | Ended::Overdue => {
+                self.lose_server(attempts, cause);
+            }
+        }
+    }
+
+    /// Opens a session if one is needed and the server supports it. An error does not concern the
+    /// writes, which were not sent yet.
+    async fn open_session(
+        &mut self,
+        held: &mut Held,
+        attempts: &mut Attempts,
+    ) -> Result<(), NoReply> {
+        let Some(line) = self.names.open(held.server) else { return Ok(()) };
+        let cause = match held.connection.call(&line, Expect::Ok, self.until(attempts)).await {
+            Ok(Answer::Ok) => {
+                self.names.opened();
+                return Ok(());
+            }
+            Ok(Answer::ServerError(text)) if Fate::of(&text) != Some(Fate::NoMoreSessions) => {
+                attempts.answered(&text)
+            }
+            Ok(_) => {
+                self.names.without(held.server);
+                return Ok(());
+            }
+            Err(failure) => failure.cause,
+        };
+        Err(self.failed(held.server, &NoReply { sent: false, cause }, attempts))
+    }
+
+    fn until(&self, attempts: &Attempts) -> Instant {
+        attempts.deadline().min(Instant::now() + self.options.attempt_timeout)
+    }
+
+    /// Gives ids to the writes among `calls` if there is a session, sends all requests, and reads
+    /// `answers` until one is missing.
+    async fn attempt(
+        &mut self,
+        calls: &mut [&mut Call],
+        answers: &mut Vec<Answer>,
+        attempts: &mut Attempts,
+    ) -> Result<(), NoReply> {
+        let mut held = self.take_connection(attempts).await?;
+        for call in calls.iter_mut().filter(|call| call.has_name()) {
+            if !self.names.name(call) {
+                self.open_session(&mut held, attempts).await?;
+                self.names.name(call);
+            }
+        }
+        let mut until = self.until(attempts);
+        let sent = match &*calls {
+            [call] => held.connection.send(call.bytes(), until).await,
+            calls => {
+                let parts: Vec<_> = calls.iter().map(|call| call.bytes()).collect();
+                let sent = held.connection.send(&parts.concat(), until).await;
+                // A part of the requests may have arrived.
+                sent.map_err(|failure| NoReply { sent: true, ..failure })
+            }
+        };
+        sent.map_err(|failure| self.failed(held.server, &failure, attempts))?;
+        let mut in_step = true;
+        for call in calls {
+            let answer = held.connection.receive(call.expect(), until).await;
+            let answer = answer.map_err(|failure| self.failed(held.server, &failure, attempts))?;
+            // After a `CLIENT_ERROR` or `ERROR` to a storage command, the server may read the data
+            // block as commands.
+            in_step &= !matches!(answer, Answer::ClientError(_));
+            if !matches!(answer, Answer::ServerError(_)) && attempts.one_is_done() {
+                until = self.until(attempts);
+            }
+            answers.push(answer);
+        }
+        self.search.finder().worked(held.server);
+        if in_step {
+            self.held = Some(held);
+        }
+        Ok(())
+    }
+
+    /// Notes that `server` failed. All connections of this client then try it last for a while.
+    fn failed(&self, server: SocketAddr, failure: &NoReply, attempts: &mut Attempts) -> NoReply {
+        self.search.finder().failed(server, Instant::now());
+        attempts.says(server, &failure.cause);
+        let server = unix_socket::shown(server);
+        NoReply { sent: failure.sent, cause: format!("{server}: {}", failure.cause) }
+    }
+
+    /// Takes the current connection, or connects to the first server that accepts.
+    async fn take_connection(&mut self, attempts: &mut Attempts) -> Result<Held, NoReply> {
+        let wait = self.options.connect_timeout;
+        if let Some(mut held) = self.held.take() {
+            self.search.recheck(held.server, wait);
+            let now = Instant::now();
+            let leave = self.search.finder().is_better(held.server, held.first, held.lookups, now);
+            if !leave && held.connection.is_usable().await {
+                attempts.reached();
+                return Ok(held);
+            }
+        }
+        let servers = self.search.servers(attempts, wait).await;
+        let access = &self.options.access;
+        let open = |server| Connection::open(server, attempts.cap(wait), access);
+        match first_good_after(SERVER_HEAD_START, &servers, open).await {
+            Ok((server, connection)) => {
+                attempts.reached();
+                let mut finder = self.search.finder();
+                for other in servers.iter().take_while(|other| **other != server) {
+                    finder.failed(*other, Instant::now());
+                }
+                let (lookups, first) = (finder.lookups(), finder.is_first(server));
+                Ok(Held { server, connection, lookups, first })
+            }
+            Err(all) => {
+                for (server, error) in &all {
+                    self.search.finder().failed(*server, Instant::now());
+                    attempts.note_connect(*server, error);
+                }
+                Err(NoReply { sent: false, cause: attempts.cause() })
+            }
+        }
+    }
+
+    fn lose_server(&mut self, attempts: &mut Attempts, why: &str) {
+        if let Some(held) = self.held.take() {
+            self.search.finder().failed(held.server, Instant::now());
+            attempts.says(held.server, why);
+        }
+    }
+
+    fn unreachable(&self, attempts: &Attempts) -> Error {
+        let finder = self.search.finder();
+        let advice = match finder.is_fixed() {
+            true if attempts.was_answered() => ADVICE_MAJORITY,
+            true if self.options.access.unix_socket.is_some() => unix_socket::ADVICE,
+            true => ADVICE_SERVER,
+            false if finder.lacks_leader() => ADVICE_MAJORITY,
+            false => ADVICE_LB,
+        };
+        drop(finder);
+        attempts.error(attempts.advice_on_access().unwrap_or(advice))
+    }
+}

@@ -1,0 +1,232 @@
+//! Fresh servers: what each one needs, and how the load balancer provides it.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use common::cluster::control::{MemberRecord, ToServer, Waiting};
+use common::cluster::ids::{FolderId, ServerId};
+
+use super::{Balancer, Output};
+use crate::cluster::bootstrap::{BOOTSTRAP_WAIT, Decision};
+use crate::cluster::events::Severity;
+use crate::cluster::registry::{Asked, Entry, LinkId};
+
+/// A request without visible effect is repeated after this time.
+const REPEAT_AFTER: Duration = Duration::from_millis(500);
+
+/// What a fresh server needs.
+#[derive(Debug, PartialEq)]
+enum Need {
+    /// The load balancer has yet to find out whether the server's address answers.
+    Probe,
+    Wait(Waiting),
+    /// An operator removed the server before it knew that it was a member.
+    Stop,
+    Admission {
+        leader: LinkId,
+    },
+    Adoption(ToServer),
+}
+
+impl Balancer {
+    pub(super) fn care_for_fresh(&mut self) {
+        // The needs depend on this write, which is done in a moment.
+        if self.memory.is_saving() {
+            return;
+        }
+        let fresh: Vec<FolderId> =
+            self.registry.fresh().iter().map(|entry| entry.report.info.folder).collect();
+        // The server that campaigns is told last. By then the servers whose votes it asks for are
+        // members.
+        for folder in fresh.into_iter().rev() {
+            let Some(entry) = self.registry.get(folder) else { continue };
+            let need = self.need(entry);
+            self.answer_fresh(folder, &need);
+            self.provide(folder, need);
+        }
+    }
+
+    /// Determines what a fresh server needs at this moment.
+    fn need(&self, entry: &Entry) -> Need {
+        if !entry.is_reached() {
+            return Need::Probe;
+        }
+        let folder = entry.report.info.folder;
+        let Some(cluster) = self.cluster() else {
+            return match self.founding() {
+                Decision::Wait(_) if !entry.report.may_found => Need::Wait(Waiting::for_what(
+                    "a cluster, which only the load balancer with the smallest address of its list may found",
+                )),
+                Decision::Wait(waiting) => Need::Wait(waiting),
+                // It is time, but the cluster could not be written to disk.
+                Decision::Form(_) => Need::Wait(Waiting::for_what("the disk of the load balancer")),
+            };
+        };
+        let leader = self.link_to_leader();
+        let members = self.registry.membership(cluster);
+        let place = members.iter().find(|member| member.info.folder == folder);
+        if place.is_none() && self.registry.is_dismissed(cluster, &entry.report.info) {
+            return Need::Stop;
+        }
+        let place = match (place, leader) {
+            (Some(place), _) => place,
+            (None, Some(leader)) => return Need::Admission { leader },
+            // The memory is the best source only until a member of the cluster has reported.
+            (None, None) => match self.memory.known().voter(folder) {
+                Some(voter) if members.is_empty() => voter,
+                _ => {
+                    let what = format!("a leader of cluster {cluster}");
+                    return Need::Wait(Waiting::for_what(what));
+                }
+            },
+        };
+
+        let voters = self.first_voters(place, members);
+        let starts = voters.first().is_some_and(|first| first.id == place.id);
+        Need::Adoption(ToServer::Adopt {
+            cluster,
+            id: place.id,
+            voters,
+            campaign: starts && leader.is_none(),
+        })
+    }
+
+    /// The first membership, for one of the first voters; empty for a server that joins later.
+    ///
+    /// A voter that is still fresh must be a first voter whose `Adopt` got lost, because joining
+    /// servers vote only once they have caught up. If the memory got lost as well, the reports of
+    /// the members have the first voters.
+    fn first_voters(&self, place: &MemberRecord, members: &[MemberRecord]) -> Vec<MemberRecord> {
+        let remembered = self.memory.known().voter(place.info.folder);
+        if remembered.is_some_and(|voter| voter.id == place.id) {
+            self.memory.known().voters.clone()
+        } else if place.voter {
+            members.iter().filter(|member| member.voter).cloned().collect()
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Tells a fresh server what it waits for, when that changes.
+    fn answer_fresh(&mut self, folder: FolderId, need: &Need) {
+        let Some(entry) = self.registry.get_mut(folder) else { return };
+        let Some(link) = entry.link else { return };
+        // When this load balancer answers that it knows no cluster, another one may form a cluster.
+        // So it first gives members of an existing cluster time to report.
+        let hears_members = self.memory.known().cluster.is_none() && self.now < BOOTSTRAP_WAIT;
+        if hears_members && !entry.report.may_found {
+            return;
+        }
+        let waiting_for = match (need, &entry.leader_says) {
+            (Need::Probe | Need::Stop, _) => return,
+            (Need::Wait(waiting), _) => waiting.clone(),
+            (Need::Admission { .. }, None) => Waiting::for_what("the leader to admit it"),
+            (Need::Admission { .. }, Some(why)) => {
+                Waiting::for_what(format!("the leader to admit it; the leader says: {why}"))
+            }
+            (Need::Adoption(_), _) => {
+                Waiting::for_what("its place in the cluster, which is on the way")
+            }
+        };
+        // An adoption needs no announcement, unless the server has had no answer at all yet.
+        let known = match &entry.told {
+            Some(_) if matches!(need, Need::Adoption(_)) => true,
+            told => told.as_ref() == Some(&Some(waiting_for.clone())),
+        };
+        if !known {
+            entry.told = Some(Some(waiting_for.clone()));
+            self.registered(link, Some(waiting_for));
+        }
+    }
+
+    fn provide(&mut self, folder: FolderId, need: Need) {
+        let Some(entry) = self.registry.get(folder) else { return };
+        let Some(link) = entry.link else { return };
+        match need {
+            Need::Probe => self.probe(folder),
+            Need::Wait(_) => {}
+            Need::Stop => {
+                let name = entry.name().to_owned();
+                self.stop_dismissed(link, &name);
+            }
+            Need::Admission { leader } => {
+                let admit = entry.admission();
+                self.ask(folder, leader, admit);
+            }
+            Need::Adoption(adopt) => self.ask(folder, link, adopt),
+        }
+    }
+
+    /// Sends a request for the server with this folder: at once, then repeatedly until the need is
+    /// gone.
+    pub(super) fn ask(&mut self, folder: FolderId, over: LinkId, message: ToServer) {
+        let now = self.now;
+        let Some(entry) = self.registry.get_mut(folder) else { return };
+        let before = entry.asked.filter(|asked| asked.over == over);
+        if before.is_some_and(|asked| now < asked.at + REPEAT_AFTER) {
+            return;
+        }
+        if before.is_none() {
+            entry.leader_says = None;
+        }
+        entry.asked = Some(Asked { at: now, over });
+        self.send(over, message);
+    }
+
+    /// Checks that a fresh server answers at the address that all other servers will be told. An
+    /// unreachable server must never become a member.
+    fn probe(&mut self, folder: FolderId) {
+        let Some(entry) = self.registry.get_mut(folder) else { return };
+        let peer = entry.report.info.peer;
+        if entry.probed.is_none_or(|(asked, _)| asked != peer) {
+            entry.probed = Some((peer, false));
+            self.outputs.push(Output::Probe { folder, peer });
+        }
+    }
+
+    pub(super) fn probed(
+        &mut self,
+        folder: FolderId,
+        peer: SocketAddr,
+        result: Result<(), String>,
+    ) {
+        // The server may have returned with another address meanwhile.
+        let Some(entry) = self.registry.get_mut(folder) else { return };
+        if entry.probed != Some((peer, false)) {
+            return;
+        }
+        let Err(why) = result else {
+            entry.probed = Some((peer, true));
+            return;
+        };
+        entry.probed = None;
+        let who = entry.name().to_owned();
+        if let Some(link) = entry.link.filter(|_| entry.is_live() && entry.is_fresh()) {
+            let why = format!(
+                "{who} gives {peer} as its address for other servers, but it does not answer \
+                 there: {why}. Start it with a --sip that the others can reach"
+            );
+            self.refuse(link, &who, why);
+        }
+    }
+
+    pub(super) fn admitted(
+        &mut self,
+        link: LinkId,
+        folder: FolderId,
+        result: Result<ServerId, String>,
+    ) {
+        // Only the answer of the leader that was asked counts.
+        let asked = |entry: &&mut Entry| entry.asked.is_some_and(|asked| asked.over == link);
+        let Some(entry) = self.registry.get_mut(folder).filter(asked) else { return };
+        let says = result.as_ref().err().cloned();
+        if entry.leader_says == says {
+            return;
+        }
+        entry.leader_says = says;
+        if let Err(why) = result {
+            let text = format!("the leader does not admit {}: {why}", entry.name());
+            self.log(Severity::Warning, text);
+        }
+    }
+}

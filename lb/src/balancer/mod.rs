@@ -1,0 +1,405 @@
+//! The load balancer's decisions, without sockets, clock and disk: inputs in, outputs out.
+//!
+//! [`Balancer::handle`] takes one [`Input`] and the time since the process started, and returns the
+//! actions to take. After each input, it asks the same questions about the new state, so no rule
+//! depends on the order in which inputs arrive:
+//!
+//! 1. Is it time to form a cluster ([`bootstrap`](crate::cluster::bootstrap))?
+//! 2. What does each fresh server need: a place in the cluster, the leader's admission, or only to
+//!    wait? A request is repeated until the server's own report shows its effect. So any request
+//!    may get lost, and a restarted load balancer continues where it stopped.
+//! 3. Does a majority say that the leader is gone? Then nothing more is sent to it, and the server
+//!    with the longest log is told to campaign.
+//! 4. Does a server have newer settings of the cluster?
+//! 5. Which servers should clients use ([`discovery`])?
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use common::cluster::control::{Report, Role, ToLb, ToServer, Waiting};
+use common::cluster::discovery::{ServerList, write_get_servers};
+use common::cluster::ids::{ClusterId, FolderId, ServerId};
+use model::limits::{SILENT_AFTER, UNSEEN_AFTER};
+
+use crate::cluster::discovery::{self, View};
+use crate::cluster::events::{Events, Kind, Severity};
+use crate::cluster::leader::leading;
+use crate::cluster::liveness::Health;
+use crate::cluster::registration::{self, Verdict};
+use crate::cluster::registry::{Change, Entry, LinkId, Registry};
+use crate::cluster::saved_state::Memory;
+use crate::config::Policy;
+use crate::routing::Routes;
+
+mod failover;
+mod formation;
+mod io;
+mod join;
+mod links;
+mod operator;
+mod persistence;
+mod rejoin;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use failover::Hints;
+use persistence::Remembered;
+
+use links::{OpenLink, Phase};
+use operator::Operators;
+use settings::KnownSettings;
+
+pub use io::{Input, Output, Settings};
+
+/// A server that is gone, and in no membership, is forgotten after this time.
+const FORGET_AFTER: Duration = Duration::from_secs(60);
+
+/// The leader that the log of events named last.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Named {
+    id: ServerId,
+    term: u64,
+    /// Whether the leader itself reports to this load balancer.
+    is_seen: bool,
+}
+
+/// The load balancer's state machine; see the [module's page](self).
+#[derive(Debug)]
+pub struct Balancer {
+    settings: Settings,
+    registry: Registry,
+    links: BTreeMap<LinkId, OpenLink>,
+    operators: Operators,
+    hints: Hints,
+    known: KnownSettings,
+    memory: Remembered,
+    health: Health,
+    events: Events,
+    view: View,
+    routes: Routes,
+    /// How many answers to `get-servers` a policy has made.
+    turn: usize,
+    leader: Option<Named>,
+    /// Since when followers name a leader that does not report here.
+    unseen_since: Option<Duration>,
+    now: Duration,
+    outputs: Vec<Output>,
+}
+
+impl Balancer {
+    /// Creates a balancer that starts with the cluster in `memory`.
+    pub fn new(settings: Settings, memory: Memory) -> Self {
+        let view = View::empty(settings.config_version);
+        Balancer {
+            settings,
+            registry: Registry::default(),
+            links: BTreeMap::new(),
+            operators: Operators::default(),
+            hints: Hints::default(),
+            known: KnownSettings::default(),
+            memory: Remembered::new(memory),
+            health: Health::default(),
+            events: Events::default(),
+            view,
+            routes: Routes::default(),
+            turn: 0,
+            leader: None,
+            unseen_since: None,
+            now: Duration::ZERO,
+            outputs: Vec::new(),
+        }
+    }
+
+    /// The settings from its creation.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// All known servers.
+    pub fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    /// From now on, `stats` counts what the servers answer from 0.
+    pub fn reset_counts(&mut self) {
+        for entry in self.registry.iter_mut() {
+            entry.counts_at_reset = entry.report.counts;
+        }
+    }
+
+    /// The cluster that this load balancer has formed, seen or remembered.
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.memory.known().cluster
+    }
+
+    /// The servers that clients are told to use.
+    pub fn view(&self) -> &View {
+        &self.view
+    }
+
+    /// The answer to `config get cluster`. Until a server reports a list, that is the rotation, whose
+    /// versions are lower.
+    pub fn server_list(&self) -> ServerList {
+        let reported = self.cluster().and_then(|id| discovery::newest_list(&self.registry, id));
+        let View { version, servers } = &self.view;
+        reported.unwrap_or_else(|| ServerList { version: *version, servers: servers.clone() })
+    }
+
+    /// Appends the answer to `get-servers` for one client.
+    pub fn get_servers(&mut self, policy: Policy, out: &mut BytesMut) {
+        let cluster = match (policy, self.cluster()) {
+            (Policy::RoundRobin | Policy::LeastLoaded, Some(cluster)) => cluster,
+            _ => return write_get_servers(&self.view.servers, out),
+        };
+        let servers = discovery::by_policy(&self.registry, cluster, policy, self.turn);
+        if let Some(&first) = servers.first() {
+            self.turn = self.turn.wrapping_add(1);
+            let is_first = |entry: &&mut Entry| entry.report.info.client == first;
+            if let Some(entry) = self.registry.iter_mut().find(is_first) {
+                entry.sent_there += 1;
+            }
+        }
+        write_get_servers(&servers, out);
+    }
+
+    /// The servers that requests of clients may go to: those that follow the leader and have its
+    /// log, by id.
+    pub fn routes(&self) -> Routes {
+        self.routes.clone()
+    }
+
+    /// The link for messages that only the leader can handle: the leader's own, or that of a server
+    /// that relays them while this load balancer cannot see the leader.
+    fn link_to_leader(&self) -> Option<LinkId> {
+        leading(&self.registry, self.cluster()?)?.link()
+    }
+
+    /// The latest events.
+    pub fn events(&self) -> &Events {
+        &self.events
+    }
+
+    /// Handles one input, `now` after the start of the process. Returns the actions to take, in
+    /// order.
+    pub fn handle(&mut self, now: Duration, input: Input) -> Vec<Output> {
+        self.now = now.max(self.now);
+        match input {
+            Input::Opened { link, remote, hello } => self.opened(link, remote, hello),
+            Input::Message { link, message } => self.message(link, *message),
+            Input::Closed { link, reason } => self.closed(link, &reason),
+            Input::Probed { folder, peer, result } => self.probed(folder, peer, result),
+            Input::Persisted(result) => self.persisted(result),
+            Input::Tick => self.tick(),
+        }
+        self.form_cluster();
+        self.save();
+        self.care_for_fresh();
+        self.care_for_returning();
+        self.replace_gone_leader();
+        self.follow_settings();
+        self.publish();
+        std::mem::take(&mut self.outputs)
+    }
+
+    fn log(&mut self, severity: Severity, text: String) {
+        self.log_as(Kind::Other, severity, text);
+    }
+
+    fn log_as(&mut self, kind: Kind, severity: Severity, text: String) {
+        let event = self.events.push(self.now, kind, severity, text);
+        self.outputs.push(Output::Log(event));
+    }
+
+    fn send(&mut self, link: LinkId, message: ToServer) {
+        self.outputs.push(Output::Send { link, message });
+    }
+
+    fn message(&mut self, link: LinkId, message: ToLb) {
+        if self.operator_message(link, &message) {
+            return;
+        }
+        match self.links.get(&link) {
+            Some(known) if known.phase == Phase::Open => {}
+            _ => return,
+        }
+        match message {
+            ToLb::Report(report) => self.report(link, *report),
+            ToLb::Goodbye => self.goodbye(link),
+            ToLb::Admitted { folder, result } => self.admitted(link, folder, result),
+            ToLb::Operated { number, outcome } => self.operated(link, number, outcome),
+            ToLb::Settings { settings } => self.told_settings(link, *settings),
+            // Servers give no orders.
+            ToLb::Operate(_) => {}
+        }
+    }
+
+    fn report(&mut self, link: LinkId, report: Report) {
+        let now = self.now;
+        let Some(known) = self.links.get_mut(&link) else { return };
+        let first_report = *known.first_report.get_or_insert(now);
+        let (name, remote) = (report.info.name.clone(), known.remote);
+        let who = || format!("{} at {remote}", name.escape_debug());
+        if known.folder != report.info.folder {
+            let why = format!(
+                "{} reports folder {} on a link that was opened for folder {}: \
+                 open a link for each folder",
+                who(),
+                report.info.folder,
+                known.folder
+            );
+            return self.refuse(link, &who(), why);
+        }
+        let context = registration::Context {
+            registry: &self.registry,
+            cluster: self.cluster(),
+            first_report,
+        };
+        match registration::judge(&context, link, &report) {
+            Verdict::Accept => {}
+            Verdict::Hold => return,
+            Verdict::Refuse(why) => return self.refuse(link, &who(), why),
+        }
+
+        if let Some((cluster, _)) = report.member {
+            self.see_cluster(cluster, who);
+        }
+        let folder = report.info.folder;
+        let taken = self.registry.take(now, link, report);
+        if let Some(old) = taken.replaced_link {
+            let reason = "replaced by a newer link of the same server".to_owned();
+            self.drop_link(old, reason);
+        }
+        if let Some(change) = taken.change {
+            self.log_change(folder, change);
+        }
+        if taken.trouble_changed {
+            self.log_trouble(folder);
+        }
+        self.register_member(folder, link);
+        self.tell_whereabouts(link, folder);
+    }
+
+    /// Answers a member's first report on a link. A member needs nothing else.
+    fn register_member(&mut self, folder: FolderId, link: LinkId) {
+        let Some(entry) = self.registry.get_mut(folder) else { return };
+        if entry.is_fresh() || entry.told.is_some() {
+            return;
+        }
+        entry.told = Some(None);
+        self.registered(link, None);
+    }
+
+    /// Tells a server that it is registered, and with whom it should register, too.
+    fn registered(&mut self, link: LinkId, waiting_for: Option<Waiting>) {
+        let (lb, cluster) = (self.settings.name.clone(), self.cluster());
+        self.send(link, ToServer::Registered { lb, cluster, waiting_for });
+        for lb in self.memory.known().introduced.clone() {
+            self.send(link, ToServer::RegisterWith { lb });
+        }
+    }
+
+    fn tick(&mut self) {
+        for name in self.health.tick(self.now, &mut self.registry) {
+            let text = format!("{name} is silent: it has not reported for {SILENT_AFTER:?}");
+            self.log(Severity::Warning, text);
+        }
+        self.close_overdue();
+        self.close_overdue_operators();
+        self.forget();
+    }
+
+    fn forget(&mut self) {
+        let now = self.now;
+        let members: Vec<FolderId> = self.cluster().map_or(Vec::new(), |cluster| {
+            self.registry.membership(cluster).iter().map(|member| member.info.folder).collect()
+        });
+        // A live server now uses the address of the gone one, so the gone one will not come back.
+        let live = self.registry.iter().filter(|entry| entry.is_live());
+        let taken: Vec<_> = live.map(|entry| entry.report.info.peer).collect();
+        self.registry.retain(|entry| {
+            let is_recent = now.saturating_sub(entry.last_heard) < FORGET_AFTER;
+            entry.is_live()
+                || members.contains(&entry.report.info.folder)
+                || (is_recent && !taken.contains(&entry.report.info.peer))
+        });
+    }
+
+    fn publish(&mut self) {
+        let Some(cluster) = self.cluster() else { return };
+        let leading = leading(&self.registry, cluster);
+        let named = leading.as_ref().map(|leading| Named {
+            id: leading.id,
+            term: leading.term,
+            is_seen: leading.seen.is_some(),
+        });
+        let is_unseen = named.is_some_and(|named| !named.is_seen);
+        self.unseen_since = is_unseen.then(|| self.unseen_since.unwrap_or(self.now));
+        let may_pass = self.unseen_since.is_some_and(|since| self.now < since + UNSEEN_AFTER);
+        let text = (named != self.leader && !may_pass).then(|| match &leading {
+            Some(leading) => match leading.cause(&self.registry, cluster) {
+                Some(cause) => format!("{leading}, because {cause}"),
+                None => leading.to_string(),
+            },
+            None => "no leader".to_owned(),
+        });
+        self.view.update(discovery::in_order(&self.registry, cluster, leading.as_ref()));
+        self.routes = leading.as_ref().map_or_else(Routes::default, |leading| Routes {
+            leader: leading.seen.and_then(|leader| leader.link),
+            servers: leading.servers().into_iter().filter_map(|server| server.link).collect(),
+        });
+        if let Some(text) = text {
+            self.leader = named;
+            match named.filter(|named| named.is_seen) {
+                Some(Named { term, .. }) => {
+                    self.log_as(Kind::Leader { term }, Severity::Info, text);
+                }
+                None => self.log_as(Kind::NoLeader, Severity::Warning, text),
+            }
+        }
+    }
+
+    fn log_change(&mut self, folder: FolderId, change: Change) {
+        let Some(entry) = self.registry.get(folder) else { return };
+        let (name, client) = (entry.name(), entry.report.info.client);
+        let place = match entry.report.member {
+            Some((_, id)) => format!("server {id}"),
+            None => "a fresh server".to_owned(),
+        };
+        if matches!(change, Change::Member)
+            && let Some(link) = entry.link.and_then(|link| self.links.get(&link))
+        {
+            let (who, from) = (name.to_owned(), link.remote);
+            let act = format!("addsrv: it joins as {place}");
+            self.outputs.push(Output::Audit { who, from, act });
+        }
+        let votes = |role| matches!(role, Role::Follower | Role::Candidate | Role::Leader);
+        let kind = match change {
+            Change::Role(before) if votes(before) && votes(entry.report.role) => Kind::Step,
+            _ => Kind::Other,
+        };
+        let text = match change {
+            Change::New => format!("{name} registered for clients at {client} as {place}"),
+            Change::Returned => format!("{name} is back for clients at {client} as {place}"),
+            Change::Member => format!("{name} is now {place}"),
+            Change::Role(before) => {
+                let roles = format!("{before:?} to {:?}", entry.report.role).to_lowercase();
+                format!("{name} went from {roles}")
+            }
+        };
+        self.log_as(kind, Severity::Info, text);
+    }
+
+    fn log_trouble(&mut self, folder: FolderId) {
+        let Some(entry) = self.registry.get(folder) else { return };
+        let name = entry.name();
+        match entry.report.trouble {
+            Some(trouble) => {
+                let text = format!("{name} reports {}", trouble.name());
+                self.log(Severity::Warning, text);
+            }
+            None => self.log(Severity::Info, format!("{name} reports no trouble any more")),
+        }
+    }
+}

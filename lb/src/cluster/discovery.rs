@@ -1,0 +1,128 @@
+//! The servers that clients are told to use: the answers to `get-servers` and `config get cluster`.
+//!
+//! `get-servers` lists live servers of the cluster, five at most, with those that still catch up
+//! last. Clients may use any of them, because every server accepts every command; the leader saves
+//! writes a hop. Without a leader, the list is empty. A leader that this load balancer cannot see
+//! is listed if a majority follows it, because clients may be able to reach it.
+//!
+//! By default, the leader comes first, then the others by id. Under another [`Policy`], each answer
+//! is made for the client that asks, with slow servers behind the others ([`by_policy`]).
+//!
+//! `config get cluster` repeats the newest [`ServerList`] that a server has reported.
+
+use std::net::SocketAddr;
+
+use common::cluster::control::Role;
+use common::cluster::discovery::ServerList;
+use common::cluster::ids::ClusterId;
+use model::limits::MAX_DISCOVERY_LINES;
+
+use super::leader::{Leading, leading};
+use super::registry::{Entry, Registry};
+use crate::config::Policy;
+
+/// The rotation as last published.
+#[derive(Clone, Debug)]
+pub struct View {
+    /// Rises with every change.
+    pub version: u64,
+    /// The servers' addresses for clients, leader first. Empty if there is no leader.
+    pub servers: Vec<SocketAddr>,
+}
+
+impl View {
+    /// A view without servers.
+    pub fn empty(version: u64) -> View {
+        View { version, servers: Vec::new() }
+    }
+
+    /// Publishes `servers` if they differ from the current ones. Returns whether they do.
+    pub(crate) fn update(&mut self, servers: Vec<SocketAddr>) -> bool {
+        let changed = self.servers != servers;
+        if changed {
+            *self = View { version: self.version + 1, servers };
+        }
+        changed
+    }
+}
+
+/// The newest list that a server of `cluster` has reported. Servers of earlier releases report none.
+pub(crate) fn newest_list(registry: &Registry, cluster: ClusterId) -> Option<ServerList> {
+    let members = registry.iter().filter(|entry| entry.id_in(cluster).is_some());
+    let newest = members.map(|entry| &entry.report).max_by_key(|report| report.list_version)?;
+    (newest.list_version > 0).then(|| ServerList::of(newest.list_version, &newest.members))
+}
+
+/// The servers of `cluster`, in the order in which clients should try them. None without a leader.
+pub(crate) fn in_order(
+    registry: &Registry,
+    cluster: ClusterId,
+    leading: Option<&Leading<'_>>,
+) -> Vec<SocketAddr> {
+    let Some(leading) = leading else { return Vec::new() };
+    let (mut up, learners) = rotation(registry, cluster);
+    up.sort_by_key(|entry| entry.id_in(cluster) != Some(leading.id));
+    let mut servers = addresses(up.into_iter().chain(learners));
+    if let Some(unseen) = leading.unseen_address() {
+        servers.retain(|server| *server != unseen);
+        servers.insert(0, unseen);
+        servers.truncate(MAX_DISCOVERY_LINES);
+    }
+    servers
+}
+
+/// The servers of `cluster` for one client, which uses the first of them. `turn` is the number of
+/// such answers so far.
+pub fn by_policy(
+    registry: &Registry,
+    cluster: ClusterId,
+    policy: Policy,
+    turn: usize,
+) -> Vec<SocketAddr> {
+    let leading = leading(registry, cluster);
+    if policy == Policy::Leader {
+        return in_order(registry, cluster, leading.as_ref());
+    }
+    if leading.is_none() {
+        return Vec::new();
+    }
+    let (mut up, learners) = rotation(registry, cluster);
+    let first = turn.checked_rem(up.len()).unwrap_or(0);
+    up.rotate_left(first);
+    if policy == Policy::LeastLoaded {
+        // Servers with the same load take turns.
+        up.sort_by_key(|entry| entry.load());
+    }
+    up.sort_by_key(|entry| entry.is_slow());
+    addresses(up.into_iter().chain(learners))
+}
+
+/// The live members that serve clients, sorted by id: first those that have the leader's log, then those that still
+/// catch up.
+fn rotation(registry: &Registry, cluster: ClusterId) -> (Vec<&Entry>, Vec<&Entry>) {
+    let members = registry.membership(cluster);
+    let serves = |entry: &&Entry| {
+        entry.is_live() && entry.is_member(cluster, members) && entry.report.closed.is_none()
+    };
+    let mut live: Vec<_> = registry.iter().filter(serves).collect();
+    live.sort_by_key(|entry| entry.id_in(cluster));
+    live.into_iter().partition(|entry| entry.report.role != Role::Learner)
+}
+
+fn addresses<'a>(entries: impl Iterator<Item = &'a Entry>) -> Vec<SocketAddr> {
+    entries.take(MAX_DISCOVERY_LINES).map(|entry| entry.report.info.client).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_change_has_its_own_version() {
+        let mut view = View::empty(7);
+        let servers = vec![SocketAddr::from(([127, 0, 0, 1], 7002))];
+        assert!(view.update(servers.clone()));
+        assert!(!view.update(servers));
+        assert_eq!(view.version, 8);
+    }
+}

@@ -1,0 +1,192 @@
+//! Whether a reporting server is accepted.
+//!
+//! Two servers may claim the same name, address or id, or even the same folder if one is a copy.
+//! The earlier server keeps it as long as it is alive. To find out, the newcomer is held without an
+//! answer:
+//!
+//! - If the earlier server reports again, the newcomer is refused.
+//! - If the earlier server falls silent, the newcomer is accepted.
+//!
+//! So a server that was killed and restarted a moment later is never refused because of its own
+//! earlier process.
+
+use std::time::Duration;
+
+use common::cluster::control::{MemberInfo, MemberRecord, Report};
+use common::cluster::ids::ClusterId;
+use common::cluster::incarnations::stale;
+use model::limits::REPORT_INTERVAL;
+
+use super::registry::{Entry, LinkId, MAX_SERVERS, Registry};
+use super::saved_state;
+
+/// Longest name of a server, in bytes. Names are words in stats lines and tables.
+const MAX_NAME_BYTES: usize = 64;
+
+/// A report that was on its way when its sender died may arrive this long after the first report of
+/// the sender's successor.
+const IN_FLIGHT: Duration = REPORT_INTERVAL.checked_div(2).expect("not divided by zero");
+
+/// The decision about a report.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Verdict {
+    /// The report counts.
+    Accept,
+    /// The report is ignored for now, because it contradicts a server that may be dead.
+    Hold,
+    /// The server must not register, for this reason.
+    Refuse(String),
+}
+
+/// What the load balancer knows when it judges a report.
+pub(crate) struct Context<'a> {
+    pub(crate) registry: &'a Registry,
+    /// The cluster of this load balancer.
+    pub(crate) cluster: Option<ClusterId>,
+    /// The time of the first report over this link.
+    pub(crate) first_report: Duration,
+}
+
+/// Decides about `report`, which came over `link`.
+pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Verdict {
+    let registry = context.registry;
+    if let Some(why) = malformed(&report.info) {
+        return Verdict::Refuse(why);
+    }
+    if let (Some((cluster, _)), Some(ours)) = (report.member, context.cluster)
+        && cluster != ours
+    {
+        return Verdict::Refuse(format!(
+            "{name} belongs to cluster {cluster}, this load balancer to cluster {ours}: register it \
+             with a load balancer of its own cluster. If {name} was restored or recovered just now, \
+             the load balancer is out of date: stop it, remove {MEMORY} and {MEMORY}.copy in its \
+             folder, and start it",
+            name = report.info.name,
+            MEMORY = saved_state::FILE_NAME,
+        ));
+    }
+    if let (Some(heard_of), Some(ours)) = (report.heard_of, context.cluster)
+        && heard_of != ours
+    {
+        return Verdict::Refuse(format!(
+            "{} is also registered with a load balancer of cluster {heard_of}, this one belongs to \
+             cluster {ours}: name load balancers of one cluster only",
+            report.info.name
+        ));
+    }
+    if let Some(why) = id_of_another(report, context).or_else(|| stale_folder(report, context)) {
+        return Verdict::Refuse(why);
+    }
+
+    let own = registry.get(report.info.folder);
+    match own {
+        Some(own) if own.link == Some(link) => return Verdict::Accept,
+        Some(own) if own.is_live() && own.report.info.peer != report.info.peer => {
+            return contest(context, own, || {
+                format!(
+                    "folder {} is in use by the live server {} at {}: is this one a copy of it? \
+                     Give each server a folder of its own",
+                    report.info.folder,
+                    own.name(),
+                    own.report.info.peer
+                )
+            });
+        }
+        None if registry.len() >= MAX_SERVERS => {
+            return Verdict::Refuse(format!(
+                "this load balancer already knows {MAX_SERVERS} servers; \
+                 those that are gone are forgotten after a minute"
+            ));
+        }
+        _ => {}
+    }
+    match collision(registry, report) {
+        Some((other, what)) => contest(context, other, || {
+            format!("{what} is taken by the live server {}: choose another one", other.name())
+        }),
+        None => Verdict::Accept,
+    }
+}
+
+/// Decides between a newcomer and an older server. The older one proves that it is alive by
+/// reporting after the newcomer's first report.
+fn contest(context: &Context<'_>, older: &Entry, why: impl FnOnce() -> String) -> Verdict {
+    if older.last_heard >= context.first_report + IN_FLIGHT {
+        Verdict::Refuse(why())
+    } else {
+        Verdict::Hold
+    }
+}
+
+/// Finds a live server that already has what `report` claims, and names the claim. For a member
+/// that returns, only its id counts, not its name or addresses.
+fn collision<'a>(registry: &'a Registry, report: &Report) -> Option<(&'a Entry, String)> {
+    let info = &report.info;
+    let others = || registry.iter().filter(|e| e.is_live() && e.report.info.folder != info.folder);
+    if let Some(member) = report.member {
+        return others()
+            .find(|entry| entry.report.member == Some(member))
+            .map(|entry| (entry, format!("the id {} of cluster {}", member.1, member.0)));
+    }
+    others().find_map(|entry| {
+        let other = &entry.report.info;
+        if other.name == info.name {
+            Some((entry, format!("the name {}", info.name)))
+        } else if other.peer == info.peer {
+            Some((entry, format!("the UDP address {}", info.peer)))
+        } else if other.client == info.client {
+            Some((entry, format!("the client address {}", info.client)))
+        } else {
+            None
+        }
+    })
+}
+
+/// Refuses an id that belongs to another folder, even if its owner is dead. The leader's membership
+/// is the authority on ids.
+fn id_of_another(report: &Report, context: &Context<'_>) -> Option<String> {
+    let (cluster, id) = report.member?;
+    let members: &[MemberRecord] = &context.registry.leader(cluster)?.report.members;
+    let owner = members.iter().find(|member| member.id == id)?;
+    (owner.info.folder != report.info.folder).then(|| {
+        format!(
+            "the id {id} of cluster {cluster} belongs to {} with folder {}, not to folder {}: \
+             start this server on an empty folder to join as a new one",
+            owner.info.name, owner.info.folder, report.info.folder
+        )
+    })
+}
+
+/// Refuses a copy or an older state of a folder, even if the other server with that folder is dead.
+/// The membership records the last incarnation of each folder that the cluster has noted, and a
+/// stale folder does not have it. Servers report only committed memberships, so a follower's report
+/// will do while the leader is not seen from here.
+fn stale_folder(report: &Report, context: &Context<'_>) -> Option<String> {
+    let members = context.registry.membership(context.cluster?);
+    let folder = report.info.folder;
+    let member = members.iter().find(|member| member.info.folder == folder)?;
+    Some(
+        stale(member.info.incarnation, &report.incarnations)?.explain(&member.info.name, member.id),
+    )
+}
+
+/// Refuses names and addresses that are unusable.
+fn malformed(info: &MemberInfo) -> Option<String> {
+    let name = &info.name;
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if name.is_empty() || name.len() > MAX_NAME_BYTES || !name.bytes().all(plain) {
+        return Some(format!(
+            "the name {name:?} is not 1 to {MAX_NAME_BYTES} letters, digits, dots, dashes \
+             and underscores: choose another one with --name"
+        ));
+    }
+    for (what, address) in [("UDP", info.peer), ("client", info.client)] {
+        if address.port() == 0 || address.ip().is_unspecified() {
+            return Some(format!(
+                "{name} gives {address} as its {what} address, where nobody can reach it: \
+                 name an address of one of its interfaces"
+            ));
+        }
+    }
+    None
+}

@@ -1,0 +1,206 @@
+//! The client port. It answers questions about the cluster at once, from the balancer's state, and
+//! routes requests that need the keystore.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use common::cluster::status::write_json;
+use common::os::time::unix_ms;
+use common::port::stats::{Stats, put_stat, resets};
+use common::port::{Batch, Counters, Service};
+use common::protocol::memcached::{Request, write_end};
+use common::quic::Link;
+use tokio::time::Instant;
+
+use crate::balancer::Balancer;
+use crate::config::Policy;
+use crate::routing::{Job, Router, proceed};
+use crate::stats;
+
+/// Serves the clients of a load balancer.
+pub(crate) struct ClientPort {
+    pub(crate) balancer: Arc<Mutex<Balancer>>,
+    router: Mutex<Router<Link>>,
+    policy: Policy,
+    /// The balancer's time zero.
+    started: Instant,
+    counters: Arc<Counters>,
+    /// The TCP port for clients.
+    port: u16,
+}
+
+impl Service for ClientPort {
+    fn call(&self, batch: Batch) {
+        let now = self.now();
+        let deadline = now + batch.time_left();
+        self.proceed(now, Some(Job::new(batch, deadline)));
+    }
+}
+
+impl ClientPort {
+    pub(crate) fn new(
+        balancer: Arc<Mutex<Balancer>>,
+        policy: Policy,
+        started: Instant,
+        counters: Arc<Counters>,
+        port: u16,
+    ) -> Self {
+        let router = Mutex::new(Router::new(policy, rand::random()));
+        ClientPort { balancer, router, policy, started, counters, port }
+    }
+
+    fn now(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// Changes the router by `act`, then sends the answers that have become ready.
+    pub(crate) fn with_router(&self, act: impl FnOnce(Duration, &mut Router<Link>)) {
+        let now = self.now();
+        let mut router = self.router();
+        act(now, &mut router);
+        let ready = router.pop_ready();
+        drop(router);
+        self.proceed(now, ready);
+    }
+
+    /// Continues `next`, then all other jobs whose slices have been answered meanwhile. Answers are
+    /// sent to clients outside the lock.
+    fn proceed(&self, now: Duration, next: Option<Job>) {
+        let own = |request: &Request, out: &mut BytesMut| self.answer(request, out);
+        proceed(next, own, |job| self.router().exchange(now, job));
+    }
+
+    fn router(&self) -> MutexGuard<'_, Router<Link>> {
+        self.router.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Answers a request that only a load balancer can answer.
+    fn answer(&self, request: &Request, out: &mut BytesMut) {
+        match request {
+            Request::Discover { elasticache } => {
+                let mut balancer = self.balancer();
+                if *elasticache {
+                    balancer.server_list().write(out);
+                } else {
+                    balancer.get_servers(self.policy, out);
+                }
+            }
+            Request::Stats { what } => self.stats(what, out),
+            Request::Get { .. }
+            | Request::MetaGet { .. }
+            | Request::List(_)
+            | Request::Write { .. }
+            | Request::Version
+            | Request::Verbosity { .. }
+            | Request::Quit
+            | Request::Answered { .. } => debug_assert!(false, "{request:?} is answered elsewhere"),
+        }
+    }
+
+    fn stats(&self, what: &[u8], out: &mut BytesMut) {
+        let now = self.started.elapsed();
+        let status = || {
+            let routing = self.router().routing();
+            stats::status(&self.balancer(), &self.counters, routing, now)
+        };
+        match what {
+            b"cluster" => out.extend_from_slice(stats::stats(&status()).as_bytes()),
+            b"connections" => {
+                let routing = self.router().routing();
+                out.extend_from_slice(stats::connections(&self.counters, routing).as_bytes());
+            }
+            b"events" => out.extend_from_slice(stats::events(&self.balancer(), now).as_bytes()),
+            b"json" => return write_json("status", &status(), out),
+            b"json events" => {
+                return write_json("events", &stats::event_list(&self.balancer(), now), out);
+            }
+            _ => {
+                let mut balancer = self.balancer();
+                if resets(what) {
+                    balancer.reset_counts();
+                }
+                let (counts, items) = stats::sums(&balancer);
+                let general = Stats {
+                    pid: std::process::id(),
+                    uptime_s: now.as_secs(),
+                    time_s: unix_ms() / 1000,
+                    connections: &self.counters,
+                    port: self.port,
+                    counts,
+                    items: items.map_or(0, |report| report.keys),
+                    items_bytes: items.map_or(0, |report| report.memory_bytes),
+                    limit_bytes: items.map_or(0, |report| report.limit_bytes),
+                    evicts: items.is_some_and(|report| report.evicts),
+                    evicted_idle_s: items.map_or(0, |report| report.evicted_idle_s),
+                };
+                drop(balancer);
+                // The servers are in `stats cluster`: some tools read at most 4,096 bytes.
+                let own = |out: &mut BytesMut| {
+                    put_stat(out, "client_buffer_bytes", self.counters.buffer_bytes());
+                    put_stat(out, "clients_cut_off", self.counters.cut_off_connections());
+                    out.extend_from_slice(stats::general(&status()).as_bytes());
+                };
+                return general.answer(what, own, out);
+            }
+        }
+        write_end(out);
+    }
+
+    fn balancer(&self) -> MutexGuard<'_, Balancer> {
+        self.balancer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::balancer::Settings;
+    use crate::cluster::saved_state::Memory;
+    use bytes::Bytes;
+    use common::cluster::ids::ClusterId;
+
+    fn answer(request: &Request) -> String {
+        let settings = Settings {
+            name: "lb-1".to_owned(),
+            pid: 1,
+            client: "127.0.0.1:2".parse().unwrap(),
+            peer: "127.0.0.1:1".parse().unwrap(),
+            http: None,
+            expect: 2,
+            cluster_to_form: ClusterId(1),
+            config_version: 7,
+        };
+        let balancer = Arc::new(Mutex::new(Balancer::new(settings, Memory::default())));
+        let port = ClientPort::new(balancer, Policy::Leader, Instant::now(), Arc::default(), 5002);
+        let mut out = BytesMut::new();
+        port.answer(request, &mut out);
+        String::from_utf8(out.to_vec()).unwrap()
+    }
+
+    #[test]
+    fn answers_what_it_knows() {
+        assert_eq!(answer(&Request::Discover { elasticache: false }), "end\r\n");
+        let config = "CONFIG cluster 0 3\r\n7\n\n\r\nEND\r\n";
+        assert_eq!(answer(&Request::Discover { elasticache: true }), config);
+    }
+
+    #[test]
+    fn stats_by_what_is_asked() {
+        let stats = |what: &'static str| {
+            answer(&Request::Stats { what: Bytes::from_static(what.as_bytes()) })
+        };
+        assert!(stats("cluster").contains("STAT lb.name lb-1\r\n"));
+        assert!(stats("json").starts_with("STAT status {\"cluster\":null,"));
+        let general = stats("");
+        assert!(general.starts_with("STAT pid ") && general.len() < 4096, "{general}");
+        assert!(general.contains("STAT lb.bootstrapped 0\r\n"), "{general}");
+        assert!(general.contains("STAT lb.leader -\r\n"), "{general}");
+        assert!(stats("connections").starts_with("STAT curr_connections 0\r\n"));
+        assert_eq!(stats("events"), "END\r\n");
+        assert_eq!(stats("json events"), "STAT events []\r\nEND\r\n");
+        assert_eq!(stats("items"), "END\r\n");
+        assert!(stats("settings").contains("STAT tcpport 5002\r\n"));
+        assert_eq!(stats("unheard of"), "ERROR\r\n");
+    }
+}

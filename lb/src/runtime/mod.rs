@@ -1,0 +1,391 @@
+//! Connects the [`Balancer`] to links, a clock, a disk and the client port.
+//!
+//! Everything runs as tasks on one runtime. One loop owns the links and feeds the balancer. The
+//! client port reads the balancer's state in between, on the tasks of its connections.
+
+mod client_port;
+
+use std::collections::{HashMap, VecDeque};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::Context;
+use bytes::Bytes;
+use client_port::ClientPort;
+use common::cluster::control::{Hello, OrderOutcome, Party, ToLb, ToServer};
+use common::cluster::forward::{self, ForwardFrame};
+use common::cluster::ids::{ClusterId, FolderId};
+use common::cluster::status::NodeKind;
+use common::os::folder_lock::FolderLock;
+use common::os::sockets::Sockets;
+use common::os::time::unix_ms;
+use common::port::{Access, FrontEnd, FrontEndConfig, usage};
+use common::quic::{ClusterKey, Endpoint, Lane, Link, Receive, key_rotation};
+use common::telemetry::audit;
+use model::limits::PROBE_TIMEOUT;
+use model::settings::Options;
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
+use tokio::task::{JoinError, JoinHandle};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use web::{Administrator, HttpPort, Node};
+
+use crate::balancer::{Balancer, Input, Output, Settings};
+use crate::cluster::events::{Noted, Severity};
+use crate::cluster::registry::LinkId;
+use crate::cluster::saved_state;
+use crate::config::LbConfig;
+
+/// The interval of the balancer's ticks. It is a small part of the second after which a server is
+/// silent.
+const TICK: Duration = Duration::from_millis(50);
+
+/// Most messages that wait for the balancer. Further ones are dropped, because their senders repeat
+/// them.
+const MAX_INPUTS: usize = 1024;
+
+/// Most administrators at the HTTP port that wait for the balancer.
+const MAX_ADMINISTRATORS: usize = 16;
+
+/// Runs a load balancer until `shutdown` is cancelled. Calls `ready` once it serves. Must be called
+/// within a runtime that has IO and time enabled.
+///
+/// # Errors
+/// The load balancer cannot start. The error names the cause (another process in its folder, the
+/// key, the memory, a socket) and the way out.
+pub async fn run(
+    config: LbConfig,
+    sockets: Sockets,
+    ready: impl FnOnce(),
+    shutdown: CancellationToken,
+) -> anyhow::Result<()> {
+    let _lock = FolderLock::acquire(&config.dir)?;
+    let key = ClusterKey::load(&config.key_file)?;
+    let memory = saved_state::load(&config.dir)?;
+    match memory.cluster {
+        Some(cluster) => tracing::info!(%cluster, "remembers its cluster"),
+        None => tracing::info!(expect = config.expect, "knows no cluster yet"),
+    }
+
+    let listener =
+        TcpListener::from_std(sockets.client).context("cannot listen on the client socket")?;
+    let (client, peer) = (sockets.client_address, sockets.peer_address);
+    let from = Party::LoadBalancer { name: config.name.clone(), client, process: rand::random() };
+    let hello = Hello::new(from);
+    let endpoint = Endpoint::reached_at(peer, sockets.peer, &key, hello)
+        .context("cannot use the UDP socket for servers")?;
+
+    let settings = Settings {
+        name: config.name,
+        pid: std::process::id(),
+        client,
+        peer,
+        http: sockets.http_address,
+        expect: config.expect,
+        cluster_to_form: ClusterId(rand::random()),
+        // Above the versions of all earlier runs, unless the rotation changed more than once per
+        // second during a whole run.
+        config_version: unix_ms() / 1000,
+    };
+    let balancer = Arc::new(Mutex::new(Balancer::new(settings, memory)));
+    let started = Instant::now();
+
+    let front_end = FrontEndConfig::new(&config.clients, &key, config.max_value_bytes)?;
+    let counters = front_end.counters.clone();
+    let port = client.port();
+    let port = ClientPort::new(balancer.clone(), config.policy, started, counters, port);
+    let port = Arc::new(port);
+    usage::watch(vec![config.dir.clone()], &front_end.counters);
+    let node = || Node::new(NodeKind::LoadBalancer, port.clone(), front_end.counters.clone());
+    let (orders, administrators) = mpsc::channel(MAX_ADMINISTRATORS);
+    let open = || node().open_to(config.http, Some(orders));
+    let http = sockets.http.map(|socket| HttpPort::start(socket, open()));
+    let _http = http.transpose().context("cannot serve HTTP")?;
+    let _reporting = AbortOnDropHandle::new(tokio::spawn(web::report_start(node())));
+    let access = front_end.access.clone();
+    access.set_settings(&Arc::default(), false);
+    let rotating = key_rotation::follow(config.key_file, key, endpoint.clone(), access.clone());
+    let _rotating = AbortOnDropHandle::new(tokio::spawn(rotating));
+    let front_end =
+        tokio::spawn(FrontEnd::serve(listener, front_end, port.clone(), shutdown.clone()));
+    ready();
+
+    let (sender, inputs) = mpsc::channel(MAX_INPUTS);
+    let shell = Shell {
+        balancer,
+        port,
+        started,
+        dir: config.dir,
+        access,
+        options: config.options,
+        follows_options: None,
+        links: HashMap::new(),
+        administrators: HashMap::new(),
+        opened: 0,
+        endpoint: endpoint.clone(),
+        inputs: sender,
+    };
+    let ended = shell.serve(inputs, administrators, &shutdown, front_end).await;
+    endpoint.close().await;
+    ended.context("the client port broke down")
+}
+
+struct Shell {
+    balancer: Arc<Mutex<Balancer>>,
+    port: Arc<ClientPort>,
+    started: Instant,
+    dir: PathBuf,
+    access: Arc<Access>,
+    options: Options,
+    /// Tells the balancer the options, from the moment when the cluster is known.
+    follows_options: Option<AbortOnDropHandle<()>>,
+    links: HashMap<LinkId, Link>,
+    /// Those at the HTTP port. For the balancer, each has a link like a command's.
+    administrators: HashMap<LinkId, mpsc::Sender<OrderOutcome>>,
+    opened: u64,
+    endpoint: Endpoint,
+    inputs: mpsc::Sender<Input>,
+}
+
+impl Shell {
+    /// Serves until the front end has ended. After a shutdown, the answers to pending requests
+    /// still arrive over the links.
+    async fn serve(
+        mut self,
+        mut inputs: mpsc::Receiver<Input>,
+        mut administrators: mpsc::Receiver<Administrator>,
+        shutdown: &CancellationToken,
+        mut front_end: JoinHandle<()>,
+    ) -> Result<(), JoinError> {
+        let endpoint = self.endpoint.clone();
+        let mut stopping = false;
+        let mut ticks = interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                // Messages come before the clock. After a stall of this process, the waiting
+                // reports must count first.
+                biased;
+                ended = &mut front_end => return ended,
+                () = shutdown.cancelled(), if !stopping => {
+                    stopping = true;
+                    self.port.with_router(|now, router| router.stop(now));
+                }
+                Some(input) = inputs.recv() => self.handle(input),
+                Some(administrator) = administrators.recv() => self.administer(administrator),
+                accepted = endpoint.accept() => match accepted {
+                    Some((link, hello)) => self.open(&link, hello),
+                    // The endpoint is broken, so no request can be routed.
+                    None => {
+                        shutdown.cancel();
+                        return front_end.await;
+                    }
+                },
+                _ = ticks.tick() => {
+                    self.handle(Input::Tick);
+                    self.port.with_router(|now, router| router.tick(now));
+                }
+            }
+        }
+    }
+
+    fn open(&mut self, link: &Link, hello: Hello) {
+        self.opened += 1;
+        let id = LinkId(self.opened);
+        let remote = link.remote();
+        tracing::debug!(%remote, link = id.0, "a link is open");
+        self.links.insert(id, link.clone());
+        self.handle(Input::Opened { link: id, remote, hello });
+        // The balancer may have closed the link already.
+        if self.links.contains_key(&id) {
+            self.port.with_router(|_, router| router.link_up(id, link.clone()));
+            let (port, inputs) = (self.port.clone(), self.inputs.clone());
+            link.start(Arc::new(Receiver { id, link: link.clone(), inputs, port }));
+        }
+    }
+
+    /// Passes the orders of an administrator to the balancer.
+    fn administer(&mut self, Administrator { from, mut orders, outcomes }: Administrator) {
+        self.opened += 1;
+        let link = LinkId(self.opened);
+        self.administrators.insert(link, outcomes);
+        let party = Party::Operator { name: "http".to_owned() };
+        let hello = Hello::new(party);
+        self.handle(Input::Opened { link, remote: from, hello });
+        let inputs = self.inputs.clone();
+        // Fails only when the load balancer stops.
+        tokio::spawn(async move {
+            while let Some(order) = orders.recv().await {
+                let message = Box::new(ToLb::Operate(order));
+                let _ = inputs.send(Input::Message { link, message }).await;
+            }
+            let _ = inputs.send(Input::Closed { link, reason: "no more orders".to_owned() }).await;
+        });
+    }
+
+    /// Passes an input to the balancer and carries out its outputs, until none is left.
+    fn handle(&mut self, input: Input) {
+        if let Input::Closed { link, .. } = &input {
+            self.forget(*link);
+        }
+        let mut inputs = VecDeque::from([input]);
+        while let Some(input) = inputs.pop_front() {
+            let mut balancer = self.balancer.lock().unwrap_or_else(PoisonError::into_inner);
+            let outputs = balancer.handle(self.started.elapsed(), input);
+            let routes = balancer.routes();
+            let (settings, are_newest) = balancer.cluster_settings();
+            self.access.set_settings(settings, are_newest);
+            let cluster = balancer.cluster();
+            drop(balancer);
+            if let (Some(cluster), None) = (cluster, &self.follows_options) {
+                self.follows_options = Some(self.follow_options(cluster));
+            }
+            self.port.with_router(|now, router| router.set_routes(now, routes));
+            for output in outputs {
+                match output {
+                    Output::Send { link, message } => self.send(link, &message),
+                    Output::Close { link, reason } => {
+                        if let Some(link) = self.forget(link) {
+                            link.close(&reason);
+                        }
+                    }
+                    // This happens a few times in the life of a cluster, so it needs no thread.
+                    Output::Persist(memory) => {
+                        let result = saved_state::save(&self.dir, &memory);
+                        let result = result.map_err(|error| format!("{error:#}"));
+                        inputs.push_back(Input::Persisted(result));
+                    }
+                    Output::Probe { folder, peer } => self.probe(folder, peer),
+                    Output::Log(event) => log(&event),
+                    Output::Audit { who, from, act } => audit::note(&who, from, &act),
+                }
+            }
+        }
+    }
+
+    fn follow_options(&self, cluster: ClusterId) -> AbortOnDropHandle<()> {
+        let balancer = Arc::clone(&self.balancer);
+        let take = move |options| {
+            balancer.lock().unwrap_or_else(PoisonError::into_inner).set_options(options);
+        };
+        let access = Arc::clone(&self.access);
+        let following = access.follow_options(cluster, self.options.clone(), take);
+        AbortOnDropHandle::new(tokio::spawn(following))
+    }
+
+    /// Dials a server at the address that it gives to others.
+    fn probe(&self, folder: FolderId, peer: SocketAddr) {
+        let (endpoint, inputs) = (self.endpoint.clone(), self.inputs.clone());
+        tokio::spawn(async move {
+            let result = match endpoint.connect_with_timeout(peer, PROBE_TIMEOUT).await {
+                Err(error) => Err(error.to_string()),
+                Ok((link, hello)) => {
+                    link.close("it answers");
+                    match hello.from {
+                        Party::Member { folder: found, .. } | Party::Fresh { folder: found }
+                            if found == folder =>
+                        {
+                            Ok(())
+                        }
+                        _ => Err("somebody else answered".to_owned()),
+                    }
+                }
+            };
+            // Fails only when the load balancer stops.
+            let _ = inputs.send(Input::Probed { folder, peer, result }).await;
+        });
+    }
+
+    fn forget(&mut self, link: LinkId) -> Option<Link> {
+        self.port.with_router(|now, router| router.link_lost(now, link));
+        self.administrators.remove(&link);
+        self.links.remove(&link)
+    }
+
+    fn send(&self, link: LinkId, message: &ToServer) {
+        if let Some(administrator) = self.administrators.get(&link)
+            && let ToServer::Operated(outcome) = message
+        {
+            // Fails if the administrator no longer waits.
+            let _ = administrator.try_send(outcome.clone());
+        }
+        let Some(link) = self.links.get(&link) else { return };
+        let text = match serde_json::to_vec(message) {
+            Ok(text) => text,
+            Err(error) => return tracing::error!(%error, ?message, "cannot encode a message"),
+        };
+        // Messages are repeated as long as they are needed.
+        if let Err(error) = link.send(Lane::Control, &text) {
+            tracing::debug!(remote = %link.remote(), %error, "a message was not sent");
+        }
+    }
+}
+
+fn log(event: &Noted) {
+    match event.severity {
+        Severity::Info => tracing::info!("{}", event.text),
+        Severity::Warning => tracing::warn!("{}", event.text),
+    }
+}
+
+/// Passes the frames of one link to the balancer and the router.
+struct Receiver {
+    id: LinkId,
+    link: Link,
+    inputs: mpsc::Sender<Input>,
+    port: Arc<ClientPort>,
+}
+
+impl Receiver {
+    /// Passes a server's answer to the router at once. It does not go through the balancer.
+    fn answer(&self, frame: &Bytes) {
+        let why = match forward::decode_forward(frame) {
+            Ok(ForwardFrame::Reply { number, reply }) => {
+                let id = self.id;
+                return self.port.with_router(|now, router| router.reply(now, id, number, reply));
+            }
+            Ok(_) => "a load balancer executes no requests".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        tracing::warn!(remote = %self.link.remote(), why, "closed a link");
+        self.link.close(&why);
+    }
+}
+
+impl Receive for Receiver {
+    fn frame(&self, lane: Lane, frame: Bytes) {
+        match lane {
+            Lane::Control => {}
+            Lane::Request | Lane::Large => return self.answer(&frame),
+            Lane::Urgent | Lane::Bulk | Lane::Snapshot => {
+                return self.link.close("a load balancer takes no Raft messages");
+            }
+        }
+        match serde_json::from_slice::<ToLb>(&frame) {
+            Ok(message) => {
+                let input = Input::Message { link: self.id, message: Box::new(message) };
+                if self.inputs.try_send(input).is_err() {
+                    tracing::debug!(remote = %self.link.remote(), "a message was dropped");
+                }
+            }
+            Err(error) => {
+                let remote = self.link.remote();
+                tracing::warn!(%remote, %error, "closed a link for an unreadable message");
+                self.link.close(&format!("unreadable message to a load balancer: {error}"));
+            }
+        }
+    }
+
+    fn closed(&self, reason: String) {
+        // This is the only message that is never repeated, so it waits for room.
+        let input = Input::Closed { link: self.id, reason };
+        if let Err(mpsc::error::TrySendError::Full(input)) = self.inputs.try_send(input) {
+            let inputs = self.inputs.clone();
+            tokio::spawn(async move { inputs.send(input).await });
+        }
+    }
+}

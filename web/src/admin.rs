@@ -1,0 +1,281 @@
+//! What administrators can do at the HTTP port. Each request needs the token, and has a line:
+//!
+//! ```text
+//! POST /api/login                         does nothing: the answer says whether the token is right
+//! POST /api/read       mg user:7 v        an item or keys, with the commands mg, me and ml
+//! POST /api/write      md user:7          changes an item, with any command for one; a value is the
+//!                                         second line
+//! POST /api/transfer   srv-2              the next leader; if empty, the most up-to-date voter
+//! POST /api/remove     srv-3              removes a server, as `store removesrv` does
+//! POST /api/backup                        has a server write a scheduled backup now
+//! POST /api/log        store_lb=debug     what is logged until the process ends, as in STORE_LOG
+//! ```
+//!
+//! Load balancers have all of them; servers, which take no orders, only the first three and the last.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{DefaultBodyLimit, Extension, State};
+use axum::http::StatusCode;
+use axum::middleware::from_fn_with_state;
+use axum::response::{IntoResponse, Response};
+use axum::routing::post;
+use bytes::{Bytes, BytesMut};
+use common::cluster::control::{Order, OrderOutcome};
+use common::protocol::memcached::{ListForm, Parsed, Parser, Request};
+use common::telemetry::{audit, log_levels};
+use model::operation::{Target, packed_keys};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::auth::{origin, token};
+use crate::node::{Administrator, Node};
+
+/// Most bytes of a request's line. A key has up to 250.
+const MAX_LINE_BYTES: usize = 4096;
+
+/// Most bytes of a request that stores an item.
+const MAX_ITEM_BYTES: usize = 64 * 1024;
+
+/// An order must be carried out within this time.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The time between two requests to the leader.
+const AGAIN: Duration = Duration::from_millis(50);
+
+/// An answer for people, or the reason why there is none.
+type Answer = Result<String, (StatusCode, String)>;
+
+/// The paths, if there is a token.
+pub(crate) fn paths(node: &Arc<Node>) -> Router {
+    let Some(token) = &node.token else { return Router::new() };
+    let write = post(write).layer(DefaultBodyLimit::max(MAX_ITEM_BYTES));
+    let paths = Router::new()
+        .route("/api/login", post("The token is right.\n"))
+        .route("/api/read", post(read))
+        .route("/api/write", write)
+        .route("/api/log", post(log));
+    let paths = match node.orders {
+        None => paths,
+        Some(_) => paths
+            .route("/api/transfer", post(transfer))
+            .route("/api/remove", post(remove))
+            .route("/api/backup", post(back_up)),
+    };
+    paths
+        .with_state(Arc::clone(node))
+        .layer(DefaultBodyLimit::max(MAX_LINE_BYTES))
+        .layer(from_fn_with_state(Arc::clone(token), token::demand))
+        .layer(from_fn_with_state(Arc::clone(&node.hosts), origin::refuse_others))
+}
+
+/// Answers as a port for clients does.
+async fn read(State(node): State<Arc<Node>>, line: Bytes) -> Response {
+    let Some(request) = only_read(&line) else {
+        let why = "Only mg, me and ml can be asked for here, without flags that write.\n";
+        return (StatusCode::BAD_REQUEST, why).into_response();
+    };
+    answer(&node, request).await
+}
+
+async fn answer(node: &Node, request: Request) -> Response {
+    match node.call(request).await {
+        Some(answer) => answer.into_response(),
+        None => (StatusCode::SERVICE_UNAVAILABLE, "There is no answer.\n").into_response(),
+    }
+}
+
+/// Changes an item, and answers as a port for clients does.
+async fn write(
+    State(node): State<Arc<Node>>,
+    Extension(from): Extension<SocketAddr>,
+    text: Bytes,
+) -> Response {
+    let Some((request, act)) = one_write(&text) else {
+        let why = "Only a command that changes one item, and answers, can be asked for here.\n";
+        return (StatusCode::BAD_REQUEST, why).into_response();
+    };
+    audit::note("http", from, &act);
+    answer(&node, request).await
+}
+
+/// The request in this text if it changes one item, and what it does in words.
+fn one_write(text: &[u8]) -> Option<(Request, String)> {
+    let mut text = BytesMut::from(text);
+    text.extend_from_slice(b"\r\n");
+    let parsed = Parser::new(MAX_ITEM_BYTES).next(&mut text);
+    let Parsed::Request(request) = parsed else { return None };
+    let Request::Write { operation, .. } = &request else { return None };
+    let key = match operation.target() {
+        Target::Item(key) => key,
+        Target::Items(keys) if packed_keys(keys).count() == 1 => packed_keys(keys).next()?,
+        Target::Items(_) | Target::Prefix(_) | Target::All(_) | Target::Session(_) => return None,
+    };
+    let act = format!("{} {}", operation.describe().name, String::from_utf8_lossy(key));
+    (text.is_empty() && !request.noreply()).then_some((request, act))
+}
+
+/// The request in this line, if it changes nothing. Its key need not be UTF-8.
+fn only_read(line: &[u8]) -> Option<Request> {
+    let mut line = BytesMut::from(&[line.trim_ascii_end(), b"\r\n"].concat()[..]);
+    let Parsed::Request(mut request) = Parser::new(0).next(&mut line) else { return None };
+    if let Request::MetaGet { claims, .. } = &mut request {
+        *claims = false;
+    }
+    let is_page = matches!(&request, Request::List(list) if matches!(list.form, ListForm::Keys(_)));
+    (is_page || matches!(request, Request::MetaGet { .. })).then_some(request)
+}
+
+async fn log(Extension(from): Extension<SocketAddr>, levels: String) -> Answer {
+    let levels = levels.trim();
+    log_levels::set(levels).map_err(|why| (StatusCode::BAD_REQUEST, why + "\n"))?;
+    audit::note("http", from, &format!("log {levels}"));
+    Ok(format!("The log has {levels} from now on.\n"))
+}
+
+async fn transfer(
+    State(node): State<Arc<Node>>,
+    Extension(from): Extension<SocketAddr>,
+    to: String,
+) -> Answer {
+    let to = Some(to.trim().to_owned()).filter(|to| !to.is_empty());
+    give(&node, from, Order::Transfer { to }).await
+}
+
+async fn remove(
+    State(node): State<Arc<Node>>,
+    Extension(from): Extension<SocketAddr>,
+    server: String,
+) -> Answer {
+    // Once the server is gone, its name may mean another one. So the first order only finds its id.
+    let order = Order::Remove { server: server.trim().to_owned(), force: false, only_look: true };
+    give(&node, from, order).await
+}
+
+async fn back_up(State(node): State<Arc<Node>>, Extension(from): Extension<SocketAddr>) -> Answer {
+    give(&node, from, Order::BackUp).await
+}
+
+/// Gives an order, again and again until it is carried out.
+async fn give(node: &Node, from: SocketAddr, order: Order) -> Answer {
+    let unavailable = |why: &str| Err((StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")));
+    let (orders, taken) = mpsc::channel(1);
+    let (sender, mut outcomes) = mpsc::channel(1);
+    let administrator = Administrator { from, orders: taken, outcomes: sender };
+    let accepted = node.orders.as_ref().map(|all| all.try_send(administrator));
+    if !matches!(accepted, Some(Ok(()))) {
+        return unavailable("The load balancer is busy.");
+    }
+    let mut errand = Errand { order, removed: None };
+    let until = Instant::now() + PATIENCE;
+    loop {
+        // Fails only when the load balancer stops, and then no outcome comes.
+        let _ = orders.send(errand.order.clone()).await;
+        match timeout_at(until, outcomes.recv()).await {
+            Ok(Some(outcome)) => {
+                if let Some(answer) = errand.go_on(outcome) {
+                    return answer;
+                }
+            }
+            Ok(None) => return unavailable("The load balancer stops."),
+            Err(_) => return unavailable("Not done within 5 s: the dashboard shows the outcome."),
+        }
+        sleep(AGAIN).await;
+    }
+}
+
+/// An order that is repeated until it is carried out.
+struct Errand {
+    /// What to say next.
+    order: Order,
+    /// The name of the server that is being removed.
+    removed: Option<String>,
+}
+
+impl Errand {
+    /// Takes the outcome of the last order. Returns the answer if there is nothing left to do.
+    fn go_on(&mut self, outcome: OrderOutcome) -> Option<Answer> {
+        match (outcome, &self.removed) {
+            (OrderOutcome::Done(text), _) => return Some(Ok(format!("{text}.\n"))),
+            (OrderOutcome::Pending(_), _) => {}
+            (OrderOutcome::HandsOver(name), _) => self.order = Order::Transfer { to: Some(name) },
+            (OrderOutcome::Removes { id, name, .. }, _) => {
+                let server = format!("#{id}");
+                self.order = Order::Remove { server, force: false, only_look: false };
+                self.removed = Some(name);
+            }
+            (OrderOutcome::Stops(_) | OrderOutcome::Unknown(_), Some(name)) => {
+                return Some(Ok(format!("{name} is removed. Its data stays.\n")));
+            }
+            (OrderOutcome::Stops(why) | OrderOutcome::Unknown(why), None)
+            | (OrderOutcome::Refused(why), _) => {
+                return Some(Err((StatusCode::CONFLICT, format!("{why}\n"))));
+            }
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_can_be_changed_by_a_read() {
+        for line in ["mg a v t", "me a", "ml user/ s t N10", "ml * b"] {
+            assert!(only_read(line.as_bytes()).is_some(), "{line}");
+        }
+        for line in ["mg a v T30", "mg a N30", "md a", "ms a 1\r\nx", "mx a", "set a 0 0 1", ""] {
+            assert!(only_read(line.as_bytes()).is_none(), "{line}");
+        }
+        for line in ["lru_crawler metadump all", "stats", "flush_all", "quit", "get a"] {
+            assert!(only_read(line.as_bytes()).is_none(), "{line}");
+        }
+        let stale = only_read(b"mg \xff v");
+        assert!(matches!(stale, Some(Request::MetaGet { claims: false, .. })), "{stale:?}");
+    }
+
+    #[test]
+    fn one_item_can_be_changed_at_a_time() {
+        for text in ["md a", "ms a 5 T0\r\nhello", "set a 0 0 2\r\n\r\n", "incr a 1", "touch a 0"] {
+            assert!(one_write(text.as_bytes()).is_some(), "{text}");
+        }
+        for text in ["mg a v", "mx a", "flush_all", "gat 0 a b", "delete a noreply", "get a", ""] {
+            assert!(one_write(text.as_bytes()).is_none(), "{text}");
+        }
+        for text in ["md a\r\nmd b", "ms a 5\r\nhello again", "ms a 5\r\nhell", "session 1"] {
+            assert!(one_write(text.as_bytes()).is_none(), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_order_is_repeated_until_it_is_carried_out() {
+        let removal = |server: &str, only_look| Order::Remove {
+            server: server.to_owned(),
+            force: false,
+            only_look,
+        };
+        let meant = OrderOutcome::Removes {
+            id: common::cluster::ids::ServerId(3),
+            folder: common::cluster::ids::FolderId(9),
+            name: "srv-3".to_owned(),
+        };
+        let unknown = OrderOutcome::Unknown("no server has this name".to_owned());
+        let mut errand = Errand { order: removal("srv-3", true), removed: None };
+        for (outcome, next) in [
+            (OrderOutcome::Pending("no server leads".to_owned()), removal("srv-3", true)),
+            (meant.clone(), removal("#3", false)),
+            (meant, removal("#3", false)),
+        ] {
+            assert_eq!(errand.go_on(outcome), None);
+            assert_eq!(errand.order, next);
+        }
+        let done = "srv-3 is removed. Its data stays.\n".to_owned();
+        assert_eq!(errand.go_on(unknown.clone()), Some(Ok(done)));
+        let mut errand = Errand { order: removal("srv-9", true), removed: None };
+        assert!(matches!(errand.go_on(unknown), Some(Err((StatusCode::CONFLICT, _)))));
+    }
+}

@@ -1,0 +1,330 @@
+//! `/metrics`. `docs/monitoring.md` lists every name, and `tests/processes/monitoring.rs` compares the two.
+
+mod alerts;
+pub(crate) mod exposition;
+
+use std::sync::{Arc, OnceLock};
+
+use axum::extract::State;
+use axum::http::header::{CONTENT_TYPE, HeaderName};
+use common::cluster::control::{Backups, Report, Role, Trouble, WrittenToDisk};
+use common::cluster::status::{Balancer, NodeKind, Said, Server, Status, Vote};
+use common::os::time::unix_ms;
+use common::port::Counters;
+use common::telemetry::counts::Counted;
+use exposition::{Exposition, Type};
+
+use crate::health;
+use crate::node::Node;
+
+// What is told of a server's disk, by itself and by load balancers.
+const LOG_WRITTEN: &str = "Bytes of entries written to the log.";
+const LOG_BYTES: &str = "Disk space that the log takes.";
+const CHECKPOINTS: &str = "Checkpoints written.";
+const CHECKPOINT_AT: &str = "When the last checkpoint was complete, as Unix time.";
+const CHECKPOINT_TOOK: &str = "How long writing it has taken.";
+const CHECKPOINT_BYTES: &str = "Length of the last checkpoint.";
+
+/// The version of the text format.
+const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// Answers a scrape. If the node itself does not answer, the metrics of its port are there all the
+/// same, and `store_ready` is 0.
+pub(crate) async fn scrape(
+    State(node): State<Arc<Node>>,
+) -> ([(HeaderName, &'static str); 1], String) {
+    let mut text = Exposition::default();
+    port(&node.counters, &mut text);
+    ready(node.ready().await.is_ok(), &mut text);
+    health::metrics(&node, &mut text).await;
+    match node.kind {
+        NodeKind::Server => {
+            if let Some(report) = node.report().await {
+                info("server", &report.info.name, &report.version, report.uptime_secs, &mut text);
+                alerts::cluster(report.member.map(|(cluster, _)| cluster), &mut text);
+                server(&report, &node.counters, &mut text);
+                backups(report.backups.as_ref(), &mut text);
+            }
+        }
+        NodeKind::LoadBalancer => {
+            if let Some(status) = node.status().await {
+                if let Some(lb) = &status.lb {
+                    info("load-balancer", &lb.name, &lb.version, lb.uptime_secs, &mut text);
+                    balancer(lb, &mut text);
+                }
+                alerts::cluster(status.cluster, &mut text);
+                servers(&status, &mut text);
+                alerts::speeds(&status, &mut text);
+                backups(status.backups().as_ref(), &mut text);
+            }
+        }
+    }
+    ([(CONTENT_TYPE, MEDIA_TYPE)], text.into_text())
+}
+
+fn info(kind: &str, name: &str, version: &str, uptime_secs: u64, text: &mut Exposition) {
+    let labels = [("name", name), ("kind", kind), ("version", version)];
+    text.each("store_info", Type::Gauge, "The node's name, kind and version.", [(labels, 1)]);
+    // Computed anew from two rounded numbers, it would move by a second.
+    static STARTED: OnceLock<u64> = OnceLock::new();
+    let started = *STARTED.get_or_init(|| (unix_ms() / 1000).saturating_sub(uptime_secs));
+    text.gauge("process_start_time_seconds", "Start of the process, as Unix time.", started);
+}
+
+fn ready(is_ready: bool, text: &mut Exposition) {
+    text.gauge("store_ready", "Whether the node is ready, as at /ready.", u8::from(is_ready));
+}
+
+/// What servers and load balancers know of their ports for clients.
+fn port(counters: &Counters, text: &mut Exposition) {
+    let resident = counters.resident_bytes();
+    text.gauge("process_resident_memory_bytes", "Memory that the process takes.", resident);
+    text.gauge("store_connections", "Open connections of clients.", counters.current_connections());
+    text.gauge("store_connections_max", "Most open connections.", counters.max_connections());
+    for (name, help, value) in [
+        ("store_connections_accepted_total", "Connections served.", counters.total_connections()),
+        (
+            "store_connections_rejected_total",
+            "Connections turned away, because too many were open.",
+            counters.rejected_connections(),
+        ),
+        ("store_received_bytes_total", "Bytes read from clients.", counters.bytes_read()),
+        ("store_sent_bytes_total", "Bytes written to clients.", counters.bytes_written()),
+        ("store_errors_total", "Requests answered with SERVER_ERROR.", counters.errors()),
+        ("store_logins_total", "Logins tried.", counters.logins()),
+        (
+            "store_logins_failed_total",
+            "Logins with a wrong name or password.",
+            counters.failed_logins(),
+        ),
+    ] {
+        text.counter(name, help, value);
+    }
+    text.histogram(
+        "store_request_duration_seconds",
+        "Time from reading a request to its answer.",
+        counters.request_times(),
+    );
+}
+
+fn server(report: &Report, counters: &Counters, text: &mut Exposition) {
+    let (driver, is_leader) = (&report.driver, report.role == Role::Leader);
+    let is_voter = report.member.is_some() && !matches!(report.role, Role::Learner | Role::Fresh);
+    for (name, help, value) in [
+        ("store_raft_leader", "Whether this server leads.", u64::from(is_leader)),
+        ("store_raft_voter", "Whether this server votes.", u64::from(is_voter)),
+        ("store_raft_term", "The Raft term.", report.term),
+        ("store_raft_last_index", "The last entry of the log.", report.last_index),
+        ("store_raft_commit_index", "The last committed entry.", report.commit_index),
+        ("store_raft_applied_index", "The last applied entry.", report.applied_index),
+        ("store_items", "Items held.", report.keys),
+        ("store_items_bytes", "Memory that the items take.", report.memory_bytes),
+        ("store_disk_bytes", "Disk space that the files take.", report.disk_bytes),
+    ] {
+        text.gauge(name, help, value);
+    }
+    for (name, help, value) in [
+        ("store_reads_total", "Keys read.", report.counts.of(Counted::CmdGet)),
+        ("store_read_hits_total", "Keys read that were found.", report.counts.of(Counted::GetHits)),
+        ("store_writes_total", "Writes executed.", report.counts.writes()),
+        (
+            "store_raft_messages_refused_total",
+            "Malformed messages of other servers.",
+            driver.refused_messages,
+        ),
+        (
+            "store_integrity_failures_total",
+            "Checks in which the data differed from those of a majority.",
+            driver.integrity_failures,
+        ),
+        (
+            "store_integrity_disagreements_total",
+            "Checks in which no majority had the same data.",
+            driver.integrity_disagreements,
+        ),
+    ] {
+        text.counter(name, help, value);
+    }
+    let waiting = [
+        ([("for", "commit")], driver.waiting_proposed),
+        ([("for", "read")], driver.waiting_reads),
+        ([("for", "leader")], driver.waiting_parked),
+    ];
+    let help = "Batches that wait: for a commit, for the leader to confirm a read, for a leader.";
+    text.each("store_waiting_batches", Type::Gauge, help, waiting);
+    let help = "How much the clock is behind the cluster's.";
+    text.gauge("store_clock_behind_seconds", help, driver.clock_behind_ms as f64 / 1e3);
+    written_to_disk(report.disk, counters, text);
+    let (kind, is_in_trouble) = trouble(report.trouble);
+    let trouble = [([("trouble", kind)], is_in_trouble)];
+    text.each("store_trouble", Type::Gauge, "Whether the server has this trouble.", trouble);
+}
+
+fn written_to_disk(disk: WrittenToDisk, counters: &Counters, text: &mut Exposition) {
+    text.counter("store_log_written_bytes_total", LOG_WRITTEN, disk.log_written_bytes);
+    text.histogram(
+        "store_log_sync_duration_seconds",
+        "Time for a write to the log with its sync.",
+        counters.sync_times(),
+    );
+    text.gauge("store_log_bytes", LOG_BYTES, disk.log_bytes);
+    text.gauge("store_log_segments", "Segments of the log.", disk.log_segments);
+    text.counter("store_checkpoints_total", CHECKPOINTS, disk.checkpoints);
+    text.gauge("store_checkpoint_last_bytes", CHECKPOINT_BYTES, disk.checkpoint_bytes);
+    let (at, took) = (disk.checkpoint_at_ms, disk.checkpoint_took_ms);
+    text.gauge("store_checkpoint_last_timestamp_seconds", CHECKPOINT_AT, seconds(at));
+    text.gauge("store_checkpoint_last_duration_seconds", CHECKPOINT_TOOK, seconds(took));
+}
+
+fn seconds(ms: u64) -> f64 {
+    ms as f64 / 1e3
+}
+
+/// The scheduled backups that a node knows of, if there is a schedule.
+fn backups(backups: Option<&Backups>, text: &mut Exposition) {
+    let Some(backups) = backups else { return };
+    let last = backups.last_ms.unwrap_or(0) as f64 / 1e3;
+    for (name, help, value) in [
+        (
+            "store_backup_last_success_timestamp_seconds",
+            "When the newest complete backup was taken, as Unix time.",
+            last,
+        ),
+        ("store_backup_last_bytes", "Its length.", backups.last_bytes as f64),
+        (
+            "store_backup_interval_seconds",
+            "The time between two scheduled backups.",
+            backups.every_secs as f64,
+        ),
+    ] {
+        text.gauge(name, help, value);
+    }
+    text.counter("store_backup_failures_total", "Backups that have failed.", backups.failures);
+    if let Some(log_ms) = backups.log_ms {
+        let help = "The log beside the backups has everything up to this Unix time.";
+        text.gauge("store_backup_log_timestamp_seconds", help, log_ms as f64 / 1e3);
+    }
+}
+
+/// A trouble's name, and whether there is one.
+fn trouble(trouble: Option<Trouble>) -> (&'static str, u8) {
+    trouble.map_or(("none", 0), |trouble| (trouble.name(), 1))
+}
+
+fn balancer(lb: &Balancer, text: &mut Exposition) {
+    let help = "Whether the load balancer is in contact with the leader itself.";
+    text.gauge("store_lb_leader_seen", help, u8::from(lb.leader_seen));
+    let routing = &lb.routing;
+    for (name, help, value) in [
+        ("store_lb_routed_reads_total", "Batches of reads sent to servers.", routing.routed_reads),
+        (
+            "store_lb_routed_writes_total",
+            "Batches of writes sent to servers.",
+            routing.routed_writes,
+        ),
+        (
+            "store_lb_repeats_total",
+            "Batches sent again, because a server was lost.",
+            routing.repeats,
+        ),
+    ] {
+        text.counter(name, help, value);
+    }
+    let waiting = [
+        ([("for", "answer")], routing.waiting_sent),
+        ([("for", "leader")], routing.waiting_parked),
+    ];
+    let help = "Batches that wait: for a server's answer, for a leader.";
+    text.each("store_lb_waiting_batches", Type::Gauge, help, waiting);
+}
+
+/// The servers, as they have reported to the load balancer. So one scrape shows the whole cluster.
+fn servers(status: &Status, text: &mut Exposition) {
+    type Of = fn(&Server) -> u64;
+    let is_leader: Of = |server| u64::from(server.role == Some(Role::Leader));
+    let of_server: [(&str, &str, Of); 3] = [
+        ("store_lb_server_live", "Whether the server is in contact.", |server| {
+            u64::from(server.state.is_live())
+        }),
+        ("store_lb_server_leader", "Whether the server leads.", is_leader),
+        ("store_lb_server_voter", "Whether the server votes.", |server| {
+            u64::from(server.vote == Some(Vote::Voter))
+        }),
+    ];
+    for (name, help, value) in of_server {
+        let values =
+            status.servers.iter().map(|(name, server)| ([("server", &**name)], value(server)));
+        text.each(name, Type::Gauge, help, values);
+    }
+    type Told = fn(&Said) -> u64;
+    let of_report: [(&str, Type, &str, Told); 10] = [
+        ("store_lb_server_term", Type::Gauge, "The server's Raft term.", |said| said.term),
+        (
+            "store_lb_server_lag_entries",
+            Type::Gauge,
+            "Entries by which the server's log is behind the leader's.",
+            |said| said.lag.unwrap_or(0),
+        ),
+        ("store_lb_server_items", Type::Gauge, "Items held.", |said| said.keys),
+        ("store_lb_server_items_bytes", Type::Gauge, "Memory that the items take.", |said| {
+            said.memory_bytes
+        }),
+        (
+            "store_lb_server_resident_memory_bytes",
+            Type::Gauge,
+            "Memory that the process takes.",
+            |said| said.resident_bytes,
+        ),
+        ("store_lb_server_disk_bytes", Type::Gauge, "Disk space that the files take.", |said| {
+            said.disk_bytes
+        }),
+        ("store_lb_server_connections", Type::Gauge, "Open connections of clients.", |said| {
+            said.connections
+        }),
+        ("store_lb_server_reads_total", Type::Counter, "Keys read.", |said| said.reads),
+        ("store_lb_server_read_hits_total", Type::Counter, "Keys read that were found.", |said| {
+            said.hits
+        }),
+        ("store_lb_server_writes_total", Type::Counter, "Writes executed.", |said| said.writes),
+    ];
+    for (name, kind, help, value) in of_report {
+        let values = reports(status).map(|(server, said)| ([("server", server)], value(said)));
+        text.each(name, kind, help, values);
+    }
+    disks(status, text);
+    let troubles = reports(status).map(|(server, said)| {
+        let (kind, is_in_trouble) = trouble(said.trouble);
+        ([("server", server), ("trouble", kind)], is_in_trouble)
+    });
+    let help = "Whether the server has this trouble.";
+    text.each("store_lb_server_trouble", Type::Gauge, help, troubles);
+}
+
+/// The servers that have ever reported, with their last reports.
+fn reports(status: &Status) -> impl Iterator<Item = (&str, &Said)> {
+    status.servers.iter().filter_map(|(name, server)| Some((&**name, server.said.as_ref()?)))
+}
+
+/// What the servers have written to their disks.
+fn disks(status: &Status, text: &mut Exposition) {
+    type Of = fn(WrittenToDisk) -> f64;
+    let of_disk: [(&str, Type, &str, Of); 7] = [
+        ("log_written_bytes_total", Type::Counter, LOG_WRITTEN, |it| it.log_written_bytes as f64),
+        ("log_syncs_total", Type::Counter, "Writes to the log, each with a sync.", |it| {
+            it.log_syncs as f64
+        }),
+        ("log_bytes", Type::Gauge, LOG_BYTES, |it| it.log_bytes as f64),
+        ("checkpoints_total", Type::Counter, CHECKPOINTS, |it| it.checkpoints as f64),
+        ("checkpoint_last_bytes", Type::Gauge, CHECKPOINT_BYTES, |it| it.checkpoint_bytes as f64),
+        ("checkpoint_last_timestamp_seconds", Type::Gauge, CHECKPOINT_AT, |it| {
+            seconds(it.checkpoint_at_ms)
+        }),
+        ("checkpoint_last_duration_seconds", Type::Gauge, CHECKPOINT_TOOK, |it| {
+            seconds(it.checkpoint_took_ms)
+        }),
+    ];
+    for (name, kind, help, of) in of_disk {
+        let values = reports(status).map(|(server, said)| ([("server", server)], of(said.disk)));
+        text.each(&format!("store_lb_server_{name}"), kind, help, values);
+    }
+}
