@@ -13,7 +13,7 @@ use client::{Access, AccessArgs};
 use common::port::AccessFiles;
 use common::quic::ClusterKey;
 
-use crate::data_dir::{DataDir, Settings};
+use crate::data_dir::DataDir;
 use crate::options::ClientPort;
 use crate::options::command_line::{Command, DEFAULT_DIR};
 use crate::output::complain;
@@ -77,11 +77,6 @@ pub(crate) fn warn_of(files: &[AccessFiles]) {
 }
 
 /// The options of a node's port for clients.
-pub(crate) fn port(node: &crate::data_dir::Node) -> Option<common::port::PortOptions> {
-    let typed = match node.readable_settings()? {
-        Settings::LoadBalancer(lb) => lb.options,
-        Settings::Server(server) => server.options,
-        Settings::Fixed(_) => return None,
-    };
-    Some(typed.read::<ClientPort>().ok()?.read())
+pub(crate) fn port(node: &crate::data_dir::Node) -> Option<common::front_end::PortOptions> {
+    Some(node.readable_settings()?.options()?.read::<ClientPort>().ok()?.read())
 }

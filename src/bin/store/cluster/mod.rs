@@ -19,14 +19,15 @@ pub(crate) mod query;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use client::{lbs, race};
-use common::cluster::control::Report;
-use common::cluster::status::{State, Status};
-use common::os::dns::Remote;
-use common::quic::ClusterKey;
+use client::lbs::{self, LbNames};
+use client::race;
+use common::control::Report;
+use common::remote::Remote;
+use common::status::{State, Status};
+use common::udp::ClusterKey;
 
 use crate::data_dir::{DataDir, LbSettings, ServerSettings, Settings, is_folder};
-use crate::options::command_line::ClusterArgs;
+use crate::options::command_line::{ClusterArgs, DataDirArgs};
 use crate::output::{CommandResult, Failure, complain};
 use link::LbLink;
 
@@ -88,6 +89,11 @@ impl Cluster {
             }
         };
         Ok(Cluster { data_dir, lbs: Lbs::Named(lbs) })
+    }
+
+    /// Like [`find`](Self::find), for a command that takes no `--lb`.
+    pub(crate) fn of_folder(data_dir: &DataDirArgs) -> CommandResult<Cluster> {
+        Cluster::find(&ClusterArgs { lbs: LbNames::default(), data_dir: data_dir.clone() })
     }
 
     /// The cluster with the load balancers at these addresses for servers.

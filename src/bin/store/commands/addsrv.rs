@@ -6,70 +6,51 @@ use common::os::dns::Remote;
 use serde_json::json;
 
 use crate::cluster::Cluster;
-use crate::data_dir::DataDir;
 use crate::data_dir::command_lock::CommandLock;
-use crate::node::server::{Plan, foreground, load_balancers, plan};
+use crate::data_dir::{DataDir, Node};
+use crate::node::lifecycle;
+use crate::node::server::{self, Plan};
 use crate::node::sockets::{self, ListenAddresses, Port};
-use crate::node::{auto_restart, lifecycle};
-use crate::options::RawOptions;
 use crate::options::command_line::{AddSrvArgs, ServerArgs};
-use crate::output::{CommandResult, Failure, REMOVED, complain, prompt};
-use crate::process::logging::writer::LogFormat;
+use crate::output::{CommandResult, Failure, complain, prompt};
 use crate::process::reexec;
-use crate::supervisor::background::{Background, Launch};
-use crate::supervisor::reporter::Reporter;
-use crate::supervisor::startup::{self, Startup};
+use crate::supervisor::{Reporter, Startup, Supervisor};
 
 /// Runs the command.
 pub(crate) fn run(args: &AddSrvArgs) -> CommandResult {
     let data_dir = DataDir::create(args.node.data_dir.dir())?;
-    let lock = match () {
-        () if args.node.announce => Some(CommandLock::inherited()),
-        // It takes the place of a process that served, and waits for no command.
-        () if reexec::has_served() => CommandLock::try_take(&data_dir)?,
-        () => Some(CommandLock::to_start(&data_dir)?),
-    };
-    // A restarted command line without a name would choose the next free one.
-    let before = || reexec::last_restart().map(|(_, name)| name);
-    let name = match args.name.clone().or_else(before) {
-        Some(name) => name,
-        None => data_dir.next_server_name(&taken_names(&args.server.values, &data_dir)?)?,
-    };
-    let node = data_dir.node(&name);
     if args.node.foreground {
-        return lifecycle::node(&node, args.node.log_format, args.node.announce, |announcer| {
-            match foreground(args, &data_dir, &node, lock, announcer) {
-                Err(failure) if args.idle_when_removed && failure.code == REMOVED => {
-                    auto_restart::stay_idle(&node, &failure)
-                }
-                ended => ended,
-            }
-        });
+        let lock = match () {
+            () if args.node.announce => CommandLock::inherit(&data_dir),
+            // It takes the place of a process that served, and waits for no command.
+            () if reexec::has_served() => CommandLock::try_take(&data_dir)?,
+            () => Some(CommandLock::to_start(&data_dir)?),
+        };
+        return server::run(args, &data_dir, &choose_node(args, &data_dir)?, lock);
     }
-    let lock = lock.map_or_else(|| CommandLock::to_start(&data_dir), Ok)?;
-    if let Some(pid) = node.running() {
-        return Err(lifecycle::already_running(&node, pid));
-    }
-    let plan = plan(&args.server, &data_dir, &node)?;
+    let supervisor = Supervisor::lock(&data_dir)?;
+    let node = choose_node(args, &data_dir)?;
+    let name = &node.name;
+    lifecycle::expect_stopped(&node)?;
+    let plan = server::plan(&args.server, &data_dir, &node)?;
     if !plan.registered {
-        expect_way(&plan)?;
+        expect_route(&plan)?;
         expect_key(&data_dir, &plan.lbs)?;
     }
     let stopped = if plan.registered { Vec::new() } else { stopped(&data_dir)? };
     if args.name.is_some() && !args.json {
-        confirm_new(&name, &stopped)?;
+        confirm_new(name, &stopped)?;
     }
     let reporter = if args.json { Reporter::Json } else { Reporter::Text };
-    reporter.tell(|| {
-        let (client, peer) = (sockets::shown(plan.place.client), sockets::shown(plan.place.peer));
-        format!("Distributed Key Value Store.\nAdding Server @ clients {client}, servers {peer}")
-    });
-    let mut process = start(&data_dir, &name, &args.server.raw, args.node.log_format, &lock)?;
-    let pid = process.pid();
-    reporter.own_step(&name, "started", json!({ "pid": pid }));
-    reporter.tell(|| format!("Starting Server with pid[{pid}]"));
-    let (client, peer) = startup::wait_serving(&mut process, reporter)?;
-    reporter.tell(|| format!("{name} serves clients at {client} and servers at {peer}."));
+    let (client, peer) = (sockets::shown(plan.place.client), sockets::shown(plan.place.peer));
+    reporter.tell("Distributed Key Value Store.");
+    reporter.tell(&format!("Adding Server @ clients {client}, servers {peer}"));
+    let process = supervisor.start_server(name, &args.server.raw, args.node.log_format)?;
+    reporter.own_step(name, "started", json!({ "pid": process.pid() }));
+    reporter.tell(&format!("Starting Server with pid[{}]", process.pid()));
+    let startup = Startup::wait_serving(process, &data_dir, &plan, reporter)?;
+    let Startup { client, peer, .. } = startup;
+    reporter.tell(&format!("{name} serves clients at {client} and servers at {peer}."));
     if let Some(meant) = stopped.first() {
         complain!(
             "store: {name} is a new server, but there are stopped ones: {}. If you meant one of \
@@ -77,19 +58,26 @@ pub(crate) fn run(args: &AddSrvArgs) -> CommandResult {
             stopped.join(", ")
         );
     }
-    drop(lock);
-    crate::cluster::access::warn_of(&[plan.options.port.read().access]);
-    if lifecycle::is_open(plan.options.listen.unwrap_or(client.ip()), &plan.options.port.read()) {
-        let warning = format!("anyone who reaches {client} can read and write everything");
-        reporter.tell(|| format!("Warning: {warning}, unless the cluster has users."));
-    }
-    Startup::new(process, reporter, &data_dir, &plan.lbs, plan.registered, args.wait).follow()
+    drop(supervisor);
+    reporter.warn_of_access(&plan.options.port, plan.options.listen, client);
+    startup.follow(args.wait, true)
+}
+
+/// The server that the command line names, or else a new one.
+fn choose_node(args: &AddSrvArgs, data_dir: &DataDir) -> CommandResult<Node> {
+    // A restarted command line without a name would choose the next free one.
+    let before = || reexec::last_restart().map(|(_, name)| name);
+    let name = match args.name.clone().or_else(before) {
+        Some(name) => name,
+        None => data_dir.next_server_name(&taken_names(&args.server.values, data_dir)?)?,
+    };
+    Ok(data_dir.node(&name))
 }
 
 /// The names that the cluster's other servers have, as far as a load balancer tells. A server that
 /// is gone, and had the IP address of the new one, may have lost its folder: its name is free.
 fn taken_names(args: &ServerArgs, data_dir: &DataDir) -> CommandResult<Vec<String>> {
-    let lbs = load_balancers(args, data_dir, None)?;
+    let lbs = server::load_balancers(args, data_dir, None)?;
     let lbs = lbs.iter().flat_map(Remote::addresses).collect();
     let Ok(status) = Cluster::registering(data_dir, lbs).status() else { return Ok(Vec::new()) };
     let (ip, _) = ListenAddresses::choose(&args.place, None, data_dir, Port::of_server("")).peer;
@@ -102,7 +90,7 @@ fn taken_names(args: &ServerArgs, data_dir: &DataDir) -> CommandResult<Vec<Strin
 
 /// Checks that a new server can reach a load balancer. A socket for IPv4 sends nothing to IPv6
 /// addresses, and only one for all addresses does the reverse.
-fn expect_way(plan: &Plan) -> CommandResult {
+fn expect_route(plan: &Plan) -> CommandResult {
     let own = plan.options.listen.unwrap_or(plan.place.peer.0);
     let lbs: Vec<_> = plan.lbs.iter().flat_map(Remote::addresses).collect();
     let is_alike = |lb: &SocketAddr| lb.ip().to_canonical().is_ipv4() == own.is_ipv4();
@@ -155,15 +143,4 @@ fn confirm_new(name: &str, stopped: &[String]) -> CommandResult {
             "nothing was changed: `store addsrv --name {meant}` starts a stopped server"
         ))),
     }
-}
-
-/// Starts the background process.
-pub(crate) fn start(
-    data_dir: &DataDir,
-    name: &str,
-    raw: &RawOptions,
-    log_format: LogFormat,
-    lock: &CommandLock,
-) -> CommandResult<Background> {
-    Launch { data_dir, command: "addsrv", name, raw, log_format }.start(lock)
 }

@@ -12,17 +12,16 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use client::lbs::LbNames;
-use common::cluster::status::{Status, Vote};
+use common::status::{Status, Vote};
 
 use super::start::{self, CheckedNode};
 use crate::cluster::{Cluster, access, query};
-use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::{DataDir, Node, Settings};
-use crate::options::command_line::{ClusterArgs, RestartArgs};
+use crate::options::command_line::RestartArgs;
 use crate::output::{CommandResult, Failure, complain, say};
 use crate::process::logging::writer::LogFormat;
-use crate::supervisor::stop;
+use crate::supervisor::Supervisor;
+use crate::supervisor::stop::{self, Process};
 
 /// The time between two looks at the cluster.
 const POLL: Duration = Duration::from_millis(50);
@@ -40,14 +39,14 @@ pub(crate) fn run(args: &RestartArgs) -> CommandResult {
             "{dir} holds no node: choose another folder with --dir"
         )));
     }
-    let lock = CommandLock::to_start(&data_dir)?;
+    let supervisor = Supervisor::lock(&data_dir)?;
     let nodes = if args.all { running(&data_dir)? } else { named };
     let formats = nodes.iter().map(background_format).collect::<CommandResult<Vec<_>>>()?;
     let mut left = CheckedNode::all(&data_dir, nodes, &args.shared.changed.raw)?;
     for (checked, format) in left.iter_mut().zip(formats) {
         checked.log_format = format.unwrap_or(checked.log_format);
     }
-    let restart = Restart { data_dir: &data_dir, lock: &lock, args };
+    let restart = Restart { supervisor, args };
     let mut done = Vec::new();
     while !left.is_empty() {
         let next = left.remove(restart.next(&left));
@@ -108,8 +107,7 @@ fn background_format(node: &Node) -> CommandResult<Option<LogFormat>> {
 }
 
 struct Restart<'a> {
-    data_dir: &'a DataDir,
-    lock: &'a CommandLock,
+    supervisor: Supervisor<'a>,
     args: &'a RestartArgs,
 }
 
@@ -123,9 +121,8 @@ enum Blocked {
 impl Restart<'_> {
     /// The cluster as a load balancer sees it, or else as its servers do.
     fn status(&self) -> Result<Status, String> {
-        let folder =
-            ClusterArgs { lbs: LbNames::default(), data_dir: self.args.shared.data_dir.clone() };
-        let cluster = Cluster::find(&folder).map_err(|failure| failure.message)?;
+        let cluster =
+            Cluster::of_folder(&self.args.shared.data_dir).map_err(|failure| failure.message)?;
         cluster.status().or_else(|why| cluster.of_servers().ok().flatten().ok_or(why))
     }
 
@@ -152,11 +149,9 @@ impl Restart<'_> {
                 ))
             })?;
         }
-        if let Some(pid) = checked.node.running() {
-            stop::end(&[(checked.node.clone(), pid)])?;
-        }
+        stop::end(Process::of(checked.node.clone()))?;
         let began = Instant::now();
-        checked.start(self.data_dir, self.lock, Duration::ZERO)?;
+        checked.start(&self.supervisor, Duration::ZERO)?;
         if !had_leader && (checked.is_lb() || self.args.force) {
             return Ok(());
         }

@@ -17,7 +17,7 @@ pub(crate) fn run(args: &RunArgs) -> CommandResult {
     let paths = Paths::choose(args)?;
     let cluster = ClusterFile::load(&paths.config).map_err(|e| Failure::usage(e.to_string()))?;
     let node = Node { name: format!("srv-{}", args.pid), dir: paths.dir.clone() };
-    lifecycle::node(&node, args.log_format, false, |_| serve_member(args, paths, cluster, &node))
+    lifecycle::run(&node, args.log_format, false, || serve_member(args, paths, cluster, &node))
 }
 
 impl Paths {

@@ -2,22 +2,19 @@
 
 use std::time::Duration;
 
-use super::{addlb, addsrv, stop};
-use crate::data_dir::command_lock::CommandLock;
-use crate::data_dir::{DataDir, Node, Settings, owner};
+use crate::data_dir::{DataDir, Node, ServerSettings, Settings, owner};
 use crate::node::{load_balancer, server};
-use crate::options::command_line::{LbArgs, ServerArgs, StartArgs};
-use crate::options::{LbOptions, OF_ONE_NODE, Origin, Parsed, RawOptions};
+use crate::options::command_line::StartArgs;
+use crate::options::{LbOptions, OF_ONE_NODE, Origin, RawOptions};
 use crate::output::{CommandResult, Failure, say};
 use crate::process::logging::writer::LogFormat;
-use crate::supervisor::reporter::Reporter;
-use crate::supervisor::startup::{self, Startup};
+use crate::supervisor::{Reporter, Startup, Supervisor};
 
 /// Runs the command.
 pub(crate) fn run(args: &StartArgs) -> CommandResult {
     let data_dir = DataDir::at(args.shared.data_dir.dir())?;
     let nodes = find(&data_dir, &args.names)?;
-    let lock = CommandLock::to_start(&data_dir)?;
+    let supervisor = Supervisor::lock(&data_dir)?;
     let changed = &args.shared.changed.raw;
     let mut checked = CheckedNode::all(&data_dir, nodes, changed)?;
     // Servers register with the load balancers.
@@ -34,10 +31,10 @@ pub(crate) fn run(args: &StartArgs) -> CommandResult {
             }
             Some(pid) => say!("{name} runs already (pid {pid})."),
             // One that does not start must not keep the others down.
-            None => failures.extend(checked.start(&data_dir, &lock, args.shared.wait).err()),
+            None => failures.extend(checked.start(&supervisor, args.shared.wait).err()),
         }
     }
-    let message = failures.iter().map(|failure| &*failure.message).collect::<Vec<_>>().join("\n");
+    let message = Failure::messages(&failures);
     failures.into_iter().next().map_or(Ok(()), |first| Err(Failure { message, ..first }))
 }
 
@@ -45,7 +42,7 @@ pub(crate) fn run(args: &StartArgs) -> CommandResult {
 pub(super) fn find(data_dir: &DataDir, names: &[String]) -> CommandResult<Vec<Node>> {
     let mut nodes = Vec::new();
     for name in names {
-        let (node, _) = stop::find(data_dir, name)?;
+        let node = data_dir.find(name)?;
         if !nodes.contains(&node) {
             nodes.push(node);
         }
@@ -82,8 +79,8 @@ impl CheckedNode {
             let is_first = !several || (is_lb && !all.iter().any(CheckedNode::is_lb));
             let changed = if is_first { changed.clone() } else { changed.for_further_nodes() };
             let changed = if is_lb { changed.only::<LbOptions>() } else { changed };
-            let checked =
-                CheckedNode { log_format: log_format(&settings), node, settings, changed };
+            let log_format = settings.options().map(RawOptions::log_format).unwrap_or_default();
+            let checked = CheckedNode { node, settings, changed, log_format };
             checked.check(data_dir).map_err(|failure| {
                 let message = format!("{} could not start: {}", checked.node.name, failure.message);
                 Failure { message: message + "\nNothing was changed.", ..failure }
@@ -102,10 +99,6 @@ impl CheckedNode {
         matches!(self.settings, Settings::LoadBalancer(_))
     }
 
-    fn parsed<T: clap::Args>(&self) -> CommandResult<Parsed<T>> {
-        Ok(Parsed { values: self.changed.read()?, raw: self.changed.clone() })
-    }
-
     fn check(&self, data_dir: &DataDir) -> CommandResult {
         owner::expect_own(&self.node.dir)?;
         if !data_dir.key_file().exists() {
@@ -114,15 +107,10 @@ impl CheckedNode {
                 data_dir.key_file().display()
             )));
         }
+        let (node, changed) = (&self.node, &self.changed);
         let port = match self.is_lb() {
-            true => load_balancer::plan(&self.parsed::<LbArgs>()?, data_dir, &self.node)?
-                .options
-                .port
-                .read(),
-            false => server::plan(&self.parsed::<ServerArgs>()?, data_dir, &self.node)?
-                .options
-                .port
-                .read(),
+            true => load_balancer::plan(&changed.parse()?, data_dir, node)?.options.port.read(),
+            false => server::plan(&changed.parse()?, data_dir, node)?.options.port.read(),
         };
         port.access.warnings().map_err(Failure::usage_of)?;
         port.unix_socket.map(|socket| socket.check()).transpose().map_err(Failure::usage_of)?;
@@ -130,26 +118,20 @@ impl CheckedNode {
     }
 
     /// Starts the node. A server is followed until it votes, if there is a leader, or for `wait`.
-    pub(super) fn start(
-        &self,
-        data_dir: &DataDir,
-        lock: &CommandLock,
-        wait: Duration,
-    ) -> CommandResult {
-        let name = &self.node.name;
+    pub(super) fn start(&self, supervisor: &Supervisor<'_>, wait: Duration) -> CommandResult {
+        let (name, data_dir) = (&self.node.name, supervisor.data_dir);
+        let serves = |pid, client| say!("{name} (pid {pid}) serves clients at {client}.");
         if self.is_lb() {
-            let mut process = addlb::start(data_dir, name, &self.changed, self.log_format, lock)?;
-            let client = addlb::wait(&mut process)?.client;
-            say!("{name} (pid {}) serves clients at {client}.", process.pid());
+            let mut process = supervisor.start_lb(name, &self.changed, self.log_format)?;
+            serves(process.pid(), process.wait_for_lb()?.client);
             return Ok(());
         }
-        let lbs = server::plan(&self.parsed()?, data_dir, &self.node)?.lbs;
-        let mut process = addsrv::start(data_dir, name, &self.changed, self.log_format, lock)?;
-        let (client, _) = startup::wait_serving(&mut process, Reporter::Text)?;
-        say!("{name} (pid {}) serves clients at {client}.", process.pid());
-        Startup::new(process, Reporter::Text, data_dir, &lbs, true, wait)
-            .before_more_work()
-            .follow()
+        let plan = server::plan(&self.changed.parse()?, data_dir, &self.node)?;
+        let process = supervisor.start_server(name, &self.changed, self.log_format)?;
+        let pid = process.pid();
+        let startup = Startup::wait_serving(process, data_dir, &plan, Reporter::Text)?;
+        serves(pid, startup.client);
+        startup.follow(wait, false)
     }
 }
 
@@ -163,22 +145,10 @@ fn settings(node: &Node) -> CommandResult<Settings> {
         Some(Settings::Fixed(_)) => {
             format!("{name} is a server of a fixed cluster: start it by its own command line")
         }
-        Some(Settings::Server(server)) if !server.registered => never_ran(name),
-        None => never_ran(name),
+        Some(Settings::Server(ServerSettings { registered: false, .. })) | None => {
+            format!("{name} has never been part of a cluster: add it with addsrv or addlb")
+        }
         Some(settings) => return Ok(settings),
     };
     Err(Failure::refused(why))
-}
-
-fn never_ran(name: &str) -> String {
-    format!("{name} has never been part of a cluster: add it with addsrv or addlb")
-}
-
-fn log_format(settings: &Settings) -> LogFormat {
-    let options = match settings {
-        Settings::LoadBalancer(lb) => &lb.options,
-        Settings::Server(server) => &server.options,
-        Settings::Fixed(_) => return LogFormat::Text,
-    };
-    options.log_format()
 }

@@ -1,42 +1,24 @@
 //! `store stop`: stops one node.
 
+use crate::data_dir::DataDir;
 use crate::data_dir::command_lock::CommandLock;
-use crate::data_dir::{DataDir, Node};
 use crate::options::command_line::StopArgs;
-use crate::output::{CommandResult, Failure, say};
-use crate::supervisor::stop::end;
+use crate::output::{CommandResult, say};
+use crate::supervisor::stop::{self, Process};
 
-/// Runs `store stop NAME`.
+/// Runs the command.
 pub(crate) fn run(args: &StopArgs) -> CommandResult {
     let data_dir = DataDir::at(args.data_dir.dir())?;
-    let mut found = find(&data_dir, &args.name);
-    if !matches!(found, Ok((_, Some(_)))) && data_dir.lock_file().exists() {
+    let find = || data_dir.find(&args.name).map(Process::of);
+    let mut found = find();
+    if !matches!(found, Ok(Some(_))) && data_dir.lock_file().exists() {
         // Another command may be starting the node.
         let _lock = CommandLock::wait(&data_dir)?;
-        found = find(&data_dir, &args.name);
+        found = find();
     }
-    match found? {
-        (node, Some(pid)) => end(&[(node, pid)]),
-        (node, None) => {
-            say!("{} does not run.", node.name);
-            Ok(())
-        }
+    let found = found?;
+    if found.is_none() {
+        say!("{} does not run.", args.name);
     }
-}
-
-/// Finds the node with that name, and its process.
-pub(super) fn find(data_dir: &DataDir, name: &str) -> CommandResult<(Node, Option<u32>)> {
-    let nodes = data_dir.nodes()?;
-    if let Some(node) = nodes.iter().find(|node| node.name == name) {
-        return Ok((node.clone(), node.running()));
-    }
-    let names: Vec<_> = nodes.iter().map(|node| &*node.name).collect();
-    let known = match names.is_empty() {
-        true => "it holds none".to_owned(),
-        false => format!("it holds {}", names.join(", ")),
-    };
-    Err(Failure::usage(format!(
-        "there is no node {name} in {}: {known}; choose another folder with --dir",
-        data_dir.dir().display()
-    )))
+    stop::end(found)
 }

@@ -1,5 +1,5 @@
-//! Turns: only one command at a time changes a data folder, and the next one notices if a command
-//! was killed.
+//! Only one command at a time changes a data folder, and the next one notices if a command was
+//! killed.
 //!
 //! A command holds the lock of `commands.lock` while it works, and writes its own command line
 //! there. It empties the file when it ends in an orderly way. So if a command finds text there, an
@@ -14,10 +14,9 @@
 //! a node that is still starting never goes unnoticed, even if the command that started it is gone.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::PathBuf;
-use std::process::Stdio;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -62,19 +61,14 @@ struct Note {
 /// The right to change a data folder, until this is dropped.
 #[derive(Debug)]
 pub(crate) struct CommandLock {
-    held: Held,
-}
-
-#[derive(Debug)]
-enum Held {
-    /// This command holds the lock.
-    Own { file: File, dir: PathBuf, noted: Option<Work> },
-    /// The command that started this node holds the lock, and so does the node's standard input.
-    Inherited,
+    file: File,
+    data_dir: DataDir,
+    /// Whether the note is removed with the lock. Otherwise, it stays for the next command.
+    clears_note: bool,
 }
 
 impl CommandLock {
-    /// Waits for the turn of a command that starts nodes.
+    /// Waits for the lock, for a command that starts nodes.
     ///
     /// # Errors
     /// The folder cannot be used, an unfinished command has to be run again first, or nodes run whose
@@ -82,7 +76,7 @@ impl CommandLock {
     pub(crate) fn to_start(data_dir: &DataDir) -> CommandResult<CommandLock> {
         let mut lock = Self::wait(data_dir)?;
         orphans::refuse(data_dir)?;
-        if let Some(note) = lock.left_over() {
+        if let Some(note) = Note::read(data_dir) {
             note.refuse(data_dir)?;
             note.tell(data_dir)?;
         }
@@ -90,9 +84,16 @@ impl CommandLock {
         Ok(lock)
     }
 
-    /// The share that a node has in the turn of the command that started it.
-    pub(crate) fn inherited() -> CommandLock {
-        CommandLock { held: Held::Inherited }
+    /// Takes a node's share of the lock from its standard input, which is empty from then on.
+    pub(crate) fn inherit(data_dir: &DataDir) -> Option<CommandLock> {
+        let file = io::stdin().as_fd().try_clone_to_owned().ok()?.into();
+        nix::unistd::dup2_stdin(File::open("/dev/null").ok()?).ok()?;
+        Some(CommandLock { file, data_dir: data_dir.clone(), clears_note: false })
+    }
+
+    /// The lock, as the standard input for a node that is started.
+    pub(crate) fn share(&self) -> io::Result<File> {
+        self.file.try_clone()
     }
 
     /// Waits until no other command changes the folder. Reports what it waits for if that takes
@@ -111,7 +112,7 @@ impl CommandLock {
         }
     }
 
-    /// Takes the turn if it is free.
+    /// Takes the lock if it is free.
     pub(crate) fn try_take(data_dir: &DataDir) -> CommandResult<Option<CommandLock>> {
         let path = data_dir.lock_file();
         let failed = |error: io::Error| {
@@ -120,8 +121,7 @@ impl CommandLock {
         };
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false).mode(FILE_MODE);
-        let file = options.open(&path);
-        let file = file.map_err(failed)?;
+        let file = options.open(&path).map_err(failed)?;
         match file.try_lock() {
             Ok(()) => {}
             Err(fs::TryLockError::WouldBlock) => return Ok(None),
@@ -131,17 +131,13 @@ impl CommandLock {
         let is_there = fs::metadata(&path).is_ok_and(|there| {
             file.metadata().is_ok_and(|held| (held.dev(), held.ino()) == (there.dev(), there.ino()))
         });
-        let dir = data_dir.dir().to_owned();
-        Ok(is_there.then_some(CommandLock { held: Held::Own { file, dir, noted: None } }))
+        Ok(is_there.then(|| CommandLock { file, data_dir: data_dir.clone(), clears_note: false }))
     }
 
-    /// Describes the command that has the turn, for people who wait.
+    /// Describes the command that has the lock, for people who wait.
     pub(crate) fn whose(data_dir: &DataDir) -> String {
         let dir = data_dir.dir().display();
-        match fs::read(data_dir.lock_file())
-            .ok()
-            .and_then(|text| serde_json::from_slice(&text).ok())
-        {
+        match Note::read(data_dir) {
             Some(Note { pid, command, .. }) if state::exists(pid) => {
                 format!("waiting for `{command}` (pid {pid}), which changes {dir}")
             }
@@ -152,104 +148,62 @@ impl CommandLock {
         }
     }
 
-    /// The note of a killed command.
-    fn left_over(&self) -> Option<Note> {
-        let Held::Own { file, .. } = &self.held else { return None };
-        let (mut text, mut file) = (Vec::new(), file);
-        file.seek(SeekFrom::Start(0)).and_then(|_| file.read_to_end(&mut text)).ok()?;
-        serde_json::from_slice(&text).ok()
-    }
-
     /// Fails if a killed command must be run again first.
-    pub(crate) fn refuse_unfinished(&self, data_dir: &DataDir) -> CommandResult {
-        self.left_over().map_or(Ok(()), |note| note.refuse(data_dir))
+    pub(crate) fn refuse_unfinished(&self) -> CommandResult {
+        Note::read(&self.data_dir).map_or(Ok(()), |note| note.refuse(&self.data_dir))
     }
 
     /// Durably notes the work that begins now. If this command is killed, the next one finds the
     /// note.
     pub(crate) fn note(&mut self, work: Work) -> CommandResult {
-        let Held::Own { file, dir, noted } = &mut self.held else { return Ok(()) };
-        let note = Note {
-            pid: std::process::id(),
-            command: suggestions::own_command_line(),
-            work: work.clone(),
-        };
-        let mut text = serde_json::to_vec(&note).context("cannot encode a command")?;
-        text.push(b'\n');
-        let written = file
-            .set_len(0)
-            .and_then(|()| file.seek(SeekFrom::Start(0)))
-            .and_then(|_| file.write_all(&text));
+        let (file, dir) = (&self.file, self.data_dir.dir());
+        let note = Note { pid: std::process::id(), command: suggestions::own_command_line(), work };
+        let text = serde_json::to_string(&note).context("cannot encode a command")? + "\n";
+        let written = file.set_len(0).and_then(|()| file.write_all_at(text.as_bytes(), 0));
+        self.clears_note = note.work == Work::Starts;
         // A full disk must not keep nodes from starting.
-        if work != Work::Starts {
+        if note.work != Work::Starts {
             written
                 .and_then(|()| file.sync_all())
-                .and_then(|()| File::open(&*dir)?.sync_all())
+                .and_then(|()| File::open(dir)?.sync_all())
                 .with_context(|| format!("cannot write in {}", dir.display()))?;
         }
-        *noted = Some(work);
         Ok(())
     }
 
-    /// Ends the turn. The work is complete, or has changed nothing.
+    /// Releases the lock. The work is complete, or has changed nothing.
     pub(crate) fn done(mut self) {
-        self.forget();
-    }
-
-    fn forget(&mut self) {
-        if let Held::Own { file, noted, .. } = &mut self.held {
-            // If this fails, the next command reports a killed command that was not killed. That
-            // does no harm.
-            let _ = file.set_len(0);
-            *noted = None;
-        }
-    }
-
-    /// The lock, as the standard input for a node that is started.
-    pub(crate) fn for_node(&self) -> io::Result<Stdio> {
-        match &self.held {
-            Held::Own { file, .. } => file.try_clone().map(Stdio::from),
-            Held::Inherited => Ok(Stdio::null()),
-        }
+        self.clears_note = true;
     }
 }
 
 impl Drop for CommandLock {
     fn drop(&mut self) {
-        match &self.held {
-            Held::Own { noted: Some(Work::Starts), .. } => self.forget(),
-            // The note stays, because the command must be run again.
-            Held::Own { .. } => {}
-            Held::Inherited => {
-                if let Ok(nothing) = File::open("/dev/null") {
-                    let _ = nix::unistd::dup2_stdin(nothing);
-                }
-            }
+        if self.clears_note {
+            // If this fails, the next command reports a killed command that was not killed. That
+            // does no harm.
+            let _ = self.file.set_len(0);
         }
     }
 }
 
 impl Note {
-    /// Whether the command has not completed its work on the folder.
-    fn is_unfinished(&self, data_dir: &DataDir) -> bool {
-        match &self.work {
-            Work::Starts => false,
-            Work::Restores { node } => !data_dir.node(node).dir.exists(),
-            Work::Recovers => true,
-        }
+    /// The note of the command that has the lock, or of one that was killed.
+    fn read(data_dir: &DataDir) -> Option<Note> {
+        serde_json::from_slice(&fs::read(data_dir.lock_file()).ok()?).ok()
     }
 
+    /// Fails if the command has not completed its work on the folder.
     fn refuse(&self, data_dir: &DataDir) -> CommandResult {
-        if !self.is_unfinished(data_dir) {
-            return Ok(());
-        }
         let (command, dir) = (&self.command, data_dir.dir().display());
-        Err(Failure::refused(match self.work {
+        Err(Failure::refused(match &self.work {
+            Work::Starts => return Ok(()),
+            Work::Restores { node } if data_dir.node(node).dir.exists() => return Ok(()),
             Work::Restores { .. } => format!(
                 "`{command}` did not get to its end, so {dir} does not hold the data: run it again. \
                  For an empty cluster, choose another folder with --dir, or remove this one"
             ),
-            _ => format!(
+            Work::Recovers => format!(
                 "`{command}` did not get to its end: run it again, before anything starts on {dir}"
             ),
         }))

@@ -33,8 +33,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use common::cluster::ids::split_number;
-use common::os::{files, folder_lock};
+use common::ids::split_number;
+use common::udp::ClusterKey;
+use common::{files, folder};
 
 use crate::output::{CommandResult, Failure};
 use crate::process::state::ProcessState;
@@ -106,6 +107,12 @@ impl DataDir {
         named.map_or_else(|| self.own_key_file(), PathBuf::from)
     }
 
+    /// Makes the cluster key if there is none, and returns its path.
+    pub(crate) fn ensure_key(&self) -> CommandResult<PathBuf> {
+        ClusterKey::load_or_create(&self.key_file()).map_err(Failure::usage_of)?;
+        Ok(self.key_file())
+    }
+
     /// The path of the key that the folder makes for itself.
     pub(crate) fn own_key_file(&self) -> PathBuf {
         self.dir.join("cluster.key")
@@ -151,6 +158,19 @@ impl DataDir {
         }
         nodes.sort_by(|one, other| split_number(&one.name).cmp(&split_number(&other.name)));
         Ok(nodes)
+    }
+
+    /// The node with that name, which must exist.
+    pub(crate) fn find(&self, name: &str) -> CommandResult<Node> {
+        let names: Vec<_> = self.nodes()?.into_iter().map(|node| node.name).collect();
+        if names.iter().any(|known| known == name) {
+            return Ok(self.node(name));
+        }
+        let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        Err(Failure::usage(format!(
+            "there is no node {name} in {}: it holds {known}; choose another folder with --dir",
+            self.dir.display()
+        )))
     }
 
     /// The nodes whose recorded settings are damaged, so that their kind is unknown.

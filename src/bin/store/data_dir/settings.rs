@@ -93,6 +93,15 @@ impl Settings {
         }
     }
 
+    /// The options of the node's last start. A server of a fixed cluster records none.
+    pub(crate) fn options(&self) -> Option<&RawOptions> {
+        match self {
+            Settings::LoadBalancer(lb) => Some(&lb.options),
+            Settings::Server(server) => Some(&server.options),
+            Settings::Fixed(_) => None,
+        }
+    }
+
     /// The node's address for servers.
     pub(crate) fn peer(&self) -> SocketAddr {
         match self {

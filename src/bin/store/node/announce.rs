@@ -3,11 +3,12 @@
 
 use std::io::Write;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
 use server::config::Progress;
 
-use crate::output::Failure;
+static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 
 /// One report.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -19,14 +20,7 @@ pub(crate) enum Announcement {
         progress: Progress,
     },
     /// A load balancer serves.
-    LoadBalancer {
-        /// Its address for clients.
-        client: SocketAddr,
-        /// Its address for servers.
-        server: SocketAddr,
-        /// The address of its dashboard, if it has one.
-        http: Option<SocketAddr>,
-    },
+    LoadBalancer(LbAddresses),
     /// The process does not serve for this reason, and will restart by itself.
     Waits {
         /// The reason, for people.
@@ -41,38 +35,30 @@ pub(crate) enum Announcement {
     },
 }
 
-impl From<&Failure> for Announcement {
-    fn from(failure: &Failure) -> Self {
-        Announcement::Failed { why: failure.message.clone(), code: failure.code }
-    }
+/// The addresses of a load balancer that serves.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct LbAddresses {
+    /// Its address for clients.
+    pub(crate) client: SocketAddr,
+    /// Its address for servers.
+    pub(crate) server: SocketAddr,
+    /// The address of its dashboard, if it has one.
+    pub(crate) http: Option<SocketAddr>,
 }
 
-/// The sending end, in the background process.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Announcer {
-    enabled: bool,
+/// Sends announcements from now on, because a command listens.
+pub(super) fn enable() {
+    IS_ENABLED.store(true, Ordering::Relaxed);
 }
 
-impl Announcer {
-    /// Creates a sender. It sends only if `enabled`, which means that a parent listens.
-    pub(crate) fn new(enabled: bool) -> Self {
-        Announcer { enabled }
-    }
-
-    /// Whether this is a background process, started by a command.
-    pub(crate) fn is_enabled(self) -> bool {
-        self.enabled
-    }
-
-    /// Sends one report.
-    pub(crate) fn say(self, announcement: &Announcement) {
-        if !self.enabled {
-            return;
+impl Announcement {
+    /// Sends this report, if a command listens.
+    pub(super) fn send(&self) {
+        if IS_ENABLED.load(Ordering::Relaxed)
+            && let Ok(line) = serde_json::to_string(self)
+        {
+            // The command ends as soon as it knows enough. Sending fails then, which is no error.
+            let _ = std::io::stdout().write_all((line + "\n").as_bytes());
         }
-        let Ok(mut line) = serde_json::to_vec(announcement) else { return };
-        line.push(b'\n');
-        let mut out = std::io::stdout().lock();
-        // The parent ends as soon as it knows enough. Sending fails then, which is no error.
-        let _ = out.write_all(&line).and_then(|()| out.flush());
     }
 }

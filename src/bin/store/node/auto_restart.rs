@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use common::os::{folder_lock, systemd};
 use tracing::{error, warn};
 
-use super::announce::{Announcement, Announcer};
+use super::announce::Announcement;
 use crate::data_dir::{Node, last_exit};
 use crate::output::{CommandResult, Failure};
 use crate::process::logging::writer;
@@ -89,26 +89,24 @@ pub(crate) fn restart_on_panic(node: &Node) -> CommandResult {
 
 /// Waits, then restarts the program. Returns if the node was asked to stop meanwhile, or with the
 /// reason if the node must stay down.
-pub(crate) fn after(node: &Node, announcer: Announcer, failure: Failure) -> CommandResult {
+pub(crate) fn after(node: &Node, failure: Failure) -> CommandResult {
     // The lock is kept, so others see that the node runs. If another process has the folder, this
     // one must not write the note there.
-    let lock = folder_lock::lock_for_life(&node.dir);
-    let may_wait = |failures: &u32| *failures < MAX_RESTARTS_AT_START || !systemd::waits();
-    let Some(failures) = failures(node).filter(|_| failure.heals).filter(may_wait) else {
-        systemd::status(&failure.message);
-        if lock.is_ok() {
-            last_exit::note(node, &failure.message, None);
-        }
+    let lock = folder::lock_for_life(&node.dir);
+    let may_wait = |failures: &u32| *failures < MAX_RESTARTS_AT_START || !supervisor::waits();
+    let failures = failures(node).filter(|_| failure.heals).filter(may_wait);
+    if lock.is_ok() {
+        last_exit::note(node, &failure.message, failures.map(pause_after));
+    }
+    let Some(failures) = failures else {
+        supervisor::status(&failure.message);
         return Err(failure);
     };
     let pause = pause_after(failures);
     error!(name = node.name, ?pause, "restarts after a pause: {failure}");
-    if lock.is_ok() {
-        last_exit::note(node, &failure.message, Some(pause));
-    }
-    systemd::status(&format!("restarts after a pause: {}", failure.message));
-    announcer.say(&Announcement::Waits { why: failure.message.clone() });
-    if signals::is_stopped_within(pause, announcer.is_enabled())? {
+    supervisor::status(&format!("restarts after a pause: {}", failure.message));
+    Announcement::Waits { why: failure.message.clone() }.send();
+    if signals::is_stopped_within(pause)? {
         return Ok(());
     }
     let why = exec(&node.name, failures + 1, None);
@@ -120,8 +118,8 @@ pub(crate) fn after(node: &Node, announcer: Announcer, failure: Failure) -> Comm
 pub(crate) fn stay_idle(node: &Node, removed: &Failure) -> CommandResult {
     warn!(name = node.name, "idle until it is stopped: {removed}");
     // A start that does not complete would be repeated, too.
-    systemd::started(&format!("idle until it is stopped: {}", removed.message));
-    signals::is_stopped_within(Duration::MAX, false)?;
+    supervisor::started(&format!("idle until it is stopped: {}", removed.message));
+    signals::is_stopped_within(Duration::MAX)?;
     Ok(())
 }
 

@@ -93,7 +93,7 @@ pub(crate) fn serve_member(
         | Progress::SetAside { .. } => {}
     });
     let run = |shutdown| signals::as_task(server::run(config, sockets, progress, shutdown));
-    Ok(signals::block_on(false, run)?)
+    Ok(signals::block_on(run)?)
 }
 
 /// Takes lines for people. A thread prints them, because a terminal or a pipe may take nothing for a
@@ -122,7 +122,7 @@ fn look_up(cluster: ClusterFile, pid: u64, node: &Node) -> CommandResult<Option<
             warn!("waits until the address of {missing} can be found");
             waits_for = Some(missing.clone());
         }
-        if signals::is_stopped_within(LOOK_UP_EVERY, false)? {
+        if signals::is_stopped_within(LOOK_UP_EVERY)? {
             return Ok(None);
         }
         cluster = cluster.looked_up();

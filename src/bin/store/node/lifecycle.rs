@@ -1,14 +1,11 @@
 //! The common part of all node processes: their log, signals and lock, and a report of the end.
 
-use std::net::IpAddr;
-
 use anyhow::Context;
-use common::os::files::make_dirs;
-use common::os::{folder_lock, systemd};
-use common::port::PortOptions;
+use common::files::make_dirs;
+use common::{folder, supervisor};
 use tracing::{error, info};
 
-use super::announce::{Announcement, Announcer};
+use super::announce::{self, Announcement};
 use super::auto_restart;
 use crate::data_dir::{Node, last_exit};
 use crate::output::{CommandResult, Failure};
@@ -18,22 +15,25 @@ use crate::process::{open_files, signals};
 
 /// Runs a node in this process until it is asked to stop, or must stay down. The reason is logged,
 /// reported to the parent, and returned.
-pub(crate) fn node(
+pub(crate) fn run(
     node: &Node,
     format: LogFormat,
     announce: bool,
-    body: impl FnOnce(Announcer) -> CommandResult,
+    body: impl FnOnce() -> CommandResult,
 ) -> CommandResult {
-    let (name, announcer) = (&node.name, Announcer::new(announce));
+    let name = &node.name;
+    if announce {
+        announce::enable();
+    }
     // Only a background process has its standard error in a file of its own.
     let result = logging::start(name, format, announce.then(|| node.log_path()))
         .map_err(Failure::usage)
-        .and_then(|()| signals::listen(announce).map(drop).map_err(Failure::from))
-        .and_then(|()| Ok(systemd::extend_start().context("cannot start a thread")?))
+        .and_then(|()| signals::listen().map(drop).map_err(Failure::from))
+        .and_then(|()| Ok(supervisor::extend_start().context("cannot start a thread")?))
         .and_then(|()| open_files::raise_limit().map_err(Failure::usage))
         .and_then(|()| auto_restart::restart_on_panic(node))
-        .and_then(|()| body(announcer))
-        .or_else(|failure| auto_restart::after(node, announcer, failure));
+        .and_then(|()| body())
+        .or_else(|failure| auto_restart::after(node, failure));
     match &result {
         Ok(()) => {
             last_exit::forget(node);
@@ -41,7 +41,7 @@ pub(crate) fn node(
         }
         Err(failure) => {
             error!(name, "ends: {failure}");
-            announcer.say(&Announcement::from(failure));
+            Announcement::Failed { why: failure.message.clone(), code: failure.code }.send();
         }
     }
     writer::flush();
@@ -54,29 +54,25 @@ pub(crate) fn claim(node: &Node) -> CommandResult {
         .with_context(|| format!("cannot make the folder {}", node.dir.display()))
         .map_err(Failure::usage_of)?;
     // The lock may have been kept over a restart.
-    let is_ours = folder_lock::is_held_by(&node.dir, std::process::id()) == Some(true);
-    match node.running().filter(|_| !is_ours) {
-        None => Ok(folder_lock::lock_for_life(&node.dir).map_err(anyhow::Error::from)?),
-        Some(pid) => Err(already_running(node, pid)),
+    let is_ours = folder::is_held_by(&node.dir, std::process::id()) == Some(true);
+    if !is_ours {
+        expect_stopped(node)?;
     }
+    Ok(folder::lock_for_life(&node.dir).map_err(anyhow::Error::from)?)
 }
 
-/// The error for a folder that another process uses.
-pub(crate) fn already_running(node: &Node, pid: u32) -> Failure {
+/// Fails if a process runs on the folder.
+pub(crate) fn expect_stopped(node: &Node) -> CommandResult {
+    let Some(pid) = node.running() else { return Ok(()) };
     // `store stop` looks for a folder with the node's name. The folder of a server in a fixed
     // cluster has another one.
     let stop = match node.dir.ends_with(&node.name) {
         true => format!("store stop {}", node.name),
         false => format!("kill {pid}"),
     };
-    Failure::refused(format!(
+    Err(Failure::refused(format!(
         "{} already runs on {} (pid {pid}): stop it first with `{stop}`",
         node.name,
         node.dir.display()
-    ))
-}
-
-/// Whether anyone who can reach this port for clients can read and write everything.
-pub(crate) fn is_open(ip: IpAddr, clients: &PortOptions) -> bool {
-    !ip.is_loopback() && clients.access.are_open()
+    )))
 }

@@ -3,12 +3,11 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use common::os::dns::Remote;
-use common::quic::ClusterKey;
+use common::remote::Remote;
 use lb::config::LbConfig;
 use tracing::{info, warn};
 
-use super::announce::{Announcement, Announcer};
+use super::announce::{Announcement, LbAddresses};
 use super::sockets::{self, LB_PORTS, ListenAddresses, Reserved};
 use super::{auto_restart, lifecycle};
 use crate::cluster::orders;
@@ -59,26 +58,26 @@ pub(crate) fn plan(
     Ok(Plan { place, options: raw.read()?, raw, is_new })
 }
 
-pub(crate) fn foreground(
-    args: &AddLbArgs,
-    data_dir: &DataDir,
-    node: &Node,
-    announcer: Announcer,
-) -> CommandResult {
+/// Runs the load balancer in this process.
+pub(crate) fn run(args: &AddLbArgs, data_dir: &DataDir, node: &Node) -> CommandResult {
+    lifecycle::run(node, args.node.log_format, args.node.announce, || serve(args, data_dir, node))
+}
+
+fn serve(args: &AddLbArgs, data_dir: &DataDir, node: &Node) -> CommandResult {
     let lock = match args.node.announce {
-        true => Some(CommandLock::inherited()),
-        // It does not wait for the turn. After a boot of the machine, servers may read their files
+        true => CommandLock::inherit(data_dir),
+        // It does not wait for the lock. After a boot of the machine, servers may read their files
         // for a long time.
         false => CommandLock::try_take(data_dir)?,
     };
     if let Some(lock) = &lock {
-        lock.refuse_unfinished(data_dir)?;
+        lock.refuse_unfinished()?;
     }
     lifecycle::claim(node)?;
     keep_private(&node.dir);
     let Plan { place, options, raw, is_new: _ } = plan(&args.lb, data_dir, node)?;
     let raw = raw.with_log_format(args.node.log_format);
-    cluster_key(data_dir)?;
+    let key_file = data_dir.ensure_key()?;
     let reserved = Reserved::others(data_dir, node)?;
     let sockets = place.bind(options.listen, sockets::choose_another, &reserved)?;
     let listen = options.listen.unwrap_or(place.client.0);
@@ -93,7 +92,7 @@ pub(crate) fn foreground(
     let config = LbConfig {
         name: args.name.clone(),
         dir: node.dir.clone(),
-        key_file: data_dir.key_file(),
+        key_file,
         expect: usize::from(options.expect),
         policy: options.policy,
         clients: options.port.serve(),
@@ -108,13 +107,13 @@ pub(crate) fn foreground(
     let ready = move || {
         info!(client = %settings.client, server = %settings.server, expect = options.expect, "serving");
         let LbSettings { client, server, .. } = settings;
-        let announcement = Announcement::LoadBalancer { client, server, http };
+        let announcement = Announcement::LoadBalancer(LbAddresses { client, server, http });
         if let Err(error) = node.record(&Settings::LoadBalancer(settings)) {
             warn!("a restart will need its addresses on the command line: {error:#}");
         }
         drop(lock);
         auto_restart::serves(&node);
-        announcer.say(&announcement);
+        announcement.send();
         if introduces_itself {
             spawn_without_signals("introduction", move || {
                 introduce(&join, &node, &data_dir, server, own);
@@ -122,12 +121,7 @@ pub(crate) fn foreground(
         }
     };
     let run = |shutdown| lb::run(config, sockets, ready, shutdown);
-    Ok(signals::block_on(args.node.announce, run)?)
-}
-
-pub(crate) fn cluster_key(data_dir: &DataDir) -> CommandResult {
-    ClusterKey::load_or_create(&data_dir.key_file()).map_err(Failure::usage_of)?;
-    Ok(())
+    Ok(signals::block_on(run)?)
 }
 
 /// The load balancers that can introduce this one, `node`, to the servers of a running cluster, by

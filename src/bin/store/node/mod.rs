@@ -1,7 +1,15 @@
 //! The process of a node, in the foreground or in the background.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `server`, `load_balancer`, `fixed_server` | one kind of node each, from its options to its crate |
+//! | `lifecycle` | what every node does at its start and at its end |
+//! | `sockets` | its addresses and ports |
+//! | `auto_restart` | its restart after a failure |
+//! | `announce` | its reports to the command that started it |
 
 pub(crate) mod announce;
-pub(crate) mod auto_restart;
+mod auto_restart;
 pub(crate) mod fixed_server;
 pub(crate) mod lifecycle;
 pub(crate) mod load_balancer;

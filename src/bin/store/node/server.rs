@@ -4,12 +4,11 @@ use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
 
 use client::lbs;
-use common::os::dns::Remote;
-use common::quic::ClusterKey;
+use common::remote::Remote;
 use server::config::{Progress, ServerConfig};
 use tracing::warn;
 
-use super::announce::{Announcement, Announcer};
+use super::announce::Announcement;
 use super::sockets::{self, LOOPBACK, ListenAddresses, Port, Reserved};
 use super::{auto_restart, lifecycle};
 use crate::cluster;
@@ -20,7 +19,7 @@ use crate::options::command_line::{AddSrvArgs, ServerArgs};
 use crate::options::sources::precedence::{self, Table};
 use crate::options::values::{self, LB_SERVER_PORT};
 use crate::options::{Parsed, RawOptions, ServerOptions};
-use crate::output::{CommandResult, Failure};
+use crate::output::{CommandResult, Failure, REMOVED};
 use crate::process::{reexec, signals};
 
 /// The settings for the start of a server.
@@ -60,18 +59,10 @@ pub(crate) fn plan(
     let options: ServerOptions = raw.read()?;
     options.check()?;
     let place = recorded.map(|server| [server.client, server.peer]);
-    Ok(Plan {
-        place: ListenAddresses::choose(
-            &parsed.values.place,
-            place,
-            data_dir,
-            Port::of_server(&node.name),
-        ),
-        lbs: load_balancers(&parsed.values, data_dir, recorded)?,
-        options,
-        raw,
-        registered: recorded.is_some(),
-    })
+    let ports = Port::of_server(&node.name);
+    let place = ListenAddresses::choose(&parsed.values.place, place, data_dir, ports);
+    let lbs = load_balancers(&parsed.values, data_dir, recorded)?;
+    Ok(Plan { place, lbs, options, raw, registered: recorded.is_some() })
 }
 
 /// Chooses the load balancers: those on the command line; otherwise the recorded ones and those of
@@ -132,19 +123,34 @@ fn found(lb: &Remote, recorded: &[Remote]) -> CommandResult<Remote> {
     })
 }
 
-pub(crate) fn foreground(
+/// Runs the server in this process. It releases `lock` once it has taken its name and its ports.
+pub(crate) fn run(
     args: &AddSrvArgs,
     data_dir: &DataDir,
     node: &Node,
     lock: Option<CommandLock>,
-    announcer: Announcer,
+) -> CommandResult {
+    lifecycle::run(node, args.node.log_format, args.node.announce, || {
+        match serve(args, data_dir, node, lock) {
+            Err(failure) if args.idle_when_removed && failure.code == REMOVED => {
+                auto_restart::stay_idle(node, &failure)
+            }
+            ended => ended,
+        }
+    })
+}
+
+fn serve(
+    args: &AddSrvArgs,
+    data_dir: &DataDir,
+    node: &Node,
+    lock: Option<CommandLock>,
 ) -> CommandResult {
     lifecycle::claim(node)?;
     keep_private(&node.dir);
     let mut plan = plan(&args.server, data_dir, node)?;
     plan.raw = plan.raw.with_log_format(args.node.log_format);
-    let key_file = data_dir.key_file();
-    ClusterKey::load_or_create(&key_file).map_err(Failure::usage_of)?;
+    let key_file = data_dir.ensure_key()?;
     let reserved = Reserved::others(data_dir, node)?;
     // The command may have been `store up`, which chooses no ports for servers.
     let moved = |option: &str| {
@@ -163,12 +169,12 @@ pub(crate) fn foreground(
     let telling = std::thread::spawn(move || {
         while let Ok(Some(progress)) = next.recv() {
             recorder.note(&progress);
-            announcer.say(&Announcement::Server { progress });
+            Announcement::Server { progress }.send();
         }
     });
     let end = steps.clone();
     let progress = Arc::new(move |progress: Progress| drop(steps.send(Some(progress))));
-    let ended = signals::block_on(args.node.announce, |shutdown| {
+    let ended = signals::block_on(|shutdown| {
         signals::as_task(server::run(config, sockets, progress, shutdown))
     });
     // All steps are reported before the reason for the end.

@@ -142,6 +142,11 @@ impl RawOptions {
         read.map_err(|error| Failure::usage(error.to_string()))
     }
 
+    /// Like [`read`](Self::read), but keeps the text beside the values.
+    pub(crate) fn parse<T: Args>(&self) -> CommandResult<Parsed<T>> {
+        Ok(Parsed { values: self.read()?, raw: self.clone() })
+    }
+
     /// The options as words of a command line. Each option and its value are one word, so a value
     /// may start with a dash.
     pub(crate) fn words(&self) -> impl Iterator<Item = OsString> {

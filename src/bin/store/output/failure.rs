@@ -44,6 +44,11 @@ impl Failure {
         Failure { code: USAGE, ..error.into().into() }
     }
 
+    /// The messages of several failures, each on a line of its own.
+    pub(crate) fn messages(failures: &[Failure]) -> String {
+        failures.iter().map(|failure| &*failure.message).collect::<Vec<_>>().join("\n")
+    }
+
     /// A failure with exit code [`UNREACHABLE`].
     pub(crate) fn unreachable(message: impl Into<String>) -> Self {
         Failure { code: UNREACHABLE, message: message.into(), heals: false }

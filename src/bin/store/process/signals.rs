@@ -54,13 +54,14 @@ pub(crate) fn remove_at_end(file: PathBuf) -> anyhow::Result<()> {
 ///
 /// When its terminal is closed (SIGHUP), a node in the foreground stops. A background node begins a
 /// new log file, because tools that rotate logs use the same signal.
-pub(crate) fn listen(background: bool) -> anyhow::Result<CancellationToken> {
+pub(crate) fn listen() -> anyhow::Result<CancellationToken> {
     static STOPS: OnceLock<CancellationToken> = OnceLock::new();
     if let Some(token) = STOPS.get() {
         return Ok(token.clone());
     }
     let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
-    let has_terminal = !background && std::io::stdin().is_terminal();
+    // The standard input of a background node is a lock file, or nothing.
+    let has_terminal = std::io::stdin().is_terminal();
     signals.thread_block().context("cannot listen to signals")?;
     let token = CancellationToken::new();
     let shutdown = token.clone();
@@ -99,14 +100,11 @@ pub(crate) fn listen(background: bool) -> anyhow::Result<CancellationToken> {
 }
 
 /// Runs `body` on a runtime of one thread until it ends. Ctrl-C or SIGTERM cancels its token.
-pub(crate) fn block_on<F, T>(
-    background: bool,
-    body: impl FnOnce(CancellationToken) -> F,
-) -> anyhow::Result<T>
+pub(crate) fn block_on<F, T>(body: impl FnOnce(CancellationToken) -> F) -> anyhow::Result<T>
 where
     F: Future<Output = anyhow::Result<T>>,
 {
-    let shutdown = listen(background)?;
+    let shutdown = listen()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -129,14 +127,14 @@ pub(crate) async fn as_task<T: Send + 'static>(
 }
 
 /// Waits for `pause`. Returns whether Ctrl-C or SIGTERM came during or before it.
-pub(crate) fn is_stopped_within(pause: Duration, background: bool) -> anyhow::Result<bool> {
-    if listen(background).is_err() {
+pub(crate) fn is_stopped_within(pause: Duration) -> anyhow::Result<bool> {
+    if listen().is_err() {
         // No thread can be started, which may be the very reason for this pause. Signals then end
         // the process in the usual way.
         std::thread::sleep(pause);
         return Ok(false);
     }
-    block_on(background, |shutdown| async move {
+    block_on(|shutdown| async move {
         Ok(tokio::time::timeout(pause, shutdown.cancelled()).await.is_ok())
     })
 }

@@ -1,7 +1,105 @@
 //! Starts nodes as background processes, follows their start, and stops them.
+//!
+//! No process stays behind to watch them: a node restarts itself after a failure, and the lock of its
+//! folder tells whether it runs.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `background` | one started process, and its announcements |
+//! | `startup` | a server's way from its start to its vote |
+//! | `registrations` | which load balancers have accepted a starting server |
+//! | `reporter` | how a start is reported: as text, or as JSON |
+//! | `stop` | the end of processes |
 
-pub(crate) mod background;
-pub(crate) mod registrations;
-pub(crate) mod reporter;
-pub(crate) mod startup;
+mod background;
+mod registrations;
+mod reporter;
+mod startup;
 pub(crate) mod stop;
+
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
+
+use anyhow::Context;
+use common::files;
+
+use crate::data_dir::DataDir;
+use crate::data_dir::command_lock::CommandLock;
+use crate::options::RawOptions;
+use crate::output::{CommandResult, Failure};
+use crate::process::logging::writer::{LogFormat, append_to};
+pub(crate) use background::Background;
+pub(crate) use reporter::Reporter;
+pub(crate) use startup::Startup;
+
+/// Starts the nodes of a data folder. No other command changes the folder until this is dropped.
+pub(crate) struct Supervisor<'a> {
+    pub(crate) data_dir: &'a DataDir,
+    lock: CommandLock,
+}
+
+impl<'a> Supervisor<'a> {
+    /// Waits for the folder's lock; see [`CommandLock::to_start`].
+    pub(crate) fn lock(data_dir: &'a DataDir) -> CommandResult<Self> {
+        Ok(Supervisor { data_dir, lock: CommandLock::to_start(data_dir)? })
+    }
+
+    /// Starts a load balancer. [`Background::wait_for_lb`] waits until it serves.
+    pub(crate) fn start_lb(
+        &self,
+        name: &str,
+        options: &RawOptions,
+        log: LogFormat,
+    ) -> CommandResult<Background> {
+        // The command creates the key, so it exists before the first server needs it.
+        self.data_dir.ensure_key()?;
+        self.start("addlb", name, options, log)
+    }
+
+    /// Starts a server. [`Startup`] follows it.
+    pub(crate) fn start_server(
+        &self,
+        name: &str,
+        options: &RawOptions,
+        log: LogFormat,
+    ) -> CommandResult<Background> {
+        self.start("addsrv", name, options, log)
+    }
+
+    /// Starts this program as the node's process. It shares the lock until it holds that of its own
+    /// folder.
+    fn start(
+        &self,
+        command: &str,
+        name: &str,
+        options: &RawOptions,
+        log: LogFormat,
+    ) -> CommandResult<Background> {
+        let node = self.data_dir.node(name);
+        files::make_dirs(&node.dir).map_err(|error| {
+            Failure::usage(format!("cannot make the folder {}: {error}", node.dir.display()))
+        })?;
+        let path = node.log_path();
+        let stderr =
+            append_to(&path).with_context(|| format!("cannot write {}", path.display()))?;
+        let program = std::env::current_exe().context("cannot find this program's own file")?;
+        let mut dir = OsString::from("--dir=");
+        dir.push(self.data_dir.dir());
+        let child = Command::new(program)
+            .args([command, "--foreground", "--announce"])
+            .arg(dir)
+            .args([format!("--name={name}"), format!("--log-format={}", log.as_str())])
+            .args(options.words())
+            // systemd has not started this node, and hears nothing of it.
+            .env_remove(common::supervisor::SOCKET)
+            .stdin(self.lock.share().context("cannot share the lock")?)
+            .stdout(Stdio::piped())
+            .stderr(stderr)
+            // Its own process group, so Ctrl-C in the terminal does not reach it.
+            .process_group(0)
+            .spawn()
+            .context("cannot start a background process")?;
+        Background::new(node, child)
+    }
+}

@@ -5,17 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::os::dns::Remote;
-use server::config::Progress;
+use common::remote::Remote;
+use server::config::{Progress, founder};
 
 use super::background::Background;
 use crate::cluster::diagnosis;
 use crate::data_dir::DataDir;
-use crate::node::announce::Announcement;
-use crate::output::{CommandResult, Failure};
+use crate::output::Failure;
 
 /// A load balancer must answer within this time. Then the whole command fails within five seconds.
-pub(crate) const REGISTRATION: Duration = Duration::from_millis(4500);
+pub(super) const REGISTRATION: Duration = Duration::from_millis(4500);
 
 /// If all load balancers turn a known server away, the other servers have this long to accept it.
 const PEERS: Duration = Duration::from_millis(1500);
@@ -33,7 +32,7 @@ struct Rejection {
 
 /// The state of the registrations.
 #[derive(Debug)]
-pub(crate) struct Registrations {
+pub(super) struct Registrations {
     data_dir: DataDir,
     lbs: Vec<Remote>,
     /// Whether a load balancer has accepted the folder before. The server may then hold data, and
@@ -47,7 +46,7 @@ pub(crate) struct Registrations {
 
 impl Registrations {
     /// The state for a server that has just begun to serve.
-    pub(crate) fn new(data_dir: &DataDir, lbs: &[Remote], was_registered: bool) -> Self {
+    pub(super) fn new(data_dir: &DataDir, lbs: &[Remote], was_registered: bool) -> Self {
         Registrations {
             data_dir: data_dir.clone(),
             lbs: lbs.to_vec(),
@@ -60,7 +59,7 @@ impl Registrations {
     }
 
     /// Records a step of the server's start.
-    pub(crate) fn note(&mut self, progress: &Progress) {
+    pub(super) fn note(&mut self, progress: &Progress) {
         let now = Instant::now();
         match progress {
             Progress::Registered { lb, .. } => {
@@ -81,18 +80,27 @@ impl Registrations {
     }
 
     /// The load balancer as it was given on the command line: by its address or by a name.
-    pub(crate) fn name_of(&self, lb: SocketAddr) -> String {
+    pub(super) fn name_of(&self, lb: SocketAddr) -> String {
         let given = self.lbs.iter().find(|given| given.address() == lb);
         given.map_or_else(|| lb.to_string(), Remote::to_string)
     }
 
+    /// Whether this is the load balancer that may form a cluster with the server. Its answers decide.
+    pub(super) fn is_founder(&self, lb: SocketAddr) -> bool {
+        founder(&self.lbs) == Some(lb)
+    }
+
+    pub(super) fn has_vote(&self) -> bool {
+        self.has_vote
+    }
+
     /// Whether a load balancer, or the cluster itself, has accepted the server.
-    pub(crate) fn is_accepted(&self) -> bool {
+    pub(super) fn is_accepted(&self) -> bool {
         self.is_registered() || self.has_vote
     }
 
     /// Whether a load balancer has accepted the server.
-    pub(crate) fn is_registered(&self) -> bool {
+    pub(super) fn is_registered(&self) -> bool {
         !self.registered.is_empty()
     }
 
@@ -102,13 +110,13 @@ impl Registrations {
     }
 
     /// When to stop waiting for a load balancer.
-    pub(crate) fn until(&self) -> Instant {
+    pub(super) fn until(&self) -> Instant {
         let is_over = self.is_out() && (self.has_vote || !self.was_registered);
         if is_over { Instant::now() } else { self.until }
     }
 
     /// Lists the load balancers that have not registered the server, with the reasons.
-    pub(crate) fn missing(&self) -> String {
+    pub(super) fn missing(&self) -> String {
         let missing = self.lbs.iter().map(Remote::address);
         let missing = missing.filter(|lb| !self.registered.contains(lb));
         let each = missing.map(|lb| match self.others.get(&lb) {
@@ -120,9 +128,9 @@ impl Registrations {
 
     /// Gives up, because the server was not accepted. A server with data keeps running and trying,
     /// unless all load balancers have refused it.
-    pub(crate) fn give_up(&self, process: Background) -> Failure {
-        let (name, log) = (&process.node.name, process.node.log_path());
-        let (name, log, why) = (name.clone(), log.display().to_string(), self.missing());
+    pub(super) fn give_up(&self, process: Background) -> Failure {
+        let (name, log) = (process.node.name.clone(), process.node.log_path());
+        let (log, why) = (log.display(), self.missing());
         let refused = self.is_out() && self.others.values().all(|no| no.refuses);
         if self.was_registered && !refused {
             return Failure::unreachable(format!(
@@ -136,24 +144,6 @@ impl Registrations {
             "{name} is not registered and stopped again: {why}.\nIts log: {log}"
         ))
     }
-}
-
-/// Waits until a serving server is accepted, without reports.
-///
-/// # Errors
-/// The server ends, or is not accepted.
-pub(crate) fn wait_accepted(
-    mut process: Background,
-    mut registrations: Registrations,
-) -> CommandResult<Background> {
-    while !registrations.is_accepted() {
-        match process.next(registrations.until())? {
-            Some(Announcement::Server { progress }) => registrations.note(&progress),
-            Some(_) => {}
-            None => return Err(registrations.give_up(process)),
-        }
-    }
-    Ok(process)
 }
 
 #[cfg(test)]

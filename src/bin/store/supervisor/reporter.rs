@@ -1,6 +1,7 @@
 //! How a start is reported: in sentences and with a progress bar for people, or as JSON for programs.
 
 use std::io::{IsTerminal, stderr};
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
@@ -8,6 +9,8 @@ use serde::Serialize;
 use serde_json::json;
 use server::config::{Arriving, Progress};
 
+use crate::cluster::access;
+use crate::options::ClientPort;
 use crate::output::{emit, say};
 
 /// The time between two lines, if no bar can be drawn.
@@ -31,9 +34,9 @@ struct Line<'a> {
 
 impl Reporter {
     /// Prints a text for people.
-    pub(crate) fn tell(self, text: impl FnOnce() -> String) {
+    pub(crate) fn tell(self, text: &str) {
         if self == Reporter::Text {
-            say!("{}", text());
+            say!("{text}");
         }
     }
 
@@ -46,17 +49,51 @@ impl Reporter {
         }
     }
 
-    pub(crate) fn step(self, name: &str, progress: &Progress) {
+    /// Reports a step of the server. As text, those that depend on earlier ones are left to the
+    /// caller.
+    pub(super) fn step(self, name: &str, progress: &Progress) {
         if self == Reporter::Json
             && let Ok(line) = serde_json::to_string(&Line { name, progress })
         {
             emit!("{line}");
         }
+        self.tell(&match progress {
+            Progress::Member { id, role, .. } => format!("{name} is server {id}, {}.", role.name()),
+            Progress::Rejoins { before, id } => format!(
+                "{name} was removed from the cluster, as server {before}: it returns as server {id} \
+                 with its data."
+            ),
+            Progress::Repairing { what } => format!("{name} repairs its files: {what}"),
+            Progress::SetAside { why, aside } => format!(
+                "{name} joins as a new server, because its files are damaged: {why}\n\
+                 Its old files are in {}.",
+                aside.display()
+            ),
+            _ => return,
+        });
+    }
+
+    /// Warns of mistakes in the access files of a node that serves at `client`, and of a port that is
+    /// open to other hosts.
+    pub(crate) fn warn_of_access(
+        self,
+        port: &ClientPort,
+        listen: Option<IpAddr>,
+        client: SocketAddr,
+    ) {
+        let files = port.read().access;
+        access::warn_of(std::slice::from_ref(&files));
+        if !listen.unwrap_or(client.ip()).is_loopback() && files.are_open() {
+            self.tell(&format!(
+                "Warning: anyone who reaches {client} can read and write everything, unless the \
+                 cluster has users."
+            ));
+        }
     }
 }
 
 /// The progress of a server that fetches missing data: as a bar on a terminal, otherwise as an
-/// occasional line.
+/// occasional line. The bar is cleared when this is dropped.
 pub(crate) struct Bar {
     bar: Option<ProgressBar>,
     reporter: Reporter,
@@ -88,7 +125,7 @@ impl Bar {
             bar.set_message(format!("{name} fetches {what}"));
         } else if self.said.is_none_or(|said| said.elapsed() >= LINES) {
             self.said = Some(Instant::now());
-            self.reporter.tell(|| format!("{name} fetches {what}, {} %.", permille / 10));
+            self.reporter.tell(&format!("{name} fetches {what}, {} %.", permille / 10));
         }
     }
 

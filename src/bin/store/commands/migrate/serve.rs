@@ -27,7 +27,7 @@ const REMEMBER_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) fn run(args: &MigrateArgs, source: Access, at: SocketAddr) -> CommandResult {
     let lbs = Cluster::find(&args.cluster)?.clients().map_err(Failure::unreachable)?;
-    let stop = signals::listen(false)?;
+    let stop = signals::listen()?;
     open_files::raise_limit().map_err(Failure::usage)?;
     let lb = lbs[0];
     wait_for(async {

@@ -30,7 +30,7 @@ const BLINK: Duration = Duration::from_millis(50);
 /// Shows the cluster until somebody leaves.
 pub(super) fn run(cluster: Cluster, is_wide: bool) -> CommandResult {
     // A signal must not leave a terminal behind that shows no typed letters.
-    let stopped = signals::listen(false)?;
+    let stopped = signals::listen()?;
     // The next question comes only after the last answer was taken.
     let (sender, update) = mpsc::sync_channel(0);
     std::thread::Builder::new()

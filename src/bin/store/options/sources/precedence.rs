@@ -85,6 +85,5 @@ pub(super) fn with_warnings<T: Args + Clone>(
             ));
         }
     }
-    let raw = raw.with_all_origins();
-    Ok((Parsed { values: raw.read()?, raw }, warnings))
+    Ok((raw.with_all_origins().parse()?, warnings))
 }

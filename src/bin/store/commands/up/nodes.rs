@@ -1,0 +1,240 @@
+//! Starts the nodes that `store up` finds missing, and lists all of them.
+
+use std::net::{IpAddr, SocketAddr};
+
+use common::ids::split_number;
+
+use crate::cluster::{diagnosis, query};
+use crate::data_dir::{DataDir, LbSettings, ServerSettings};
+use crate::node::announce::LbAddresses;
+use crate::node::server;
+use crate::options::command_line::UpArgs;
+use crate::options::{LbOptions, OF_ONE_NODE, RawOptions, ServerOptions};
+use crate::output::{CommandResult, Failure, say, table};
+use crate::supervisor::{Background, Reporter, Startup, Supervisor};
+
+/// The default number of servers in a new cluster.
+const DEFAULT_SERVERS: usize = 3;
+
+/// The nodes of the data folder, which is locked until [`finish`](Self::finish).
+pub(super) struct Nodes<'a> {
+    args: &'a UpArgs,
+    supervisor: Supervisor<'a>,
+    rows: Vec<Vec<String>>,
+    /// The servers that an operator has removed.
+    removed: Vec<String>,
+    /// The nodes that run with other options than the typed ones.
+    differing: Vec<String>,
+    /// The failures of nodes that were refused, or do not answer.
+    failures: Vec<Failure>,
+}
+
+impl<'a> Nodes<'a> {
+    pub(super) fn lock(args: &'a UpArgs, data_dir: &'a DataDir) -> CommandResult<Self> {
+        let supervisor = Supervisor::lock(data_dir)?;
+        let (rows, removed, differing, failures) = Default::default();
+        Ok(Nodes { args, supervisor, rows, removed, differing, failures })
+    }
+
+    fn add_row(&mut self, name: &str, pid: Option<u32>, at: Option<[SocketAddr; 2]>, what: &str) {
+        let pid = pid.map_or("-".to_owned(), |pid| pid.to_string());
+        let [client, peer] = [0, 1].map(|i| at.map_or("-".to_owned(), |at| at[i].to_string()));
+        self.rows.push(vec![name.into(), pid, client, peer, what.into()]);
+    }
+
+    /// The servers that should run: those in the folder, and new ones up to the requested number, unless
+    /// the folder `is_part` of a cluster on several hosts. Removed servers are not part of the cluster.
+    pub(super) fn server_names(&mut self, is_part: bool) -> CommandResult<Vec<String>> {
+        let (args, data_dir) = (self.args, self.supervisor.data_dir);
+        let mut names: Vec<String> = Vec::new();
+        for (node, settings) in data_dir.servers()? {
+            let runs = node.running().is_some();
+            if settings.removed && !runs {
+                self.add_row(&node.name, None, Some([settings.client, settings.peer]), "removed");
+                self.removed.push(node.name);
+            } else if settings.registered || runs {
+                if options_differ(args, &settings)? && runs {
+                    self.differing.push(node.name.clone());
+                }
+                names.push(node.name);
+            }
+        }
+        // A server with a damaged record counts too.
+        let unreadable = data_dir.unreadable()?;
+        let left_out =
+            unreadable.iter().filter(|node| split_number(&node.name).0 == "srv-").count();
+        // Removed servers are replaced only on request.
+        let default = if is_part { 0 } else { DEFAULT_SERVERS.saturating_sub(self.removed.len()) };
+        while names.len() + left_out < args.servers.map_or(default, usize::from) {
+            args.server.values.check()?;
+            names.push(data_dir.next_server_name(&names)?);
+        }
+        Ok(names)
+    }
+
+    /// Finds or starts the load balancers. Returns the address for clients of the first that answers.
+    /// It will be asked for the leader.
+    pub(super) fn start_lbs(&mut self, servers: usize) -> CommandResult<SocketAddr> {
+        let (args, data_dir) = (self.args, self.supervisor.data_dir);
+        // Load balancers must accept the same value sizes as the servers.
+        let mut first = at(args.ip, args.server.raw.only::<LbOptions>());
+        let further = first.for_further_nodes();
+        // The requested ports are for the first load balancer only.
+        for (name, port) in [("cport", args.cport), ("sport", args.sport)] {
+            first = port.into_iter().fold(first, |raw, port| raw.with(name, port.to_string()));
+        }
+        let known = data_dir.load_balancers()?;
+        if known.is_empty() {
+            return self.start_lb("lb-1", &first.with("expect", servers.to_string()), "started");
+        }
+        let mut answers = None;
+        for (place, (node, lb)) in known.iter().enumerate() {
+            let Some(pid) = node.running() else {
+                let raw = if place == 0 { &first } else { &further };
+                answers = answers.or(Some(self.start_lb(&node.name, raw, "restarted")?));
+                continue;
+            };
+            if place == 0 {
+                stays_where_it_is(args, &node.name, pid, lb)?;
+                let raw = &args.server.raw;
+                let differs = |name| raw.has(name) && raw.get(name) != lb.options.get(name);
+                if OF_ONE_NODE.into_iter().any(differs) {
+                    self.differing.push(node.name.clone());
+                }
+            }
+            let asked = query::status_or_errors(&[lb.client]);
+            let what = if asked.is_ok() { "runs already" } else { "does not answer" };
+            self.add_row(&node.name, Some(pid), Some([lb.client, lb.server]), what);
+            match asked {
+                Ok(_) => answers = answers.or(Some(lb.client)),
+                Err(errors) => {
+                    let why = diagnosis::why(data_dir, lb.server, &errors.join(", "));
+                    self.failures.push(Failure::unreachable(why));
+                }
+            }
+        }
+        answers.ok_or_else(|| Failure::unreachable(Failure::messages(&self.failures)))
+    }
+
+    fn start_lb(&mut self, name: &str, raw: &RawOptions, what: &str) -> CommandResult<SocketAddr> {
+        let mut process = self.supervisor.start_lb(name, raw, self.args.log_format)?;
+        let LbAddresses { client, server, .. } = process.wait_for_lb()?;
+        self.add_row(name, Some(process.pid()), Some([client, server]), what);
+        Ok(client)
+    }
+
+    /// Starts the servers that do not run, all at once. Returns the processes that were accepted.
+    pub(super) fn start_servers(&mut self, names: &[String]) -> CommandResult<Vec<Background>> {
+        let (args, data_dir) = (self.args, self.supervisor.data_dir);
+        let parsed = at(args.ip, args.server.raw.for_further_nodes()).parse()?;
+        let mut starting = Vec::new();
+        for name in names {
+            let node = data_dir.node(name);
+            if let Some(pid) = node.running()
+                && let Some(it) = node.settings()?
+            {
+                self.add_row(name, Some(pid), Some([it.client(), it.peer()]), "runs already");
+                continue;
+            }
+            let plan = server::plan(&parsed, data_dir, &node)?;
+            let process = self.supervisor.start_server(name, &parsed.raw, args.log_format)?;
+            starting.push((name, plan, process));
+        }
+        // All of them read their files at the same time, and then register.
+        let serving = starting.into_iter().map(|(name, plan, process)| {
+            let what = if plan.registered { "restarted" } else { "started" };
+            (name, what, Startup::wait_serving(process, data_dir, &plan, Reporter::Text))
+        });
+        let mut accepted = Vec::new();
+        for (name, what, startup) in serving.collect::<Vec<_>>() {
+            let at = startup.as_ref().ok().map(|startup| [startup.client, startup.peer]);
+            match startup.and_then(Startup::wait_accepted) {
+                Ok(process) => {
+                    self.add_row(name, Some(process.pid()), at, what);
+                    accepted.push(process);
+                }
+                Err(failure) => {
+                    self.add_row(name, None, at, "is not admitted");
+                    self.failures.push(failure);
+                }
+            }
+        }
+        Ok(accepted)
+    }
+
+    /// Prints all nodes, and what the user may not expect about them. `names` are the servers.
+    pub(super) fn list(&self, names: &[String]) {
+        let header = ["NODE", "PID", "CLIENTS", "SERVERS", ""];
+        say!("{}", table::render(&header, &[false, true, false, false, false], &self.rows));
+        for name in &self.removed {
+            say!(
+                "{name} was removed from the cluster, so it stays down: `store addsrv --name {name}` \
+                 brings it back."
+            );
+        }
+        let are_more = self.args.servers.is_some_and(|wanted| usize::from(wanted) < names.len());
+        if let Some(last) = names.last().filter(|_| are_more) {
+            say!(
+                "The folder holds {} servers, and all of them run: `store removesrv {last}` takes one \
+                 out of the cluster.",
+                names.len()
+            );
+        }
+    }
+
+    /// Fails if a node that should run does not, or runs with other options than the typed ones.
+    pub(super) fn finish(self) -> CommandResult {
+        if let Some(first) = self.failures.first() {
+            let each = Failure::messages(&self.failures);
+            let message = format!("{each}\nThe others go on: `store status` shows them.");
+            return Err(Failure { message, ..*first });
+        }
+        let which = match self.differing.as_slice() {
+            [] => return Ok(()),
+            [one] => format!("{one} runs"),
+            several => format!("{} run", several.join(", ")),
+        };
+        Err(Failure::refused(format!(
+            "{which} with other options than these: `store down`, then this command again, changes \
+             them. While the cluster runs, `store config set NAME VALUE` changes its settings"
+        )))
+    }
+}
+
+/// Whether the typed options differ from those of a server.
+///
+/// # Errors
+/// The server could not run with them.
+fn options_differ(args: &UpArgs, settings: &ServerSettings) -> CommandResult<bool> {
+    let raw = args.server.raw.for_further_nodes();
+    let options: ServerOptions = raw.or(&settings.options).read()?;
+    options.check()?;
+    Ok(options != settings.options.read()?)
+}
+
+/// Adds the IP address for everything that listens.
+fn at(ip: Option<IpAddr>, raw: RawOptions) -> RawOptions {
+    match ip {
+        Some(ip) => raw.with("cip", ip.to_string()).with("sip", ip.to_string()),
+        None => raw,
+    }
+}
+
+/// Fails if another address is requested for a running load balancer, because it cannot move.
+fn stays_where_it_is(args: &UpArgs, name: &str, pid: u32, settings: &LbSettings) -> CommandResult {
+    let port = |asked: Option<u16>| asked.filter(|port| *port != 0).map(|port| port.to_string());
+    let (client, server) = (settings.client, settings.server);
+    for (asked, is, option) in [
+        (args.ip.map(|ip| ip.to_string()), client.ip().to_string(), "--ip"),
+        (port(args.cport), client.port().to_string(), "--cport"),
+        (port(args.sport), server.port().to_string(), "--sport"),
+    ] {
+        if asked.is_some_and(|asked| asked != is) {
+            return Err(Failure::usage(format!(
+                "{name} already runs with {option} {is} (pid {pid}): \
+                 stop it first with `store stop {name}` to move it"
+            )));
+        }
+    }
+    Ok(())
+}
