@@ -15,8 +15,9 @@
 //!  12s  srv-2 leads in term 1     the newest event first
 //! ```
 
-use common::cluster::samples::{Sample, Samples};
-use common::cluster::status::ClusterEvent;
+use common::samples::{Sample, Samples};
+use common::status::ClusterEvent;
+use common::terminal;
 
 use super::Observation;
 use super::servers::{self, Columns, Tone};
@@ -118,6 +119,8 @@ impl Screen {
         lines.push((Tone::Usual, KEYS.to_owned()));
         lines.truncate(height);
         for (_, line) in &mut lines {
+            // Names, events and reasons come from other nodes. Each stays text, in its own row.
+            *line = terminal::escaped(line.as_bytes()).replace(['\n', '\t'], " ");
             if let Some((end, _)) = line.char_indices().nth(width) {
                 line.truncate(end);
             }
@@ -263,6 +266,24 @@ mod tests {
         for (width, height) in [(0, 0), (1, 1), (3, 50), (200, 2)] {
             drawn(&screen(), width, height);
         }
+    }
+
+    #[test]
+    fn text_from_other_nodes_stays_text() {
+        let odd = "a\x1b]0;b\x07\x1b[31m\r\n\t\u{9b}2J";
+        let mut view = view(&[report(2, 0)]);
+        let server = view.status.servers["srv-2"].clone();
+        view.status.servers.insert(odd.to_owned(), server);
+        let observed = Observation { view, trouble: Some(odd.to_owned()), ended: Vec::new() };
+        let events = vec![ClusterEvent { text: odd.to_owned(), ..event(1) }];
+        let mut screen = Screen::new(false);
+        screen.update(Update { observed: Ok(observed), events }, 1000);
+        for width in [10, 200] {
+            let rows = drawn(&screen, width, 40);
+            assert!(!rows.concat().contains(char::is_control), "{rows:#?}");
+        }
+        let shown = r"a\x1b]0;b\x07\x1b[31m\r  \u009b2J";
+        assert!(row(&drawn(&screen, 200, 40), " 59s").ends_with(shown));
     }
 
     #[test]
