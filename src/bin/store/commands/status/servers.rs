@@ -1,9 +1,10 @@
 //! The table of the servers.
 
-use common::cluster::control::Role;
-use common::cluster::ids::split_number;
-use common::cluster::status::{Said, Server, State, Vote};
-use common::os::time::unix_ms;
+use anstyle::{AnsiColor, Style};
+use common::control::Role;
+use common::ids::split_number;
+use common::status::{Said, Server, State, Vote};
+use common::time::unix_ms;
 
 use super::view::View;
 use crate::output::table::{self, age, count, micros, size};
@@ -30,6 +31,17 @@ pub(super) enum Tone {
     Leader,
     /// A problem.
     Problem,
+}
+
+impl Tone {
+    pub(super) fn style(self) -> Style {
+        match self {
+            Tone::Header => Style::new().bold(),
+            Tone::Usual => Style::new(),
+            Tone::Leader => AnsiColor::Green.on_default(),
+            Tone::Problem => AnsiColor::Red.on_default(),
+        }
+    }
 }
 
 /// A row of the table.

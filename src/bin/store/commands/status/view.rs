@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use anstyle::{AnsiColor, Style};
-use common::cluster::health::{self, Finding};
-use common::cluster::status::{Said, Status, Vote};
+use common::health::{self, Finding};
+use common::status::{Said, Status, Vote};
 use serde_json::json;
 
 use super::servers::{self, Columns, Tone};
@@ -41,12 +40,7 @@ impl View {
         let parts = [table, self.findings(true)].into_iter().filter(|part| !part.is_empty());
         let blank = || std::iter::once((Tone::Usual, String::new()));
         for (tone, line) in parts.flat_map(|part| blank().chain(part)) {
-            let style = match tone {
-                Tone::Header => Style::new().bold(),
-                Tone::Usual => Style::new(),
-                Tone::Leader => AnsiColor::Green.on_default(),
-                Tone::Problem => AnsiColor::Red.on_default(),
-            };
+            let style = tone.style();
             out.push_str(&format!("{style}{line}{style:#}\n"));
         }
         if !health::is_well(&health::findings(&self.status)) {

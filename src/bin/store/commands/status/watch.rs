@@ -1,20 +1,19 @@
 //! `store status --watch` at a terminal. One thread asks the cluster, so that the view reacts to keys
 //! also while nobody answers.
 
-use std::fmt::Write as _;
-use std::io::{self, Write as _};
+use std::io;
 use std::sync::mpsc::{self, Receiver, SyncSender, TryRecvError};
 use std::time::Duration;
 
 use anstream::{AutoStream, ColorChoice};
-use anstyle::{AnsiColor, Style};
 use anyhow::Context;
 use common::cluster::status::ClusterEvent;
 use common::os::time::unix_ms;
 use crossterm::cursor::{Hide, MoveTo, Show};
 use crossterm::event::{self, Event, KeyCode, KeyEvent, KeyModifiers};
+use crossterm::execute;
+use crossterm::style::Print;
 use crossterm::terminal::{self, Clear, ClearType, EnterAlternateScreen, LeaveAlternateScreen};
-use crossterm::{Command, execute};
 use tokio_util::sync::CancellationToken;
 
 use super::screen::{Screen, Update};
@@ -123,30 +122,13 @@ impl Terminal {
     /// Draws everything anew, in one write, so that nothing flickers.
     fn draw(&self, screen: &Screen) -> io::Result<()> {
         let (width, height) = terminal::size()?;
-        let mut out = String::new();
-        add(&mut out, MoveTo(0, 0));
-        for (row, (tone, line)) in screen.lines(width.into(), height.into()).iter().enumerate() {
-            if row > 0 {
-                out.push_str("\r\n");
-            }
-            let style = self.style(*tone);
-            let _ = write!(out, "{style}{line}{style:#}");
-            add(&mut out, Clear(ClearType::UntilNewLine));
-        }
-        add(&mut out, Clear(ClearType::FromCursorDown));
-        let mut stdout = io::stdout().lock();
-        stdout.write_all(out.as_bytes())?;
-        stdout.flush()
-    }
-
-    fn style(&self, tone: Tone) -> Style {
-        let color = match tone {
-            Tone::Header => return Style::new().bold(),
-            Tone::Usual => return Style::new(),
-            Tone::Leader => AnsiColor::Green,
-            Tone::Problem => AnsiColor::Red,
+        let draw = |(tone, line): &(Tone, String)| {
+            let style = if self.has_colors { tone.style() } else { tone.style().fg_color(None) };
+            format!("{style}{line}{style:#}{}", Clear(ClearType::UntilNewLine))
         };
-        if self.has_colors { color.on_default() } else { Style::new() }
+        let rows: Vec<_> = screen.lines(width.into(), height.into()).iter().map(draw).collect();
+        let (top, rest) = (MoveTo(0, 0), Clear(ClearType::FromCursorDown));
+        execute!(io::stdout(), Print(format!("{top}{}{rest}", rows.join("\r\n"))))
     }
 }
 
@@ -160,9 +142,4 @@ impl Drop for Terminal {
 fn leave() {
     let _ = execute!(io::stdout(), Show, LeaveAlternateScreen);
     let _ = terminal::disable_raw_mode();
-}
-
-/// Writing to a string cannot fail.
-fn add(out: &mut String, command: impl Command) {
-    let _ = command.write_ansi(out);
 }
