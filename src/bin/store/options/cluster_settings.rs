@@ -1,66 +1,72 @@
 //! The options that are settings of the cluster, in the form in which the cluster stores them.
+//!
+//! An option of servers is a setting if the catalog of settings has its name. The type of its value
+//! decides about the stored form.
 
-use clap::ValueEnum;
-use model::settings::{
-    AUTH_FILE, BACKUP_EVERY, BACKUP_TO, DEAD_AFTER, EVICT, KEEP, KEEP_LOG, MAX_ITEM_SIZE,
-    MEMORY_LIMIT, Options, READS, REQUIRE_TLS,
-};
+use std::time::Duration;
 
-use super::{RawOptions, ServerOptions};
+use clap::ArgMatches;
+use common::settings::{ALL, AUTH_FILE, Options, REQUIRE_TLS};
+use server::repository::Location;
+
+use super::{ClientPort, RawOptions, ServerOptions};
 use crate::output::CommandResult;
-
-impl ServerOptions {
-    /// The value of each setting that an option stands for. A node adds the users of its file.
-    fn settings(&self) -> Options {
-        let access = self.port.read().access;
-        let place = self.backup_to.as_ref().map(ToString::to_string);
-        let mut all = vec![
-            (REQUIRE_TLS, access.required_tls().to_string()),
-            (MEMORY_LIMIT, self.memory_limit.to_string()),
-            (EVICT, word(&self.evict)),
-            (MAX_ITEM_SIZE, self.max_item_size.to_string()),
-            (READS, word(&self.reads)),
-            (DEAD_AFTER, self.dead_after.as_millis().to_string()),
-            (BACKUP_TO, place.unwrap_or_default()),
-            (BACKUP_EVERY, self.backup_every.as_millis().to_string()),
-            (KEEP, self.keep.to_string()),
-            (KEEP_LOG, self.keep_log.to_string()),
-        ];
-        all.extend(access.users.is_none().then(|| (AUTH_FILE, String::new())));
-        all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
-    }
-}
-
-fn word(value: &impl ValueEnum) -> String {
-    value.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
-}
 
 impl RawOptions {
     /// The settings that these options give. A node leaves all others to its cluster.
     pub(crate) fn settings(&self) -> CommandResult<Options> {
-        let mut settings = self.read::<ServerOptions>()?.settings();
-        settings.retain(|name, _| match name.as_str() {
-            REQUIRE_TLS => self.has("tls_cert"),
-            name => self.has(&name.replace('-', "_")),
-        });
-        Ok(settings)
+        let matches = self.matches::<ServerOptions>()?;
+        let access = self.read::<ClientPort>()?.read().access;
+        let value = |name: &str| match name {
+            REQUIRE_TLS => self.has("tls_cert").then(|| access.required_tls().to_string()),
+            // A node adds the users of its file.
+            AUTH_FILE => (self.has("auth_file") && access.users.is_none()).then(String::new),
+            name => {
+                let option = name.replace('-', "_");
+                self.has(&option).then(|| stored(&matches, &option))?
+            }
+        };
+        Ok(ALL.iter().filter_map(|it| Some((it.name.to_owned(), value(it.name)?))).collect())
     }
+}
+
+/// The stored form of an option's value. Equal values have equal texts.
+fn stored(matches: &ArgMatches, option: &str) -> Option<String> {
+    fn get<'a, T: Clone + Send + Sync + 'static>(all: &'a ArgMatches, name: &str) -> Option<&'a T> {
+        all.try_get_one(name).ok()?
+    }
+    // What is none of these types is one of several words.
+    let word = || Some(matches.try_get_raw(option).ok()??.next()?.to_str()?.to_lowercase());
+    (get::<Duration>(matches, option).map(|time| time.as_millis().to_string()))
+        .or_else(|| get(matches, option).map(u64::to_string))
+        .or_else(|| get(matches, option).map(usize::to_string))
+        .or_else(|| get(matches, option).map(bool::to_string))
+        .or_else(|| get(matches, option).map(Location::to_string))
+        .or_else(word)
 }
 
 #[cfg(test)]
 mod tests {
-    use model::settings::ALL;
+    use common::settings::{BACKUP_TO, EVICT, KEEP_LOG, MEMORY_LIMIT, VOTERS};
     use server::config::BackupPlan;
 
     use super::*;
 
     #[test]
     fn the_defaults_of_settings_are_those_of_the_options() {
+        let defaults = RawOptions::default().matches::<ServerOptions>().unwrap();
+        for it in
+            ALL.iter().filter(|it| ![AUTH_FILE, BACKUP_TO, REQUIRE_TLS, VOTERS].contains(&it.name))
+        {
+            let default = stored(&defaults, &it.name.replace('-', "_"));
+            assert_eq!(default.as_deref(), Some(it.default), "{}", it.name);
+        }
         let options =
             RawOptions::default().with("backup_to", "/b").read::<ServerOptions>().unwrap();
-        for (name, value) in options.settings().iter().filter(|(name, _)| *name != BACKUP_TO) {
-            assert_eq!(ALL.iter().find(|it| it.name == name).unwrap().default, value, "{name}");
-        }
+        assert_eq!(
+            options.port.read().access.required_tls().to_string(),
+            ALL.iter().find(|it| it.name == REQUIRE_TLS).unwrap().default
+        );
         let plan = options.config("a", "a".as_ref(), "key".into()).backups;
         assert_eq!(plan, Some(BackupPlan::to("/b".parse().unwrap())));
     }
@@ -73,5 +79,9 @@ mod tests {
         assert_eq!(settings("dead_after", "1m"), settings("dead_after", "60s"));
         assert_eq!(settings("auth_file", ""), Options::from([(AUTH_FILE.into(), String::new())]));
         assert_eq!(settings("memory_limit", "2")[MEMORY_LIMIT], "2097152");
+        assert_eq!(settings("evict", "LRU")[EVICT], "lru");
+        assert_eq!(settings("keep_log", "yes")[KEEP_LOG], "true");
+        assert_eq!(settings("backup_to", "/B")[BACKUP_TO], "/B");
+        assert_eq!(settings("backup_to", "")[BACKUP_TO], "");
     }
 }

@@ -44,20 +44,20 @@ pub(crate) struct ServerOptions {
     /// For each read, `index` asks a majority; `lease` does not, but relies on the machines' clocks
     #[arg(long, default_value = "index", value_name = "HOW")]
     #[arg(ignore_case = true, hide_possible_values = true)]
-    pub(super) reads: Reads,
+    reads: Reads,
     /// The leader removes a voter after this time of silence, if two voters remain; 0: never
     #[arg(long, default_value = "30s", value_parser = input::duration, value_name = "TIME")]
     pub(super) dead_after: Duration,
     /// Largest value, e.g. 512k or 2m; at most 8m
     #[arg(short = 'I', long, default_value = "1m", value_parser = values::item_size, value_name = "SIZE")]
-    pub(super) max_item_size: usize,
+    max_item_size: usize,
     /// Memory limit for items, e.g. 512m or 2g; a number alone counts MiB. 0: no limit
     #[arg(short, long, default_value = "0", value_parser = input::memory_limit, value_name = "SIZE")]
     pub(super) memory_limit: u64,
     /// At the memory limit: `none` refuses writes, `lru` evicts the least recently used items
     #[arg(long, default_value = "none", value_name = "POLICY")]
     #[arg(ignore_case = true, hide_possible_values = true)]
-    pub(super) evict: Eviction,
+    evict: Eviction,
     /// Write a checkpoint after the log has grown by this, or by the size of the data if that is more
     #[arg(long, default_value = "64m", value_parser = values::checkpoint_after, value_name = "SIZE")]
     checkpoint_after: u64,
@@ -72,13 +72,13 @@ pub(crate) struct ServerOptions {
     /// Write scheduled backups to this folder, or to s3://BUCKET/PREFIX; one server writes each of
     /// them. Empty: none
     #[arg(long, value_hint = FilePath, value_parser = values::LocationParser, value_name = "PLACE")]
-    pub(super) backup_to: Option<Location>,
+    backup_to: Option<Location>,
     /// Time between two scheduled backups, at least 1s
     #[arg(long, default_value = "1h", value_parser = values::period, value_name = "TIME")]
-    pub(super) backup_every: Duration,
+    backup_every: Duration,
     /// How many scheduled backups are kept
     #[arg(long, default_value = "24", value_parser = values::count, value_name = "N")]
-    pub(super) keep: usize,
+    keep: usize,
     /// Address to listen on, if it differs from the one that others use, e.g. 0.0.0.0
     #[arg(long, value_parser = values::listen, value_name = "IP")]
     pub(crate) listen: Option<IpAddr>,
@@ -93,14 +93,14 @@ pub(crate) struct ServerOptions {
 
 /// How a leader makes sure that it still leads when it answers reads.
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Reads {
+enum Reads {
     Index,
     Lease,
 }
 
 /// What a leader does when a write would exceed the memory limit.
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Eviction {
+enum Eviction {
     None,
     Lru,
 }

@@ -135,11 +135,15 @@ impl RawOptions {
 
     /// Reads the options of `T`. Those that were not typed have their defaults.
     pub(crate) fn read<T: Args>(&self) -> CommandResult<T> {
+        T::from_arg_matches(&self.matches::<T>()?)
+            .map_err(|error| Failure::usage(error.to_string()))
+    }
+
+    /// The values of the options of `T`, by their names.
+    pub(super) fn matches<T: Args>(&self) -> CommandResult<ArgMatches> {
         let command = T::augment_args(Command::new("options").no_binary_name(true));
         let own = self.only::<T>().filtered(|name| !is_note(name));
-        let matches = command.try_get_matches_from(own.words());
-        let read = matches.and_then(|matches| T::from_arg_matches(&matches));
-        read.map_err(|error| Failure::usage(error.to_string()))
+        command.try_get_matches_from(own.words()).map_err(|error| Failure::usage(error.to_string()))
     }
 
     /// Like [`read`](Self::read), but keeps the text beside the values.
