@@ -35,7 +35,7 @@ use line::Line;
 pub(crate) use variables::Variables;
 
 /// The commands that start nodes.
-const STARTING: [&str; 6] = ["up", "addlb", "addsrv", "run", "start", "restart"];
+pub(super) const STARTING: [&str; 6] = ["up", "addlb", "addsrv", "run", "start", "restart"];
 
 /// The options of those commands, but not of the nodes themselves.
 const OF_THE_COMMAND: [&str; 9] =
@@ -45,7 +45,7 @@ const OF_THE_COMMAND: [&str; 9] =
 const ADDRESSES: [&str; 2] = ["cip", "sip"];
 
 /// Whether variables and files can set this option.
-fn is_of_nodes(option: &Arg) -> bool {
+pub(super) fn is_of_nodes(option: &Arg) -> bool {
     option.get_long().is_some_and(|long| !OF_THE_COMMAND.contains(&long)) && !option.is_hide_set()
 }
 
