@@ -77,6 +77,6 @@ pub(crate) fn warn_of(files: &[AccessFiles]) {
 }
 
 /// The options of a node's port for clients.
-pub(crate) fn port(node: &crate::data_dir::Node) -> Option<common::front_end::PortOptions> {
+pub(crate) fn port(node: &crate::data_dir::Node) -> Option<common::port::PortOptions> {
     Some(node.readable_settings()?.options()?.read::<ClientPort>().ok()?.read())
 }

@@ -21,10 +21,10 @@ use std::net::SocketAddr;
 
 use client::lbs::{self, LbNames};
 use client::race;
-use common::control::Report;
-use common::remote::Remote;
-use common::status::{State, Status};
-use common::udp::ClusterKey;
+use common::cluster::control::Report;
+use common::cluster::status::{State, Status};
+use common::os::dns::Remote;
+use common::quic::ClusterKey;
 
 use crate::data_dir::{DataDir, LbSettings, ServerSettings, Settings, is_folder};
 use crate::options::command_line::{ClusterArgs, DataDirArgs};

@@ -12,7 +12,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::status::{Status, Vote};
+use common::cluster::status::{Status, Vote};
 
 use super::start::{self, CheckedNode};
 use crate::cluster::{Cluster, access, query};

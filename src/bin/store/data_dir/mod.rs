@@ -33,9 +33,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use common::ids::split_number;
-use common::udp::ClusterKey;
-use common::{files, folder};
+use common::cluster::ids::split_number;
+use common::os::{files, folder_lock};
+use common::quic::ClusterKey;
 
 use crate::output::{CommandResult, Failure};
 use crate::process::state::ProcessState;

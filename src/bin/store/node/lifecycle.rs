@@ -1,8 +1,8 @@
 //! The common part of all node processes: their log, signals and lock, and a report of the end.
 
 use anyhow::Context;
-use common::files::make_dirs;
-use common::{folder, supervisor};
+use common::os::files::make_dirs;
+use common::os::{folder_lock, systemd};
 use tracing::{error, info};
 
 use super::announce::{self, Announcement};
@@ -29,7 +29,7 @@ pub(crate) fn run(
     let result = logging::start(name, format, announce.then(|| node.log_path()))
         .map_err(Failure::usage)
         .and_then(|()| signals::listen().map(drop).map_err(Failure::from))
-        .and_then(|()| Ok(supervisor::extend_start().context("cannot start a thread")?))
+        .and_then(|()| Ok(systemd::extend_start().context("cannot start a thread")?))
         .and_then(|()| open_files::raise_limit().map_err(Failure::usage))
         .and_then(|()| auto_restart::restart_on_panic(node))
         .and_then(|()| body())
@@ -54,11 +54,11 @@ pub(crate) fn claim(node: &Node) -> CommandResult {
         .with_context(|| format!("cannot make the folder {}", node.dir.display()))
         .map_err(Failure::usage_of)?;
     // The lock may have been kept over a restart.
-    let is_ours = folder::is_held_by(&node.dir, std::process::id()) == Some(true);
+    let is_ours = folder_lock::is_held_by(&node.dir, std::process::id()) == Some(true);
     if !is_ours {
         expect_stopped(node)?;
     }
-    Ok(folder::lock_for_life(&node.dir).map_err(anyhow::Error::from)?)
+    Ok(folder_lock::lock_for_life(&node.dir).map_err(anyhow::Error::from)?)
 }
 
 /// Fails if a process runs on the folder.

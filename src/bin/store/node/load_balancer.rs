@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use common::remote::Remote;
+use common::os::dns::Remote;
 use lb::config::LbConfig;
 use tracing::{info, warn};
 

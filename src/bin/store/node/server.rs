@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
 
 use client::lbs;
-use common::remote::Remote;
+use common::os::dns::Remote;
 use server::config::{Progress, ServerConfig};
 use tracing::warn;
 

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use clap::ArgMatches;
-use common::settings::{ALL, AUTH_FILE, Options, REQUIRE_TLS};
-use server::repository::Location;
+use model::settings::{ALL, AUTH_FILE, Options, REQUIRE_TLS};
+use server::backup::repository::Location;
 
 use super::{ClientPort, RawOptions, ServerOptions};
 use crate::output::CommandResult;
@@ -47,7 +47,7 @@ fn stored(matches: &ArgMatches, option: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use common::settings::{BACKUP_TO, EVICT, KEEP_LOG, MEMORY_LIMIT, VOTERS};
+    use model::settings::{BACKUP_TO, EVICT, KEEP_LOG, MEMORY_LIMIT, VOTERS};
     use server::config::BackupPlan;
 
     use super::*;

@@ -22,13 +22,14 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use anyhow::Context;
-use common::files;
+use common::os::files;
 
 use crate::data_dir::DataDir;
 use crate::data_dir::command_lock::CommandLock;
 use crate::options::RawOptions;
 use crate::output::{CommandResult, Failure};
 use crate::process::logging::writer::{LogFormat, append_to};
+
 pub(crate) use background::Background;
 pub(crate) use reporter::Reporter;
 pub(crate) use startup::Startup;
@@ -92,7 +93,7 @@ impl<'a> Supervisor<'a> {
             .args([format!("--name={name}"), format!("--log-format={}", log.as_str())])
             .args(options.words())
             // systemd has not started this node, and hears nothing of it.
-            .env_remove(common::supervisor::SOCKET)
+            .env_remove(common::os::systemd::SOCKET)
             .stdin(self.lock.share().context("cannot share the lock")?)
             .stdout(Stdio::piped())
             .stderr(stderr)

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::remote::Remote;
+use common::os::dns::Remote;
 use server::config::{Progress, founder};
 
 use super::background::Background;

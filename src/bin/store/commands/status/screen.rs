@@ -15,9 +15,9 @@
 //!  12s  srv-2 leads in term 1     the newest event first
 //! ```
 
-use common::samples::{Sample, Samples};
-use common::status::ClusterEvent;
-use common::terminal;
+use common::cluster::samples::{Sample, Samples};
+use common::cluster::status::ClusterEvent;
+use common::os::terminal;
 
 use super::Observation;
 use super::servers::{self, Columns, Tone};

@@ -1,10 +1,10 @@
 //! The table of the servers.
 
 use anstyle::{AnsiColor, Style};
-use common::control::Role;
-use common::ids::split_number;
-use common::status::{Said, Server, State, Vote};
-use common::time::unix_ms;
+use common::cluster::control::Role;
+use common::cluster::ids::split_number;
+use common::cluster::status::{Said, Server, State, Vote};
+use common::os::time::unix_ms;
 
 use super::view::View;
 use crate::output::table::{self, age, count, micros, size};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use common::health::{self, Finding};
-use common::status::{Said, Status, Vote};
+use common::cluster::health::{self, Finding};
+use common::cluster::status::{Said, Status, Vote};
 use serde_json::json;
 
 use super::servers::{self, Columns, Tone};

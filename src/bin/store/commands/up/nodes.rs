@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use common::ids::split_number;
+use common::cluster::ids::split_number;
 
 use crate::cluster::{diagnosis, query};
 use crate::data_dir::{DataDir, LbSettings, ServerSettings};
