@@ -1,10 +1,11 @@
 //! The settings of a load balancer.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use common::port::PortOptions;
+use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use serde::{Deserialize, Serialize};
 use web::HttpAccess;
 
@@ -73,4 +74,21 @@ pub struct LbConfig {
     pub max_value_bytes: usize,
     /// The options that were given, of those that are settings of the cluster.
     pub options: model::settings::Options,
+}
+
+impl LbConfig {
+    /// The defaults for the load balancer `name`, which has its files in `dir`.
+    pub fn new(name: &str, dir: &Path, key_file: PathBuf) -> Self {
+        LbConfig {
+            name: name.to_owned(),
+            dir: dir.to_owned(),
+            key_file,
+            expect: 2,
+            policy: Policy::default(),
+            clients: PortOptions::default(),
+            http: HttpAccess::default(),
+            max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
+            options: Default::default(),
+        }
+    }
 }

@@ -12,10 +12,9 @@ use common::cluster::control::{
 };
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
 use common::os::sockets::Sockets;
-use common::port::PortOptions;
 use common::quic::{ClusterKey, Endpoint, Lane, Link, Receive};
 use store_lb as lb;
-use store_lb::config::{LbConfig, Policy};
+use store_lb::config::LbConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
@@ -41,17 +40,7 @@ async fn lb_on(dir: &Path) -> anyhow::Result<()> {
 }
 
 fn config(dir: &Path) -> LbConfig {
-    LbConfig {
-        name: "lb-1".to_owned(),
-        dir: dir.to_owned(),
-        key_file: dir.join("cluster.key"),
-        expect: 2,
-        policy: Policy::Leader,
-        clients: PortOptions::default(),
-        http: Default::default(),
-        max_value_bytes: 1024,
-        options: Default::default(),
-    }
+    LbConfig { max_value_bytes: 1024, ..LbConfig::new("lb-1", dir, dir.join("cluster.key")) }
 }
 
 struct Running {

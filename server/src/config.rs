@@ -1,7 +1,7 @@
 //! The settings of a server, and the progress reports of its start.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use common::cluster::control::{MemberRecord, Role, Waiting};
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
 use common::os::dns::Remote;
 use common::port::PortOptions;
+use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use model::settings::Options;
 use storage::log_file::LogOptions;
 
@@ -89,6 +90,34 @@ impl BackupPlan {
 }
 
 impl ServerConfig {
+    /// The defaults for the server `name`, which has its files in `dir` and knows no others yet.
+    pub fn new(name: &str, dir: &Path, key_file: PathBuf) -> Self {
+        ServerConfig {
+            name: name.to_owned(),
+            dir: dir.to_owned(),
+            log_file: dir.join("log-file"),
+            keystore_file: dir.join("keystore-file"),
+            key_file,
+            lbs: Vec::new(),
+            fixed: None,
+            heartbeat: Duration::from_millis(50),
+            election_timeout: (Duration::from_millis(200), Duration::from_millis(400)),
+            election_timeout_limit: Duration::from_secs(2),
+            lease_reads: false,
+            dead_after: Duration::from_secs(30),
+            max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
+            checkpoint_after_bytes: 64 << 20,
+            keep_log: false,
+            memory_bytes: None,
+            evicts: false,
+            backups: None,
+            options: Options::new(),
+            clients: PortOptions::default(),
+            http: HttpAccess::default(),
+            goes_on: false,
+        }
+    }
+
     /// The options for opening the log-file.
     pub fn log_options(&self) -> LogOptions {
         LogOptions { keep: self.keep_log, ..LogOptions::default() }

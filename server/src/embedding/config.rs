@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use common::cluster::control::{Report, Role};
-use common::port::PortOptions;
 use raft::{NodeId, Term};
 
 use super::Network;
@@ -49,10 +48,6 @@ impl ReplicaConfig {
         // The upper bound is far below the values at which adding to the present overflows.
         let shortest = self.election_timeout.clamp(SHORTEST_TIMEOUT, LONGEST_TIMEOUT);
         ServerConfig {
-            name: id.to_string(),
-            dir: self.dir.clone(),
-            log_file: self.dir.join("log-file"),
-            keystore_file: self.dir.join("keystore-file"),
             fixed: Some(self.network.cluster(id)),
             heartbeat: shortest / 4,
             election_timeout: (shortest, 2 * shortest),
@@ -61,18 +56,8 @@ impl ReplicaConfig {
             dead_after: Duration::ZERO,
             checkpoint_after_bytes: u64::MAX,
             // There are no clients, load balancers or backups.
-            key_file: PathBuf::new(),
-            lbs: Vec::new(),
-            lease_reads: false,
             max_value_bytes: 0,
-            keep_log: false,
-            memory_bytes: None,
-            evicts: false,
-            backups: None,
-            options: Default::default(),
-            clients: PortOptions::default(),
-            http: Default::default(),
-            goes_on: false,
+            ..ServerConfig::new(&id.to_string(), &self.dir, PathBuf::new())
         }
     }
 }

@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 use common::cluster::control::{MemberInfo, MemberRecord};
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
 use common::os::sockets::Sockets;
-use common::port::PortOptions;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{FixedCluster, Progress, ServerConfig};
@@ -103,14 +102,7 @@ impl Trio {
     }
 
     fn config(&self, id: u64) -> ServerConfig {
-        let home = self.home(id);
         ServerConfig {
-            name: format!("srv-{id}"),
-            log_file: home.join("log-file"),
-            keystore_file: home.join("keystore-file"),
-            dir: home,
-            key_file: self.dir.path().join("cluster.key"),
-            lbs: Vec::new(),
             fixed: Some(FixedCluster {
                 cluster: ClusterId(7),
                 id: ServerId(id),
@@ -118,20 +110,13 @@ impl Trio {
                 named: Vec::new(),
             }),
             dead_after: std::time::Duration::ZERO,
-            heartbeat: Duration::from_millis(50),
             election_timeout: (Duration::from_millis(300), Duration::from_millis(600)),
-            election_timeout_limit: Duration::from_secs(2),
-            lease_reads: false,
-            max_value_bytes: 1 << 20,
             checkpoint_after_bytes: self.checkpoint_after_bytes,
-            keep_log: false,
-            memory_bytes: None,
-            evicts: false,
-            backups: None,
-            options: Default::default(),
-            clients: PortOptions::default(),
-            http: Default::default(),
-            goes_on: false,
+            ..ServerConfig::new(
+                &format!("srv-{id}"),
+                &self.home(id),
+                self.dir.path().join("cluster.key"),
+            )
         }
     }
 

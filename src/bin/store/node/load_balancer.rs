@@ -89,17 +89,8 @@ fn serve(args: &AddLbArgs, data_dir: &DataDir, node: &Node) -> CommandResult {
     let http = sockets.http_address;
     let settings =
         LbSettings { client: sockets.client_address, server: sockets.peer_address, options: raw };
-    let config = LbConfig {
-        name: args.name.clone(),
-        dir: node.dir.clone(),
-        key_file,
-        expect: usize::from(options.expect),
-        policy: options.policy,
-        clients: options.port.serve(),
-        http: options.http_port.access(),
-        max_value_bytes: options.max_item_size,
-        options: settings.options.settings()?,
-    };
+    let config = options.config(&node.name, &node.dir, key_file);
+    let config = LbConfig { options: settings.options.settings()?, ..config };
     // Otherwise, the command that started this process has it introduced.
     let introduces_itself = !args.node.announce;
     let (join, own) = (args.join.clone(), place.peer.0);

@@ -1,10 +1,13 @@
 //! The options of nodes: one struct for servers, and one for load balancers.
 //!
-//! A typed value comes first, then the value that was typed earlier and is recorded in the node's
-//! folder, then the default. Options are recorded as they were typed: `"heartbeat": "50ms"`. So a
-//! new option needs only a field here, with its help and its default, and the code that uses it.
-//! `up`, `addsrv` and `run` then accept it, and `sources` gives it a variable and a key in the
-//! configuration file.
+//! A new option touches three files:
+//!
+//! 1. this one: a field with its help and its default, and a line in `config`;
+//! 2. the one with `ServerConfig`, `LbConfig` or `PortOptions`: a field and its default;
+//! 3. the one that uses that field.
+//!
+//! Its variable, its key in the configuration file, its record in the node's folder and its help follow
+//! from the first. `UPDATE_GOLDEN=1 cargo test --bin store reference` adds it to `docs/options.md`.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -15,7 +18,7 @@ use clap::builder::BoolishValueParser;
 use clap::{ArgAction, Args};
 use common::input;
 use common::port::{AccessFiles, PortOptions, TlsFiles, UnixSocketFile};
-use lb::config::Policy;
+use lb::config::{LbConfig, Policy};
 use server::backup::repository::Location;
 use server::config::{BackupPlan, HttpAccess, ServerConfig};
 
@@ -127,13 +130,6 @@ impl ServerOptions {
         let nowhere = Location::Folder(PathBuf::new());
         let backup_to = self.backup_to.clone().filter(|location| *location != nowhere);
         ServerConfig {
-            name: name.to_owned(),
-            dir: dir.to_owned(),
-            log_file: dir.join("log-file"),
-            keystore_file: dir.join("keystore-file"),
-            key_file,
-            lbs: Vec::new(),
-            fixed: None,
             heartbeat: self.heartbeat.min(MAX_HEARTBEAT),
             election_timeout: self.election_timeout,
             election_timeout_limit: self.election_timeout_limit,
@@ -150,10 +146,9 @@ impl ServerOptions {
                 keep: self.keep,
                 keep_log: self.keep_log,
             }),
-            options: Default::default(),
             clients: self.port.serve(),
             http: self.http_port.access(),
-            goes_on: false,
+            ..ServerConfig::new(name, dir, key_file)
         }
     }
 }
@@ -166,10 +161,10 @@ pub(crate) struct LbOptions {
     pub(crate) expect: u16,
     /// Which server answers reads: leader, round-robin or least-loaded
     #[arg(long, default_value = "leader")]
-    pub(crate) policy: Policy,
+    policy: Policy,
     /// Largest value, e.g. 512k or 2m; at most 8m. Give the servers the same
     #[arg(short = 'I', long, default_value = "1m", value_parser = values::item_size, value_name = "SIZE")]
-    pub(crate) max_item_size: usize,
+    max_item_size: usize,
     /// Address to listen on, if it differs from the one that others use, e.g. 0.0.0.0
     #[arg(long, value_parser = values::listen, value_name = "IP")]
     pub(crate) listen: Option<IpAddr>,
@@ -181,6 +176,20 @@ pub(crate) struct LbOptions {
     pub(crate) http_port: HttpPort,
     #[command(flatten)]
     pub(crate) port: ClientPort,
+}
+
+impl LbOptions {
+    /// The configuration of the load balancer `name` that has its files in `dir`.
+    pub(crate) fn config(&self, name: &str, dir: &Path, key_file: PathBuf) -> LbConfig {
+        LbConfig {
+            expect: usize::from(self.expect),
+            policy: self.policy,
+            max_value_bytes: self.max_item_size,
+            clients: self.port.serve(),
+            http: self.http_port.access(),
+            ..LbConfig::new(name, dir, key_file)
+        }
+    }
 }
 
 /// Who may use a node's HTTP port. An empty FILE or NAME takes back earlier ones.

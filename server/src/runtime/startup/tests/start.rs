@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use common::port::PortOptions;
 use raft::{Body, Entry, HardState, Index, Position, SnapshotMeta, Term};
 use state::command::{Command, Payload};
 use state::keystore::{Keystore, KeystoreLimits};
@@ -104,28 +103,9 @@ fn open(dir: &Path, options: (LogOptions, u64)) -> Result<Outcome, String> {
 /// A configuration, of which only the paths matter.
 pub(super) fn config(dir: &Path) -> ServerConfig {
     ServerConfig {
-        name: "srv-1".to_owned(),
-        dir: dir.to_owned(),
-        keep_log: false,
         dead_after: Duration::ZERO,
-        log_file: dir.join("log-file"),
-        keystore_file: dir.join("keystore-file"),
-        key_file: dir.join("cluster.key"),
-        lbs: Vec::new(),
-        fixed: None,
-        heartbeat: Duration::from_millis(50),
-        election_timeout: (Duration::from_millis(200), Duration::from_millis(400)),
-        election_timeout_limit: Duration::from_secs(2),
-        lease_reads: false,
-        max_value_bytes: 1 << 20,
         checkpoint_after_bytes: 1 << 20,
-        memory_bytes: None,
-        evicts: false,
-        backups: None,
-        options: Default::default(),
-        clients: PortOptions::default(),
-        http: Default::default(),
-        goes_on: false,
+        ..ServerConfig::new("srv-1", dir, dir.join("cluster.key"))
     }
 }
 

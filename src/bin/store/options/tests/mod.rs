@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use clap::Parser;
 use common::port::PortOptions;
+use lb::config::LbConfig;
+use server::config::ServerConfig;
 
 use super::command_line::{Cli, Command as Typing};
 use super::node::MAX_HEARTBEAT;
@@ -32,6 +34,19 @@ fn what_is_typed_counts_then_what_was_typed_before_then_the_default() {
     // As it is recorded.
     let text = r#"{"heartbeat":"30ms","keep_log":"false","memory_limit":"64"}"#;
     assert_eq!(serde_json::to_string(&both).unwrap(), text);
+}
+
+#[test]
+fn the_defaults_of_options_are_those_of_the_configurations() {
+    let (none, dir, key) = (RawOptions::default(), Path::new("d"), PathBuf::new);
+    // The next test compares the ports for clients.
+    let clients = PortOptions::default;
+    let server = none.read::<ServerOptions>().unwrap().config("a", dir, key());
+    let server = ServerConfig { clients: clients(), ..server };
+    assert_eq!(format!("{server:?}"), format!("{:?}", ServerConfig::new("a", dir, key())));
+    let lb = none.read::<LbOptions>().unwrap().config("a", dir, key());
+    let lb = LbConfig { clients: clients(), ..lb };
+    assert_eq!(format!("{lb:?}"), format!("{:?}", LbConfig::new("a", dir, key())));
 }
 
 #[test]
