@@ -55,7 +55,7 @@ impl ReplicaConfig {
             // The members are fixed, and snapshots are taken after `snapshot_entries`.
             dead_after: Duration::ZERO,
             checkpoint_after_bytes: u64::MAX,
-            // There are no clients, load balancers or backups.
+            // There are no clients.
             max_value_bytes: 0,
             ..ServerConfig::new(&id.to_string(), &self.dir, PathBuf::new())
         }

@@ -92,19 +92,19 @@ pub(crate) fn restart_on_panic(node: &Node) -> CommandResult {
 pub(crate) fn after(node: &Node, failure: Failure) -> CommandResult {
     // The lock is kept, so others see that the node runs. If another process has the folder, this
     // one must not write the note there.
-    let lock = folder::lock_for_life(&node.dir);
-    let may_wait = |failures: &u32| *failures < MAX_RESTARTS_AT_START || !supervisor::waits();
+    let lock = folder_lock::lock_for_life(&node.dir);
+    let may_wait = |failures: &u32| *failures < MAX_RESTARTS_AT_START || !systemd::waits();
     let failures = failures(node).filter(|_| failure.heals).filter(may_wait);
     if lock.is_ok() {
         last_exit::note(node, &failure.message, failures.map(pause_after));
     }
     let Some(failures) = failures else {
-        supervisor::status(&failure.message);
+        systemd::status(&failure.message);
         return Err(failure);
     };
     let pause = pause_after(failures);
     error!(name = node.name, ?pause, "restarts after a pause: {failure}");
-    supervisor::status(&format!("restarts after a pause: {}", failure.message));
+    systemd::status(&format!("restarts after a pause: {}", failure.message));
     Announcement::Waits { why: failure.message.clone() }.send();
     if signals::is_stopped_within(pause)? {
         return Ok(());
@@ -118,7 +118,7 @@ pub(crate) fn after(node: &Node, failure: Failure) -> CommandResult {
 pub(crate) fn stay_idle(node: &Node, removed: &Failure) -> CommandResult {
     warn!(name = node.name, "idle until it is stopped: {removed}");
     // A start that does not complete would be repeated, too.
-    supervisor::started(&format!("idle until it is stopped: {}", removed.message));
+    systemd::started(&format!("idle until it is stopped: {}", removed.message));
     signals::is_stopped_within(Duration::MAX)?;
     Ok(())
 }

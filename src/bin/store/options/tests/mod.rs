@@ -1,6 +1,5 @@
 //! Tests of the options of nodes.
 
-use super::command_line::{Cli, Command as Typing};
 mod reference;
 
 use std::path::{Path, PathBuf};
