@@ -38,7 +38,7 @@ use store_server::control::network::wire;
 use store_server::control::{
     Devices, Found, Input, Leader, ProcessorUse, Replica, Settings, Turn, Wrote,
 };
-use store_server::requests::{Driver, Facts, ForwardId, Forwarder, Node, Now, info_bytes};
+use store_server::requests::{Driver, ForwardId, Forwarder, Node, Now, ProcessInfo, info_bytes};
 
 const SERVERS: u64 = 3;
 const VALUE: [u8; 100] = [b'v'; 100];
@@ -125,7 +125,7 @@ impl Cluster {
                 replica.input(now, link, devices);
             }
         }
-        while !cluster.replicas[0].0.driver().is_leader() {
+        while !cluster.replicas[0].0.driver().node().is_leader() {
             cluster.now.mono_us += 10_000;
             // The others stand still until the first one campaigns.
             cluster.turn(0);
@@ -229,7 +229,7 @@ fn replica(now: Now, id: NodeId) -> Replica {
     let (entries, commit, floor) = Default::default();
     let snapshot = SnapshotMeta { index: 0, term: 0, membership };
     let restored = Restored { hard_state, snapshot, spans, memberships, entries, commit, floor };
-    let facts = Facts {
+    let facts = ProcessInfo {
         info: info(id),
         cluster: ClusterId(7),
         pid: 1,

@@ -154,7 +154,7 @@ pub trait Devices {
     }
 
     /// Writes a scheduled backup; [`Input::BackedUp`] follows. Only called if the driver has a
-    /// schedule ([`Driver::set_backups`]).
+    /// schedule ([`Driver::published`]).
     fn back_up(&mut self) {}
 
     /// Adds the committed entries up to `commit` to the log beside the backups; [`Input::Shipped`]

@@ -14,10 +14,10 @@ use state::command::Payload;
 use state::keystore::Keystore;
 use storage::keystore_file::WriteError;
 
-use super::disk::snapshots::{Arrived, Unread};
+use super::disk::snapshots::{Arrived, Chunk, Unread};
 use super::{BeginAgain, Devices, Replica};
 use crate::backup::repository::{Kept, Shipped};
-use crate::requests::{Chunk, Forwarder, Now};
+use crate::requests::{Forwarder, Now};
 
 /// An event for the replica.
 #[derive(Debug)]
@@ -151,7 +151,7 @@ impl Replica {
     /// Takes an input. The next [`Replica::turn`] does the resulting work.
     pub fn input<D: Devices>(&mut self, now: Now, input: Input, devices: &mut D) {
         match input {
-            Input::Client(batch) => self.driver.client(now, batch),
+            Input::Client(batch) => self.driver.handle_client(now, batch),
             Input::Frame { from, lane, frame } => {
                 if let Err(why) = self.frame(now, from, lane, &frame, devices) {
                     self.refuse_frame(now, Forwarder::Peer(from), &why, devices);
@@ -167,20 +167,21 @@ impl Replica {
             Input::LookedUp(members) => self.looked_up(now, &members, devices),
             Input::LinkUp { peer, incarnation, newest, replaces } => {
                 if replaces {
-                    self.driver.link_lost(now, peer);
+                    self.driver.handle_link_lost(now, peer);
                 }
-                self.driver.link_up(peer);
-                self.driver.set_newest(peer, newest);
+                self.driver.handle_link_up(peer, newest);
                 self.members.heard_incarnation(peer, incarnation);
             }
-            Input::LinkLost(peer) => self.driver.link_lost(now, peer),
+            Input::LinkLost(peer) => self.driver.handle_link_lost(now, peer),
             Input::TurnedAway(why) => self.leaving.refuse(why),
             Input::LeaderGone { leader, term } => self.leader_gone(now, leader, term, devices),
             Input::Synced { mark, took } => self.synced(now, mark, took, devices),
             Input::NotLogged { trouble, error } => self.not_logged(now, trouble, &error, devices),
             Input::LogFailed(error) => self.leaving.end(BeginAgain::disk_failed(error).into()),
             Input::LogDamaged => self.checkpoints.replace_log(),
-            Input::Fetched { peer, entries } => self.driver.fetched(now, peer, entries),
+            Input::Fetched { peer, entries } => {
+                self.driver.node_mut().fetched(now.mono_us, peer, entries)
+            }
             Input::Checkpointed(result) => self.checkpointed(now, result, devices),
             Input::ChunkRead { peer, chunk } => self.chunk_read(now, peer, chunk),
             Input::ChunkWritten { index, next_offset } => {
@@ -200,7 +201,7 @@ impl Replica {
         if devices.close_link(from, &format!("frame refused: {why}"))
             && let Forwarder::Peer(peer) = from
         {
-            self.driver.link_lost(now, peer);
+            self.driver.handle_link_lost(now, peer);
         }
     }
 }

@@ -82,7 +82,7 @@ use membership::tracker::OpenMembership;
 use settings::InForce;
 
 pub use devices::{Devices, Leader, ProcessorUse};
-pub use disk::snapshots::{Arrived, CHUNK_BYTES, Unread};
+pub use disk::snapshots::{Arrived, CHUNK_BYTES, Chunk, Unread};
 pub use health::faults::RETRY_LOG_AFTER;
 pub use input::{Input, Wrote};
 pub use lifecycle::shutdown::{BeginAgain, Ending};
@@ -229,10 +229,7 @@ impl Replica {
     /// The latest time for the next call of [`Replica::turn`], as [`Now::mono_us`]. Until then,
     /// inputs can only make it earlier.
     pub fn wakes_at(&self) -> Time {
-        if self.driver.has_more_to_apply() {
-            return 0;
-        }
-        self.rings_at.min(self.driver.next_deadline()).min(self.driver.next_piece())
+        self.rings_at.min(self.driver.poll_timeout())
     }
 
     /// Does the work that results from the inputs, and the timer's work if that is due.
@@ -242,9 +239,9 @@ impl Replica {
             self.timer(now, devices);
             self.rings_at = now.mono_us + self.health.rings_after();
         } else {
-            self.driver.tick_core(now);
+            self.driver.handle_timeout(now);
         }
-        self.driver.go_on(now);
+        self.driver.work_in_background(now);
         self.go_on(now, devices)
     }
 
@@ -268,7 +265,7 @@ impl Replica {
         loop {
             self.actions.log_is_busy = self.log.is_busy();
             let observe = |node: &_, output: &_| devices.observe(node, output);
-            self.driver.flush_watched(now, &mut self.actions, observe);
+            self.driver.poll_actions(now, &mut self.actions, observe);
             let sends = !self.actions.send.is_empty();
             self.send(now, devices);
             if !self.log.is_busy()
@@ -276,7 +273,7 @@ impl Replica {
             {
                 let commit = self.log.begin(&persist);
                 self.health.began_sync(now.mono_us + self.log.allowance().as_micros() as Time);
-                if !self.log.prefers_thread(self.driver.is_leader()) {
+                if !self.log.prefers_thread(self.driver.node().is_leader()) {
                     return Turn::Sync(persist, commit);
                 }
                 devices.write(persist, commit);
@@ -293,7 +290,7 @@ impl Replica {
     /// Applies committed entries. Returns whether that has led to more work for this turn.
     fn apply(&mut self, now: Now) -> bool {
         self.driver.apply(now);
-        !self.driver.has_more_to_apply() && self.driver.wants_flush(&self.actions)
+        self.driver.wants_poll(&self.actions)
     }
 
     fn end_turn<D: Devices>(&mut self, now: Now, devices: &mut D) -> Turn {
@@ -320,7 +317,7 @@ impl Replica {
         for forward in self.actions.forward.drain(..) {
             let leader = Forwarder::Peer(forward.to);
             if !devices.say(leader, Lane::Request, |out| forward.encode(out)) {
-                self.driver.forward_failed(now, forward.to, forward.number);
+                self.driver.handle_forward_failed(now, forward.to, forward.number);
             }
         }
         for refused in self.actions.refuse.drain(..) {
@@ -350,7 +347,7 @@ impl Replica {
 
     /// Regular work, several times a second.
     fn timer<D: Devices>(&mut self, now: Now, devices: &mut D) {
-        self.driver.tick(now);
+        self.driver.handle_tick(now);
         if !self.leaving.takes_nothing() {
             self.members.mind(&mut self.driver, now);
         }

@@ -31,7 +31,7 @@ impl Replica {
             }
             ToServer::Refused { why, cluster, dismissed } => {
                 let refused = format!("load balancer {lb} refused this server: {why}");
-                let own = self.driver.cluster();
+                let own = self.driver.process().cluster;
                 if dismissed && cluster == Some(own) {
                     self.leaving.end(Ending::Removed(refused));
                 } else if ends_refused(&self.driver, own, cluster, self.settings.lbs) {
@@ -53,7 +53,14 @@ impl Replica {
             }
             // Neither is for a replica.
             ToServer::Operated(_) | ToServer::RegisterWith { .. } => {}
-            ToServer::Campaign { term } => self.driver.campaign_in(now, term),
+            // The load balancer sees that the leader of `term` is gone, and that this server has the
+            // longest log.
+            ToServer::Campaign { term } => {
+                let node = self.driver.node_mut();
+                if node.term() == term && node.leader().is_none() {
+                    node.campaign(now.mono_us);
+                }
+            }
         }
     }
 
@@ -148,7 +155,7 @@ impl Replica {
                 self.ponged(now, from, sent_us, majority_us, devices);
             }
             ToPeer::AskTime { .. } | ToPeer::Time { .. } => {
-                if let Some(answer) = self.driver.time_message(now, from, &message) {
+                if let Some(answer) = self.driver.handle_time_message(now, from, &message) {
                     tell_peer(from, &answer, devices);
                 }
             }

@@ -124,7 +124,7 @@ impl Replica {
         let applied = Arc::clone(self.driver.keystore().settings());
         self.take_settings(now, applied, false, devices);
         match self.driver.node().leader() {
-            Some(_) if self.driver.is_leader() => self.lead_settings(now, devices),
+            Some(_) if self.driver.node().is_leader() => self.lead_settings(now, devices),
             // No entry with settings is written while such a server is a member.
             Some(leader) if self.driver.lacks_settings(leader) => {
                 self.take_settings(now, Arc::default(), true, devices);
@@ -167,8 +167,8 @@ impl Replica {
         let dead_after = settings.get(DEAD_AFTER).map(Duration::from_millis);
         self.members.set_dead_after(dead_after.unwrap_or(self.settings.dead_after));
         let report =
-            SettingsReport::new(settings, !is_confirmed, &self.driver.info().name, options);
-        self.driver.set_settings_report(report);
+            SettingsReport::new(settings, !is_confirmed, &self.driver.process().info.name, options);
+        self.driver.published_mut().settings = report;
         devices.set_client_rules(settings, *is_confirmed);
         self.backups.plan_may_differ = true;
         self.report(now, devices);
@@ -194,7 +194,7 @@ impl Replica {
         (confirmed, options): (Option<u64>, Options),
         devices: &mut D,
     ) {
-        if self.driver.is_leader() {
+        if self.driver.node().is_leader() {
             let heard = Heard { at: now.mono_us, options, confirmed, is_answered: false };
             self.leading(now).heard.insert(from, heard);
             self.mind_settings(now, devices);
@@ -215,7 +215,7 @@ impl Replica {
         leading.heard.retain(|_, heard| elapsed(now, heard.at) < COUNT_FOR);
         leading.proposed.take_if(|(index, _)| *index <= applied);
         let (since, is_free) = (leading.since, leading.proposed.is_none());
-        if !self.driver.leads_with_all_applied() {
+        if !leads_with_all_applied(&self.driver) {
             return;
         }
         let mut is_decided = self.has_heard_a_majority();
@@ -331,7 +331,13 @@ impl Replica {
 
     fn must_lead(&self) -> Result<(), OrderOutcome> {
         let pending =
-            || OrderOutcome::Pending(format!("{} does not lead", self.driver.info().name));
-        self.driver.leads_with_all_applied().then_some(()).ok_or_else(pending)
+            || OrderOutcome::Pending(format!("{} does not lead", self.driver.process().info.name));
+        leads_with_all_applied(&self.driver).then_some(()).ok_or_else(pending)
     }
+}
+
+/// Whether this server leads, and has applied everything that earlier leaders have committed.
+fn leads_with_all_applied(driver: &Driver) -> bool {
+    let node = driver.node();
+    node.is_leader() && node.least_term_at(driver.keystore().applied()) == node.term()
 }

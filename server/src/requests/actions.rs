@@ -16,7 +16,7 @@ pub struct Actions {
     pub log_is_busy: bool,
     /// Raft messages that may leave at once.
     pub send: Vec<Envelope<Payload>>,
-    /// A batch to append to the log-file. Once it is durable, the shell calls [`Driver::synced`].
+    /// A batch to append to the log-file. Once it is durable, the shell calls [`Driver::handle_synced`].
     pub persist: Option<Persist<Payload>>,
     /// Requests for the leader to execute.
     pub forward: Vec<Forward>,
@@ -24,7 +24,7 @@ pub struct Actions {
     pub refuse: Vec<Refused>,
     /// Questions about the time, for peers.
     pub tell: Vec<(NodeId, ToPeer)>,
-    /// Entries to read from the log-file and pass to [`Driver::fetched`].
+    /// Entries to read from the log-file and pass to the core.
     pub fetch: Vec<Fetch>,
     /// Snapshot chunks to read or write.
     pub snapshots: Vec<SnapshotTask>,

@@ -43,10 +43,10 @@ impl Driver {
         let limit = job.reply_limit();
         let Batch { requests, out, .. } = &mut job.batch;
         if let Some(Request::Write { operation, confirm }) = requests.get(job.cursor) {
-            self.about.counts.add_write(operation, confirm, outcome);
+            self.telemetry.counts.add_write(operation, confirm, outcome);
             let items = AsWritten(&self.keystore);
             let lookups = answer_write((operation, confirm), outcome, cas, &items, limit, out);
-            self.about.counts.add_missing(&lookups);
+            self.telemetry.counts.add_missing(&lookups);
         }
         job.pass();
         job.applied();
@@ -80,7 +80,7 @@ impl Driver {
                 Request::Get { .. } | Request::MetaGet { .. } => {
                     let limit = job.reply_limit();
                     let lookups = answer_read(request, &self.keystore, limit, &mut job.batch.out);
-                    self.about.counts.add_read(request, &lookups);
+                    self.telemetry.counts.add_read(request, &lookups);
                 }
                 // It has a batch of its own, and [`Lists`](super::reads::lists::Lists) answer that.
                 Request::List(_) => {

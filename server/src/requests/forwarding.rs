@@ -23,7 +23,7 @@ use common::protocol::memcached;
 use raft::NodeId;
 
 use super::job::Job;
-use super::{Facts, Now};
+use super::{Now, ProcessInfo};
 
 /// The sender of a forwarded batch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -92,11 +92,11 @@ pub(super) struct Forwarding {
 }
 
 impl Forwarding {
-    pub(super) fn new(facts: &Facts) -> Self {
+    pub(super) fn new(process: &ProcessInfo) -> Self {
         Forwarding {
-            session: Session::new(facts.session_seed),
+            session: Session::new(process.session_seed),
             // Numbers that no earlier life of this server has used.
-            sent: InFlight::new(facts.started_ms << 20),
+            sent: InFlight::new(process.started_ms << 20),
             parked: ParkingLot::default(),
             unpark: false,
             outgoing: Vec::new(),

@@ -4,14 +4,15 @@
 //!
 //! One turn, in this order:
 //!
-//! 1. The shell passes the inputs: [`Driver::client`], [`Driver::message`], [`Driver::synced`], ...
-//! 2. [`Driver::flush`] returns their results as [`Actions`]: messages to send at once, a batch for
+//! 1. The control loop passes the inputs: [`Driver::handle_client`], [`Driver::handle_message`],
+//!    [`Driver::handle_synced`], ...
+//! 2. [`Driver::poll_actions`] returns their results as [`Actions`]: messages to send at once, a batch for
 //!    the log-file, forwarded requests.
 //! 3. The shell sends, and hands the batch to the log-file. Disk and network now work beside the
 //!    next step.
 //! 4. [`Driver::apply`] applies committed entries and answers the requests that waited for them.
-//! 5. The turn continues from 2 while [`Driver::wants_flush`] returns true. If
-//!    [`Driver::has_more_to_apply`], the next turn follows at once instead.
+//! 5. The turn continues from 2 while [`Driver::wants_poll`] returns true.
+//! 6. [`Driver::poll_timeout`] says when the next turn is due at the latest.
 //!
 //! # The way of a batch of requests
 //!
@@ -66,7 +67,7 @@ mod time;
 
 use std::time::Duration;
 
-use admission::memory::Room;
+use admission::memory::Admission;
 use admission::obstacles::Obstacles;
 use cluster::versions::Versions;
 use common::cluster::control::{HandOver, Trouble};
@@ -75,7 +76,7 @@ use common::port::Batch;
 use raft::{Envelope, NodeId, Output, Time};
 use state::command::{Action, Payload};
 use state::keystore::Keystore;
-use status::stats::About;
+use status::stats::Telemetry;
 
 use apply::committed::Committed;
 use apply::integrity::Integrity;
@@ -88,12 +89,11 @@ use time::expiry::Expiry;
 
 pub use actions::Actions;
 pub use apply::integrity::{DigestReport, IntegrityFailure, IntegrityOptions};
-pub use apply::replace_state::Chunk;
-pub use cluster::members::{info_bytes, info_of};
+pub(crate) use cluster::members::records;
+pub use cluster::members::{Roster, info_bytes, info_of};
 pub use common::cluster::forward::Refusal;
 pub use forwarding::{Forward, ForwardId, Forwarder, Refused};
-pub use status::stats::Facts;
-pub(crate) use status::stats::records;
+pub use status::stats::{ProcessInfo, Published};
 
 /// The core, with this server's commands.
 pub type Node = raft::Node<Payload>;
@@ -135,15 +135,15 @@ pub struct Driver {
     /// Batches that wait for a leader, or for its answer.
     forwarding: Forwarding,
     obstacles: Obstacles,
-    room: Room,
+    admission: Admission,
     versions: Versions,
-    about: About,
+    telemetry: Telemetry,
 }
 
 impl Driver {
     /// A driver of `node`. `keystore` is the state at the checkpoint that the node was restored
     /// from.
-    pub fn new(node: Node, keystore: Keystore, facts: Facts) -> Self {
+    pub fn new(node: Node, keystore: Keystore, process: ProcessInfo) -> Self {
         Driver {
             node,
             output: Output::default(),
@@ -155,11 +155,11 @@ impl Driver {
             expiry: Expiry::default(),
             proposals: Proposals::default(),
             reads: Reads::default(),
-            forwarding: Forwarding::new(&facts),
+            forwarding: Forwarding::new(&process),
             obstacles: Obstacles::default(),
-            room: Room::default(),
-            versions: Versions::new(facts.newest),
-            about: About::new(facts),
+            admission: Admission::default(),
+            versions: Versions::new(process.newest),
+            telemetry: Telemetry::new(process),
         }
     }
 
@@ -167,7 +167,7 @@ impl Driver {
     ///
     /// An empty batch is a barrier. It is finished once this server has applied everything that was
     /// acknowledged before, and dropped if that cannot be confirmed.
-    pub fn client(&mut self, now: Now, batch: Batch) {
+    pub fn handle_client(&mut self, now: Now, batch: Batch) {
         let deadline = self.deadline(now, &batch);
         let ids = batch.ids;
         self.route(now, Job::new(batch, ids, deadline, None));
@@ -175,42 +175,36 @@ impl Driver {
 
     /// Takes requests from a load balancer, or from a peer that takes this server for the leader.
     /// `ids` name the writes.
-    pub fn forwarded(&mut self, now: Now, from: ForwardId, ids: WriteIds, batch: Batch) {
+    pub fn handle_forwarded(&mut self, now: Now, from: ForwardId, ids: WriteIds, batch: Batch) {
         let deadline = self.deadline(now, &batch);
         self.route(now, Job::new(batch, ids, deadline, Some(from)));
     }
 
     /// Takes a Raft message from an authenticated peer.
-    pub fn message(&mut self, now: Now, envelope: Envelope<Payload>) {
+    pub fn handle_message(&mut self, now: Now, envelope: Envelope<Payload>) {
         self.node.step(now.mono_us, envelope);
     }
 
     /// The log is durable up to `mark`.
-    pub fn synced(&mut self, now: Now, mark: raft::DurableMark) {
+    pub fn handle_synced(&mut self, now: Now, mark: raft::DurableMark) {
         self.proposals.synced(now, mark.index);
         self.node.synced(now.mono_us, mark);
     }
 
-    /// Entries read for a slow peer. An empty list means that they could not be read.
-    pub fn fetched(&mut self, now: Now, peer: NodeId, entries: Vec<raft::Entry<Payload>>) {
-        self.node.fetched(now.mono_us, peer, entries);
-    }
-
-    /// A link to `peer` is up: requests that waited for it continue.
-    pub fn link_up(&mut self, _peer: NodeId) {
+    /// A link to `peer` is up: requests that waited for it continue. The peer's program speaks
+    /// versions up to `newest`.
+    pub fn handle_link_up(&mut self, peer: NodeId, newest: u32) {
         self.forwarding.unpark = true;
+        self.meet(peer, newest);
     }
 
-    /// Proposes a change of the membership.
-    ///
-    /// # Errors
-    /// The core's reason.
-    pub fn change(&mut self, now: Now, change: raft::Change) -> Result<(), raft::ChangeError> {
-        self.node.change(now.mono_us, change).map(|_| ())
+    fn meet(&mut self, peer: NodeId, newest: u32) {
+        self.versions.set(peer, newest);
+        self.clock.meet(peer);
     }
 
     /// Stops taking requests. A leader that has not handed over yet does so now.
-    pub fn begin_stop(&mut self, now: Now) {
+    pub fn handle_stop(&mut self, now: Now) {
         self.obstacles.stopping = true;
         if self.node.is_leader() {
             // Without a candidate this fails, and the others elect after their timeout.
@@ -230,13 +224,17 @@ impl Driver {
             && self.forwarding.sent.is_empty()
     }
 
-    /// The time at which [`Driver::tick_core`] is due.
-    pub fn next_deadline(&self) -> Time {
-        self.node.next_deadline()
+    /// The latest time for the next turn, which begins with [`Driver::handle_timeout`] and
+    /// [`Driver::work_in_background`].
+    pub fn poll_timeout(&self) -> Time {
+        if self.has_more_to_apply() {
+            return 0;
+        }
+        self.node.next_deadline().min(self.next_piece())
     }
 
-    /// When to call [`Driver::go_on`] next; never, if there is no long work in pieces.
-    pub fn next_piece(&self) -> Time {
+    /// When the next piece of the long work is due; never, if there is none.
+    fn next_piece(&self) -> Time {
         if self.awaits_state {
             return Time::MAX;
         }
@@ -245,7 +243,7 @@ impl Driver {
     }
 
     /// Does a piece of the long work, if it is time: sweeping the keystore, and listings.
-    pub fn go_on(&mut self, now: Now) {
+    pub fn work_in_background(&mut self, now: Now) {
         if self.awaits_state {
             return;
         }
@@ -253,7 +251,7 @@ impl Driver {
         let reclaimed = self.keystore.take_reclaimed();
         // All servers free the memory of dead items, each at its own time. The leader alone counts.
         if self.node.is_leader() {
-            self.about.count_reclaimed(reclaimed);
+            self.telemetry.count_reclaimed(reclaimed);
         }
         self.reads.lists.tick(now, &mut self.keystore);
         if let Some(verdict) = self.integrity.note(&self.node, &mut self.keystore) {
@@ -263,7 +261,7 @@ impl Driver {
 
     /// Does the core's work that is due by now. On a leader, that is so whenever it has something new
     /// for its peers.
-    pub fn tick_core(&mut self, now: Now) {
+    pub fn handle_timeout(&mut self, now: Now) {
         if now.mono_us >= self.node.next_deadline() {
             self.node.tick(now.mono_us);
         }
@@ -271,8 +269,8 @@ impl Driver {
 
     /// Does all work that is due by now. This looks at everything that waits, so it is for several
     /// times a second.
-    pub fn tick(&mut self, now: Now) {
-        self.tick_core(now);
+    pub fn handle_tick(&mut self, now: Now) {
+        self.handle_timeout(now);
         self.expire(now);
         self.hand_on_late_reads(now);
         self.give_up_if_cut_off(now);
@@ -285,19 +283,14 @@ impl Driver {
         if let Some(check) = self.integrity.tick(now, &self.node) {
             self.propose_own(now, check);
         }
-        self.go_on(now);
+        self.work_in_background(now);
         self.forwarding.unpark |= !self.forwarding.parked.is_empty();
-        self.about.history.tick(now.mono_us, self.node.commit(), &self.keystore);
+        self.telemetry.recent.tick(now.mono_us, self.node.commit(), &self.keystore);
     }
 
-    /// Collects the results of this turn's inputs.
-    pub fn flush(&mut self, now: Now, actions: &mut Actions) {
-        self.flush_watched(now, actions, |_, _| {});
-    }
-
-    /// Like [`Driver::flush`]. `watch` sees the core and its output, for example to check
-    /// invariants.
-    pub fn flush_watched(
+    /// Collects the results of this turn's inputs. `watch` sees the core and its output, for example
+    /// to check invariants.
+    pub fn poll_actions(
         &mut self,
         now: Now,
         actions: &mut Actions,
@@ -338,9 +331,15 @@ impl Driver {
         self.integrity.flush(actions);
     }
 
-    /// Whether another flush into `actions` would produce anything. Output that waits for the disk
+    /// Whether this turn goes on with [`Driver::poll_actions`]. It does not if entries are left to
+    /// apply: the next turn follows at once, and takes new inputs first.
+    pub fn wants_poll(&self, actions: &Actions) -> bool {
+        !self.has_more_to_apply() && self.has_output(actions)
+    }
+
+    /// Whether another poll into `actions` would produce anything. Output that waits for the disk
     /// to take the current batch does not count.
-    pub fn wants_flush(&self, actions: &Actions) -> bool {
+    fn has_output(&self, actions: &Actions) -> bool {
         let core = match actions.persist.is_some() || actions.log_is_busy {
             true => self.node.has_output_beside_batch(),
             false => self.node.has_output(),
@@ -358,13 +357,24 @@ impl Driver {
         &self.node
     }
 
+    /// The core, for inputs that concern no request: elections, changes of the membership, old
+    /// entries and chunks of snapshots. Proposals, reads and all output go through the driver.
+    pub fn node_mut(&mut self) -> &mut Node {
+        &mut self.node
+    }
+
+    /// The members, with their names and addresses.
+    pub fn roster(&self) -> Roster<'_> {
+        Roster { node: &self.node }
+    }
+
     /// Sets the intervals of integrity checks.
     pub fn set_integrity(&mut self, options: IntegrityOptions) {
         self.integrity.set(options);
     }
 
     /// Takes a peer's digest from an integrity check.
-    pub fn digest_reported(&mut self, now: Now, from: NodeId, report: DigestReport) {
+    pub fn handle_digest(&mut self, now: Now, from: NodeId, report: DigestReport) {
         if let Some(verdict) = self.integrity.reported(&self.node, from, report) {
             self.propose_own(now, verdict);
         }
@@ -383,24 +393,13 @@ impl Driver {
     }
 
     /// The current trouble of this server.
-    pub fn trouble(&self) -> Option<Trouble> {
+    fn trouble(&self) -> Option<Trouble> {
         let repairs = || self.node.status().floor.is_some().then_some(Trouble::Repairing);
         self.obstacles.trouble.or_else(repairs)
-    }
-
-    /// The program of this member speaks versions up to `newest`.
-    pub fn set_newest(&mut self, peer: NodeId, newest: u32) {
-        self.versions.set(peer, newest);
-        self.clock.meet(peer);
     }
 
     /// The newest version that all members speak: see `versions.rs`.
     pub fn version(&self) -> u32 {
         self.versions.to_write(&self.node, self.newest_stamp())
-    }
-
-    /// Whether this server leads.
-    pub fn is_leader(&self) -> bool {
-        self.node.is_leader()
     }
 }

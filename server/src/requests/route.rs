@@ -87,13 +87,14 @@ impl Driver {
             }
             job.refuse_writes(why);
         }
-        let Driver { room, node, keystore, proposals, .. } = self;
+        let Driver { admission, node, keystore, proposals, .. } = self;
         // The keystore's clock stands still between writes.
         let now_here = Now { wall_ms: stamp.clock_ms, ..now };
-        let (cost, refused) = room.refuse(now_here, node, keystore, proposals.cost(), &mut job);
+        let (cost, refused) =
+            admission.refuse(now_here, node, keystore, proposals.cost(), &mut job);
         if refused > 0 {
-            self.about.counts.add(Counted::StoreNoMemory, refused);
-            self.about.history.refused(now.mono_us, &self.keystore);
+            self.telemetry.counts.add(Counted::StoreNoMemory, refused);
+            self.telemetry.recent.refused(now.mono_us, &self.keystore);
         }
         if !job.has_writes() {
             return self.route(now, job);
@@ -130,7 +131,7 @@ impl Driver {
 
     /// Proposes the evictions that were chosen since the last call.
     pub(super) fn evict(&mut self, now: Now) {
-        for Victims { up_to, keys, .. } in self.room.take_victims() {
+        for Victims { up_to, keys, .. } in self.admission.take_victims() {
             if !self.propose_own(now, Action::Evict { up_to, keys: &keys }) {
                 self.keystore.forget_victims();
             }
@@ -263,7 +264,7 @@ impl Driver {
     }
 
     /// A batch could not be sent to `to`, so it was not executed there.
-    pub fn forward_failed(&mut self, now: Now, to: NodeId, number: u64) {
+    pub fn handle_forward_failed(&mut self, now: Now, to: NodeId, number: u64) {
         let Forwarding { session, sent, .. } = &mut self.forwarding;
         if session.is_opening(to, number) {
             session.opened(now.mono(), false);
@@ -273,7 +274,13 @@ impl Driver {
     }
 
     /// Takes the leader's answer to a forwarded batch.
-    pub fn forward_reply(&mut self, now: Now, from: NodeId, number: u64, reply: &ForwardReply) {
+    pub fn handle_forward_reply(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        number: u64,
+        reply: &ForwardReply,
+    ) {
         let Forwarding { session, sent, unpark, .. } = &mut self.forwarding;
         if session.is_opening(from, number) {
             session.opened(now.mono(), reply.is_ok());
@@ -297,7 +304,7 @@ impl Driver {
     }
 
     /// The link to `peer` is gone, and with it all answers that it would have brought.
-    pub fn link_lost(&mut self, now: Now, peer: NodeId) {
+    pub fn handle_link_lost(&mut self, now: Now, peer: NodeId) {
         self.forwarding.session.link_lost(peer);
         for (_, job) in self.forwarding.sent.take_if(|to, _| to == peer) {
             self.ended(now, job, Ended::Unanswered);

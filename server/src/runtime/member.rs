@@ -20,7 +20,7 @@ use super::{Shell, hello_of, incarnations_of, spawn};
 use crate::config::Progress;
 use crate::control::membership::{reached, stale_here};
 use crate::control::{Devices as _, Ending, Input, Replica, Settings, Turn};
-use crate::requests::{Driver, Facts, Now};
+use crate::requests::{Driver, Now, ProcessInfo};
 
 pub(super) struct Member {
     pub(super) replica: Replica,
@@ -36,7 +36,7 @@ impl Member {
         id: ServerId,
         disk: Disk,
     ) -> anyhow::Result<Self> {
-        let facts = Facts {
+        let facts = ProcessInfo {
             info: shell.info.clone(),
             cluster,
             pid: std::process::id(),
@@ -52,8 +52,8 @@ impl Member {
         shell.backups = backup_plan(&shell.config, driver.keystore().settings());
         let plan = shell.backups.as_ref();
         let is_new = shell.config.fixed.is_some() && driver.node().status().last_index == 0;
-        driver
-            .set_backups(plan.map(|plan| backup_writer::look(plan, cluster, is_new, &shell.inbox)));
+        driver.published_mut().backups =
+            plan.map(|plan| backup_writer::look(plan, cluster, is_new, &shell.inbox));
         let settings = Settings {
             dead_after: shell.config.dead_after,
             checkpoint_after_bytes: shell.config.checkpoint_after_bytes,
@@ -223,7 +223,7 @@ impl Member {
     /// When the folder cannot be written.
     pub(super) fn rejoin(mut self, id: ServerId) -> anyhow::Result<Shell> {
         let driver = self.replica.driver();
-        let (cluster, before) = (driver.cluster(), ServerId(driver.node().id().0));
+        let (cluster, before) = (driver.process().cluster, ServerId(driver.node().id().0));
         self.replica.abandon(self.machine.shell.clock.now(), &mut self.machine);
         self.machine.shell.refuse_routed_so_far();
         self.machine.transport.close();

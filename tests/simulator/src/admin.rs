@@ -171,7 +171,7 @@ impl World {
         let silent_for = SILENT_FOR.min(self.plan.dead_after / 2);
         let hears_all = |host: &Host| {
             let now = host.clock.now(self.now).mono_us;
-            host.driver().filter(|driver| driver.is_leader()).is_none_or(|leader| {
+            host.driver().filter(|driver| driver.node().is_leader()).is_none_or(|leader| {
                 let peers = leader.node().status().peers;
                 peers.iter().all(|peer| now.saturating_sub(peer.last_contact) <= silent_for)
             })

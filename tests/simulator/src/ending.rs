@@ -230,7 +230,7 @@ impl World {
     }
 
     fn leads(&self, host: usize) -> bool {
-        self.hosts[host].driver().is_some_and(|driver| driver.is_leader())
+        self.hosts[host].driver().is_some_and(|driver| driver.node().is_leader())
     }
 
     fn term_of(&self, host: usize) -> raft::Term {

@@ -14,7 +14,7 @@ use raft::{Fetch, NodeId, SnapshotMeta, SnapshotTask};
 use server::control::lifecycle::pending_member::Newcomer;
 use server::control::membership::gate::TurnedAway;
 use server::control::{self, Devices as _, Ending, Replica, Turn, Wrote, membership};
-use server::requests::{Driver, Facts, Now};
+use server::requests::{Driver, Now, ProcessInfo};
 use state::keystore::Frozen;
 
 use crate::clock::Clock;
@@ -213,8 +213,8 @@ impl Host {
     }
 
     /// The driver's information about its own server.
-    pub(crate) fn facts(&self, started_ms: u64, session_seed: u64) -> Facts {
-        Facts {
+    pub(crate) fn facts(&self, started_ms: u64, session_seed: u64) -> ProcessInfo {
+        ProcessInfo {
             info: self.info.0.clone(),
             cluster: self.disk.cluster.unwrap_or(ClusterId(0)),
             pid: 0,

@@ -104,7 +104,7 @@ impl World {
             let Some(process) = process else { continue };
             // A new member that does not know of its own admission elects no leader, either. Nor
             // does one that does not know the returning server.
-            let knows = |id| process.driver().member_info(id).is_some();
+            let knows = |id| process.driver().roster().info_of(id).is_some();
             if !knows(process.id) || !knows(id) {
                 continue;
             }

@@ -144,7 +144,7 @@ impl World {
     fn dials(&self, from: usize, to: usize, waited: Micros) -> bool {
         let at = |host: usize| self.hosts[host].process.as_ref();
         let (Some(caller), Some(_)) = (at(from), at(to)) else { return false };
-        let members = caller.driver().linked_members();
+        let members = caller.driver().roster().linked();
         let addresses: BTreeMap<_, _> =
             members.iter().map(|member| (NodeId(member.id.0), member.info.peer)).collect();
         let address = self.hosts[to].member_info().peer;

@@ -91,14 +91,14 @@ impl Input {
     pub(crate) fn put(self, replica: &mut Replica, now: Now, machine: &mut Machine<'_>) {
         match self {
             Input::Replica { input, .. } => replica.input(now, input, machine),
-            Input::Campaign => replica.driver_mut().campaign(now),
+            Input::Campaign => replica.driver_mut().node_mut().campaign(now.mono_us),
             Input::Transfer => {
                 // A server that does not lead any more refuses.
                 let _ = replica.driver_mut().transfer(now, None, HandOver::Operator);
             }
             Input::Change(change) => {
                 // Refused while another change is under way, and then repeated.
-                let _ = replica.driver_mut().change(now, change);
+                let _ = replica.driver_mut().node_mut().change(now.mono_us, change);
             }
         }
     }
@@ -142,8 +142,8 @@ impl Ports {
 
     /// Takes the membership. Returns the servers that must not keep their links.
     pub(crate) fn set_members(&mut self, driver: &Driver) -> Vec<(NodeId, TurnedAway)> {
-        self.gate.set_noted(&driver.committed_members());
-        self.gate.set_members(&driver.linked_members(), driver.node().membership().next_id)
+        self.gate.set_noted(&driver.roster().committed());
+        self.gate.set_members(&driver.roster().linked(), driver.node().membership().next_id)
     }
 
     fn slip(&self, origin: Origin) -> Arc<dyn Finish> {
@@ -194,7 +194,7 @@ impl Ports {
 
 impl Process {
     pub(crate) fn new(id: NodeId, party: Party, replica: Replica, reasons: Reasons) -> Self {
-        let mut ports = Ports::new(replica.driver().cluster(), id, reasons);
+        let mut ports = Ports::new(replica.driver().process().cluster, id, reasons);
         ports.set_members(replica.driver());
         Process {
             id,

@@ -275,7 +275,7 @@ impl World {
 
     /// Notes whether a host has become the leader.
     pub(crate) fn measure_leadership(&mut self, host: usize) {
-        let driver = self.hosts[host].driver().filter(|driver| driver.is_leader());
+        let driver = self.hosts[host].driver().filter(|driver| driver.node().is_leader());
         let Some(term) = driver.map(|driver| driver.node().term()) else { return };
         if self.measured.elected.last().is_none_or(|(_, last)| *last < term) {
             self.measured.elected.push((self.now, term));

@@ -7,8 +7,7 @@ use std::sync::mpsc;
 
 use common::cluster::control::Trouble;
 use raft::{Fetch, Index, SnapshotMeta, SnapshotTask};
-use server::control::{Arrived, Input, RETRY_LOG_AFTER, Unread};
-use server::requests::Chunk;
+use server::control::{Arrived, Chunk, Input, RETRY_LOG_AFTER, Unread};
 use state::keystore::Frozen;
 use storage::keystore_file::WriteError;
 

@@ -54,7 +54,8 @@ impl World {
         let Some(driver) = self.hosts[host].driver() else { return };
         self.times.hidden_ms = self.times.hidden_ms.max(driver.hidden_ms());
         // An older program and a single voter have nobody to compare with.
-        let is_alone = driver.is_leader() && driver.node().membership().voters().count() == 1;
+        let is_alone =
+            driver.node().is_leader() && driver.node().membership().voters().count() == 1;
         let has_jumps = self.allowed_ever.and(self.plan.faults).has(Fault::WallJump);
         self.times.is_excused |= has_jumps && (is_alone || self.upgrades());
         let time_ms = driver.keystore().clock_ms().max(driver.hidden_ms());

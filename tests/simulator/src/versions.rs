@@ -57,7 +57,8 @@ impl World {
         if !self.upgrades() {
             return;
         }
-        let Some(driver) = self.hosts[host].driver().filter(|driver| driver.is_leader()) else {
+        let Some(driver) = self.hosts[host].driver().filter(|driver| driver.node().is_leader())
+        else {
             return;
         };
         let version = driver.version();

@@ -382,7 +382,7 @@ impl World {
     /// The host of the current leader.
     pub(crate) fn leader(&self) -> Option<usize> {
         let leading = self.hosts.iter().filter_map(|host| {
-            let driver = host.driver().filter(|driver| driver.is_leader())?;
+            let driver = host.driver().filter(|driver| driver.node().is_leader())?;
             Some((driver.node().term(), host.number))
         });
         leading.max().map(|(_, host)| host)

@@ -20,7 +20,7 @@ const TAIL_BYTES: u64 = 1024 * 1024 * 1024;
 
 /// How much of its log a server keeps behind a checkpoint. Slow servers need `least_bytes`.
 pub(crate) fn tail_bytes(driver: &Driver, least_bytes: u64) -> u64 {
-    let keeps_log = driver.backups().is_some_and(|own| own.log_ms.is_some());
+    let keeps_log = driver.published().backups.as_ref().is_some_and(|own| own.log_ms.is_some());
     if keeps_log { least_bytes.max(TAIL_BYTES) } else { least_bytes }
 }
 
@@ -37,7 +37,10 @@ pub(crate) struct Shipping {
 impl Replica {
     /// As the leader, has the newest entries added if that is due.
     pub(crate) fn mind_shipping<D: Devices>(&mut self, now: Now, devices: &mut D) {
-        let Some(own) = self.driver.backups().filter(|own| own.log_ms.is_some()) else { return };
+        let Some(own) = self.driver.published().backups.as_ref().filter(|own| own.log_ms.is_some())
+        else {
+            return;
+        };
         let every = SHIP_EVERY.min(Duration::from_secs(own.every_secs));
         let shipping = &mut self.shipping;
         if !shipping.is_busy

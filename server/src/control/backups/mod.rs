@@ -79,13 +79,13 @@ impl Replica {
     /// Takes over the schedule in the cluster's settings. Work for the earlier one ends first, as its
     /// result says nothing about another place.
     pub(super) fn follow_backup_plan<D: Devices>(&mut self, devices: &mut D) {
-        let mut known = self.driver.backups().cloned();
+        let mut known = self.driver.published().backups.clone();
         let is_busy = self.shipping.is_busy || known.as_ref().is_some_and(|own| own.is_busy);
         if is_busy || !std::mem::take(&mut self.backups.plan_may_differ) {
             return;
         }
         if devices.plan_backups(self.in_force.settings(), &mut known) {
-            self.driver.set_backups(known);
+            self.driver.published_mut().backups = known;
             (self.backups, self.shipping) = Default::default();
             self.log.set_tail(tail_bytes(&self.driver, self.settings.checkpoint_after_bytes));
         }
@@ -93,7 +93,7 @@ impl Replica {
 
     /// As the leader, has a backup written if one is due. Otherwise tells the leader what there is.
     pub(super) fn mind_backups<D: Devices>(&mut self, now: Now, devices: &mut D) {
-        if !self.driver.is_leader() {
+        if !self.driver.node().is_leader() {
             self.backups.leads_since = None;
             self.forget_shipping();
             return self.tell_of_backups(now, devices);
@@ -128,8 +128,8 @@ impl Replica {
     /// Has a backup written before the next one is due, as an operator wants. One that is being
     /// written may lack the latest writes, so another one follows it.
     pub(super) fn back_up_now<D: Devices>(&mut self, now: Now, devices: &mut D) -> OrderOutcome {
-        let leader = &self.driver.info().name;
-        if !self.driver.is_leader() {
+        let leader = &self.driver.process().info.name;
+        if !self.driver.node().is_leader() {
             return OrderOutcome::Pending(format!("{leader} does not lead"));
         }
         self.note_writers(now);
@@ -142,14 +142,14 @@ impl Replica {
             return OrderOutcome::Pending("an earlier backup is being written".to_owned());
         }
         self.order_backup(chosen, devices);
-        let name = self.driver.member_info(chosen).map_or_else(String::new, |info| info.name);
+        let name = self.driver.roster().info_of(chosen).map_or_else(String::new, |info| info.name);
         OrderOutcome::Done(format!("{name} writes a backup"))
     }
 
     fn tell_of_backups<D: Devices>(&mut self, now: Now, devices: &mut D) {
         let is_due = self.backups.told.is_none_or(|told| elapsed(now, told) >= TELL_EVERY);
         if let (Some(own), Some(leader), true) =
-            (self.driver.backups(), self.driver.node().leader(), is_due)
+            (self.driver.published().backups.as_ref(), self.driver.node().leader(), is_due)
         {
             tell_peer(leader, &ToPeer::Backups(own.clone()), devices);
             self.backups.told = Some(now.mono_us);
@@ -167,7 +167,7 @@ impl Replica {
     /// backup does not wait for a day, and if it is behind, the next one does not follow at once: this
     /// leader's monotonic clock counts, too.
     fn due_after(&mut self, now: Now) -> Option<Option<u64>> {
-        let own = self.driver.backups();
+        let own = self.driver.published().backups.as_ref();
         let others = self.backups.others.values();
         let all = control::Backups::together(others.map(|(_, backups)| backups).chain(own))?;
         let is_ordered = self.backups.ordered.is_some_and(|order| {
@@ -192,7 +192,7 @@ impl Replica {
     /// What a server has told about backups, or this one knows.
     fn known_to(&self, server: NodeId) -> Option<&control::Backups> {
         match server == self.id() {
-            true => self.driver.backups(),
+            true => self.driver.published().backups.as_ref(),
             false => self.backups.others.get(&server).map(|(_, backups)| backups),
         }
     }
@@ -201,7 +201,7 @@ impl Replica {
         let others = self.backups.others.iter();
         let alive = others.filter(|(_, (at, _))| elapsed(now, *at) < SILENT_AFTER);
         let alive = alive.map(|(id, (_, backups))| (*id, backups));
-        let all = alive.chain(self.driver.backups().map(|own| (self.id(), own)));
+        let all = alive.chain(self.driver.published().backups.as_ref().map(|own| (self.id(), own)));
         let busy: Vec<_> = all.filter(|(_, known)| known.is_busy).map(|(id, _)| id).collect();
         self.backups.writers.retain(|id, _| busy.contains(id));
         for id in busy {
@@ -227,14 +227,14 @@ impl Replica {
             let has_trouble = (backups.is_busy, backups.failed.is_some());
             follows.then_some((has_trouble, false, Reverse(peer.matched), peer.id))
         });
-        let own = self.driver.backups();
+        let own = self.driver.published().backups.as_ref();
         let own = own.map(|own| ((own.is_busy, own.failed.is_some()), true, Reverse(0), self.id()));
         followers.chain(own).min().map(|(_, _, _, id)| id)
     }
 
     /// Writes a backup, on the leader's order. One at a time.
     pub(super) fn begin_backup<D: Devices>(&mut self, devices: &mut D) {
-        let may = self.driver.backups().is_some_and(|own| !own.is_busy);
+        let may = self.driver.published().backups.as_ref().is_some_and(|own| !own.is_busy);
         if may && !self.leaving.takes_nothing() {
             self.change_backups(|own| own.is_busy = true);
             devices.back_up();
@@ -266,9 +266,9 @@ impl Replica {
     }
 
     pub(super) fn change_backups(&mut self, change: impl FnOnce(&mut control::Backups)) {
-        if let Some(mut own) = self.driver.backups().cloned() {
+        if let Some(mut own) = self.driver.published().backups.clone() {
             change(&mut own);
-            self.driver.set_backups(Some(own));
+            self.driver.published_mut().backups = Some(own);
             self.backups.told = None;
         }
     }

@@ -203,8 +203,8 @@ impl Replica {
                     None => self.log.first_of_tail(),
                 };
                 let first = self.checkpoints.written(index, sent, tail);
-                self.driver.checkpointed(index);
-                self.driver.compact(first);
+                self.driver.node_mut().checkpointed(index);
+                self.driver.node_mut().compact(first);
                 devices.compact(self.driver.node().status().first_index);
                 tracing::info!(index, log_from = first, "checkpoint written");
             }

@@ -22,7 +22,7 @@ use raft::{Index, NodeId, SnapshotMeta, SnapshotTask, Time};
 use state::keystore::Keystore;
 
 use crate::control::{BeginAgain, Devices, Replica, elapsed};
-use crate::requests::{Chunk, Driver, Now};
+use crate::requests::{Driver, Now};
 
 /// Bytes of a snapshot in one message.
 ///
@@ -52,6 +52,19 @@ pub struct Arrived {
     pub next_offset: u64,
     /// The state that it contains.
     pub keystore: Keystore,
+}
+
+/// A chunk of the newest checkpoint, in answer to `SnapshotTask::Read`.
+#[derive(Debug)]
+pub struct Chunk {
+    /// The index, term and membership of the checkpoint.
+    pub meta: SnapshotMeta,
+    /// Byte offset of `data`.
+    pub offset: u64,
+    /// Bytes of the keystore-file. If empty and not `done`, no checkpoint can be read.
+    pub data: Vec<u8>,
+    /// Whether this is the last chunk.
+    pub done: bool,
 }
 
 /// The reason why no chunk of the checkpoint was read.
@@ -171,7 +184,7 @@ impl Replica {
             return self.leaving.end(BeginAgain::memory_failed(why).into());
         }
         self.snapshots.reader = None;
-        self.driver.snapshot_written(now, index, next_offset);
+        self.driver.node_mut().snapshot_written(now.mono_us, index, next_offset, None);
     }
 
     /// Lets go of the state, so that there is memory for that of a snapshot. A checkpoint that is
@@ -179,7 +192,7 @@ impl Replica {
     pub(crate) fn make_room(&mut self, now: Now, reader: Sender<Keystore>) {
         if self.checkpoints.is_writing() {
             self.snapshots.reader = Some(reader);
-        } else if let Some(state) = self.driver.make_room(now) {
+        } else if let Some(state) = self.driver.release_state(now) {
             // If the reader no longer waits, the state is freed here.
             let _ = reader.send(state);
         }
@@ -197,7 +210,7 @@ impl Replica {
         if self.driver.node().is_installing() {
             self.snapshots.arrived = Some(arrived);
         } else {
-            self.driver.snapshot_written(now, arrived.meta.index, 0);
+            self.driver.node_mut().snapshot_written(now.mono_us, arrived.meta.index, 0, None);
         }
     }
 
@@ -218,7 +231,8 @@ impl Replica {
             }
             Chunk { meta: SnapshotMeta::default(), offset: 0, data: Vec::new(), done: false }
         });
-        self.driver.snapshot_chunk(now, peer, chunk);
+        let Chunk { meta, offset, data, done } = chunk;
+        self.driver.node_mut().snapshot_chunk(now.mono_us, peer, meta, offset, data, done);
     }
 
     /// Begins to put a whole snapshot in place, once two conditions hold: earlier writes to the
@@ -242,7 +256,7 @@ impl Replica {
         };
         tracing::info!(index = meta.index, keys = keystore.len(), "continuing with the snapshot");
         self.checkpoints.installed(meta.index, keystore.memory_bytes());
-        let old = self.driver.installed(now, next_offset, meta, keystore);
+        let old = self.driver.handle_snapshot(now, next_offset, meta, keystore);
         devices.let_go(old);
     }
 }

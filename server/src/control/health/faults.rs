@@ -52,9 +52,9 @@ impl Replica {
     ) {
         self.log.done(took);
         self.health.synced(now.mono_us, self.log.latency());
-        self.driver.counters().synced(took);
+        self.driver.process().counters.synced(took);
         self.logged(now, devices);
-        self.driver.synced(now, mark);
+        self.driver.handle_synced(now, mark);
     }
 
     /// Notes that the log cannot be written for now.
@@ -98,7 +98,9 @@ impl Replica {
     /// Hands leadership over if this leader's log cannot be written, but an entry was committed
     /// that its own disk does not have. That entry proves that the others' disks accept writes.
     pub(crate) fn hand_over_if_stuck(&mut self, now: Now) {
-        let Some(trouble) = self.troubles.log.filter(|_| self.driver.is_leader()) else { return };
+        let Some(trouble) = self.troubles.log.filter(|_| self.driver.node().is_leader()) else {
+            return;
+        };
         let status = self.driver.node().status();
         let tried = self.troubles.handed_over.is_some_and(|at| elapsed(now, at) < HAND_OVER_EVERY);
         if status.commit > status.durable && !tried {
@@ -164,7 +166,7 @@ impl Replica {
     /// server would return with the wrong ones.
     pub(crate) fn end_if_data_differ<D: Devices>(&mut self, now: Now, devices: &mut D) {
         if let Some(differ) = &mut self.troubles.differ
-            && (!self.driver.is_leader() || elapsed(now, differ.since) > HAND_OVER_WITHIN)
+            && (!self.driver.node().is_leader() || elapsed(now, differ.since) > HAND_OVER_WITHIN)
             && !self.leaving.ends()
         {
             differ.is_noted = differ.is_noted || devices.want_refetch(&differ.why);

@@ -247,9 +247,9 @@ impl Replica {
             }
             self.note_trouble(now, devices);
         }
-        self.driver.note_slowness(self.health.was_slow(at));
+        self.driver.published_mut().was_slow = self.health.was_slow(at);
         self.health.note_term(at, self.driver.node().term());
-        if !self.driver.is_leader() {
+        if !self.driver.node().is_leader() {
             return self.report_pace(at, devices);
         }
         if self.health.slow_network_since.is_some() {

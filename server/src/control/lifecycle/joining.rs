@@ -71,15 +71,15 @@ impl Joining {
         if self.is_over {
             return;
         }
-        let (role, id) = (driver.role(), ServerId(driver.node().id().0));
+        let (role, id) = (driver.roster().own_role(), ServerId(driver.node().id().0));
         let node = driver.node();
         if node.leader().is_none() || role == Role::Candidate {
             return;
         }
         if !std::mem::replace(&mut self.told_member, true) {
-            devices.tell(Progress::Member { cluster: driver.cluster(), id, role });
+            devices.tell(Progress::Member { cluster: driver.process().cluster, id, role });
         }
-        let members = driver.committed_members();
+        let members = driver.roster().committed();
         let own = members.iter().find(|member| member.id == id);
         self.note_replaced(id, &members);
         let applied = driver.keystore().applied();

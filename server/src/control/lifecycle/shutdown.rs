@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
+use common::cluster::control::HandOver;
 use common::cluster::ids::ServerId;
-use raft::Time;
+use raft::{Time, TransferError};
 
 use crate::control::disk::log::Log;
 use crate::control::{Devices, Replica};
@@ -123,7 +124,9 @@ impl Replica {
         }
         // A server that must stop does not rejoin, even if it was told to just before.
         self.leaving.ending.take_if(|ending| matches!(ending, Ending::Rejoins(_)));
-        if self.driver.begin_hand_over(now) {
+        // Requests are still taken meanwhile. This fails if the server does not lead, or is alone.
+        let transfer = self.driver.transfer(now, None, HandOver::Stop);
+        if matches!(transfer, Ok(()) | Err(TransferError::InProgress { .. })) {
             tracing::info!("asked to stop: handing over first");
             self.leaving.hand_over_by = Some(after(now, HAND_OVER_WITHIN));
         } else {
@@ -145,7 +148,7 @@ impl Replica {
         tracing::info!("stopping");
         self.leaving.stop_by = Some(after(now, STOP_WITHIN));
         devices.close_to_clients();
-        self.driver.begin_stop(now);
+        self.driver.handle_stop(now);
     }
 }
 

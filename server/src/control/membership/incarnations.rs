@@ -104,9 +104,10 @@ impl HeardIncarnations {
             return false;
         }
         self.peers.retain(|id, _| status.membership.members.contains_key(id));
-        self.peers.extend(driver.info().incarnation.map(|incarnation| (status.id, incarnation)));
+        self.peers
+            .extend(driver.process().info.incarnation.map(|incarnation| (status.id, incarnation)));
         let mut refused = false;
-        for MemberRecord { id, info, .. } in driver.members() {
+        for MemberRecord { id, info, .. } in driver.roster().in_force() {
             let peer = NodeId(id.0);
             let heard = self.peers.get(&peer).copied();
             let Some(incarnation) =
@@ -115,8 +116,8 @@ impl HeardIncarnations {
                 continue;
             };
             let info = MemberInfo { incarnation: Some(incarnation), ..info };
-            let change = driver.update_of(id, &info);
-            if driver.change(now, change).is_ok() {
+            let change = driver.roster().update_of(id, &info);
+            if driver.node_mut().change(now.mono_us, change).is_ok() {
                 tracing::info!(
                     server = id.0,
                     name = info.name,
@@ -148,8 +149,8 @@ pub fn reached(driver: &Driver) -> Reached {
 /// state of one that has run under its id since. `incarnations` are those of its folder. Only
 /// committed entries count, since others may be lost.
 pub fn stale_here(driver: &Driver, incarnations: &[Incarnation]) -> Option<String> {
-    let (id, own) = (ServerId(driver.node().id().0), driver.info());
-    let members = driver.committed_members();
+    let (id, own) = (ServerId(driver.node().id().0), &driver.process().info);
+    let members = driver.roster().committed();
     let member = members.iter().find(|member| member.id == id)?;
     let noted = Some(&member.info).filter(|noted| noted.folder == own.folder)?;
     Some(stale(noted.incarnation, incarnations)?.explain(&noted.name, id))

@@ -85,7 +85,7 @@ impl Members {
 
     /// Promotes learners and removes members that are gone. Call it several times a second.
     pub fn mind(&mut self, driver: &mut Driver, now: Now) {
-        if !driver.is_leader() {
+        if !driver.node().is_leader() {
             return;
         }
         let mut status = driver.node().status();
@@ -98,11 +98,13 @@ impl Members {
         // learner that is too far behind. Both are tried again at the next call.
         let replaced = match self.are_fixed {
             true => Vec::new(),
-            false => replaced(driver.node().id(), now, &status.peers, || driver.members()),
+            false => {
+                replaced(driver.node().id(), now, &status.peers, || driver.roster().in_force())
+            }
         };
         let gone = gone(now, voters, &status.peers, &replaced, self.dead_after);
         if let Some((id, name)) = gone.map(|id| (id, name_of(driver, id)))
-            && driver.change(now, Change::Remove(id)).is_ok()
+            && driver.node_mut().change(now.mono_us, Change::Remove(id)).is_ok()
         {
             let server = id.0;
             return match replaced.contains(&id) {
@@ -120,10 +122,10 @@ impl Members {
             .iter()
             .filter(|peer| peer.suffrage == Suffrage::Learner && is_there(now, peer, HEARD_LATELY));
         for id in learners.map(|peer| peer.id) {
-            if voters > MIN_VOTERS && follows_a_voter(id, &driver.members()) {
+            if voters > MIN_VOTERS && follows_a_voter(id, &driver.roster().in_force()) {
                 continue;
             }
-            if driver.change(now, Change::Promote(id)).is_ok() {
+            if driver.node_mut().change(now.mono_us, Change::Promote(id)).is_ok() {
                 let name = name_of(driver, id);
                 return tracing::info!(server = id.0, name, "has caught up: it becomes a voter");
             }
@@ -142,7 +144,7 @@ impl Members {
         info: &MemberInfo,
         incarnations: &[Incarnation],
     ) -> Option<Result<ServerId, String>> {
-        let members = driver.committed_members();
+        let members = driver.roster().committed();
         if let Some(known) = members.iter().find(|member| member.info.folder == info.folder) {
             // The load balancer may not know the newest incarnation yet.
             if let Some(stale) = stale(known.info.incarnation, incarnations) {
@@ -152,18 +154,18 @@ impl Members {
             return Some(Ok(known.id));
         }
         // It is only admitted again once a person has started it again.
-        if driver.dismissed().iter().any(|record| record.was(info)) {
+        if driver.roster().dismissed().iter().any(|record| record.was(info)) {
             let why = "an operator has removed it, and it was not started since".to_owned();
             return Some(Err(why));
         }
         // The id is only told once the change is committed. Before that, the change may be lost
         // with this leader, and another server may get the id. The core may already know the commit
         // in this turn.
-        if driver.members().iter().any(|member| member.info.folder == info.folder) {
+        if driver.roster().in_force().iter().any(|member| member.info.folder == info.folder) {
             return None;
         }
         let change = Change::AddLearner { info: info_bytes(info) };
-        driver.change(now, change).err().map(|error| Err(error.to_string()))
+        driver.node_mut().change(now.mono_us, change).err().map(|error| Err(error.to_string()))
     }
 }
 
@@ -171,7 +173,7 @@ impl Members {
 /// run elsewhere since. The load balancer asks again until the membership has them. The incarnation
 /// is not taken from a load balancer, but only from a link to the server itself.
 fn note_addresses(driver: &mut Driver, now: Now, info: &MemberInfo, incarnations: &[Incarnation]) {
-    let members = driver.members();
+    let members = driver.roster().in_force();
     let is_it = |member: &&MemberRecord| member.info.folder == info.folder;
     let Some(member) = members.iter().find(is_it) else { return };
     let noted = member.info.incarnation;
@@ -183,8 +185,8 @@ fn note_addresses(driver: &mut Driver, now: Now, info: &MemberInfo, incarnations
 /// Proposes the addresses in `info` for `member`.
 fn update_addresses(driver: &mut Driver, now: Now, member: &MemberRecord, info: &MemberInfo) {
     let info = MemberInfo { incarnation: member.info.incarnation, ..info.clone() };
-    let change = driver.update_of(member.id, &info);
-    if driver.change(now, change).is_ok() {
+    let change = driver.roster().update_of(member.id, &info);
+    if driver.node_mut().change(now.mono_us, change).is_ok() {
         let (server, name, peer) = (member.id.0, &info.name, info.peer);
         tracing::info!(server, name, %peer, client = %info.client, "has other addresses now");
     }
@@ -193,12 +195,12 @@ fn update_addresses(driver: &mut Driver, now: Now, member: &MemberRecord, info: 
 /// As the leader of a fixed cluster, proposes the new addresses of one member that has moved. `others`
 /// are where their names lead to. Call it again until the membership has all of them.
 pub fn note_moved(driver: &mut Driver, now: Now, others: &[MemberRecord]) {
-    if !driver.is_leader() {
+    if !driver.node().is_leader() {
         return;
     }
-    let own = driver.info().clone();
+    let own = driver.process().info.clone();
     let infos = || others.iter().map(|member| &member.info).chain([&own]);
-    let members = driver.members();
+    let members = driver.roster().in_force();
     let moved = members.iter().find_map(|member| {
         let info = infos().find(|info| info.folder == member.info.folder)?;
         (!member.info.is_found_like(info)).then_some((member, info))
@@ -282,7 +284,7 @@ pub enum Placed {
 pub fn placed(driver: &Driver, own: ClusterId, place: &Place) -> Placed {
     let Place { cluster, id, ref voters, campaign } = *place;
     let own_id = ServerId(driver.node().id().0);
-    if cluster == own && voters.is_empty() && id > own_id && !driver.is_leader() {
+    if cluster == own && voters.is_empty() && id > own_id && !driver.node().is_leader() {
         Placed::Rejoins(id)
     } else if (cluster, id) != (own, own_id) {
         Placed::Refuses
@@ -302,7 +304,7 @@ pub fn ends_refused(driver: &Driver, own: ClusterId, by: Option<ClusterId>, lbs:
 }
 
 fn name_of(driver: &Driver, id: NodeId) -> String {
-    driver.member_info(id).map_or_else(String::new, |info| info.name)
+    driver.roster().info_of(id).map_or_else(String::new, |info| info.name)
 }
 
 /// How many voters this leader knows to be alive, itself included.

@@ -21,8 +21,8 @@ impl Members {
         operation: &Order,
         incarnations: &[(FolderId, Incarnation)],
     ) -> OrderOutcome {
-        if !driver.is_leader() {
-            let name = driver.info().name.clone();
+        if !driver.node().is_leader() {
+            let name = driver.process().info.name.clone();
             return OrderOutcome::Pending(format!("{name} does not lead"));
         }
         match operation {
@@ -72,7 +72,7 @@ impl Members {
                     ));
                 }
                 Some(FewVoters::Perhaps) => {
-                    let leader = &driver.info().name;
+                    let leader = &driver.process().info.name;
                     let why = format!(
                         "{leader} has just become the leader, and has not heard a \
                         majority yet"
@@ -83,8 +83,8 @@ impl Members {
             }
         }
         let info = info_bytes(&self.with_newest_incarnation(&record, incarnations));
-        match driver.change(now, Change::Dismiss { id, info }) {
-            Ok(()) => {
+        match driver.node_mut().change(now.mono_us, Change::Dismiss { id, info }) {
+            Ok(_) => {
                 tracing::info!(server = id.0, name, force, "removed at an operator's request");
                 removes(record)
             }
@@ -124,10 +124,10 @@ fn look(driver: &Driver, now: Now, server: &str) -> OrderOutcome {
 
 /// The member that a removal concerns, else the answer to the operator.
 fn meant(driver: &Driver, now: Now, server: &str) -> Result<MemberRecord, OrderOutcome> {
-    let found = find(&driver.members(), server);
+    let found = find(&driver.roster().in_force(), server);
     // Until a removal is committed it may be undone, so the name may still mean the removed member.
     let leaves = |old: &MemberRecord| found.iter().all(|member| member.id != old.id);
-    if find(&driver.committed_members(), server).iter().any(leaves) {
+    if find(&driver.roster().committed(), server).iter().any(leaves) {
         return Err(OrderOutcome::Pending(format!("the removal of {server} is being committed")));
     }
     match &found[..] {
@@ -140,7 +140,7 @@ fn meant(driver: &Driver, now: Now, server: &str) -> Result<MemberRecord, OrderO
 /// If no member has this name, the removal may already be done, and only its answer was lost. Of
 /// several removed servers with this name, the last one counts.
 fn or_removed(driver: &Driver, server: &str, outcome: OrderOutcome) -> OrderOutcome {
-    match (find(&driver.dismissed(), server).pop(), outcome) {
+    match (find(&driver.roster().dismissed(), server).pop(), outcome) {
         (Some(record), OrderOutcome::Unknown(_)) => removes(record),
         (_, outcome) => outcome,
     }
@@ -156,14 +156,14 @@ fn hand_over(driver: &mut Driver, now: Now, to: Option<&str>) -> OrderOutcome {
     let there = |peer: &&PeerStatus| is_heard(now, peer, HEARD_LATELY);
     let (to, name) = match to {
         Some(server) => {
-            let mut found = find(&driver.members(), server);
+            let mut found = find(&driver.roster().in_force(), server);
             if found.len() > 1 {
                 // The operator does not mean a dead server of that name.
                 found.retain(|member| is_live(driver, now, member));
             }
             match &found[..] {
                 [record] => (NodeId(record.id.0), record.info.name.clone()),
-                _ => match &find(&driver.members(), server)[..] {
+                _ => match &find(&driver.roster().in_force(), server)[..] {
                     [] => return unknown(driver, server),
                     several => return ambiguous(driver, now, server, several),
                 },
@@ -230,7 +230,7 @@ fn ambiguous(driver: &Driver, now: Now, server: &str, several: &[MemberRecord]) 
 }
 
 fn unknown(driver: &Driver, server: &str) -> OrderOutcome {
-    let members = driver.members();
+    let members = driver.roster().in_force();
     let names: Vec<_> = members.iter().map(|member| &*member.info.name).collect();
     OrderOutcome::Unknown(format!(
         "no member is called {server}, or has that id: there are {}",

@@ -41,7 +41,7 @@ pub fn not_handed_on(driver: &Driver, order: &ToServer) -> Option<ToLb> {
         Order::ReadSettings => "question",
         Order::Introduce { .. } => "introduction",
     };
-    let name = &driver.info().name;
+    let name = &driver.process().info.name;
     let why = format!("{name} has no link to the leader now, to hand the {what} on");
     Some(ToLb::Operated { number: *number, outcome: OrderOutcome::Pending(why) })
 }

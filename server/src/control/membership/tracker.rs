@@ -27,14 +27,14 @@ impl Replica {
             return;
         }
         for peer in devices.set_members(&self.driver) {
-            self.driver.link_lost(now, peer);
+            self.driver.handle_link_lost(now, peer);
         }
         let incarnations = devices.incarnations();
         if let Some(why) = stale_here(&self.driver, &incarnations) {
             self.leaving.refuse(format!("the log says: {why}"));
         }
-        let folder = self.driver.info().folder;
-        let members = self.driver.committed_members();
+        let folder = self.driver.process().info.folder;
+        let members = self.driver.roster().committed();
         let own = members.iter().find(|member| member.info.folder == folder);
         if let Some(incarnation) = own.and_then(|own| own.info.incarnation) {
             devices.confirm_incarnation(incarnation);
@@ -46,7 +46,7 @@ impl Replica {
     fn leader_to_watch(&self) -> Option<Leader> {
         let node = self.driver.node();
         let id = node.leader().filter(|id| *id != node.id())?;
-        let client = self.driver.member_info(id)?.client;
+        let client = self.driver.roster().info_of(id)?.client;
         let is_one_place = !client.ip().is_unspecified();
         is_one_place.then_some(Leader { id, term: node.term(), client })
     }
@@ -59,7 +59,7 @@ impl Replica {
         term: Term,
         devices: &mut D,
     ) {
-        if !self.driver.leader_gone(now, leader, term) {
+        if !self.driver.node_mut().leader_gone(now.mono_us, leader, term) {
             return;
         }
         tracing::warn!(leader = leader.0, term, "the leader's process is gone");
@@ -67,7 +67,7 @@ impl Replica {
         // before the end. If a new process takes the old one's place, it gets a new link.
         let why = "the process at the other end is gone";
         if devices.close_link(Forwarder::Peer(leader), why) {
-            self.driver.link_lost(now, leader);
+            self.driver.handle_link_lost(now, leader);
         }
     }
 
@@ -79,14 +79,14 @@ impl Replica {
         devices: &mut D,
     ) {
         let mut at: Vec<_> = members.iter().map(|member| (member.id, member.info.peer)).collect();
-        at.push((ServerId(self.id().0), self.driver.info().peer));
+        at.push((ServerId(self.id().0), self.driver.process().info.peer));
         devices.set_whereabouts(&at);
         super::note_moved(&mut self.driver, now, members);
     }
 
     /// Takes a place in the cluster that a load balancer names for this server.
     pub(crate) fn take_place(&mut self, now: Now, lb: std::net::SocketAddr, place: &Place) {
-        match super::placed(&self.driver, self.driver.cluster(), place) {
+        match super::placed(&self.driver, self.driver.process().cluster, place) {
             Placed::Rejoins(_) if self.leaving.has_begun() => {}
             Placed::Rejoins(id) if !self.settings.is_fixed => {
                 self.leaving.end(Ending::Rejoins(id));
@@ -95,7 +95,7 @@ impl Replica {
                 let (cluster, id) = (place.cluster, place.id);
                 tracing::warn!(%lb, %cluster, %id, "adoption refused: this server has a cluster");
             }
-            Placed::Campaigns => self.driver.campaign(now),
+            Placed::Campaigns => self.driver.node_mut().campaign(now.mono_us),
             Placed::Stays => {}
         }
     }

@@ -29,18 +29,18 @@ impl Replica {
                     return Err(format!("a message from {} to {}", envelope.from, envelope.to));
                 }
                 self.joining.hear(now, envelope.to, &envelope.message);
-                self.driver.message(now, envelope);
+                self.driver.handle_message(now, envelope);
                 Ok(())
             }
             Lane::Request | Lane::Large => {
                 match forward::decode_forward(frame).map_err(|error| error.to_string())? {
                     ForwardFrame::Reply { number, reply } => {
-                        self.driver.forward_reply(now, from, number, &reply);
+                        self.driver.handle_forward_reply(now, from, number, &reply);
                         Ok(())
                     }
                     ForwardFrame::Digest { index, digest } => {
                         let report = DigestReport { index, digest };
-                        self.driver.digest_reported(now, from, report);
+                        self.driver.handle_digest(now, from, report);
                         Ok(())
                     }
                     ForwardFrame::Pace(pace) => {
@@ -88,7 +88,7 @@ impl Replica {
         if let Some(way_back) = devices.way_back(id) {
             let mut batch = Batch::new(requests, BytesMut::new(), bytes, way_back);
             batch.encoded = encoded;
-            self.driver.forwarded(now, id, ids, batch);
+            self.driver.handle_forwarded(now, id, ids, batch);
         }
         Ok(())
     }

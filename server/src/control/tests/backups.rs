@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn a_backup_is_written_when_it_is_due_and_again_if_it_fails() {
     let mut alone = Alone::leading(Found::default());
-    alone.replica.driver_mut().set_backups(Some(control::Backups::every(60)));
+    alone.replica.driver_mut().published_mut().backups = Some(control::Backups::every(60));
     let mut backups_after = |result, seconds| {
         if let Some(result) = result {
             alone.input(Input::BackedUp(result));
@@ -26,14 +26,14 @@ fn a_backup_is_written_when_it_is_due_and_again_if_it_fails() {
     assert_eq!(backups_after(Some(Ok(Some(kept))), 59), 3);
     assert_eq!(backups_after(None, 1), 3);
     assert_eq!(backups_after(None, 1), 4);
-    let known = alone.replica.driver().backups().unwrap();
+    let known = alone.replica.driver().published().backups.as_ref().unwrap();
     assert_eq!((known.failures, &known.failed, known.last_bytes), (2, &None, 7));
 }
 
 #[test]
 fn a_backup_that_is_dated_yesterday_is_not_followed_by_another_at_once() {
     let mut alone = Alone::leading(Found::default());
-    alone.replica.driver_mut().set_backups(Some(control::Backups::every(60)));
+    alone.replica.driver_mut().published_mut().backups = Some(control::Backups::every(60));
     alone.pass(SECOND);
     alone.pass(3 * SECOND);
     for (count, day_ms) in [(1, 24 * 3600 * 1000), (2, 23 * 3600 * 1000)] {
@@ -50,7 +50,7 @@ fn a_backup_that_is_dated_yesterday_is_not_followed_by_another_at_once() {
 fn a_server_that_hangs_over_a_backup_is_left_out() {
     let mut alone = Alone::leading(Found::default());
     let daily = control::Backups::every(24 * 3600);
-    alone.replica.driver_mut().set_backups(Some(daily.clone()));
+    alone.replica.driver_mut().published_mut().backups = Some(daily.clone());
     let kept = Kept { taken_ms: alone.now.wall_ms, cluster: CLUSTER, bytes: 7 };
     alone.input(Input::BackedUp(Ok(Some(kept))));
     alone.pass(SECOND);
@@ -70,7 +70,7 @@ fn a_server_that_hangs_over_a_backup_is_left_out() {
 #[test]
 fn a_backup_that_is_dated_tomorrow_holds_up_no_other() {
     let mut alone = Alone::leading(Found::default());
-    alone.replica.driver_mut().set_backups(Some(control::Backups::every(60)));
+    alone.replica.driver_mut().published_mut().backups = Some(control::Backups::every(60));
     let taken_ms = alone.now.wall_ms + 24 * 3600 * 1000;
     let kept = Kept { taken_ms, cluster: CLUSTER, bytes: 7 };
     alone.input(Input::BackedUp(Ok(Some(kept))));

@@ -25,7 +25,7 @@ use super::network::wire;
 use super::*;
 use crate::backup::repository::Kept;
 use crate::config::{Arriving, Progress};
-use crate::requests::{Facts, ForwardId, Node};
+use crate::requests::{ForwardId, Node, ProcessInfo};
 
 const CLUSTER: ClusterId = ClusterId(7);
 const SECOND: Time = 1_000_000;
@@ -144,7 +144,7 @@ impl Alone {
         let restored =
             Restored { hard_state, snapshot, spans, memberships, entries, commit, floor };
         let node = Node::new(now.mono_us, Config::new(id, 1), restored);
-        let facts = Facts {
+        let facts = ProcessInfo {
             info,
             cluster: CLUSTER,
             pid: 1,
@@ -348,14 +348,14 @@ fn a_checkpoint_that_fails_is_tried_again_after_a_while() {
     alone.pass(SECOND);
     let error = io::Error::from(io::ErrorKind::StorageFull);
     alone.input(Input::Checkpointed(Err(WriteError::Io(error))));
-    assert_eq!(alone.replica.driver().trouble(), Some(Trouble::NoCheckpoint));
+    assert_eq!(alone.replica.driver().report(0).trouble, Some(Trouble::NoCheckpoint));
     alone.pass(9 * SECOND);
     assert_eq!(alone.notes.checkpoints.len(), 1);
     alone.pass(SECOND);
     assert_eq!(alone.notes.checkpoints.len(), 2);
     assert!(alone.notes.compacted.is_empty(), "the log keeps everything");
     alone.input(Input::Checkpointed(Ok(1)));
-    assert_eq!(alone.replica.driver().trouble(), None);
+    assert_eq!(alone.replica.driver().report(0).trouble, None);
 }
 
 #[test]

@@ -14,7 +14,7 @@ use model::operation::{OpenSession, Operation};
 use state::keystore::sessions::Sessions;
 use state::keystore::{ITEM_OVERHEAD_BYTES, Keystore, KeystoreLimits, Victims};
 
-use super::session_activity::Uses;
+use super::session_activity::SessionActivity;
 use crate::requests::job::Job;
 use crate::requests::proposals::Cost;
 use crate::requests::time::expiry::SWEPT_SLOTS;
@@ -22,14 +22,14 @@ use crate::requests::{Node, Now};
 
 /// What a leader remembers to stay within its limits.
 #[derive(Default)]
-pub(crate) struct Room {
+pub(crate) struct Admission {
     /// The items to evict.
     victims: Vec<Victims>,
     /// The sessions that must not end for others.
-    pub(crate) uses: Uses,
+    pub(crate) activity: SessionActivity,
 }
 
-impl Room {
+impl Admission {
     /// Refuses the writes of a batch that exceed a limit. Returns the cost of the others, and how many
     /// stores were refused for want of memory. What is `under_way` was proposed and is not applied
     /// yet: it counts as applied.
@@ -43,7 +43,7 @@ impl Room {
     ) -> (Cost, u64) {
         let (mut cost, mut without_memory) = (Cost::default(), 0);
         if job.writes().any(|(_, write)| opened_by(write).is_some()) {
-            let lately_behind = self.uses.lately_behind(now, node, keystore);
+            let lately_behind = self.activity.lately_behind(now, node, keystore);
             let is_spared = |last: u64| lately_behind.is_none_or(|behind| last > behind);
             cost.opens = refuse_sessions(now, keystore.sessions(), is_spared, under_way, job);
         }

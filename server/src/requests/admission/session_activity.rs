@@ -17,7 +17,7 @@ const STEPS: Time = 10;
 
 /// The index of the last applied entry over the last moments.
 #[derive(Default)]
-pub(crate) struct Uses {
+pub(crate) struct SessionActivity {
     /// The term that the notes belong to.
     term: Term,
     /// The last applied entry and its time, for each step in which an entry was applied; oldest
@@ -27,7 +27,7 @@ pub(crate) struct Uses {
     last: (Time, Index),
 }
 
-impl Uses {
+impl SessionActivity {
     /// If this server leads a new term, begins its notes.
     pub(crate) fn note_leading(&mut self, now: Now, node: &Node, keystore: &Keystore) {
         if node.is_leader() && self.term != node.term() {
@@ -56,7 +56,7 @@ impl Uses {
     }
 
     fn begin(&mut self, term: Term, now: Time, applied: Index) {
-        *self = Uses { term, steps: VecDeque::new(), last: (now, applied) };
+        *self = SessionActivity { term, steps: VecDeque::new(), last: (now, applied) };
     }
 
     fn note(&mut self, now: Time, index: Index, span: Time) {
@@ -89,44 +89,44 @@ mod tests {
 
     const SPAN: Time = 1_000;
 
-    fn led_from(now: Time, applied: Index) -> Uses {
-        let mut uses = Uses::default();
-        uses.begin(1, now, applied);
-        uses
+    fn led_from(now: Time, applied: Index) -> SessionActivity {
+        let mut activity = SessionActivity::default();
+        activity.begin(1, now, applied);
+        activity
     }
 
     #[test]
     fn what_was_before_the_term_counts_from_its_beginning() {
-        let uses = led_from(5_000, 70);
-        assert_eq!(uses.applied_before(5_999, SPAN), None);
-        assert_eq!(uses.applied_before(6_000, SPAN), Some(70));
+        let activity = led_from(5_000, 70);
+        assert_eq!(activity.applied_before(5_999, SPAN), None);
+        assert_eq!(activity.applied_before(6_000, SPAN), Some(70));
         assert_eq!(led_from(0, 70).applied_before(999, SPAN), None, "the clock has just begun");
     }
 
     #[test]
     fn what_was_applied_is_known_to_one_step() {
-        let mut uses = led_from(0, 0);
+        let mut activity = led_from(0, 0);
         for index in 1..=10_000 {
-            uses.note(index * 7, index, SPAN);
+            activity.note(index * 7, index, SPAN);
             let now = index * 7 + 3;
-            let Some(behind) = uses.applied_before(now, SPAN) else { continue };
+            let Some(behind) = activity.applied_before(now, SPAN) else { continue };
             assert!(behind * 7 + SPAN <= now, "{behind} was used lately at {now}");
             assert!(behind * 7 + SPAN + 2 * SPAN / STEPS > now, "{behind} is long ago at {now}");
-            assert!(uses.steps.len() as Time <= STEPS + 2);
+            assert!(activity.steps.len() as Time <= STEPS + 2);
         }
     }
 
     #[test]
     fn nothing_is_used_lately_after_a_rest() {
-        let mut uses = led_from(0, 0);
+        let mut activity = led_from(0, 0);
         for index in 1..=50 {
-            uses.note(100_000 + index, index, SPAN);
+            activity.note(100_000 + index, index, SPAN);
         }
-        assert_eq!(uses.applied_before(101_049, SPAN), Some(0));
-        assert_eq!(uses.applied_before(101_050, SPAN), Some(50));
+        assert_eq!(activity.applied_before(101_049, SPAN), Some(0));
+        assert_eq!(activity.applied_before(101_050, SPAN), Some(50));
         // One write after a long time says when the ones before it were not.
-        uses.note(200_000, 51, SPAN);
-        assert_eq!(uses.applied_before(200_001, SPAN), Some(50));
-        assert_eq!(uses.applied_before(201_000, SPAN), Some(51));
+        activity.note(200_000, 51, SPAN);
+        assert_eq!(activity.applied_before(200_001, SPAN), Some(50));
+        assert_eq!(activity.applied_before(201_000, SPAN), Some(51));
     }
 }

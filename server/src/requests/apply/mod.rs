@@ -23,7 +23,7 @@ impl Driver {
     }
 
     /// Whether [`Driver::apply`] has left entries for the next turn.
-    pub fn has_more_to_apply(&self) -> bool {
+    pub(super) fn has_more_to_apply(&self) -> bool {
         self.committed.len() > 0
     }
 
@@ -56,7 +56,7 @@ impl Driver {
         while let Some(jobs) = self.reads.take_confirmed(self.keystore.applied()) {
             self.answer_confirmed(now, jobs);
         }
-        self.about.facts.counters.set_replaced_bytes(self.keystore.replaced_bytes());
+        self.telemetry.process.counters.set_replaced_bytes(self.keystore.replaced_bytes());
     }
 
     /// Continues with batches that have waited for the time.
@@ -145,7 +145,7 @@ impl Driver {
         let applied = self.keystore.apply_begun(command, hash);
         // The token of the item that this entry stores.
         let cas = Some(self.keystore.cas_counter()).filter(|cas| *cas != before);
-        self.room.uses.note_applied(now, &self.node, &self.keystore);
+        self.admission.activity.note_applied(now, &self.node, &self.keystore);
         let verdict = self.integrity.applied(&self.node, &mut self.keystore, &command.action);
         if let Some(verdict) = verdict {
             self.propose_own(now, verdict);
@@ -154,7 +154,7 @@ impl Driver {
         if let Applied::Evicted(evicted) = applied
             && self.node.is_leader()
         {
-            self.about.count_evicted(evicted);
+            self.telemetry.count_evicted(evicted);
         }
         let Some(mut job) = job else { return };
         match applied {

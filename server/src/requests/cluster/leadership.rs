@@ -103,15 +103,15 @@ fn gone(node: &Node) -> Option<Cause> {
 
 impl Driver {
     /// Takes the events of this turn.
-    pub(crate) fn note_events(&mut self, now: Now, actions: &mut Actions) {
-        actions.changed |= std::mem::take(&mut self.about.succession.is_news);
+    pub(in crate::requests) fn note_events(&mut self, now: Now, actions: &mut Actions) {
+        actions.changed |= std::mem::take(&mut self.telemetry.succession.is_news);
         let mut leads = None;
         let mut roles = Vec::new();
         for event in self.output.events.drain(..) {
             match event {
                 Event::Role { role, term, leader } => {
-                    self.about.roles.note(now, role, term, leader);
-                    self.about.succession.note(now, &self.node, role, leader);
+                    self.telemetry.roles.note(now, role, term, leader);
+                    self.telemetry.succession.note(now, &self.node, role, leader);
                     actions.changed = true;
                     self.forwarding.unpark |= leader.is_some();
                     leads = leader.or(leads);
@@ -147,7 +147,7 @@ impl Driver {
             self.obstacles.cut_off.note_role(now, &self.node, role);
         }
         if let Some(leader) = leads {
-            self.room.uses.note_leading(now, &self.node, &self.keystore);
+            self.admission.activity.note_leading(now, &self.node, &self.keystore);
             self.leader_is(now, leader);
         }
     }
@@ -169,11 +169,6 @@ impl Driver {
         }
     }
 
-    /// Asks the core to campaign at once.
-    pub fn campaign(&mut self, now: Now) {
-        self.node.campaign(now.mono_us);
-    }
-
     /// Hands leadership over to `to`, by default to the voter that is furthest along.
     ///
     /// # Errors
@@ -185,30 +180,9 @@ impl Driver {
         why: HandOver,
     ) -> Result<(), TransferError> {
         self.node.transfer(now.mono_us, to)?;
-        let succession = &mut self.about.succession;
+        let succession = &mut self.telemetry.succession;
         (succession.handed_over, succession.is_news) = (Some((self.node.term(), why)), true);
         Ok(())
-    }
-
-    /// The process of `leader`, which led in `term`, has ended. Returns whether this server
-    /// followed it until now.
-    pub fn leader_gone(&mut self, now: Now, leader: NodeId, term: Term) -> bool {
-        self.node.leader_gone(now.mono_us, leader, term)
-    }
-
-    /// A load balancer sees that the leader of `term` is gone, and that this server has the longest
-    /// log. This server campaigns, unless it sees a leader.
-    pub fn campaign_in(&mut self, now: Now, term: Term) {
-        if self.node.term() == term && self.node.leader().is_none() {
-            self.node.campaign(now.mono_us);
-        }
-    }
-
-    /// Hands leadership over to the core's best candidate, while requests are still taken. Returns
-    /// whether that is under way. It is not if this server does not lead, or is alone.
-    pub fn begin_hand_over(&mut self, now: Now) -> bool {
-        let result = self.transfer(now, None, HandOver::Stop);
-        matches!(result, Ok(()) | Err(TransferError::InProgress { .. }))
     }
 
     /// Whether another server leads, and has received all parked requests.

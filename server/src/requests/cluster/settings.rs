@@ -1,7 +1,7 @@
 //! Changes of the cluster's settings, and the settings that the driver itself obeys.
 
 use common::cluster::control::OrderOutcome;
-use model::settings::{Change, MAX_USERS, SINCE_VERSION, SettingsReport, USER};
+use model::settings::{Change, MAX_USERS, SINCE_VERSION, USER};
 use raft::NodeId;
 use state::command::Action;
 use state::keystore::KeystoreLimits;
@@ -14,7 +14,7 @@ impl Driver {
     /// # Errors
     /// What an operator is told: the change must wait, or is refused.
     pub fn configure(&mut self, now: Now, change: &Change) -> Result<(), OrderOutcome> {
-        let name = self.info().name.clone();
+        let name = self.process().info.name.clone();
         let pending = |why: &str| Err(OrderOutcome::Pending(format!("{name} {why}")));
         let Some(stamp) = self.stamp(now) else { return pending("does not lead yet") };
         if stamp.version < SINCE_VERSION {
@@ -44,11 +44,6 @@ impl Driver {
         }
     }
 
-    /// Whether this server leads, and has applied everything that earlier leaders have committed.
-    pub fn leads_with_all_applied(&self) -> bool {
-        self.is_leader() && self.node.least_term_at(self.keystore.applied()) == self.node.term()
-    }
-
     /// Whether a member is known to have a program without settings.
     pub fn lacks_settings(&self, peer: NodeId) -> bool {
         !self.versions.may_share(peer, SINCE_VERSION)
@@ -58,10 +53,5 @@ impl Driver {
     pub fn set_rules(&mut self, limits: KeystoreLimits, lease_reads: bool) {
         self.keystore.set_limits(limits);
         self.node.set_lease_reads(lease_reads);
-    }
-
-    /// Replaces what this server reports about its settings.
-    pub fn set_settings_report(&mut self, report: SettingsReport) {
-        self.about.settings = report;
     }
 }

@@ -32,7 +32,11 @@ impl Job {
 impl Driver {
     /// Returns a batch of confirmed reads if it can be answered now.
     #[inline]
-    pub(crate) fn mind_deadlines(&mut self, now: Now, mut job: Box<Job>) -> Option<Box<Job>> {
+    pub(in crate::requests) fn mind_deadlines(
+        &mut self,
+        now: Now,
+        mut job: Box<Job>,
+    ) -> Option<Box<Job>> {
         if self.keystore.next_deadline_ms().is_none() {
             return Some(job);
         }

@@ -3,13 +3,11 @@
 use std::net::SocketAddr;
 
 use bytes::BytesMut;
-use common::cluster::control::MemberInfo;
 use common::cluster::discovery::{ServerList, write_get_servers};
-use common::cluster::ids::ServerId;
-use raft::{Change, Membership, NodeId};
+use raft::Membership;
 
 use crate::requests::Driver;
-use crate::requests::cluster::members::{info_bytes, info_of, moved_bytes, moves_of};
+use crate::requests::cluster::members::moves_of;
 
 /// In an earlier release, the first version of a load balancer was the Unix time of its start.
 /// Clients that still run would ignore every lower one. A signed number of 32 bits leaves room for
@@ -33,31 +31,20 @@ fn list_version(membership: &Membership) -> u64 {
 }
 
 impl Driver {
-    /// The change that gives a member this record. It counts a new address for clients as a move.
-    pub fn update_of(&self, id: ServerId, info: &MemberInfo) -> Change {
-        let id = NodeId(id.0);
-        let moves = self.node.membership().members.get(&id).map_or(0, |member| {
-            let has_moved = info_of(&member.info).is_none_or(|old| old.client != info.client);
-            moves_of(&member.info) + u64::from(has_moved)
-        });
-        let info = if moves == 0 { info_bytes(info) } else { moved_bytes(info, moves) };
-        Change::Update { id, info }
-    }
-
-    /// The version of the voters among [`Driver::committed_members`]; 0 while there are none.
-    pub(crate) fn list_version(&self) -> u64 {
+    /// The version of the committed voters; 0 while there are none.
+    pub(in crate::requests) fn list_version(&self) -> u64 {
         self.node.committed_membership().map_or(0, list_version)
     }
 
     /// Answers `config get cluster`; or `get-servers` with the leader first, and with no server if
     /// there is no leader.
-    pub(crate) fn write_servers(&self, elasticache: bool, out: &mut BytesMut) {
+    pub(in crate::requests) fn write_servers(&self, elasticache: bool, out: &mut BytesMut) {
         if elasticache {
-            return ServerList::of(self.list_version(), &self.committed_members()).write(out);
+            return ServerList::of(self.list_version(), &self.roster().committed()).write(out);
         }
         let mut servers: Vec<SocketAddr> = Vec::new();
         if let Some(leader) = self.node.leader() {
-            let members = self.members();
+            let members = self.roster().in_force();
             let (first, rest): (Vec<_>, Vec<_>) =
                 members.iter().partition(|member| member.id.0 == leader.0);
             servers.extend(first.iter().chain(&rest).map(|member| member.info.client));

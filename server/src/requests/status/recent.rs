@@ -8,7 +8,7 @@ use state::keystore::Keystore;
 const NOTE_EVERY_US: Time = 5_000_000;
 
 #[derive(Default)]
-pub(crate) struct History {
+pub(crate) struct Recent {
     /// The time of the last tick.
     now_us: Time,
     /// The commit index at the last note, with its time, and at the note before.
@@ -25,7 +25,7 @@ struct Refusal {
     limit_bytes: Option<u64>,
 }
 
-impl History {
+impl Recent {
     pub(crate) fn tick(&mut self, now_us: Time, commit: Index, keystore: &Keystore) {
         self.now_us = now_us;
         if now_us >= self.noted.1 + NOTE_EVERY_US {
@@ -61,10 +61,10 @@ mod tests {
 
     #[test]
     fn the_earlier_commit_index_is_five_to_ten_seconds_old() {
-        let (mut history, keystore) = (History::default(), Keystore::new(Default::default()));
+        let (mut recent, keystore) = (Recent::default(), Keystore::new(Default::default()));
         for second in 1..=60 {
-            history.tick(second * 1_000_000, second, &keystore);
-            let age = second - history.earlier_commit();
+            recent.tick(second * 1_000_000, second, &keystore);
+            let age = second - recent.earlier_commit();
             assert!((5..10).contains(&age) || second < 5, "{age} at {second}");
         }
     }
@@ -72,12 +72,12 @@ mod tests {
     #[test]
     fn a_refusal_is_forgotten_once_the_limit_changes() {
         let limits = |bytes| KeystoreLimits { memory_bytes: Some(bytes), evicts: false };
-        let (mut history, mut keystore) = (History::default(), Keystore::new(limits(10)));
-        history.refused(1_000_000, &keystore);
-        history.tick(4_000_000, 0, &keystore);
-        assert_eq!(history.refused_ago_secs(), Some(3));
+        let (mut recent, mut keystore) = (Recent::default(), Keystore::new(limits(10)));
+        recent.refused(1_000_000, &keystore);
+        recent.tick(4_000_000, 0, &keystore);
+        assert_eq!(recent.refused_ago_secs(), Some(3));
         keystore.set_limits(limits(20));
-        history.tick(5_000_000, 0, &keystore);
-        assert_eq!(history.refused_ago_secs(), None);
+        recent.tick(5_000_000, 0, &keystore);
+        assert_eq!(recent.refused_ago_secs(), None);
     }
 }

@@ -116,9 +116,9 @@ fn a_leader_answers_half_of_its_clients_before_it_reads_again() {
     let answers: Vec<_> = (0..40).map(|_| cluster.ask(1, &set("k", "v"))).collect();
     let (now, mut actions) = (cluster.now(), crate::requests::Actions::default());
     let driver = cluster.driver(1);
-    driver.flush(now, &mut actions);
-    driver.synced(now, actions.persist.take().unwrap().mark);
-    driver.flush(now, &mut actions);
+    driver.poll_actions(now, &mut actions, |_, _| {});
+    driver.handle_synced(now, actions.persist.take().unwrap().mark);
+    driver.poll_actions(now, &mut actions, |_, _| {});
     for answered in [20, 36, 40] {
         assert!(driver.has_more_to_apply());
         driver.apply(now);

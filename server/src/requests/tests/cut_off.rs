@@ -62,7 +62,7 @@ fn a_deposed_leader_that_hears_of_the_next_one_hands_on_what_waits() {
     cluster.play(1, &set("n", "0")).expect("STORED\r\n");
     cluster.isolate(1);
     cluster.elect(2);
-    while cluster.driver(1).is_leader() {
+    while cluster.driver(1).node().is_leader() {
         cluster.advance_ms(10);
     }
     let answer = cluster.play(1, "incr n 1\r\n");

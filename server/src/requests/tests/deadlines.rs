@@ -105,7 +105,7 @@ fn a_miss_without_an_entry_holds_under_the_next_leader_whose_clocks_are_behind()
     let mut read = None;
     for _ in 0..300 {
         [2, 3].into_iter().for_each(|server| cluster.play_slowly(server));
-        let leader = [2, 3].into_iter().find(|server| cluster.driver(*server).is_leader());
+        let leader = [2, 3].into_iter().find(|server| cluster.driver(*server).node().is_leader());
         read = read.or_else(|| Some(cluster.play(leader?, "get k\r\n")));
     }
     read.expect("another server leads").expect(MISS);

@@ -48,7 +48,7 @@ fn a_batch_that_was_forwarded_to_a_server_that_does_not_lead_is_refused() {
     let origin = Arc::new(dropped.clone());
     let batch = Batch::new(requests(&set("k", "v")), BytesMut::new(), 1, origin);
     let now = cluster.now();
-    cluster.driver(3).forwarded(
+    cluster.driver(3).handle_forwarded(
         now,
         ForwardId { from: Forwarder::Peer(NodeId(2)), number: 7 },
         WriteIds::default(),
@@ -85,7 +85,7 @@ fn a_request_that_the_link_does_not_take_waits_for_the_link() {
     answer.expect_none();
     assert_eq!(cluster.driver(3).forwarding.parked.len(), 1);
     cluster.set_no_link(3, false);
-    cluster.driver(3).link_up(NodeId(1));
+    cluster.driver(3).handle_link_up(NodeId(1), model::version::NEWEST);
     cluster.run();
     answer.expect("STORED\r\n");
 }
@@ -114,21 +114,31 @@ fn answers_with_a_number_that_nobody_waits_for_are_ignored() {
     let answer = cluster.play(3, &set("k", "v"));
     let now = cluster.now();
     // Two numbers went to the session and to the first write.
-    let number = (cluster.driver(3).about.facts.started_ms << 20) + 2;
+    let number = (cluster.driver(3).telemetry.process.started_ms << 20) + 2;
     let driver = cluster.driver(3);
     for stale in [0, number, number + 2, u64::MAX] {
-        driver.forward_reply(now, NodeId(1), stale, &ForwardReply::Refused(Refusal::NotLeader));
-        driver.forward_reply(now, NodeId(1), stale, &done("STORED\r\n"));
-        driver.forward_failed(now, NodeId(1), stale);
+        driver.handle_forward_reply(
+            now,
+            NodeId(1),
+            stale,
+            &ForwardReply::Refused(Refusal::NotLeader),
+        );
+        driver.handle_forward_reply(now, NodeId(1), stale, &done("STORED\r\n"));
+        driver.handle_forward_failed(now, NodeId(1), stale);
     }
     // The right number from a peer that was not asked.
-    driver.forward_reply(now, NodeId(2), number + 1, &done("DELETED\r\n"));
-    driver.forward_reply(now, NodeId(2), number + 1, &ForwardReply::Refused(Refusal::NotLeader));
+    driver.handle_forward_reply(now, NodeId(2), number + 1, &done("DELETED\r\n"));
+    driver.handle_forward_reply(
+        now,
+        NodeId(2),
+        number + 1,
+        &ForwardReply::Refused(Refusal::NotLeader),
+    );
     assert!(driver.forwarding.parked.is_empty());
     answer.expect_none();
-    driver.forward_reply(now, NodeId(1), number + 1, &done("STORED\r\n"));
+    driver.handle_forward_reply(now, NodeId(1), number + 1, &done("STORED\r\n"));
     answer.expect("STORED\r\n");
-    driver.forward_reply(now, NodeId(1), number + 1, &done("STORED\r\n"));
+    driver.handle_forward_reply(now, NodeId(1), number + 1, &done("STORED\r\n"));
     answer.expect("STORED\r\n");
 }
 

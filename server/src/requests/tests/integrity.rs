@@ -98,7 +98,7 @@ fn whoever_differs_learns_it_from_the_verdict() {
             assert!(failures.iter().all(|failure| failure.own != failure.agreed));
         }
         assert_eq!(stat(&mut cluster, culprit, "integrity_failures"), 1);
-        assert!(cluster.driver(1).is_leader());
+        assert!(cluster.driver(1).node().is_leader());
     }
 }
 
@@ -107,9 +107,9 @@ fn a_leader_that_differs_hands_over() {
     let mut cluster = agreed(3);
     rot(&mut cluster, 1, "b");
     cluster.advance_ms(INTERVAL_MS + 1000);
-    assert!(!cluster.driver(1).is_leader());
+    assert!(!cluster.driver(1).node().is_leader());
     assert_eq!(cluster.take_failures(1).len(), 1);
-    assert!(cluster.driver(2).is_leader() || cluster.driver(3).is_leader());
+    assert!(cluster.driver(2).node().is_leader() || cluster.driver(3).node().is_leader());
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn without_a_majority_nobody_is_taken_out_and_it_is_counted() {
         assert!(cluster.take_failures(id).is_empty(), "server {id}");
     }
     assert_eq!(stat(&mut cluster, 1, "integrity_disagreements"), 1);
-    assert!(cluster.driver(1).is_leader());
+    assert!(cluster.driver(1).node().is_leader());
 }
 
 #[test]
@@ -164,9 +164,9 @@ fn a_leader_whose_log_contradicts_what_is_committed_is_told_apart_once_a_turn() 
         let (prev_index, prev_term, commit, read_round) = (index - 1, 0, 0, 0);
         let message = raft::Message::Append { prev_index, prev_term, commit, read_round, entries };
         let (from, to) = (NodeId(3), NodeId(2));
-        driver.message(now, raft::Envelope { from, to, term: 90, message });
+        driver.handle_message(now, raft::Envelope { from, to, term: 90, message });
         let mut actions = Actions::default();
-        driver.flush(now, &mut actions);
+        driver.poll_actions(now, &mut actions, |_, _| {});
         actions.contradicted_by
     };
     assert_eq!(append(1, 1), None, "the entry that is committed");

@@ -57,7 +57,7 @@ fn values_that_only_an_unread_reply_has_are_counted() {
     let value = "x".repeat(LARGE);
     cluster.play(1, &set("k", &value));
     let unread = cluster.play(1, "get k\r\n");
-    let replaced = |cluster: &mut Cluster| cluster.driver(1).counters().replaced_bytes();
+    let replaced = |cluster: &mut Cluster| cluster.driver(1).process().counters.replaced_bytes();
     assert_eq!(replaced(&mut cluster), 0);
     cluster.play(1, &set("k", "y"));
     assert!(replaced(&mut cluster) > LARGE as u64);

@@ -85,8 +85,8 @@ fn a_leader_that_was_deposed_and_elected_again_keeps_its_batches_apart() {
     }
     assert_eq!(cluster.driver(1).proposals.len(), 6, "nothing is decided yet");
     let now = cluster.now();
-    cluster.driver(1).campaign(now);
-    while !cluster.driver(1).is_leader() {
+    cluster.driver(1).node_mut().campaign(now.mono_us);
+    while !cluster.driver(1).node().is_leader() {
         cluster.play_slowly(1);
     }
     let again = cluster.play(1, incr);
@@ -220,7 +220,7 @@ fn writes_wait_while_leadership_is_handed_over() {
     answer.expect_none();
     cluster.run();
     answer.expect("STORED\r\n");
-    assert!(cluster.driver(3).is_leader());
+    assert!(cluster.driver(3).node().is_leader());
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn a_new_leader_knows_why_it_was_elected() {
 
     cluster.isolate(2);
     for id in [1, 3] {
-        assert!(cluster.driver(id).leader_gone(now, NodeId(2), term + 1));
+        assert!(cluster.driver(id).node_mut().leader_gone(now.mono_us, NodeId(2), term + 1));
     }
     cluster.advance_ms(100);
     assert_eq!(elected(&mut cluster, 1), Some(Cause::Gone(ServerId(2))));
@@ -268,10 +268,10 @@ fn a_new_leader_does_not_stamp_behind_what_its_log_holds_unapplied() {
     // Server 2 leads on the vote of server 3, which does not get to its entries.
     cluster.slow_disk(3);
     let now = cluster.now();
-    cluster.driver(2).campaign(now);
+    cluster.driver(2).node_mut().campaign(now.mono_us);
     cluster.run();
     cluster.sync(3);
-    assert!(cluster.driver(2).is_leader());
+    assert!(cluster.driver(2).node().is_leader());
     assert!(cluster.driver(2).keystore().clock_ms() < late, "nothing of it is applied");
     let last = cluster.last_index(2);
     cluster.ask(2, &set("k", "2")).expect_none();

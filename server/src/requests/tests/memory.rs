@@ -31,7 +31,7 @@ fn a_store_beyond_the_limit_is_refused_and_not_proposed() {
     cluster.play(1, &ten("c")).expect(FULL);
     cluster.play(1, "set c 0 0 1 noreply\r\nx\r\nget c\r\n").expect("END\r\n");
     assert_eq!(cluster.last_index(1), before);
-    assert_eq!(cluster.driver(1).about.counts.of(Counted::StoreNoMemory), 2);
+    assert_eq!(cluster.driver(1).telemetry.counts.of(Counted::StoreNoMemory), 2);
 }
 
 #[test]

@@ -139,7 +139,7 @@ fn only_what_was_never_sent_before_is_said_not_to_be_executed() {
     first.expect(NO_LEADER);
     again.expect(UNKNOWN);
     let now = cluster.now();
-    cluster.driver(3).begin_stop(now);
+    cluster.driver(3).handle_stop(now);
     cluster.play(3, &incr(1)).expect(SHUTTING_DOWN);
     cluster.play(3, &incr_again(1)).expect(UNKNOWN);
 }

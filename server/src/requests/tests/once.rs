@@ -122,7 +122,7 @@ fn the_next_leader_has_the_entry_and_has_not_applied_it() {
     cluster.release(1);
     cluster.sync(2);
     let now = cluster.now();
-    cluster.driver(2).campaign(now);
+    cluster.driver(2).node_mut().campaign(now.mono_us);
     cluster.run();
     for _ in 0..20 {
         cluster.play_slowly(2);
@@ -397,7 +397,7 @@ fn a_link_that_comes_back_is_used_for_the_same_write() {
     answer.expect_none();
     cluster.release(0);
     cluster.set_no_link(3, false);
-    cluster.driver(3).link_up(NodeId(1));
+    cluster.driver(3).handle_link_up(NodeId(1), model::version::NEWEST);
     cluster.run();
     answer.expect("1\r\n");
     expect_count(&mut cluster, 1);

@@ -91,7 +91,7 @@ fn a_deposed_leader_that_does_not_know_it_answers_no_read() {
     cluster.isolate(1);
     cluster.elect(2);
     cluster.play(2, &set("k", "new")).expect("STORED\r\n");
-    assert!(cluster.driver(1).is_leader());
+    assert!(cluster.driver(1).node().is_leader());
     let read = cluster.play(1, "get k\r\n");
     read.expect_none();
     cluster.heal();
@@ -125,7 +125,7 @@ fn reads_that_the_core_gives_up_are_parked_and_asked_again() {
     cluster.isolate(1);
     let read = cluster.play(1, "get k\r\n");
     // Without a majority it does not remain leader.
-    while cluster.driver(1).is_leader() {
+    while cluster.driver(1).node().is_leader() {
         cluster.advance_ms(10);
     }
     assert_eq!(cluster.driver(1).forwarding.parked.len(), 1);

@@ -23,7 +23,7 @@ fn send(cluster: &mut Cluster, id: u64, number: u64, ids: WriteIds, text: &str) 
     let batch = Batch::new(requests(text), BytesMut::new(), text.len(), origin);
     let from = ForwardId { from: Forwarder::LoadBalancer(5), number };
     let now = cluster.now();
-    cluster.driver(id).forwarded(now, from, ids, batch);
+    cluster.driver(id).handle_forwarded(now, from, ids, batch);
     cluster.run();
     answer
 }
@@ -181,7 +181,7 @@ fn reads_of_a_server_whose_disk_is_full_are_relayed_for_load_balancers_only() {
     let batch = Batch::new(requests("get n\r\n"), BytesMut::new(), 1, Arc::new(Answer::default()));
     let from = ForwardId { from: Forwarder::Peer(NodeId(2)), number: 7 };
     let now = cluster.now();
-    cluster.driver(3).forwarded(now, from, WriteIds::default(), batch);
+    cluster.driver(3).handle_forwarded(now, from, WriteIds::default(), batch);
     cluster.run();
     assert_eq!(cluster.take_sent(3, Kind::Requests), 0);
     assert_eq!(cluster.take_sent(3, Kind::Refusal), 1);
@@ -219,7 +219,12 @@ fn what_the_leader_has_lost_is_told_as_lost() {
         panic!()
     };
     let now = cluster.now();
-    cluster.driver(3).forward_reply(now, NodeId(1), number, &ForwardReply::Refused(Refusal::Lost));
+    cluster.driver(3).handle_forward_reply(
+        now,
+        NodeId(1),
+        number,
+        &ForwardReply::Refused(Refusal::Lost),
+    );
     cluster.run();
     assert_eq!(told(&mut cluster), [(2, Refusal::Lost)]);
     assert!(cluster.driver(3).forwarding.parked.is_empty());

@@ -78,7 +78,7 @@ fn a_reset_is_for_the_server_that_was_asked_and_not_for_its_reports() {
         expect(&leader, name, value);
     }
     expect(&leader, "curr_items", "1");
-    assert_eq!(cluster.driver(1).about.counts.writes(), 1, "metrics must not fall");
+    assert_eq!(cluster.driver(1).telemetry.counts.writes(), 1, "metrics must not fall");
     expect(&stats(&cluster.play(2, "stats\r\n")), "cmd_get", "1");
 }
 
@@ -133,7 +133,7 @@ fn statistics_show_what_waits() {
     expect(&stats(&cluster.ask(1, "stats raft\r\n")), "waiting_parked", "1");
     cluster.slow_disk(1);
     let now = cluster.now();
-    cluster.driver(1).campaign(now);
+    cluster.driver(1).node_mut().campaign(now.mono_us);
     cluster.run();
     cluster.sync(1);
     waits.expect_none();

@@ -4,7 +4,7 @@ use super::*;
 
 fn begin_stop(cluster: &mut Cluster, id: u64) {
     let now = cluster.now();
-    cluster.driver(id).begin_stop(now);
+    cluster.driver(id).handle_stop(now);
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_stopping_leader_hands_over_before_it_is_idle() {
     assert!(!cluster.driver(1).is_idle());
     cluster.run();
     assert!(cluster.driver(1).is_idle());
-    assert!(cluster.driver(2).is_leader() || cluster.driver(3).is_leader());
+    assert!(cluster.driver(2).node().is_leader() || cluster.driver(3).node().is_leader());
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn a_stopping_server_does_not_wait_for_what_is_already_answered() {
     cluster.run();
     cluster.advance_ms(PAST_THE_DEADLINE_MS);
     answer.expect(UNKNOWN);
-    assert!(!cluster.driver(1).is_leader());
+    assert!(!cluster.driver(1).node().is_leader());
     begin_stop(&mut cluster, 1);
     assert!(cluster.driver(1).is_idle());
 }

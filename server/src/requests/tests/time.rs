@@ -113,7 +113,7 @@ fn a_reset_needs_clocks_that_agree_and_changes_nothing_without_need() {
 fn format_2_begins_once_all_speak_it_and_then_stays() {
     let mut cluster = Cluster::led(3);
     let mut written_after = |newest| {
-        cluster.driver(1).set_newest(raft::NodeId(3), newest);
+        cluster.driver(1).meet(raft::NodeId(3), newest);
         cluster.play(1, &set("k", "1")).expect("STORED\r\n");
         cluster.driver(1).keystore.stamp().version
     };

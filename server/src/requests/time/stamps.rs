@@ -11,14 +11,14 @@ use crate::requests::{Driver, Now};
 impl Driver {
     /// The stamp of the newest entry in this server's log, applied or not.
     #[inline]
-    pub(crate) fn newest_stamp(&self) -> Stamp {
+    pub(in crate::requests) fn newest_stamp(&self) -> Stamp {
         let newest = self.node.newest_command().and_then(|it| Command::stamp_of(&it.0).ok());
         newest.unwrap_or_else(|| self.keystore.stamp())
     }
 
     /// The clock, with the state that it depends on.
     #[inline]
-    pub(crate) fn clock(&mut self) -> (&mut Clock, Context<'_>) {
+    pub(in crate::requests) fn clock(&mut self) -> (&mut Clock, Context<'_>) {
         let newest = self.newest_stamp();
         (&mut self.clock, Context { node: &self.node, versions: &self.versions, newest })
     }
@@ -26,7 +26,7 @@ impl Driver {
     /// The stamp for entries that are proposed now. `None`: this server does not lead, or does not
     /// know the time yet.
     #[inline]
-    pub(crate) fn stamp(&mut self, now: Now) -> Option<Stamp> {
+    pub(in crate::requests) fn stamp(&mut self, now: Now) -> Option<Stamp> {
         let (clock, context) = self.clock();
         let Context { node, versions, newest } = context;
         let clock_ms = clock.time_ms(now, context)?;
@@ -34,7 +34,12 @@ impl Driver {
     }
 
     /// Takes a peer's question or answer about the time. Returns the answer to a question.
-    pub fn time_message(&mut self, now: Now, from: NodeId, message: &ToPeer) -> Option<ToPeer> {
+    pub fn handle_time_message(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        message: &ToPeer,
+    ) -> Option<ToPeer> {
         let (clock, context) = self.clock();
         clock.message(now, context, from, message)
     }
@@ -43,7 +48,7 @@ impl Driver {
     /// the time that it has left.
     pub fn reset_time(&mut self, now: Now) -> OrderOutcome {
         if !self.node.is_leader() {
-            return OrderOutcome::Pending(format!("{} does not lead", self.info().name));
+            return OrderOutcome::Pending(format!("{} does not lead", self.process().info.name));
         }
         let pending = || OrderOutcome::Pending("the new time is being committed".to_owned());
         if self.newest_stamp().offset_ms != self.keystore.stamp().offset_ms {

@@ -142,7 +142,7 @@ impl Member {
             membership: meta.membership,
         };
         let MemberInfo { name, .. } = &self.machine.shell.info;
-        let (cluster, server) = (Some(driver.cluster()), name.clone());
+        let (cluster, server) = (Some(driver.process().cluster), name.clone());
         let id = Some(common::cluster::ids::ServerId(driver.node().id().0));
         let about = move |frozen: &Frozen, meta: &CheckpointMeta| {
             let about = About { cluster, server, id, ..About::new(frozen, meta, unix_ms()) };

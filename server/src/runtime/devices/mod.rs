@@ -123,8 +123,8 @@ impl Devices for Machine {
 
     fn set_members(&mut self, driver: &Driver) -> Vec<NodeId> {
         let next_id = driver.node().membership().next_id;
-        self.transport.set_noted(&driver.committed_members());
-        self.transport.set_members(&driver.linked_members(), next_id, &supplied(driver))
+        self.transport.set_noted(&driver.roster().committed());
+        self.transport.set_members(&driver.roster().linked(), next_id, &supplied(driver))
     }
 
     fn mind_links(&mut self, driver: &Driver) {

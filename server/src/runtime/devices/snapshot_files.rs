@@ -26,8 +26,7 @@ use storage::files::{self, File};
 use storage::keystore_file::{self, Growth, KeystoreFileError};
 
 use crate::config::Arriving;
-use crate::control::{Arrived, CHUNK_BYTES, Input, Unread};
-use crate::requests::Chunk;
+use crate::control::{Arrived, CHUNK_BYTES, Chunk, Input, Unread};
 use crate::runtime::inbox::Inbox;
 
 /// The interval for syncing an arriving snapshot, so that there is no long sync at its end.

@@ -16,7 +16,8 @@ fn dismissed(
 ) -> (Driver, Members, MemberInfo) {
     let (mut driver, mut actions) = leader();
     let members = Members::new(DEAD_AFTER);
-    let info = MemberInfo { folder: FolderId(2), incarnation: recorded, ..driver.info().clone() };
+    let info =
+        MemberInfo { folder: FolderId(2), incarnation: recorded, ..driver.process().info.clone() };
     let _ = members.admit(&mut driver, NOW, &info, &[]);
     settle(&mut driver, &mut actions);
     let incarnations: Vec<_> =
@@ -74,7 +75,7 @@ fn those_who_follow_report_the_dismissed_too() {
     let mut membership = raft::Membership::of_voters([(NodeId(1), info_bytes(&own))]);
     membership.dismissed.insert(NodeId(2), info_bytes(&info(2)));
     let driver = driver_of(own, membership);
-    assert!(!driver.is_leader());
+    assert!(!driver.node().is_leader());
     let report = driver.report(0);
     let record = MemberRecord { id: ServerId(2), voter: false, info: info(2) };
     assert_eq!(report.dismissed, [record]);
@@ -113,7 +114,7 @@ fn a_look_says_who_is_meant_and_a_removal_by_id_means_no_other() {
     for _ in 0..2 {
         assert_eq!(members.operate(&mut driver, NOW, &look("srv-2"), &[]), means(2));
         settle(&mut driver, &mut actions);
-        assert_eq!(driver.members().len(), 2, "nothing was changed");
+        assert_eq!(driver.roster().in_force().len(), 2, "nothing was changed");
     }
     assert_eq!(members.operate(&mut driver, NOW, &removal("#2"), &[]), means(2));
     settle(&mut driver, &mut actions);
@@ -131,6 +132,6 @@ fn a_look_says_who_is_meant_and_a_removal_by_id_means_no_other() {
     settle(&mut driver, &mut actions);
     let again = members.operate(&mut driver, NOW, &removal("#2"), &[]);
     assert!(matches!(again, OrderOutcome::Unknown(_)), "{again:?}");
-    assert_eq!(driver.members().len(), 2, "the one that came since stays");
+    assert_eq!(driver.roster().in_force().len(), 2, "the one that came since stays");
     assert_eq!(members.operate(&mut driver, NOW, &look("srv-2"), &[]), means(3));
 }

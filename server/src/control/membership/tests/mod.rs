@@ -202,9 +202,9 @@ fn leader_of(incarnation: Option<Incarnation>) -> (Driver, crate::requests::Acti
     let membership = raft::Membership::of_voters([(NodeId(1), info_bytes(&info))]);
     let mut driver = driver_of(MemberInfo { incarnation, ..info }, membership);
     let mut actions = crate::requests::Actions::default();
-    driver.campaign(NOW);
+    driver.node_mut().campaign(NOW.mono_us);
     settle(&mut driver, &mut actions);
-    assert!(driver.is_leader());
+    assert!(driver.node().is_leader());
     (driver, actions)
 }
 
@@ -227,7 +227,7 @@ fn driver_below(
         floor,
         commit: 0,
     };
-    let facts = crate::requests::Facts {
+    let facts = crate::requests::ProcessInfo {
         info,
         cluster: ClusterId(1),
         pid: 1,
@@ -243,9 +243,9 @@ fn driver_below(
 
 fn settle(driver: &mut Driver, actions: &mut crate::requests::Actions) {
     for _ in 0..10 {
-        driver.flush(NOW, actions);
+        driver.poll_actions(NOW, actions, |_, _| {});
         if let Some(persist) = actions.persist.take() {
-            driver.synced(NOW, persist.mark);
+            driver.handle_synced(NOW, persist.mark);
         }
         driver.apply(NOW);
     }
@@ -257,15 +257,15 @@ fn settle(driver: &mut Driver, actions: &mut crate::requests::Actions) {
 fn a_folder_is_admitted_once() {
     let (mut driver, mut actions) = leader();
     let members = Members::new(DEAD_AFTER);
-    let info = MemberInfo { folder: FolderId(2), ..driver.info().clone() };
+    let info = MemberInfo { folder: FolderId(2), ..driver.process().info.clone() };
     assert_eq!(members.admit(&mut driver, NOW, &info, &[]), None);
-    driver.flush(NOW, &mut actions);
+    driver.poll_actions(NOW, &mut actions, |_, _| {});
     let persist = actions.persist.take().expect("the admission goes to the disk");
-    driver.synced(NOW, persist.mark);
+    driver.handle_synced(NOW, persist.mark);
     assert_eq!(members.admit(&mut driver, NOW, &info, &[]), Some(Ok(ServerId(2))));
     settle(&mut driver, &mut actions);
     assert_eq!(members.admit(&mut driver, NOW, &info, &[]), Some(Ok(ServerId(2))));
-    assert_eq!(driver.members().len(), 2);
+    assert_eq!(driver.roster().in_force().len(), 2);
 }
 
 fn incarnation(count: u64) -> Option<Incarnation> {
@@ -277,18 +277,21 @@ fn incarnation(count: u64) -> Option<Incarnation> {
 fn whoever_was_removed_for_being_silent_comes_back_by_itself() {
     let (mut driver, mut actions) = leader();
     let mut members = Members::new(DEAD_AFTER);
-    let info =
-        MemberInfo { folder: FolderId(2), incarnation: incarnation(3), ..driver.info().clone() };
+    let info = MemberInfo {
+        folder: FolderId(2),
+        incarnation: incarnation(3),
+        ..driver.process().info.clone()
+    };
     let _ = members.admit(&mut driver, NOW, &info, &[]);
     settle(&mut driver, &mut actions);
     let silent = Now { mono_us: NOW.mono_us + 700_000_000, ..NOW };
     members.mind(&mut driver, silent);
     let ids = |members: Vec<MemberRecord>| members.iter().map(|one| one.id.0).collect::<Vec<_>>();
-    assert_eq!(ids(driver.members()), [1]);
-    assert_eq!(ids(driver.linked_members()), [1, 2], "another leader may undo the removal");
+    assert_eq!(ids(driver.roster().in_force()), [1]);
+    assert_eq!(ids(driver.roster().linked()), [1, 2], "another leader may undo the removal");
     settle(&mut driver, &mut actions);
-    assert_eq!(driver.members().len(), 1);
-    assert_eq!(driver.linked_members().len(), 1);
+    assert_eq!(driver.roster().in_force().len(), 1);
+    assert_eq!(driver.roster().linked().len(), 1);
     assert_eq!(members.admit(&mut driver, silent, &info, &[]), None);
     settle(&mut driver, &mut actions);
     let incarnations = info.incarnation.as_slice();
@@ -300,12 +303,15 @@ fn the_leader_notes_its_own_run_and_newer_ones_of_its_peers_once() {
     let incarnation = |count| Some(Incarnation { count, nonce: count + 70 });
     let (mut driver, mut actions) = leader_of(incarnation(4));
     let mut members = Members::new(DEAD_AFTER);
-    let info =
-        MemberInfo { folder: FolderId(2), incarnation: incarnation(2), ..driver.info().clone() };
+    let info = MemberInfo {
+        folder: FolderId(2),
+        incarnation: incarnation(2),
+        ..driver.process().info.clone()
+    };
     let _ = members.admit(&mut driver, NOW, &info, &[]);
     settle(&mut driver, &mut actions);
     let noted = |driver: &Driver| {
-        driver.members().iter().map(|member| member.info.incarnation).collect::<Vec<_>>()
+        driver.roster().in_force().iter().map(|member| member.info.incarnation).collect::<Vec<_>>()
     };
     assert_eq!(noted(&driver), [None, incarnation(2)], "an admission brings the incarnation along");
     let mut mind = |driver: &mut Driver, members: &mut Members| {
@@ -337,7 +343,7 @@ fn a_member_that_has_moved_is_found_there_unless_its_folder_is_a_copy() {
     let (mut driver, mut actions) = leader();
     let members = Members::new(DEAD_AFTER);
     let incarnation = |count, nonce| Incarnation { count, nonce };
-    let (noted, info) = (incarnation(5, 1), driver.info().clone());
+    let (noted, info) = (incarnation(5, 1), driver.process().info.clone());
     let info = MemberInfo { folder: FolderId(2), incarnation: Some(noted), ..info };
     let _ = members.admit(&mut driver, NOW, &info, &[noted]);
     settle(&mut driver, &mut actions);
@@ -346,7 +352,7 @@ fn a_member_that_has_moved_is_found_there_unless_its_folder_is_a_copy() {
         let info = MemberInfo { peer, incarnation: incarnations.last().copied(), ..info.clone() };
         let answer = members.admit(&mut driver, NOW, &info, incarnations).expect("it is known");
         settle(&mut driver, &mut actions);
-        let found = &driver.members()[1].info;
+        let found = &driver.roster().in_force()[1].info;
         assert_eq!(found.incarnation, Some(noted), "only a link brings another incarnation");
         (answer.is_ok(), found.peer == peer)
     };
@@ -370,7 +376,7 @@ fn a_server_whose_log_knows_another_run_of_its_folder_is_stale() {
     let (mut driver, mut actions) = leader_of(Some(incarnation(2, 5)));
     assert_eq!(stale_here(&driver, &[]), None);
     Members::new(DEAD_AFTER).mind(&mut driver, NOW);
-    assert_eq!(driver.members()[0].info.incarnation, Some(incarnation(2, 5)));
+    assert_eq!(driver.roster().in_force()[0].info.incarnation, Some(incarnation(2, 5)));
     assert_eq!(stale_here(&driver, &[incarnation(1, 4)]), None, "that may be taken back");
     settle(&mut driver, &mut actions);
     assert_eq!(
@@ -387,7 +393,7 @@ fn a_server_whose_log_knows_another_run_of_its_folder_is_stale() {
 #[test]
 fn the_leader_knows_how_far_a_disk_must_have_come() {
     let (mut driver, mut actions) = leader();
-    let info = MemberInfo { folder: FolderId(2), ..driver.info().clone() };
+    let info = MemberInfo { folder: FolderId(2), ..driver.process().info.clone() };
     let mut members = Members::new(DEAD_AFTER);
     let _ = members.admit(&mut driver, NOW, &info, &[]);
     settle(&mut driver, &mut actions);
@@ -397,7 +403,7 @@ fn the_leader_knows_how_far_a_disk_must_have_come() {
     assert_eq!(members.acknowledged(&driver, peer), None, "it has said nothing in this leadership");
     let message = raft::Message::AppendReply { match_index: 2, read_round: 0 };
     let term = status.term;
-    driver.message(NOW, raft::Envelope { from: peer, to: status.id, term, message });
+    driver.handle_message(NOW, raft::Envelope { from: peer, to: status.id, term, message });
     assert_eq!(members.acknowledged(&driver, peer), Some(at(2)));
     assert_eq!(members.acknowledged(&driver, NodeId(3)), None);
     // The leader's own log no longer has the last entry that the peer acknowledges.
@@ -407,17 +413,18 @@ fn the_leader_knows_how_far_a_disk_must_have_come() {
         settle(&mut driver, &mut actions);
     }
     let last = driver.node().status().last_index;
-    driver.checkpointed(last);
-    driver.compact(last + 1);
+    driver.node_mut().checkpointed(last);
+    driver.node_mut().compact(last + 1);
     assert_eq!(driver.node().term_at(3), None);
     let message = raft::Message::AppendReply { match_index: 3, read_round: 0 };
-    driver.message(NOW, raft::Envelope { from: peer, to: status.id, term, message });
+    driver.handle_message(NOW, raft::Envelope { from: peer, to: status.id, term, message });
     assert_eq!(members.acknowledged(&driver, peer), Some(at(3)));
     // Another server leads.
     members.mind(&mut driver, NOW);
     let message = raft::Message::Heartbeat { commit: 0, read_round: 0, lease: false };
-    driver.message(NOW, raft::Envelope { from: peer, to: status.id, term: term + 1, message });
-    assert!(!driver.is_leader());
+    driver
+        .handle_message(NOW, raft::Envelope { from: peer, to: status.id, term: term + 1, message });
+    assert!(!driver.node().is_leader());
     assert_eq!(members.acknowledged(&driver, peer), Some(at(3)));
     // A later leader may have replaced these entries.
     assert!(Reached { term: term + 1, log_term: 0, index: 1 } > at(2));

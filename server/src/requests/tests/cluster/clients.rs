@@ -48,7 +48,7 @@ impl Cluster {
         let mut batch = Batch::new(requests, BytesMut::new(), 0, Arc::new(answer.clone()));
         set(&mut batch);
         let now = self.now_at(id);
-        self.driver(id).client(now, batch);
+        self.driver(id).handle_client(now, batch);
         answer
     }
 

@@ -20,8 +20,8 @@ use state::keystore::{Keystore, KeystoreLimits};
 
 use crate::control::network::wire;
 use crate::requests::{
-    Actions, DigestReport, Driver, Facts, Forward, ForwardId, Forwarder, IntegrityFailure, Node,
-    Now, Refusal,
+    Actions, DigestReport, Driver, Forward, ForwardId, Forwarder, IntegrityFailure, Node, Now,
+    ProcessInfo, Refusal,
 };
 
 mod clients;
@@ -187,7 +187,7 @@ impl Cluster {
             self.now.wall_ms += STEP_MS;
             for id in 1..=self.servers.len() as u64 {
                 let now = self.now_at(id);
-                self.driver(id).tick(now);
+                self.driver(id).handle_tick(now);
             }
             self.run();
         }
@@ -195,9 +195,9 @@ impl Cluster {
 
     pub(super) fn elect(&mut self, id: u64) {
         let now = self.now;
-        self.driver(id).campaign(now);
+        self.driver(id).node_mut().campaign(now.mono_us);
         self.run();
-        assert!(self.driver(id).is_leader(), "server {id} leads");
+        assert!(self.driver(id).node().is_leader(), "server {id} leads");
     }
 
     /// From now on nothing leaves for `id` or comes from it. What is on its
@@ -231,8 +231,8 @@ impl Cluster {
     pub(super) fn break_link(&mut self, one: u64, other: u64) {
         let now = self.now;
         self.frames.retain(|frame| ![(one, other), (other, one)].contains(&(frame.from, frame.to)));
-        self.driver(one).link_lost(now, NodeId(other));
-        self.driver(other).link_lost(now, NodeId(one));
+        self.driver(one).handle_link_lost(now, NodeId(other));
+        self.driver(other).handle_link_lost(now, NodeId(one));
         self.run();
     }
 
@@ -269,7 +269,7 @@ impl Cluster {
         let now = self.now;
         let server = self.server(id);
         let mark = server.writing.take().expect("a batch is with the disk");
-        server.driver.synced(now, mark);
+        server.driver.handle_synced(now, mark);
         self.run();
     }
 
@@ -285,8 +285,8 @@ impl Cluster {
         let message = Message::SnapshotChunk { meta, offset: 0, data: vec![0; 10], done: false };
         let (from, to, term) = (NodeId(from), NodeId(to), status.term);
         let server = self.server(to.0);
-        server.driver.message(now, Envelope { from, to, term, message });
-        server.driver.flush(now, &mut server.actions);
+        server.driver.handle_message(now, Envelope { from, to, term, message });
+        server.driver.poll_actions(now, &mut server.actions, |_, _| {});
         assert_eq!(server.actions.snapshots.drain(..).count(), 1);
     }
 
@@ -309,7 +309,7 @@ impl Cluster {
             rounds += 1;
             assert!(rounds < MAX_ROUNDS, "the turn of server {id} never ends");
             let server = self.server(id);
-            server.driver.flush(now, &mut server.actions);
+            server.driver.poll_actions(now, &mut server.actions, |_, _| {});
             self.carry_out(id);
             let server = self.server(id);
             if server.writing.is_none()
@@ -318,12 +318,12 @@ impl Cluster {
                 if server.slow_disk {
                     server.writing = Some(persist.mark);
                 } else {
-                    server.driver.synced(now, persist.mark);
+                    server.driver.handle_synced(now, persist.mark);
                     continue;
                 }
             }
             server.driver.apply(now);
-            if !server.driver.wants_flush(&server.actions) && !server.driver.has_more_to_apply() {
+            if !server.driver.has_output(&server.actions) && !server.driver.has_more_to_apply() {
                 break;
             }
         }
@@ -364,7 +364,7 @@ impl Cluster {
         }
         for sent in forwards {
             if no_link {
-                self.driver(id).forward_failed(now, sent.to, sent.number);
+                self.driver(id).handle_forward_failed(now, sent.to, sent.number);
                 continue;
             }
             let mut frame = BytesMut::new();
@@ -404,11 +404,11 @@ impl Cluster {
         let is_raft = matches!(frame.kind, Kind::Heartbeat | Kind::ReadIndex | Kind::OtherRaft);
         if is_raft {
             let envelope = wire::decode(&frame.bytes).expect("a message");
-            return server.driver.message(now, envelope);
+            return server.driver.handle_message(now, envelope);
         }
         if frame.kind == Kind::Time {
             let message = serde_json::from_slice(&frame.bytes).expect("a message");
-            let answer = server.driver.time_message(now, from, &message);
+            let answer = server.driver.handle_time_message(now, from, &message);
             return server.actions.tell.extend(answer.map(|answer| (from, answer)));
         }
         match forward::decode_forward(&frame.bytes).expect("a request or its answer") {
@@ -419,13 +419,13 @@ impl Cluster {
                 let requests = decode_requests(requests).expect("requests");
                 let origin = Arc::new(ForwardOrigin { from, replies });
                 let batch = Batch::new(requests, BytesMut::new(), bytes, origin);
-                server.driver.forwarded(now, from, ids, batch);
+                server.driver.handle_forwarded(now, from, ids, batch);
             }
             ForwardFrame::Reply { number, reply } => {
-                server.driver.forward_reply(now, from, number, &reply);
+                server.driver.handle_forward_reply(now, from, number, &reply);
             }
             ForwardFrame::Digest { index, digest } => {
-                server.driver.digest_reported(now, from, DigestReport { index, digest });
+                server.driver.handle_digest(now, from, DigestReport { index, digest });
             }
             ForwardFrame::Pace(pace) => panic!("a driver reports no pace: {pace:?}"),
         }
@@ -445,7 +445,7 @@ impl Server {
             floor: None,
             commit: 0,
         };
-        let facts = Facts {
+        let process = ProcessInfo {
             info: info(id),
             cluster: ClusterId(0xc0ffee),
             pid: 4711,
@@ -456,9 +456,9 @@ impl Server {
         };
         let node = Node::new(now.mono_us, config, restored);
         let keystore = Keystore::new(KeystoreLimits::default());
-        let mut driver = Driver::new(node, keystore, facts);
+        let mut driver = Driver::new(node, keystore, process);
         let peers = membership.members.keys().filter(|peer| peer.0 != id);
-        peers.for_each(|peer| driver.set_newest(*peer, NEWEST));
+        peers.for_each(|peer| driver.meet(*peer, NEWEST));
         Server {
             driver,
             actions: Actions::default(),
