@@ -31,6 +31,6 @@ pub mod requests;
 mod runtime;
 
 pub use config::ProgressFn;
-pub use control::BeginAgain;
+pub use control::NeedsRestart;
 pub use runtime::{Embedded, Embedding, NO_CLIENTS, Removed, may_heal, run};
 pub use state::keystore::Program;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use common::cluster::control::Party;
 use common::quic::{ClusterKey, Endpoint, Lane, Link, Receive};
-use storage::backup_file::About;
+use storage::backup_file::BackupMeta;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::link::{DATA, MESSAGE, ToMember, ToOperator, WINDOW_BYTES};
@@ -59,7 +59,7 @@ pub enum FetchError {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fetched {
     /// The origin of the backup.
-    pub about: About,
+    pub about: BackupMeta,
     /// Its length.
     pub bytes: u64,
 }
@@ -79,7 +79,7 @@ pub fn fetch(
     peer: SocketAddr,
     key: &ClusterKey,
     out: &mut dyn Write,
-    mut progress: impl FnMut(&About, u64),
+    mut progress: impl FnMut(&BackupMeta, u64),
 ) -> Result<Fetched, FetchError> {
     let lost = |why: String| FetchError::Lost { peer, why };
     let (events_in, events) = channel();
@@ -120,7 +120,7 @@ fn receive(
     events: &Receiver<FromServer>,
     asks: &UnboundedSender<ToMember>,
     out: &mut dyn Write,
-    progress: &mut impl FnMut(&About, u64),
+    progress: &mut impl FnMut(&BackupMeta, u64),
 ) -> Result<Answer, FetchError> {
     let incomplete = |why: &str| FetchError::Incomplete { peer, why: why.to_owned() };
     let mut about = None;

@@ -6,7 +6,7 @@
 //! for. So a slow operator delays only its own backup.
 
 use serde::{Deserialize, Serialize};
-use storage::backup_file::About;
+use storage::backup_file::BackupMeta;
 
 /// A frame of data.
 pub(crate) const DATA: u8 = b'D';
@@ -42,7 +42,7 @@ pub(crate) enum ToOperator {
     /// The backup begins.
     Begins {
         /// Its origin.
-        about: About,
+        about: BackupMeta,
     },
     /// The backup is complete.
     Done {

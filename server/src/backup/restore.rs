@@ -18,14 +18,14 @@ use raft::{
     Body, Entry, HardState, Index, Member, Membership, NodeId, Position, Restored, Suffrage,
 };
 use state::command::{Command, Payload};
-use storage::backup_file::About;
+use storage::backup_file::BackupMeta;
 use storage::identity::{Folder, Identity};
 use storage::keystore_file::{self, CheckpointMeta, KeystoreFileError};
 use storage::log_file::{LogArchive, LogFile, LogOpener, LogOptions};
 use storage::recovery::{
     self, Damage, Decision, Found, FoundCheckpoint, FoundLog, LogRepair, Recovery,
 };
-use storage::replay::streaming::{self, Advancing};
+use storage::replay::streaming::{self, Replaying};
 use storage::replay::{State, command};
 
 use super::repository::KeptLog;
@@ -41,7 +41,7 @@ pub enum Until {
 
 impl Until {
     /// Whether a backup has nothing that is later.
-    pub fn covers(self, about: &About) -> bool {
+    pub fn covers(self, about: &BackupMeta) -> bool {
         match self {
             Until::Index(index) => about.index <= index,
             Until::ClockMs(clock_ms) => about.clock_ms <= clock_ms,
@@ -211,7 +211,7 @@ pub struct Survivor {
     identity: Identity,
     opener: LogOpener,
     /// `None`: the checkpoint is lost.
-    state: Option<Advancing>,
+    state: Option<Replaying>,
     recovery: Box<Recovery<Payload>>,
     clock_ms: u64,
     items: u64,
@@ -240,7 +240,7 @@ impl Survivor {
         );
         let (state, mut checkpoint) = checkpoint(&dir.join("keystore-file"))?;
         let items = state.as_ref().map_or(0, |state| state.keystore.len());
-        let mut state = state.map(|state| Advancing::new(state, newest_bytes));
+        let mut state = state.map(|state| Replaying::new(state, newest_bytes));
         let log_file = dir.join("log-file");
         let (mut scan, opener) =
             streaming::read_log(&mut state, &mut checkpoint, &log_file, identity.log)?;

@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use common::quic::{Lane, Link, Receive};
 use common::telemetry::audit;
 use state::keystore::Frozen;
-use storage::backup_file::About;
+use storage::backup_file::BackupMeta;
 use storage::keystore_file::{CheckpointMeta, WriteError};
 use tokio::sync::{Semaphore, mpsc};
 
@@ -17,7 +17,7 @@ use super::link::{CHUNK_BYTES, DATA, MESSAGE, ToMember, ToOperator, WINDOW_BYTES
 
 /// After this time without requests for more data, the backup ends, because the frozen keystore
 /// takes memory.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Most chunks that wait between the encoding thread and the link.
 const CHUNKS_AHEAD: usize = 4;
@@ -119,7 +119,7 @@ impl Asked {
 
     /// Sends a backup of `frozen`. A thread encodes it, only as fast as the operator reads it. The
     /// store continues to work meanwhile.
-    pub(crate) async fn send(self, frozen: Frozen, meta: CheckpointMeta, about: About) {
+    pub(crate) async fn send(self, frozen: Frozen, meta: CheckpointMeta, about: BackupMeta) {
         self.say(&ToOperator::Begins { about: about.clone() });
         let (sender, mut chunks) = mpsc::channel::<Bytes>(CHUNKS_AHEAD);
         let encoding = tokio::task::spawn_blocking(move || {
@@ -149,7 +149,7 @@ impl Asked {
 
     async fn send_chunk(&self, chunk: &Bytes) -> Result<(), &'static str> {
         let room = self.room.acquire_many(chunk.len() as u32);
-        match tokio::time::timeout(PATIENCE, room).await {
+        match tokio::time::timeout(SEND_TIMEOUT, room).await {
             Ok(Ok(permit)) => permit.forget(),
             Ok(Err(_)) => return Err("the operator is gone"),
             Err(_) => return Err("the operator takes nothing"),

@@ -12,7 +12,7 @@ use model::operation::{Operation, Store, StoreVerb};
 use raft::{Membership, NodeId};
 use state::command::Command;
 use state::keystore::{Keystore, KeystoreLimits};
-use storage::backup_file::{About, about, read, write_to};
+use storage::backup_file::{BackupMeta, about, read, write_to};
 use storage::files::File;
 use storage::keystore_file::{CheckpointMeta, KeystoreFileError};
 
@@ -45,7 +45,7 @@ fn contents(keystore: &Keystore) -> Vec<(Vec<u8>, u32, u64, Vec<u8>)> {
 
 fn bytes(keystore: &Keystore) -> Vec<u8> {
     let (frozen, meta) = (keystore.freeze(), meta(keystore));
-    let about = About { server: "srv-2".to_owned(), ..About::new(&frozen, &meta, 5) };
+    let about = BackupMeta { server: "srv-2".to_owned(), ..BackupMeta::new(&frozen, &meta, 5) };
     write_to(Vec::new(), &frozen, &meta, &about).unwrap()
 }
 
@@ -157,7 +157,7 @@ fn a_backup_travels_over_a_link_with_back_pressure() {
             return asked.refuse("no leader", true);
         }
         let Some(frozen) = state.1.take() else { return asked.refuse("there is none", false) };
-        let about = About::new(&frozen, &meta_there, 5);
+        let about = BackupMeta::new(&frozen, &meta_there, 5);
         tokio::spawn(asked.send(frozen, meta_there.clone(), about));
     });
     let dir = tempfile::tempdir().unwrap();
@@ -200,7 +200,7 @@ fn an_output_that_fails_ends_the_backup() {
     let frozen = std::sync::Arc::new(std::sync::Mutex::new(Some(keystore.freeze())));
     let (peer, stop) = served(key.clone(), move |asked| {
         let frozen = frozen.lock().unwrap().take().unwrap();
-        let about = About::new(&frozen, &meta_there, 5);
+        let about = BackupMeta::new(&frozen, &meta_there, 5);
         tokio::spawn(asked.send(frozen, meta_there.clone(), about));
     });
     let error = fetch(peer, &key, &mut Full, |_, _| ()).unwrap_err();

@@ -15,7 +15,7 @@ use state::keystore::Keystore;
 use storage::keystore_file::WriteError;
 
 use super::disk::snapshots::{Arrived, Chunk, Unread};
-use super::{BeginAgain, Devices, Replica};
+use super::{Devices, NeedsRestart, Replica};
 use crate::backup::repository::{Kept, Shipped};
 use crate::requests::{Forwarder, Now};
 
@@ -177,7 +177,7 @@ impl Replica {
             Input::LeaderGone { leader, term } => self.leader_gone(now, leader, term, devices),
             Input::Synced { mark, took } => self.synced(now, mark, took, devices),
             Input::NotLogged { trouble, error } => self.not_logged(now, trouble, &error, devices),
-            Input::LogFailed(error) => self.leaving.end(BeginAgain::disk_failed(error).into()),
+            Input::LogFailed(error) => self.leaving.end(NeedsRestart::disk_failed(error).into()),
             Input::LogDamaged => self.checkpoints.replace_log(),
             Input::Fetched { peer, entries } => {
                 self.driver.node_mut().fetched(now.mono_us, peer, entries)

@@ -85,7 +85,7 @@ pub use devices::{Devices, Leader, ProcessorUse};
 pub use disk::snapshots::{Arrived, CHUNK_BYTES, Chunk, Unread};
 pub use health::faults::RETRY_LOG_AFTER;
 pub use input::{Input, Wrote};
-pub use lifecycle::shutdown::{BeginAgain, Ending};
+pub use lifecycle::shutdown::{Ending, NeedsRestart};
 pub use network::leader_watch::{DIAL_WITHIN, Dialled, Watch};
 
 /// The longest time between two checks of request deadlines, while requests wait.
@@ -251,7 +251,7 @@ impl Replica {
         match wrote {
             Wrote::Synced { mark, took } => self.synced(now, mark, took, devices),
             Wrote::Waits => {}
-            Wrote::Failed(error) => self.leaving.end(BeginAgain::disk_failed(error).into()),
+            Wrote::Failed(error) => self.leaving.end(NeedsRestart::disk_failed(error).into()),
         }
         self.go_on(now, devices)
     }

@@ -90,7 +90,7 @@ impl Failure {
     pub(super) fn of(ending: Ending) -> Result<(), Self> {
         match ending {
             Ending::Stopped | Ending::Rejoins(_) => Ok(()),
-            Ending::BeginsAgain(why) => Err(Failure::Disk(why.to_string())),
+            Ending::Restart(why) => Err(Failure::Disk(why.to_string())),
             Ending::Removed(why) | Ending::Refused(why) => Err(Failure::Refused(why)),
         }
     }

@@ -7,41 +7,41 @@ use common::cluster::ids::{ClusterId, ServerId};
 
 use super::inbox::Arrival;
 use super::network::reply_path;
-use super::{Shell, startup};
+use super::{Resources, startup};
 use crate::config::Progress;
 use crate::control::Input;
-use crate::control::lifecycle::pending_member::{Heard, Newcomer};
+use crate::control::lifecycle::pending_member::{Heard, PendingMember};
 
 /// Serves until a load balancer names a cluster. Returns `None` if the server is asked to stop.
 pub(super) async fn wait_for_adoption(
-    shell: &mut Shell,
+    resources: &mut Resources,
 ) -> anyhow::Result<Option<(ClusterId, ServerId)>> {
-    (shell.progress)(Progress::Serving {
-        client: shell.info.client,
-        peer: shell.info.peer,
+    (resources.progress)(Progress::Serving {
+        client: resources.info.client,
+        peer: resources.info.peer,
         replayed: 0,
     });
-    let mut newcomer = Newcomer::new(shell.reports.borrow().clone());
+    let mut pending = PendingMember::new(resources.reports.borrow().clone());
     let mut events = Vec::new();
     let mut adopted = None;
     loop {
-        shell.inbox.wait().await;
-        shell.inbox.take(&mut events);
+        resources.inbox.wait().await;
+        resources.inbox.take(&mut events);
         for event in events.drain(..) {
             match event {
-                Arrival::Replica(Input::Client(batch)) => newcomer.answer(batch),
+                Arrival::Replica(Input::Client(batch)) => pending.answer(batch),
                 Arrival::Routed { link, frame } => reply_path::refuse(&link, &frame),
                 Arrival::Link { link, .. } => {
                     link.close("this server is no member of a cluster yet");
                 }
                 // The message is for the member that this server has just become.
                 Arrival::Replica(Input::FromLb { .. }) if adopted.is_some() => {
-                    shell.inbox.push(event);
+                    resources.inbox.push(event);
                 }
                 Arrival::Replica(Input::FromLb { lb, message }) => {
-                    adopted = hear(shell, &mut newcomer, lb, message)?;
+                    adopted = hear(resources, &mut pending, lb, message)?;
                 }
-                Arrival::Introduced(lb) => shell.register_with(lb),
+                Arrival::Introduced(lb) => resources.register_with(lb),
                 Arrival::Replica(Input::Stop) => return Ok(None),
                 // These concern a member that has ended in this process.
                 Arrival::Replica(_)
@@ -60,29 +60,29 @@ pub(super) async fn wait_for_adoption(
 }
 
 fn hear(
-    shell: &mut Shell,
-    newcomer: &mut Newcomer,
+    resources: &mut Resources,
+    pending: &mut PendingMember,
     lb: SocketAddr,
     message: ToServer,
 ) -> anyhow::Result<Option<(ClusterId, ServerId)>> {
-    match newcomer.hear(lb, message) {
+    match pending.hear(lb, message) {
         Heard::Registered { lb: name, waiting_for, is_news } => {
             let what = waiting_for.as_ref().map(|waiting| &*waiting.what);
             tracing::info!(%lb, name, waiting_for = what, "registered");
             if is_news {
-                shell.reports.send_replace(newcomer.report().clone());
+                resources.reports.send_replace(pending.report().clone());
             }
-            (shell.progress)(Progress::Registered { lb, waiting_for });
+            (resources.progress)(Progress::Registered { lb, waiting_for });
             Ok(None)
         }
         Heard::Stops(why) => anyhow::bail!("load balancer {lb} {why}"),
-        Heard::Dismissed(why) => Err(shell.removed(format!("load balancer {lb} {why}")).into()),
+        Heard::Dismissed(why) => Err(resources.removed(format!("load balancer {lb} {why}")).into()),
         Heard::Joins(place) => {
             let (cluster, id) = (place.cluster, place.id);
-            startup::adopt(shell, cluster, id, &place.voters)?;
+            startup::adopt(resources, cluster, id, &place.voters)?;
             tracing::info!(%cluster, %id, voters = place.voters.len(), "taken into a cluster");
             if place.campaign {
-                shell.inbox.push(Input::FromLb { lb, message: place.to_message() });
+                resources.inbox.push(Input::FromLb { lb, message: place.to_message() });
             }
             Ok(Some((cluster, id)))
         }

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::member::Member;
 use super::startup::{self, Opened, embedded_format0};
-use super::{Addresses, Shell};
+use super::{Addresses, Resources};
 use crate::config::ServerConfig;
 use crate::control::{Ending, Input};
 
@@ -49,42 +49,42 @@ impl Embedded {
         if let Some(cluster) = &config.fixed {
             embedded_format0::convert(&config, cluster)?;
         }
-        let mut shell = Shell::start(config, &key, socket, addresses, Arc::new(|_| ()))?;
+        let mut resources = Resources::start(config, &key, socket, addresses, Arc::new(|_| ()))?;
         let (cluster, id) =
-            shell.membership()?.context("an embedded server has a fixed cluster")?;
+            resources.membership()?.context("an embedded server has a fixed cluster")?;
         // The program's state machine needs each entry after the checkpoint, and runs only later.
-        let mut disk = match startup::open(&shell, id, u64::MAX)? {
+        let mut disk = match startup::open(&resources, id, u64::MAX)? {
             Opened::Disk(disk) => *disk,
             Opened::Amnesia(why) => anyhow::bail!("{why}. {FIXED_WAY_ON}"),
         };
-        let path = shell.config.keystore_file.display().to_string();
+        let path = resources.config.keystore_file.display().to_string();
         let taken = disk.keystore.run(program).map_err(anyhow::Error::msg);
         taken.with_context(|| format!("the state machine cannot take its state in {path}"))?;
-        let mut member = Member::start(shell, cluster, id, disk)?;
-        member.machine.transport.cut_by(is_cut_from);
+        let mut member = Member::start(resources, cluster, id, disk)?;
+        member.devices.transport.cut_by(is_cut_from);
         Ok(Embedded(member))
     }
 
     /// Takes the requests of the program.
     pub fn service(&self) -> Arc<dyn Service> {
-        Arc::clone(&self.0.machine.shell.inbox) as Arc<dyn Service>
+        Arc::clone(&self.0.devices.resources.inbox) as Arc<dyn Service>
     }
 
     /// The server's reports about itself, several times a second, and whenever its role changes.
     pub fn reports(&self) -> watch::Receiver<Report> {
-        self.0.machine.shell.reports.subscribe()
+        self.0.devices.resources.reports.subscribe()
     }
 
     /// Runs until `stop`. The server then ends at once, as in a crash, except that it closes its
     /// links.
     pub async fn run(mut self, stop: CancellationToken) -> Ending {
-        let shell = &self.0.machine.shell;
+        let resources = &self.0.devices.resources;
         // The others may have other addresses than the log says.
-        if let Some(fixed) = &shell.config.fixed {
+        if let Some(fixed) = &resources.config.fixed {
             let others = fixed.members.iter().filter(|member| member.id != fixed.id);
-            shell.inbox.push(Input::LookedUp(others.cloned().collect()));
+            resources.inbox.push(Input::LookedUp(others.cloned().collect()));
         }
-        let endpoint = shell.endpoint.clone();
+        let endpoint = resources.endpoint.clone();
         let ending = tokio::select! {
             biased;
             () = stop.cancelled() => Ending::Stopped,

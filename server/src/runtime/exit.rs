@@ -4,9 +4,9 @@ use std::io;
 
 use storage::files::errors::{Meaning, judge};
 
-use super::Shell;
+use super::Resources;
 use crate::config::Progress;
-use crate::control::{BeginAgain, Ending};
+use crate::control::{Ending, NeedsRestart};
 
 /// An operator has removed this server from its cluster: [`run`](crate::run) ends with this.
 /// Starting the server again brings it back, so that must only happen on request.
@@ -18,18 +18,18 @@ pub struct Removed(String);
 ///
 /// | cause | starts again |
 /// | --- | --- |
-/// | [`BeginAgain`] | yes |
+/// | [`NeedsRestart`] | yes |
 /// | an error of the operating system that may pass | yes |
 /// | one that only a person can fix | if the node `has_served`; else the person is still there |
 /// | anything else | no |
 pub fn may_heal(error: &anyhow::Error, has_served: bool) -> bool {
     error.chain().any(|cause| match cause.downcast_ref::<io::Error>() {
         Some(error) => has_served || judge(error).meaning != Meaning::Refuse,
-        None => cause.is::<BeginAgain>(),
+        None => cause.is::<NeedsRestart>(),
     })
 }
 
-impl Shell {
+impl Resources {
     /// Notes and reports that an operator has removed this incarnation, while this process still
     /// holds the folder.
     pub(super) fn removed(&mut self, why: String) -> Removed {
@@ -43,7 +43,7 @@ impl Shell {
         match ending {
             Ending::Stopped | Ending::Rejoins(_) => Ok(()),
             Ending::Removed(why) => Err(self.removed(why).into()),
-            Ending::BeginsAgain(why) => Err(why.into()),
+            Ending::Restart(why) => Err(why.into()),
             Ending::Refused(why) => Err(anyhow::anyhow!(why)),
         }
     }

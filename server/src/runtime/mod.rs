@@ -56,7 +56,7 @@ pub use embedded::{Embedded, Embedding, NO_CLIENTS};
 pub use exit::{Removed, may_heal};
 
 /// The parts of a server that exist before it is a member of a cluster.
-struct Shell {
+struct Resources {
     config: ServerConfig,
     folder: Folder,
     info: MemberInfo,
@@ -94,26 +94,26 @@ pub async fn run(
     let key = ClusterKey::load_or_create(&config.key_file)?;
     let Sockets { client, peer, http, client_address, peer_address, .. } = sockets;
     let addresses = Addresses { client: client_address, peer: peer_address };
-    let mut shell = Shell::start(config, &key, peer, addresses, progress)?;
-    shell.serve_clients(client, http, key)?;
-    shell.tasks.push(spawn(stop_on(shutdown, Arc::clone(&shell.inbox))));
-    shell.register();
+    let mut resources = Resources::start(config, &key, peer, addresses, progress)?;
+    resources.serve_clients(client, http, key)?;
+    resources.tasks.push(spawn(stop_on(shutdown, Arc::clone(&resources.inbox))));
+    resources.register();
     loop {
         let (cluster, id, disk) = loop {
-            let (cluster, id) = match shell.membership()? {
+            let (cluster, id) = match resources.membership()? {
                 Some(member) => member,
-                None => match adoption::wait_for_adoption(&mut shell).await? {
+                None => match adoption::wait_for_adoption(&mut resources).await? {
                     Some(member) => member,
-                    None => return shell.end().await,
+                    None => return resources.end().await,
                 },
             };
-            match startup::open(&shell, id, storage::replay::streaming::NEWEST_BYTES)? {
+            match startup::open(&resources, id, storage::replay::streaming::NEWEST_BYTES)? {
                 Opened::Disk(disk) => break (cluster, id, *disk),
-                Opened::Amnesia(why) => shell.forget_itself(&why)?,
+                Opened::Amnesia(why) => resources.forget_itself(&why)?,
             }
         };
-        let mut member = member::Member::start(shell, cluster, id, disk)?;
-        shell = match member.serve().await {
+        let mut member = member::Member::start(resources, cluster, id, disk)?;
+        resources = match member.serve().await {
             Ending::Rejoins(id) => member.rejoin(id)?,
             ending => return member.end(ending).await,
         };
@@ -127,7 +127,7 @@ struct Addresses {
     peer: SocketAddr,
 }
 
-impl Shell {
+impl Resources {
     /// Opens the folder, and `socket` for other servers and load balancers.
     fn start(
         config: ServerConfig,
@@ -144,7 +144,7 @@ impl Shell {
         let inbox = Arc::new(Inbox::default());
         let accepting = accept(endpoint.clone(), Arc::clone(&inbox));
         let report = fresh_report(&config, &folder, &info);
-        Ok(Shell {
+        Ok(Resources {
             config,
             folder,
             info,

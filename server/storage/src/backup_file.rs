@@ -47,7 +47,7 @@ const WAY_OUT: &str = "use another copy of it, or take a new backup";
 
 /// The origin of a backup.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct About {
+pub struct BackupMeta {
     /// The cluster.
     pub cluster: Option<ClusterId>,
     /// The server that it was taken from, e.g. `srv-2`.
@@ -70,13 +70,13 @@ pub struct About {
     pub program: String,
 }
 
-impl About {
+impl BackupMeta {
     /// Describes `frozen` as of `meta`, taken at `taken_ms`. The keystore must be settled, because
     /// the file has only visible items.
     pub fn new(frozen: &Frozen, meta: &CheckpointMeta, taken_ms: u64) -> Self {
         debug_assert!(frozen.is_settled(), "items are counted that are gone");
         let position = frozen.position();
-        About {
+        BackupMeta {
             cluster: None,
             server: String::new(),
             id: None,
@@ -100,7 +100,7 @@ impl About {
 #[derive(Debug)]
 pub struct Backup {
     /// Its origin.
-    pub about: About,
+    pub about: BackupMeta,
     /// The restored keystore.
     pub keystore: Keystore,
     /// The position, and the membership of the original cluster.
@@ -115,7 +115,7 @@ pub fn write_to<W: Write>(
     mut out: W,
     frozen: &Frozen,
     meta: &CheckpointMeta,
-    about: &About,
+    about: &BackupMeta,
 ) -> Result<W, WriteError> {
     out.write_all(&head(about)?)?;
     keystore_file::write_to(out, frozen, meta).map(|(out, _)| out)
@@ -127,7 +127,7 @@ pub fn write_beside_log(
     file: &File,
     frozen: Frozen,
     meta: &CheckpointMeta,
-    about: &About,
+    about: &BackupMeta,
 ) -> Result<(), WriteError> {
     let head = head(about)?;
     write_directly(file, |out| {
@@ -137,7 +137,7 @@ pub fn write_beside_log(
     })
 }
 
-fn head(about: &About) -> io::Result<Vec<u8>> {
+fn head(about: &BackupMeta) -> io::Result<Vec<u8>> {
     let text = serde_json::to_vec(about)?;
     let mut head = Vec::with_capacity(HEAD_BYTES + text.len() + 4);
     head.put_slice(MAGIC);
@@ -160,14 +160,14 @@ pub fn read(path: &Path) -> Result<Backup, KeystoreFileError> {
 ///
 /// # Errors
 /// As [`read`].
-pub fn about(path: &Path) -> Result<About, KeystoreFileError> {
+pub fn about(path: &Path) -> Result<BackupMeta, KeystoreFileError> {
     Opened::open(path).map(|opened| opened.about)
 }
 
 /// A backup whose head was read.
 pub struct Opened<R> {
     /// Its origin.
-    pub about: About,
+    pub about: BackupMeta,
     /// The keystore-file in it.
     pub rest: BufReader<R>,
     /// The offset of the keystore-file.

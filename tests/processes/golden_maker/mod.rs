@@ -12,7 +12,7 @@ use model::operation::{
 };
 use raft::{Body, Entry, HardState, Member, Membership, NodeId, Suffrage};
 use state::command::{Action, Command, Payload};
-use storage::backup_file::{self, About};
+use storage::backup_file::{self, BackupMeta};
 use storage::identity::{Folder, Identity};
 use storage::keystore_file;
 use storage::log_file::{LogFile, LogOptions};
@@ -62,11 +62,11 @@ pub(crate) fn make(dir: &Path) -> anyhow::Result<()> {
     drop(log);
 
     let frozen = state.keystore.freeze();
-    let about = About {
+    let about = BackupMeta {
         cluster: identity.cluster,
         server: identity.name,
         id: identity.server,
-        ..About::new(&frozen, &state.meta, BEGIN_MS + 1_000_000)
+        ..BackupMeta::new(&frozen, &state.meta, BEGIN_MS + 1_000_000)
     };
     let file = fs::File::create(dir.join("backup"))?;
     backup_file::write_to(file, &frozen, &state.meta, &about)?.sync_all()?;

@@ -47,7 +47,7 @@ impl World {
         lb: usize,
         message: common::cluster::control::ToServer,
     ) {
-        let heard = self.hosts[host].newcomer.hear(address_of(lb), message);
+        let heard = self.hosts[host].pending.hear(address_of(lb), message);
         if matches!(heard, Heard::Dismissed(_)) {
             self.hosts[host].disk.incarnations.confirm_last();
         }

@@ -20,7 +20,7 @@ const MORE_WORK: Micros = 500_000;
 const RECOVERY: Micros = 30_000_000;
 
 /// The time for that if data may be lost for good.
-const PATIENCE: Micros = 5_000_000;
+const REPAIR_TIMEOUT: Micros = 5_000_000;
 
 /// A write that has begun on a slow disk may still be a reason for another leader within this time.
 const AFTERMATH: Micros = 1_100_000;
@@ -114,7 +114,7 @@ impl World {
         if !self.ending.away.is_empty() {
             return self.look_at_majority();
         }
-        if self.rots_anywhere() && self.now > self.ending.healed_at + PATIENCE {
+        if self.rots_anywhere() && self.now > self.ending.healed_at + REPAIR_TIMEOUT {
             // Lost data may block the cluster, but all answers must still be right.
             self.ending.stage = Stage::Over;
             return self.judge();

@@ -11,7 +11,7 @@ use common::port::Finished;
 use lb::cluster::registry::LinkId;
 use model::version::NEWEST;
 use raft::{Fetch, NodeId, SnapshotMeta, SnapshotTask};
-use server::control::lifecycle::pending_member::Newcomer;
+use server::control::lifecycle::pending_member::PendingMember;
 use server::control::membership::gate::TurnedAway;
 use server::control::{self, Devices as _, Ending, Replica, Turn, Wrote, membership};
 use server::requests::{Driver, Now, ProcessInfo};
@@ -19,9 +19,9 @@ use state::keystore::Frozen;
 
 use crate::clock::Clock;
 use crate::control::address_of;
+use crate::devices::VirtualDevices;
 use crate::disk::Disk;
 use crate::logs::Log;
-use crate::machine::Machine;
 use crate::network::Lane;
 use crate::paths::Paths;
 use crate::process::{Input, Process};
@@ -46,7 +46,7 @@ pub(crate) struct Host {
     /// If it is in no cluster, it starts at this time.
     pub(crate) fresh_from: Micros,
     /// The server while it is in no cluster.
-    pub(crate) newcomer: Newcomer,
+    pub(crate) pending: PendingMember,
     /// The number of load balancers that it registers with.
     lbs: usize,
     /// Whether it reaches no load balancer any more.
@@ -162,7 +162,7 @@ impl Host {
             paused: false,
             disk_mode: DiskMode::Fine,
             log: Log::new(),
-            newcomer: Newcomer::new(Report::fresh(info.0.clone(), 0)),
+            pending: PendingMember::new(Report::fresh(info.0.clone(), 0)),
             info,
             fresh_from: 0,
             lbs,
@@ -192,7 +192,7 @@ impl Host {
         self.fresh_incarnation = false;
         self.begin_incarnation();
         self.fresh_incarnation = true;
-        self.newcomer = Newcomer::new(Report {
+        self.pending = PendingMember::new(Report {
             unheard: (1..self.lbs).map(address_of).collect(),
             incarnations: self.disk.incarnations.chain(),
             ..Report::fresh(self.info.0.clone(), 0)
@@ -213,7 +213,7 @@ impl Host {
     }
 
     /// The driver's information about its own server.
-    pub(crate) fn facts(&self, started_ms: u64, session_seed: u64) -> ProcessInfo {
+    pub(crate) fn process_info(&self, started_ms: u64, session_seed: u64) -> ProcessInfo {
         ProcessInfo {
             info: self.info.0.clone(),
             cluster: self.disk.cluster.unwrap_or(ClusterId(0)),
@@ -269,27 +269,27 @@ impl Host {
         &mut self,
         at: Micros,
         out: &mut Outgoing,
-        step: impl FnOnce(Now, &mut Replica, &mut Machine<'_>) -> Turn,
+        step: impl FnOnce(Now, &mut Replica, &mut VirtualDevices<'_>) -> Turn,
     ) {
         let now = self.clock.now(at);
         let Host { number, process: Some(process), disk, disk_mode, .. } = self else { return };
         let Process { replica, ports, inline, .. } = process;
-        let mut machine = Machine { host: *number, disk, disk_mode: *disk_mode, ports, out };
-        let mut turn = step(now, replica, &mut machine);
+        let mut devices = VirtualDevices { host: *number, disk, disk_mode: *disk_mode, ports, out };
+        let mut turn = step(now, replica, &mut devices);
         loop {
             turn = match turn {
                 Turn::Sync(persist, commit) => {
                     let wrote = Wrote::Synced { mark: persist.mark, took: Duration::ZERO };
-                    machine.write(persist, commit);
-                    if !machine.out.acks_before_sync {
+                    devices.write(persist, commit);
+                    if !devices.out.acks_before_sync {
                         *inline = true;
                         break;
                     }
-                    replica.resume(now, wrote, &mut machine)
+                    replica.resume(now, wrote, &mut devices)
                 }
-                Turn::Send => replica.sent(now, &mut machine),
+                Turn::Send => replica.sent(now, &mut devices),
                 Turn::Ended(ending) => {
-                    machine.out.ended = Some(ending);
+                    devices.out.ended = Some(ending);
                     break;
                 }
                 Turn::Rest => break,
@@ -307,11 +307,11 @@ impl Host {
         let Some(process) = &mut self.process else { return };
         let mut inputs = std::mem::take(&mut process.inbox);
         out.watch.silence.begin(inputs.iter().map(Input::chain).max().unwrap_or(0));
-        self.play(at, out, |now, replica, machine| {
+        self.play(at, out, |now, replica, devices| {
             for input in inputs.drain(..) {
-                input.put(replica, now, machine);
+                input.put(replica, now, devices);
             }
-            replica.turn(now, machine)
+            replica.turn(now, devices)
         });
         if let Some(process) = &mut self.process {
             // The next turn uses its memory again.
@@ -343,13 +343,13 @@ impl Host {
         let waits = std::mem::take(&mut process.inline);
         let error = trouble.name().to_owned();
         out.watch.silence.begin(0);
-        self.play(at, out, |now, replica, machine| {
+        self.play(at, out, |now, replica, devices| {
             // The writing thread gets the batch first, and reports this.
             let turn = match waits {
-                true => replica.resume(now, Wrote::Waits, machine),
+                true => replica.resume(now, Wrote::Waits, devices),
                 false => Turn::Rest,
             };
-            replica.input(now, control::Input::NotLogged { trouble, error }, machine);
+            replica.input(now, control::Input::NotLogged { trouble, error }, devices);
             turn
         });
     }
@@ -359,12 +359,12 @@ impl Host {
         let Some(process) = &mut self.process else { return };
         let waits = std::mem::take(&mut process.inline);
         out.watch.silence.begin(0);
-        self.play(at, out, |now, replica, machine| {
+        self.play(at, out, |now, replica, devices| {
             if waits {
-                return replica.resume(now, wrote, machine);
+                return replica.resume(now, wrote, devices);
             }
-            replica.input(now, input, machine);
-            replica.turn(now, machine)
+            replica.input(now, input, devices);
+            replica.turn(now, devices)
         });
     }
 
@@ -374,14 +374,20 @@ impl Host {
             return None;
         };
         let Process { replica, ports, .. } = process;
-        replica.close(&mut Machine { host: *number, disk, disk_mode: *disk_mode, ports, out })
+        replica.close(&mut VirtualDevices {
+            host: *number,
+            disk,
+            disk_mode: *disk_mode,
+            ports,
+            out,
+        })
     }
 
     /// The server returns under another id, so requests that others have forwarded to it must get
     /// an answer.
     pub(crate) fn abandon(&mut self, at: Micros, out: &mut Outgoing) {
-        self.play(at, out, |now, replica, machine| {
-            replica.abandon(now, machine);
+        self.play(at, out, |now, replica, devices| {
+            replica.abandon(now, devices);
             Turn::Rest
         });
     }

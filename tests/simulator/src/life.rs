@@ -49,8 +49,8 @@ impl World {
         let node = Node::new(now.mono_us, config, restored.clone());
         // Each start of each host gets another seed.
         let session_seed = (host as u64) << 32 | u64::from(self.hosts[host].life);
-        let facts = self.hosts[host].facts(now.wall_ms, session_seed);
-        let mut driver = Driver::new(node, keystore, facts);
+        let process_info = self.hosts[host].process_info(now.wall_ms, session_seed);
+        let mut driver = Driver::new(node, keystore, process_info);
         if notices.is_some_and(|leader| self.turns_away(leader, host, &driver)) {
             return self.wipe(host);
         }
@@ -199,7 +199,7 @@ impl World {
                 self.write_last_checkpoint(host);
                 self.rejoin(host, id);
             }
-            Ending::BeginsAgain(_) => {
+            Ending::Restart(_) => {
                 self.ending.begin_again();
                 self.crash(host, RETRY);
             }

@@ -22,7 +22,7 @@ use crate::queue::Micros;
 use crate::world::World;
 
 /// Longest wait for an answer.
-const PATIENCE: Micros = 1_500_000;
+const ORDER_TIMEOUT: Micros = 1_500_000;
 
 /// The pause between two attempts.
 const AGAIN: Micros = 50_000;
@@ -143,7 +143,7 @@ impl World {
         let count = self.lbs.len();
         let Some(operator) = self.operators.at_work.get_mut(at) else { return };
         let lb = operator.next_lb % count;
-        operator.next_at = self.now + PATIENCE;
+        operator.next_at = self.now + ORDER_TIMEOUT;
         if !self.lbs[lb].is_up() {
             operator.next_lb += 1;
             operator.next_at = self.now + AGAIN;

@@ -17,9 +17,9 @@ use server::requests::{Driver, ForwardId, Forwarder, Now};
 
 use crate::bounds::Bounds;
 use crate::checkpoints::Reasons;
+use crate::devices::VirtualDevices;
 use crate::dials::Watching;
 use crate::host::Outgoing;
-use crate::machine::Machine;
 use crate::network::Lane;
 use crate::queue::Micros;
 
@@ -88,9 +88,9 @@ impl Input {
     }
 
     /// Passes the input to the loop.
-    pub(crate) fn put(self, replica: &mut Replica, now: Now, machine: &mut Machine<'_>) {
+    pub(crate) fn put(self, replica: &mut Replica, now: Now, devices: &mut VirtualDevices<'_>) {
         match self {
-            Input::Replica { input, .. } => replica.input(now, input, machine),
+            Input::Replica { input, .. } => replica.input(now, input, devices),
             Input::Campaign => replica.driver_mut().node_mut().campaign(now.mono_us),
             Input::Transfer => {
                 // A server that does not lead any more refuses.

@@ -34,7 +34,7 @@ const FIRST_BYTES: u64 = 64 * 1024;
 /// A request is repeated so many times, in some seconds. The leader repeats whole backups.
 const RETRIES: usize = 5;
 
-/// The pause before all of these are tried again, by those who have the patience.
+/// The pause before all of these are tried again, while the timeout lasts.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
 /// The answer of a service is cut to so many characters.
@@ -64,12 +64,12 @@ pub(super) struct Bucket {
     settings: AmazonS3Builder,
     store: AmazonS3,
     prefix: String,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Bucket {
     /// Opens a bucket. All settings but its name come from the environment.
-    pub(super) fn open(bucket: &str, prefix: &str, patience: Duration) -> anyhow::Result<Bucket> {
+    pub(super) fn open(bucket: &str, prefix: &str, timeout: Duration) -> anyhow::Result<Bucket> {
         // If there is a provider already, it is the same.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let settings = AmazonS3Builder::from_env();
@@ -88,7 +88,7 @@ impl Bucket {
             None => settings.clone().with_checksum_algorithm(Checksum::SHA256),
         };
         let runtime = Arc::new(Builder::new_current_thread().enable_all().build()?);
-        Ok(Bucket { runtime, settings, store: store.build()?, prefix: prefix.to_owned(), patience })
+        Ok(Bucket { runtime, settings, store: store.build()?, prefix: prefix.to_owned(), timeout })
     }
 
     fn key(&self, name: &str) -> Key {
@@ -103,7 +103,7 @@ impl Bucket {
                 Err(error)
                     if is_away(&error)
                         && failing_since.get_or_insert_with(Instant::now).elapsed()
-                            < self.patience =>
+                            < self.timeout =>
                 {
                     std::thread::sleep(AGAIN_AFTER);
                 }

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 use common::cluster::ids::ClusterId;
 use raft::Index;
-use storage::backup_file::About;
+use storage::backup_file::BackupMeta;
 use storage::keystore_file::KeystoreFileError;
 
 use super::log::{Excerpt, excerpts_in};
@@ -29,7 +29,7 @@ pub struct Listed {
     /// What its name says.
     pub kept: Kept,
     /// What its head says.
-    pub about: Result<About, KeystoreFileError>,
+    pub about: Result<BackupMeta, KeystoreFileError>,
 }
 
 /// The files of one cluster, from its start until it was wiped.
@@ -55,7 +55,7 @@ impl Generation {
     }
 
     /// The backups whose heads were read, by their last entries.
-    pub fn by_index(&self) -> Vec<(&Kept, &About)> {
+    pub fn by_index(&self) -> Vec<(&Kept, &BackupMeta)> {
         let known =
             self.backups.iter().filter_map(|one| Some((&one.kept, one.about.as_ref().ok()?)));
         let mut known: Vec<_> = known.collect();
@@ -98,7 +98,7 @@ impl Generation {
 }
 
 /// Whether a backup and one with an `earlier` date cannot be states of the same log.
-fn contradicts(later: &About, earlier: &About) -> bool {
+fn contradicts(later: &BackupMeta, earlier: &BackupMeta) -> bool {
     match later.index.cmp(&earlier.index) {
         // A cluster without any write has no clock yet.
         std::cmp::Ordering::Less => {

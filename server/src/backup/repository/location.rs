@@ -37,18 +37,18 @@ impl Location {
         }
     }
 
-    /// Requests to a bucket that fails are repeated for at least the time `patience`.
-    pub(super) fn open(&self, patience: Duration) -> anyhow::Result<Box<dyn Files>> {
+    /// Requests to a bucket that fails are repeated for at least `timeout`.
+    pub(super) fn open(&self, timeout: Duration) -> anyhow::Result<Box<dyn Files>> {
         match self {
             Location::Folder(dir) => Ok(Box::new(Folder(dir.clone()))),
-            Location::Bucket { bucket, prefix } => open_bucket(bucket, prefix, patience),
+            Location::Bucket { bucket, prefix } => open_bucket(bucket, prefix, timeout),
         }
     }
 }
 
 #[cfg(feature = "s3")]
-fn open_bucket(bucket: &str, prefix: &str, patience: Duration) -> anyhow::Result<Box<dyn Files>> {
-    Ok(Box::new(super::bucket::Bucket::open(bucket, prefix, patience)?))
+fn open_bucket(bucket: &str, prefix: &str, timeout: Duration) -> anyhow::Result<Box<dyn Files>> {
+    Ok(Box::new(super::bucket::Bucket::open(bucket, prefix, timeout)?))
 }
 
 #[cfg(not(feature = "s3"))]

@@ -41,7 +41,7 @@ use common::cluster::ids::ClusterId;
 use common::os::files::{folder_of, make_dirs};
 use jiff::Timestamp;
 use state::keystore::Frozen;
-use storage::backup_file::{self, About, Backup, Opened};
+use storage::backup_file::{self, Backup, BackupMeta, Opened};
 use storage::files::{self, File};
 use storage::keystore_file::{CheckpointMeta, KeystoreFileError};
 
@@ -56,7 +56,7 @@ const SUFFIX: &str = ".backup";
 const UNFINISHED: &str = ".tmp";
 
 /// A command waits for this long for a bucket that fails. Servers do not: they repeat whole backups.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether the bytes of a file were read, and are wrong. After any other error it may be intact.
 pub fn is_damage(error: &KeystoreFileError) -> bool {
@@ -144,11 +144,11 @@ impl Repository {
     /// # Errors
     /// As [`Repository::open`].
     pub fn open_patiently(location: &Location) -> anyhow::Result<Repository> {
-        Self::open_with(location, PATIENCE)
+        Self::open_with(location, TIMEOUT)
     }
 
-    fn open_with(location: &Location, patience: Duration) -> anyhow::Result<Repository> {
-        let files = location.open(patience).with_context(|| format!("cannot use {location}"))?;
+    fn open_with(location: &Location, timeout: Duration) -> anyhow::Result<Repository> {
+        let files = location.open(timeout).with_context(|| format!("cannot use {location}"))?;
         Ok(Repository { location: location.clone(), files })
     }
 
@@ -182,7 +182,7 @@ impl Repository {
     ///
     /// # Errors
     /// As [`backup_file::about`].
-    pub fn about(&self, kept: &Kept) -> Result<About, KeystoreFileError> {
+    pub fn about(&self, kept: &Kept) -> Result<BackupMeta, KeystoreFileError> {
         self.opened(kept).map(|opened| opened.about)
     }
 
@@ -206,7 +206,7 @@ impl Repository {
         scratch: &Path,
         frozen: Frozen,
         meta: &CheckpointMeta,
-        about: &About,
+        about: &BackupMeta,
     ) -> anyhow::Result<Kept> {
         let cluster = about.cluster.context("this server belongs to no cluster")?;
         let mut kept = Kept { taken_ms: about.taken_ms, cluster, bytes: 0 };
@@ -242,7 +242,12 @@ impl Repository {
 }
 
 /// Writes the backup to `path`, syncs it, and reads all of it back. Returns its length.
-fn fill(path: &Path, frozen: Frozen, meta: &CheckpointMeta, about: &About) -> anyhow::Result<u64> {
+fn fill(
+    path: &Path,
+    frozen: Frozen,
+    meta: &CheckpointMeta,
+    about: &BackupMeta,
+) -> anyhow::Result<u64> {
     let file = File::create(path)?;
     backup_file::write_beside_log(&file, frozen, meta, about)?;
     file.sync_all()?;

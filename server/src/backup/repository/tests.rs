@@ -38,7 +38,7 @@ fn add_with_clock(dir: &Path, index: Index, clock_ms: u64, taken_ms: u64) -> any
     let membership = Membership::of_voters([(NodeId(4), b"there".as_slice().into())]);
     let meta = CheckpointMeta { index, term: 1, membership };
     let frozen = keystore.freeze();
-    let about = About { cluster: Some(CLUSTER), ..About::new(&frozen, &meta, taken_ms) };
+    let about = BackupMeta { cluster: Some(CLUSTER), ..BackupMeta::new(&frozen, &meta, taken_ms) };
     open(dir).add(2, Path::new("unused"), frozen, &meta, &about)
 }
 

@@ -7,7 +7,7 @@ use state::keystore::{Frozen, Keystore};
 use storage::keystore_file::WriteError;
 
 use super::log::Log;
-use crate::control::{BeginAgain, Devices, Found, Replica, elapsed};
+use crate::control::{Devices, Found, NeedsRestart, Replica, elapsed};
 use crate::requests::{Driver, Now};
 
 /// The pause after a checkpoint that could not be written.
@@ -211,7 +211,7 @@ impl Replica {
             Err(error) => {
                 self.checkpoints.not_written(now, &error);
                 if matches!(error, WriteError::Contents { .. }) {
-                    self.leaving.end(BeginAgain::memory_failed(error).into());
+                    self.leaving.end(NeedsRestart::memory_failed(error).into());
                 }
             }
         }

@@ -21,7 +21,7 @@ use std::time::Duration;
 use raft::{Index, NodeId, SnapshotMeta, SnapshotTask, Time};
 use state::keystore::Keystore;
 
-use crate::control::{BeginAgain, Devices, Replica, elapsed};
+use crate::control::{Devices, NeedsRestart, Replica, elapsed};
 use crate::requests::{Driver, Now};
 
 /// Bytes of a snapshot in one message.
@@ -181,7 +181,7 @@ impl Replica {
         if self.driver.awaits_state() {
             let why =
                 "a snapshot was whole, but cannot be read, and the state has made room for it";
-            return self.leaving.end(BeginAgain::memory_failed(why).into());
+            return self.leaving.end(NeedsRestart::memory_failed(why).into());
         }
         self.snapshots.reader = None;
         self.driver.node_mut().snapshot_written(now.mono_us, index, next_offset, None);

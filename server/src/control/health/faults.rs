@@ -12,7 +12,7 @@ use std::time::Duration;
 use common::cluster::control::{HandOver, Trouble};
 use raft::{DurableMark, NodeId, Time};
 
-use crate::control::{BeginAgain, Devices, Replica, elapsed};
+use crate::control::{Devices, NeedsRestart, Replica, elapsed};
 use crate::requests::{IntegrityFailure, Now};
 
 /// The pause between two attempts to write a batch to a log that cannot be written.
@@ -171,7 +171,7 @@ impl Replica {
         {
             differ.is_noted = differ.is_noted || devices.want_refetch(&differ.why);
             if differ.is_noted {
-                self.leaving.end(BeginAgain::data_differ(&differ.why).into());
+                self.leaving.end(NeedsRestart::data_differ(&differ.why).into());
             }
         }
     }

@@ -79,7 +79,7 @@ const RETRY_AFTER_US: Time = 2 * SECOND_US;
 const NAMED_AFTER_US: Time = 10 * SECOND_US;
 
 /// A report that is older says nothing any more.
-const FRESH_US: Time = 4 * REPORT_INTERVAL.as_micros() as Time;
+const MAX_AGE_US: Time = 4 * REPORT_INTERVAL.as_micros() as Time;
 
 /// How fast this server and its peers work.
 #[derive(Default, Debug)]
@@ -205,7 +205,7 @@ impl Health {
         let needs_processor =
             trouble == Trouble::SlowCpu && self.process.suspended_us() < SLOW_PROCESS_US;
         self.peers.get(&peer).is_some_and(|(at, pace)| {
-            let is_fresh = now.saturating_sub(*at) <= FRESH_US;
+            let is_recent = now.saturating_sub(*at) <= MAX_AGE_US;
             let sync = Duration::from_micros(pace.sync_us);
             let is_well = pace.stalled_us < HEALTHY_STALLS_US && sync < SLOW_SYNC / 2;
             let has_processor = !needs_processor || pace.queued_us < CROWDED_US;
@@ -213,7 +213,7 @@ impl Health {
                 true => self.pings.prefer(now, peer),
                 false => pace.majority_us <= self.majority_us.max(SLOW_NETWORK_US / 2),
             };
-            is_fresh && is_well && has_processor && has_network
+            is_recent && is_well && has_processor && has_network
         })
     }
 

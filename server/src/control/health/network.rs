@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use common::quic::PathStats;
 use raft::{NodeId, Time};
 
-use super::{FRESH_US, SECOND_US};
+use super::{MAX_AGE_US, SECOND_US};
 
 /// A link loses packets if this part of them was lost within the last second, at so many different
 /// times. A fast transfer over a good link loses less, and a full buffer loses many at once.
@@ -72,8 +72,8 @@ impl Link {
     /// The delay by packets that either side loses.
     fn lossy_us(&self, now: Time) -> u64 {
         let (at, by_peer_us) = self.by_peer;
-        let is_fresh = now.saturating_sub(at) <= FRESH_US;
-        self.own_lossy_us().max(if is_fresh { by_peer_us } else { 0 })
+        let is_recent = now.saturating_sub(at) <= MAX_AGE_US;
+        self.own_lossy_us().max(if is_recent { by_peer_us } else { 0 })
     }
 }
 
@@ -201,7 +201,7 @@ mod tests {
         network.reported(SECOND_US, NodeId(3), 60 * MS);
         assert_eq!(delay_ms(&network, 3), 50);
         // Only a leader hears such reports. Later, the last one says nothing.
-        let later = SECOND_US + FRESH_US + 1;
+        let later = SECOND_US + MAX_AGE_US + 1;
         assert_eq!(network.majority_delay_us(later, ME, (1..=3).map(NodeId)), 0);
         assert_eq!(network.own_lossy_us(NodeId(3)), 0, "its own report is not repeated to it");
     }

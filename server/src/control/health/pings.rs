@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use common::cluster::control::ToPeer;
 use raft::{NodeId, Time};
 
-use super::{FRESH_US, SLOW_NETWORK_US};
+use super::{MAX_AGE_US, SLOW_NETWORK_US};
 use crate::control::orders::tell_peer;
 use crate::control::{Devices, Replica};
 use crate::requests::Now;
@@ -49,7 +49,7 @@ impl Pings {
     /// majority and back. Distance does not count in `own_us`.
     pub(super) fn compare(&mut self, now: Time, peer: NodeId, own_us: u64, majority_us: u64) {
         if own_us >= (SHORTER * majority_us).max(SLOW_NETWORK_US) {
-            let known = self.better.get(&peer).filter(|(_, last)| now <= last + FRESH_US);
+            let known = self.better.get(&peer).filter(|(_, last)| now <= last + MAX_AGE_US);
             let since = known.map_or(now, |(since, _)| *since);
             self.better.insert(peer, (since, now));
         } else {
@@ -61,7 +61,7 @@ impl Pings {
     pub(super) fn prefer(&self, now: Time, peer: NodeId) -> bool {
         self.better
             .get(&peer)
-            .is_some_and(|(since, last)| now >= since + BETTER_FOR_US && now <= last + FRESH_US)
+            .is_some_and(|(since, last)| now >= since + BETTER_FOR_US && now <= last + MAX_AGE_US)
     }
 }
 

@@ -26,7 +26,7 @@ pub enum Heard {
         lb: String,
         /// The reason why the server is not a member yet.
         waiting_for: Option<Waiting>,
-        /// Whether the [report](Newcomer::report) has changed. All load balancers get the new one.
+        /// Whether the [report](PendingMember::report) has changed. All load balancers get the new one.
         is_news: bool,
     },
     /// The server stops for this reason.
@@ -42,15 +42,15 @@ pub enum Heard {
 
 /// A server without a cluster.
 #[derive(Clone, Debug)]
-pub struct Newcomer {
+pub struct PendingMember {
     report: Report,
 }
 
-impl Newcomer {
+impl PendingMember {
     /// A server that says this about itself at first. `report.unheard` are the load balancers that it
     /// must hear before one of them may found a cluster.
     pub fn new(report: Report) -> Self {
-        Newcomer { report }
+        PendingMember { report }
     }
 
     /// What the load balancers should know about this server now.
@@ -167,8 +167,8 @@ mod tests {
         ([10, 0, 0, 1], number).into()
     }
 
-    fn newcomer() -> Newcomer {
-        Newcomer::new(Report { unheard: vec![lb(2), lb(3)], ..Report::fresh(info(2), 0) })
+    fn pending() -> PendingMember {
+        PendingMember::new(Report { unheard: vec![lb(2), lb(3)], ..Report::fresh(info(2), 0) })
     }
 
     #[test]
@@ -181,7 +181,7 @@ mod tests {
             voters,
             campaign: false,
         };
-        let heard = |message| newcomer().hear(lb(1), message);
+        let heard = |message| pending().hear(lb(1), message);
         assert!(matches!(heard(adopt(2, vec![voter(1), voter(2)])), Heard::Joins(_)));
         assert!(matches!(heard(adopt(9, Vec::new())), Heard::Joins(_)));
         let Heard::Stops(why) = heard(adopt(1, vec![voter(1), voter(2)])) else {
@@ -198,16 +198,16 @@ mod tests {
 
     #[test]
     fn load_balancers_hear_of_the_others_and_of_their_cluster() {
-        let mut newcomer = newcomer();
+        let mut pending = pending();
         let mut is_news = |from, cluster: Option<u128>| {
             let (name, cluster) = ("lb".to_owned(), cluster.map(ClusterId));
             let message = ToServer::Registered { lb: name, cluster, waiting_for: None };
-            matches!(newcomer.hear(lb(from), message), Heard::Registered { is_news: true, .. })
+            matches!(pending.hear(lb(from), message), Heard::Registered { is_news: true, .. })
         };
         assert!(is_news(2, None) && !is_news(2, None));
         assert!(!is_news(1, None), "nobody waits for the founder's answer");
         assert!(is_news(3, Some(7)) && !is_news(2, Some(7)) && !is_news(1, None));
-        assert_eq!(newcomer.report().unheard, []);
-        assert_eq!(newcomer.report().heard_of, Some(ClusterId(7)));
+        assert_eq!(pending.report().unheard, []);
+        assert_eq!(pending.report().heard_of, Some(ClusterId(7)));
     }
 }

@@ -30,14 +30,14 @@ pub enum Ending {
     /// An operator has removed it. The text says why it must not return by itself.
     Removed(String),
     /// Its state in memory is no longer usable.
-    BeginsAgain(BeginAgain),
+    Restart(NeedsRestart),
     /// It must not or cannot take part until a person has looked at it.
     Refused(String),
 }
 
-impl From<BeginAgain> for Ending {
-    fn from(why: BeginAgain) -> Self {
-        Ending::BeginsAgain(why)
+impl From<NeedsRestart> for Ending {
+    fn from(why: NeedsRestart) -> Self {
+        Ending::Restart(why)
     }
 }
 
@@ -45,12 +45,12 @@ impl From<BeginAgain> for Ending {
 /// may call it again: the server then starts from its disk and the other servers.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct BeginAgain(String);
+pub struct NeedsRestart(String);
 
-impl BeginAgain {
+impl NeedsRestart {
     /// The log-file cannot be written any more.
     pub(crate) fn disk_failed(error: impl std::fmt::Display) -> Self {
-        BeginAgain(format!(
+        NeedsRestart(format!(
             "{error}; what a failed write left behind cannot be known, so nothing more is built on \
              it: check the disk; a start recovers from what it holds, and from the other servers"
         ))
@@ -58,12 +58,12 @@ impl BeginAgain {
 
     /// The state in memory is not the one that was applied.
     pub(crate) fn memory_failed(error: impl std::fmt::Display) -> Self {
-        BeginAgain(format!("{error}; a start reads everything from the disk again"))
+        NeedsRestart(format!("{error}; a start reads everything from the disk again"))
     }
 
     /// The data differ from those of the other servers.
     pub(crate) fn data_differ(why: impl std::fmt::Display) -> Self {
-        BeginAgain(format!("{why}: a start fetches everything from the other servers"))
+        NeedsRestart(format!("{why}: a start fetches everything from the other servers"))
     }
 }
 

@@ -282,7 +282,7 @@ fn a_server_begins_again_if_the_snapshot_cannot_be_read_after_all() {
     alone.receive_snapshot(50);
     alone.input(Input::MakeRoom(mpsc::channel().0));
     alone.input(Input::ChunkWritten { index: 50, next_offset: 0 });
-    assert!(matches!(alone.pass(SECOND), Some(Ending::BeginsAgain(_))));
+    assert!(matches!(alone.pass(SECOND), Some(Ending::Restart(_))));
 }
 
 #[test]
@@ -422,5 +422,5 @@ fn whoever_is_to_stop_does_not_come_back_under_another_id() {
     let mut alone = Alone::start(Found::default());
     alone.input(Input::LogFailed("input/output error".to_owned()));
     alone.input(Input::FromLb { lb, message: place() });
-    assert!(matches!(alone.pass(0), Some(Ending::BeginsAgain(_))), "its disk counts more");
+    assert!(matches!(alone.pass(0), Some(Ending::Restart(_))), "its disk counts more");
 }

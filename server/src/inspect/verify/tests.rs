@@ -6,7 +6,7 @@ use model::operation::{Operation, Store, StoreVerb};
 use raft::{Membership, NodeId};
 use state::command::Command;
 use state::keystore::{Keystore, KeystoreLimits};
-use storage::backup_file::About;
+use storage::backup_file::BackupMeta;
 use storage::keystore_file::CheckpointMeta;
 
 use super::*;
@@ -48,7 +48,7 @@ fn each_bad_block_of_a_checkpoint_and_of_a_backup_is_named() {
     let checkpoint_file = dir.path().join("keystore-file");
     keystore_file::write(&checkpoint_file, &keystore.freeze(), &meta).unwrap();
     let backup = dir.path().join("backup");
-    let about = About::new(&keystore.freeze(), &meta, 5);
+    let about = BackupMeta::new(&keystore.freeze(), &meta, 5);
     let bytes = backup_file::write_to(Vec::new(), &keystore.freeze(), &meta, &about).unwrap();
     fs::write(&backup, bytes).unwrap();
     let size = fs::metadata(&checkpoint_file).unwrap().len();

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use raft::{NodeId, Time};
 
 /// A reading counts for this long after its question.
-const FRESH_US: Time = 3_000_000;
+const MAX_AGE_US: Time = 3_000_000;
 
 /// Bounds are this much wider, because times are cut to whole milliseconds.
 const ROUNDING_MS: i64 = 2;
@@ -84,7 +84,7 @@ impl Poll {
 
     /// Decides which readings count.
     pub(super) fn count(&mut self, now: Time, voters: Voters) {
-        self.readings.retain(|_, reading| now < reading.asked_at + FRESH_US);
+        self.readings.retain(|_, reading| now < reading.asked_at + MAX_AGE_US);
         let readings = voters.asked.iter().filter_map(|id| self.readings.get(id));
         self.counted = readings.copied().collect();
         (self.lows, self.highs) = self.counted.iter().map(|it| it.bounds(it.vote_ms)).unzip();
@@ -95,7 +95,7 @@ impl Poll {
 
     /// Whether a reading that counts has become too old.
     pub(super) fn is_outdated(&self, now: Time) -> bool {
-        self.counted.iter().any(|reading| now >= reading.asked_at + FRESH_US)
+        self.counted.iter().any(|reading| now >= reading.asked_at + MAX_AGE_US)
     }
 
     fn majority(&self) -> usize {
@@ -203,9 +203,9 @@ mod tests {
     #[test]
     fn old_readings_do_not_count() {
         let mut poll = poll(1, &[Some(0), Some(0)]);
-        assert!(!poll.is_outdated(NOW + FRESH_US - 1) && poll.is_outdated(NOW + FRESH_US));
-        poll.count(NOW + FRESH_US, poll.voters.clone());
-        assert_eq!(poll.supported(NOW + FRESH_US, NOON_MS), None);
+        assert!(!poll.is_outdated(NOW + MAX_AGE_US - 1) && poll.is_outdated(NOW + MAX_AGE_US));
+        poll.count(NOW + MAX_AGE_US, poll.voters.clone());
+        assert_eq!(poll.supported(NOW + MAX_AGE_US, NOON_MS), None);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use common::cluster::ids::ClusterId;
 use common::port::{Batch, Finish, Finished};
 use raft::Index;
 use state::keystore::Frozen;
-use storage::backup_file::About;
+use storage::backup_file::BackupMeta;
 use storage::keystore_file::CheckpointMeta;
 use storage::log_file::LogReader;
 
@@ -23,7 +23,7 @@ use crate::control::Input;
 use crate::requests::Now;
 use crate::runtime::inbox::{Arrival, Asker, Inbox};
 use crate::runtime::member::Member;
-use crate::runtime::{Shell, unix_ms};
+use crate::runtime::{Resources, unix_ms};
 
 /// Looks for the newest scheduled backup of `cluster`. [`Input::BackedUp`] follows. Returns what the
 /// server knows until then.
@@ -49,9 +49,9 @@ pub(crate) fn look(
 
 /// Asks for a scheduled backup, if its place can be reached. Otherwise the keystore would be frozen,
 /// and all of it written, each few seconds in vain.
-pub(crate) fn begin(shell: &Shell) {
-    let Some(plan) = shell.backups.clone() else { return };
-    let inbox = Arc::clone(&shell.inbox);
+pub(crate) fn begin(resources: &Resources) {
+    let Some(plan) = resources.backups.clone() else { return };
+    let inbox = Arc::clone(&resources.inbox);
     tokio::task::spawn_blocking(move || {
         match Repository::open(&plan.to).and_then(|repository| repository.list()) {
             Ok(_) => inbox.push(Arrival::BackupAsked(Asker::Schedule)),
@@ -63,14 +63,14 @@ pub(crate) fn begin(shell: &Shell) {
 /// Adds the entries of `log` up to `commit` to the log beside the backups. [`Input::Shipped`]
 /// follows.
 pub(crate) fn ship_log(
-    shell: &Shell,
+    resources: &Resources,
     cluster: ClusterId,
     log: LogReader,
     shipped: Option<Index>,
     commit: Index,
 ) {
-    let Some(plan) = shell.backups.clone() else { return };
-    let (dir, inbox) = (shell.config.dir.clone(), Arc::clone(&shell.inbox));
+    let Some(plan) = resources.backups.clone() else { return };
+    let (dir, inbox) = (resources.config.dir.clone(), Arc::clone(&resources.inbox));
     tokio::task::spawn_blocking(move || {
         let continued = Repository::open(&plan.to).and_then(|repository| {
             repository.ship(&dir, cluster, &log, shipped, commit, unix_ms())
@@ -111,10 +111,10 @@ impl Finish for Confirmation {
 impl Member {
     /// Makes the driver reach a barrier for a backup.
     pub(crate) fn confirm_backup(&mut self, now: Now, asker: Asker) {
-        let inbox = Arc::clone(&self.machine.shell.inbox);
+        let inbox = Arc::clone(&self.devices.resources.inbox);
         let origin = Arc::new(Confirmation { asker, inbox });
         let barrier = Batch::new(Vec::new(), BytesMut::new(), 0, origin);
-        self.replica.input(now, Input::Client(barrier), &mut self.machine);
+        self.replica.input(now, Input::Client(barrier), &mut self.devices);
     }
 
     pub(crate) fn refuse_backup(&self, asker: &Asker, why: &str) {
@@ -122,7 +122,7 @@ impl Member {
             Asker::Operator(asked) => asked.refuse(why, true),
             Asker::Schedule => {
                 let why = noted(&anyhow::anyhow!("{why}"));
-                self.machine.shell.inbox.push(Input::BackedUp(Err(why)));
+                self.devices.resources.inbox.push(Input::BackedUp(Err(why)));
             }
         }
     }
@@ -141,11 +141,12 @@ impl Member {
             term: meta.term,
             membership: meta.membership,
         };
-        let MemberInfo { name, .. } = &self.machine.shell.info;
+        let MemberInfo { name, .. } = &self.devices.resources.info;
         let (cluster, server) = (Some(driver.process().cluster), name.clone());
         let id = Some(common::cluster::ids::ServerId(driver.node().id().0));
         let about = move |frozen: &Frozen, meta: &CheckpointMeta| {
-            let about = About { cluster, server, id, ..About::new(frozen, meta, unix_ms()) };
+            let about =
+                BackupMeta { cluster, server, id, ..BackupMeta::new(frozen, meta, unix_ms()) };
             tracing::info!(index = about.index, items = about.items, "a backup begins");
             about
         };
@@ -160,9 +161,9 @@ impl Member {
                 });
             }
             Asker::Schedule => {
-                let shell = &self.machine.shell;
-                let Some(plan) = shell.backups.clone() else { return };
-                let (dir, inbox) = (shell.config.dir.clone(), Arc::clone(&shell.inbox));
+                let resources = &self.devices.resources;
+                let Some(plan) = resources.backups.clone() else { return };
+                let (dir, inbox) = (resources.config.dir.clone(), Arc::clone(&resources.inbox));
                 tokio::task::spawn_blocking(move || {
                     let frozen = frozen.settled();
                     let about = about(&frozen, &meta);

@@ -30,12 +30,12 @@ use super::network::reply_path::{ForwardOrigin, LbLinks};
 use super::network::transport::{Me, Transport};
 use super::network::watch_connection::LeaderWatch;
 use super::startup::refetch;
-use super::{Shell, incarnations_of};
+use super::{Resources, incarnations_of};
 use crate::config::{Arriving, Progress};
 use crate::control::{Devices, Input, Leader, ProcessorUse};
 use crate::requests::{Driver, ForwardId, Forwarder};
 
-pub(super) struct Machine {
+pub(super) struct RealDevices {
     cluster: ClusterId,
     pub(super) transport: Transport,
     pub(super) lbs: LbLinks,
@@ -45,38 +45,38 @@ pub(super) struct Machine {
     checkpoints: CheckpointWriter,
     snapshots: SnapshotFiles,
     /// The last field, so that nothing writes to the folder any more when its lock is released.
-    pub(super) shell: Shell,
+    pub(super) resources: Resources,
 }
 
-impl Machine {
+impl RealDevices {
     pub(super) fn new(
-        shell: Shell,
+        resources: Resources,
         cluster: ClusterId,
         id: NodeId,
         log: LogFile,
     ) -> anyhow::Result<Self> {
         let me = Me { cluster, id };
-        let keystore_file = shell.config.keystore_file.clone();
-        Ok(Machine {
+        let keystore_file = resources.config.keystore_file.clone();
+        Ok(RealDevices {
             cluster,
-            transport: Transport::new(me, shell.endpoint.clone(), Arc::clone(&shell.inbox)),
+            transport: Transport::new(me, resources.endpoint.clone(), Arc::clone(&resources.inbox)),
             lbs: LbLinks::default(),
             watch: LeaderWatch::default(),
             reader: log.reader(),
-            log: LogWriter::start(log, Arc::clone(&shell.inbox))?,
+            log: LogWriter::start(log, Arc::clone(&resources.inbox))?,
             checkpoints: CheckpointWriter::new(
                 keystore_file.clone(),
-                Arc::clone(&shell.inbox),
-                Arc::clone(&shell.counters),
+                Arc::clone(&resources.inbox),
+                Arc::clone(&resources.counters),
             ),
-            snapshots: SnapshotFiles::new(keystore_file, Arc::clone(&shell.inbox)),
-            shell,
+            snapshots: SnapshotFiles::new(keystore_file, Arc::clone(&resources.inbox)),
+            resources,
         })
     }
 
     /// Closes the log-file, and ends an unfinished checkpoint.
-    pub(super) fn close(self) -> Shell {
-        self.shell
+    pub(super) fn close(self) -> Resources {
+        self.resources
     }
 
     fn link(&self, to: Forwarder) -> Option<&Link> {
@@ -92,7 +92,7 @@ fn supplied(driver: &Driver) -> Vec<NodeId> {
     driver.node().status().peers.iter().map(|peer| peer.id).collect()
 }
 
-impl Devices for Machine {
+impl Devices for RealDevices {
     fn send(&mut self, envelope: &Envelope<Payload>) {
         self.transport.send(envelope);
     }
@@ -103,7 +103,7 @@ impl Devices for Machine {
 
     fn way_back(&mut self, id: ForwardId) -> Option<Arc<dyn Finish>> {
         let link = self.link(id.from)?.clone();
-        let (number, counters) = (id.number, Arc::clone(&self.shell.counters));
+        let (number, counters) = (id.number, Arc::clone(&self.resources.counters));
         Some(Arc::new(ForwardOrigin { link, number, counters, arrived: Instant::now() }))
     }
 
@@ -134,19 +134,19 @@ impl Devices for Machine {
     }
 
     fn watch(&mut self, leader: Option<Leader>) {
-        self.watch.follow(leader, &self.shell.inbox);
+        self.watch.follow(leader, &self.resources.inbox);
     }
 
     fn tell_lb(&mut self, lb: SocketAddr, message: ToLb) {
-        self.shell.tell_lb(lb, message);
+        self.resources.tell_lb(lb, message);
     }
 
     fn report(&mut self, driver: &Driver) {
         let LogUsage { written_bytes, bytes, segments } = self.reader.usage();
-        self.shell.counters.set_log(written_bytes, bytes, segments);
-        let incarnations = incarnations_of(&self.shell.folder);
-        let report = Report { incarnations, ..driver.report(self.shell.uptime_secs()) };
-        self.shell.reports.send_replace(report);
+        self.resources.counters.set_log(written_bytes, bytes, segments);
+        let incarnations = incarnations_of(&self.resources.folder);
+        let report = Report { incarnations, ..driver.report(self.resources.uptime_secs()) };
+        self.resources.reports.send_replace(report);
     }
 
     fn set_whereabouts(&mut self, members: &[(ServerId, SocketAddr)]) {
@@ -154,11 +154,11 @@ impl Devices for Machine {
     }
 
     fn set_client_rules(&mut self, settings: &Arc<ClusterSettings>, are_confirmed: bool) {
-        self.shell.access.set_settings(settings, are_confirmed);
+        self.resources.access.set_settings(settings, are_confirmed);
     }
 
     fn close_to_clients(&mut self) {
-        self.shell.front_end.cancel();
+        self.resources.front_end.cancel();
     }
 
     fn processor(&self) -> ProcessorUse {
@@ -170,7 +170,7 @@ impl Devices for Machine {
     }
 
     fn tell(&mut self, step: Progress) {
-        (self.shell.progress)(step);
+        (self.resources.progress)(step);
     }
 
     fn write(&mut self, persist: Persist<Payload>, commit: Index) {
@@ -179,13 +179,13 @@ impl Devices for Machine {
 
     fn note_commit(&mut self, commit: Index) -> bool {
         self.log.note_commit(commit).unwrap_or_else(|error| {
-            self.shell.inbox.push(Input::LogFailed(error.to_string()));
+            self.resources.inbox.push(Input::LogFailed(error.to_string()));
             false
         })
     }
 
     fn fetch(&mut self, fetch: Fetch) {
-        let (reader, inbox) = (self.reader.clone(), Arc::clone(&self.shell.inbox));
+        let (reader, inbox) = (self.reader.clone(), Arc::clone(&self.resources.inbox));
         tokio::task::spawn_blocking(move || {
             let read = reader.read(fetch.from, fetch.to, fetch.max_bytes);
             let entries = read.unwrap_or_else(|error| {
@@ -228,7 +228,7 @@ impl Devices for Machine {
     }
 
     fn place_snapshot(&mut self, meta: &SnapshotMeta) {
-        let path = self.shell.config.keystore_file.clone();
+        let path = self.resources.config.keystore_file.clone();
         self.log.place(super::devices::snapshot_files::side_path(&path), path, meta.clone());
     }
 
@@ -241,37 +241,43 @@ impl Devices for Machine {
     }
 
     fn plan_backups(&mut self, settings: &ClusterSettings, known: &mut Option<Backups>) -> bool {
-        let plan = super::options::backup_plan(&self.shell.config, settings);
-        if plan == self.shell.backups {
+        let plan = super::options::backup_plan(&self.resources.config, settings);
+        if plan == self.resources.backups {
             return false;
         }
         let look = |plan| {
-            super::devices::backup_writer::look(plan, self.cluster, false, &self.shell.inbox)
+            super::devices::backup_writer::look(plan, self.cluster, false, &self.resources.inbox)
         };
         *known = plan.as_ref().map(look);
-        self.shell.backups = plan;
+        self.resources.backups = plan;
         true
     }
 
     fn back_up(&mut self) {
-        super::devices::backup_writer::begin(&self.shell);
+        super::devices::backup_writer::begin(&self.resources);
     }
 
     fn ship_log(&mut self, shipped: Option<Index>, commit: Index) {
         let reader = self.reader.clone();
-        super::devices::backup_writer::ship_log(&self.shell, self.cluster, reader, shipped, commit);
+        super::devices::backup_writer::ship_log(
+            &self.resources,
+            self.cluster,
+            reader,
+            shipped,
+            commit,
+        );
     }
 
     fn incarnations(&self) -> Vec<Incarnation> {
-        incarnations_of(&self.shell.folder)
+        incarnations_of(&self.resources.folder)
     }
 
     fn confirm_incarnation(&mut self, incarnation: Incarnation) {
-        self.shell.folder.confirm(incarnation);
+        self.resources.folder.confirm(incarnation);
     }
 
     fn want_refetch(&mut self, why: &str) -> bool {
-        let noted = refetch::want(&self.shell.config.dir, why);
+        let noted = refetch::want(&self.resources.config.dir, why);
         noted.inspect_err(|error| tracing::debug!(%error, "`refetch` is not written")).is_ok()
     }
 }

@@ -13,7 +13,7 @@ use model::limits::SMALL_BYTES;
 
 use crate::control::lifecycle::pending_member;
 use crate::requests::Refusal;
-use crate::runtime::Shell;
+use crate::runtime::Resources;
 use crate::runtime::inbox::{Arrival, LbLink};
 
 /// Sends the replies to a forwarded batch back to its sender.
@@ -106,7 +106,7 @@ pub(crate) fn refuse(LbLink { link, .. }: &LbLink, frame: &Bytes) {
     }
 }
 
-impl Shell {
+impl Resources {
     /// Refuses batches from load balancers until they know that this server ends. A batch without
     /// an answer would have an unknown outcome.
     pub(crate) async fn refuse_routed(&self) {
@@ -145,7 +145,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
     fn endpoint(name: &str) -> Endpoint {
         let socket = UdpSocket::bind(("127.0.0.1", 0)).unwrap();
@@ -177,7 +177,7 @@ mod tests {
         link.start(Arc::new(Forwarder(sender)));
         let mut answers = Vec::new();
         while answers.len() < count {
-            let frame = tokio::time::timeout(PATIENCE, frames.recv()).await.unwrap().unwrap();
+            let frame = tokio::time::timeout(TIMEOUT, frames.recv()).await.unwrap().unwrap();
             if let Ok(ForwardFrame::Reply { number, reply }) = forward::decode_forward(&frame) {
                 answers.push((number, reply));
             }

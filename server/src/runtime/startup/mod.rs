@@ -24,9 +24,9 @@ use storage::keystore_file::{self, CheckpointMeta, KeystoreFileError};
 use storage::log_file::{self, LogEnd, LogError, LogFile, LogOptions};
 use storage::recovery::{self, Damage, Decision, Found, FoundCheckpoint, FoundLog, Recovery};
 use storage::replay::State;
-use storage::replay::streaming::{self, Advancing};
+use storage::replay::streaming::{self, Replaying};
 
-use super::{Shell, hello_of};
+use super::{Resources, hello_of};
 use crate::config::{Progress, ServerConfig};
 use crate::control;
 use crate::control::membership::info_bytes;
@@ -41,23 +41,23 @@ const LEASE: Duration = Duration::from_millis(200);
 /// durable before the identity names the cluster. So a crash in between leaves a fresh server,
 /// which a cluster adopts again.
 pub(super) fn adopt(
-    shell: &mut Shell,
+    resources: &mut Resources,
     cluster: ClusterId,
     id: ServerId,
     voters: &[MemberRecord],
 ) -> anyhow::Result<()> {
     // The log-file exists from now on. If it is missing later, it is known to be lost, and a server
     // without its log must not vote. This comes first, so that a log-file in use is left alone.
-    LogFile::open(&shell.config.log_file, shell.config.log_options(), 0)?;
+    LogFile::open(&resources.config.log_file, resources.config.log_options(), 0)?;
     let membership = Membership::of_voters(
         voters.iter().map(|voter| (NodeId(voter.id.0), info_bytes(&voter.info))),
     );
     let meta = CheckpointMeta { index: 0, term: 0, membership };
     let empty = Keystore::new(KeystoreLimits::default());
-    keystore_file::write(&shell.config.keystore_file, &empty.freeze(), &meta)?;
-    keystore_file::write_members(&shell.config.keystore_file, &meta.membership)?;
-    shell.folder.adopt(cluster, id, log_file::high_water(&shell.config.log_file)?)?;
-    shell.endpoint.set_hello(hello_of(&shell.folder, &shell.info));
+    keystore_file::write(&resources.config.keystore_file, &empty.freeze(), &meta)?;
+    keystore_file::write_members(&resources.config.keystore_file, &meta.membership)?;
+    resources.folder.adopt(cluster, id, log_file::high_water(&resources.config.log_file)?)?;
+    resources.endpoint.set_hello(hello_of(&resources.folder, &resources.info));
     Ok(())
 }
 
@@ -114,13 +114,18 @@ pub(crate) enum Read {
 
 /// Reads the disk and creates a node from it. Of the committed entries after the checkpoint, the
 /// node gets the newest ones, of `newest_bytes`. The keystore contains the others.
-pub(super) fn open(shell: &Shell, id: ServerId, newest_bytes: u64) -> anyhow::Result<Opened> {
-    let options = shell.config.log_options();
-    let told = shell.folder.identity().and_then(|identity| identity.log);
-    let start = match read(&shell.config, id, told, (options, newest_bytes), &*shell.progress)? {
-        Read::Start(start) => *start,
-        Read::Amnesia(why) => return Ok(Opened::Amnesia(why)),
-    };
+pub(super) fn open(
+    resources: &Resources,
+    id: ServerId,
+    newest_bytes: u64,
+) -> anyhow::Result<Opened> {
+    let options = resources.config.log_options();
+    let told = resources.folder.identity().and_then(|identity| identity.log);
+    let start =
+        match read(&resources.config, id, told, (options, newest_bytes), &*resources.progress)? {
+            Read::Start(start) => *start,
+            Read::Amnesia(why) => return Ok(Opened::Amnesia(why)),
+        };
     let Start { restored, keystore, log, replayed, found } = start;
     tracing::info!(
         checkpoint = found.checkpoint,
@@ -130,7 +135,8 @@ pub(super) fn open(shell: &Shell, id: ServerId, newest_bytes: u64) -> anyhow::Re
         term = restored.hard_state.term,
         "disk read"
     );
-    let mut node = raft::Node::new(shell.clock.now().mono_us, raft_config(shell, id), restored);
+    let mut node =
+        raft::Node::new(resources.clock.now().mono_us, raft_config(resources, id), restored);
     node.set_checkpoint(found.checkpoint);
     let disk = Disk { node, keystore, log, replayed, found };
     Ok(Opened::Disk(Box::new(disk)))
@@ -149,7 +155,7 @@ pub(crate) fn read(
     let (state, mut checkpoint) = read_checkpoint(config)?;
     let lost = state.is_none();
     let log_file = &config.log_file;
-    let mut state = state.map(|state| Advancing::new(state, newest_bytes));
+    let mut state = state.map(|state| Replaying::new(state, newest_bytes));
     let (scan, opener) = streaming::read_log(&mut state, &mut checkpoint, log_file, told)?;
     let log = match opener.is_missing() {
         true => FoundLog::Missing(log_file.clone()),
@@ -193,14 +199,14 @@ pub(crate) fn read(
     let Recovery { mut restored, repair, .. } = *found;
     let log = opener.repair(options, repair, &mut restored)?;
     refetch::done(&config.dir)?;
-    let data_bytes = state.as_ref().map_or(0, Advancing::data_bytes);
+    let data_bytes = state.as_ref().map_or(0, Replaying::data_bytes);
     let mut found = control::Found::new(&restored, data_bytes, lost);
     found.log_bytes = log.bytes();
     let mut replayed = restored.entries.len() as u64;
     let mut keystore = match state {
         Some(state) => {
             found.checkpoint = state.checkpoint();
-            found.replayed_bytes += state.ahead_bytes();
+            found.replayed_bytes += state.applied_bytes();
             replayed += state.applied();
             state.into_keystore()
         }
@@ -262,14 +268,14 @@ fn forget_state(config: &ServerConfig, found: &mut Recovery<Payload>) -> anyhow:
     Ok(())
 }
 
-fn raft_config(shell: &Shell, id: ServerId) -> raft::Config {
+fn raft_config(resources: &Resources, id: ServerId) -> raft::Config {
     let micros = |duration: Duration| duration.as_micros() as u64;
     raft::Config {
-        election_timeout_min_us: micros(shell.config.election_timeout.0),
-        election_timeout_max_us: micros(shell.config.election_timeout.1),
-        election_timeout_limit_us: micros(shell.config.election_timeout_limit),
-        heartbeat_us: micros(shell.config.heartbeat),
-        lease_reads: shell.config.lease_reads,
+        election_timeout_min_us: micros(resources.config.election_timeout.0),
+        election_timeout_max_us: micros(resources.config.election_timeout.1),
+        election_timeout_limit_us: micros(resources.config.election_timeout_limit),
+        heartbeat_us: micros(resources.config.heartbeat),
+        lease_reads: resources.config.lease_reads,
         lease_us: micros(LEASE),
         ..raft::Config::new(NodeId(id.0), rand::random())
     }

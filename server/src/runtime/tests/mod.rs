@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::config::{FixedCluster, Progress, ServerConfig};
 
 /// How long anything may take.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A fixed cluster of three.
 pub(super) struct Trio {
@@ -51,7 +51,7 @@ fn bind(client: SocketAddr, peer: SocketAddr) -> Sockets {
         loop {
             match bind() {
                 Ok(sockets) => return sockets,
-                Err(error) => assert!(began.elapsed() < PATIENCE, "{error}"),
+                Err(error) => assert!(began.elapsed() < TIMEOUT, "{error}"),
             }
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -222,7 +222,7 @@ impl Drop for Trio {
 pub(super) fn eventually(what: &str, mut look: impl FnMut() -> bool) {
     let began = Instant::now();
     while !look() {
-        assert!(began.elapsed() < PATIENCE, "not in time: {what}");
+        assert!(began.elapsed() < TIMEOUT, "not in time: {what}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }

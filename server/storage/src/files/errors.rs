@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | no room, no quota, read-only, too many files, no memory, try again | [`Meaning::Wait`] |
 //! | not permitted, not there, too large | [`Meaning::Refuse`] |
-//! | input/output error, anything else | [`Meaning::BeginAgain`] |
+//! | input/output error, anything else | [`Meaning::Restart`] |
 //!
 //! After the first two, a running server waits: it refuses writes, serves reads and tries again,
 //! because somebody may correct the permissions. A server that starts waits after the first, and
@@ -31,7 +31,7 @@ pub enum Meaning {
     /// affected.
     Wait,
     /// The content of the file is uncertain.
-    BeginAgain,
+    Restart,
     /// An operator must solve the problem.
     Refuse,
 }
@@ -49,7 +49,7 @@ pub struct Verdict {
 
 /// Judges the error of any call except a sync.
 pub fn judge(error: &io::Error) -> Verdict {
-    use Meaning::{BeginAgain, Refuse, Wait};
+    use Meaning::{Refuse, Restart, Wait};
     let (meaning, trouble, advice) = match (error.kind(), error.raw_os_error()) {
         (ErrorKind::StorageFull | ErrorKind::WriteZero, _) => {
             (Wait, Trouble::DiskFull, "make room on its disk")
@@ -79,7 +79,7 @@ pub fn judge(error: &io::Error) -> Verdict {
         (ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::IsADirectory, _) => {
             (Refuse, Trouble::DiskFails, "put back what was there")
         }
-        _ => (BeginAgain, Trouble::DiskFails, "check its disk"),
+        _ => (Restart, Trouble::DiskFails, "check its disk"),
     };
     Verdict { meaning, trouble, advice }
 }
@@ -95,7 +95,7 @@ mod tests {
             (1, Meaning::Refuse, "no-permission"),
             (2, Meaning::Refuse, "disk-fails"),
             (4, Meaning::Wait, "disk-fails"),
-            (5, Meaning::BeginAgain, "disk-fails"),
+            (5, Meaning::Restart, "disk-fails"),
             // EAGAIN, ENOMEM, EACCES
             (11, Meaning::Wait, "disk-fails"),
             (12, Meaning::Wait, "no-memory"),
@@ -114,6 +114,6 @@ mod tests {
             assert_eq!((verdict.meaning, verdict.trouble.name()), (meaning, name), "{errno}");
         }
         assert_eq!(judge(&ErrorKind::WriteZero.into()).meaning, Meaning::Wait);
-        assert_eq!(judge(&io::Error::other("what?")).meaning, Meaning::BeginAgain);
+        assert_eq!(judge(&io::Error::other("what?")).meaning, Meaning::Restart);
     }
 }

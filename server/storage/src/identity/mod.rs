@@ -336,7 +336,7 @@ impl Copies {
         match files::read(&file) {
             Ok(bytes) => parse(&file, &bytes).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) if judge(&error).meaning == Meaning::BeginAgain => {
+            Err(error) if judge(&error).meaning == Meaning::Restart => {
                 Err(damaged(&file, format!("the disk cannot read it: {error}")))
             }
             Err(source) => Err(FolderError::Io { what: "cannot read", path: file, source }),

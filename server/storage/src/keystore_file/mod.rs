@@ -157,7 +157,7 @@ impl KeystoreFileError {
 
     /// Whether the disk cannot read the file any more.
     fn is_unreadable(&self) -> bool {
-        matches!(self, KeystoreFileError::Io { source, .. } if judge(source).meaning == Meaning::BeginAgain)
+        matches!(self, KeystoreFileError::Io { source, .. } if judge(source).meaning == Meaning::Restart)
     }
 
     /// Whether the file may be whole, and only cannot be read for now.

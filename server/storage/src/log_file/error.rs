@@ -116,7 +116,7 @@ impl LogError {
     pub fn of_call(what: &'static str, path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
         match judge(&source).meaning {
-            Meaning::BeginAgain => LogError::Io { what, path, source },
+            Meaning::Restart => LogError::Io { what, path, source },
             Meaning::Wait | Meaning::Refuse => LogError::NoRoom { path, source },
         }
     }
@@ -124,7 +124,7 @@ impl LogError {
     /// Whether entries are lost, because they have changed or the disk refuses to read them.
     pub fn is_damage(&self) -> bool {
         match self {
-            LogError::Io { source, .. } => judge(source).meaning == Meaning::BeginAgain,
+            LogError::Io { source, .. } => judge(source).meaning == Meaning::Restart,
             error => matches!(error, LogError::Damaged { .. }),
         }
     }

@@ -252,7 +252,7 @@ pub fn look(dir: &Path) -> Result<(LogReader, Index), LogError> {
                 Some(damage) => {
                     Err(LogError::damaged(&damage.file, damage.offset, damage.what.as_str()))
                 }
-                None if scan.fresh => {
+                None if scan.is_new => {
                     segment::list(dir)?;
                     Ok((LogReader::new(scan.index), 0))
                 }
@@ -280,7 +280,7 @@ pub fn high_water(dir: &Path) -> Result<Option<LogEnd>, LogError> {
 /// As [`LogFile::scan`].
 pub fn has_format0(dir: &Path) -> Result<bool, LogError> {
     let (_, scan) = scan::scan(dir, Index::MAX, Depth::Needed, None)?;
-    let is_blank = scan.fresh && !scan.absent;
+    let is_blank = scan.is_new && !scan.absent;
     Ok(is_blank || (scan.untold && scan.index.segments().any(|segment| segment.is_format0)))
 }
 

@@ -33,7 +33,7 @@ const PIECE_BYTES: usize = 1024 * 1024;
 #[derive(Debug, Default)]
 pub struct Recovered {
     /// There was no log at all, and a new one was created.
-    pub fresh: bool,
+    pub is_new: bool,
     /// Term and vote.
     pub hard_state: HardState,
     /// The terms, each with the index of its first entry, ascending. May begin before the
@@ -122,7 +122,7 @@ impl LogFile {
         }
         debug_assert!(found.hard_state_certain, "only damage hides it");
         let mut recovered = Recovered {
-            fresh: opener.is_fresh(),
+            is_new: opener.is_new(),
             hard_state: found.hard_state,
             floor: found.floor,
             torn: opener.torn().cloned(),
@@ -132,7 +132,7 @@ impl LogFile {
             let file = path_of(dir, number);
             Err(LogError::MissingSegment { file, what, way_out: REJOIN })
         };
-        if recovered.fresh && after > 0 {
+        if recovered.is_new && after > 0 {
             return lost(1, format!("the checkpoint ends at entry {after}, but the log is gone"));
         }
         if let Some(log) = found.stretches.pop() {
@@ -167,14 +167,14 @@ impl LogOpener {
     }
 
     /// Whether all traces say that there never was a log.
-    pub fn is_fresh(&self) -> bool {
-        self.scan.fresh
+    pub fn is_new(&self) -> bool {
+        self.scan.is_new
     }
 
     /// Whether there is no log, or one that was never written to. For a server that must have a
     /// log, this means that it is lost.
     pub fn is_missing(&self) -> bool {
-        self.scan.fresh || self.scan.absent
+        self.scan.is_new || self.scan.absent
     }
 
     /// The unfinished last write, which will be cut off.
@@ -201,7 +201,7 @@ impl LogOpener {
         let options = LogOptions { segment_bytes, ..options };
         let active = match scan.active.take() {
             Some(active) => active,
-            None if scan.fresh => {
+            None if scan.is_new => {
                 // These files belong to a log that was just being created.
                 for (_, path) in scan.leftovers.drain(..) {
                     files::remove_file(&path).context("cannot remove", &path)?;

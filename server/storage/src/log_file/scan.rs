@@ -39,7 +39,7 @@ pub struct TornTail {
 #[derive(Debug)]
 pub(super) struct Scan {
     /// Nothing was ever written here, or only to a log that was being created.
-    pub(super) fresh: bool,
+    pub(super) is_new: bool,
     /// There is no segment.
     pub(super) absent: bool,
     /// No source tells which position the log had reached.
@@ -112,7 +112,7 @@ impl Opening {
         let (bytes, size) = match read_head(&path, HEADER_BYTES + START_BYTES) {
             Ok(read) => read,
             // Otherwise the file may be whole: too many files are open, or it is not this user's.
-            Err(error) if judge(&error).meaning != Meaning::BeginAgain => {
+            Err(error) if judge(&error).meaning != Meaning::Restart => {
                 return Err(error).context("cannot open", &path);
             }
             Err(_) => {
@@ -186,7 +186,7 @@ pub(super) fn scan_taking(
     }
     let log = same_log(&openings, high_water.map(|high_water| high_water.log))?;
     // Nothing is written before the high-water mark exists.
-    let fresh = known.is_none() && openings.values().all(|opening| opening.blank);
+    let is_new = known.is_none() && openings.values().all(|opening| opening.blank);
     let started = openings.iter().filter(|(_, opening)| opening.start.is_some());
     let last_started = started.map(|(number, _)| *number).max();
     let last_used = last_started.max(known.map(|known| known.segment));
@@ -204,14 +204,14 @@ pub(super) fn scan_taking(
         torn: None,
         active: None,
     };
-    if !fresh {
+    if !is_new {
         reading.run(first)?;
     }
     let Reading { mut replay, torn, active, .. } = reading;
     let sum = replay.finish();
     let behind = match &active {
         Some(active) => active.segment.number + 1,
-        None if fresh => 0,
+        None if is_new => 0,
         None => u64::MAX,
     };
     let needed = replay.first_segment.max(first)..behind;
@@ -229,9 +229,9 @@ pub(super) fn scan_taking(
     };
     let free = listing.free.iter().map(|(number, _)| *number);
     let rest = Scan {
-        fresh,
+        is_new,
         absent: openings.is_empty(),
-        untold: known.is_none() && !fresh,
+        untold: known.is_none() && !is_new,
         torn,
         log,
         highest: openings.keys().copied().chain(free).chain(last_used).max().unwrap_or(0),

@@ -336,7 +336,7 @@ pub(super) fn read_all(path: &Path) -> Result<Content, LogError> {
     for (number, block) in bytes.chunks_mut(BLOCK_BYTES).enumerate() {
         let from = number * BLOCK_BYTES;
         if let Err(error) = file.read_exact_at(block, from as u64) {
-            if judge(&error).meaning != Meaning::BeginAgain {
+            if judge(&error).meaning != Meaning::Restart {
                 return Err(error).context("cannot read", path);
             }
             block.fill(0);

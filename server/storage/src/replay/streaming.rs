@@ -9,7 +9,7 @@
 //! | the log is read | the items, three segments, and the entries that are not applied yet |
 //! | the server runs | the items, and the newest entries (`raft::Config::cache_bytes`) |
 //!
-//! After each segment, [`Advancing::take`] applies the committed entries, except the newest ones:
+//! After each segment, [`Replaying::take`] applies the committed entries, except the newest ones:
 //! slow peers ask for them. So the log needs no memory beyond some segments, however long it is:
 //! nearly each batch in it marks the ones before as committed.
 //!
@@ -20,7 +20,7 @@
 //!   there.
 //! - The disk still has the older checkpoint, and the log after it. If the log stays as it is, the
 //!   next start does all of this again. Otherwise the state becomes a checkpoint before the log is
-//!   repaired ([`Advancing::prepare`]), so the new log has little more than uncommitted entries.
+//!   repaired ([`Replaying::prepare`]), so the new log has little more than uncommitted entries.
 
 use std::path::Path;
 
@@ -55,7 +55,7 @@ const SWEPT_SLOTS: usize = 8;
 /// # Errors
 /// As [`LogFile::scan`].
 pub fn read_log(
-    state: &mut Option<Advancing>,
+    state: &mut Option<Replaying>,
     checkpoint: &mut FoundCheckpoint,
     log_file: &Path,
     told: Option<LogEnd>,
@@ -71,7 +71,7 @@ pub fn read_log(
 
 /// A state, and how far it is ahead of its checkpoint.
 #[derive(Debug)]
-pub struct Advancing {
+pub struct Replaying {
     state: State,
     /// The end of the checkpoint on the disk.
     checkpoint: Position,
@@ -82,15 +82,15 @@ pub struct Advancing {
     /// Number of entries that were applied.
     applied: u64,
     /// Size of the entries between the checkpoint and the state, as [`entry_bytes`] counts it.
-    ahead_bytes: u64,
+    applied_bytes: u64,
 }
 
-impl Advancing {
+impl Replaying {
     /// The state of the checkpoint on the disk.
     pub fn new(state: State, newest_bytes: u64) -> Self {
         let checkpoint = Position { index: state.meta.index, term: state.meta.term };
         let data_bytes = state.keystore.memory_bytes();
-        Advancing { state, checkpoint, data_bytes, newest_bytes, applied: 0, ahead_bytes: 0 }
+        Replaying { state, checkpoint, data_bytes, newest_bytes, applied: 0, applied_bytes: 0 }
     }
 
     /// The last index in the checkpoint on the disk.
@@ -109,8 +109,8 @@ impl Advancing {
     }
 
     /// Size of the log between the checkpoint on the disk and the state.
-    pub fn ahead_bytes(&self) -> u64 {
-        self.ahead_bytes
+    pub fn applied_bytes(&self) -> u64 {
+        self.applied_bytes
     }
 
     /// The items.
@@ -156,7 +156,7 @@ impl Advancing {
         let follows = entry.index == index + 1 && entry.term >= term;
         let is_applied = follows && self.state.apply(entry).is_ok();
         if is_applied {
-            self.ahead_bytes += entry_bytes(entry);
+            self.applied_bytes += entry_bytes(entry);
         }
         is_applied
     }
@@ -208,7 +208,7 @@ impl Advancing {
             write_members(path, &meta.membership)?;
             self.checkpoint = Position { index: meta.index, term: meta.term };
             self.data_bytes = self.state.keystore.memory_bytes();
-            self.ahead_bytes = 0;
+            self.applied_bytes = 0;
         }
         Ok(())
     }
@@ -230,12 +230,12 @@ mod tests {
     }
 
     /// A state that ends with entry 10, as does its checkpoint.
-    fn at_ten(newest_bytes: u64) -> Advancing {
+    fn at_ten(newest_bytes: u64) -> Replaying {
         let mut state = State::empty();
         state.keystore.advance(10);
         let membership = Membership::of_voters([(NodeId(1), b"here".as_slice().into())]);
         state.meta = CheckpointMeta { index: 10, term: 1, membership };
-        Advancing::new(state, newest_bytes)
+        Replaying::new(state, newest_bytes)
     }
 
     #[test]

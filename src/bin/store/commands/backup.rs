@@ -13,7 +13,7 @@ use common::os::time::unix_ms;
 use common::quic::ClusterKey;
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use server::backup::{self, FetchError};
-use storage::backup_file::{self, About};
+use storage::backup_file::{self, BackupMeta};
 use storage::identity::Folder;
 use storage::replay::State;
 
@@ -163,7 +163,7 @@ impl From<io::Error> for Trouble {
 }
 
 /// Writes the backup to a file, which is either complete or absent.
-fn to_file(source: &Source, path: &Path) -> CommandResult<(About, u64)> {
+fn to_file(source: &Source, path: &Path) -> CommandResult<(BackupMeta, u64)> {
     signals::remove_at_end(files::unfinished(path))?;
     let written = Disk::replace_with(path, |file| -> Result<_, Trouble> {
         let mut out = Counted { out: BufWriter::with_capacity(1 << 20, file), bytes: 0 };
@@ -178,7 +178,7 @@ fn to_file(source: &Source, path: &Path) -> CommandResult<(About, u64)> {
     })
 }
 
-fn write<W: Write>(source: &Source, out: &mut Counted<W>) -> CommandResult<About> {
+fn write<W: Write>(source: &Source, out: &mut Counted<W>) -> CommandResult<BackupMeta> {
     let bar = bar();
     let about = match source {
         Source::Stopped(files) => of_files(files, out)?,
@@ -197,7 +197,7 @@ fn fetch<W: Write>(
     key: &ClusterKey,
     out: &mut Counted<W>,
     bar: &ProgressBar,
-) -> CommandResult<About> {
+) -> CommandResult<BackupMeta> {
     let mut errors = Vec::new();
     for &peer in peers {
         let result = backup::fetch(peer, key, out, |about, bytes| {
@@ -223,13 +223,13 @@ fn fetch<W: Write>(
 }
 
 /// Makes a backup of the committed entries in a stopped server's files.
-fn of_files(files: &Files, out: &mut dyn Write) -> CommandResult<About> {
+fn of_files(files: &Files, out: &mut dyn Write) -> CommandResult<BackupMeta> {
     let refused = |error: String| Failure::refused(error);
     let state =
         State::of_files(&files.keystore, &files.log, 0).map_err(|e| refused(e.to_string()))?;
     let identity = Folder::look(&files.node.dir).map_err(|e| refused(e.to_string()))?;
     let frozen = state.keystore.freeze();
-    let mut about = About::new(&frozen, &state.meta, unix_ms());
+    let mut about = BackupMeta::new(&frozen, &state.meta, unix_ms());
     about.server.clone_from(&files.node.name);
     if let Some(identity) = identity {
         (about.cluster, about.id) = (identity.cluster, identity.server);

@@ -8,8 +8,8 @@
 //!   answers. Linearizability is local (Herlihy and Wing 1990, theorem 1), so each key can be
 //!   checked alone.
 
+mod eviction;
 mod model;
-mod room;
 pub(crate) mod search;
 mod sessions;
 #[cfg(test)]

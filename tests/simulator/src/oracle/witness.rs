@@ -16,8 +16,8 @@ use state::command::{self, Command, Payload};
 use state::keystore::sessions::Limits;
 
 use super::Violation;
+use super::eviction::EvictionBound;
 use super::model::Model;
-use super::room::Room;
 use super::sessions::Sessions;
 use super::versions::{Place, Reader, Versions};
 use crate::clock::true_ms;
@@ -50,7 +50,7 @@ pub(crate) fn check(
         late,
         doubtful: Vec::new(),
         sessions: Sessions::new(limits),
-        room: Room::new(history, memory_bytes),
+        eviction: EvictionBound::new(history, memory_bytes),
         clock_ms: 0,
     };
     let mut first = replay(None);
@@ -75,7 +75,7 @@ struct Replay<'a> {
     /// The one of these that is taken for that of the earlier write.
     late: Option<Index>,
     sessions: Sessions,
-    room: Room,
+    eviction: EvictionBound,
     /// The clock of the last command.
     clock_ms: u64,
 }
@@ -232,7 +232,7 @@ impl Replay<'_> {
             let what = format!("entry {index} evicts {evicted:?}");
             return Err(Violation::new("no lock is evicted", what));
         }
-        if !self.room.allows(&evicted) {
+        if !self.eviction.allows(&evicted) {
             let what = format!("entry {index} evicts {evicted:?}");
             return Err(Violation::new("only what is in the way is evicted", what));
         }
@@ -243,7 +243,7 @@ impl Replay<'_> {
     /// Notes the item of `key` from `place` on.
     fn note(&mut self, place: Place, key: Key) {
         let now = self.model.items.get(&key);
-        now.iter().for_each(|item| self.room.stored(key, item));
+        now.iter().for_each(|item| self.eviction.stored(key, item));
         self.versions.note(
             key,
             place,
@@ -304,7 +304,8 @@ impl Replay<'_> {
             }
             // A leader without room may have refused an earlier write of the batch. If the batch is
             // sent again, the next leader executes that write, and knows the later ones already.
-            let may_be_early = self.room.is_limited() && matches!(op.action, Action::Write { .. });
+            let may_be_early =
+                self.eviction.is_limited() && matches!(op.action, Action::Write { .. });
             let place =
                 self.place(number as OpId, op, if may_be_early { call } else { batch.1 })?;
             // A write with an unknown outcome may take effect after later ones.

@@ -369,13 +369,13 @@ fn records_of_another_use_of_a_file_are_invalid() {
     let other = tempfile::tempdir().unwrap();
     let (log, _) = open(&other, 0);
     drop(log);
-    let fresh = path_of(other.path(), 1);
+    let new_segment = path_of(other.path(), 1);
     let mut recycled = bytes.clone();
-    recycled[..HEADER_BYTES].copy_from_slice(&fs::read(&fresh).unwrap()[..HEADER_BYTES]);
+    recycled[..HEADER_BYTES].copy_from_slice(&fs::read(&new_segment).unwrap()[..HEADER_BYTES]);
     for (path, _) in snapshot(other.path()) {
         fs::remove_file(path).unwrap();
     }
-    fs::write(&fresh, &recycled).unwrap();
+    fs::write(&new_segment, &recycled).unwrap();
     let (mut log, recovered) = open(&other, 0);
     Model::default().check(&recovered, 0);
     log.append(None, &[command(1, 1, b"new")], 1).unwrap();
@@ -407,10 +407,10 @@ fn missing_segments_are_told_apart_by_what_they_held() {
     }
     let error = LogFile::open(dir, TINY, 5).unwrap_err();
     assert!(error.to_string().contains("missing"), "{error}");
-    assert!(!LogFile::scan(dir, 5).unwrap().1.is_fresh());
+    assert!(!LogFile::scan(dir, 5).unwrap().1.is_new());
     // Without any record of it, there was no log.
     written.marks.iter().for_each(|(path, _)| fs::remove_file(path).unwrap());
-    assert!(LogFile::scan(dir, 5).unwrap().1.is_fresh());
+    assert!(LogFile::scan(dir, 5).unwrap().1.is_new());
     let error = LogFile::open(dir, TINY, 5).unwrap_err();
     assert!(matches!(error, LogError::MissingSegment { .. }), "{error}");
 }

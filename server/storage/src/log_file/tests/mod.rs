@@ -155,12 +155,12 @@ fn what_was_appended_is_read_back_after_any_restart() {
 fn a_new_log_is_empty_and_says_so() {
     let dir = tempfile::tempdir().unwrap();
     let (log, recovered) = open(&dir, 0);
-    assert!(recovered.fresh);
+    assert!(recovered.is_new);
     assert_eq!(log.last_index(), 0);
     assert_eq!(log.reader().range(), (1, 0));
     drop(log);
     let (_, recovered) = open(&dir, 0);
-    assert!(!recovered.fresh);
+    assert!(!recovered.is_new);
     Model::default().check(&recovered, 0);
 }
 

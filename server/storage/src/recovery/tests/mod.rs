@@ -108,8 +108,8 @@ fn an_empty_log_behind_a_snapshot_is_whole() {
     // The first record may lack the last term of the snapshot.
     let recovery = start(checkpoint(4, 3), scan(vec![begin(stretch(5, &[], 4))], at(4, 0)));
     assert_eq!((recovery.repair, recovery.restored.floor), (LogRepair::Keep, None));
-    let fresh = FoundCheckpoint::Whole(SnapshotMeta::default());
-    let recovery = start(fresh, scan(vec![begin(stretch(1, &[], 0))], at(0, 0)));
+    let empty = FoundCheckpoint::Whole(SnapshotMeta::default());
+    let recovery = start(empty, scan(vec![begin(stretch(1, &[], 0))], at(0, 0)));
     assert_eq!((recovery.repair, recovery.restored.floor), (LogRepair::Keep, None));
 }
 
@@ -172,8 +172,8 @@ fn damage_behind_the_checkpoint_cuts_the_log_below_a_floor() {
 #[test]
 fn damage_that_hides_no_entry_costs_nothing() {
     let log = vec![begin(stretch(1, &[1, 1, 2], 0)), stretch(4, &[2, 3], 0)];
-    let fresh = FoundCheckpoint::Whole(SnapshotMeta::default());
-    let recovery = start(fresh, scan(log, at(5, 3)));
+    let empty = FoundCheckpoint::Whole(SnapshotMeta::default());
+    let recovery = start(empty, scan(log, at(5, 3)));
     assert_eq!(recovery.repair, LogRepair::Cut { first: 1, last: 5 });
     assert_eq!((recovery.restored.floor, indexes(&recovery)), (None, vec![1, 2, 3, 4, 5]));
     assert_eq!(recovery.restored.spans, [(1, 1), (3, 2), (5, 3)]);

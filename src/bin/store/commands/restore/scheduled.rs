@@ -10,7 +10,7 @@ use std::path::Path;
 
 use server::backup::repository::{Generation, Kept, Listed, Location, Repository, is_damage};
 use server::backup::restore::Until;
-use storage::backup_file::{About, Backup};
+use storage::backup_file::{Backup, BackupMeta};
 use storage::keystore_file::KeystoreFileError;
 use storage::replay::State;
 
@@ -74,9 +74,9 @@ fn newest<'a>(
     repository: &Repository,
     generation: &'a Generation,
     until: Option<Until>,
-    damaged: &mut Vec<(&'a About, KeystoreFileError)>,
+    damaged: &mut Vec<(&'a BackupMeta, KeystoreFileError)>,
 ) -> CommandResult<Option<(&'a Kept, Backup)>> {
-    let is_early = |about: &About| until.is_none_or(|until| until.covers(about));
+    let is_early = |about: &BackupMeta| until.is_none_or(|until| until.covers(about));
     for (kept, about) in
         generation.by_index().into_iter().rev().filter(|(_, about)| is_early(about))
     {
@@ -93,7 +93,7 @@ fn none_is_intact(
     location: &Location,
     generation: &Generation,
     args: &RestoreArgs,
-    damaged: &[(&About, KeystoreFileError)],
+    damaged: &[(&BackupMeta, KeystoreFileError)],
 ) -> Failure {
     let heads = generation.backups.iter().filter_map(|listed| listed.about.as_ref().err());
     if let Some(error) = heads.clone().rfind(|error| !is_damage(error)) {
@@ -162,7 +162,7 @@ fn row(generation: &Generation) -> Vec<String> {
 
 /// Describes a backup that was read.
 pub(super) fn complete(file: &Path, read: Backup) -> State {
-    let About { items, index, taken_ms, server, cluster, .. } = read.about;
+    let BackupMeta { items, index, taken_ms, server, cluster, .. } = read.about;
     let cluster = cluster.map_or(String::new(), |cluster| format!(" of cluster {cluster}"));
     let taken = time::shown(taken_ms);
     say!(

@@ -11,21 +11,21 @@ use crate::history::{Action, History, Key, Write, key_name};
 const DIGITS: usize = 20;
 
 /// The servers' memory limit, and the sizes of what was stored.
-pub(super) struct Room {
+pub(super) struct EvictionBound {
     limit: Option<u64>,
     largest_item: u64,
     /// The largest value in a request. An `append` adds it to an item.
     largest_value: u64,
 }
 
-impl Room {
+impl EvictionBound {
     pub(super) fn new(history: &History, limit: Option<u64>) -> Self {
         let values = history.ops.iter().filter_map(|op| match &op.action {
             Action::Write { write: Write::Store { value, .. }, .. } => Some(value.len()),
             _ => None,
         });
         let largest_value = values.fold(DIGITS, usize::max) as u64;
-        Room { limit, largest_item: 0, largest_value }
+        EvictionBound { limit, largest_item: 0, largest_value }
     }
 
     /// Whether a leader can refuse a write for lack of memory.

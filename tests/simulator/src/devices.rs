@@ -27,7 +27,7 @@ use crate::oracle::Violation;
 use crate::plan::MAX_HOSTS;
 use crate::process::Ports;
 
-pub(crate) struct Machine<'a> {
+pub(crate) struct VirtualDevices<'a> {
     pub(crate) host: usize,
     pub(crate) disk: &'a mut Disk,
     pub(crate) disk_mode: DiskMode,
@@ -44,7 +44,7 @@ fn lane_of(lane: quic::Lane) -> Lane {
     }
 }
 
-impl Devices for Machine<'_> {
+impl Devices for VirtualDevices<'_> {
     fn send(&mut self, envelope: &Envelope<Payload>) {
         let lane = lane_of(wire::lane_of(&envelope.message));
         self.out.say(envelope.to, lane, |frame| wire::encode(envelope, frame));
