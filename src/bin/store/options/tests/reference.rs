@@ -33,6 +33,11 @@ fn visible(command: &Command) -> impl Iterator<Item = &Arg> {
     command.get_arguments().filter(|argument| !argument.is_hide_set())
 }
 
+/// The commands for people. Those that `client` hides are only started by itself.
+fn commands(program: &Command) -> impl Iterator<Item = &Command> {
+    program.get_subcommands().filter(|it| !it.is_hide_set() || program.get_name() == "store")
+}
+
 /// The argument as it is typed: `-m, --memory-limit SIZE`.
 fn form(argument: &Arg) -> String {
     let name = argument.get_value_names().map_or_else(String::new, |names| names.join(" "));
@@ -109,7 +114,7 @@ fn table<'a>(rows: impl IntoIterator<Item = &'a Row<'a>>, names_commands: bool) 
 /// The arguments of all commands, the shared options once.
 fn rows(program: &Command) -> Vec<Row<'_>> {
     let mut rows = Vec::<Row<'_>>::new();
-    for command in program.get_subcommands() {
+    for command in commands(program) {
         assert!(!command.has_subcommands(), "{} needs sections of its own", command.get_name());
         for argument in visible(command) {
             let text = |argument: &Arg| (form(argument), help_and_default(argument));
@@ -151,7 +156,7 @@ fn sections(program: &Command) -> String {
     if !others.is_empty() {
         page += &format!("\n### Shared options of {name}\n{}", table(others.iter().copied(), true));
     }
-    for command in program.get_subcommands() {
+    for command in commands(program) {
         let own = command.get_name();
         let about = command.get_about().map(ToString::to_string).unwrap_or_default();
         let shared = others.iter().filter(|row| row.commands.contains(&own));
