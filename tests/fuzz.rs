@@ -9,9 +9,10 @@ use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
 use common::cluster::control::{Hello, MemberInfo, ToLb, ToPeer, ToServer};
-use common::cluster::forward::{ForwardFrame, decode_forward};
+use common::cluster::forward::{ForwardFrame, decode_forward, decode_requests, encode_requests};
 use common::input::cluster_file::ClusterFile;
-use common::protocol::memcached::{Parsed, Parser, decode_requests, encode_requests};
+use common::protocol::Parsed;
+use common::protocol::memcached::Parser;
 use common::quic::ClusterKey;
 use model::operation::{Operation, Store, StoreVerb};
 use state::command::Command;

@@ -67,7 +67,7 @@ const BANNED: &[Ban] = &[
     },
     Ban {
         room: "common/model/src/",
-        calls: &["std::fs", "std::net", "Instant::now", "SystemTime"],
+        calls: &["std::fs", "TcpStream", "UdpSocket", "Instant::now", "SystemTime"],
         why: "the model is pure",
     },
     Ban {
@@ -278,7 +278,7 @@ fn rooms_keep_their_promises() {
 
 /// Types whose new variants must be handled wherever they matter.
 const CLASSIFIED: &[&str] =
-    &["Request", "Operation", "Target", "Outcome", "Confirm", "Kind", "Fate"];
+    &["Request", "Operation", "Target", "Outcome", "Confirm", "Kind", "Refusal", "Response"];
 
 /// Whether a pattern names a variant of one of these types.
 fn is_classified(pattern: &str) -> bool {

@@ -4,7 +4,8 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use common::cluster::status::NodeKind;
-use common::protocol::memcached::{Fate, PORT_CLOSED, SPEAK_TLS, UNAUTHENTICATED};
+use common::protocol::memcached::{PORT_CLOSED, SPEAK_TLS, UNAUTHENTICATED, refusal_of};
+use model::refusal::Refusal;
 
 /// The reason why a request failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -93,7 +94,7 @@ impl Error {
     /// large, the result says so, too.
     pub(crate) fn of_value(self, bytes: usize) -> Self {
         match self {
-            Error::ServerError(text) if Fate::of(text.as_bytes()) == Some(Fate::TooLarge) => {
+            Error::ServerError(text) if refusal_of(text.as_bytes()) == Some(Refusal::TooLarge) => {
                 Error::TooLarge { bytes, limit: None }
             }
             error => error,

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use bytes::{BufMut, Bytes, BytesMut};
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use model::operation::{ItemView, Marks, Outcome};
-use store_common::protocol::memcached::{
-    Found, Items, Missing, Parsed, Parser, Replies, Request, answer_read, answer_write,
-    write_replies,
-};
+use model::request::Request;
+use model::response::{Found, Hit, Response};
+use store_common::protocol::memcached::Memcached;
+use store_common::protocol::{Codec, Parsed, Replies};
 
 /// Requests that arrive together.
 const PIPELINE: usize = 64;
@@ -23,19 +23,19 @@ const MEASURED: Duration = Duration::from_secs(1);
 const KEY: &[u8] = b"key-000000000001";
 const VALUE: [u8; 100] = [b'v'; 100];
 
-/// Has one item under every key.
-struct One;
-
-impl Items for One {
-    fn look(&self, key: &[u8], _reads: bool) -> Result<Found<'_>, Missing> {
-        black_box(key);
-        let (flags, cas, deadline_ms, marks) = (0, 7, 0, Marks::default());
-        let item = ItemView { key: KEY, flags, cas, deadline_ms, marks, value: &VALUE };
-        Ok(Found { item, was_read: true, idle_s: 0, ttl_s: None })
+/// Answers as a server would that has one item under every key.
+fn respond(request: &Request, out: &mut Replies) {
+    let (flags, cas, deadline_ms, marks) = (0, 7, 0, Marks::default());
+    let item = ItemView { key: KEY, flags, cas, deadline_ms, marks, value: &VALUE };
+    let found = &black_box(Found { item, was_read: true, idle_s: 0, ttl_s: None });
+    let hit = Hit { found, share: &|| Bytes::from_static(&VALUE) };
+    if request.is_write() {
+        let (outcome, cas, item) = (Outcome::Stored, Some(cas), Some(hit));
+        return Memcached::encode(request, Response::Written { outcome, cas, item }, out);
     }
-
-    fn share(&self, _key: &[u8]) -> Bytes {
-        Bytes::from_static(&VALUE)
+    Memcached::encode(request, Response::Item(hit), out);
+    if let Request::Get { .. } = request {
+        Memcached::encode(request, Response::End, out);
     }
 }
 
@@ -71,34 +71,27 @@ fn binary(opcode: u8, extras: &[u8], value: &[u8]) -> Vec<u8> {
 /// The time for one request, in the fastest pipeline. So other work on the machine hardly counts.
 fn measure(request: &[u8]) -> Duration {
     let pipeline = request.repeat(PIPELINE);
-    let mut parser = Parser::new(DEFAULT_MAX_VALUE_BYTES);
-    let (mut input, mut out, mut framed) =
-        (BytesMut::new(), Replies::default(), Replies::default());
+    let mut codec = Memcached::before_login();
+    codec.admit(DEFAULT_MAX_VALUE_BYTES);
+    let (mut input, mut out) = (BytesMut::new(), Replies::default());
     let mut requests: Vec<Request> = Vec::new();
     let (mut fastest, began) = (Duration::MAX, Instant::now());
     while began.elapsed() < MEASURED {
         let since = Instant::now();
         input.extend_from_slice(&pipeline);
-        while let Parsed::Request(request) = parser.next(&mut input) {
+        while let Parsed::Request(request) = codec.decode(&mut input) {
             requests.push(request);
         }
         assert_eq!(requests.len(), PIPELINE, "all of them are understood");
         for request in &requests {
-            match request {
-                Request::Write { operation, confirm } => {
-                    let what = (operation, confirm);
-                    answer_write(what, Outcome::Stored, Some(7), &One, usize::MAX, &mut out);
-                }
-                read => _ = answer_read(read, &One, usize::MAX, &mut out),
-            }
+            respond(request, &mut out);
         }
-        if let Some(asked) = parser.take_asked() {
-            framed = write_replies(&asked, &mut out);
+        if let Some(framing) = codec.take_framing() {
+            Memcached::frame(&framing, 0, 0, &mut out);
         }
         requests.clear();
-        black_box((&out, &framed));
+        black_box(&out);
         out.clear();
-        framed.clear();
         fastest = fastest.min(since.elapsed());
     }
     fastest / PIPELINE as u32

@@ -13,7 +13,6 @@
 //!
 //! `stats events` answers the latest events, oldest first.
 
-use std::fmt::Write;
 use std::time::Duration;
 
 use common::cluster::control::{Report, Role};
@@ -21,6 +20,7 @@ use common::cluster::status::{self, ClusterEvent, Heard, Routing, State, Status,
 use common::os::time::unix_ms;
 use common::port::Counters;
 use common::telemetry::counts::Counts;
+use model::response::Statistics;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -107,19 +107,19 @@ fn own_fields(status: &Status) -> Value {
     fields
 }
 
-/// The `lb.*` lines of plain `stats`.
-pub fn general(status: &Status) -> String {
-    let (mut fields, mut text) = (own_fields(status), String::new());
+/// Adds the `lb.*` values of plain `stats`.
+pub fn general(status: &Status, out: &mut Statistics) {
+    let mut fields = own_fields(status);
     if let Some(fields) = fields.as_object_mut() {
         fields.retain(|name, _| GENERAL.contains(&name.as_str()));
     }
-    lines(&mut text, "lb", &fields);
-    text
+    put_fields(out, "lb", &fields);
 }
 
 /// The answer to `stats connections`: the connections of clients, and what is routed.
-pub fn connections(counters: &Counters, routing: Routing) -> String {
-    let lines = [
+pub fn connections(counters: &Counters, routing: Routing) -> Statistics {
+    let mut out = Statistics::default();
+    for (name, value) in [
         ("curr_connections", counters.current_connections()),
         ("total_connections", counters.total_connections()),
         ("rejected_connections", counters.rejected_connections()),
@@ -128,25 +128,27 @@ pub fn connections(counters: &Counters, routing: Routing) -> String {
         ("retried", routing.repeats),
         ("waiting_sent", routing.waiting_sent as u64),
         ("waiting_parked", routing.waiting_parked as u64),
-    ];
-    lines.map(|(name, value)| format!("STAT {name} {value}\r\n")).concat()
+    ] {
+        out.put(name, value);
+    }
+    out
 }
 
 /// The answer to `stats cluster`.
-pub fn stats(status: &Status) -> String {
-    let mut text = String::with_capacity(4096);
-    lines(&mut text, "lb", &own_fields(status));
+pub fn stats(status: &Status) -> Statistics {
+    let mut out = Statistics::default();
+    put_fields(&mut out, "lb", &own_fields(status));
     for (name, server) in &status.servers {
         let of = format!("server.{name}");
-        lines(&mut text, &of, server);
+        put_fields(&mut out, &of, server);
         let voter = match server.vote {
             Some(Vote::Voter) => Some(true),
             Some(Vote::Learner) => Some(false),
             Some(Vote::Removed) | None => None,
         };
-        lines(&mut text, &of, &json!({ "voter": voter }));
+        put_fields(&mut out, &of, &json!({ "voter": voter }));
     }
-    text
+    out
 }
 
 /// The sum of what all servers have answered since the last `stats reset`, and the report that tells
@@ -162,8 +164,8 @@ pub fn sums(balancer: &Balancer) -> (Counts, Option<&Report>) {
     (counts, reports().max_by_key(newest))
 }
 
-/// Writes a line for each field.
-fn lines(text: &mut String, of: &str, fields: &impl Serialize) {
+/// Adds a value for each field.
+fn put_fields(out: &mut Statistics, of: &str, fields: &impl Serialize) {
     // Always succeeds, because the fields are names, numbers and texts.
     let Ok(Value::Object(fields)) = serde_json::to_value(fields) else { return };
     for (field, value) in fields {
@@ -175,7 +177,7 @@ fn lines(text: &mut String, of: &str, fields: &impl Serialize) {
         };
         // For example, the reason why a backup failed is a sentence.
         let value = value.replace(char::is_whitespace, "_");
-        let _ = write!(text, "STAT {of}.{field} {value}\r\n");
+        out.put(&format!("{of}.{field}"), value);
     }
 }
 
@@ -197,10 +199,10 @@ fn as_data(event: &Noted, now: Duration) -> ClusterEvent {
 }
 
 /// The answer to `stats events`.
-pub fn events(balancer: &Balancer, now: Duration) -> String {
-    let mut text = String::new();
+pub fn events(balancer: &Balancer, now: Duration) -> Statistics {
+    let mut out = Statistics::default();
     for ClusterEvent { number, ago_ms, text: what, .. } in event_list(balancer, now) {
-        let _ = write!(text, "STAT event.{number} {ago_ms} {what}\r\n");
+        out.put(&format!("event.{number}"), format_args!("{ago_ms} {what}"));
     }
-    text
+    out
 }

@@ -7,12 +7,12 @@ use common::cluster::control::{
     Hello, Incarnation, MemberInfo, MemberRecord, Party, Reached, Report, Role, ToLb, ToPeer,
     ToServer,
 };
-use common::cluster::forward::{self, Pace, Refusal, WriteIds};
+use common::cluster::forward::{self, Pace, Rejection, WriteIds, encode_requests};
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
-use common::protocol::memcached::{Left, encode_requests};
 use common::telemetry::counts::Counts;
 use common::telemetry::histogram::Durations;
 use model::operation::{Arithmetic, Delete, Delta, OpenSession, Operation, Store, StoreVerb};
+use model::request::Left;
 use raft::{Body, Entry, Envelope, Member, Membership, Message, NodeId, SnapshotMeta, Suffrage};
 use state::command::{Action, Command, Payload, RequestId};
 
@@ -135,7 +135,7 @@ pub(crate) fn batches() -> Vec<Vec<u8>> {
         let mut parser = common::protocol::memcached::Parser::new(1024);
         let mut input = stream.as_slice().into();
         let mut requests = Vec::new();
-        while let common::protocol::memcached::Parsed::Request(request) = parser.next(&mut input) {
+        while let common::protocol::Parsed::Request(request) = parser.next(&mut input) {
             requests.push(request);
         }
         let mut out = Vec::new();
@@ -151,10 +151,10 @@ pub(crate) fn forwards() -> Vec<Bytes> {
     forward::encode_requests_head(7, &ids, &mut frames[0]);
     frames[0].extend_from_slice(&batches()[1]);
     forward::encode_done(7, Left::default(), &b"STORED\r\n"[..], &mut frames[1]);
-    forward::encode_refusal(7, Refusal::NotLeader, &mut frames[2]);
-    forward::encode_refusal(7, Refusal::SessionUnknown, &mut frames[3]);
+    forward::encode_rejection(7, Rejection::NotLeader, &mut frames[2]);
+    forward::encode_rejection(7, Rejection::SessionUnknown, &mut frames[3]);
     forward::encode_open_session(7, 3, &mut frames[4]);
-    forward::encode_refusal(7, Refusal::Lost, &mut frames[5]);
+    forward::encode_rejection(7, Rejection::Lost, &mut frames[5]);
     forward::encode_requests_head(8, &WriteIds { again: true, ..ids }, &mut frames[6]);
     frames[6].extend_from_slice(&batches()[2]);
     forward::encode_digest(7, 9, &mut frames[7]);

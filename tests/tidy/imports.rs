@@ -12,7 +12,10 @@ const RAFT: &str = "server/raft/src/";
 
 /// The rooms of a crate from top to bottom. Each may only import those below it.
 const ORDER: &[(&str, &[&str])] = &[
-    ("common/model/src/", &["settings", "units", "operation", "version", "limits"]),
+    (
+        "common/model/src/",
+        &["response", "request", "refusal", "settings", "units", "operation", "version", "limits"],
+    ),
     (
         "common/src/",
         &["released", "quic", "port", "cluster", "protocol", "auth", "telemetry", "input", "os"],

@@ -25,9 +25,11 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use bytes::{Bytes, BytesMut};
 use common::cluster::control::{Order, OrderOutcome};
-use common::protocol::memcached::{ListForm, Parsed, Parser, Request};
+use common::protocol::Parsed;
+use common::protocol::memcached::Parser;
 use common::telemetry::{audit, log_levels};
 use model::operation::{Target, packed_keys};
+use model::request::{ListForm, Request};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 

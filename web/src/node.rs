@@ -12,7 +12,7 @@ use common::cluster::readiness::{self, Needs, NotReady};
 use common::cluster::status::{NodeKind, Status, read_json};
 use common::os::systemd;
 use common::port::{Batch, Counters, Finish, Finished, Service};
-use common::protocol::memcached::Request;
+use model::request::Request;
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
 

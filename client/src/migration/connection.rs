@@ -4,7 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use common::protocol::memcached::Fate;
+use common::protocol::memcached::refusal_of_line;
+use model::refusal::Refusal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -146,7 +147,7 @@ async fn pass_on(
 fn ends_with_failure(replies: &[u8]) -> bool {
     let Some(replies) = replies.strip_suffix(b"\r\n") else { return false };
     let line = replies.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
-    Fate::of_line(line).is_some_and(|fate| fate == Fate::Unknown || fate.can_be_repeated())
+    refusal_of_line(line).is_some_and(|why| why == Refusal::OutcomeUnknown || why.can_be_repeated())
 }
 
 /// Waits until a store that was interrupted executes nothing more of this connection. It then

@@ -4,7 +4,9 @@ use std::io;
 
 use bytes::BytesMut;
 use common::os::time::unix_ms;
-use common::protocol::memcached::{Parsed, Parser, Request};
+use common::protocol::Parsed;
+use common::protocol::memcached::Parser;
+use model::request::Request;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::dirty_keys::Changed;

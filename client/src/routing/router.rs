@@ -15,8 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::cluster::forward::{Ended, Next};
-use common::protocol::memcached::Fate;
+use common::protocol::memcached::refusal_of;
 use model::limits::REQUEST_DEADLINE;
+use model::refusal::Refusal;
 use tokio::time::Instant;
 
 use super::discovery::Search;
@@ -180,7 +181,7 @@ impl Router {
     /// Ends a request, unless it must be sent again.
     fn judge(&mut self, call: &mut Call, answer: Result<Answer, NoReply>, attempts: &mut Attempts) {
         let (ended, cause) = match answer {
-            Ok(Answer::ServerError(text)) => match Ended::of_text(&text) {
+            Ok(Answer::ServerError(text)) => match refusal_of(&text).and_then(Ended::of_refusal) {
                 Some(ended) => {
                     let cause = attempts.answered(&text);
                     self.refused(ended, &text, &cause, attempts);
@@ -207,7 +208,7 @@ impl Router {
     fn refused(&mut self, ended: Ended, text: &[u8], cause: &str, attempts: &mut Attempts) {
         match ended {
             Ended::SessionUnknown | Ended::SessionOver => {}
-            Ended::NotExecuted if Fate::of(text) == Some(Fate::Busy) => {
+            Ended::NotExecuted if refusal_of(text) == Some(Refusal::Busy) => {
                 if let Some(held) = &self.held {
                     attempts.says(held.server, cause);
                 }
@@ -231,7 +232,9 @@ impl Router {
                 self.names.opened();
                 return Ok(());
             }
-            Ok(Answer::ServerError(text)) if Fate::of(&text) != Some(Fate::NoMoreSessions) => {
+            Ok(Answer::ServerError(text))
+                if refusal_of(&text) != Some(Refusal::TooManySessions) =>
+            {
                 attempts.answered(&text)
             }
             Ok(_) => {

@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use common::protocol::memcached::Fate;
+use common::protocol::memcached::refusal_of_line;
 use tokio::time::{Instant, sleep};
 
 use super::spool::{Spool, Spooled, spool_failed};
@@ -82,7 +82,7 @@ pub(super) async fn receive(
             Some(listed) if is_wanted(&listed.key) => spool.push(&listed).map_err(spool_failed)?,
             Some(_) => {}
             // Such as a cluster that has no leader.
-            None if Fate::of_line(&line).is_some() => return Ok(Err(said.to_string())),
+            None if refusal_of_line(&line).is_some() => return Ok(Err(said.to_string())),
             None if is_first => {
                 return Err(Error::ServerError(format!(
                     "{said} (it does not list its keys; a memcached does from 1.6.9 on, unless it \

@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use model::limits::{LATE_CHANCE, LIST_DEADLINE, MAX_BATCH_BYTES, REQUEST_DEADLINE};
+use model::refusal::Refusal;
+use model::request::{Left, Request, WriteIds};
 
 use super::slow_log::Waits;
-use crate::cluster::ids::WriteIds;
-use crate::protocol::memcached::{EncodedWrites, Left, Replies, Request};
+use crate::cluster::forward::EncodedWrites;
+use crate::protocol::{Protocol, Replies, memcached};
 
 /// Requests that were read from one connection in one go, with a buffer for their replies.
 ///
-/// The service appends the replies to `out`, in the order of the requests. Requests that want no
-/// reply get none. Then it calls [`Batch::finish`]. If it drops the batch instead, the connection
+/// The service answers the requests in their order, each through its [`Batch::responder`].
+/// Then it calls [`Batch::finish`]. If it drops the batch instead, the connection
 /// is closed, so no client waits for an answer that will never come.
 ///
 /// A service may also [leave](Batch::leave) requests for later, for example because their replies
@@ -23,6 +25,8 @@ pub struct Batch {
     pub requests: Vec<Request>,
     /// Their writes as they came, if another node has forwarded them.
     pub encoded: EncodedWrites,
+    /// The protocol of the replies.
+    pub protocol: Protocol,
     /// The replies so far.
     pub out: Replies,
     /// The approximate size of `requests`, for bounds on waiting batches.
@@ -37,11 +41,9 @@ pub struct Batch {
     /// The time limit for the answer.
     answer_within: Duration,
     /// What is left for later.
-    rest: Rest,
+    pub(super) rest: Rest,
     /// Whether the connection must close if the first reply is an error.
     breaks_on_error: bool,
-    /// Whether the connection has cut the last request, a `gat`. Its reply still has the `END`.
-    is_cut: bool,
     origin: Option<Arc<dyn Finish>>,
 }
 
@@ -51,8 +53,16 @@ pub struct Rest {
     /// In their order.
     pub requests: Vec<Request>,
     /// Whether the first one is the second half of a `get` or `gat` whose first half is answered. Its
-    /// `END` is still to come.
+    /// end is still to come.
     pub is_halved: bool,
+}
+
+impl Rest {
+    /// Drops the second half of a request, because its first half was refused.
+    pub(super) fn drop_second_half(&mut self) {
+        self.requests.remove(0);
+        self.is_halved = false;
+    }
 }
 
 /// The origin of a batch, which gets it back.
@@ -76,6 +86,14 @@ pub struct Finished {
 }
 
 impl Finished {
+    /// The result of a batch with one `set`, which this process has made itself.
+    ///
+    /// # Errors
+    /// The write was refused.
+    pub fn result_of_write(self) -> Result<(), Refusal> {
+        memcached::result_of_write(&self.out.into_text())
+    }
+
     /// The requests that are not answered, for [`Batch::leave`] at the sender of the batch.
     pub fn left(&self) -> Left {
         let mut keys = 0;
@@ -99,6 +117,7 @@ impl Batch {
         Batch {
             requests,
             encoded: EncodedWrites::default(),
+            protocol: Protocol::default(),
             out: out.into(),
             bytes,
             ids: WriteIds::default(),
@@ -107,9 +126,19 @@ impl Batch {
             answer_within: REQUEST_DEADLINE,
             rest: Rest::default(),
             breaks_on_error: false,
-            is_cut: false,
             origin: Some(origin),
         }
+    }
+
+    /// A batch that returns to nobody. Its replies stay in `out`.
+    pub fn unheard(requests: Vec<Request>) -> Self {
+        struct Nobody;
+
+        impl Finish for Nobody {
+            fn finish(&self, _: Finished) {}
+        }
+
+        Batch::new(requests, BytesMut::new(), 0, Arc::new(Nobody))
     }
 
     /// The same batch with ids from the client.
@@ -168,13 +197,12 @@ impl Batch {
             && let keys @ 1.. = request.touched_items().saturating_sub(most)
         {
             self.leave(Left { requests: 1, keys });
-            self.is_cut = true;
         }
         self
     }
 
     /// Leaves requests for later. They are no longer in `requests`. If `left` cuts a `get`, its
-    /// first half stays there, and its reply must have no `END`: see [`Batch::end_half`].
+    /// first half stays there, and its reply gets no end.
     pub fn leave(&mut self, left: Left) {
         debug_assert!(!self.has_rest(), "{:?}", self.rest);
         let at = self.requests.len().saturating_sub(left.requests);
@@ -195,16 +223,6 @@ impl Batch {
         !self.rest.requests.is_empty()
     }
 
-    /// Takes the `END` off the last reply, if that is for the first half of a `get`. If that reply
-    /// is an error, it is the reply to the whole `get`.
-    pub fn end_half(&mut self) {
-        self.is_cut = false;
-        if self.rest.is_halved && !self.out.take_end() {
-            self.rest.requests.remove(0);
-            self.rest.is_halved = false;
-        }
-    }
-
     /// Returns the batch to its origin. All requests must be answered in `out`.
     pub fn finish(self) {
         self.finish_after(Waits::default());
@@ -217,10 +235,7 @@ impl Batch {
 
     fn give_back(&mut self, complete: bool, waits: Waits) {
         if let Some(origin) = self.origin.take() {
-            let is_broken = self.breaks_on_error && self.out.begins_with_error();
-            if self.is_cut && complete {
-                self.end_half();
-            }
+            let is_broken = self.breaks_on_error && self.protocol.begins_with_refusal(&self.out);
             origin.finish(Finished {
                 requests: std::mem::take(&mut self.requests),
                 out: std::mem::take(&mut self.out),

@@ -10,22 +10,19 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use model::limits::{MAX_BATCH_BYTES, MAX_BATCH_REQUESTS};
+use model::refusal::Refusal;
+use model::request::{Kind, Request, WriteIds};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 
-use super::access::{Gate, Login, TlsSession};
+use super::access::{Gate, LoginResult, TlsSession};
 use super::batch::{Batch, Finish, Finished};
-use super::dump::Dump;
 use super::framed::Framed;
 use super::large::LargeRequests;
 use super::reply_side::ReplySide;
 use super::request_side::RequestSide;
 use super::{ClientAddress, FrontEndConfig, KEEP_BYTES, Service};
-use crate::cluster::ids::WriteIds;
-use crate::protocol::memcached::{
-    Asked, BAD_SHUTDOWN, Kind, NO_LEADER, NO_SHUTDOWN, NOT_PERMITTED, Parsed, Parser, Request,
-    UNKNOWN,
-};
+use crate::protocol::{Codec, Notice, Parsed, Protocol};
 use crate::telemetry::{audit, log_levels};
 
 /// The pause before the answer to a wrong password. It keeps clients from trying many over one
@@ -33,14 +30,15 @@ use crate::telemetry::{audit, log_levels};
 const FAILED_LOGIN_PAUSE: Duration = Duration::from_millis(500);
 
 /// The connection's half of the loop that the page of [`crate::port`] describes.
-pub(super) struct Connection {
+pub(super) struct Connection<C> {
     client: RequestSide,
-    link: Arc<ReplySide>,
+    link: Arc<ReplySide<C>>,
     service: Arc<dyn Service>,
     config: FrontEndConfig,
     large: Arc<LargeRequests>,
     gate: Gate,
-    parser: Parser,
+    protocol: Protocol,
+    codec: C,
     requests: Vec<Request>,
     /// The ids of the requests, if their client has assigned them; session 0 if not.
     ids: WriteIds,
@@ -73,24 +71,27 @@ enum Next {
     CloseOnError,
 }
 
-impl Connection {
+impl<C: Codec> Connection<C> {
+    /// A connection in `protocol`, whose codec is `C`.
     pub(super) fn new(
+        protocol: Protocol,
         ((read, write), client): ((OwnedReadHalf, OwnedWriteHalf), ClientAddress),
         (session, gate, input): (Option<Arc<TlsSession>>, Gate, BytesMut),
         config: FrontEndConfig,
         large: Arc<LargeRequests>,
         service: Arc<dyn Service>,
     ) -> Self {
-        let parser = match gate.is_closed() {
-            true => Parser::before_login(),
-            false => Parser::new(config.value_limit()),
-        };
+        let mut codec = C::before_login();
+        if !gate.is_closed() {
+            codec.admit(config.value_limit());
+        }
         Connection {
             client: RequestSide::new(read, session.clone(), input, &config, large.clone()),
             link: Arc::new(ReplySide::new(write, client, session, config.counters.clone())),
             service,
             gate,
-            parser,
+            protocol,
+            codec,
             config,
             large,
             requests: Vec::new(),
@@ -116,7 +117,7 @@ impl Connection {
     async fn serve_until_end(&mut self, ends: CancellationToken) {
         let mut shutdown = pin!(ends.cancelled());
         let mut stopped = false;
-        self.client.complete_first_read(&self.parser);
+        self.client.complete_first_read(&self.codec);
         loop {
             self.is_confirmed &= self.config.access.is_confirmed();
             let (next, bytes) = self.parse();
@@ -136,7 +137,7 @@ impl Connection {
             match next {
                 _ if stopped => return,
                 Next::Parse => {}
-                Next::Read => match self.client.read(&self.parser, shutdown.as_mut()).await {
+                Next::Read => match self.client.read(&self.codec, shutdown.as_mut()).await {
                     Ok(0) | Err(_) => return,
                     Ok(bytes) => self.config.counters.read(bytes),
                 },
@@ -152,8 +153,8 @@ impl Connection {
     /// Parses complete requests, up to the size of a batch. Also returns their size in bytes.
     fn parse(&mut self) -> (Next, usize) {
         let mut bytes = 0;
-        if !self.parser.awaits_login() {
-            self.parser.logged_in(self.config.value_limit());
+        if !self.codec.awaits_login() {
+            self.codec.admit(self.config.value_limit());
         }
         if let Some(held) = self.held.take() {
             bytes = held.bytes;
@@ -166,18 +167,18 @@ impl Connection {
             if self.requests.len() >= MAX_BATCH_REQUESTS || bytes >= MAX_BATCH_BYTES {
                 break Next::Parse;
             }
-            let parsed = self.parser.next(&mut self.client.input);
+            let parsed = self.codec.decode(&mut self.client.input);
             let taken = left - self.client.input.len();
             left = self.client.input.len();
             let request = match parsed {
                 Parsed::Incomplete => break Next::Read,
                 Parsed::Broken => break Next::Close,
                 Parsed::Request(request) if self.gate.is_open() => request,
-                Parsed::Request(request) => self.gate.pass(request),
-                Parsed::Login(credentials) => self.gate.log_in(&credentials),
+                Parsed::Request(request) => self.gate.pass::<C>(request),
+                Parsed::Login(login) => self.gate.log_in::<C>(&login),
                 Parsed::Shutdown { understood } => self.shut_down(understood),
             };
-            let ids = self.parser.ids();
+            let ids = self.codec.ids();
             if !self.goes_on(&request, ids.as_ref()) {
                 self.held = Some(Held { request, ids, bytes: taken });
                 break Next::Parse;
@@ -197,15 +198,15 @@ impl Connection {
     /// it were answered.
     fn shut_down(&mut self, understood: bool) -> Request {
         let refusal = match understood {
-            _ if !self.config.allow_shutdown => NO_SHUTDOWN,
-            false => BAD_SHUTDOWN,
+            _ if !self.config.allow_shutdown => Notice::NoShutdown,
+            false => Notice::BadShutdown,
             true if self.gate.allows_all() => {
                 self.ends_process = true;
                 return Request::Quit;
             }
-            true => NOT_PERMITTED,
+            true => Notice::NotPermitted,
         };
-        self.gate.pass(Request::answered(refusal, false))
+        self.gate.pass::<C>(Request::answered(C::word(refusal), false))
     }
 
     /// Handles a `verbosity` of a client that may do everything.
@@ -220,16 +221,16 @@ impl Connection {
     async fn note_login(&mut self) {
         // The pause also hides whether there was a hash to check.
         let pause = tokio::time::sleep(FAILED_LOGIN_PAUSE);
-        if let Some(answer) = self.gate.hash_password().await
+        if let Some(answer) = self.gate.hash_password::<C>().await
             && let Some(refusal) =
                 self.held.as_mut().map(|held| &mut held.request).or(self.requests.last_mut())
         {
             *refusal = answer;
         }
-        let succeeded = self.gate.take_news() == Some(Login::Succeeded);
+        let succeeded = self.gate.take_news() == Some(LoginResult::Succeeded);
         self.config.counters.logged_in(succeeded);
         match succeeded {
-            true => self.parser.logged_in(self.config.value_limit()),
+            true => self.codec.admit(self.config.value_limit()),
             false => pause.await,
         }
     }
@@ -308,7 +309,7 @@ impl Connection {
             self.client.input = BytesMut::new();
         }
         let mut ids = std::mem::take(&mut self.ids);
-        let mut asked = self.parser.take_asked().map(Arc::new);
+        let (framing, mut earlier) = (self.codec.take_framing().map(Arc::new), 0);
         let mut requests = std::mem::take(&mut self.requests);
         let (mut waited, mut is_second_half) = (self.client.waited(next == Next::Parse), false);
         loop {
@@ -320,16 +321,17 @@ impl Connection {
             waited += took;
             let count = requests.len();
             // An error behind the first values would look like a value.
-            let breaks = is_second_half || hides_errors(&requests, asked.as_ref());
-            let origin = self.origin(&requests, asked.as_ref());
+            let breaks = is_second_half || C::hides_errors(framing.as_deref(), earlier, &requests);
+            let origin = self.origin(framing.as_ref(), earlier);
             let batch = Batch::new(requests, std::mem::take(&mut self.out), bytes, origin);
             self.link.begins(count, Instant::now());
             let replaced = self.config.counters.replaced_bytes();
             let batch = batch.named(ids).after(waited).within(self.config.answer_within);
             let batch = batch.with_items(self.config.items_in_an_answer());
             let mut batch = batch.breaking_on_error(breaks);
+            batch.protocol = self.protocol;
             if !self.is_confirmed {
-                refuse_data(&mut batch);
+                refuse_data::<C>(&mut batch);
             }
             self.service.call(batch);
 
@@ -349,24 +351,21 @@ impl Connection {
                 self.requests = done;
                 return Ok(complete);
             }
-            ids.first_sequence += (count - rest.requests.len().min(count)) as u64;
-            if let Some(asked) = &mut asked {
-                let answered = asked.len().saturating_sub(rest.requests.len());
-                Arc::make_mut(asked).drain(..answered);
-            }
+            let answered = count.saturating_sub(rest.requests.len());
+            ids.first_sequence += answered as u64;
+            earlier += answered;
             // Each part has the whole time of a request.
             self.client.read_at = None;
             (requests, is_second_half, waited) = (rest.requests, rest.is_halved, Duration::ZERO);
         }
     }
 
-    /// The one who gets a batch with these requests back.
-    fn origin(&self, requests: &[Request], asked: Option<&Arc<Vec<Asked>>>) -> Arc<dyn Finish> {
+    /// The one who gets the next part of a batch back, after `earlier` requests were answered.
+    fn origin(&self, framing: Option<&Arc<C::Framing>>, earlier: usize) -> Arc<dyn Finish> {
         let link = Arc::clone(&self.link);
-        match (Dump::of(requests, &link), asked) {
-            (Some(dump), _) => Arc::new(dump),
-            (None, None) => link,
-            (None, Some(asked)) => Arc::new(Framed { link, asked: Arc::clone(asked) }),
+        match framing {
+            None => link,
+            Some(framing) => Arc::new(Framed { link, framing: Arc::clone(framing), earlier }),
         }
     }
 
@@ -404,19 +403,11 @@ fn needs_data(requests: &[Request]) -> bool {
 }
 
 /// Answers the requests for data at a node that has not heard from a leader yet.
-fn refuse_data(batch: &mut Batch) {
-    let why = if batch.ids.again { UNKNOWN } else { NO_LEADER };
+fn refuse_data<C: Codec>(batch: &mut Batch) {
+    let why = if batch.ids.again { Refusal::OutcomeUnknown } else { Refusal::NoLeader };
     for request in &mut batch.requests {
         if needs_data(std::slice::from_ref(request)) {
-            *request = Request::answered(why, request.noreply());
+            *request = Request::answered(C::word(Notice::Refused(why)), request.noreply());
         }
-    }
-}
-
-/// Whether the client may take an error for a miss, and waits for nothing but items.
-fn hides_errors(requests: &[Request], asked: Option<&Arc<Vec<Asked>>>) -> bool {
-    match asked {
-        Some(asked) => asked.iter().all(Asked::hides_errors),
-        None => requests.iter().all(|request| request.hides_errors() || request.noreply()),
     }
 }

@@ -1,23 +1,24 @@
-//! Replies to connections that use the binary protocol.
+//! Replies that the connection's codec frames before they leave.
 
 use std::sync::Arc;
 
 use super::batch::{Finish, Finished};
 use super::reply_side::ReplySide;
-use crate::protocol::memcached::{Asked, write_replies};
+use crate::protocol::Codec;
 
-/// The origin of a batch from such a connection. It converts the replies.
-pub(super) struct Framed {
-    pub(super) link: Arc<ReplySide>,
-    /// One for each request of the batch.
-    pub(super) asked: Arc<Vec<Asked>>,
+/// The origin of a batch with such replies.
+pub(super) struct Framed<C: Codec> {
+    pub(super) link: Arc<ReplySide<C>>,
+    pub(super) framing: Arc<C::Framing>,
+    /// The requests that earlier parts of the batch have answered.
+    pub(super) earlier: usize,
 }
 
-impl Finish for Framed {
+impl<C: Codec> Finish for Framed<C> {
     fn finish(&self, mut finished: Finished) {
         if finished.complete {
-            let answered = self.asked.len().saturating_sub(finished.rest.requests.len());
-            finished.out = write_replies(&self.asked[..answered], &mut finished.out);
+            let later = finished.rest.requests.len();
+            C::frame(&self.framing, self.earlier, later, &mut finished.out);
         }
         self.link.finish(finished);
     }

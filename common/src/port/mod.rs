@@ -26,7 +26,7 @@
 //! An incomplete request may be a `get` line of
 //! [`MAX_GET_LINE_BYTES`](model::limits::MAX_GET_LINE_BYTES), or a line and the largest value. Large
 //! values in replies take no memory on a server, which shares them with its keystore
-//! ([`Replies`]). Batches that were forwarded are answered in parts ([`Batch::leave`]).
+//! ([`Replies`](crate::protocol::Replies)). Batches that were forwarded are answered in parts ([`Batch::leave`]).
 //!
 //! # Greedy clients
 //!
@@ -42,17 +42,16 @@
 //!   Until the login, only short lines are read.
 
 mod access;
-mod answer;
 mod batch;
 mod client_address;
 mod connection;
 mod counters;
-mod dump;
 mod framed;
 mod large;
 mod proxy;
 mod reply_side;
 mod request_side;
+mod responder;
 mod slow;
 mod slow_log;
 pub mod stats;
@@ -81,7 +80,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::auth::unauthenticated::{Newcomer, Newcomers};
 use crate::os::reload;
-use crate::protocol::memcached::Replies;
+use crate::protocol::Protocol;
+use crate::protocol::memcached::Memcached;
 use crate::quic::ClusterKey;
 use crate::telemetry::audit;
 use access::{Gate, TlsSession};
@@ -90,13 +90,13 @@ use large::LargeRequests;
 use turned_away::TurnedAway;
 
 pub use access::{Access, AccessError, AccessFiles, TlsFiles, copy_of_users};
-pub use answer::{VERSION_REPLY, answer_failed, answer_local};
 pub use batch::{Batch, Finish, Finished, Rest};
 pub use client_address::ClientAddress;
 pub use counters::Counters;
 pub use proxy::{Proxies, ProxyPlace};
+pub use responder::Responder;
 pub use slow_log::{Sender, SlowLog, Wait, Waits};
-pub use turned_away::WATCHING;
+pub use turned_away::{TURNED_AWAY, WATCHING};
 pub use unix_socket::{UnixSocket, UnixSocketFile};
 
 /// The initial size of buffers.
@@ -379,8 +379,15 @@ async fn serve_one(
         Ok((socket, entry)) => {
             let (_, _, input) = &entry;
             config.counters.read(input.len());
-            let connection = Connection::new((socket, client), entry, config, large, service);
-            if connection.serve(shutdown).await {
+            let (protocol, socket) = (Protocol::default(), (socket, client));
+            let ends_process = match protocol {
+                Protocol::Memcached => {
+                    Connection::<Memcached>::new(protocol, socket, entry, config, large, service)
+                        .serve(shutdown)
+                        .await
+                }
+            };
+            if ends_process {
                 audit::note("client", client, "shutdown");
                 // The program ends as with any other SIGTERM. The call cannot fail.
                 let _ = kill(Pid::this(), Signal::SIGTERM);

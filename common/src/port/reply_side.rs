@@ -1,12 +1,14 @@
 //! The meeting point of a connection and its batch.
 
 use std::io::{self, IoSlice};
+use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BytesMut};
 use model::limits::SMALL_BYTES;
+use model::request::Request;
 use tokio::net::tcp::OwnedWriteHalf;
 
 use super::access::TlsSession;
@@ -16,8 +18,8 @@ use super::large::LargeRequests;
 use super::request_side::LINGER;
 use super::slow::Slow;
 use super::slow_log::Sender;
-use super::{ClientAddress, INITIAL_BYTES, KEEP_BYTES, Replies};
-use crate::protocol::memcached::count_errors;
+use super::{ClientAddress, INITIAL_BYTES, KEEP_BYTES};
+use crate::protocol::{Codec, Replies};
 
 /// The most that is written to one client before it is the others' turn. It takes a fraction of a
 /// millisecond.
@@ -46,13 +48,14 @@ enum Turn {
 ///
 /// Two writers never meet. The service has at most one batch of a connection, and the task writes
 /// only while the service has none.
-pub(super) struct ReplySide {
+pub(super) struct ReplySide<C> {
     socket: OwnedWriteHalf,
     client: ClientAddress,
     /// Encrypts the replies, if the port speaks TLS.
     tls: Option<Tls>,
     counters: Arc<Counters>,
     slot: Mutex<Slot>,
+    codec: PhantomData<C>,
 }
 
 struct Tls {
@@ -73,7 +76,7 @@ struct Slot {
     began: Option<(usize, Instant)>,
 }
 
-impl ReplySide {
+impl<C> ReplySide<C> {
     pub(super) fn new(
         socket: OwnedWriteHalf,
         client: ClientAddress,
@@ -81,7 +84,7 @@ impl ReplySide {
         counters: Arc<Counters>,
     ) -> Self {
         let tls = tls.map(|session| Tls { session, sealed: Mutex::default() });
-        ReplySide { socket, client, tls, counters, slot: Mutex::default() }
+        ReplySide { socket, client, tls, counters, slot: Mutex::default(), codec: PhantomData }
     }
 
     /// Where the client is.
@@ -240,9 +243,17 @@ impl ReplySide {
     }
 }
 
-impl Finish for ReplySide {
+impl<C: Codec> Finish for ReplySide<C> {
     fn finish(&self, mut finished: Finished) {
-        self.counters.failed(count_errors(&finished.out));
+        // A service answers one page of a dump at a time. The next one is asked for once the client
+        // has read this one, so no dump takes more memory than a page.
+        if let [Request::List(list)] = &finished.requests[..]
+            && list.is_dump()
+            && finished.complete
+        {
+            finished.rest.requests.extend(C::next_page(list, &mut finished.out).map(Request::List));
+        }
+        self.counters.failed(C::count_refusals(&finished.out));
         let turn = match finished.complete {
             // The task writes large replies, because it can wait for its turn.
             true if finished.out.len() > TURN_BYTES => Ok(Turn::Over),
@@ -290,7 +301,12 @@ mod tests {
         let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         socket.writable().await.unwrap();
         let client = socket.peer_addr().unwrap().into();
-        let side = ReplySide::new(socket.into_split().1, client, None, Arc::default());
+        let side = ReplySide::<crate::protocol::memcached::Memcached>::new(
+            socket.into_split().1,
+            client,
+            None,
+            Arc::default(),
+        );
         let (large, mut cx) = (LargeRequests::new(1), Context::from_waker(Waker::noop()));
         let mut others = Vec::new();
         while let Poll::Ready(place) = pin!(large.to_write()).poll(&mut cx) {

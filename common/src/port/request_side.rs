@@ -18,7 +18,7 @@ use super::counters::Counters;
 use super::large::{LargeRequests, Place};
 use super::slow::Slow;
 use super::{FrontEndConfig, INITIAL_BYTES, KEEP_BYTES};
-use crate::protocol::memcached::Parser;
+use crate::protocol::Codec;
 
 /// A connection that was closed for an error goes on reading for this time. So its client sees the
 /// reply instead of a reset.
@@ -28,7 +28,7 @@ pub(super) const LINGER: Duration = Duration::from_secs(1);
 pub(super) struct RequestSide {
     socket: OwnedReadHalf,
     tls: Option<Tls>,
-    /// The bytes for the parser.
+    /// The bytes for the codec.
     pub(super) input: BytesMut,
     /// The room for the next read. It grows while reads fill it, so bulk data take few reads, and
     /// an idle connection takes little memory.
@@ -107,7 +107,7 @@ impl RequestSide {
         self.place.take()
     }
 
-    /// Reads the available bytes, of which `parser` knows how many are missing. It first waits for
+    /// Reads the available bytes, of which `codec` knows how many are missing. It first waits for
     /// room if these are many. Returns 0 if the client has left or was idle for too long, or the
     /// front end is shut down.
     ///
@@ -115,10 +115,10 @@ impl RequestSide {
     /// Also if the client has sent half a request, and is too slow while memory is short.
     pub(super) async fn read(
         &mut self,
-        parser: &Parser,
+        codec: &impl Codec,
         mut shutdown: Pin<&mut WaitForCancellationFuture<'_>>,
     ) -> io::Result<usize> {
-        let missing = parser.missing_bytes(&self.input);
+        let missing = codec.missing_bytes(&self.input);
         if missing > KEEP_BYTES && self.place.is_none() {
             self.place = tokio::select! {
                 biased;
@@ -129,14 +129,14 @@ impl RequestSide {
         // A place counts before anything of the value has arrived.
         let has_place = self.place.is_some();
         if self.input.len() <= INITIAL_BYTES && !has_place {
-            return self.read_unless_idle(parser, shutdown).await;
+            return self.read_unless_idle(codec, shutdown).await;
         }
         let since = self.since_progress();
         let (counters, large) = (Arc::clone(&self.counters), Arc::clone(&self.large));
         let is_short = || counters.is_short() || (has_place && large.are_waiting());
         let held = self.input.len();
         let slow = Slow::new(&counters, since);
-        slow.wait(|| held, is_short, self.read_unless_idle(parser, shutdown)).await?
+        slow.wait(|| held, is_short, self.read_unless_idle(codec, shutdown)).await?
     }
 
     /// When the client had last sent another [`KEEP_BYTES`] of a request. The time for all of
@@ -151,26 +151,26 @@ impl RequestSide {
 
     async fn read_unless_idle(
         &mut self,
-        parser: &Parser,
+        codec: &impl Codec,
         shutdown: Pin<&mut WaitForCancellationFuture<'_>>,
     ) -> io::Result<usize> {
         match self.idle_timeout {
-            None => self.read_some(parser, shutdown).await,
+            None => self.read_some(codec, shutdown).await,
             Some(idle) => {
-                tokio::time::timeout(idle, self.read_some(parser, shutdown)).await.unwrap_or(Ok(0))
+                tokio::time::timeout(idle, self.read_some(codec, shutdown)).await.unwrap_or(Ok(0))
             }
         }
     }
 
     async fn read_some(
         &mut self,
-        parser: &Parser,
+        codec: &impl Codec,
         mut shutdown: Pin<&mut WaitForCancellationFuture<'_>>,
     ) -> io::Result<usize> {
         // Only a part of a request can be left, and it counts as arriving with its rest.
         self.read_at = None;
         let spare = self.input.capacity() - self.input.len();
-        if parser.missing_bytes(&self.input) == 0 && spare < self.read_bytes / 2 {
+        if codec.missing_bytes(&self.input) == 0 && spare < self.read_bytes / 2 {
             self.input.reserve(self.read_bytes);
         }
         let spare = self.input.capacity() - self.input.len();
@@ -198,13 +198,13 @@ impl RequestSide {
             Poll::Ready(Ok(0))
         })
         .await?;
-        if parser.awaits_login() {
+        if codec.awaits_login() {
             // Anybody can be this client, so it gets no more memory.
         } else if self.tls.is_some() {
             self.read_bytes = if bytes >= self.read_bytes { KEEP_BYTES } else { INITIAL_BYTES };
         } else if bytes == spare {
             self.read_bytes = (self.read_bytes * 2).min(KEEP_BYTES);
-            bytes += self.read_more(parser);
+            bytes += self.read_more(codec);
         } else if bytes < self.read_bytes / 4 {
             self.read_bytes = (self.read_bytes / 2).max(INITIAL_BYTES);
         }
@@ -212,9 +212,9 @@ impl RequestSide {
     }
 
     /// Reads on if the first bytes, which were read to admit the client, have filled the input.
-    pub(super) fn complete_first_read(&mut self, parser: &Parser) {
-        if self.tls.is_none() && !parser.awaits_login() {
-            let bytes = self.read_more(parser);
+    pub(super) fn complete_first_read(&mut self, codec: &impl Codec) {
+        if self.tls.is_none() && !codec.awaits_login() {
+            let bytes = self.read_more(codec);
             self.counters.read(bytes);
         }
     }
@@ -222,9 +222,9 @@ impl RequestSide {
     /// Reads on if there was more than there was room for. Bytes that came together are read
     /// together, within bounds. If some stayed in the socket while batches wait for a leader, they
     /// would look like later ones.
-    fn read_more(&mut self, parser: &Parser) -> usize {
+    fn read_more(&mut self, codec: &impl Codec) -> usize {
         let mut more = 0;
-        while parser.missing_bytes(&self.input) == 0
+        while codec.missing_bytes(&self.input) == 0
             && self.input.len() == self.input.capacity()
             && self.input.len() < KEEP_BYTES
         {

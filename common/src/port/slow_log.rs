@@ -14,10 +14,9 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use model::operation::{Description, packed_keys};
+use model::request::{Request, TraceId, WriteIds};
 
 use super::ClientAddress;
-use crate::cluster::ids::{TraceId, WriteIds};
-use crate::protocol::memcached::Request;
 
 /// Most lines in a second.
 const LINES: u32 = 10;
@@ -229,7 +228,8 @@ mod tests {
     use bytes::{Bytes, BytesMut};
 
     use super::*;
-    use crate::protocol::memcached::{Parsed, Parser};
+    use crate::protocol::Parsed;
+    use crate::protocol::memcached::Parser;
 
     const MS: fn(u64) -> Duration = Duration::from_millis;
 

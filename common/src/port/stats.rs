@@ -4,13 +4,13 @@
 //! Each name has memcached's meaning, as far as that exists here. The rest, such as moved slabs, is
 //! 0.
 
-use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
-use bytes::BytesMut;
+use model::response::{Response, Statistics};
 
+use super::Responder;
 use super::counters::Counters;
-use crate::protocol::memcached::{ERROR, Reply};
+use crate::protocol::memcached::VERSION_REPLY;
 use crate::telemetry::counts::{Counted, Counts};
 
 /// The names in `stats`, in memcached's order. Those without a value here are 0.
@@ -81,48 +81,33 @@ fn words(what: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 impl Stats<'_> {
-    /// Answers `stats <what>`. `own` writes the product's own lines after memcached's.
-    pub fn answer(&self, what: &[u8], own: impl FnOnce(&mut BytesMut), out: &mut BytesMut) {
-        let mut words = words(what);
-        let line = match (words.next().unwrap_or_default(), words.next().unwrap_or_default()) {
+    /// Answers `stats <what>`. `own` adds the product's own values after memcached's.
+    pub fn answer(&self, what: &[u8], own: impl FnOnce(&mut Statistics), to: &mut Responder<'_>) {
+        let (mut words, mut values) = (words(what), Statistics::default());
+        let out = &mut values;
+        match (words.next().unwrap_or_default(), words.next().unwrap_or_default()) {
             (b"", _) => {
                 self.general(out);
                 own(out);
-                "END"
             }
-            (b"settings", _) => {
-                self.settings(out);
-                "END"
-            }
-            (b"items", _) => {
-                self.items(out);
-                "END"
-            }
-            (b"slabs", _) => {
-                self.slabs(out);
-                "END"
-            }
-            (b"sizes", _) => {
-                put_stat(out, "sizes_status", "disabled");
-                "END"
-            }
-            (b"conns", _) => {
-                self.conns(out);
-                "END"
-            }
-            (b"detail", b"dump") => "END",
+            (b"settings", _) => self.settings(out),
+            (b"items", _) => self.items(out),
+            (b"slabs", _) => self.slabs(out),
+            (b"sizes", _) => out.put("sizes_status", "disabled"),
+            (b"conns", _) => self.conns(out),
+            (b"detail", b"dump") => {}
             (b"reset", _) => {
                 self.connections.reset();
-                "RESET"
+                return to.send(Response::CountersReset);
             }
-            (b"detail", b"on" | b"off") => "OK",
-            (b"detail", _) => "CLIENT_ERROR usage: stats detail on|off|dump",
-            _ => ERROR,
-        };
-        Reply::Line(line).write(out);
+            (b"detail", b"on" | b"off") => return to.send(Response::Done),
+            (b"detail", _) => return to.send(Response::BadArguments),
+            _ => return to.send(Response::Unsupported),
+        }
+        to.send(Response::Statistics(&values));
     }
 
-    fn general(&self, out: &mut BytesMut) {
+    fn general(&self, out: &mut Statistics) {
         let connections = self.connections;
         let known = [
             ("pid", self.pid.into()),
@@ -142,24 +127,24 @@ impl Stats<'_> {
         for name in GENERAL.split_ascii_whitespace() {
             let known = known.iter().chain(&totals).find(|(known, _)| *known == name);
             match (name, known) {
-                ("version", _) => put_stat(out, name, super::VERSION_REPLY.split_at(8).1),
-                ("rusage_user", _) => put_stat(out, name, seconds(connections.user_time())),
-                ("rusage_system", _) => put_stat(out, name, seconds(connections.system_time())),
-                (_, Some((_, value))) => put_stat(out, name, value),
-                (_, None) => put_stat(out, name, self.counts.named(name)),
+                ("version", _) => out.put(name, VERSION_REPLY.split_at(8).1),
+                ("rusage_user", _) => out.put(name, seconds(connections.user_time())),
+                ("rusage_system", _) => out.put(name, seconds(connections.system_time())),
+                (_, Some((_, value))) => out.put(name, value),
+                (_, None) => out.put(name, self.counts.named(name)),
             }
         }
     }
 
-    fn settings(&self, out: &mut BytesMut) {
-        put_stat(out, "maxbytes", self.limit_bytes);
-        put_stat(out, "maxconns", self.connections.max_connections());
-        put_stat(out, "tcpport", self.port);
-        put_stat(out, "udpport", 0);
-        put_stat(out, "item_size_max", self.connections.max_value_bytes());
-        put_stat(out, "idle_timeout", self.connections.idle_timeout_s());
-        put_stat(out, "evictions", if self.evicts { "on" } else { "off" });
-        put_stat(out, "verbosity", u64::from(crate::telemetry::log_levels::verbosity()));
+    fn settings(&self, out: &mut Statistics) {
+        out.put("maxbytes", self.limit_bytes);
+        out.put("maxconns", self.connections.max_connections());
+        out.put("tcpport", self.port);
+        out.put("udpport", 0);
+        out.put("item_size_max", self.connections.max_value_bytes());
+        out.put("idle_timeout", self.connections.idle_timeout_s());
+        out.put("evictions", if self.evicts { "on" } else { "off" });
+        out.put("verbosity", u64::from(crate::telemetry::log_levels::verbosity()));
         let yes_or_no = |is| if is { "yes" } else { "no" };
         let needs_login = yes_or_no(self.connections.needs_login());
         for (name, value) in [
@@ -187,11 +172,11 @@ impl Stats<'_> {
             ("warm_max_factor", "0.00"),
             ("track_sizes", "no"),
         ] {
-            put_stat(out, name, value);
+            out.put(name, value);
         }
     }
 
-    fn items(&self, out: &mut BytesMut) {
+    fn items(&self, out: &mut Statistics) {
         let evicted = self.counts.of(Counted::Evictions);
         let known = [
             ("number", self.items),
@@ -204,7 +189,7 @@ impl Stats<'_> {
     }
 
     /// Each item is shown as a page with one chunk of the mean size, so the figures fit together.
-    fn slabs(&self, out: &mut BytesMut) {
+    fn slabs(&self, out: &mut Statistics) {
         let known = [
             ("chunk_size", self.items_bytes / self.items.max(1)),
             ("chunks_per_page", 1),
@@ -213,28 +198,28 @@ impl Stats<'_> {
             ("used_chunks", self.items),
         ];
         self.class(out, "1", SLABS, &known);
-        put_stat(out, "active_slabs", u8::from(self.items > 0));
-        put_stat(out, "total_malloced", self.items_bytes);
+        out.put("active_slabs", u8::from(self.items > 0));
+        out.put("total_malloced", self.items_bytes);
     }
 
     /// There are no slabs, so all items are in one class. As in memcached, an empty one is left out.
-    fn class(&self, out: &mut BytesMut, prefix: &str, names: &str, known: &[(&str, u64)]) {
+    fn class(&self, out: &mut Statistics, prefix: &str, names: &str, known: &[(&str, u64)]) {
         if self.items == 0 {
             return;
         }
         for name in names.split_ascii_whitespace() {
             let known = known.iter().find(|(known, _)| *known == name);
             let value = known.map_or_else(|| self.counts.named(name), |(_, value)| *value);
-            put_stat(out, &format!("{prefix}:{name}"), value);
+            out.put(&format!("{prefix}:{name}"), value);
         }
     }
 
     /// The addresses of the connected clients.
-    fn conns(&self, out: &mut BytesMut) {
+    fn conns(&self, out: &mut Statistics) {
         let clients = self.connections.clients();
         let each = clients.iter().flat_map(|(client, count)| std::iter::repeat_n(client, *count));
         for (number, client) in each.enumerate() {
-            put_stat(out, &format!("{number}:addr"), client.with_protocol());
+            out.put(&format!("{number}:addr"), client.with_protocol());
         }
     }
 }
@@ -243,15 +228,13 @@ fn seconds(time: Duration) -> String {
     format!("{}.{:06}", time.as_secs(), time.subsec_micros())
 }
 
-/// Writes a line of statistics.
-pub fn put_stat(out: &mut BytesMut, name: &str, value: impl Display) {
-    // Writing to a buffer in memory cannot fail.
-    let _ = write!(out, "STAT {name} {value}\r\n");
-}
-
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use model::request::Request;
+
     use super::*;
+    use crate::port::Batch;
     use crate::telemetry::counts::COUNTED;
 
     fn answer(what: &str, items: u64) -> String {
@@ -278,9 +261,10 @@ mod tests {
             evicts: false,
             evicted_idle_s: 0,
         };
-        let mut out = BytesMut::new();
-        stats.answer(what.as_bytes(), |out| put_stat(out, "own", "x"), &mut out);
-        String::from_utf8(out.to_vec()).unwrap()
+        let request = Request::Stats { what: Bytes::copy_from_slice(what.as_bytes()) };
+        let mut batch = Batch::unheard(vec![request]);
+        stats.answer(what.as_bytes(), |out| out.put("own", "x"), &mut batch.responder(0));
+        String::from_utf8(batch.out.text.to_vec()).unwrap()
     }
 
     #[test]

@@ -15,6 +15,9 @@ use tokio::time::timeout;
 use super::Counters;
 use crate::protocol::memcached::TOO_MANY_CONNECTIONS;
 
+/// What a connection above the limit is told, before a line end. Its protocol is not known yet.
+pub const TURNED_AWAY: &str = TOO_MANY_CONNECTIONS;
+
 /// The answer of a server that only waits for the end of this process.
 pub const WATCHING: &[u8] = b"watching\r\n";
 
@@ -33,7 +36,7 @@ impl TurnedAway {
     /// server.
     pub(super) fn add(&mut self, socket: TcpStream, counters: &Arc<Counters>) {
         counters.rejected();
-        let line = [TOO_MANY_CONNECTIONS.as_bytes(), b"\r\n"].concat();
+        let line = [TURNED_AWAY.as_bytes(), b"\r\n"].concat();
         // A new socket's buffer has room for the line. A client that has already left misses
         // nothing.
         let _ = socket.try_write(&line);

@@ -2,9 +2,9 @@
 //! `stats` shows them under memcached's names.
 
 use model::operation::{Arithmetic, Delta, Meta, Operation, Outcome, Plain, Store, StoreVerb};
+use model::request::{Confirm, Request};
+use model::response::Lookups;
 use serde::{Deserialize, Serialize};
-
-use crate::protocol::memcached::{Confirm, Lookups, Request};
 
 macro_rules! counted {
     ($($what:ident $name:literal)*) => {
@@ -183,15 +183,15 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::protocol::memcached::{Form, Keys};
     use model::operation::Delete;
+    use model::request::{Form, Keys};
 
     #[test]
     fn reads_are_counted_as_in_memcached() {
         let mut counts = Counts::default();
         let (key, flags) = (Bytes::from_static(b"k"), Bytes::new());
         let get = Request::Get { keys: Keys::One(key.clone()), form: Form::Lines };
-        let me = Request::MetaGet { key, flags, debug: true, claims: false };
+        let me = Request::MetaGet { key, flags, debug: true, claims: false, peeks: true };
         counts.add_read(&get, &Lookups { keys: 9, hits: 4, expired: 2, flushed: 1 });
         counts.add_read(&me, &Lookups { keys: 1, hits: 0, expired: 1, flushed: 0 });
         for (what, number) in [

@@ -14,11 +14,11 @@
 //! 5. Which servers should clients use ([`discovery`])?
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use common::cluster::control::{Report, Role, ToLb, ToServer, Waiting};
-use common::cluster::discovery::{ServerList, write_get_servers};
+use common::cluster::discovery::ServerList;
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
 use model::limits::{SILENT_AFTER, UNSEEN_AFTER};
 
@@ -45,10 +45,9 @@ mod settings;
 mod tests;
 
 use failover::Hints;
-use persistence::Remembered;
-
 use links::{OpenLink, Phase};
 use operator::Operators;
+use persistence::Remembered;
 use settings::KnownSettings;
 
 pub use io::{Input, Output, Settings};
@@ -147,11 +146,11 @@ impl Balancer {
         reported.unwrap_or_else(|| ServerList { version: *version, servers: servers.clone() })
     }
 
-    /// Appends the answer to `get-servers` for one client.
-    pub fn get_servers(&mut self, policy: Policy, out: &mut BytesMut) {
+    /// The answer to `get-servers` for one client.
+    pub fn get_servers(&mut self, policy: Policy) -> Vec<SocketAddr> {
         let cluster = match (policy, self.cluster()) {
             (Policy::RoundRobin | Policy::LeastLoaded, Some(cluster)) => cluster,
-            _ => return write_get_servers(&self.view.servers, out),
+            _ => return self.view.servers.clone(),
         };
         let servers = discovery::by_policy(&self.registry, cluster, policy, self.turn);
         if let Some(&first) = servers.first() {
@@ -161,7 +160,7 @@ impl Balancer {
                 entry.sent_there += 1;
             }
         }
-        write_get_servers(&servers, out);
+        servers
     }
 
     /// The servers that requests of clients may go to: those that follow the leader and have its

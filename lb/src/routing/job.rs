@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use common::cluster::forward::{Attempt, Failure, Pending, WriteIds};
-use common::port::{Batch, Waits, answer_failed, answer_local};
-use common::protocol::memcached::{Kind, Left, Request};
+use common::port::{Batch, Responder, Waits};
+use model::request::{Kind, Left, Request};
+use model::response::Response;
 
 /// A batch with its progress. It is answered in slices: first what the load balancer answers
 /// itself, then a slice that a server answers, and so on.
@@ -44,7 +45,7 @@ impl Pending for Job {
 /// The router is used only within `exchange`, so it needs to be locked only there.
 pub fn proceed(
     mut next: Option<Job>,
-    mut own: impl FnMut(&Request, &mut BytesMut),
+    mut own: impl FnMut(&mut Responder<'_>),
     mut exchange: impl FnMut(Option<Job>) -> Option<Job>,
 ) {
     while let Some(mut job) = next {
@@ -82,17 +83,19 @@ impl Job {
 
     /// Answers the requests before the next slice that needs a server. `own` answers those that
     /// only a load balancer can answer. Returns false if the whole batch is answered.
-    fn next_slice(&mut self, mut own: impl FnMut(&Request, &mut BytesMut)) -> bool {
-        let requests = &self.batch.requests;
-        while let Some(request) = requests.get(self.cursor)
+    fn next_slice(&mut self, mut own: impl FnMut(&mut Responder<'_>)) -> bool {
+        while let Some(request) = self.batch.requests.get(self.cursor)
             && !is_routed(request)
         {
-            if !answer_local(request, &mut self.batch.out.text) {
-                own(request, &mut self.batch.out.text);
+            let to = &mut self.batch.responder(self.cursor);
+            if is_own(to.request) {
+                own(to)
+            } else {
+                to.send(Response::Done)
             }
             self.cursor += 1;
         }
-        let rest = &requests[self.cursor..];
+        let rest = &self.batch.requests[self.cursor..];
         let slice = &rest[..rest.iter().position(is_own).unwrap_or(rest.len())];
         // The slice ends with its last routed request. The load balancer answers the ones after it.
         self.end = self.cursor + slice.iter().rposition(is_routed).map_or(0, |last| last + 1);
@@ -133,7 +136,7 @@ impl Job {
     /// Completes the slice with a server's answer. If that leaves requests for later, so does the
     /// batch, with everything behind them.
     pub(super) fn done(&mut self, replies: Bytes, left: Left) {
-        self.batch.out.append(replies);
+        self.batch.relay(replies);
         if left.requests > 0 {
             let behind = self.batch.requests.len() - self.end;
             self.batch.leave(Left { requests: left.requests + behind, ..left });
@@ -144,8 +147,7 @@ impl Job {
 
     /// Answers the slice with an error.
     pub(super) fn fail(&mut self, failure: Failure) {
-        let slice = &self.batch.requests[self.cursor..self.end];
-        answer_failed(slice, failure, &mut self.batch.out.text);
+        self.batch.fail(self.cursor..self.end, failure);
         self.cursor = self.end;
     }
 }

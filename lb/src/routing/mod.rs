@@ -34,15 +34,14 @@ use std::time::Duration;
 use bytes::BytesMut;
 use common::cluster::forward::{
     self, Attempt, Ended, Failure, ForwardReply, InFlight, Next, ParkingLot, Pending, Session,
-    Unnamed,
+    Unnamed, encode_requests,
 };
 use common::cluster::status::Routing;
 use common::port::Wait;
-use common::protocol::memcached::{
-    BUSY, Left, NO_LEADER, SHUTTING_DOWN, TOO_LARGE, encode_requests,
-};
 use common::quic::{Lane, Link, SendError};
 use model::limits::MAX_ROUTED_BYTES;
+use model::refusal::Refusal;
+use model::request::Left;
 
 use crate::cluster::registry::LinkId;
 use crate::config::Policy;
@@ -127,7 +126,7 @@ impl<W: Wire> Router<W> {
         }
         if self.bytes + bytes > MAX_ROUTED_BYTES {
             // Its client may have sent it before.
-            let failure = job.attempt.give_up(BUSY);
+            let failure = job.attempt.give_up(Refusal::Busy);
             job.fail(failure);
             return self.ready.push(job);
         }
@@ -303,7 +302,7 @@ impl<W: Wire> Router<W> {
                 self.sent.insert(number, over, job);
             }
             Err(SendError::TooLong { .. }) if !job.attempt.is_exposed() => {
-                self.give_up(job, TOO_LARGE);
+                self.give_up(job, Refusal::TooLarge);
             }
             // A full link will have room in a moment. The end of a closed one will be reported soon,
             // and the routes will change.
@@ -345,9 +344,9 @@ impl<W: Wire> Router<W> {
         if job.deadline() <= now {
             self.expire(job);
         } else if self.stops_by.is_some() && !job.attempt.is_exposed() {
-            self.give_up(job, SHUTTING_DOWN);
+            self.give_up(job, Refusal::ShuttingDown);
         } else if let Err(job) = self.parked.park(job) {
-            self.give_up(job, BUSY);
+            self.give_up(job, Refusal::Busy);
         }
     }
 
@@ -363,11 +362,11 @@ impl<W: Wire> Router<W> {
 
     /// Answers a job whose time is up with what it has waited for.
     fn expire(&mut self, job: Job) {
-        let why = if job.lacks_room { BUSY } else { NO_LEADER };
+        let why = if job.lacks_room { Refusal::Busy } else { Refusal::NoLeader };
         self.give_up(job, why);
     }
 
-    fn give_up(&mut self, job: Job, why: &'static str) {
+    fn give_up(&mut self, job: Job, why: Refusal) {
         let failure = job.attempt.give_up(why);
         self.fail(job, failure);
     }

@@ -4,13 +4,13 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::BytesMut;
-use common::cluster::status::write_json;
+use common::cluster::status::json_statistics;
 use common::os::time::unix_ms;
-use common::port::stats::{Stats, put_stat, resets};
-use common::port::{Batch, Counters, Service};
-use common::protocol::memcached::{Request, write_end};
+use common::port::stats::{Stats, resets};
+use common::port::{Batch, Counters, Responder, Service};
 use common::quic::Link;
+use model::request::Request;
+use model::response::{Response, Statistics};
 use tokio::time::Instant;
 
 use crate::balancer::Balancer;
@@ -67,7 +67,7 @@ impl ClientPort {
     /// Continues `next`, then all other jobs whose slices have been answered meanwhile. Answers are
     /// sent to clients outside the lock.
     fn proceed(&self, now: Duration, next: Option<Job>) {
-        let own = |request: &Request, out: &mut BytesMut| self.answer(request, out);
+        let own = |to: &mut Responder<'_>| self.answer(to);
         proceed(next, own, |job| self.router().exchange(now, job));
     }
 
@@ -76,17 +76,16 @@ impl ClientPort {
     }
 
     /// Answers a request that only a load balancer can answer.
-    fn answer(&self, request: &Request, out: &mut BytesMut) {
+    fn answer(&self, to: &mut Responder<'_>) {
+        let request = to.request;
         match request {
-            Request::Discover { elasticache } => {
-                let mut balancer = self.balancer();
-                if *elasticache {
-                    balancer.server_list().write(out);
-                } else {
-                    balancer.get_servers(self.policy, out);
-                }
+            Request::Discover { elasticache: true } => {
+                to.send(self.balancer().server_list().response());
             }
-            Request::Stats { what } => self.stats(what, out),
+            Request::Discover { elasticache: false } => {
+                to.send(Response::Servers(&self.balancer().get_servers(self.policy)));
+            }
+            Request::Stats { what } => self.stats(what, to),
             Request::Get { .. }
             | Request::MetaGet { .. }
             | Request::List(_)
@@ -98,23 +97,18 @@ impl ClientPort {
         }
     }
 
-    fn stats(&self, what: &[u8], out: &mut BytesMut) {
+    fn stats(&self, what: &[u8], to: &mut Responder<'_>) {
         let now = self.started.elapsed();
         let status = || {
             let routing = self.router().routing();
             stats::status(&self.balancer(), &self.counters, routing, now)
         };
-        match what {
-            b"cluster" => out.extend_from_slice(stats::stats(&status()).as_bytes()),
-            b"connections" => {
-                let routing = self.router().routing();
-                out.extend_from_slice(stats::connections(&self.counters, routing).as_bytes());
-            }
-            b"events" => out.extend_from_slice(stats::events(&self.balancer(), now).as_bytes()),
-            b"json" => return write_json("status", &status(), out),
-            b"json events" => {
-                return write_json("events", &stats::event_list(&self.balancer(), now), out);
-            }
+        let values = match what {
+            b"cluster" => stats::stats(&status()),
+            b"connections" => stats::connections(&self.counters, self.router().routing()),
+            b"events" => stats::events(&self.balancer(), now),
+            b"json" => json_statistics("status", &status()),
+            b"json events" => json_statistics("events", &stats::event_list(&self.balancer(), now)),
             _ => {
                 let mut balancer = self.balancer();
                 if resets(what) {
@@ -136,15 +130,15 @@ impl ClientPort {
                 };
                 drop(balancer);
                 // The servers are in `stats cluster`: some tools read at most 4,096 bytes.
-                let own = |out: &mut BytesMut| {
-                    put_stat(out, "client_buffer_bytes", self.counters.buffer_bytes());
-                    put_stat(out, "clients_cut_off", self.counters.cut_off_connections());
-                    out.extend_from_slice(stats::general(&status()).as_bytes());
+                let own = |out: &mut Statistics| {
+                    out.put("client_buffer_bytes", self.counters.buffer_bytes());
+                    out.put("clients_cut_off", self.counters.cut_off_connections());
+                    stats::general(&status(), out);
                 };
-                return general.answer(what, own, out);
+                return general.answer(what, own, to);
             }
-        }
-        write_end(out);
+        };
+        to.send(Response::Statistics(&values));
     }
 
     fn balancer(&self) -> MutexGuard<'_, Balancer> {
@@ -173,9 +167,9 @@ mod tests {
         };
         let balancer = Arc::new(Mutex::new(Balancer::new(settings, Memory::default())));
         let port = ClientPort::new(balancer, Policy::Leader, Instant::now(), Arc::default(), 5002);
-        let mut out = BytesMut::new();
-        port.answer(request, &mut out);
-        String::from_utf8(out.to_vec()).unwrap()
+        let mut batch = Batch::unheard(vec![request.clone()]);
+        port.answer(&mut batch.responder(0));
+        String::from_utf8(batch.out.text.to_vec()).unwrap()
     }
 
     #[test]

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use common::cluster::control::Report;
 use common::port::{Batch, Finish, Finished, Service};
-use common::protocol::memcached::{Confirm, Fate, Request};
 use model::operation::{Operation, Store, StoreVerb};
+use model::request::{Confirm, Request};
 use raft::{Index, NodeId};
 use tokio::runtime::Runtime;
 use tokio::sync::{oneshot, watch};
@@ -181,17 +181,12 @@ impl<M: StateMachine> Replica<M> {
         let (verb, key, bytes) = (StoreVerb::Set, Bytes::from_static(COMMAND), value.len());
         let operation = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
         let set = Request::Write { operation, confirm: Confirm::Outcome };
-        let answer = self.ask(vec![set], bytes, stays_here, |finished| finished.out.into_text());
+        let answer = self.ask(vec![set], bytes, stays_here, Finished::result_of_write);
         let outcome = async {
-            match &answer.await?[..] {
-                b"STORED\r\n" => (&mut place.reply).await.ok().map(Ok),
-                error => {
-                    let fate = Fate::of_line(error.trim_ascii_end());
-                    Some(Err(match fate.is_some_and(Fate::can_be_repeated) {
-                        true => ProposeError::NotExecuted,
-                        false => ProposeError::OutcomeUnknown,
-                    }))
-                }
+            match answer.await? {
+                Ok(()) => (&mut place.reply).await.ok().map(Ok),
+                Err(why) if why.can_be_repeated() => Some(Err(ProposeError::NotExecuted)),
+                Err(_) => Some(Err(ProposeError::OutcomeUnknown)),
             }
         };
         self.in_time(outcome).await?

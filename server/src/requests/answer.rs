@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use common::port::{Batch, answer_local};
-use common::protocol::memcached::{self, Reply, Request, answer_read, answer_write};
 use model::operation::{Marks, Operation, Outcome};
+use model::refusal::Refusal;
+use model::request::Request;
+use model::response::Response;
 use state::keystore::{AHEAD, AsWritten};
 
+use super::items::{answer_read, answer_write};
 use super::job::Job;
 use super::time::expiry::SWEPT_SLOTS;
 use super::{Driver, prefetch};
@@ -41,11 +43,12 @@ impl Driver {
     /// stored.
     pub(super) fn answer_write(&mut self, job: &mut Job, outcome: Outcome, cas: Option<u64>) {
         let limit = job.reply_limit();
-        let Batch { requests, out, .. } = &mut job.batch;
-        if let Some(Request::Write { operation, confirm }) = requests.get(job.cursor) {
+        if job.cursor < job.batch.requests.len()
+            && let mut to = job.batch.responder(job.cursor)
+            && let Request::Write { operation, confirm } = to.request
+        {
             self.telemetry.counts.add_write(operation, confirm, outcome);
-            let items = AsWritten(&self.keystore);
-            let lookups = answer_write((operation, confirm), outcome, cas, &items, limit, out);
+            let lookups = answer_write(outcome, cas, &AsWritten(&self.keystore), limit, &mut to);
             self.telemetry.counts.add_missing(&lookups);
         }
         job.pass();
@@ -66,40 +69,33 @@ impl Driver {
             if job.cursor > 0 && job.cursor.is_multiple_of(AHEAD) {
                 prefetch::of_next_reads(&self.keystore, job);
             }
-            match request {
-                Request::Write { .. } => match job.refusal() {
-                    Some(why) => {
-                        job.answer(Reply::Line(why));
-                        continue;
-                    }
+            let refusal = if request.is_write() { job.refusal() } else { None };
+            let limit = job.reply_limit();
+            let to = &mut job.batch.responder(job.cursor);
+            match to.request {
+                Request::Write { .. } => match refusal {
+                    Some(why) => to.send(Response::Refused(why)),
                     None => return,
                 },
                 Request::Get { .. } | Request::MetaGet { .. } if is_past => {
-                    Reply::Line(memcached::NO_LEADER).write(&mut job.batch.out.text);
+                    to.send(Response::Refused(Refusal::NoLeader));
                 }
                 Request::Get { .. } | Request::MetaGet { .. } => {
-                    let limit = job.reply_limit();
-                    let lookups = answer_read(request, &self.keystore, limit, &mut job.batch.out);
-                    self.telemetry.counts.add_read(request, &lookups);
+                    let lookups = answer_read(&self.keystore, limit, to);
+                    self.telemetry.counts.add_read(to.request, &lookups);
                 }
-                // It has a batch of its own, and [`Lists`](super::reads::lists::Lists) answer that.
-                Request::List(_) => {
-                    Reply::Line(memcached::ERROR).write(&mut job.batch.out.text);
-                }
+                // It has a batch of its own, and `reads/lists.rs` answers that.
+                Request::List(_) => to.send(Response::Unsupported),
                 Request::Stats { what } => {
                     // So a few items that `mx` has just deleted are not counted.
                     self.keystore.sweep(SWEPT_SLOTS);
-                    self.write_stats(what, &mut job.batch.out.text);
+                    self.answer_stats(what, to);
                 }
-                Request::Discover { elasticache } => {
-                    self.write_servers(*elasticache, &mut job.batch.out.text);
-                }
+                Request::Discover { elasticache } => self.answer_discovery(*elasticache, to),
                 Request::Version
                 | Request::Verbosity { .. }
                 | Request::Quit
-                | Request::Answered { .. } => {
-                    answer_local(request, &mut job.batch.out.text);
-                }
+                | Request::Answered { .. } => to.send(Response::Done),
             }
             job.pass();
         }

@@ -18,8 +18,7 @@
 //! may take the peer for the leader in turn, and the batch would go back and forth.
 
 use bytes::BytesMut;
-use common::cluster::forward::{self, InFlight, ParkingLot, Refusal, Session, WriteIds};
-use common::protocol::memcached;
+use common::cluster::forward::{self, InFlight, ParkingLot, Rejection, Session, WriteIds};
 use raft::NodeId;
 
 use super::job::Job;
@@ -52,7 +51,7 @@ pub struct Forward {
     pub number: u64,
     /// The ids of its writes.
     pub ids: WriteIds,
-    /// The requests, encoded by `common::protocol::memcached::encode_requests`.
+    /// The requests, encoded by `common::cluster::forward::encode_requests`.
     pub requests: BytesMut,
 }
 
@@ -70,13 +69,13 @@ pub struct Refused {
     /// The sender's name for the batch.
     pub id: ForwardId,
     /// The reason.
-    pub why: Refusal,
+    pub why: Rejection,
 }
 
 impl Refused {
     /// Appends the refusal as a frame.
     pub fn encode(&self, out: &mut BytesMut) {
-        forward::encode_refusal(self.id.number, self.why, out);
+        forward::encode_rejection(self.id.number, self.why, out);
     }
 }
 
@@ -105,7 +104,7 @@ impl Forwarding {
     }
 
     /// Reports to the forwarder that there are no replies to its batch.
-    pub(super) fn refuse(&mut self, id: ForwardId, why: Refusal) {
+    pub(super) fn refuse(&mut self, id: ForwardId, why: Rejection) {
         self.refused.push(Refused { id, why });
     }
 
@@ -123,7 +122,7 @@ impl Forwarding {
         let number = self.sent.number();
         if let Some(session) = self.session.open(now.mono(), leader, number) {
             let mut requests = BytesMut::new();
-            memcached::encode_requests(&[forward::open_session(session)], &mut requests);
+            forward::encode_requests(&[forward::open_session(session)], &mut requests);
             let ids = WriteIds::default();
             self.outgoing.push(Forward { to: leader, number, ids, requests });
         }
@@ -133,7 +132,7 @@ impl Forwarding {
     pub(super) fn send(&mut self, now: Now, leader: NodeId, ids: WriteIds, mut job: Box<Job>) {
         job.waits.send(&ids, now.mono());
         let mut requests = BytesMut::with_capacity(job.batch.bytes + 64);
-        memcached::encode_requests(job.left(), &mut requests);
+        forward::encode_requests(job.left(), &mut requests);
         let number = self.sent.number();
         self.sent.insert(number, leader, job);
         self.outgoing.push(Forward { to: leader, number, ids, requests });

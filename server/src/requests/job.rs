@@ -6,13 +6,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::cluster::forward::{Attempt, Failure, Pending, WriteIds};
 use common::cluster::status::CURRENT;
-use common::port::{Batch, Waits, answer_failed};
-use common::protocol::memcached::{self, Items, Kind, Left, NoItems, Reply, Request, too_much};
+use common::port::{Batch, Waits};
 use model::limits::{MAX_FORWARDED_REPLY_BYTES, REPLY_PART_BYTES};
 use model::operation::Operation;
+use model::refusal::Refusal;
+use model::request::{Kind, Left, Request};
+use model::response::{Items, Response};
 use state::command::RequestId;
 
 use super::ForwardId;
+use super::parts::{NoItems, too_much};
 
 /// Batches in their order.
 pub(super) type Jobs = VecDeque<Box<Job>>;
@@ -34,8 +37,8 @@ pub(super) struct Job {
     pub(super) waits: Waits,
     /// The cluster's time when this leader first tried to answer its reads.
     pub(super) read_at_ms: Option<u64>,
-    /// Writes that are not executed here: their positions, and the replies to them.
-    refused: BTreeMap<usize, &'static str>,
+    /// Writes that are not executed here: their positions, and the reasons.
+    refused: BTreeMap<usize, Refusal>,
     /// Number of writes that were not applied because their session is unknown. `applied` counts
     /// all other answered writes.
     no_session: usize,
@@ -144,13 +147,13 @@ impl Job {
         })
     }
 
-    /// Refuses the writes at these positions, with `why` as the reply.
-    pub(super) fn refuse(&mut self, positions: Vec<usize>, why: &'static str) {
+    /// Refuses the writes at these positions, for this reason.
+    pub(super) fn refuse(&mut self, positions: Vec<usize>, why: Refusal) {
         self.refused.extend(positions.into_iter().map(|position| (position, why)));
     }
 
     /// Refuses all remaining writes.
-    pub(super) fn refuse_writes(&mut self, why: &'static str) {
+    pub(super) fn refuse_writes(&mut self, why: Refusal) {
         let positions = self.writes().map(|(position, _)| position).collect();
         self.refuse(positions, why);
     }
@@ -160,8 +163,8 @@ impl Job {
         self.refused.clear();
     }
 
-    /// The reply to the request at the cursor, if it is refused.
-    pub(super) fn refusal(&self) -> Option<&'static str> {
+    /// Why the request at the cursor is refused, if it is.
+    pub(super) fn refusal(&self) -> Option<Refusal> {
         self.refused.get(&self.cursor).copied()
     }
 
@@ -221,16 +224,13 @@ impl Job {
     }
 
     /// Sends the replies to the client, or to the forwarder.
-    pub(super) fn finish(mut self: Box<Self>) {
-        self.batch.end_half();
+    pub(super) fn finish(self: Box<Self>) {
         self.batch.finish_after(self.waits);
     }
 
-    /// Answers the request at the cursor and moves on to the next one.
-    pub(super) fn answer(&mut self, reply: Reply) {
-        if !self.batch.requests[self.cursor].noreply() {
-            reply.write(&mut self.batch.out.text);
-        }
+    /// Refuses the request at the cursor and moves on to the next one.
+    pub(super) fn answer_refused(&mut self, why: Refusal) {
+        self.batch.responder(self.cursor).send(Response::Refused(why));
         self.pass();
     }
 
@@ -243,11 +243,11 @@ impl Job {
     /// Answers the write at the cursor, which was not applied because its session is unknown.
     pub(super) fn answer_without_session(&mut self) {
         self.no_session += 1;
-        self.answer(Reply::Line(match self.attempt.is_exposed() {
-            _ if !self.is_named_by_client() => memcached::UNKNOWN,
-            true => memcached::SESSION_OVER,
-            false => memcached::SESSION_UNKNOWN,
-        }));
+        self.answer_refused(match self.attempt.is_exposed() {
+            _ if !self.is_named_by_client() => Refusal::OutcomeUnknown,
+            true => Refusal::SessionOver,
+            false => Refusal::SessionUnknown,
+        });
     }
 
     /// Counts a write that was applied and answered.
@@ -257,7 +257,7 @@ impl Job {
 
     /// Ends the batch without executing the remaining requests. If they were sent before, their
     /// outcome is unknown.
-    pub(super) fn give_up(self: Box<Self>, why: &'static str) {
+    pub(super) fn give_up(self: Box<Self>, why: Refusal) {
         let failure = self.attempt.give_up(why);
         self.fail(failure);
     }
@@ -268,7 +268,7 @@ impl Job {
         if self.is_barrier() {
             return;
         }
-        answer_failed(&self.batch.requests[self.cursor..], failure, &mut self.batch.out.text);
+        self.batch.fail(self.cursor..self.batch.requests.len(), failure);
         self.finish();
     }
 }

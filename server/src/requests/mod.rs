@@ -55,7 +55,9 @@ mod answer;
 mod apply;
 mod cluster;
 mod forwarding;
+mod items;
 mod job;
+mod parts;
 mod prefetch;
 mod proposals;
 mod reads;
@@ -67,19 +69,20 @@ mod time;
 
 use std::time::Duration;
 
-use admission::memory::Admission;
-use admission::obstacles::Obstacles;
-use cluster::versions::Versions;
 use common::cluster::control::{HandOver, Trouble};
 use common::cluster::forward::{Ended, WriteIds};
 use common::port::Batch;
+use model::refusal::Refusal;
 use raft::{Envelope, NodeId, Output, Time};
 use state::command::{Action, Payload};
 use state::keystore::Keystore;
 use status::stats::Telemetry;
 
+use admission::memory::Admission;
+use admission::obstacles::Obstacles;
 use apply::committed::Committed;
 use apply::integrity::Integrity;
+use cluster::versions::Versions;
 use forwarding::Forwarding;
 use job::Job;
 use proposals::Proposals;
@@ -91,7 +94,7 @@ pub use actions::Actions;
 pub use apply::integrity::{DigestReport, IntegrityFailure, IntegrityOptions};
 pub(crate) use cluster::members::records;
 pub use cluster::members::{Roster, info_bytes, info_of};
-pub use common::cluster::forward::Refusal;
+pub use common::cluster::forward::Rejection;
 pub use forwarding::{Forward, ForwardId, Forwarder, Refused};
 pub use status::stats::{ProcessInfo, Published};
 
@@ -211,7 +214,7 @@ impl Driver {
             let _ = self.transfer(now, None, HandOver::Stop);
         }
         for job in self.forwarding.parked.take_all() {
-            job.give_up(common::protocol::memcached::SHUTTING_DOWN);
+            job.give_up(Refusal::ShuttingDown);
         }
     }
 

@@ -4,7 +4,8 @@
 //! own. `examples/set_path.rs` measures the difference: about a third of the time of a set with a
 //! hundred thousand items.
 
-use common::protocol::memcached::{Items as _, Request};
+use model::request::Request;
+use model::response::Items as _;
 use raft::{Body, Entry};
 use state::command::{Command, CommandError, Payload};
 use state::keystore::{AHEAD, Keystore};

@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use common::cluster::forward::{Attempt, Ended, ForwardReply, Next, Refusal, Unnamed};
+use common::cluster::forward::{Attempt, Ended, ForwardReply, Next, Rejection, Unnamed};
 use common::port::{Batch, Wait};
-use common::protocol::memcached::{BUSY, Kind, NO_LEADER, SHUTTING_DOWN};
 use common::telemetry::counts::Counted;
 use model::operation::Stamp;
+use model::refusal::Refusal;
+use model::request::Kind;
 use raft::NodeId;
 use state::command::{Action, Command, Payload};
 use state::keystore::Victims;
@@ -69,7 +70,7 @@ impl Driver {
 
     /// Refuses to execute a batch. A forwarded batch goes back to its sender, which may know a
     /// better server.
-    fn refuse(&mut self, now: Now, job: Box<Job>, why: &'static str) {
+    fn refuse(&mut self, now: Now, job: Box<Job>, why: Refusal) {
         match job.forwarded {
             Some(_) => self.ended(now, job, Ended::NotExecuted),
             None => job.give_up(why),
@@ -144,7 +145,7 @@ impl Driver {
             return;
         }
         for job in self.forwarding.parked.take_all() {
-            job.give_up(NO_LEADER);
+            job.give_up(Refusal::NoLeader);
         }
         for job in self.proposals.take_if(|_, _| true) {
             self.ended(now, job, Ended::Unanswered);
@@ -169,7 +170,7 @@ impl Driver {
         for job in overdue {
             self.ended(now, job, Ended::Overdue);
         }
-        let why = if self.node.is_leader() { BUSY } else { NO_LEADER };
+        let why = if self.node.is_leader() { Refusal::Busy } else { Refusal::NoLeader };
         for job in self.forwarding.parked.take_overdue(time) {
             job.give_up(why);
         }
@@ -178,7 +179,7 @@ impl Driver {
     /// Sends a batch to the leader, unless a peer has sent it here.
     pub(super) fn hand_on(&mut self, now: Now, leader: NodeId, mut job: Box<Job>) {
         if job.batch.stays_here {
-            return job.give_up(NO_LEADER);
+            return job.give_up(Refusal::NoLeader);
         }
         let mut ids = job.attempt.ids();
         match job.forwarded {
@@ -214,9 +215,9 @@ impl Driver {
             if how == Ended::NotExecuted && job.is_done_in_part() {
                 return job.leave_rest();
             }
-            let why = match how.refusal() {
+            let why = match how.rejection() {
                 // Writes before the cursor were executed.
-                Refusal::NotLeader if job.cursor > 0 => Refusal::Lost,
+                Rejection::NotLeader if job.cursor > 0 => Rejection::Lost,
                 why => why,
             };
             return self.forwarding.refuse(id, why);
@@ -237,12 +238,12 @@ impl Driver {
     fn park(&mut self, now: Now, mut job: Box<Job>) {
         job.waits.begin(Wait::Leader, now.mono());
         let why = match () {
-            () if self.obstacles.stopping => SHUTTING_DOWN,
-            () if job.deadline <= now.mono() => NO_LEADER,
-            () if self.obstacles.cut_off.is_certain(now, &self.node) => NO_LEADER,
+            () if self.obstacles.stopping => Refusal::ShuttingDown,
+            () if job.deadline <= now.mono() => Refusal::NoLeader,
+            () if self.obstacles.cut_off.is_certain(now, &self.node) => Refusal::NoLeader,
             () => match self.forwarding.parked.park(job) {
                 Ok(()) => return,
-                Err(job) => return job.give_up(BUSY),
+                Err(job) => return job.give_up(Refusal::Busy),
             },
         };
         job.give_up(why);
@@ -291,11 +292,11 @@ impl Driver {
         let Some(mut job) = sent.take(from, number) else { return };
         match reply {
             ForwardReply::Done(replies) => {
-                job.batch.out.append(replies.clone());
+                job.batch.relay(replies.clone());
                 job.batch.finish_after(job.waits);
             }
             ForwardReply::DoneInPart(left, replies) => {
-                job.batch.out.append(replies.clone());
+                job.batch.relay(replies.clone());
                 job.batch.leave(*left);
                 job.batch.finish_after(job.waits);
             }

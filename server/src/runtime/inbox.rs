@@ -208,7 +208,7 @@ mod tests {
 
     use bytes::BytesMut;
     use common::port::{Finish, Finished};
-    use common::protocol::memcached::Request;
+    use model::request::Request;
 
     use super::*;
 

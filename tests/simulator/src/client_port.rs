@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use common::port::{Batch, Finish, Finished};
-use common::protocol::memcached::Request;
 use common::quic::SendError;
 use lb::cluster::registry::LinkId;
 use lb::routing::{Job, Router, Wire, proceed};
+use model::request::Request;
 
 use crate::plan::Plan;
 use crate::queue::Micros;
@@ -176,7 +176,7 @@ impl ClientPort {
         };
         // Answers that only a load balancer can give are left empty, because the simulated clients
         // could not check them.
-        proceed(next, |_, _| {}, exchange);
+        proceed(next, |_| {}, exchange);
         let frames = std::mem::take(&mut *self.frames.borrow_mut());
         self.sent += frames.len() as u64;
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);

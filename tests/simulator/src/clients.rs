@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use common::cluster::forward::WriteIds;
-use common::protocol::memcached::{self, Confirm, Form, Request};
+use common::protocol::memcached;
 use model::operation::{self, Operation, StoreVerb};
+use model::refusal::Refusal;
+use model::request::{Confirm, Form, Request};
 use raft::Index;
 
 use crate::history::{
@@ -452,20 +454,20 @@ fn done(action: &Action, line: &[u8]) -> Reply {
 }
 
 fn failed(line: &[u8]) -> Option<Outcome> {
-    let is = |text: &str| line == text.as_bytes();
-    if is(memcached::UNKNOWN) || is(memcached::SESSION_OVER) {
+    let is = |why| line == memcached::line_of(why).as_bytes();
+    if is(Refusal::OutcomeUnknown) || is(Refusal::SessionOver) {
         Some(Outcome::Unknown)
-    } else if is(memcached::NO_LEADER)
-        || is(memcached::BUSY)
-        || is(memcached::DISK_FULL)
-        || is(memcached::OUT_OF_MEMORY)
-        || is(memcached::NOT_LOGGED)
-        || is(memcached::DATA_DIFFER)
-        || is(memcached::SHUTTING_DOWN)
-        || is(memcached::SESSION_UNKNOWN)
+    } else if is(Refusal::NoLeader)
+        || is(Refusal::Busy)
+        || is(Refusal::DiskFull)
+        || is(Refusal::OutOfMemory)
+        || is(Refusal::NotLogged)
+        || is(Refusal::DataDiffer)
+        || is(Refusal::ShuttingDown)
+        || is(Refusal::SessionUnknown)
     {
         Some(Outcome::NotExecuted)
-    } else if is(memcached::NON_NUMERIC) {
+    } else if line == memcached::NON_NUMERIC.as_bytes() {
         Some(Outcome::Replied(Reply::NonNumeric))
     } else {
         None

@@ -3,8 +3,10 @@
 //! The leader refuses new sessions while the table is full of sessions in use. So once all clients
 //! have been silent for a while, a new session must be granted.
 
-use common::protocol::memcached::{self, Request};
+use common::protocol::memcached;
 use model::operation::StoreVerb;
+use model::refusal::Refusal;
+use model::request::Request;
 
 use crate::clients::Answer;
 use crate::event::Event;
@@ -182,7 +184,7 @@ impl World {
 
     /// A request for a session must succeed if there are unused ones.
     fn session_asked(&mut self, answer: &Answer) {
-        let refusal = memcached::TOO_MANY_SESSIONS.as_bytes();
+        let refusal = memcached::line_of(Refusal::TooManySessions).as_bytes();
         match answer {
             Answer::Replies(text) if text[..] == *b"OK\r\n" => self.end_round(),
             Answer::Replies(text) if text.starts_with(refusal) => {

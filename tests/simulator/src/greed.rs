@@ -18,9 +18,9 @@
 use std::time::Duration;
 
 use common::cluster::forward::WriteIds;
-use common::protocol::memcached::{Form, Request};
 use lb::routing::Job;
 use model::limits::{MAX_PARKED_BYTES, MAX_ROUTED_BYTES, REQUEST_DEADLINE};
+use model::request::{Form, Request};
 use server::control::Input;
 
 use crate::history::key_name;

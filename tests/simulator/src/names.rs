@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use common::cluster::forward::WriteIds;
 use common::protocol::memcached;
+use model::refusal::Refusal;
 
 use crate::clients::Answer;
 use crate::queue::Micros;
@@ -118,7 +119,7 @@ impl Names {
     /// Whether this answer leaves the outcome open, and the batch can be sent again.
     pub(crate) fn wants_again(&self, batch: u64, answer: &Answer) -> bool {
         let Some((ids, sendings)) = self.named.get(&batch) else { return false };
-        let unknown = memcached::UNKNOWN.as_bytes();
+        let unknown = memcached::line_of(Refusal::OutcomeUnknown).as_bytes();
         let is_open = match answer {
             Answer::Broken => true,
             Answer::Refused => ids.again,

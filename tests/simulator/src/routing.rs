@@ -9,11 +9,11 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use common::cluster::forward::{self, ForwardFrame};
 use common::port::Finished;
-use common::protocol::memcached::Request;
 use lb::cluster::registry::LinkId;
 use lb::config::Policy;
 use lb::routing::{Job, Router};
 use model::limits::REQUEST_DEADLINE;
+use model::request::Request;
 use server::control::Input;
 use server::control::lifecycle::pending_member;
 
@@ -286,7 +286,7 @@ impl World {
             && let Some((batch, why)) = pending_member::refusal(&frame)
         {
             let mut refusal = BytesMut::new();
-            forward::encode_refusal(batch, why, &mut refusal);
+            forward::encode_rejection(batch, why, &mut refusal);
             return self.frame_to_lb(number, refusal.freeze());
         }
         self.give(host, Input::Routed { link: number.0, frame });

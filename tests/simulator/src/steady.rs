@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use common::protocol::memcached::{NO_LEADER, UNKNOWN};
+use common::protocol::memcached::line_of;
+use model::refusal::Refusal;
 use raft::{NodeId, RoleKind};
 
 use crate::faults::Fault;
@@ -139,9 +140,10 @@ impl World {
         if self.mind_steadiness_of(lb) != Some(since) {
             return;
         }
-        let refused = [NO_LEADER, UNKNOWN].into_iter().find(|text| {
-            answer.split(|byte| *byte == b'\n').any(|line| line.starts_with(text.as_bytes()))
-        });
+        let refused =
+            [Refusal::NoLeader, Refusal::OutcomeUnknown].map(line_of).into_iter().find(|text| {
+                answer.split(|byte| *byte == b'\n').any(|line| line.starts_with(text.as_bytes()))
+            });
         if let Some(text) = refused {
             let conditions = self.steady.lbs[lb];
             let what =

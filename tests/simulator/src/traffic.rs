@@ -1,8 +1,7 @@
 //! Sends batches from the clients to the hosts.
 
-use common::cluster::ids::WriteIds;
 use common::port::Finished;
-use common::protocol::memcached::Request;
+use model::request::{Request, WriteIds};
 use server::control::Input;
 
 use crate::clients::{Answer, When};

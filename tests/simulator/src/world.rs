@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use common::cluster::ids::ClusterId;
-use common::protocol::memcached::Request;
 use lb::cluster::saved_state::Memory;
+use model::request::Request;
 use model::version::OLDEST;
 use raft::{Membership, NodeId};
 use server::control;

@@ -55,6 +55,11 @@ const CODES: [Outcome; 11] = [
 const NUMBER: u8 = u8::MAX;
 
 impl Outcome {
+    /// Whether the answer to the write is the item itself.
+    pub fn returns_item(self) -> bool {
+        matches!(self, Outcome::Found | Outcome::Won)
+    }
+
     fn code(self) -> u8 {
         match self {
             Outcome::Stored => 0,

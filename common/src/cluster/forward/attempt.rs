@@ -21,9 +21,10 @@
 //!   the same answer.
 //! - *Unknown*: answer the writes with `outcome unknown`.
 
+use model::refusal::Refusal;
+
 use super::session::Ticket;
-use super::{Refusal, WriteIds};
-use crate::protocol::memcached::{Fate, NO_LEADER, SESSION_OVER, SESSION_UNKNOWN, UNKNOWN};
+use super::{Rejection, WriteIds};
 
 /// What is known of a batch on its way, over all its sendings.
 #[derive(Debug, Default)]
@@ -58,59 +59,68 @@ pub enum Next {
     Retry,
     /// Send it again when something has changed, or in a moment.
     Park,
-    /// Answer it with these lines.
+    /// Answer it with these refusals.
     Fail(Failure),
 }
 
-/// The lines that answer a batch without replies.
+/// The refusals that answer a batch without replies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Failure {
-    /// The line for each write.
-    pub writes: &'static str,
-    /// The line for each other request that needs a server.
-    pub others: &'static str,
+    /// For each write.
+    pub writes: Refusal,
+    /// For each other request that needs a server.
+    pub others: Refusal,
 }
 
 impl Failure {
     /// The writes may have taken effect.
-    pub const UNKNOWN: Failure = Failure { writes: UNKNOWN, others: NO_LEADER };
+    pub const UNKNOWN: Failure =
+        Failure { writes: Refusal::OutcomeUnknown, others: Refusal::NoLeader };
 
     /// Nothing was executed, for the reason `why`.
-    pub fn not_executed(why: &'static str) -> Self {
+    pub fn not_executed(why: Refusal) -> Self {
         Failure { writes: why, others: why }
     }
 }
 
-impl From<Refusal> for Ended {
-    fn from(why: Refusal) -> Self {
+impl From<Rejection> for Ended {
+    fn from(why: Rejection) -> Self {
         match why {
-            Refusal::NotLeader => Ended::NotExecuted,
-            Refusal::SessionUnknown => Ended::SessionUnknown,
-            Refusal::Lost => Ended::Lost,
+            Rejection::NotLeader => Ended::NotExecuted,
+            Rejection::SessionUnknown => Ended::SessionUnknown,
+            Rejection::Lost => Ended::Lost,
         }
     }
 }
 
 impl Ended {
-    /// Reads the text of a `SERVER_ERROR`. `None` means that the error is the answer, for example
-    /// because the value is too large.
-    pub fn of_text(text: &[u8]) -> Option<Self> {
-        match Fate::of(text)? {
-            Fate::NotExecuted | Fate::Busy | Fate::NoMoreSessions => Some(Ended::NotExecuted),
-            Fate::SessionUnknown => Some(Ended::SessionUnknown),
-            Fate::SessionOver => Some(Ended::SessionOver),
-            Fate::Unknown => Some(Ended::Lost),
-            Fate::TooLarge | Fate::NoMemory | Fate::ReplyTooLarge => None,
+    /// What a refusal says about the sending. `None` means that it is the answer, for example because
+    /// the value is too large.
+    pub fn of_refusal(refusal: Refusal) -> Option<Self> {
+        match refusal {
+            Refusal::NoLeader
+            | Refusal::ShuttingDown
+            | Refusal::DiskFull
+            | Refusal::NotLogged
+            | Refusal::DataDiffer
+            | Refusal::Busy
+            | Refusal::TooManySessions => Some(Ended::NotExecuted),
+            Refusal::SessionUnknown => Some(Ended::SessionUnknown),
+            Refusal::SessionOver => Some(Ended::SessionOver),
+            Refusal::OutcomeUnknown => Some(Ended::Lost),
+            Refusal::TooLarge | Refusal::OutOfMemory | Refusal::ReplyTooLarge => None,
         }
     }
 
     /// The same outcome for the forwarder that sent the batch here. That forwarder decides for
     /// itself what to do.
-    pub fn refusal(self) -> Refusal {
+    pub fn rejection(self) -> Rejection {
         match self {
-            Ended::NotExecuted => Refusal::NotLeader,
-            Ended::SessionUnknown => Refusal::SessionUnknown,
-            Ended::SessionOver | Ended::Lost | Ended::Unanswered | Ended::Overdue => Refusal::Lost,
+            Ended::NotExecuted => Rejection::NotLeader,
+            Ended::SessionUnknown => Rejection::SessionUnknown,
+            Ended::SessionOver | Ended::Lost | Ended::Unanswered | Ended::Overdue => {
+                Rejection::Lost
+            }
         }
     }
 }
@@ -165,12 +175,13 @@ impl Attempt {
             Ended::NotExecuted | Ended::Lost => Next::Park,
             Ended::Overdue => Next::Fail(match has_writes {
                 true => Failure::UNKNOWN,
-                false => Failure::not_executed(NO_LEADER),
+                false => Failure::not_executed(Refusal::NoLeader),
             }),
             Ended::SessionUnknown | Ended::SessionOver if !has_writes => Next::Park,
             Ended::SessionUnknown | Ended::SessionOver if !self.is_named_here() => {
-                let writes = if self.is_exposed() { SESSION_OVER } else { SESSION_UNKNOWN };
-                Next::Fail(Failure { writes, others: NO_LEADER })
+                let writes =
+                    if self.is_exposed() { Refusal::SessionOver } else { Refusal::SessionUnknown };
+                Next::Fail(Failure { writes, others: Refusal::NoLeader })
             }
             Ended::SessionUnknown | Ended::SessionOver if self.is_exposed() => {
                 Next::Fail(Failure::UNKNOWN)
@@ -184,8 +195,11 @@ impl Attempt {
 
     /// The answer to a batch that is not sent again, for the reason `why`. Nothing of it was
     /// executed, unless by an earlier sending.
-    pub fn give_up(&self, why: &'static str) -> Failure {
-        Failure { writes: if self.is_exposed() { UNKNOWN } else { why }, others: why }
+    pub fn give_up(&self, why: Refusal) -> Failure {
+        Failure {
+            writes: if self.is_exposed() { Refusal::OutcomeUnknown } else { why },
+            others: why,
+        }
     }
 }
 
@@ -195,7 +209,7 @@ mod tests {
 
     use super::super::Session;
     use super::*;
-    use crate::protocol::memcached::{BUSY, TOO_LARGE};
+    use model::refusal::Refusal;
 
     const ALL: [Ended; 6] = [
         Ended::NotExecuted,
@@ -232,20 +246,26 @@ mod tests {
 
     /// The table of the page, row by row: what to do, and whether it is exposed then.
     fn expected(ended: Ended, by: By, exposed: bool, has_writes: bool) -> (Next, bool) {
-        let fail = |writes| Next::Fail(Failure { writes, others: NO_LEADER });
+        let fail = |writes| Next::Fail(Failure { writes, others: Refusal::NoLeader });
         match (ended, by) {
-            (Ended::Overdue, _) if !has_writes => (fail(NO_LEADER), exposed),
+            (Ended::Overdue, _) if !has_writes => (fail(Refusal::NoLeader), exposed),
             (Ended::Unanswered, _) if !has_writes => (Next::Retry, exposed),
             _ if !has_writes => (Next::Park, exposed),
             (Ended::NotExecuted, _) => (Next::Park, exposed),
-            (_, By::Nobody) => (fail(UNKNOWN), exposed),
+            (_, By::Nobody) => (fail(Refusal::OutcomeUnknown), exposed),
             (Ended::SessionUnknown, By::Here) if !exposed => (Next::Retry, false),
-            (Ended::SessionUnknown, By::Sender) if !exposed => (fail(SESSION_UNKNOWN), false),
-            (Ended::SessionUnknown | Ended::SessionOver, By::Here) => (fail(UNKNOWN), true),
-            (Ended::SessionUnknown | Ended::SessionOver, By::Sender) => (fail(SESSION_OVER), true),
+            (Ended::SessionUnknown, By::Sender) if !exposed => {
+                (fail(Refusal::SessionUnknown), false)
+            }
+            (Ended::SessionUnknown | Ended::SessionOver, By::Here) => {
+                (fail(Refusal::OutcomeUnknown), true)
+            }
+            (Ended::SessionUnknown | Ended::SessionOver, By::Sender) => {
+                (fail(Refusal::SessionOver), true)
+            }
             (Ended::Lost, _) => (Next::Park, true),
             (Ended::Unanswered, _) => (Next::Retry, true),
-            (Ended::Overdue, _) => (fail(UNKNOWN), exposed),
+            (Ended::Overdue, _) => (fail(Refusal::OutcomeUnknown), exposed),
         }
     }
 
@@ -271,23 +291,22 @@ mod tests {
 
     #[test]
     fn what_is_given_up_was_not_executed_unless_it_is_exposed() {
-        let end = |exposed| attempt(By::Sender, exposed).give_up(BUSY);
-        assert_eq!(end(false), Failure::not_executed(BUSY));
-        assert_eq!(end(true), Failure { writes: UNKNOWN, others: BUSY });
+        let end = |exposed| attempt(By::Sender, exposed).give_up(Refusal::Busy);
+        assert_eq!(end(false), Failure::not_executed(Refusal::Busy));
+        assert_eq!(end(true), Failure { writes: Refusal::OutcomeUnknown, others: Refusal::Busy });
     }
 
     #[test]
-    fn texts_say_the_same_as_frames() {
-        let of =
-            |line: &str| Ended::of_text(line.strip_prefix("SERVER_ERROR ").unwrap().as_bytes());
-        assert_eq!(of(NO_LEADER), Some(Ended::NotExecuted));
-        assert_eq!(of(BUSY), Some(Ended::NotExecuted));
-        assert_eq!(of(UNKNOWN), Some(Ended::Lost));
-        assert_eq!(of(SESSION_UNKNOWN), Some(Ended::SessionUnknown));
-        assert_eq!(of(SESSION_OVER), Some(Ended::SessionOver));
-        assert_eq!(of(TOO_LARGE), None);
-        for why in [Refusal::NotLeader, Refusal::SessionUnknown, Refusal::Lost] {
-            assert_eq!(Ended::from(why).refusal(), why);
+    fn refusals_say_the_same_as_frames() {
+        let of = Ended::of_refusal;
+        assert_eq!(of(Refusal::NoLeader), Some(Ended::NotExecuted));
+        assert_eq!(of(Refusal::Busy), Some(Ended::NotExecuted));
+        assert_eq!(of(Refusal::OutcomeUnknown), Some(Ended::Lost));
+        assert_eq!(of(Refusal::SessionUnknown), Some(Ended::SessionUnknown));
+        assert_eq!(of(Refusal::SessionOver), Some(Ended::SessionOver));
+        assert_eq!(of(Refusal::TooLarge), None);
+        for why in [Rejection::NotLeader, Rejection::SessionUnknown, Rejection::Lost] {
+            assert_eq!(Ended::from(why).rejection(), why);
         }
     }
 

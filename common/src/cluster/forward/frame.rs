@@ -29,9 +29,10 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use model::operation::{OpenSession, Operation};
+use model::request::{Confirm, Left, Request, WriteIds};
 
-use crate::cluster::ids::WriteIds;
-use crate::protocol::memcached::{Confirm, Left, Request, encode_requests};
+use super::requests::encode_requests;
+use crate::protocol::memcached::result_of_write;
 
 /// A frame of the request lane.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -89,19 +90,19 @@ pub enum ForwardReply {
     /// be sent again.
     DoneInPart(Left, Bytes),
     /// The batch was not executed, or not to its end.
-    Refused(Refusal),
+    Refused(Rejection),
 }
 
 impl ForwardReply {
-    /// Whether the reply is `OK`, as for a session that was opened.
+    /// Whether the reply says that a session was opened.
     pub fn is_ok(&self) -> bool {
-        matches!(self, ForwardReply::Done(replies) if replies == &b"OK\r\n"[..])
+        matches!(self, ForwardReply::Done(replies) if result_of_write(replies).is_ok())
     }
 }
 
 /// The reason why a forwarded batch has no replies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Refusal {
+pub enum Rejection {
     /// This sending was certainly not executed: the peer does not lead, or has no room for it.
     NotLeader,
     /// This sending was certainly not executed: the session was never opened, or has expired.
@@ -177,11 +178,11 @@ pub fn encode_done(number: u64, left: Left, replies: impl Buf, out: &mut impl Bu
 }
 
 /// Encodes [`ForwardReply::Refused`].
-pub fn encode_refusal(number: u64, why: Refusal, out: &mut impl BufMut) {
+pub fn encode_rejection(number: u64, why: Rejection, out: &mut impl BufMut) {
     let kind = match why {
-        Refusal::NotLeader => NOT_LEADER,
-        Refusal::SessionUnknown => SESSION_UNKNOWN,
-        Refusal::Lost => LOST,
+        Rejection::NotLeader => NOT_LEADER,
+        Rejection::SessionUnknown => SESSION_UNKNOWN,
+        Rejection::Lost => LOST,
     };
     put_head(kind, number, out);
 }
@@ -233,9 +234,9 @@ pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
             let reply = ForwardReply::DoneInPart(left, std::mem::take(&mut input));
             ForwardFrame::Reply { number, reply }
         }
-        NOT_LEADER => refused(number, Refusal::NotLeader),
-        SESSION_UNKNOWN => refused(number, Refusal::SessionUnknown),
-        LOST => refused(number, Refusal::Lost),
+        NOT_LEADER => refused(number, Rejection::NotLeader),
+        SESSION_UNKNOWN => refused(number, Rejection::SessionUnknown),
+        LOST => refused(number, Rejection::Lost),
         DIGEST => ForwardFrame::Digest { index: number, digest: u64(&mut input)? },
         PACE => ForwardFrame::Pace(Pace {
             stalled_us: number,
@@ -252,7 +253,7 @@ pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
     }
 }
 
-fn refused(number: u64, why: Refusal) -> ForwardFrame {
+fn refused(number: u64, why: Rejection) -> ForwardFrame {
     ForwardFrame::Reply { number, reply: ForwardReply::Refused(why) }
 }
 
@@ -267,7 +268,7 @@ fn u32(input: &mut Bytes) -> Result<usize, ForwardError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::memcached::decode_requests;
+    use crate::cluster::forward::decode_requests;
 
     fn frame(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
         let mut frame = Vec::new();
@@ -313,8 +314,8 @@ mod tests {
                 ForwardReply::DoneInPart(Left { requests: 3, keys: 2 }, Bytes::from_static(b"V"))
             }),
         ];
-        let refusals = [Refusal::NotLeader, Refusal::SessionUnknown, Refusal::Lost]
-            .map(|why| (frame(|out| encode_refusal(1, why, out)), ForwardReply::Refused(why)));
+        let refusals = [Rejection::NotLeader, Rejection::SessionUnknown, Rejection::Lost]
+            .map(|why| (frame(|out| encode_rejection(1, why, out)), ForwardReply::Refused(why)));
         let digest = frame(|out| encode_digest(4, u64::MAX, out));
         let expected = ForwardFrame::Digest { index: 4, digest: u64::MAX };
         assert_eq!(decode_forward(&digest), Ok(expected));
@@ -336,7 +337,7 @@ mod tests {
             assert_eq!(decode_forward(&requests.slice(..length)), Err(ForwardError::Short));
         }
         let refusal = frame(|out| {
-            encode_refusal(1, Refusal::NotLeader, out);
+            encode_rejection(1, Rejection::NotLeader, out);
             out.push(0);
         });
         assert_eq!(decode_forward(&refusal), Err(ForwardError::Trailing(1)));

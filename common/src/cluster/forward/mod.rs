@@ -24,7 +24,7 @@
 //! A receiver that does not know the session says so, and has executed nothing. Session 0 means no
 //! session. It is for batches that only read, and for the request that opens a session. Batches that
 //! only read have a random first sequence, by which the logs of all nodes name them
-//! ([`TraceId`](super::ids::TraceId)).
+//! ([`TraceId`](model::request::TraceId)).
 //!
 //! If the outcome of a sending is unknown, the batch may have taken effect: it is *exposed*. From
 //! then on, it is sent as *requests again*. A receiver without room for it may then only say that
@@ -34,19 +34,21 @@ mod attempt;
 mod frame;
 mod in_flight;
 mod parking;
+mod requests;
 mod session;
 
 use std::time::Duration;
 
-pub use super::ids::WriteIds;
 pub use attempt::{Attempt, Ended, Failure, Next};
 pub use frame::{
-    ForwardError, ForwardFrame, ForwardReply, HEAD_BYTES, Pace, Refusal, decode_forward,
-    encode_digest, encode_done, encode_open_session, encode_pace, encode_refusal,
+    ForwardError, ForwardFrame, ForwardReply, HEAD_BYTES, Pace, Rejection, decode_forward,
+    encode_digest, encode_done, encode_open_session, encode_pace, encode_rejection,
     encode_requests_head, is_requests, open_session,
 };
 pub use in_flight::InFlight;
+pub use model::request::WriteIds;
 pub use parking::ParkingLot;
+pub use requests::{DecodeError, EncodedWrites, decode_batch, decode_requests, encode_requests};
 pub use session::{Session, Unnamed};
 
 /// A batch that waits in a forwarder.

@@ -8,11 +8,10 @@
 mod nodes;
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use model::response::Statistics;
 use model::settings::{Conflict, SettingsReport, Shown};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -20,7 +19,6 @@ use serde::{Deserialize, Serialize};
 use super::control::{Backups, MemberInfo, MemberRecord, Report, Role, Trouble, WrittenToDisk};
 use super::ids::{ClusterId, FolderId, ServerId};
 use crate::os::time::unix_ms;
-use crate::protocol::memcached::write_end;
 use crate::telemetry::counts::Counted;
 use crate::telemetry::histogram::Durations;
 use crate::telemetry::vitals::Vitals;
@@ -357,15 +355,15 @@ impl Status {
     }
 }
 
-/// Writes the answer to `stats json`: one line, then `END`.
-pub fn write_json(name: &str, value: &impl Serialize, out: &mut BytesMut) {
+/// The answer to `stats json`: one value with this name.
+pub fn json_statistics(name: &str, value: &impl Serialize) -> Statistics {
+    let mut statistics = Statistics::default();
     // Always succeeds, because the fields are names, numbers and texts.
-    let json = serde_json::to_string(value).unwrap_or_default();
-    let _ = write!(out, "STAT {name} {json}\r\n");
-    write_end(out);
+    statistics.put(name, serde_json::to_string(value).unwrap_or_default());
+    statistics
 }
 
-/// Reads an answer of [`write_json`]. `None` if it is another one.
+/// Reads [`json_statistics`] as a client gets them. `None` if it is another one.
 pub fn read_json<T: DeserializeOwned>(name: &str, answer: &[u8]) -> Option<T> {
     let line = answer.strip_prefix(b"STAT ")?.strip_prefix(name.as_bytes())?;
     let end = line.windows(2).position(|end| end == b"\r\n")?;

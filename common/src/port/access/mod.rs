@@ -59,7 +59,7 @@ use in_force::{Admitted, InForce};
 use tls::Tls;
 use users::Users;
 
-pub(super) use gate::{Gate, Login};
+pub(super) use gate::{Gate, LoginResult};
 pub use settings::copy_of_users;
 pub use tls::TlsFiles;
 pub(super) use tls::TlsSession;

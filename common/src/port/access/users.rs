@@ -20,13 +20,13 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use model::limits::MAX_LOGIN_BYTES;
+use model::request::Request;
 use model::settings::{ClusterSettings, MAX_USERS, PasswordHash, StoredUser, TOO_MANY_USERS};
 use ring::digest::{SHA256, digest};
 
 use crate::cluster::ids::ClusterId;
 use crate::input::text_file::{self, FileError};
 use crate::input::user_fields;
-use crate::protocol::memcached::Request;
 
 const COLONS: &str = "write a colon in a password as \\:";
 

@@ -3,9 +3,14 @@ use std::net::SocketAddr;
 use std::sync::Mutex;
 
 use bytes::Bytes;
+use model::operation::{ItemView, Marks};
+use model::request::{Kind, Request};
+use model::response::{Found, Hit, Response};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
+
+use crate::protocol::memcached::VERSION_REPLY;
 
 mod large;
 mod limits;
@@ -15,7 +20,6 @@ mod slow;
 use model::operation::{Operation, Outcome};
 
 use super::*;
-use crate::protocol::memcached::{Confirm, Reply, Request, TOO_LARGE, write_end};
 
 /// A store in memory. It answers at once, or when the test lets it.
 #[derive(Default)]
@@ -26,37 +30,37 @@ pub(super) struct Memory {
     arrived: Notify,
 }
 
+fn send_item(key: &[u8], value: &Bytes, to: &mut Responder<'_>) {
+    let item = ItemView { key, flags: 0, cas: 0, deadline_ms: 0, marks: Marks::default(), value };
+    let found = &Found { item, was_read: false, idle_s: 0, ttl_s: None };
+    to.send(Response::Item(Hit { found, share: &|| value.clone() }));
+}
+
 impl Memory {
     fn holding() -> Self {
         Memory { held: Some(Mutex::default()), ..Memory::default() }
     }
 
     fn answer(&self, mut batch: Batch) {
-        for request in &batch.requests {
-            if answer_local(request, &mut batch.out.text) {
-                continue;
-            }
-            match request {
+        for position in 0..batch.requests.len() {
+            let mut to = batch.responder(position);
+            match to.request {
+                local if local.kind() == Kind::Local => to.send(Response::Done),
                 Request::Get { keys, .. } => {
                     let values = self.values.lock().expect("no panic");
                     for key in keys.iter() {
                         if let Some(value) = values.get(key) {
-                            let key = String::from_utf8_lossy(key);
-                            let line = format!("VALUE {key} 0 {}\r\n", value.len());
-                            batch.out.text.extend([line.as_bytes(), value, b"\r\n"].concat());
+                            send_item(key, value, &mut to);
                         }
                     }
-                    write_end(&mut batch.out.text);
+                    to.send(Response::End);
                 }
-                Request::Write { operation: Operation::Store(store), confirm } => {
-                    let (key, value) = (store.key.clone(), store.value.clone());
-                    self.values.lock().expect("no panic").insert(key, value);
-                    if *confirm != Confirm::Nothing {
-                        Reply::Outcome(Outcome::Stored).write(&mut batch.out.text);
+                Request::Write { operation, .. } => {
+                    if let Operation::Store(store) = operation {
+                        let (key, value) = (store.key.clone(), store.value.clone());
+                        self.values.lock().expect("no panic").insert(key, value);
                     }
-                }
-                Request::Write { confirm: Confirm::TooLarge, .. } => {
-                    Reply::Line(TOO_LARGE).write(&mut batch.out.text);
+                    to.send(Response::Written { outcome: Outcome::Stored, cas: None, item: None });
                 }
                 other => panic!("not in these tests: {other:?}"),
             }

@@ -1,8 +1,10 @@
 //! Answers in parts, and errors in place of items.
 
+use model::refusal::Refusal;
+use model::request::Left;
+
 use super::*;
 use crate::cluster::forward::Failure;
-use crate::protocol::memcached::{Left, NO_LEADER};
 
 const ERROR: &str = "SERVER_ERROR no leader, not executed\r\n";
 
@@ -13,17 +15,17 @@ async fn what_a_service_leaves_comes_again_once_the_rest_is_read() {
     client.write_all(b"version\r\nget a b c d\r\nget e\r\n").await.expect("sent");
     let answers = [
         // Of the first `get`, two keys are left.
-        ("1\r\n(a)(b)END\r\n", Left { requests: 2, keys: 2 }),
-        ("(c)END\r\n", Left { requests: 2, keys: 1 }),
-        ("(d)END\r\n", Left { requests: 1, keys: 0 }),
-        ("(e)END\r\n", Left::default()),
+        ("1\r\n(a)(b)", Left { requests: 2, keys: 2 }),
+        ("(c)", Left { requests: 2, keys: 1 }),
+        ("(d)", Left { requests: 1, keys: 0 }),
+        ("(e)", Left::default()),
     ];
     for (answer, left) in answers {
         let mut batch = running.service.take().await;
         batch.leave(left);
         assert_eq!(batch.has_rest(), left.requests > 0);
         batch.out.text.extend_from_slice(answer.as_bytes());
-        batch.end_half();
+        batch.responder(batch.requests.len() - 1).send(Response::End);
         batch.finish();
     }
     expect(&mut client, "1\r\n(a)(b)(c)(d)END\r\n(e)END\r\n").await;
@@ -36,8 +38,8 @@ async fn no_error_follows_the_first_half_of_an_answer() {
     client.write_all(b"get a b\r\n").await.expect("sent");
     let mut batch = running.service.take().await;
     batch.leave(Left { requests: 1, keys: 1 });
-    batch.out.text.extend_from_slice(b"(a)END\r\n");
-    batch.end_half();
+    batch.out.text.extend_from_slice(b"(a)");
+    batch.responder(0).send(Response::End);
     batch.finish();
     running.fail_next().await;
     expect(&mut client, "(a)").await;
@@ -52,7 +54,13 @@ async fn answer_gat(running: &Running) -> String {
     };
     let keys: Vec<_> = touch.keys().map(String::from_utf8_lossy).collect();
     let keys = keys.join(" ");
-    batch.out.text.extend_from_slice(format!("({keys})END\r\n").as_bytes());
+    // This node answers some parts, and another node the others.
+    if keys.starts_with('a') {
+        batch.relay(format!("({keys})END\r\n").into());
+    } else {
+        batch.out.text.extend_from_slice(format!("({keys})").as_bytes());
+        batch.responder(0).send(Response::End);
+    }
     batch.finish();
     keys
 }
@@ -75,6 +83,11 @@ async fn a_gat_is_cut_where_large_values_would_not_fit_into_an_answer() {
     // item.
     client.write_all(b"gats 9 a b c\r\n").await.expect("sent");
     running.fail_next().await;
+    expect(&mut client, ERROR).await;
+    client.write_all(b"gats 9 a b c\r\n").await.expect("sent");
+    let mut batch = running.service.take().await;
+    batch.relay(ERROR.into());
+    batch.finish();
     expect(&mut client, ERROR).await;
     client.write_all(b"gats 9 a b c\r\n").await.expect("sent");
     answer_gat(&running).await;
@@ -119,8 +132,8 @@ impl Running {
     /// Answers the next batch as if there were no leader.
     async fn fail_next(&self) {
         let mut batch = self.service.take().await;
-        let failure = Failure::not_executed(NO_LEADER);
-        answer_failed(&batch.requests, failure, &mut batch.out.text);
+        let failure = Failure::not_executed(Refusal::NoLeader);
+        batch.fail(0..batch.requests.len(), failure);
         batch.finish();
     }
 }

@@ -8,8 +8,8 @@ use std::sync::LazyLock;
 use memchr::memmem::Finder;
 
 use super::binary::{REPLY, read_head};
-use super::errors::SERVER_ERROR;
-use super::replies::Replies;
+use super::refusals::SERVER_ERROR;
+use crate::protocol::replies::Replies;
 
 static ERROR: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(SERVER_ERROR));
 

@@ -62,8 +62,7 @@
 
 use bytes::BufMut;
 use model::limits::MAX_UNANSWERED_WRITES;
-
-use crate::cluster::ids::WriteIds;
+use model::request::WriteIds;
 
 /// Sequences are below this, so that those of a batch can be counted on from
 /// its first one.

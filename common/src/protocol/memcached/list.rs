@@ -18,131 +18,104 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{BufMut, Bytes, BytesMut};
+use model::request::{List, ListForm};
+use model::response::Found;
 
-use super::items::{Found, put_number};
 use super::meta;
+use super::words::put_number;
 
 /// The beginning of the last line if there is a cursor.
 const MORE: &[u8] = b"EN C";
 
-/// A page of items.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct List {
-    /// The prefix of the keys; may be empty.
-    pub prefix: Bytes,
-    /// List only keys after this one. Empty for all.
-    pub after: Bytes,
-    /// Most keys on the page.
-    pub count: u32,
-    /// The form of the answer.
-    pub form: ListForm,
+/// The request for a page.
+pub(crate) fn list(prefix: Bytes, after: Bytes, count: u32, form: ListForm) -> List {
+    let may_end_early = match &form {
+        ListForm::Keys(flags) => meta::has(flags, b'e'),
+        ListForm::Metadump | ListForm::Mgdump => true,
+        ListForm::Cachedump => false,
+    };
+    List { prefix, after, count, may_end_early, form }
 }
 
-/// The form of a listing.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum ListForm {
-    /// `ml` with these flags: one page.
-    Keys(Bytes),
-    /// `lru_crawler metadump`: all pages.
-    Metadump,
-    /// `lru_crawler mgdump`: all pages.
-    Mgdump,
-    /// `stats cachedump`: one page, which does not tell whether there are more.
-    Cachedump,
+/// The request for all items.
+pub(super) fn all(form: ListForm) -> List {
+    list(Bytes::new(), Bytes::new(), u32::MAX, form)
 }
 
-impl List {
-    /// All items.
-    pub(super) fn all(form: ListForm) -> Self {
-        List { prefix: Bytes::new(), after: Bytes::new(), count: u32::MAX, form }
-    }
-
-    /// The longest line for an item with this key, in bytes.
-    pub fn line_bytes(&self, key: &[u8]) -> usize {
-        let encoded = key.len() * 4 / 3 + 8;
-        match self.form {
-            // Room for the digits of all numbers.
-            ListForm::Keys(_) | ListForm::Cachedump => 96 + encoded,
-            ListForm::Mgdump => 6 + encoded,
-            ListForm::Metadump => {
-                128 + key.len() + 2 * key.iter().filter(|byte| !is_plain(**byte)).count()
-            }
+/// The longest line for an item with this key, in bytes.
+pub(super) fn line_bytes(list: &List, key: &[u8]) -> usize {
+    let encoded = key.len() * 4 / 3 + 8;
+    match list.form {
+        // Room for the digits of all numbers.
+        ListForm::Keys(_) | ListForm::Cachedump => 96 + encoded,
+        ListForm::Mgdump => 6 + encoded,
+        ListForm::Metadump => {
+            128 + key.len() + 2 * key.iter().filter(|byte| !is_plain(**byte)).count()
         }
     }
+}
 
-    /// Writes the line for an item. `now_ms` is the Unix time in milliseconds.
-    pub fn write_item(&self, found: &Found<'_>, now_ms: u64, out: &mut BytesMut) {
-        let item = &found.item;
-        match &self.form {
-            ListForm::Keys(flags) => {
-                out.put_slice(b"KY ");
-                put_word(item.key, meta::has(flags, b'b'), out);
-                meta::put_item_flags(flags, found, out);
-                if meta::has(flags, b'x') {
-                    out.put_slice(b" x");
-                    put_expiry(found, out);
-                }
-                out.put_slice(b"\r\n");
-            }
-            ListForm::Metadump => {
-                out.put_slice(b"key=");
-                put_escaped(item.key, out);
-                out.put_slice(b" exp=");
+/// Writes the line for an item. `now_ms` is the Unix time in milliseconds.
+pub(super) fn write_item(list: &List, found: &Found<'_>, now_ms: u64, out: &mut BytesMut) {
+    let item = &found.item;
+    match &list.form {
+        ListForm::Keys(flags) => {
+            out.put_slice(b"KY ");
+            put_word(item.key, meta::has(flags, b'b'), out);
+            meta::put_item_flags(flags, found, out);
+            if meta::has(flags, b'x') {
+                out.put_slice(b" x");
                 put_expiry(found, out);
-                out.put_slice(b" la=");
-                put_number(out, (now_ms / 1000).saturating_sub(found.idle_s));
-                meta::put_rest(found, out);
-                out.put_slice(b"\n");
             }
-            ListForm::Mgdump => {
-                out.put_slice(b"mg ");
-                put_word(item.key, false, out);
-                out.put_slice(b"\r\n");
-            }
-            ListForm::Cachedump => {
-                out.put_slice(b"ITEM ");
-                put_word(item.key, false, out);
-                out.put_slice(b" [");
-                put_number(out, item.value.len());
-                out.put_slice(b" b; ");
-                put_number(out, item.deadline_ms / 1000);
-                out.put_slice(b" s]\r\n");
-            }
+            out.put_slice(b"\r\n");
+        }
+        ListForm::Metadump => {
+            out.put_slice(b"key=");
+            put_escaped(item.key, out);
+            out.put_slice(b" exp=");
+            put_expiry(found, out);
+            out.put_slice(b" la=");
+            put_number(out, (now_ms / 1000).saturating_sub(found.idle_s));
+            meta::put_rest(found, out);
+            out.put_slice(b"\n");
+        }
+        ListForm::Mgdump => {
+            out.put_slice(b"mg ");
+            put_word(item.key, false, out);
+            out.put_slice(b"\r\n");
+        }
+        ListForm::Cachedump => {
+            out.put_slice(b"ITEM ");
+            put_word(item.key, false, out);
+            out.put_slice(b" [");
+            put_number(out, item.value.len());
+            out.put_slice(b" b; ");
+            put_number(out, item.deadline_ms / 1000);
+            out.put_slice(b" s]\r\n");
         }
     }
+}
 
-    /// Ends the page. `more` is the key after which the next one begins, if there is one.
-    pub fn write_end(&self, more: Option<&[u8]>, out: &mut BytesMut) {
-        match (more, &self.form) {
-            (_, ListForm::Cachedump) | (None, ListForm::Metadump) => out.put_slice(b"END\r\n"),
-            (Some(last), _) => {
-                out.put_slice(MORE);
-                out.put_slice(STANDARD.encode(last).as_bytes());
-                out.put_slice(b"\r\n");
-            }
-            (None, ListForm::Keys(_) | ListForm::Mgdump) => out.put_slice(b"EN\r\n"),
+/// Ends the page. `more` is the key after which the next one begins, if there is one.
+pub(super) fn write_end(list: &List, more: Option<&[u8]>, out: &mut BytesMut) {
+    match (more, &list.form) {
+        (_, ListForm::Cachedump) | (None, ListForm::Metadump) => out.put_slice(b"END\r\n"),
+        (Some(last), _) => {
+            out.put_slice(MORE);
+            out.put_slice(STANDARD.encode(last).as_bytes());
+            out.put_slice(b"\r\n");
         }
+        (None, ListForm::Keys(_) | ListForm::Mgdump) => out.put_slice(b"EN\r\n"),
     }
+}
 
-    /// Removes the end of a page unless it is the last one, and returns the next page of a dump.
-    pub(crate) fn next_page(&self, page: &mut BytesMut) -> Option<Self> {
-        let line = page.strip_suffix(b"\r\n")?;
-        let start = memchr::memrchr(b'\n', line).map_or(0, |end| end + 1);
-        let after = cursor(line[start..].strip_prefix(MORE)?)?;
-        page.truncate(start);
-        Some(List { after, ..self.clone() })
-    }
-
-    /// Whether a page may end before it is full although there are more keys, even without any key.
-    /// Then it need not take long, however many items there are.
-    pub fn may_end_early(&self) -> bool {
-        self.is_dump() || matches!(&self.form, ListForm::Keys(flags) if meta::has(flags, b'e'))
-    }
-
-    /// Whether the client asked for all pages.
-    pub(crate) fn is_dump(&self) -> bool {
-        matches!(self.form, ListForm::Metadump | ListForm::Mgdump)
-    }
+/// Removes the end of a page unless it is the last one, and returns the next page of a dump.
+pub(super) fn next_page(list: &List, page: &mut BytesMut) -> Option<List> {
+    let line = page.strip_suffix(b"\r\n")?;
+    let start = memchr::memrchr(b'\n', line).map_or(0, |end| end + 1);
+    let after = cursor(line[start..].strip_prefix(MORE)?)?;
+    page.truncate(start);
+    Some(List { after, ..list.clone() })
 }
 
 /// Decodes the key in a cursor.
@@ -197,13 +170,13 @@ mod tests {
     }
 
     fn written(form: ListForm, keys: &[&[u8]], more: bool) -> String {
-        let (list, mut out) = (List::all(form), BytesMut::new());
+        let (list, mut out) = (all(form), BytesMut::new());
         for key in keys {
             let before = out.len();
-            list.write_item(&item(key), 10_000, &mut out);
-            assert!(out.len() - before <= list.line_bytes(key));
+            write_item(&list, &item(key), 10_000, &mut out);
+            assert!(out.len() - before <= line_bytes(&list, key));
         }
-        list.write_end(keys.last().copied().filter(|_| more), &mut out);
+        write_end(&list, keys.last().copied().filter(|_| more), &mut out);
         String::from_utf8(out.to_vec()).unwrap()
     }
 
@@ -231,10 +204,10 @@ mod tests {
     #[test]
     fn a_dump_goes_on_after_an_empty_page() {
         for after in [&b""[..], b"a"] {
-            let list = List { after: after.into(), ..List::all(ListForm::Metadump) };
+            let list = List { after: after.into(), ..all(ListForm::Metadump) };
             let mut page = BytesMut::new();
-            list.write_end(Some(after), &mut page);
-            assert_eq!(list.next_page(&mut page).as_ref(), Some(&list));
+            write_end(&list, Some(after), &mut page);
+            assert_eq!(next_page(&list, &mut page).as_ref(), Some(&list));
             assert!(page.is_empty());
         }
     }
@@ -242,14 +215,14 @@ mod tests {
     #[test]
     fn a_page_tells_where_the_next_one_begins() {
         for form in [ListForm::Metadump, ListForm::Mgdump] {
-            let list = List::all(form.clone());
+            let list = all(form.clone());
             for keys in [&[&b"a"[..], b"b\r\nEN"][..], &[b"EN"]] {
                 let mut page = BytesMut::from(&written(form.clone(), keys, true)[..]);
-                let next = list.next_page(&mut page).unwrap();
+                let next = next_page(&list, &mut page).unwrap();
                 assert_eq!(next.after, keys[keys.len() - 1]);
-                list.write_end(None, &mut page);
+                write_end(&list, None, &mut page);
                 assert_eq!(page, written(form.clone(), keys, false).as_bytes());
-                assert_eq!(list.next_page(&mut page), None);
+                assert_eq!(next_page(&list, &mut page), None);
             }
         }
     }

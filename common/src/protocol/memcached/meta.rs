@@ -12,12 +12,20 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use model::operation::{Operation, Outcome, Target};
+use model::request::Request;
+use model::response::Found;
 
-use super::items::{Found, put_number};
-use super::reply::{META_DONE, Reply, Wording};
-use super::words::unsigned;
+use super::wording::{META_DONE, Wording, put_outcome_line};
+use super::words::{put_number, unsigned};
+
+/// The request for an `mg` that writes nothing, or for `me` if `debug` is true.
+#[inline]
+pub(crate) fn meta_get(key: Bytes, flags: Bytes, debug: bool, claims: bool) -> Request {
+    let peeks = debug || has(&flags, b'u');
+    Request::MetaGet { key, flags, debug, claims, peeks }
+}
 
 /// The value that a flag has in an answer.
 enum Told {
@@ -194,7 +202,7 @@ pub(super) fn write_outcome<B: AsRef<[u8]>>(
         // There is no item, or no longer.
         return write_miss(flags, key, out);
     }
-    let Some(status) = Wording::of(outcome).meta else { return Reply::Outcome(outcome).write(out) };
+    let Some(status) = Wording::of(outcome).meta else { return put_outcome_line(outcome, out) };
     if status == META_DONE && has(flags, b'q') {
         return;
     }

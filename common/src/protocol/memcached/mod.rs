@@ -1,42 +1,32 @@
-//! The memcached protocols: converts bytes to typed requests and replies, and back.
+//! The memcached protocols: text, meta and binary.
 //!
-//! Source: memcached `doc/protocol.txt` (1.6). Pure: no IO, no clock.
+//! Source: memcached `doc/protocol.txt` (1.6).
 
 mod binary;
-mod errors;
+mod codec;
+mod discovery;
+mod encode;
 mod failed;
 mod ids;
-mod items;
 mod list;
 mod meta;
 mod parse;
-mod replies;
-mod reply;
-mod request;
+mod refusals;
+mod status;
 mod texts;
-mod wire;
+mod wording;
 mod words;
 
-pub use binary::{Asked, Credentials, write_replies};
-pub use errors::{
-    BUSY, DATA_DIFFER, DISK_FULL, Fate, NO_LEADER, NOT_LOGGED, OUT_OF_MEMORY, REPLY_TOO_LARGE,
-    SESSION_OVER, SESSION_UNKNOWN, SHUTTING_DOWN, TOO_LARGE, TOO_MANY_SESSIONS, UNKNOWN,
-};
-pub(crate) use failed::count_errors;
+pub use codec::Memcached;
 pub use ids::{write_open_session, write_token};
-pub use items::{
-    Found, Items, Left, Lookups, Missing, NoItems, READ_AHEAD, Upcoming, answer_read, answer_write,
-    too_much,
-};
-pub use list::{List, ListForm};
-pub use parse::{PROVES_KEY, Parsed, Parser, TLS_HANDSHAKE};
-pub use replies::Replies;
-pub use reply::{Reply, write_end};
-pub use request::{Confirm, Form, Keys, Kind, Request};
+pub(crate) use list::list;
+pub(crate) use meta::meta_get;
+pub use parse::{PROVES_KEY, Parser, TLS_HANDSHAKE};
+pub use refusals::{line_of, refusal_of, refusal_of_line, result_of_write};
+#[cfg(test)]
+pub(crate) use texts::ANSWERS;
+pub(crate) use texts::known_answer;
 pub use texts::{
-    BAD_CHUNK, BAD_DELTA, BAD_EXPTIME, BAD_FORMAT, BAD_SHUTDOWN, BAD_WRITE_ID, DELETE_USAGE, ERROR,
-    LINE_TOO_LONG, NO_SHUTDOWN, NON_NUMERIC, NOT_PERMITTED, OK, PORT_CLOSED, SASL_MECHANISMS,
-    SPEAK_TLS, STORED, TOO_MANY_CONNECTIONS, UNAUTHENTICATED,
+    NON_NUMERIC, PORT_CLOSED, SPEAK_TLS, STORED, TOO_MANY_CONNECTIONS, UNAUTHENTICATED,
+    VERSION_REPLY,
 };
-pub(crate) use texts::{BAD_LOGIN, BAD_LOGIN_END, LOGIN_FAILED, LOGIN_TOO_LONG};
-pub use wire::{DecodeError, EncodedWrites, decode_batch, decode_requests, encode_requests};

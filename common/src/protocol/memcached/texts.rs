@@ -1,30 +1,34 @@
-//! The lines that answer requests which are not executed, and other fixed lines. `errors.rs` has
+//! The lines that answer requests which are not executed, and other fixed lines. `refusals.rs` has
 //! those with `SERVER_ERROR`.
 //!
 //! Source: memcached 1.6 `proto_text.c`, compared with a running memcached.
 
-use super::errors::TOO_LARGE;
+use super::refusals::TOO_LARGE;
+
+/// The answer to `version`: the memcached version whose protocols are supported. Clients use it to
+/// decide which commands they may send. The product's own version is in `stats`.
+pub const VERSION_REPLY: &str = "VERSION 1.6.45";
 
 /// Done, without any data.
-pub const OK: &str = "OK";
+pub(super) const OK: &str = "OK";
 /// The stored value is not a number.
 pub const NON_NUMERIC: &str = "CLIENT_ERROR cannot increment or decrement non-numeric value";
 
 /// An unknown command, or a wrong number of words.
-pub const ERROR: &str = "ERROR";
+pub(super) const ERROR: &str = "ERROR";
 /// A word that is not a number, an invalid key, a negative length.
-pub const BAD_FORMAT: &str = "CLIENT_ERROR bad command line format";
+pub(super) const BAD_FORMAT: &str = "CLIENT_ERROR bad command line format";
 /// A data block that does not have the announced length.
-pub const BAD_CHUNK: &str = "CLIENT_ERROR bad data chunk";
+pub(super) const BAD_CHUNK: &str = "CLIENT_ERROR bad data chunk";
 /// The delta of `incr` or `decr` is not an unsigned 64-bit number.
-pub const BAD_DELTA: &str = "CLIENT_ERROR invalid numeric delta argument";
+pub(super) const BAD_DELTA: &str = "CLIENT_ERROR invalid numeric delta argument";
 /// Unknown words after `delete`. memcached has two blanks here, too.
-pub const DELETE_USAGE: &str =
+pub(super) const DELETE_USAGE: &str =
     "CLIENT_ERROR bad command line format.  Usage: delete <key> [noreply]";
 /// The last word begins like a write id, but is malformed.
-pub const BAD_WRITE_ID: &str = "CLIENT_ERROR bad write id";
+pub(super) const BAD_WRITE_ID: &str = "CLIENT_ERROR bad write id";
 /// The time of `touch`, `gat` or `flush_all` is not a number.
-pub const BAD_EXPTIME: &str = "CLIENT_ERROR invalid exptime argument";
+pub(super) const BAD_EXPTIME: &str = "CLIENT_ERROR invalid exptime argument";
 /// The answer to `mn`.
 pub(super) const NO_OP: &str = "MN";
 
@@ -47,9 +51,9 @@ pub(super) const MEMORY_TOO_SMALL: &str = "MEMLIMIT_TOO_SMALL cannot set maxbyte
 pub(super) const MEMORY_FIXED: &str = "MEMLIMIT_ADJUST_FAILED out of bounds or unable to adjust";
 pub(super) const NO_REASSIGNMENT: &str = "CLIENT_ERROR slab reassignment disabled";
 /// The answer to `shutdown`, unless the node allows that.
-pub const NO_SHUTDOWN: &str = "ERROR: shutdown not enabled";
+pub(super) const NO_SHUTDOWN: &str = "ERROR: shutdown not enabled";
 /// There are other words after `shutdown` than `graceful`.
-pub const BAD_SHUTDOWN: &str = "CLIENT_ERROR invalid shutdown mode";
+pub(super) const BAD_SHUTDOWN: &str = "CLIENT_ERROR invalid shutdown mode";
 pub(super) const NO_WATCH: &str = "CLIENT_ERROR watch commands not allowed";
 
 // Errors of `stats cachedump`.
@@ -61,9 +65,15 @@ pub(super) const BAD_CLASS: &str = "BADCLASS invalid class id";
 
 /// The line that ends items and statistics.
 pub(super) const END: &str = "END";
+/// The same with its line end.
+pub(super) const END_LINE: &[u8] = b"END\r\n";
+/// The answer to `stats reset`.
+pub(super) const RESET: &str = "RESET";
+/// Unknown words after `stats detail`.
+pub(super) const STATS_DETAIL_USAGE: &str = "CLIENT_ERROR usage: stats detail on|off|dump";
 /// The line end did not come within the limit. memcached closes the connection without a message; a
 /// message makes the cause easier to find.
-pub const LINE_TOO_LONG: &str = "CLIENT_ERROR line too long";
+pub(super) const LINE_TOO_LONG: &str = "CLIENT_ERROR line too long";
 
 /// The answer to a connection above the limit.
 pub const TOO_MANY_CONNECTIONS: &str = "ERROR Too many open connections";
@@ -71,27 +81,32 @@ pub const TOO_MANY_CONNECTIONS: &str = "ERROR Too many open connections";
 /// The client has not logged in.
 pub const UNAUTHENTICATED: &str = "CLIENT_ERROR unauthenticated";
 /// The client has sent a wrong name or password.
-pub(crate) const LOGIN_FAILED: &str = "CLIENT_ERROR authentication failure";
+pub(super) const LOGIN_FAILED: &str = "CLIENT_ERROR authentication failure";
 /// There is no blank between a name and a password.
-pub(crate) const BAD_LOGIN: &str = "CLIENT_ERROR bad authentication token format";
+pub(super) const BAD_LOGIN: &str = "CLIENT_ERROR bad authentication token format";
 /// A login does not have the announced length.
-pub(crate) const BAD_LOGIN_END: &str = "CLIENT_ERROR bad command line termination";
+pub(super) const BAD_LOGIN_END: &str = "CLIENT_ERROR bad command line termination";
 /// A login is longer than any name and password.
-pub(crate) const LOGIN_TOO_LONG: &str = "CLIENT_ERROR auth token too long";
+pub(super) const LOGIN_TOO_LONG: &str = "CLIENT_ERROR auth token too long";
 /// The client does not speak TLS on a port that requires it.
 pub const SPEAK_TLS: &str = "CLIENT_ERROR this port speaks TLS only";
 /// A node cannot honour its cluster's settings. A colon and the reason follow.
 pub const PORT_CLOSED: &str = "CLIENT_ERROR this port is closed";
 /// The user does not have the right to do this.
-pub const NOT_PERMITTED: &str = "CLIENT_ERROR not permitted";
+pub(super) const NOT_PERMITTED: &str = "CLIENT_ERROR not permitted";
 /// The answer to a successful login.
 pub const STORED: &str = "STORED";
 /// The SASL mechanisms for clients of the binary protocol.
-pub const SASL_MECHANISMS: &str = "PLAIN";
+pub(super) const SASL_MECHANISMS: &str = "PLAIN";
 
-/// All lines of [`super::Request::Answered`]. With this list, a line from another server becomes a
-/// `&'static str` again.
-pub(super) const ANSWERS: &[&str] = &[
+/// The reply of an answered request that another node has sent. An unknown text, perhaps of a newer
+/// version, is still an error.
+pub(crate) fn known_answer(text: &[u8]) -> &'static str {
+    ANSWERS.iter().find(|known| known.as_bytes() == text).unwrap_or(&ERROR)
+}
+
+/// All replies of answered requests.
+pub(crate) const ANSWERS: &[&str] = &[
     NO_OP,
     TOO_MANY_FLAGS,
     DUPLICATE_FLAG,

@@ -2,10 +2,24 @@
 
 use std::ops::Range;
 
+use bytes::{BufMut, BytesMut};
 use model::limits::MAX_KEY_BYTES;
 use model::operation::sign_and_digits;
 
 pub(super) use model::operation::unsigned;
+
+/// Appends a number.
+#[inline]
+pub(super) fn put_number(out: &mut BytesMut, number: impl itoa::Integer) {
+    out.put_slice(itoa::Buffer::new().format(number).as_bytes());
+}
+
+/// Appends a text and a line end.
+#[inline]
+pub(super) fn put_line(line: &str, out: &mut BytesMut) {
+    out.put_slice(line.as_bytes());
+    out.put_slice(b"\r\n");
+}
 
 /// The words of a line, as ranges. As in memcached, only blanks separate words.
 pub(super) struct Words<'a> {

@@ -260,7 +260,8 @@ impl World {
 
     fn stats(&self) -> String {
         let (counters, routing) = Default::default();
-        crate::stats::stats(&crate::stats::status(&self.balancer, &counters, routing, self.now))
+        let status = crate::stats::status(&self.balancer, &counters, routing, self.now);
+        lines_of(&crate::stats::stats(&status))
     }
 
     fn stat(&self, key: &str) -> Option<String> {
@@ -272,4 +273,8 @@ impl World {
         assert_eq!(values.next(), None, "{key} occurs twice");
         value
     }
+}
+
+fn lines_of(values: &model::response::Statistics) -> String {
+    values.iter().map(|(name, value)| format!("STAT {name} {value}\r\n")).collect()
 }

@@ -29,11 +29,7 @@ fn the_leader_comes_first_then_the_others_and_learners_last() {
 
 /// The numbers of the servers that a client gets.
 fn told(world: &mut World, policy: Policy) -> Vec<u16> {
-    let mut out = BytesMut::new();
-    world.balancer.get_servers(policy, &mut out);
-    let answer = std::str::from_utf8(&out).unwrap().strip_suffix("end\r\n").unwrap();
-    let port = |server: &str| server.parse::<SocketAddr>().unwrap().port();
-    answer.lines().map(|server| port(server) - 7000).collect()
+    world.balancer.get_servers(policy).iter().map(|server| server.port() - 7000).collect()
 }
 
 #[test]
@@ -184,7 +180,7 @@ fn stats_tell_all_there_is_to_know() {
     let mut lines = text.lines();
     assert!(lines.all(|line| line.split(' ').count() == 3 && line.starts_with("STAT ")));
 
-    let events = crate::stats::events(&world.balancer, world.now);
+    let events = lines_of(&crate::stats::events(&world.balancer, world.now));
     assert!(events.contains("STAT event.1 90120 "), "{events}");
     assert!(events.contains("srv-1 leads in term 3"), "{events}");
 }

@@ -5,11 +5,16 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use common::cluster::forward::{ForwardFrame, Refusal, WriteIds, decode_forward};
-use common::port::{Batch, Finish, Finished};
-use common::protocol::memcached::{Parsed, Parser, Request, decode_requests};
+use common::cluster::forward::{
+    ForwardFrame, Rejection, WriteIds, decode_forward, decode_requests,
+};
+use common::port::{Batch, Finish, Finished, Responder};
+use common::protocol::Parsed;
+use common::protocol::memcached::Parser;
 use model::limits::{LATE_CHANCE, REQUEST_DEADLINE};
 use model::operation::{OpenSession, Operation};
+use model::request::Request;
+use model::response::Response;
 
 use super::*;
 
@@ -83,9 +88,9 @@ struct Seen {
 }
 
 const OPENED: ForwardReply = ForwardReply::Done(Bytes::from_static(b"OK\r\n"));
-const NOT_LEADER: ForwardReply = ForwardReply::Refused(Refusal::NotLeader);
-const SESSION_UNKNOWN: ForwardReply = ForwardReply::Refused(Refusal::SessionUnknown);
-const LOST: ForwardReply = ForwardReply::Refused(Refusal::Lost);
+const NOT_LEADER: ForwardReply = ForwardReply::Refused(Rejection::NotLeader);
+const SESSION_UNKNOWN: ForwardReply = ForwardReply::Refused(Rejection::SessionUnknown);
+const LOST: ForwardReply = ForwardReply::Refused(Rejection::Lost);
 
 /// The session that a frame opens, and the number of the frame.
 fn opens(frame: &ForwardFrame) -> Option<(u64, u64)> {
@@ -167,7 +172,8 @@ impl World {
     }
 
     fn proceed(&mut self, job: Option<Job>) {
-        let own = |_: &Request, out: &mut BytesMut| out.extend_from_slice(b"own\r\n");
+        // Its answer stands for whatever a load balancer says itself.
+        let own = |to: &mut Responder<'_>| to.send(Response::Servers(&[]));
         proceed(job, own, |job| self.router.exchange(self.now, job));
     }
 
@@ -244,8 +250,8 @@ fn what_the_load_balancer_knows_itself_is_answered_in_its_place() {
     assert_eq!((first.count, second.count), (1, 1));
     world.reply(0, second.number, done("B\r\n"));
     let answer = client.answer().unwrap();
-    assert!(answer.starts_with("own\r\nA\r\nown\r\nB\r\nVERSION"), "{answer}");
-    assert_eq!(world.ask("get-servers\r\n").answer().unwrap(), "own\r\n");
+    assert!(answer.starts_with("end\r\nA\r\nend\r\nB\r\nVERSION"), "{answer}");
+    assert_eq!(world.ask("get-servers\r\n").answer().unwrap(), "end\r\n");
     world.assert_empty();
 }
 

@@ -34,6 +34,9 @@ fn one_that_stops_waits_no_longer_when_a_server_is_lost_meanwhile() {
     assert_eq!(sent.answer(), None, "another leader may know");
     world.pass(ANSWER_WITHIN / 2);
     assert_eq!(sent.answer().unwrap(), UNKNOWN_LINE);
-    assert_eq!(second_run_is_late.answer().unwrap().lines().last(), Some(SHUTTING_DOWN));
+    assert_eq!(
+        second_run_is_late.answer().unwrap().lines().last(),
+        Some("SERVER_ERROR shutting down, not executed")
+    );
     world.assert_empty();
 }

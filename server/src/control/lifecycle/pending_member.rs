@@ -8,12 +8,13 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use common::cluster::control::{Report, ToServer, Waiting};
-use common::cluster::discovery;
-use common::cluster::forward::{self, ForwardFrame, Refusal};
+use common::cluster::forward::{self, ForwardFrame, Rejection};
 use common::cluster::ids::ClusterId;
-use common::cluster::status::write_json;
-use common::port::{Batch, answer_local};
-use common::protocol::memcached::{self, Reply, Request, write_end};
+use common::cluster::status::json_statistics;
+use common::port::Batch;
+use model::refusal::Refusal;
+use model::request::Request;
+use model::response::{Response, Statistics};
 
 use crate::control::membership::Place;
 
@@ -105,32 +106,30 @@ impl PendingMember {
     /// Answers requests of a client. Nothing can be read or written without a cluster. If a member may
     /// have executed a batch before, its outcome is unknown.
     pub fn answer(&self, mut batch: Batch) {
-        let why = if batch.ids.again { memcached::UNKNOWN } else { memcached::NO_LEADER };
-        for request in std::mem::take(&mut batch.requests) {
-            let out = &mut batch.out.text;
-            match request {
-                Request::Write { .. } if request.noreply() => {}
+        let why = if batch.ids.again { Refusal::OutcomeUnknown } else { Refusal::NoLeader };
+        for position in 0..batch.requests.len() {
+            let mut to = batch.responder(position);
+            match to.request {
                 Request::Get { .. }
                 | Request::MetaGet { .. }
                 | Request::List(_)
-                | Request::Write { .. } => Reply::Line(why).write(out),
+                | Request::Write { .. } => to.send(Response::Refused(why)),
                 Request::Discover { elasticache: true } => {
-                    discovery::write_config_cluster(0, &[], out);
+                    to.send(Response::Voters { version: 0, servers: &[] });
                 }
-                Request::Discover { elasticache: false } => discovery::write_get_servers(&[], out),
+                Request::Discover { elasticache: false } => to.send(Response::Servers(&[])),
                 Request::Stats { what } if &what[..] == b"json" => {
-                    write_json("report", &self.report, out);
+                    to.send(Response::Statistics(&json_statistics("report", &self.report)));
                 }
                 Request::Stats { .. } => {
-                    out.extend_from_slice(b"STAT raft_role fresh\r\n");
-                    write_end(out);
+                    let mut values = Statistics::default();
+                    values.put("raft_role", "fresh");
+                    to.send(Response::Statistics(&values));
                 }
                 Request::Version
                 | Request::Verbosity { .. }
                 | Request::Quit
-                | Request::Answered { .. } => {
-                    answer_local(&request, out);
-                }
+                | Request::Answered { .. } => to.send(Response::Done),
             }
         }
         batch.finish();
@@ -139,9 +138,9 @@ impl PendingMember {
 
 /// The refusal of a frame with requests that a load balancer forwards to a server that is no member.
 /// Returns the number of the batch, too.
-pub fn refusal(frame: &Bytes) -> Option<(u64, Refusal)> {
+pub fn refusal(frame: &Bytes) -> Option<(u64, Rejection)> {
     match forward::decode_forward(frame) {
-        Ok(ForwardFrame::Requests { number, .. }) => Some((number, Refusal::NotLeader)),
+        Ok(ForwardFrame::Requests { number, .. }) => Some((number, Rejection::NotLeader)),
         _ => None,
     }
 }

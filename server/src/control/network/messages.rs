@@ -4,7 +4,6 @@
 use bytes::{Bytes, BytesMut};
 use common::cluster::forward::{self, ForwardFrame};
 use common::port::Batch;
-use common::protocol::memcached;
 use common::quic::Lane;
 use raft::NodeId;
 
@@ -83,7 +82,7 @@ impl Replica {
         let ForwardFrame::Requests { number, ids, requests } = request else { return Ok(()) };
         let bytes = requests.len();
         let (requests, encoded) =
-            memcached::decode_batch(requests).map_err(|error| error.to_string())?;
+            forward::decode_batch(requests).map_err(|error| error.to_string())?;
         let id = ForwardId { from, number };
         if let Some(way_back) = devices.way_back(id) {
             let mut batch = Batch::new(requests, BytesMut::new(), bytes, way_back);

@@ -13,7 +13,8 @@ use common::cluster::control::{
 };
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
 use common::port::{Batch, Finish, Finished};
-use common::protocol::memcached::{Parsed, Parser};
+use common::protocol::Parsed;
+use common::protocol::memcached::Parser;
 use common::quic::PathStats;
 use model::version::OLDEST;
 use raft::{Config, Envelope, Fetch, Membership, Message, Restored};

@@ -9,8 +9,9 @@
 //! the rest, but may exceed the limit a little: see [`CREDIT`].
 
 use bytes::Bytes;
-use common::protocol::memcached::{OUT_OF_MEMORY, TOO_MANY_SESSIONS, Upcoming};
 use model::operation::{OpenSession, Operation};
+use model::refusal::Refusal;
+use model::response::Upcoming;
 use state::keystore::sessions::Sessions;
 use state::keystore::{ITEM_OVERHEAD_BYTES, Keystore, KeystoreLimits, Victims};
 
@@ -52,7 +53,7 @@ impl Admission {
             let (growth, refused) =
                 beyond_memory(keystore, under_way.growth, job, &mut self.victims);
             without_memory = refused.len() as u64;
-            job.refuse(refused, OUT_OF_MEMORY);
+            job.refuse(refused, Refusal::OutOfMemory);
             cost.growth = growth;
         }
         (cost, without_memory)
@@ -96,7 +97,7 @@ fn refuse_sessions(
             _ => {}
         }
     }
-    job.refuse(refused, TOO_MANY_SESSIONS);
+    job.refuse(refused, Refusal::TooManySessions);
     opens
 }
 

@@ -7,7 +7,7 @@
 //! | it is cut off from the others | what would wait for a leader: see `cut_off.rs` |
 
 use common::cluster::control::Trouble;
-use common::protocol::memcached::{DATA_DIFFER, DISK_FULL, NOT_LOGGED, SHUTTING_DOWN};
+use model::refusal::Refusal;
 
 use super::cut_off::CutOff;
 
@@ -21,23 +21,23 @@ pub(crate) struct Obstacles {
 
 impl Obstacles {
     /// The reply to all reads and writes, if none is executed.
-    pub(crate) fn to_all(&self) -> Option<&'static str> {
+    pub(crate) fn to_all(&self) -> Option<Refusal> {
         match self.trouble {
-            Some(Trouble::DataDiffer) => Some(DATA_DIFFER),
-            _ => self.stopping.then_some(SHUTTING_DOWN),
+            Some(Trouble::DataDiffer) => Some(Refusal::DataDiffer),
+            _ => self.stopping.then_some(Refusal::ShuttingDown),
         }
     }
 
     /// The reply to writes while the log cannot be written. A write that is proposed now might wait
     /// there until its deadline.
-    pub(crate) fn to_writes(&self) -> Option<&'static str> {
+    pub(crate) fn to_writes(&self) -> Option<Refusal> {
         match self.trouble? {
-            Trouble::DiskFull | Trouble::OverQuota => Some(DISK_FULL),
+            Trouble::DiskFull | Trouble::OverQuota => Some(Refusal::DiskFull),
             Trouble::ReadOnly
             | Trouble::TooManyFiles
             | Trouble::NoMemory
             | Trouble::NoPermission
-            | Trouble::DiskFails => Some(NOT_LOGGED),
+            | Trouble::DiskFails => Some(Refusal::NotLogged),
             Trouble::DataDiffer
             | Trouble::NoCheckpoint
             | Trouble::Repairing
@@ -57,11 +57,11 @@ mod tests {
         let mut obstacles = Obstacles::default();
         assert_eq!((obstacles.to_all(), obstacles.to_writes()), (None, None));
         obstacles.trouble = Some(Trouble::DiskFull);
-        assert_eq!((obstacles.to_all(), obstacles.to_writes()), (None, Some(DISK_FULL)));
+        assert_eq!((obstacles.to_all(), obstacles.to_writes()), (None, Some(Refusal::DiskFull)));
         obstacles.stopping = true;
-        assert_eq!(obstacles.to_all(), Some(SHUTTING_DOWN));
+        assert_eq!(obstacles.to_all(), Some(Refusal::ShuttingDown));
         // A client would come back to a server that is only restarted.
         obstacles.trouble = Some(Trouble::DataDiffer);
-        assert_eq!(obstacles.to_all(), Some(DATA_DIFFER));
+        assert_eq!(obstacles.to_all(), Some(Refusal::DataDiffer));
     }
 }

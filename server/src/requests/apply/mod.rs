@@ -4,8 +4,8 @@ pub(super) mod committed;
 pub(super) mod integrity;
 pub(super) mod replace_state;
 
-use common::cluster::forward::{Ended, Refusal};
-use common::protocol::memcached::{self, Reply};
+use common::cluster::forward::{Ended, Rejection};
+use model::refusal::Refusal;
 use raft::{Entry, Index};
 use state::command::{Command, Payload};
 use state::keystore::{AHEAD, Applied};
@@ -111,7 +111,7 @@ impl Driver {
                 // It must come from a newer program.
                 Some(Err(error)) => {
                     if let Some(job) = job {
-                        job.give_up(memcached::UNKNOWN);
+                        job.give_up(Refusal::OutcomeUnknown);
                     }
                     return Err(format!(
                         "entry {} of the log cannot be applied: {error}. Start this server with the \
@@ -167,7 +167,7 @@ impl Driver {
             }
             Applied::NoSession => job.answer_without_session(),
             Applied::Noted | Applied::Evicted(_) | Applied::Forgotten => {
-                job.answer(Reply::Line(memcached::UNKNOWN));
+                job.answer_refused(Refusal::OutcomeUnknown);
                 job.applied();
             }
         }
@@ -194,7 +194,7 @@ impl Driver {
             // If the forwarder sent the batch only once, it can send it again under another
             // session.
             Some(id) if job.has_no_session() => {
-                self.forwarding.refuse(id, Refusal::SessionUnknown);
+                self.forwarding.refuse(id, Rejection::SessionUnknown);
             }
             _ => job.finish(),
         }

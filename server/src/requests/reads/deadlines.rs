@@ -13,8 +13,8 @@
 //! time. Then the read waits for that write.
 
 use common::cluster::forward::Ended;
-use common::protocol::memcached::Request;
 use model::operation::{Target, packed_keys};
+use model::request::Request;
 use state::command::{Action, Command};
 
 use crate::requests::job::Job;

@@ -4,9 +4,11 @@
 //! that is complete, a page that may end early waits for it, and any other page scans all items. The
 //! index is freed when nobody lists any more.
 
-use common::protocol::memcached::{List, Request};
+use common::port::Batch;
+use model::request::{List, Request};
+use model::response::Response;
 use raft::Time;
-use state::keystore::{Keystore, Listing, common_prefix};
+use state::keystore::{Keystore, Listing, Page, common_prefix};
 
 use crate::requests::Now;
 use crate::requests::job::{Job, Jobs};
@@ -45,8 +47,26 @@ fn list_of(job: &Job) -> Option<&List> {
     Some(list)
 }
 
+/// The answer to a batch that asks for a listing and nothing else.
+struct PageOf<'a>(&'a mut Batch);
+
+impl Page for PageOf<'_> {
+    fn bytes_for(&self, key: &[u8]) -> usize {
+        let [Request::List(list)] = &self.0.requests[..] else { return 0 };
+        self.0.protocol.listed_bytes(list, key)
+    }
+
+    fn send(&mut self, response: Response<'_>) {
+        self.0.responder(0).send(response);
+    }
+
+    fn clear(&mut self) {
+        self.0.out.clear();
+    }
+}
+
 fn waits_for_index(job: &Job, keystore: &Keystore) -> bool {
-    list_of(job).is_some_and(|list| list.may_end_early() && !keystore.is_indexed(&list.prefix))
+    list_of(job).is_some_and(|list| list.may_end_early && !keystore.is_indexed(&list.prefix))
 }
 
 impl Lists {
@@ -103,7 +123,7 @@ impl Lists {
             self.under_way = Some((job, listing));
         }
         if let Some((job, listing)) = &mut self.under_way
-            && listing.go_on(keystore, SLOTS, &mut job.batch.out.text)
+            && listing.go_on(keystore, SLOTS, &mut PageOf(&mut job.batch))
             && let Some((job, _)) = self.under_way.take()
         {
             job.batch.finish();
@@ -142,7 +162,7 @@ impl Lists {
         for mut job in std::mem::take(&mut self.waiting) {
             match list_of(&job).filter(|_| waits_for_index(&job, keystore)).cloned() {
                 Some(list) => {
-                    list.write_end(Some(&list.after), &mut job.batch.out.text);
+                    job.batch.responder(0).send(Response::PageEnd(Some(&list.after)));
                     job.batch.finish();
                 }
                 None => self.waiting.push_back(job),

@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
-use bytes::BytesMut;
-use common::cluster::discovery::{ServerList, write_get_servers};
+use common::cluster::discovery::ServerList;
+use common::port::Responder;
+use model::response::Response;
 use raft::Membership;
 
 use crate::requests::Driver;
@@ -38,9 +39,10 @@ impl Driver {
 
     /// Answers `config get cluster`; or `get-servers` with the leader first, and with no server if
     /// there is no leader.
-    pub(in crate::requests) fn write_servers(&self, elasticache: bool, out: &mut BytesMut) {
+    pub(in crate::requests) fn answer_discovery(&self, elasticache: bool, to: &mut Responder<'_>) {
         if elasticache {
-            return ServerList::of(self.list_version(), &self.roster().committed()).write(out);
+            let voters = ServerList::of(self.list_version(), &self.roster().committed());
+            return to.send(voters.response());
         }
         let mut servers: Vec<SocketAddr> = Vec::new();
         if let Some(leader) = self.node.leader() {
@@ -49,6 +51,6 @@ impl Driver {
                 members.iter().partition(|member| member.id.0 == leader.0);
             servers.extend(first.iter().chain(&rest).map(|member| member.info.client));
         }
-        write_get_servers(&servers, out);
+        to.send(Response::Servers(&servers));
     }
 }

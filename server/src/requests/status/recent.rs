@@ -14,12 +14,12 @@ pub(crate) struct Recent {
     /// The commit index at the last note, with its time, and at the note before.
     noted: (Index, Time),
     earlier_commit: Index,
-    refusal: Option<Refusal>,
+    refusal: Option<Rejection>,
 }
 
 /// The last write that was refused for want of memory.
 #[derive(Clone, Copy)]
-struct Refusal {
+struct Rejection {
     at_us: Time,
     items_bytes: u64,
     limit_bytes: Option<u64>,
@@ -40,7 +40,7 @@ impl Recent {
     /// Notes that a write was refused for want of memory.
     pub(crate) fn refused(&mut self, at_us: Time, keystore: &Keystore) {
         let (items_bytes, limit_bytes) = (keystore.memory_bytes(), keystore.limits().memory_bytes);
-        self.refusal = Some(Refusal { at_us, items_bytes, limit_bytes });
+        self.refusal = Some(Rejection { at_us, items_bytes, limit_bytes });
     }
 
     /// The commit index of at least five seconds ago.

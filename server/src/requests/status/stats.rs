@@ -3,14 +3,13 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
-use bytes::BytesMut;
 use common::cluster::control::{Backups, DriverCounts, MemberInfo, Report, Trouble};
 use common::cluster::ids::{ClusterId, ServerId};
-use common::cluster::status::{CURRENT, write_json};
-use common::port::Counters;
-use common::port::stats::{Stats, put_stat, resets};
-use common::protocol::memcached::write_end;
+use common::cluster::status::{CURRENT, json_statistics};
+use common::port::stats::{Stats, resets};
+use common::port::{Counters, Responder};
 use common::telemetry::counts::{Counted, Counts};
+use model::response::{Response, Statistics};
 use model::settings::SettingsReport;
 use state::keystore::{Evicted, Reclaimed};
 
@@ -183,7 +182,7 @@ impl Driver {
     }
 
     /// Answers `stats`, `stats raft`, `stats json` and memcached's other forms.
-    pub(in crate::requests) fn write_stats(&mut self, what: &[u8], out: &mut BytesMut) {
+    pub(in crate::requests) fn answer_stats(&mut self, what: &[u8], to: &mut Responder<'_>) {
         if resets(what) {
             self.telemetry.counts_at_reset = self.telemetry.counts;
         }
@@ -191,11 +190,13 @@ impl Driver {
         let time_ms = self.keystore.present().unix_ms();
         let uptime_s = self.clock.wall_ms().saturating_sub(process.started_ms) / 1000;
         if what == b"raft" {
-            self.write_raft_stats(out);
-            return write_end(out);
+            let mut values = Statistics::default();
+            self.put_raft_stats(&mut values);
+            return to.send(Response::Statistics(&values));
         }
         if what == b"json" || what == CURRENT.as_bytes() {
-            return write_json("report", &self.report(uptime_s), out);
+            let report = json_statistics("report", &self.report(uptime_s));
+            return to.send(Response::Statistics(&report));
         }
         let stats = Stats {
             pid: process.pid,
@@ -210,19 +211,19 @@ impl Driver {
             evicts: self.keystore.limits().evicts,
             evicted_idle_s: *evicted_idle_s,
         };
-        let own = |out: &mut BytesMut| {
+        let own = |out: &mut Statistics| {
             let counters = &process.counters;
-            put_stat(out, "store_version", env!("CARGO_PKG_VERSION"));
-            put_stat(out, "client_buffer_bytes", counters.buffer_bytes());
-            put_stat(out, "clients_cut_off", counters.cut_off_connections());
-            self.write_raft_stats(out);
+            out.put("store_version", env!("CARGO_PKG_VERSION"));
+            out.put("client_buffer_bytes", counters.buffer_bytes());
+            out.put("clients_cut_off", counters.cut_off_connections());
+            self.put_raft_stats(out);
         };
-        stats.answer(what, own, out);
+        stats.answer(what, own, to);
     }
 
-    fn write_raft_stats(&self, out: &mut BytesMut) {
+    fn put_raft_stats(&self, out: &mut Statistics) {
         let status = self.node.status();
-        let mut put = |name, value: &dyn Display| put_stat(out, name, value);
+        let mut put = |name, value: &dyn Display| out.put(name, value);
         put("name", &self.telemetry.process.info.name);
         put("cluster", &self.telemetry.process.cluster);
         put("raft_id", &status.id.0);

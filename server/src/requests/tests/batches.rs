@@ -59,7 +59,7 @@ fn what_needs_no_entry_is_answered_in_its_place() {
         "delete k\r\n",
         "stats reset\r\n",
     ];
-    let version = common::port::VERSION_REPLY;
+    let version = common::protocol::memcached::VERSION_REPLY;
     cluster
         .play(1, &batch.concat())
         .expect(&format!("{version}\r\nSTORED\r\nERROR\r\nOK\r\nDELETED\r\nRESET\r\n"));

@@ -1,7 +1,7 @@
 //! Batches with writes on a follower.
 
 use bytes::Bytes;
-use common::cluster::forward::{ForwardReply, Refusal, WriteIds};
+use common::cluster::forward::{ForwardReply, Rejection, WriteIds};
 use common::port::Batch;
 use raft::NodeId;
 
@@ -13,7 +13,7 @@ fn a_batch_with_a_write_goes_to_the_leader_as_a_whole() {
     let mut cluster = Cluster::led(3);
     let before = cluster.last_index(1);
     let batch = ["version\r\nget k\r\n", &set("k", "v"), "get k\r\nincr k 1 noreply\r\nbogus\r\n"];
-    let version = common::port::VERSION_REPLY;
+    let version = common::protocol::memcached::VERSION_REPLY;
     cluster
         .play(3, &batch.concat())
         .expect(&[version, "\r\nEND\r\nSTORED\r\n", &hit("k", "v"), "ERROR\r\n"].concat());
@@ -32,7 +32,7 @@ fn a_refused_batch_waits_for_the_next_leader_and_is_executed_once() {
     cluster.heal();
     // It still takes server 1 for the leader.
     let answer = cluster.play(3, "incr n 1\r\nget n\r\n");
-    assert_eq!(cluster.take_sent(1, Kind::Refusal), 1);
+    assert_eq!(cluster.take_sent(1, Kind::Rejection), 1);
     answer.expect_none();
     assert_eq!(cluster.driver(3).forwarding.parked.len(), 1);
     cluster.advance_ms(100);
@@ -55,7 +55,7 @@ fn a_batch_that_was_forwarded_to_a_server_that_does_not_lead_is_refused() {
         batch,
     );
     cluster.run();
-    assert_eq!(cluster.take_sent(3, Kind::Refusal), 1);
+    assert_eq!(cluster.take_sent(3, Kind::Rejection), 1);
     assert_eq!(cluster.take_sent(3, Kind::Requests), 0, "it is not passed on");
     let finished = dropped.0.lock().unwrap();
     assert!(matches!(finished.as_slice(), [finished] if !finished.complete));
@@ -121,7 +121,7 @@ fn answers_with_a_number_that_nobody_waits_for_are_ignored() {
             now,
             NodeId(1),
             stale,
-            &ForwardReply::Refused(Refusal::NotLeader),
+            &ForwardReply::Refused(Rejection::NotLeader),
         );
         driver.handle_forward_reply(now, NodeId(1), stale, &done("STORED\r\n"));
         driver.handle_forward_failed(now, NodeId(1), stale);
@@ -132,7 +132,7 @@ fn answers_with_a_number_that_nobody_waits_for_are_ignored() {
         now,
         NodeId(2),
         number + 1,
-        &ForwardReply::Refused(Refusal::NotLeader),
+        &ForwardReply::Refused(Rejection::NotLeader),
     );
     assert!(driver.forwarding.parked.is_empty());
     answer.expect_none();

@@ -113,7 +113,7 @@ fn a_forwarded_batch_that_lost_is_refused_so_that_its_sender_routes_it_again() {
     cluster.elect(2);
     cluster.heal();
     cluster.advance_ms(100);
-    assert_eq!(cluster.take_sent(1, Kind::Refusal), 1);
+    assert_eq!(cluster.take_sent(1, Kind::Rejection), 1);
     answer.expect("1\r\n");
     cluster.play(2, "get n\r\n").expect(&hit("n", "1"));
 }
@@ -127,7 +127,7 @@ fn an_outcome_that_is_unknown_at_the_deadline_is_said_to_be_and_stays_so() {
     cluster.advance_ms(BEFORE_THE_DEADLINE_MS);
     answer.expect_none();
     cluster.advance_ms(20);
-    let version = common::port::VERSION_REPLY;
+    let version = common::protocol::memcached::VERSION_REPLY;
     let replies = [NO_LEADER, UNKNOWN, NO_LEADER, version, "\r\n"].concat();
     answer.expect(&replies);
     cluster.sync(1);

@@ -28,8 +28,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::BytesMut;
 use common::cluster::forward::WriteIds;
 use common::port::{Finish, Finished};
-use common::protocol::memcached::{Parsed, Parser, Request};
+use common::protocol::Parsed;
+use common::protocol::memcached::Parser;
 use model::limits::{DEFAULT_MAX_VALUE_BYTES, REQUEST_DEADLINE};
+use model::request::Request;
 
 use cluster::{Cluster, Kind};
 

@@ -61,7 +61,7 @@ fn reads_do_not_see_the_writes_behind_them() {
     let batch = ["get n\r\nversion\r\n", INCR, "get n\r\n", INCR, "get n\r\n"].concat();
     let answer = cluster.play(3, &batch);
     fail_over(&mut cluster);
-    let version = [common::port::VERSION_REPLY, "\r\n"].concat();
+    let version = [common::protocol::memcached::VERSION_REPLY, "\r\n"].concat();
     // What the first two should have seen is past.
     answer.expect(&[NO_LEADER, &version, "1\r\n", NO_LEADER, "2\r\n", &hit("n", "2")].concat());
 

@@ -79,7 +79,7 @@ fn a_server_that_waits_for_a_snapshot_has_the_leader_read() {
 #[test]
 fn what_needs_neither_entry_nor_index_waits_for_nobody() {
     let mut cluster = Cluster::new(3);
-    let version = common::port::VERSION_REPLY;
+    let version = common::protocol::memcached::VERSION_REPLY;
     let answer = cluster.ask(1, "version\r\nbogus\r\n");
     answer.expect(&format!("{version}\r\nERROR\r\n"));
 }
@@ -147,7 +147,7 @@ fn a_read_that_finds_no_leader_in_time_is_an_error_and_never_a_miss() {
     cluster.advance_ms(BEFORE_THE_DEADLINE_MS);
     on_follower.expect_none();
     cluster.advance_ms(20);
-    let version = common::port::VERSION_REPLY;
+    let version = common::protocol::memcached::VERSION_REPLY;
     on_leader.expect(&[NO_LEADER, version, "\r\n", NO_LEADER].concat());
     on_follower.expect(NO_LEADER);
     cluster.heal();

@@ -8,7 +8,7 @@ use raft::NodeId;
 use state::keystore::sessions::SESSION_TTL_MS;
 
 use super::*;
-use crate::requests::{ForwardId, Forwarder, Refusal};
+use crate::requests::{ForwardId, Forwarder, Rejection};
 
 const SESSION: u64 = 77;
 
@@ -42,7 +42,7 @@ fn opened() -> Cluster {
     cluster
 }
 
-fn told(cluster: &mut Cluster) -> Vec<(u64, Refusal)> {
+fn told(cluster: &mut Cluster) -> Vec<(u64, Rejection)> {
     std::mem::take(&mut cluster.told)
 }
 
@@ -72,7 +72,7 @@ fn it_goes_to_the_leader_under_its_own_ids_and_takes_effect_once() {
 fn what_the_leader_refuses_goes_back_as_it_is() {
     let mut cluster = Cluster::led(3);
     send(&mut cluster, 3, 1, named(1, false), "incr n 1\r\n");
-    assert_eq!(told(&mut cluster), [(1, Refusal::SessionUnknown)]);
+    assert_eq!(told(&mut cluster), [(1, Rejection::SessionUnknown)]);
     open(&mut cluster, 3, 2).expect("OK\r\n");
 
     // Server 3 still takes server 1 for the leader.
@@ -82,7 +82,7 @@ fn what_the_leader_refuses_goes_back_as_it_is() {
     cluster.take_sent(3, Kind::Requests);
     send(&mut cluster, 3, 3, named(1, false), "incr n 1\r\n");
     open(&mut cluster, 3, 4);
-    assert_eq!(told(&mut cluster), [(3, Refusal::NotLeader), (4, Refusal::NotLeader)]);
+    assert_eq!(told(&mut cluster), [(3, Rejection::NotLeader), (4, Rejection::NotLeader)]);
     assert_eq!(cluster.take_sent(3, Kind::Requests), 1);
     assert_eq!(cluster.take_sent(1, Kind::Requests), 0, "it is not sent on");
     assert!(cluster.driver(3).forwarding.parked.is_empty());
@@ -118,13 +118,13 @@ fn without_a_leader_or_a_link_to_it_nothing_waits_there() {
     let mut cluster = opened();
     cluster.set_no_link(3, true);
     send(&mut cluster, 3, 2, named(1, false), "incr n 1\r\n");
-    assert_eq!(told(&mut cluster), [(2, Refusal::NotLeader)]);
+    assert_eq!(told(&mut cluster), [(2, Rejection::NotLeader)]);
     cluster.set_no_link(3, false);
     cluster.isolate(3);
     cluster.advance_ms(2_000);
     send(&mut cluster, 3, 3, named(1, false), "incr n 1\r\n");
     open(&mut cluster, 3, 4);
-    assert_eq!(told(&mut cluster), [(3, Refusal::NotLeader), (4, Refusal::NotLeader)]);
+    assert_eq!(told(&mut cluster), [(3, Rejection::NotLeader), (4, Rejection::NotLeader)]);
     assert!(cluster.driver(3).forwarding.parked.is_empty());
     assert_eq!(cluster.take_sent(3, Kind::Requests), 0);
 }
@@ -138,10 +138,10 @@ fn what_nobody_answers_is_lost_and_not_asked_again_here() {
     send(&mut cluster, 3, 3, named(2, false), "incr n 1\r\n");
     open(&mut cluster, 3, 4);
     cluster.break_link(3, 1);
-    assert_eq!(told(&mut cluster), [(3, Refusal::Lost), (4, Refusal::Lost)]);
+    assert_eq!(told(&mut cluster), [(3, Rejection::Lost), (4, Rejection::Lost)]);
     send(&mut cluster, 3, 5, named(2, true), "incr n 1\r\n");
     cluster.advance_ms(PAST_THE_DEADLINE_MS);
-    assert_eq!(told(&mut cluster), [(5, Refusal::Lost)], "at its deadline");
+    assert_eq!(told(&mut cluster), [(5, Rejection::Lost)], "at its deadline");
     assert_eq!(cluster.take_sent(3, Kind::Requests), 2);
     assert_eq!(cluster.take_sent(3, Kind::Open), 1);
     cluster.release(1);
@@ -154,7 +154,7 @@ fn what_was_under_way_to_the_old_leader_is_lost() {
     cluster.hold(Kind::Reply);
     send(&mut cluster, 3, 2, named(1, false), &set("n", "0"));
     cluster.elect(2);
-    assert_eq!(told(&mut cluster), [(2, Refusal::Lost)]);
+    assert_eq!(told(&mut cluster), [(2, Rejection::Lost)]);
     cluster.release(1);
     send(&mut cluster, 3, 3, named(1, true), &set("n", "0")).expect("STORED\r\n");
 }
@@ -167,7 +167,11 @@ fn a_leader_that_is_deposed_says_what_is_lost_and_hands_on_what_comes() {
     cluster.cut(1, 3);
     send(&mut cluster, 1, 3, named(2, false), "incr n 1\r\n");
     cluster.elect(2);
-    assert_eq!(told(&mut cluster), [(3, Refusal::Lost)], "before anything takes its entry's place");
+    assert_eq!(
+        told(&mut cluster),
+        [(3, Rejection::Lost)],
+        "before anything takes its entry's place"
+    );
     cluster.heal();
     send(&mut cluster, 1, 4, named(2, true), "incr n 1\r\n").expect("1\r\n");
 }
@@ -184,12 +188,12 @@ fn reads_of_a_server_whose_disk_is_full_are_relayed_for_load_balancers_only() {
     cluster.driver(3).handle_forwarded(now, from, WriteIds::default(), batch);
     cluster.run();
     assert_eq!(cluster.take_sent(3, Kind::Requests), 0);
-    assert_eq!(cluster.take_sent(3, Kind::Refusal), 1);
+    assert_eq!(cluster.take_sent(3, Kind::Rejection), 1);
 
     cluster.hold(Kind::Reply);
     send(&mut cluster, 3, 3, WriteIds::default(), "get n\r\n");
     cluster.break_link(3, 1);
-    assert_eq!(told(&mut cluster), [(3, Refusal::Lost)]);
+    assert_eq!(told(&mut cluster), [(3, Rejection::Lost)]);
 }
 
 #[test]
@@ -200,14 +204,14 @@ fn a_server_that_begins_anew_says_what_it_leaves() {
     send(&mut cluster, 3, 3, named(2, false), "incr n 1\r\n");
     let now = cluster.now();
     let left = cluster.driver(3).abandon_forwarded(now);
-    assert_eq!(left.iter().map(|left| left.why).collect::<Vec<_>>(), [Refusal::Lost]);
+    assert_eq!(left.iter().map(|left| left.why).collect::<Vec<_>>(), [Rejection::Lost]);
 
     cluster.isolate(1);
     send(&mut cluster, 1, 4, named(3, false), "incr n 1\r\n");
     send(&mut cluster, 1, 5, WriteIds::default(), "get n\r\n");
     let left = cluster.driver(1).abandon_forwarded(now);
     let left: Vec<_> = left.iter().map(|left| (left.id.number, left.why)).collect();
-    assert_eq!(left, [(4, Refusal::Lost), (5, Refusal::NotLeader)]);
+    assert_eq!(left, [(4, Rejection::Lost), (5, Rejection::NotLeader)]);
 }
 
 #[test]
@@ -223,9 +227,9 @@ fn what_the_leader_has_lost_is_told_as_lost() {
         now,
         NodeId(1),
         number,
-        &ForwardReply::Refused(Refusal::Lost),
+        &ForwardReply::Refused(Rejection::Lost),
     );
     cluster.run();
-    assert_eq!(told(&mut cluster), [(2, Refusal::Lost)]);
+    assert_eq!(told(&mut cluster), [(2, Rejection::Lost)]);
     assert!(cluster.driver(3).forwarding.parked.is_empty());
 }

@@ -28,7 +28,7 @@ fn a_stopping_server_takes_nothing_that_needs_the_cluster() {
         .play(3, &[&set("k", "v"), "get k\r\n"].concat())
         .expect(&[SHUTTING_DOWN, SHUTTING_DOWN].concat());
     cluster.play(3, "get k\r\n").expect(SHUTTING_DOWN);
-    let version = common::port::VERSION_REPLY;
+    let version = common::protocol::memcached::VERSION_REPLY;
     cluster.play(3, "version\r\n").expect(&format!("{version}\r\n"));
     assert_eq!(cluster.last_index(1), before);
 }

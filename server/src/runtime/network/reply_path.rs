@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes, BytesMut};
 use common::cluster::forward;
 use common::port::{Counters, Finish, Finished, Sender};
-use common::protocol::memcached::{Left, Replies};
+use common::protocol::Replies;
 use common::quic::{Lane, Link, SendError};
 use model::limits::SMALL_BYTES;
+use model::request::Left;
 
 use crate::control::lifecycle::pending_member;
-use crate::requests::Refusal;
+use crate::requests::Rejection;
 use crate::runtime::Resources;
 use crate::runtime::inbox::{Arrival, LbLink};
 
@@ -55,19 +56,19 @@ fn answer(link: &Link, number: u64, left: Left, replies: Replies) {
         (Lane::Large, link.send_shared(Lane::Large, Buf::chain(&head[..], replies)))
     };
     if let Err(error) = sent {
-        refuse_later(link, lane, number, Refusal::Lost, error);
+        refuse_later(link, lane, number, Rejection::Lost, error);
     }
 }
 
 /// Handles an answer that was not sent. If the link is lost, the forwarder notices that. If the lane
 /// only has no room, the forwarder gets a refusal as soon as there is some, and asks again. A write
 /// that was executed still takes effect once.
-fn refuse_later(link: &Link, lane: Lane, number: u64, why: Refusal, error: SendError) {
+fn refuse_later(link: &Link, lane: Lane, number: u64, why: Rejection, error: SendError) {
     tracing::debug!(remote = %link.remote(), %error, "an answer to a forwarder was lost");
     if error == SendError::Full {
         let link = link.clone();
         tokio::spawn(async move {
-            let refuse = |out: &mut BytesMut| forward::encode_refusal(number, why, out);
+            let refuse = |out: &mut BytesMut| forward::encode_rejection(number, why, out);
             while link.send_with(lane, refuse) == Err(SendError::Full) {
                 tokio::time::sleep(ROOM_PAUSE).await;
             }
@@ -100,7 +101,7 @@ const NEWS: Duration = Duration::from_millis(25);
 /// Tells a load balancer that its batch was not executed.
 pub(crate) fn refuse(LbLink { link, .. }: &LbLink, frame: &Bytes) {
     let Some((number, why)) = pending_member::refusal(frame) else { return };
-    let sent = link.send_with(Lane::Request, |out| forward::encode_refusal(number, why, out));
+    let sent = link.send_with(Lane::Request, |out| forward::encode_rejection(number, why, out));
     if let Err(error) = sent {
         refuse_later(link, Lane::Request, number, why, error);
     }
@@ -200,7 +201,7 @@ mod tests {
                 while to.send(lane, &vec![0; bytes]).is_ok() {}
             }
             answer(&to, 7, Left::default(), replies(&vec![0; size].into()));
-            assert_eq!(answers(&from, 1).await, [(7, ForwardReply::Refused(Refusal::Lost))]);
+            assert_eq!(answers(&from, 1).await, [(7, ForwardReply::Refused(Rejection::Lost))]);
         }
     }
 

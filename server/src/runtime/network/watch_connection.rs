@@ -9,8 +9,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use common::port::WATCHING;
-use common::protocol::memcached::TOO_MANY_CONNECTIONS;
+use common::port::{TURNED_AWAY, WATCHING};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -77,7 +76,7 @@ async fn dial(address: SocketAddr) -> Dialled {
 async fn until_closed(mut connection: TcpStream) {
     let mut said = [0; 256];
     while let Ok(1..) = connection.read(&mut said).await {
-        if said.starts_with(TOO_MANY_CONNECTIONS.as_bytes()) {
+        if said.starts_with(TURNED_AWAY.as_bytes()) {
             // It is short, and the first that this side says.
             let _ = connection.try_write(WATCHING);
             said = [0; 256];

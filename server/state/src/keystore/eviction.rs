@@ -16,8 +16,8 @@
 
 use std::collections::BTreeMap;
 
-use common::protocol::memcached::Upcoming;
 use model::operation::{pack_key, packed_keys};
+use model::response::Upcoming;
 
 use super::Keystore;
 use super::table::SHARDS;

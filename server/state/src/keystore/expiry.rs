@@ -21,8 +21,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::protocol::memcached::Missing;
 use model::operation::{Change, EXPIRY_STEP_MS, Stamp, step_of};
+use model::response::Missing;
 
 use super::digest::Digest;
 use super::item::Item;

@@ -1,8 +1,8 @@
 //! The data about items in answers to clients.
 
 use bytes::Bytes;
-use common::protocol::memcached::{Found, Items, Missing};
 use model::operation::{EXPIRY_STEP_MS, Stamp};
+use model::response::{Found, Items, Missing};
 
 use super::item::Item;
 use super::{AHEAD, Keystore};

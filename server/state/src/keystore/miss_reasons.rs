@@ -7,7 +7,7 @@
 //! There is one place for many keys, and the last one has it. So this takes little memory, and
 //! knows the latest [`PLACES`] or so. It is not part of the replicated state.
 
-use common::protocol::memcached::Missing;
+use model::response::Missing;
 
 const PLACES: usize = 1 << 16;
 

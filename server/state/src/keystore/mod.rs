@@ -49,12 +49,10 @@ mod tombstones;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use common::protocol::memcached::{Missing, Upcoming};
-use lookup::found;
-use miss_reasons::Departed;
 use model::operation::{
     Change, NewValue, OpenSession, Operation, Outcome, Stamp, Target, packed_keys,
 };
+use model::response::{Missing, Upcoming};
 use model::settings::ClusterSettings;
 
 use crate::command::{Action, Command};
@@ -63,20 +61,20 @@ use eviction::Eviction;
 use expiry::{Expiry, Hidden};
 use item::{Head, Item};
 use locks::Locks;
+use lookup::found;
+use miss_reasons::Departed;
 use sessions::{Known, Sessions};
 use table::Table;
 use tombstones::Tombstones;
 
 pub use eviction::{Evicted, Victims};
-pub use expiry::Reclaimed;
-pub use expiry::{Alive, Sum};
-pub use frozen::Frozen;
-pub use frozen::Kept;
+pub use expiry::{Alive, Reclaimed, Sum};
+pub use frozen::{Frozen, Kept};
 pub use hash::KeyHasher;
 pub use index::common_prefix;
 pub use item::ITEM_OVERHEAD_BYTES;
 pub use limits::KeystoreLimits;
-pub use listing::Listing;
+pub use listing::{Listing, Page};
 pub use loading::Restorer;
 pub use lookup::AsWritten;
 pub use model::operation::ItemView;

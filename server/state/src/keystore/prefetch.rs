@@ -10,7 +10,7 @@ use super::Keystore;
 use crate::command::{Action, Command};
 
 /// So many items are read together.
-pub const AHEAD: usize = common::protocol::memcached::READ_AHEAD;
+pub const AHEAD: usize = model::response::READ_AHEAD;
 
 impl Keystore {
     /// The hash of a key.

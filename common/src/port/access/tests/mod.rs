@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::operation::{Delete, DeletePrefix, Flush, Operation, Store, StoreVerb};
+use model::request::{Form, Keys, Request};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -19,7 +20,7 @@ use super::gate::Gate;
 use super::*;
 use crate::port::FrontEndConfig;
 use crate::port::tests::{Memory, Running, exchange, expect_end, start_with};
-use crate::protocol::memcached::{Form, Keys, Request};
+use crate::protocol::memcached::Memcached;
 
 const USERS: &str = "\u{feff}\
 # everybody\n\
@@ -37,7 +38,7 @@ fn get(key: &'static str) -> Request {
 }
 
 fn write(operation: Operation<Bytes>) -> Request {
-    Request::Write { operation, confirm: crate::protocol::memcached::Confirm::Outcome }
+    Request::Write { operation, confirm: model::request::Confirm::Outcome }
 }
 
 #[test]
@@ -80,7 +81,7 @@ fn users_stay_within_their_rights() {
 #[test]
 fn only_who_may_write_can_win_a_stale_item() {
     let (key, flags) = (Bytes::from_static(b"shop/1"), Bytes::from_static(b" v"));
-    let get = Request::MetaGet { key, flags, debug: false, claims: true };
+    let get = Request::MetaGet { key, flags, debug: false, claims: true, peeks: false };
     for (name, word, wins) in [("alice", "secret", true), ("reports", "pw2", false)] {
         let mut gate = Gate::new(Some(Arc::new(users())), Newcomer::default());
         let login = Operation::Store(Store {
@@ -90,8 +91,8 @@ fn only_who_may_write_can_win_a_stale_item() {
             exptime: 0,
             value: format!("{name} {word}").into(),
         });
-        gate.pass(write(login));
-        let passed = gate.pass(get.clone());
+        gate.pass::<Memcached>(write(login));
+        let passed = gate.pass::<Memcached>(get.clone());
         assert!(matches!(passed, Request::MetaGet { claims, .. } if claims == wins), "{name}");
     }
 }

@@ -1,5 +1,6 @@
 //! Ports that follow the cluster's settings.
 
+use model::refusal::Refusal;
 use model::settings::{Change, PasswordHash, Source, StoredUser};
 
 use super::*;
@@ -53,7 +54,7 @@ async fn without_settings_a_request_fails_in_time() {
     let config =
         FrontEndConfig { access: Arc::clone(&access), answer_within, ..Default::default() };
     let running = start_with(Memory::default(), config).await;
-    let refusal = format!("{}\r\n", crate::protocol::memcached::NO_LEADER);
+    let refusal = format!("{}\r\n", crate::protocol::memcached::line_of(Refusal::NoLeader));
     exchange(&mut waiting(&running, &access).await, "", &refusal).await;
 }
 

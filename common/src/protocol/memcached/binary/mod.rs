@@ -17,7 +17,6 @@
 //! If a write is a repeat that was applied before, its answer has no cas token (0).
 
 mod reply;
-pub(super) mod status;
 #[cfg(test)]
 mod tests;
 
@@ -29,14 +28,13 @@ use model::operation::{
     Arithmetic, Delete, Delta, Fetch, Flush, Initial, Operation, Plain, Store, StoreVerb, Terms,
     Touch, pack_key,
 };
+use model::request::{Confirm, Form, Keys, Request};
 
-use super::errors::TOO_LARGE;
-use super::parse::Parsed;
-use super::request::{Confirm, Form, Keys, Request};
+use super::refusals::TOO_LARGE;
 use super::texts::{BAD_FORMAT, ERROR, SASL_MECHANISMS};
+use crate::protocol::codec::{Login, Parsed};
 
-pub use reply::write_replies;
-pub(super) use reply::{REPLY, put_item, put_outcome, read_head};
+pub(super) use reply::{REPLY, put_item, put_outcome, read_head, write_replies};
 
 /// The first byte of a request.
 pub(super) const REQUEST: u8 = 0x80;
@@ -70,17 +68,6 @@ enum Command {
     LogIn,
 }
 
-/// A login attempt (SASL).
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Credentials {
-    /// The client asks for the list of mechanisms.
-    Ask,
-    /// The message of the mechanism PLAIN (RFC 4616).
-    Plain(Bytes),
-    /// A mechanism that is not supported.
-    Other,
-}
-
 /// A request that needs its answer in a frame.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Asked {
@@ -97,7 +84,7 @@ pub struct Asked {
 impl Asked {
     /// Whether widespread clients take an error for a miss. libmemcached does so after a get that is
     /// quiet or repeats the key. It ends quiet ones with a `Noop`.
-    pub fn hides_errors(&self) -> bool {
+    pub(super) fn hides_errors(&self) -> bool {
         let is_get = self.command == Some(Command::Get);
         (is_get && (self.quiet || self.key.is_some())) || self.command == Some(Command::Noop)
     }
@@ -331,11 +318,11 @@ fn parsed(command: Command, max_value_bytes: usize, header: &Header, mut frame: 
         }
         Command::Version => return Parsed::Request(Request::Version),
         Command::Stat => return Parsed::Request(Request::Stats { what: key }),
-        Command::Mechanisms => return Parsed::Login(Credentials::Ask),
+        Command::Mechanisms => return Parsed::Login(Login::Methods),
         Command::LogIn if &key[..] == SASL_MECHANISMS.as_bytes() => {
-            return Parsed::Login(Credentials::Plain(value));
+            return Parsed::Login(plain_login(&value));
         }
-        Command::LogIn => return Parsed::Login(Credentials::Other),
+        Command::LogIn => return Parsed::Login(Login::Unsupported),
         Command::Store(verb) => {
             let verb = if header.cas == 0 { verb } else { StoreVerb::Cas(header.cas) };
             let (flags, exptime) = (extras.get_u32(), extras.get_u32().into());
@@ -366,4 +353,13 @@ fn parsed(command: Command, max_value_bytes: usize, header: &Header, mut frame: 
         }
     };
     Parsed::Request(Request::Write { operation, confirm: Confirm::Typed })
+}
+
+/// Reads a message of SASL's mechanism PLAIN (RFC 4616): `[identity] NUL name NUL password`.
+fn plain_login(message: &Bytes) -> Login {
+    let mut parts = message.splitn(3, |byte| *byte == 0).skip(1).map(|it| message.slice_ref(it));
+    match parts.next().zip(parts.next()) {
+        Some((name, password)) => Login::Password { name, password },
+        None => Login::Unsupported,
+    }
 }

@@ -8,19 +8,20 @@
 
 use bytes::{Buf, BufMut, BytesMut};
 use model::operation::{ItemView, Outcome, StoreVerb};
+use model::refusal::Refusal;
 
-use super::status::{
+use super::{Asked, Command, HEADER_BYTES};
+use crate::protocol::memcached::refusals::{SERVER_ERROR, line_of, refusal_of};
+use crate::protocol::memcached::status::{
     DONE, EXISTS, INTERNAL_ERROR, INVALID, NO_MEMORY, NOT_ALLOWED, NOT_FOUND, Status,
     TEMPORARY_FAILURE, TOO_BIG, UNKNOWN_COMMAND,
 };
-use super::{Asked, Command, HEADER_BYTES};
-use crate::protocol::memcached::errors::{Fate, SERVER_ERROR, UNKNOWN};
-use crate::protocol::memcached::replies::Replies;
-use crate::protocol::memcached::reply::Wording;
 use crate::protocol::memcached::texts::{
-    BAD_LOGIN, END, ERROR, LOGIN_FAILED, NOT_PERMITTED, OK, SASL_MECHANISMS, STORED,
+    BAD_LOGIN, END, ERROR, LOGIN_FAILED, NOT_PERMITTED, OK, RESET, SASL_MECHANISMS, STORED,
     UNAUTHENTICATED,
 };
+use crate::protocol::memcached::wording::Wording;
+use crate::protocol::replies::Replies;
 
 /// The first byte of a reply.
 pub(in crate::protocol::memcached) const REPLY: u8 = 0x81;
@@ -55,7 +56,10 @@ pub(in crate::protocol::memcached) fn put_outcome(
 }
 
 /// Takes the answers to `asked` from the front of `from`, and converts them into frames.
-pub fn write_replies(asked: &[Asked], from: &mut Replies) -> Replies {
+pub(in crate::protocol::memcached) fn write_replies(
+    asked: &[Asked],
+    from: &mut Replies,
+) -> Replies {
     let mut out = from.successor();
     for asked in asked {
         let mut reply = Reply { asked, out: &mut out };
@@ -143,7 +147,7 @@ impl Reply<'_> {
         match Outcome::decode(from) {
             Some(outcome) => self.outcome(outcome, cas),
             // Only a newer version has it.
-            None => self.line(UNKNOWN.as_bytes()),
+            None => self.line(line_of(Refusal::OutcomeUnknown).as_bytes()),
         }
     }
 
@@ -173,7 +177,7 @@ impl Reply<'_> {
             self.error(error);
         } else if let Some(version) = line.strip_prefix(b"VERSION ") {
             self.done(version);
-        } else if is(OK) || is("RESET") || is(END) {
+        } else if is(OK) || is(RESET) || is(END) {
             self.done(b"");
         } else if is(STORED) {
             self.done(b"Authenticated");
@@ -197,16 +201,17 @@ impl Reply<'_> {
 
     /// The text after `SERVER_ERROR`.
     fn error(&mut self, text: &[u8]) {
-        let status = match Fate::of(text) {
-            Some(Fate::TooLarge) => return self.failed(TOO_BIG),
-            Some(Fate::NoMemory) => return self.failed(NO_MEMORY),
-            // After a get, spymemcached takes the code of a temporary failure for a miss.
-            _ if self.asked.command == Some(Command::Get) => INTERNAL_ERROR,
-            Some(Fate::NotExecuted | Fate::Busy | Fate::SessionUnknown | Fate::NoMoreSessions) => {
-                TEMPORARY_FAILURE
-            }
-            Some(Fate::Unknown | Fate::SessionOver | Fate::ReplyTooLarge) | None => INTERNAL_ERROR,
-        };
+        let refusal = refusal_of(text);
+        if refusal == Some(Refusal::TooLarge) {
+            return self.failed(TOO_BIG);
+        }
+        if refusal == Some(Refusal::OutOfMemory) {
+            return self.failed(NO_MEMORY);
+        }
+        // After a get, spymemcached takes the code of a temporary failure for a miss.
+        let is_get = self.asked.command == Some(Command::Get);
+        let is_temporary = refusal.is_some_and(Refusal::can_be_repeated) && !is_get;
+        let status = if is_temporary { TEMPORARY_FAILURE } else { INTERNAL_ERROR };
         self.frame(status, 0, [b"", b"", text]);
     }
 

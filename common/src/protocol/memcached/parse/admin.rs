@@ -1,10 +1,10 @@
 //! Commands that do not concern items.
 
 use bytes::Buf as _;
+use model::request::{List, ListForm, Request};
 
 use super::line::{Line, Rest};
-use crate::protocol::memcached::list::{List, ListForm};
-use crate::protocol::memcached::request::Request;
+use crate::protocol::memcached::list;
 use crate::protocol::memcached::texts::{
     BAD_CLASS, BAD_FORMAT, BAD_LINE, BAD_SLAB, END, ERROR, MEMORY_FIXED, MEMORY_TOO_SMALL,
     NO_REASSIGNMENT, NO_WATCH, OK,
@@ -48,7 +48,7 @@ impl Rest<'_> {
             (_, Some(64..), _) => BAD_SLAB,
             (_, Some(1), Some(count)) => {
                 let count = u32::try_from(count).ok().filter(|count| *count > 0);
-                let all = List::all(ListForm::Cachedump);
+                let all = list::all(ListForm::Cachedump);
                 let list = List { count: count.unwrap_or(all.count), ..all };
                 return self.done(Request::List(list));
             }
@@ -88,7 +88,7 @@ impl Rest<'_> {
         let is_all = matches!(&line[arguments.word(1)], b"all" | b"hash");
         match form {
             Some(form) if is_all && arguments.count == 2 => {
-                self.done(Request::List(List::all(form)))
+                self.done(Request::List(list::all(form)))
             }
             _ => self.tuning(b"lru_crawler"),
         }

@@ -7,17 +7,17 @@ use model::operation::{
     Arithmetic, Delete, Delta, Fetch, Flush, OpenSession, Operation, Store, StoreVerb, Touch,
     pack_key,
 };
+use model::request::{Confirm, Form, Keys, Request};
 
 use super::meta::MetaSet;
-use crate::cluster::ids::WriteIds;
-use crate::protocol::memcached::errors::TOO_LARGE;
 use crate::protocol::memcached::ids;
-use crate::protocol::memcached::request::{Confirm, Form, Keys, Request};
+use crate::protocol::memcached::refusals::TOO_LARGE;
 use crate::protocol::memcached::texts::{
     BAD_CHUNK, BAD_DELTA, BAD_EXPTIME, BAD_FORMAT, BAD_LOGIN_END, BAD_WRITE_ID, DELETE_USAGE, END,
     ERROR, NO_OP,
 };
 use crate::protocol::memcached::words::{Arguments, Words, expiry, is_valid_key, signed, unsigned};
+use model::request::WriteIds;
 
 /// Valid lengths of values.
 pub(super) const LENGTHS: RangeInclusive<i64> = 0..=i32::MAX as i64 - 2;

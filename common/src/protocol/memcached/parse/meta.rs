@@ -20,19 +20,21 @@ use model::operation::{
     Arithmetic, Delete, DeletePrefix, Delta, Initial, Operation, Plain, Refresh, Store, StoreVerb,
     Terms,
 };
+use model::request::{Confirm, Request};
 
 use super::line::{Announced, Header, LENGTHS, Line, Rest, keep, too_large};
-use crate::cluster::ids::WriteIds;
-use crate::protocol::memcached::errors::TOO_LARGE;
 use crate::protocol::memcached::ids;
-use crate::protocol::memcached::list::{self, List, ListForm};
-use crate::protocol::memcached::request::{Confirm, Request};
+use crate::protocol::memcached::list::{cursor, list};
+use crate::protocol::memcached::meta::meta_get;
+use crate::protocol::memcached::refusals::TOO_LARGE;
 use crate::protocol::memcached::texts::{
     BAD_FLAG, BAD_FORMAT, BAD_KEY, BAD_META_DELTA, BAD_META_INITIAL, BAD_META_MODE,
     BAD_MODE_LENGTH, BAD_SET_MODE, BAD_TOKEN, BAD_WRITE_ID, DUPLICATE_FLAG, ERROR, INVALID_FLAG,
     LONG_OPAQUE, TOO_MANY_FLAGS,
 };
 use crate::protocol::memcached::words::{Words, expiry, is_valid_key, signed, unsigned};
+use model::request::ListForm;
+use model::request::WriteIds;
 
 /// Most words after the command (memcached's `MFLAG_MAX_OPT_LENGTH`, which also counts the command
 /// and the end).
@@ -258,7 +260,7 @@ impl Rest<'_> {
         let vivify = flags.made_exptime();
         let Flags { exptime, recache, ids, .. } = flags;
         if (exptime, vivify, recache) == (None, None, None) {
-            return Request::MetaGet { key, flags: words, debug: false, claims: true };
+            return meta_get(key, words, false, true);
         }
         *self.ids = ids;
         let cas = flags.cas.filter(|_| vivify.is_some());
@@ -281,7 +283,7 @@ impl Rest<'_> {
                 let whole = self.input.split_to(self.line_bytes).freeze();
                 let flags = Bytes::from(if matches!(key, Key::Decoded(_)) { " b" } else { "" });
                 let key = key.take(whole);
-                Request::MetaGet { key, flags, debug: true, claims: false }
+                meta_get(key, flags, true, false)
             }
             Err(_) => self.refuse(BAD_FORMAT, false),
         }
@@ -333,7 +335,7 @@ impl Rest<'_> {
                 seen |= 1 << letter;
                 match letter {
                     b'b' => flags.is_base64 = true,
-                    b'C' => after = list::cursor(value).ok_or(BAD_TOKEN)?,
+                    b'C' => after = cursor(value).ok_or(BAD_TOKEN)?,
                     b'N' => {
                         let number = unsigned(value).filter(|count| *count > 0).ok_or(BAD_TOKEN)?;
                         count = u32::try_from(number).unwrap_or(u32::MAX);
@@ -352,7 +354,7 @@ impl Rest<'_> {
             Ok((key, words, after, count)) => {
                 let whole = self.input.split_to(self.line_bytes).freeze();
                 let form = ListForm::Keys(whole.slice(words));
-                Request::List(List { prefix: key.take(whole), after, count, form })
+                Request::List(list(key.take(whole), after, count, form))
             }
             Err(text) => self.refuse(text, false),
         }

@@ -17,12 +17,12 @@ mod tests;
 
 use bytes::{Buf, BytesMut};
 use model::limits::{MAX_GET_LINE_BYTES, MAX_LINE_BYTES, MAX_LOGIN_BYTES};
+use model::request::{Request, WriteIds};
 
 use self::line::{Header, Line, parse_line};
-use super::binary::{Asked, Credentials, Frames, REQUEST};
-use super::request::Request;
+use super::binary::{Asked, Frames, REQUEST};
 use super::texts::LINE_TOO_LONG;
-use crate::cluster::ids::WriteIds;
+use crate::protocol::codec::Parsed;
 
 /// The first byte of a client that speaks TLS, which begins with a handshake record.
 pub const TLS_HANDSHAKE: u8 = 22;
@@ -32,24 +32,6 @@ pub const PROVES_KEY: u8 = 1;
 
 /// Extra room after a data block.
 const READ_SLACK_BYTES: usize = 256;
-
-/// The result of a step of the parser.
-#[derive(Debug)]
-pub enum Parsed {
-    /// A complete request.
-    Request(Request),
-    /// A client of the binary protocol logs in.
-    Login(Credentials),
-    /// A client wants this process to end.
-    Shutdown {
-        /// Whether the words after `shutdown` are valid.
-        understood: bool,
-    },
-    /// More bytes are needed.
-    Incomplete,
-    /// The start of the next request is unknown: close the connection.
-    Broken,
-}
 
 /// Converts a stream of bytes into requests. Each connection has its own parser.
 #[derive(Debug)]

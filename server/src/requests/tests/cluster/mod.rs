@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use common::cluster::control::MemberInfo;
-use common::cluster::forward::{self, ForwardFrame};
+use common::cluster::forward::{self, ForwardFrame, decode_requests};
 use common::cluster::ids::{ClusterId, FolderId};
 use common::port::{Batch, Finish, Finished};
-use common::protocol::memcached::{Request, decode_requests};
 use model::limits::MAX_FRAME_BYTES;
+use model::request::Request;
 use model::version::NEWEST;
 use raft::{
     Config, DurableMark, Envelope, HardState, Membership, Message, NodeId, Restored, SnapshotMeta,
@@ -21,7 +21,7 @@ use state::keystore::{Keystore, KeystoreLimits};
 use crate::control::network::wire;
 use crate::requests::{
     Actions, DigestReport, Driver, Forward, ForwardId, Forwarder, IntegrityFailure, Node, Now,
-    ProcessInfo, Refusal,
+    ProcessInfo, Rejection,
 };
 
 mod clients;
@@ -45,7 +45,7 @@ pub(super) enum Kind {
     Open,
     Requests,
     Reply,
-    Refusal,
+    Rejection,
     Digest,
     Time,
 }
@@ -69,7 +69,7 @@ pub(super) struct Cluster {
     pub(super) held: Vec<Frame>,
     sent: Vec<(u64, Kind)>,
     /// What load balancers were told of batches that were not executed.
-    pub(super) told: Vec<(u64, Refusal)>,
+    pub(super) told: Vec<(u64, Rejection)>,
 }
 
 struct Server {
@@ -379,7 +379,7 @@ impl Cluster {
             }
             let mut frame = BytesMut::new();
             refused.encode(&mut frame);
-            self.send(id, peer(refused.id), Kind::Refusal, frame.freeze());
+            self.send(id, peer(refused.id), Kind::Rejection, frame.freeze());
         }
     }
 

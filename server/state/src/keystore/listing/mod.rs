@@ -11,13 +11,25 @@
 mod scan;
 mod walk;
 
-use bytes::BytesMut;
-use common::protocol::memcached::List;
+use model::request::List;
+use model::response::Response;
 
 use super::Keystore;
 use super::table::SHARDS;
 use scan::Scan;
 use walk::Walk;
+
+/// Takes the responses that make a page.
+pub trait Page {
+    /// The most bytes that the item with this key takes on the page.
+    fn bytes_for(&self, key: &[u8]) -> usize;
+
+    /// Adds an item, or the end.
+    fn send(&mut self, response: Response<'_>);
+
+    /// Drops what was sent, because the page begins again.
+    fn clear(&mut self);
+}
 
 /// A listing of one page.
 pub struct Listing {
@@ -39,8 +51,8 @@ impl Listing {
     }
 
     /// Continues for about as long as examining this many `slots` of the table takes. Returns
-    /// whether the page is complete. `out` has nothing but this page.
-    pub fn go_on(&mut self, keystore: &mut Keystore, slots: usize, out: &mut BytesMut) -> bool {
+    /// whether the page is complete.
+    pub fn go_on(&mut self, keystore: &mut Keystore, slots: usize, out: &mut impl Page) -> bool {
         let starts_again = match self.way {
             Way::Scan(_) => keystore.is_indexed(&self.list.prefix),
             // A snapshot has replaced the keystore.

@@ -4,11 +4,12 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use bytes::BytesMut;
-use common::protocol::memcached::List;
 use model::limits::MAX_PAGE_BYTES;
 use model::operation::Stamp;
+use model::request::List;
+use model::response::Response;
 
+use super::Page;
 use crate::keystore::item::Item;
 use crate::keystore::table::SHARDS;
 use crate::keystore::{Frozen, Keystore, found};
@@ -67,16 +68,16 @@ impl Scan {
     }
 
     /// See [`Listing::go_on`](super::Listing::go_on).
-    pub(super) fn go_on(&mut self, list: &List, slots: usize, out: &mut BytesMut) -> bool {
+    pub(super) fn go_on(&mut self, list: &List, slots: usize, out: &mut impl Page) -> bool {
         let mut left = slots;
         while left > 0 {
             let cost = match self.looked < SHARDS {
-                true => self.look(list),
+                true => self.look(list, out),
                 false => match self.page.pop_first() {
-                    Some(listed) => self.write(list, listed, out),
+                    Some(listed) => self.write(listed, out),
                     None => {
                         let last = self.last.as_ref().filter(|_| self.end.is_some());
-                        list.write_end(last.map(|last| last.0.key()), out);
+                        out.send(Response::PageEnd(last.map(|last| last.0.key())));
                         return true;
                     }
                 },
@@ -87,7 +88,7 @@ impl Scan {
     }
 
     /// Examines the next shard.
-    fn look(&mut self, list: &List) -> usize {
+    fn look(&mut self, list: &List, out: &impl Page) -> usize {
         let List { prefix, after, .. } = list;
         let (mut cost, mut fitting) = (1, Vec::new());
         for item in self.frozen.shard(self.looked) {
@@ -101,26 +102,27 @@ impl Scan {
         cost += fitting.len() * SLOTS_PER_KEPT;
         self.looked += 1;
         for listed in fitting {
-            self.keep(list, listed);
+            self.keep(list, listed, out);
         }
         cost
     }
 
     /// Keeps an item, and drops the last ones if they exceed the page.
-    fn keep(&mut self, list: &List, listed: Listed) {
+    fn keep(&mut self, list: &List, listed: Listed, out: &impl Page) {
         if self.end.as_ref().is_some_and(|end| listed >= *end) {
             return;
         }
-        self.bytes += list.line_bytes(listed.0.key());
+        self.bytes += out.bytes_for(listed.0.key());
         self.page.insert(listed);
         while self.page.len() > list.count as usize || self.bytes > MAX_PAGE_BYTES {
             self.end = self.page.pop_last();
-            self.bytes -= self.end.as_ref().map_or(0, |end| list.line_bytes(end.0.key()));
+            self.bytes -= self.end.as_ref().map_or(0, |end| out.bytes_for(end.0.key()));
         }
     }
 
-    fn write(&mut self, list: &List, listed: Listed, out: &mut BytesMut) -> usize {
-        list.write_item(&found(&listed.0, self.present, false), self.present.unix_ms(), out);
+    fn write(&mut self, listed: Listed, out: &mut impl Page) -> usize {
+        let found = &found(&listed.0, self.present, false);
+        out.send(Response::Listed { found, now_ms: self.present.unix_ms() });
         self.last = Some(listed);
         SLOTS_PER_KEPT
     }

@@ -1,10 +1,11 @@
 //! A page from the index: the index names the next keys, and a frozen keystore has their items.
 
-use bytes::BytesMut;
-use common::protocol::memcached::List;
 use model::limits::MAX_PAGE_BYTES;
 use model::operation::Stamp;
+use model::request::List;
+use model::response::Response;
 
+use super::Page;
 use crate::keystore::table::Table;
 use crate::keystore::{Frozen, Keystore, found};
 
@@ -46,7 +47,7 @@ impl Walk {
         list: &List,
         table: &mut Table,
         slots: usize,
-        out: &mut BytesMut,
+        out: &mut impl Page,
     ) -> bool {
         let mut cost = 0;
         while cost < slots && self.has_more.is_none() {
@@ -61,7 +62,7 @@ impl Walk {
             }
         }
         let Some(has_more) = self.has_more else { return false };
-        list.write_end(has_more.then_some(&self.last), out);
+        out.send(Response::PageEnd(has_more.then_some(&self.last)));
         true
     }
 
@@ -72,7 +73,7 @@ impl Walk {
         list: &List,
         table: &Table,
         cost: &mut usize,
-        out: &mut BytesMut,
+        out: &mut impl Page,
     ) -> bool {
         if self.has_more.is_some() || !key.starts_with(&list.prefix) {
             self.has_more.get_or_insert(false);
@@ -82,18 +83,19 @@ impl Walk {
         let hash = table.hash(key);
         let Some(item) = self.frozen.get(hash, key) else {
             self.skipped += 1;
-            if self.skipped >= MOST_SKIPPED && list.may_end_early() {
+            if self.skipped >= MOST_SKIPPED && list.may_end_early {
                 (self.last, self.has_more) = (key.to_vec(), Some(true));
             }
             return table.get(hash, key).is_some();
         };
-        self.bytes += list.line_bytes(key);
+        self.bytes += out.bytes_for(key);
         if self.lines == list.count || self.bytes > MAX_PAGE_BYTES {
             self.has_more = Some(true);
             return true;
         }
         *cost += SLOTS_PER_LINE;
-        list.write_item(&found(item, self.present, false), self.present.unix_ms(), out);
+        let found = &found(item, self.present, false);
+        out.send(Response::Listed { found, now_ms: self.present.unix_ms() });
         self.lines += 1;
         key.clone_into(&mut self.last);
         true

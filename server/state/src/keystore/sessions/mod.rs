@@ -1,7 +1,7 @@
 //! Exactly-once writes: the table of applied writes that may be sent again, with their outcomes.
 //!
 //! Load balancers, servers that forward writes, and clients that number their own writes
-//! ([`common::protocol::memcached::write_token`]) each open a *session*, and number the writes in it. The
+//! each open a *session*, and number the writes in it. The
 //! table is part of the replicated state. Only log entries change it, it expires by their clock,
 //! and it is in checkpoints and snapshots. So all replicas agree on whether a write is a repetition
 //! (Raft dissertation, section 6.3).

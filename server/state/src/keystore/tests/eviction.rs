@@ -1,7 +1,7 @@
 //! Choosing the items to evict.
 
-use common::protocol::memcached::Items;
 use model::operation::packed_keys;
+use model::response::Items;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Deadlines that are moved, and what is known of items after they have gone.
 
-use common::protocol::memcached::Items;
+use model::response::Items;
 
 use super::prefixes::{delete_prefix, flush};
 use super::*;

@@ -1,14 +1,15 @@
 //! Pages of keys in order.
 
-use bytes::{Bytes, BytesMut};
-use common::protocol::memcached::{List, ListForm, Parsed, Parser, Request};
+use bytes::Bytes;
 use model::operation::{Delete, Operation, Store, StoreVerb};
+use model::request::{List, ListForm};
+use model::response::Response;
 use proptest::prelude::*;
 
 use super::prefixes::{delete_prefix, flush};
 use super::set;
 use crate::command::Command;
-use crate::keystore::{Keystore, KeystoreLimits, Listing};
+use crate::keystore::{Keystore, KeystoreLimits, Listing, Page};
 
 /// All pages of this many keys under `prefix`. `between` runs during each page.
 fn pages(
@@ -17,26 +18,50 @@ fn pages(
     count: u32,
     mut between: impl FnMut(&mut Keystore),
 ) -> Vec<Vec<String>> {
-    let (form, prefix) = (ListForm::Mgdump, Bytes::from_static(prefix));
     let (mut pages, mut after) = (Vec::new(), Bytes::new());
     loop {
-        let list = List { prefix: prefix.clone(), after, count, form: form.clone() };
-        let (mut listing, mut out) = (Listing::new(keystore, list), BytesMut::new());
-        while !listing.go_on(keystore, 1000, &mut out) {
+        let (mut listing, mut page) =
+            (Listing::new(keystore, list(prefix, after, count)), Keys::default());
+        while !listing.go_on(keystore, 1000, &mut page) {
             between(keystore);
         }
-        let text = String::from_utf8(out.to_vec()).unwrap();
-        let mut keys: Vec<String> = text.lines().map(str::to_owned).collect();
-        let end = keys.pop().unwrap();
-        pages.push(keys);
-        if end == "EN" {
-            return pages;
+        pages.push(page.lines);
+        match page.end.expect("an end") {
+            None => return pages,
+            Some(cursor) => after = cursor,
         }
-        let mut next = BytesMut::from(&*(end.replace("EN", "ml *") + "\r\n"));
-        let Parsed::Request(Request::List(next)) = Parser::new(0).next(&mut next) else {
-            panic!("{end}");
-        };
-        after = next.after;
+    }
+}
+
+fn list(prefix: &'static [u8], after: Bytes, count: u32) -> List {
+    List { prefix: prefix.into(), after, count, may_end_early: true, form: ListForm::Mgdump }
+}
+
+/// A page with a line for each key.
+#[derive(Default, PartialEq, Debug)]
+struct Keys {
+    lines: Vec<String>,
+    end: Option<Option<Bytes>>,
+}
+
+impl Page for Keys {
+    fn bytes_for(&self, key: &[u8]) -> usize {
+        14 + key.len() * 4 / 3
+    }
+
+    fn send(&mut self, response: Response<'_>) {
+        assert_eq!(self.end, None, "nothing follows the end");
+        match response {
+            Response::Listed { found, .. } => {
+                self.lines.push(format!("mg {}", String::from_utf8_lossy(found.item.key)));
+            }
+            Response::PageEnd(cursor) => self.end = Some(cursor.map(Bytes::copy_from_slice)),
+            _ => panic!("no part of a page"),
+        }
+    }
+
+    fn clear(&mut self) {
+        *self = Keys::default();
     }
 }
 

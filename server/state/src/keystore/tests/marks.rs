@@ -1,7 +1,7 @@
 //! Marks of items that need new values.
 
-use common::protocol::memcached::Items;
 use model::operation::{Delete, Flush, Plain, Refresh, Store, StoreVerb, Terms};
+use model::response::Items;
 
 use super::{set, there_and_back};
 use crate::command::Command;

@@ -5,10 +5,12 @@ use model::operation::{
     Arithmetic, Delete, DeletePrefix, Delta, Initial, Operation, Plain, Refresh, Store, StoreVerb,
     Terms,
 };
+use model::request::{Confirm, ListForm, Request};
 
 use super::{MAX_VALUE_BYTES, run, shown};
-use crate::protocol::memcached::errors::TOO_LARGE;
-use crate::protocol::memcached::{Confirm, List, ListForm, Parsed, Parser, Request};
+use crate::protocol::Parsed;
+use crate::protocol::memcached::refusals::TOO_LARGE;
+use crate::protocol::memcached::{Parser, list};
 
 fn write(line: &str) -> (Operation<Bytes>, String) {
     let requests = run([line.as_bytes()]);
@@ -107,7 +109,7 @@ fn a_prefix_is_deleted_without_flags_that_would_mean_more() {
 fn a_listing_has_a_page_and_flags_that_ask_for_something() {
     let list = |after: &'static str, count, form| {
         let after = Bytes::from_static(after.as_bytes());
-        format!("{:?}", List { prefix: Bytes::from_static(b"key"), after, count, form })
+        format!("{:?}", list::list(Bytes::from_static(b"key"), after, count, form))
     };
     let keys = |flags: &'static str| ListForm::Keys(Bytes::from_static(flags.as_bytes()));
     for (line, expected) in [
@@ -125,11 +127,11 @@ fn a_listing_has_a_page_and_flags_that_ask_for_something() {
         let input = format!("{line}\r\nversion\r\n");
         assert_eq!(shown(input.as_bytes()), [&expected, "version"], "{line}");
     }
-    let all = List::all(keys(" b"));
+    let all = list::all(keys(" b"));
     assert_eq!(shown(b"ml * b\r\n"), [format!("{all:?}")]);
     for (line, form) in [("metadump all", ListForm::Metadump), ("mgdump hash", ListForm::Mgdump)] {
         let input = format!("lru_crawler {line}\r\n");
-        assert_eq!(shown(input.as_bytes()), [format!("{:?}", List::all(form))]);
+        assert_eq!(shown(input.as_bytes()), [format!("{:?}", list::all(form))]);
     }
 }
 

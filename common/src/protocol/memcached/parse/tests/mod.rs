@@ -4,10 +4,11 @@ mod times;
 
 use model::limits::MAX_KEY_BYTES;
 use model::operation::{Arithmetic, Delete, Delta, Flush, OpenSession, Operation, Store};
+use model::request::{Confirm, Form};
 
 use super::*;
+use crate::protocol::memcached::texts::BAD_SHUTDOWN;
 use crate::protocol::memcached::words::{signed, unsigned};
-use crate::protocol::memcached::{BAD_SHUTDOWN, Confirm, Form};
 
 const MAX_VALUE_BYTES: usize = 1024;
 

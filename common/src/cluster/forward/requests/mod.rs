@@ -22,10 +22,9 @@
 use bytes::{Buf, BufMut, Bytes};
 use model::limits::MAX_BATCH_REQUESTS;
 use model::operation::{Operation, OperationError, check_packed, pack_key};
+use model::request::{Confirm, Form, Keys, List, ListForm, Request};
 
-use super::list::{List, ListForm};
-use super::request::{Confirm, Form, Keys, Request};
-use super::texts::{ANSWERS, ERROR};
+use crate::protocol::memcached;
 
 #[cfg(test)]
 mod tests;
@@ -131,7 +130,7 @@ fn encode(request: &Request, out: &mut impl BufMut) {
             out.put_u32_le(operation.encoded_bytes() as u32);
             operation.encode(out);
         }
-        Request::MetaGet { key, flags, debug, claims } => {
+        Request::MetaGet { key, flags, debug, claims, .. } => {
             out.put_u8(match (debug, claims) {
                 (true, _) => META_DEBUG,
                 (false, true) => META_GET,
@@ -140,7 +139,7 @@ fn encode(request: &Request, out: &mut impl BufMut) {
             put_value(key, out);
             put_value(flags, out);
         }
-        Request::List(List { prefix, after, count, form }) => {
+        Request::List(List { prefix, after, count, form, .. }) => {
             out.put_u8(match form {
                 ListForm::Keys(_) => LIST,
                 ListForm::Metadump => METADUMP,
@@ -237,7 +236,7 @@ impl Decoder<'_> {
             kind @ (META_GET | META_DEBUG | META_ONLY_GET) => {
                 let (key, flags) = (self.value()?, self.value()?);
                 let (debug, claims) = (kind == META_DEBUG, kind == META_GET);
-                Request::MetaGet { key, flags, debug, claims }
+                memcached::meta_get(key, flags, debug, claims)
             }
             kind @ (LIST | METADUMP | MGDUMP | CACHEDUMP) => {
                 let (count, prefix, after) = (self.u32()?, self.value()?, self.value()?);
@@ -247,7 +246,7 @@ impl Decoder<'_> {
                     MGDUMP => ListForm::Mgdump,
                     _ => ListForm::Cachedump,
                 };
-                Request::List(List { prefix, after, count, form })
+                Request::List(memcached::list(prefix, after, count, form))
             }
             VERSION => Request::Version,
             STATS => Request::Stats { what: self.value()? },
@@ -257,10 +256,8 @@ impl Decoder<'_> {
             QUIT => Request::Quit,
             ANSWERED => {
                 let close = self.u8()? != 0;
-                let text = self.value()?;
-                // An unknown text, perhaps of a newer version, is still an error.
-                let known = ANSWERS.iter().find(|known| known.as_bytes() == text);
-                Request::Answered { reply: known.unwrap_or(&ERROR), silent: noreply, close }
+                let reply = memcached::known_answer(&self.value()?);
+                Request::Answered { reply, silent: noreply, close }
             }
             kind => return Err(DecodeError::UnknownKind(self.index, kind)),
         })

@@ -4,9 +4,7 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-
-use super::errors::SERVER_ERROR;
-use super::reply::END_LINE;
+use model::response::Hit;
 
 /// Replies on their way to a client: text, and between its lines the large values.
 ///
@@ -27,10 +25,19 @@ pub struct Replies {
 }
 
 /// A place in [`Replies`].
-pub(super) struct Mark(usize, usize);
+#[derive(Clone, Copy, Debug)]
+pub struct Mark(usize, usize);
 
 /// The memory that a shared value takes here.
 const REFERENCE_BYTES: usize = 96;
+
+/// Values from this size on are shared, not copied.
+const SHARED_FROM: usize = 8 * 1024;
+
+/// After this much text, values from [`SHARED_THEN_FROM`] on are shared, too. So the answer to
+/// thousands of keys takes little memory.
+const MUCH_TEXT: usize = 64 * 1024;
+const SHARED_THEN_FROM: usize = 256;
 
 /// Shorter pieces are copied by [`Replies::append`].
 const APPENDED_FROM: usize = 8 * 1024;
@@ -51,6 +58,18 @@ impl Replies {
         }
     }
 
+    /// Appends the value of an item.
+    #[inline]
+    pub(super) fn put_value(&mut self, hit: Hit<'_>) {
+        let value = hit.found.item.value;
+        let shared_from = if self.text.len() > MUCH_TEXT { SHARED_THEN_FROM } else { SHARED_FROM };
+        if value.len() >= shared_from {
+            self.share((hit.share)());
+        } else {
+            self.text.put_slice(value);
+        }
+    }
+
     /// Appends replies that came from another server.
     pub fn append(&mut self, replies: Bytes) {
         if replies.len() < APPENDED_FROM {
@@ -58,34 +77,6 @@ impl Replies {
         } else {
             self.own_bytes += replies.len();
             self.share(replies);
-        }
-    }
-
-    /// Takes the `END` off the last reply. Returns false if that is an error, which has none.
-    pub(crate) fn take_end(&mut self) -> bool {
-        let end = self.taken + self.text.len();
-        // Replies from another server may be one large piece.
-        if let Some((_, last)) = self.values.back_mut().filter(|(place, _)| *place == end) {
-            let has_end = last.ends_with(END_LINE);
-            if has_end {
-                last.truncate(last.len() - END_LINE.len());
-                self.value_bytes -= END_LINE.len();
-            }
-            return has_end;
-        }
-        let has_end = self.text.ends_with(END_LINE);
-        if has_end {
-            self.text.truncate(self.text.len() - END_LINE.len());
-        }
-        has_end
-    }
-
-    /// Whether the first reply is an error of the server.
-    pub(crate) fn begins_with_error(&self) -> bool {
-        // Replies from another server may be one large piece.
-        match self.values.front() {
-            Some((place, first)) if *place == self.taken => first.starts_with(SERVER_ERROR),
-            _ => self.text.starts_with(SERVER_ERROR),
         }
     }
 
@@ -127,12 +118,13 @@ impl Replies {
     }
 
     /// The current end, for [`Replies::reset`].
-    pub(super) fn mark(&self) -> Mark {
+    #[inline]
+    pub(crate) fn mark(&self) -> Mark {
         Mark(self.text.len(), self.values.len())
     }
 
     /// Drops everything behind `mark`. Nothing may have left since.
-    pub(super) fn reset(&mut self, Mark(text, values): Mark) {
+    pub(crate) fn reset(&mut self, Mark(text, values): Mark) {
         self.text.truncate(text);
         for (_, value) in self.values.drain(values..) {
             self.value_bytes -= value.len();
@@ -316,28 +308,6 @@ mod tests {
         let (replies, mut pieces) = (replies(), [IoSlice::new(b""); 2]);
         assert_eq!(replies.pieces(usize::MAX, &mut pieces), 2);
         assert_eq!(joined(&pieces), b"a large");
-    }
-
-    #[test]
-    fn an_error_is_seen_wherever_it_is() {
-        for more in ["", &"v".repeat(APPENDED_FROM)] {
-            for (first, is_error) in [("SERVER_ERROR busy\r\n", true), ("VALUE k 0 1\r\n", false)] {
-                let mut replies = Replies::default();
-                replies.append(Bytes::from([first, more].concat()));
-                assert_eq!(replies.begins_with_error(), is_error, "{first}");
-            }
-        }
-    }
-
-    #[test]
-    fn the_end_is_taken_from_wherever_it_is() {
-        for value in ["v", &"v".repeat(APPENDED_FROM)] {
-            let mut replies = Replies::default();
-            replies.append(Bytes::from([value, "\r\nEND\r\n"].concat()));
-            assert!(replies.take_end() && !replies.take_end());
-            assert_eq!(replies.len(), value.len() + 2);
-            assert!(replies.into_text() == [value, "\r\n"].concat());
-        }
     }
 
     #[test]

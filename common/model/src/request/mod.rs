@@ -1,10 +1,18 @@
-//! The requests of clients.
+//! The requests of clients, whichever protocol they came in.
+//!
+//! A request says what is to be done, and in which form its client wants the answer ([`Form`],
+//! [`Confirm`], [`ListForm`], flags). Only a protocol's codec reads the form.
+
+mod ids;
+mod list;
 
 use bytes::{Bytes, BytesMut};
-use model::limits::MAX_LINE_BYTES;
-use model::operation::{Fetch, Operation, Refresh, Touch, pack_key, packed_keys};
 
-use super::list::List;
+use crate::limits::MAX_LINE_BYTES;
+use crate::operation::{Fetch, Operation, Refresh, Touch, pack_key, packed_keys};
+
+pub use ids::{TraceId, WriteIds};
+pub use list::{List, ListForm};
 
 /// One request of a client. Keys and values are slices of the received bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,6 +34,8 @@ pub enum Request {
         debug: bool,
         /// Whether the client may be told to make a new value of a stale item. That is a write.
         claims: bool,
+        /// Whether the read does not count as a use of the item.
+        peeks: bool,
     },
     /// `ml`, `lru_crawler metadump` and `mgdump`. It has a batch of its own.
     List(List),
@@ -60,7 +70,7 @@ pub enum Request {
     /// A request whose answer is known before anybody executes it: an invalid one, one that its
     /// client may not make, a login, or `mn`.
     Answered {
-        /// The whole reply line without CRLF.
+        /// The reply, in the words of the protocol that has read the request.
         reply: &'static str,
         /// Whether the client gets no answer. memcached does not answer all errors after `noreply`.
         silent: bool,
@@ -98,7 +108,7 @@ impl Keys {
     }
 
     /// Takes keys that [`pack_key`] has packed.
-    pub(super) fn packed(packed: Bytes) -> Self {
+    pub fn packed(packed: Bytes) -> Self {
         match packed.first() {
             Some(length) if usize::from(*length) + 1 == packed.len() => {
                 Keys::One(packed.slice(1..))
@@ -144,7 +154,7 @@ pub enum Confirm {
     /// Typed values for a frame of the binary protocol: the outcome, and the new cas token if there
     /// is one. A touch returns the item.
     Typed,
-    /// [`TOO_LARGE`](super::TOO_LARGE). The value is over the limit, and the write deletes the old
+    /// [`Refusal::TooLarge`](crate::refusal::Refusal::TooLarge). The write deletes the old
     /// value, so that clients do not take that for the new one.
     TooLarge,
     /// The answer to a meta command with these flags.
@@ -155,6 +165,11 @@ impl Confirm {
     /// The form for a text command.
     pub fn unless(noreply: bool) -> Self {
         if noreply { Confirm::Nothing } else { Confirm::Outcome }
+    }
+
+    /// Whether the answer may tell about the item as it is after the write.
+    pub fn needs_item(&self) -> bool {
+        matches!(self, Confirm::Meta(_))
     }
 }
 
@@ -256,12 +271,6 @@ impl Request {
         Some(Request::Write { operation, confirm: confirm.clone() })
     }
 
-    /// Whether widespread clients of the text protocol take an error for a miss: libmemcached does so
-    /// after a `get`, and PHP and Python with it. docs/clients.md has the others.
-    pub fn hides_errors(&self) -> bool {
-        matches!(self, Request::Get { form: Form::Lines | Form::LinesWithCas, .. })
-    }
-
     /// Turns an `mg` that can win a stale item into a write.
     pub fn claim(&mut self) {
         if let Request::MetaGet { key, flags, claims: true, .. } = self {
@@ -285,4 +294,13 @@ impl Request {
             | Request::Quit => false,
         }
     }
+}
+
+/// The requests at the end of a batch that are left for later.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Left {
+    /// The number of these requests.
+    pub requests: usize,
+    /// How many keys are left of the first of them, if it is a `get`. 0 for all.
+    pub keys: usize,
 }

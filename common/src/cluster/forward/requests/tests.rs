@@ -1,10 +1,10 @@
 use bytes::BytesMut;
 use model::operation::strategies::operation;
 use model::operation::{Store, StoreVerb};
+use model::refusal::Refusal;
 use proptest::prelude::*;
 
 use super::*;
-use crate::protocol::memcached::{BAD_CHUNK, TOO_LARGE};
 
 fn encoded(requests: &[Request]) -> Bytes {
     let mut frame = BytesMut::new();
@@ -32,7 +32,7 @@ fn request() -> impl Strategy<Value = Request> {
         4 => (prop::collection::vec(key(), 1..20), form)
             .prop_map(|(keys, form)| Request::Get { keys: keys.iter().collect(), form }),
         1 => (key(), value.clone(), 0..3).prop_map(|(key, flags, kind)| {
-            Request::MetaGet { key, flags, debug: kind == 1, claims: kind == 2 }
+            memcached::meta_get(key, flags, kind == 1, kind == 2)
         }),
         1 => (value.clone(), value.clone(), any::<u32>(), value.clone(), 0..4).prop_map(
             |(prefix, after, count, flags, form)| {
@@ -42,7 +42,7 @@ fn request() -> impl Strategy<Value = Request> {
                     2 => ListForm::Cachedump,
                     _ => ListForm::Keys(flags),
                 };
-                Request::List(List { prefix, after, count, form })
+                Request::List(memcached::list(prefix, after, count, form))
             }
         ),
         1 => Just(Request::Version),
@@ -50,7 +50,7 @@ fn request() -> impl Strategy<Value = Request> {
         1 => value.prop_map(|what| Request::Stats { what }),
         1 => any::<bool>().prop_map(|noreply| Request::Verbosity { level: None, noreply }),
         1 => any::<bool>().prop_map(|elasticache| Request::Discover { elasticache }),
-        1 => (prop::sample::select(ANSWERS), any::<bool>(), any::<bool>())
+        1 => (prop::sample::select(memcached::ANSWERS), any::<bool>(), any::<bool>())
             .prop_map(|(reply, silent, close)| Request::Answered { reply, silent, close }),
     ]
 }
@@ -88,14 +88,14 @@ fn damaged_frames_are_refused() {
 
 #[test]
 fn error_texts_become_static_again_and_unknown_ones_stay_errors() {
-    for reply in [BAD_CHUNK, TOO_LARGE] {
+    for reply in ["CLIENT_ERROR bad data chunk", memcached::line_of(Refusal::TooLarge)] {
         let request = Request::Answered { reply, silent: false, close: false };
         assert_eq!(decode_requests(encoded(std::slice::from_ref(&request))), Ok(vec![request]));
     }
     let newer = Request::Answered { reply: "CLIENT_ERROR new", silent: true, close: true };
     assert_eq!(
         decode_requests(encoded(&[newer])),
-        Ok(vec![Request::Answered { reply: ERROR, silent: true, close: true }])
+        Ok(vec![Request::Answered { reply: "ERROR", silent: true, close: true }])
     );
 }
 

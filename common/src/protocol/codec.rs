@@ -1,0 +1,131 @@
+//! What a protocol must provide.
+
+use bytes::{Bytes, BytesMut};
+use model::refusal::Refusal;
+use model::request::{List, Request, WriteIds};
+use model::response::Response;
+
+use super::replies::Replies;
+
+/// A protocol: bytes to [`Request`]s, and [`Response`]s to bytes.
+///
+/// A connection has a codec, which decodes. The node that executes a request encodes its responses.
+/// That may be another node, so encoding needs nothing but the request. The connection then gets
+/// these bytes, and may [frame](Codec::frame) them.
+pub trait Codec: Send + Sync + 'static {
+    /// What a connection remembers of a batch, to frame its replies.
+    type Framing: Send + Sync;
+
+    /// The codec of a new connection. It accepts only what a login needs, until [`Codec::admit`].
+    fn before_login() -> Self;
+
+    /// From now on, the client may send any request, with values of up to `max_value_bytes`.
+    fn admit(&mut self, max_value_bytes: usize);
+
+    /// Whether the client is not admitted yet.
+    fn awaits_login(&self) -> bool;
+
+    /// Takes the next request from the front of `input`. Call it with the same `input`, with new
+    /// bytes appended to the rest.
+    fn decode(&mut self, input: &mut BytesMut) -> Parsed;
+
+    /// The ids of the last request, if it is a write that has any.
+    fn ids(&self) -> Option<WriteIds>;
+
+    /// How many bytes of the current value are still missing. `input` already has room for them.
+    fn missing_bytes(&self, input: &BytesMut) -> usize;
+
+    /// What a request means if its client has not logged in: a login, or a request without effect.
+    ///
+    /// # Errors
+    /// It is no login. This request takes its place.
+    fn as_login(request: Request) -> Result<Login, Request>;
+
+    /// The reply for [`Request::Answered`] that tells a client of the port's decision.
+    fn word(notice: Notice) -> &'static str;
+
+    /// Appends a response to `request`.
+    fn encode(request: &Request, response: Response<'_>, out: &mut Replies);
+
+    /// The most bytes that an item with this key takes on a page of `list`.
+    fn listed_bytes(list: &List, key: &[u8]) -> usize;
+
+    /// The framing for the requests since the last call. `None` if replies leave as they are encoded.
+    fn take_framing(&mut self) -> Option<Self::Framing>;
+
+    /// Frames the encoded replies to a batch, except for the `earlier` and `later` requests, which
+    /// are answered at another time.
+    fn frame(framing: &Self::Framing, earlier: usize, later: usize, out: &mut Replies);
+
+    /// Whether widespread clients take an error for a miss after these requests, and wait for nothing
+    /// but items. `earlier` requests of the batch are answered already.
+    fn hides_errors(framing: Option<&Self::Framing>, earlier: usize, left: &[Request]) -> bool;
+
+    /// Prepares a page of a dump for its client, and returns the request for the next page.
+    fn next_page(list: &List, page: &mut Replies) -> Option<List>;
+
+    /// How many of these framed replies are refusals.
+    fn count_refusals(replies: &Replies) -> u64;
+
+    /// Whether the first of these encoded replies is a refusal.
+    fn begins_with_refusal(replies: &Replies) -> bool;
+
+    /// Another node has answered the first half of a request as if it were whole. Returns that answer
+    /// without its [`Response::End`], or `None` if it is a refusal.
+    fn without_end(relayed: &Bytes) -> Option<Bytes>;
+}
+
+/// The result of a step of decoding.
+#[derive(Debug)]
+pub enum Parsed {
+    /// A complete request.
+    Request(Request),
+    /// A client logs in.
+    Login(Login),
+    /// A client wants this process to end.
+    Shutdown {
+        /// Whether the words after `shutdown` are valid.
+        understood: bool,
+    },
+    /// More bytes are needed.
+    Incomplete,
+    /// The start of the next request is unknown: close the connection.
+    Broken,
+}
+
+/// A step of a login.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Login {
+    /// The client asks how it can log in.
+    Methods,
+    /// The client says who it is.
+    Password {
+        /// The user's name.
+        name: Bytes,
+        /// The user's password.
+        password: Bytes,
+    },
+    /// The client tries another method, or its message is malformed.
+    Unsupported,
+}
+
+/// What a port tells a client by itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Notice {
+    /// The ways to log in.
+    LoginMethods,
+    /// The login has succeeded.
+    LoggedIn,
+    /// The name or the password is wrong.
+    LoginFailed,
+    /// This port has no users.
+    NoLogins,
+    /// The user does not have the right to do this.
+    NotPermitted,
+    /// Clients may not end this process.
+    NoShutdown,
+    /// The words after `shutdown` are wrong.
+    BadShutdown,
+    /// The request is not passed on.
+    Refused(Refusal),
+}

@@ -1,0 +1,171 @@
+//! memcached's protocols as a [`Codec`].
+
+use bytes::{Buf, Bytes, BytesMut};
+use model::operation::{Operation, StoreVerb};
+use model::request::{Form, List, Request, WriteIds};
+use model::response::Response;
+
+use super::binary::{Asked, write_replies};
+use super::parse::Parser;
+use super::refusals::{SERVER_ERROR, line_of};
+use super::texts::{
+    BAD_LOGIN, BAD_LOGIN_END, BAD_SHUTDOWN, END_LINE, ERROR, LOGIN_FAILED, LOGIN_TOO_LONG,
+    NO_SHUTDOWN, NOT_PERMITTED, SASL_MECHANISMS, STORED, UNAUTHENTICATED,
+};
+use super::{encode, failed, list};
+use crate::protocol::codec::{Codec, Login, Notice, Parsed};
+use crate::protocol::replies::Replies;
+
+/// The codec of a connection that speaks one of memcached's protocols. Its first byte says which.
+#[derive(Debug)]
+pub struct Memcached(Parser);
+
+impl Codec for Memcached {
+    /// The heads of the frames, in the binary protocol.
+    type Framing = Vec<Asked>;
+
+    fn before_login() -> Self {
+        Memcached(Parser::before_login())
+    }
+
+    #[inline]
+    fn admit(&mut self, max_value_bytes: usize) {
+        self.0.logged_in(max_value_bytes);
+    }
+
+    #[inline]
+    fn awaits_login(&self) -> bool {
+        self.0.awaits_login()
+    }
+
+    #[inline]
+    fn decode(&mut self, input: &mut BytesMut) -> Parsed {
+        self.0.next(input)
+    }
+
+    #[inline]
+    fn ids(&self) -> Option<WriteIds> {
+        self.0.ids()
+    }
+
+    #[inline]
+    fn missing_bytes(&self, input: &BytesMut) -> usize {
+        self.0.missing_bytes(input)
+    }
+
+    /// As with memcached, the value of the first `set` is `name password`. What ends the connection
+    /// stays as it is.
+    fn as_login(request: Request) -> Result<Login, Request> {
+        if let Request::Quit
+        | Request::Answered { close: true, .. }
+        | Request::Answered { reply: BAD_LOGIN_END | LOGIN_TOO_LONG, .. } = request
+        {
+            return Err(request);
+        }
+        if let Request::Write { operation: Operation::Store(store), .. } = request
+            && store.verb == StoreVerb::Set
+        {
+            // The password is everything after the first blank.
+            let blank = memchr::memchr(b' ', &store.value);
+            let blank = blank.ok_or(Request::answered(BAD_LOGIN, false))?;
+            let (name, password) = (store.value.slice(..blank), store.value.slice(blank + 1..));
+            return Ok(Login::Password { name, password });
+        }
+        Err(Request::answered(UNAUTHENTICATED, false))
+    }
+
+    fn word(notice: Notice) -> &'static str {
+        match notice {
+            Notice::LoginMethods => SASL_MECHANISMS,
+            Notice::LoggedIn => STORED,
+            Notice::LoginFailed => LOGIN_FAILED,
+            Notice::NoLogins => ERROR,
+            Notice::NotPermitted => NOT_PERMITTED,
+            Notice::NoShutdown => NO_SHUTDOWN,
+            Notice::BadShutdown => BAD_SHUTDOWN,
+            Notice::Refused(why) => line_of(why),
+        }
+    }
+
+    #[inline(always)]
+    fn encode(request: &Request, response: Response<'_>, out: &mut Replies) {
+        encode::encode(request, response, out);
+    }
+
+    fn listed_bytes(list: &List, key: &[u8]) -> usize {
+        list::line_bytes(list, key)
+    }
+
+    #[inline]
+    fn take_framing(&mut self) -> Option<Vec<Asked>> {
+        self.0.take_asked()
+    }
+
+    fn frame(asked: &Vec<Asked>, earlier: usize, later: usize, out: &mut Replies) {
+        let answered = asked.get(earlier..asked.len().saturating_sub(later));
+        *out = write_replies(answered.unwrap_or_default(), out);
+    }
+
+    /// libmemcached takes an error after a `get` for a miss, and PHP and Python with it.
+    /// docs/clients.md has the others.
+    #[inline]
+    fn hides_errors(asked: Option<&Vec<Asked>>, earlier: usize, left: &[Request]) -> bool {
+        let is_text_get = |request: &Request| {
+            matches!(request, Request::Get { form: Form::Lines | Form::LinesWithCas, .. })
+        };
+        match asked {
+            Some(asked) => asked.iter().skip(earlier).all(Asked::hides_errors),
+            None => left.iter().all(|request| is_text_get(request) || request.noreply()),
+        }
+    }
+
+    fn next_page(list: &List, page: &mut Replies) -> Option<List> {
+        // A page from another server is one large piece.
+        let mut text = std::mem::take(page).into_text();
+        let next = list::next_page(list, &mut text);
+        *page = text.into();
+        next
+    }
+
+    #[inline]
+    fn count_refusals(replies: &Replies) -> u64 {
+        failed::count_errors(replies)
+    }
+
+    #[inline]
+    fn begins_with_refusal(replies: &Replies) -> bool {
+        replies.chunk().starts_with(SERVER_ERROR)
+    }
+
+    fn without_end(relayed: &Bytes) -> Option<Bytes> {
+        relayed.strip_suffix(END_LINE).map(|items| relayed.slice(..items.len()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Replies from another server of this size are not copied.
+    const LARGE: usize = 64 * 1024;
+
+    #[test]
+    fn an_error_is_seen_wherever_it_is() {
+        for more in ["", &"v".repeat(LARGE)] {
+            for (first, is_error) in [("SERVER_ERROR busy\r\n", true), ("VALUE k 0 1\r\n", false)] {
+                let mut replies = Replies::default();
+                replies.append(Bytes::from([first, more].concat()));
+                assert_eq!(Memcached::begins_with_refusal(&replies), is_error, "{first}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_end_is_taken_from_wherever_it_is() {
+        for value in ["v", &"v".repeat(LARGE)] {
+            let half = Memcached::without_end(&[value, "\r\nEND\r\n"].concat().into()).unwrap();
+            assert!(half == [value, "\r\n"].concat());
+            assert_eq!(Memcached::without_end(&half), None);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Refusals as lines with `SERVER_ERROR`, and back.
+//!
+//! Clients of other authors have a simple rule: after an error that ends with `not executed`, the
+//! request can be repeated; after `outcome unknown`, the write may have taken effect.
+//!
+//! Only a receiver of encoded replies reads these lines: a client, or the node that a client has
+//! asked.
+
+use model::refusal::Refusal;
+
+/// The beginning of the lines with these errors.
+pub(super) const SERVER_ERROR: &[u8] = b"SERVER_ERROR ";
+
+macro_rules! lines {
+    ($($refusal:ident $text:literal)*) => {
+        /// The line for a refusal, without its line end.
+        pub const fn line_of(refusal: Refusal) -> &'static str {
+            match refusal {
+                $(Refusal::$refusal => concat!("SERVER_ERROR ", $text),)*
+            }
+        }
+
+        /// The texts after `SERVER_ERROR`.
+        const TEXTS: &[(&str, Refusal)] = &[$(($text, Refusal::$refusal)),*];
+    };
+}
+
+lines! {
+    NoLeader "no leader, not executed"
+    ShuttingDown "shutting down, not executed"
+    DiskFull "disk full, not executed"
+    NotLogged "log cannot be written, not executed"
+    DataDiffer "this server repairs its data, not executed"
+    Busy "busy, not executed"
+    SessionUnknown "session unknown, not executed"
+    TooManySessions "too many sessions, not executed"
+    OutcomeUnknown "timeout, outcome unknown"
+    SessionOver "session unknown, outcome unknown"
+    TooLarge "object too large for cache"
+    OutOfMemory "out of memory storing object"
+    ReplyTooLarge "out of memory writing get response"
+}
+
+/// The answer to a value over the limit.
+pub(super) const TOO_LARGE: &str = line_of(Refusal::TooLarge);
+
+/// The ends of texts that a newer version may have, with the refusals that they count as.
+const ENDS: &[(&str, Refusal)] =
+    &[("not executed", Refusal::NoLeader), ("outcome unknown", Refusal::OutcomeUnknown)];
+
+/// The meaning of the text after `SERVER_ERROR`. `None` if the text says nothing about its request.
+pub fn refusal_of(text: &[u8]) -> Option<Refusal> {
+    let known = TEXTS.iter().find(|(known, _)| known.as_bytes() == text);
+    let newer = || ENDS.iter().find(|(end, _)| text.ends_with(end.as_bytes()));
+    known.or_else(newer).map(|(_, refusal)| *refusal)
+}
+
+/// Like [`refusal_of`], for a whole line without its line end. `None` if it is no error, too.
+pub fn refusal_of_line(line: &[u8]) -> Option<Refusal> {
+    refusal_of(line.strip_prefix(SERVER_ERROR)?)
+}
+
+/// Reads the reply to one `set`, or to the opening of a session.
+///
+/// # Errors
+/// The write was refused. A reply that is not understood leaves its outcome unknown.
+pub fn result_of_write(reply: &[u8]) -> Result<(), Refusal> {
+    match reply {
+        b"STORED\r\n" | b"OK\r\n" => Ok(()),
+        other => Err(refusal_of_line(other.trim_ascii_end()).unwrap_or(Refusal::OutcomeUnknown)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_text_says_the_same_as_its_refusal() {
+        for &(text, refusal) in TEXTS {
+            let by_end = match refusal {
+                Refusal::OutcomeUnknown | Refusal::SessionOver => Some(Refusal::OutcomeUnknown),
+                Refusal::TooLarge | Refusal::OutOfMemory | Refusal::ReplyTooLarge => None,
+                _ => Some(Refusal::NoLeader),
+            };
+            assert_eq!(refusal_of(text.as_bytes()), Some(refusal), "{text}");
+            assert_eq!(refusal_of_line(line_of(refusal).as_bytes()), Some(refusal));
+            assert_eq!(refusal.can_be_repeated(), by_end == Some(Refusal::NoLeader), "{text}");
+            assert_eq!(refusal_of(format!("newer {text}").as_bytes()), by_end, "{text}");
+            assert_eq!(
+                result_of_write(format!("SERVER_ERROR {text}\r\n").as_bytes()),
+                Err(refusal)
+            );
+        }
+        assert_eq!(result_of_write(b"STORED\r\n"), Ok(()));
+        assert_eq!(result_of_write(b"ERROR\r\n"), Err(Refusal::OutcomeUnknown));
+    }
+}
