@@ -38,7 +38,8 @@ use storage::log_file::{LogFile, LogOptions};
 use store_server::config::{Arriving, Progress};
 use store_server::control::network::wire;
 use store_server::control::{
-    Devices, Found, Input, Leader, ProcessorUse, Replica, Settings, Turn, Wrote,
+    BackupStore, CheckpointStore, ClientPort, Found, Input, Leader, Links, LoadBalancers, LogStore,
+    Monitor, Peers, ProcessorUse, Replica, ServerFolder, Settings, SnapshotStore, Turn, Wrote,
 };
 use store_server::requests::{Driver, ForwardId, Forwarder, Node, Now, ProcessInfo, info_bytes};
 
@@ -282,6 +283,7 @@ struct Sent {
 }
 
 /// Devices that keep frames until they are delivered, and write the log to a file in memory.
+/// Most of them have nothing to do while all is well, nobody joins, and the log is short.
 struct Memory {
     log: LogFile,
     batch: Option<(Persist<Payload>, Index)>,
@@ -302,7 +304,7 @@ impl Memory {
     }
 }
 
-impl Devices for Memory {
+impl Links for Memory {
     fn send(&mut self, envelope: &Envelope<Payload>) {
         let mut frame = BytesMut::with_capacity(wire::size_hint(&envelope.message));
         wire::encode(envelope, &mut frame);
@@ -316,44 +318,59 @@ impl Devices for Memory {
         self.sent.push_back(Sent { to, lane, frame: frame.freeze() });
         true
     }
-    fn write(&mut self, persist: Persist<Payload>, commit: Index) {
-        self.batch = Some((persist, commit));
-    }
-    fn note_commit(&mut self, commit: Index) -> bool {
-        self.log.note_commit(commit).is_ok()
-    }
-    fn processor(&self) -> ProcessorUse {
-        ProcessorUse::default()
-    }
-    fn path(&self, _: NodeId) -> Option<PathStats> {
-        None
-    }
-    fn set_members(&mut self, _: &Driver) -> Vec<NodeId> {
-        Vec::new()
-    }
-    fn incarnations(&self) -> Vec<Incarnation> {
-        Vec::new()
-    }
-
-    // Nothing of this happens while all is well, nobody joins, and the log is short.
-
     fn way_back(&mut self, _: ForwardId) -> Option<Arc<dyn Finish>> {
         None
     }
     fn close_link(&mut self, _: Forwarder, why: &str) -> bool {
         unreachable!("{why}")
     }
+    fn path(&self, _: NodeId) -> Option<PathStats> {
+        None
+    }
+}
+
+impl Peers for Memory {
+    fn set_members(&mut self, _: &Driver) -> Vec<NodeId> {
+        Vec::new()
+    }
     fn mind_links(&mut self, _: &Driver) {}
+    fn set_whereabouts(&mut self, _: &[(ServerId, SocketAddr)]) {}
     fn watch(&mut self, _: Option<Leader>) {}
+}
+
+impl LoadBalancers for Memory {
     fn tell_lb(&mut self, _: SocketAddr, _: ToLb) {}
     fn report(&mut self, _: &Driver) {}
-    fn set_whereabouts(&mut self, _: &[(ServerId, SocketAddr)]) {}
+}
+
+impl ClientPort for Memory {
     fn close_to_clients(&mut self) {}
+}
+
+impl Monitor for Memory {
+    fn processor(&self) -> ProcessorUse {
+        ProcessorUse::default()
+    }
     fn tell(&mut self, _: Progress) {}
+}
+
+impl LogStore for Memory {
+    fn write(&mut self, persist: Persist<Payload>, commit: Index) {
+        self.batch = Some((persist, commit));
+    }
+    fn note_commit(&mut self, commit: Index) -> bool {
+        self.log.note_commit(commit).is_ok()
+    }
     fn fetch(&mut self, _: Fetch) {}
     fn compact(&mut self, _: Index) {}
+}
+
+impl CheckpointStore for Memory {
     fn write_checkpoint(&mut self, _: Frozen, _: SnapshotMeta) {}
     fn hurry_checkpoint(&mut self) {}
+}
+
+impl SnapshotStore for Memory {
     fn read_chunk(&mut self, _: NodeId, _: Index, _: u64) {}
     fn forget_snapshot(&mut self, _: NodeId) {}
     fn write_chunk(&mut self, _: SnapshotMeta, _: u64, _: Vec<u8>, _: bool) {}
@@ -363,6 +380,14 @@ impl Devices for Memory {
     fn place_snapshot(&mut self, _: &SnapshotMeta) {}
     fn remove_leftover(&mut self) {}
     fn let_go(&mut self, _: Keystore) {}
+}
+
+impl BackupStore for Memory {}
+
+impl ServerFolder for Memory {
+    fn incarnations(&self) -> Vec<Incarnation> {
+        Vec::new()
+    }
     fn confirm_incarnation(&mut self, _: Incarnation) {}
     fn want_refetch(&mut self, _: &str) -> bool {
         false

@@ -1,4 +1,8 @@
-//! The interface between a replica and its machine.
+//! What a replica asks of its server: a trait for each device. A part of the loop names those that
+//! it needs.
+//!
+//! No call waits for a disk or a peer. Long work happens beside the loop, and its result returns as
+//! an [`Input`]. There is no clock among the devices: each call of the loop brings the time.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -40,11 +44,8 @@ pub struct ProcessorUse {
     pub runs: u64,
 }
 
-/// The links, files and threads of a server. No call waits for a disk or a peer. Long work happens
-/// beside the loop, and its result returns as an [`Input`].
-pub trait Devices {
-    // Links to the other servers and to load balancers.
-
+/// The open links to peers and load balancers.
+pub trait Links {
     /// Sends a Raft message. If it cannot leave now, it is dropped, because Raft repeats it.
     fn send(&mut self, envelope: &Envelope<Payload>);
 
@@ -60,7 +61,10 @@ pub trait Devices {
 
     /// The measurements of the link to a server. `None` if there is no link.
     fn path(&self, peer: NodeId) -> Option<PathStats>;
+}
 
+/// Which servers this one keeps links with, where they are, and whose process it watches.
+pub trait Peers {
     /// Takes over the membership in force and the committed one. Links to their members are kept or
     /// made, and all others are closed. Returns the members whose links were closed.
     fn set_members(&mut self, driver: &Driver) -> Vec<NodeId>;
@@ -69,18 +73,24 @@ pub trait Devices {
     /// several times a second.
     fn mind_links(&mut self, driver: &Driver);
 
+    /// Takes the members' addresses from a load balancer, and looks for them there.
+    fn set_whereabouts(&mut self, members: &[(common::cluster::ids::ServerId, SocketAddr)]);
+
     /// Watches the process of this leader, and of no other. [`Input::LeaderGone`] reports its end.
     fn watch(&mut self, leader: Option<Leader>);
+}
 
+/// This server's registrations with its load balancers.
+pub trait LoadBalancers {
     /// Sends a message to the load balancer at `lb`.
     fn tell_lb(&mut self, lb: SocketAddr, message: ToLb);
 
     /// Reports this server's state to all load balancers.
     fn report(&mut self, driver: &Driver);
+}
 
-    /// Takes the members' addresses from a load balancer, and looks for them there.
-    fn set_whereabouts(&mut self, members: &[(common::cluster::ids::ServerId, SocketAddr)]);
-
+/// The port for clients.
+pub trait ClientPort {
     /// Admits clients by these settings. Until they are confirmed, no client gets at the data.
     fn set_client_rules(&mut self, settings: &Arc<ClusterSettings>, are_confirmed: bool) {
         let _ = (settings, are_confirmed);
@@ -88,15 +98,24 @@ pub trait Devices {
 
     /// Stops taking requests from clients.
     fn close_to_clients(&mut self);
+}
 
+/// What is measured of this process, and what it shows to those who watch it.
+pub trait Monitor {
     /// The loop's use of the processors so far.
     fn processor(&self) -> ProcessorUse;
 
     /// Reports progress to the command that started the server.
     fn tell(&mut self, step: Progress);
 
-    // The log-file.
+    /// Shows the core and its output, for example to check invariants.
+    fn observe(&mut self, node: &Node, output: &Output<Payload>) {
+        let _ = (node, output);
+    }
+}
 
+/// The log-file.
+pub trait LogStore {
     /// Writes and syncs a batch beside the loop; [`Input::Synced`] follows. Also notes in the log
     /// that it is committed up to `commit`. Never called while another batch is being written.
     fn write(&mut self, persist: Persist<Payload>, commit: Index);
@@ -110,18 +129,22 @@ pub trait Devices {
 
     /// Removes the log before the entry `first`.
     fn compact(&mut self, first: Index);
+}
 
-    // The keystore-file, and snapshots.
-
+/// The writer of the keystore-file.
+pub trait CheckpointStore {
     /// Writes a checkpoint; [`Input::Checkpointed`] follows.
     fn write_checkpoint(&mut self, state: Frozen, meta: SnapshotMeta);
 
     /// The checkpoint that is being written goes on at full speed.
     fn hurry_checkpoint(&mut self);
+}
 
+/// The files of snapshots that travel to peers or to this server.
+pub trait SnapshotStore {
     /// Reads up to [`CHUNK_BYTES`] of the checkpoint at `index` for a peer; [`Input::ChunkRead`]
     /// follows. If that checkpoint no longer exists, reads the beginning of the newest one. A
-    /// checkpoint that is being sent stays readable until [`Devices::forget_snapshot`].
+    /// checkpoint that is being sent stays readable until [`SnapshotStore::forget_snapshot`].
     fn read_chunk(&mut self, peer: NodeId, index: Index, offset: u64);
 
     /// This peer needs no more chunks.
@@ -145,7 +168,10 @@ pub trait Devices {
     /// Frees a state that was replaced, on another thread: with millions of items, that takes
     /// longer than a heartbeat.
     fn let_go(&mut self, state: Keystore);
+}
 
+/// The place of scheduled backups.
+pub trait BackupStore {
     /// Takes the schedule of backups from these settings, and returns whether that is another one.
     /// Then `known` starts anew, and [`Input::BackedUp`] follows if there is a schedule.
     fn plan_backups(&mut self, settings: &ClusterSettings, known: &mut Option<Backups>) -> bool {
@@ -162,9 +188,10 @@ pub trait Devices {
     fn ship_log(&mut self, shipped: Option<Index>, commit: Index) {
         let _ = (shipped, commit);
     }
+}
 
-    // The folder.
-
+/// The notes in the server's folder about the folder itself.
+pub trait ServerFolder {
     /// The incarnations of the folder, oldest first.
     fn incarnations(&self) -> Vec<Incarnation>;
 
@@ -174,9 +201,33 @@ pub trait Devices {
     /// Notes on disk that the next start must fetch all data from the other servers. Returns false
     /// if that fails for now.
     fn want_refetch(&mut self, why: &str) -> bool;
+}
 
-    /// Shows the core and its output, for example to check invariants.
-    fn observe(&mut self, node: &Node, output: &Output<Payload>) {
-        let _ = (node, output);
-    }
+/// All devices of a server.
+pub trait Devices:
+    Links
+    + Peers
+    + LoadBalancers
+    + ClientPort
+    + Monitor
+    + LogStore
+    + CheckpointStore
+    + SnapshotStore
+    + BackupStore
+    + ServerFolder
+{
+}
+
+impl<D> Devices for D where
+    D: Links
+        + Peers
+        + LoadBalancers
+        + ClientPort
+        + Monitor
+        + LogStore
+        + CheckpointStore
+        + SnapshotStore
+        + BackupStore
+        + ServerFolder
+{
 }

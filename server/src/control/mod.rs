@@ -81,7 +81,10 @@ use membership::Members;
 use membership::tracker::OpenMembership;
 use settings::InForce;
 
-pub use devices::{Devices, Leader, ProcessorUse};
+pub use devices::{
+    BackupStore, CheckpointStore, ClientPort, Devices, Leader, Links, LoadBalancers, LogStore,
+    Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore,
+};
 pub use disk::snapshots::{Arrived, CHUNK_BYTES, Chunk, Unread};
 pub use health::faults::RETRY_LOG_AFTER;
 pub use input::{Input, Wrote};

@@ -19,7 +19,7 @@ use super::startup::Disk;
 use super::{Resources, hello_of, incarnations_of, spawn};
 use crate::config::Progress;
 use crate::control::membership::{reached, stale_here};
-use crate::control::{Devices as _, Ending, Input, Replica, Settings, Turn};
+use crate::control::{Ending, Input, LoadBalancers as _, Peers as _, Replica, Settings, Turn};
 use crate::requests::{Driver, Now, ProcessInfo};
 
 pub(super) struct Member {

@@ -13,7 +13,10 @@ use lb::cluster::registry::LinkId;
 use raft::{Envelope, Fetch, Index, NodeId, Output, Persist, SnapshotMeta, SnapshotTask};
 use server::config::{Arriving, Progress};
 use server::control::network::wire;
-use server::control::{Devices, Leader, ProcessorUse};
+use server::control::{
+    BackupStore, CheckpointStore, ClientPort, Leader, Links, LoadBalancers, LogStore, Monitor,
+    Peers, ProcessorUse, ServerFolder, SnapshotStore,
+};
 use server::requests::{Driver, ForwardId, Forwarder, Node};
 use state::command::Payload;
 use state::keystore::{Frozen, Keystore};
@@ -44,7 +47,7 @@ fn lane_of(lane: quic::Lane) -> Lane {
     }
 }
 
-impl Devices for VirtualDevices<'_> {
+impl Links for VirtualDevices<'_> {
     fn send(&mut self, envelope: &Envelope<Payload>) {
         let lane = lane_of(wire::lane_of(&envelope.message));
         self.out.say(envelope.to, lane, |frame| wire::encode(envelope, frame));
@@ -85,7 +88,9 @@ impl Devices for VirtualDevices<'_> {
         let peer = (peer.0 as usize - 1).min(MAX_HOSTS - 1);
         Some(self.out.paths.measured(self.out.watch.trace.now, self.host, peer))
     }
+}
 
+impl Peers for VirtualDevices<'_> {
     /// Links are opened when a message is sent. The loop hears of closed ones through
     /// [`Input::LinkLost`](server::control::Input::LinkLost).
     fn set_members(&mut self, driver: &Driver) -> Vec<NodeId> {
@@ -96,6 +101,9 @@ impl Devices for VirtualDevices<'_> {
 
     fn mind_links(&mut self, _: &Driver) {}
 
+    /// Servers do not move in the simulation.
+    fn set_whereabouts(&mut self, _: &[(ServerId, SocketAddr)]) {}
+
     fn watch(&mut self, leader: Option<Leader>) {
         if self.ports.watching.as_ref().map(|watching| watching.leader) != leader {
             self.ports.watching = leader.map(Watching::new);
@@ -103,7 +111,9 @@ impl Devices for VirtualDevices<'_> {
             self.out.errands.push(Errand::Dial);
         }
     }
+}
 
+impl LoadBalancers for VirtualDevices<'_> {
     fn tell_lb(&mut self, lb: SocketAddr, message: ToLb) {
         self.out.to_lbs.push((number_of(lb), message));
     }
@@ -111,14 +121,15 @@ impl Devices for VirtualDevices<'_> {
     fn report(&mut self, _: &Driver) {
         self.out.reports = true;
     }
+}
 
-    /// Servers do not move in the simulation.
-    fn set_whereabouts(&mut self, _: &[(ServerId, SocketAddr)]) {}
-
+impl ClientPort for VirtualDevices<'_> {
     fn close_to_clients(&mut self) {
         self.ports.closed = true;
     }
+}
 
+impl Monitor for VirtualDevices<'_> {
     fn processor(&self) -> ProcessorUse {
         ProcessorUse::default()
     }
@@ -127,6 +138,12 @@ impl Devices for VirtualDevices<'_> {
         self.out.watch.trace.here(|| format!("{step:?}"));
     }
 
+    fn observe(&mut self, node: &Node, output: &Output<Payload>) {
+        self.out.watch.observe(node, output);
+    }
+}
+
+impl LogStore for VirtualDevices<'_> {
     fn write(&mut self, persist: Persist<Payload>, commit: Index) {
         if let Some(why) = self.disk.refuses(&persist) {
             self.out.watch.fail(Violation::new("the log takes every batch", why));
@@ -151,10 +168,9 @@ impl Devices for VirtualDevices<'_> {
     fn compact(&mut self, first: Index) {
         self.disk.compact(first);
     }
+}
 
-    /// Simulated checkpoints keep to no pace.
-    fn hurry_checkpoint(&mut self) {}
-
+impl CheckpointStore for VirtualDevices<'_> {
     fn write_checkpoint(&mut self, state: Frozen, meta: SnapshotMeta) {
         if let Err(violation) = self.ports.reasons.check() {
             self.out.watch.fail(violation);
@@ -162,6 +178,11 @@ impl Devices for VirtualDevices<'_> {
         self.out.errands.push(Errand::Checkpoint(Box::new((state, meta))));
     }
 
+    /// Simulated checkpoints keep to no pace.
+    fn hurry_checkpoint(&mut self) {}
+}
+
+impl SnapshotStore for VirtualDevices<'_> {
     fn read_chunk(&mut self, peer: NodeId, index: Index, offset: u64) {
         self.out.errands.push(Errand::Chunk(SnapshotTask::Read { peer, index, offset }));
     }
@@ -200,7 +221,11 @@ impl Devices for VirtualDevices<'_> {
     }
 
     fn let_go(&mut self, _: Keystore) {}
+}
 
+impl BackupStore for VirtualDevices<'_> {}
+
+impl ServerFolder for VirtualDevices<'_> {
     fn incarnations(&self) -> Vec<Incarnation> {
         self.disk.incarnations.chain()
     }
@@ -214,9 +239,5 @@ impl Devices for VirtualDevices<'_> {
         let is_noted = self.disk_mode.makes_files();
         self.disk.wants_refetch |= is_noted;
         is_noted
-    }
-
-    fn observe(&mut self, node: &Node, output: &Output<Payload>) {
-        self.out.watch.observe(node, output);
     }
 }

@@ -13,7 +13,7 @@ use model::version::NEWEST;
 use raft::{Fetch, NodeId, SnapshotMeta, SnapshotTask};
 use server::control::lifecycle::pending_member::PendingMember;
 use server::control::membership::gate::TurnedAway;
-use server::control::{self, Devices as _, Ending, Replica, Turn, Wrote, membership};
+use server::control::{self, Ending, LogStore as _, Replica, Turn, Wrote, membership};
 use server::requests::{Driver, Now, ProcessInfo};
 use state::keystore::Frozen;
 

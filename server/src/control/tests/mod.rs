@@ -45,31 +45,51 @@ struct Notes {
     steps: Vec<Progress>,
 }
 
-impl Devices for Notes {
+impl Links for Notes {
     fn send(&mut self, _: &Envelope<Payload>) {}
+
     fn say(&mut self, _: Forwarder, _: Lane, _: impl FnOnce(&mut BytesMut)) -> bool {
         false
     }
+
     fn way_back(&mut self, _: ForwardId) -> Option<Arc<dyn Finish>> {
         None
     }
+
     fn close_link(&mut self, _: Forwarder, _: &str) -> bool {
         false
     }
+
     fn path(&self, _: NodeId) -> Option<PathStats> {
         None
     }
+}
+
+impl Peers for Notes {
     fn set_members(&mut self, _: &Driver) -> Vec<NodeId> {
         Vec::new()
     }
+
     fn mind_links(&mut self, _: &Driver) {}
-    fn watch(&mut self, _: Option<Leader>) {}
-    fn tell_lb(&mut self, _: SocketAddr, _: ToLb) {}
-    fn report(&mut self, _: &Driver) {}
+
     fn set_whereabouts(&mut self, _: &[(ServerId, SocketAddr)]) {}
+
+    fn watch(&mut self, _: Option<Leader>) {}
+}
+
+impl LoadBalancers for Notes {
+    fn tell_lb(&mut self, _: SocketAddr, _: ToLb) {}
+
+    fn report(&mut self, _: &Driver) {}
+}
+
+impl ClientPort for Notes {
     fn close_to_clients(&mut self) {
         self.is_closed = true;
     }
+}
+
+impl Monitor for Notes {
     fn processor(&self) -> ProcessorUse {
         ProcessorUse::default()
     }
@@ -77,42 +97,69 @@ impl Devices for Notes {
     fn tell(&mut self, step: Progress) {
         self.steps.push(step);
     }
+}
+
+impl LogStore for Notes {
     fn write(&mut self, persist: Persist<Payload>, _: Index) {
         self.written.push(persist.mark);
     }
+
     fn note_commit(&mut self, _: Index) -> bool {
         true
     }
+
     fn fetch(&mut self, _: Fetch) {}
+
     fn compact(&mut self, first: Index) {
         self.compacted.push(first);
     }
+}
+
+impl CheckpointStore for Notes {
     fn write_checkpoint(&mut self, _: Frozen, meta: SnapshotMeta) {
         self.checkpoints.push(meta.index);
     }
+
     fn hurry_checkpoint(&mut self) {
         self.hurries = true;
     }
+}
+
+impl SnapshotStore for Notes {
     fn read_chunk(&mut self, _: NodeId, _: Index, _: u64) {}
+
     fn forget_snapshot(&mut self, _: NodeId) {}
+
     fn write_chunk(&mut self, _: SnapshotMeta, _: u64, _: Vec<u8>, _: bool) {}
+
     fn arriving(&self) -> Option<Arriving> {
         None
     }
+
     fn place_snapshot(&mut self, meta: &SnapshotMeta) {
         self.placed.push(meta.index);
     }
+
     fn remove_leftover(&mut self) {
         self.leftovers += 1;
     }
+
     fn let_go(&mut self, _: Keystore) {}
+}
+
+impl BackupStore for Notes {
     fn back_up(&mut self) {
         self.backups += 1;
     }
+}
+
+impl ServerFolder for Notes {
     fn incarnations(&self) -> Vec<Incarnation> {
         Vec::new()
     }
+
     fn confirm_incarnation(&mut self, _: Incarnation) {}
+
     fn want_refetch(&mut self, _: &str) -> bool {
         true
     }

@@ -1,4 +1,4 @@
-//! The product's implementation of [`Devices`]: real links, files and threads.
+//! The product's implementation of [`Devices`](crate::control::Devices): real links, files and threads.
 
 pub(super) mod backup_writer;
 pub(super) mod checkpoint_writer;
@@ -32,7 +32,10 @@ use super::network::watch_connection::LeaderWatch;
 use super::startup::refetch;
 use super::{Resources, incarnations_of};
 use crate::config::{Arriving, Progress};
-use crate::control::{Devices, Input, Leader, ProcessorUse};
+use crate::control::{
+    BackupStore, CheckpointStore, ClientPort, Input, Leader, Links, LoadBalancers, LogStore,
+    Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore,
+};
 use crate::requests::{Driver, ForwardId, Forwarder};
 
 pub(super) struct RealDevices {
@@ -92,7 +95,7 @@ fn supplied(driver: &Driver) -> Vec<NodeId> {
     driver.node().status().peers.iter().map(|peer| peer.id).collect()
 }
 
-impl Devices for RealDevices {
+impl Links for RealDevices {
     fn send(&mut self, envelope: &Envelope<Payload>) {
         self.transport.send(envelope);
     }
@@ -120,7 +123,9 @@ impl Devices for RealDevices {
     fn path(&self, peer: NodeId) -> Option<PathStats> {
         self.transport.link_to(peer).map(Link::path)
     }
+}
 
+impl Peers for RealDevices {
     fn set_members(&mut self, driver: &Driver) -> Vec<NodeId> {
         let next_id = driver.node().membership().next_id;
         self.transport.set_noted(&driver.roster().committed());
@@ -133,10 +138,16 @@ impl Devices for RealDevices {
         }
     }
 
+    fn set_whereabouts(&mut self, members: &[(ServerId, SocketAddr)]) {
+        self.transport.set_whereabouts(members);
+    }
+
     fn watch(&mut self, leader: Option<Leader>) {
         self.watch.follow(leader, &self.resources.inbox);
     }
+}
 
+impl LoadBalancers for RealDevices {
     fn tell_lb(&mut self, lb: SocketAddr, message: ToLb) {
         self.resources.tell_lb(lb, message);
     }
@@ -148,11 +159,9 @@ impl Devices for RealDevices {
         let report = Report { incarnations, ..driver.report(self.resources.uptime_secs()) };
         self.resources.reports.send_replace(report);
     }
+}
 
-    fn set_whereabouts(&mut self, members: &[(ServerId, SocketAddr)]) {
-        self.transport.set_whereabouts(members);
-    }
-
+impl ClientPort for RealDevices {
     fn set_client_rules(&mut self, settings: &Arc<ClusterSettings>, are_confirmed: bool) {
         self.resources.access.set_settings(settings, are_confirmed);
     }
@@ -160,7 +169,9 @@ impl Devices for RealDevices {
     fn close_to_clients(&mut self) {
         self.resources.front_end.cancel();
     }
+}
 
+impl Monitor for RealDevices {
     fn processor(&self) -> ProcessorUse {
         // The loop never leaves its thread. Linux always has this clock.
         let ran = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from);
@@ -172,7 +183,9 @@ impl Devices for RealDevices {
     fn tell(&mut self, step: Progress) {
         (self.resources.progress)(step);
     }
+}
 
+impl LogStore for RealDevices {
     fn write(&mut self, persist: Persist<Payload>, commit: Index) {
         self.log.write_in_thread(persist, commit);
     }
@@ -202,7 +215,9 @@ impl Devices for RealDevices {
     fn compact(&mut self, first: Index) {
         self.log.compact(first);
     }
+}
 
+impl CheckpointStore for RealDevices {
     fn write_checkpoint(&mut self, state: Frozen, meta: SnapshotMeta) {
         self.checkpoints.write(state, meta);
     }
@@ -210,7 +225,9 @@ impl Devices for RealDevices {
     fn hurry_checkpoint(&mut self) {
         self.checkpoints.hurry();
     }
+}
 
+impl SnapshotStore for RealDevices {
     fn read_chunk(&mut self, peer: NodeId, index: Index, offset: u64) {
         self.snapshots.read(peer, index, offset);
     }
@@ -239,7 +256,9 @@ impl Devices for RealDevices {
     fn let_go(&mut self, state: Keystore) {
         tokio::task::spawn_blocking(move || drop(state));
     }
+}
 
+impl BackupStore for RealDevices {
     fn plan_backups(&mut self, settings: &ClusterSettings, known: &mut Option<Backups>) -> bool {
         let plan = super::options::backup_plan(&self.resources.config, settings);
         if plan == self.resources.backups {
@@ -267,7 +286,9 @@ impl Devices for RealDevices {
             commit,
         );
     }
+}
 
+impl ServerFolder for RealDevices {
     fn incarnations(&self) -> Vec<Incarnation> {
         incarnations_of(&self.resources.folder)
     }
