@@ -125,7 +125,7 @@ impl Cluster {
             for peer in (1..=SERVERS).filter(|peer| *peer != id) {
                 let (peer, incarnation) = (NodeId(peer), None);
                 let link = Input::LinkUp { peer, incarnation, newest: NEWEST, replaces: false };
-                replica.input(now, link, devices);
+                replica.handle_input(now, link, devices);
             }
         }
         while !cluster.replicas[0].0.driver().node().is_leader() {
@@ -161,7 +161,7 @@ impl Cluster {
             let bytes = requests.len() * VALUE.len();
             let batch = Batch::new(requests, out, bytes, Arc::clone(&self.answered) as _);
             let (replica, devices) = &mut self.replicas[0];
-            replica.input(self.now, Input::Client(batch), devices);
+            replica.handle_input(self.now, Input::Client(batch), devices);
         }
         self.turn(0);
         self.deliver();
@@ -183,7 +183,7 @@ impl Cluster {
             for (from, Sent { to, lane, frame }) in frames {
                 let at = to.0 as usize - 1;
                 let (replica, devices) = &mut self.replicas[at];
-                replica.input(self.now, Input::Frame { from, lane, frame }, devices);
+                replica.handle_input(self.now, Input::Frame { from, lane, frame }, devices);
                 reached[at] = true;
             }
             for at in (0..reached.len()).filter(|at| reached[*at]) {
@@ -195,22 +195,27 @@ impl Cluster {
     fn turn(&mut self, at: usize) {
         let (now, (replica, devices)) = (self.now, &mut self.replicas[at]);
         loop {
-            let mut turn = replica.turn(now, devices);
+            replica.handle_timeout(now, devices);
+            let mut turn = replica.poll_turn(now, devices);
             loop {
                 turn = match turn {
                     Turn::Sync(persist, commit) => {
                         let wrote = devices.log(&persist, commit);
-                        replica.resume(now, wrote, devices)
+                        replica.handle_wrote(now, wrote, devices);
+                        replica.poll_turn(now, devices)
                     }
-                    Turn::Send => replica.sent(now, devices),
-                    Turn::Rest if replica.wakes_at() == 0 => replica.turn(now, devices),
+                    Turn::Send => replica.poll_turn(now, devices),
+                    Turn::Rest if replica.poll_timeout() == 0 => {
+                        replica.handle_timeout(now, devices);
+                        replica.poll_turn(now, devices)
+                    }
                     Turn::Rest => break,
                     Turn::Ended(ending) => panic!("a replica ends: {ending:?}"),
                 };
             }
             let Some((persist, commit)) = devices.batch.take() else { return };
             if let Wrote::Synced { mark, took } = devices.log(&persist, commit) {
-                replica.input(now, Input::Synced { mark, took }, devices);
+                replica.handle_input(now, Input::Synced { mark, took }, devices);
             }
         }
     }

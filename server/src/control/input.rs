@@ -15,9 +15,7 @@ use state::keystore::Keystore;
 use storage::keystore_file::WriteError;
 
 use super::disk::snapshots::{Arrived, Chunk, Unread};
-use super::{Devices, NeedsRestart, Replica};
 use crate::backup::repository::{Kept, Shipped};
-use crate::requests::{Forwarder, Now};
 
 /// An event for the replica.
 #[derive(Debug)]
@@ -47,6 +45,8 @@ pub enum Input {
         /// The message.
         message: ToServer,
     },
+    /// The server registers with this many load balancers from now on.
+    LbCount(usize),
     /// The other members of a fixed cluster, with the addresses that their names have now.
     LookedUp(Vec<MemberRecord>),
     /// A new link to a member.
@@ -115,7 +115,7 @@ pub enum Input {
     },
     /// A whole snapshot lies beside the keystore-file, and is about to be read. The old state is
     /// sent here first, to be freed: there may be no memory for both.
-    MakeRoom(Sender<Keystore>),
+    ReleaseState(Sender<Keystore>),
     /// A whole snapshot has arrived.
     Arrived(Box<Arrived>),
     /// The snapshot that arrived is now the keystore-file, and the log begins after it.
@@ -145,63 +145,4 @@ pub enum Wrote {
     Waits,
     /// The log cannot be written any more, for this reason.
     Failed(String),
-}
-
-impl Replica {
-    /// Takes an input. The next [`Replica::turn`] does the resulting work.
-    pub fn input<D: Devices>(&mut self, now: Now, input: Input, devices: &mut D) {
-        match input {
-            Input::Client(batch) => self.driver.handle_client(now, batch),
-            Input::Frame { from, lane, frame } => {
-                if let Err(why) = self.frame(now, from, lane, &frame, devices) {
-                    self.refuse_frame(now, Forwarder::Peer(from), &why, devices);
-                }
-            }
-            Input::Routed { link, frame } => {
-                if let Err(why) = self.routed(now, link, &frame, devices) {
-                    self.refuse_frame(now, Forwarder::LoadBalancer(link), &why, devices);
-                }
-            }
-            Input::FromLb { lb, message } => self.lb_message(now, lb, message, devices),
-            Input::Options(options) => self.set_options(now, options, devices),
-            Input::LookedUp(members) => self.looked_up(now, &members, devices),
-            Input::LinkUp { peer, incarnation, newest, replaces } => {
-                if replaces {
-                    self.driver.handle_link_lost(now, peer);
-                }
-                self.driver.handle_link_up(peer, newest);
-                self.members.heard_incarnation(peer, incarnation);
-            }
-            Input::LinkLost(peer) => self.driver.handle_link_lost(now, peer),
-            Input::TurnedAway(why) => self.leaving.refuse(why),
-            Input::LeaderGone { leader, term } => self.leader_gone(now, leader, term, devices),
-            Input::Synced { mark, took } => self.synced(now, mark, took, devices),
-            Input::NotLogged { trouble, error } => self.not_logged(now, trouble, &error, devices),
-            Input::LogFailed(error) => self.leaving.end(NeedsRestart::disk_failed(error).into()),
-            Input::LogDamaged => self.checkpoints.replace_log(),
-            Input::Fetched { peer, entries } => {
-                self.driver.node_mut().fetched(now.mono_us, peer, entries)
-            }
-            Input::Checkpointed(result) => self.checkpointed(now, result, devices),
-            Input::ChunkRead { peer, chunk } => self.chunk_read(now, peer, chunk),
-            Input::ChunkWritten { index, next_offset } => {
-                self.chunk_written(now, index, next_offset);
-            }
-            Input::MakeRoom(reader) => self.make_room(now, reader),
-            Input::Arrived(arrived) => self.arrived(now, *arrived),
-            Input::Placed => self.placed(now, devices),
-            Input::BackedUp(result) => self.backed_up(result),
-            Input::Shipped(shipped) => self.shipped(shipped),
-            Input::Stop => self.begin_stop(now, devices),
-        }
-    }
-
-    fn refuse_frame<D: Devices>(&mut self, now: Now, from: Forwarder, why: &str, devices: &mut D) {
-        tracing::warn!(?from, why, "frame refused, link closed");
-        if devices.close_link(from, &format!("frame refused: {why}"))
-            && let Forwarder::Peer(peer) = from
-        {
-            self.driver.handle_link_lost(now, peer);
-        }
-    }
 }

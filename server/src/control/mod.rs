@@ -8,41 +8,45 @@
 //! The product implements [`Devices`] with QUIC, files and threads, the simulator with a virtual
 //! network, virtual disks and virtual clocks. So the simulator runs the product's own loop.
 //!
-//! # A round
+//! # A turn
+//!
+//! Inputs go in by the methods `handle_*`, and what the caller must do comes out of `poll_*`:
 //!
 //! ```text
-//! take everything that has arrived    Replica::input, once for each
-//! then the timer, if it is due  \
-//! send what may leave at once    |
-//! hand a batch to the log        |    Replica::turn
+//! take everything that has arrived    Replica::handle_input, once for each
+//! then the timer, if it is due        Replica::handle_timeout
+//! send what may leave at once   \
+//! hand a batch to the log        |    Replica::poll_turn, until it rests or ends
 //! apply committed entries        |
 //! repeat, if that led to more   /
+//! wait for the next input             at most until Replica::poll_timeout
 //! ```
 //!
 //! The timer comes after everything that has arrived. So a pause of this process does not look like
 //! silence of the others.
 //!
 //! A leader's batches go to a thread beside the loop, and [`Input::Synced`] reports when they are
-//! durable. A follower waits for its disk instead: `turn` returns the batch as [`Turn::Sync`], and
-//! [`Replica::resume`] continues the turn. Before much is applied, [`Turn::Send`] lets the links send
-//! what they were given. So the other servers work meanwhile.
+//! durable. A follower waits for its disk instead: it gets the batch as [`Turn::Sync`], and passes
+//! the result to [`Replica::handle_wrote`]. Before much is applied, [`Turn::Send`] lets the links
+//! send what they were given. So the other servers work meanwhile.
 //!
-//! | file | decides |
+//! # The parts
+//!
+//! Each part owns the state of its subject, and borrows the other parts and the devices that it
+//! needs. The replica itself only calls them in order, here and in `network/messages.rs` and
+//! `orders.rs`.
+//!
+//! | room | decides |
 //! | --- | --- |
-//! | `log.rs` | whether the loop or a thread writes a batch; how much log there is |
-//! | `checkpoints.rs` | when a checkpoint is due, and how much of the log it replaces |
-//! | `snapshots.rs` | transfers of snapshots to peers, and to this server |
-//! | `trouble.rs` | what happens when the disk accepts no writes, or data differ from the others' |
-//! | `backups.rs` | who writes the next scheduled backup |
-//! | `shipping.rs` | when the log beside the backups is continued |
-//! | `health.rs` | whether this server is slow, and a healthy one should lead |
-//! | `watch.rs` | whether the leader's process has ended |
-//! | `members.rs` | how to follow the membership, and this server's own place in it |
+//! | `disk/` | who writes a batch; checkpoints; snapshots; what to do while the disk takes no writes |
+//! | `network/` | who dials; the frames between servers; whether the leader's process has ended |
+//! | `membership/` | who is admitted, promoted and removed; this server's own place |
+//! | `lifecycle/` | the wait for a cluster; progress until the server votes; hand-over and stop |
+//! | `health/` | whether this server is slow, or its data differ from the others' |
+//! | `backups/` | who writes the next scheduled backup; when the log beside them is continued |
 //! | `settings.rs` | which of the cluster's settings are in force, and which options it adopts |
-//! | `orders.rs` | orders of load balancers and operators |
-//! | `forwarded.rs` | requests that other nodes forward to this server |
-//! | `leaving.rs` | handover, stop, and ends for other reasons |
-//! | `joining.rs` | progress reports to the starting command until the server votes |
+//! | `orders.rs` | who carries out an order of a load balancer or an operator |
+//! | `reporter.rs` | when load balancers get a report, and which trouble it names |
 
 mod backups;
 mod devices;
@@ -53,40 +57,42 @@ pub mod lifecycle;
 pub mod membership;
 pub mod network;
 mod orders;
+mod reporter;
 mod settings;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use common::cluster::control::Reached;
 use common::quic::Lane;
-use disk::checkpoints::Checkpoints;
-use disk::log::Log;
-use disk::snapshots::Snapshots;
-use lifecycle::joining::Joining;
-use lifecycle::shutdown::Leaving;
-use model::limits::REPORT_INTERVAL;
-use raft::{Index, NodeId, Persist, Restored, SnapshotMeta, Status, Time};
+use model::settings::ClusterSettings;
+use raft::{DurableMark, Index, NodeId, Persist, Restored, SnapshotMeta, Time};
 use state::command::Payload;
 use state::keystore::Frozen;
 use storage::replay::streaming::entry_bytes;
 
 use crate::requests::{Actions, Driver, Forwarder, Now};
 use backups::Backups;
-use backups::log_shipping::Shipping;
+use backups::log_shipping::tail_bytes;
+use disk::Files;
 use health::Health;
-use health::faults::Troubles;
+use health::divergence::Divergence;
+use lifecycle::joining::Joining;
+use lifecycle::shutdown::Shutdown;
 use membership::Members;
-use membership::tracker::OpenMembership;
-use settings::InForce;
+use membership::tracker::{self, Tracker};
+use network::leader_watch::leader_gone;
+use reporter::Reporter;
+use settings::{InForce, SettingsHandler};
 
 pub use devices::{
     BackupStore, CheckpointStore, ClientPort, Devices, Leader, Links, LoadBalancers, LogStore,
     Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore,
 };
 pub use disk::snapshots::{Arrived, CHUNK_BYTES, Chunk, Unread};
-pub use health::faults::RETRY_LOG_AFTER;
+pub use disk::write_errors::RETRY_LOG_AFTER;
 pub use input::{Input, Wrote};
 pub use lifecycle::shutdown::{Ending, NeedsRestart};
 pub use network::leader_watch::{DIAL_WITHIN, Dialled, Watch};
@@ -102,7 +108,7 @@ pub struct Settings {
     /// A checkpoint is due when the log has grown by this many bytes, or by the size of the data if
     /// that is more. This many bytes of the log are also kept for slow servers.
     pub checkpoint_after_bytes: u64,
-    /// The number of load balancers that it registers with: [`Replica::knows_lbs`].
+    /// The number of load balancers that it registers with: see [`Input::LbCount`].
     pub lbs: usize,
     /// The cluster comes from a configuration: no server can join it, or return to it.
     pub is_fixed: bool,
@@ -138,15 +144,15 @@ impl Found {
     }
 }
 
-/// The work that remains after a turn.
+/// What the caller must do for a turn.
 #[derive(Debug)]
 pub enum Turn {
-    /// None, until an input arrives or [`Replica::wakes_at`] is reached.
+    /// Nothing, until an input arrives or [`Replica::poll_timeout`] is reached.
     Rest,
-    /// The caller must first write and sync this batch, with this commit index, and then call
-    /// [`Replica::resume`].
+    /// The caller must first write and sync this batch, with this commit index, call
+    /// [`Replica::handle_wrote`], and poll again.
     Sync(Persist<Payload>, Index),
-    /// The caller must first let the links send, and then call [`Replica::sent`].
+    /// The caller must first let the links send, and then poll again.
     Send,
     /// The replica has ended.
     Ended(Ending),
@@ -154,59 +160,49 @@ pub enum Turn {
 
 /// A server in its cluster; see the module's page.
 pub struct Replica {
-    settings: Settings,
-    in_force: InForce,
+    config: Settings,
     driver: Driver,
     actions: Actions,
+    files: Files,
     members: Members,
-    open_membership: OpenMembership,
-    log: Log,
-    checkpoints: Checkpoints,
-    snapshots: Snapshots,
-    troubles: Troubles,
+    tracker: Tracker,
+    in_force: InForce,
     health: Health,
+    divergence: Divergence,
     backups: Backups,
-    shipping: Shipping,
+    reporter: Reporter,
     joining: Joining,
-    leaving: Leaving,
-    reported: Time,
+    shutdown: Shutdown,
     /// The next time of the regular work.
     rings_at: Time,
+    /// The turn has paused with [`Turn::Send`], and continues by applying entries.
+    applies_next: bool,
 }
 
 impl Replica {
     /// A replica around `driver`. `found` describes the disk's contents at the start.
-    pub fn new(now: Now, driver: Driver, settings: Settings, found: Found) -> Self {
-        let Status { first_index, last_index: last, .. } = driver.node().status();
-        let after_bytes = settings.checkpoint_after_bytes;
-        let tail_bytes = backups::log_shipping::tail_bytes(&driver, after_bytes);
+    pub fn new(now: Now, driver: Driver, config: Settings, found: Found) -> Self {
+        let after_bytes = config.checkpoint_after_bytes;
         Replica {
-            settings,
-            in_force: InForce::new(&driver),
+            config,
             actions: Actions::default(),
-            members: match settings.is_fixed {
+            files: Files::new(&driver, &found, after_bytes, tail_bytes(&driver, after_bytes)),
+            members: match config.is_fixed {
                 true => Members::fixed(),
-                false => Members::new(settings.dead_after),
+                false => Members::new(config.dead_after),
             },
-            open_membership: OpenMembership::default(),
-            log: Log::new(first_index..=last, &found, tail_bytes),
-            checkpoints: Checkpoints::new(driver.node().id(), &found, after_bytes),
-            snapshots: Snapshots::default(),
-            troubles: Troubles::default(),
+            tracker: Tracker::default(),
+            in_force: InForce::new(&driver),
             health: Health::new(now),
+            divergence: Divergence::default(),
             backups: Backups::default(),
-            shipping: Shipping::default(),
+            reporter: Reporter::new(now),
             joining: Joining::new(now),
-            leaving: Leaving::default(),
-            reported: now.mono_us,
+            shutdown: Shutdown::default(),
             rings_at: 0,
+            applies_next: false,
             driver,
         }
-    }
-
-    /// The server registers with this many load balancers from now on.
-    pub fn knows_lbs(&mut self, count: usize) {
-        self.settings.lbs = count;
     }
 
     /// The driver, for reading its state.
@@ -225,18 +221,76 @@ impl Replica {
         self.members.acknowledged(&self.driver, peer)
     }
 
-    fn id(&self) -> NodeId {
-        self.driver.node().id()
+    /// The settings in force, and whether a leader has confirmed them.
+    pub fn cluster_settings(&self) -> (&Arc<ClusterSettings>, bool) {
+        (self.in_force.settings(), self.in_force.is_confirmed())
     }
 
-    /// The latest time for the next call of [`Replica::turn`], as [`Now::mono_us`]. Until then,
-    /// inputs can only make it earlier.
-    pub fn wakes_at(&self) -> Time {
-        self.rings_at.min(self.driver.poll_timeout())
+    fn settings(&mut self) -> SettingsHandler<'_> {
+        let Replica { in_force, config, driver, members, reporter, .. } = self;
+        SettingsHandler { in_force, config, driver, members, reporter }
     }
 
-    /// Does the work that results from the inputs, and the timer's work if that is due.
-    pub fn turn<D: Devices>(&mut self, now: Now, devices: &mut D) -> Turn {
+    /// Takes an input. The next turn does the resulting work.
+    pub fn handle_input<D: Devices>(&mut self, now: Now, input: Input, devices: &mut D) {
+        let Replica { driver, files, reporter, shutdown, .. } = self;
+        let Files { checkpoints, snapshots, write_errors, .. } = files;
+        match input {
+            Input::Client(batch) => driver.handle_client(now, batch),
+            Input::Frame { from, lane, frame } => {
+                if let Err(why) = self.frame(now, from, lane, &frame, devices) {
+                    self.refuse_frame(now, Forwarder::Peer(from), &why, devices);
+                }
+            }
+            Input::Routed { link, frame } => {
+                if let Err(why) = self.routed(now, link, &frame, devices) {
+                    self.refuse_frame(now, Forwarder::LoadBalancer(link), &why, devices);
+                }
+            }
+            Input::FromLb { lb, message } => self.lb_message(now, lb, message, devices),
+            Input::LbCount(count) => self.config.lbs = count,
+            Input::Options(options) => self.settings().set_options(now, options, devices),
+            Input::LookedUp(members) => tracker::looked_up(now, &members, driver, devices),
+            Input::LinkUp { peer, incarnation, newest, replaces } => {
+                if replaces {
+                    driver.handle_link_lost(now, peer);
+                }
+                driver.handle_link_up(peer, newest);
+                self.members.heard_incarnation(peer, incarnation);
+            }
+            Input::LinkLost(peer) => driver.handle_link_lost(now, peer),
+            Input::TurnedAway(why) => shutdown.refuse(why),
+            Input::LeaderGone { leader, term } => leader_gone(now, leader, term, driver, devices),
+            Input::Synced { mark, took } => self.synced(now, mark, took, devices),
+            Input::NotLogged { trouble, error } => {
+                self.health.not_synced();
+                write_errors.not_logged(now, trouble, &error, driver, reporter, devices);
+            }
+            Input::LogFailed(error) => shutdown.end(NeedsRestart::disk_failed(error).into()),
+            Input::LogDamaged => checkpoints.replace_log(),
+            Input::Fetched { peer, entries } => {
+                driver.node_mut().fetched(now.mono_us, peer, entries)
+            }
+            Input::Checkpointed(result) => {
+                files.checkpointed(now, result, driver, reporter, shutdown, devices);
+            }
+            Input::ChunkRead { peer, chunk } => {
+                snapshots.chunk_read(now, peer, chunk, driver, checkpoints);
+            }
+            Input::ChunkWritten { index, next_offset } => {
+                snapshots.chunk_written(now, index, next_offset, driver, shutdown);
+            }
+            Input::ReleaseState(to) => snapshots.release_state(now, to, driver, checkpoints),
+            Input::Arrived(arrived) => snapshots.arrived(now, *arrived, driver),
+            Input::Placed => files.placed(now, driver, reporter, devices),
+            Input::BackedUp(result) => self.backups.backed_up(result, driver),
+            Input::Shipped(shipped) => self.backups.shipped(shipped, driver),
+            Input::Stop => shutdown.begin(now, driver, devices),
+        }
+    }
+
+    /// Begins a turn with the work that is due by now, if there is any.
+    pub fn handle_timeout<D: Devices>(&mut self, now: Now, devices: &mut D) {
         if now.mono_us >= self.rings_at {
             self.health.woke(now.mono_us, self.rings_at, devices.processor());
             self.timer(now, devices);
@@ -245,43 +299,51 @@ impl Replica {
             self.driver.handle_timeout(now);
         }
         self.driver.work_in_background(now);
-        self.go_on(now, devices)
     }
 
-    /// Continues a turn that has waited for the disk.
-    pub fn resume<D: Devices>(&mut self, now: Now, wrote: Wrote, devices: &mut D) -> Turn {
+    /// Takes the result of a [`Turn::Sync`].
+    pub fn handle_wrote<D: Devices>(&mut self, now: Now, wrote: Wrote, devices: &mut D) {
         self.health.waited(now.mono_us);
         match wrote {
             Wrote::Synced { mark, took } => self.synced(now, mark, took, devices),
             Wrote::Waits => {}
-            Wrote::Failed(error) => self.leaving.end(NeedsRestart::disk_failed(error).into()),
+            Wrote::Failed(error) => self.shutdown.end(NeedsRestart::disk_failed(error).into()),
         }
-        self.go_on(now, devices)
     }
 
-    /// Continues a turn whose messages have left.
-    pub fn sent<D: Devices>(&mut self, now: Now, devices: &mut D) -> Turn {
-        if self.apply(now) { self.go_on(now, devices) } else { self.end_turn(now, devices) }
+    /// The latest time for the next turn, as [`Now::mono_us`]. Until then, inputs can only make it
+    /// earlier.
+    pub fn poll_timeout(&self) -> Time {
+        self.rings_at.min(self.driver.poll_timeout())
     }
 
-    fn go_on<D: Devices>(&mut self, now: Now, devices: &mut D) -> Turn {
+    /// Does the work that results from the inputs, until the turn ends or needs the caller.
+    pub fn poll_turn<D: Devices>(&mut self, now: Now, devices: &mut D) -> Turn {
+        if self.applies_next {
+            self.applies_next = false;
+            if !self.apply(now) {
+                return self.end_turn(now, devices);
+            }
+        }
         loop {
-            self.actions.log_is_busy = self.log.is_busy();
+            self.actions.log_is_busy = self.files.log.is_busy();
             let observe = |node: &_, output: &_| devices.observe(node, output);
             self.driver.poll_actions(now, &mut self.actions, observe);
             let sends = !self.actions.send.is_empty();
             self.send(now, devices);
-            if !self.log.is_busy()
+            let log = &mut self.files.log;
+            if !log.is_busy()
                 && let Some(persist) = self.actions.persist.take()
             {
-                let commit = self.log.begin(&persist);
-                self.health.began_sync(now.mono_us + self.log.allowance().as_micros() as Time);
-                if !self.log.prefers_thread(self.driver.node().is_leader()) {
+                let commit = log.begin(&persist);
+                self.health.began_sync(now.mono_us + log.allowance().as_micros() as Time);
+                if !log.prefers_thread(self.driver.node().is_leader()) {
                     return Turn::Sync(persist, commit);
                 }
                 devices.write(persist, commit);
             }
             if sends && self.driver.has_much_to_apply() {
+                self.applies_next = true;
                 return Turn::Send;
             }
             if !self.apply(now) {
@@ -297,22 +359,25 @@ impl Replica {
     }
 
     fn end_turn<D: Devices>(&mut self, now: Now, devices: &mut D) -> Turn {
-        if let Some(why) = self.driver.unreadable() {
-            self.leaving.refuse(why.to_owned());
+        let Replica { driver, actions, reporter, shutdown, .. } = self;
+        if let Some(why) = driver.unreadable() {
+            shutdown.refuse(why.to_owned());
         }
-        self.consider_install(devices);
-        self.follow_membership(now, devices);
-        if self.settings_are_due() {
-            self.mind_settings(now, devices);
+        let Files { log, checkpoints, snapshots, .. } = &mut self.files;
+        snapshots.consider_install(actions.persist.is_some(), log, checkpoints, devices);
+        let has_changed = std::mem::take(&mut actions.changed);
+        self.tracker.follow(now, has_changed, driver, reporter, shutdown, devices);
+        if self.in_force.is_due(driver) {
+            self.settings().mind(now, devices);
         }
-        self.stop_if_handed_over(now, devices);
-        match self.leaving.ended(now, &self.driver, &self.log) {
+        self.shutdown.stop_if_handed_over(now, &mut self.driver, devices);
+        match self.shutdown.ended(now, &self.driver, &self.files.log) {
             Some(ending) => Turn::Ended(ending),
             None => Turn::Rest,
         }
     }
 
-    /// Carries out the actions of a flush, except the log's batch.
+    /// Carries out the actions of the driver, except the log's batch.
     fn send<D: Devices>(&mut self, now: Now, devices: &mut D) {
         for envelope in self.actions.send.drain(..) {
             devices.send(&envelope);
@@ -332,44 +397,66 @@ impl Replica {
             });
         }
         for (peer, message) in self.actions.tell.drain(..) {
-            orders::tell_peer(peer, &message, devices);
+            network::tell_peer(peer, &message, devices);
         }
         for fetch in self.actions.fetch.drain(..) {
             devices.fetch(fetch);
         }
         for task in self.actions.snapshots.drain(..) {
-            self.snapshots.task(now, task, &self.driver, devices);
+            self.files.snapshots.task(now, task, &self.driver, devices);
         }
         if let Some(failure) = self.actions.integrity_failure.take() {
-            self.data_differ(now, failure, devices);
+            self.divergence.data_differ(
+                now,
+                failure,
+                &mut self.driver,
+                &mut self.reporter,
+                devices,
+            );
         }
         if let Some(leader) = self.actions.contradicted_by.take() {
-            self.history_differs(now, leader, devices);
+            let Replica { driver, reporter, shutdown, .. } = self;
+            self.divergence.log_differs(now, leader, driver, reporter, shutdown, devices);
         }
+    }
+
+    /// A batch is durable.
+    fn synced<D: Devices>(&mut self, now: Now, mark: DurableMark, took: Duration, devices: &mut D) {
+        self.files.log.done(took);
+        self.health.synced(now.mono_us, self.files.log.latency());
+        self.driver.process().counters.synced(took);
+        self.files.write_errors.logged(now, &mut self.driver, &mut self.reporter, devices);
+        self.driver.handle_synced(now, mark);
     }
 
     /// Regular work, several times a second.
     fn timer<D: Devices>(&mut self, now: Now, devices: &mut D) {
-        self.driver.handle_tick(now);
-        if !self.leaving.takes_nothing() {
-            self.members.mind(&mut self.driver, now);
+        let Replica { driver, files, reporter, .. } = self;
+        driver.handle_tick(now);
+        if !self.shutdown.takes_nothing() {
+            self.members.mind(driver, now);
         }
-        devices.mind_links(&self.driver);
-        self.note_commit(devices);
-        self.hand_over_if_stuck(now);
-        self.mind_health(now, devices);
-        self.mind_settings(now, devices);
-        self.follow_backup_plan(devices);
-        self.mind_backups(now, devices);
-        self.end_if_data_differ(now, devices);
-        self.joining.look(now, &self.driver, devices);
-        if elapsed(now, self.reported) >= REPORT_INTERVAL - Duration::from_millis(25) {
-            self.report(now, devices);
+        devices.mind_links(driver);
+        files.note_commit(driver, devices);
+        files.write_errors.hand_over_if_stuck(now, driver);
+        self.health.mind(now, driver, &files.log, reporter, devices);
+        self.settings().mind(now, devices);
+        let Replica { config, driver, files, in_force, reporter, shutdown, .. } = self;
+        self.backups.follow_plan(driver, in_force, &mut files.log, config, devices);
+        self.backups.mind(now, driver, shutdown, devices);
+        self.divergence.end_if_data_differ(now, driver, shutdown, devices);
+        self.joining.look(now, driver, devices);
+        if reporter.is_due(now) {
+            reporter.report(now, driver, devices);
         }
-        self.checkpoints.consider(now, &self.driver, &mut self.log, devices);
-        let lags = self.checkpoints.lags_behind(&self.log, self.driver.keystore());
-        if lags || self.driver.node().is_installing() {
-            devices.hurry_checkpoint();
+        files.mind_checkpoints(now, driver, devices);
+    }
+
+    /// Answers all forwarded batches, because this server starts anew. That may take long, and the
+    /// links to load balancers stay open meanwhile.
+    pub fn abandon(&mut self, now: Now, devices: &mut impl Links) {
+        for refused in self.driver.abandon_forwarded(now) {
+            devices.say(refused.id.from, Lane::Request, |out| refused.encode(out));
         }
     }
 
@@ -378,26 +465,9 @@ impl Replica {
     /// It notes the commit index in the log, so that readers of the files see everything that was
     /// acknowledged. It returns a last checkpoint to write, if there is anything new. Without it,
     /// the next start replays the log.
-    pub fn close<D: Devices>(&mut self, devices: &mut D) -> Option<(Frozen, SnapshotMeta)> {
-        self.note_commit(devices);
-        let free = !self.checkpoints.is_writing() && !self.driver.node().is_installing();
-        if free { self.checkpoints.last(&self.driver) } else { None }
-    }
-
-    fn note_commit<D: Devices>(&mut self, devices: &mut D) {
-        // Committed entries that are not durable may be others in the log-file.
-        let status = self.driver.node().status();
-        if let Some(commit) = self.log.unnoted(status.commit.min(status.durable))
-            && devices.note_commit(commit)
-        {
-            self.log.noted(commit);
-        }
-    }
-
-    /// Publishes this server's report for the load balancers.
-    fn report<D: Devices>(&mut self, now: Now, devices: &mut D) {
-        self.reported = now.mono_us;
-        devices.report(&self.driver);
+    pub fn close(&mut self, devices: &mut impl LogStore) -> Option<(Frozen, SnapshotMeta)> {
+        self.files.note_commit(&self.driver, devices);
+        self.files.last_checkpoint(&self.driver)
     }
 }
 

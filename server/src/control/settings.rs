@@ -27,9 +27,10 @@ use model::settings::{
 use raft::{Index, NodeId, Term, Time};
 use state::keystore::KeystoreLimits;
 
-use super::membership::live_voters;
-use super::orders::tell_peer;
-use super::{Devices, Replica, elapsed};
+use super::membership::{Members, live_voters};
+use super::network::tell_peer;
+use super::reporter::Reporter;
+use super::{ClientPort, Links, LoadBalancers, Settings, elapsed};
 use crate::requests::{Driver, Now};
 
 /// A follower tells its options as often as this.
@@ -56,6 +57,8 @@ pub(super) struct InForce {
     /// Whom this follower has told its options last, and when.
     told: Option<(NodeId, Time)>,
     leading: Leading,
+    /// They were put in force since the last [`InForce::take_change`].
+    has_changed: bool,
 }
 
 /// What a leader remembers during its term.
@@ -88,22 +91,48 @@ impl InForce {
             own_lease_reads: driver.node().config().lease_reads,
             told: None,
             leading: Leading::default(),
+            has_changed: false,
         }
     }
 
-    pub(super) fn settings(&self) -> &ClusterSettings {
+    pub(super) fn settings(&self) -> &Arc<ClusterSettings> {
         &self.settings
+    }
+
+    /// Whether a leader has confirmed the settings.
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.is_confirmed
+    }
+
+    /// Whether the settings or the options may have changed since the last call.
+    pub(super) fn take_change(&mut self) -> bool {
+        std::mem::take(&mut self.has_changed)
+    }
+
+    /// Whether [`SettingsHandler::mind`] has something to do that must not wait for the timer.
+    #[inline]
+    pub(super) fn is_due(&self, driver: &Driver) -> bool {
+        !self.is_confirmed || driver.keystore().settings().version() > self.settings.version()
     }
 }
 
-impl Replica {
-    /// The settings in force, and whether a leader has confirmed them.
-    pub fn cluster_settings(&self) -> (&Arc<ClusterSettings>, bool) {
-        (&self.in_force.settings, self.in_force.is_confirmed)
-    }
+/// The settings in force, with the parts of the loop that obey them.
+pub(super) struct SettingsHandler<'a> {
+    pub(super) in_force: &'a mut InForce,
+    pub(super) config: &'a Settings,
+    pub(super) driver: &'a mut Driver,
+    pub(super) members: &'a mut Members,
+    pub(super) reporter: &'a mut Reporter,
+}
 
+impl SettingsHandler<'_> {
     /// Takes this server's options, at its start and whenever its file of users changes.
-    pub fn set_options<D: Devices>(&mut self, now: Now, options: Options, devices: &mut D) {
+    pub(super) fn set_options(
+        &mut self,
+        now: Now,
+        options: Options,
+        devices: &mut (impl ClientPort + LoadBalancers),
+    ) {
         (self.in_force.options, self.in_force.told) = (options, None);
         let applied = Arc::clone(self.driver.keystore().settings());
         if applied.version() > self.in_force.settings.version() {
@@ -112,19 +141,16 @@ impl Replica {
         self.obey(now, devices);
     }
 
-    /// Whether [`Replica::mind_settings`] has something to do that must not wait for the timer.
-    #[inline]
-    pub(super) fn settings_are_due(&self) -> bool {
-        !self.in_force.is_confirmed
-            || self.driver.keystore().settings().version() > self.in_force.settings.version()
-    }
-
     /// Follows the applied settings, and talks about them as a leader or as a follower.
-    pub(super) fn mind_settings<D: Devices>(&mut self, now: Now, devices: &mut D) {
+    pub(super) fn mind(
+        &mut self,
+        now: Now,
+        devices: &mut (impl Links + ClientPort + LoadBalancers),
+    ) {
         let applied = Arc::clone(self.driver.keystore().settings());
         self.take_settings(now, applied, false, devices);
         match self.driver.node().leader() {
-            Some(_) if self.driver.node().is_leader() => self.lead_settings(now, devices),
+            Some(_) if self.driver.node().is_leader() => self.lead(now, devices),
             // No entry with settings is written while such a server is a member.
             Some(leader) if self.driver.lacks_settings(leader) => {
                 self.take_settings(now, Arc::default(), true, devices);
@@ -135,12 +161,12 @@ impl Replica {
     }
 
     /// Puts committed settings in force if they are newer. `confirms`: they come from a leader.
-    pub(super) fn take_settings<D: Devices>(
+    pub(super) fn take_settings(
         &mut self,
         now: Now,
         settings: Arc<ClusterSettings>,
         confirms: bool,
-        devices: &mut D,
+        devices: &mut (impl ClientPort + LoadBalancers),
     ) {
         let own = &mut self.in_force;
         let is_newer = settings.version() > own.settings.version();
@@ -155,7 +181,7 @@ impl Replica {
     }
 
     /// Gives the settings in force to the parts of this server that they concern.
-    fn obey<D: Devices>(&mut self, now: Now, devices: &mut D) {
+    fn obey(&mut self, now: Now, devices: &mut (impl ClientPort + LoadBalancers)) {
         let InForce { settings, is_confirmed, options, own_limits, own_lease_reads, .. } =
             &self.in_force;
         let is = |name, word: &str| settings.get::<String>(name).map(|value| value == word);
@@ -165,16 +191,16 @@ impl Replica {
         let lease_reads = is(READS, "lease").unwrap_or(*own_lease_reads);
         self.driver.set_rules(KeystoreLimits { memory_bytes, evicts }, lease_reads);
         let dead_after = settings.get(DEAD_AFTER).map(Duration::from_millis);
-        self.members.set_dead_after(dead_after.unwrap_or(self.settings.dead_after));
+        self.members.set_dead_after(dead_after.unwrap_or(self.config.dead_after));
         let report =
             SettingsReport::new(settings, !is_confirmed, &self.driver.process().info.name, options);
         self.driver.published_mut().settings = report;
         devices.set_client_rules(settings, *is_confirmed);
-        self.backups.plan_may_differ = true;
-        self.report(now, devices);
+        self.in_force.has_changed = true;
+        self.reporter.report(now, self.driver, devices);
     }
 
-    fn tell_options<D: Devices>(&mut self, now: Now, leader: NodeId, devices: &mut D) {
+    fn tell_options(&mut self, now: Now, leader: NodeId, devices: &mut impl Links) {
         let InForce { settings, is_confirmed, options, told, .. } = &mut self.in_force;
         let every = if *is_confirmed { TELL_EVERY } else { ASK_EVERY };
         if told.is_none_or(|(whom, at)| whom != leader || elapsed(now, at) >= every) {
@@ -187,17 +213,17 @@ impl Replica {
     }
 
     /// Takes a follower's options.
-    pub(super) fn told_options<D: Devices>(
+    pub(super) fn told_options(
         &mut self,
         now: Now,
         from: NodeId,
         (confirmed, options): (Option<u64>, Options),
-        devices: &mut D,
+        devices: &mut (impl Links + ClientPort + LoadBalancers),
     ) {
         if self.driver.node().is_leader() {
             let heard = Heard { at: now.mono_us, options, confirmed, is_answered: false };
             self.leading(now).heard.insert(from, heard);
-            self.mind_settings(now, devices);
+            self.mind(now, devices);
         }
     }
 
@@ -209,13 +235,13 @@ impl Replica {
         leading
     }
 
-    fn lead_settings<D: Devices>(&mut self, now: Now, devices: &mut D) {
+    fn lead(&mut self, now: Now, devices: &mut (impl Links + ClientPort + LoadBalancers)) {
         let applied = self.driver.keystore().applied();
         let leading = self.leading(now);
         leading.heard.retain(|_, heard| elapsed(now, heard.at) < COUNT_FOR);
         leading.proposed.take_if(|(index, _)| *index <= applied);
         let (since, is_free) = (leading.since, leading.proposed.is_none());
-        if !leads_with_all_applied(&self.driver) {
+        if !leads_with_all_applied(self.driver) {
             return;
         }
         let mut is_decided = self.has_heard_a_majority();
@@ -245,7 +271,7 @@ impl Replica {
     }
 
     fn has_heard_a_majority(&self) -> bool {
-        let (own, voters) = (self.id(), || self.driver.node().membership().voters());
+        let (own, voters) = (self.driver.node().id(), || self.driver.node().membership().voters());
         let is_heard = |id: &NodeId| {
             *id == own
                 || self.in_force.leading.heard.contains_key(id)
@@ -260,8 +286,9 @@ impl Replica {
         let membership = self.driver.node().membership();
         let others = leading.heard.iter().map(|(id, heard)| (*id, &heard.options));
         let mut votes = BTreeMap::<_, usize>::new();
-        for (_, options) in
-            others.chain([(self.id(), options)]).filter(|(id, _)| membership.is_voter(*id))
+        for (_, options) in others
+            .chain([(self.driver.node().id(), options)])
+            .filter(|(id, _)| membership.is_voter(*id))
         {
             for option in settings.adoptable(options) {
                 *votes.entry(option).or_default() += 1;
@@ -275,10 +302,10 @@ impl Replica {
     /// A cluster wants as many voters as it has had alive at the same time.
     fn more_voters(&self, now: Now) -> Option<Change> {
         let wanted = self.in_force.settings.get(VOTERS).unwrap_or(0);
-        if self.settings.is_fixed || self.driver.node().membership().voters().count() <= wanted {
+        if self.config.is_fixed || self.driver.node().membership().voters().count() <= wanted {
             return None;
         }
-        let live = live_voters(&self.driver, now);
+        let live = live_voters(self.driver, now);
         (live > wanted).then(|| Change::of(Source::Membership, VOTERS, Some(live.to_string())))
     }
 
@@ -308,7 +335,7 @@ impl Replica {
         if let Err(outcome) = self.must_lead() {
             return outcome;
         }
-        let (wanted, live) = (change.values.get(VOTERS), live_voters(&self.driver, now));
+        let (wanted, live) = (change.values.get(VOTERS), live_voters(self.driver, now));
         if wanted.and_then(|it| it.as_ref()?.parse().ok()).is_some_and(|it: usize| it < live) {
             return OrderOutcome::Refused(format!(
                 "the cluster has {live} voters that are alive: `store removesrv NAME` removes one"
@@ -332,7 +359,7 @@ impl Replica {
     fn must_lead(&self) -> Result<(), OrderOutcome> {
         let pending =
             || OrderOutcome::Pending(format!("{} does not lead", self.driver.process().info.name));
-        leads_with_all_applied(&self.driver).then_some(()).ok_or_else(pending)
+        leads_with_all_applied(self.driver).then_some(()).ok_or_else(pending)
     }
 }
 

@@ -78,14 +78,14 @@ impl Member {
         let (now, options) = (clock.now(), access.options(cluster, &config.options));
         let own = (cluster, config.options.clone());
         let _options = spawn(follow_options(Arc::clone(access), own, Arc::clone(inbox)));
-        replica.set_options(now, options, &mut devices);
+        replica.handle_input(now, Input::Options(options), &mut devices);
         Ok(Member { replica, devices, _options })
     }
 
     /// Runs the replica's turns until it ends.
     pub(super) async fn serve(&mut self) -> Ending {
         let mut events = Vec::new();
-        let mut wakes_at = self.replica.wakes_at();
+        let mut wakes_at = self.replica.poll_timeout();
         let sleep = sleep_until(self.devices.resources.clock.moment(wakes_at));
         tokio::pin!(sleep);
         self.devices.report(self.replica.driver());
@@ -109,7 +109,7 @@ impl Member {
                 ControlFlow::Continue(on_disk) => on_disk,
                 ControlFlow::Break(ending) => return ending,
             };
-            let (ended, due) = (self.devices.resources.clock.now(), self.replica.wakes_at());
+            let (ended, due) = (self.devices.resources.clock.now(), self.replica.poll_timeout());
             share.took(ended.mono().saturating_sub(now.mono() + on_disk));
             // A timer would ring only at the next millisecond.
             goes_on |= due <= ended.mono_us;
@@ -128,20 +128,23 @@ impl Member {
     async fn turn(&mut self, now: Now) -> ControlFlow<Ending, Duration> {
         let Member { replica, devices, .. } = self;
         let mut on_disk = Duration::ZERO;
-        let mut turn = replica.turn(now, devices);
+        replica.handle_timeout(now, devices);
+        let mut turn = replica.poll_turn(now, devices);
         loop {
             turn = match turn {
                 Turn::Rest => return ControlFlow::Continue(on_disk),
                 Turn::Ended(ending) => return ControlFlow::Break(ending),
                 Turn::Send => {
                     tokio::task::yield_now().await;
-                    replica.sent(devices.resources.clock.now(), devices)
+                    replica.poll_turn(devices.resources.clock.now(), devices)
                 }
                 Turn::Sync(persist, commit) => {
                     let before = Instant::now();
                     let wrote = devices.log.write_here(persist, commit);
                     on_disk += before.elapsed();
-                    replica.resume(devices.resources.clock.now(), wrote, devices)
+                    let now = devices.resources.clock.now();
+                    replica.handle_wrote(now, wrote, devices);
+                    replica.poll_turn(now, devices)
                 }
             };
         }
@@ -166,7 +169,7 @@ impl Member {
             Arrival::LbLost(number) => return devices.lbs.lost(number),
             Arrival::Introduced(lb) => {
                 devices.resources.register_with(lb);
-                return replica.knows_lbs(devices.resources.config.lbs.len());
+                Input::LbCount(devices.resources.config.lbs.len())
             }
             Arrival::Link { link, hello: Hello { from: Party::Operator { name }, .. } } => {
                 return super::network::operators::listen(&link, &name, &devices.resources.inbox);
@@ -188,7 +191,7 @@ impl Member {
             Arrival::LinkClosed { from, link, reason } => {
                 if devices.transport.is_turned_away(from, link) {
                     let why = format!("server {from} turned this server away: {reason}");
-                    replica.input(now, Input::TurnedAway(why), devices);
+                    replica.handle_input(now, Input::TurnedAway(why), devices);
                 }
                 if !devices.transport.lost(from, link) {
                     return;
@@ -198,14 +201,14 @@ impl Member {
             }
             Arrival::Order(link, order) => {
                 let refused = || OrderOutcome::Refused("this order needs a load balancer".into());
-                let outcome = replica.operate(now, &order, devices).unwrap_or_else(refused);
+                let outcome = replica.handle_order(now, &order, devices).unwrap_or_else(refused);
                 return super::network::operators::answer(&link, outcome);
             }
             Arrival::BackupAsked(asker) => return self.confirm_backup(now, asker),
             Arrival::BackupConfirmed(asker, Ok(())) => return self.back_up(asker),
             Arrival::BackupConfirmed(asker, Err(why)) => return self.refuse_backup(&asker, &why),
         };
-        replica.input(now, input, devices);
+        replica.handle_input(now, input, devices);
     }
 
     /// Writes a last checkpoint and says goodbye.

@@ -260,7 +260,8 @@ impl Host {
     /// Whether a turn has anything to do.
     pub(crate) fn has_work(&self, at: Micros) -> bool {
         self.process.as_ref().is_some_and(|process| {
-            !process.inbox.is_empty() || self.clock.now(at).mono_us >= process.replica.wakes_at()
+            !process.inbox.is_empty()
+                || self.clock.now(at).mono_us >= process.replica.poll_timeout()
         })
     }
 
@@ -285,9 +286,10 @@ impl Host {
                         *inline = true;
                         break;
                     }
-                    replica.resume(now, wrote, &mut devices)
+                    replica.handle_wrote(now, wrote, &mut devices);
+                    replica.poll_turn(now, &mut devices)
                 }
-                Turn::Send => replica.sent(now, &mut devices),
+                Turn::Send => replica.poll_turn(now, &mut devices),
                 Turn::Ended(ending) => {
                     devices.out.ended = Some(ending);
                     break;
@@ -298,7 +300,7 @@ impl Host {
         ports.collect_answers(out);
         process.timer_at = match process.inline {
             true => Micros::MAX,
-            false => self.clock.when(process.replica.wakes_at()).max(at + 1),
+            false => self.clock.when(process.replica.poll_timeout()).max(at + 1),
         };
     }
 
@@ -311,7 +313,8 @@ impl Host {
             for input in inputs.drain(..) {
                 input.put(replica, now, devices);
             }
-            replica.turn(now, devices)
+            replica.handle_timeout(now, devices);
+            replica.poll_turn(now, devices)
         });
         if let Some(process) = &mut self.process {
             // The next turn uses its memory again.
@@ -346,10 +349,13 @@ impl Host {
         self.play(at, out, |now, replica, devices| {
             // The writing thread gets the batch first, and reports this.
             let turn = match waits {
-                true => replica.resume(now, Wrote::Waits, devices),
+                true => {
+                    replica.handle_wrote(now, Wrote::Waits, devices);
+                    replica.poll_turn(now, devices)
+                }
                 false => Turn::Rest,
             };
-            replica.input(now, control::Input::NotLogged { trouble, error }, devices);
+            replica.handle_input(now, control::Input::NotLogged { trouble, error }, devices);
             turn
         });
     }
@@ -361,10 +367,12 @@ impl Host {
         out.watch.silence.begin(0);
         self.play(at, out, |now, replica, devices| {
             if waits {
-                return replica.resume(now, wrote, devices);
+                replica.handle_wrote(now, wrote, devices);
+                return replica.poll_turn(now, devices);
             }
-            replica.input(now, input, devices);
-            replica.turn(now, devices)
+            replica.handle_input(now, input, devices);
+            replica.handle_timeout(now, devices);
+            replica.poll_turn(now, devices)
         });
     }
 

@@ -90,7 +90,7 @@ impl Input {
     /// Passes the input to the loop.
     pub(crate) fn put(self, replica: &mut Replica, now: Now, devices: &mut VirtualDevices<'_>) {
         match self {
-            Input::Replica { input, .. } => replica.input(now, input, devices),
+            Input::Replica { input, .. } => replica.handle_input(now, input, devices),
             Input::Campaign => replica.driver_mut().node_mut().campaign(now.mono_us),
             Input::Transfer => {
                 // A server that does not lead any more refuses.

@@ -291,7 +291,7 @@ impl World {
             return None;
         };
         self.prepare(&mut keystore);
-        self.give(host, Input::MakeRoom(mpsc::channel().0));
+        self.give(host, Input::ReleaseState(mpsc::channel().0));
         Some(Input::Arrived(Box::new(Arrived { meta, next_offset, keystore })))
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use raft::Index;
 
 use crate::backup::repository::Shipped;
-use crate::control::{Devices, Replica, elapsed};
+use crate::control::{BackupStore, elapsed};
 use crate::requests::{Driver, Now};
 
 /// The newest entries are added as often as this, or as often as backups are due.
@@ -34,36 +34,28 @@ pub(crate) struct Shipping {
     pub(crate) is_busy: bool,
 }
 
-impl Replica {
+impl Shipping {
     /// As the leader, has the newest entries added if that is due.
-    pub(crate) fn mind_shipping<D: Devices>(&mut self, now: Now, devices: &mut D) {
-        let Some(own) = self.driver.published().backups.as_ref().filter(|own| own.log_ms.is_some())
-        else {
-            return;
-        };
+    pub(super) fn mind(&mut self, now: Now, driver: &Driver, devices: &mut impl BackupStore) {
+        let own = driver.published().backups.as_ref();
+        let Some(own) = own.filter(|own| own.log_ms.is_some()) else { return };
         let every = SHIP_EVERY.min(Duration::from_secs(own.every_secs));
-        let shipping = &mut self.shipping;
-        if !shipping.is_busy
-            && shipping.begun.is_none_or(|begun| elapsed(now, begun.mono_us) >= every)
-        {
-            (shipping.begun, shipping.is_busy) = (Some(now), true);
-            devices.ship_log(shipping.last, self.driver.node().status().commit);
+        if !self.is_busy && self.begun.is_none_or(|begun| elapsed(now, begun.mono_us) >= every) {
+            (self.begun, self.is_busy) = (Some(now), true);
+            devices.ship_log(self.last, driver.node().status().commit);
         }
     }
 
     /// Another server leads, and continues the log.
-    pub(crate) fn forget_shipping(&mut self) {
-        self.shipping.last = None;
+    pub(super) fn forget(&mut self) {
+        self.last = None;
     }
 
-    /// The log was continued, or the attempt failed.
-    pub(crate) fn shipped(&mut self, shipped: Option<Shipped>) {
-        self.shipping.is_busy = false;
-        let (Some(shipped), Some(begun)) = (shipped, self.shipping.begun) else { return };
-        self.shipping.last = Some(shipped.last);
-        self.change_backups(|own| own.log_ms = own.log_ms.max(Some(begun.wall_ms)));
-        if shipped.has_gap {
-            self.want_backup();
-        }
+    /// The attempt has ended. If it has succeeded, returns its result and when it began.
+    pub(super) fn ended(&mut self, shipped: Option<Shipped>) -> Option<(Shipped, Now)> {
+        self.is_busy = false;
+        let (shipped, begun) = shipped.zip(self.begun)?;
+        self.last = Some(shipped.last);
+        Some((shipped, begun))
     }
 }

@@ -7,7 +7,7 @@ use state::keystore::{Frozen, Keystore};
 use storage::keystore_file::WriteError;
 
 use super::log::Log;
-use crate::control::{Devices, Found, NeedsRestart, Replica, elapsed};
+use crate::control::{CheckpointStore, Found, elapsed};
 use crate::requests::{Driver, Now};
 
 /// The pause after a checkpoint that could not be written.
@@ -17,8 +17,8 @@ pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
 const MOST_AT_END: u64 = 16 * 1024 * 1024;
 
 /// All logs grow alike, so all servers would write their checkpoints at the same time. Instead they
-/// begin in so many turns, by their ids. While one of them is slower, the others are a majority.
-const TURNS: u64 = 3;
+/// begin in so many stages, by their ids. While one of them is slower, the others are a majority.
+const STAGES: u64 = 3;
 
 #[derive(Debug)]
 pub(crate) struct Checkpoints {
@@ -46,7 +46,7 @@ pub(crate) struct Checkpoints {
 
 impl Checkpoints {
     pub(crate) fn new(id: NodeId, found: &Found, after_bytes: u64) -> Self {
-        let turn = if found.checkpoint == 0 { id.0.wrapping_sub(1) % TURNS } else { 0 };
+        let stage = if found.checkpoint == 0 { id.0.wrapping_sub(1) % STAGES } else { 0 };
         Checkpoints {
             newest: found.checkpoint,
             frozen: None,
@@ -54,7 +54,7 @@ impl Checkpoints {
             renew: found.checkpoint_lost,
             no_tail: false,
             after_bytes,
-            delay_bytes: after_bytes / TURNS * turn,
+            delay_bytes: after_bytes / STAGES * stage,
             data_bytes: found.data_bytes,
             failed: None,
         }
@@ -66,12 +66,12 @@ impl Checkpoints {
     /// A leader applies entries that a majority has, perhaps before they are on its own disk. A
     /// checkpoint ahead of the log would leave a gap between them. So it waits for the log, which
     /// may always be a little behind.
-    pub(crate) fn consider<D: Devices>(
+    pub(crate) fn consider(
         &mut self,
         now: Now,
         driver: &Driver,
         log: &mut Log,
-        devices: &mut D,
+        devices: &mut impl CheckpointStore,
     ) {
         if driver.node().is_installing() {
             self.frozen = None;
@@ -161,7 +161,7 @@ impl Checkpoints {
     /// Notes that a checkpoint is written, and returns the first entry of the log to keep. Slow
     /// servers need the tail, which begins at `tail`, and a peer that receives the snapshot at
     /// `sent` needs the entries after it.
-    fn written(&mut self, index: Index, sent: Option<Index>, tail: Index) -> Index {
+    pub(super) fn written(&mut self, index: Index, sent: Option<Index>, tail: Index) -> Index {
         self.is_writing = false;
         self.newest = index;
         self.failed = None;
@@ -172,7 +172,7 @@ impl Checkpoints {
     }
 
     /// Notes that the attempt failed.
-    fn not_written(&mut self, now: Now, error: &WriteError) {
+    pub(super) fn not_written(&mut self, now: Now, error: &WriteError) {
         self.is_writing = false;
         // Log the first failure only.
         if self.failed.replace(now.mono_us).is_none() {
@@ -183,41 +183,6 @@ impl Checkpoints {
                 RETRY_AFTER.as_secs()
             );
         }
-    }
-}
-
-impl Replica {
-    /// A checkpoint was written, or the attempt failed. If it was written, the log before it can
-    /// go.
-    pub(crate) fn checkpointed<D: Devices>(
-        &mut self,
-        now: Now,
-        result: Result<Index, WriteError>,
-        devices: &mut D,
-    ) {
-        let sent = self.snapshots.oldest_sent(now, devices);
-        match result {
-            Ok(index) => {
-                let tail = match self.driver.keystore().checkpoint_after() {
-                    Some(entries) => (index + 1).saturating_sub(entries),
-                    None => self.log.first_of_tail(),
-                };
-                let first = self.checkpoints.written(index, sent, tail);
-                self.driver.node_mut().checkpointed(index);
-                self.driver.node_mut().compact(first);
-                devices.compact(self.driver.node().status().first_index);
-                tracing::info!(index, log_from = first, "checkpoint written");
-            }
-            Err(error) => {
-                self.checkpoints.not_written(now, &error);
-                if matches!(error, WriteError::Contents { .. }) {
-                    self.leaving.end(NeedsRestart::memory_failed(error).into());
-                }
-            }
-        }
-        self.checkpoint_ended(now);
-        self.note_trouble(now, devices);
-        self.consider_leftover(now, devices);
     }
 }
 

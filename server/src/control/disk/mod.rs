@@ -1,5 +1,122 @@
-//! Decisions about the files: the log, checkpoints, and snapshots to and from peers.
+//! Decisions about the files: the log, checkpoints, and snapshots to and from peers. This file has
+//! the steps that concern several of them.
 
-pub(super) mod checkpoints;
+mod checkpoints;
 pub(super) mod log;
 pub(super) mod snapshots;
+pub(super) mod write_errors;
+
+use raft::{Index, SnapshotMeta, Status};
+use state::keystore::Frozen;
+use storage::keystore_file::WriteError;
+
+use super::lifecycle::shutdown::Shutdown;
+use super::reporter::{Condition, Reporter};
+use super::{CheckpointStore, Found, LoadBalancers, LogStore, NeedsRestart, SnapshotStore};
+use crate::requests::{Driver, Now};
+use checkpoints::Checkpoints;
+use log::Log;
+use snapshots::Snapshots;
+use write_errors::WriteErrors;
+
+/// What the loop knows of its files.
+pub(super) struct Files {
+    pub(super) log: Log,
+    pub(super) checkpoints: Checkpoints,
+    pub(super) snapshots: Snapshots,
+    pub(super) write_errors: WriteErrors,
+}
+
+impl Files {
+    /// A checkpoint is due after `after_bytes` of the log, and leaves `tail_bytes` of it in place.
+    pub(super) fn new(driver: &Driver, found: &Found, after_bytes: u64, tail_bytes: u64) -> Self {
+        let Status { id, first_index, last_index, .. } = driver.node().status();
+        Files {
+            log: Log::new(first_index..=last_index, found, tail_bytes),
+            checkpoints: Checkpoints::new(id, found, after_bytes),
+            snapshots: Snapshots::default(),
+            write_errors: WriteErrors::default(),
+        }
+    }
+
+    /// Notes the commit index in the log-file, if it is newer than the one there.
+    pub(super) fn note_commit(&mut self, driver: &Driver, devices: &mut impl LogStore) {
+        // Committed entries that are not durable may be others in the log-file.
+        let status = driver.node().status();
+        if let Some(commit) = self.log.unnoted(status.commit.min(status.durable))
+            && devices.note_commit(commit)
+        {
+            self.log.noted(commit);
+        }
+    }
+
+    /// Begins a checkpoint if one is due, and hurries one that something waits for.
+    pub(super) fn mind_checkpoints(
+        &mut self,
+        now: Now,
+        driver: &Driver,
+        devices: &mut impl CheckpointStore,
+    ) {
+        self.checkpoints.consider(now, driver, &mut self.log, devices);
+        let lags = self.checkpoints.lags_behind(&self.log, driver.keystore());
+        if lags || driver.node().is_installing() {
+            devices.hurry_checkpoint();
+        }
+    }
+
+    /// A checkpoint was written, or the attempt failed. If it was written, the log before it can
+    /// go.
+    pub(super) fn checkpointed(
+        &mut self,
+        now: Now,
+        result: Result<Index, WriteError>,
+        driver: &mut Driver,
+        reporter: &mut Reporter,
+        shutdown: &mut Shutdown,
+        devices: &mut (impl LogStore + SnapshotStore + LoadBalancers),
+    ) {
+        let sent = self.snapshots.oldest_sent(now, devices);
+        match result {
+            Ok(index) => {
+                let tail = match driver.keystore().checkpoint_after() {
+                    Some(entries) => (index + 1).saturating_sub(entries),
+                    None => self.log.first_of_tail(),
+                };
+                let first = self.checkpoints.written(index, sent, tail);
+                driver.node_mut().checkpointed(index);
+                driver.node_mut().compact(first);
+                devices.compact(driver.node().status().first_index);
+                tracing::info!(index, log_from = first, "checkpoint written");
+            }
+            Err(error) => {
+                self.checkpoints.not_written(now, &error);
+                if matches!(error, WriteError::Contents { .. }) {
+                    shutdown.end(NeedsRestart::memory_failed(error).into());
+                }
+            }
+        }
+        self.snapshots.checkpoint_ended(now, driver, &self.checkpoints);
+        let has_failed = self.checkpoints.have_failed();
+        reporter.note(now, Condition::Checkpoint { has_failed }, driver, devices);
+        self.snapshots.consider_leftover(now, driver, devices);
+    }
+
+    /// A snapshot has replaced the keystore-file and the log.
+    pub(super) fn placed(
+        &mut self,
+        now: Now,
+        driver: &mut Driver,
+        reporter: &mut Reporter,
+        devices: &mut (impl SnapshotStore + LoadBalancers),
+    ) {
+        self.log.placed();
+        self.write_errors.logged(now, driver, reporter, devices);
+        self.snapshots.placed(now, driver, &mut self.checkpoints, devices);
+    }
+
+    /// The last checkpoint of a server that ends, unless other work on the keystore-file is under way.
+    pub(super) fn last_checkpoint(&self, driver: &Driver) -> Option<(Frozen, SnapshotMeta)> {
+        let free = !self.checkpoints.is_writing() && !driver.node().is_installing();
+        if free { self.checkpoints.last(driver) } else { None }
+    }
+}

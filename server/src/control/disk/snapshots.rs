@@ -21,7 +21,10 @@ use std::time::Duration;
 use raft::{Index, NodeId, SnapshotMeta, SnapshotTask, Time};
 use state::keystore::Keystore;
 
-use crate::control::{Devices, NeedsRestart, Replica, elapsed};
+use super::checkpoints::Checkpoints;
+use super::log::Log;
+use crate::control::lifecycle::shutdown::Shutdown;
+use crate::control::{NeedsRestart, SnapshotStore, elapsed};
 use crate::requests::{Driver, Now};
 
 /// Bytes of a snapshot in one message.
@@ -129,12 +132,12 @@ pub(crate) struct Snapshots {
 
 impl Snapshots {
     /// Carries out a task of the core.
-    pub(crate) fn task<D: Devices>(
+    pub(crate) fn task(
         &mut self,
         now: Now,
         task: SnapshotTask,
         driver: &Driver,
-        devices: &mut D,
+        devices: &mut impl SnapshotStore,
     ) {
         match task {
             SnapshotTask::Read { peer, .. } if is_silent(driver, now, peer) => {}
@@ -154,7 +157,11 @@ impl Snapshots {
     }
 
     /// The index of the oldest snapshot that is being sent. Its receiver needs the log after it.
-    pub(crate) fn oldest_sent<D: Devices>(&mut self, now: Now, devices: &mut D) -> Option<Index> {
+    pub(crate) fn oldest_sent(
+        &mut self,
+        now: Now,
+        devices: &mut impl SnapshotStore,
+    ) -> Option<Index> {
         self.sending.retain(|peer, sending| {
             let stays = sending.is_reading || sending.goes_on(now);
             if !stays {
@@ -164,58 +171,86 @@ impl Snapshots {
         });
         self.sending.values().filter_map(|sending| sending.index).min()
     }
-}
 
-impl Replica {
     /// Removes an arriving snapshot whose transfer was abandoned. After its last chunk, it may be
     /// read for a long time.
-    pub(crate) fn consider_leftover<D: Devices>(&self, now: Now, devices: &mut D) {
-        let is_left = self.snapshots.received.is_none_or(|at| elapsed(now, at) > FORGET_AFTER);
-        if is_left && !self.driver.node().is_installing() {
+    pub(crate) fn consider_leftover(
+        &self,
+        now: Now,
+        driver: &Driver,
+        devices: &mut impl SnapshotStore,
+    ) {
+        let is_left = self.received.is_none_or(|at| elapsed(now, at) > FORGET_AFTER);
+        if is_left && !driver.node().is_installing() {
             devices.remove_leftover();
         }
     }
 
     /// A chunk was written, or the snapshot had to be given up.
-    pub(crate) fn chunk_written(&mut self, now: Now, index: Index, next_offset: u64) {
-        if self.driver.awaits_state() {
+    pub(crate) fn chunk_written(
+        &mut self,
+        now: Now,
+        index: Index,
+        next_offset: u64,
+        driver: &mut Driver,
+        shutdown: &mut Shutdown,
+    ) {
+        if driver.awaits_state() {
             let why =
                 "a snapshot was whole, but cannot be read, and the state has made room for it";
-            return self.leaving.end(NeedsRestart::memory_failed(why).into());
+            return shutdown.end(NeedsRestart::memory_failed(why).into());
         }
-        self.snapshots.reader = None;
-        self.driver.node_mut().snapshot_written(now.mono_us, index, next_offset, None);
+        self.reader = None;
+        driver.node_mut().snapshot_written(now.mono_us, index, next_offset, None);
     }
 
     /// Lets go of the state, so that there is memory for that of a snapshot. A checkpoint that is
     /// being written needs it until then.
-    pub(crate) fn make_room(&mut self, now: Now, reader: Sender<Keystore>) {
-        if self.checkpoints.is_writing() {
-            self.snapshots.reader = Some(reader);
-        } else if let Some(state) = self.driver.release_state(now) {
+    pub(crate) fn release_state(
+        &mut self,
+        now: Now,
+        reader: Sender<Keystore>,
+        driver: &mut Driver,
+        checkpoints: &Checkpoints,
+    ) {
+        if checkpoints.is_writing() {
+            self.reader = Some(reader);
+        } else if let Some(state) = driver.release_state(now) {
             // If the reader no longer waits, the state is freed here.
             let _ = reader.send(state);
         }
     }
 
     /// No checkpoint is being written any more.
-    pub(crate) fn checkpoint_ended(&mut self, now: Now) {
-        if let Some(reader) = self.snapshots.reader.take() {
-            self.make_room(now, reader);
+    pub(crate) fn checkpoint_ended(
+        &mut self,
+        now: Now,
+        driver: &mut Driver,
+        checkpoints: &Checkpoints,
+    ) {
+        if let Some(reader) = self.reader.take() {
+            self.release_state(now, reader, driver, checkpoints);
         }
     }
 
     /// A whole snapshot has arrived. It only replaces the log if the core waits for it.
-    pub(crate) fn arrived(&mut self, now: Now, arrived: Arrived) {
-        if self.driver.node().is_installing() {
-            self.snapshots.arrived = Some(arrived);
+    pub(crate) fn arrived(&mut self, now: Now, arrived: Arrived, driver: &mut Driver) {
+        if driver.node().is_installing() {
+            self.arrived = Some(arrived);
         } else {
-            self.driver.node_mut().snapshot_written(now.mono_us, arrived.meta.index, 0, None);
+            driver.node_mut().snapshot_written(now.mono_us, arrived.meta.index, 0, None);
         }
     }
 
-    pub(crate) fn chunk_read(&mut self, now: Now, peer: NodeId, chunk: Result<Chunk, Unread>) {
-        if let Some(sending) = self.snapshots.sending.get_mut(&peer) {
+    pub(crate) fn chunk_read(
+        &mut self,
+        now: Now,
+        peer: NodeId,
+        chunk: Result<Chunk, Unread>,
+        driver: &mut Driver,
+        checkpoints: &mut Checkpoints,
+    ) {
+        if let Some(sending) = self.sending.get_mut(&peer) {
             sending.is_reading = false;
             sending.index = chunk.as_ref().ok().map(|chunk| chunk.meta.index);
         }
@@ -226,37 +261,47 @@ impl Replica {
                 }
                 Unread::Damaged(error) => {
                     tracing::error!(error, "the checkpoint cannot be sent: a new one is written");
-                    self.checkpoints.renew();
+                    checkpoints.renew();
                 }
             }
             Chunk { meta: SnapshotMeta::default(), offset: 0, data: Vec::new(), done: false }
         });
         let Chunk { meta, offset, data, done } = chunk;
-        self.driver.node_mut().snapshot_chunk(now.mono_us, peer, meta, offset, data, done);
+        driver.node_mut().snapshot_chunk(now.mono_us, peer, meta, offset, data, done);
     }
 
     /// Begins to put a whole snapshot in place, once two conditions hold: earlier writes to the
     /// disk are done, and no older checkpoint is being written, which would replace it.
-    pub(crate) fn consider_install<D: Devices>(&mut self, devices: &mut D) {
-        let free =
-            !self.log.is_busy() && self.actions.persist.is_none() && !self.checkpoints.is_writing();
-        if free && let Some(arrived) = self.snapshots.arrived.take() {
-            self.log.begin_placing(arrived.meta.index);
+    /// `has_batch`: a batch waits for the log.
+    pub(crate) fn consider_install(
+        &mut self,
+        has_batch: bool,
+        log: &mut Log,
+        checkpoints: &Checkpoints,
+        devices: &mut impl SnapshotStore,
+    ) {
+        let free = !log.is_busy() && !has_batch && !checkpoints.is_writing();
+        if free && let Some(arrived) = self.arrived.take() {
+            log.begin_placing(arrived.meta.index);
             devices.place_snapshot(&arrived.meta);
-            self.snapshots.placing = Some(arrived);
+            self.placing = Some(arrived);
         }
     }
 
     /// The snapshot is in place: continues with its state.
-    pub(crate) fn placed<D: Devices>(&mut self, now: Now, devices: &mut D) {
-        self.log.placed();
-        self.logged(now, devices);
-        let Some(Arrived { meta, next_offset, keystore }) = self.snapshots.placing.take() else {
+    pub(crate) fn placed(
+        &mut self,
+        now: Now,
+        driver: &mut Driver,
+        checkpoints: &mut Checkpoints,
+        devices: &mut impl SnapshotStore,
+    ) {
+        let Some(Arrived { meta, next_offset, keystore }) = self.placing.take() else {
             return;
         };
         tracing::info!(index = meta.index, keys = keystore.len(), "continuing with the snapshot");
-        self.checkpoints.installed(meta.index, keystore.memory_bytes());
-        let old = self.driver.handle_snapshot(now, next_offset, meta, keystore);
+        checkpoints.installed(meta.index, keystore.memory_bytes());
+        let old = driver.handle_snapshot(now, next_offset, meta, keystore);
         devices.let_go(old);
     }
 }

@@ -21,7 +21,7 @@
 //! twice at first, and then once in that time.
 
 mod disk;
-pub(super) mod faults;
+pub(super) mod divergence;
 mod network;
 mod pings;
 mod process;
@@ -37,8 +37,10 @@ use common::quic::Lane;
 use model::limits::REPORT_INTERVAL;
 use raft::{NodeId, PeerState, Suffrage, Term, Time};
 
-use super::{Devices, ProcessorUse, Replica};
-use crate::requests::{Forwarder, Now};
+use super::disk::log::Log;
+use super::reporter::{Condition, Reporter};
+use super::{Links, LoadBalancers, ProcessorUse};
+use crate::requests::{Driver, Forwarder, Now};
 use disk::{Disk, SLOW_SYNC};
 use network::Network;
 use pings::Pings;
@@ -101,6 +103,7 @@ pub(super) struct Health {
     settled_at: Time,
     /// If this server leads, it may hand over from then on.
     may_hand_over_at: Time,
+    /// What makes this server slow for long, if anything does.
     trouble: Option<Trouble>,
     /// Until then, load balancers send reads to other servers.
     avoided_until: Time,
@@ -137,7 +140,7 @@ impl Health {
         self.disk.synced(now, average);
     }
 
-    /// The disk accepts no writes for now. That is no slowness: `trouble.rs` deals with it.
+    /// The disk accepts no writes for now. That is no slowness: see `disk/write_errors.rs`.
     pub(super) fn not_synced(&mut self) {
         self.disk.began = None;
     }
@@ -156,11 +159,6 @@ impl Health {
         let limit = SLOW_NETWORK_US / if self.slow_network_since.is_some() { 2 } else { 1 };
         self.slow_network_since =
             (delay_us >= limit).then(|| self.slow_network_since.unwrap_or(now));
-    }
-
-    /// What makes this server slow for long, if anything does.
-    pub(super) fn trouble(&self) -> Option<Trouble> {
-        self.trouble
     }
 
     /// What makes this server too slow to lead, if anything does.
@@ -230,72 +228,77 @@ impl Health {
     fn reason_to_hand_over(&self, now: Time) -> Option<Trouble> {
         if now >= self.may_hand_over_at { self.too_slow(now) } else { None }
     }
-}
 
-impl Replica {
     /// Tells the leader how this server fares. As the leader, hands over if it is slow and another
     /// server is not.
-    pub(super) fn mind_health<D: Devices>(&mut self, now: Now, devices: &mut D) {
+    pub(super) fn mind(
+        &mut self,
+        now: Now,
+        driver: &mut Driver,
+        log: &Log,
+        reporter: &mut Reporter,
+        devices: &mut (impl Links + LoadBalancers),
+    ) {
         let at = now.mono_us;
-        self.measure_network(at, devices);
-        let trouble = self.health.slow_for_long(at);
-        if trouble != self.health.trouble {
-            self.health.trouble = trouble;
+        self.measure_network(at, driver, devices);
+        let trouble = self.slow_for_long(at);
+        if trouble != self.trouble {
+            self.trouble = trouble;
             match trouble {
                 Some(trouble) => tracing::warn!(trouble = trouble.name(), "this server is slow"),
                 None => tracing::info!("this server is not slow any more"),
             }
-            self.note_trouble(now, devices);
+            reporter.note(now, Condition::Slow(trouble), driver, devices);
         }
-        self.driver.published_mut().was_slow = self.health.was_slow(at);
-        self.health.note_term(at, self.driver.node().term());
-        if !self.driver.node().is_leader() {
-            return self.report_pace(at, devices);
+        driver.published_mut().was_slow = self.was_slow(at);
+        self.note_term(at, driver.node().term());
+        if !driver.node().is_leader() {
+            return self.report_pace(at, driver, log, devices);
         }
-        if self.health.slow_network_since.is_some() {
-            self.compare_networks(at, devices);
+        if self.slow_network_since.is_some() {
+            self.compare_networks(at, driver, devices);
         }
-        if let Some(trouble) = self.health.reason_to_hand_over(at)
-            && let Some(better) = self.better_leader(at, trouble)
-            && self.driver.transfer(now, Some(better), HandOver::Trouble(trouble)).is_ok()
+        if let Some(trouble) = self.reason_to_hand_over(at)
+            && let Some(better) = self.better_leader(at, trouble, driver)
+            && driver.transfer(now, Some(better), HandOver::Trouble(trouble)).is_ok()
         {
-            self.health.may_hand_over_at = at + RETRY_AFTER_US;
+            self.may_hand_over_at = at + RETRY_AFTER_US;
             let (trouble, to) = (trouble.name(), better.0);
             tracing::warn!(trouble, to, "leadership is handed over: this server is slow");
         }
     }
 
-    fn report_pace<D: Devices>(&mut self, now: Time, devices: &mut D) {
-        let is_due = now >= self.health.reported + REPORT_INTERVAL.as_micros() as Time;
-        if let Some(leader) = self.driver.node().leader().filter(|_| is_due) {
-            self.health.reported = now;
-            let average = self.log.latency().as_micros() as u64;
+    fn report_pace(&mut self, now: Time, driver: &Driver, log: &Log, devices: &mut impl Links) {
+        let is_due = now >= self.reported + REPORT_INTERVAL.as_micros() as Time;
+        if let Some(leader) = driver.node().leader().filter(|_| is_due) {
+            self.reported = now;
+            let average = log.latency().as_micros() as u64;
             let pace = Pace {
-                stalled_us: self.health.process.stalled_us(),
-                queued_us: self.health.process.queued_us(),
-                sync_us: average.max(self.health.disk.under_way_us(now)),
-                majority_us: self.health.majority_us,
-                lossy_us: self.health.network.own_lossy_us(leader),
+                stalled_us: self.process.stalled_us(),
+                queued_us: self.process.queued_us(),
+                sync_us: average.max(self.disk.under_way_us(now)),
+                majority_us: self.majority_us,
+                lossy_us: self.network.own_lossy_us(leader),
             };
             devices.say(Forwarder::Peer(leader), Lane::Request, |out| encode_pace(pace, out));
         }
     }
 
-    fn measure_network<D: Devices>(&mut self, now: Time, devices: &D) {
-        let (me, membership) = (self.id(), self.driver.node().membership());
+    fn measure_network(&mut self, now: Time, driver: &Driver, devices: &impl Links) {
+        let (me, membership) = (driver.node().id(), driver.node().membership());
         for voter in membership.voters().filter(|voter| *voter != me) {
-            self.health.network.measure(now, voter, devices.path(voter));
+            self.network.measure(now, voter, devices.path(voter));
         }
-        let delay_us = self.health.network.majority_delay_us(now, me, membership.voters());
-        self.health.note_majority(now, delay_us);
+        let delay_us = self.network.majority_delay_us(now, me, membership.voters());
+        self.note_majority(now, delay_us);
     }
 
     /// The voter with the longest log of those that are well.
-    fn better_leader(&self, now: Time, trouble: Trouble) -> Option<NodeId> {
-        let peers = self.driver.node().status().peers;
+    fn better_leader(&self, now: Time, trouble: Trouble, driver: &Driver) -> Option<NodeId> {
+        let peers = driver.node().status().peers;
         let fit = peers.iter().filter(|peer| {
             let follows = peer.suffrage == Suffrage::Voter && peer.state == PeerState::Replicate;
-            follows && self.health.is_well(now, peer.id, trouble)
+            follows && self.is_well(now, peer.id, trouble)
         });
         fit.max_by_key(|peer| peer.matched).map(|peer| peer.id)
     }

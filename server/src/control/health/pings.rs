@@ -15,10 +15,10 @@ use std::collections::BTreeMap;
 use common::cluster::control::ToPeer;
 use raft::{NodeId, Time};
 
-use super::{MAX_AGE_US, SLOW_NETWORK_US};
-use crate::control::orders::tell_peer;
-use crate::control::{Devices, Replica};
-use crate::requests::Now;
+use super::{Health, MAX_AGE_US, SLOW_NETWORK_US};
+use crate::control::Links;
+use crate::control::network::tell_peer;
+use crate::requests::{Driver, Now};
 
 /// The way from another server to a majority must be shorter than that from the leader to it by this
 /// factor. Otherwise a change gains little.
@@ -65,56 +65,63 @@ impl Pings {
     }
 }
 
-impl Replica {
+impl Health {
     /// As a leader with a slow network, compares it with that of the others.
-    pub(super) fn compare_networks<D: Devices>(&mut self, now: Time, devices: &mut D) {
-        if now >= self.health.pings.sent + INTERVAL_US {
-            self.ping(now, true, devices);
+    pub(super) fn compare_networks(
+        &mut self,
+        now: Time,
+        driver: &Driver,
+        devices: &mut impl Links,
+    ) {
+        if now >= self.pings.sent + INTERVAL_US {
+            self.ping(now, true, driver, devices);
         }
     }
 
-    fn ping<D: Devices>(&mut self, now: Time, to_majority: bool, devices: &mut D) {
-        (self.health.pings.sent, self.health.pings.pongs) = (now, 0);
-        let me = self.id();
-        for voter in self.driver.node().membership().voters().filter(|voter| *voter != me) {
+    fn ping(&mut self, now: Time, to_majority: bool, driver: &Driver, devices: &mut impl Links) {
+        (self.pings.sent, self.pings.pongs) = (now, 0);
+        let me = driver.node().id();
+        for voter in driver.node().membership().voters().filter(|voter| *voter != me) {
             tell_peer(voter, &ToPeer::Ping { sent_us: now, to_majority }, devices);
         }
     }
 
-    pub(in crate::control) fn pinged<D: Devices>(
+    pub(in crate::control) fn pinged(
         &mut self,
         now: Now,
         from: NodeId,
         sent_us: u64,
         to_majority: bool,
-        devices: &mut D,
+        driver: &Driver,
+        devices: &mut impl Links,
     ) {
         if to_majority {
-            self.health.pings.leader = Some((from, sent_us));
-            self.ping(now.mono_us, false, devices);
+            self.pings.leader = Some((from, sent_us));
+            self.ping(now.mono_us, false, driver, devices);
         } else {
             tell_peer(from, &ToPeer::Pong { sent_us, majority_us: None }, devices);
         }
     }
 
-    pub(in crate::control) fn ponged<D: Devices>(
+    pub(in crate::control) fn ponged(
         &mut self,
         now: Now,
         from: NodeId,
         sent_us: u64,
         majority_us: Option<u64>,
-        devices: &mut D,
+        driver: &Driver,
+        devices: &mut impl Links,
     ) {
         let took_us = now.mono_us.saturating_sub(sent_us);
         if let Some(majority_us) = majority_us {
             let best = devices.path(from).map_or(0, |path| path.best_round_trip.as_micros() as u64);
             let late_us = took_us.saturating_sub(majority_us + best);
-            let own_us = late_us + self.health.network.lossy_us(now.mono_us, from);
-            self.health.pings.compare(now.mono_us, from, own_us, majority_us);
-        } else if sent_us == self.health.pings.sent {
-            let pings = &mut self.health.pings;
+            let own_us = late_us + self.network.lossy_us(now.mono_us, from);
+            self.pings.compare(now.mono_us, from, own_us, majority_us);
+        } else if sent_us == self.pings.sent {
+            let pings = &mut self.pings;
             pings.pongs += 1;
-            let voters = self.driver.node().membership().voters().count();
+            let voters = driver.node().membership().voters().count();
             if pings.pongs >= voters / 2
                 && let Some((leader, sent_us)) = pings.leader.take()
             {

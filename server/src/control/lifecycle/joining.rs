@@ -11,7 +11,7 @@ use raft::{Body, Index, Message, NodeId, Time};
 use state::command::Payload;
 
 use crate::config::Progress;
-use crate::control::{Devices, elapsed};
+use crate::control::{Monitor, SnapshotStore, elapsed};
 use crate::requests::{Driver, Now, records};
 
 /// The shortest pause between two progress reports.
@@ -67,7 +67,12 @@ impl Joining {
     }
 
     /// Reports the next step, if there is one. Called several times a second.
-    pub(crate) fn look<D: Devices>(&mut self, now: Now, driver: &Driver, devices: &mut D) {
+    pub(crate) fn look(
+        &mut self,
+        now: Now,
+        driver: &Driver,
+        devices: &mut (impl Monitor + SnapshotStore),
+    ) {
         if self.is_over {
             return;
         }
@@ -114,12 +119,12 @@ impl Joining {
         }
     }
 
-    fn tell_progress<D: Devices>(
+    fn tell_progress(
         &mut self,
         now: Now,
         applied: Index,
         commit: Index,
-        devices: &mut D,
+        devices: &mut (impl Monitor + SnapshotStore),
     ) {
         let pause = OFTEN.max(elapsed(now, self.began) / PART);
         if self.told_progress.as_ref().is_some_and(|(at, _)| elapsed(now, *at) < pause) {

@@ -10,8 +10,8 @@ use common::cluster::control::HandOver;
 use common::cluster::ids::ServerId;
 use raft::{Time, TransferError};
 
+use crate::control::ClientPort;
 use crate::control::disk::log::Log;
-use crate::control::{Devices, Replica};
 use crate::requests::{Driver, Now};
 
 /// The longest time that a stopping server waits for its successor and its last answers.
@@ -68,7 +68,7 @@ impl NeedsRestart {
 }
 
 #[derive(Default, Debug)]
-pub(crate) struct Leaving {
+pub(crate) struct Shutdown {
     /// It stops once another server leads, or at this time at the latest.
     hand_over_by: Option<Time>,
     /// It takes nothing new, and ends at this time at the latest.
@@ -76,7 +76,7 @@ pub(crate) struct Leaving {
     ending: Option<Ending>,
 }
 
-impl Leaving {
+impl Shutdown {
     /// Ends the replica with this turn. Any other reason replaces [`Ending::Rejoins`].
     pub(crate) fn end(&mut self, ending: Ending) {
         if matches!(self.ending, None | Some(Ending::Rejoins(_))) {
@@ -90,7 +90,7 @@ impl Leaving {
     }
 
     /// Whether the replica ends for another reason than to rejoin.
-    pub(crate) fn ends(&self) -> bool {
+    pub(crate) fn is_ending(&self) -> bool {
         !matches!(self.ending, None | Some(Ending::Rejoins(_)))
     }
 
@@ -114,41 +114,44 @@ impl Leaving {
         let stopped = is_stopped();
         self.ending.take().or(stopped)
     }
-}
 
-impl Replica {
     /// Begins to stop.
-    pub(crate) fn begin_stop<D: Devices>(&mut self, now: Now, devices: &mut D) {
-        if self.leaving.has_begun() {
+    pub(crate) fn begin(&mut self, now: Now, driver: &mut Driver, devices: &mut impl ClientPort) {
+        if self.has_begun() {
             return;
         }
         // A server that must stop does not rejoin, even if it was told to just before.
-        self.leaving.ending.take_if(|ending| matches!(ending, Ending::Rejoins(_)));
+        self.ending.take_if(|ending| matches!(ending, Ending::Rejoins(_)));
         // Requests are still taken meanwhile. This fails if the server does not lead, or is alone.
-        let transfer = self.driver.transfer(now, None, HandOver::Stop);
+        let transfer = driver.transfer(now, None, HandOver::Stop);
         if matches!(transfer, Ok(()) | Err(TransferError::InProgress { .. })) {
             tracing::info!("asked to stop: handing over first");
-            self.leaving.hand_over_by = Some(after(now, HAND_OVER_WITHIN));
+            self.hand_over_by = Some(after(now, HAND_OVER_WITHIN));
         } else {
-            self.stop(now, devices);
+            self.stop(now, driver, devices);
         }
     }
 
-    pub(crate) fn stop_if_handed_over<D: Devices>(&mut self, now: Now, devices: &mut D) {
-        if !self.leaving.takes_nothing()
-            && let Some(by) = self.leaving.hand_over_by
-            && (self.driver.has_handed_over() || now.mono_us >= by)
+    pub(crate) fn stop_if_handed_over(
+        &mut self,
+        now: Now,
+        driver: &mut Driver,
+        devices: &mut impl ClientPort,
+    ) {
+        if !self.takes_nothing()
+            && let Some(by) = self.hand_over_by
+            && (driver.has_handed_over() || now.mono_us >= by)
         {
-            self.stop(now, devices);
+            self.stop(now, driver, devices);
         }
     }
 
     /// Takes nothing new from now on.
-    fn stop<D: Devices>(&mut self, now: Now, devices: &mut D) {
+    fn stop(&mut self, now: Now, driver: &mut Driver, devices: &mut impl ClientPort) {
         tracing::info!("stopping");
-        self.leaving.stop_by = Some(after(now, STOP_WITHIN));
+        self.stop_by = Some(after(now, STOP_WITHIN));
         devices.close_to_clients();
-        self.driver.handle_stop(now);
+        driver.handle_stop(now);
     }
 }
 

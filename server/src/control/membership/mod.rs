@@ -299,7 +299,12 @@ pub fn placed(driver: &Driver, own: ClusterId, place: &Place) -> Placed {
 ///
 /// A load balancer of this cluster decides that. One of another cluster does not know this
 /// cluster's members. It only counts if there is no leader, and no other load balancer to ask.
-pub fn ends_refused(driver: &Driver, own: ClusterId, by: Option<ClusterId>, lbs: usize) -> bool {
+pub fn stops_after_refusal(
+    driver: &Driver,
+    own: ClusterId,
+    by: Option<ClusterId>,
+    lbs: usize,
+) -> bool {
     by.is_none_or(|by| by == own) || (driver.node().leader().is_none() && lbs <= 1)
 }
 

@@ -14,6 +14,11 @@
 
 use std::time::Duration;
 
+use raft::{NodeId, Term};
+
+use crate::control::{Leader, Links};
+use crate::requests::{Driver, Forwarder, Now};
+
 /// A dial that takes longer proves nothing.
 pub const DIAL_WITHIN: Duration = Duration::from_secs(1);
 
@@ -75,5 +80,34 @@ impl Watch {
         }
         self.pause = (2 * self.pause).clamp(FIRST_PAUSE, LONGEST_PAUSE);
         Some(self.pause)
+    }
+}
+
+/// The leader to watch.
+pub(crate) fn leader_to_watch(driver: &Driver) -> Option<Leader> {
+    let node = driver.node();
+    let id = node.leader().filter(|id| *id != node.id())?;
+    let client = driver.roster().info_of(id)?.client;
+    let is_one_place = !client.ip().is_unspecified();
+    is_one_place.then_some(Leader { id, term: node.term(), client })
+}
+
+/// The process that led in `term` has ended.
+pub(crate) fn leader_gone(
+    now: Now,
+    leader: NodeId,
+    term: Term,
+    driver: &mut Driver,
+    devices: &mut impl Links,
+) {
+    if !driver.node_mut().leader_gone(now.mono_us, leader, term) {
+        return;
+    }
+    tracing::warn!(leader = leader.0, term, "the leader's process is gone");
+    // Requests that were sent over this link get no answer, and messages in its queue are from
+    // before the end. If a new process takes the old one's place, it gets a new link.
+    let why = "the process at the other end is gone";
+    if devices.close_link(Forwarder::Peer(leader), why) {
+        driver.handle_link_lost(now, leader);
     }
 }

@@ -1,14 +1,21 @@
-//! Frames from other servers, and forwarded batches. These come from servers that do not lead, and
-//! from load balancers.
+//! Decodes what peers and load balancers send, and passes each message to the part that it concerns.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use common::cluster::control::{ToLb, ToPeer, ToServer};
 use common::cluster::forward::{self, ForwardFrame};
 use common::port::Batch;
 use common::quic::Lane;
+use model::settings::ClusterSettings;
 use raft::NodeId;
 
-use super::wire;
-use crate::control::{Devices, Replica};
+use super::{tell_peer, wire};
+use crate::config::Progress;
+use crate::control::membership::tracker::take_place;
+use crate::control::membership::{Place, stops_after_refusal};
+use crate::control::{Devices, Ending, Replica};
 use crate::requests::{DigestReport, ForwardId, Forwarder, Now};
 
 impl Replica {
@@ -24,7 +31,7 @@ impl Replica {
         match lane {
             Lane::Urgent | Lane::Bulk | Lane::Snapshot => {
                 let envelope = wire::decode(frame).map_err(|error| error.to_string())?;
-                if (envelope.from, envelope.to) != (from, self.id()) {
+                if (envelope.from, envelope.to) != (from, self.driver.node().id()) {
                     return Err(format!("a message from {} to {}", envelope.from, envelope.to));
                 }
                 self.joining.hear(now, envelope.to, &envelope.message);
@@ -92,11 +99,112 @@ impl Replica {
         Ok(())
     }
 
-    /// Answers all forwarded batches, because this server starts anew. That may take long, and the
-    /// links to load balancers stay open meanwhile.
-    pub fn abandon<D: Devices>(&mut self, now: Now, devices: &mut D) {
-        for refused in self.driver.abandon_forwarded(now) {
-            devices.say(refused.id.from, Lane::Request, |out| refused.encode(out));
+    /// Takes a message from the load balancer at `lb`.
+    pub(crate) fn lb_message<D: Devices>(
+        &mut self,
+        now: Now,
+        lb: SocketAddr,
+        message: ToServer,
+        devices: &mut D,
+    ) {
+        match message {
+            ToServer::Registered { lb: name, waiting_for, .. } => {
+                tracing::info!(%lb, name, "registered");
+                devices.tell(Progress::Registered { lb, waiting_for });
+            }
+            ToServer::Refused { why, cluster, dismissed } => {
+                let refused = format!("load balancer {lb} refused this server: {why}");
+                let own = self.driver.process().cluster;
+                if dismissed && cluster == Some(own) {
+                    self.shutdown.end(Ending::Removed(refused));
+                } else if stops_after_refusal(&self.driver, own, cluster, self.config.lbs) {
+                    self.shutdown.refuse(refused);
+                } else {
+                    tracing::warn!(%lb, why, "a load balancer of another cluster, not listened to");
+                }
+            }
+            ToServer::Whereabouts { members } => devices.set_whereabouts(&members),
+            ToServer::Adopt { cluster, id, voters, campaign } => {
+                let (place, is_fixed) =
+                    (Place { cluster, id, voters, campaign }, self.config.is_fixed);
+                take_place(now, lb, &place, is_fixed, &mut self.driver, &mut self.shutdown);
+            }
+            order @ (ToServer::Operate { .. } | ToServer::Admit { .. }) => {
+                self.order(now, lb, order, devices);
+            }
+            ToServer::AskSettings => {
+                let settings = Box::new(ClusterSettings::clone(self.in_force.settings()));
+                devices.tell_lb(lb, ToLb::Settings { settings });
+            }
+            // Neither is for a replica.
+            ToServer::Operated(_) | ToServer::RegisterWith { .. } => {}
+            // The load balancer sees that the leader of `term` is gone, and that this server has the
+            // longest log.
+            ToServer::Campaign { term } => {
+                let node = self.driver.node_mut();
+                if node.term() == term && node.leader().is_none() {
+                    node.campaign(now.mono_us);
+                }
+            }
+        }
+    }
+
+    /// Takes another server's message about orders, settings, backups or the time.
+    fn peer_message<D: Devices>(&mut self, now: Now, from: NodeId, frame: &[u8], devices: &mut D) {
+        let message = match serde_json::from_slice(frame) {
+            Ok(message) => message,
+            // The message may be from a newer version. The link stays, since it has other uses.
+            Err(error) => {
+                return tracing::warn!(from = from.0, %error, "message of a server refused");
+            }
+        };
+        match message {
+            // This server carries the order out or refuses it. An order that was passed on again
+            // might never arrive.
+            ToPeer::Order { lb, order } => {
+                if let Some(answer) = self.carry_out(now, &order, devices) {
+                    tell_peer(from, &ToPeer::Answer { lb, answer: Box::new(answer) }, devices);
+                }
+            }
+            ToPeer::Options { confirmed, differing } => {
+                self.settings().told_options(now, from, (confirmed, differing), devices);
+            }
+            ToPeer::Settings { settings } => {
+                self.settings().take_settings(now, Arc::from(settings), true, devices);
+            }
+            ToPeer::Backups(backups) => self.backups.told_of_backups(now, from, backups),
+            ToPeer::BackUp => self.backups.begin_backup(&mut self.driver, &self.shutdown, devices),
+            ToPeer::Ping { sent_us, to_majority } => {
+                self.health.pinged(now, from, sent_us, to_majority, &self.driver, devices);
+            }
+            ToPeer::Pong { sent_us, majority_us } => {
+                self.health.ponged(now, from, sent_us, majority_us, &self.driver, devices);
+            }
+            ToPeer::AskTime { .. } | ToPeer::Time { .. } => {
+                if let Some(answer) = self.driver.handle_time_message(now, from, &message) {
+                    tell_peer(from, &answer, devices);
+                }
+            }
+            ToPeer::Answer { lb, answer } => {
+                if matches!(*answer, ToLb::Operated { .. } | ToLb::Admitted { .. }) {
+                    devices.tell_lb(lb, *answer);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn refuse_frame<D: Devices>(
+        &mut self,
+        now: Now,
+        from: Forwarder,
+        why: &str,
+        devices: &mut D,
+    ) {
+        tracing::warn!(?from, why, "frame refused, link closed");
+        if devices.close_link(from, &format!("frame refused: {why}"))
+            && let Forwarder::Peer(peer) = from
+        {
+            self.driver.handle_link_lost(now, peer);
         }
     }
 }

@@ -2,5 +2,19 @@
 
 pub mod dialling;
 pub(crate) mod leader_watch;
-pub(super) mod messages;
+mod messages;
 pub mod wire;
+
+use common::cluster::control::ToPeer;
+use common::quic::Lane;
+use raft::NodeId;
+
+use super::Links;
+use crate::requests::Forwarder;
+
+/// Sends a message to a server. Returns whether it has left.
+pub(super) fn tell_peer(peer: NodeId, message: &ToPeer, devices: &mut impl Links) -> bool {
+    serde_json::to_vec(message).is_ok_and(|json| {
+        devices.say(Forwarder::Peer(peer), Lane::Control, |out| out.extend_from_slice(&json))
+    })
+}

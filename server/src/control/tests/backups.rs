@@ -56,9 +56,9 @@ fn a_server_that_hangs_over_a_backup_is_left_out() {
     alone.pass(SECOND);
     let order = |alone: &mut Alone| {
         let busy = control::Backups { is_busy: true, ..daily.clone() };
-        alone.replica.told_of_backups(alone.now, NodeId(2), busy);
+        alone.replica.backups.told_of_backups(alone.now, NodeId(2), busy);
         alone.pass(4 * SECOND);
-        alone.replica.back_up_now(alone.now, &mut alone.notes)
+        alone.replica.handle_order(alone.now, &control::Order::BackUp, &mut alone.notes).unwrap()
     };
     assert!(matches!(order(&mut alone), OrderOutcome::Pending(_)));
     assert_eq!(alone.notes.backups, 0);

@@ -5,7 +5,7 @@ mod backups;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, mpsc};
+use std::sync::mpsc;
 
 use bytes::BytesMut;
 use common::cluster::control::{
@@ -21,6 +21,7 @@ use raft::{Config, Envelope, Fetch, Membership, Message, Restored};
 use state::keystore::{Keystore, KeystoreLimits};
 use storage::keystore_file::WriteError;
 
+use super::disk::log::Log;
 use super::membership::info_bytes;
 use super::network::wire;
 use super::*;
@@ -226,7 +227,7 @@ impl Alone {
     }
 
     fn input(&mut self, input: Input) {
-        self.replica.input(self.now, input, &mut self.notes);
+        self.replica.handle_input(self.now, input, &mut self.notes);
     }
 
     fn snapshot_at(&self, index: Index) -> SnapshotMeta {
@@ -251,19 +252,22 @@ impl Alone {
     fn pass(&mut self, time: Time) -> Option<Ending> {
         self.now.mono_us += time;
         let took = Duration::ZERO;
-        let mut turn = self.replica.turn(self.now, &mut self.notes);
+        self.replica.handle_timeout(self.now, &mut self.notes);
+        let mut turn = self.replica.poll_turn(self.now, &mut self.notes);
         loop {
             turn = match turn {
                 Turn::Ended(ending) => return Some(ending),
                 Turn::Sync(persist, _) => {
                     let wrote = Wrote::Synced { mark: persist.mark, took };
-                    self.replica.resume(self.now, wrote, &mut self.notes)
+                    self.replica.handle_wrote(self.now, wrote, &mut self.notes);
+                    self.replica.poll_turn(self.now, &mut self.notes)
                 }
-                Turn::Send => self.replica.sent(self.now, &mut self.notes),
+                Turn::Send => self.replica.poll_turn(self.now, &mut self.notes),
                 Turn::Rest => {
                     let mark = self.notes.written.pop()?;
                     self.input(Input::Synced { mark, took });
-                    self.replica.turn(self.now, &mut self.notes)
+                    self.replica.handle_timeout(self.now, &mut self.notes);
+                    self.replica.poll_turn(self.now, &mut self.notes)
                 }
             }
         }
@@ -298,7 +302,7 @@ fn the_old_state_makes_room_for_a_snapshot() {
     let mut alone = Alone::leading(Found::default());
     let arrived = alone.receive_snapshot(50);
     let (sender, old) = mpsc::channel();
-    alone.input(Input::MakeRoom(sender));
+    alone.input(Input::ReleaseState(sender));
     assert_eq!(old.recv().unwrap().applied(), 1);
     assert!(alone.pass(SECOND).is_none() && alone.replica.driver().awaits_state());
     alone.input(arrived);
@@ -316,7 +320,7 @@ fn the_old_state_stays_until_its_checkpoint_is_written() {
     assert_eq!(alone.notes.checkpoints, [1]);
     alone.receive_snapshot(50);
     let (sender, old) = mpsc::channel();
-    alone.input(Input::MakeRoom(sender));
+    alone.input(Input::ReleaseState(sender));
     alone.pass(SECOND);
     assert!(alone.notes.hurries && !alone.replica.driver().awaits_state());
     alone.input(Input::Checkpointed(Ok(1)));
@@ -328,7 +332,7 @@ fn the_old_state_stays_until_its_checkpoint_is_written() {
 fn a_server_begins_again_if_the_snapshot_cannot_be_read_after_all() {
     let mut alone = Alone::leading(Found::default());
     alone.receive_snapshot(50);
-    alone.input(Input::MakeRoom(mpsc::channel().0));
+    alone.input(Input::ReleaseState(mpsc::channel().0));
     alone.input(Input::ChunkWritten { index: 50, next_offset: 0 });
     assert!(matches!(alone.pass(SECOND), Some(Ending::Restart(_))));
 }
@@ -337,7 +341,7 @@ fn a_server_begins_again_if_the_snapshot_cannot_be_read_after_all() {
 fn a_snapshot_that_nobody_waits_for_replaces_nothing() {
     let mut alone = Alone::leading(Found::default());
     let (sender, old) = mpsc::channel();
-    alone.input(Input::MakeRoom(sender));
+    alone.input(Input::ReleaseState(sender));
     assert!(old.recv().is_err(), "the state stays");
     alone.input(whole_snapshot(alone.snapshot_at(50)));
     alone.pass(SECOND);
@@ -365,11 +369,11 @@ fn a_checkpoint_hurries_if_the_log_grows_or_a_snapshot_waits_for_it() {
     assert_eq!(alone.notes.checkpoints, [1]);
     assert!(!alone.notes.hurries);
     let grown = Found { replayed_bytes: 1 << 19, ..Found::default() };
-    alone.replica.log = Log::new(1..=1, &grown, 1);
+    alone.replica.files.log = Log::new(1..=1, &grown, 1);
     alone.pass(SECOND);
     assert!(std::mem::take(&mut alone.notes.hurries), "half of what makes the next one due");
 
-    alone.replica.log = Log::new(1..=1, &Found::default(), 1);
+    alone.replica.files.log = Log::new(1..=1, &Found::default(), 1);
     alone.pass(SECOND);
     assert!(!alone.notes.hurries);
     let arrived = alone.receive_snapshot(50);
@@ -441,7 +445,7 @@ fn a_stop_does_not_wait_until_many_data_are_written() {
         }
     }
     assert_eq!(alone.replica.driver().keystore().len(), 20);
-    assert!(!alone.replica.checkpoints.is_writing());
+    assert!(!alone.replica.files.checkpoints.is_writing());
     alone.input(Input::Stop);
     assert!(matches!(alone.pass(0), Some(Ending::Stopped)));
     assert!(

@@ -114,7 +114,7 @@ impl Member {
         let inbox = Arc::clone(&self.devices.resources.inbox);
         let origin = Arc::new(Confirmation { asker, inbox });
         let barrier = Batch::new(Vec::new(), BytesMut::new(), 0, origin);
-        self.replica.input(now, Input::Client(barrier), &mut self.devices);
+        self.replica.handle_input(now, Input::Client(barrier), &mut self.devices);
     }
 
     pub(crate) fn refuse_backup(&self, asker: &Asker, why: &str) {

@@ -329,7 +329,7 @@ impl Side {
         }
         open.file.sync_all().map_err(|error| error.to_string())?;
         let (sender, old) = mpsc::channel();
-        inbox.push(Input::MakeRoom(sender));
+        inbox.push(Input::ReleaseState(sender));
         while let Err(mpsc::RecvTimeoutError::Timeout) = old.recv_timeout(LOOK_EVERY)
             && !self.stops.load(Ordering::Relaxed)
         {}
@@ -393,7 +393,7 @@ mod tests {
         let inbox = Arc::new(Inbox::default());
         let mut files = SnapshotFiles::new(path, Arc::clone(&inbox));
         files.write(meta.clone(), 0, data.clone(), true);
-        let Input::MakeRoom(reader) = next(&inbox) else { panic!("it needs room first") };
+        let Input::ReleaseState(reader) = next(&inbox) else { panic!("it needs room first") };
         reader.send(Keystore::new(KeystoreLimits::default())).unwrap();
         let Input::Arrived(arrived) = next(&inbox) else { panic!("it is read") };
         assert_eq!((arrived.meta, arrived.keystore.applied()), (meta.clone(), 7));
@@ -414,7 +414,7 @@ mod tests {
         let inbox = Arc::new(Inbox::default());
         let mut files = SnapshotFiles::new(path.clone(), Arc::clone(&inbox));
         files.write(meta, 0, data.clone(), true);
-        let Input::MakeRoom(_reader) = next(&inbox) else { panic!("it waits for room") };
+        let Input::ReleaseState(_reader) = next(&inbox) else { panic!("it waits for room") };
         drop(files);
         assert_eq!(Arc::strong_count(&inbox), 1, "the thread has let go of everything");
         assert_eq!(std::fs::read(side_path(&path)).unwrap(), data);
