@@ -6,7 +6,7 @@ use model::operation::{Marks, Operation, Outcome};
 use model::refusal::Refusal;
 use model::request::Request;
 use model::response::Response;
-use state::keystore::{AHEAD, AsWritten};
+use state::keystore::{AsWritten, PREFETCH_KEYS};
 
 use super::items::{answer_read, answer_write};
 use super::job::Job;
@@ -66,7 +66,7 @@ impl Driver {
     pub(super) fn answer_reads(&mut self, job: &mut Job, is_past: bool) {
         while let Some(request) = job.batch.requests.get(job.cursor) {
             // The caller has done this for the first requests.
-            if job.cursor > 0 && job.cursor.is_multiple_of(AHEAD) {
+            if job.cursor > 0 && job.cursor.is_multiple_of(PREFETCH_KEYS) {
                 prefetch::of_next_reads(&self.keystore, job);
             }
             let refusal = if request.is_write() { job.refusal() } else { None };

@@ -4,7 +4,7 @@ use common::port::Responder;
 use model::operation::{Fetch, Operation, Outcome};
 use model::refusal::Refusal;
 use model::request::{Keys, Request};
-use model::response::{Found, Hit, Items, Lookups, Response, Upcoming};
+use model::response::{Found, Hit, Items, Lookups, Prefetcher, Response};
 
 /// Most bytes that an answer has in addition to an item's key and value.
 const OVERHEAD_BYTES: usize = 64;
@@ -24,8 +24,8 @@ pub(super) fn answer_read(items: &impl Items, limit: usize, to: &mut Responder<'
     if let Request::Get { keys: Keys::One(key), .. } = request {
         return answer_keys(items, std::iter::once(&key[..]), limit, to);
     }
-    let mut upcoming = Upcoming::new(request.keys_to_read());
-    answer_keys(items, request.keys_to_read().inspect(|_| upcoming.step(items)), limit, to)
+    let mut prefetcher = Prefetcher::new(request.keys_to_read());
+    answer_keys(items, request.keys_to_read().inspect(|_| prefetcher.step(items)), limit, to)
 }
 
 /// Answers a write that was applied. `cas` is the token of the stored item, unless the write is a

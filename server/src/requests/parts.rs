@@ -4,7 +4,7 @@ use bytes::Bytes;
 use model::limits::MAX_KEYS;
 use model::operation::{Fetch, Operation};
 use model::request::{Keys, Left, Request};
-use model::response::{Found, Items, Missing, Upcoming};
+use model::response::{Found, Items, Missing, Prefetcher};
 
 use super::items::bytes_of;
 
@@ -37,9 +37,9 @@ pub(super) fn too_much(
         return None;
     }
     // Keys are announced across requests, because those of a pipeline mostly have one each.
-    let mut upcoming = Upcoming::new(requests.iter().flat_map(Request::keys_to_read));
+    let mut prefetcher = Prefetcher::new(requests.iter().flat_map(Request::keys_to_read));
     let mut size = |key| {
-        upcoming.step(items);
+        prefetcher.step(items);
         answer_bytes(items, key)
     };
     let (mut bytes, mut looked) = (0, 0);
@@ -85,7 +85,7 @@ mod tests {
     use std::cell::RefCell;
 
     use model::request::Form;
-    use model::response::READ_AHEAD;
+    use model::response::PREFETCH_KEYS;
 
     use super::*;
 
@@ -108,7 +108,7 @@ mod tests {
             Bytes::new()
         }
 
-        fn expect<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
             self.announced.borrow_mut().push(keys.map(<[u8]>::to_vec).collect());
         }
     }
@@ -119,11 +119,11 @@ mod tests {
             keys: Keys::One(number.to_string().into()),
             form: Form::Lines,
         };
-        let requests: Vec<_> = (0..READ_AHEAD + 8).map(get).collect();
+        let requests: Vec<_> = (0..PREFETCH_KEYS + 8).map(get).collect();
         let items = Watched::default();
         assert_eq!(too_much(&requests, &items, (1000, 1000)), None);
         let announced = items.announced.into_inner();
-        assert_eq!(announced.iter().map(Vec::len).collect::<Vec<_>>(), [READ_AHEAD, 8]);
+        assert_eq!(announced.iter().map(Vec::len).collect::<Vec<_>>(), [PREFETCH_KEYS, 8]);
         assert_eq!(announced.concat(), items.looked.into_inner());
     }
 }

@@ -8,7 +8,7 @@ use model::request::Request;
 use model::response::Items as _;
 use raft::{Body, Entry};
 use state::command::{Command, CommandError, Payload};
-use state::keystore::{AHEAD, Keystore};
+use state::keystore::{Keystore, PREFETCH_KEYS};
 
 use super::job::{Job, Jobs};
 
@@ -23,34 +23,34 @@ pub(super) fn decode(entry: &Entry<Payload>) -> Decoded<'_> {
     }
 }
 
-/// Reads the items that these commands write, [`AHEAD`] at most. Returns the hashes of their keys.
-pub(super) fn of_writes(keystore: &Keystore, commands: &[Decoded<'_>]) -> [u64; AHEAD] {
-    let mut hashes = [0; AHEAD];
+/// Reads the items that these commands write, [`PREFETCH_KEYS`] at most. Returns the hashes of their keys.
+pub(super) fn of_writes(keystore: &Keystore, commands: &[Decoded<'_>]) -> [u64; PREFETCH_KEYS] {
+    let mut hashes = [0; PREFETCH_KEYS];
     for (hash, command) in hashes.iter_mut().zip(commands) {
         if let Some(Ok(command)) = command {
             *hash = keystore.hash_of(command);
         }
     }
-    keystore.read_ahead(&hashes[..commands.len()]);
+    keystore.prefetch_hashes(&hashes[..commands.len()]);
     hashes
 }
 
-/// Reads the items that the first of these batches ask for. Returns their number, [`AHEAD`] at most.
+/// Reads the items that the first of these batches ask for. Returns their number, [`PREFETCH_KEYS`] at most.
 pub(super) fn of_reads(keystore: &Keystore, jobs: &Jobs) -> usize {
-    let (mut hashes, mut count) = ([0; AHEAD], 0);
+    let (mut hashes, mut count) = ([0; PREFETCH_KEYS], 0);
     for (hash, key) in hashes.iter_mut().zip(jobs.iter().flat_map(|job| job.keys_to_read())) {
         *hash = keystore.hash(key);
         count += 1;
     }
-    keystore.read_ahead(&hashes[..count]);
+    keystore.prefetch_hashes(&hashes[..count]);
     count
 }
 
-/// Reads the items that the next [`AHEAD`] requests of a batch ask for. This is for reads between
+/// Reads the items that the next [`PREFETCH_KEYS`] requests of a batch ask for. This is for reads between
 /// writes, and for those of a long batch.
 pub(super) fn of_next_reads(keystore: &Keystore, job: &Job) {
     if let next @ [_, _, ..] = &job.batch.requests[job.cursor..] {
-        keystore.expect(next.iter().take(AHEAD).flat_map(Request::keys_to_read));
+        keystore.prefetch(next.iter().take(PREFETCH_KEYS).flat_map(Request::keys_to_read));
     }
 }
 

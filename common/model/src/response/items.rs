@@ -67,30 +67,30 @@ pub trait Items {
     /// The value under `key`, without a copy. It does not change when the item changes.
     fn share(&self, key: &[u8]) -> Bytes;
 
-    /// Hears which keys will be looked up next, [`READ_AHEAD`] at most. That may make it faster.
-    fn expect<'k>(&self, _keys: impl Iterator<Item = &'k [u8]>) {}
+    /// Hears which keys will be looked up next, [`PREFETCH_KEYS`] at most. That may make it faster.
+    fn prefetch<'k>(&self, _keys: impl Iterator<Item = &'k [u8]>) {}
 }
 
-/// So many keys are announced together.
-pub const READ_AHEAD: usize = 32;
+/// So many keys are prefetched together.
+pub const PREFETCH_KEYS: usize = 32;
 
-/// Keys that will be looked up in this order. It [announces](Items::expect) them in time.
-pub struct Upcoming<I> {
+/// Keys that will be looked up in this order. It [prefetches](Items::prefetch) them in time.
+pub struct Prefetcher<I> {
     keys: I,
     looked_up: usize,
 }
 
-impl<'k, I: Iterator<Item = &'k [u8]>> Upcoming<I> {
+impl<'k, I: Iterator<Item = &'k [u8]>> Prefetcher<I> {
     /// Begins before the first key.
     pub fn new(keys: I) -> Self {
-        Upcoming { keys, looked_up: 0 }
+        Prefetcher { keys, looked_up: 0 }
     }
 
     /// Call this before each lookup.
     #[inline]
     pub fn step(&mut self, items: &impl Items) {
-        if self.looked_up.is_multiple_of(READ_AHEAD) {
-            items.expect(self.keys.by_ref().take(READ_AHEAD));
+        if self.looked_up.is_multiple_of(PREFETCH_KEYS) {
+            items.prefetch(self.keys.by_ref().take(PREFETCH_KEYS));
         }
         self.looked_up += 1;
     }

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use crate::operation::Outcome;
 use crate::refusal::Refusal;
 
-pub use items::{Found, Items, Lookups, Missing, READ_AHEAD, Upcoming};
+pub use items::{Found, Items, Lookups, Missing, PREFETCH_KEYS, Prefetcher};
 
 /// The answer to a request, or a part of it.
 #[derive(Clone, Copy)]

@@ -11,7 +11,7 @@
 use bytes::Bytes;
 use model::operation::{OpenSession, Operation};
 use model::refusal::Refusal;
-use model::response::Upcoming;
+use model::response::Prefetcher;
 use state::keystore::sessions::Sessions;
 use state::keystore::{ITEM_OVERHEAD_BYTES, Keystore, KeystoreLimits, Victims};
 
@@ -118,10 +118,10 @@ fn beyond_memory(
     victims: &mut Vec<Victims>,
 ) -> (u64, Vec<usize>) {
     let (mut growth, mut refused, mut sweeps) = (0, Vec::new(), MOST_SWEEPS);
-    let mut upcoming = Upcoming::new(job.writes().filter_map(|(_, write)| write.key()));
+    let mut prefetcher = Prefetcher::new(job.writes().filter_map(|(_, write)| write.key()));
     for (position, write) in job.writes() {
         let Some(key) = write.key() else { continue };
-        upcoming.step(keystore);
+        prefetcher.step(keystore);
         let old = keystore.get(key).map(|item| item.value.len());
         let Some(bytes) = write.value_bytes(old) else { continue };
         let more = match old {

@@ -8,7 +8,7 @@ use common::cluster::forward::{Ended, Rejection};
 use model::refusal::Refusal;
 use raft::{Entry, Index};
 use state::command::{Command, Payload};
-use state::keystore::{AHEAD, Applied};
+use state::keystore::{Applied, PREFETCH_KEYS};
 
 use super::job::{Job, Jobs};
 use super::{Driver, Now, prefetch};
@@ -45,7 +45,7 @@ impl Driver {
     pub fn apply(&mut self, now: Now) {
         let entries = self.committed.take(self.most_at_once());
         assert!(entries.is_empty() || !self.awaits_state, "the core returns none for now");
-        let mut parts = entries.chunks(AHEAD);
+        let mut parts = entries.chunks(PREFETCH_KEYS);
         if let Err(why) = parts.try_for_each(|entries| self.apply_entries(now, entries)) {
             self.committed.end(why);
         }
@@ -72,13 +72,13 @@ impl Driver {
 
     /// Answers batches of reads.
     fn answer_confirmed(&mut self, now: Now, mut jobs: Jobs) {
-        let mut ahead = 0;
+        let mut prefetched = 0;
         loop {
-            if ahead == 0 {
-                ahead = prefetch::of_reads(&self.keystore, &jobs);
+            if prefetched == 0 {
+                prefetched = prefetch::of_reads(&self.keystore, &jobs);
             }
             let Some(job) = jobs.pop_front() else { return };
-            ahead = ahead.saturating_sub(job.keys_to_read().count());
+            prefetched = prefetched.saturating_sub(job.keys_to_read().count());
             let Some(job) = self.mind_deadlines(now, job) else { continue };
             let Some(mut job) = self.reads.lists.take(job) else { continue };
             if self.claim_stale(&mut job) {

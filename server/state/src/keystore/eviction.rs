@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 
 use model::operation::{pack_key, packed_keys};
-use model::response::Upcoming;
+use model::response::Prefetcher;
 
 use super::Keystore;
 use super::table::SHARDS;
@@ -144,9 +144,10 @@ impl Keystore {
 
     /// Removes the chosen items, except those that were stored after entry `up_to`.
     pub(super) fn evict(&mut self, up_to: u64, keys: &[u8]) -> Evicted {
-        let (mut evicted, mut upcoming) = (Evicted::default(), Upcoming::new(packed_keys(keys)));
+        let (mut evicted, mut prefetcher) =
+            (Evicted::default(), Prefetcher::new(packed_keys(keys)));
         for key in packed_keys(keys) {
-            upcoming.step(self);
+            prefetcher.step(self);
             let hash = self.table.hash(key);
             self.eviction.remove(hash);
             let Some(item) = self.find_item(hash, key).filter(|item| item.index() <= up_to) else {

@@ -323,7 +323,7 @@ impl Keystore {
             let why = alive.why_gone(&item);
             let was_read = item.use_at(self.now_ms(), false).0;
             self.expiry.reclaimed.unread += u64::from(why != Missing::Absent && !was_read);
-            self.departed.note(self.table.hash(item.key()), why);
+            self.miss_reasons.note(self.table.hash(item.key()), why);
             self.leave(&item);
         }
         self.expiry.swept += shards;

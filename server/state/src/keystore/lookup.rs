@@ -5,14 +5,14 @@ use model::operation::{EXPIRY_STEP_MS, Stamp};
 use model::response::{Found, Items, Missing};
 
 use super::item::Item;
-use super::{AHEAD, Keystore};
+use super::{Keystore, PREFETCH_KEYS};
 
 impl Keystore {
     /// The item under `key`, if clients can see it, or if `also` says so.
     #[inline]
     fn seen(&self, key: &[u8], also: impl Fn(&Item) -> bool) -> Result<&Item, Missing> {
         let hash = self.table.hash(key);
-        let Some(item) = self.table.get(hash, key) else { return Err(self.departed.why(hash)) };
+        let Some(item) = self.table.get(hash, key) else { return Err(self.miss_reasons.why(hash)) };
         let is_seen = self.position.alive.shows(item, &self.tombstones) || also(item);
         if is_seen { Ok(item) } else { Err(self.position.alive.why_gone(item)) }
     }
@@ -27,10 +27,10 @@ impl Items for Keystore {
         self.seen(key, |_| false).map_or(Bytes::new(), Item::share_value)
     }
 
-    fn expect<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
-        let mut hashes = [0; AHEAD];
+    fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        let mut hashes = [0; PREFETCH_KEYS];
         let count = hashes.iter_mut().zip(keys).map(|(hash, key)| *hash = self.hash(key)).count();
-        self.read_ahead(&hashes[..count]);
+        self.prefetch_hashes(&hashes[..count]);
     }
 }
 

@@ -22,9 +22,9 @@ const FLUSHED: u64 = 2;
 /// An entry for each place; 0 for none. A part has no memory before it has an entry, so a few expired
 /// items cost little.
 #[derive(Default)]
-pub(super) struct Departed(Vec<Vec<u64>>);
+pub(super) struct MissReasons(Vec<Vec<u64>>);
 
-impl Departed {
+impl MissReasons {
     /// Notes that the item with this hash has left the table.
     pub(super) fn note(&mut self, hash: u64, why: Missing) {
         let reason = match why {
@@ -64,18 +64,18 @@ mod tests {
 
     #[test]
     fn the_last_reason_is_known_until_another_key_takes_the_place() {
-        let mut departed = Departed::default();
+        let mut reasons = MissReasons::default();
         let (key, other) = (0x1234_5678_9abc_def0, 0xffff_5678_9abc_def0);
-        departed.note(key, Missing::Absent);
-        assert_eq!(departed.why(key), Missing::Absent);
+        reasons.note(key, Missing::Absent);
+        assert_eq!(reasons.why(key), Missing::Absent);
         for why in [Missing::Expired, Missing::Flushed, Missing::Absent, Missing::Expired] {
-            departed.note(key, why);
-            assert_eq!(departed.why(key), why);
-            assert_eq!(departed.why(other), Missing::Absent);
+            reasons.note(key, why);
+            assert_eq!(reasons.why(key), why);
+            assert_eq!(reasons.why(other), Missing::Absent);
         }
-        departed.note(other, Missing::Absent);
-        assert_eq!(departed.why(key), Missing::Expired, "nothing was known of the other one");
-        departed.note(other, Missing::Flushed);
-        assert_eq!((departed.why(key), departed.why(other)), (Missing::Absent, Missing::Flushed));
+        reasons.note(other, Missing::Absent);
+        assert_eq!(reasons.why(key), Missing::Expired, "nothing was known of the other one");
+        reasons.note(other, Missing::Flushed);
+        assert_eq!((reasons.why(key), reasons.why(other)), (Missing::Absent, Missing::Flushed));
     }
 }

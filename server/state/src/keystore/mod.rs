@@ -52,7 +52,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use model::operation::{
     Change, NewValue, OpenSession, Operation, Outcome, Stamp, Target, packed_keys,
 };
-use model::response::{Missing, Upcoming};
+use model::response::{Missing, Prefetcher};
 use model::settings::ClusterSettings;
 
 use crate::command::{Action, Command};
@@ -62,7 +62,7 @@ use expiry::{Expiry, Hidden};
 use item::{Head, Item};
 use locks::Locks;
 use lookup::found;
-use miss_reasons::Departed;
+use miss_reasons::MissReasons;
 use sessions::{Known, Sessions};
 use table::Table;
 use tombstones::Tombstones;
@@ -78,7 +78,7 @@ pub use listing::{Listing, Page};
 pub use loading::Restorer;
 pub use lookup::AsWritten;
 pub use model::operation::ItemView;
-pub use prefetch::AHEAD;
+pub use model::response::PREFETCH_KEYS;
 pub use program::Program;
 pub use settings::encode as encode_settings;
 pub use table::GROUPS;
@@ -126,7 +126,7 @@ pub struct Keystore {
     /// Shared with frozen keystores.
     tombstones: Arc<Tombstones>,
     locks: Locks,
-    departed: Departed,
+    miss_reasons: MissReasons,
     /// A requested digest that is not complete yet.
     digest: Option<Digest>,
     sessions: Sessions,
@@ -170,7 +170,7 @@ impl Keystore {
             expiry,
             tombstones,
             locks: Locks::default(),
-            departed: Departed::default(),
+            miss_reasons: MissReasons::default(),
             digest: None,
             sessions,
             settings: Arc::default(),
@@ -252,9 +252,9 @@ impl Keystore {
                 return Applied::Done(outcome);
             }
             Target::Items(keys) => {
-                let mut upcoming = Upcoming::new(packed_keys(keys));
+                let mut prefetcher = Prefetcher::new(packed_keys(keys));
                 let outcomes = packed_keys(keys).map(|key| {
-                    upcoming.step(self);
+                    prefetcher.step(self);
                     self.change_by(operation, stamp, self.hash(key), key)
                 });
                 let found = outcomes.filter(|outcome| *outcome != Outcome::NotFound).last();
@@ -461,7 +461,7 @@ impl Keystore {
     }
 
     fn remove(&mut self, hash: u64, key: &[u8]) {
-        self.departed.note(hash, Missing::Absent);
+        self.miss_reasons.note(hash, Missing::Absent);
         let hasher = self.table.hasher();
         if let Some(item) = self.table.shard_mut(hash).remove(hash, key, hasher) {
             self.leave(&item);

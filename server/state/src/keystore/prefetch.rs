@@ -6,11 +6,10 @@
 
 use std::hint::black_box;
 
+use model::response::PREFETCH_KEYS;
+
 use super::Keystore;
 use crate::command::{Action, Command};
-
-/// So many items are read together.
-pub const AHEAD: usize = model::response::READ_AHEAD;
 
 impl Keystore {
     /// The hash of a key.
@@ -28,8 +27,8 @@ impl Keystore {
         if let Some(key) = operation.key() { self.hash(key) } else { 0 }
     }
 
-    /// Makes the next accesses to items with these hashes faster; [`AHEAD`] at most.
-    pub fn read_ahead(&self, hashes: &[u64]) {
+    /// Makes the next accesses to items with these hashes faster; [`PREFETCH_KEYS`] at most.
+    pub fn prefetch_hashes(&self, hashes: &[u64]) {
         // A single one gains nothing.
         if hashes.len() < 2 {
             return;
@@ -37,7 +36,7 @@ impl Keystore {
         let shard = |hash: u64| self.table.shard_at(hash);
         black_box(hashes.iter().fold(false, |all, hash| all ^ self.table.is_shared(*hash)));
         black_box(hashes.iter().fold(0, |all, hash| all ^ shard(*hash).len()));
-        let mut items = [None; AHEAD];
+        let mut items = [None; PREFETCH_KEYS];
         for (item, hash) in items.iter_mut().zip(hashes) {
             *item = shard(*hash).guess(*hash);
         }

@@ -26,7 +26,7 @@ use std::path::Path;
 
 use raft::{Body, Entry, Index, Position};
 use state::command::{Command, Payload};
-use state::keystore::{AHEAD, Keystore};
+use state::keystore::{Keystore, PREFETCH_KEYS};
 
 use super::State;
 use crate::keystore_file::{self, CheckpointMeta, WriteError, write_members};
@@ -137,8 +137,8 @@ impl Replaying {
         };
         let due = entries.iter().take_while(is_due).count();
         let mut applied = 0;
-        for part in entries[..due].chunks(AHEAD) {
-            self.read_ahead(part);
+        for part in entries[..due].chunks(PREFETCH_KEYS) {
+            self.prefetch_hashes(part);
             let count = part.iter().take_while(|entry| self.apply(entry)).count();
             applied += count;
             if count < part.len() {
@@ -161,8 +161,8 @@ impl Replaying {
         is_applied
     }
 
-    fn read_ahead(&self, entries: &[Entry<Payload>]) {
-        let mut hashes = [0; AHEAD];
+    fn prefetch_hashes(&self, entries: &[Entry<Payload>]) {
+        let mut hashes = [0; PREFETCH_KEYS];
         for (hash, entry) in hashes.iter_mut().zip(entries) {
             if let Body::Command(payload) = &entry.body
                 && let Ok(command) = Command::decode(&payload.0)
@@ -170,7 +170,7 @@ impl Replaying {
                 *hash = self.state.keystore.hash_of(&command);
             }
         }
-        self.state.keystore.read_ahead(&hashes[..entries.len()]);
+        self.state.keystore.prefetch_hashes(&hashes[..entries.len()]);
     }
 
     /// Makes the disk ready for what was decided, before the log-file is touched. `path` is that of
