@@ -35,7 +35,7 @@ async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
 async fn lb_on(dir: &Path) -> anyhow::Result<()> {
     let free = SocketAddr::from(([127, 0, 0, 1], 0));
     let sockets = Sockets::new(TcpListener::bind(free)?, UdpSocket::bind(free)?)?;
-    let ready = || panic!("it serves");
+    let ready = Box::new(|| panic!("it serves"));
     within("a refusal", lb::run(config(dir), sockets, ready, CancellationToken::new())).await
 }
 
@@ -63,9 +63,9 @@ impl Running {
         let task = tokio::spawn(lb::run(
             config(dir),
             sockets,
-            move || {
+            Box::new(move || {
                 let _ = ready.send(());
-            },
+            }),
             shutdown.clone(),
         ));
         within("the start", is_ready).await.unwrap();

@@ -8,12 +8,12 @@ mod client_port;
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use client_port::ClientPort;
 use common::cluster::control::{Hello, OrderOutcome, Party, ToLb, ToServer};
 use common::cluster::forward::{self, ForwardFrame};
 use common::cluster::ids::{ClusterId, FolderId};
@@ -39,6 +39,7 @@ use crate::cluster::events::{Noted, Severity};
 use crate::cluster::registry::LinkId;
 use crate::cluster::saved_state;
 use crate::config::LbConfig;
+use client_port::ClientPort;
 
 /// The interval of the balancer's ticks. It is a small part of the second after which a server is
 /// silent.
@@ -57,10 +58,20 @@ const MAX_ADMINISTRATORS: usize = 16;
 /// # Errors
 /// The load balancer cannot start. The error names the cause (another process in its folder, the
 /// key, the memory, a socket) and the way out.
-pub async fn run(
+pub fn run<'a>(
     config: LbConfig,
     sockets: Sockets,
-    ready: impl FnOnce(),
+    ready: Box<dyn FnOnce() + Send + 'a>,
+    shutdown: CancellationToken,
+) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send + 'a>> {
+    // Boxed, it is compiled with this crate, which is optimised more than its caller.
+    Box::pin(serve(config, sockets, ready, shutdown))
+}
+
+async fn serve(
+    config: LbConfig,
+    sockets: Sockets,
+    ready: Box<dyn FnOnce() + Send + '_>,
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
     let _lock = FolderLock::acquire(&config.dir)?;

@@ -26,6 +26,7 @@ mod tests;
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -37,10 +38,7 @@ use common::os::sockets::Sockets;
 use common::os::time::unix_ms;
 use common::port::{Access, Counters, FrontEnd, FrontEndConfig, Service, usage};
 use common::quic::{ClusterKey, Endpoint, Link, key_rotation};
-use devices::clock::Clock;
 use model::limits::PROBE_TIMEOUT;
-use network::registration::{Lb, Linked};
-use startup::Opened;
 use storage::identity::{Folder, FolderError, Identity};
 use storage::log_file;
 use tokio::sync::mpsc;
@@ -50,7 +48,10 @@ use web::{HttpPort, Node};
 
 use crate::config::{self, BackupPlan, Progress, ProgressFn, ServerConfig};
 use crate::control::{Ending, Input};
+use devices::clock::Clock;
 use inbox::{Arrival, Inbox};
+use network::registration::{Lb, Linked};
+use startup::Opened;
 
 pub use embedded::{Embedded, Embedding, NO_CLIENTS};
 pub use exit::{Removed, may_heal};
@@ -85,7 +86,17 @@ struct Resources {
 /// # Errors
 /// When the folder, the key or the sockets cannot be used, when a load
 /// balancer refuses the server, or when the disk fails.
-pub async fn run(
+pub fn run(
+    config: ServerConfig,
+    sockets: Sockets,
+    progress: ProgressFn,
+    shutdown: CancellationToken,
+) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>> {
+    // Boxed, it is compiled with this crate, which is optimised more than its caller.
+    Box::pin(serve(config, sockets, progress, shutdown))
+}
+
+async fn serve(
     config: ServerConfig,
     sockets: Sockets,
     progress: ProgressFn,

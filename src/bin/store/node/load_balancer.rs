@@ -111,7 +111,7 @@ fn serve(args: &AddLbArgs, data_dir: &DataDir, node: &Node) -> CommandResult {
             });
         }
     };
-    let run = |shutdown| lb::run(config, sockets, ready, shutdown);
+    let run = |shutdown| lb::run(config, sockets, Box::new(ready), shutdown);
     Ok(signals::block_on(run)?)
 }
 
