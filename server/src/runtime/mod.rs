@@ -30,7 +30,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use common::cluster::control::{Hello, Incarnation, MemberInfo, Party, Report, ToLb};
+use common::cluster::control::{MemberInfo, Party, Report, ToLb};
 use common::cluster::ids::{ClusterId, ServerId};
 use common::cluster::status::NodeKind;
 use common::os::dns::Remote;
@@ -39,19 +39,21 @@ use common::os::time::unix_ms;
 use common::port::{Access, Counters, FrontEnd, FrontEndConfig, Service, usage};
 use common::quic::{ClusterKey, Endpoint, Link, key_rotation};
 use model::limits::PROBE_TIMEOUT;
-use storage::identity::{Folder, FolderError, Identity};
-use storage::log_file;
+use storage::identity::Folder;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use web::{HttpPort, Node};
 
-use crate::config::{self, BackupPlan, Progress, ProgressFn, ServerConfig};
+use crate::config::{self, BackupPlan, ProgressFn, ServerConfig};
 use crate::control::{Ending, Input};
 use devices::clock::Clock;
 use inbox::{Arrival, Inbox};
 use network::registration::{Lb, Linked};
 use startup::Opened;
+use startup::identity::{
+    fresh_report, hello_of, identify, member_of, open_folder, quarantine_folder,
+};
 
 pub use embedded::{Embedded, Embedding, NO_CLIENTS};
 pub use exit::{Removed, may_heal};
@@ -255,7 +257,7 @@ impl Resources {
 
     /// Continues as a new server, because the folder's contents cannot be relied on.
     fn forget_itself(&mut self, why: &str) -> anyhow::Result<()> {
-        told_set_aside(&self.config, &self.progress, why)?;
+        quarantine_folder(&self.config, &self.progress, why)?;
         self.folder.forget();
         let MemberInfo { peer, client, .. } = self.info;
         self.info = identify(&mut self.folder, &self.config, peer, client)?;
@@ -316,110 +318,6 @@ fn files_of(config: &ServerConfig) -> Vec<PathBuf> {
     let others = [&config.log_file, &config.keystore_file].into_iter();
     let outside = others.filter(|path| !path.starts_with(&config.dir)).cloned();
     std::iter::once(config.dir.clone()).chain(outside).collect()
-}
-
-/// Opens the folder. If its identity is damaged or outdated, the data are set aside, and the server
-/// starts as a new one.
-fn open_folder(config: &ServerConfig, progress: &ProgressFn) -> anyhow::Result<Folder> {
-    let why = match Folder::open(&config.dir) {
-        Err(error @ FolderError::Damaged { .. }) => error.to_string(),
-        opened => {
-            let folder = opened?;
-            match startup::older_than_its_log(&folder, &config.log_file)? {
-                None => return Ok(folder),
-                Some(why) => why,
-            }
-        }
-    };
-    told_set_aside(config, progress, &why)?;
-    Ok(Folder::open(&config.dir)?)
-}
-
-/// Sets the folder's data aside, and reports that.
-fn told_set_aside(config: &ServerConfig, progress: &ProgressFn, why: &str) -> anyhow::Result<()> {
-    let aside = startup::quarantine::set_aside(config, why)?;
-    tracing::error!(
-        why,
-        kept = %aside.display(),
-        "this server does not know any more what it has promised: its data are set aside, and it \
-         joins as a new server"
-    );
-    progress(Progress::SetAside { why: why.to_owned(), aside });
-    Ok(())
-}
-
-/// Records the start of an incarnation, with its name and addresses. The folder id stays the same,
-/// and so does the cluster, if there is one.
-fn identify(
-    folder: &mut Folder,
-    config: &ServerConfig,
-    peer: SocketAddr,
-    client: SocketAddr,
-) -> anyhow::Result<MemberInfo> {
-    let lbs = config.lbs.iter().map(Remote::address).collect();
-    let fresh = Identity::new(&config.name, peer, client, lbs);
-    let mut identity = match folder.identity() {
-        Some(known) => {
-            let known = known.clone();
-            let Identity { folder, cluster, server, incarnations, log, .. } = known;
-            let log = log_file::high_water(&config.log_file)?.max(log);
-            Identity { folder, cluster, server, incarnations, log, ..fresh }
-        }
-        // All servers of a fixed cluster derive each other's folder ids from the configuration, so
-        // this one must use the same.
-        None => match &config.fixed {
-            Some(fixed) => Identity { folder: fixed.own_folder().unwrap_or(fresh.folder), ..fresh },
-            None => fresh,
-        },
-    };
-    let last = identity.incarnations.last().filter(|_| config.goes_on);
-    let mut incarnation = Some(last.unwrap_or_else(|| identity.incarnations.begin(rand::random())));
-    let (name, own) = (config.name.clone(), identity.folder);
-    if let Err(error) = folder.save(identity) {
-        // With a full disk, the server still serves reads.
-        let Some(known) = folder.identity().filter(|_| error.is_want_of_room()) else {
-            return Err(error.into());
-        };
-        incarnation = known.incarnations.last();
-        tracing::warn!(%error, "this start could not be recorded: it counts as the one before it");
-    }
-    Ok(MemberInfo { folder: own, name, peer, client, incarnation })
-}
-
-/// The cluster that a folder belongs to, and the server's id in it.
-fn member_of(folder: &Folder) -> Option<(ClusterId, ServerId)> {
-    let identity = folder.identity()?;
-    identity.cluster.zip(identity.server)
-}
-
-/// The incarnations of a folder, oldest first.
-fn incarnations_of(folder: &Folder) -> Vec<Incarnation> {
-    folder.identity().map_or_else(Vec::new, |identity| identity.incarnations.chain())
-}
-
-fn hello_of(folder: &Folder, info: &MemberInfo) -> Hello {
-    let from = match member_of(folder) {
-        Some((cluster, id)) => Party::Member {
-            cluster,
-            id,
-            folder: info.folder,
-            peer: info.peer,
-            incarnations: incarnations_of(folder),
-            disk: None,
-        },
-        None => Party::Fresh { folder: info.folder },
-    };
-    Hello::new(from)
-}
-
-fn fresh_report(config: &ServerConfig, folder: &Folder, info: &MemberInfo) -> Report {
-    let founder = config::founder(&config.lbs);
-    let others = config.lbs.iter().map(Remote::address).filter(|lb| Some(*lb) != founder);
-    Report {
-        incarnations: incarnations_of(folder),
-        unheard: others.collect(),
-        ..Report::fresh(info.clone(), std::process::id())
-    }
 }
 
 async fn accept(endpoint: Endpoint, inbox: Arc<Inbox>) {

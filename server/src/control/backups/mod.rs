@@ -270,42 +270,39 @@ impl Backups {
     ) {
         let may = driver.published().backups.as_ref().is_some_and(|own| !own.is_busy);
         if may && !shutdown.takes_nothing() {
-            self.change_own(|own| own.is_busy = true, driver);
+            self.change_own(driver, |own| own.is_busy = true);
             devices.back_up();
         }
     }
 
     /// The repository was read, or a backup was written to it: it has this newest one.
     pub(super) fn backed_up(&mut self, result: Result<Option<Kept>, String>, driver: &mut Driver) {
-        self.change_own(
-            |own| {
-                own.is_busy = false;
-                match result {
-                    Ok(newest) => {
-                        own.failed = None;
-                        if let Some(Kept { taken_ms, bytes, .. }) = newest {
-                            (own.last_ms, own.last_bytes) = (Some(taken_ms), bytes);
-                        }
-                    }
-                    Err(why) => {
-                        own.failures += 1;
-                        own.failed = Some(why);
+        self.change_own(driver, |own| {
+            own.is_busy = false;
+            match result {
+                Ok(newest) => {
+                    own.failed = None;
+                    if let Some(Kept { taken_ms, bytes, .. }) = newest {
+                        (own.last_ms, own.last_bytes) = (Some(taken_ms), bytes);
                     }
                 }
-            },
-            driver,
-        );
+                Err(why) => {
+                    own.failures += 1;
+                    own.failed = Some(why);
+                }
+            }
+        });
     }
 
     /// The log beside the backups was continued, or the attempt failed.
     pub(super) fn shipped(&mut self, shipped: Option<Shipped>, driver: &mut Driver) {
         let Some((shipped, begun)) = self.shipping.ended(shipped) else { return };
-        self.change_own(|own| own.log_ms = own.log_ms.max(Some(begun.wall_ms)), driver);
+        self.change_own(driver, |own| own.log_ms = own.log_ms.max(Some(begun.wall_ms)));
         // Only a backup closes a gap in the log.
         self.is_wanted |= shipped.has_gap;
     }
 
-    fn change_own(&mut self, change: impl FnOnce(&mut control::Backups), driver: &mut Driver) {
+    fn change_own(&mut self, driver: &mut Driver, change: impl FnOnce(&mut control::Backups)) {
         if let Some(mut own) = driver.published().backups.clone() {
             change(&mut own);
             driver.published_mut().backups = Some(own);

@@ -10,8 +10,8 @@ use std::time::Duration;
 use raft::Index;
 
 use super::job::{Job, Jobs};
-use super::reads::lists::Lists;
 use super::{Node, Now};
+use lists::Lists;
 
 /// A follower that is still behind its read index after this time leaves the reads to the leader.
 const CATCH_UP_WITHIN: Duration = Duration::from_millis(250);

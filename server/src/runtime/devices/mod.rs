@@ -23,20 +23,21 @@ use state::command::Payload;
 use state::keystore::{Frozen, Keystore};
 use storage::log_file::{LogFile, LogReader, LogUsage};
 
-use super::devices::checkpoint_writer::CheckpointWriter;
-use super::devices::log_writer::LogWriter;
-use super::devices::snapshot_files::SnapshotFiles;
+use super::Resources;
 use super::network::reply_path::{ForwardOrigin, LbLinks};
 use super::network::transport::{Me, Transport};
 use super::network::watch_connection::LeaderWatch;
+use super::startup::identity::incarnations_of;
 use super::startup::refetch;
-use super::{Resources, incarnations_of};
 use crate::config::{Arriving, Progress};
 use crate::control::{
     BackupStore, CheckpointStore, ClientPort, Input, Leader, Links, LoadBalancers, LogStore,
     Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore,
 };
 use crate::requests::{Driver, ForwardId, Forwarder};
+use checkpoint_writer::CheckpointWriter;
+use log_writer::LogWriter;
+use snapshot_files::SnapshotFiles;
 
 pub(super) struct RealDevices {
     cluster: ClusterId,

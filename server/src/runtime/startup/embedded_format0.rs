@@ -44,15 +44,15 @@ pub(crate) fn convert(config: &ServerConfig, cluster: &FixedCluster) -> anyhow::
     let (dir, log) = (&config.dir, &config.log_file);
     let (old_log, snapshot) = (beside(log, ".format-0"), dir.join("snapshot"));
     let is_converted = || anyhow::Ok(Folder::look(dir)?.is_some());
-    let is_set_aside = old_log.try_exists()?;
-    if !is_set_aside && (is_converted()? || !log_file::has_format0(log)?) {
+    let is_moved = old_log.try_exists()?;
+    if !is_moved && (is_converted()? || !log_file::has_format0(log)?) {
         return Ok(());
     }
     let lock = FolderLock::acquire(dir)?;
     if !is_converted()? {
         let state = read_snapshot(&snapshot, cluster)?;
-        let found = read_log(if is_set_aside { &old_log } else { log }, &state)?;
-        if !is_set_aside {
+        let found = read_log(if is_moved { &old_log } else { log }, &state)?;
+        if !is_moved {
             files::rename(log, &old_log)?;
             files::sync_dir(dir)?;
         }

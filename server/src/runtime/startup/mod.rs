@@ -1,7 +1,8 @@
 //! Creates a server's state from its folder, when a cluster adopts it and at each start.
 
 pub(super) mod embedded_format0;
-pub(super) mod quarantine;
+pub(super) mod identity;
+mod quarantine;
 pub(super) mod refetch;
 #[cfg(test)]
 mod tests;
@@ -26,10 +27,11 @@ use storage::recovery::{self, Damage, Decision, Found, FoundCheckpoint, FoundLog
 use storage::replay::State;
 use storage::replay::streaming::{self, Replaying};
 
-use super::{Resources, hello_of};
+use super::Resources;
 use crate::config::{Progress, ServerConfig};
 use crate::control;
 use crate::control::membership::info_bytes;
+use identity::hello_of;
 
 /// The length of a lease of any leader (`raft::Config::lease_us`). After a failover, writes wait for
 /// its end. No option changes it, because all servers must have the same value.

@@ -18,7 +18,7 @@ use crate::config::ServerConfig;
 /// # Errors
 /// In a cluster without load balancers, because no one could admit the server as a new one; and
 /// those of the file system.
-pub(crate) fn set_aside(config: &ServerConfig, why: &str) -> anyhow::Result<PathBuf> {
+pub(super) fn move_files(config: &ServerConfig, why: &str) -> anyhow::Result<PathBuf> {
     anyhow::ensure!(config.fixed.is_none() && !config.lbs.is_empty(), "{why}. {FIXED_WAY_ON}");
     let aside = config.dir.join("damaged-1");
     files::create_dir_all(&aside)?;

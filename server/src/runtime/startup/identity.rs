@@ -1,0 +1,120 @@
+//! The identity of a server's folder at a start, and what the server tells others of it.
+
+use std::net::SocketAddr;
+
+use common::cluster::control::{Hello, Incarnation, MemberInfo, Party, Report};
+use common::cluster::ids::{ClusterId, ServerId};
+use common::os::dns::Remote;
+use storage::identity::{Folder, FolderError, Identity};
+use storage::log_file;
+
+use super::quarantine;
+use crate::config::{self, Progress, ProgressFn, ServerConfig};
+
+/// Opens the folder. If its identity is damaged or outdated, the data are set aside, and the server
+/// starts as a new one.
+pub(crate) fn open_folder(config: &ServerConfig, progress: &ProgressFn) -> anyhow::Result<Folder> {
+    let why = match Folder::open(&config.dir) {
+        Err(error @ FolderError::Damaged { .. }) => error.to_string(),
+        opened => {
+            let folder = opened?;
+            match super::older_than_its_log(&folder, &config.log_file)? {
+                None => return Ok(folder),
+                Some(why) => why,
+            }
+        }
+    };
+    quarantine_folder(config, progress, &why)?;
+    Ok(Folder::open(&config.dir)?)
+}
+
+/// Sets the folder's data aside, and reports that.
+pub(crate) fn quarantine_folder(
+    config: &ServerConfig,
+    progress: &ProgressFn,
+    why: &str,
+) -> anyhow::Result<()> {
+    let aside = quarantine::move_files(config, why)?;
+    tracing::error!(
+        why,
+        kept = %aside.display(),
+        "this server does not know any more what it has promised: its data are set aside, and it \
+         joins as a new server"
+    );
+    progress(Progress::SetAside { why: why.to_owned(), aside });
+    Ok(())
+}
+
+/// Records the start of an incarnation, with its name and addresses. The folder id stays the same,
+/// and so does the cluster, if there is one.
+pub(crate) fn identify(
+    folder: &mut Folder,
+    config: &ServerConfig,
+    peer: SocketAddr,
+    client: SocketAddr,
+) -> anyhow::Result<MemberInfo> {
+    let lbs = config.lbs.iter().map(Remote::address).collect();
+    let new = Identity::new(&config.name, peer, client, lbs);
+    let mut identity = match folder.identity() {
+        Some(known) => {
+            let known = known.clone();
+            let Identity { folder, cluster, server, incarnations, log, .. } = known;
+            let log = log_file::high_water(&config.log_file)?.max(log);
+            Identity { folder, cluster, server, incarnations, log, ..new }
+        }
+        // All servers of a fixed cluster derive each other's folder ids from the configuration, so
+        // this one must use the same.
+        None => match &config.fixed {
+            Some(fixed) => Identity { folder: fixed.own_folder().unwrap_or(new.folder), ..new },
+            None => new,
+        },
+    };
+    let last = identity.incarnations.last().filter(|_| config.goes_on);
+    let mut incarnation = Some(last.unwrap_or_else(|| identity.incarnations.begin(rand::random())));
+    let (name, own) = (config.name.clone(), identity.folder);
+    if let Err(error) = folder.save(identity) {
+        // With a full disk, the server still serves reads.
+        let Some(known) = folder.identity().filter(|_| error.is_want_of_room()) else {
+            return Err(error.into());
+        };
+        incarnation = known.incarnations.last();
+        tracing::warn!(%error, "this start could not be recorded: it counts as the one before it");
+    }
+    Ok(MemberInfo { folder: own, name, peer, client, incarnation })
+}
+
+/// The cluster that a folder belongs to, and the server's id in it.
+pub(crate) fn member_of(folder: &Folder) -> Option<(ClusterId, ServerId)> {
+    let identity = folder.identity()?;
+    identity.cluster.zip(identity.server)
+}
+
+/// The incarnations of a folder, oldest first.
+pub(crate) fn incarnations_of(folder: &Folder) -> Vec<Incarnation> {
+    folder.identity().map_or_else(Vec::new, |identity| identity.incarnations.chain())
+}
+
+pub(crate) fn hello_of(folder: &Folder, info: &MemberInfo) -> Hello {
+    let from = match member_of(folder) {
+        Some((cluster, id)) => Party::Member {
+            cluster,
+            id,
+            folder: info.folder,
+            peer: info.peer,
+            incarnations: incarnations_of(folder),
+            disk: None,
+        },
+        None => Party::Fresh { folder: info.folder },
+    };
+    Hello::new(from)
+}
+
+pub(crate) fn fresh_report(config: &ServerConfig, folder: &Folder, info: &MemberInfo) -> Report {
+    let founder = config::founder(&config.lbs);
+    let others = config.lbs.iter().map(Remote::address).filter(|lb| Some(*lb) != founder);
+    Report {
+        incarnations: incarnations_of(folder),
+        unheard: others.collect(),
+        ..Report::fresh(info.clone(), std::process::id())
+    }
+}
