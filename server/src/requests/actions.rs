@@ -9,14 +9,14 @@ use super::{DigestReport, Forward, IntegrityFailure, Refused};
 #[cfg(doc)]
 use super::Driver;
 
-/// The work for the shell after a turn.
+/// The work for the control loop after a turn.
 #[derive(Debug, Default)]
 pub struct Actions {
-    /// Set by the shell: the log-file is being written, and takes no batch before that ends.
+    /// Set by the loop: the log-file is being written, and takes no batch before that ends.
     pub log_is_busy: bool,
     /// Raft messages that may leave at once.
     pub send: Vec<Envelope<Payload>>,
-    /// A batch to append to the log-file. Once it is durable, the shell calls [`Driver::handle_synced`].
+    /// A batch to append to the log-file. [`Driver::handle_synced`] follows once it is durable.
     pub persist: Option<Persist<Payload>>,
     /// Requests for the leader to execute.
     pub forward: Vec<Forward>,

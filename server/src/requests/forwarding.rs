@@ -29,7 +29,7 @@ use super::{Now, ProcessInfo};
 pub enum Forwarder {
     /// Another server.
     Peer(NodeId),
-    /// A load balancer, by the shell's number for its link.
+    /// A load balancer, by the runtime's number for its link.
     LoadBalancer(u64),
 }
 

@@ -1,14 +1,24 @@
 //! The driver owns the Raft node, the keystore and all requests that wait for them. Like the core,
-//! it has no clock, socket, file or task. The shell (or the simulator) feeds it inputs, takes its
-//! [`Actions`] and carries them out.
+//! it has no clock, socket, file or task. The [control loop](crate::control) passes inputs to the
+//! methods `handle_*`, takes [`Actions`] from `poll_*`, and carries them out.
+//!
+//! | room | contents |
+//! | --- | --- |
+//! | `route.rs`, `job.rs` | the way that a batch takes, and its progress |
+//! | `admission/` | limits and obstacles that refuse a request |
+//! | `proposals.rs`, `reads/`, `forwarding.rs` | batches that wait: for the log, a read index, the leader |
+//! | `apply/`, `answer.rs` | committed entries and snapshots reach the state; replies |
+//! | `time/` | the cluster's time, and expiry |
+//! | `cluster/` | the leader, the members, their versions, the settings |
+//! | `status/` | reports, `stats`, the list of servers |
 //!
 //! One turn, in this order:
 //!
 //! 1. The control loop passes the inputs: [`Driver::handle_client`], [`Driver::handle_message`],
 //!    [`Driver::handle_synced`], ...
-//! 2. [`Driver::poll_actions`] returns their results as [`Actions`]: messages to send at once, a batch for
-//!    the log-file, forwarded requests.
-//! 3. The shell sends, and hands the batch to the log-file. Disk and network now work beside the
+//! 2. [`Driver::poll_actions`] returns their results as [`Actions`]: messages to send at once, a
+//!    batch for the log-file, forwarded requests.
+//! 3. The loop sends, and hands the batch to the log-file. Disk and network now work beside the
 //!    next step.
 //! 4. [`Driver::apply`] applies committed entries and answers the requests that waited for them.
 //! 5. The turn continues from 2 while [`Driver::wants_poll`] returns true.
@@ -29,7 +39,7 @@
 //! well.
 //!
 //! **Time.** Writes, and reads of items near their deadline, need the cluster's time (`time`,
-//! `deadlines.rs`).
+//! `reads/deadlines.rs`).
 //!
 //! **Forwarded writes have ids**, so the batch can be sent again to the next leader and still takes
 //! effect once. The ids are the client's if it has named its writes, else this server's. A batch
@@ -37,7 +47,7 @@
 //! (`forwarding.rs`).
 //!
 //! **A leader that was cut off from the others** refuses batches at once instead of parking them
-//! (`cut_off.rs`).
+//! (`admission/cut_off.rs`).
 //!
 //! # When an outcome is certain
 //!
@@ -101,7 +111,7 @@ pub use status::stats::{ProcessInfo, Published};
 /// The core, with this server's commands.
 pub type Node = raft::Node<Payload>;
 
-/// The current time, as the shell sees it.
+/// The current time, as the runtime sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Now {
     /// Monotonic, microseconds from an arbitrary origin.
@@ -300,7 +310,7 @@ impl Driver {
         watch: impl FnOnce(&Node, &Output<Payload>),
     ) {
         if self.integrity.has_failed() && self.node.is_leader() {
-            // Without a candidate this fails, but the shell stops serving anyway.
+            // Without a candidate this fails, but the loop stops serving anyway.
             let _ = self.transfer(now, None, HandOver::Trouble(Trouble::DataDiffer));
         }
         self.unpark(now);
@@ -401,7 +411,7 @@ impl Driver {
         self.obstacles.trouble.or_else(repairs)
     }
 
-    /// The newest version that all members speak: see `versions.rs`.
+    /// The newest version that all members speak: see `cluster/versions.rs`.
     pub fn version(&self) -> u32 {
         self.versions.to_write(&self.node, self.newest_stamp())
     }

@@ -1,4 +1,4 @@
-//! Serves a [newcomer](crate::control::lifecycle::pending_member): passes on what arrives, and carries out what follows.
+//! Serves a [`PendingMember`]: passes on what arrives, and carries out what follows.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! A member of a cluster: its replica and its machine.
+//! A member of a cluster: its replica and its devices.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -151,7 +151,7 @@ impl Member {
         }
     }
 
-    /// Passes an event to the replica. The machine handles events that only concern links.
+    /// Passes an event to the replica. The devices handle events that only concern links.
     fn event(&mut self, now: Now, event: Arrival) {
         let Member { replica, devices, .. } = self;
         let input = match event {

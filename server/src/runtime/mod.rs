@@ -1,16 +1,23 @@
-//! The async shell around a [`Replica`](crate::control::Replica): sockets, timers and the disk. It
-//! makes no decisions.
+//! Runs a [`Replica`](crate::control::Replica) on real sockets, timers, threads and files. It makes
+//! no decisions.
+//!
+//! | room | contents |
+//! | --- | --- |
+//! | [`startup`] | reads the folder, and repairs it |
+//! | [`adoption`] | the main loop until a cluster adopts the server |
+//! | [`member`] | the main loop of a member |
+//! | [`devices`] | what the replica writes and sends with |
+//! | [`network`] | links to peers, load balancers and operators |
 //!
 //! | thread | carries |
 //! | --- | --- |
 //! | main | a current-thread runtime: client connections, the QUIC endpoint, the replica |
-//! | log-file | writes of the log (see [`log_writer`]) |
-//! | checkpoint, now and then | writes of a checkpoint (see [`checkpoint_writer`]) |
+//! | log-file | writes of the log (see [`devices::log_writer`]) |
+//! | checkpoint, now and then | writes of a checkpoint (see [`devices::checkpoint_writer`]) |
 //! | others, now and then | other long work on files |
 //!
-//! The main loop waits until something arrives in its [`inbox`](crate::runtime::inbox). It passes everything
-//! that has arrived to the replica, and lets it take a turn. [`machine`] carries out what the
-//! replica asks for.
+//! The main loop waits until something arrives in its [`inbox`]. It passes everything that has
+//! arrived to the replica, and lets it take a turn.
 
 mod adoption;
 mod devices;
@@ -77,7 +84,7 @@ struct Resources {
     clock: Clock,
     started_ms: u64,
     front_end: CancellationToken,
-    /// Tasks of the shell. They end when this is dropped.
+    /// These tasks end when this is dropped.
     tasks: Vec<AbortOnDropHandle<()>>,
     /// Serves metrics until this is dropped.
     _http: Option<HttpPort>,

@@ -8,7 +8,7 @@
 //!
 //! The names sort by time. A backup gets its name once it is synced and all its checksums were read
 //! back, and only then are older ones removed. Files of other clusters in the same place are left
-//! alone. `replica/backups.rs` decides when a server writes one.
+//! alone. `control/backups/` decides when a server writes one.
 //!
 //! A bucket has no unfinished files: a server writes them in its own folder, and uploads them when
 //! they are complete.

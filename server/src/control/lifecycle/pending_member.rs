@@ -1,8 +1,8 @@
 //! A server that is not a member yet. It has registered with its load balancers, and waits until one of
 //! them names its place in a cluster.
 //!
-//! Like a [replica](crate::control), this code is pure. The shell passes on what arrives and carries
-//! out what follows, and so does the simulator.
+//! Like a [replica](crate::control), this code is pure. The runtime passes on what arrives and
+//! carries out what follows, and so does the simulator.
 
 use std::net::SocketAddr;
 
@@ -41,7 +41,7 @@ pub enum Heard {
     Nothing,
 }
 
-/// A server without a cluster.
+/// A server without a cluster. Reports give its role as `fresh`.
 #[derive(Clone, Debug)]
 pub struct PendingMember {
     report: Report,

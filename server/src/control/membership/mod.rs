@@ -1,5 +1,5 @@
 //! Decisions about membership: those of the leader, and a server's reactions to its load balancers.
-//! Like the driver, this code is pure. The shell carries the decisions out on sockets and files,
+//! Like the driver, this code is pure. The runtime carries the decisions out on sockets and files,
 //! the simulator on virtual ones.
 //!
 //! A leader promotes learners that have caught up, removes voters that are gone, and carries out

@@ -6,7 +6,7 @@
 //!    lost report does no harm.
 //! 3. When a majority of the voters has the same digest, the leader proposes it as the *verdict* on
 //!    that check. A replica whose own digest differs knows that its data are wrong: an
-//!    [`IntegrityFailure`]. If it leads, it hands leadership over. The shell stops serving and
+//!    [`IntegrityFailure`]. If it leads, it hands leadership over. The loop stops serving and
 //!    fetches the data again.
 //! 4. If all voters have reported and no majority agrees, nobody can know which data are right. The
 //!    leader logs and counts that, and all replicas continue to serve.
@@ -119,7 +119,7 @@ impl Integrity {
         self.failure = None;
     }
 
-    /// Whether this replica's data were found to be wrong, and the shell does not know yet.
+    /// Whether this replica's data were found to be wrong, and the loop does not know yet.
     pub(crate) fn has_failed(&self) -> bool {
         self.failure.is_some()
     }

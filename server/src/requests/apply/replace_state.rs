@@ -1,5 +1,5 @@
 //! Replaces the state by that of a snapshot, and ends the requests that waited for the old one.
-//! The transfer is the matter of `control/disk/snapshots.rs`.
+//! `control/disk/snapshots.rs` has all decisions about the transfer.
 
 use common::cluster::forward::Ended;
 use raft::SnapshotMeta;

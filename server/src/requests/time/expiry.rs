@@ -3,7 +3,7 @@
 //! An item expires when the replicated clock reaches its deadline, and only entries move that
 //! clock. Under load, the writes do it. Otherwise the leader proposes an entry with only a stamp as
 //! soon as the step of a deadline has ended: at most one each [`EXPIRY_STEP_MS`], and none while
-//! nothing expires. A read that comes before that gets an entry at once (`deadlines.rs`).
+//! nothing expires. A read that comes before that gets an entry at once (`reads/deadlines.rs`).
 
 use model::operation::EXPIRY_STEP_MS;
 use raft::{Index, Time};

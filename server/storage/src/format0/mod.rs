@@ -13,7 +13,8 @@
 //! The readers of these files convert what they read. So every command reads format 0, finds damage
 //! at its real offset, and needs no room for a copy.
 //!
-//! The folder of an embedded replica has another layout: `shell/embedded_format0.rs` rewrites it.
+//! The folder of an embedded replica has another layout: the server's
+//! `runtime/startup/embedded_format0.rs` rewrites it.
 //!
 //! # The first start
 //!

@@ -25,7 +25,7 @@
 //! kind 2    items of one group: group:u32, then each length:u32 and so many
 //!           bytes of the item, as described in `keystore/item.rs`
 //! kind 4    sessions, when there are any; once, right behind the position:
-//!           the table of `keystore/sessions.rs`, as described there
+//!           the table of `keystore/sessions/`, as described there
 //! kind 5    the state of a program that embeds the server, in pieces; none in a store
 //! kind 6    the cluster's settings as JSON, when there are any; only in version 2
 //! kind 3    footer: blocks before it:u64 items:u64 contents:u64 digest:u64;

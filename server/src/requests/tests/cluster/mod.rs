@@ -86,7 +86,7 @@ struct Server {
     replies: Arc<Mutex<Vec<(u64, Bytes)>>>,
 }
 
-/// Sends the replies of a forwarded batch back, as the shell does.
+/// Sends the replies of a forwarded batch back, as the runtime does.
 struct ForwardOrigin {
     from: ForwardId,
     replies: Arc<Mutex<Vec<(u64, Bytes)>>>,
@@ -301,7 +301,7 @@ impl Cluster {
         self.driver(id).node().status().last_index
     }
 
-    /// One turn, as the shell plays it.
+    /// One turn, as the control loop plays it.
     pub(super) fn turn(&mut self, id: u64) {
         let now = self.now_at(id);
         let mut rounds = 0;

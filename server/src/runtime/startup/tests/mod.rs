@@ -1,4 +1,4 @@
-//! The disk as a whole: crashes at every point, flipped bits, and lost files.
+//! The start from disk, after crashes at every point, flipped bits, and lost files.
 //!
 //! `bits` flips each bit of a small folder. `crash` runs a workload (`workload`) on a watched
 //! folder, computes from its journal every state that a crash may leave (the crate `crashed-disk`),
