@@ -28,7 +28,7 @@ impl Balancer {
             let cluster = Some(self.settings.cluster_to_form);
             let known = self.memory.known().clone();
             let formed = self.memory.form(Memory { cluster, voters, ..known });
-            self.outputs.push(Output::Persist(formed));
+            self.outputs.push_back(Output::Persist(formed));
         }
     }
 

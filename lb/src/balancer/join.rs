@@ -180,7 +180,7 @@ impl Balancer {
         let peer = entry.report.info.peer;
         if entry.probed.is_none_or(|(asked, _)| asked != peer) {
             entry.probed = Some((peer, false));
-            self.outputs.push(Output::Probe { folder, peer });
+            self.outputs.push_back(Output::Probe { folder, peer });
         }
     }
 

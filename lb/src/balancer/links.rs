@@ -48,13 +48,13 @@ impl Balancer {
                     Severity::Warning,
                     format!("load balancer {name} at {remote} turned away"),
                 );
-                self.outputs.push(Output::Close { link, reason });
+                self.outputs.push_back(Output::Close { link, reason });
                 return;
             }
         };
         if self.links.len() >= MAX_LINKS {
             let reason = format!("{} has {MAX_LINKS} links open already", self.settings.name);
-            self.outputs.push(Output::Close { link, reason });
+            self.outputs.push_back(Output::Close { link, reason });
             return;
         }
         let opened = self.now;
@@ -121,7 +121,7 @@ impl Balancer {
 
     pub(super) fn drop_link(&mut self, link: LinkId, reason: String) {
         self.links.remove(&link);
-        self.outputs.push(Output::Close { link, reason });
+        self.outputs.push_back(Output::Close { link, reason });
     }
 
     /// Closes the links that are over, and those that never brought a report.
@@ -136,7 +136,7 @@ impl Balancer {
             self.links.iter().filter(|(_, link)| overdue(link)).map(|(id, _)| *id).collect();
         for link in over {
             let reason = "nothing was said, or nothing is left to say".to_owned();
-            self.outputs.push(Output::Close { link, reason });
+            self.outputs.push_back(Output::Close { link, reason });
             self.closed(link, "over");
         }
     }

@@ -1,8 +1,8 @@
 //! The load balancer's decisions, without sockets, clock and disk: inputs in, outputs out.
 //!
-//! [`Balancer::handle`] takes one [`Input`] and the time since the process started, and returns the
-//! actions to take. After each input, it asks the same questions about the new state, so no rule
-//! depends on the order in which inputs arrive:
+//! [`Balancer::handle_input`] takes one [`Input`] and the time since the process started.
+//! [`Balancer::poll_output`] then returns the actions to take. After each input, the balancer asks
+//! the same questions about the new state, so no rule depends on the order in which inputs arrive:
 //!
 //! 1. Is it time to form a cluster ([`bootstrap`](crate::cluster::bootstrap))?
 //! 2. What does each fresh server need: a place in the cluster, the leader's admission, or only to
@@ -13,7 +13,7 @@
 //! 4. Does a server have newer settings of the cluster?
 //! 5. Which servers should clients use ([`discovery`])?
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ pub struct Balancer {
     /// Since when followers name a leader that does not report here.
     unseen_since: Option<Duration>,
     now: Duration,
-    outputs: Vec<Output>,
+    outputs: VecDeque<Output>,
 }
 
 impl Balancer {
@@ -107,7 +107,7 @@ impl Balancer {
             leader: None,
             unseen_since: None,
             now: Duration::ZERO,
-            outputs: Vec::new(),
+            outputs: VecDeque::new(),
         }
     }
 
@@ -122,7 +122,7 @@ impl Balancer {
     }
 
     /// From now on, `stats` counts what the servers answer from 0.
-    pub fn reset_counts(&mut self) {
+    pub fn handle_stats_reset(&mut self) {
         for entry in self.registry.iter_mut() {
             entry.counts_at_reset = entry.report.counts;
         }
@@ -180,9 +180,8 @@ impl Balancer {
         &self.events
     }
 
-    /// Handles one input, `now` after the start of the process. Returns the actions to take, in
-    /// order.
-    pub fn handle(&mut self, now: Duration, input: Input) -> Vec<Output> {
+    /// Handles one input, `now` after the start of the process.
+    pub fn handle_input(&mut self, now: Duration, input: Input) {
         self.now = now.max(self.now);
         match input {
             Input::Opened { link, remote, hello } => self.opened(link, remote, hello),
@@ -199,7 +198,11 @@ impl Balancer {
         self.replace_gone_leader();
         self.follow_settings();
         self.publish();
-        std::mem::take(&mut self.outputs)
+    }
+
+    /// The next action to take. Call it after each input, until it returns `None`.
+    pub fn poll_output(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
     }
 
     fn log(&mut self, severity: Severity, text: String) {
@@ -208,11 +211,11 @@ impl Balancer {
 
     fn log_as(&mut self, kind: Kind, severity: Severity, text: String) {
         let event = self.events.push(self.now, kind, severity, text);
-        self.outputs.push(Output::Log(event));
+        self.outputs.push_back(Output::Log(event));
     }
 
     fn send(&mut self, link: LinkId, message: ToServer) {
-        self.outputs.push(Output::Send { link, message });
+        self.outputs.push_back(Output::Send { link, message });
     }
 
     fn message(&mut self, link: LinkId, message: ToLb) {
@@ -371,7 +374,7 @@ impl Balancer {
         {
             let (who, from) = (name.to_owned(), link.remote);
             let act = format!("addsrv: it joins as {place}");
-            self.outputs.push(Output::Audit { who, from, act });
+            self.outputs.push_back(Output::Audit { who, from, act });
         }
         let votes = |role| matches!(role, Role::Follower | Role::Candidate | Role::Leader);
         let kind = match change {

@@ -56,7 +56,7 @@ impl Balancer {
     pub(super) fn operator_opened(&mut self, link: LinkId, from: SocketAddr, who: String) {
         if self.operators.links.len() >= MAX_OPERATORS {
             let reason = format!("{MAX_OPERATORS} operators are here already");
-            return self.outputs.push(Output::Close { link, reason });
+            return self.outputs.push_back(Output::Close { link, reason });
         }
         let operator = Operator { since: self.now, who, from, last: String::new() };
         self.operators.links.insert(link, operator);
@@ -72,7 +72,7 @@ impl Balancer {
             _ => {
                 self.operators.links.remove(&link);
                 let reason = "operators have nothing else to say".to_owned();
-                self.outputs.push(Output::Close { link, reason });
+                self.outputs.push_back(Output::Close { link, reason });
             }
         }
         true
@@ -86,7 +86,7 @@ impl Balancer {
         {
             operator.last.clone_from(&act);
             let (who, from) = (operator.who.clone(), operator.from);
-            self.outputs.push(Output::Audit { who, from, act });
+            self.outputs.push_back(Output::Audit { who, from, act });
         }
         if let Order::Introduce { lb } = wanted {
             let outcome = self.introduce(lb);
@@ -207,7 +207,7 @@ impl Balancer {
         for (link, _) in over {
             self.operator_link_closed(link);
             let reason = "nothing is left to say".to_owned();
-            self.outputs.push(Output::Close { link, reason });
+            self.outputs.push_back(Output::Close { link, reason });
         }
     }
 }

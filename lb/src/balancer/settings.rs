@@ -34,7 +34,7 @@ impl Balancer {
     }
 
     /// Takes this load balancer's own options.
-    pub fn set_options(&mut self, options: Options) {
+    pub fn handle_options(&mut self, options: Options) {
         self.known.options = options;
     }
 

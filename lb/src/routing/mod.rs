@@ -18,8 +18,9 @@
 //! - **If there is no way to a server**, requests are parked, within bounds and until their
 //!   deadline.
 //!
-//! [`Router`] does no IO except queueing frames, and the caller tells it the time. It knows links
-//! and routes. The servers behind them are the balancer's business.
+//! [`Router`] does no IO except queueing frames, and the caller tells it the time. Its inputs are
+//! the `handle_*` methods; after each, [`Router::poll_answered`] may have jobs. It knows links and
+//! routes. The servers behind them are the balancer's business.
 
 mod job;
 mod policy;
@@ -108,9 +109,9 @@ impl<W: Wire> Router<W> {
         }
     }
 
-    /// Takes a job whose next slice must be routed. [`Router::exchange`] returns it once the slice
-    /// is answered.
-    fn submit(&mut self, now: Duration, mut job: Job) {
+    /// Takes a job whose next slice must be routed. [`Router::poll_answered`] returns it once the
+    /// slice is answered.
+    pub fn handle_job(&mut self, now: Duration, mut job: Job) {
         if self.for_writes().is_some() {
             job.allow_late_chance(now);
         }
@@ -134,16 +135,8 @@ impl<W: Wire> Router<W> {
         self.place(now, job);
     }
 
-    /// Takes a job, if there is one, and returns one whose slice has been answered.
-    pub fn exchange(&mut self, now: Duration, job: Option<Job>) -> Option<Job> {
-        if let Some(job) = job {
-            self.submit(now, job);
-        }
-        self.pop_ready()
-    }
-
     /// Returns a job whose slice has been answered.
-    pub fn pop_ready(&mut self) -> Option<Job> {
+    pub fn poll_answered(&mut self) -> Option<Job> {
         self.ready.pop()
     }
 
@@ -159,12 +152,12 @@ impl<W: Wire> Router<W> {
     }
 
     /// Adds a link that was opened.
-    pub fn link_up(&mut self, id: LinkId, link: W) {
+    pub fn handle_link_opened(&mut self, id: LinkId, link: W) {
         self.links.insert(id, link);
     }
 
     /// Removes a closed link. Its pending answers will not come any more.
-    pub fn link_lost(&mut self, now: Duration, id: LinkId) {
+    pub fn handle_link_closed(&mut self, now: Duration, id: LinkId) {
         self.links.remove(&id);
         self.chooser.forget(id);
         self.session.link_lost(id);
@@ -175,7 +168,7 @@ impl<W: Wire> Router<W> {
     }
 
     /// Changes the routes for writes and reads.
-    pub fn set_routes(&mut self, now: Duration, routes: Routes) {
+    pub fn handle_routes(&mut self, now: Duration, routes: Routes) {
         if self.routes == routes {
             return;
         }
@@ -199,7 +192,7 @@ impl<W: Wire> Router<W> {
     }
 
     /// Handles the answer to frame `number`, which came over link `over`.
-    pub fn reply(&mut self, now: Duration, over: LinkId, number: u64, reply: ForwardReply) {
+    pub fn handle_reply(&mut self, now: Duration, over: LinkId, number: u64, reply: ForwardReply) {
         if self.session.is_opening(over, number) {
             self.session.opened(now, reply.is_ok());
             // After a refusal, the same server is not asked again at once.
@@ -239,7 +232,7 @@ impl<W: Wire> Router<W> {
     }
 
     /// Answers overdue jobs, and tries again with parked ones.
-    pub fn tick(&mut self, now: Duration) {
+    pub fn handle_tick(&mut self, now: Duration) {
         for (over, job) in self.sent.take_overdue(now) {
             self.chooser.answered(over);
             self.ended(now, job, Ended::Overdue, None);
@@ -250,7 +243,7 @@ impl<W: Wire> Router<W> {
 
     /// Prepares for the end of the process. Jobs that wait for a leader are refused, and jobs that
     /// were sent get an answer soon.
-    pub fn stop(&mut self, now: Duration) {
+    pub fn handle_stop(&mut self, now: Duration) {
         let by = now + ANSWER_WITHIN;
         self.stops_by = Some(by);
         // The deadline also counts if the job is parked later because its link is lost.

@@ -59,7 +59,7 @@ impl ClientPort {
         let now = self.now();
         let mut router = self.router();
         act(now, &mut router);
-        let ready = router.pop_ready();
+        let ready = router.poll_answered();
         drop(router);
         self.proceed(now, ready);
     }
@@ -68,7 +68,13 @@ impl ClientPort {
     /// sent to clients outside the lock.
     fn proceed(&self, now: Duration, next: Option<Job>) {
         let own = |to: &mut Responder<'_>| self.answer(to);
-        proceed(next, own, |job| self.router().exchange(now, job));
+        proceed(next, own, |job| {
+            let mut router = self.router();
+            if let Some(job) = job {
+                router.handle_job(now, job);
+            }
+            router.poll_answered()
+        });
     }
 
     fn router(&self) -> MutexGuard<'_, Router<Link>> {
@@ -112,7 +118,7 @@ impl ClientPort {
             _ => {
                 let mut balancer = self.balancer();
                 if resets(what) {
-                    balancer.reset_counts();
+                    balancer.handle_stats_reset();
                 }
                 let (counts, items) = stats::sums(&balancer);
                 let general = Stats {

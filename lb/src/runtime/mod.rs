@@ -184,7 +184,7 @@ impl Shell {
                 ended = &mut front_end => return ended,
                 () = shutdown.cancelled(), if !stopping => {
                     stopping = true;
-                    self.port.with_router(|now, router| router.stop(now));
+                    self.port.with_router(|now, router| router.handle_stop(now));
                 }
                 Some(input) = inputs.recv() => self.handle(input),
                 Some(administrator) = administrators.recv() => self.administer(administrator),
@@ -198,7 +198,7 @@ impl Shell {
                 },
                 _ = ticks.tick() => {
                     self.handle(Input::Tick);
-                    self.port.with_router(|now, router| router.tick(now));
+                    self.port.with_router(|now, router| router.handle_tick(now));
                 }
             }
         }
@@ -213,7 +213,7 @@ impl Shell {
         self.handle(Input::Opened { link: id, remote, hello });
         // The balancer may have closed the link already.
         if self.links.contains_key(&id) {
-            self.port.with_router(|_, router| router.link_up(id, link.clone()));
+            self.port.with_router(|_, router| router.handle_link_opened(id, link.clone()));
             let (port, inputs) = (self.port.clone(), self.inputs.clone());
             link.start(Arc::new(Receiver { id, link: link.clone(), inputs, port }));
         }
@@ -246,7 +246,8 @@ impl Shell {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
             let mut balancer = self.balancer.lock().unwrap_or_else(PoisonError::into_inner);
-            let outputs = balancer.handle(self.started.elapsed(), input);
+            balancer.handle_input(self.started.elapsed(), input);
+            let outputs: Vec<_> = std::iter::from_fn(|| balancer.poll_output()).collect();
             let routes = balancer.routes();
             let (settings, are_newest) = balancer.cluster_settings();
             self.access.set_settings(settings, are_newest);
@@ -255,7 +256,7 @@ impl Shell {
             if let (Some(cluster), None) = (cluster, &self.follows_options) {
                 self.follows_options = Some(self.follow_options(cluster));
             }
-            self.port.with_router(|now, router| router.set_routes(now, routes));
+            self.port.with_router(|now, router| router.handle_routes(now, routes));
             for output in outputs {
                 match output {
                     Output::Send { link, message } => self.send(link, &message),
@@ -281,7 +282,7 @@ impl Shell {
     fn follow_options(&self, cluster: ClusterId) -> AbortOnDropHandle<()> {
         let balancer = Arc::clone(&self.balancer);
         let take = move |options| {
-            balancer.lock().unwrap_or_else(PoisonError::into_inner).set_options(options);
+            balancer.lock().unwrap_or_else(PoisonError::into_inner).handle_options(options);
         };
         let access = Arc::clone(&self.access);
         let following = access.follow_options(cluster, self.options.clone(), take);
@@ -312,7 +313,7 @@ impl Shell {
     }
 
     fn forget(&mut self, link: LinkId) -> Option<Link> {
-        self.port.with_router(|now, router| router.link_lost(now, link));
+        self.port.with_router(|now, router| router.handle_link_closed(now, link));
         self.administrators.remove(&link);
         self.links.remove(&link)
     }
@@ -357,7 +358,9 @@ impl Receiver {
         let why = match forward::decode_forward(frame) {
             Ok(ForwardFrame::Reply { number, reply }) => {
                 let id = self.id;
-                return self.port.with_router(|now, router| router.reply(now, id, number, reply));
+                return self
+                    .port
+                    .with_router(|now, router| router.handle_reply(now, id, number, reply));
             }
             Ok(_) => "a load balancer executes no requests".to_owned(),
             Err(error) => error.to_string(),

@@ -161,7 +161,8 @@ impl World {
         }
         let at = &mut self.lbs[lb];
         let Some(balancer) = &mut at.balancer else { return };
-        let outputs = balancer.handle(Duration::from_micros(self.now - at.started_at), input);
+        balancer.handle_input(Duration::from_micros(self.now - at.started_at), input);
+        let outputs: Vec<_> = std::iter::from_fn(|| balancer.poll_output()).collect();
         let life = at.life;
         self.follow_balancer(lb);
         for output in outputs {

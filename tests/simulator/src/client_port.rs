@@ -171,8 +171,11 @@ impl ClientPort {
     ) -> (Sent, Vec<(u64, Finished)>) {
         let ClientPort { router, there, .. } = self;
         let exchange = |job: Option<Job>| {
-            *there += u64::from(job.is_some());
-            router.exchange(now, job)
+            if let Some(job) = job {
+                *there += 1;
+                router.handle_job(now, job);
+            }
+            router.poll_answered()
         };
         // Answers that only a load balancer can give are left empty, because the simulated clients
         // could not check them.

@@ -144,7 +144,7 @@ impl World {
         let now = self.lb_time(lb);
         let Some(port) = &mut self.lbs[lb].port else { return };
         act(now, &mut port.router);
-        let ready = port.router.pop_ready();
+        let ready = port.router.poll_answered();
         self.proceed(lb, ready);
     }
 
@@ -187,7 +187,7 @@ impl World {
     pub(crate) fn follow_balancer(&mut self, lb: usize) {
         let Some(balancer) = &self.lbs[lb].balancer else { return };
         let routes = balancer.routes();
-        self.with_router(lb, |now, router| router.set_routes(now, routes));
+        self.with_router(lb, |now, router| router.handle_routes(now, routes));
     }
 
     pub(crate) fn router_gains(&mut self, lb: usize, link: LinkId) {
@@ -196,11 +196,11 @@ impl World {
         let room = self.plan.link_room;
         let Some(port) = &self.lbs[lb].port else { return };
         let end = port.end_of(link, pipe, room);
-        self.with_router(lb, |_, router| router.link_up(link, end));
+        self.with_router(lb, |_, router| router.handle_link_opened(link, end));
     }
 
     pub(crate) fn router_loses(&mut self, lb: usize, link: LinkId) {
-        self.with_router(lb, |now, router| router.link_lost(now, link));
+        self.with_router(lb, |now, router| router.handle_link_closed(now, link));
     }
 
     /// A load balancer looks at the clock.
@@ -209,7 +209,7 @@ impl World {
         if let Err(what) = port.count() {
             self.fail("nothing is repeated at full speed", format!("lb-{} {what}", lb + 1));
         }
-        self.with_router(lb, |now, router| router.tick(now));
+        self.with_router(lb, |now, router| router.handle_tick(now));
         let done = |port: &ClientPort| port.stops.is_some() && port.waiting() == (0, 0);
         if self.lbs[lb].port.as_ref().is_some_and(done) {
             self.lb_has_stopped(lb);
@@ -223,7 +223,7 @@ impl World {
         };
         port.stops = Some(length);
         self.out.watch.trace.note(|| format!("lb-{} is to stop", lb + 1));
-        self.with_router(lb, |now, router| router.stop(now));
+        self.with_router(lb, |now, router| router.handle_stop(now));
         let life = self.lbs[lb].life;
         self.queue.push(self.now + DRAIN, Event::Routing(Way::Stopped { lb, life }));
     }
@@ -303,7 +303,9 @@ impl World {
         self.note_frame(lb, number, &frame, "hears from");
         match forward::decode_forward(&frame) {
             Ok(ForwardFrame::Reply { number: answers, reply }) => {
-                self.with_router(lb, |now, router| router.reply(now, number, answers, reply));
+                self.with_router(lb, |now, router| {
+                    router.handle_reply(now, number, answers, reply)
+                });
             }
             other => self.fail("servers only answer load balancers", format!("{other:?}")),
         }

@@ -135,34 +135,30 @@ impl World {
     }
 
     fn handle(&mut self, input: Input) {
-        let mut outputs = self.balancer.handle(self.now, input);
-        while !outputs.is_empty() {
-            let mut next = Vec::new();
-            for output in outputs {
-                match output {
-                    Output::Send { link, message } => self.sent.push((link, message)),
-                    Output::Close { link, .. } => self.closed.push(link),
-                    Output::Log(_) | Output::Audit { .. } => {}
-                    Output::Probe { folder, peer } => {
-                        let result = match self.unreachable.contains(&peer) {
-                            true => Err("nobody answered within 3 s".to_owned()),
-                            false => Ok(()),
-                        };
-                        let probed = Input::Probed { folder, peer, result };
-                        next.extend(self.balancer.handle(self.now, probed));
-                    }
-                    Output::Persist(memory) => {
-                        let result = if self.disk_works {
-                            self.disk = memory;
-                            Ok(())
-                        } else {
-                            Err("no space left on device".to_owned())
-                        };
-                        next.extend(self.balancer.handle(self.now, Input::Persisted(result)));
-                    }
+        self.balancer.handle_input(self.now, input);
+        while let Some(output) = self.balancer.poll_output() {
+            match output {
+                Output::Send { link, message } => self.sent.push((link, message)),
+                Output::Close { link, .. } => self.closed.push(link),
+                Output::Log(_) | Output::Audit { .. } => {}
+                Output::Probe { folder, peer } => {
+                    let result = match self.unreachable.contains(&peer) {
+                        true => Err("nobody answered within 3 s".to_owned()),
+                        false => Ok(()),
+                    };
+                    let probed = Input::Probed { folder, peer, result };
+                    self.balancer.handle_input(self.now, probed);
+                }
+                Output::Persist(memory) => {
+                    let result = if self.disk_works {
+                        self.disk = memory;
+                        Ok(())
+                    } else {
+                        Err("no space left on device".to_owned())
+                    };
+                    self.balancer.handle_input(self.now, Input::Persisted(result));
                 }
             }
-            outputs = next;
         }
     }
 

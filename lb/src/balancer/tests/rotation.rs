@@ -216,7 +216,7 @@ fn a_reset_counts_from_0_also_after_a_server_has_restarted() {
     world.connect(&mut leader);
     world.connect(&mut follower);
     assert_eq!(sum(&mut world, &mut leader, 5), 15);
-    world.balancer.reset_counts();
+    world.balancer.handle_stats_reset();
     assert_eq!(sum(&mut world, &mut leader, 0), 0);
     assert_eq!(sum(&mut world, &mut leader, 2), 2);
     leader.report.counts = Counts::default();

@@ -116,7 +116,7 @@ impl World {
         for id in 0..3 {
             let link = FakeLink::default();
             world.links.push(link.clone());
-            world.router.link_up(LinkId(id), link);
+            world.router.handle_link_opened(LinkId(id), link);
         }
         world.leads(0);
         world.open(0, OPENED);
@@ -127,11 +127,11 @@ impl World {
         let up = |id: &LinkId| !self.links[id.0 as usize].closed.get();
         let servers = (0..3).map(LinkId).filter(up).collect();
         let routes = Routes { leader: Some(LinkId(leader)), servers };
-        self.router.set_routes(self.now, routes);
+        self.router.handle_routes(self.now, routes);
     }
 
     fn nobody_leads(&mut self) {
-        self.router.set_routes(self.now, Routes::default());
+        self.router.handle_routes(self.now, Routes::default());
     }
 
     /// Answers the request to open a session at `server`. Each one has another session.
@@ -144,7 +144,7 @@ impl World {
 
     fn lose(&mut self, server: u64) {
         self.links[server as usize].closed.set(true);
-        self.router.link_lost(self.now, LinkId(server));
+        self.router.handle_link_closed(self.now, LinkId(server));
         self.settle();
     }
 
@@ -174,22 +174,27 @@ impl World {
     fn proceed(&mut self, job: Option<Job>) {
         // Its answer stands for whatever a load balancer says itself.
         let own = |to: &mut Responder<'_>| to.send(Response::Servers(&[]));
-        proceed(job, own, |job| self.router.exchange(self.now, job));
+        proceed(job, own, |job| {
+            if let Some(job) = job {
+                self.router.handle_job(self.now, job);
+            }
+            self.router.poll_answered()
+        });
     }
 
     fn settle(&mut self) {
-        let ready = self.router.pop_ready();
+        let ready = self.router.poll_answered();
         self.proceed(ready);
     }
 
     fn reply(&mut self, server: u64, number: u64, reply: ForwardReply) {
-        self.router.reply(self.now, LinkId(server), number, reply);
+        self.router.handle_reply(self.now, LinkId(server), number, reply);
         self.settle();
     }
 
     fn pass(&mut self, time: Duration) {
         self.now += time;
-        self.router.tick(self.now);
+        self.router.handle_tick(self.now);
         self.settle();
     }
 
@@ -291,7 +296,7 @@ fn reads_whose_server_is_gone_are_asked_elsewhere() {
     world.only(0);
     let seen = world.only(2);
     let routes = Routes { servers: vec![LinkId(0)], ..world.router.routes.clone() };
-    world.router.set_routes(world.now, routes);
+    world.router.handle_routes(world.now, routes);
     let last = world.only(0);
     assert_ne!(seen.number, last.number);
     world.reply(0, last.number, done("END\r\n"));

@@ -9,7 +9,7 @@ fn one_that_stops_answers_what_it_has() {
     let late = world.ask(SET);
     world.nobody_leads();
     let parked = world.ask(SET);
-    world.router.stop(world.now);
+    world.router.handle_stop(world.now);
     world.settle();
     assert_eq!(parked.answer().unwrap(), "SERVER_ERROR shutting down, not executed\r\n");
     let seen = world.seen(0);
@@ -25,7 +25,7 @@ fn one_that_stops_waits_no_longer_when_a_server_is_lost_meanwhile() {
     let mut world = World::new(Policy::Leader);
     let sent = world.ask(SET);
     let second_run_is_late = world.ask("get a\r\nstats\r\nget b\r\n");
-    world.router.stop(world.now);
+    world.router.handle_stop(world.now);
     world.pass(ANSWER_WITHIN / 2);
     let read = world.seen(0)[1].number;
     world.reply(0, read, done("A\r\n"));

@@ -8,14 +8,14 @@ const TICK: Duration = Duration::from_millis(50);
 /// Only `servers` are connected; they follow the leader.
 fn unseen(world: &mut World, servers: &[u64]) {
     let servers = servers.iter().copied().map(LinkId).collect();
-    world.router.set_routes(world.now, Routes { leader: None, servers });
+    world.router.handle_routes(world.now, Routes { leader: None, servers });
     world.settle();
 }
 
 /// The leader has a link again.
 fn is_back(world: &mut World) {
     world.links[0].closed.set(false);
-    world.router.link_up(LinkId(0), world.links[0].clone());
+    world.router.handle_link_opened(LinkId(0), world.links[0].clone());
     world.leads(0);
     world.settle();
 }
