@@ -25,8 +25,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::balancer::Balancer;
-use crate::cluster::events::{Noted, Severity};
-use crate::cluster::leader::{Leading, leading};
+use crate::cluster::events::{Event, Severity};
+use crate::cluster::leader::{KnownLeader, known_leader};
 use crate::cluster::registry::{Contact, Entry};
 
 /// The whole state as data. `counters` are those of the port for clients.
@@ -34,9 +34,9 @@ pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: D
     let (settings, registry) = (balancer.settings(), balancer.registry());
     let cluster = balancer.cluster();
     let members = cluster.map_or(&[][..], |cluster| registry.membership(cluster));
-    let leading = cluster.and_then(|cluster| leading(registry, cluster));
+    let leading = cluster.and_then(|cluster| known_leader(registry, cluster));
     let leader = leading.as_ref().and_then(|leading| leading.seen);
-    let relay = leading.as_ref().and_then(Leading::relay);
+    let relay = leading.as_ref().and_then(KnownLeader::relay);
     let mut entries: Vec<&Entry> = registry.iter().collect();
     entries.sort_by_key(|entry| entry.order);
     let heard = entries.into_iter().map(|entry| Heard {
@@ -56,7 +56,7 @@ pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: D
         wanted_voters: told.wanted_voters,
         cluster,
         at_ms: unix_ms(),
-        leader: leading.as_ref().map(Leading::name),
+        leader: leading.as_ref().map(KnownLeader::name),
         lb: Some(status::Balancer {
             name: settings.name.clone(),
             client: settings.client,
@@ -186,7 +186,7 @@ pub fn event_list(balancer: &Balancer, now: Duration) -> Vec<ClusterEvent> {
     balancer.events().iter().map(|event| as_data(event, now)).collect()
 }
 
-fn as_data(event: &Noted, now: Duration) -> ClusterEvent {
+fn as_data(event: &Event, now: Duration) -> ClusterEvent {
     ClusterEvent {
         number: event.number,
         ago_ms: now.saturating_sub(event.at).as_millis() as u64,

@@ -4,8 +4,8 @@
 //! which server has the longest log before it has asked the others. The load balancer knows it from
 //! their reports, so it tells that server to campaign at once.
 //!
-//! This is only a hint. The server itself decides whether to campaign, and the others whether to
-//! vote for it. A wrong, late or lost hint costs time, nothing else.
+//! This is only advice. The server itself decides whether to campaign, and the others whether to
+//! vote for it. Wrong, late or lost advice costs time, nothing else.
 
 use std::cmp::Reverse;
 
@@ -18,16 +18,16 @@ use crate::cluster::registry::{Contact, Entry, LinkId};
 
 /// The last steps taken about a gone leader. Each step is taken once per leader and term.
 #[derive(Default, Debug)]
-pub(super) struct Hints {
+pub(super) struct Failover {
     /// For this leader, another server was told to campaign.
-    told: Option<Hint>,
+    told: Option<GoneLeader>,
     /// This leader was taken out of the rotation. If it registers again, it stays in.
-    dropped: Option<Hint>,
+    dropped: Option<GoneLeader>,
 }
 
 /// A leader that is gone, and its term.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Hint {
+struct GoneLeader {
     cluster: ClusterId,
     leader: ServerId,
     term: u64,
@@ -39,34 +39,34 @@ impl Balancer {
     /// term.
     pub(super) fn replace_gone_leader(&mut self) {
         let Some(cluster) = self.cluster() else { return };
-        let said: Vec<Hint> = self
+        let said: Vec<GoneLeader> = self
             .voters(cluster)
             .filter_map(|(_, report, _)| {
                 let (leader, term) = report.gone_leader?;
-                Some(Hint { cluster, leader, term })
+                Some(GoneLeader { cluster, leader, term })
             })
             .collect();
-        for hint in said {
-            self.lose_sight_of(hint);
-            if self.hints.told == Some(hint) {
+        for gone in said {
+            self.lose_sight_of(gone);
+            if self.failover.told == Some(gone) {
                 continue;
             }
-            if let Some((link, name)) = self.successor(hint) {
-                self.hints.told = Some(hint);
+            if let Some((link, name)) = self.successor(gone) {
+                self.failover.told = Some(gone);
                 let members = self.registry.membership(cluster);
-                let leader = members.iter().find(|member| member.id == hint.leader);
+                let leader = members.iter().find(|member| member.id == gone.leader);
                 let leader = leader.map_or("the leader", |leader| &leader.info.name);
                 let text = format!("the process of {leader} is gone, {name} may take over");
                 self.log_as(Kind::Step, Severity::Warning, text);
-                self.send(link, ToServer::Campaign { term: hint.term });
+                self.send(link, ToServer::Campaign { term: gone.term });
             }
         }
     }
 
     /// Stops sending anything to a leader that a majority has left. If the majority is wrong, the
     /// leader registers again.
-    fn lose_sight_of(&mut self, hint: Hint) {
-        let Hint { cluster, leader, .. } = hint;
+    fn lose_sight_of(&mut self, gone: GoneLeader) {
+        let GoneLeader { cluster, leader, .. } = gone;
         let leads = |entry: &&Entry| {
             let is_it = entry.id_in(cluster) == Some(leader);
             is_it && entry.is_live() && entry.report.role == Role::Leader
@@ -74,11 +74,11 @@ impl Balancer {
         let Some(entry) = self.registry.iter().find(leads) else { return };
         let (folder, link, term) = (entry.report.info.folder, entry.link, entry.report.term);
         let left = |report: &Report| report.term >= term && report.leader != Some(leader);
-        let this = Some(Hint { term, ..hint });
-        if self.hints.dropped == this || !self.is_majority(cluster, leader, left) {
+        let this = Some(GoneLeader { term, ..gone });
+        if self.failover.dropped == this || !self.is_majority(cluster, leader, left) {
             return;
         }
-        self.hints.dropped = this;
+        self.failover.dropped = this;
         if let Some(entry) = self.registry.get_mut(folder) {
             entry.contact = Contact::Silent;
             entry.link = None;
@@ -90,8 +90,8 @@ impl Balancer {
 
     /// The voter with the longest log, if a majority of the voters are still in that term and have
     /// no leader.
-    fn successor(&self, hint: Hint) -> Option<(LinkId, String)> {
-        let Hint { cluster, leader, term } = hint;
+    fn successor(&self, gone: GoneLeader) -> Option<(LinkId, String)> {
+        let GoneLeader { cluster, leader, term } = gone;
         let is_without = |report: &Report| report.leader.is_none() && report.term == term;
         if !self.is_majority(cluster, leader, is_without) {
             return None;

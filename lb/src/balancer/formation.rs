@@ -7,13 +7,13 @@ use super::{Balancer, Output};
 use crate::cluster::bootstrap::{self, Decision};
 use crate::cluster::events::Severity;
 use crate::cluster::registry::Entry;
-use crate::cluster::saved_state::Memory;
+use crate::cluster::saved_state::SavedState;
 
 impl Balancer {
     /// Adopts the cluster of a member that reports, if this load balancer has none yet. If it is
     /// just forming a cluster itself, it gives that up: no server has been told of it.
     pub(super) fn see_cluster(&mut self, cluster: ClusterId, who: impl FnOnce() -> String) {
-        if self.memory.see(self.now, cluster) {
+        if self.persistence.see(self.now, cluster) {
             self.log(Severity::Info, format!("{} belongs to cluster {cluster}: adopted it", who()));
         }
     }
@@ -21,13 +21,13 @@ impl Balancer {
     /// Forms a cluster if it is time. The cluster is first written to disk, and exists once it is
     /// durable.
     pub(super) fn form_cluster(&mut self) {
-        if self.cluster().is_some() || !self.memory.may_save(self.now) {
+        if self.cluster().is_some() || !self.persistence.may_save(self.now) {
             return;
         }
         if let Decision::Form(voters) = self.founding() {
             let cluster = Some(self.settings.cluster_to_form);
-            let known = self.memory.known().clone();
-            let formed = self.memory.form(Memory { cluster, voters, ..known });
+            let known = self.persistence.known().clone();
+            let formed = self.persistence.form(SavedState { cluster, voters, ..known });
             self.outputs.push_back(Output::Persist(formed));
         }
     }
@@ -55,13 +55,13 @@ impl Balancer {
 
     /// Writes what is new to disk, if that is due.
     pub(super) fn save(&mut self) {
-        let unsaved = self.memory.save(self.now);
+        let unsaved = self.persistence.save(self.now);
         self.outputs.extend(unsaved.map(Output::Persist));
     }
 
     pub(super) fn persisted(&mut self, result: Result<(), String>) {
-        let formed = self.memory.saved(self.now, result.is_ok());
-        if let Some(Memory { voters, .. }) = formed {
+        let formed = self.persistence.saved(self.now, result.is_ok());
+        if let Some(SavedState { voters, .. }) = formed {
             let names: Vec<_> = voters.iter().map(|voter| &*voter.info.name).collect();
             let cluster = self.settings.cluster_to_form;
             let text = format!("cluster {cluster} is formed by {}", names.join(", "));

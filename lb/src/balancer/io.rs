@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use common::cluster::control::{Hello, ToLb, ToServer};
 use common::cluster::ids::{ClusterId, FolderId};
 
-use crate::cluster::events::Noted;
+use crate::cluster::events::Event;
 use crate::cluster::registry::LinkId;
-use crate::cluster::saved_state::Memory;
+use crate::cluster::saved_state::SavedState;
 
 /// The settings of a balancer, fixed at its creation.
 #[derive(Clone, Debug)]
@@ -69,7 +69,7 @@ pub enum Input {
     },
     /// An [`Output::Persist`] was carried out.
     Persisted(
-        /// `Ok` if the memory is durable, otherwise the reason why not.
+        /// `Ok` if the saved state is durable, otherwise the reason why not.
         Result<(), String>,
     ),
     /// Time has passed. Due several times per second.
@@ -94,8 +94,8 @@ pub enum Output {
         /// The address to dial.
         peer: SocketAddr,
     },
-    /// Make the memory durable, then report [`Input::Persisted`].
-    Persist(Memory),
+    /// Make the saved state durable, then report [`Input::Persisted`].
+    Persist(SavedState),
     /// Close a link.
     Close {
         /// The link to close.
@@ -104,7 +104,7 @@ pub enum Output {
         reason: String,
     },
     /// Log an event.
-    Log(Noted),
+    Log(Event),
     /// Note an act of an administrator in the audit log.
     Audit {
         /// The administrator, as the command says itself.

@@ -29,9 +29,9 @@ enum Need {
 }
 
 impl Balancer {
-    pub(super) fn care_for_fresh(&mut self) {
+    pub(super) fn drive_joins(&mut self) {
         // The needs depend on this write, which is done in a moment.
-        if self.memory.is_saving() {
+        if self.persistence.is_saving() {
             return;
         }
         let fresh: Vec<FolderId> =
@@ -71,8 +71,8 @@ impl Balancer {
         let place = match (place, leader) {
             (Some(place), _) => place,
             (None, Some(leader)) => return Need::Admission { leader },
-            // The memory is the best source only until a member of the cluster has reported.
-            (None, None) => match self.memory.known().voter(folder) {
+            // The saved state is the best source only until a member of the cluster has reported.
+            (None, None) => match self.persistence.known().voter(folder) {
                 Some(voter) if members.is_empty() => voter,
                 _ => {
                     let what = format!("a leader of cluster {cluster}");
@@ -94,12 +94,12 @@ impl Balancer {
     /// The first membership, for one of the first voters; empty for a server that joins later.
     ///
     /// A voter that is still fresh must be a first voter whose `Adopt` got lost, because joining
-    /// servers vote only once they have caught up. If the memory got lost as well, the reports of
+    /// servers vote only once they have caught up. If the saved state got lost as well, the reports of
     /// the members have the first voters.
     fn first_voters(&self, place: &MemberRecord, members: &[MemberRecord]) -> Vec<MemberRecord> {
-        let remembered = self.memory.known().voter(place.info.folder);
+        let remembered = self.persistence.known().voter(place.info.folder);
         if remembered.is_some_and(|voter| voter.id == place.id) {
-            self.memory.known().voters.clone()
+            self.persistence.known().voters.clone()
         } else if place.voter {
             members.iter().filter(|member| member.voter).cloned().collect()
         } else {
@@ -113,7 +113,7 @@ impl Balancer {
         let Some(link) = entry.link else { return };
         // When this load balancer answers that it knows no cluster, another one may form a cluster.
         // So it first gives members of an existing cluster time to report.
-        let hears_members = self.memory.known().cluster.is_none() && self.now < BOOTSTRAP_WAIT;
+        let hears_members = self.persistence.known().cluster.is_none() && self.now < BOOTSTRAP_WAIT;
         if hears_members && !entry.report.may_found {
             return;
         }

@@ -24,11 +24,11 @@ use model::limits::{SILENT_AFTER, UNSEEN_AFTER};
 
 use crate::cluster::discovery::{self, View};
 use crate::cluster::events::{Events, Kind, Severity};
-use crate::cluster::leader::leading;
-use crate::cluster::liveness::Health;
+use crate::cluster::leader::known_leader;
+use crate::cluster::liveness::Liveness;
 use crate::cluster::registration::{self, Verdict};
 use crate::cluster::registry::{Change, Entry, LinkId, Registry};
-use crate::cluster::saved_state::Memory;
+use crate::cluster::saved_state::SavedState;
 use crate::config::Policy;
 use crate::routing::Routes;
 
@@ -44,10 +44,10 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-use failover::Hints;
+use failover::Failover;
 use links::{OpenLink, Phase};
 use operator::Operators;
-use persistence::Remembered;
+use persistence::Persistence;
 use settings::KnownSettings;
 
 pub use io::{Input, Output, Settings};
@@ -57,7 +57,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 
 /// The leader that the log of events named last.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Named {
+struct LoggedLeader {
     id: ServerId,
     term: u64,
     /// Whether the leader itself reports to this load balancer.
@@ -71,16 +71,16 @@ pub struct Balancer {
     registry: Registry,
     links: BTreeMap<LinkId, OpenLink>,
     operators: Operators,
-    hints: Hints,
+    failover: Failover,
     known: KnownSettings,
-    memory: Remembered,
-    health: Health,
+    persistence: Persistence,
+    liveness: Liveness,
     events: Events,
     view: View,
     routes: Routes,
     /// How many answers to `get-servers` a policy has made.
-    turn: usize,
-    leader: Option<Named>,
+    cursor: usize,
+    leader: Option<LoggedLeader>,
     /// Since when followers name a leader that does not report here.
     unseen_since: Option<Duration>,
     now: Duration,
@@ -88,22 +88,22 @@ pub struct Balancer {
 }
 
 impl Balancer {
-    /// Creates a balancer that starts with the cluster in `memory`.
-    pub fn new(settings: Settings, memory: Memory) -> Self {
+    /// Creates a balancer that starts with the cluster in `saved`.
+    pub fn new(settings: Settings, saved: SavedState) -> Self {
         let view = View::empty(settings.config_version);
         Balancer {
             settings,
             registry: Registry::default(),
             links: BTreeMap::new(),
             operators: Operators::default(),
-            hints: Hints::default(),
+            failover: Failover::default(),
             known: KnownSettings::default(),
-            memory: Remembered::new(memory),
-            health: Health::default(),
+            persistence: Persistence::new(saved),
+            liveness: Liveness::default(),
             events: Events::default(),
             view,
             routes: Routes::default(),
-            turn: 0,
+            cursor: 0,
             leader: None,
             unseen_since: None,
             now: Duration::ZERO,
@@ -130,7 +130,7 @@ impl Balancer {
 
     /// The cluster that this load balancer has formed, seen or remembered.
     pub fn cluster(&self) -> Option<ClusterId> {
-        self.memory.known().cluster
+        self.persistence.known().cluster
     }
 
     /// The servers that clients are told to use.
@@ -152,9 +152,9 @@ impl Balancer {
             (Policy::RoundRobin | Policy::LeastLoaded, Some(cluster)) => cluster,
             _ => return self.view.servers.clone(),
         };
-        let servers = discovery::by_policy(&self.registry, cluster, policy, self.turn);
+        let servers = discovery::by_policy(&self.registry, cluster, policy, self.cursor);
         if let Some(&first) = servers.first() {
-            self.turn = self.turn.wrapping_add(1);
+            self.cursor = self.cursor.wrapping_add(1);
             let is_first = |entry: &&mut Entry| entry.report.info.client == first;
             if let Some(entry) = self.registry.iter_mut().find(is_first) {
                 entry.sent_there += 1;
@@ -172,7 +172,7 @@ impl Balancer {
     /// The link for messages that only the leader can handle: the leader's own, or that of a server
     /// that relays them while this load balancer cannot see the leader.
     fn link_to_leader(&self) -> Option<LinkId> {
-        leading(&self.registry, self.cluster()?)?.link()
+        known_leader(&self.registry, self.cluster()?)?.link()
     }
 
     /// The latest events.
@@ -193,8 +193,8 @@ impl Balancer {
         }
         self.form_cluster();
         self.save();
-        self.care_for_fresh();
-        self.care_for_returning();
+        self.drive_joins();
+        self.drive_rejoins();
         self.replace_gone_leader();
         self.follow_settings();
         self.publish();
@@ -297,13 +297,13 @@ impl Balancer {
     fn registered(&mut self, link: LinkId, waiting_for: Option<Waiting>) {
         let (lb, cluster) = (self.settings.name.clone(), self.cluster());
         self.send(link, ToServer::Registered { lb, cluster, waiting_for });
-        for lb in self.memory.known().introduced.clone() {
+        for lb in self.persistence.known().introduced.clone() {
             self.send(link, ToServer::RegisterWith { lb });
         }
     }
 
     fn tick(&mut self) {
-        for name in self.health.tick(self.now, &mut self.registry) {
+        for name in self.liveness.tick(self.now, &mut self.registry) {
             let text = format!("{name} is silent: it has not reported for {SILENT_AFTER:?}");
             self.log(Severity::Warning, text);
         }
@@ -330,8 +330,8 @@ impl Balancer {
 
     fn publish(&mut self) {
         let Some(cluster) = self.cluster() else { return };
-        let leading = leading(&self.registry, cluster);
-        let named = leading.as_ref().map(|leading| Named {
+        let leading = known_leader(&self.registry, cluster);
+        let named = leading.as_ref().map(|leading| LoggedLeader {
             id: leading.id,
             term: leading.term,
             is_seen: leading.seen.is_some(),
@@ -354,7 +354,7 @@ impl Balancer {
         if let Some(text) = text {
             self.leader = named;
             match named.filter(|named| named.is_seen) {
-                Some(Named { term, .. }) => {
+                Some(LoggedLeader { term, .. }) => {
                     self.log_as(Kind::Leader { term }, Severity::Info, text);
                 }
                 None => self.log_as(Kind::NoLeader, Severity::Warning, text),

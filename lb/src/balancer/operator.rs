@@ -9,7 +9,7 @@ use common::cluster::control::{Order, OrderOutcome, ToLb, ToServer};
 use common::cluster::ids::ServerId;
 
 use super::{Balancer, Output};
-use crate::cluster::events::{Noted, Severity};
+use crate::cluster::events::{Event, Severity};
 use crate::cluster::registry::{Entry, LinkId};
 
 /// An operator's link is closed after this time. Its command has ended long before.
@@ -112,7 +112,7 @@ impl Balancer {
     /// Has all servers register with the load balancer at `lb`, too: those that are here, whose names
     /// are the answer, and those that come.
     fn introduce(&mut self, lb: SocketAddr) -> OrderOutcome {
-        self.memory.introduce(self.now, lb);
+        self.persistence.introduce(self.now, lb);
         let live = self.registry.iter().filter(|entry| entry.is_live());
         let told: Vec<_> =
             live.filter_map(|entry| Some((entry.link?, entry.name().to_owned()))).collect();
@@ -172,7 +172,7 @@ impl Balancer {
             }
             _ => return,
         };
-        let is_known = |event: &Noted| event.text == text && self.now - event.at < OVERDUE;
+        let is_known = |event: &Event| event.text == text && self.now - event.at < OVERDUE;
         if !self.events.iter().any(is_known) {
             self.log(Severity::Info, text);
         }

@@ -9,32 +9,32 @@ use std::time::Duration;
 
 use common::cluster::ids::ClusterId;
 
-use crate::cluster::saved_state::Memory;
+use crate::cluster::saved_state::SavedState;
 
-/// After a failed write, the memory is written again after this time.
+/// After a failed write, the saved state is written again after this time.
 const SAVE_AGAIN: Duration = Duration::from_millis(1000);
 
 /// Most load balancers that this one introduces.
 const MAX_INTRODUCED: usize = 16;
 
 #[derive(Debug)]
-pub(super) struct Remembered {
-    known: Memory,
-    /// The memory that is being written right now.
-    saving: Option<Memory>,
+pub(super) struct Persistence {
+    known: SavedState,
+    /// The saved state that is being written right now.
+    saving: Option<SavedState>,
     /// The time of the next write. It is set if what is known is not durable yet, or if a new cluster
     /// could not be written.
     save_at: Option<Duration>,
 }
 
-impl Remembered {
-    /// Starts with a memory that is on disk.
-    pub(super) fn new(known: Memory) -> Self {
-        Remembered { known, saving: None, save_at: None }
+impl Persistence {
+    /// Starts with a saved state that is on disk.
+    pub(super) fn new(known: SavedState) -> Self {
+        Persistence { known, saving: None, save_at: None }
     }
 
     /// The cluster, its first voters if it was formed here, and the introduced load balancers.
-    pub(super) fn known(&self) -> &Memory {
+    pub(super) fn known(&self) -> &SavedState {
         &self.known
     }
 
@@ -70,20 +70,20 @@ impl Remembered {
         }
     }
 
-    /// Starts to form a cluster. Returns the memory to write first.
-    pub(super) fn form(&mut self, formed: Memory) -> Memory {
+    /// Starts to form a cluster. Returns the saved state to write first.
+    pub(super) fn form(&mut self, formed: SavedState) -> SavedState {
         self.saving.insert(formed).clone()
     }
 
-    /// Returns the memory to write now, if a write is due.
-    pub(super) fn save(&mut self, now: Duration) -> Option<Memory> {
-        let is_any = self.known != Memory::default();
+    /// Returns the saved state to write now, if a write is due.
+    pub(super) fn save(&mut self, now: Duration) -> Option<SavedState> {
+        let is_any = self.known != SavedState::default();
         let is_due = is_any && self.save_at.is_some() && self.may_save(now);
         is_due.then(|| self.saving.insert(self.known.clone()).clone())
     }
 
     /// Handles the end of a write. Returns the cluster that is formed by it, if any.
-    pub(super) fn saved(&mut self, now: Duration, is_written: bool) -> Option<&Memory> {
+    pub(super) fn saved(&mut self, now: Duration, is_written: bool) -> Option<&SavedState> {
         let written = self.saving.take()?;
         if !is_written {
             self.save_at = Some(now + SAVE_AGAIN);
@@ -107,57 +107,57 @@ mod tests {
 
     const NOW: Duration = Duration::from_secs(5);
 
-    fn cluster(id: u128) -> Memory {
-        Memory { cluster: Some(ClusterId(id)), ..Memory::default() }
+    fn cluster(id: u128) -> SavedState {
+        SavedState { cluster: Some(ClusterId(id)), ..SavedState::default() }
     }
 
     #[test]
     fn a_cluster_is_formed_once_it_is_durable() {
-        let mut remembered = Remembered::new(Memory::default());
-        remembered.form(cluster(1));
-        assert_eq!(remembered.known().cluster, None);
-        assert!(!remembered.may_save(NOW));
-        assert_eq!(remembered.saved(NOW, false), None);
-        assert!(!remembered.may_save(NOW) && remembered.may_save(NOW + SAVE_AGAIN));
-        remembered.form(cluster(2));
-        assert_eq!(remembered.saved(NOW, true), Some(&cluster(2)));
-        assert_eq!(remembered.save(NOW), None);
+        let mut persistence = Persistence::new(SavedState::default());
+        persistence.form(cluster(1));
+        assert_eq!(persistence.known().cluster, None);
+        assert!(!persistence.may_save(NOW));
+        assert_eq!(persistence.saved(NOW, false), None);
+        assert!(!persistence.may_save(NOW) && persistence.may_save(NOW + SAVE_AGAIN));
+        persistence.form(cluster(2));
+        assert_eq!(persistence.saved(NOW, true), Some(&cluster(2)));
+        assert_eq!(persistence.save(NOW), None);
     }
 
     #[test]
     fn a_cluster_that_is_seen_counts_at_once_and_is_written_until_the_disk_takes_it() {
-        let mut remembered = Remembered::new(Memory::default());
-        remembered.form(cluster(1));
-        assert!(remembered.see(NOW, ClusterId(2)));
-        assert!(!remembered.see(NOW, ClusterId(3)));
-        assert_eq!(remembered.save(NOW), None);
-        assert_eq!(remembered.known(), &cluster(2));
-        assert_eq!(remembered.saved(NOW, true), None, "the one that was being formed is given up");
-        assert_eq!(remembered.save(NOW), Some(cluster(2)));
-        remembered.saved(NOW, false);
-        assert_eq!(remembered.save(NOW), None);
-        assert_eq!(remembered.save(NOW + SAVE_AGAIN), Some(cluster(2)));
-        remembered.saved(NOW, true);
-        assert_eq!(remembered.save(2 * NOW), None);
+        let mut persistence = Persistence::new(SavedState::default());
+        persistence.form(cluster(1));
+        assert!(persistence.see(NOW, ClusterId(2)));
+        assert!(!persistence.see(NOW, ClusterId(3)));
+        assert_eq!(persistence.save(NOW), None);
+        assert_eq!(persistence.known(), &cluster(2));
+        assert_eq!(persistence.saved(NOW, true), None, "the one that was being formed is given up");
+        assert_eq!(persistence.save(NOW), Some(cluster(2)));
+        persistence.saved(NOW, false);
+        assert_eq!(persistence.save(NOW), None);
+        assert_eq!(persistence.save(NOW + SAVE_AGAIN), Some(cluster(2)));
+        persistence.saved(NOW, true);
+        assert_eq!(persistence.save(2 * NOW), None);
     }
 
     #[test]
     fn an_introduction_counts_at_once_and_is_written_with_and_without_a_cluster() {
         let [one, two] = ["10.0.0.1:5001", "10.0.0.2:5001"].map(|at| at.parse().unwrap());
-        let mut remembered = Remembered::new(Memory::default());
-        remembered.introduce(NOW, one);
-        let alone = Memory { introduced: vec![one], ..Memory::default() };
-        assert_eq!(remembered.save(NOW), Some(alone));
-        assert_eq!(remembered.saved(NOW, true), None, "that forms no cluster");
-        assert_eq!(remembered.save(NOW), None);
+        let mut persistence = Persistence::new(SavedState::default());
+        persistence.introduce(NOW, one);
+        let alone = SavedState { introduced: vec![one], ..SavedState::default() };
+        assert_eq!(persistence.save(NOW), Some(alone));
+        assert_eq!(persistence.saved(NOW, true), None, "that forms no cluster");
+        assert_eq!(persistence.save(NOW), None);
 
-        remembered.form(Memory { introduced: vec![one], ..cluster(1) });
-        remembered.introduce(NOW, two);
-        remembered.introduce(NOW, two);
-        let both = Memory { introduced: vec![one, two], ..cluster(1) };
-        assert_eq!(remembered.saved(NOW, true), Some(&both));
-        assert_eq!(remembered.save(NOW), Some(both));
-        remembered.saved(NOW, true);
-        assert_eq!(remembered.save(NOW), None);
+        persistence.form(SavedState { introduced: vec![one], ..cluster(1) });
+        persistence.introduce(NOW, two);
+        persistence.introduce(NOW, two);
+        let both = SavedState { introduced: vec![one, two], ..cluster(1) };
+        assert_eq!(persistence.saved(NOW, true), Some(&both));
+        assert_eq!(persistence.save(NOW), Some(both));
+        persistence.saved(NOW, true);
+        assert_eq!(persistence.save(NOW), None);
     }
 }

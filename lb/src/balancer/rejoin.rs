@@ -34,7 +34,7 @@ impl Balancer {
     }
 
     /// Takes the next step for every live server whose id or address differs from the membership.
-    pub(super) fn care_for_returning(&mut self) {
+    pub(super) fn drive_rejoins(&mut self) {
         let Some(cluster) = self.cluster() else { return };
         let members = self.registry.membership(cluster);
         let is_in_place = |entry: &Entry| {

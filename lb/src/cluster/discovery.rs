@@ -17,7 +17,7 @@ use common::cluster::discovery::ServerList;
 use common::cluster::ids::ClusterId;
 use model::limits::MAX_DISCOVERY_LINES;
 
-use super::leader::{Leading, leading};
+use super::leader::{KnownLeader, known_leader};
 use super::registry::{Entry, Registry};
 use crate::config::Policy;
 
@@ -57,7 +57,7 @@ pub(crate) fn newest_list(registry: &Registry, cluster: ClusterId) -> Option<Ser
 pub(crate) fn in_order(
     registry: &Registry,
     cluster: ClusterId,
-    leading: Option<&Leading<'_>>,
+    leading: Option<&KnownLeader<'_>>,
 ) -> Vec<SocketAddr> {
     let Some(leading) = leading else { return Vec::new() };
     let (mut up, learners) = rotation(registry, cluster);
@@ -79,7 +79,7 @@ pub fn by_policy(
     policy: Policy,
     turn: usize,
 ) -> Vec<SocketAddr> {
-    let leading = leading(registry, cluster);
+    let leading = known_leader(registry, cluster);
     if policy == Policy::Leader {
         return in_order(registry, cluster, leading.as_ref());
     }

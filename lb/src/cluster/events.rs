@@ -44,7 +44,7 @@ pub enum Severity {
 
 /// An event, as the load balancer has noted it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Noted {
+pub struct Event {
     /// The number, counted from 1 since the process started. A gap in the list shows.
     pub number: u64,
     /// The time since the load balancer started.
@@ -56,16 +56,16 @@ pub struct Noted {
     /// Whether it names the leader of a later term than the last one did.
     pub is_failover: bool,
     /// The events that have led to it, oldest first.
-    pub steps: Vec<Noted>,
+    pub steps: Vec<Event>,
 }
 
 /// The last [`MAX_EVENTS`] events.
 #[derive(Debug, Default)]
 pub struct Events {
-    list: VecDeque<Noted>,
+    list: VecDeque<Event>,
     count: u64,
     /// The steps since a leader was named.
-    steps: VecDeque<Noted>,
+    steps: VecDeque<Event>,
     /// The term of that leader.
     term: Option<u64>,
 }
@@ -78,10 +78,10 @@ impl Events {
         kind: Kind,
         severity: Severity,
         text: String,
-    ) -> Noted {
+    ) -> Event {
         self.count += 1;
         let number = self.count;
-        let mut event = Noted { number, at, severity, text, is_failover: false, steps: Vec::new() };
+        let mut event = Event { number, at, severity, text, is_failover: false, steps: Vec::new() };
         match kind {
             Kind::Other => {}
             Kind::Step | Kind::NoLeader => {
@@ -91,7 +91,7 @@ impl Events {
                 self.steps.push_back(event.clone());
             }
             Kind::Leader { term } => {
-                let is_recent = |step: &Noted| at.saturating_sub(step.at) <= STEPS_WITHIN;
+                let is_recent = |step: &Event| at.saturating_sub(step.at) <= STEPS_WITHIN;
                 event.steps = self.steps.drain(..).filter(is_recent).collect();
                 event.is_failover = self.term.replace(term).is_some_and(|before| before < term);
                 self.list.retain(|old| event.steps.iter().all(|step| step.number != old.number));
@@ -108,7 +108,7 @@ impl Events {
     }
 
     /// The events, oldest first.
-    pub fn iter(&self) -> impl Iterator<Item = &Noted> {
+    pub fn iter(&self) -> impl Iterator<Item = &Event> {
         self.list.iter()
     }
 }
@@ -134,7 +134,7 @@ mod tests {
         for (second, kind, text) in all {
             events.push(Duration::from_secs(*second), *kind, Severity::Info, (*text).to_owned());
         }
-        let steps = |event: &Noted| event.steps.iter().map(|step| step.text.clone()).collect();
+        let steps = |event: &Event| event.steps.iter().map(|step| step.text.clone()).collect();
         events.iter().map(|event| (event.text.clone(), event.is_failover, steps(event))).collect()
     }
 

@@ -4,8 +4,8 @@
 //! the leader alone. Then the reports of the followers name the leader, and a follower relays
 //! messages to it. Followers relay clients' requests always, and orders because they are asked to.
 //!
-//! Whether the leader is gone is another question. The followers answer that too: see the
-//! balancer's hints.
+//! Whether the leader is gone is another question. The followers answer that too: see
+//! `balancer/failover.rs`.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use super::registry::{Entry, LinkId, Registry};
 
 /// The leader, according to the newest term among the servers in contact.
 #[derive(Debug)]
-pub(crate) struct Leading<'a> {
+pub(crate) struct KnownLeader<'a> {
     pub(crate) id: ServerId,
     pub(crate) term: u64,
     /// The leader's entry, if the leader is in contact.
@@ -30,7 +30,7 @@ pub(crate) struct Leading<'a> {
 /// Finds the leader of `cluster`. `None` if this load balancer knows of none.
 ///
 /// A server follows a leader only after hearing from it in that term, so the newest term counts.
-pub(crate) fn leading(registry: &Registry, cluster: ClusterId) -> Option<Leading<'_>> {
+pub(crate) fn known_leader(registry: &Registry, cluster: ClusterId) -> Option<KnownLeader<'_>> {
     let members = registry.membership(cluster);
     let follower = |entry: &&Entry| {
         let is_there = entry.is_live() && entry.link.is_some();
@@ -65,10 +65,10 @@ pub(crate) fn leading(registry: &Registry, cluster: ClusterId) -> Option<Leading
         .filter(|(own, _)| *own != id)
         .collect();
     followers.sort_by_key(|(own, _)| *own);
-    Some(Leading { id, term, seen, followers, members })
+    Some(KnownLeader { id, term, seen, followers, members })
 }
 
-impl<'a> Leading<'a> {
+impl<'a> KnownLeader<'a> {
     /// The servers that can serve clients and pass the leader's part on to it, by id: the
     /// followers, and the leader once it reports itself as the leader. Slow ones are only among them
     /// if all are slow.
@@ -152,7 +152,7 @@ impl<'a> Leading<'a> {
     }
 }
 
-impl fmt::Display for Leading<'_> {
+impl fmt::Display for KnownLeader<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} leads in term {}", self.name(), self.term)?;
         if self.seen.is_some() {

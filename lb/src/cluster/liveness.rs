@@ -23,12 +23,12 @@ const _: () = assert!(STALL.as_millis() < SILENT_AFTER.as_millis());
 
 /// Measures the time between ticks, to notice stalls.
 #[derive(Debug, Default)]
-pub(crate) struct Health {
+pub(crate) struct Liveness {
     last_tick: Duration,
     grace_until: Duration,
 }
 
-impl Health {
+impl Liveness {
     /// Marks servers as silent that have not reported for too long. Returns their names.
     pub(crate) fn tick(&mut self, now: Duration, registry: &mut Registry) -> Vec<String> {
         if now.saturating_sub(self.last_tick) > STALL {

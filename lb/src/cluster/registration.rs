@@ -1,11 +1,11 @@
 //! Whether a reporting server is accepted.
 //!
 //! Two servers may claim the same name, address or id, or even the same folder if one is a copy.
-//! The earlier server keeps it as long as it is alive. To find out, the newcomer is held without an
-//! answer:
+//! The earlier server keeps it as long as it is alive. To find out, the later server is held without
+//! an answer:
 //!
-//! - If the earlier server reports again, the newcomer is refused.
-//! - If the earlier server falls silent, the newcomer is accepted.
+//! - If the earlier server reports again, the later one is refused.
+//! - If the earlier server falls silent, the later one is accepted.
 //!
 //! So a server that was killed and restarted a moment later is never refused because of its own
 //! earlier process.
@@ -108,8 +108,8 @@ pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Ver
     }
 }
 
-/// Decides between a newcomer and an older server. The older one proves that it is alive by
-/// reporting after the newcomer's first report.
+/// Decides between a new server and an older one. The older one proves that it is alive by
+/// reporting after the new one's first report.
 fn contest(context: &Context<'_>, older: &Entry, why: impl FnOnce() -> String) -> Verdict {
     if older.last_heard >= context.first_report + IN_FLIGHT {
         Verdict::Refuse(why())

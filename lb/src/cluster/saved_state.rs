@@ -1,10 +1,10 @@
 //! What a load balancer remembers over a restart: its cluster, the first voters if it formed that
 //! cluster, and the load balancers that it introduces to servers.
 //!
-//! This memory is a cache, because the servers' own disks decide. Losing it is safe if a member of
+//! This saved state is a cache, because the servers' own disks decide. Losing it is safe if a member of
 //! the cluster reports within [`BOOTSTRAP_WAIT`](super::bootstrap::BOOTSTRAP_WAIT).
 //!
-//! The memory is written before the first voter hears of its membership. So a load balancer that
+//! The saved state is written before the first voter hears of its membership. So a load balancer that
 //! dies between two `Adopt` messages completes the same bootstrap later, with the same ids, instead
 //! of starting another one.
 
@@ -27,7 +27,7 @@ pub const FILE_NAME: &str = "lb-memory";
 
 /// The remembered cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Memory {
+pub struct SavedState {
     /// The cluster that this load balancer has formed or seen.
     pub cluster: Option<ClusterId>,
     /// The first voters, in the order of their registration, if this load balancer formed the
@@ -37,7 +37,7 @@ pub struct Memory {
     pub introduced: Vec<SocketAddr>,
 }
 
-impl Memory {
+impl SavedState {
     /// The record of `folder` among the first voters.
     pub(crate) fn voter(&self, folder: FolderId) -> Option<&MemberRecord> {
         self.voters.iter().find(|voter| voter.info.folder == folder)
@@ -60,33 +60,33 @@ struct Version {
     format: u32,
 }
 
-/// The path of the memory of the load balancer in `dir`.
+/// The path of the saved state of the load balancer in `dir`.
 pub fn path(dir: &Path) -> PathBuf {
     dir.join(FILE_NAME)
 }
 
-/// Reads the memory at a start. Without a file, the memory is empty. If one of the two copies is
+/// Reads the saved state at a start. Without a file, the saved state is empty. If one of the two copies is
 /// damaged or missing, both are written again.
 ///
 /// # Errors
 /// Neither copy can be read: they are damaged, or of a newer format.
-pub fn load(dir: &Path) -> anyhow::Result<Memory> {
+pub fn load(dir: &Path) -> anyhow::Result<SavedState> {
     let path = path(dir);
-    let Some(memory) = either(&path, read)? else { return Ok(Memory::default()) };
-    let says_so = |path: &Path| matches!(read(path), Ok(Some(found)) if found == memory);
+    let Some(saved) = either(&path, read)? else { return Ok(SavedState::default()) };
+    let says_so = |path: &Path| matches!(read(path), Ok(Some(found)) if found == saved);
     if !says_so(&path) || !says_so(&copy_of(&path)) {
         // The copy that was read is enough for now.
-        let _ = save(dir, &memory).inspect_err(|error| tracing::warn!("{error:#}"));
+        let _ = save(dir, &saved).inspect_err(|error| tracing::warn!("{error:#}"));
     }
-    Ok(memory)
+    Ok(saved)
 }
 
-/// Reads the memory and changes nothing, so the load balancer may run. `None` if there is none.
-pub fn peek(dir: &Path) -> Option<Memory> {
+/// Reads the saved state and changes nothing, so the load balancer may run. `None` if there is none.
+pub fn peek(dir: &Path) -> Option<SavedState> {
     either(&path(dir), read).ok().flatten()
 }
 
-fn read(path: &Path) -> anyhow::Result<Option<Memory>> {
+fn read(path: &Path) -> anyhow::Result<Option<SavedState>> {
     let text = match fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -112,16 +112,16 @@ fn read(path: &Path) -> anyhow::Result<Option<Memory>> {
     }
     let Document { format: _, cluster, voters, introduced } =
         serde_json::from_slice(&text).with_context(way_out)?;
-    Ok(Some(Memory { cluster, voters, introduced }))
+    Ok(Some(SavedState { cluster, voters, introduced }))
 }
 
-/// Writes the memory durably, in two copies. A load balancer that forgot its cluster might form
+/// Writes the saved state durably, in two copies. A load balancer that forgot its cluster might form
 /// another one.
 ///
 /// # Errors
 /// The disk refused; the error names the file.
-pub fn save(dir: &Path, memory: &Memory) -> anyhow::Result<()> {
-    let Memory { cluster, voters, introduced } = memory.clone();
+pub fn save(dir: &Path, saved: &SavedState) -> anyhow::Result<()> {
+    let SavedState { cluster, voters, introduced } = saved.clone();
     let document = Document { format: FORMAT, cluster, voters, introduced };
     let mut text = serde_json::to_vec_pretty(&document).context("cannot encode the memory")?;
     text.push(b'\n');
@@ -136,7 +136,7 @@ mod tests {
     use common::cluster::control::MemberInfo;
     use common::cluster::ids::ServerId;
 
-    fn example() -> Memory {
+    fn example() -> SavedState {
         let info = MemberInfo {
             folder: FolderId(7),
             name: "srv-1".to_owned(),
@@ -144,7 +144,7 @@ mod tests {
             client: "127.0.0.1:7001".parse().unwrap(),
             incarnation: None,
         };
-        Memory {
+        SavedState {
             cluster: Some(ClusterId(9)),
             voters: vec![MemberRecord { id: ServerId(1), voter: true, info }],
             introduced: vec!["127.0.0.1:5003".parse().unwrap()],
@@ -154,10 +154,10 @@ mod tests {
     #[test]
     fn what_is_saved_is_loaded() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(load(dir.path()).unwrap(), Memory::default());
+        assert_eq!(load(dir.path()).unwrap(), SavedState::default());
         save(dir.path(), &example()).unwrap();
         assert_eq!(load(dir.path()).unwrap(), example());
-        let other = Memory { cluster: Some(ClusterId(10)), ..Memory::default() };
+        let other = SavedState { cluster: Some(ClusterId(10)), ..SavedState::default() };
         save(dir.path(), &other).unwrap();
         assert_eq!(load(dir.path()).unwrap(), other);
     }
@@ -166,7 +166,7 @@ mod tests {
     fn a_half_written_file_beside_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("lb-memory.tmp"), b"{\"form").unwrap();
-        assert_eq!(load(dir.path()).unwrap(), Memory::default());
+        assert_eq!(load(dir.path()).unwrap(), SavedState::default());
     }
 
     #[test]

@@ -75,7 +75,7 @@ pub struct Router<W> {
     links: BTreeMap<LinkId, W>,
     routes: Routes,
     /// How many followers were given up because they did not pass writes on to the leader.
-    turn: usize,
+    followers_skipped: usize,
     chooser: Chooser,
     sent: InFlight<LinkId, Job>,
     parked: ParkingLot<Job>,
@@ -97,7 +97,7 @@ impl<W: Wire> Router<W> {
         Router {
             links: BTreeMap::new(),
             routes: Routes::default(),
-            turn: 0,
+            followers_skipped: 0,
             chooser: Chooser::new(policy),
             sent: InFlight::new(0),
             parked: ParkingLot::default(),
@@ -188,7 +188,7 @@ impl<W: Wire> Router<W> {
 
     /// The link that writes go to at the moment.
     fn for_writes(&self) -> Option<LinkId> {
-        self.routes.for_writes(self.turn)
+        self.routes.for_writes(self.followers_skipped)
     }
 
     /// Handles the answer to frame `number`, which came over link `over`.
@@ -227,7 +227,7 @@ impl<W: Wire> Router<W> {
     /// tried, but not at once: otherwise all of them would be asked in turn without a pause.
     fn leave(&mut self, server: LinkId) {
         if self.routes.leader.is_none() && self.for_writes() == Some(server) {
-            self.turn += 1;
+            self.followers_skipped += 1;
         }
     }
 

@@ -9,14 +9,14 @@ use crate::config::Policy;
 #[derive(Debug)]
 pub(super) struct Chooser {
     policy: Policy,
-    turn: usize,
+    cursor: usize,
     /// How many slices each server has not answered yet.
     unanswered: BTreeMap<LinkId, usize>,
 }
 
 impl Chooser {
     pub(super) fn new(policy: Policy) -> Self {
-        Chooser { policy, turn: 0, unanswered: BTreeMap::new() }
+        Chooser { policy, cursor: 0, unanswered: BTreeMap::new() }
     }
 
     /// Chooses one of `readers`. `None` means the leader.
@@ -24,14 +24,14 @@ impl Chooser {
         if self.policy == Policy::Leader || readers.is_empty() {
             return None;
         }
-        self.turn = (self.turn + 1) % readers.len();
+        self.cursor = (self.cursor + 1) % readers.len();
         if self.policy == Policy::RoundRobin {
-            return Some(readers[self.turn]);
+            return Some(readers[self.cursor]);
         }
         // Servers with equal load take turns. So an idle load balancer does not send everything to
         // the first one.
         let load = |id: &LinkId| self.unanswered.get(id).copied().unwrap_or(0);
-        let (before, from) = readers.split_at(self.turn);
+        let (before, from) = readers.split_at(self.cursor);
         from.iter().chain(before).copied().min_by_key(load)
     }
 

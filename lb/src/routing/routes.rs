@@ -19,9 +19,9 @@ impl Routes {
     }
 
     /// The link that writes go to: the leader's or, while that is not open, the link of a follower.
-    /// `turn` selects the follower.
-    pub(super) fn for_writes(&self, turn: usize) -> Option<LinkId> {
-        let follower = || self.servers.get(turn % self.servers.len().max(1));
+    /// `skipped` selects the follower.
+    pub(super) fn for_writes(&self, skipped: usize) -> Option<LinkId> {
+        let follower = || self.servers.get(skipped % self.servers.len().max(1));
         self.leader.or_else(|| follower().copied())
     }
 

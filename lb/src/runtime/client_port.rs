@@ -156,7 +156,7 @@ impl ClientPort {
 mod tests {
     use super::*;
     use crate::balancer::Settings;
-    use crate::cluster::saved_state::Memory;
+    use crate::cluster::saved_state::SavedState;
     use bytes::Bytes;
     use common::cluster::ids::ClusterId;
 
@@ -171,7 +171,7 @@ mod tests {
             cluster_to_form: ClusterId(1),
             config_version: 7,
         };
-        let balancer = Arc::new(Mutex::new(Balancer::new(settings, Memory::default())));
+        let balancer = Arc::new(Mutex::new(Balancer::new(settings, SavedState::default())));
         let port = ClientPort::new(balancer, Policy::Leader, Instant::now(), Arc::default(), 5002);
         let mut batch = Batch::unheard(vec![request.clone()]);
         port.answer(&mut batch.responder(0));

@@ -35,7 +35,7 @@ use tokio_util::task::AbortOnDropHandle;
 use web::{Administrator, HttpPort, Node};
 
 use crate::balancer::{Balancer, Input, Output, Settings};
-use crate::cluster::events::{Noted, Severity};
+use crate::cluster::events::{Event, Severity};
 use crate::cluster::registry::LinkId;
 use crate::cluster::saved_state;
 use crate::config::LbConfig;
@@ -57,7 +57,7 @@ const MAX_ADMINISTRATORS: usize = 16;
 ///
 /// # Errors
 /// The load balancer cannot start. The error names the cause (another process in its folder, the
-/// key, the memory, a socket) and the way out.
+/// key, the saved state, a socket) and the way out.
 pub fn run<'a>(
     config: LbConfig,
     sockets: Sockets,
@@ -76,8 +76,8 @@ async fn serve(
 ) -> anyhow::Result<()> {
     let _lock = FolderLock::acquire(&config.dir)?;
     let key = ClusterKey::load(&config.key_file)?;
-    let memory = saved_state::load(&config.dir)?;
-    match memory.cluster {
+    let saved = saved_state::load(&config.dir)?;
+    match saved.cluster {
         Some(cluster) => tracing::info!(%cluster, "remembers its cluster"),
         None => tracing::info!(expect = config.expect, "knows no cluster yet"),
     }
@@ -102,7 +102,7 @@ async fn serve(
         // second during a whole run.
         config_version: unix_ms() / 1000,
     };
-    let balancer = Arc::new(Mutex::new(Balancer::new(settings, memory)));
+    let balancer = Arc::new(Mutex::new(Balancer::new(settings, saved)));
     let started = Instant::now();
 
     let front_end = FrontEndConfig::new(&config.clients, &key, config.max_value_bytes)?;
@@ -126,7 +126,7 @@ async fn serve(
     ready();
 
     let (sender, inputs) = mpsc::channel(MAX_INPUTS);
-    let shell = Shell {
+    let event_loop = EventLoop {
         balancer,
         port,
         started,
@@ -140,12 +140,12 @@ async fn serve(
         endpoint: endpoint.clone(),
         inputs: sender,
     };
-    let ended = shell.serve(inputs, administrators, &shutdown, front_end).await;
+    let ended = event_loop.serve(inputs, administrators, &shutdown, front_end).await;
     endpoint.close().await;
     ended.context("the client port broke down")
 }
 
-struct Shell {
+struct EventLoop {
     balancer: Arc<Mutex<Balancer>>,
     port: Arc<ClientPort>,
     started: Instant,
@@ -162,7 +162,7 @@ struct Shell {
     inputs: mpsc::Sender<Input>,
 }
 
-impl Shell {
+impl EventLoop {
     /// Serves until the front end has ended. After a shutdown, the answers to pending requests
     /// still arrive over the links.
     async fn serve(
@@ -266,8 +266,8 @@ impl Shell {
                         }
                     }
                     // This happens a few times in the life of a cluster, so it needs no thread.
-                    Output::Persist(memory) => {
-                        let result = saved_state::save(&self.dir, &memory);
+                    Output::Persist(saved) => {
+                        let result = saved_state::save(&self.dir, &saved);
                         let result = result.map_err(|error| format!("{error:#}"));
                         inputs.push_back(Input::Persisted(result));
                     }
@@ -337,7 +337,7 @@ impl Shell {
     }
 }
 
-fn log(event: &Noted) {
+fn log(event: &Event) {
     match event.severity {
         Severity::Info => tracing::info!("{}", event.text),
         Severity::Warning => tracing::warn!("{}", event.text),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use common::cluster::ids::{ClusterId, FolderId};
 use lb::Balancer;
 use lb::balancer::{Input, Output, Settings};
-use lb::cluster::saved_state::Memory;
+use lb::cluster::saved_state::SavedState;
 
 use crate::client_port::ClientPort;
 use crate::clients::Answer;
@@ -37,14 +37,14 @@ pub(crate) struct Lb {
     pub(crate) started_at: Micros,
     /// Counts its starts. Events for an earlier start are dropped.
     pub(crate) life: u32,
-    disk: Memory,
+    disk: SavedState,
     /// The memory that is being written.
-    writing: Option<Memory>,
+    writing: Option<SavedState>,
 }
 
 impl Lb {
     /// A load balancer that remembers its cluster.
-    pub(crate) fn remembering(memory: Memory) -> Self {
+    pub(crate) fn remembering(memory: SavedState) -> Self {
         Lb { disk: memory, ..Lb::default() }
     }
 
@@ -135,7 +135,7 @@ impl World {
             at.disk = memory;
         }
         if forgets {
-            at.disk = Memory::default();
+            at.disk = SavedState::default();
         }
         let with = if forgets { "with its memory" } else { "not its memory" };
         self.out.watch.trace.note(|| format!("lb-{} is lost, {with}", lb + 1));

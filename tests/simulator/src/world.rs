@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use common::cluster::ids::ClusterId;
-use lb::cluster::saved_state::Memory;
+use lb::cluster::saved_state::SavedState;
 use model::request::Request;
 use model::version::OLDEST;
 use raft::{Membership, NodeId};
@@ -171,7 +171,7 @@ impl World {
                 self.adopt(host, FIRST_CLUSTER, NodeId(host as u64 + 1), first.clone());
                 self.start(host);
             }
-            let memory = || Memory { cluster: Some(FIRST_CLUSTER), ..Memory::default() };
+            let memory = || SavedState { cluster: Some(FIRST_CLUSTER), ..SavedState::default() };
             self.lbs.resize_with(self.plan.lbs, || Lb::remembering(memory()));
         }
         for lb in 0..self.lbs.len() {

@@ -40,7 +40,7 @@ fn expected_servers_become_the_first_voters_and_the_first_to_register_campaigns(
             campaign: false
         })
     );
-    let formed = Memory { cluster: Some(CLUSTER), voters: expected, ..Memory::default() };
+    let formed = SavedState { cluster: Some(CLUSTER), voters: expected, ..SavedState::default() };
     assert_eq!(world.disk, formed);
 }
 
@@ -126,8 +126,8 @@ fn a_restart_between_two_adoptions_completes_the_second() {
     let adopt = world.adoption(&one).unwrap();
     one.adopt(&adopt);
 
-    for memory in [world.disk.clone(), Memory::default()] {
-        let mut world = World::with_memory(2, memory);
+    for saved in [world.disk.clone(), SavedState::default()] {
+        let mut world = World::with_saved_state(2, saved);
         let mut two = two.clone();
         let mut one = one.clone();
         world.connect(&mut one);
@@ -179,7 +179,7 @@ fn a_cluster_that_could_not_be_written_down_gives_way_to_one_that_exists() {
     world.disk_works = true;
     world.pass(2000, &[&one, &two, &old]);
     assert_eq!(world.refusal(&old), None);
-    let expected = Memory { cluster: Some(OTHER_CLUSTER), ..Memory::default() };
+    let expected = SavedState { cluster: Some(OTHER_CLUSTER), ..SavedState::default() };
     assert_eq!(world.disk, expected);
     assert_eq!(world.rotation(), [1]);
 }
@@ -206,8 +206,8 @@ fn a_member_that_reports_within_the_second_prevents_a_second_cluster() {
 #[test]
 fn a_remembered_cluster_is_never_replaced() {
     let cluster = Some(OTHER_CLUSTER);
-    let memory = Memory { cluster, voters: voters(2), ..Memory::default() };
-    let mut world = World::with_memory(2, memory.clone());
+    let saved = SavedState { cluster, voters: voters(2), ..SavedState::default() };
+    let mut world = World::with_saved_state(2, saved.clone());
     let mut three = Server::fresh(3);
     let mut four = Server::fresh(4);
     world.connect(&mut three);
@@ -215,15 +215,15 @@ fn a_remembered_cluster_is_never_replaced() {
     world.pass(60_000, &[&three, &four]);
     assert!(world.sent.iter().all(|(_, message)| !matches!(message, ToServer::Adopt { .. })));
     assert_eq!(world.balancer.cluster(), Some(OTHER_CLUSTER));
-    assert_eq!(world.disk, memory);
+    assert_eq!(world.disk, saved);
     let waiting_for = world.waiting_for(&three).unwrap();
     assert!(waiting_for.contains(&OTHER_CLUSTER.to_string()), "{waiting_for}");
 }
 
 #[test]
 fn a_first_voter_that_was_removed_meanwhile_is_not_adopted_as_one() {
-    let memory = Memory { cluster: Some(CLUSTER), voters: voters(3), ..Memory::default() };
-    let mut world = World::with_memory(3, memory);
+    let saved = SavedState { cluster: Some(CLUSTER), voters: voters(3), ..SavedState::default() };
+    let mut world = World::with_saved_state(3, saved);
     let mut one = Server::follower(1, 4, &voters(2));
     let mut three = Server::fresh(3);
     world.connect(&mut one);

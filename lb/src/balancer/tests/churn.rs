@@ -99,7 +99,7 @@ impl Churn {
         }
     }
 
-    /// Restarts the load balancer, with or without its memory. Without it, this is safe if members
+    /// Restarts the load balancer, with or without its saved state. Without it, this is safe if members
     /// report within a second, so they connect again, one in each round.
     fn restart(&mut self) {
         let forget = self.random.one_in(2);
@@ -108,7 +108,7 @@ impl Churn {
         // Link ids are never used again.
         self.world.links = links;
         if forget {
-            self.world.disk = Memory::default();
+            self.world.disk = SavedState::default();
         }
         self.incarnation += 1;
         let settings = Settings { cluster_to_form: ClusterId(self.incarnation), ..settings };

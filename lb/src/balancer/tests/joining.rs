@@ -86,5 +86,5 @@ fn a_load_balancer_that_lost_its_memory_learns_the_cluster_and_goes_on() {
     assert_eq!(world.balancer.cluster(), Some(CLUSTER));
     world.connect(&mut one);
     assert_eq!(admissions(&mut world, &one).len(), 1);
-    assert_eq!(world.disk, Memory { cluster: Some(CLUSTER), ..Memory::default() });
+    assert_eq!(world.disk, SavedState { cluster: Some(CLUSTER), ..SavedState::default() });
 }

@@ -91,8 +91,8 @@ struct World {
     balancer: Balancer,
     now: Duration,
     links: u64,
-    /// The durable memory.
-    disk: Memory,
+    /// The durable saved state.
+    disk: SavedState,
     disk_works: bool,
     /// Messages that the test has not examined yet.
     sent: Vec<(LinkId, ToServer)>,
@@ -103,10 +103,10 @@ struct World {
 
 impl World {
     fn new(expect: usize) -> World {
-        World::with_memory(expect, Memory::default())
+        World::with_saved_state(expect, SavedState::default())
     }
 
-    fn with_memory(expect: usize, memory: Memory) -> World {
+    fn with_saved_state(expect: usize, saved: SavedState) -> World {
         let settings = Settings {
             name: "lb-1".to_owned(),
             pid: 1,
@@ -118,10 +118,10 @@ impl World {
             config_version: 100,
         };
         World {
-            balancer: Balancer::new(settings, memory.clone()),
+            balancer: Balancer::new(settings, saved.clone()),
             now: Duration::ZERO,
             links: 0,
-            disk: memory,
+            disk: saved,
             disk_works: true,
             sent: Vec::new(),
             closed: Vec::new(),
@@ -131,7 +131,7 @@ impl World {
 
     /// Restarts the process. All links are lost.
     fn restart(&self, expect: usize) -> World {
-        World::with_memory(expect, self.disk.clone())
+        World::with_saved_state(expect, self.disk.clone())
     }
 
     fn handle(&mut self, input: Input) {
@@ -149,9 +149,9 @@ impl World {
                     let probed = Input::Probed { folder, peer, result };
                     self.balancer.handle_input(self.now, probed);
                 }
-                Output::Persist(memory) => {
+                Output::Persist(saved) => {
                     let result = if self.disk_works {
-                        self.disk = memory;
+                        self.disk = saved;
                         Ok(())
                     } else {
                         Err("no space left on device".to_owned())

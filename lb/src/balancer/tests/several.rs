@@ -56,7 +56,7 @@ fn none_is_founded_before_all_load_balancers_have_spoken() {
     assert_eq!(first.balancer.cluster(), Some(CLUSTER));
 }
 
-/// The load balancer has lost its memory, and the members have not connected to it yet.
+/// The load balancer has lost its saved state, and the members have not connected to it yet.
 #[test]
 fn one_that_has_just_started_does_not_say_yet_that_it_knows_no_cluster() {
     let mut started = World::new(1);
@@ -89,7 +89,7 @@ fn one_without_memory_founds_nothing_where_another_knows_a_cluster() {
     let mut knows = World::new(1);
     let mut one = Server::leader(1, 1, &voters(1));
     knows.connect(&mut one);
-    // The only member does not know the load balancer without memory, so no leader can be asked.
+    // The only member does not know the load balancer without saved state, so no leader can be asked.
     // The fresh server waits, and is told the reason.
     let mut forgot = World::new(1);
     let mut fresh = Server::fresh(5);

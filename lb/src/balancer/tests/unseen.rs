@@ -53,7 +53,7 @@ fn followers_hand_on_to_it_and_it_is_listed_first() {
     assert_eq!(world.stat("lb.leader").unwrap(), "srv-1");
     assert_eq!(world.stat("lb.leader_seen").unwrap(), "0");
     assert_eq!(world.stat("lb.relay").unwrap(), "srv-3", "the one that is furthest along");
-    let is_said = |event: &crate::cluster::events::Noted| event.text.contains("cannot reach it");
+    let is_said = |event: &crate::cluster::events::Event| event.text.contains("cannot reach it");
     world.pass(1_900, &[&servers[0], &servers[1]]);
     assert!(!world.balancer.events().iter().any(is_said), "it may be a failover");
     world.pass(100, &[&servers[0], &servers[1]]);

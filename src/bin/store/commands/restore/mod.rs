@@ -12,7 +12,7 @@ use common::os::files::{self, Disk, FileSystem as _};
 use common::os::time::unix_ms;
 use common::quic::ClusterKey;
 use indicatif::HumanBytes;
-use lb::cluster::saved_state::{self, Memory};
+use lb::cluster::saved_state::{self, SavedState};
 use server::backup::restore::{self, Founder};
 use storage::backup_file;
 use storage::keystore_file::KeystoreFileError;
@@ -224,7 +224,7 @@ pub(super) fn remember(data_dir: &DataDir, name: &str, cluster: ClusterId) -> Co
     let dir = data_dir.node(name).dir;
     files::make_dirs(&dir)
         .map_err(|error| Failure::refused(format!("cannot make {}: {error}", dir.display())))?;
-    Ok(saved_state::save(&dir, &Memory { cluster: Some(cluster), ..Memory::default() })?)
+    Ok(saved_state::save(&dir, &SavedState { cluster: Some(cluster), ..SavedState::default() })?)
 }
 
 /// What to do about load balancers that this command cannot see.
