@@ -1,6 +1,6 @@
-//! Newcomers: clients before their login, and peers in a handshake.
+//! Unauthenticated connections: clients before their login, and peers in a handshake.
 //!
-//! Anybody can be one, and stay one for as long as possible. So newcomers never keep others out: if
+//! Anybody can open one, and keep it for as long as possible. So they never keep others out: if
 //! there is no room for another, the oldest gives way.
 
 use std::collections::VecDeque;
@@ -12,28 +12,29 @@ use std::time::Duration;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until};
 
-/// The task of a newcomer holds this until the newcomer has proved who it is.
+/// The task of a connection holds this until the other side has proved who it is.
 #[derive(Default)]
-pub(crate) struct Newcomer(Arc<()>);
+pub(crate) struct PendingAuth(Arc<()>);
 
-/// The tasks of all newcomers, the oldest first, and of some that are no longer newcomers.
+/// The tasks of all unauthenticated connections, the oldest first, and of some that have since
+/// authenticated.
 #[derive(Default)]
-pub(crate) struct Newcomers(VecDeque<Entry>);
+pub(crate) struct UnauthenticatedTasks(VecDeque<Entry>);
 
 struct Entry {
-    newcomer: Weak<()>,
+    pending_auth: Weak<()>,
     since: Instant,
     task: AbortHandle,
 }
 
 impl Entry {
-    fn is_newcomer(&self) -> bool {
-        self.newcomer.strong_count() > 0
+    fn is_pending(&self) -> bool {
+        self.pending_auth.strong_count() > 0
     }
 
-    /// Ends the task of a newcomer. Returns false if it is none.
+    /// Ends the task if it is still unauthenticated. Returns whether it was.
     fn end(&self) -> bool {
-        let ends = self.is_newcomer();
+        let ends = self.is_pending();
         if ends {
             self.task.abort();
         }
@@ -41,32 +42,32 @@ impl Entry {
     }
 }
 
-impl Newcomers {
-    /// Starts the task of another newcomer.
-    pub(crate) fn add(&mut self, start: impl FnOnce(Newcomer) -> AbortHandle) {
+impl UnauthenticatedTasks {
+    /// Starts the task of another connection.
+    pub(crate) fn add(&mut self, start: impl FnOnce(PendingAuth) -> AbortHandle) {
         if self.0.len() == self.0.capacity() {
-            self.0.retain(Entry::is_newcomer);
+            self.0.retain(Entry::is_pending);
         }
-        let held = Newcomer::default();
-        let newcomer = Arc::downgrade(&held.0);
-        self.0.push_back(Entry { newcomer, since: Instant::now(), task: start(held) });
+        let held = PendingAuth::default();
+        let pending_auth = Arc::downgrade(&held.0);
+        self.0.push_back(Entry { pending_auth, since: Instant::now(), task: start(held) });
     }
 
-    /// The number of newcomers.
+    /// The number of unauthenticated connections.
     pub(crate) fn count(&self) -> usize {
-        self.0.iter().filter(|entry| entry.is_newcomer()).count()
+        self.0.iter().filter(|entry| entry.is_pending()).count()
     }
 
-    /// Ends the task of the oldest newcomer. Returns false if there is none.
+    /// Ends the task of the oldest unauthenticated connection. Returns false if there is none.
     pub(crate) fn end_oldest(&mut self) -> bool {
         iter::from_fn(|| self.0.pop_front()).any(|entry| entry.end())
     }
 
-    /// Waits until a client or peer has been a newcomer for longer than `patience`, and ends its
+    /// Waits until a connection has been unauthenticated for longer than `timeout`, and ends its
     /// task.
-    pub(crate) async fn end_late(&mut self, patience: Duration) {
+    pub(crate) async fn end_late(&mut self, timeout: Duration) {
         while let Some(since) = self.0.front().map(|oldest| oldest.since) {
-            sleep_until(since + patience).await;
+            sleep_until(since + timeout).await;
             if self.0.pop_front().is_some_and(|oldest| oldest.end()) {
                 return;
             }

@@ -78,7 +78,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::auth::unauthenticated::{Newcomer, Newcomers};
+use crate::auth::unauthenticated::{PendingAuth, UnauthenticatedTasks};
 use crate::os::reload;
 use crate::protocol::Protocol;
 use crate::protocol::memcached::Memcached;
@@ -284,7 +284,7 @@ impl FrontEnd {
         let unix = config.unix_socket.take();
         let large = Arc::new(LargeRequests::new(config.max_buffer_bytes));
         let (mut connections, mut turned_away) = (JoinSet::new(), TurnedAway::default());
-        let mut newcomers = Newcomers::default();
+        let mut unauthenticated = UnauthenticatedTasks::default();
         let mut warned = None;
         let rereading = reread(Arc::clone(&config.access));
         tokio::pin!(rereading);
@@ -296,20 +296,20 @@ impl FrontEnd {
                 Some(_) = connections.join_next() => {}
                 () = &mut rereading => {}
                 _ = changes.changed() => show_rules(&config, is_reached),
-                () = newcomers.end_late(ENTER_WITHIN) => {}
+                () = unauthenticated.end_late(ENTER_WITHIN) => {}
                 accepted = unix_socket::accept(&listener, unix.as_deref()) => match accepted {
                     Ok(client) => {
                         let is_full = connections.len() >= config.max_connections;
                         // Where everybody gets in, a client whose task has not begun yet may stay.
-                        if is_full && !(config.access.is_guarded() && newcomers.end_oldest()) {
+                        if is_full && !(config.access.is_guarded() && unauthenticated.end_oldest()) {
                             turned_away.add(client.0, &config.counters);
                             continue;
                         }
                         let (config, large) = (config.clone(), large.clone());
                         let (service, shutdown) = (service.clone(), shutdown.child_token());
-                        newcomers.add(|newcomer| {
+                        unauthenticated.add(|pending_auth| {
                             connections.spawn(serve_one(
-                                client, newcomer, config, large, service, shutdown,
+                                client, pending_auth, config, large, service, shutdown,
                             ))
                         });
                     }
@@ -339,7 +339,7 @@ fn show_rules(config: &FrontEndConfig, is_reached: bool) {
 
 async fn serve_one(
     (mut socket, client): (TcpStream, ClientAddress),
-    newcomer: Newcomer,
+    pending_auth: PendingAuth,
     config: FrontEndConfig,
     large: Arc<LargeRequests>,
     service: Arc<dyn Service>,
@@ -373,7 +373,7 @@ async fn serve_one(
         biased;
         () = shutdown.cancelled() => return,
         () = idle(config.idle_timeout.filter(|_| !config.access.is_guarded())) => return,
-        entered = enter((socket, client, input), (newcomer, &shutdown), &config.access) => entered,
+        entered = enter((socket, client, input), (pending_auth, &shutdown), &config.access) => entered,
     };
     match entered {
         Ok((socket, entry)) => {
@@ -408,11 +408,12 @@ async fn idle(timeout: Option<Duration>) {
 /// Admits a client, with a TLS handshake if the port requires it.
 async fn enter(
     (socket, client, mut input): (TcpStream, ClientAddress, BytesMut),
-    newcomer: (Newcomer, &CancellationToken),
+    pending_auth: (PendingAuth, &CancellationToken),
     access: &Access,
 ) -> io::Result<((OwnedReadHalf, OwnedWriteHalf), (Option<Arc<TlsSession>>, Gate, BytesMut))> {
     let (mut from, mut to) = socket.into_split();
-    let (session, gate) = access.admit(newcomer, client, &mut from, &mut to, &mut input).await?;
+    let (session, gate) =
+        access.admit(pending_auth, client, &mut from, &mut to, &mut input).await?;
     Ok(((from, to), (session.map(Arc::new), gate, input)))
 }
 

@@ -14,7 +14,7 @@ use proxy_header::{Error, ParseConfig, ProxyHeader};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::ClientAddress;
-use crate::telemetry::limited_log::Refusals;
+use crate::telemetry::limited_log::LimitedLog;
 
 /// How the headers of the two versions begin.
 const SIGNATURES: [&[u8]; 2] = [b"PROXY ", b"\r\n\r\n\0\r\nQUIT\n"];
@@ -65,12 +65,12 @@ impl ProxyPlace {
 #[derive(Default)]
 pub struct Proxies {
     trusted: Vec<ProxyPlace>,
-    refusals: Refusals,
+    refusals: LimitedLog,
 }
 
 impl Proxies {
     pub(super) fn new(trusted: Vec<ProxyPlace>) -> Self {
-        Proxies { trusted, refusals: Refusals::default() }
+        Proxies { trusted, refusals: LimitedLog::default() }
     }
 
     /// Reads the header of a connection from `peer`, if it has one, and returns where the client is.

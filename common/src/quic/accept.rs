@@ -11,7 +11,7 @@ use super::endpoint::Shared;
 use super::handshake::{self, Setback};
 use super::link::{CODE_VERSION, Link, describe};
 use super::tls;
-use crate::auth::unauthenticated::{Newcomer, Newcomers};
+use crate::auth::unauthenticated::{PendingAuth, UnauthenticatedTasks};
 use crate::cluster::control::Hello;
 
 /// Most links that are ready but not yet taken by the caller.
@@ -31,7 +31,7 @@ pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Accepts links until the endpoint is closed. Each handshake has its own task, so a peer that
 /// stops halfway delays no other.
 pub(super) async fn run(shared: Arc<Shared>, links: mpsc::Sender<(Link, Hello)>) {
-    let mut handshakes = Newcomers::default();
+    let mut handshakes = UnauthenticatedTasks::default();
     while let Some(incoming) = shared.quinn.accept().await {
         if shared.quinn.open_connections() >= MAX_CONNECTIONS {
             shared.refusals.warn(incoming.remote_address(), "too many connections");
@@ -49,14 +49,15 @@ pub(super) async fn run(shared: Arc<Shared>, links: mpsc::Sender<(Link, Hello)>)
             handshakes.end_oldest();
         }
         let (shared, links) = (shared.clone(), links.clone());
-        handshakes
-            .add(|newcomer| tokio::spawn(take(newcomer, shared, incoming, links)).abort_handle());
+        handshakes.add(|pending_auth| {
+            tokio::spawn(take(pending_auth, shared, incoming, links)).abort_handle()
+        });
     }
 }
 
 /// Performs the handshake with a peer, and gives the link to the caller.
 async fn take(
-    _newcomer: Newcomer,
+    _pending_auth: PendingAuth,
     shared: Arc<Shared>,
     incoming: Incoming,
     links: mpsc::Sender<(Link, Hello)>,

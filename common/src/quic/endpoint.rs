@@ -17,7 +17,7 @@ use super::socket::Socket;
 use super::{accept, dial, settings};
 use crate::cluster::control::{Hello, Party};
 use crate::telemetry::audit;
-use crate::telemetry::limited_log::Refusals;
+use crate::telemetry::limited_log::LimitedLog;
 
 /// How long [`Endpoint::connect`] tries.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
@@ -43,7 +43,7 @@ impl Drop for Owner {
 /// The state that dialling and accepting share.
 pub(super) struct Shared {
     pub(super) quinn: quinn::Endpoint,
-    pub(super) refusals: Refusals,
+    pub(super) refusals: LimitedLog,
     identity: watch::Sender<Arc<Identity>>,
     hello: Mutex<Arc<Hello>>,
 }
@@ -133,7 +133,7 @@ impl Endpoint {
         )?;
         let shared = Arc::new(Shared {
             quinn,
-            refusals: Refusals::default(),
+            refusals: LimitedLog::default(),
             identity: watch::Sender::new(Identity::of(key, client)),
             hello: Mutex::new(Arc::new(hello)),
         });

@@ -14,9 +14,9 @@ const MAX_ADDRESSES: usize = 256;
 
 /// When each address was last logged.
 #[derive(Debug, Default)]
-pub(crate) struct Refusals(Mutex<HashMap<SocketAddr, Instant>>);
+pub(crate) struct LimitedLog(Mutex<HashMap<SocketAddr, Instant>>);
 
-impl Refusals {
+impl LimitedLog {
     /// Logs that a peer was refused, unless its address was logged a moment ago.
     pub(crate) fn warn(&self, remote: SocketAddr, why: &str) {
         if self.is_due(remote, Instant::now()) {
@@ -54,17 +54,17 @@ mod tests {
 
     #[test]
     fn mentions_an_address_once_per_interval_and_not_too_many() {
-        let refusals = Refusals::default();
+        let log = LimitedLog::default();
         let now = Instant::now();
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        assert!(refusals.is_due(at(1), now));
-        assert!(!refusals.is_due(at(1), now + INTERVAL / 2));
-        assert!(refusals.is_due(at(1), now + INTERVAL));
+        assert!(log.is_due(at(1), now));
+        assert!(!log.is_due(at(1), now + INTERVAL / 2));
+        assert!(log.is_due(at(1), now + INTERVAL));
         for port in 2..5000 {
-            refusals.is_due(at(port), now + INTERVAL);
+            log.is_due(at(port), now + INTERVAL);
         }
-        assert_eq!(refusals.0.lock().unwrap().len(), MAX_ADDRESSES);
-        assert!(!refusals.is_due(at(6000), now + INTERVAL));
-        assert!(refusals.is_due(at(6000), now + INTERVAL * 2));
+        assert_eq!(log.0.lock().unwrap().len(), MAX_ADDRESSES);
+        assert!(!log.is_due(at(6000), now + INTERVAL));
+        assert!(log.is_due(at(6000), now + INTERVAL * 2));
     }
 }

@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 
 use super::in_force::Admission;
 use super::users::{Rights, Users};
-use crate::auth::unauthenticated::Newcomer;
+use crate::auth::unauthenticated::PendingAuth;
 use crate::protocol::{Codec, Login, Notice};
 
 /// One password is hashed at a time, so wrong ones cannot take all processors.
@@ -21,7 +21,7 @@ pub(in crate::port) struct Gate {
     rights: Option<Arc<Rights>>,
     news: Option<LoginResult>,
     /// Held until the first login.
-    newcomer: Option<Newcomer>,
+    pending_auth: Option<PendingAuth>,
     /// The name and password of a failed login that [`Gate::hash_password`] may still accept.
     unhashed: Option<(Vec<u8>, Vec<u8>)>,
     /// `None` for a client with the cluster key, which no change of the rules concerns.
@@ -37,9 +37,9 @@ pub(in crate::port) enum LoginResult {
 
 impl Gate {
     /// The gate for a client that has passed everything but a login as one of `users`.
-    pub(super) fn new(users: Option<Arc<Users>>, newcomer: Newcomer) -> Self {
-        let newcomer = users.is_some().then_some(newcomer);
-        Gate { users, newcomer, ..Gate::default() }
+    pub(super) fn new(users: Option<Arc<Users>>, pending_auth: PendingAuth) -> Self {
+        let pending_auth = users.is_some().then_some(pending_auth);
+        Gate { users, pending_auth, ..Gate::default() }
     }
 
     /// The same gate, for a connection that is closed when the rules no longer admit it.
@@ -135,7 +135,7 @@ impl Gate {
         if let Some(admission) = &self.admission {
             admission.logged_in(&rights);
         }
-        (self.rights, self.news, self.newcomer) =
+        (self.rights, self.news, self.pending_auth) =
             (Some(rights), Some(LoginResult::Succeeded), None);
         Notice::LoggedIn
     }

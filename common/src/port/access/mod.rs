@@ -47,12 +47,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::ClientAddress;
 use super::request_side::LINGER;
-use crate::auth::unauthenticated::Newcomer;
+use crate::auth::unauthenticated::PendingAuth;
 use crate::input::text_file::{self, FileError};
 use crate::os::time::unix_ms;
 use crate::protocol::memcached::{PORT_CLOSED, PROVES_KEY, SPEAK_TLS, TLS_HANDSHAKE};
 use crate::quic::ClusterKey;
-use crate::telemetry::limited_log::Refusals;
+use crate::telemetry::limited_log::LimitedLog;
 use crate::telemetry::vitals::{ClientCertificate, Vitals};
 use expiries::Expiries;
 use in_force::{Admitted, InForce};
@@ -118,7 +118,7 @@ pub struct Access {
     max_value_bytes: AtomicUsize,
     admitted: Admitted,
     changes: watch::Sender<()>,
-    refusals: Refusals,
+    refusals: LimitedLog,
     expiries: Expiries,
 }
 
@@ -209,14 +209,14 @@ impl Access {
     /// The client has left, or lacks the TLS or the certificate that the port requires.
     pub(super) async fn admit(
         &self,
-        (newcomer, ends): (Newcomer, &CancellationToken),
+        (pending_auth, ends): (PendingAuth, &CancellationToken),
         client: ClientAddress,
         from: &mut OwnedReadHalf,
         to: &mut OwnedWriteHalf,
         input: &mut BytesMut,
     ) -> io::Result<(Option<TlsSession>, Gate)> {
         // Where everybody gets in, a client may be silent for as long as it likes.
-        let newcomer = Some(newcomer).filter(|_| self.is_guarded()).unwrap_or_default();
+        let pending_auth = Some(pending_auth).filter(|_| self.is_guarded()).unwrap_or_default();
         if input.is_empty() && from.read_buf(input).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -236,7 +236,7 @@ impl Access {
                 return Err(io::Error::other(why));
             }
             (TLS_HANDSHAKE, Some(tls), ..) => (tls, Some(admission)),
-            (_, None, ..) => return Ok((None, Gate::new(users, newcomer).admitted(admission))),
+            (_, None, ..) => return Ok((None, Gate::new(users, pending_auth).admitted(admission))),
             (_, Some(_), ..) => {
                 to.write_all([SPEAK_TLS, "\r\n"].concat().as_bytes()).await?;
                 return Err(io::Error::other("it does not speak TLS"));
@@ -256,7 +256,7 @@ impl Access {
             }
             return Err(error);
         }
-        let gate = admission.map(|admission| Gate::new(users, newcomer).admitted(admission));
+        let gate = admission.map(|admission| Gate::new(users, pending_auth).admitted(admission));
         Ok((Some(session), gate.unwrap_or_default()))
     }
 

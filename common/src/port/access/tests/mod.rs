@@ -83,7 +83,7 @@ fn only_who_may_write_can_win_a_stale_item() {
     let (key, flags) = (Bytes::from_static(b"shop/1"), Bytes::from_static(b" v"));
     let get = Request::MetaGet { key, flags, debug: false, claims: true, peeks: false };
     for (name, word, wins) in [("alice", "secret", true), ("reports", "pw2", false)] {
-        let mut gate = Gate::new(Some(Arc::new(users())), Newcomer::default());
+        let mut gate = Gate::new(Some(Arc::new(users())), PendingAuth::default());
         let login = Operation::Store(Store {
             verb: StoreVerb::Set,
             key: Bytes::from_static(b"any"),
