@@ -5,10 +5,10 @@
 //! | [`os`] | files, sockets, names, usage, systemd |
 //! | [`input`] | values and files that people write |
 //! | [`telemetry`] | counters, histograms, the audit log, log levels |
-//! | [`auth`] | certificates, and peers that have not proved who they are |
+//! | [`auth`] | the cluster key, certificates, and peers that have not proved who they are |
 //! | [`protocol`] | the protocols of clients |
 //! | [`cluster`] | control messages, status, health, forwarding |
-//! | [`quic`] | authenticated links between nodes |
+//! | [`quic`] | authenticated links between nodes; behind the default feature `quic` |
 //! | [`port`] | the port for clients: connections, access, back pressure |
 //!
 //! This crate does not know what a server or a load balancer does with a request.
@@ -19,6 +19,7 @@ pub mod input;
 pub mod os;
 pub mod port;
 pub mod protocol;
+#[cfg(feature = "quic")]
 pub mod quic;
 mod released;
 pub mod telemetry;

@@ -18,5 +18,5 @@ moved! {
     memcached { model::operation::StoreVerb }
     operation { model::operation::* }
     status { crate::cluster::status::* }
-    udp { crate::quic::ClusterKey }
+    udp { crate::auth::cluster_key::ClusterKey }
 }

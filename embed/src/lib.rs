@@ -92,7 +92,7 @@
 #[cfg(test)]
 mod tests;
 
-pub use common::quic::ClusterKey;
+pub use common::auth::cluster_key::ClusterKey;
 pub use raft::{Index, NodeId, Term};
 pub use server::embedding::{
     Failure, MAX_COMMAND_BYTES, Network, ProposeError, ReadError, Replica, ReplicaConfig,

@@ -78,11 +78,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::auth::cluster_key::ClusterKey;
 use crate::auth::unauthenticated::{PendingAuth, UnauthenticatedTasks};
 use crate::os::reload;
 use crate::protocol::Protocol;
 use crate::protocol::memcached::Memcached;
-use crate::quic::ClusterKey;
 use crate::telemetry::audit;
 use access::{Gate, TlsSession};
 use connection::Connection;

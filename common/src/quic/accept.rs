@@ -7,9 +7,9 @@ use std::time::Duration;
 use quinn::{ConnectionError, Incoming};
 use tokio::sync::mpsc;
 
-use super::endpoint::Shared;
 use super::handshake::{self, Setback};
 use super::link::{CODE_VERSION, Link, describe};
+use super::shared::Shared;
 use super::tls;
 use crate::auth::unauthenticated::{PendingAuth, UnauthenticatedTasks};
 use crate::cluster::control::Hello;

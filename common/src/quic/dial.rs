@@ -7,11 +7,11 @@ use quinn::{Connection, ConnectionError};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout_at};
 
-use super::endpoint::Shared;
 use super::error::ConnectError;
 use super::handshake::{self, Setback};
 use super::link::{CODE_SUPERSEDED, CODE_VERSION, Link, describe};
 use super::settings::SILENCE_LIMIT;
+use super::shared::Shared;
 use super::tls::{self, SERVER_NAME};
 use crate::cluster::control::Hello;
 

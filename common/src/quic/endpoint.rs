@@ -6,15 +6,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use rustls::pki_types::CertificateDer;
 use tokio::sync::{mpsc, watch};
 
-use super::certificates::Certificates;
 use super::error::ConnectError;
-use super::key::ClusterKey;
-use super::link::{CODE_CLOSED, Link};
+use super::link::Link;
+use super::shared::{Identity, Shared};
 use super::socket::Socket;
 use super::{accept, dial, settings};
+use crate::auth::cluster_key::ClusterKey;
 use crate::cluster::control::{Hello, Party};
 use crate::telemetry::audit;
 use crate::telemetry::limited_log::LimitedLog;
@@ -37,68 +36,6 @@ struct Owner {
 impl Drop for Owner {
     fn drop(&mut self) {
         self.shared.close();
-    }
-}
-
-/// The state that dialling and accepting share.
-pub(super) struct Shared {
-    pub(super) quinn: quinn::Endpoint,
-    pub(super) refusals: LimitedLog,
-    identity: watch::Sender<Arc<Identity>>,
-    hello: Mutex<Arc<Hello>>,
-}
-
-/// What this side shows of the cluster key.
-pub(super) struct Identity {
-    /// The settings for dialling.
-    pub(super) client: quinn::ClientConfig,
-    /// The fingerprint of the key.
-    pub(super) fingerprint: String,
-    certificates: Option<Arc<Certificates>>,
-}
-
-impl Identity {
-    fn of(key: &ClusterKey, client: quinn::ClientConfig) -> Arc<Self> {
-        let certificates = key.certificates.clone();
-        Arc::new(Identity { client, fingerprint: key.fingerprint(), certificates })
-    }
-}
-
-impl Shared {
-    pub(super) fn hello(&self) -> Arc<Hello> {
-        self.hello.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    pub(super) fn identity(&self) -> Arc<Identity> {
-        self.identity.borrow().clone()
-    }
-
-    /// Closes a new link whenever its peer's certificate is revoked.
-    pub(super) fn close_if_revoked(&self, link: &Link) {
-        if self.identity().certificates.is_none() {
-            return;
-        }
-        let (connection, mut identity) =
-            (link.inner().connection().clone(), self.identity.subscribe());
-        let chain = connection.peer_identity().and_then(|chain| chain.downcast().ok());
-        let chain: Box<Vec<CertificateDer<'static>>> = chain.unwrap_or_default();
-        let revokes = move |identity: &Arc<Identity>| {
-            identity.certificates.as_ref().is_some_and(|certificates| certificates.revoke(&chain))
-        };
-        tokio::spawn(async move {
-            tokio::select! {
-                _ = connection.closed() => {}
-                Ok(_) = identity.wait_for(revokes) => {
-                    let remote = connection.remote_address();
-                    tracing::warn!(%remote, "link closed: the peer's certificate is revoked");
-                    connection.close(CODE_CLOSED, b"the certificate of this host is revoked");
-                }
-            }
-        });
-    }
-
-    fn close(&self) {
-        self.quinn.close(CODE_CLOSED, b"the peer's process ends");
     }
 }
 

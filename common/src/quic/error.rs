@@ -1,59 +1,7 @@
 //! The errors of the UDP side, in words for the operator.
 
-use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
-
-/// The reason why there is no cluster key.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum KeyError {
-    /// The file does not exist.
-    #[error(
-        "no cluster key at {}: copy cluster.key there from a host of the cluster, or start the first load balancer, which makes one",
-        path.display()
-    )]
-    Missing {
-        /// The expected path of the file.
-        path: PathBuf,
-    },
-    /// The file exists, but cannot be read.
-    #[error("cannot read the cluster key {}: {source}; its owner must be the user who runs the store", path.display())]
-    Read {
-        /// The path of the file.
-        path: PathBuf,
-        /// The system's error.
-        source: io::Error,
-    },
-    /// The file contains something else.
-    #[error(
-        "{} is not a cluster key ({why}): it must hold 64 hexadecimal digits on a line; copy cluster.key again from a host of the cluster",
-        path.display()
-    )]
-    Malformed {
-        /// The path of the file.
-        path: PathBuf,
-        /// The error in the content.
-        why: &'static str,
-    },
-    /// The file names certificates that cannot be used.
-    #[error("the certificates that {} names cannot be used: {why}", path.display())]
-    Certificates {
-        /// The path of the file.
-        path: PathBuf,
-        /// What is wrong, and in which file.
-        why: String,
-    },
-    /// A new key cannot be written.
-    #[error("cannot write a new cluster key to {}: {source}; check that the folder is writable and not full", path.display())]
-    Write {
-        /// The path of the file.
-        path: PathBuf,
-        /// The system's error.
-        source: io::Error,
-    },
-}
 
 /// The reason why there is no link.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::{ClusterKey, Endpoint};
+use super::Endpoint;
+use crate::auth::cluster_key::ClusterKey;
 use crate::os::reload;
 use crate::port::Access;
 use crate::telemetry::audit;

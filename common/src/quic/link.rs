@@ -8,24 +8,13 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BytesMut};
 use quinn::{Connection, ConnectionError, RecvStream, SendStream, VarInt};
 
 use super::error::SendError;
 use super::lanes::{LANES, Lane, Outgoing};
-use super::read::{self, Fault};
+use super::read::{self, Fault, Receive};
 use super::settings::SILENCE_LIMIT;
-
-/// Receives the frames of a link. The frames of a lane arrive in the order in which they were sent.
-/// The calls come from the link's task, so they must not block.
-pub trait Receive: Send + Sync {
-    /// Handles a frame. It may be a slice of the datagrams that it arrived in, which can hold up to
-    /// 64 KiB of memory. So copy what must be kept for long.
-    fn frame(&self, lane: Lane, frame: Bytes);
-
-    /// Handles the end of the link. This is the last call, and happens once.
-    fn closed(&self, reason: String);
-}
 
 /// A normal close. These codes are for the peer's program; the text of the reason is for people.
 pub(super) const CODE_CLOSED: VarInt = VarInt::from_u32(0);
@@ -244,7 +233,7 @@ impl Inner {
     }
 
     /// Whether this is the lane's first stream.
-    pub(super) fn first_of(&self, lane: Lane) -> bool {
+    fn first_of(&self, lane: Lane) -> bool {
         let bit = 1 << lane.index();
         self.opened.fetch_or(bit, Ordering::Relaxed) & bit == 0
     }
@@ -331,11 +320,23 @@ async fn deliver(link: Link, mut control: RecvStream, receive: Arc<dyn Receive>)
     };
     tokio::join!(
         async { checked(read::frames(Lane::Control, &mut control, &*receive).await) },
-        async { checked(read::next_lane(inner, &*receive).await) },
-        async { checked(read::next_lane(inner, &*receive).await) },
-        async { checked(read::next_lane(inner, &*receive).await) },
-        async { checked(read::next_lane(inner, &*receive).await) },
-        async { checked(read::next_lane(inner, &*receive).await) },
+        async { checked(next_lane(inner, &*receive).await) },
+        async { checked(next_lane(inner, &*receive).await) },
+        async { checked(next_lane(inner, &*receive).await) },
+        async { checked(next_lane(inner, &*receive).await) },
+        async { checked(next_lane(inner, &*receive).await) },
     );
     receive.closed(link.closed().await);
+}
+
+/// Delivers the frames of the next lane that the peer opens.
+async fn next_lane(inner: &Inner, receive: &dyn Receive) -> Result<(), Fault> {
+    let Ok(mut stream) = inner.connection().accept_uni().await else {
+        return Err(Fault::Lost);
+    };
+    let lane = read::lane(&mut stream).await?;
+    if !inner.first_of(lane) {
+        return Err(Fault::Rules(format!("a second stream for lane {lane:?}")));
+    }
+    read::frames(lane, &mut stream, receive).await
 }

@@ -46,26 +46,26 @@
 //! - No migration to another address. If a peer's address changes, it is dialled again.
 
 mod accept;
-mod certificates;
 mod dial;
 mod endpoint;
 mod error;
 mod handshake;
-mod key;
 pub mod key_rotation;
 mod lanes;
 mod link;
 mod read;
 mod settings;
+mod shared;
 mod socket;
 mod tls;
 
 #[cfg(test)]
 mod tests;
 
+pub use crate::auth::cluster_key::ClusterKey;
 pub use endpoint::Endpoint;
-pub use error::{ConnectError, KeyError, SendError};
-pub use key::ClusterKey;
+pub use error::{ConnectError, SendError};
 pub use lanes::Lane;
-pub use link::{Link, PathStats, Receive};
+pub use link::{Link, PathStats};
+pub use read::Receive;
 pub use settings::{KEEP_ALIVE_INTERVAL, SILENCE_LIMIT};

@@ -5,7 +5,17 @@ use model::limits::MAX_FRAME_BYTES;
 use quinn::{ReadError, ReadExactError, RecvStream};
 
 use super::lanes::{HEADER_BYTES, Lane};
-use super::link::{Inner, Receive};
+
+/// Receives the frames of a link. The frames of a lane arrive in the order in which they were sent.
+/// The calls come from the link's task, so they must not block.
+pub trait Receive: Send + Sync {
+    /// Handles a frame. It may be a slice of the datagrams that it arrived in, which can hold up to
+    /// 64 KiB of memory. So copy what must be kept for long.
+    fn frame(&self, lane: Lane, frame: Bytes);
+
+    /// Handles the end of the link. This is the last call, and happens once.
+    fn closed(&self, reason: String);
+}
 
 /// The error that ended a lane.
 pub(super) enum Fault {
@@ -69,18 +79,6 @@ pub(super) async fn frames(
         return Err(Fault::Rules("a lane ended within a frame".into()));
     }
     Ok(())
-}
-
-/// Delivers the frames of the next lane that the peer opens.
-pub(super) async fn next_lane(inner: &Inner, receive: &dyn Receive) -> Result<(), Fault> {
-    let Ok(mut stream) = inner.connection().accept_uni().await else {
-        return Err(Fault::Lost);
-    };
-    let lane = lane(&mut stream).await?;
-    if !inner.first_of(lane) {
-        return Err(Fault::Rules(format!("a second stream for lane {lane:?}")));
-    }
-    frames(lane, &mut stream, receive).await
 }
 
 fn check_length(length: usize, limit: usize) -> Result<(), Fault> {

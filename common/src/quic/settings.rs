@@ -9,9 +9,9 @@ use quinn::{EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TransportConfig, Va
 use quinn_proto::HashedConnectionIdGenerator;
 use ring::hmac;
 
-use super::key::ClusterKey;
 use super::lanes::Lane;
 use super::tls;
+use crate::auth::cluster_key::ClusterKey;
 
 /// A link is closed after this time without a packet from the peer.
 ///

@@ -18,6 +18,7 @@ pub(crate) struct LimitedLog(Mutex<HashMap<SocketAddr, Instant>>);
 
 impl LimitedLog {
     /// Logs that a peer was refused, unless its address was logged a moment ago.
+    #[cfg(feature = "quic")]
     pub(crate) fn warn(&self, remote: SocketAddr, why: &str) {
         if self.is_due(remote, Instant::now()) {
             // Whoever calls may have chosen the text. It must not look like lines of this log.

@@ -7,3 +7,6 @@ pub(crate) mod limited_log;
 pub mod log_levels;
 pub mod log_queue;
 pub mod vitals;
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -16,10 +16,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use common::auth::cluster_key::ClusterKey;
 use common::auth::pki::{self, PkiFile, Usage};
 use common::input::text_file::FileError;
 use common::protocol::memcached::PROVES_KEY;
-use common::quic::ClusterKey;
 use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::sign::SingleCertAndKey;

@@ -47,11 +47,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::ClientAddress;
 use super::request_side::LINGER;
+use crate::auth::cluster_key::ClusterKey;
 use crate::auth::unauthenticated::PendingAuth;
 use crate::input::text_file::{self, FileError};
 use crate::os::time::unix_ms;
 use crate::protocol::memcached::{PORT_CLOSED, PROVES_KEY, SPEAK_TLS, TLS_HANDSHAKE};
-use crate::quic::ClusterKey;
 use crate::telemetry::limited_log::LimitedLog;
 use crate::telemetry::vitals::{ClientCertificate, Vitals};
 use expiries::Expiries;

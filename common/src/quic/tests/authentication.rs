@@ -7,7 +7,8 @@ use rustls::{DigitallySignedStruct, SignatureScheme};
 
 use super::{ClusterKey, Endpoint, Warnings, accept, address, endpoint, hello, socket};
 use crate::quic::accept::{HANDSHAKE_TIMEOUT, MAX_HANDSHAKES};
-use crate::quic::{ConnectError, settings, tls};
+use crate::quic::tls;
+use crate::quic::{ConnectError, settings};
 
 #[tokio::test]
 async fn a_different_key_is_refused_and_logged_on_both_sides() {

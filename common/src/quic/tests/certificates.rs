@@ -9,7 +9,8 @@ use rcgen::{
 use tempfile::TempDir;
 
 use super::*;
-use crate::quic::{ConnectError, KeyError};
+use crate::auth::cluster_key::KeyError;
+use crate::quic::ConnectError;
 
 const LINES: &str = "ca ca.pem\ncert cert.pem\nkey key.pem\n";
 

@@ -3,14 +3,13 @@
 
 mod authentication;
 mod certificates;
-mod keys;
 mod links;
 mod paths;
 mod restart;
 mod wire;
 
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +17,7 @@ use tokio::sync::mpsc;
 
 use super::{ClusterKey, Endpoint, Lane, Link, Receive};
 use crate::cluster::control::{Hello, Party};
+use crate::telemetry::tests::Warnings;
 
 /// More than any test should ever need, less than anybody waits.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -103,49 +103,4 @@ async fn accept(endpoint: &Endpoint) -> (Link, Hello) {
 async fn pair(a: &Endpoint, b: &Endpoint) -> (Link, Link) {
     let (dialled, accepted) = tokio::join!(a.connect(address(b)), accept(b));
     (dialled.expect("a link").0, accepted.0)
-}
-
-/// Collects the warnings logged on this thread while it lives.
-#[derive(Clone, Default)]
-struct Warnings(Arc<Mutex<Vec<String>>>);
-
-impl Warnings {
-    fn collect(&self) -> tracing::subscriber::DefaultGuard {
-        tracing::subscriber::set_default(self.clone())
-    }
-
-    fn take(&self) -> Vec<String> {
-        std::mem::take(&mut self.0.lock().unwrap())
-    }
-}
-
-impl tracing::Subscriber for Warnings {
-    fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
-        *metadata.level() <= tracing::Level::WARN
-    }
-
-    fn new_span(&self, _: &tracing::span::Attributes<'_>) -> tracing::span::Id {
-        tracing::span::Id::from_u64(1)
-    }
-
-    fn record(&self, _: &tracing::span::Id, _: &tracing::span::Record<'_>) {}
-
-    fn record_follows_from(&self, _: &tracing::span::Id, _: &tracing::span::Id) {}
-
-    fn event(&self, event: &tracing::Event<'_>) {
-        struct Text(String);
-        impl tracing::field::Visit for Text {
-            fn record_debug(&mut self, field: &tracing::field::Field, value: &dyn std::fmt::Debug) {
-                use std::fmt::Write as _;
-                write!(self.0, "{field}={value:?} ").unwrap();
-            }
-        }
-        let mut text = Text(String::new());
-        event.record(&mut text);
-        self.0.lock().unwrap().push(text.0);
-    }
-
-    fn enter(&self, _: &tracing::span::Id) {}
-
-    fn exit(&self, _: &tracing::span::Id) {}
 }

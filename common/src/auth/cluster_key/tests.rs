@@ -1,8 +1,8 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use super::{ClusterKey, Warnings};
-use crate::quic::KeyError;
+use super::{ClusterKey, KeyError};
+use crate::telemetry::tests::Warnings;
 
 #[test]
 fn a_key_file_is_made_once_and_kept_private() {

@@ -24,7 +24,6 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 
 use super::certificates::Certificates;
 use super::error::KeyError;
-use super::tls;
 use crate::input::text_file;
 use crate::os::files;
 
@@ -37,7 +36,7 @@ const MAX_KEYS: usize = 4;
 /// Separates the keys that are derived here from those of any other use of the same secret.
 const SALT: &[u8] = b"store cluster key 1";
 
-/// The secret that proves that a process belongs to the cluster. All keys of the UDP side are
+/// The secret that proves that a process belongs to the cluster. All keys of links are
 /// derived from it by HKDF. The secret itself is never sent.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClusterKey {
@@ -45,7 +44,7 @@ pub struct ClusterKey {
     /// Further keys that are accepted from others.
     also: Vec<[u8; KEY_BYTES]>,
     /// If there are certificates, only they count for others, and `own` is a secret of this host.
-    pub(super) certificates: Option<Arc<Certificates>>,
+    pub(crate) certificates: Option<Arc<Certificates>>,
 }
 
 impl ClusterKey {
@@ -181,19 +180,7 @@ impl ClusterKey {
         hex(&self.derive::<4>(&[b"fingerprint"]))
     }
 
-    /// The TLS configuration of a command that uses a port for clients. Both sides prove that they
-    /// have the key, and neither learns it. The port expects the byte
-    /// [`PROVES_KEY`](crate::protocol::memcached::PROVES_KEY) before the handshake.
-    pub fn dialling_tls(&self) -> Arc<rustls::ClientConfig> {
-        Arc::new(tls::over_tcp(self).0)
-    }
-
-    /// The TLS configuration of the port, for the same handshake.
-    pub(crate) fn accepting_tls(&self) -> Arc<rustls::ServerConfig> {
-        Arc::new(tls::over_tcp(self).1)
-    }
-
-    pub(super) fn derive<const N: usize>(&self, purpose: &[&[u8]]) -> [u8; N] {
+    pub(crate) fn derive<const N: usize>(&self, purpose: &[&[u8]]) -> [u8; N] {
         let mut out = [0; N];
         hkdf::Salt::new(hkdf::HKDF_SHA256, SALT)
             .extract(&self.own)

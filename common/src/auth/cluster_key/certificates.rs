@@ -24,9 +24,9 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, DigitallySignedStruct, SignatureScheme};
+use rustls::{DigitallySignedStruct, SignatureScheme};
 
-use super::tls::crypto_provider;
+use super::provider::crypto_provider;
 use crate::auth::pki::{self, PkiFile, Usage};
 use crate::input::text_file::FileError;
 
@@ -35,7 +35,7 @@ const WORDS: [&str; 4] = ["ca", "cert", "key", "crl"];
 
 /// The certificate of this host, and the rules for those of others.
 #[derive(Debug)]
-pub(super) struct Certificates {
+pub(crate) struct Certificates {
     pub(super) own: Arc<CertifiedKey>,
     pub(super) verifier: Arc<dyn ClientCertVerifier>,
     /// A hash of the private key. It takes the place of the shared key for secrets of this host.
@@ -105,8 +105,9 @@ impl Certificates {
     }
 
     /// Whether a certificate of this chain is revoked.
-    pub(super) fn revoke(&self, chain: &[CertificateDer<'_>]) -> bool {
-        self.check(chain, UnixTime::now()) == Err(CertificateError::Revoked.into())
+    #[cfg(feature = "quic")]
+    pub(crate) fn revoke(&self, chain: &[CertificateDer<'_>]) -> bool {
+        self.check(chain, UnixTime::now()) == Err(rustls::CertificateError::Revoked.into())
     }
 }
 

@@ -1,0 +1,73 @@
+//! The part of an endpoint that dialling and accepting share.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use rustls::pki_types::CertificateDer;
+use tokio::sync::watch;
+
+use super::link::{CODE_CLOSED, Link};
+use crate::auth::cluster_key::{Certificates, ClusterKey};
+use crate::cluster::control::Hello;
+use crate::telemetry::limited_log::LimitedLog;
+
+/// The state that dialling and accepting share.
+pub(super) struct Shared {
+    pub(super) quinn: quinn::Endpoint,
+    pub(super) refusals: LimitedLog,
+    pub(super) identity: watch::Sender<Arc<Identity>>,
+    pub(super) hello: Mutex<Arc<Hello>>,
+}
+
+/// What this side shows of the cluster key.
+pub(super) struct Identity {
+    /// The settings for dialling.
+    pub(super) client: quinn::ClientConfig,
+    /// The fingerprint of the key.
+    pub(super) fingerprint: String,
+    certificates: Option<Arc<Certificates>>,
+}
+
+impl Identity {
+    pub(super) fn of(key: &ClusterKey, client: quinn::ClientConfig) -> Arc<Self> {
+        let certificates = key.certificates.clone();
+        Arc::new(Identity { client, fingerprint: key.fingerprint(), certificates })
+    }
+}
+
+impl Shared {
+    pub(super) fn hello(&self) -> Arc<Hello> {
+        self.hello.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn identity(&self) -> Arc<Identity> {
+        self.identity.borrow().clone()
+    }
+
+    /// Closes a new link whenever its peer's certificate is revoked.
+    pub(super) fn close_if_revoked(&self, link: &Link) {
+        if self.identity().certificates.is_none() {
+            return;
+        }
+        let (connection, mut identity) =
+            (link.inner().connection().clone(), self.identity.subscribe());
+        let chain = connection.peer_identity().and_then(|chain| chain.downcast().ok());
+        let chain: Box<Vec<CertificateDer<'static>>> = chain.unwrap_or_default();
+        let revokes = move |identity: &Arc<Identity>| {
+            identity.certificates.as_ref().is_some_and(|certificates| certificates.revoke(&chain))
+        };
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = connection.closed() => {}
+                Ok(_) = identity.wait_for(revokes) => {
+                    let remote = connection.remote_address();
+                    tracing::warn!(%remote, "link closed: the peer's certificate is revoked");
+                    connection.close(CODE_CLOSED, b"the certificate of this host is revoked");
+                }
+            }
+        });
+    }
+
+    pub(super) fn close(&self) {
+        self.quinn.close(CODE_CLOSED, b"the peer's process ends");
+    }
+}
