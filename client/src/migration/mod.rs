@@ -21,9 +21,9 @@
 //! That requires that all clients use this one proxy: see [`Migration::others`].
 
 mod backend;
-mod connection;
 mod dirty_keys;
 mod login;
+mod proxy;
 mod requests;
 mod sentinel;
 
@@ -172,7 +172,7 @@ impl Migration {
                 Ok((client, _)) => {
                     let migration = Arc::clone(&self);
                     // The client learns of an error by the end of its connection.
-                    tokio::spawn(async move { connection::serve(&migration, client).await });
+                    tokio::spawn(async move { proxy::serve(&migration, client).await });
                 }
                 Err(_) => sleep(ACCEPT_PAUSE).await,
             }

@@ -1,5 +1,5 @@
 //! Looks up servers for all connections of a client. There is one lookup at a time, and all of them
-//! use its result. `server_list.rs` makes the decisions.
+//! use its result. `known_servers.rs` makes the decisions.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,8 +10,8 @@ use common::cluster::status::NodeKind;
 use tokio::time::{Instant, timeout_at};
 
 use super::hedge::first_good;
+use super::known_servers::{Finder, NO_LEADER};
 use super::retry::Attempts;
-use super::server_list::{Finder, NO_LEADER};
 use crate::connection::Connection;
 use crate::connection::access::Access;
 

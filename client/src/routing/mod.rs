@@ -3,8 +3,8 @@
 
 pub(crate) mod discovery;
 pub mod hedge;
+pub(crate) mod known_servers;
 pub(crate) mod pool;
 pub(crate) mod retry;
 pub(crate) mod router;
-pub(crate) mod server_list;
 pub(crate) mod session;

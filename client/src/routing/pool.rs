@@ -8,8 +8,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 use super::discovery::Search;
+use super::known_servers::Finder;
 use super::router::{Options, Router};
-use super::server_list::Finder;
 use crate::error::Error;
 
 #[derive(Debug)]

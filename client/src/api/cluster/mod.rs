@@ -9,9 +9,9 @@ use tokio::time::Instant;
 
 use crate::connection::{Answer, Connection, Expect, Value, protocol};
 use crate::error::Error;
+use crate::routing::known_servers::Finder;
 use crate::routing::pool::Pool;
 use crate::routing::router::Options;
-use crate::routing::server_list::Finder;
 use crate::routing::session::Call;
 
 /// The outcome of a storage command.
