@@ -58,10 +58,10 @@ use workload::Workload;
 const PREFILL_PIPELINE: usize = 64;
 
 /// Deleting the keys ends without success if no key could be deleted for this long.
-const CLEAN_UP_PATIENCE: Duration = Duration::from_secs(5);
+const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause between two attempts to delete the remaining keys.
-const CLEAN_UP_AGAIN: Duration = Duration::from_millis(50);
+const CLEAN_UP_PAUSE: Duration = Duration::from_millis(50);
 
 /// Set to end a measurement early, to the exit code of the process.
 pub type Ends = OnceLock<u8>;
@@ -111,7 +111,7 @@ fn fill_and_measure(
 /// this repeats the deletion until no key is left.
 fn clean_up(plan: &Plan, targets: &mut Targets, keys: &mut Keys) {
     let (mut left, mut since) = (keys.left(), Instant::now());
-    while left > 0 && since.elapsed() < CLEAN_UP_PATIENCE {
+    while left > 0 && since.elapsed() < CLEAN_UP_TIMEOUT {
         let deletes = Plan {
             pipeline: PREFILL_PIPELINE.min(1 + left as usize / plan.connections),
             requests: Some(left),
@@ -126,7 +126,7 @@ fn clean_up(plan: &Plan, targets: &mut Targets, keys: &mut Keys) {
             (left, since) = (keys.left(), Instant::now());
         }
         if deleted.is_err() || left > 0 {
-            std::thread::sleep(CLEAN_UP_AGAIN);
+            std::thread::sleep(CLEAN_UP_PAUSE);
             targets.refresh();
         }
     }

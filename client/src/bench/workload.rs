@@ -18,7 +18,7 @@ enum Choice {
     /// At random.
     Random,
     /// One after the other.
-    InTurn,
+    Sequential,
     /// The keys that were set, one after the other, to delete them.
     CleanUp,
 }
@@ -44,7 +44,7 @@ pub(super) type Form = (Vec<u8>, Vec<u8>);
 impl<'a> Workload<'a> {
     /// The requests for `plan`.
     pub(crate) fn new(plan: &Plan, keys: &'a mut Keys) -> Self {
-        let choice = if plan.sequential { Choice::InTurn } else { Choice::Random };
+        let choice = if plan.sequential { Choice::Sequential } else { Choice::Random };
         Self::of(choice, plan, keys)
     }
 
@@ -94,7 +94,7 @@ impl<'a> Workload<'a> {
             Choice::Random => {
                 ((u128::from(self.random()) * u128::from(self.keys.count())) >> 64) as u32
             }
-            Choice::InTurn => self.next % self.keys.count(),
+            Choice::Sequential => self.next % self.keys.count(),
             Choice::CleanUp => self.keys.next_set(self.next)?,
         };
         self.next = key + 1;

@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::transfer::{Entry, lines};
 
 /// Runs requests and prints their results.
-pub(super) struct Talk<'a, 'b> {
+pub(super) struct Executor<'a, 'b> {
     pub(super) cluster: Cluster,
     pub(super) console: &'a mut Console<'b>,
     /// Print results as JSON objects, one per line.
@@ -27,7 +27,7 @@ pub(super) struct Talk<'a, 'b> {
     pub(super) is_shell: bool,
 }
 
-impl Talk<'_, '_> {
+impl Executor<'_, '_> {
     pub(super) async fn run(&mut self, request: &Request) -> Result<u8, Stop> {
         let cluster = self.cluster.clone();
         match request {

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use super::commands::{Talk, is_plain_text};
+use super::commands::{Executor, is_plain_text};
 use super::request::bytes;
 use super::{DONE, SAID_NO, Stop};
 use crate::api::keys::SHORT_PAGE_KEYS;
@@ -23,7 +23,7 @@ pub(crate) struct FlushArgs {
     yes: bool,
 }
 
-impl Talk<'_, '_> {
+impl Executor<'_, '_> {
     /// Prints the keys in byte order, one per line.
     pub(super) async fn list(&mut self, args: &ListArgs) -> Result<u8, Stop> {
         let (prefix, mut next) = (args.prefix.as_ref().map(bytes).unwrap_or_default(), None);

@@ -25,7 +25,7 @@ use values::double_dashes;
 
 use crate::error::Error;
 use args::{Arguments, Command};
-use commands::Talk;
+use commands::Executor;
 
 /// Done.
 pub(crate) const DONE: u8 = 0;
@@ -162,9 +162,9 @@ fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop>
     }
     match command {
         Command::Request(request) => {
-            let mut talk =
-                Talk { cluster: target.cluster()?, console, json: *json, is_shell: false };
-            runtime()?.block_on(talk.run(request))
+            let mut executor =
+                Executor { cluster: target.cluster()?, console, json: *json, is_shell: false };
+            runtime()?.block_on(executor.run(request))
         }
         Command::Shell => shell::run(&runtime()?, target.cluster()?, *json, console),
         Command::Dump(args) => transfer::dump(args, &runtime()?, &target.cluster()?, console),

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::login;
-use super::sentinel::End;
+use super::sentinel::Sentinel;
 use crate::connection::access::{Access, Stream};
 
 /// Time limit for a connection with its handshake.
@@ -61,7 +61,7 @@ impl Backend {
         let dialled = self.dial().await;
         let (mut store, own) =
             dialled.map_err(|error| format!("at {at} cannot be reached: {error}"))?;
-        let end = End::new(b'm');
+        let end = Sentinel::new(b'm');
         match login::ask(&mut store, &end.request).await {
             Ok(reply) if reply == end.reply => Ok(Checked { own, asks_for_login: false }),
             Ok(reply) if reply.starts_with(UNAUTHENTICATED.as_bytes()) => {

@@ -10,7 +10,7 @@ const INEXACT_MS: u64 = 2_000;
 
 /// The changed items since the last copying.
 #[derive(Default, Debug)]
-pub(super) struct Changed {
+pub(super) struct DirtyKeys {
     keys: HashSet<Vec<u8>>,
     /// All items, at the beginning and after a `flush_all`.
     everything: bool,
@@ -18,18 +18,18 @@ pub(super) struct Changed {
     flushed_at_ms: Option<u64>,
 }
 
-impl Changed {
+impl DirtyKeys {
     pub(super) fn everything() -> Self {
-        Changed { everything: true, ..Changed::default() }
+        DirtyKeys { everything: true, ..DirtyKeys::default() }
     }
 
     /// Takes what must be copied now. A `flush_all` whose time has not come stays.
     pub(super) fn take(&mut self, now_ms: u64) -> Self {
         let later = self.flushed_at_ms.filter(|at| now_ms < at + INEXACT_MS);
         let is_flushed = later != self.flushed_at_ms;
-        let Changed { keys, everything, .. } =
-            std::mem::replace(self, Changed { flushed_at_ms: later, ..Changed::default() });
-        Changed { keys, everything: everything || is_flushed, flushed_at_ms: None }
+        let DirtyKeys { keys, everything, .. } =
+            std::mem::replace(self, DirtyKeys { flushed_at_ms: later, ..DirtyKeys::default() });
+        DirtyKeys { keys, everything: everything || is_flushed, flushed_at_ms: None }
     }
 
     /// Whether a `flush_all` may be taking effect at this moment.
@@ -60,7 +60,7 @@ impl Changed {
     }
 
     /// Adds later changes, or those that could not be copied.
-    pub(super) fn add(&mut self, other: Changed) {
+    pub(super) fn add(&mut self, other: DirtyKeys) {
         self.keys.extend(other.keys);
         self.everything |= other.everything;
         self.flushed_at_ms = other.flushed_at_ms.or(self.flushed_at_ms);
@@ -77,7 +77,7 @@ mod tests {
     fn a_later_flush_counts_when_its_time_has_come() {
         const NOON_MS: u64 = 1_772_366_400_000;
         let flush: Operation<&[u8]> = Operation::Flush(Flush { exptime: 30 });
-        let (mut changed, mut noted) = (Changed::default(), Changed::default());
+        let (mut changed, mut noted) = (DirtyKeys::default(), DirtyKeys::default());
         noted.note(&flush, NOON_MS);
         changed.add(noted);
         assert!(!changed.take(NOON_MS + 29_000).has_everything());

@@ -33,7 +33,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use common::os::time::unix_ms;
-use dirty_keys::Changed;
+use dirty_keys::DirtyKeys;
 use model::operation::migration_mark;
 use tokio::net::TcpListener;
 use tokio::sync::RwLock;
@@ -43,7 +43,7 @@ use crate::api::cluster::Cluster;
 use crate::connection::access::Access;
 use crate::error::Error;
 use crate::routing::router::Options;
-use crate::transfer::{self, Copied, Memory, Progress, Which, Written};
+use crate::transfer::{self, Copied, MemoryStats, Progress, Which, Written};
 use backend::Backend;
 
 /// The switch tries for this long to find a moment without requests. Meanwhile all clients wait.
@@ -58,7 +58,7 @@ const AFTER_FAILURE: Duration = Duration::from_secs(5);
 
 /// Time limit for a request while all items are copied. It outlasts a failover of the cluster, which
 /// would otherwise make the copying begin anew.
-const PATIENT: Duration = Duration::from_secs(60);
+const COPY_DEADLINE: Duration = Duration::from_secs(60);
 
 /// Most copyings before the switch. With more, clients write faster than items can be copied.
 const ROUNDS: usize = 50;
@@ -68,7 +68,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The store behind the proxy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Behind {
+enum Upstream {
     Memcached,
     Cluster,
     /// None: the proxy stops.
@@ -88,8 +88,8 @@ pub struct Migration {
     own: IpAddr,
     /// A connection has this for reading while its requests are under way. So whoever has it for
     /// writing knows that there are none.
-    behind: RwLock<Behind>,
-    changed: Mutex<Changed>,
+    upstream: RwLock<Upstream>,
+    changed: Mutex<DirtyKeys>,
     /// When a copying has failed.
     failed_at: Mutex<Option<Instant>>,
     evicted: Mutex<Evicted>,
@@ -137,13 +137,13 @@ impl Migration {
         let memcached = Cluster::with_servers(memcached_at, options(source));
         let cluster = Cluster::new(cluster_at, options(access));
         let marks = cluster.get(&[mark(&to_memcached.at)]).await;
-        let (behind, own) = match marks.map_err(|error| error.to_string())?.is_empty() {
+        let (upstream, own) = match marks.map_err(|error| error.to_string())?.is_empty() {
             // The memcached is no longer needed.
-            false => (Behind::Cluster, Ipv4Addr::UNSPECIFIED.into()),
+            false => (Upstream::Cluster, Ipv4Addr::UNSPECIFIED.into()),
             true => {
                 check_empty(&cluster).await?;
                 let own = check_logins(&to_memcached, &to_cluster, checked.asks_for_login).await?;
-                (Behind::Memcached, own)
+                (Upstream::Memcached, own)
             }
         };
         Ok(Migration {
@@ -153,8 +153,8 @@ impl Migration {
             to_cluster,
             asks_for_login: checked.asks_for_login,
             own,
-            behind: RwLock::new(behind),
-            changed: Mutex::new(Changed::everything()),
+            upstream: RwLock::new(upstream),
+            changed: Mutex::new(DirtyKeys::everything()),
             failed_at: Mutex::default(),
             evicted: Mutex::default(),
         })
@@ -162,7 +162,7 @@ impl Migration {
 
     /// Whether clients use the cluster.
     pub async fn is_over(&self) -> bool {
-        *self.behind.read().await == Behind::Cluster
+        *self.upstream.read().await == Upstream::Cluster
     }
 
     /// Serves clients at `listener`. Never returns.
@@ -209,7 +209,7 @@ impl Migration {
     /// Begins anew, also after a `flush_all`.
     async fn copy_all(&self) -> Result<Written, Error> {
         let patient = |store: &Cluster| {
-            store.another(Options { deadline: PATIENT, ..store.options().clone() })
+            store.another(Options { deadline: COPY_DEADLINE, ..store.options().clone() })
         };
         let (from, to) = (patient(&self.memcached), patient(&self.cluster));
         to.flush_all(0).await?;
@@ -224,7 +224,7 @@ impl Migration {
         progress.finish();
         let written = written?;
         let items = copied.evicted(&to).await?;
-        let counter = Memory::of(&to).await?.evictions;
+        let counter = MemoryStats::of(&to).await?.evictions;
         *locked(&self.evicted) = Evicted { items, counter };
         Ok(written)
     }
@@ -236,7 +236,7 @@ impl Migration {
     pub async fn evicted(&self) -> Result<u64, Error> {
         let Evicted { items, counter } = *locked(&self.evicted);
         // It has no other items.
-        Ok(items + Memory::of(&self.cluster).await?.evictions.saturating_sub(counter))
+        Ok(items + MemoryStats::of(&self.cluster).await?.evictions.saturating_sub(counter))
     }
 
     /// Lets all clients use the cluster from now on. Returns how long they have waited for that, or
@@ -253,13 +253,13 @@ impl Migration {
                 continue;
             }
             let began = Instant::now();
-            let Ok(mut behind) = timeout(HOLD, self.behind.write()).await else {
+            let Ok(mut upstream) = timeout(HOLD, self.upstream.write()).await else {
                 // A client is slow to read its replies. The others have their turn meanwhile.
                 sleep(HOLD).await;
                 continue;
             };
             if self.changed().is_flushing(unix_ms()) {
-                drop(behind);
+                drop(upstream);
                 sleep(HOLD).await;
                 continue;
             }
@@ -267,13 +267,13 @@ impl Migration {
             let switched = match self.cluster.set(mark(&self.to_memcached.at), "").await {
                 // The mark may be there, so there is no way back.
                 Ok(()) | Err(Error::OutcomeUnknown { .. }) => {
-                    *behind = Behind::Cluster;
+                    *upstream = Upstream::Cluster;
                     Ok(Some(began.elapsed()))
                 }
                 Err(error) => Err(error),
             };
             // Clients do not wait for a terminal.
-            drop(behind);
+            drop(upstream);
             told(&last);
             return switched;
         }
@@ -294,7 +294,7 @@ impl Migration {
 
     /// Closes all connections once their requests are answered.
     pub async fn stop(&self) {
-        *self.behind.write().await = Behind::Nothing;
+        *self.upstream.write().await = Upstream::Nothing;
     }
 
     /// The hosts that use the memcached directly. This one is never among them.
@@ -313,15 +313,15 @@ impl Migration {
     }
 
     /// The store behind the proxy.
-    fn backend(&self, behind: Behind) -> std::io::Result<&Backend> {
-        match behind {
-            Behind::Memcached => Ok(&self.to_memcached),
-            Behind::Cluster => Ok(&self.to_cluster),
-            Behind::Nothing => Err(std::io::ErrorKind::NotConnected.into()),
+    fn backend(&self, upstream: Upstream) -> std::io::Result<&Backend> {
+        match upstream {
+            Upstream::Memcached => Ok(&self.to_memcached),
+            Upstream::Cluster => Ok(&self.to_cluster),
+            Upstream::Nothing => Err(std::io::ErrorKind::NotConnected.into()),
         }
     }
 
-    fn changed(&self) -> MutexGuard<'_, Changed> {
+    fn changed(&self) -> MutexGuard<'_, DirtyKeys> {
         locked(&self.changed)
     }
 }
@@ -403,8 +403,8 @@ mod tests {
             to_cluster: Backend::default(),
             asks_for_login: false,
             own: Ipv4Addr::UNSPECIFIED.into(),
-            behind: RwLock::new(Behind::Memcached),
-            changed: Mutex::new(Changed::everything()),
+            upstream: RwLock::new(Upstream::Memcached),
+            changed: Mutex::new(DirtyKeys::everything()),
             failed_at: Mutex::default(),
             evicted: Mutex::default(),
         };

@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::requests::Requests;
-use super::sentinel::End;
-use super::{Behind, Migration, login};
+use super::sentinel::Sentinel;
+use super::{Migration, Upstream, login};
 use crate::connection::access::Stream;
 
 /// A store that sends nothing for this long does not answer. Load balancers answer within 10 s, and
@@ -37,7 +37,7 @@ pub(super) async fn serve(migration: &Migration, mut client: TcpStream) -> io::R
         false => None,
     };
     let (mut requests, mut end) = (Requests::new(received), None);
-    let mut connected: Option<(Behind, Stream)> = None;
+    let mut connected: Option<(Upstream, Stream)> = None;
     loop {
         let next = tokio::select! {
             next = requests.next(&mut client) => next?,
@@ -48,24 +48,24 @@ pub(super) async fn serve(migration: &Migration, mut client: TcpStream) -> io::R
             }
         };
         let Some((mut bytes, changed)) = next else { return Ok(()) };
-        let end = end.get_or_insert_with(|| End::new(bytes[0]));
+        let end = end.get_or_insert_with(|| Sentinel::new(bytes[0]));
         bytes.extend_from_slice(&end.request);
 
         // Until this is dropped, the store stays the same.
-        let behind = migration.behind.read().await;
+        let upstream = migration.upstream.read().await;
         let mut store = match connected.take() {
-            Some((at, store)) if at == *behind => store,
-            _ => migration.backend(*behind)?.connect(login.as_deref()).await?,
+            Some((at, store)) if at == *upstream => store,
+            _ => migration.backend(*upstream)?.connect(login.as_deref()).await?,
         };
         let answered = exchange(&mut store, &mut client, &bytes, &end.reply).await;
         if answered.is_err() {
             settle(&mut store).await;
         }
-        if *behind == Behind::Memcached {
+        if *upstream == Upstream::Memcached {
             migration.changed().add(changed);
         }
         answered?;
-        connected = Some((*behind, store));
+        connected = Some((*upstream, store));
     }
 }
 
@@ -77,8 +77,8 @@ async fn admit(
 ) -> io::Result<BytesMut> {
     loop {
         let login = login::next(client, received).await?;
-        let behind = *migration.behind.read().await;
-        let mut store = migration.backend(behind)?.connect(None).await?;
+        let upstream = *migration.upstream.read().await;
+        let mut store = migration.backend(upstream)?.connect(None).await?;
         let reply = login::ask(&mut store, &login).await?;
         client.write_all(&reply).await?;
         if login::is_accepted(&reply) {
@@ -88,7 +88,7 @@ async fn admit(
 }
 
 /// Returns when the store has closed the connection between two requests.
-async fn closed(connected: Option<&mut (Behind, Stream)>) {
+async fn closed(connected: Option<&mut (Upstream, Stream)>) {
     match connected {
         // Nobody sends anything else now. An error is an end, too.
         Some((_, store)) => drop(store.read(&mut [0]).await),

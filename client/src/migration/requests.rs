@@ -9,7 +9,7 @@ use common::protocol::memcached::Parser;
 use model::request::Request;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::dirty_keys::Changed;
+use super::dirty_keys::DirtyKeys;
 
 /// Room for one read.
 const READ_BYTES: usize = 16 * 1024;
@@ -21,7 +21,7 @@ pub(super) struct Requests {
     /// What the parser has not taken yet. It is the end of `received`.
     unparsed: BytesMut,
     received: BytesMut,
-    changed: Changed,
+    changed: DirtyKeys,
 }
 
 impl Requests {
@@ -29,7 +29,7 @@ impl Requests {
     pub(super) fn new(received: BytesMut) -> Self {
         // The store decides what is too large.
         let parser = Parser::new(usize::MAX);
-        Requests { parser, unparsed: received.clone(), received, changed: Changed::default() }
+        Requests { parser, unparsed: received.clone(), received, changed: DirtyKeys::default() }
     }
 
     /// Waits for complete requests. Returns `None` if the client ends the connection.
@@ -39,7 +39,7 @@ impl Requests {
     pub(super) async fn next(
         &mut self,
         client: &mut (impl AsyncRead + Unpin),
-    ) -> io::Result<Option<(BytesMut, Changed)>> {
+    ) -> io::Result<Option<(BytesMut, DirtyKeys)>> {
         loop {
             self.parse()?;
             let complete = self.received.len() - self.unparsed.len();

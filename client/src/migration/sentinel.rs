@@ -20,12 +20,12 @@ const OPAQUE: std::ops::Range<usize> = 12..16;
 
 /// The added request, and its reply.
 #[derive(Debug)]
-pub(super) struct End {
+pub(super) struct Sentinel {
     pub(super) request: Vec<u8>,
     pub(super) reply: Vec<u8>,
 }
 
-impl End {
+impl Sentinel {
     /// In the protocol of a client whose first byte this is.
     pub(super) fn new(first: u8) -> Self {
         if first == REQUEST {
@@ -34,11 +34,11 @@ impl End {
             let mut reply = frame.clone();
             (frame[0], frame[1]) = (REQUEST, NOOP);
             (reply[0], reply[1]) = (REPLY, NOOP);
-            return End { request: frame, reply };
+            return Sentinel { request: frame, reply };
         }
         // The opaque word has at most 32 bytes.
         let name = format!("{:016x}", rand::random::<u64>());
-        End {
+        Sentinel {
             request: format!("mg {name} O{name}\r\n").into_bytes(),
             reply: format!("EN O{name}\r\n").into_bytes(),
         }

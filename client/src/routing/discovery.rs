@@ -10,51 +10,51 @@ use common::cluster::status::NodeKind;
 use tokio::time::{Instant, timeout_at};
 
 use super::hedge::first_good;
-use super::known_servers::{Finder, NO_LEADER};
+use super::known_servers::{KnownServers, NO_LEADER};
 use super::retry::Attempts;
 use crate::connection::Connection;
 use crate::connection::access::Access;
 
 /// The state that the connections of a client share.
 #[derive(Debug)]
-pub(crate) struct Search {
-    finder: Mutex<Finder>,
+pub(crate) struct Discovery {
+    known: Mutex<KnownServers>,
     access: Access,
     /// Locked during a lookup.
     asking: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl Search {
-    pub(crate) fn new(finder: Finder, access: Access) -> Self {
-        Search { finder: Mutex::new(finder), access, asking: Arc::default() }
+impl Discovery {
+    pub(crate) fn new(known: KnownServers, access: Access) -> Self {
+        Discovery { known: Mutex::new(known), access, asking: Arc::default() }
     }
 
     /// The knowledge about servers. Hold it only briefly, never across an await.
-    pub(crate) fn finder(&self) -> MutexGuard<'_, Finder> {
-        self.finder.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn known(&self) -> MutexGuard<'_, KnownServers> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The servers to connect to, best first; empty if none is known. Looks them up, unless another
     /// connection has just done so. `wait` is the time limit for one answer.
     pub(crate) async fn servers(&self, attempts: &mut Attempts, wait: Duration) -> Vec<SocketAddr> {
         let seen = {
-            let finder = self.finder();
-            if finder.is_fixed() {
-                return finder.targets(Instant::now());
+            let known = self.known();
+            if known.is_fixed() {
+                return known.targets(Instant::now());
             }
-            finder.lookups()
+            known.lookups()
         };
         let Ok(_turn) = timeout_at(attempts.deadline(), self.asking.lock()).await else {
             attempts.note("the lookup of the servers got no answer in time".into());
             return Vec::new();
         };
-        if !self.finder().stands(seen, Instant::now()) {
+        if !self.known().stands(seen, Instant::now()) {
             self.ask(wait, Some(attempts.deadline())).await;
         }
-        let finder = self.finder();
-        attempts.heard(finder.said(), finder.only_refused());
-        let servers = finder.targets(Instant::now());
-        if let (true, Some(last)) = (servers.is_empty(), finder.said().last()) {
+        let known = self.known();
+        attempts.heard(known.said(), known.only_refused());
+        let servers = known.targets(Instant::now());
+        if let (true, Some(last)) = (servers.is_empty(), known.said().last()) {
             attempts.note(last.to_string());
         }
         servers
@@ -62,19 +62,19 @@ impl Search {
 
     /// Starts another lookup in the background if it is time for one.
     pub(crate) fn recheck(self: &Arc<Self>, server: SocketAddr, wait: Duration) {
-        if !self.finder().is_due(server, Instant::now()) {
+        if !self.known().is_due(server, Instant::now()) {
             return;
         }
         let Ok(turn) = self.asking.clone().try_lock_owned() else { return };
-        let search = self.clone();
+        let discovery = self.clone();
         tokio::spawn(async move {
-            search.ask(wait, None).await;
+            discovery.ask(wait, None).await;
             drop(turn);
         });
     }
 
     async fn ask(&self, wait: Duration, deadline: Option<Instant>) {
-        let asked = self.finder().begin(Instant::now());
+        let asked = self.known().begin(Instant::now());
         let addresses: Vec<_> = asked.iter().map(|(address, _)| *address).collect();
         let kind = |address| {
             let found = asked.iter().find(|(asked, _)| *asked == address);
@@ -85,10 +85,10 @@ impl Search {
             self.ask_one(address, kind(address), deadline.map_or(until, |by| until.min(by)))
         });
         let answer = answer.await;
-        let mut finder = self.finder();
+        let mut known = self.known();
         match answer {
-            Ok((by, servers)) => finder.named(&asked, by, servers, Instant::now()),
-            Err(_) => finder.nobody(&asked, Instant::now()),
+            Ok((by, servers)) => known.named(&asked, by, servers, Instant::now()),
+            Err(_) => known.nobody(&asked, Instant::now()),
         }
     }
 
@@ -100,25 +100,25 @@ impl Search {
         kind: NodeKind,
         until: Instant,
     ) -> Result<Vec<SocketAddr>, ()> {
-        let says = |said: String| self.finder().says(address, kind, said);
-        self.finder().asks(address, kind);
+        let says = |said: String| self.known().says(address, kind, said);
+        self.known().asks(address, kind);
         let wait = until.saturating_duration_since(Instant::now());
         let found = match Connection::open(address, wait, &self.access).await {
             Ok(mut connection) => {
-                self.finder().not_refused();
+                self.known().not_refused();
                 connection.discover(until).await.map_err(|failed| failed.cause)
             }
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                self.finder().is_not_silent(address);
+                self.known().is_not_silent(address);
                 Err(error.to_string())
             }
             Err(error) => {
-                self.finder().not_refused();
+                self.known().not_refused();
                 Err(error.to_string())
             }
         };
         if found.is_ok() {
-            self.finder().is_not_silent(address);
+            self.known().is_not_silent(address);
         }
         match found {
             Ok(servers) if servers.is_empty() => {

@@ -37,7 +37,7 @@ const RECHECK_MAKESHIFT: Duration = Duration::from_secs(1);
 
 /// What all connections of a client know about the cluster.
 #[derive(Debug)]
-pub(crate) struct Finder {
+pub(crate) struct KnownServers {
     lbs: Vec<SocketAddr>,
     /// The servers in the order of the last list, best first.
     servers: Vec<SocketAddr>,
@@ -60,15 +60,15 @@ pub(crate) struct Finder {
     reached: bool,
 }
 
-impl Finder {
+impl KnownServers {
     /// A finder that asks load balancers and, once it knows some, servers.
     pub(crate) fn of_lbs(lbs: Vec<SocketAddr>) -> Self {
-        Finder { lbs, ..Finder::of_servers(Vec::new()) }
+        KnownServers { lbs, ..KnownServers::of_servers(Vec::new()) }
     }
 
     /// A finder with fixed servers, which asks nobody.
     pub(crate) fn of_servers(servers: Vec<SocketAddr>) -> Self {
-        Finder {
+        KnownServers {
             lbs: Vec::new(),
             servers,
             by_lb: false,
@@ -275,112 +275,112 @@ mod tests {
         addresses.iter().map(SocketAddr::port).collect()
     }
 
-    fn asked(finder: &mut Finder, now: Instant) -> Vec<u16> {
-        finder.begin(now).iter().map(|(address, _)| address.port()).collect()
+    fn asked(known: &mut KnownServers, now: Instant) -> Vec<u16> {
+        known.begin(now).iter().map(|(address, _)| address.port()).collect()
     }
 
     const MS: Duration = Duration::from_millis(1);
 
     /// Load balancers 1 and 2, of which the first has listed 11, 12 and 13.
-    fn informed(now: Instant) -> Finder {
-        let mut finder = Finder::of_lbs(vec![at(1), at(2)]);
-        let whom = finder.begin(now);
+    fn informed(now: Instant) -> KnownServers {
+        let mut known = KnownServers::of_lbs(vec![at(1), at(2)]);
+        let whom = known.begin(now);
         assert_eq!(whom, [(at(1), LoadBalancer), (at(2), LoadBalancer)]);
-        assert!(finder.targets(now).len() + finder.lookups() as usize == 0);
-        finder.named(&whom, at(1), vec![at(11), at(12), at(13)], now);
-        finder
+        assert!(known.targets(now).len() + known.lookups() as usize == 0);
+        known.named(&whom, at(1), vec![at(11), at(12), at(13)], now);
+        known
     }
 
     #[tokio::test]
     async fn servers_that_are_known_are_asked_behind_the_load_balancers() {
         let now = Instant::now();
-        let mut finder = informed(now);
-        assert_eq!(ports(&finder.targets(now)), [11, 12, 13]);
-        assert_eq!(asked(&mut finder, now), [1, 2, 11, 12, 13]);
+        let mut known = informed(now);
+        assert_eq!(ports(&known.targets(now)), [11, 12, 13]);
+        assert_eq!(asked(&mut known, now), [1, 2, 11, 12, 13]);
         // A lost server is tried last for a while.
-        finder.failed(at(11), now);
-        assert_eq!(asked(&mut finder, now), [1, 2, 12, 13, 11]);
-        assert_eq!(ports(&finder.targets(now)), [12, 13, 11]);
+        known.failed(at(11), now);
+        assert_eq!(asked(&mut known, now), [1, 2, 12, 13, 11]);
+        assert_eq!(ports(&known.targets(now)), [12, 13, 11]);
         let later = now + SHUN_SERVER;
-        assert_eq!(ports(&finder.targets(later)), [11, 12, 13]);
-        finder.failed(at(12), later);
-        finder.worked(at(12));
-        assert_eq!(ports(&finder.targets(later)), [11, 12, 13]);
+        assert_eq!(ports(&known.targets(later)), [11, 12, 13]);
+        known.failed(at(12), later);
+        known.worked(at(12));
+        assert_eq!(ports(&known.targets(later)), [11, 12, 13]);
     }
 
     #[tokio::test]
     async fn who_was_passed_over_is_asked_later_until_it_may_be_well_again() {
         let now = Instant::now();
-        let mut finder = informed(now);
-        let whom = finder.begin(now);
-        finder.asks(at(1), LoadBalancer);
-        finder.named(&whom, at(2), vec![at(11), at(12)], now);
-        assert_eq!(asked(&mut finder, now + SHUN_SOURCE - MS), [2, 11, 12, 1]);
+        let mut known = informed(now);
+        let whom = known.begin(now);
+        known.asks(at(1), LoadBalancer);
+        known.named(&whom, at(2), vec![at(11), at(12)], now);
+        assert_eq!(asked(&mut known, now + SHUN_SOURCE - MS), [2, 11, 12, 1]);
         let now = now + SHUN_SOURCE;
-        assert_eq!(asked(&mut finder, now), [1, 2, 11, 12]);
+        assert_eq!(asked(&mut known, now), [1, 2, 11, 12]);
         // A load balancer that says at once that it knows no leader keeps its place.
-        let whom = finder.begin(now);
-        finder.asks(at(1), LoadBalancer);
-        finder.is_not_silent(at(1));
-        finder.named(&whom, at(2), vec![at(11), at(12)], now);
-        assert_eq!(asked(&mut finder, now), [1, 2, 11, 12]);
+        let whom = known.begin(now);
+        known.asks(at(1), LoadBalancer);
+        known.is_not_silent(at(1));
+        known.named(&whom, at(2), vec![at(11), at(12)], now);
+        assert_eq!(asked(&mut known, now), [1, 2, 11, 12]);
     }
 
     #[tokio::test]
     async fn a_server_without_a_leader_is_good_enough_and_a_load_balancer_is_not() {
         let now = Instant::now();
-        let mut finder = informed(now);
-        let whom = finder.begin(now);
-        finder.named(&whom, at(12), Vec::new(), now);
+        let mut known = informed(now);
+        let whom = known.begin(now);
+        known.named(&whom, at(12), Vec::new(), now);
         // The load balancers and server 11 were asked before it, and had no result.
-        assert_eq!(ports(&finder.targets(now)), [12, 13, 11]);
-        assert_eq!(ports(&finder.targets(now + SHUN_SERVER)), [12, 11, 13], "it stays the first");
-        let whom = finder.begin(now);
-        finder.nobody(&whom, now);
-        assert!(finder.targets(now).is_empty());
+        assert_eq!(ports(&known.targets(now)), [12, 13, 11]);
+        assert_eq!(ports(&known.targets(now + SHUN_SERVER)), [12, 11, 13], "it stays the first");
+        let whom = known.begin(now);
+        known.nobody(&whom, now);
+        assert!(known.targets(now).is_empty());
         // The known servers are not forgotten.
-        assert_eq!(asked(&mut finder, now).len(), 5);
+        assert_eq!(asked(&mut known, now).len(), 5);
     }
 
     #[tokio::test]
     async fn one_lookup_serves_all_who_want_to_know_at_that_moment() {
         let now = Instant::now();
-        let mut finder = informed(now - STANDS);
-        let seen = finder.lookups();
-        assert!(!finder.stands(seen, now));
-        let whom = finder.begin(now);
-        finder.named(&whom, at(1), vec![at(12)], now);
-        assert!(finder.stands(seen, now + STANDS), "it ended while they waited");
-        assert!(finder.stands(finder.lookups(), now + STANDS - MS));
-        assert!(!finder.stands(finder.lookups(), now + STANDS));
+        let mut known = informed(now - STANDS);
+        let seen = known.lookups();
+        assert!(!known.stands(seen, now));
+        let whom = known.begin(now);
+        known.named(&whom, at(1), vec![at(12)], now);
+        assert!(known.stands(seen, now + STANDS), "it ended while they waited");
+        assert!(known.stands(known.lookups(), now + STANDS - MS));
+        assert!(!known.stands(known.lookups(), now + STANDS));
     }
 
     #[tokio::test]
     async fn a_makeshift_is_looked_at_again_soon_and_left_for_a_better_one() {
         let now = Instant::now();
-        let mut finder = informed(now);
-        assert!(!finder.is_due(at(11), now + RECHECK - MS) && finder.is_due(at(11), now + RECHECK));
-        assert!(finder.is_due(at(12), now + RECHECK_MAKESHIFT));
-        let seen = finder.lookups();
-        assert!(!finder.is_better(at(12), false, seen, now), "nothing is new");
-        let whom = finder.begin(now);
-        finder.named(&whom, at(13), vec![at(11), at(12)], now);
-        assert!(finder.is_due(at(11), now + RECHECK_MAKESHIFT), "no load balancer named it");
+        let mut known = informed(now);
+        assert!(!known.is_due(at(11), now + RECHECK - MS) && known.is_due(at(11), now + RECHECK));
+        assert!(known.is_due(at(12), now + RECHECK_MAKESHIFT));
+        let seen = known.lookups();
+        assert!(!known.is_better(at(12), false, seen, now), "nothing is new");
+        let whom = known.begin(now);
+        known.named(&whom, at(13), vec![at(11), at(12)], now);
+        assert!(known.is_due(at(11), now + RECHECK_MAKESHIFT), "no load balancer named it");
         let now = now + SHUN_SERVER;
-        assert!(finder.is_better(at(12), false, seen, now));
-        assert!(!finder.is_better(at(12), true, seen, now), "a policy may name others first");
-        assert!(finder.is_better(at(13), true, seen, now), "it is none any more");
-        finder.failed(at(11), now);
-        assert!(!finder.is_better(at(12), false, seen, now), "the better one has just failed");
+        assert!(known.is_better(at(12), false, seen, now));
+        assert!(!known.is_better(at(12), true, seen, now), "a policy may name others first");
+        assert!(known.is_better(at(13), true, seen, now), "it is none any more");
+        known.failed(at(11), now);
+        assert!(!known.is_better(at(12), false, seen, now), "the better one has just failed");
     }
 
     #[tokio::test]
     async fn of_fixed_servers_nobody_is_asked() {
         let now = Instant::now();
-        let mut finder = Finder::of_servers(vec![at(11), at(12)]);
-        finder.failed(at(11), now);
-        assert_eq!(ports(&finder.targets(now)), [12, 11]);
-        assert!(finder.is_fixed() && !finder.is_due(at(12), now + RECHECK));
-        assert!(!finder.is_better(at(12), false, 7, now));
+        let mut known = KnownServers::of_servers(vec![at(11), at(12)]);
+        known.failed(at(11), now);
+        assert_eq!(ports(&known.targets(now)), [12, 11]);
+        assert!(known.is_fixed() && !known.is_due(at(12), now + RECHECK));
+        assert!(!known.is_better(at(12), false, 7, now));
     }
 }

@@ -7,14 +7,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
-use super::discovery::Search;
-use super::known_servers::Finder;
+use super::discovery::Discovery;
+use super::known_servers::KnownServers;
 use super::router::{Options, Router};
 use crate::error::Error;
 
 #[derive(Debug)]
 pub(crate) struct Pool {
-    search: Arc<Search>,
+    discovery: Arc<Discovery>,
     options: Options,
     /// The free connections, the last used one at the end.
     idle: Mutex<Vec<Router>>,
@@ -32,19 +32,19 @@ pub(crate) struct Taken<'a> {
 }
 
 impl Pool {
-    pub(crate) fn new(finder: Finder, options: Options) -> Self {
-        let search = Search::new(finder, options.access.clone());
-        Pool::with_search(Arc::new(search), options)
+    pub(crate) fn new(known: KnownServers, options: Options) -> Self {
+        let discovery = Discovery::new(known, options.access.clone());
+        Pool::with_discovery(Arc::new(discovery), options)
     }
 
-    fn with_search(search: Arc<Search>, options: Options) -> Self {
+    fn with_discovery(discovery: Arc<Discovery>, options: Options) -> Self {
         let places = Semaphore::new(options.connections.clamp(1, Semaphore::MAX_PERMITS));
-        Pool { search, options, idle: Mutex::default(), places }
+        Pool { discovery, options, idle: Mutex::default(), places }
     }
 
     /// A pool with its own connections. It shares what is known about the servers.
     pub(crate) fn another(&self, options: Options) -> Self {
-        Pool::with_search(self.search.clone(), options)
+        Pool::with_discovery(self.discovery.clone(), options)
     }
 
     pub(crate) fn options(&self) -> &Options {
@@ -68,8 +68,9 @@ impl Pool {
         let place = timeout(self.options.deadline / 2, self.places.acquire()).await;
         let place = place.map_err(|_| busy())?.map_err(|_| busy())?;
         let idle = self.idle().pop();
-        let mut router =
-            idle.unwrap_or_else(|| Router::with_search(self.search.clone(), self.options.clone()));
+        let mut router = idle.unwrap_or_else(|| {
+            Router::with_discovery(self.discovery.clone(), self.options.clone())
+        });
         router.waited = began.elapsed();
         Ok(Taken { router: Some(router), pool: self, _place: place })
     }

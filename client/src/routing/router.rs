@@ -1,6 +1,6 @@
 //! Sends requests to the best server, and repeats them when that is safe.
 //!
-//! The finder knows the servers. The first one in its list is the leader, unless the load
+//! The first of the known servers is the leader, unless the load
 //! balancer's policy is another. Every server accepts every command, so the router stays with a
 //! server until that fails, then takes the next one.
 //!
@@ -20,10 +20,10 @@ use model::limits::REQUEST_DEADLINE;
 use model::refusal::Refusal;
 use tokio::time::Instant;
 
-use super::discovery::Search;
+use super::discovery::Discovery;
 use super::hedge::first_good_after;
 use super::retry::{Attempts, Backoff};
-use super::session::{Call, Names};
+use super::session::{Call, WriteSession};
 use crate::connection::access::Access;
 use crate::connection::{Answer, Connection, Expect, NoReply, unix_socket};
 use crate::error::{ADVICE_LB, ADVICE_MAJORITY, ADVICE_SERVER, Error};
@@ -77,18 +77,24 @@ struct Held {
 /// One connection to the cluster, which can move to another server.
 #[derive(Debug)]
 pub(crate) struct Router {
-    search: Arc<Search>,
+    discovery: Arc<Discovery>,
     options: Options,
     held: Option<Held>,
-    names: Names,
+    session: WriteSession,
     /// How long the next request has waited for this connection.
     pub(crate) waited: Duration,
 }
 
 impl Router {
-    /// A router that shares its knowledge about servers with others through `search`.
-    pub(crate) fn with_search(search: Arc<Search>, options: Options) -> Self {
-        Router { search, options, held: None, names: Names::new(), waited: Duration::ZERO }
+    /// A router that shares its knowledge about servers with others through `discovery`.
+    pub(crate) fn with_discovery(discovery: Arc<Discovery>, options: Options) -> Self {
+        Router {
+            discovery,
+            options,
+            held: None,
+            session: WriteSession::new(),
+            waited: Duration::ZERO,
+        }
     }
 
     pub(crate) fn connected_to(&self) -> Option<SocketAddr> {
@@ -97,14 +103,14 @@ impl Router {
 
     fn attempts(&mut self) -> Attempts {
         let left = self.options.deadline.saturating_sub(std::mem::take(&mut self.waited));
-        Attempts::new(left, self.search.finder().was_reached())
+        Attempts::new(left, self.discovery.known().was_reached())
     }
 
     pub(crate) async fn discover(&mut self) -> Result<Vec<SocketAddr>, Error> {
         let mut attempts = self.attempts();
         let mut backoff = Backoff::default();
         loop {
-            let servers = self.search.servers(&mut attempts, self.options.connect_timeout).await;
+            let servers = self.discovery.servers(&mut attempts, self.options.connect_timeout).await;
             if !servers.is_empty() {
                 return Ok(servers);
             }
@@ -197,7 +203,7 @@ impl Router {
             Err(NoReply { sent: true, cause }) => (Ended::Unanswered, cause),
             Err(NoReply { sent: false, cause }) => (Ended::NotExecuted, cause),
         };
-        match self.names.ended(call, ended) {
+        match self.session.ended(call, ended) {
             Next::Fail(_) => call.settle(Err(Error::OutcomeUnknown { cause })),
             Next::Retry | Next::Park => attempts.note(cause),
         }
@@ -226,10 +232,10 @@ impl Router {
         held: &mut Held,
         attempts: &mut Attempts,
     ) -> Result<(), NoReply> {
-        let Some(line) = self.names.open(held.server) else { return Ok(()) };
+        let Some(line) = self.session.open(held.server) else { return Ok(()) };
         let cause = match held.connection.call(&line, Expect::Ok, self.until(attempts)).await {
             Ok(Answer::Ok) => {
-                self.names.opened();
+                self.session.opened();
                 return Ok(());
             }
             Ok(Answer::ServerError(text))
@@ -238,7 +244,7 @@ impl Router {
                 attempts.answered(&text)
             }
             Ok(_) => {
-                self.names.without(held.server);
+                self.session.without(held.server);
                 return Ok(());
             }
             Err(failure) => failure.cause,
@@ -259,10 +265,10 @@ impl Router {
         attempts: &mut Attempts,
     ) -> Result<(), NoReply> {
         let mut held = self.take_connection(attempts).await?;
-        for call in calls.iter_mut().filter(|call| call.has_name()) {
-            if !self.names.name(call) {
+        for call in calls.iter_mut().filter(|call| call.takes_ids()) {
+            if !self.session.assign_ids(call) {
                 self.open_session(&mut held, attempts).await?;
-                self.names.name(call);
+                self.session.assign_ids(call);
             }
         }
         let mut until = self.until(attempts);
@@ -288,7 +294,7 @@ impl Router {
             }
             answers.push(answer);
         }
-        self.search.finder().worked(held.server);
+        self.discovery.known().worked(held.server);
         if in_step {
             self.held = Some(held);
         }
@@ -297,7 +303,7 @@ impl Router {
 
     /// Notes that `server` failed. All connections of this client then try it last for a while.
     fn failed(&self, server: SocketAddr, failure: &NoReply, attempts: &mut Attempts) -> NoReply {
-        self.search.finder().failed(server, Instant::now());
+        self.discovery.known().failed(server, Instant::now());
         attempts.says(server, &failure.cause);
         let server = unix_socket::shown(server);
         NoReply { sent: failure.sent, cause: format!("{server}: {}", failure.cause) }
@@ -307,30 +313,31 @@ impl Router {
     async fn take_connection(&mut self, attempts: &mut Attempts) -> Result<Held, NoReply> {
         let wait = self.options.connect_timeout;
         if let Some(mut held) = self.held.take() {
-            self.search.recheck(held.server, wait);
+            self.discovery.recheck(held.server, wait);
             let now = Instant::now();
-            let leave = self.search.finder().is_better(held.server, held.first, held.lookups, now);
+            let leave =
+                self.discovery.known().is_better(held.server, held.first, held.lookups, now);
             if !leave && held.connection.is_usable().await {
                 attempts.reached();
                 return Ok(held);
             }
         }
-        let servers = self.search.servers(attempts, wait).await;
+        let servers = self.discovery.servers(attempts, wait).await;
         let access = &self.options.access;
         let open = |server| Connection::open(server, attempts.cap(wait), access);
         match first_good_after(SERVER_HEAD_START, &servers, open).await {
             Ok((server, connection)) => {
                 attempts.reached();
-                let mut finder = self.search.finder();
+                let mut known = self.discovery.known();
                 for other in servers.iter().take_while(|other| **other != server) {
-                    finder.failed(*other, Instant::now());
+                    known.failed(*other, Instant::now());
                 }
-                let (lookups, first) = (finder.lookups(), finder.is_first(server));
+                let (lookups, first) = (known.lookups(), known.is_first(server));
                 Ok(Held { server, connection, lookups, first })
             }
             Err(all) => {
                 for (server, error) in &all {
-                    self.search.finder().failed(*server, Instant::now());
+                    self.discovery.known().failed(*server, Instant::now());
                     attempts.note_connect(*server, error);
                 }
                 Err(NoReply { sent: false, cause: attempts.cause() })
@@ -340,21 +347,21 @@ impl Router {
 
     fn lose_server(&mut self, attempts: &mut Attempts, why: &str) {
         if let Some(held) = self.held.take() {
-            self.search.finder().failed(held.server, Instant::now());
+            self.discovery.known().failed(held.server, Instant::now());
             attempts.says(held.server, why);
         }
     }
 
     fn unreachable(&self, attempts: &Attempts) -> Error {
-        let finder = self.search.finder();
-        let advice = match finder.is_fixed() {
+        let known = self.discovery.known();
+        let advice = match known.is_fixed() {
             true if attempts.was_answered() => ADVICE_MAJORITY,
             true if self.options.access.unix_socket.is_some() => unix_socket::ADVICE,
             true => ADVICE_SERVER,
-            false if finder.lacks_leader() => ADVICE_MAJORITY,
+            false if known.lacks_leader() => ADVICE_MAJORITY,
             false => ADVICE_LB,
         };
-        drop(finder);
+        drop(known);
         attempts.error(attempts.advice_on_access().unwrap_or(advice))
     }
 }

@@ -20,16 +20,20 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// The session of this client.
 #[derive(Debug)]
-pub(crate) struct Names {
+pub(crate) struct WriteSession {
     started: Instant,
     session: Session<()>,
     /// A server that does not support sessions or has no room for one, and the time of its answer.
     without: Option<(SocketAddr, Instant)>,
 }
 
-impl Names {
+impl WriteSession {
     pub(crate) fn new() -> Self {
-        Names { started: Instant::now(), session: Session::new(rand::random()), without: None }
+        WriteSession {
+            started: Instant::now(),
+            session: Session::new(rand::random()),
+            without: None,
+        }
     }
 
     fn now(&self) -> Duration {
@@ -66,7 +70,7 @@ impl Names {
     }
 
     /// Gives ids to a write. Returns false if there is no session.
-    pub(crate) fn name(&mut self, call: &mut Call) -> bool {
+    pub(crate) fn assign_ids(&mut self, call: &mut Call) -> bool {
         let ids = self.session.name(self.now(), &mut call.attempt, 1).ok();
         call.put_token(ids);
         ids.is_some()
@@ -87,7 +91,7 @@ pub(crate) struct Call {
     token_bytes: usize,
     is_write: bool,
     /// Whether the command can have a token.
-    has_name: bool,
+    takes_ids: bool,
     expect: Expect,
     attempt: Attempt,
     result: Option<Result<Answer, Error>>,
@@ -97,19 +101,19 @@ impl Call {
     /// A write. `bytes` are the command line, and the data block if there is one.
     pub(crate) fn write(bytes: Vec<u8>, expect: Expect) -> Self {
         let token_at = memchr::memchr(b'\r', &bytes).unwrap_or(bytes.len());
-        let (is_write, has_name) = (true, true);
+        let (is_write, takes_ids) = (true, true);
         let (attempt, result) = (Attempt::default(), None);
-        Call { bytes, token_at, token_bytes: 0, is_write, has_name, expect, attempt, result }
+        Call { bytes, token_at, token_bytes: 0, is_write, takes_ids, expect, attempt, result }
     }
 
     /// A write without ids, which is sent only once.
-    pub(crate) fn nameless(bytes: Vec<u8>, expect: Expect) -> Self {
-        Call { has_name: false, ..Call::write(bytes, expect) }
+    pub(crate) fn without_ids(bytes: Vec<u8>, expect: Expect) -> Self {
+        Call { takes_ids: false, ..Call::write(bytes, expect) }
     }
 
     /// A request that changes nothing, and needs no ids.
     pub(crate) fn read(bytes: Vec<u8>, expect: Expect) -> Self {
-        Call { is_write: false, ..Call::nameless(bytes, expect) }
+        Call { is_write: false, ..Call::without_ids(bytes, expect) }
     }
 
     /// Ends the request with this result.
@@ -136,8 +140,8 @@ impl Call {
         &self.bytes
     }
 
-    pub(crate) fn has_name(&self) -> bool {
-        self.has_name
+    pub(crate) fn takes_ids(&self) -> bool {
+        self.takes_ids
     }
 
     /// Whether an earlier sending may have taken effect.

@@ -29,13 +29,13 @@ struct Watched {
 
 /// The memory of a store.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Memory {
+pub(crate) struct MemoryStats {
     pub(crate) evictions: u64,
     bytes: u64,
     limit: u64,
 }
 
-impl Memory {
+impl MemoryStats {
     pub(crate) async fn of(store: &Cluster) -> Result<Self, Error> {
         let stats = store.stats("").await?;
         let number = |wanted: &str| {
@@ -43,7 +43,7 @@ impl Memory {
             found.and_then(|(_, number)| number.parse().ok()).unwrap_or(0)
         };
         let (bytes, limit) = (number("bytes"), number("limit_maxbytes"));
-        Ok(Memory { evictions: number("evictions"), bytes, limit })
+        Ok(MemoryStats { evictions: number("evictions"), bytes, limit })
     }
 
     /// Whether it is as full as it would be after evicting for an item of `bytes`.
@@ -62,7 +62,7 @@ impl Copied {
         if !settings.iter().any(|(name, value)| name == "evictions" && value == "on") {
             return Ok(Copied(None));
         }
-        let evictions_before = Memory::of(store).await?.evictions;
+        let evictions_before = MemoryStats::of(store).await?.evictions;
         let watched = Watched { evictions_before, keys: Some(Spool::new()), largest: 0 };
         Ok(Copied(Some(Arc::new(Mutex::new(watched)))))
     }
@@ -84,7 +84,7 @@ impl Copied {
             let mut watched = watched.lock().unwrap_or_else(PoisonError::into_inner);
             (watched.evictions_before, watched.keys.take(), watched.largest)
         };
-        let memory = Memory::of(store).await?;
+        let memory = MemoryStats::of(store).await?;
         if memory.evictions == before && !memory.is_full(largest) {
             return Ok(0);
         }

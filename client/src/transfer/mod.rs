@@ -35,7 +35,7 @@ use crate::connection::protocol::Listed;
 use crate::error::Error;
 use listing::Listing;
 
-pub(crate) use evictions::{Copied, Memory};
+pub(crate) use evictions::{Copied, MemoryStats};
 pub(crate) use mirror::mirror;
 pub use progress::Progress;
 pub(crate) use progress::bar;

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::connection::{Answer, Connection, Expect, Value, protocol};
 use crate::error::Error;
-use crate::routing::known_servers::Finder;
+use crate::routing::known_servers::KnownServers;
 use crate::routing::pool::Pool;
 use crate::routing::router::Options;
 use crate::routing::session::Call;
@@ -45,12 +45,12 @@ impl Cluster {
     /// A client that asks the load balancers `lbs` for the leader. Once it knows servers, it asks
     /// them, too, so it keeps working if all load balancers are gone.
     pub fn new(lbs: Vec<SocketAddr>, options: Options) -> Self {
-        Cluster { pool: Arc::new(Pool::new(Finder::of_lbs(lbs), options)) }
+        Cluster { pool: Arc::new(Pool::new(KnownServers::of_lbs(lbs), options)) }
     }
 
     /// A client of fixed servers. It prefers the first one, and never looks for others.
     pub fn with_servers(servers: Vec<SocketAddr>, options: Options) -> Self {
-        Cluster { pool: Arc::new(Pool::new(Finder::of_servers(servers), options)) }
+        Cluster { pool: Arc::new(Pool::new(KnownServers::of_servers(servers), options)) }
     }
 
     /// A client of the load balancer or server that listens at the Unix socket `path`. It never
@@ -238,7 +238,7 @@ impl Cluster {
     /// Deletes everything, now or after this many seconds.
     pub async fn flush_all(&self, delay_s: u32) -> Result<(), Error> {
         let line = format!("flush_all {delay_s}\r\n").into_bytes();
-        match self.run(Call::nameless(line, Expect::Ok)).await? {
+        match self.run(Call::without_ids(line, Expect::Ok)).await? {
             Answer::Ok => Ok(()),
             other => Err(misfit(&other)),
         }

@@ -9,7 +9,7 @@ use clap::Parser;
 use common::input::text_file::Lines;
 use tokio::runtime::Runtime;
 
-use super::commands::Talk;
+use super::commands::Executor;
 use super::request::Request;
 use super::shell::prompt::Prompt;
 use super::shell::split::{with_lower_case_command, words};
@@ -39,27 +39,27 @@ pub(super) fn run(
     if console.interactive {
         writeln!(console.stdout, "`help` lists the commands, `quit` ends.")?;
         let mut prompt = Prompt::new()?;
-        let talk = &mut Talk { cluster, console, json, is_shell: true };
-        return run_lines(runtime, talk, || Ok(prompt.line()?)).map(|_| DONE);
+        let executor = &mut Executor { cluster, console, json, is_shell: true };
+        return run_lines(runtime, executor, || Ok(prompt.line()?)).map(|_| DONE);
     }
     let Console { stdin, stdout, stderr, interactive, is_process } = console;
     let mut script = Lines::new(&mut **stdin as &mut dyn BufRead, MAX_LINE_BYTES);
     // The script has standard input, so its commands get none.
     let (stdin, interactive, is_process) = (&mut io::empty(), *interactive, *is_process);
     let console = &mut Console { stdin, stdout, stderr, interactive, is_process };
-    let talk = &mut Talk { cluster, console, json, is_shell: true };
-    run_lines(runtime, talk, || script_line(&mut script))
+    let executor = &mut Executor { cluster, console, json, is_shell: true };
+    run_lines(runtime, executor, || script_line(&mut script))
 }
 
 /// Returns the largest exit code of the lines.
 fn run_lines(
     runtime: &Runtime,
-    talk: &mut Talk<'_, '_>,
+    executor: &mut Executor<'_, '_>,
     mut next_line: impl FnMut() -> Result<Option<Vec<u8>>, Stop>,
 ) -> Result<u8, Stop> {
     let (mut worst, mut is_unread) = (DONE, false);
     loop {
-        is_unread |= unless_closed(talk.console.stdout.flush().map_err(Stop::Io))?.is_none();
+        is_unread |= unless_closed(executor.console.stdout.flush().map_err(Stop::Io))?.is_none();
         let Some(line) = next_line()? else { break };
         let line = &with_lower_case_command(line.trim_ascii())[..];
         match line {
@@ -75,11 +75,11 @@ fn run_lines(
         let line = reworded.as_deref().unwrap_or(line);
         worst = worst.max(match Line::try_parse_from(words(line)) {
             Ok(line) => {
-                let code = unless_closed(run_line(runtime, talk, &line.request))?;
+                let code = unless_closed(run_line(runtime, executor, &line.request))?;
                 is_unread |= code.is_none();
                 code.unwrap_or(DONE)
             }
-            Err(error) => explain(&error, talk.console),
+            Err(error) => explain(&error, executor.console),
         });
     }
     Ok(worst)
@@ -94,13 +94,17 @@ fn unless_closed<T>(result: Result<T, Stop>) -> Result<Option<T>, Stop> {
 }
 
 /// Runs one line. Only errors of standard input or output end the shell.
-fn run_line(runtime: &Runtime, talk: &mut Talk<'_, '_>, request: &Request) -> Result<u8, Stop> {
-    let (text, code) = match runtime.block_on(talk.run(request)) {
+fn run_line(
+    runtime: &Runtime,
+    executor: &mut Executor<'_, '_>,
+    request: &Request,
+) -> Result<u8, Stop> {
+    let (text, code) = match runtime.block_on(executor.run(request)) {
         Err(Stop::Usage(text)) => (text, USAGE),
         Err(Stop::Store(error)) => (error.to_string(), exit_code(&error)),
         ended @ (Ok(_) | Err(Stop::Io(_))) => return ended,
     };
-    writeln!(talk.console.stderr, "Error: {text}")?;
+    writeln!(executor.console.stderr, "Error: {text}")?;
     Ok(code)
 }
 

@@ -20,7 +20,7 @@ use super::Line;
 const HISTORY: &str = ".store_history";
 
 pub(super) struct Prompt {
-    editor: Editor<Names, FileHistory>,
+    editor: Editor<Completions, FileHistory>,
     history: Option<PathBuf>,
     /// Lines that were pasted together, and have not run yet.
     pasted: VecDeque<String>,
@@ -30,7 +30,7 @@ impl Prompt {
     pub(super) fn new() -> io::Result<Self> {
         let config = Config::builder().history_ignore_space(true).build();
         let mut editor = Editor::with_config(config).map_err(other)?;
-        editor.set_helper(Some(Names::new()));
+        editor.set_helper(Some(Completions::new()));
         let history = std::env::home_dir().map(|home| home.join(HISTORY));
         if let Some(path) = &history {
             // The file may not exist yet.
@@ -68,9 +68,9 @@ fn other(error: ReadlineError) -> io::Error {
 }
 
 /// The commands, each with its options.
-struct Names(Vec<(String, Vec<String>)>);
+struct Completions(Vec<(String, Vec<String>)>);
 
-impl Names {
+impl Completions {
     fn new() -> Self {
         let mut line = Line::command();
         line.build();
@@ -78,7 +78,7 @@ impl Names {
             let options = command.get_arguments().filter_map(|option| option.get_long());
             (command.get_name().to_owned(), options.map(|name| format!("--{name}")).collect())
         });
-        Names(commands.chain([("quit".to_owned(), Vec::new())]).collect())
+        Completions(commands.chain([("quit".to_owned(), Vec::new())]).collect())
     }
 
     /// The start of the last word of `typed`, and its possible completions.
@@ -97,7 +97,7 @@ impl Names {
     }
 }
 
-impl Completer for Names {
+impl Completer for Completions {
     type Candidate = String;
 
     fn complete(
@@ -110,15 +110,15 @@ impl Completer for Names {
     }
 }
 
-impl Hinter for Names {
+impl Hinter for Completions {
     type Hint = String;
 }
 
-impl Highlighter for Names {}
+impl Highlighter for Completions {}
 
-impl Validator for Names {}
+impl Validator for Completions {}
 
-impl Helper for Names {}
+impl Helper for Completions {}
 
 #[cfg(test)]
 mod tests {
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn commands_and_their_options_are_completed() {
-        let names = Names::new();
+        let names = Completions::new();
         assert_eq!(names.find("inc"), (0, vec!["incr ".to_owned()]));
         assert_eq!(names.find("get"), (0, vec!["get ".to_owned(), "gets ".to_owned()]));
         assert_eq!(names.find("set --ex"), (4, vec!["--exptime ".to_owned()]));
