@@ -1,7 +1,7 @@
 //! Errors, and whether the request may have taken effect.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use common::cluster::status::NodeKind;
 use common::protocol::memcached::{PORT_CLOSED, SPEAK_TLS, UNAUTHENTICATED, refusal_of};
@@ -154,9 +154,14 @@ impl std::ops::Deref for Tried {
     }
 }
 
+impl Tried {
+    /// The address that stands for a Unix socket.
+    pub(crate) const UNIX_SOCKET: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+}
+
 impl fmt::Display for Tried {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.address == crate::connection::unix_socket::ADDRESS {
+        if self.address == Tried::UNIX_SOCKET {
             return write!(f, "Unix socket: {}", self.said);
         }
         let kind = match self.kind {

@@ -6,6 +6,7 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::AsRawFd;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use common::cluster::status::NodeKind;
@@ -14,16 +15,20 @@ use mio::net::TcpStream;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 
+use super::message::{Kind, Reply, Step};
 use super::options::Plan;
 use super::report::Tally;
-use super::scanner::{Reply, Scanner, Step};
+use super::scanner::Scanner;
 use super::schedule::{Schedule, TIMER};
 use super::socket::Socket;
-use super::targets::Targets;
-use super::workload::{Kind, Workload};
-use super::{Ends, Stopwatch, local};
+use super::stopwatch::Stopwatch;
+use super::targets::{Targets, local_error};
+use super::workload::Workload;
 use crate::connection::unix_socket;
 use crate::error::{ADVICE_SERVER, Error, Tried};
+
+/// Set to end a measurement early, to the exit code of the process.
+pub type Ends = OnceLock<u8>;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RECONNECT_AFTER: Duration = Duration::from_millis(20);
@@ -90,7 +95,7 @@ impl<'a> Load<'a> {
         workload: Workload<'a>,
         ends: &'a Ends,
     ) -> Result<Self, Error> {
-        let poll = Poll::new().map_err(|error| local(&error))?;
+        let poll = Poll::new().map_err(|error| local_error(&error))?;
         let mut lanes = Vec::with_capacity(plan.connections);
         for index in 0..plan.connections {
             let socket = connect(targets, index, &poll)?;
@@ -106,7 +111,7 @@ impl<'a> Load<'a> {
             });
         }
         let schedule = match plan.rate {
-            Some(rate) => Some(Schedule::new(rate, &poll).map_err(|error| local(&error))?),
+            Some(rate) => Some(Schedule::new(rate, &poll).map_err(|error| local_error(&error))?),
             None => None,
         };
         Ok(Load {

@@ -25,25 +25,24 @@
 
 mod keys;
 mod load;
+mod message;
 mod options;
 mod redis;
 mod report;
 mod scanner;
 mod schedule;
 mod socket;
+mod stopwatch;
 mod targets;
 pub(crate) mod v0;
 mod workload;
 
-use std::io;
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use nix::sys::resource::{UsageWho, getrusage};
-use nix::sys::time::TimeValLike;
-
+pub use load::Ends;
 pub use options::{Operation, Plan};
 pub use report::{Latency, Results, Tally};
+pub use stopwatch::Stopwatch;
 pub use targets::Targets;
 #[expect(deprecated, reason = "programs for release b67f1a9 use them")]
 pub use v0::{BenchArgs, Limit, Progress, Report};
@@ -52,6 +51,7 @@ use crate::error::Error;
 use crate::transfer::bar;
 use keys::Keys;
 use load::Load;
+use targets::local_error;
 use workload::Workload;
 
 /// Requests per write while keys are set before a measurement.
@@ -62,9 +62,6 @@ const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause between two attempts to delete the remaining keys.
 const CLEAN_UP_PAUSE: Duration = Duration::from_millis(50);
-
-/// Set to end a measurement early, to the exit code of the process.
-pub type Ends = OnceLock<u8>;
 
 /// Runs `plan` against `targets`: prefill, warm-up, measurement, and deletion of the keys unless
 /// they are to be kept. If `ends` is set, the report has the results up to that moment.
@@ -143,43 +140,8 @@ fn measure(
     let load = Load::new(plan, targets, workload, ends)?;
     let result = load.run(&progress);
     progress.finish_and_clear();
-    let measured = result.map_err(|error| local(&error))?;
+    let measured = result.map_err(|error| local_error(&error))?;
     Ok(Results::new(plan, targets.first(), &measured))
-}
-
-/// An error of this process, not of the server.
-pub(crate) fn local(error: &io::Error) -> Error {
-    Error::ClientError(format!("the load cannot be generated: {error}"))
-}
-
-/// Measures time, and the CPU time that this process uses.
-#[derive(Clone, Copy, Debug)]
-pub struct Stopwatch {
-    started: Instant,
-    cpu_us: i64,
-}
-
-impl Stopwatch {
-    /// Starts now.
-    pub fn start() -> Self {
-        Stopwatch { started: Instant::now(), cpu_us: cpu_us() }
-    }
-
-    /// The time of the start.
-    pub fn started(&self) -> Instant {
-        self.started
-    }
-
-    /// Seconds and microseconds of CPU time since the start.
-    pub fn read(&self) -> (f64, f64) {
-        (self.started.elapsed().as_secs_f64(), (cpu_us() - self.cpu_us) as f64)
-    }
-}
-
-fn cpu_us() -> i64 {
-    getrusage(UsageWho::RUSAGE_SELF).map_or(0, |usage| {
-        usage.user_time().num_microseconds() + usage.system_time().num_microseconds()
-    })
 }
 
 #[cfg(test)]

@@ -3,8 +3,7 @@
 //! A comparison needs the same load generator for both sides. `redis-benchmark` takes twice the
 //! processor time for a request, so on a small machine it would make Redis look slower than it is.
 
-use super::scanner::{Reply, Step};
-use super::workload::{Form, Kind};
+use super::message::{Form, Kind, Reply, Step};
 
 /// The requests for keys of this length, in the order of [`Kind`].
 pub(super) fn forms(key_bytes: usize, value: &str) -> [Form; 3] {

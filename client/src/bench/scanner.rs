@@ -1,32 +1,9 @@
 //! Counts and checks replies without storing them.
 
 use super::keys::Keys;
+use super::message::{Kind, Reply, Step};
 use super::redis;
-use super::workload::Kind;
 use crate::connection::protocol::{Line, MAX_REPLY_LINE_BYTES};
-
-/// The outcome of a request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Reply<'a> {
-    Stored,
-    /// The key does not exist any more.
-    Deleted,
-    Hit,
-    Miss,
-    /// The server's error line.
-    Refused(&'a [u8]),
-}
-
-/// The result of a step of the scanner.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Step<'a> {
-    /// A complete reply.
-    Reply(Reply<'a>),
-    /// More bytes are needed.
-    More,
-    /// This is not a valid reply.
-    Garbage,
-}
 
 /// The position within the reply to a get.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

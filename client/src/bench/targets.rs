@@ -1,5 +1,6 @@
 //! The servers under load.
 
+use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -49,7 +50,7 @@ impl Targets {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .map_err(|error| super::local(&error))?;
+            .map_err(|error| local_error(&error))?;
         let access = options.access.clone();
         let cluster = Cluster::new(lbs, options.clone());
         let servers = runtime.block_on(cluster.discover())?;
@@ -92,4 +93,9 @@ impl Targets {
         }
         self.servers = servers;
     }
+}
+
+/// An error of this process, not of the server.
+pub(super) fn local_error(error: &io::Error) -> Error {
+    Error::ClientError(format!("the load cannot be generated: {error}"))
 }

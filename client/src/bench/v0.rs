@@ -11,7 +11,8 @@ use indicatif::ProgressBar;
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use serde::Serialize;
 
-use super::{Operation, Results, Tally};
+use super::options::{self, Operation};
+use super::report::{Results, Tally};
 use crate::transfer::bar;
 
 /// When a measurement ends.
@@ -146,13 +147,13 @@ impl BenchArgs {
     }
 }
 
-impl From<&Plan> for super::Plan {
+impl From<&Plan> for options::Plan {
     fn from(plan: &Plan) -> Self {
         let (duration, requests) = match plan.limit {
             Limit::Duration(duration) => (duration, None),
             Limit::Requests(requests) => (Duration::ZERO, Some(requests)),
         };
-        super::Plan {
+        options::Plan {
             op: plan.operation,
             ratio: plan.ratio,
             connections: plan.connections,

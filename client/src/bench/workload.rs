@@ -1,16 +1,9 @@
 //! Generates the requests, without an allocation for each.
 
 use super::keys::Keys;
+use super::message::{Form, Kind};
 use super::options::{Operation, Plan};
 use super::redis;
-
-/// The kind of a request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Kind {
-    Get,
-    Set,
-    Delete,
-}
 
 /// How keys are chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,9 +30,6 @@ pub(crate) struct Workload<'a> {
     /// The requests, in the order of [`Kind`].
     forms: [Form; 3],
 }
-
-/// A request without its key: the bytes before the key, and those behind it.
-pub(super) type Form = (Vec<u8>, Vec<u8>);
 
 impl<'a> Workload<'a> {
     /// The requests for `plan`.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use common::input;
 
-use super::Stop;
+use super::exit::Stop;
 use super::lbs::{self, LbNames};
 use super::lock::{LockArgs, RunLockedArgs, SuperviseArgs};
 use super::request::Request;

@@ -4,7 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::args::{Addresses, Target};
-use super::{Console, DONE, Stop, UNREACHABLE, interrupt};
+use super::console::Console;
+use super::exit::{DONE, Stop, UNREACHABLE};
+use super::interrupt;
 use crate::bench::{self, Plan, Targets};
 
 /// Runs the measurement and prints the report. It also goes to `json_file`, as JSON.

@@ -10,8 +10,9 @@ use model::operation::StoreVerb;
 use serde_json::{Map, Value as Json};
 use tokio::time::sleep;
 
+use super::console::Console;
+use super::exit::{DONE, SAID_NO, Stop};
 use super::request::{Request, StatsArgs, StoreArgs, Style, ValueArgs, bytes};
-use super::{Console, DONE, SAID_NO, Stop};
 use crate::api::cluster::{Cluster, Outcome};
 use crate::connection::Value;
 use crate::error::Error;

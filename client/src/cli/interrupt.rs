@@ -9,7 +9,8 @@ use std::task::Poll;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::{DONE, closed_pipe};
+use super::closed_pipe;
+use super::exit::DONE;
 use crate::bench::Ends;
 
 /// The exit code of a shell for a process that this signal has ended.

@@ -1,27 +1,10 @@
 //! Requests for many keys: `list`, `delete --prefix` and `flush`.
 
-use std::ffi::OsString;
-
-use clap::Args;
-
 use super::commands::{Executor, is_plain_text};
-use super::request::bytes;
-use super::{DONE, SAID_NO, Stop};
+use super::exit::{DONE, SAID_NO, Stop};
+use super::request::{FlushArgs, ListArgs, bytes};
 use crate::api::keys::SHORT_PAGE_KEYS;
 use crate::transfer::lines;
-
-#[derive(Args, Debug)]
-pub(crate) struct ListArgs {
-    /// Print only keys that begin with PREFIX
-    prefix: Option<OsString>,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct FlushArgs {
-    /// Do not ask for confirmation
-    #[arg(long)]
-    yes: bool,
-}
 
 impl Executor<'_, '_> {
     /// Prints the keys in byte order, one per line.

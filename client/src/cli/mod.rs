@@ -6,6 +6,8 @@ mod args;
 mod bench;
 pub mod closed_pipe;
 mod commands;
+mod console;
+mod exit;
 mod interrupt;
 mod keys;
 pub mod lbs;
@@ -16,77 +18,24 @@ mod transfer;
 pub mod values;
 
 use std::ffi::OsString;
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 
 use clap::CommandFactory;
 use common::os::terminal::Output;
 use tokio::runtime::Runtime;
-use values::double_dashes;
 
-use crate::error::Error;
 use args::{Arguments, Command};
 use commands::Executor;
+use console::Messages;
+use exit::{DONE, Stop, USAGE, exit_code, explain};
+use values::double_dashes;
 
-/// Done.
-pub(crate) const DONE: u8 = 0;
-/// The store has refused: not found, not stored.
-pub(crate) const SAID_NO: u8 = 1;
-/// The command line is wrong, or a file that it uses cannot be read or written.
-pub(crate) const USAGE: u8 = 2;
-/// The store cannot be reached, or the outcome of a write is unknown.
-pub(crate) const UNREACHABLE: u8 = 3;
-
-/// The input and output of the command.
-pub struct Console<'a> {
-    /// Standard input: values given as `-`, and the lines of the shell.
-    pub stdin: &'a mut dyn BufRead,
-    /// Results.
-    pub stdout: &'a mut dyn Write,
-    /// Messages and errors.
-    pub stderr: &'a mut dyn Write,
-    /// Whether standard input is a terminal. Only then does the shell show a prompt.
-    pub interactive: bool,
-    /// Whether the command has its own process. It then handles signals, may end when its
-    /// output pipe is closed, and escapes control characters if its output is a terminal.
-    pub is_process: bool,
-}
+pub use console::Console;
 
 /// The commands and options of `client`, for its completions and manual pages.
 #[must_use]
 pub fn command_line() -> clap::Command {
     Arguments::command()
-}
-
-/// The reason why a command ends early.
-#[derive(Debug)]
-pub(crate) enum Stop {
-    /// The arguments are wrong.
-    Usage(String),
-    /// An error of the store.
-    Store(Error),
-    /// An error of standard input, standard output or a file.
-    Io(io::Error),
-}
-
-impl From<Error> for Stop {
-    fn from(error: Error) -> Self {
-        Stop::Store(error)
-    }
-}
-
-impl From<io::Error> for Stop {
-    fn from(error: io::Error) -> Self {
-        Stop::Io(error)
-    }
-}
-
-/// The exit code for an error.
-pub(crate) fn exit_code(error: &Error) -> u8 {
-    match error {
-        Error::InvalidKey { .. } => USAGE,
-        error if error.is_refusal() => SAID_NO,
-        _ => UNREACHABLE,
-    }
 }
 
 /// Runs `client` with `arguments`, of which the first is the name of the command. Returns the exit
@@ -126,32 +75,6 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<
             code.max(USAGE)
         }
         _ => code,
-    }
-}
-
-/// Standard error. A message that cannot be written is dropped, so it never decides a result.
-struct Messages<'a>(&'a mut dyn Write);
-
-impl Write for Messages<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let _ = self.0.write_all(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        let _ = self.0.flush();
-        Ok(())
-    }
-}
-
-fn explain(error: &clap::Error, console: &mut Console<'_>) -> u8 {
-    if error.use_stderr() {
-        let _ = write!(console.stderr, "{error}");
-        USAGE
-    } else {
-        let _ = write!(console.stdout, "{error}");
-        let _ = console.stdout.flush();
-        DONE
     }
 }
 

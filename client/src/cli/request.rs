@@ -8,8 +8,6 @@ use clap::{Args, Subcommand};
 use common::input;
 use common::input::expiry::{self, Expiry};
 
-use super::keys::{FlushArgs, ListArgs};
-
 #[derive(Subcommand, Debug)]
 pub(crate) enum Request {
     /// Print `key value` for each key that exists
@@ -234,6 +232,19 @@ pub(crate) struct StatsArgs {
     #[arg(long, value_name = "TIME", value_parser = input::positive_duration)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "1s")]
     pub(super) watch: Option<Duration>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct ListArgs {
+    /// Print only keys that begin with PREFIX
+    pub(super) prefix: Option<OsString>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct FlushArgs {
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub(super) yes: bool,
 }
 
 /// The bytes of an argument. Keys and values are bytes, not text.

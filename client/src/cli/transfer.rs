@@ -9,8 +9,9 @@ use common::input::text_file::Lines;
 use tokio::runtime::Runtime;
 
 use super::args::{DumpArgs, LoadArgs};
+use super::console::Console;
+use super::exit::{DONE, SAID_NO, Stop};
 use super::request::bytes;
-use super::{Console, DONE, SAID_NO, Stop};
 use crate::api::cluster::Cluster;
 use crate::error::Error;
 use crate::transfer::{self, Batch, Batches, Progress, Which, Written, lines};

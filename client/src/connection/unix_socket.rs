@@ -4,12 +4,14 @@
 //! at [`ADDRESS`], and its [`Access`](crate::Access) has the path.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
+use crate::error::Tried;
+
 /// Stands for the socket. No TCP port has this address, and a certificate for this host fits it.
-pub(crate) const ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+pub(crate) const ADDRESS: SocketAddr = Tried::UNIX_SOCKET;
 
 /// Advice if nothing answers at the socket.
 pub(crate) const ADVICE: &str = "check that a node runs with this path as its --unix-socket, and \

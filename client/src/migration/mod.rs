@@ -29,13 +29,12 @@ mod sentinel;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use common::os::time::unix_ms;
 use dirty_keys::DirtyKeys;
 use model::operation::migration_mark;
-use tokio::net::TcpListener;
 use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -62,9 +61,6 @@ const COPY_DEADLINE: Duration = Duration::from_secs(60);
 
 /// Most copyings before the switch. With more, clients write faster than items can be copied.
 const ROUNDS: usize = 50;
-
-/// The pause after a failed accept, most likely for a lack of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The store behind the proxy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -163,20 +159,6 @@ impl Migration {
     /// Whether clients use the cluster.
     pub async fn is_over(&self) -> bool {
         *self.upstream.read().await == Upstream::Cluster
-    }
-
-    /// Serves clients at `listener`. Never returns.
-    pub async fn serve(self: Arc<Self>, listener: TcpListener) {
-        loop {
-            match listener.accept().await {
-                Ok((client, _)) => {
-                    let migration = Arc::clone(&self);
-                    // The client learns of an error by the end of its connection.
-                    tokio::spawn(async move { proxy::serve(&migration, client).await });
-                }
-                Err(_) => sleep(ACCEPT_PAUSE).await,
-            }
-        }
     }
 
     /// Copies all items the first time, and from then on those that were written since the last

@@ -1,14 +1,15 @@
-//! The connection of one client, and its own connection to the store behind the proxy.
+//! The proxy. Each client has its own connection to the store behind it.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use common::protocol::memcached::refusal_of_line;
 use model::refusal::Refusal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{sleep, timeout};
 
 use super::requests::Requests;
 use super::sentinel::Sentinel;
@@ -28,8 +29,27 @@ const LINE_BYTES: usize = 64;
 /// Room for one read.
 const READ_BYTES: usize = 16 * 1024;
 
+/// The pause after a failed accept, most likely for a lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+impl Migration {
+    /// Serves clients at `listener`. Never returns.
+    pub async fn serve(self: Arc<Self>, listener: TcpListener) {
+        loop {
+            match listener.accept().await {
+                Ok((client, _)) => {
+                    let migration = Arc::clone(&self);
+                    // The client learns of an error by the end of its connection.
+                    tokio::spawn(async move { serve(&migration, client).await });
+                }
+                Err(_) => sleep(ACCEPT_PAUSE).await,
+            }
+        }
+    }
+}
+
 /// Serves a client until it ends the connection, or the store does so instead of an answer.
-pub(super) async fn serve(migration: &Migration, mut client: TcpStream) -> io::Result<()> {
+async fn serve(migration: &Migration, mut client: TcpStream) -> io::Result<()> {
     client.set_nodelay(true)?;
     let mut received = BytesMut::new();
     let login = match migration.asks_for_login {

@@ -5,8 +5,10 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::batch::Batch;
+use super::entry::now;
+use super::fetch::get_valid;
 use super::spool::{Spool, spool_failed};
-use super::{Batch, get_valid, now};
 use crate::api::cluster::Cluster;
 use crate::connection::protocol::Listed;
 use crate::error::Error;

@@ -3,9 +3,15 @@
 use model::operation::StoreVerb;
 use tokio::sync::mpsc;
 
-use super::{Copied, Entry, Listed, WAITING, Which, Written, get_valid, list, now};
+use super::batch::WAITING;
+use super::entry::{Entry, now};
+use super::evictions::Copied;
+use super::fetch::get_valid;
+use super::read::{Which, list};
+use super::write::Written;
 use crate::api::cluster::Cluster;
 use crate::api::meta::{self, MetaDelete, MetaSet};
+use crate::connection::protocol::Listed;
 use crate::error::Error;
 
 /// Gives `to` the items that `from` has: value, flags, expiry and cas token. Deletes those that

@@ -1,6 +1,11 @@
 use std::time::Duration;
 
+use tokio::sync::mpsc;
+
+use super::batch::BATCH_ITEMS;
 use super::*;
+use crate::api::cluster::Cluster;
+use crate::error::Error;
 use crate::routing::router::Options;
 use crate::tests::{Act, Fake, reply};
 

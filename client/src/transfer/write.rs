@@ -8,7 +8,9 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::{Copied, Entry, LANES, now};
+use super::batch::LANES;
+use super::entry::{Entry, now};
+use super::evictions::Copied;
 use crate::api::cluster::{Cluster, Outcome};
 use crate::api::meta::{self, MetaSet};
 use crate::error::Error;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::Error;
+use super::error::Error;
 use crate::{Outcome, StoreVerb, Value};
 
 /// The limits of a client. See [`crate::Options`].

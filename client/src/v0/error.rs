@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use super::Role;
+use crate::Role;
 
 /// The reason why a request failed. See [`crate::Error`] for what each one means.
 #[derive(Clone, PartialEq, Eq, Debug)]

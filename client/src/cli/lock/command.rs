@@ -11,7 +11,9 @@ use nix::unistd::{getppid, getsid};
 
 use super::args::RunLockedArgs;
 use super::signals;
-use crate::cli::{Console, Stop};
+use super::stderr::say;
+use crate::cli::console::Console;
+use crate::cli::exit::Stop;
 
 /// Exit codes of shells for a command that does not exist, or that cannot be run.
 const NOT_THERE: u8 = 127;
@@ -44,6 +46,6 @@ pub(crate) fn become_command(args: &RunLockedArgs, console: &mut Console<'_>) ->
     let error = Command::new(name).args(&args.command[1..]).exec();
     // The attempt has restored the default for SIGPIPE, by which the message could end this process.
     signals::block(Signal::SIGPIPE)?;
-    super::say(console, &format!("Error: cannot run {}: {error}", name.display()));
+    say(console, &format!("Error: cannot run {}: {error}", name.display()));
     Ok(if error.kind() == ErrorKind::NotFound { NOT_THERE } else { NOT_RUN })
 }

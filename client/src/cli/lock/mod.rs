@@ -15,17 +15,17 @@ mod args;
 mod command;
 mod messages;
 mod signals;
+mod stderr;
 mod supervisor;
 mod tree;
 
 use std::io::{self, Write};
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsRawFd;
 use std::os::unix::process::ExitStatusExt;
 use std::pin::pin;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::Signal;
 use nix::unistd::dup;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
@@ -33,14 +33,16 @@ use tokio::net::unix::pipe::Receiver;
 use tokio::process::Child;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::console::Console;
+use super::exit::{Stop, UNREACHABLE};
 use super::interrupt::by_signal;
-use super::{Console, Stop, UNREACHABLE};
 use crate::api::cluster::Cluster;
 use crate::api::lock::{Lock, LockOptions};
 use command::{NOT_RUN, this_program};
 use messages::{Order, Report};
 use signals::{Listener, Received};
-use tree::Tree;
+use stderr::{SILENT_FOR, say};
+use tree::{KILL_AGAIN, Tree};
 
 pub(super) use args::{LockArgs, RunLockedArgs, SuperviseArgs};
 pub(super) use command::become_command;
@@ -49,17 +51,8 @@ pub(super) use supervisor::supervise;
 /// The environment variable with the token.
 const TOKEN: &str = "STORE_LOCK_TOKEN";
 
-/// A message appears after this time of waiting.
-const SILENT_FOR: Duration = Duration::from_millis(500);
-
-/// A message is dropped if standard error has no room for it within this many milliseconds.
-const SAY_WITHIN_MS: u8 = 50;
-
 /// After a signal, the release of the lock may take this much longer.
 const RELEASE_WITHIN: Duration = Duration::from_secs(1);
-
-/// The pause between two searches for processes that are to be killed.
-const KILL_AGAIN: Duration = Duration::from_millis(10);
 
 pub(super) async fn run(
     args: &LockArgs,
@@ -97,15 +90,6 @@ pub(super) async fn run(
         let _ = nix::sys::signal::raise(Signal::SIGINT);
     }
     Ok(code)
-}
-
-/// Prints a message, unless that would block: the lock has to be renewed meanwhile.
-fn say(console: &mut Console<'_>, text: &str) {
-    let stderr = io::stderr();
-    let mut asked = [PollFd::new(stderr.as_fd(), PollFlags::POLLOUT)];
-    if !console.is_process || poll(&mut asked, SAY_WITHIN_MS) == Ok(1) {
-        let _ = console.stderr.write_all(format!("{text}\n").as_bytes());
-    }
 }
 
 /// The client's side of a supervisor.

@@ -34,9 +34,9 @@ use super::args::SuperviseArgs;
 use super::command::this_program;
 use super::messages::{self, Order, Report, now};
 use super::signals::{Received, Signals};
-use super::tree::{self, Tree};
-use super::{KILL_AGAIN, SILENT_FOR};
-use crate::cli::{DONE, Stop};
+use super::stderr::SILENT_FOR;
+use super::tree::{self, KILL_AGAIN, Tree};
+use crate::cli::exit::{DONE, Stop};
 
 /// The longest sleep. Timeouts stand still while the machine sleeps, and the deadline does not.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

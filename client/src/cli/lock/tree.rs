@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 use std::{fs, io};
 
 use nix::errno::Errno;
@@ -12,6 +13,9 @@ use nix::sys::prctl::set_child_subreaper;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::{Pid, getpgrp, getpid};
+
+/// The pause between two searches for processes that are to be killed.
+pub(super) const KILL_AGAIN: Duration = Duration::from_millis(10);
 
 /// Most processes that a message names.
 const MOST_NAMED: usize = 5;

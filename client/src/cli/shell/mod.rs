@@ -1,5 +1,6 @@
 //! `client shell`: each line is a request, or a comment that begins with `#`.
 
+mod line;
 mod prompt;
 pub(crate) mod split;
 
@@ -9,24 +10,18 @@ use clap::Parser;
 use common::input::text_file::Lines;
 use tokio::runtime::Runtime;
 
+use super::aliases;
 use super::commands::Executor;
+use super::console::Console;
+use super::exit::{DONE, Stop, USAGE, exit_code, explain};
 use super::request::Request;
-use super::shell::prompt::Prompt;
-use super::shell::split::{with_lower_case_command, words};
-use super::{Console, DONE, Stop, USAGE, aliases, exit_code, explain};
 use crate::api::cluster::Cluster;
+use line::Line;
+use prompt::Prompt;
+use split::{with_lower_case_command, words};
 
 /// Longest line. It has room for a value of 1 MiB and more.
 const MAX_LINE_BYTES: usize = 2 * 1024 * 1024;
-
-/// One line.
-#[derive(Parser, Debug)]
-#[command(no_binary_name = true, disable_help_flag = true, after_help = "quit  Ends the shell")]
-#[command(help_template = "{subcommands}{after-help}")]
-pub(super) struct Line {
-    #[command(subcommand)]
-    request: Request,
-}
 
 /// Runs requests to the end of the input or `quit`. At a prompt the exit code is 0; a script gets
 /// the largest code of its lines.

@@ -15,7 +15,7 @@ use rustyline::history::FileHistory;
 use rustyline::validate::Validator;
 use rustyline::{Context, Editor, Helper};
 
-use super::Line;
+use super::line::Line;
 
 const HISTORY: &str = ".store_history";
 

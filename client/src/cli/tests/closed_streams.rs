@@ -1,5 +1,8 @@
 //! Exit codes when a standard stream takes nothing.
 
+use std::io::Write;
+
+use crate::cli::exit::SAID_NO;
 use crate::cli::*;
 use crate::tests::Fake;
 

@@ -1,8 +1,10 @@
 mod closed_streams;
 
+use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
+use super::exit::{SAID_NO, UNREACHABLE};
 use super::*;
 use crate::tests::{Act, Fake, refusing_address, reply};
 

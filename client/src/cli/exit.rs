@@ -1,0 +1,59 @@
+//! How the command ends: its exit codes, and the reasons to end early.
+
+use std::io;
+
+use super::console::Console;
+use crate::error::Error;
+
+/// Done.
+pub(crate) const DONE: u8 = 0;
+/// The store has refused: not found, not stored.
+pub(crate) const SAID_NO: u8 = 1;
+/// The command line is wrong, or a file that it uses cannot be read or written.
+pub(crate) const USAGE: u8 = 2;
+/// The store cannot be reached, or the outcome of a write is unknown.
+pub(crate) const UNREACHABLE: u8 = 3;
+
+/// The reason why a command ends early.
+#[derive(Debug)]
+pub(crate) enum Stop {
+    /// The arguments are wrong.
+    Usage(String),
+    /// An error of the store.
+    Store(Error),
+    /// An error of standard input, standard output or a file.
+    Io(io::Error),
+}
+
+impl From<Error> for Stop {
+    fn from(error: Error) -> Self {
+        Stop::Store(error)
+    }
+}
+
+impl From<io::Error> for Stop {
+    fn from(error: io::Error) -> Self {
+        Stop::Io(error)
+    }
+}
+
+/// The exit code for an error.
+pub(crate) fn exit_code(error: &Error) -> u8 {
+    match error {
+        Error::InvalidKey { .. } => USAGE,
+        error if error.is_refusal() => SAID_NO,
+        _ => UNREACHABLE,
+    }
+}
+
+/// Prints the help, or what is wrong with the command line. Returns the exit code.
+pub(super) fn explain(error: &clap::Error, console: &mut Console<'_>) -> u8 {
+    if error.use_stderr() {
+        let _ = write!(console.stderr, "{error}");
+        USAGE
+    } else {
+        let _ = write!(console.stdout, "{error}");
+        let _ = console.stdout.flush();
+        DONE
+    }
+}

@@ -1,0 +1,123 @@
+//! Reads items from a store: one task lists the keys, and several fetch the items.
+
+use std::sync::Arc;
+
+use tokio::sync::{Mutex, mpsc};
+use tokio::task::JoinSet;
+
+use super::batch::{Batch, Batches, LANES, WAITING};
+use super::entry::Entry;
+use super::fetch::fetch;
+use super::listing::Listing;
+use super::write::Written;
+use crate::api::cluster::Cluster;
+use crate::api::meta;
+use crate::connection::protocol::Listed;
+use crate::error::Error;
+
+/// The assumed size of an item of which only the key is known.
+const UNKNOWN_BYTES: usize = 16 * 1024;
+
+/// The items to read.
+#[derive(Clone, Debug)]
+pub enum Which {
+    /// All items that the server lists.
+    Listed {
+        /// The prefix of their keys.
+        prefix: Vec<u8>,
+    },
+    /// The items with these keys.
+    Keys(Vec<Vec<u8>>),
+}
+
+/// The number of items, if the server reports it.
+///
+/// # Errors
+/// The store cannot be reached.
+pub async fn count(cluster: &Cluster) -> Result<Option<u64>, Error> {
+    let stats = cluster.stats("").await?;
+    let items = stats.iter().find(|(name, _)| name == "curr_items");
+    Ok(items.and_then(|(_, number)| number.parse().ok()))
+}
+
+/// Reads items and sends them to `out`, until all are read or the receiver is gone. Returns those
+/// that cannot be read, as refused ones.
+///
+/// # Errors
+/// The store cannot be reached, or does not list its keys. The items sent before are valid.
+pub async fn read(from: &Cluster, which: Which, out: Batches) -> Result<Written, Error> {
+    let (keys, batches) = mpsc::channel(WAITING);
+    let batches = Arc::new(Mutex::new(batches));
+    let mut tasks = JoinSet::new();
+    let cluster = from.clone();
+    tasks.spawn(async move { list(&cluster, which, keys).await });
+    for _ in 0..LANES {
+        let (cluster, batches, out) = (from.clone(), batches.clone(), out.clone());
+        tasks.spawn(async move {
+            loop {
+                let Some(keys) = batches.lock().await.recv().await else { break };
+                let items = fetch(&cluster, keys).await?;
+                if out.send(items).await.is_err() {
+                    break;
+                }
+            }
+            Ok(Written::default())
+        });
+    }
+    // Only the tasks keep the channels open. So the listing ends when nobody takes its keys.
+    drop((out, batches));
+    let mut unread = Written::default();
+    while let Some(ended) = tasks.join_next().await {
+        match ended.expect("these tasks do not panic, and nobody cancels them") {
+            Ok(written) => unread.add(written),
+            Err(error) => {
+                // The runtime may not run again. Then `out` would stay open for ever.
+                tasks.shutdown().await;
+                return Err(error);
+            }
+        }
+    }
+    Ok(unread)
+}
+
+/// Sends the items to read. Returns those whose keys no meta command can carry, as refused ones.
+pub(super) async fn list(
+    cluster: &Cluster,
+    which: Which,
+    out: mpsc::Sender<Vec<Listed>>,
+) -> Result<Written, Error> {
+    let (mut batch, mut unread) = (Batch::new(), Written::default());
+    match which {
+        Which::Keys(keys) => {
+            for key in keys {
+                if let Err(error) = meta::check_any_key(&key) {
+                    unread.refuse(&Entry { key, ..Entry::default() }, error);
+                    continue;
+                }
+                if let Some(full) = batch.push(Listed { key, ..Listed::default() }, UNKNOWN_BYTES)
+                    && out.send(full).await.is_err()
+                {
+                    // The receiver reports the reason.
+                    return Ok(unread);
+                }
+            }
+        }
+        Which::Listed { prefix } => {
+            let mut listing = Listing::new(cluster, &prefix);
+            while let Some(item) = listing.next().await? {
+                if let Err(error) = meta::check_any_key(&item.key) {
+                    unread.refuse(&Entry { key: item.key, ..Entry::default() }, error);
+                    continue;
+                }
+                let bytes = item.bytes;
+                if let Some(full) = batch.push(item, bytes)
+                    && out.send(full).await.is_err()
+                {
+                    return Ok(unread);
+                }
+            }
+        }
+    }
+    let _ = out.send(batch.take()).await;
+    Ok(unread)
+}
