@@ -43,7 +43,7 @@ const MAX_LINE_BYTES: usize = 4096;
 const MAX_ITEM_BYTES: usize = 64 * 1024;
 
 /// An order must be carried out within this time.
-const PATIENCE: Duration = Duration::from_secs(5);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time between two requests to the leader.
 const AGAIN: Duration = Duration::from_millis(50);
@@ -171,14 +171,14 @@ async fn give(node: &Node, from: SocketAddr, order: Order) -> Answer {
     if !matches!(accepted, Some(Ok(()))) {
         return unavailable("The load balancer is busy.");
     }
-    let mut errand = Errand { order, removed: None };
-    let until = Instant::now() + PATIENCE;
+    let mut pending = PendingOrder { order, removed: None };
+    let until = Instant::now() + ORDER_TIMEOUT;
     loop {
         // Fails only when the load balancer stops, and then no outcome comes.
-        let _ = orders.send(errand.order.clone()).await;
+        let _ = orders.send(pending.order.clone()).await;
         match timeout_at(until, outcomes.recv()).await {
             Ok(Some(outcome)) => {
-                if let Some(answer) = errand.go_on(outcome) {
+                if let Some(answer) = pending.go_on(outcome) {
                     return answer;
                 }
             }
@@ -190,14 +190,14 @@ async fn give(node: &Node, from: SocketAddr, order: Order) -> Answer {
 }
 
 /// An order that is repeated until it is carried out.
-struct Errand {
+struct PendingOrder {
     /// What to say next.
     order: Order,
     /// The name of the server that is being removed.
     removed: Option<String>,
 }
 
-impl Errand {
+impl PendingOrder {
     /// Takes the outcome of the last order. Returns the answer if there is nothing left to do.
     fn go_on(&mut self, outcome: OrderOutcome) -> Option<Answer> {
         match (outcome, &self.removed) {
@@ -266,18 +266,18 @@ mod tests {
             name: "srv-3".to_owned(),
         };
         let unknown = OrderOutcome::Unknown("no server has this name".to_owned());
-        let mut errand = Errand { order: removal("srv-3", true), removed: None };
+        let mut pending = PendingOrder { order: removal("srv-3", true), removed: None };
         for (outcome, next) in [
             (OrderOutcome::Pending("no server leads".to_owned()), removal("srv-3", true)),
             (meant.clone(), removal("#3", false)),
             (meant, removal("#3", false)),
         ] {
-            assert_eq!(errand.go_on(outcome), None);
-            assert_eq!(errand.order, next);
+            assert_eq!(pending.go_on(outcome), None);
+            assert_eq!(pending.order, next);
         }
         let done = "srv-3 is removed. Its data stays.\n".to_owned();
-        assert_eq!(errand.go_on(unknown.clone()), Some(Ok(done)));
-        let mut errand = Errand { order: removal("srv-9", true), removed: None };
-        assert!(matches!(errand.go_on(unknown), Some(Err((StatusCode::CONFLICT, _)))));
+        assert_eq!(pending.go_on(unknown.clone()), Some(Ok(done)));
+        let mut pending = PendingOrder { order: removal("srv-9", true), removed: None };
+        assert!(matches!(pending.go_on(unknown), Some(Err((StatusCode::CONFLICT, _)))));
     }
 }

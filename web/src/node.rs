@@ -20,7 +20,7 @@ use crate::auth::token::Token;
 
 /// A request is given up so long after its deadline. The node answers sooner, unless the thread
 /// that runs it is busy: a server that starts may read its disk for long.
-const PATIENCE: Duration = Duration::from_millis(500);
+const ANSWER_MARGIN: Duration = Duration::from_millis(500);
 
 /// An answer of the node is used again for so long. So it costs the node nothing if many people ask
 /// for metrics.
@@ -121,9 +121,9 @@ impl Node {
         let (reply, answered) = oneshot::channel();
         let origin = Arc::new(Waiting(Mutex::new(Some(reply))));
         let batch = Batch::new(vec![request], BytesMut::new(), 0, origin);
-        let patience = batch.time_left() + PATIENCE;
+        let timeout = batch.time_left() + ANSWER_MARGIN;
         self.service.call(batch);
-        match tokio::time::timeout(patience, answered).await {
+        match tokio::time::timeout(timeout, answered).await {
             Ok(Ok(Finished { out, complete: true, .. })) => Some(out.into_text().freeze()),
             _ => None,
         }

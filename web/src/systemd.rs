@@ -59,14 +59,14 @@ impl Start {
     /// Takes what the node `needs` now; `None` if it is ready.
     fn is_complete(&mut self, now: Instant, needs: Option<Needs>) -> bool {
         let since = self.alone_since.take().unwrap_or(now);
-        let patience = match needs {
+        let timeout = match needs {
             None => return true,
             Some(Needs::Time | Needs::Operator) => return false,
             Some(Needs::Cluster) => CLUSTER_WITHIN,
             Some(Needs::Leader) => LEADER_WITHIN,
         };
         self.alone_since = Some(since);
-        now - since > patience
+        now - since > timeout
     }
 }
 

@@ -16,7 +16,7 @@ const LOCK: &str = "lock";
 
 /// A new owner tries this long before it reports that the folder is in use. A process that only
 /// looks ([`holder`]) also holds the lock for a moment.
-const PATIENCE: Duration = Duration::from_millis(250);
+const ACQUIRE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The lock files of the folders that belong to this process until it ends.
 static FOR_LIFE: Mutex<Vec<File>> = Mutex::new(Vec::new());
@@ -98,7 +98,7 @@ fn lock(dir: &Path, is_inherited: bool) -> Result<File, FolderLockError> {
     let file = options.read(true).write(true).create(true).truncate(false).mode(FILE_MODE);
     let mut file = file.open(&path).map_err(failed)?;
     let has_lock = is_inherited || is_ours(&file);
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + ACQUIRE_TIMEOUT;
     loop {
         match file.try_lock() {
             Ok(()) => break,

@@ -56,7 +56,7 @@ impl Socket {
 
 impl AsyncUdpSocket for Socket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Box::pin(Sender { socket: self, room: None })
+        Box::pin(Sender { socket: self, writable: None })
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
@@ -112,19 +112,19 @@ impl AsyncUdpSocket for Socket {
 struct Sender {
     socket: Arc<Socket>,
     /// Ends when the full socket has room again.
-    room: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
+    writable: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
 }
 
 impl UdpPoller for Sender {
     fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // A link asks right after its packet has found no room.
-        if self.room.is_none() && self.socket.is_full.swap(false, Ordering::Relaxed) {
+        if self.writable.is_none() && self.socket.is_full.swap(false, Ordering::Relaxed) {
             let copy = self.socket.readable.as_fd().try_clone_to_owned();
-            self.room = Some(Box::pin(room_in(copy)));
+            self.writable = Some(Box::pin(until_writable(copy)));
         }
-        if let Some(room) = &mut self.room {
-            ready!(room.as_mut().poll(cx));
-            self.room = None;
+        if let Some(writable) = &mut self.writable {
+            ready!(writable.as_mut().poll(cx));
+            self.writable = None;
         }
         Poll::Ready(Ok(()))
     }
@@ -132,13 +132,13 @@ impl UdpPoller for Sender {
 
 impl std::fmt::Debug for Sender {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Sender").field("waits", &self.room.is_some()).finish_non_exhaustive()
+        f.debug_struct("Sender").field("waits", &self.writable.is_some()).finish_non_exhaustive()
     }
 }
 
 /// Waits until a socket has room. `copy` is a second descriptor of it, because the runtime watches
 /// each descriptor only once. A process that has run out of descriptors waits a moment instead.
-async fn room_in(copy: io::Result<OwnedFd>) {
+async fn until_writable(copy: io::Result<OwnedFd>) {
     match copy.and_then(|copy| watch(copy, Interest::WRITABLE)) {
         Ok(copy) if copy.writable().await.is_ok() => {}
         _ => tokio::time::sleep(RETRY_AFTER).await,
@@ -230,7 +230,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn without_a_free_descriptor_a_link_tries_again_after_a_pause() {
         let began = tokio::time::Instant::now();
-        room_in(Err(io::Error::other("too many open files"))).await;
+        until_writable(Err(io::Error::other("too many open files"))).await;
         assert!(began.elapsed() >= RETRY_AFTER);
     }
 }

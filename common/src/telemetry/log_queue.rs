@@ -21,8 +21,8 @@ pub struct LogReader<T> {
 }
 
 /// A queue with room for so many lines.
-pub fn log_queue<T>(room: usize) -> (LogQueue<T>, LogReader<T>) {
-    let (sender, waiting) = sync_channel(room);
+pub fn log_queue<T>(capacity: usize) -> (LogQueue<T>, LogReader<T>) {
+    let (sender, waiting) = sync_channel(capacity);
     let missing = Arc::<AtomicU64>::default();
     (LogQueue { waiting: sender, missing: Arc::clone(&missing) }, LogReader { waiting, missing })
 }

@@ -31,12 +31,12 @@ const ONE_LINE_IN: Duration = Duration::from_secs(1);
 /// The file with the token.
 pub(crate) struct Token {
     file: PathBuf,
-    wrong: Mutex<Wrong>,
+    wrong: Mutex<WrongTokens>,
 }
 
 /// The wrong tokens that the log does not have yet.
 #[derive(Default)]
-struct Wrong {
+struct WrongTokens {
     count: u64,
     last_line: Option<Instant>,
 }
@@ -72,7 +72,7 @@ impl Token {
         wrong.count += 1;
         if wrong.last_line.is_none_or(|last| last.elapsed() >= ONE_LINE_IN) {
             audit::note("http", from, &format!("wrong token, {} since the last line", wrong.count));
-            *wrong = Wrong { count: 0, last_line: Some(Instant::now()) };
+            *wrong = WrongTokens { count: 0, last_line: Some(Instant::now()) };
         }
     }
 }

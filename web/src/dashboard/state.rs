@@ -18,7 +18,7 @@ const MAX_EVENTS: usize = 256;
 
 /// An event with its time.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-struct Dated {
+struct DatedEvent {
     number: u64,
     /// Unix time in milliseconds.
     at_ms: u64,
@@ -26,18 +26,18 @@ struct Dated {
     text: String,
     is_failover: bool,
     /// A page drops those of them that it has listed as events.
-    steps: Vec<Dated>,
+    steps: Vec<DatedEvent>,
 }
 
-impl Dated {
-    fn new(event: ClusterEvent, now_ms: u64) -> Dated {
-        Dated {
+impl DatedEvent {
+    fn new(event: ClusterEvent, now_ms: u64) -> DatedEvent {
+        DatedEvent {
             number: event.number,
             at_ms: now_ms.saturating_sub(event.ago_ms),
             is_warning: event.is_warning,
             text: event.text,
             is_failover: event.is_failover,
-            steps: event.steps.into_iter().map(|step| Dated::new(step, now_ms)).collect(),
+            steps: event.steps.into_iter().map(|step| DatedEvent::new(step, now_ms)).collect(),
         }
     }
 }
@@ -52,7 +52,7 @@ struct Update<'a> {
     /// `null` if there is no schedule.
     backups: Option<Backups>,
     /// New events, oldest first.
-    events: &'a [Dated],
+    events: &'a [DatedEvent],
     /// New samples, oldest first.
     samples: Vec<&'a Sample>,
     /// Whether there is a token with which administrators log in.
@@ -62,7 +62,7 @@ struct Update<'a> {
 /// The current state, and the pages that follow it.
 pub(super) struct Current {
     status: Option<Status>,
-    events: Vec<Dated>,
+    events: Vec<DatedEvent>,
     samples: Samples,
     administered: bool,
     updates: broadcast::Sender<Arc<str>>,
@@ -100,7 +100,7 @@ impl Current {
     ) {
         let last = self.events.last().map_or(0, |event| event.number);
         let new = events.into_iter().filter(|event| event.number > last);
-        let new: Vec<_> = new.map(|event| Dated::new(event, now_ms)).collect();
+        let new: Vec<_> = new.map(|event| DatedEvent::new(event, now_ms)).collect();
         let sample = status.as_ref().map(|status| self.samples.add(status, now_ms));
         self.status = status;
         if self.pages() > 0 {
@@ -115,7 +115,7 @@ impl Current {
     }
 
     /// An update with the current status.
-    fn to_json(&self, events: &[Dated], samples: Vec<&Sample>) -> Arc<str> {
+    fn to_json(&self, events: &[DatedEvent], samples: Vec<&Sample>) -> Arc<str> {
         let status = self.status.as_ref();
         let update = Update {
             status,

@@ -1,7 +1,8 @@
 //! `/metrics`. `docs/monitoring.md` lists every name, and `tests/processes/monitoring.rs` compares the two.
 
 mod alerts;
-pub(crate) mod exposition;
+mod exposition;
+mod findings;
 
 use std::sync::{Arc, OnceLock};
 
@@ -14,7 +15,6 @@ use common::port::Counters;
 use common::telemetry::counts::Counted;
 use exposition::{Exposition, Type};
 
-use crate::health;
 use crate::node::Node;
 
 // What is told of a server's disk, by itself and by load balancers.
@@ -36,7 +36,7 @@ pub(crate) async fn scrape(
     let mut text = Exposition::default();
     port(&node.counters, &mut text);
     ready(node.ready().await.is_ok(), &mut text);
-    health::metrics(&node, &mut text).await;
+    findings::add(&node, &mut text).await;
     match node.kind {
         NodeKind::Server => {
             if let Some(report) = node.report().await {
