@@ -5,10 +5,14 @@
 //!   a server without ids, such as another memcached, a write is repeated only if it was certainly
 //!   not executed.
 //! - [`Lock`] is held by one client at a time.
+//! - [`status`] asks a load balancer or a server for the state of its cluster.
+//!
+//! The rest needs the default feature `cli`. Without it, the crate builds without clap, rustyline
+//! and indicatif.
+//!
+//! - [`run`] is the command `client`, from arguments to exit code.
 //! - [`transfer`] copies items from one store to another.
 //! - [`migration`] moves the clients of a running memcached to the cluster.
-//! - [`status`] asks a load balancer or a server for the state of its cluster.
-//! - [`run`] is the command `client`, from arguments to exit code.
 //! - [`mod@bench`] measures a server.
 //! - [`lbs`], [`values`] and [`output`] are shared with the command `store`: they parse addresses
 //!   and times, and end commands whose output pipe is closed.
@@ -41,16 +45,24 @@
 //! # }
 //! ```
 
+// The library has helpers that only the rooms of that feature call.
+#![cfg_attr(not(feature = "cli"), allow(dead_code))]
+
 mod api;
+#[cfg(feature = "cli")]
 pub mod bench;
+#[cfg(feature = "cli")]
 mod cli;
 mod connection;
 mod error;
+#[cfg(feature = "cli")]
 pub mod migration;
 mod routing;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "cli")]
 pub mod transfer;
+#[cfg(feature = "cli")]
 #[deprecated(note = "use the names at the root of the crate: docs/upgrades.md maps them")]
 pub mod v0;
 
@@ -58,6 +70,7 @@ pub use api::cluster::{Cluster, Outcome};
 pub use api::lock::{Lock, LockOptions};
 pub use api::meta::{Item, MetaCount, MetaDelete, MetaGet, MetaSet};
 pub use api::status;
+#[cfg(feature = "cli")]
 pub use cli::{Console, closed_pipe as output, command_line, lbs, run, values};
 pub use common::cluster::status::NodeKind;
 pub use connection::Value;

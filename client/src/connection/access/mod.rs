@@ -15,7 +15,6 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use clap::Args;
 use common::auth::cluster_key::ClusterKey;
 use common::auth::pki::{self, PkiFile, Usage};
 use common::input::text_file::FileError;
@@ -51,30 +50,49 @@ const REFUSALS: [AlertDescription; 9] = [
 pub(crate) type Stream = Either<TcpStream, TlsStream<TcpStream>>;
 
 /// Options of a command for passwords and TLS.
-#[derive(Args, Clone, Default, Debug)]
+#[derive(Clone, Default, Debug)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub struct AccessArgs {
     /// Log in as the first user in FILE, a line `name:password`
-    #[arg(long, global = true, env = "STORE_LOGIN", hide_env_values = true, value_name = "FILE")]
+    #[cfg_attr(
+        feature = "cli",
+        arg(long, global = true, env = "STORE_LOGIN", hide_env_values = true, value_name = "FILE")
+    )]
     pub login: Option<PathBuf>,
     /// Use TLS. FILE has the authorities that sign the servers' certificates (PEM)
-    #[arg(long, global = true, env = "STORE_TLS_CA", hide_env_values = true, value_name = "FILE")]
+    #[cfg_attr(
+        feature = "cli",
+        arg(
+            long,
+            global = true,
+            env = "STORE_TLS_CA",
+            hide_env_values = true,
+            value_name = "FILE"
+        )
+    )]
     pub tls_ca: Option<PathBuf>,
     /// Name in the servers' certificates, if they have neither the typed host nor their addresses
-    #[arg(
-        long,
-        global = true,
-        env = "STORE_TLS_NAME",
-        hide_env_values = true,
-        value_name = "NAME"
+    #[cfg_attr(
+        feature = "cli",
+        arg(
+            long,
+            global = true,
+            env = "STORE_TLS_NAME",
+            hide_env_values = true,
+            value_name = "NAME"
+        )
     )]
     pub tls_name: Option<String>,
     /// FILE has the certificate of this client, and its key (PEM)
-    #[arg(
-        long,
-        global = true,
-        env = "STORE_TLS_IDENTITY",
-        hide_env_values = true,
-        value_name = "FILE"
+    #[cfg_attr(
+        feature = "cli",
+        arg(
+            long,
+            global = true,
+            env = "STORE_TLS_IDENTITY",
+            hide_env_values = true,
+            value_name = "FILE"
+        )
     )]
     pub tls_identity: Option<PathBuf>,
 }
