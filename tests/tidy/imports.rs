@@ -51,6 +51,11 @@ const ORDER: &[(&str, &[&str])] = &[
     ("embed/src/", &[]),
 ];
 
+/// Folders whose files import each other in no circle. A file that takes a name from its `mod.rs`
+/// imports that file.
+const WITHOUT_CIRCLES: [&str; 4] =
+    ["client/src/", "common/src/auth/", "common/src/protocol/memcached/", "common/src/quic/"];
+
 /// The module that is imported by this line, or named by its path.
 fn imports(line: &str) -> impl Iterator<Item = &str> {
     let code = line.split("//").next().unwrap_or("");
@@ -95,35 +100,127 @@ fn needs(room: &str) -> BTreeMap<String, BTreeSet<String>> {
     needs
 }
 
+/// Those of `left` that are in a circle, each with what it uses there.
+fn circles(mut left: BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
+    loop {
+        // Whoever needs nobody that is left, or is needed by nobody, is in no circle.
+        let names: BTreeSet<_> = left.keys().cloned().collect();
+        let needed: BTreeSet<_> = left.values().flatten().cloned().collect();
+        left.retain(|name, needs| {
+            needs.retain(|other| names.contains(other));
+            needed.contains(name) && !needs.is_empty()
+        });
+        if left.len() == names.len() {
+            return left.iter().map(|(name, needs)| format!("{name} uses {needs:?}")).collect();
+        }
+    }
+}
+
 /// Two modules that need each other are one module in two files. The Raft core is such a module by
 /// intention, with a file for each part of the algorithm.
 #[test]
 fn modules_form_no_circles() {
-    let mut circles = Vec::new();
-    for (room, _) in ORDER {
-        let mut left = needs(room);
-        loop {
-            // Whoever needs nobody that is left, or is needed by nobody, is in no circle.
-            let needed: BTreeSet<_> = left.values().flatten().cloned().collect();
-            let is_in = |name: &String, needs: &BTreeSet<String>| {
-                needed.contains(name) && needs.iter().any(|other| left.contains_key(other))
-            };
-            let outside: Vec<_> = left
-                .iter()
-                .filter(|(name, needs)| !is_in(name, needs))
-                .map(|(name, _)| name.clone())
-                .collect();
-            if outside.is_empty() {
-                break;
+    let in_room = |room: &'static str| {
+        circles(needs(room)).into_iter().map(move |circle| format!("{room}{circle}"))
+    };
+    let found: Vec<_> = ORDER.iter().flat_map(|(room, _)| in_room(room)).collect();
+    assert_none("modules that need each other in a circle", &found);
+}
+
+/// The paths of several segments in `code`. A group such as `a::{b, c}` gives one for each member.
+fn paths(code: &str) -> Vec<Vec<&str>> {
+    let is_word = |c: char| c.is_alphanumeric() || c == '_' || c == '*';
+    let (mut found, mut groups, mut path) = (Vec::new(), Vec::<Vec<&str>>::new(), Vec::new());
+    let mut rest = code;
+    while !rest.is_empty() {
+        let (word, after) = rest.split_at(rest.find(|c| !is_word(c)).unwrap_or(rest.len()));
+        if !word.is_empty() {
+            if path.is_empty() {
+                path = groups.last().cloned().unwrap_or_default();
             }
-            outside.iter().for_each(|name| drop(left.remove(name)));
+            path.push(word);
         }
-        for (name, needs) in &left {
-            let others: Vec<_> = needs.iter().filter(|other| left.contains_key(*other)).collect();
-            circles.push(format!("{room}{name} uses {others:?}"));
+        if let Some(after) = after.strip_prefix("::{") {
+            groups.push(std::mem::take(&mut path));
+            rest = after;
+        } else if let Some(after) = after.strip_prefix("::") {
+            rest = after;
+        } else {
+            found.extend(Some(std::mem::take(&mut path)).filter(|path| path.len() > 1));
+            let mut chars = after.chars();
+            if chars.next() == Some('}') {
+                groups.pop();
+            }
+            rest = chars.as_str();
         }
     }
-    assert_none("modules that need each other in a circle", &circles);
+    found
+}
+
+/// The files in `folder`, each with those of them that it imports.
+fn file_needs(
+    folder: &str,
+    sources: &[(String, Vec<String>)],
+) -> BTreeMap<String, BTreeSet<String>> {
+    let is_product = |name: &str| !name.ends_with("tests.rs") && !name.contains("/tests/");
+    let mut files = BTreeMap::new();
+    for file in sources.iter().filter(|(name, _)| name.starts_with(folder) && is_product(name)) {
+        let path = file.0.split_once("src/").unwrap().1.trim_end_matches(".rs").split('/');
+        files.insert(Vec::from_iter(path.filter(|part| !["mod", "lib"].contains(part))), file);
+    }
+    let mut needs = BTreeMap::new();
+    for (own, (name, lines)) in &files {
+        let code = product(lines).filter_map(|(_, line)| line.split("//").next());
+        // A visibility imports nothing.
+        let code = Vec::from_iter(code).join("\n").replace("pub(in ", "pub(in_");
+        let mut used = BTreeSet::new();
+        for path in paths(&code) {
+            let mut whole = own.clone();
+            for part in path {
+                match part {
+                    "crate" => whole.clear(),
+                    "super" => drop(whole.pop()),
+                    "self" => {}
+                    _ => whole.push(part),
+                }
+            }
+            // The path of another crate ends up in the file itself.
+            let file = (0..=whole.len()).rev().find_map(|end| files.get(&whole[..end]));
+            used.extend(file.map(|file| file.0.clone()).filter(|other| other != name));
+        }
+        needs.insert(name.clone(), used);
+    }
+    needs
+}
+
+#[test]
+fn files_form_no_circles() {
+    let sources = sources();
+    let mut found = Vec::new();
+    for folder in WITHOUT_CIRCLES {
+        let needs = file_needs(folder, &sources);
+        assert!(!needs.is_empty(), "{folder} has no files");
+        found.extend(circles(needs));
+    }
+    assert_none("files that import each other in a circle", &found);
+}
+
+#[test]
+fn a_circle_of_files_is_found() {
+    let circle_with = |last: &str| {
+        let files = [
+            ("mod.rs", "use a::A;"),
+            ("a.rs", "use super::{\n    b::{self, B},\n    c,\n};"),
+            ("b.rs", "use std::io;"),
+            ("c.rs", last),
+        ];
+        let sources =
+            files.map(|(name, code)| (format!("x/src/room/{name}"), vec![code.to_owned()]));
+        circles(file_needs("x/src/room/", &sources)).len()
+    };
+    assert_eq!(circle_with("pub(in crate::room) use super::b::B; // super::a"), 0);
+    assert_eq!(circle_with("fn c() { crate::room::a::f() }"), 2);
+    assert_eq!(circle_with("use super::A;"), 3);
 }
 
 #[test]
