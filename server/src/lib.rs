@@ -18,13 +18,10 @@
 //! | [`control`] | the loop of a server: membership, snapshots, hand-over; pure |
 //! | `runtime` | the real devices: sockets, timers, threads, files |
 //! | [`embedding`] | replicas of other programs' state machines, for the crate `store-embed` |
-//! | [`embed`] | their interface in release b67f1a9 |
 
 pub mod backup;
 pub mod config;
 pub mod control;
-#[deprecated(note = "use the crate `store-embed`: docs/upgrades.md maps the names")]
-pub mod embed;
 pub mod embedding;
 pub mod inspect;
 pub mod requests;
@@ -32,5 +29,7 @@ mod runtime;
 
 pub use config::ProgressFn;
 pub use control::NeedsRestart;
+#[expect(deprecated, reason = "programs for release b67f1a9 use it")]
+pub use embedding::v0 as embed;
 pub use runtime::{Embedded, Embedding, NO_CLIENTS, Removed, may_heal, run};
 pub use state::keystore::Program;

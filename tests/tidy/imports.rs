@@ -36,7 +36,7 @@ const ORDER: &[(&str, &[&str])] = &[
     ),
     (
         "server/src/",
-        &["embed", "embedding", "runtime", "control", "requests", "config", "backup", "inspect"],
+        &["embedding", "runtime", "control", "requests", "config", "backup", "inspect"],
     ),
     ("lb/src/", &["runtime", "stats", "balancer", "routing", "cluster", "config"]),
     ("web/src/", &["port", "systemd", "dashboard", "admin", "metrics", "health", "node", "auth"]),

@@ -18,10 +18,10 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 use super::access::{Gate, LoginResult, TlsSession};
 use super::batch::{Batch, Finish, Finished};
 use super::framed::Framed;
-use super::large::LargeRequests;
+use super::large_requests::LargeRequests;
 use super::reply_side::ReplySide;
 use super::request_side::RequestSide;
-use super::{ClientAddress, FrontEndConfig, KEEP_BYTES, Service};
+use super::{ClientAddress, KEEP_BYTES, PortConfig, Service};
 use crate::protocol::{Codec, Notice, Parsed, Protocol};
 use crate::telemetry::{audit, log_levels};
 
@@ -34,7 +34,7 @@ pub(super) struct Connection<C> {
     client: RequestSide,
     link: Arc<ReplySide<C>>,
     service: Arc<dyn Service>,
-    config: FrontEndConfig,
+    config: PortConfig,
     large: Arc<LargeRequests>,
     gate: Gate,
     protocol: Protocol,
@@ -77,7 +77,7 @@ impl<C: Codec> Connection<C> {
         protocol: Protocol,
         ((read, write), client): ((OwnedReadHalf, OwnedWriteHalf), ClientAddress),
         (session, gate, input): (Option<Arc<TlsSession>>, Gate, BytesMut),
-        config: FrontEndConfig,
+        config: PortConfig,
         large: Arc<LargeRequests>,
         service: Arc<dyn Service>,
     ) -> Self {
@@ -103,7 +103,7 @@ impl<C: Codec> Connection<C> {
         }
     }
 
-    /// Serves until the client leaves, an error closes the connection, or the front end is shut
+    /// Serves until the client leaves, an error closes the connection, or the port is shut
     /// down. It always waits for a batch that the service still has. Returns whether this process
     /// must end, because the client wants it.
     pub(super) async fn serve(mut self, shutdown: CancellationToken) -> bool {
@@ -313,9 +313,9 @@ impl<C: Codec> Connection<C> {
         let mut requests = std::mem::take(&mut self.requests);
         let (mut waited, mut is_second_half) = (self.client.waited(next == Next::Parse), false);
         loop {
-            let (turn, took) = tokio::select! {
+            let (permit, took) = tokio::select! {
                 biased;
-                turn = self.large.turn(bytes) => turn,
+                permit = self.large.permit(bytes) => permit,
                 () = shutdown.as_mut() => return Ok(false),
             };
             waited += took;
@@ -336,10 +336,11 @@ impl<C: Codec> Connection<C> {
             self.service.call(batch);
 
             // A place must be free as soon as the answer is written, and idle time counts from then on.
-            let wanted = next != Next::Read || turn.is_some() || self.config.idle_timeout.is_some();
+            let wanted =
+                next != Next::Read || permit.is_some() || self.config.idle_timeout.is_some();
             let mut finished = self.take_back(wanted, shutdown.as_mut(), stopped).await;
             // However slowly the client reads the answer, others may go on.
-            drop((turn, self.client.answered()));
+            drop((permit, self.client.answered()));
             if finished.complete {
                 self.link.write_all(&mut finished.out, replaced, &self.large).await?;
             }

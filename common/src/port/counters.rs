@@ -1,4 +1,4 @@
-//! The counters and measurements of a front end.
+//! The counters and measurements of a port.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use super::slow_log::SlowLog;
-use super::{Access, ClientAddress, FrontEndConfig};
+use super::{Access, ClientAddress, PortConfig};
 use crate::cluster::control::WrittenToDisk;
 use crate::os::time::unix_ms;
 use crate::telemetry::histogram::Histogram;
@@ -246,7 +246,7 @@ impl Counters {
     }
 
     /// Records what may change with the cluster's settings.
-    pub(super) fn set_rules(&self, config: &FrontEndConfig, open_to_all: bool) {
+    pub(super) fn set_rules(&self, config: &PortConfig, open_to_all: bool) {
         self.open_to_all.store(open_to_all, Ordering::Relaxed);
         self.needs_login.store(config.access.needs_login(), Ordering::Relaxed);
         self.max_value_bytes.store(config.value_limit() as u64, Ordering::Relaxed);
@@ -264,8 +264,8 @@ impl Counters {
         &self.slow
     }
 
-    /// Records the settings of the front end.
-    pub(super) fn set_limits(&self, config: &FrontEndConfig) {
+    /// Records the settings of the port.
+    pub(super) fn set_limits(&self, config: &PortConfig) {
         self.slow.set(config.log_slow);
         *self.access.lock().unwrap_or_else(PoisonError::into_inner) =
             Arc::downgrade(&config.access);

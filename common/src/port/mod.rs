@@ -33,10 +33,10 @@
 //! Nobody may hold up the others:
 //!
 //! - A connection writes at most 256 KiB before it is the others' turn (`reply_side.rs`).
-//! - Large requests wait for their turn in the sockets, and large answers in memory (`large.rs`).
+//! - Large requests wait for their turn in the sockets, and large answers in memory (`large_requests.rs`).
 //! - Some clients do not read their replies, or send half a request. While all of these together
 //!   take more memory than [`PortOptions::max_buffer_bytes`], those are cut off that have taken
-//!   longer than a second (`slow.rs`).
+//!   longer than a second (`slow_clients.rs`).
 //! - Some clients never log in, or never complete their TLS handshake. They have ten seconds. If all
 //!   places are taken, the oldest of them gives way to the next client (`common/src/auth/unauthenticated.rs`).
 //!   Until the login, only short lines are read.
@@ -47,15 +47,15 @@ mod client_address;
 mod connection;
 mod counters;
 mod framed;
-mod large;
+mod large_requests;
+mod over_limit;
 mod proxy;
 mod reply_side;
 mod request_side;
 mod responder;
-mod slow;
+mod slow_clients;
 mod slow_log;
 pub mod stats;
-mod turned_away;
 mod unix_socket;
 pub mod usage;
 
@@ -67,12 +67,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use large_requests::LargeRequests;
 use model::limits::{
     DEFAULT_MAX_BUFFER_BYTES, DEFAULT_MAX_CONNECTIONS, DEFAULT_MAX_VALUE_BYTES,
     MAX_FORWARDED_REPLY_BYTES, MAX_KEY_BYTES, REQUEST_DEADLINE,
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use over_limit::OverLimit;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -86,17 +88,15 @@ use crate::protocol::memcached::Memcached;
 use crate::telemetry::audit;
 use access::{Gate, TlsSession};
 use connection::Connection;
-use large::LargeRequests;
-use turned_away::TurnedAway;
 
 pub use access::{Access, AccessError, AccessFiles, TlsFiles, copy_of_users};
 pub use batch::{Batch, Finish, Finished, Rest};
 pub use client_address::ClientAddress;
 pub use counters::Counters;
+pub use over_limit::{OVER_LIMIT, WATCHING};
 pub use proxy::{Proxies, ProxyPlace};
 pub use responder::Responder;
 pub use slow_log::{Sender, SlowLog, Wait, Waits};
-pub use turned_away::{TURNED_AWAY, WATCHING};
 pub use unix_socket::{UnixSocket, UnixSocketFile};
 
 /// The initial size of buffers.
@@ -172,9 +172,9 @@ impl Default for PortOptions {
     }
 }
 
-/// The configuration of a front end.
+/// The configuration of a port.
 #[derive(Clone, Debug)]
-pub struct FrontEndConfig {
+pub struct PortConfig {
     /// Most connections. Further clients are told so, and closed.
     pub max_connections: usize,
     /// The longest value in bytes, unless the cluster has a limit. Longer ones are refused, and their
@@ -200,7 +200,7 @@ pub struct FrontEndConfig {
     pub counters: Arc<Counters>,
 }
 
-impl FrontEndConfig {
+impl PortConfig {
     /// Makes the configuration from `options`. Clients with `key` also get in. A Unix socket is bound
     /// now, which needs a runtime.
     ///
@@ -213,7 +213,7 @@ impl FrontEndConfig {
     ) -> Result<Self, AccessError> {
         let access = Access::load(options.access.clone(), key)?;
         let unix_socket = options.unix_socket.as_ref().map(UnixSocketFile::bind).transpose()?;
-        Ok(FrontEndConfig {
+        Ok(PortConfig {
             unix_socket: unix_socket.map(Arc::new),
             proxies: Arc::new(Proxies::new(options.proxies.clone())),
             max_connections: options.max_connections,
@@ -240,9 +240,9 @@ impl FrontEndConfig {
     }
 }
 
-impl Default for FrontEndConfig {
+impl Default for PortConfig {
     fn default() -> Self {
-        FrontEndConfig {
+        PortConfig {
             max_connections: DEFAULT_MAX_CONNECTIONS,
             max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
             access: Arc::default(),
@@ -260,9 +260,9 @@ impl Default for FrontEndConfig {
 
 /// Accepts connections and serves them.
 #[derive(Debug)]
-pub struct FrontEnd;
+pub struct Listener;
 
-impl FrontEnd {
+impl Listener {
     /// Serves the clients of `listener` until `shutdown` is cancelled. Then it accepts and reads no
     /// more, waits up to a second for batches that the service still has, and closes all
     /// connections.
@@ -271,7 +271,7 @@ impl FrontEnd {
     /// time enabled. Dropping the future closes everything at once.
     pub async fn serve(
         listener: TcpListener,
-        mut config: FrontEndConfig,
+        mut config: PortConfig,
         service: Arc<dyn Service>,
         shutdown: CancellationToken,
     ) {
@@ -283,7 +283,7 @@ impl FrontEnd {
         let _ = socket2::SockRef::from(&listener).listen(BACKLOG);
         let unix = config.unix_socket.take();
         let large = Arc::new(LargeRequests::new(config.max_buffer_bytes));
-        let (mut connections, mut turned_away) = (JoinSet::new(), TurnedAway::default());
+        let (mut connections, mut over_limit) = (JoinSet::new(), OverLimit::default());
         let mut unauthenticated = UnauthenticatedTasks::default();
         let mut warned = None;
         let rereading = reread(Arc::clone(&config.access));
@@ -302,7 +302,7 @@ impl FrontEnd {
                         let is_full = connections.len() >= config.max_connections;
                         // Where everybody gets in, a client whose task has not begun yet may stay.
                         if is_full && !(config.access.is_guarded() && unauthenticated.end_oldest()) {
-                            turned_away.add(client.0, &config.counters);
+                            over_limit.add(client.0, &config.counters);
                             continue;
                         }
                         let (config, large) = (config.clone(), large.clone());
@@ -326,7 +326,7 @@ impl FrontEnd {
 }
 
 /// Makes the counters show the rules in force. `is_reached`: other hosts can reach the port.
-fn show_rules(config: &FrontEndConfig, is_reached: bool) {
+fn show_rules(config: &PortConfig, is_reached: bool) {
     let is_open = is_reached && config.access.is_open();
     if is_open && !config.counters.open_to_all() {
         tracing::warn!(
@@ -340,7 +340,7 @@ fn show_rules(config: &FrontEndConfig, is_reached: bool) {
 async fn serve_one(
     (mut socket, client): (TcpStream, ClientAddress),
     pending_auth: PendingAuth,
-    config: FrontEndConfig,
+    config: PortConfig,
     large: Arc<LargeRequests>,
     service: Arc<dyn Service>,
     shutdown: CancellationToken,
@@ -362,7 +362,7 @@ async fn serve_one(
     // Otherwise Linux keeps up to 4 MiB for each client that does not read, and nobody counts them.
     // Bytes that are under way are not limited, so a distant client reads as fast as before.
     #[cfg(target_os = "linux")]
-    let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(reply_side::TURN_BYTES as u32);
+    let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(reply_side::QUANTUM_BYTES as u32);
     config.counters.opened(client);
     let mut open = Open(config.counters.clone(), client);
     let mut input = BytesMut::with_capacity(INITIAL_BYTES);

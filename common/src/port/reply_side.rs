@@ -14,23 +14,23 @@ use tokio::net::tcp::OwnedWriteHalf;
 use super::access::TlsSession;
 use super::batch::{Finish, Finished};
 use super::counters::Counters;
-use super::large::LargeRequests;
+use super::large_requests::LargeRequests;
 use super::request_side::LINGER;
-use super::slow::Slow;
+use super::slow_clients::Slow;
 use super::slow_log::Sender;
 use super::{ClientAddress, INITIAL_BYTES, KEEP_BYTES};
 use crate::protocol::{Codec, Replies};
 
 /// The most that is written to one client before it is the others' turn. It takes a fraction of a
 /// millisecond.
-pub(super) const TURN_BYTES: usize = 256 * 1024;
+pub(super) const QUANTUM_BYTES: usize = 256 * 1024;
 
 /// The most pieces in one write.
 const PIECES: usize = 32;
 
-/// How a turn of writing has ended.
+/// How a quantum of writing has ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Turn {
+enum Quantum {
     /// Everything is written.
     Done,
     /// There is more, but others come first.
@@ -159,17 +159,17 @@ impl<C> ReplySide<C> {
                 0..=SMALL_BYTES => None,
                 _ => large.to_write().await,
             };
-            match self.write_turn(out)? {
-                Turn::Done => {
+            match self.write_quantum(out)? {
+                Quantum::Done => {
                     let took = since.elapsed();
                     if self.counters.slow().is_slow(took) {
                         self.counters.slow().reader(self.client(), bytes, took);
                     }
                     return Ok(());
                 }
-                Turn::Over => tokio::task::yield_now().await,
-                Turn::Full => {
-                    // It may have written almost all the bytes of a turn.
+                Quantum::Over => tokio::task::yield_now().await,
+                Quantum::Full => {
+                    // It may have written almost all the bytes of a quantum.
                     tokio::task::yield_now().await;
                     drop(place);
                     let counters = &self.counters;
@@ -190,12 +190,12 @@ impl<C> ReplySide<C> {
         sealed.map_or(0, |sealed| sealed.lock().unwrap_or_else(PoisonError::into_inner).len())
     }
 
-    /// Writes as much as the socket accepts, and no more than the bytes of one turn.
-    fn write_turn(&self, out: &mut Replies) -> io::Result<Turn> {
-        let mut left = TURN_BYTES;
+    /// Writes as much as the socket accepts, and no more than the bytes of one quantum.
+    fn write_quantum(&self, out: &mut Replies) -> io::Result<Quantum> {
+        let mut left = QUANTUM_BYTES;
         while left > 0 {
             let written = match &self.tls {
-                None if out.is_empty() => return Ok(Turn::Done),
+                None if out.is_empty() => return Ok(Quantum::Done),
                 None => self.write_plain(out, left),
                 Some(tls) => {
                     let mut sealed = tls.sealed.lock().unwrap_or_else(PoisonError::into_inner);
@@ -203,7 +203,7 @@ impl<C> ReplySide<C> {
                         *sealed = tls.session.seal(out, left)?;
                     }
                     if sealed.is_empty() {
-                        return Ok(Turn::Done);
+                        return Ok(Quantum::Done);
                     }
                     let written = self.socket.try_write(&sealed);
                     written.inspect(|bytes| sealed.advance(*bytes))
@@ -215,12 +215,14 @@ impl<C> ReplySide<C> {
                     self.counters.written(bytes);
                     left = left.saturating_sub(bytes);
                 }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Turn::Full),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    return Ok(Quantum::Full);
+                }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(Turn::Over)
+        Ok(Quantum::Over)
     }
 
     fn write_plain(&self, out: &mut Replies, most: usize) -> io::Result<usize> {
@@ -254,17 +256,17 @@ impl<C: Codec> Finish for ReplySide<C> {
             finished.rest.requests.extend(C::next_page(list, &mut finished.out).map(Request::List));
         }
         self.counters.failed(C::count_refusals(&finished.out));
-        let turn = match finished.complete {
+        let quantum = match finished.complete {
             // The task writes large replies, because it can wait for its turn.
-            true if finished.out.len() > TURN_BYTES => Ok(Turn::Over),
-            true => self.write_turn(&mut finished.out),
-            false => Ok(Turn::Done),
+            true if finished.out.len() > QUANTUM_BYTES => Ok(Quantum::Over),
+            true => self.write_quantum(&mut finished.out),
+            false => Ok(Quantum::Done),
         };
-        finished.complete &= turn.is_ok();
+        finished.complete &= quantum.is_ok();
         if finished.out.is_empty() && finished.out.text.capacity() > KEEP_BYTES {
             finished.out = BytesMut::with_capacity(INITIAL_BYTES).into();
         }
-        let is_written = matches!(turn, Ok(Turn::Done));
+        let is_written = matches!(quantum, Ok(Quantum::Done));
         let left = !finished.complete || !is_written || !finished.rest.requests.is_empty();
         let unanswered = finished.rest.requests.len();
         let mut slot = self.slot();

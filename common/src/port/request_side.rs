@@ -15,9 +15,9 @@ use tokio_util::sync::WaitForCancellationFuture;
 
 use super::access::TlsSession;
 use super::counters::Counters;
-use super::large::{LargeRequests, Place};
-use super::slow::Slow;
-use super::{FrontEndConfig, INITIAL_BYTES, KEEP_BYTES};
+use super::large_requests::{LargeRequests, Place};
+use super::slow_clients::Slow;
+use super::{INITIAL_BYTES, KEEP_BYTES, PortConfig};
 use crate::protocol::Codec;
 
 /// A connection that was closed for an error goes on reading for this time. So its client sees the
@@ -59,7 +59,7 @@ impl RequestSide {
         socket: OwnedReadHalf,
         session: Option<Arc<TlsSession>>,
         input: BytesMut,
-        config: &FrontEndConfig,
+        config: &PortConfig,
         large: Arc<LargeRequests>,
     ) -> Self {
         RequestSide {
@@ -109,7 +109,7 @@ impl RequestSide {
 
     /// Reads the available bytes, of which `codec` knows how many are missing. It first waits for
     /// room if these are many. Returns 0 if the client has left or was idle for too long, or the
-    /// front end is shut down.
+    /// port is shut down.
     ///
     /// # Errors
     /// Also if the client has sent half a request, and is too slow while memory is short.

@@ -38,7 +38,7 @@ pub enum Sender {
 pub enum Wait {
     /// Its turn.
     #[default]
-    Turn,
+    Quantum,
     /// A leader.
     Leader,
     /// The answer of another server.

@@ -51,7 +51,7 @@ use policy::Chooser;
 pub use job::{Job, proceed};
 pub use routes::Routes;
 
-/// A load balancer that stops answers everything within this time, before its front end closes the
+/// A load balancer that stops answers everything within this time, before its port closes the
 /// connections.
 const ANSWER_WITHIN: Duration = Duration::from_millis(900);
 

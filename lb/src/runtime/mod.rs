@@ -21,7 +21,7 @@ use common::cluster::status::NodeKind;
 use common::os::folder_lock::FolderLock;
 use common::os::sockets::Sockets;
 use common::os::time::unix_ms;
-use common::port::{Access, FrontEnd, FrontEndConfig, usage};
+use common::port::{Access, Listener, PortConfig, usage};
 use common::quic::{ClusterKey, Endpoint, Lane, Link, Receive, key_rotation};
 use common::telemetry::audit;
 use model::limits::PROBE_TIMEOUT;
@@ -105,24 +105,24 @@ async fn serve(
     let balancer = Arc::new(Mutex::new(Balancer::new(settings, saved)));
     let started = Instant::now();
 
-    let front_end = FrontEndConfig::new(&config.clients, &key, config.max_value_bytes)?;
-    let counters = front_end.counters.clone();
+    let port_config = PortConfig::new(&config.clients, &key, config.max_value_bytes)?;
+    let counters = port_config.counters.clone();
     let port = client.port();
     let port = ClientPort::new(balancer.clone(), config.policy, started, counters, port);
     let port = Arc::new(port);
-    usage::watch(vec![config.dir.clone()], &front_end.counters);
-    let node = || Node::new(NodeKind::LoadBalancer, port.clone(), front_end.counters.clone());
+    usage::watch(vec![config.dir.clone()], &port_config.counters);
+    let node = || Node::new(NodeKind::LoadBalancer, port.clone(), port_config.counters.clone());
     let (orders, administrators) = mpsc::channel(MAX_ADMINISTRATORS);
     let open = || node().open_to(config.http, Some(orders));
     let http = sockets.http.map(|socket| HttpPort::start(socket, open()));
     let _http = http.transpose().context("cannot serve HTTP")?;
     let _reporting = AbortOnDropHandle::new(tokio::spawn(web::report_start(node())));
-    let access = front_end.access.clone();
+    let access = port_config.access.clone();
     access.set_settings(&Arc::default(), false);
     let rotating = key_rotation::follow(config.key_file, key, endpoint.clone(), access.clone());
     let _rotating = AbortOnDropHandle::new(tokio::spawn(rotating));
-    let front_end =
-        tokio::spawn(FrontEnd::serve(listener, front_end, port.clone(), shutdown.clone()));
+    let port_config =
+        tokio::spawn(Listener::serve(listener, port_config, port.clone(), shutdown.clone()));
     ready();
 
     let (sender, inputs) = mpsc::channel(MAX_INPUTS);
@@ -140,7 +140,7 @@ async fn serve(
         endpoint: endpoint.clone(),
         inputs: sender,
     };
-    let ended = event_loop.serve(inputs, administrators, &shutdown, front_end).await;
+    let ended = event_loop.serve(inputs, administrators, &shutdown, port_config).await;
     endpoint.close().await;
     ended.context("the client port broke down")
 }
@@ -163,14 +163,14 @@ struct EventLoop {
 }
 
 impl EventLoop {
-    /// Serves until the front end has ended. After a shutdown, the answers to pending requests
+    /// Serves until the port has ended. After a shutdown, the answers to pending requests
     /// still arrive over the links.
     async fn serve(
         mut self,
         mut inputs: mpsc::Receiver<Input>,
         mut administrators: mpsc::Receiver<Administrator>,
         shutdown: &CancellationToken,
-        mut front_end: JoinHandle<()>,
+        mut port_config: JoinHandle<()>,
     ) -> Result<(), JoinError> {
         let endpoint = self.endpoint.clone();
         let mut stopping = false;
@@ -181,7 +181,7 @@ impl EventLoop {
                 // Messages come before the clock. After a stall of this process, the waiting
                 // reports must count first.
                 biased;
-                ended = &mut front_end => return ended,
+                ended = &mut port_config => return ended,
                 () = shutdown.cancelled(), if !stopping => {
                     stopping = true;
                     self.port.with_router(|now, router| router.handle_stop(now));
@@ -193,7 +193,7 @@ impl EventLoop {
                     // The endpoint is broken, so no request can be routed.
                     None => {
                         shutdown.cancel();
-                        return front_end.await;
+                        return port_config.await;
                     }
                 },
                 _ = ticks.tick() => {

@@ -1,5 +1,5 @@
 //! Replicas of another program's state machine. The crate `store-embed` exports and explains them.
-//! They are here because [`embed`](super::embed), their earlier interface, is part of this crate.
+//! They are here because [`v0`], their interface in release b67f1a9, is `embed` of this crate.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -14,6 +14,8 @@ mod network;
 mod program;
 mod replica;
 mod replies;
+#[deprecated(note = "use the crate `store-embed`: docs/upgrades.md maps the names")]
+pub mod v0;
 
 use raft::Index;
 

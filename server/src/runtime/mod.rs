@@ -43,7 +43,7 @@ use common::cluster::status::NodeKind;
 use common::os::dns::Remote;
 use common::os::sockets::Sockets;
 use common::os::time::unix_ms;
-use common::port::{Access, Counters, FrontEnd, FrontEndConfig, Service, usage};
+use common::port::{Access, Counters, Listener, PortConfig, Service, usage};
 use common::quic::{ClusterKey, Endpoint, Link, key_rotation};
 use model::limits::PROBE_TIMEOUT;
 use storage::identity::Folder;
@@ -83,7 +83,7 @@ struct Resources {
     progress: ProgressFn,
     clock: Clock,
     started_ms: u64,
-    front_end: CancellationToken,
+    port_config: CancellationToken,
     /// These tasks end when this is dropped.
     tasks: Vec<AbortOnDropHandle<()>>,
     /// Serves metrics until this is dropped.
@@ -179,7 +179,7 @@ impl Resources {
             progress,
             clock: Clock::start(),
             started_ms: unix_ms(),
-            front_end: CancellationToken::new(),
+            port_config: CancellationToken::new(),
             tasks: vec![spawn(accepting)],
             _http: None,
         })
@@ -195,9 +195,9 @@ impl Resources {
         let listener = tokio::net::TcpListener::from_std(client)?;
         let ServerConfig { clients, max_value_bytes, key_file, .. } = &self.config;
         let counters = Arc::clone(&self.counters);
-        let front_end = FrontEndConfig::new(clients, &key, *max_value_bytes)?;
-        let front_end = FrontEndConfig { counters: Arc::clone(&counters), ..front_end };
-        let access = Arc::clone(&front_end.access);
+        let port_config = PortConfig::new(clients, &key, *max_value_bytes)?;
+        let port_config = PortConfig { counters: Arc::clone(&counters), ..port_config };
+        let access = Arc::clone(&port_config.access);
         access.set_settings(&Arc::default(), false);
         self.access = Arc::clone(&access);
         let service: Arc<dyn Service> = Arc::clone(&self.inbox) as Arc<dyn Service>;
@@ -208,7 +208,7 @@ impl Resources {
         self._http = http.transpose().context("cannot serve HTTP")?;
         usage::watch(files_of(&self.config), &counters);
         let rotating = key_rotation::follow(key_file.clone(), key, self.endpoint.clone(), access);
-        let serving = FrontEnd::serve(listener, front_end, service, self.front_end.clone());
+        let serving = Listener::serve(listener, port_config, service, self.port_config.clone());
         self.tasks.extend([spawn(serving), spawn(reporting), spawn(rotating)]);
         Ok(())
     }
@@ -305,7 +305,7 @@ impl Resources {
 
     /// Says goodbye to the load balancers and closes the sockets.
     async fn end(mut self) -> anyhow::Result<()> {
-        self.front_end.cancel();
+        self.port_config.cancel();
         for (_, sender) in &self.to_lbs {
             let _ = sender.send(ToLb::Goodbye);
         }

@@ -12,7 +12,7 @@
 //! The requests of a crowd are short, and only claim to be long. So hundreds of megabytes take no
 //! time.
 //!
-//! The front end of a node bounds what it reads from sockets and has not written to them yet. It
+//! The port of a node bounds what it reads from sockets and has not written to them yet. It
 //! needs real sockets, so `tests/processes/greedy.rs` and `soak.rs` check that.
 
 use std::time::Duration;

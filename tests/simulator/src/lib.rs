@@ -66,7 +66,7 @@
 //!
 //! - the bytes of the log-file: its own tests damage those
 //! - QUIC
-//! - answers that a load balancer gives by itself: its front end, `get-servers`, `stats`
+//! - answers that a load balancer gives by itself: its port, `get-servers`, `stats`
 //! - the loop around the decisions of a server that is in no cluster yet: a simple one stands in
 
 mod absence;

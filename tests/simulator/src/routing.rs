@@ -35,7 +35,7 @@ const THERE_PERMILLE: u64 = 900;
 /// room for it.
 const SPLIT_PERMILLE: u64 = 100;
 
-/// A load balancer that stops closes its connections after this time, like the product's front end.
+/// A load balancer that stops closes its connections after this time, like the product's port.
 const DRAIN: Micros = 1_000_000;
 
 /// An event on the way of requests through load balancers.
@@ -228,7 +228,7 @@ impl World {
         self.queue.push(self.now + DRAIN, Event::Routing(Way::Stopped { lb, life }));
     }
 
-    /// Its front end has closed its connections.
+    /// Its port has closed its connections.
     fn lb_has_stopped(&mut self, lb: usize) {
         let Some(port) = &self.lbs[lb].port else { return };
         let Some(length) = port.stops else { return };

@@ -108,9 +108,9 @@ impl Gate {
     /// the answer that takes the place of its refusal, if the password is right.
     pub(in crate::port) async fn hash_password<C: Codec>(&mut self) -> Option<Request> {
         let ((name, password), users) = self.unhashed.take().zip(self.users.clone())?;
-        let turn = HASHING.acquire().await;
+        let permit = HASHING.acquire().await;
         let rights = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _permit = permit;
             // The same user may have logged in meanwhile.
             users.log_in_by_hash(&name, &password).or_else(|| users.log_in(&name, &password))
         });

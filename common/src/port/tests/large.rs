@@ -77,7 +77,7 @@ async fn idle_clients_keep_no_place() {
 async fn they_are_read_as_far_as_there_is_memory() {
     const CLIENTS: usize = 12;
     let max_buffer_bytes = 4 * VALUE_BYTES as u64;
-    let config = FrontEndConfig { max_buffer_bytes, ..FrontEndConfig::default() };
+    let config = PortConfig { max_buffer_bytes, ..PortConfig::default() };
     let running = start_with(Memory::holding(), config).await;
     let crowd = crowd(&running, CLIENTS).await;
     let batches = take(&running, 3).await;

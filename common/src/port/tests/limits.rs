@@ -14,7 +14,7 @@ async fn start_with_users(max_connections: usize) -> (Running, TempDir) {
     let files = AccessFiles { users: Some(users), tls: None };
     let access = Access::load(files, &ClusterKey::from_bytes([1; 32])).expect("users");
     let access = Arc::new(access);
-    let config = FrontEndConfig { max_connections, access, ..FrontEndConfig::default() };
+    let config = PortConfig { max_connections, access, ..PortConfig::default() };
     (start_with(Memory::default(), config).await, dir)
 }
 
@@ -66,7 +66,7 @@ async fn connections_above_the_limit_are_told_so() {
 #[tokio::test]
 async fn an_idle_client_is_closed_also_after_a_request() {
     let idle_timeout = Some(Duration::from_millis(100));
-    let config = FrontEndConfig { idle_timeout, ..FrontEndConfig::default() };
+    let config = PortConfig { idle_timeout, ..PortConfig::default() };
     let running = start_with(Memory::holding(), config).await;
     let mut client = running.connect().await;
     client.write_all(b"get a\r\n").await.expect("sent");
@@ -104,10 +104,10 @@ async fn a_long_get_has_a_batch_of_its_own() {
 async fn many_may_connect_at_once() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound");
-    let (config, service) = (FrontEndConfig::default(), Arc::new(Memory::default()));
-    let serving = FrontEnd::serve(listener, config, service, CancellationToken::new());
+    let (config, service) = (PortConfig::default(), Arc::new(Memory::default()));
+    let serving = Listener::serve(listener, config, service, CancellationToken::new());
     tokio::pin!(serving);
-    // The front end has begun to listen, but accepts nobody while this thread is busy.
+    // The port has begun to listen, but accepts nobody while this thread is busy.
     let begun = std::future::poll_fn(|cx| std::task::Poll::Ready(serving.as_mut().poll(cx)));
     assert!(begun.await.is_pending());
     let patience = Duration::from_secs(10);

@@ -101,16 +101,16 @@ pub(super) struct Running {
 }
 
 async fn start(service: Memory, max_connections: usize) -> Running {
-    start_with(service, FrontEndConfig { max_connections, ..FrontEndConfig::default() }).await
+    start_with(service, PortConfig { max_connections, ..PortConfig::default() }).await
 }
 
-pub(super) async fn start_with(service: Memory, config: FrontEndConfig) -> Running {
+pub(super) async fn start_with(service: Memory, config: PortConfig) -> Running {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound");
     let counters = config.counters.clone();
     let service = Arc::new(service);
     let shutdown = CancellationToken::new();
-    let task = tokio::spawn(FrontEnd::serve(listener, config, service.clone(), shutdown.clone()));
+    let task = tokio::spawn(Listener::serve(listener, config, service.clone(), shutdown.clone()));
     Running { address, service, counters, shutdown, task }
 }
 
@@ -421,7 +421,7 @@ async fn what_is_read_together_waits_together() {
 #[tokio::test]
 async fn the_time_for_an_answer_is_an_option() {
     let limit = Duration::from_millis(300);
-    let config = FrontEndConfig { answer_within: limit, ..FrontEndConfig::default() };
+    let config = PortConfig { answer_within: limit, ..PortConfig::default() };
     let running = start_with(Memory::holding(), config).await;
     let mut client = running.connect().await;
     client.write_all(b"get none\r\n").await.expect("sent");

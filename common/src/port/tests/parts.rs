@@ -67,7 +67,7 @@ async fn answer_gat(running: &Running) -> String {
 
 #[tokio::test]
 async fn a_gat_is_cut_where_large_values_would_not_fit_into_an_answer() {
-    let config = FrontEndConfig { max_value_bytes: 7 << 20, ..FrontEndConfig::default() };
+    let config = PortConfig { max_value_bytes: 7 << 20, ..PortConfig::default() };
     let running = start_with(Memory::holding(), config).await;
     let mut client = running.connect().await;
     client.write_all(b"version\r\ngat 9 a b c d e\r\nversion\r\n").await.expect("sent");

@@ -30,7 +30,7 @@ async fn a_client_that_does_not_read_blocks_only_itself() {
 
 /// A port where slow clients may take one byte.
 async fn start_short_of_memory() -> Running {
-    let config = FrontEndConfig { max_buffer_bytes: 1, ..FrontEndConfig::default() };
+    let config = PortConfig { max_buffer_bytes: 1, ..PortConfig::default() };
     start_with(Memory::default(), config).await
 }
 
@@ -74,7 +74,7 @@ async fn who_only_announces_a_large_value_keeps_no_place_from_others() {
 
 #[tokio::test]
 async fn values_in_unread_replies_count_once_they_are_replaced() {
-    let config = FrontEndConfig { max_buffer_bytes: 10 << 20, ..FrontEndConfig::default() };
+    let config = PortConfig { max_buffer_bytes: 10 << 20, ..PortConfig::default() };
     let running = start_with(Memory::holding(), config).await;
     let mut slow = running.connect().await;
     slow.write_all(b"get a\r\n").await.expect("sent");

@@ -27,7 +27,7 @@ pub struct ProcessInfo {
     pub cluster: ClusterId,
     /// Process id.
     pub pid: u32,
-    /// Counters of the front end for clients.
+    /// Counters of the port for clients.
     pub counters: Arc<Counters>,
     /// Start of the process, in unix milliseconds.
     pub started_ms: u64,

@@ -168,7 +168,7 @@ impl ClientPort for RealDevices {
     }
 
     fn close_to_clients(&mut self) {
-        self.resources.front_end.cancel();
+        self.resources.port_config.cancel();
     }
 }
 

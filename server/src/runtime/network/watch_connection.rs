@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use common::port::{TURNED_AWAY, WATCHING};
+use common::port::{OVER_LIMIT, WATCHING};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -76,7 +76,7 @@ async fn dial(address: SocketAddr) -> Dialled {
 async fn until_closed(mut connection: TcpStream) {
     let mut said = [0; 256];
     while let Ok(1..) = connection.read(&mut said).await {
-        if said.starts_with(TURNED_AWAY.as_bytes()) {
+        if said.starts_with(OVER_LIMIT.as_bytes()) {
             // It is short, and the first that this side says.
             let _ = connection.try_write(WATCHING);
             said = [0; 256];
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
     use crate::control::network::leader_watch::{FIRST_PAUSE, QUICK_DIALS, STEADY_AFTER};
 
-    use common::port::{Counters, FrontEnd, FrontEndConfig};
+    use common::port::{Counters, Listener, PortConfig};
     use tokio::net::TcpListener;
     use tokio_util::sync::CancellationToken;
 
@@ -162,13 +162,13 @@ mod tests {
     async fn a_leader_without_room_for_clients_is_watched_too() {
         let (listener, address) = listen().await;
         let (shutdown, counters) = (CancellationToken::new(), Arc::<Counters>::default());
-        let config = FrontEndConfig {
+        let config = PortConfig {
             max_connections: 0,
             counters: Arc::clone(&counters),
-            ..FrontEndConfig::default()
+            ..PortConfig::default()
         };
         let (inbox, ending) = (Arc::<Inbox>::default(), shutdown.clone());
-        let leader = tokio::spawn(FrontEnd::serve(listener, config, inbox, ending));
+        let leader = tokio::spawn(Listener::serve(listener, config, inbox, ending));
         let watching = tokio::spawn(until_refused(address));
         tokio::time::sleep(2 * STEADY_AFTER).await;
         assert_eq!(counters.rejected_connections(), 1, "the first connection stays");

@@ -204,7 +204,7 @@ impl Keystore {
     }
 
     /// Advances the clock. Items whose deadline has come expire.
-    pub(crate) fn advance_clock(&mut self, clock_ms: u64) {
+    pub fn advance_clock(&mut self, clock_ms: u64) {
         if clock_ms <= self.position.alive.clock_ms {
             return;
         }

@@ -18,7 +18,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::gate::Gate;
 use super::*;
-use crate::port::FrontEndConfig;
+use crate::port::PortConfig;
 use crate::port::tests::{Memory, Running, exchange, expect_end, start_with};
 use crate::protocol::memcached::Memcached;
 
@@ -187,7 +187,7 @@ fn key(byte: u8) -> ClusterKey {
 
 async fn start(files: AccessFiles) -> (Running, Arc<Access>) {
     let access = Arc::new(Access::load(files, &key(1)).unwrap());
-    let config = FrontEndConfig { access: Arc::clone(&access), ..FrontEndConfig::default() };
+    let config = PortConfig { access: Arc::clone(&access), ..PortConfig::default() };
     (start_with(Memory::default(), config).await, access)
 }
 

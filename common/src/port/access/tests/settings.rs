@@ -51,8 +51,7 @@ async fn a_request_that_has_waited_is_dropped_if_the_cluster_has_users() {
 #[tokio::test]
 async fn without_settings_a_request_fails_in_time() {
     let (access, answer_within) = (Arc::<Access>::default(), Duration::from_millis(100));
-    let config =
-        FrontEndConfig { access: Arc::clone(&access), answer_within, ..Default::default() };
+    let config = PortConfig { access: Arc::clone(&access), answer_within, ..Default::default() };
     let running = start_with(Memory::default(), config).await;
     let refusal = format!("{}\r\n", crate::protocol::memcached::line_of(Refusal::NoLeader));
     exchange(&mut waiting(&running, &access).await, "", &refusal).await;

@@ -16,7 +16,7 @@ use super::Counters;
 use crate::protocol::memcached::TOO_MANY_CONNECTIONS;
 
 /// What a connection above the limit is told, before a line end. Its protocol is not known yet.
-pub const TURNED_AWAY: &str = TOO_MANY_CONNECTIONS;
+pub const OVER_LIMIT: &str = TOO_MANY_CONNECTIONS;
 
 /// The answer of a server that only waits for the end of this process.
 pub const WATCHING: &[u8] = b"watching\r\n";
@@ -29,14 +29,14 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(250);
 
 /// The connections above the limit that are not closed yet.
 #[derive(Default)]
-pub(super) struct TurnedAway(JoinSet<()>);
+pub(super) struct OverLimit(JoinSet<()>);
 
-impl TurnedAway {
+impl OverLimit {
     /// Tells a client that there are too many connections, and closes its own unless it belongs to a
     /// server.
     pub(super) fn add(&mut self, socket: TcpStream, counters: &Arc<Counters>) {
         counters.rejected();
-        let line = [TURNED_AWAY.as_bytes(), b"\r\n"].concat();
+        let line = [OVER_LIMIT.as_bytes(), b"\r\n"].concat();
         // A new socket's buffer has room for the line. A client that has already left misses
         // nothing.
         let _ = socket.try_write(&line);

@@ -92,7 +92,7 @@ impl LargeRequests {
 
     /// Waits until the service may have a batch of this size, and returns how long that took. Small
     /// batches need no place.
-    pub(super) async fn turn(&self, bytes: usize) -> (Option<Place>, Duration) {
+    pub(super) async fn permit(&self, bytes: usize) -> (Option<Place>, Duration) {
         if bytes <= SMALL_BYTES {
             return (None, Duration::ZERO);
         }

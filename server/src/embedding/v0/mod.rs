@@ -9,12 +9,11 @@ mod replica;
 
 use bytes::Bytes;
 
+pub use super::{ReadError, RestoreError, State, StateMachine, Status};
 pub use config::{Network, Observer, ReplicaConfig, Timings};
 pub use error::{Failure, ProposeError, StartError};
 pub use raft::{Index, NodeId, Term};
 pub use replica::Replica;
-
-pub use crate::embedding::{ReadError, RestoreError, State, StateMachine, Status};
 
 /// A command that was applied.
 #[derive(Clone, PartialEq, Eq, Debug)]
