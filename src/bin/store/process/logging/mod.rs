@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 
 use common::telemetry::{audit, log_levels};
 use jiff::Timestamp;
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::filter::{Directive, LevelFilter};
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{Layer as _, reload};
 
 #[cfg(feature = "otlp")]
 use spans::start as spans;
@@ -25,6 +25,9 @@ use writer::{LINES, LogFormat, LogLines, append_to, complain};
 
 /// Chooses what is logged.
 const VARIABLE: &str = "STORE_LOG";
+
+/// The crate that reads and writes a server's files.
+const STORAGE: &str = "store_storage";
 
 /// Starts logging for the node `name`. `file` is where standard error goes, if this process is to look
 /// after it.
@@ -34,35 +37,23 @@ const VARIABLE: &str = "STORE_LOG";
 pub(crate) fn start(name: &str, format: LogFormat, file: Option<PathBuf>) -> Result<(), String> {
     let asked = std::env::var(VARIABLE).ok().filter(|asked| !asked.is_empty());
     let levels = asked.unwrap_or_else(|| "info".to_owned());
-    let filter = filter(&levels).map_err(|why| format!("{VARIABLE}={why}"))?;
-    let filter = filter.add_directive(audited());
+    let targets = filter(&levels).map_err(|why| format!("{VARIABLE}={why}"))?;
+    let (targets, handle) = reload::Layer::new(targets);
+    log_levels::on_change(&levels, move |asked| {
+        handle.reload(filter(asked)?).map_err(|error| error.to_string())
+    });
     let (spans, warnings) = spans(name);
     let lines = LINES.get_or_init(|| LogLines::start(file, format));
-    let subscriber = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+    let lines = tracing_subscriber::fmt::layer()
         .with_writer(move || lines.clone())
         // A line that cannot be written would be complained of where it could
         // not be written, which ends the process.
         .log_internal_errors(false);
-    match format {
-        LogFormat::Text => {
-            let is_terminal = std::io::stderr().is_terminal();
-            let subscriber = subscriber.with_ansi(is_terminal).with_filter_reloading();
-            let handle = subscriber.reload_handle();
-            log_levels::on_change(&levels, move |asked| {
-                change(asked, |filter| handle.reload(filter))
-            });
-            subscriber.finish().with(spans).init();
-        }
-        LogFormat::Json => {
-            let subscriber = subscriber.json().with_filter_reloading();
-            let handle = subscriber.reload_handle();
-            log_levels::on_change(&levels, move |asked| {
-                change(asked, |filter| handle.reload(filter))
-            });
-            subscriber.finish().with(spans).init();
-        }
-    }
+    let lines = match format {
+        LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).boxed(),
+        LogFormat::Json => lines.json().boxed(),
+    };
+    tracing_subscriber::registry().with(lines).with(targets).with(spans).init();
     for warning in warnings {
         tracing::warn!("{warning}");
     }
@@ -87,40 +78,52 @@ pub(crate) fn note_act(log: &Path, act: &str) {
     }
 }
 
-/// Logs what is asked for from now on.
-fn change(
-    asked: &str,
-    reload: impl Fn(EnvFilter) -> Result<(), tracing_subscriber::reload::Error>,
-) -> Result<(), String> {
-    reload(filter(asked)?.add_directive(audited())).map_err(|error| error.to_string())
-}
-
-/// Lets the lines of the audit log through.
-fn audited() -> Directive {
-    format!("{}=info", audit::TARGET).parse().expect("it is a valid directive")
-}
-
-/// `info`, `store_server=trace,info`: levels, alone or for a crate. The library takes any other
-/// word for a crate and logs nothing.
-fn filter(asked: &str) -> Result<EnvFilter, String> {
-    let is_level = |directive: &str| {
-        let level = directive.rsplit('=').next().unwrap_or_default().trim();
-        !level.is_empty() && level.parse::<LevelFilter>().is_ok()
+/// `info`, `store_server=trace,info`: levels, alone or for a crate. The audit log always passes. The
+/// library's own parser would take a misspelt level for a crate, and log nothing.
+fn filter(asked: &str) -> Result<Targets, String> {
+    let is_name = |name: &str| {
+        !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || "_-:.".contains(c))
     };
-    // With conditions for fields, the lines of the audit log could be left out.
-    let is_plain = !asked.contains('[') && asked.split(',').all(is_level);
-    let filter = EnvFilter::try_new(asked).ok().filter(|_| is_plain);
-    filter.ok_or_else(|| {
+    let add = |targets: Targets, directive: &str| {
+        let level = directive.rsplit('=').next().map(str::trim).filter(|it| !it.is_empty());
+        let level: LevelFilter = level?.parse().ok()?;
+        match directive.rsplit_once('=').map(|(name, _)| name.trim()) {
+            None => Some(targets.with_default(level)),
+            Some(name) => is_name(name).then(|| targets.with_target(name, level)),
+        }
+    };
+    let targets = asked.split(',').try_fold(Targets::new(), add).ok_or_else(|| {
         format!(
             "{asked} is not understood: choose a level (error, warn, info, debug, trace), or levels \
              for crates, e.g. store_server=trace,info"
         )
-    })
+    })?;
+    // A server's files have a crate of their own. It follows the server's level, unless it is named.
+    let level_of = |wanted| targets.iter().find(|(name, _)| *name == wanted).map(|(_, it)| it);
+    let storage = level_of(STORAGE).or(level_of("store_server")).map(|level| (STORAGE, level));
+    Ok(targets.with_targets(storage).with_target(audit::TARGET, LevelFilter::INFO))
 }
 
 #[cfg(test)]
 mod tests {
+    use tracing::Level;
+
     use super::*;
+
+    #[test]
+    fn the_longest_name_decides_and_the_audit_log_always_passes() {
+        let passes =
+            |asked: &str, target, level| filter(asked).unwrap().would_enable(target, &level);
+        assert!(passes("store_server=trace,warn", "store_server::control", Level::TRACE));
+        assert!(!passes("store_server=trace,warn", "store_lb", Level::INFO));
+        assert!(!passes("store_lb=debug", "store_server", Level::ERROR));
+        assert!(passes("store_server=debug", "store_storage::log_file", Level::DEBUG));
+        assert!(!passes("store_storage=warn,store_server=debug", STORAGE, Level::INFO));
+        for asked in ["off".to_owned(), format!("{}=off", audit::TARGET)] {
+            assert!(passes(&asked, audit::TARGET, Level::INFO), "{asked}");
+        }
+        assert!(filter(&format!("{}[{{who}}]=off", audit::TARGET)).is_err());
+    }
 
     #[test]
     fn nonsense_is_refused() {
