@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use clap::{Arg, Command, CommandFactory};
+use clap::{Arg, ArgAction, Command, CommandFactory};
 
 use crate::options::command_line::Cli;
 use crate::options::sources::{STARTING, is_of_nodes};
@@ -48,6 +48,23 @@ fn form(argument: &Arg) -> String {
         (true, false) => format!("{short}--{long} {name}"),
         (true, true) => format!("{short}--{long}[={name}]"),
     }
+}
+
+/// Whether the help of an operand only repeats its name.
+fn is_self_evident(argument: &Arg) -> bool {
+    let (help, default) = help_and_default(argument);
+    default.is_empty() && help.trim_end_matches('s').eq_ignore_ascii_case(&form(argument))
+}
+
+/// The command with its operands: `incr KEY [N]`.
+fn usage(command: &Command) -> String {
+    let operands = visible(command).filter(|it| it.is_positional()).map(|operand| {
+        let more = if matches!(operand.get_action(), ArgAction::Append) { "..." } else { "" };
+        let name = form(operand) + more;
+        let name = if operand.is_required_set() { name } else { format!("[{name}]") };
+        if operand.is_last_set() { format!(" -- {name}") } else { format!(" {name}") }
+    });
+    operands.fold(command.get_name().to_owned(), |line, operand| line + &operand)
 }
 
 /// The help of an argument, and its default, which the help may describe in words.
@@ -116,10 +133,10 @@ fn rows(program: &Command) -> Vec<Row<'_>> {
     let mut rows = Vec::<Row<'_>>::new();
     for command in commands(program) {
         assert!(!command.has_subcommands(), "{} needs sections of its own", command.get_name());
-        for argument in visible(command) {
+        for argument in visible(command).filter(|it| !is_self_evident(it)) {
             let text = |argument: &Arg| (form(argument), help_and_default(argument));
             let is_same = |row: &&mut Row<'_>| text(row.argument) == text(argument);
-            match rows.iter_mut().find(is_same).filter(|_| !argument.is_positional()) {
+            match rows.iter_mut().find(is_same) {
                 Some(row) => row.commands.push(command.get_name()),
                 None => rows.push(Row { argument, commands: vec![command.get_name()] }),
             }
@@ -165,7 +182,9 @@ fn sections(program: &Command) -> String {
         let links = groups.map(|it| format!("the [options of {0}](#options-of-{0})", title(it)));
         let also = shared.chain(links).collect::<Vec<_>>().join(", ");
         let also = if also.is_empty() { also } else { format!(" Also takes {also}.") };
-        page += &format!("\n### {name} {own}\n\n{about}.{also}\n{}", table(of(&[own]), false));
+        let (usage, table) = (usage(command), table(of(&[own]), false));
+        let usage = if usage == own { String::new() } else { format!("`{usage}`: ") };
+        page += &format!("\n### {name} {own}\n\n{usage}{about}.{also}\n{table}");
     }
     page
 }
