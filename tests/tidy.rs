@@ -61,8 +61,8 @@ const BANNED: &[Ban] = &[
         why: "the loop of a server is free of devices: the simulator runs it, too",
     },
     Ban {
-        room: "common/src/protocol/memcached/",
-        calls: &["std::fs", "std::net", "tokio::", "Instant::now", "SystemTime"],
+        room: "common/src/protocol/",
+        calls: &["std::fs", "TcpStream", "UdpSocket", "tokio::", "Instant::now", "SystemTime"],
         why: "the codec is pure: bytes in, requests out",
     },
     Ban {

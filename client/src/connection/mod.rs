@@ -11,17 +11,17 @@ use std::net::SocketAddr;
 use std::task::Poll;
 use std::time::Duration;
 
-use access::{Access, Stream};
 use bytes::{Buf, BytesMut};
 use common::protocol::memcached::UNAUTHENTICATED;
 use model::limits::MAX_DISCOVERY_LINES;
-use protocol::{Line, ListedPage, MAX_REPLY_LINE_BYTES, Status, parse_number};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::either::Either;
 
 use crate::error::{is_about_access, is_text_of};
+use access::{Access, Stream};
+use protocol::{Line, ListedPage, MAX_REPLY_LINE_BYTES, Status, parse_number};
 
 /// Most lines in the answer to `stats`. With more, the peer counts as broken.
 const MAX_STATS_LINES: usize = 10_000;

@@ -33,7 +33,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use common::os::time::unix_ms;
-use dirty_keys::DirtyKeys;
 use model::operation::migration_mark;
 use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -44,6 +43,7 @@ use crate::error::Error;
 use crate::routing::router::Options;
 use crate::transfer::{self, Copied, MemoryStats, Progress, Which, Written};
 use backend::Backend;
+use dirty_keys::DirtyKeys;
 
 /// The switch tries for this long to find a moment without requests. Meanwhile all clients wait.
 const HOLD: Duration = Duration::from_secs(1);

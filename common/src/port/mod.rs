@@ -67,14 +67,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use large_requests::LargeRequests;
 use model::limits::{
     DEFAULT_MAX_BUFFER_BYTES, DEFAULT_MAX_CONNECTIONS, DEFAULT_MAX_VALUE_BYTES,
     MAX_FORWARDED_REPLY_BYTES, MAX_KEY_BYTES, REQUEST_DEADLINE,
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use over_limit::OverLimit;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -88,6 +86,8 @@ use crate::protocol::memcached::Memcached;
 use crate::telemetry::audit;
 use access::{Gate, TlsSession};
 use connection::Connection;
+use large_requests::LargeRequests;
+use over_limit::OverLimit;
 
 pub use access::{Access, AccessError, AccessFiles, TlsFiles, copy_of_users};
 pub use batch::{Batch, Finish, Finished, Rest};

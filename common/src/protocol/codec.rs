@@ -35,11 +35,9 @@ pub trait Codec: Send + Sync + 'static {
     /// How many bytes of the current value are still missing. `input` already has room for them.
     fn missing_bytes(&self, input: &BytesMut) -> usize;
 
-    /// What a request means if its client has not logged in: a login, or a request without effect.
-    ///
-    /// # Errors
-    /// It is no login. This request takes its place.
-    fn as_login(request: Request) -> Result<Login, Request>;
+    /// What a request means if its client has not logged in: a login, or a request without effect
+    /// that takes its place.
+    fn as_login(request: Request) -> Unauthenticated;
 
     /// The reply for [`Request::Answered`] that tells a client of the port's decision.
     fn word(notice: Notice) -> &'static str;
@@ -91,6 +89,15 @@ pub enum Parsed {
     Incomplete,
     /// The start of the next request is unknown: close the connection.
     Broken,
+}
+
+/// What a client that has not logged in has sent.
+#[derive(Debug)]
+pub enum Unauthenticated {
+    /// A step of a login.
+    Login(Login),
+    /// Anything else. This request answers it.
+    Other(Request),
 }
 
 /// A step of a login.

@@ -14,7 +14,7 @@ use model::response::Response;
 
 use memcached::Memcached;
 
-pub use codec::{Codec, Login, Notice, Parsed};
+pub use codec::{Codec, Login, Notice, Parsed, Unauthenticated};
 pub use replies::{Mark, Replies};
 
 /// The protocol of a batch. With it, code that is not generic reaches the batch's [`Codec`].

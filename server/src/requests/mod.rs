@@ -86,7 +86,6 @@ use model::refusal::Refusal;
 use raft::{Envelope, NodeId, Output, Time};
 use state::command::{Action, Payload};
 use state::keystore::Keystore;
-use status::stats::Telemetry;
 
 use admission::memory::Admission;
 use admission::obstacles::Obstacles;
@@ -97,6 +96,7 @@ use forwarding::Forwarding;
 use job::Job;
 use proposals::Proposals;
 use reads::Reads;
+use status::stats::Telemetry;
 use time::Clock;
 use time::expiry::Expiry;
 

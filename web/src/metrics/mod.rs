@@ -13,9 +13,9 @@ use common::cluster::status::{Balancer, NodeKind, Said, Server, Status, Vote};
 use common::os::time::unix_ms;
 use common::port::Counters;
 use common::telemetry::counts::Counted;
-use exposition::{Exposition, Type};
 
 use crate::node::Node;
+use exposition::{Exposition, Type};
 
 // What is told of a server's disk, by itself and by load balancers.
 const LOG_WRITTEN: &str = "Bytes of entries written to the log.";

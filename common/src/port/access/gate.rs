@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use super::in_force::Admission;
 use super::users::{Rights, Users};
 use crate::auth::unauthenticated::PendingAuth;
-use crate::protocol::{Codec, Login, Notice};
+use crate::protocol::{Codec, Login, Notice, Unauthenticated};
 
 /// One password is hashed at a time, so wrong ones cannot take all processors.
 static HASHING: Semaphore = Semaphore::const_new(1);
@@ -78,8 +78,8 @@ impl Gate {
             return request;
         }
         match C::as_login(request) {
-            Ok(login) => self.log_in::<C>(&login),
-            Err(instead) => instead,
+            Unauthenticated::Login(login) => self.log_in::<C>(&login),
+            Unauthenticated::Other(instead) => instead,
         }
     }
 

@@ -13,7 +13,7 @@ use super::texts::{
     NO_SHUTDOWN, NOT_PERMITTED, SASL_MECHANISMS, STORED, UNAUTHENTICATED,
 };
 use super::{encode, failed, list};
-use crate::protocol::codec::{Codec, Login, Notice, Parsed};
+use crate::protocol::codec::{Codec, Login, Notice, Parsed, Unauthenticated};
 use crate::protocol::replies::Replies;
 
 /// The codec of a connection that speaks one of memcached's protocols. Its first byte says which.
@@ -55,23 +55,24 @@ impl Codec for Memcached {
 
     /// As with memcached, the value of the first `set` is `name password`. What ends the connection
     /// stays as it is.
-    fn as_login(request: Request) -> Result<Login, Request> {
+    fn as_login(request: Request) -> Unauthenticated {
         if let Request::Quit
         | Request::Answered { close: true, .. }
         | Request::Answered { reply: BAD_LOGIN_END | LOGIN_TOO_LONG, .. } = request
         {
-            return Err(request);
+            return Unauthenticated::Other(request);
         }
         if let Request::Write { operation: Operation::Store(store), .. } = request
             && store.verb == StoreVerb::Set
         {
             // The password is everything after the first blank.
-            let blank = memchr::memchr(b' ', &store.value);
-            let blank = blank.ok_or(Request::answered(BAD_LOGIN, false))?;
+            let Some(blank) = memchr::memchr(b' ', &store.value) else {
+                return Unauthenticated::Other(Request::answered(BAD_LOGIN, false));
+            };
             let (name, password) = (store.value.slice(..blank), store.value.slice(blank + 1..));
-            return Ok(Login::Password { name, password });
+            return Unauthenticated::Login(Login::Password { name, password });
         }
-        Err(Request::answered(UNAUTHENTICATED, false))
+        Unauthenticated::Other(Request::answered(UNAUTHENTICATED, false))
     }
 
     fn word(notice: Notice) -> &'static str {

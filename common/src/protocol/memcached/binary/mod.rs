@@ -16,11 +16,10 @@
 //!
 //! If a write is a repeat that was applied before, its answer has no cas token (0).
 
+mod header;
 mod reply;
 #[cfg(test)]
 mod tests;
-
-use std::ops::Range;
 
 use bytes::{Buf, Bytes, BytesMut};
 use model::limits::MAX_KEY_BYTES;
@@ -33,170 +32,18 @@ use model::request::{Confirm, Form, Keys, Request};
 use super::refusals::TOO_LARGE;
 use super::texts::{BAD_FORMAT, ERROR, SASL_MECHANISMS};
 use crate::protocol::codec::{Login, Parsed};
+use header::{Command, HEADER_BYTES, Header, MAX_EXTRAS_BYTES};
 
+pub(super) use header::Asked;
 pub(super) use reply::{REPLY, put_item, put_outcome, read_head, write_replies};
 
 /// The first byte of a request.
 pub(super) const REQUEST: u8 = 0x80;
-/// Bytes before the body, of requests and replies.
-const HEADER_BYTES: usize = 24;
-/// The most bytes of extras: those of `incr`.
-const MAX_EXTRAS_BYTES: usize = 20;
 /// With this time, `incr` and `decr` do not create a missing item.
 const NO_INITIAL: u32 = u32::MAX;
 /// Extra room after a frame. If the read that completes the frame does not fill it, the socket is
 /// empty.
 const READ_SLACK_BYTES: usize = 256;
-
-/// The command of a frame.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Command {
-    Get,
-    Store(StoreVerb),
-    Concatenate(StoreVerb),
-    Delete,
-    Incr,
-    Decr,
-    Quit,
-    Flush,
-    Noop,
-    Version,
-    Stat,
-    Touch,
-    GetAndTouch,
-    Mechanisms,
-    LogIn,
-}
-
-/// A request that needs its answer in a frame.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Asked {
-    opcode: u8,
-    opaque: u32,
-    /// `None` for an unknown opcode.
-    command: Option<Command>,
-    /// Answer only errors and, for gets, hits.
-    quiet: bool,
-    /// The key, if the reply repeats it.
-    key: Option<Bytes>,
-}
-
-impl Asked {
-    /// Whether widespread clients take an error for a miss. libmemcached does so after a get that is
-    /// quiet or repeats the key. It ends quiet ones with a `Noop`.
-    pub(super) fn hides_errors(&self) -> bool {
-        let is_get = self.command == Some(Command::Get);
-        (is_get && (self.quiet || self.key.is_some())) || self.command == Some(Command::Noop)
-    }
-
-    fn new(header: &Header) -> Self {
-        use StoreVerb::{Add, Replace, Set};
-
-        let (command, quiet, with_key) = match header.opcode {
-            0x00 => (Command::Get, false, false),
-            0x01 => (Command::Store(Set), false, false),
-            0x02 => (Command::Store(Add), false, false),
-            0x03 => (Command::Store(Replace), false, false),
-            0x04 => (Command::Delete, false, false),
-            0x05 => (Command::Incr, false, false),
-            0x06 => (Command::Decr, false, false),
-            0x07 => (Command::Quit, false, false),
-            0x08 => (Command::Flush, false, false),
-            0x09 => (Command::Get, true, false),
-            0x0a => (Command::Noop, false, false),
-            0x0b => (Command::Version, false, false),
-            0x0c => (Command::Get, false, true),
-            0x0d => (Command::Get, true, true),
-            0x0e => (Command::Concatenate(StoreVerb::APPEND), false, false),
-            0x0f => (Command::Concatenate(StoreVerb::PREPEND), false, false),
-            0x10 => (Command::Stat, false, false),
-            0x11 => (Command::Store(Set), true, false),
-            0x12 => (Command::Store(Add), true, false),
-            0x13 => (Command::Store(Replace), true, false),
-            0x14 => (Command::Delete, true, false),
-            0x15 => (Command::Incr, true, false),
-            0x16 => (Command::Decr, true, false),
-            0x17 => (Command::Quit, true, false),
-            0x18 => (Command::Flush, true, false),
-            0x19 => (Command::Concatenate(StoreVerb::APPEND), true, false),
-            0x1a => (Command::Concatenate(StoreVerb::PREPEND), true, false),
-            0x1c => (Command::Touch, false, false),
-            0x1d => (Command::GetAndTouch, false, false),
-            0x1e => (Command::GetAndTouch, true, false),
-            0x20 => (Command::Mechanisms, false, false),
-            0x21 | 0x22 => (Command::LogIn, false, false),
-            0x23 => (Command::GetAndTouch, false, true),
-            0x24 => (Command::GetAndTouch, true, true),
-            _ => return Asked { command: None, ..Asked::as_text(header) },
-        };
-        let key = with_key.then(Bytes::new);
-        Asked { command: Some(command), quiet, key, ..Asked::as_text(header) }
-    }
-
-    fn as_text(header: &Header) -> Self {
-        let Header { opcode, opaque, .. } = *header;
-        Asked { opcode, opaque, command: None, quiet: false, key: None }
-    }
-}
-
-/// The header of a request.
-struct Header {
-    opcode: u8,
-    key_bytes: usize,
-    extras_bytes: usize,
-    body_bytes: usize,
-    opaque: u32,
-    cas: u64,
-}
-
-impl Header {
-    fn read(mut bytes: &[u8]) -> Self {
-        bytes.advance(1);
-        let opcode = bytes.get_u8();
-        let (key_bytes, extras_bytes) = (bytes.get_u16().into(), bytes.get_u8().into());
-        bytes.advance(3);
-        let body_bytes = bytes.get_u32() as usize;
-        Header {
-            opcode,
-            key_bytes,
-            extras_bytes,
-            body_bytes,
-            opaque: bytes.get_u32(),
-            cas: bytes.get_u64(),
-        }
-    }
-
-    fn frame_bytes(&self) -> usize {
-        HEADER_BYTES + self.body_bytes
-    }
-
-    fn key(&self) -> Range<usize> {
-        let start = HEADER_BYTES + self.extras_bytes;
-        start..start + self.key_bytes
-    }
-
-    /// Whether the lengths are valid for `command`.
-    fn fits(&self, command: Command) -> bool {
-        let (extras, key, value) = match command {
-            Command::Get | Command::Delete => (0..=0, true, false),
-            Command::Store(_) => (8..=8, true, true),
-            Command::Concatenate(_) => (0..=0, true, true),
-            Command::Incr | Command::Decr => (MAX_EXTRAS_BYTES..=MAX_EXTRAS_BYTES, true, false),
-            Command::Touch | Command::GetAndTouch => (4..=4, true, false),
-            Command::Quit | Command::Noop | Command::Version | Command::Mechanisms => {
-                (0..=0, false, false)
-            }
-            Command::LogIn => (0..=0, true, true),
-            Command::Flush => (0..=4, false, false),
-            Command::Stat => (0..=0, self.key_bytes > 0, false),
-        };
-        let value_bytes = self.body_bytes.checked_sub(self.extras_bytes + self.key_bytes);
-        extras.contains(&self.extras_bytes)
-            && self.extras_bytes.is_multiple_of(4)
-            && key == (self.key_bytes > 0)
-            && value_bytes.is_some_and(|bytes| value || bytes == 0)
-    }
-}
 
 /// Turns frames into requests.
 #[derive(Default, Debug)]

@@ -10,7 +10,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use model::operation::{ItemView, Outcome, StoreVerb};
 use model::refusal::Refusal;
 
-use super::{Asked, Command, HEADER_BYTES};
+use super::header::{Asked, Command, HEADER_BYTES};
 use crate::protocol::memcached::refusals::{SERVER_ERROR, line_of, refusal_of};
 use crate::protocol::memcached::status::{
     DONE, EXISTS, INTERNAL_ERROR, INVALID, NO_MEMORY, NOT_ALLOWED, NOT_FOUND, Status,

@@ -3,7 +3,8 @@
 use bytes::Buf as _;
 use model::request::{List, ListForm, Request};
 
-use super::line::{Line, Rest};
+use super::block::Line;
+use super::rest::Rest;
 use crate::protocol::memcached::list;
 use crate::protocol::memcached::texts::{
     BAD_CLASS, BAD_FORMAT, BAD_LINE, BAD_SLAB, END, ERROR, MEMORY_FIXED, MEMORY_TOO_SMALL,

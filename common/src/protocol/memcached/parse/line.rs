@@ -1,101 +1,25 @@
 //! Parses one command line.
 
-use std::ops::{Range, RangeInclusive};
-
 use bytes::{Buf, Bytes, BytesMut};
 use model::operation::{
-    Arithmetic, Delete, Delta, Fetch, Flush, OpenSession, Operation, Store, StoreVerb, Touch,
-    pack_key,
+    Arithmetic, Delete, Delta, Fetch, Flush, OpenSession, Operation, StoreVerb, Touch, pack_key,
 };
-use model::request::{Confirm, Form, Keys, Request};
+use model::request::{Confirm, Form, Keys, Request, WriteIds};
 
-use super::meta::MetaSet;
+use super::block::{Announced, Header, LENGTHS, Line};
+use super::rest::{Rest, too_large};
 use crate::protocol::memcached::ids;
 use crate::protocol::memcached::refusals::TOO_LARGE;
 use crate::protocol::memcached::texts::{
-    BAD_CHUNK, BAD_DELTA, BAD_EXPTIME, BAD_FORMAT, BAD_LOGIN_END, BAD_WRITE_ID, DELETE_USAGE, END,
-    ERROR, NO_OP,
+    BAD_DELTA, BAD_EXPTIME, BAD_FORMAT, BAD_WRITE_ID, DELETE_USAGE, END, ERROR, NO_OP,
 };
 use crate::protocol::memcached::words::{Arguments, Words, expiry, is_valid_key, signed, unsigned};
-use model::request::WriteIds;
-
-/// Valid lengths of values.
-pub(super) const LENGTHS: RangeInclusive<i64> = 0..=i32::MAX as i64 - 2;
-
-/// A valid line of a storage command. Positions count from its first byte.
-#[derive(Debug)]
-pub(super) struct Header {
-    pub(super) command: Announced,
-    pub(super) line_bytes: usize,
-    pub(super) value_bytes: usize,
-}
-
-/// The kind of command that a data block belongs to.
-#[derive(Debug)]
-pub(super) enum Announced {
-    Store { verb: StoreVerb, key: Range<usize>, flags: u32, exptime: i64, noreply: bool },
-    Meta(MetaSet),
-    Login,
-}
-
-impl Header {
-    /// The length of the line, the value and the CRLF.
-    pub(super) fn request_bytes(&self) -> usize {
-        self.line_bytes + self.value_bytes + 2
-    }
-
-    /// Takes the complete request from the front of `input`.
-    pub(super) fn take(&self, input: &mut BytesMut) -> Request {
-        let value = self.line_bytes..self.line_bytes + self.value_bytes;
-        let end = self.request_bytes();
-        if &input[value.end..end] != b"\r\n" {
-            // As in memcached, exactly these bytes are skipped, and the rest is parsed as the next
-            // command.
-            input.advance(end);
-            let silent = matches!(self.command, Announced::Store { noreply: true, .. });
-            let is_login = matches!(self.command, Announced::Login);
-            return Request::answered(if is_login { BAD_LOGIN_END } else { BAD_CHUNK }, silent);
-        }
-        let whole = input.split_to(end).freeze();
-        match &self.command {
-            Announced::Store { verb, key, flags, exptime, noreply } => {
-                let (verb, flags, exptime) = (*verb, *flags, *exptime);
-                let (key, value) = (whole.slice(key.clone()), keep(whole, value));
-                let operation = Operation::Store(Store { verb, key, flags, exptime, value });
-                Request::Write { operation, confirm: Confirm::unless(*noreply) }
-            }
-            Announced::Meta(set) => set.take(whole, value),
-            Announced::Login => {
-                let (verb, key, value) = (StoreVerb::Set, Bytes::new(), keep(whole, value));
-                let operation = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
-                Request::Write { operation, confirm: Confirm::Outcome }
-            }
-        }
-    }
-}
 
 /// A storage command before its cas token is parsed.
 #[derive(Clone, Copy)]
 enum Storage {
     Plain(StoreVerb),
     Cas,
-}
-
-/// The result of parsing a line.
-pub(super) enum Line {
-    /// A complete request.
-    Request(Request),
-    /// As [`Parsed::Shutdown`](super::Parsed::Shutdown).
-    Shutdown { understood: bool },
-    /// The data block is still to come. The line remains in the input.
-    Block(Header),
-    /// The line is refused, and its data block must be skipped.
-    Refused {
-        /// The request with the error.
-        request: Request,
-        /// Number of bytes to skip, including the CRLF.
-        block_bytes: u64,
-    },
 }
 
 /// Parses the line in the first `line_bytes` of `input`. Removes it, unless a data block follows.
@@ -158,37 +82,7 @@ pub(super) fn parse_line(
     rest.storage(storage, max_value_bytes)
 }
 
-/// A line at the front of the input whose command was parsed.
-pub(super) struct Rest<'a> {
-    /// The end of the command.
-    pub(super) at: usize,
-    /// The end of the last word.
-    pub(super) end: usize,
-    pub(super) line_bytes: usize,
-    pub(super) input: &'a mut BytesMut,
-    pub(super) ids: &'a mut Option<WriteIds>,
-}
-
 impl Rest<'_> {
-    pub(super) fn line(&self) -> &[u8] {
-        &self.input[..self.end]
-    }
-
-    pub(super) fn arguments<const N: usize>(&self) -> Arguments<N> {
-        Arguments::collect(self.line(), self.at)
-    }
-
-    /// Removes the line, and returns `request`.
-    pub(super) fn done(&mut self, request: Request) -> Request {
-        self.input.advance(self.line_bytes);
-        request
-    }
-
-    /// Removes the line, and returns an error.
-    pub(super) fn refuse(&mut self, reply: &'static str, silent: bool) -> Request {
-        self.done(Request::answered(reply, silent))
-    }
-
     /// `POST / HTTP/1.1`
     fn is_http(&self) -> bool {
         let line = self.line();
@@ -199,11 +93,6 @@ impl Rest<'_> {
     fn hang_up(&mut self) -> Request {
         self.input.clear();
         Request::Answered { reply: ERROR, silent: true, close: true }
-    }
-
-    /// Removes the line, and returns `range` of it.
-    pub(super) fn keep(&mut self, range: Range<usize>) -> Bytes {
-        keep(self.input.split_to(self.line_bytes).freeze(), range)
     }
 
     /// Stores the ids if the last word is a token, which comes after the `wanted` words of the
@@ -419,18 +308,4 @@ impl Rest<'_> {
         };
         Line::Refused { request, block_bytes }
     }
-}
-
-/// The refusal of a value that is too large. It deletes the old value, so that clients do not take
-/// that for the new one.
-pub(super) fn too_large(key: Bytes, noreply: bool) -> Request {
-    let confirm = if noreply { Confirm::Nothing } else { Confirm::TooLarge };
-    Request::Write { operation: Operation::Delete(Delete { key }), confirm }
-}
-
-/// Returns `range` of `bytes`, without a second reference to them.
-pub(super) fn keep(mut bytes: Bytes, range: Range<usize>) -> Bytes {
-    bytes.truncate(range.end);
-    bytes.advance(range.start);
-    bytes
 }

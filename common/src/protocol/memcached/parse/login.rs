@@ -4,7 +4,8 @@
 
 use model::limits::MAX_LOGIN_BYTES;
 
-use super::line::{Announced, Header, LENGTHS, Line, Rest};
+use super::block::{Announced, Header, LENGTHS, Line};
+use super::rest::Rest;
 use crate::protocol::memcached::texts::{LOGIN_TOO_LONG, UNAUTHENTICATED};
 use crate::protocol::memcached::words::{Arguments, unsigned};
 

@@ -8,9 +8,12 @@
 //! bounded number of times.
 
 mod admin;
+mod block;
 mod line;
 mod login;
 mod meta;
+mod meta_flags;
+mod rest;
 
 #[cfg(test)]
 mod tests;
@@ -19,7 +22,8 @@ use bytes::{Buf, BytesMut};
 use model::limits::{MAX_GET_LINE_BYTES, MAX_LINE_BYTES, MAX_LOGIN_BYTES};
 use model::request::{Request, WriteIds};
 
-use self::line::{Header, Line, parse_line};
+use self::block::{Header, Line};
+use self::line::parse_line;
 use super::binary::{Asked, Frames, REQUEST};
 use super::texts::LINE_TOO_LONG;
 use crate::protocol::codec::Parsed;
