@@ -1,6 +1,6 @@
 //! Says why a key or a certificate is refused, and which command makes a better one.
 
-use rustls::CertificateError as Refusal;
+use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, alg_id};
 use webpki::{EndEntityCert, KeyUsage};
 
@@ -104,14 +104,16 @@ pub fn flaw(chain: &[CertificateDer<'_>], usage: Usage, now: UnixTime) -> Option
 const NO_NAMES: &str = "it has no subjectAltName, and its common name (CN) does not count";
 
 /// Why a certificate was refused, and what to do. `usage` is what it was shown for.
-pub fn explain(refusal: &Refusal, usage: Usage) -> String {
+pub fn explain(refusal: &CertificateError, usage: Usage) -> String {
     let cause = match refusal {
-        Refusal::UnknownIssuer => {
+        CertificateError::UnknownIssuer => {
             return "it is not of a known authority: add its authority to the file of authorities, \
                     or the intermediate certificates to its own file"
                 .to_owned();
         }
-        Refusal::NotValidForNameContext { expected, presented } if !presented.is_empty() => {
+        CertificateError::NotValidForNameContext { expected, presented }
+            if !presented.is_empty() =>
+        {
             // The library words them like `DnsName("a.example")`.
             let names = presented.iter().map(|name| {
                 let name = name.split_once('(').map_or(&name[..], |(_, name)| name);
@@ -123,21 +125,23 @@ pub fn explain(refusal: &Refusal, usage: Usage) -> String {
                 expected.to_str()
             );
         }
-        Refusal::NotValidForNameContext { .. } => NO_NAMES.to_owned(),
-        Refusal::Expired => cause(&webpki::Error::InvalidCertValidity, usage),
-        Refusal::ExpiredContext { not_after, .. } => expired(*not_after),
-        Refusal::NotValidYetContext { not_before, .. } => early(*not_before),
-        Refusal::InvalidPurposeContext { .. } => other_purpose(usage),
-        Refusal::Revoked => "it is revoked".to_owned(),
-        Refusal::BadSignature => "a signature is wrong: it is of another authority with the same \
+        CertificateError::NotValidForNameContext { .. } => NO_NAMES.to_owned(),
+        CertificateError::Expired => cause(&webpki::Error::InvalidCertValidity, usage),
+        CertificateError::ExpiredContext { not_after, .. } => expired(*not_after),
+        CertificateError::NotValidYetContext { not_before, .. } => early(*not_before),
+        CertificateError::InvalidPurposeContext { .. } => other_purpose(usage),
+        CertificateError::Revoked => "it is revoked".to_owned(),
+        CertificateError::BadSignature => {
+            "a signature is wrong: it is of another authority with the same \
                                   name, or an RSA key has fewer than 2048 bits"
-            .to_owned(),
-        Refusal::UnsupportedSignatureAlgorithmContext { .. }
-        | Refusal::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => format!(
+                .to_owned()
+        }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => format!(
             "it is signed with SHA-1, with SHA-512 by an elliptic key, or by a key that is not \
              supported: only {SUPPORTED} are"
         ),
-        Refusal::Other(other) => match other.0.downcast_ref() {
+        CertificateError::Other(other) => match other.0.downcast_ref() {
             Some(error) => cause(error, usage),
             None => other.to_string(),
         },
