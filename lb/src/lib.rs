@@ -12,7 +12,7 @@
 //! | room | contents |
 //! | --- | --- |
 //! | [`config`] | the options of a load balancer |
-//! | [`cluster`] | what is known: servers, the leader, events; the rules for bootstrap and discovery |
+//! | [`cluster`] | servers, the leader and events; the rules for bootstrap and discovery |
 //! | [`routing`] | the way of a client's requests to the servers and back |
 //! | [`balancer`] | what to do about that knowledge: form the cluster, admit servers, fail over |
 //! | [`stats`] | the state of the cluster, for `stats` and `store status` |

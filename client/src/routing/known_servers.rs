@@ -4,8 +4,8 @@
 //! a client that knows servers no longer needs load balancers: any live server names the leader, or
 //! accepts the request and waits for the next leader itself.
 //!
-//! This file is pure: it has no sockets, and gets the time from its callers. `discovery.rs` sends the
-//! questions.
+//! This file is pure: it has no sockets, and gets the time from its callers. `discovery.rs` sends
+//! the questions.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -61,12 +61,12 @@ pub(crate) struct KnownServers {
 }
 
 impl KnownServers {
-    /// A finder that asks load balancers and, once it knows some, servers.
+    /// No servers yet: load balancers are asked for them, and later the servers too.
     pub(crate) fn of_lbs(lbs: Vec<SocketAddr>) -> Self {
         KnownServers { lbs, ..KnownServers::of_servers(Vec::new()) }
     }
 
-    /// A finder with fixed servers, which asks nobody.
+    /// Fixed servers: nobody is asked.
     pub(crate) fn of_servers(servers: Vec<SocketAddr>) -> Self {
         KnownServers {
             lbs: Vec::new(),

@@ -1,8 +1,8 @@
 //! The ids of this client's writes. With them, a write whose answer was lost can be sent again and
 //! takes effect once.
 //!
-//! `common/src/protocol/memcached/ids.rs` describes the protocol. The first write opens a session, which is
-//! valid on all connections. If a server does not support sessions, writes have no ids.
+//! `common/src/protocol/memcached/ids.rs` describes the protocol. The first write opens a session,
+//! which is valid on all connections. If a server does not support sessions, writes have no ids.
 
 use std::net::SocketAddr;
 use std::time::Duration;

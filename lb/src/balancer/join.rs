@@ -94,8 +94,8 @@ impl Balancer {
     /// The first membership, for one of the first voters; empty for a server that joins later.
     ///
     /// A voter that is still fresh must be a first voter whose `Adopt` got lost, because joining
-    /// servers vote only once they have caught up. If the saved state got lost as well, the reports of
-    /// the members have the first voters.
+    /// servers vote only once they have caught up. If the saved state got lost as well, the reports
+    /// of the members have the first voters.
     fn first_voters(&self, place: &MemberRecord, members: &[MemberRecord]) -> Vec<MemberRecord> {
         let remembered = self.persistence.known().voter(place.info.folder);
         if remembered.is_some_and(|voter| voter.id == place.id) {

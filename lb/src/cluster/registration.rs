@@ -1,8 +1,8 @@
 //! Whether a reporting server is accepted.
 //!
 //! Two servers may claim the same name, address or id, or even the same folder if one is a copy.
-//! The earlier server keeps it as long as it is alive. To find out, the later server is held without
-//! an answer:
+//! The earlier server keeps it as long as it is alive. To find out, the later server is held
+//! without an answer:
 //!
 //! - If the earlier server reports again, the later one is refused.
 //! - If the earlier server falls silent, the later one is accepted.

@@ -1,12 +1,12 @@
 //! What a load balancer remembers over a restart: its cluster, the first voters if it formed that
 //! cluster, and the load balancers that it introduces to servers.
 //!
-//! This saved state is a cache, because the servers' own disks decide. Losing it is safe if a member of
-//! the cluster reports within [`BOOTSTRAP_WAIT`](super::bootstrap::BOOTSTRAP_WAIT).
+//! This saved state is a cache, because the servers' own disks decide. Losing it is safe if a
+//! member of the cluster reports within [`BOOTSTRAP_WAIT`](super::bootstrap::BOOTSTRAP_WAIT).
 //!
-//! The saved state is written before the first voter hears of its membership. So a load balancer that
-//! dies between two `Adopt` messages completes the same bootstrap later, with the same ids, instead
-//! of starting another one.
+//! The saved state is written before the first voter hears of its membership. So a load balancer
+//! that dies between two `Adopt` messages completes the same bootstrap later, with the same ids,
+//! instead of starting another one.
 
 use std::fs;
 use std::io;
@@ -65,7 +65,7 @@ pub fn path(dir: &Path) -> PathBuf {
     dir.join(FILE_NAME)
 }
 
-/// Reads the saved state at a start. Without a file, the saved state is empty. If one of the two copies is
+/// Reads the saved state at a start. Without a file, it is empty. If one of the two copies is
 /// damaged or missing, both are written again.
 ///
 /// # Errors
@@ -81,7 +81,8 @@ pub fn load(dir: &Path) -> anyhow::Result<SavedState> {
     Ok(saved)
 }
 
-/// Reads the saved state and changes nothing, so the load balancer may run. `None` if there is none.
+/// Reads the saved state and changes nothing, so the load balancer may run. `None` if there is
+/// none.
 pub fn peek(dir: &Path) -> Option<SavedState> {
     either(&path(dir), read).ok().flatten()
 }
@@ -115,8 +116,8 @@ fn read(path: &Path) -> anyhow::Result<Option<SavedState>> {
     Ok(Some(SavedState { cluster, voters, introduced }))
 }
 
-/// Writes the saved state durably, in two copies. A load balancer that forgot its cluster might form
-/// another one.
+/// Writes the saved state durably, in two copies. A load balancer that forgot its cluster might
+/// form another one.
 ///
 /// # Errors
 /// The disk refused; the error names the file.

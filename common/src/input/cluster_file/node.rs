@@ -1,4 +1,7 @@
 //! JSON values that know their place in the file, for error messages.
+//!
+//! Many errors concern several values, such as a pid that is given twice, and are found after the
+//! parsing. serde_path_to_error knows a place only while it parses, so it could not name theirs.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -99,8 +99,8 @@ impl Churn {
         }
     }
 
-    /// Restarts the load balancer, with or without its saved state. Without it, this is safe if members
-    /// report within a second, so they connect again, one in each round.
+    /// Restarts the load balancer, with or without its saved state. Without it, this is safe if
+    /// members report within a second, so they connect again, one in each round.
     fn restart(&mut self) {
         let forget = self.random.one_in(2);
         let (links, settings) = (self.world.links, self.world.balancer.settings().clone());

@@ -89,8 +89,8 @@ fn one_without_memory_founds_nothing_where_another_knows_a_cluster() {
     let mut knows = World::new(1);
     let mut one = Server::leader(1, 1, &voters(1));
     knows.connect(&mut one);
-    // The only member does not know the load balancer without saved state, so no leader can be asked.
-    // The fresh server waits, and is told the reason.
+    // The only member does not know the load balancer without saved state, so no leader can be
+    // asked. The fresh server waits, and is told the reason.
     let mut forgot = World::new(1);
     let mut fresh = Server::fresh(5);
     hear(&mut fresh, &knows);
