@@ -269,7 +269,7 @@ impl Replica {
             Input::LogFailed(error) => shutdown.end(NeedsRestart::disk_failed(error).into()),
             Input::LogDamaged => checkpoints.replace_log(),
             Input::Fetched { peer, entries } => {
-                driver.node_mut().fetched(now.mono_us, peer, entries)
+                driver.node_mut().fetched(now.mono_us, peer, entries);
             }
             Input::Checkpointed(result) => {
                 files.checkpointed(now, result, driver, reporter, shutdown, devices);

@@ -304,7 +304,7 @@ impl World {
         match forward::decode_forward(&frame) {
             Ok(ForwardFrame::Reply { number: answers, reply }) => {
                 self.with_router(lb, |now, router| {
-                    router.handle_reply(now, number, answers, reply)
+                    router.handle_reply(now, number, answers, reply);
                 });
             }
             other => self.fail("servers only answer load balancers", format!("{other:?}")),

@@ -81,7 +81,7 @@ pub(crate) fn looked_up(
 /// Takes a place in the cluster that a load balancer names for this server.
 pub(crate) fn take_place(
     now: Now,
-    lb: std::net::SocketAddr,
+    lb: impl std::fmt::Display,
     place: &Place,
     is_fixed: bool,
     driver: &mut Driver,

@@ -87,6 +87,7 @@ impl File {
 
     /// The length in bytes.
     #[inline]
+    #[expect(clippy::len_without_is_empty, reason = "as `std::fs::Metadata`")]
     pub fn len(&self) -> io::Result<u64> {
         Ok(self.inner.metadata()?.len())
     }

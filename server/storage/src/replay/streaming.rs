@@ -9,7 +9,7 @@
 //! | the log is read | the items, three segments, and the entries that are not applied yet |
 //! | the server runs | the items, and the newest entries (`raft::Config::cache_bytes`) |
 //!
-//! After each segment, [`Replaying::take`] applies the committed entries, except the newest ones:
+//! After each segment, `Replaying::take` applies the committed entries, except the newest ones:
 //! slow peers ask for them. So the log needs no memory beyond some segments, however long it is:
 //! nearly each batch in it marks the ones before as committed.
 //!
