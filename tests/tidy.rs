@@ -51,13 +51,17 @@ const BANNED: &[Ban] = &[
         why: "the driver stays free of IO, so that every layout of threads remains possible",
     },
     Ban {
-        room: "server/src/control/membership",
-        calls: &["std::net"],
-        why: "what is decided about members is pure: the simulator runs it, too",
-    },
-    Ban {
         room: "server/src/control/",
-        calls: &["SystemTime", "Instant::now", "std::fs", "std::thread", "tokio::", "rand::"],
+        calls: &[
+            "SystemTime",
+            "Instant::now",
+            "std::fs",
+            "std::thread",
+            "TcpStream",
+            "UdpSocket",
+            "tokio::",
+            "rand::",
+        ],
         why: "the loop of a server is free of devices: the simulator runs it, too",
     },
     Ban {

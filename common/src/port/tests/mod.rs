@@ -49,8 +49,9 @@ impl Memory {
                 Request::Get { keys, .. } => {
                     let values = self.values.lock().expect("no panic");
                     for key in keys.iter() {
-                        if let Some(value) = values.get(key) {
-                            send_item(key, value, &mut to);
+                        match values.get(key) {
+                            Some(value) => send_item(key, value, &mut to),
+                            None => to.send(Response::Miss),
                         }
                     }
                     to.send(Response::End);

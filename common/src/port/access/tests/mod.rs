@@ -373,7 +373,7 @@ async fn binary_clients_log_in_by_sasl() {
     assert_eq!(ask(&mut client, &frame(0x21, "SCRAM", "\0alice\0secret")).await, refused);
     let entered = (0, "Authenticated".to_owned());
     assert_eq!(ask(&mut client, &frame(0x21, "PLAIN", "\0reports\0pw2")).await, entered);
-    assert_eq!(ask(&mut client, &frame(0x00, "shop/1", "")).await.0, 0, "permitted");
+    assert_eq!(ask(&mut client, &frame(0x00, "shop/1", "")).await.0, 1, "permitted, and not found");
     assert_eq!(ask(&mut client, &frame(0x04, "shop/1", "")).await, refused);
 
     let (open, _) = start(AccessFiles::default()).await;

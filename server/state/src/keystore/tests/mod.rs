@@ -7,6 +7,7 @@ mod listing;
 mod locks;
 mod marks;
 mod prefixes;
+mod restart;
 mod table;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::command::RequestId;
+use restart::there_and_back;
 
 type Twin = BTreeMap<Vec<u8>, (u32, u64, u64, Vec<u8>)>;
 
@@ -175,26 +177,6 @@ fn contents(frozen: &Frozen) -> Twin {
 }
 
 /// Writes a checkpoint and loads it again.
-fn there_and_back(frozen: &Frozen) -> Keystore {
-    let frozen = frozen.clone().settled();
-    let (hasher, mut position) = (frozen.hasher(), frozen.position());
-    position.alive.hidden = Hidden::default();
-    let mut sessions = Vec::new();
-    frozen.sessions().encode(&mut sessions);
-    let mut restorer = Restorer::new(hasher, position.sum.items);
-    for (number, group) in frozen.into_groups() {
-        for item in group.items() {
-            let mut bytes = Vec::new();
-            item.encode(&mut bytes);
-            restorer.put(Some(number), &bytes).unwrap();
-        }
-    }
-    let mut keystore = Restorer::finish(hasher, position, [restorer]);
-    assert_eq!(keystore.position().sum, position.sum);
-    keystore.restore_sessions(Sessions::decode(&sessions).unwrap());
-    keystore
-}
-
 #[derive(Clone, Debug)]
 enum Step {
     Store(u8, u64, u8, u32, Vec<u8>),

@@ -48,6 +48,7 @@ proptest! {
             prop_assert_eq!(restarted.apply(index, &command), steady.apply(index, &command));
             let (bytes, _) = write_to(Vec::new(), &restarted.freeze(), &meta(&restarted)).unwrap();
             restarted = read_bytes(&bytes).unwrap().0;
+            steady.sweep(usize::MAX);
             prop_assert_eq!(restarted.digest(), steady.digest());
             prop_assert_eq!(contents(&restarted).0, contents(&steady).0);
         }

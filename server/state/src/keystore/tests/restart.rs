@@ -1,0 +1,24 @@
+//! The way of a keystore through a checkpoint, without the file.
+
+use super::*;
+
+/// The keystore that a server has after it has restarted from `frozen`.
+pub(super) fn there_and_back(frozen: &Frozen) -> Keystore {
+    let frozen = frozen.clone().settled();
+    let (hasher, mut position) = (frozen.hasher(), frozen.position());
+    (position.alive.hidden, position.alive.flushed) = (Hidden::default(), 0);
+    let mut sessions = Vec::new();
+    frozen.sessions().encode(&mut sessions);
+    let mut restorer = Restorer::new(hasher, position.sum.items);
+    for (number, group) in frozen.into_groups() {
+        for item in group.items() {
+            let mut bytes = Vec::new();
+            item.encode(&mut bytes);
+            restorer.put(Some(number), &bytes).unwrap();
+        }
+    }
+    let mut keystore = Restorer::finish(hasher, position, [restorer]);
+    assert_eq!(keystore.position().sum, position.sum);
+    keystore.restore_sessions(Sessions::decode(&sessions).unwrap());
+    keystore
+}
