@@ -136,6 +136,7 @@ impl<B: AsRef<[u8]>> Arithmetic<B> {
 /// Parses an unsigned number like memcached, which uses C's `strtoull`. White space and a sign may
 /// come before it, and anything after white space or a NUL. A negative number counts from 2^64
 /// downwards, and is valid only if the result is below 2^63.
+#[inline]
 pub fn unsigned(text: &[u8]) -> Option<u64> {
     match sign_and_digits(text)? {
         (true, digits) => Some(digits.wrapping_neg()).filter(|number| number.cast_signed() >= 0),
@@ -144,6 +145,7 @@ pub fn unsigned(text: &[u8]) -> Option<u64> {
 }
 
 /// Whether the number in `text` is negative, and its digits.
+#[inline]
 pub fn sign_and_digits(text: &[u8]) -> Option<(bool, u64)> {
     let is_space = |byte: u8| matches!(byte, b'\t'..=b'\r' | b' ');
     let text = &text[text.iter().position(|byte| !is_space(*byte))?..];

@@ -90,6 +90,7 @@ pub enum Keys {
 
 impl Keys {
     /// Iterates over the keys.
+    #[inline]
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let (one, many) = match self {
             Keys::One(key) => (Some(&key[..]), &[][..]),
@@ -168,6 +169,7 @@ impl Confirm {
     }
 
     /// Whether the answer may tell about the item as it is after the write.
+    #[inline]
     pub fn needs_item(&self) -> bool {
         matches!(self, Confirm::Meta(_))
     }
@@ -194,6 +196,7 @@ impl Request {
     }
 
     /// What the request needs.
+    #[inline]
     pub fn kind(&self) -> Kind {
         match self {
             Request::Write { .. } => Kind::Write,
@@ -207,12 +210,14 @@ impl Request {
     }
 
     /// Whether it must go through the log.
+    #[inline]
     pub fn is_write(&self) -> bool {
         self.kind() == Kind::Write
     }
 
     /// Whether it may take long to answer. It then has a batch of its own, which is answered in
     /// parts.
+    #[inline]
     pub fn is_long(&self) -> bool {
         match self {
             Request::List(_) => true,
@@ -230,6 +235,7 @@ impl Request {
     }
 
     /// The keys that a `get`, `mg` or `me` reads.
+    #[inline]
     pub fn keys_to_read(&self) -> impl Iterator<Item = &[u8]> {
         let (many, one) = match self {
             Request::Get { keys, .. } => (Some(keys), None),
@@ -247,6 +253,7 @@ impl Request {
     }
 
     /// The number of items that a `gat` or `gats` returns. 0 for other requests.
+    #[inline]
     pub fn touched_items(&self) -> usize {
         if let Request::Write { operation: Operation::Touch(touch), .. } = self
             && touch.fetch != Fetch::Outcome
@@ -280,6 +287,7 @@ impl Request {
     }
 
     /// Whether the client wants no answer.
+    #[inline]
     pub fn noreply(&self) -> bool {
         match self {
             Request::Write { confirm, .. } => *confirm == Confirm::Nothing,

@@ -108,7 +108,7 @@ fn miss(request: &Request, out: &mut BytesMut) {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn written(
     request: &Request,
     outcome: Outcome,

@@ -253,6 +253,7 @@ impl Item {
 
     /// Overwrites everything but the key. This works only if the size stays the same and nothing
     /// else shares the item.
+    #[inline]
     pub(crate) fn overwrite(&mut self, new: &Head<'_>) -> bool {
         let (header, item) = (Header::of(new), &new.item);
         if self.bytes().len() != header.length + item.key.len() + item.value.len() {

@@ -293,6 +293,7 @@ impl Keystore {
     }
 
     /// Skips an entry without a command, such as a no-op or a membership.
+    #[inline]
     pub fn advance(&mut self, index: u64) {
         assert!(index > self.position.applied, "entries are applied once, in order");
         self.position.applied = index;

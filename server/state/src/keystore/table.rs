@@ -122,7 +122,7 @@ impl Table {
     }
 
     /// The shard for a write. Its group is copied first if a frozen keystore shares it.
-    #[inline]
+    #[inline(always)]
     pub(super) fn shard_mut(&mut self, hash: u64) -> &mut Shard {
         self.occupy(group_of(hash) * SHARDS_PER_GROUP + shard_of(hash));
         &mut Arc::make_mut(&mut self.groups[group_of(hash)].0)[shard_of(hash)]
@@ -247,7 +247,7 @@ impl Shard {
     }
 
     /// The place of an item. If a frozen keystore shares the item, it must be replaced.
-    #[inline]
+    #[inline(always)]
     pub(super) fn get_mut(
         &mut self,
         hash: u64,

@@ -53,6 +53,7 @@ pub(super) fn too_large(key: Bytes, noreply: bool) -> Request {
 }
 
 /// Returns `range` of `bytes`, without a second reference to them.
+#[inline]
 pub(super) fn keep(mut bytes: Bytes, range: Range<usize>) -> Bytes {
     bytes.truncate(range.end);
     bytes.advance(range.start);
