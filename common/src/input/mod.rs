@@ -2,7 +2,7 @@
 //! reads them here, so a form that works in one place works in all.
 //!
 //! Letter case and blanks around a value make no difference. An error quotes the value, and shows a
-//! form that works. Files that people write are read by [`text_file`](crate::input::text_file).
+//! form that works. Files that people write are read by [`text_file`].
 
 mod address;
 pub mod cluster_file;

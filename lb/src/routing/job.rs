@@ -89,9 +89,9 @@ impl Job {
         {
             let to = &mut self.batch.responder(self.cursor);
             if is_own(to.request) {
-                own(to)
+                own(to);
             } else {
-                to.send(Response::Done)
+                to.send(Response::Done);
             }
             self.cursor += 1;
         }
