@@ -49,6 +49,8 @@ proptest! {
             let (bytes, _) = write_to(Vec::new(), &restarted.freeze(), &meta(&restarted)).unwrap();
             restarted = read_bytes(&bytes).unwrap().0;
             steady.sweep(usize::MAX);
+            // After the delete of a prefix, the digest is known only once the sweep is done.
+            steady.settle();
             prop_assert_eq!(restarted.digest(), steady.digest());
             prop_assert_eq!(contents(&restarted).0, contents(&steady).0);
         }
