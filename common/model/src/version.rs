@@ -1,6 +1,6 @@
 //! The versions of everything that nodes write for each other: messages, log entries, files.
 //!
-//! Each program speaks a range of versions, and says so in its [`Hello`](common::cluster::control::Hello). A
+//! Each program speaks a range of versions, and says so in its hello. A
 //! leader writes the newest version that all members speak. So two releases can run side by side in
 //! one cluster. `docs/upgrades.md` has the promises, and how to change a format.
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// The ids of a batch's writes; see the page of [`super::forward`].
+/// The ids of a batch's writes.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct WriteIds {
     /// The forwarder's session; 0 for none.
