@@ -411,4 +411,8 @@ fn refuse_data<C: Codec>(batch: &mut Batch) {
             *request = Request::answered(C::word(Notice::Refused(why)), request.noreply());
         }
     }
+    // The refusal of a first half answers the whole request.
+    if batch.rest.is_halved {
+        batch.rest.drop_second_half();
+    }
 }

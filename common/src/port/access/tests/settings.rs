@@ -54,7 +54,11 @@ async fn without_settings_a_request_fails_in_time() {
     let config = PortConfig { access: Arc::clone(&access), answer_within, ..Default::default() };
     let running = start_with(Memory::default(), config).await;
     let refusal = format!("{}\r\n", crate::protocol::memcached::line_of(Refusal::NoLeader));
-    exchange(&mut waiting(&running, &access).await, "", &refusal).await;
+    let mut client = waiting(&running, &access).await;
+    exchange(&mut client, "", &refusal).await;
+    // So many keys are asked for in two halves. The connection outlasts their one refusal.
+    let gat = format!("gat 0{}\r\nmn\r\n", " key".repeat(20));
+    exchange(&mut client, &gat, &format!("{refusal}MN\r\n")).await;
 }
 
 #[test]
