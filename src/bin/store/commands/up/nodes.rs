@@ -145,8 +145,11 @@ impl<'a> Nodes<'a> {
             let what = if plan.registered { "restarted" } else { "started" };
             (name, what, Startup::wait_serving(process, data_dir, &plan, Reporter::Text))
         });
+        let mut serving: Vec<_> = serving.collect();
+        // The first failure decides the exit code, and one that never served may cause the others.
+        serving.sort_by_key(|(_, _, startup)| startup.is_ok());
         let mut accepted = Vec::new();
-        for (name, what, startup) in serving.collect::<Vec<_>>() {
+        for (name, what, startup) in serving {
             let at = startup.as_ref().ok().map(|startup| [startup.client, startup.peer]);
             match startup.and_then(Startup::wait_accepted) {
                 Ok(process) => {
