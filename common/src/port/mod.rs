@@ -63,6 +63,7 @@ pub mod usage;
 mod tests;
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -269,7 +270,17 @@ impl Listener {
     ///
     /// Connections are tasks of the runtime that runs this future. That runtime must have IO and
     /// time enabled. Dropping the future closes everything at once.
-    pub async fn serve(
+    pub fn serve(
+        listener: TcpListener,
+        config: PortConfig,
+        service: Arc<dyn Service>,
+        shutdown: CancellationToken,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        // Boxed, it is compiled once, and not in each crate that calls it.
+        Box::pin(Listener::accept(listener, config, service, shutdown))
+    }
+
+    async fn accept(
         listener: TcpListener,
         mut config: PortConfig,
         service: Arc<dyn Service>,
