@@ -13,10 +13,13 @@ macro_rules! moved {
 moved! {
     control { crate::cluster::control::* }
     counts { crate::telemetry::counts::* }
+    folder { crate::os::folder_lock::FolderLockError }
     histogram { crate::telemetry::histogram::* }
     ids { crate::cluster::ids::* }
     memcached { model::operation::StoreVerb }
     operation { model::operation::* }
+    settings { model::settings::* }
     status { crate::cluster::status::* }
-    udp { crate::auth::cluster_key::ClusterKey }
+    udp { crate::auth::cluster_key::{ClusterKey, KeyError} }
+    vitals { crate::telemetry::vitals::* }
 }

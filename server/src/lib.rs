@@ -33,3 +33,10 @@ pub use control::NeedsRestart;
 pub use embedding::v0 as embed;
 pub use runtime::{Embedded, Embedding, NO_CLIENTS, Removed, may_heal, run};
 pub use state::keystore::Program;
+
+/// The place that a type of [`embed`]'s errors had in earlier releases.
+#[deprecated(note = "use `store_storage::log_file`")]
+#[doc(hidden)]
+pub mod log_file {
+    pub use storage::log_file::LogError;
+}

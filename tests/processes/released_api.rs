@@ -43,3 +43,18 @@ fn programs_for_each_release_embed_replicas() {
     finish(b67f1a9::embed_in_folders(&dir.path().join("b67f1a9"))).unwrap();
     finish(a4e95f79::embed(&dir.path().join("a4e95f79"))).unwrap();
 }
+
+/// A program may name the types of fields and errors, too.
+#[test]
+#[expect(deprecated, reason = "warnings do not break a program")]
+fn types_in_released_signatures_keep_their_paths() {
+    let dir = tempfile::tempdir().unwrap();
+    let key: Result<common::udp::ClusterKey, common::udp::KeyError> =
+        embed::ClusterKey::load(&dir.path().join("missing"));
+    assert!(key.is_err());
+    let _ = |report: common::control::Report| -> (common::vitals::Vitals, common::settings::SettingsReport) {
+        (report.vitals, report.settings)
+    };
+    let _: fn(common::folder::FolderLockError) -> _ = server::embed::StartError::Folder;
+    let _: fn(server::log_file::LogError) -> _ = server::embed::StartError::Log;
+}
