@@ -82,7 +82,8 @@ pub(crate) fn note_act(log: &Path, act: &str) {
 /// library's own parser would take a misspelt level for a crate, and log nothing.
 fn filter(asked: &str) -> Result<Targets, String> {
     let is_name = |name: &str| {
-        !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || "_-:.".contains(c))
+        name.starts_with(|c: char| c.is_alphanumeric() || "_-:".contains(c))
+            && !name.contains(['[', '='])
     };
     let add = |targets: Targets, directive: &str| {
         let level = directive.rsplit('=').next().map(str::trim).filter(|it| !it.is_empty());
@@ -127,7 +128,14 @@ mod tests {
 
     #[test]
     fn nonsense_is_refused() {
-        for good in ["info", "DEBUG", "store_server=trace,info", "off", "store_lb=debug"] {
+        for good in [
+            "info",
+            "DEBUG",
+            "store_lb=debug",
+            "store_server=trace,info",
+            "off",
+            "store_*=debug,info",
+        ] {
             assert!(filter(good).is_ok(), "{good}");
         }
         for bad in ["nonsense", "store_server=loud", "info,,", "=", "store_server=trace,hm"] {
