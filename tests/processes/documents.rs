@@ -48,7 +48,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("STORE_TRIALS=20 cargo test ", "it measures for minutes"),
     ("benches/", "it measures for minutes"),
     ("tests/browser/", "the gate runs it"),
-    ("rm -r tests/golden_folders/v1", "it changes this repository"),
+    ("rm -r tests/golden_folders/vN", "it changes this repository"),
 ];
 
 /// What a reader types instead.
