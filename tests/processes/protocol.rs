@@ -25,7 +25,7 @@ enum At {
     Both,
     /// Not at memcached 1.6.18: newer than that, or a line of docs/differences.md.
     Ours,
-    /// As well, and memcached answers nothing else on that connection any more.
+    /// Not asked of memcached: its answer depends on timing, or it is the last on that connection.
     OursAlone,
 }
 use At::{Both, Ours, OursAlone};
@@ -186,7 +186,8 @@ const GOLDEN: &[(At, &str, &str)] = &[
     ),
     (Both, "flush_all\r\nset a/b 0 0 1\r\na\r\n", "OK\r\nSTORED\r\n"),
     (OursAlone, "lru_crawler metadump all\r\n", DUMP),
-    (Ours, "stats cachedump 1 0\r\n", "ITEM a/b [1 b; 0 s]\r\nEND\r\n"),
+    // memcached lists an item only once its background thread has moved it to the cold list.
+    (OursAlone, "stats cachedump 1 0\r\n", "ITEM a/b [1 b; 0 s]\r\nEND\r\n"),
     (
         Both,
         "stats cachedump 9 5\r\nstats cachedump 1\r\n",
