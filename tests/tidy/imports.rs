@@ -14,7 +14,17 @@ const RAFT: &str = "server/raft/src/";
 const ORDER: &[(&str, &[&str])] = &[
     (
         "common/model/src/",
-        &["response", "request", "refusal", "settings", "units", "operation", "version", "limits"],
+        &[
+            "response",
+            "request",
+            "transaction",
+            "refusal",
+            "settings",
+            "units",
+            "operation",
+            "version",
+            "limits",
+        ],
     ),
     (
         "common/src/",

@@ -2,7 +2,7 @@
 //!
 //! A client sends a [`request`]. It gets a [`response`], or a [`refusal`] that says whether the
 //! request may have been executed. A request that writes carries an [`operation`], whose rule says
-//! what the write means.
+//! what the write means. A [`transaction`] is made of commands, and may read and write several keys.
 
 pub mod limits;
 pub mod operation;
@@ -10,5 +10,6 @@ pub mod refusal;
 pub mod request;
 pub mod response;
 pub mod settings;
+pub mod transaction;
 pub mod units;
 pub mod version;

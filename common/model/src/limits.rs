@@ -5,6 +5,36 @@ use std::time::Duration;
 /// Longest key, in bytes (memcached `doc/protocol.txt`, "Keys").
 pub const MAX_KEY_BYTES: usize = 250;
 
+/// Longest key of a transaction, and so of a Redis client, in bytes.
+pub const MAX_LONG_KEY_BYTES: usize = 4 * 1024;
+
+/// Most commands in one transaction. A server runs them in one go, in some milliseconds.
+pub const MAX_COMMANDS: usize = 10_000;
+
+/// Most words in all commands of a transaction, and its conditions.
+pub const MAX_WORDS: usize = 100_000;
+
+/// Most bytes of a transaction, and of its effects with its reply. One entry of the log holds those.
+/// There is always room for the largest value, and for a short key with it.
+pub const fn max_transaction_bytes(max_value_bytes: usize) -> usize {
+    const LEAST: usize = 4 * 1024 * 1024;
+    let for_one = max_value_bytes.saturating_add(64 * 1024);
+    if for_one > LEAST { for_one } else { LEAST }
+}
+
+/// Most work of a transaction or script, as the bytes that could be copied in that time. It takes
+/// less than a tenth of a second, which no follower takes for the end of its leader.
+pub const MAX_WORK_BYTES: usize = 128 * 1024 * 1024;
+
+/// Most memory for the items that one transaction changes.
+pub const MAX_DRAFT_BYTES: usize = 64 * 1024 * 1024;
+
+/// Most arrays within each other in the reply to a command.
+pub const MAX_REPLY_DEPTH: usize = 64;
+
+/// Most memory for loaded scripts. They are part of the replicated state.
+pub const MAX_SCRIPTS_BYTES: u64 = 16 * 1024 * 1024;
+
 /// Longest command line in bytes, without its data block. It is as much as memcached reads at once.
 /// A connection that sends more without a line end is closed. A `get` of several keys may be
 /// longer: [`MAX_GET_LINE_BYTES`].

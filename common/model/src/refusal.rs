@@ -10,7 +10,7 @@
 /// | `TooManySessions` | no | without a session |
 /// | `OutcomeUnknown` | yes | with the same ids |
 /// | `SessionOver` | yes | no: it could take effect twice |
-/// | `TooLarge`, `OutOfMemory`, `ReplyTooLarge` | as the answer says | no: the answer would be the same |
+/// | `TooLarge`, `OutOfMemory`, `ReplyTooLarge`, `NotUpgraded` | as the answer says | no: the answer would be the same |
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Refusal {
     /// No leader has answered in time.
@@ -39,6 +39,8 @@ pub enum Refusal {
     OutOfMemory,
     /// The requested values do not fit into one answer.
     ReplyTooLarge,
+    /// A server of the cluster has a program without transactions.
+    NotUpgraded,
 }
 
 impl Refusal {
@@ -57,7 +59,8 @@ impl Refusal {
             | Refusal::SessionOver
             | Refusal::TooLarge
             | Refusal::OutOfMemory
-            | Refusal::ReplyTooLarge => false,
+            | Refusal::ReplyTooLarge
+            | Refusal::NotUpgraded => false,
         }
     }
 }

@@ -12,7 +12,10 @@ use serde::{Deserialize, Serialize};
 pub const OLDEST: u32 = 1;
 
 /// The newest version that this program speaks.
-pub const NEWEST: u32 = 2;
+pub const NEWEST: u32 = 3;
+
+/// The first version with transactions, databases and hashes.
+pub const TRANSACTIONS: u32 = 3;
 
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

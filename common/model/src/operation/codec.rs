@@ -2,6 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
+use super::item::{DATABASES, is_plain_key};
 use crate::limits::MAX_KEY_BYTES;
 
 /// The reason why bytes are not a valid operation.
@@ -153,6 +154,43 @@ pub fn check_packed(mut packed: &[u8]) -> Result<(), OperationError> {
         key(&mut packed)?;
     }
     Ok(())
+}
+
+/// Appends a key of any database to packed keys. One that is not [plain](is_plain_key) has the form
+/// `0:u8 db:u8 length:u16 bytes`, since format 3.
+pub fn pack_any_key(db: u8, key: &[u8], out: &mut impl BufMut) {
+    if is_plain_key(db, key) {
+        return pack_key(key, out);
+    }
+    out.put_slice(&[0, db]);
+    out.put_u16_le(key.len() as u16);
+    out.put_slice(key);
+}
+
+/// The keys that [`pack_any_key`] has packed, each with its database.
+pub fn any_packed_keys(mut packed: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+    std::iter::from_fn(move || any_key(&mut packed).ok())
+}
+
+/// Like [`check_packed`], for the keys of [`pack_any_key`].
+///
+/// # Errors
+/// As there.
+pub fn check_any_packed(mut packed: &[u8]) -> Result<(), OperationError> {
+    any_key(&mut packed)?;
+    while !packed.is_empty() {
+        any_key(&mut packed)?;
+    }
+    Ok(())
+}
+
+fn any_key<'a>(input: &mut &'a [u8]) -> Result<(u8, &'a [u8]), OperationError> {
+    let [0, db @ ..DATABASES, low, high, ref rest @ ..] = **input else {
+        return Ok((0, key(input)?));
+    };
+    *input = rest;
+    let length = usize::from(u16::from_le_bytes([low, high]));
+    Ok((db, input.take_slice(length).ok_or(OperationError::Short)?))
 }
 
 /// Takes all remaining bytes.

@@ -1,10 +1,58 @@
 //! An item, and its change by a write.
 
+use crate::limits::MAX_KEY_BYTES;
+
+/// The number of databases that clients can select. memcached's clients use database 0.
+pub const DATABASES: u8 = 16;
+
+/// The database of loaded scripts. Each is a string under its SHA-1.
+pub const SCRIPTS_DB: u8 = DATABASES;
+
+/// The number of databases with that of the scripts.
+pub const ALL_DATABASES: usize = SCRIPTS_DB as usize + 1;
+
+/// How the value of an item is to be read.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum ItemType {
+    /// Any bytes.
+    #[default]
+    String,
+    /// Fields with values: see [`hash`](crate::transaction::hash).
+    Hash,
+}
+
+impl ItemType {
+    /// Its name for clients and people.
+    pub fn name(self) -> &'static str {
+        match self {
+            ItemType::String => "string",
+            ItemType::Hash => "hash",
+        }
+    }
+
+    /// Its code on disks.
+    pub fn code(self) -> u8 {
+        match self {
+            ItemType::String => 0,
+            ItemType::Hash => 1,
+        }
+    }
+
+    /// The type with this code.
+    pub fn of_code(code: u8) -> Option<Self> {
+        [ItemType::String, ItemType::Hash].into_iter().find(|known| known.code() == code)
+    }
+}
+
 /// An item as readers and rules see it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct ItemView<'a> {
+    /// Its database.
+    pub db: u8,
     /// Its key.
     pub key: &'a [u8],
+    /// Its type.
+    pub item_type: ItemType,
     /// Flags of the client, which mean nothing to the store.
     pub flags: u32,
     /// The cas token. It changes with each change of the item, and is never 0.
@@ -15,6 +63,20 @@ pub struct ItemView<'a> {
     pub marks: Marks,
     /// Its value.
     pub value: &'a [u8],
+}
+
+impl ItemView<'_> {
+    /// Whether memcached's clients see it: a string in database 0, under a key that they can name.
+    #[inline]
+    pub fn is_plain(&self) -> bool {
+        self.item_type == ItemType::String && is_plain_key(self.db, self.key)
+    }
+}
+
+/// Whether memcached's clients can name this key.
+#[inline]
+pub fn is_plain_key(db: u8, key: &[u8]) -> bool {
+    db == 0 && (1..=MAX_KEY_BYTES).contains(&key.len())
 }
 
 /// Marks for clients that use the store as a cache.

@@ -16,7 +16,7 @@
 //!
 //! This is a rule of applying entries: a change needs a new format version.
 
-use super::item::ItemView;
+use super::item::{ItemView, SCRIPTS_DB};
 
 /// The end of a lock's key.
 pub const LOCK_SUFFIX: &str = ".lock";
@@ -51,16 +51,17 @@ impl ItemView<'_> {
     pub fn is_lock(&self) -> bool {
         self.deadline_ms != 0
             && self.key.ends_with(LOCK_SUFFIX.as_bytes())
+            && self.is_plain()
             && lock_holder(self.value).is_some()
     }
 
-    /// Whether the item may be evicted: it is no lock, and no [`migration_mark`].
+    /// Whether the item may be evicted: it is no lock, no [`migration_mark`] and no script.
     #[inline]
     pub fn is_evictable(&self) -> bool {
         let is_mark = self.value.is_empty()
             && self.key.starts_with(MIGRATED.as_bytes())
             && self.key.ends_with(LOCK_SUFFIX.as_bytes());
-        !is_mark && !self.is_lock()
+        !is_mark && !self.is_lock() && self.db != SCRIPTS_DB
     }
 }
 
@@ -71,7 +72,15 @@ mod tests {
 
     fn item<'a>(key: &'a str, deadline_ms: u64, value: &'a str) -> ItemView<'a> {
         let (key, value) = (key.as_bytes(), value.as_bytes());
-        ItemView { key, flags: 0, cas: 1, deadline_ms, marks: Marks::default(), value }
+        ItemView {
+            key,
+            flags: 0,
+            cas: 1,
+            deadline_ms,
+            marks: Marks::default(),
+            value,
+            ..ItemView::default()
+        }
     }
 
     #[test]

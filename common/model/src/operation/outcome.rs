@@ -32,13 +32,15 @@ pub enum Outcome {
     Found,
     /// The item exists, and the client is to make a new value.
     Won,
+    /// A transaction has a reply of its own, which is kept beside this.
+    Replied,
     /// The new value of a number.
     Number(u64),
 }
 
 /// Outcomes without a number. The position in this list is the code on disks. So add new ones only
 /// at the end, and never move one.
-const CODES: [Outcome; 11] = [
+const CODES: [Outcome; 12] = [
     Outcome::Stored,
     Outcome::NotStored,
     Outcome::Exists,
@@ -50,6 +52,7 @@ const CODES: [Outcome; 11] = [
     Outcome::Flushed,
     Outcome::Found,
     Outcome::Won,
+    Outcome::Replied,
 ];
 
 const NUMBER: u8 = u8::MAX;
@@ -73,6 +76,7 @@ impl Outcome {
             Outcome::Flushed => 8,
             Outcome::Found => 9,
             Outcome::Won => 10,
+            Outcome::Replied => 11,
             Outcome::Number(_) => NUMBER,
         }
     }

@@ -52,7 +52,15 @@ fn what_is_no_operation_is_refused() {
 
 fn item(value: &'static str) -> ItemView<'static> {
     let marks = Marks { stale: true, claimed: false };
-    ItemView { key: b"k", flags: 7, cas: 42, deadline_ms: 99, marks, value: value.as_bytes() }
+    ItemView {
+        key: b"k",
+        flags: 7,
+        cas: 42,
+        deadline_ms: 99,
+        marks,
+        value: value.as_bytes(),
+        ..ItemView::default()
+    }
 }
 
 fn store(verb: StoreVerb, old: Option<ItemView<'_>>) -> (Change<'static>, Outcome) {

@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::limits::MAX_LINE_BYTES;
 use crate::operation::{Fetch, Operation, Refresh, Touch, pack_key, packed_keys};
+use crate::transaction::{ReplyForm, Transaction};
 
 pub use ids::{TraceId, WriteIds};
 pub use list::{List, ListForm};
@@ -46,6 +47,10 @@ pub enum Request {
         /// The form of the answer.
         confirm: Confirm,
     },
+    /// Conditions and commands, which may read and write several keys.
+    Transaction(Transaction),
+    /// A request that its connection has answered itself, with these bytes.
+    Replied(Bytes),
     /// `version`.
     Version,
     /// `stats [what]`.
@@ -200,11 +205,14 @@ impl Request {
     pub fn kind(&self) -> Kind {
         match self {
             Request::Write { .. } => Kind::Write,
+            Request::Transaction(transaction) if transaction.needs().entry => Kind::Write,
+            Request::Transaction(_) => Kind::Read,
             Request::Get { .. } | Request::MetaGet { .. } | Request::List(_) => Kind::Read,
             Request::Stats { .. } | Request::Discover { .. } => Kind::Cluster,
             Request::Version
             | Request::Verbosity { .. }
             | Request::Quit
+            | Request::Replied(_)
             | Request::Answered { .. } => Kind::Local,
         }
     }
@@ -215,6 +223,12 @@ impl Request {
         self.kind() == Kind::Write
     }
 
+    /// The transaction, if it is one.
+    #[inline]
+    pub fn transaction(&self) -> Option<&Transaction> {
+        if let Request::Transaction(transaction) = self { Some(transaction) } else { None }
+    }
+
     /// Whether it may take long to answer. It then has a batch of its own, which is answered in
     /// parts.
     #[inline]
@@ -223,6 +237,10 @@ impl Request {
             Request::List(_) => true,
             Request::Get { keys: Keys::Many(packed), .. } => packed.len() > MAX_LINE_BYTES,
             Request::Write { .. } => self.touched_items() > 1,
+            // The writes of a batch are all transactions, or none is.
+            Request::Transaction(transaction) => {
+                transaction.form == ReplyForm::Packed || transaction.lists_keys()
+            }
             Request::Get { keys: Keys::One(_), .. }
             | Request::MetaGet { .. }
             | Request::Version
@@ -230,6 +248,7 @@ impl Request {
             | Request::Verbosity { .. }
             | Request::Discover { .. }
             | Request::Quit
+            | Request::Replied(_)
             | Request::Answered { .. } => false,
         }
     }
@@ -247,6 +266,8 @@ impl Request {
             | Request::Verbosity { .. }
             | Request::Discover { .. }
             | Request::Quit
+            | Request::Transaction(_)
+            | Request::Replied(_)
             | Request::Answered { .. } => (None, None),
         };
         many.into_iter().flat_map(|keys| keys.iter()).chain(one)
@@ -299,6 +320,8 @@ impl Request {
             | Request::Version
             | Request::Stats { .. }
             | Request::Discover { .. }
+            | Request::Transaction(_)
+            | Request::Replied(_)
             | Request::Quit => false,
         }
     }

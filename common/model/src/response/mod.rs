@@ -7,6 +7,7 @@
 //! | a get of several keys, or a touch that returns items | `Item` or `Miss` for each key, then `End` |
 //! | a get of one item with its data (`MetaGet`) | `Item` or `Miss` |
 //! | another write | `Written` |
+//! | a transaction | `Replied` |
 //! | a listing | `Listed` for each key, then `PageEnd` |
 //! | any request that fails | `Refused` alone |
 
@@ -19,6 +20,7 @@ use bytes::Bytes;
 
 use crate::operation::Outcome;
 use crate::refusal::Refusal;
+use crate::transaction::Reply;
 
 pub use items::{Found, Items, Lookups, Missing, PREFETCH_KEYS, Prefetcher};
 
@@ -40,6 +42,8 @@ pub enum Response<'a> {
         /// The item after the write, if the request [needs](crate::request::Confirm::needs_item) it.
         item: Option<Hit<'a>>,
     },
+    /// A transaction has run, now or earlier.
+    Replied(&'a Reply),
     /// An item on the page of a listing.
     Listed {
         /// The item.

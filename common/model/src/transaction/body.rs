@@ -1,0 +1,168 @@
+//! The body of a transaction: its conditions and commands in one piece of memory.
+//!
+//! ```text
+//! body     shape:u8 db:u8 conditions:bytes otherwise:bytes command*
+//! command  count:number, so many words as bytes: its name, then its arguments
+//! ```
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use super::condition::Condition;
+use super::packing::{put_bytes, put_number, take_bytes, take_length, take_u8};
+use crate::operation::DATABASES;
+
+/// How the replies of the commands become that of their transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Shape {
+    /// One command, and its reply.
+    Single,
+    /// `EXEC`: an array of the replies, or [`NilArray`](super::Reply::NilArray) if a condition is
+    /// not met. A command that fails does not undo the others.
+    Exec,
+    /// An array of two: whether the conditions were met, as 1 or 0, and an array of the replies. If a
+    /// command fails, its error is the reply, and the transaction has no effect.
+    Branch,
+}
+
+/// The words of one command.
+#[derive(Clone, Copy, Debug)]
+pub struct Words<'a> {
+    count: usize,
+    packed: &'a [u8],
+}
+
+impl<'a> Iterator for Words<'a> {
+    type Item = &'a [u8];
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        self.count = self.count.checked_sub(1)?;
+        take_bytes(&mut self.packed)
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (self.count, Some(self.count))
+    }
+}
+
+impl ExactSizeIterator for Words<'_> {}
+
+/// Commands in their order.
+#[derive(Clone, Copy, Debug)]
+pub struct Commands<'a>(pub(super) &'a [u8]);
+
+impl<'a> Iterator for Commands<'a> {
+    type Item = Words<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Words<'a>> {
+        let mut rest = self.0;
+        let (count, packed) = (take_length(&mut rest).filter(|count| *count > 0)?, rest);
+        for _ in 0..count {
+            take_bytes(&mut rest)?;
+        }
+        self.0 = rest;
+        Some(Words { count, packed })
+    }
+}
+
+/// The parts of a body.
+#[derive(Clone, Copy, Debug)]
+pub struct Parts<'a> {
+    /// The form of the reply.
+    pub shape: Shape,
+    /// The database in which the commands begin.
+    pub db: u8,
+    conditions: &'a [u8],
+    /// What runs if all conditions are met.
+    pub then: Commands<'a>,
+    /// What runs if one is not.
+    pub otherwise: Commands<'a>,
+}
+
+impl<'a> Parts<'a> {
+    #[inline]
+    pub(super) fn of(mut body: &'a [u8]) -> Option<Self> {
+        let shapes = [Shape::Single, Shape::Exec, Shape::Branch];
+        let shape = *shapes.get(usize::from(take_u8(&mut body)?))?;
+        let db = take_u8(&mut body).filter(|db| *db < DATABASES)?;
+        let (conditions, otherwise) = (take_bytes(&mut body)?, take_bytes(&mut body)?);
+        Some(Parts { shape, db, conditions, then: Commands(body), otherwise: Commands(otherwise) })
+    }
+
+    /// The conditions.
+    pub fn conditions(&self) -> impl Iterator<Item = Condition<'a>> + use<'a> {
+        let mut packed = self.conditions;
+        std::iter::from_fn(move || Condition::take(&mut packed))
+    }
+
+    /// The commands of both branches.
+    pub fn commands(&self) -> impl Iterator<Item = Words<'a>> + use<'a> {
+        self.then.chain(self.otherwise)
+    }
+
+    /// The number of conditions. `None` if a condition or a command is malformed.
+    pub(super) fn check(mut self) -> Option<usize> {
+        let mut conditions = 0;
+        while !self.conditions.is_empty() {
+            Condition::take(&mut self.conditions)?;
+            conditions += 1;
+        }
+        let counts = (conditions, self.then.by_ref().count(), self.otherwise.by_ref().count());
+        let fits_shape = self.shape != Shape::Single || counts == (0, 1, 0);
+        (fits_shape && self.then.0.is_empty() && self.otherwise.0.is_empty()).then_some(conditions)
+    }
+}
+
+/// Collects the conditions and commands of a transaction.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Builder {
+    conditions: Vec<u8>,
+    then: Vec<u8>,
+    otherwise: Vec<u8>,
+}
+
+impl Builder {
+    /// Adds a condition.
+    pub fn when(&mut self, condition: Condition<'_>) {
+        condition.encode(&mut self.conditions);
+    }
+
+    /// Adds a command for the case that all conditions are met.
+    pub fn then(&mut self, words: &[impl AsRef<[u8]>]) {
+        put_command(words.iter().map(AsRef::as_ref), &mut self.then);
+    }
+
+    /// Adds a command for the case that a condition is not met.
+    pub fn otherwise(&mut self, words: &[impl AsRef<[u8]>]) {
+        put_command(words.iter().map(AsRef::as_ref), &mut self.otherwise);
+    }
+
+    /// The length of what was added, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.conditions.len() + self.then.len() + self.otherwise.len()
+    }
+
+    /// The body, whose commands begin in the database `db`.
+    pub fn body(&self, shape: Shape, db: u8) -> Bytes {
+        let mut body = Vec::with_capacity(16 + self.bytes());
+        body.put_slice(&[shape as u8, db]);
+        put_bytes(&self.conditions, &mut body);
+        put_bytes(&self.otherwise, &mut body);
+        body.put_slice(&self.then);
+        body.into()
+    }
+}
+
+/// Appends the body of one command.
+#[inline]
+pub fn put_single<'a>(db: u8, words: impl ExactSizeIterator<Item = &'a [u8]>, out: &mut BytesMut) {
+    out.put_slice(&[Shape::Single as u8, db, 0, 0]);
+    put_command(words, out);
+}
+
+#[inline]
+fn put_command<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>, out: &mut impl BufMut) {
+    put_number(words.len() as u64, out);
+    words.for_each(|word| put_bytes(word, out));
+}

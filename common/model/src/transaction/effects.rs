@@ -1,0 +1,176 @@
+//! What a transaction has done, as the log holds it. Applying effects runs no command and no script.
+//!
+//! ```text
+//! effects  has_guard:u8 [guard:u64] flushes:number reply:bytes change*
+//! change   0 db:u8 key:bytes                                          the item is removed
+//!          1 db:u8 key:bytes deadline_ms:number                       only its deadline changes
+//!          2 db:u8 key:bytes deadline_ms:number type:u8 flags:number token:number
+//!            front:number back:number middle:bytes                    it gets a new value
+//! ```
+//!
+//! The flushes come first: bit n stands for database n. Then each key has one change. A new value
+//! keeps `front` and `back` bytes of the old one, so a small change of a large item is a small entry.
+
+use bytes::BufMut;
+
+use super::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
+use crate::limits::MAX_LONG_KEY_BYTES;
+use crate::operation::{ALL_DATABASES, ItemType};
+
+/// The effects of a transaction, and its reply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Effects<'a> {
+    /// Which earlier entries the leader has expected to be skipped. The effects count only if it was
+    /// right. `None`: they depend on no state.
+    pub guard: Option<u64>,
+    /// The databases that are emptied, a bit for each.
+    pub flushes: u32,
+    /// The reply in its [binary form](super::Reply::encode).
+    pub reply: &'a [u8],
+    /// The changes, each as [`Effect::encode`] writes it.
+    pub changes: &'a [u8],
+}
+
+/// The change of one item.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Effect<'a> {
+    /// The database.
+    pub db: u8,
+    /// The key.
+    pub key: &'a [u8],
+    /// The change.
+    pub edit: Edit<'a>,
+}
+
+/// What happens to an item. Deadlines are on the replicated clock; 0 is never.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Edit<'a> {
+    /// It is removed.
+    Remove,
+    /// It gets this deadline. Its value and its cas token stay.
+    Deadline(u64),
+    /// It gets a new value.
+    Put(Put<'a>),
+}
+
+/// The new content of an item.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Put<'a> {
+    /// Its deadline.
+    pub deadline_ms: u64,
+    /// Its type.
+    pub item_type: ItemType,
+    /// The flags of memcached's clients.
+    pub flags: u32,
+    /// Its cas token is this much more than the last one before the entry.
+    pub token: u32,
+    /// So many bytes at the front of the old value stay.
+    pub front: usize,
+    /// So many bytes at its end stay.
+    pub back: usize,
+    /// The bytes between the two.
+    pub middle: &'a [u8],
+}
+
+impl<'a> Put<'a> {
+    /// The length of the new value.
+    pub fn value_bytes(&self) -> usize {
+        self.front.saturating_add(self.middle.len()).saturating_add(self.back)
+    }
+
+    /// The three parts of the new value.
+    pub fn parts(&self, old: &'a [u8]) -> [&'a [u8]; 3] {
+        let front = &old[..self.front.min(old.len())];
+        [front, self.middle, &old[old.len().saturating_sub(self.back)..]]
+    }
+}
+
+impl<'a> Effects<'a> {
+    /// The changes in their order.
+    pub fn iter(&self) -> impl Iterator<Item = Effect<'a>> + use<'a> {
+        let mut changes = self.changes;
+        std::iter::from_fn(move || Effect::take(&mut changes))
+    }
+
+    /// The databases that are emptied.
+    pub fn flushed(&self) -> impl Iterator<Item = u8> + use<> {
+        let flushes = self.flushes;
+        let end = (u32::BITS - flushes.leading_zeros()) as u8;
+        (0..end).filter(move |db| flushes & 1 << db != 0)
+    }
+
+    /// The most bytes of the binary form.
+    pub fn encoded_bytes(&self) -> usize {
+        24 + self.reply.len() + self.changes.len()
+    }
+
+    /// Appends the binary form.
+    pub fn encode(&self, out: &mut impl BufMut) {
+        out.put_u8(u8::from(self.guard.is_some()));
+        self.guard.into_iter().for_each(|guard| out.put_u64_le(guard));
+        put_number(self.flushes.into(), out);
+        put_bytes(self.reply, out);
+        out.put_slice(self.changes);
+    }
+
+    /// Decodes the binary form. `None` if the bytes are invalid.
+    pub fn decode(mut input: &'a [u8]) -> Option<Self> {
+        let guard = match take_u8(&mut input)? {
+            0 => None,
+            1 => Some(u64::from_le_bytes(input.split_off(..8)?.try_into().ok()?)),
+            _ => return None,
+        };
+        let flushes = take_number(&mut input).filter(|bits| bits >> ALL_DATABASES == 0)? as u32;
+        let (reply, changes) = (take_bytes(&mut input)?, input);
+        while !input.is_empty() {
+            Effect::take(&mut input)?;
+        }
+        Some(Effects { guard, flushes, reply, changes })
+    }
+}
+
+impl<'a> Effect<'a> {
+    /// Appends the binary form.
+    pub fn encode(&self, out: &mut impl BufMut) {
+        out.put_u8(match self.edit {
+            Edit::Remove => 0,
+            Edit::Deadline(_) => 1,
+            Edit::Put(_) => 2,
+        });
+        out.put_u8(self.db);
+        put_bytes(self.key, out);
+        match self.edit {
+            Edit::Remove => {}
+            Edit::Deadline(deadline_ms) => put_number(deadline_ms, out),
+            Edit::Put(Put { deadline_ms, item_type, flags, token, front, back, middle }) => {
+                put_number(deadline_ms, out);
+                out.put_u8(item_type.code());
+                for number in [flags.into(), token.into(), front as u64, back as u64] {
+                    put_number(number, out);
+                }
+                put_bytes(middle, out);
+            }
+        }
+    }
+
+    fn take(input: &mut &'a [u8]) -> Option<Self> {
+        let code = take_u8(input)?;
+        let db = take_u8(input).filter(|db| usize::from(*db) < ALL_DATABASES)?;
+        let key = take_bytes(input).filter(|key| key.len() <= MAX_LONG_KEY_BYTES)?;
+        let edit = match code {
+            0 => Edit::Remove,
+            1 => Edit::Deadline(take_number(input)?),
+            2 => Edit::Put(Put {
+                deadline_ms: take_number(input)?,
+                item_type: ItemType::of_code(take_u8(input)?)?,
+                flags: take_number(input)?.try_into().ok()?,
+                token: take_number(input)?.try_into().ok().filter(|token| *token > 0)?,
+                front: take_length(input)?,
+                back: take_length(input)?,
+                middle: take_bytes(input)?,
+            }),
+            _ => return None,
+        };
+        Some(Effect { db, key, edit })
+    }
+}

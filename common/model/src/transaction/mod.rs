@@ -1,0 +1,214 @@
+//! Transactions: conditions on several keys, then commands, else others. Each command of a Redis
+//! client is one, and so is a `MULTI` with its `WATCH`.
+//!
+//! For example, a client sends `INCR hits`, and the value is 41:
+//!
+//! ```text
+//! client's bytes -> Transaction -> the leader runs it on a draft -> Effects: hits = 42, reply 42
+//!                                                                -> one entry of the log
+//!                                                                -> all servers apply the effects
+//!                                                                -> Reply -> client's bytes
+//! ```
+//!
+//! **Only the leader runs commands and scripts.** It runs them against the state at the end of its
+//! log, which includes what it has proposed and not applied yet. If the entry is ever committed, it
+//! follows exactly these entries. So the effects are right, and replicas cannot differ by a fault
+//! in a command or an interpreter. A transaction that only reads needs no entry: any server runs it
+//! against its keystore, as it answers a `get`.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `body`, `condition` | what a client asks for |
+//! | `commands/` | the meaning of each command |
+//! | `source`, `draft`, `run` | the state that is read; the changes so far; the whole run |
+//! | `effects`, `reply`, `hash` | the results, in the forms that the log and the keystore hold |
+
+mod body;
+pub mod commands;
+mod condition;
+mod draft;
+mod effects;
+pub mod hash;
+mod packing;
+mod reply;
+mod run;
+mod source;
+
+use bytes::Bytes;
+
+use crate::limits::{MAX_COMMANDS, MAX_WORDS, max_transaction_bytes};
+use commands::{Access, Spec};
+
+pub use body::{Builder, Commands, Parts, Shape, Words, put_single};
+pub use condition::{Condition, Test};
+pub use draft::{Draft, Item};
+pub use effects::{Edit, Effect, Effects, Put};
+pub use reply::Reply;
+pub use run::{Done, OUT_OF_MEMORY, REPLY_TOO_LARGE};
+pub use source::{Aborted, Call, Facts, Interpreter, Script, Size, Source, Stored};
+
+/// A transaction, on its way from a client to the server that runs it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Transaction {
+    body: Bytes,
+    needs: Needs,
+    /// The form of the answer.
+    pub form: ReplyForm,
+    /// The longest value that it may leave, in bytes. The port that receives it says so.
+    pub max_value_bytes: usize,
+    /// What its client may do.
+    pub scope: Scope,
+}
+
+/// The form of the answer to a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReplyForm {
+    /// The [binary form](Reply::encode), in a block of memcached's text protocol.
+    Packed,
+    /// RESP2.
+    Resp2,
+    /// RESP3.
+    Resp3,
+}
+
+/// What a client may do. The default is everything.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Scope {
+    /// The prefix of all keys that it may use, in any database.
+    pub prefix: Bytes,
+    /// Whether it may only read.
+    pub is_read_only: bool,
+}
+
+/// What the commands of a transaction need.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Needs {
+    /// An entry of the log.
+    pub entry: bool,
+    /// The items as they are. Otherwise its effects are the same in any state.
+    pub state: bool,
+    /// The interpreter of scripts.
+    pub interpreter: bool,
+    /// Items under other keys than [`Transaction::keys`].
+    pub any_key: bool,
+}
+
+/// The reason why bytes are no transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum TransactionError {
+    /// They are malformed.
+    #[error("the transaction is malformed")]
+    Malformed,
+    /// They exceed a limit.
+    #[error(
+        "the transaction is too large: split it. It may have {MAX_COMMANDS} commands, {MAX_WORDS} \
+         arguments and {0} bytes"
+    )]
+    TooLarge(usize),
+}
+
+impl Transaction {
+    /// Checks a body from a [`Builder`], or from [`put_single`]. Unknown commands and wrong
+    /// arguments are no error here: they get theirs when they run.
+    ///
+    /// # Errors
+    /// [`TransactionError`].
+    pub fn new(
+        body: Bytes,
+        form: ReplyForm,
+        max_value_bytes: usize,
+    ) -> Result<Self, TransactionError> {
+        let parts = Parts::of(&body).ok_or(TransactionError::Malformed)?;
+        let conditions = parts.check().ok_or(TransactionError::Malformed)?;
+        let mut needs = Needs { state: conditions > 0, ..Needs::default() };
+        let (mut commands, mut words) = (0, conditions);
+        for command in parts.commands() {
+            (commands, words) = (commands + 1, words + command.len());
+            if let Some(spec) = Spec::of(command) {
+                needs.entry |= spec.access != Access::Read;
+                needs.interpreter |= spec.access == Access::Script;
+                needs.state |= !spec.is_blind(command);
+                needs.any_key |= spec.reaches_any_key();
+            }
+        }
+        let most_bytes = max_transaction_bytes(max_value_bytes);
+        if commands > MAX_COMMANDS || words > MAX_WORDS || body.len() > most_bytes {
+            return Err(TransactionError::TooLarge(most_bytes));
+        }
+        Ok(Transaction { body, needs, form, max_value_bytes, scope: Scope::default() })
+    }
+
+    /// Its binary form.
+    pub fn body(&self) -> &Bytes {
+        &self.body
+    }
+
+    /// Its conditions and commands.
+    #[inline]
+    pub fn parts(&self) -> Parts<'_> {
+        Parts::of(&self.body).expect("it was checked")
+    }
+
+    /// What it needs.
+    #[inline]
+    pub fn needs(&self) -> Needs {
+        self.needs
+    }
+
+    /// Gives a transaction that only reads an entry, too. Then a repeat gets the same reply.
+    pub fn log(&mut self) {
+        self.needs.entry = true;
+    }
+
+    /// The name of its command, or of its kind.
+    pub fn name(&self) -> &'static str {
+        let parts = self.parts();
+        match parts.shape {
+            Shape::Single => parts.commands().find_map(Spec::of).map_or("other", |spec| spec.name),
+            Shape::Exec => "exec",
+            Shape::Branch => "txn",
+        }
+    }
+
+    /// The words of its command, if it is a single one with this name.
+    pub fn single(&self, name: &str) -> Option<Words<'_>> {
+        let parts = self.parts();
+        let words = parts.commands().next().filter(|_| parts.shape == Shape::Single)?;
+        { words }.next()?.eq_ignore_ascii_case(name.as_bytes()).then_some(words)
+    }
+
+    /// Whether it is a single `KEYS`, which a server answers in many small steps.
+    pub fn lists_keys(&self) -> bool {
+        self.needs.any_key
+            && !self.needs.entry
+            && self.single("keys").is_some_and(|it| it.len() == 2)
+    }
+
+    /// Whether it must run at the leader although it only reads. The cursor of a `SCAN` is valid at
+    /// one server.
+    pub fn has_cursor(&self) -> bool {
+        let is_scan = |words| Spec::of(words).is_some_and(|spec| spec.name == "scan");
+        self.needs.any_key && self.parts().commands().any(is_scan)
+    }
+
+    /// The keys that its conditions and commands name, each with its database.
+    pub fn keys(&self) -> impl Iterator<Item = (u8, &[u8])> {
+        let parts = self.parts();
+        let db = parts.db;
+        let of_commands = parts
+            .commands()
+            .filter_map(|words| Some(Spec::of(words)?.keys_of(words)))
+            .flatten()
+            .map(move |key| (db, key));
+        parts.conditions().map(|condition| (condition.db, condition.key)).chain(of_commands)
+    }
+
+    /// Whether the scope allows its conditions and commands. What a script does is checked when it
+    /// runs.
+    pub fn is_allowed(&self) -> bool {
+        let parts = self.parts();
+        let allows = |words| Spec::of(words).is_none_or(|spec| spec.is_allowed(words, &self.scope));
+        parts.conditions().all(|condition| condition.key.starts_with(&self.scope.prefix))
+            && parts.commands().all(allows)
+    }
+}

@@ -1,0 +1,55 @@
+//! The fields of transactions, replies and effects in their binary forms.
+//!
+//! ```text
+//! number  7 bits in each byte, the lowest first; the highest bit says that another byte follows
+//! bytes   length:number, then the bytes
+//! ```
+
+use bytes::BufMut;
+
+/// Most bytes of a number.
+const MAX_NUMBER_BYTES: usize = 10;
+
+#[inline]
+pub(super) fn put_number(mut number: u64, out: &mut impl BufMut) {
+    while number >= 0x80 {
+        out.put_u8(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.put_u8(number as u8);
+}
+
+#[inline]
+pub(super) fn put_bytes(bytes: &[u8], out: &mut impl BufMut) {
+    put_number(bytes.len() as u64, out);
+    out.put_slice(bytes);
+}
+
+#[inline]
+pub(super) fn take_u8(input: &mut &[u8]) -> Option<u8> {
+    input.split_off_first().copied()
+}
+
+#[inline]
+pub(super) fn take_number(input: &mut &[u8]) -> Option<u64> {
+    let mut number = 0;
+    for place in 0..MAX_NUMBER_BYTES {
+        let byte = take_u8(input)?;
+        number |= u64::from(byte & 0x7f) << (7 * place);
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
+
+#[inline]
+pub(super) fn take_length(input: &mut &[u8]) -> Option<usize> {
+    take_number(input)?.try_into().ok()
+}
+
+#[inline]
+pub(super) fn take_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = take_length(input)?;
+    input.split_off(..length)
+}

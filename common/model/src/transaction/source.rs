@@ -1,0 +1,122 @@
+//! What a transaction reads: the items, facts about the cluster, and the interpreter of scripts.
+
+use bytes::Bytes;
+
+use super::reply::Reply;
+use crate::operation::{ItemType, Stamp};
+
+/// An item of the keystore.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Stored {
+    /// How its value is to be read.
+    pub item_type: ItemType,
+    /// Its value.
+    pub value: Bytes,
+    /// The flags of memcached's clients.
+    pub flags: u32,
+    /// When it expires, on the replicated clock; 0 for never.
+    pub deadline_ms: u64,
+    /// Its cas token.
+    pub cas: u64,
+    /// The index of the entry that has changed it last.
+    pub revision: u64,
+}
+
+/// The state that a transaction runs against. It does not change meanwhile.
+pub trait Source {
+    /// The time at which the transaction runs.
+    fn now(&self) -> Stamp;
+
+    /// The index of the last entry that this state includes.
+    fn revision(&self) -> u64;
+
+    /// The last cas token.
+    fn cas_counter(&self) -> u64;
+
+    /// The item under `key`.
+    fn get(&self, db: u8, key: &[u8]) -> Option<Stored>;
+
+    /// Whether a key without an item may have had one that was stored after `revision`.
+    fn was_stored_after(&self, db: u8, key: &[u8], revision: u64) -> bool;
+
+    /// The size of a database.
+    fn size(&self, db: u8) -> Size;
+
+    /// Visits the keys in one small part of a database, and returns the cursor of the next part and
+    /// the number of items that it has examined. Cursor 0 is the first part, and follows the last.
+    /// A cursor of another server begins anew.
+    fn scan(&self, db: u8, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize);
+
+    /// What `INFO` and its like tell.
+    fn facts(&self) -> Facts;
+}
+
+/// The size of a database. Expired items count for up to half a second more.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Size {
+    /// The number of items.
+    pub items: u64,
+    /// Those of them that expire.
+    pub expiring: u64,
+    /// Their memory, in bytes.
+    pub bytes: u64,
+}
+
+/// Facts about the server that runs a transaction, and about its cluster.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[allow(missing_docs, reason = "the names say it")]
+pub struct Facts {
+    pub server_name: String,
+    pub cluster: String,
+    pub pid: u32,
+    pub port: u16,
+    pub uptime_s: u64,
+    pub voters: usize,
+    pub connections: u64,
+    pub memory_bytes: u64,
+    pub resident_bytes: u64,
+    /// 0 for none.
+    pub memory_limit_bytes: u64,
+    pub evicts: bool,
+    pub hits: u64,
+    pub misses: u64,
+    pub writes: u64,
+    pub evictions: u64,
+    pub expirations: u64,
+}
+
+/// A script with its arguments.
+#[derive(Clone, Copy, Debug)]
+pub struct Script<'a> {
+    /// The SHA-1 of the source, as 40 hexadecimal digits in lower case.
+    pub sha: &'a str,
+    /// Its source.
+    pub source: &'a [u8],
+    /// The table `KEYS`.
+    pub keys: &'a [Bytes],
+    /// The table `ARGV`.
+    pub arguments: &'a [Bytes],
+}
+
+/// The end of a transaction that has exceeded a limit, with the error for its client. It has no
+/// effect.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Aborted(pub Reply);
+
+/// Runs one command for a script: its name, then its arguments.
+pub type Call<'a> = dyn FnMut(&[Bytes]) -> Result<Reply, Aborted> + 'a;
+
+/// Runs scripts. All scripts of one transaction share one limit of time.
+pub trait Interpreter {
+    /// Checks a script without running it.
+    ///
+    /// # Errors
+    /// The reply that says why it is invalid.
+    fn compile(&mut self, sha: &str, source: &[u8]) -> Result<(), Reply>;
+
+    /// Runs a script. One that fails returns a [`Reply::Error`], and its writes so far stay.
+    ///
+    /// # Errors
+    /// The script has exceeded a limit, or `call` has. The script cannot catch that.
+    fn run(&mut self, script: Script<'_>, call: &mut Call<'_>) -> Result<Reply, Aborted>;
+}
