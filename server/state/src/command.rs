@@ -6,13 +6,15 @@
 //!              bit 0 of the kind: the write may be sent again, and has its session, its number
 //!                there, and the distance back to the lowest number without an answer
 //!              bit 1: the entry has format 2, else format 1
-//!              bit 2: it has an offset; only in format 2
+//!              bit 2: it has an offset; only from format 2 on
+//!              bit 3, with bit 1: the entry has format 3
 //! action     an operation as in common/model/src/operation, or one of the cluster's own:
 //! check      32 algorithm:u8
 //! verdict    33 index:u64 digest:u64
 //! clock      34
-//! evict      35 up_to:u64 key, at least one
+//! evict      35 up_to:u64 key, at least one; in format 3 also those of other databases
 //! configure  36 a `settings::Change` as JSON
+//! effects    37 those of a transaction, as in common/model/src/transaction; only in format 3
 //! format 0   48 operation
 //! ```
 //!
@@ -20,9 +22,10 @@
 //! client's server or load balancer has sent it.
 
 use bytes::{Buf, BufMut, Bytes};
-use model::operation::{Operation, OperationError, Stamp, check_packed, put_fields};
+use model::operation::{Operation, OperationError, Stamp, check_any_packed, put_fields};
 use model::settings::Change;
-use model::version::{NEWEST, rehearses};
+use model::transaction::Effects;
+use model::version::{NEWEST, TRANSACTIONS, rehearses};
 
 /// One decoded command; borrows from the entry's payload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,6 +61,8 @@ pub enum Action<'a> {
     /// A write from a log of format 0. It is applied by the rules of that format, and its item does
     /// not get the entry's index, because the checkpoints of that format have none.
     Format0(Operation<&'a [u8]>),
+    /// What a client's transaction has done, and its reply.
+    Effects(Effects<'a>),
     /// Each replica notes the digest of its keystore at this entry. Changes nothing.
     Check {
         /// The version of the digest's computation. A replica with another version takes no part.
@@ -69,7 +74,7 @@ pub enum Action<'a> {
     Evict {
         /// The last entry that was applied at the choice. What a later one has stored stays.
         up_to: u64,
-        /// The keys, packed: see [`pack_key`](model::operation::pack_key).
+        /// The keys, packed: see [`pack_any_key`](model::operation::pack_any_key).
         keys: &'a [u8],
     },
     /// Changes the cluster's settings.
@@ -89,12 +94,14 @@ pub enum Action<'a> {
 const NAMED: u8 = 1;
 const FORMAT_2: u8 = 2;
 const OFFSET: u8 = 4;
+const FORMAT_3: u8 = 8;
 
 const CHECK: u8 = 32;
 const VERDICT: u8 = 33;
 const CLOCK: u8 = 34;
 const EVICT: u8 = 35;
 const CONFIGURE: u8 = 36;
+const EFFECTS: u8 = 37;
 const FORMAT_0: u8 = 48;
 
 /// The bit that marks the stamps of the version that a rehearsal adds.
@@ -131,6 +138,9 @@ pub enum CommandError {
     /// The bytes after the stamp are no change of settings.
     #[error("a change of settings that cannot be read: written by a newer version?")]
     Change,
+    /// The bytes after the stamp are no effects of a transaction.
+    #[error("effects of a transaction that cannot be read: written by a newer version?")]
+    Effects,
     /// The operation after the stamp is invalid.
     #[error(transparent)]
     Operation(#[from] OperationError),
@@ -163,6 +173,7 @@ impl<'a> Command<'a> {
         let bit = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
         let kind = bit(self.id.is_some(), NAMED)
             | bit(self.version >= 2, FORMAT_2)
+            | bit(self.version >= 3, FORMAT_3)
             | bit(self.offset_ms != 0, OFFSET)
             | bit(self.version > NEWEST, REHEARSED);
         put_fields::<STAMP_BYTES>(out, |out| {
@@ -188,6 +199,10 @@ impl<'a> Command<'a> {
             Action::Format0(operation) => {
                 out.put_u8(FORMAT_0);
                 operation.encode(out);
+            }
+            Action::Effects(effects) => {
+                out.put_u8(EFFECTS);
+                effects.encode(out);
             }
             Action::Check { algorithm } => {
                 out.put_u8(CHECK);
@@ -236,10 +251,13 @@ impl<'a> Command<'a> {
             [EVICT, rest @ ..] => {
                 let mut keys = rest;
                 let up_to = keys.try_get_u64_le().map_err(|_| CommandError::Short)?;
-                check_packed(keys)?;
+                check_any_packed(keys)?;
                 Action::Evict { up_to, keys }
             }
             [CONFIGURE, change @ ..] => change_of(change).map(|_| Action::Configure { change })?,
+            [EFFECTS, effects @ ..] if stamp.version >= TRANSACTIONS => {
+                Action::Effects(Effects::decode(effects).ok_or(CommandError::Effects)?)
+            }
             [FORMAT_0, operation @ ..] => Action::Format0(Operation::decode(operation)?),
             operation => Action::Write(Operation::decode(operation)?),
         };
@@ -263,7 +281,7 @@ fn take_stamp(bytes: &mut &[u8]) -> Result<(Stamp, Option<RequestId>), CommandEr
     if rehearses() {
         kind &= !REHEARSED;
     }
-    if kind > NAMED | FORMAT_2 | OFFSET || kind & (FORMAT_2 | OFFSET) == OFFSET {
+    if kind > NAMED | FORMAT_2 | OFFSET | FORMAT_3 || (kind & FORMAT_2 == 0 && kind > NAMED) {
         return Err(CommandError::Stamp(kind));
     }
     let clock_ms = bytes.try_get_u64_le().map_err(short)?;
@@ -272,7 +290,8 @@ fn take_stamp(bytes: &mut &[u8]) -> Result<(Stamp, Option<RequestId>), CommandEr
     if kind & OFFSET != 0 && offset_ms == 0 {
         return Err(CommandError::Stamp(kind));
     }
-    let stamp = Stamp { clock_ms, offset_ms, version: if kind & FORMAT_2 == 0 { 1 } else { 2 } };
+    let version = 1 + u32::from(kind & FORMAT_2 != 0) + u32::from(kind & FORMAT_3 != 0);
+    let stamp = Stamp { clock_ms, offset_ms, version };
     if kind & NAMED == 0 {
         return Ok((stamp, None));
     }

@@ -1,5 +1,6 @@
 //! The digest: one number for everything that must be equal on all replicas after the same entry.
-//! That is the index, the items, the cas counter, the clock, the sessions and the settings.
+//! That is the index, the items, the cas counter, the clock, the skips, the sessions and the
+//! settings.
 //!
 //! After the delete of a prefix, the deleted items still count in the sums until they are swept,
 //! and each replica sweeps at its own speed. So the digest of that entry is not known yet. The sums
@@ -8,8 +9,8 @@
 
 use std::sync::Arc;
 
-use super::expiry::Sum;
 use super::item::Item;
+use super::sums::Sum;
 use super::table::SHARDS;
 use super::tombstones::Tombstones;
 use super::{Keystore, Position, hash};
@@ -39,12 +40,12 @@ impl Digest {
     }
 
     fn number(&self) -> u64 {
-        let Position { applied, cas_counter, alive, offset_ms, flush_at_ms, sum, .. } =
+        let Position { applied, cas_counter, alive, offset_ms, flush_at_ms, skips, sum, .. } =
             self.position;
         let Sum { items, contents, .. } = sum;
         let numbers = [applied, cas_counter, alive.clock_ms, flush_at_ms, items, contents];
-        // Without an offset and settings, this is the digest of format 1.
-        hash::digest(numbers, self.tables.wrapping_add(offset_ms))
+        // Without an offset, skips and settings, this is the digest of format 1.
+        hash::digest(numbers, self.tables.wrapping_add(offset_ms).wrapping_add(skips))
     }
 }
 

@@ -16,10 +16,11 @@
 
 use std::collections::BTreeMap;
 
-use model::operation::{pack_key, packed_keys};
+use model::operation::{any_packed_keys, pack_any_key};
 use model::response::Prefetcher;
 
 use super::Keystore;
+use super::item::Item;
 use super::table::SHARDS;
 
 /// The choice examines this many times the memory that it frees.
@@ -61,7 +62,7 @@ impl Eviction {
 pub struct Victims {
     /// The last applied entry at the time of the choice.
     pub up_to: u64,
-    /// Their keys, packed: see [`pack_key`].
+    /// Their keys, packed: see [`pack_any_key`].
     pub keys: Vec<u8>,
     /// The memory of these items.
     pub bytes: u64,
@@ -86,7 +87,7 @@ struct Candidate<'a> {
     age: (u32, u64),
     hash: u64,
     bytes: u64,
-    key: &'a [u8],
+    item: &'a Item,
 }
 
 impl Keystore {
@@ -105,7 +106,7 @@ impl Keystore {
                 break;
             }
             bytes += candidate.bytes;
-            pack_key(candidate.key, &mut keys);
+            pack_any_key(candidate.item.db(), candidate.item.key(), &mut keys);
             chosen.push((candidate.hash, candidate.bytes));
         }
         self.eviction.next_shard = (self.eviction.next_shard + shards) % SHARDS;
@@ -122,14 +123,14 @@ impl Keystore {
             let (shards, items) = self.table.next_items(next);
             passed += shards;
             for item in items {
-                let (key, hash) = (item.key(), self.table.hash(item.key()));
+                let (key, hash) = (item.key(), self.table.hash_in(item.db(), item.key()));
                 let is_free = self.position.alive.shows(item, &self.tombstones)
-                    && key != stored
+                    && (item.db(), key) != (0, stored)
                     && item.view().is_evictable()
                     && !self.eviction.chosen.contains_key(&hash);
                 if is_free {
                     let (age, bytes) = ((item.last_use(), item.index()), item.memory_bytes());
-                    candidates.push(Candidate { age, hash, bytes, key });
+                    candidates.push(Candidate { age, hash, bytes, item });
                     found += bytes;
                 }
             }
@@ -144,11 +145,11 @@ impl Keystore {
 
     /// Removes the chosen items, except those that were stored after entry `up_to`.
     pub(super) fn evict(&mut self, up_to: u64, keys: &[u8]) -> Evicted {
-        let (mut evicted, mut prefetcher) =
-            (Evicted::default(), Prefetcher::new(packed_keys(keys)));
-        for key in packed_keys(keys) {
+        let mut evicted = Evicted::default();
+        let mut prefetcher = Prefetcher::new(any_packed_keys(keys).map(|(_, key)| key));
+        for (db, key) in any_packed_keys(keys) {
             prefetcher.step(self);
-            let hash = self.table.hash(key);
+            let hash = self.table.hash_in(db, key);
             self.eviction.remove(hash);
             let Some(item) = self.find_item(hash, key).filter(|item| item.index() <= up_to) else {
                 continue;

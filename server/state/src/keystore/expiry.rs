@@ -10,7 +10,7 @@
 //! - Clients stop seeing an item at its deadline. It counts in the sums, and is in checkpoints, until
 //!   the end of its step.
 //! - Each item has the index of the entry that stored it. If that is lower than the index of the
-//!   last flush, the item is flushed.
+//!   last flush of its database, the item is flushed.
 //! - Expired and flushed items stay in the table until another item takes their place, or until
 //!   [`Keystore::sweep`] removes them. Clients cannot see them, so each server may do that at its
 //!   own time.
@@ -18,17 +18,18 @@
 //! Items that were deleted by their prefix are hidden by
 //! [`Tombstones`](super::tombstones::Tombstones), and count in the sums until they are swept.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::operation::{Change, EXPIRY_STEP_MS, Stamp, step_of};
+use model::operation::{ALL_DATABASES, EXPIRY_STEP_MS, Stamp, step_of};
 use model::response::Missing;
 
+use super::Keystore;
 use super::digest::Digest;
 use super::item::Item;
+use super::sums::{Sum, Sums};
 use super::table::{SHARDS, Swept};
 use super::tombstones::Tombstones;
-use super::{Keystore, keep};
+use super::write::keep;
 
 /// Hashing this many bytes takes about as long as examining an item.
 const BYTES_PER_SLOT: usize = 1024;
@@ -38,8 +39,8 @@ const BYTES_PER_SLOT: usize = 1024;
 pub struct Alive {
     /// The replicated clock: the highest time of any entry so far.
     pub clock_ms: u64,
-    /// Items that were stored before this index are flushed.
-    pub flushed: u64,
+    /// For each database: items that were stored before this index are flushed.
+    pub flushed: [u64; ALL_DATABASES],
     /// This is not replicated, and ends with the next entry.
     pub hidden: Hidden,
 }
@@ -59,7 +60,12 @@ impl Alive {
     #[inline]
     pub(crate) fn holds(&self, item: &Item) -> bool {
         let step_ms = item.step_ms();
-        item.index() >= self.flushed && (step_ms == 0 || step_ms > self.clock_ms)
+        !self.is_flushed(item) && (step_ms == 0 || step_ms > self.clock_ms)
+    }
+
+    #[inline]
+    fn is_flushed(&self, item: &Item) -> bool {
+        item.index() < self.flushed[usize::from(item.db())]
     }
 
     /// Whether the item must stay in the table, and belongs in a checkpoint.
@@ -77,13 +83,13 @@ impl Alive {
     #[inline]
     fn has_expired(&self, item: &Item) -> bool {
         let Hidden { until_ms, is_flushed, keeps_locks } = self.hidden;
-        (is_flushed && !(keeps_locks && item.view().is_lock()))
+        (is_flushed && item.db() == 0 && !(keeps_locks && item.view().is_lock()))
             || (1..=self.clock_ms.max(until_ms)).contains(&item.deadline_ms())
     }
 
     /// Why clients cannot see an item that is still in the table.
     pub(super) fn why_gone(&self, item: &Item) -> Missing {
-        if item.index() < self.flushed {
+        if self.is_flushed(item) {
             Missing::Flushed
         } else if self.has_expired(item) {
             Missing::Expired
@@ -103,46 +109,10 @@ pub struct Reclaimed {
     pub unread: u64,
 }
 
-/// The sums over some items.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Sum {
-    /// The number of items.
-    pub items: u64,
-    /// Their memory, as [`Keystore::memory_bytes`] counts it.
-    pub memory_bytes: u64,
-    /// The wrapping sum of their hashes.
-    pub contents: u64,
-}
-
-impl Sum {
-    #[inline]
-    pub(super) fn of(item: &Item) -> Self {
-        Sum { items: 1, memory_bytes: item.memory_bytes(), contents: item.contents() }
-    }
-
-    #[inline]
-    pub(super) fn add(&mut self, other: Sum) {
-        self.items = self.items.wrapping_add(other.items);
-        self.memory_bytes = self.memory_bytes.wrapping_add(other.memory_bytes);
-        self.contents = self.contents.wrapping_add(other.contents);
-    }
-
-    /// The subtraction wraps around. If a memory error has changed an item, the sums become wrong,
-    /// and the replicas notice that when they compare their digests.
-    #[inline]
-    pub(super) fn subtract(&mut self, other: Sum) {
-        self.items = self.items.wrapping_sub(other.items);
-        self.memory_bytes = self.memory_bytes.wrapping_sub(other.memory_bytes);
-        self.contents = self.contents.wrapping_sub(other.contents);
-    }
-}
-
-/// The sums of the live items by the step of their deadline, and the number of expired items that
-/// are still in the table.
+/// The sums of the live items, and the number of expired items that are still in the table.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Expiry {
-    /// Live items by the [step](step_of) of their deadline.
-    living: BTreeMap<u64, Sum>,
+    pub(super) sums: Sums,
     dead: u64,
     /// Number of shards swept so far, over all rounds.
     pub(super) swept: usize,
@@ -151,48 +121,34 @@ pub(super) struct Expiry {
 
 impl Expiry {
     /// Restored items are all alive.
-    pub(super) fn restored(parts: impl IntoIterator<Item = BTreeMap<u64, Sum>>) -> Self {
-        let mut living = BTreeMap::<u64, Sum>::new();
-        for (step_ms, sum) in parts.into_iter().flatten() {
-            living.entry(step_ms).or_default().add(sum);
-        }
-        Expiry { living, ..Expiry::default() }
+    pub(super) fn restored(sums: Sums) -> Self {
+        Expiry { sums, ..Expiry::default() }
     }
 }
 
 impl Keystore {
     /// Adds an item to the sums. It may already have expired.
     #[inline]
-    pub(super) fn born(&mut self, deadline_ms: u64, sum: Sum) {
+    pub(super) fn born(&mut self, db: u8, deadline_ms: u64, sum: Sum) {
         let step_ms = step_of(deadline_ms);
         if (1..=self.position.alive.clock_ms).contains(&step_ms) {
             self.expiry.dead += 1;
             return;
         }
         self.position.sum.add(sum);
-        if deadline_ms != 0 {
-            self.expiry.living.entry(step_ms).or_default().add(sum);
-        }
+        self.expiry.sums.add(db, step_ms, sum);
     }
 
     /// Subtracts an item that has left the table or was changed.
     #[inline]
-    pub(super) fn gone(&mut self, was_alive: bool, deadline_ms: u64, sum: Sum) {
+    pub(super) fn gone(&mut self, was_alive: bool, db: u8, deadline_ms: u64, sum: Sum) {
         if !was_alive {
             self.expiry.dead = self.expiry.dead.saturating_sub(1);
             self.expiry.reclaimed.items += 1;
             return;
         }
         self.position.sum.subtract(sum);
-        let step_ms = step_of(deadline_ms);
-        if step_ms != 0
-            && let Some(living) = self.expiry.living.get_mut(&step_ms)
-        {
-            living.subtract(sum);
-            if living.items == 0 {
-                self.expiry.living.remove(&step_ms);
-            }
-        }
+        self.expiry.sums.subtract(db, step_of(deadline_ms), sum);
     }
 
     /// Takes the time and the format of an entry.
@@ -210,30 +166,30 @@ impl Keystore {
         }
         self.position.alive.clock_ms = clock_ms;
         if (1..=clock_ms).contains(&self.position.flush_at_ms) {
-            self.flush();
+            self.flush(0);
         }
-        while let Some(first) = self.expiry.living.first_entry()
-            && *first.key() <= clock_ms
-        {
-            let sum = first.remove();
+        while let Some(sum) = self.expiry.sums.expire(clock_ms) {
             self.position.sum.subtract(sum);
             self.expiry.dead = self.expiry.dead.saturating_add(sum.items);
         }
     }
 
-    /// Flushes all items but locks.
-    pub(super) fn flush(&mut self) {
-        let locks = self.keep_locks(b"");
-        self.position.flush_at_ms = 0;
-        self.position.alive.flushed = self.position.applied;
-        self.tombstones = Arc::default();
-        let gone = std::mem::take(&mut self.position.sum).items.saturating_sub(locks.len() as u64);
+    /// Flushes all items of a database but locks.
+    pub(super) fn flush(&mut self, db: u8) {
+        let mut locks = Vec::new();
+        if db == 0 {
+            locks = self.keep_locks(b"");
+            (self.position.flush_at_ms, self.tombstones) = (0, Arc::default());
+        }
+        self.position.alive.flushed[usize::from(db)] = self.position.applied;
+        let sum = self.expiry.sums.clear(db);
+        self.position.sum.subtract(sum);
+        let gone = sum.items.saturating_sub(locks.len() as u64);
         self.expiry.dead = self.expiry.dead.saturating_add(gone);
-        self.expiry.living.clear();
-        locks.into_iter().for_each(|(deadline_ms, sum)| self.born(deadline_ms, sum));
+        locks.into_iter().for_each(|(deadline_ms, sum)| self.born(0, deadline_ms, sum));
     }
 
-    /// Deletes all items whose keys begin with `prefix`, but no locks.
+    /// Deletes all items of database 0 whose keys begin with `prefix`, but no locks.
     pub(super) fn delete_prefix(&mut self, prefix: &[u8]) {
         self.keep_locks(prefix);
         let (index, swept) = (self.position.applied, self.expiry.swept);
@@ -250,12 +206,12 @@ impl Keystore {
         let hasher = self.table.hasher();
         let groups = self.table.occupied_groups().flat_map(|(_, group)| group.items(hasher));
         let mortal = groups.filter(|item| item.deadline_ms() != 0);
-        let keys: Vec<Box<[u8]>> = mortal.map(|item| item.key().into()).collect();
-        for key in keys {
-            let Some(item) = self.get(&key) else { continue };
-            let deadline_ms = item.deadline_ms.saturating_add(by_ms);
-            let change = Change::Mark { deadline_ms, marks: item.marks };
-            self.change(self.table.hash(&key), &key, change);
+        let keys: Vec<(u8, Box<[u8]>)> =
+            mortal.map(|item| (item.db(), item.key().into())).collect();
+        for (db, key) in keys {
+            let hash = self.table.hash_in(db, &key);
+            let Some(item) = self.find(hash, &key) else { continue };
+            self.mark(hash, &key, item.deadline_ms.saturating_add(by_ms), item.marks);
         }
         if self.position.flush_at_ms != 0 {
             self.position.flush_at_ms = self.position.flush_at_ms.saturating_add(by_ms);
@@ -265,8 +221,7 @@ impl Keystore {
     /// When the sums change next: at the end of a step, or at a later flush.
     pub fn next_deadline_ms(&self) -> Option<u64> {
         let flush = Some(self.position.flush_at_ms).filter(|at| *at != 0);
-        let first = self.expiry.living.first_key_value().map(|(step_ms, _)| *step_ms);
-        flush.into_iter().chain(first).min()
+        flush.into_iter().chain(self.expiry.sums.first_step_ms()).min()
     }
 
     /// Whether any item may expire after the replicated clock, and up to `until_ms`.
@@ -278,13 +233,13 @@ impl Keystore {
     }
 
     /// When the item under `key` expires or is flushed, if it is alive by the replicated clock.
-    pub fn end_of(&self, key: &[u8]) -> Option<u64> {
-        let alive = Alive { hidden: Hidden::default(), ..self.position.alive };
-        let item = self.table.get(self.table.hash(key), key)?;
-        let stays = self.keeps_locks() && item.view().is_lock();
+    pub fn end_of(&self, db: u8, key: &[u8]) -> Option<u64> {
+        let alive = &self.position.alive;
+        let item = self.table.get(self.table.hash_in(db, key), key)?;
+        let stays = db != 0 || (self.keeps_locks() && item.view().is_lock());
         let ends = [item.deadline_ms(), if stays { 0 } else { self.position.flush_at_ms }];
         let end_ms = ends.into_iter().filter(|end_ms| *end_ms != 0).min();
-        end_ms.filter(|_| alive.shows(item, &self.tombstones))
+        end_ms.filter(|end_ms| *end_ms > alive.clock_ms && alive.keeps(item, &self.tombstones))
     }
 
     /// Hides from reads what expires up to `until_ms`, until the next entry is applied. It is for a
@@ -314,17 +269,18 @@ impl Keystore {
 
     /// Sweeps the next shard. Returns the cost in slots.
     fn sweep_shard(&mut self) -> usize {
-        let (alive, tombstones) = (self.position.alive, &self.tombstones);
+        let (alive, tombstones) = (&self.position.alive, &self.tombstones);
         let is_gone = |item: &Item| !alive.keeps(item, tombstones);
         let Swept { shards, looked, gone } = self.table.sweep(self.expiry.swept, is_gone);
         let mut cost = looked.max(1);
         for item in gone {
             cost += 1 + item.encoded_bytes() / BYTES_PER_SLOT;
-            let why = alive.why_gone(&item);
+            let why = self.position.alive.why_gone(&item);
             let was_read = item.use_at(self.now_ms(), false).0;
             self.expiry.reclaimed.unread += u64::from(why != Missing::Absent && !was_read);
-            self.miss_reasons.note(self.table.hash(item.key()), why);
-            self.leave(&item);
+            let hash = self.table.hash_in(item.db(), item.key());
+            self.miss_reasons.note(hash, why);
+            self.leave(hash, &item);
         }
         self.expiry.swept += shards;
         if self.expiry.swept.is_multiple_of(SHARDS) && !self.tombstones.is_empty() {
@@ -334,15 +290,16 @@ impl Keystore {
     }
 
     /// Updates the sums for an item that has left the table.
-    pub(super) fn leave(&mut self, item: &Item) {
+    pub(super) fn leave(&mut self, hash: u64, item: &Item) {
+        self.removals.note(hash, item.index());
         keep(&self.kept, item);
         self.locks.left(item);
         if let Some(digest) = &mut self.digest {
             digest.leaves(item, Sum::of(item));
         }
         match self.position.alive.holds(item) {
-            true => self.gone(true, item.deadline_ms(), Sum::of(item)),
-            false => self.gone(false, 0, Sum::default()),
+            true => self.gone(true, item.db(), item.deadline_ms(), Sum::of(item)),
+            false => self.gone(false, 0, 0, Sum::default()),
         }
     }
 

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use model::operation::ItemView;
 use model::settings::ClusterSettings;
 
-use super::expiry::{Alive, Sum};
+use super::expiry::Alive;
 use super::hash::KeyHasher;
 use super::item::Item;
 use super::sessions::Sessions;
+use super::sums::Sum;
 use super::table::{Group, SHARDS_PER_GROUP, group_of};
 use super::tombstones::Tombstones;
 use super::{Keystore, Position};
@@ -90,7 +91,7 @@ impl Frozen {
         self.len() == 0
     }
 
-    /// All items, in no particular order, with their deadlines as Unix times.
+    /// The items of all databases, also the scripts, in no particular order, with their deadlines as Unix times.
     pub fn items(&self) -> impl Iterator<Item = ItemView<'_>> {
         let stamp = self.position.stamp();
         self.shown().map(Item::view).map(move |item| ItemView {
@@ -109,9 +110,9 @@ impl Frozen {
         found.ok().map(|found| &self.groups[found].1)
     }
 
-    /// The item under `key`, if clients can see it.
+    /// The item under `key`, if memcached's clients can see it.
     pub(super) fn get(&self, hash: u64, key: &[u8]) -> Option<&Item> {
-        let item = self.group(group_of(hash))?.get(hash, key)?;
+        let item = self.group(group_of(hash))?.get(hash, key).filter(|item| item.is_plain())?;
         self.position.alive.shows(item, &self.tombstones).then_some(item)
     }
 

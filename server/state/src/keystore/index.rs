@@ -8,7 +8,7 @@
 //! A leaf has copies of its keys, so it keeps no value alive.
 //!
 //! **Invariant.** A [complete](Index::covers) index has the key of every item in the table that
-//! begins with its prefix. That includes expired items, because a write may reuse their place. It
+//! begins with its prefix, if memcached's clients can name it. That includes expired items, because a write may reuse their place. It
 //! may have more keys: removals do not tell it, and a listing drops those that it meets.
 
 use std::collections::{BTreeMap, btree_map};

@@ -2,13 +2,16 @@
 //!
 //! ```text
 //! deadline:u32
-//! layout:u8 klen:u8 index cas [flags:u32 marks:u8] [early_ms:u16 | deadline_ms:u64] key value
+//! layout:u8 klen:u8 index cas [flags:u32 marks:u8] [early_ms:u16 | deadline_ms:u64]
+//! [db:u8 type:u8 klen:u16] key value
 //! ```
 //! Integers are little-endian. The keystore-file has items in the same format.
 //!
 //! - `layout` says how the header continues, so that most items need 12 bytes for it: bits 0 to 2
 //!   are the length of `index` minus one, bits 3 to 5 that of `cas`. Bit 6 is set if there are flags
 //!   or marks, bit 7 if there is an `early_ms` or, where `deadline` is 0, a `deadline_ms`.
+//! - The first `klen` is 0 if the item is not [plain](ItemView::is_plain), which only format 3 has.
+//!   Then the header has the database, the type, and the length of the key.
 //! - `index` is that of the entry that stored the item; a flush removes items with a lower index
 //!   (see `expiry`).
 //! - Bit 0 of the marks is stale, bit 1 claimed.
@@ -25,8 +28,8 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::{BufMut, Bytes};
-use model::limits::MAX_KEY_BYTES;
-use model::operation::{EXPIRY_STEP_MS, ItemView, Marks, NewValue, step_of};
+use model::limits::{MAX_KEY_BYTES, MAX_LONG_KEY_BYTES};
+use model::operation::{EXPIRY_STEP_MS, ItemType, ItemView, Marks, NewValue, SCRIPTS_DB, step_of};
 use triomphe::{Arc, ThinArc};
 
 use super::hash::contents_of;
@@ -63,7 +66,9 @@ impl Layout {
 
     const INDEX_AT: usize = 2;
     /// The longest header, and what [`Header::number`] writes behind it.
-    const MAX_HEADER_BYTES: usize = 32;
+    const MAX_HEADER_BYTES: usize = 36;
+    /// The length of the last part of the header, which plain items lack.
+    const EXTENSION_BYTES: usize = 4;
 
     #[inline]
     fn index_bytes(self) -> usize {
@@ -91,7 +96,7 @@ impl Layout {
     }
 
     #[inline]
-    fn key_at(self) -> usize {
+    fn extension_at(self) -> usize {
         match (self.0 & Layout::DEADLINE, self.1) {
             (0, _) => self.deadline_at(),
             (_, 0) => self.deadline_at() + 8,
@@ -134,7 +139,12 @@ impl Header {
             }
         }
         header.bytes[0] = layout;
-        header.bytes[1] = item.key.len() as u8;
+        if item.is_plain() {
+            header.bytes[1] = item.key.len() as u8;
+        } else {
+            header.put(&[item.db, item.item_type.code()]);
+            header.put(&(item.key.len() as u16).to_le_bytes());
+        }
         header
     }
 
@@ -214,7 +224,14 @@ impl Item {
         let (deadline, bytes) = bytes.split_first_chunk()?;
         let deadline = u32::from_le_bytes(*deadline);
         let (layout, key) = (Layout(*bytes.first()?, deadline), usize::from(*bytes.get(1)?));
-        let whole = (1..=MAX_KEY_BYTES).contains(&key) && layout.key_at() + key <= bytes.len();
+        let whole = match (key, bytes.get(layout.extension_at()..)?) {
+            (0, [db, code, low, high, rest @ ..]) => {
+                let key = usize::from(u16::from_le_bytes([*low, *high]));
+                let is_known = *db <= SCRIPTS_DB && ItemType::of_code(*code).is_some();
+                is_known && key <= MAX_LONG_KEY_BYTES.min(rest.len())
+            }
+            (key, rest) => (1..=MAX_KEY_BYTES.min(rest.len())).contains(&key),
+        };
         whole.then(|| Item::of(0, deadline, bytes))
     }
 
@@ -232,8 +249,7 @@ impl Item {
     /// Its memory, as in [`Keystore::memory_bytes`](super::Keystore::memory_bytes).
     #[inline]
     pub(super) fn memory_bytes(&self) -> u64 {
-        let bytes = self.bytes();
-        ITEM_OVERHEAD_BYTES + (bytes.len() - self.layout().key_at()) as u64
+        ITEM_OVERHEAD_BYTES + (self.bytes().len() - self.key_place().0) as u64
     }
 
     /// The part of the item in the hash of the contents.
@@ -290,10 +306,39 @@ impl Item {
         Layout(self.bytes()[0], self.0.header.header.deadline)
     }
 
+    /// Where the key begins, and its length.
+    #[inline]
+    fn key_place(&self) -> (usize, usize) {
+        let (bytes, at) = (self.bytes(), self.layout().extension_at());
+        match bytes[1] {
+            0 => (at + Layout::EXTENSION_BYTES, number(bytes, at + 2, 2) as usize),
+            length => (at, length.into()),
+        }
+    }
+
     #[inline]
     pub(crate) fn key(&self) -> &[u8] {
-        let bytes = self.bytes();
-        &bytes[self.layout().key_at()..][..usize::from(bytes[1])]
+        let (at, length) = self.key_place();
+        &self.bytes()[at..][..length]
+    }
+
+    /// See [`ItemView::is_plain`].
+    #[inline]
+    pub(crate) fn is_plain(&self) -> bool {
+        self.bytes()[1] != 0
+    }
+
+    #[inline]
+    pub(crate) fn db(&self) -> u8 {
+        if self.is_plain() { 0 } else { self.bytes()[self.layout().extension_at()] }
+    }
+
+    #[inline]
+    pub(super) fn item_type(&self) -> ItemType {
+        if self.is_plain() {
+            return ItemType::String;
+        }
+        ItemType::of_code(self.bytes()[self.layout().extension_at() + 1]).unwrap_or_default()
     }
 
     /// Index of the entry that stored it.
@@ -345,7 +390,8 @@ impl Item {
 
         impl AsRef<[u8]> for Value {
             fn as_ref(&self) -> &[u8] {
-                self.0.view().value
+                let (at, length) = self.0.key_place();
+                &self.0.bytes()[at + length..]
             }
         }
 
@@ -363,7 +409,8 @@ impl Item {
     pub(crate) fn view(&self) -> ItemView<'_> {
         let bytes = self.bytes();
         let layout = self.layout();
-        let (key, value) = bytes[layout.key_at()..].split_at(usize::from(bytes[1]));
+        let (key_at, key_bytes) = self.key_place();
+        let (key, value) = bytes[key_at..].split_at(key_bytes);
         let (flags, marks) = match layout.0 & Layout::FLAGS {
             0 => (0, 0),
             _ => {
@@ -372,7 +419,9 @@ impl Item {
             }
         };
         ItemView {
+            db: self.db(),
             key,
+            item_type: self.item_type(),
             flags,
             cas: number(bytes, layout.cas_at(), layout.cas_bytes()),
             deadline_ms: self.deadline_ms(),

@@ -1,14 +1,12 @@
 //! Builds a keystore from the items of a checkpoint.
 
-use std::collections::BTreeMap;
-
-use model::operation::ItemView;
-
-use super::expiry::{Expiry, Sum};
+use super::expiry::Expiry;
 use super::hash::KeyHasher;
 use super::item::Item;
 use super::locks::Locks;
-use super::table::{GROUPS, Shard, Table, group_of, shard_of};
+use super::removals::Removals;
+use super::sums::{Sum, Sums};
+use super::table::{GROUPS, Shard, Table, group_of, in_db, shard_of};
 use super::{Keystore, KeystoreLimits, Position};
 
 /// Collects the items of some groups. Several restorers can work in parallel, each on its own
@@ -18,8 +16,7 @@ pub struct Restorer {
     hasher: KeyHasher,
     expected: u64,
     sum: Sum,
-    /// The sums of items with a deadline, by its step.
-    mortal: BTreeMap<u64, Sum>,
+    sums: Sums,
     has_stale: bool,
     locks: Locks,
 }
@@ -29,8 +26,8 @@ impl Restorer {
     /// of the tables.
     pub fn new(hasher: KeyHasher, expected: u64) -> Self {
         let groups = (0..GROUPS).map(|_| None).collect();
-        let (sum, mortal, has_stale, locks) = Default::default();
-        Restorer { groups, hasher, expected, sum, mortal, has_stale, locks }
+        let (sum, sums, has_stale, locks) = Default::default();
+        Restorer { groups, hasher, expected, sum, sums, has_stale, locks }
     }
 
     /// Adds an item with its cas token.
@@ -39,7 +36,7 @@ impl Restorer {
     /// The bytes are invalid, the key exists already, or it does not belong to `group`.
     pub fn put(&mut self, group: Option<usize>, bytes: &[u8]) -> Result<(), &'static str> {
         let item = Item::decode(bytes).ok_or("these bytes are no item")?;
-        let hash = self.hasher.hash(item.key());
+        let hash = in_db(self.hasher.hash(item.key()), item.db());
         let number = group_of(hash);
         if group.is_some_and(|group| group != number) {
             return Err("an item in the wrong group");
@@ -50,13 +47,11 @@ impl Restorer {
         if shard.get(hash, item.key()).is_some() {
             return Err("the same key twice");
         }
-        let (sum, ItemView { deadline_ms, marks, .. }) = (Sum::of(&item), item.view());
-        self.has_stale |= marks.stale;
+        let sum = Sum::of(&item);
+        self.has_stale |= item.view().marks.stale;
         self.locks.stored(&item);
         self.sum.add(sum);
-        if deadline_ms != 0 {
-            self.mortal.entry(item.step_ms()).or_default().add(sum);
-        }
+        self.sums.add(item.db(), item.step_ms(), sum);
         shard.insert(hash, item, self.hasher);
         Ok(())
     }
@@ -70,10 +65,10 @@ impl Restorer {
     ) -> Keystore {
         let mut table = Table::new(hasher);
         let mut locks = Locks::default();
-        let (mut sum, mut mortal, mut may_be_stale) = (Sum::default(), Vec::new(), false);
+        let (mut sum, mut sums, mut may_be_stale) = (Sum::default(), Sums::default(), false);
         for part in parts {
             sum.add(part.sum);
-            mortal.push(part.mortal);
+            sums.merge(part.sums);
             may_be_stale |= part.has_stale;
             locks.extend(part.locks);
             let groups = part.groups.into_iter().enumerate();
@@ -82,8 +77,14 @@ impl Restorer {
             }
         }
         let position = Position { sum, ..position };
-        let (expiry, limits) = (Expiry::restored(mortal), KeystoreLimits::default());
-        Keystore { locks, may_be_stale, ..Keystore::with(table, position, expiry, limits) }
+        let (expiry, limits) = (Expiry::restored(sums), KeystoreLimits::default());
+        let removals = Removals::after(position.applied);
+        Keystore {
+            locks,
+            removals,
+            may_be_stale,
+            ..Keystore::with(table, position, expiry, limits)
+        }
     }
 }
 
@@ -92,6 +93,8 @@ mod tests {
     use model::operation::Marks;
 
     use super::super::item::Head;
+    use model::operation::ItemView;
+
     use super::*;
 
     /// A keystore with an item from each of several restorers.
@@ -99,8 +102,15 @@ mod tests {
         let hasher = KeyHasher::with_seed(1);
         let parts = (0u8..).zip(are_stale).map(|(key, &stale)| {
             let marks = Marks { stale, claimed: false };
-            let item =
-                ItemView { key: &[key], flags: 0, cas: 1, deadline_ms: 0, marks, value: b"" };
+            let item = ItemView {
+                key: &[key],
+                flags: 0,
+                cas: 1,
+                deadline_ms: 0,
+                marks,
+                value: b"",
+                ..ItemView::default()
+            };
             let (head, mut bytes) = (Head { item, index: 1, now_ms: 0 }, Vec::new());
             Item::build(&mut Vec::new(), &head, b"").encode(&mut bytes);
             let mut part = Restorer::new(hasher, 1);

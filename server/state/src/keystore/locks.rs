@@ -11,14 +11,14 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
 
-use model::operation::{Change, LOCK_SUFFIX};
+use model::operation::LOCK_SUFFIX;
 
 use super::Keystore;
-use super::expiry::Sum;
 use super::item::Item;
+use super::sums::Sum;
 
 /// The first format in which locks stay.
-const STAY_SINCE: u32 = 2;
+pub(super) const STAY_SINCE: u32 = 2;
 
 /// The keys of all locks in the table. A key stays until its item leaves the table, even if that has
 /// expired or is no lock any more. So replicas may differ in this set, but not in its living locks.
@@ -54,7 +54,7 @@ impl Locks {
 
 #[inline]
 fn has_key_of_lock(item: &Item) -> bool {
-    item.key().ends_with(LOCK_SUFFIX.as_bytes())
+    item.key().ends_with(LOCK_SUFFIX.as_bytes()) && item.db() == 0
 }
 
 impl Keystore {
@@ -76,7 +76,7 @@ impl Keystore {
             let hash = self.table.hash(&key);
             let Some(lock) = self.find(hash, &key).filter(|item| item.is_lock()) else { continue };
             let (deadline_ms, marks) = (lock.deadline_ms, lock.marks);
-            self.change(hash, &key, Change::Mark { deadline_ms, marks });
+            self.mark(hash, &key, deadline_ms, marks);
             kept.extend(self.find_item(hash, &key).map(|item| (deadline_ms, Sum::of(item))));
         }
         kept

@@ -8,11 +8,13 @@ use super::item::Item;
 use super::{Keystore, PREFETCH_KEYS};
 
 impl Keystore {
-    /// The item under `key`, if clients can see it, or if `also` says so.
+    /// The item under `key`, if memcached's clients can see it, or if `also` says so.
     #[inline]
     fn seen(&self, key: &[u8], also: impl Fn(&Item) -> bool) -> Result<&Item, Missing> {
         let hash = self.table.hash(key);
-        let Some(item) = self.table.get(hash, key) else { return Err(self.miss_reasons.why(hash)) };
+        let Some(item) = self.table.get(hash, key).filter(|item| item.is_plain()) else {
+            return Err(self.miss_reasons.why(hash));
+        };
         let is_seen = self.position.alive.shows(item, &self.tombstones) || also(item);
         if is_seen { Ok(item) } else { Err(self.position.alive.why_gone(item)) }
     }

@@ -17,12 +17,14 @@
 //! - **Expiry, flushes and deletes of a prefix** take the same short time for any number of items
 //!   (see `expiry` and `tombstones`). Only locks outlast the last two (see `locks`).
 //!
-//! The rules for writes are in [`model::operation`].
+//! The rules for writes are in [`model::operation`]. A transaction runs at the leader, on a [`View`]
+//! with its [`Lookahead`], and only its effects are applied here (see `effects`).
 //!
 //! `apply` ignores the memory limit. The leader asks
 //! [`Keystore::has_room`] before it proposes a write.
 
 mod digest;
+mod effects;
 mod eviction;
 mod expiry;
 pub mod format0;
@@ -34,54 +36,62 @@ mod limits;
 mod listing;
 mod loading;
 mod locks;
+mod lookahead;
 mod lookup;
 mod miss_reasons;
 mod prefetch;
 mod program;
+mod removals;
 pub mod sessions;
 mod settings;
+mod sums;
 mod table;
 #[cfg(test)]
 mod tests;
 mod time;
 mod tombstones;
+mod view;
+mod write;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use model::operation::{
-    Change, NewValue, OpenSession, Operation, Outcome, Stamp, Target, packed_keys,
-};
-use model::response::{Missing, Prefetcher};
+use model::operation::{OpenSession, Operation, Outcome, SCRIPTS_DB, Stamp, Target, packed_keys};
+use model::response::Prefetcher;
 use model::settings::ClusterSettings;
+use model::transaction::Size;
 
 use crate::command::{Action, Command};
 use digest::Digest;
 use eviction::Eviction;
 use expiry::{Expiry, Hidden};
-use item::{Head, Item};
+use item::Item;
 use locks::Locks;
 use lookup::found;
 use miss_reasons::MissReasons;
+use removals::Removals;
 use sessions::{Known, Sessions};
 use table::Table;
 use tombstones::Tombstones;
 
 pub use eviction::{Evicted, Victims};
-pub use expiry::{Alive, Reclaimed, Sum};
+pub use expiry::{Alive, Reclaimed};
 pub use frozen::{Frozen, Kept};
 pub use hash::KeyHasher;
 pub use index::common_prefix;
 pub use item::ITEM_OVERHEAD_BYTES;
 pub use limits::KeystoreLimits;
-pub use listing::{Listing, Page};
+pub use listing::{Listing, Matching, Page};
 pub use loading::Restorer;
+pub use lookahead::Lookahead;
 pub use lookup::AsWritten;
 pub use model::operation::ItemView;
 pub use model::response::PREFETCH_KEYS;
 pub use program::Program;
 pub use settings::encode as encode_settings;
+pub use sums::Sum;
 pub use table::GROUPS;
+pub use view::View;
 
 /// The result of [`Keystore::apply`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -97,6 +107,9 @@ pub enum Applied {
     NoSession,
     /// The command was not applied. Whether it was applied earlier is no longer known.
     Forgotten,
+    /// The effects of a transaction were not applied, because the leader has run it on another state
+    /// than this one. It may be run again.
+    Outdated,
 }
 
 /// The replicated state besides the items and the sessions.
@@ -114,6 +127,8 @@ pub struct Position {
     pub version: u32,
     /// The time of a later flush on the replicated clock; 0 for none.
     pub flush_at_ms: u64,
+    /// A hash of the entries of format 3 whose writes were skipped: see `effects`.
+    pub skips: u64,
     /// The sums of the live items.
     pub sum: Sum,
 }
@@ -127,6 +142,7 @@ pub struct Keystore {
     tombstones: Arc<Tombstones>,
     locks: Locks,
     miss_reasons: MissReasons,
+    removals: Removals,
     /// A requested digest that is not complete yet.
     digest: Option<Digest>,
     sessions: Sessions,
@@ -171,6 +187,7 @@ impl Keystore {
             tombstones,
             locks: Locks::default(),
             miss_reasons: MissReasons::default(),
+            removals: Removals::default(),
             digest: None,
             sessions,
             settings: Arc::default(),
@@ -204,6 +221,7 @@ impl Keystore {
         let clock_ms = self.clock_ms();
         let operation = match &command.action {
             Action::Write(operation) | Action::Format0(operation) => operation,
+            Action::Effects(effects) => return self.apply_effects(command, effects, hash),
             Action::Evict { up_to, keys } => return Applied::Evicted(self.evict(*up_to, keys)),
             Action::Configure { change } => {
                 self.configure(change);
@@ -211,17 +229,12 @@ impl Keystore {
             }
             Action::Check { .. } | Action::Clock | Action::Verdict { .. } => return Applied::Noted,
         };
-        if let Some(id) = command.id {
-            match self.sessions.look(id, command.clock_ms, clock_ms) {
-                Known::New => {}
-                Known::Applied(outcome) => return Applied::Done(outcome),
-                Known::NoSession => return Applied::NoSession,
-                Known::Forgotten => return Applied::Forgotten,
-            }
-            if matches!(operation, Operation::OpenSession(_)) {
-                // This must come first, or a new session might replace this one.
-                self.sessions.touch(id.session, clock_ms, index);
-            }
+        if let Some(skipped) = self.skip(command) {
+            return skipped;
+        }
+        if let (Some(id), Operation::OpenSession(_)) = (command.id, operation) {
+            // This must come first, or a new session might replace this one.
+            self.sessions.touch(id.session, clock_ms, index);
         }
         let applied = match command.action {
             Action::Format0(_) => self.execute_format0(command.stamp(), operation, hash),
@@ -231,6 +244,19 @@ impl Keystore {
             self.sessions.record(id, outcome, clock_ms, index);
         }
         applied
+    }
+
+    /// The result of a write that is a repeat, or has no session. `None` if it is to be executed.
+    #[inline]
+    fn skip(&mut self, command: &Command<'_>) -> Option<Applied> {
+        let skipped = match self.sessions.look(command.id?, command.clock_ms, self.clock_ms()) {
+            Known::New => return None,
+            Known::Applied(outcome) => Applied::Done(outcome),
+            Known::NoSession => Applied::NoSession,
+            Known::Forgotten => Applied::Forgotten,
+        };
+        self.position.skips = effects::skips_with(self.position.skips, self.applied(), command);
+        Some(skipped)
     }
 
     /// Whether the command would be applied for the first time now.
@@ -263,7 +289,7 @@ impl Keystore {
             Target::Prefix(prefix) => self.delete_prefix(prefix),
             Target::All(flush) => match flush.later(stamp) {
                 Some(at) => self.position.flush_at_ms = at,
-                None => self.flush(),
+                None => self.flush(0),
             },
             Target::Session(OpenSession { session }) => {
                 let applied = self.position.applied;
@@ -287,7 +313,7 @@ impl Keystore {
     ) -> Outcome {
         // A `set` skips the lookup.
         let old = if operation.is_unconditional() { None } else { self.find(hash, key) };
-        let (change, outcome) = operation.apply(old, stamp);
+        let (change, outcome) = operation.apply(old.filter(ItemView::is_plain), stamp);
         self.change(hash, key, change);
         outcome
     }
@@ -300,10 +326,16 @@ impl Keystore {
         self.position.alive.hidden = Hidden::default();
     }
 
-    /// The item under `key`, if it is alive.
+    /// The item under `key`, if memcached's clients can see it.
     #[inline]
     pub fn get(&self, key: &[u8]) -> Option<ItemView<'_>> {
-        self.find(self.table.hash(key), key)
+        self.get_in(0, key).filter(ItemView::is_plain)
+    }
+
+    /// The item of any type under `key` in a database, if it is alive.
+    #[inline]
+    pub fn get_in(&self, db: u8, key: &[u8]) -> Option<ItemView<'_>> {
+        self.find(self.table.hash_in(db, key), key)
     }
 
     #[inline]
@@ -317,10 +349,15 @@ impl Keystore {
         self.position.alive.shows(item, &self.tombstones).then_some(item)
     }
 
-    /// Number of items. Expired ones count for up to half a second more, and those with a deleted
-    /// prefix until they are swept: see [`Keystore::is_settled`].
+    /// Number of items, without scripts. Expired ones count for up to half a second more, and those
+    /// with a deleted prefix until they are swept: see [`Keystore::is_settled`].
     pub fn len(&self) -> u64 {
-        self.position.sum.items
+        self.position.sum.items.wrapping_sub(self.size(SCRIPTS_DB).items)
+    }
+
+    /// The size of a database. Items count as in [`Keystore::len`].
+    pub fn size(&self, db: u8) -> Size {
+        self.expiry.sums.size(db)
     }
 
     /// Whether there are no items.
@@ -393,90 +430,8 @@ impl Keystore {
     pub fn position(&self) -> Position {
         self.position
     }
-
-    #[inline]
-    fn change(&mut self, hash: u64, key: &[u8], change: Change<'_>) {
-        match change {
-            Change::Keep => {}
-            Change::Remove => self.remove(hash, key),
-            Change::Mark { deadline_ms, marks } => {
-                if let Some(old) = self.find(hash, key) {
-                    let (flags, cas) = (old.flags, old.cas);
-                    let head = ItemView { key, flags, cas, deadline_ms, marks, value: b"" };
-                    self.put(hash, head, NewValue::Appended(b""));
-                }
-            }
-            Change::Put { flags, deadline_ms, marks, cas, value } => {
-                self.position.cas_counter += 1;
-                let cas = cas.unwrap_or(self.position.cas_counter);
-                self.put(hash, ItemView { key, flags, cas, deadline_ms, marks, value: b"" }, value);
-            }
-        }
-    }
-
-    /// Stores an item like `item` with this value.
-    fn put(&mut self, hash: u64, item: ItemView<'_>, value: NewValue<'_>) {
-        self.may_be_stale |= item.marks.stale;
-        let deadline_ms = item.deadline_ms;
-        let head = Head { item, index: self.position.applied, now_ms: self.now_ms() };
-        let mut digits = itoa::Buffer::new();
-        let hasher = self.table.hasher();
-        let shard = self.table.shard_mut(hash);
-        let Some(item) = shard.get_mut(hash, head.item.key, hasher) else {
-            let value = item::whole(value, &mut digits);
-            let item = Item::build(&mut self.scratch, &head.with(value), b"");
-            let sum = Sum::of(&item);
-            self.locks.stored(&item);
-            shard.insert(hash, item, hasher);
-            self.table.index.add(head.item.key);
-            return self.born(deadline_ms, sum);
-        };
-        let (was_alive, old_deadline_ms) = (self.position.alive.holds(item), item.deadline_ms());
-        let before = Sum::of(item);
-        if let Some(digest) = &mut self.digest {
-            digest.leaves(item, before);
-        }
-        let new = match value {
-            NewValue::Appended(value) => {
-                Some(Item::build(&mut self.scratch, &head.with(item.view().value), value))
-            }
-            NewValue::Prepended(value) => {
-                Some(Item::build(&mut self.scratch, &head.with(value), item.view().value))
-            }
-            NewValue::Whole(_) | NewValue::Number(_) => {
-                let head = head.with(item::whole(value, &mut digits));
-                match item.overwrite(&head) {
-                    true => None,
-                    false => Some(Item::build(&mut self.scratch, &head, b"")),
-                }
-            }
-        };
-        if let Some(new) = new {
-            keep(&self.kept, item);
-            *item = new;
-        }
-        self.locks.stored(item);
-        let after = Sum::of(item);
-        self.gone(was_alive, old_deadline_ms, before);
-        self.born(deadline_ms, after);
-    }
-
-    fn remove(&mut self, hash: u64, key: &[u8]) {
-        self.miss_reasons.note(hash, Missing::Absent);
-        let hasher = self.table.hasher();
-        if let Some(item) = self.table.shard_mut(hash).remove(hash, key, hasher) {
-            self.leave(&item);
-        }
-    }
 }
 
-/// Counts an item that was replaced or removed, if something else still shares it.
-#[inline]
-fn keep(kept: &AtomicU64, item: &Item) {
-    if item.is_shared() {
-        kept.fetch_add(item.encoded_bytes() as u64, Ordering::Relaxed);
-    }
-}
 impl std::fmt::Debug for Keystore {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Keystore").field("position", &self.position).finish_non_exhaustive()

@@ -18,13 +18,16 @@ impl Keystore {
         self.table.hash(key)
     }
 
-    /// The hash of the key whose item a command changes. Any number if there is no such key.
+    /// The hash of the key whose item a command changes first. Any number if there is no such key.
     #[inline]
     pub fn hash_of(&self, command: &Command<'_>) -> u64 {
-        let (Action::Write(operation) | Action::Format0(operation)) = &command.action else {
-            return 0;
-        };
-        if let Some(key) = operation.key() { self.hash(key) } else { 0 }
+        if let Action::Write(operation) | Action::Format0(operation) = &command.action {
+            operation.key().map_or(0, |key| self.hash(key))
+        } else if let Action::Effects(effects) = &command.action {
+            effects.iter().next().map_or(0, |first| self.table.hash_in(first.db, first.key))
+        } else {
+            0
+        }
     }
 
     /// Makes the next accesses to items with these hashes faster; [`PREFETCH_KEYS`] at most.

@@ -14,6 +14,9 @@
 //! memory: a checkpoint beside many writes would copy half of all slots. Only a removal does that, or
 //! a write to a shard that has two layers and is frozen again.
 //!
+//! All databases share the table. The same key is in another group for each of them ([`in_db`]), so a
+//! shard tells its items apart by their keys alone.
+//!
 //! All empty groups and shards are the same object, so an empty keystore needs little memory.
 
 use std::hint::black_box;
@@ -102,6 +105,12 @@ impl Table {
     #[inline]
     pub(super) fn hash(&self, key: &[u8]) -> u64 {
         self.hasher.hash(key)
+    }
+
+    /// The hash of a key in any database.
+    #[inline]
+    pub(super) fn hash_in(&self, db: u8, key: &[u8]) -> u64 {
+        in_db(self.hash(key), db)
     }
 
     #[inline]
@@ -319,6 +328,12 @@ fn find<'a>(table: &'a HashTable<Item>, hash: u64, key: &[u8]) -> Option<&'a Ite
 #[inline]
 pub(super) fn group_of(hash: u64) -> usize {
     (hash >> (57 - GROUP_BITS)) as usize & (GROUPS - 1)
+}
+
+/// The hash of a key in a database. It differs from that in database 0 only in the bits of the group.
+#[inline]
+pub(super) fn in_db(hash: u64, db: u8) -> u64 {
+    hash ^ u64::from(db) << (57 - GROUP_BITS)
 }
 
 #[inline]

@@ -10,8 +10,9 @@ use super::{Keystore, Position};
 
 impl Default for Position {
     fn default() -> Self {
-        let (applied, cas_counter, alive, offset_ms, flush_at_ms, sum) = Default::default();
-        Position { applied, cas_counter, alive, offset_ms, version: OLDEST, flush_at_ms, sum }
+        let (applied, cas_counter, alive, offset_ms, flush_at_ms, skips, sum) = Default::default();
+        let version = OLDEST;
+        Position { applied, cas_counter, alive, offset_ms, version, flush_at_ms, skips, sum }
     }
 }
 

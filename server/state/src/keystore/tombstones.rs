@@ -52,7 +52,7 @@ impl Tombstones {
     /// Whether the item is deleted, although it is still in the table.
     #[inline]
     pub(super) fn hide(&self, item: &Item) -> bool {
-        !self.0.is_empty() && self.search(item.key(), item.index())
+        !self.0.is_empty() && item.db() == 0 && self.search(item.key(), item.index())
     }
 
     /// In sorted order, a prefix comes right before everything that begins with it. So the last

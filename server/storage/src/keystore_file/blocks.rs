@@ -40,12 +40,16 @@ fn take_start(mut body: Bytes, version: u32) -> Option<Start> {
         offset_ms: 0,
         version,
         flush_at_ms: number()?,
+        skips: 0,
         sum: Sum { items: number()?, ..Sum::default() },
     };
     let hasher = KeyHasher::with_seed(number()?);
     let _id = number()?;
     if version >= 2 {
         position.offset_ms = number()?;
+    }
+    if version >= 3 {
+        position.skips = number()?;
     }
     let membership = take_membership(&mut body)?;
     let meta = CheckpointMeta { index, term, membership };

@@ -12,7 +12,7 @@
 //! ```text
 //! file      header block* (kinds: one 1, any number of others, one 3 at the end)
 //! header    0   8  "STOREKEY"
-//!           8   4  version: 2 once an entry of format 2 was applied, else 1
+//!           8   4  version: the newest format of any entry that was applied
 //!           12  4  CRC32C of bytes 0..12
 //! block     0   4  CRC32C of bytes 4.. of the block, started from its number
 //!                  (0, 1, ...), so that blocks cannot change places
@@ -20,22 +20,22 @@
 //!           8   4  length of the body
 //!           12  .  body
 //! kind 1    position: index:u64 term:u64 cas counter:u64 clock_ms:u64 flush_at_ms:u64
-//!           items:u64 seed:u64 id:u64, in version 2 offset_ms:u64, then the
-//!           membership as of that index, as in a log-file
+//!           items:u64 seed:u64 id:u64, from version 2 on offset_ms:u64, from version 3 on
+//!           skips:u64, then the membership as of that index, as in a log-file
 //! kind 2    items of one group: group:u32, then each length:u32 and so many
 //!           bytes of the item, as described in `keystore/item.rs`
 //! kind 4    sessions, when there are any; once, right behind the position:
 //!           the table of `keystore/sessions/`, as described there
 //! kind 5    the state of a program that embeds the server, in pieces; none in a store
-//! kind 6    the cluster's settings as JSON, when there are any; only in version 2
+//! kind 6    the cluster's settings as JSON, when there are any; from version 2 on
 //! kind 3    footer: blocks before it:u64 items:u64 contents:u64 digest:u64;
 //!           the file ends behind it
 //! ```
 //!
 //! - **`id`** is random for each checkpoint.
-//! - **Groups.** The group of a key is in bits 47 to 56 of its XXH3-64 with `seed`. The blocks of a
-//!   group can be read independently of all others, so several threads can read a file. The items
-//!   of a group have no particular order.
+//! - **Groups.** The group of a key is in bits 47 to 56 of its XXH3-64 with `seed`, exclusive-or
+//!   its database. The blocks of a group can be read independently of all others, so several threads
+//!   can read a file. The items of a group have no particular order.
 //! - **`contents`** is the wrapping sum of a hash of each item: XXH3-64 of its bytes behind the
 //!   deadline, hashed again with the deadline as seed. The keystore maintains it while it applies
 //!   entries, and the writer computes it again from the items. If the two differ, there is a memory
@@ -74,7 +74,7 @@ use state::keystore::Frozen;
 
 const MAGIC: &[u8; 8] = b"STOREKEY";
 /// The newest version.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 const HEADER_BYTES: usize = 16;
 const BLOCK_HEADER_BYTES: usize = 12;
 

@@ -192,6 +192,9 @@ fn stream<W: Write>(
     if version >= 2 {
         out.buffer.put_u64_le(position.offset_ms);
     }
+    if version >= 3 {
+        out.buffer.put_u64_le(position.skips);
+    }
     put_membership(&mut out.buffer, &meta.membership);
     out.end(begin)?;
 

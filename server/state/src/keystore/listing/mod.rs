@@ -8,9 +8,11 @@
 //!
 //! The index belongs to this server alone. Cursors are keys, so they are valid on all servers.
 
+mod matching;
 mod scan;
 mod walk;
 
+use model::operation::is_plain_key;
 use model::request::List;
 use model::response::Response;
 
@@ -18,6 +20,8 @@ use super::Keystore;
 use super::table::SHARDS;
 use scan::Scan;
 use walk::Walk;
+
+pub use matching::Matching;
 
 /// Takes the responses that make a page.
 pub trait Page {
@@ -125,7 +129,8 @@ impl Keystore {
         let items = self.len() as usize;
         Some(self.table.with_index(|table, index| {
             let (passed, found) = table.next_items(at);
-            let cost = found.map(|item| 1 + index.add(item.key())).sum::<usize>();
+            let mut add = |db, key| if is_plain_key(db, key) { index.add(key) } else { 0 };
+            let cost = found.map(|item| 1 + add(item.db(), item.key())).sum::<usize>();
             match at + passed {
                 SHARDS => index.complete(items),
                 next => index.built_up_to(next),

@@ -95,7 +95,7 @@ impl Scan {
             cost += 1;
             let key = item.key();
             let is_behind = self.end.as_ref().is_some_and(|end| key >= end.0.key());
-            if key.starts_with(prefix) && key > &after[..] && !is_behind {
+            if key.starts_with(prefix) && key > &after[..] && !is_behind && item.is_plain() {
                 fitting.push(Listed(item.clone()));
             }
         }

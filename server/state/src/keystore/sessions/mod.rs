@@ -19,6 +19,10 @@
 //! is that of the log: each session has the index of the last entry that used it, which does not
 //! depend on clocks.
 //!
+//! The outcome of a transaction is its whole reply. These replies have a budget of bytes
+//! ([`MAX_REPLY_BYTES`]). Beyond it, those of the session that was unused for longest are dropped. Such
+//! a transaction is still not applied again, but its sender gets an unknown outcome.
+//!
 //! New sessions of clients must not push out those that are in use. The leader decides about that
 //! before it proposes a session, by its own monotonic clock (`server/src/requests/admission/session_activity.rs`).
 //!
@@ -37,7 +41,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut};
+use bytes::{Buf, BufMut, Bytes};
 use model::operation::Outcome;
 
 use super::hash;
@@ -55,6 +59,12 @@ pub const MAX_REPLIES: usize = model::limits::MAX_UNANSWERED_WRITES as usize;
 /// Most outcomes of all sessions together.
 pub const MAX_ALL_REPLIES: usize = 1 << 20;
 
+/// Most memory for the replies to transactions in all sessions together, in bytes.
+pub const MAX_REPLY_BYTES: usize = 64 * 1024 * 1024;
+
+/// The memory of such a reply besides its bytes.
+const REPLY_OVERHEAD_BYTES: usize = 48;
+
 /// The time of the last use is rounded to this, in milliseconds, so that a busy session does not
 /// change it with every write.
 const USE_STEP_MS: u64 = 1000;
@@ -70,6 +80,8 @@ pub struct Limits {
     pub sessions: usize,
     /// Most outcomes of all sessions together.
     pub replies: usize,
+    /// Most memory for the replies to transactions, in bytes.
+    pub reply_bytes: usize,
     /// A new session of a client pushes out no session that was used within this time, in
     /// microseconds.
     pub spared_us: u64,
@@ -77,7 +89,8 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Limits { sessions: MAX_SESSIONS, replies: MAX_ALL_REPLIES, spared_us: SPARED_US }
+        let (replies, reply_bytes) = (MAX_ALL_REPLIES, MAX_REPLY_BYTES);
+        Limits { sessions: MAX_SESSIONS, replies, reply_bytes, spared_us: SPARED_US }
     }
 }
 
@@ -100,6 +113,8 @@ pub struct Sessions {
     table: BTreeMap<u64, Slot>,
     /// Number of outcomes in the table.
     replies: usize,
+    /// The memory of all bodies.
+    body_bytes: usize,
     limits: Limits,
 }
 
@@ -117,6 +132,9 @@ struct Session {
     done_below: u64,
     /// The outcomes by number, ascending.
     replies: VecDeque<(u64, Outcome)>,
+    /// The replies for the outcomes [`Outcome::Replied`], in the same way.
+    bodies: VecDeque<(u64, Bytes)>,
+    body_bytes: usize,
 }
 
 impl Sessions {
@@ -129,6 +147,7 @@ impl Sessions {
         if !self.is_open(session, clock_ms) {
             self.table.retain(|_, slot| !is_stale(slot.session.used_ms, clock_ms));
             self.replies = self.table.values().map(|slot| slot.session.replies.len()).sum();
+            self.body_bytes = self.table.values().map(|slot| slot.session.body_bytes).sum();
             if self.table.len() >= self.limits.sessions {
                 self.remove_oldest_but(session);
             }
@@ -182,14 +201,32 @@ impl Sessions {
 
     /// Records the outcome of a write that was just applied by the entry at `index`.
     pub fn record(&mut self, id: RequestId, outcome: Outcome, clock_ms: u64, index: u64) {
+        self.record_with(id, outcome, &[], clock_ms, index);
+    }
+
+    /// The reply of a write whose outcome is [`Outcome::Replied`], unless it was dropped.
+    pub fn reply_to(&self, id: RequestId) -> Option<&[u8]> {
+        self.table.get(&id.session)?.session.body(id.sequence)
+    }
+
+    /// Like [`Sessions::record`]. `body` is the reply of a transaction, or empty.
+    #[inline]
+    pub(super) fn record_with(
+        &mut self,
+        id: RequestId,
+        outcome: Outcome,
+        body: &[u8],
+        clock_ms: u64,
+        index: u64,
+    ) {
         let Some(slot) = self.table.get_mut(&id.session) else { return };
         slot.used_index = index;
         let session = Arc::make_mut(&mut slot.session);
         if session.is_used_later(clock_ms) {
             session.used_ms = clock_ms;
         }
-        let before = session.replies.len();
-        session.insert(id.sequence, outcome);
+        let (before, bytes_before) = (session.replies.len(), session.body_bytes);
+        session.insert(id.sequence, outcome, body);
         // The write's own outcome stays, because it may be needed again.
         session.forget_below(id.done_below.min(id.sequence));
         if session.replies.len() > MAX_REPLIES {
@@ -197,16 +234,36 @@ impl Sessions {
             session.forget_below(lowest);
         }
         self.replies = self.replies - before + session.replies.len();
+        self.body_bytes = self.body_bytes - bytes_before + session.body_bytes;
         while self.replies > self.limits.replies && self.table.len() > 1 {
             self.remove_oldest_but(id.session);
+        }
+        if self.body_bytes > self.limits.reply_bytes {
+            self.drop_bodies();
+        }
+    }
+
+    /// Frees an eighth of the budget in advance, so that not every write has to look for the oldest.
+    #[cold]
+    fn drop_bodies(&mut self) {
+        let has_bodies = |slot: &&mut Slot| slot.session.body_bytes > 0;
+        let mut slots: Vec<_> = self.table.values_mut().filter(has_bodies).collect();
+        slots.sort_by_key(|slot| slot.used_index);
+        let most = self.limits.reply_bytes - self.limits.reply_bytes / 8;
+        for slot in slots {
+            while self.body_bytes > most && slot.session.body_bytes > 0 {
+                self.body_bytes -= Arc::make_mut(&mut slot.session).drop_first_body();
+            }
         }
     }
 
     fn remove_oldest_but(&mut self, spared: u64) {
         let others = self.table.iter().filter(|(id, _)| **id != spared);
-        if let Some((&oldest, _)) = others.min_by_key(|(id, slot)| (slot.used_index, **id)) {
-            let gone = self.table.remove(&oldest);
-            self.replies -= gone.map_or(0, |slot| slot.session.replies.len());
+        if let Some((&oldest, _)) = others.min_by_key(|(id, slot)| (slot.used_index, **id))
+            && let Some(gone) = self.table.remove(&oldest)
+        {
+            self.replies -= gone.session.replies.len();
+            self.body_bytes -= gone.session.body_bytes;
         }
     }
 
@@ -246,7 +303,7 @@ impl Sessions {
     /// ```text
     /// table    count:u32 session*
     /// session  id:u64 used_index:u64 used_ms:u64 done_below:u64 count:u32 reply*
-    /// reply    sequence:u64 outcome
+    /// reply    sequence:u64 outcome [length:u32 bytes, if it is `Replied`; none if they were dropped]
     /// ```
     /// Integers are little-endian.
     pub fn encode(&self, out: &mut impl BufMut) {
@@ -280,6 +337,7 @@ impl Sessions {
                 return None;
             }
             sessions.replies += session.replies.len();
+            sessions.body_bytes += session.body_bytes;
             sessions.table.insert(id, Slot { used_index, session: Arc::new(session) });
         }
         bytes.is_empty().then_some(sessions)
@@ -296,6 +354,11 @@ impl Slot {
         for (sequence, reply) in &session.replies {
             out.put_u64_le(*sequence);
             reply.encode(out);
+            if *reply == Outcome::Replied {
+                let body = session.body(*sequence).unwrap_or_default();
+                out.put_u32_le(body.len() as u32);
+                out.put_slice(body);
+            }
         }
     }
 }
@@ -306,10 +369,27 @@ impl Session {
         clock_ms >= self.used_ms.saturating_add(USE_STEP_MS)
     }
 
-    fn insert(&mut self, sequence: u64, reply: Outcome) {
+    fn insert(&mut self, sequence: u64, reply: Outcome, body: &[u8]) {
         // New numbers are nearly always the highest so far.
         let at = self.replies.partition_point(|(before, _)| *before < sequence);
         self.replies.insert(at, (sequence, reply));
+        if !body.is_empty() {
+            let at = self.bodies.partition_point(|(before, _)| *before < sequence);
+            self.bodies.insert(at, (sequence, Bytes::copy_from_slice(body)));
+            self.body_bytes += REPLY_OVERHEAD_BYTES + body.len();
+        }
+    }
+
+    fn body(&self, sequence: u64) -> Option<&[u8]> {
+        let at = self.bodies.binary_search_by_key(&sequence, |(sequence, _)| *sequence).ok()?;
+        Some(&self.bodies[at].1)
+    }
+
+    /// Returns its memory.
+    fn drop_first_body(&mut self) -> usize {
+        let bytes = self.bodies.pop_front().map_or(0, |(_, it)| REPLY_OVERHEAD_BYTES + it.len());
+        self.body_bytes -= bytes;
+        bytes
     }
 
     fn forget_below(&mut self, sequence: u64) {
@@ -320,13 +400,16 @@ impl Session {
         while self.replies.front().is_some_and(|(lowest, _)| *lowest < sequence) {
             self.replies.pop_front();
         }
+        while self.bodies.front().is_some_and(|(lowest, _)| *lowest < sequence) {
+            self.drop_first_body();
+        }
     }
 
     fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let used_ms = bytes.try_get_u64_le().ok()?;
         let done_below = bytes.try_get_u64_le().ok()?;
         let count = bytes.try_get_u32_le().ok()? as usize;
-        let mut session = Session { used_ms, done_below, replies: VecDeque::new() };
+        let mut session = Session { used_ms, done_below, ..Session::default() };
         for _ in 0..count {
             let sequence = bytes.try_get_u64_le().ok()?;
             let reply = Outcome::decode(bytes)?;
@@ -334,7 +417,8 @@ impl Session {
             if !ascends || sequence < done_below {
                 return None;
             }
-            session.replies.push_back((sequence, reply));
+            let length = if reply == Outcome::Replied { bytes.try_get_u32_le().ok()? } else { 0 };
+            session.insert(sequence, reply, bytes.split_off(..length as usize)?);
         }
         Some(session)
     }

@@ -1,6 +1,7 @@
 //! Deadlines that are moved, and what is known of items after they have gone.
 
-use model::response::Items;
+use model::operation::Change;
+use model::response::{Items, Missing};
 
 use super::prefixes::{delete_prefix, flush};
 use super::*;

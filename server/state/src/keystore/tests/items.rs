@@ -31,7 +31,15 @@ fn every_field_is_kept() {
             let marks = Marks { stale: at % 3 == 1, claimed: at % 5 == 1 };
             let key = if at % 2 == 0 { b"k".as_slice() } else { &long };
             let flags = [0, 1, u32::MAX][at % 3];
-            let item = ItemView { key, flags, cas, deadline_ms, marks, value: b"va" };
+            let item = ItemView {
+                key,
+                flags,
+                cas,
+                deadline_ms,
+                marks,
+                value: b"va",
+                ..ItemView::default()
+            };
             let head = Head { item, index, now_ms: 1_800_000_000_000 };
             let whole = ItemView { value: b"value", ..item };
 
@@ -76,6 +84,7 @@ fn a_small_item_has_a_short_header() {
         deadline_ms: 1_900_000_000_000,
         marks: Marks::default(),
         value: &[b'v'; 100],
+        ..ItemView::default()
     };
     let head = Head { item, index: (1 << 40) - 1, now_ms: 0 };
     assert_eq!(Item::build(&mut Vec::new(), &head, b"").encoded_bytes(), 4 + 12 + 116);

@@ -179,7 +179,7 @@ fn reads_see_a_lock_when_a_flush_is_due_that_the_log_cannot_take() {
             play(&mut keystore, stamp, &Step::Store(StoreVerb::Add, key, 60, HOLDER));
         }
         play(&mut keystore, stamp, &Step::Flush(1));
-        let ends_with_flush = keystore.end_of(b"b.lock") == keystore.end_of(b"a/plain");
+        let ends_with_flush = keystore.end_of(0, b"b.lock") == keystore.end_of(0, b"a/plain");
         assert_eq!(ends_with_flush, version == 1);
         let mut seen_at = |later_ms| {
             keystore.hide_until(START_MS + later_ms);

@@ -17,6 +17,7 @@ use model::operation::{
 };
 use proptest::prelude::*;
 
+use super::item::Head;
 use super::*;
 use crate::command::RequestId;
 use restart::there_and_back;
@@ -140,7 +141,8 @@ impl Model {
         let hash = |(key, item): (&Vec<u8>, &(u32, u64, u64, Vec<u8>))| {
             let (flags, cas, deadline_ms, ref value) = *item;
             let marks = Marks::default();
-            let item = ItemView { key, flags, cas, deadline_ms, marks, value };
+            let item =
+                ItemView { key, flags, cas, deadline_ms, marks, value, ..ItemView::default() };
             let head = Head { item, index: self.stored_at[key], now_ms: 0 };
             Item::build(&mut Vec::new(), &head, b"").contents()
         };
@@ -320,7 +322,7 @@ proptest! {
         keystore.sweep(usize::MAX);
         // A restore leaves out flushed items, so it needs no record of the flush.
         let mut expected = keystore.position();
-        expected.alive.flushed = 0;
+        expected.alive.flushed = Default::default();
         prop_assert_eq!(restored.position(), expected);
         prop_assert_eq!(restored.digest(), keystore.digest());
         prop_assert_eq!(&contents(&restored.freeze()), &model.items);

@@ -6,7 +6,7 @@ use super::*;
 pub(super) fn there_and_back(frozen: &Frozen) -> Keystore {
     let frozen = frozen.clone().settled();
     let (hasher, mut position) = (frozen.hasher(), frozen.position());
-    (position.alive.hidden, position.alive.flushed) = (Hidden::default(), 0);
+    (position.alive.hidden, position.alive.flushed) = Default::default();
     let mut sessions = Vec::new();
     frozen.sessions().encode(&mut sessions);
     let mut restorer = Restorer::new(hasher, position.sum.items);

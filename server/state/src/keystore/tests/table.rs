@@ -32,7 +32,8 @@ fn step() -> impl Strategy<Value = Step> {
 fn item(key: u8, value: u8) -> Item {
     let (key, value) = (&[key], &[value]);
     let marks = Marks { stale: false, claimed: false };
-    let item = ItemView { key, flags: 0, cas: 1, deadline_ms: 0, marks, value };
+    let item =
+        ItemView { key, flags: 0, cas: 1, deadline_ms: 0, marks, value, ..ItemView::default() };
     Item::build(&mut Vec::new(), &Head { item, index: 1, now_ms: 0 }, b"")
 }
 

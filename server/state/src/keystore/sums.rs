@@ -1,0 +1,116 @@
+//! The sums over live items: of each database, and of those that expire in each step. With them, any
+//! number of items expires or is flushed at once (see `expiry`).
+
+use std::collections::BTreeMap;
+
+use model::operation::ALL_DATABASES;
+use model::transaction::Size;
+
+use super::item::Item;
+
+/// The sums over some items.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Sum {
+    /// The number of items.
+    pub items: u64,
+    /// Their memory, as [`Keystore::memory_bytes`](super::Keystore::memory_bytes) counts it.
+    pub memory_bytes: u64,
+    /// The wrapping sum of their hashes.
+    pub contents: u64,
+}
+
+impl Sum {
+    #[inline]
+    pub(super) fn of(item: &Item) -> Self {
+        Sum { items: 1, memory_bytes: item.memory_bytes(), contents: item.contents() }
+    }
+
+    #[inline]
+    pub(super) fn add(&mut self, other: Sum) {
+        self.items = self.items.wrapping_add(other.items);
+        self.memory_bytes = self.memory_bytes.wrapping_add(other.memory_bytes);
+        self.contents = self.contents.wrapping_add(other.contents);
+    }
+
+    /// The subtraction wraps around. If a memory error has changed an item, the sums become wrong,
+    /// and the replicas notice that when they compare their digests.
+    #[inline]
+    pub(super) fn subtract(&mut self, other: Sum) {
+        self.items = self.items.wrapping_sub(other.items);
+        self.memory_bytes = self.memory_bytes.wrapping_sub(other.memory_bytes);
+        self.contents = self.contents.wrapping_sub(other.contents);
+    }
+}
+
+/// See the top of this file. Step 0 stands for items that never expire.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Sums {
+    /// For each database: all items, and the number of those that expire.
+    databases: [(Sum, u64); ALL_DATABASES],
+    /// The items that expire, by their step and their database.
+    steps: BTreeMap<(u64, u8), Sum>,
+}
+
+impl Sums {
+    #[inline]
+    pub(super) fn add(&mut self, db: u8, step_ms: u64, sum: Sum) {
+        let (all, expiring) = &mut self.databases[usize::from(db)];
+        all.add(sum);
+        if step_ms != 0 {
+            *expiring += sum.items;
+            self.steps.entry((step_ms, db)).or_default().add(sum);
+        }
+    }
+
+    #[inline]
+    pub(super) fn subtract(&mut self, db: u8, step_ms: u64, sum: Sum) {
+        let (all, expiring) = &mut self.databases[usize::from(db)];
+        all.subtract(sum);
+        if step_ms != 0
+            && let Some(step) = self.steps.get_mut(&(step_ms, db))
+        {
+            *expiring = expiring.saturating_sub(sum.items);
+            step.subtract(sum);
+            if step.items == 0 {
+                self.steps.remove(&(step_ms, db));
+            }
+        }
+    }
+
+    /// Adds the sums of other items.
+    pub(super) fn merge(&mut self, other: Sums) {
+        for ((all, expiring), (sum, more)) in self.databases.iter_mut().zip(other.databases) {
+            all.add(sum);
+            *expiring += more;
+        }
+        other.steps.into_iter().for_each(|(at, sum)| self.steps.entry(at).or_default().add(sum));
+    }
+
+    /// Takes out the items of the next step, if that has ended by `clock_ms`.
+    #[inline]
+    pub(super) fn expire(&mut self, clock_ms: u64) -> Option<Sum> {
+        let (&(step_ms, db), &sum) =
+            self.steps.first_key_value().filter(|(at, _)| at.0 <= clock_ms)?;
+        self.subtract(db, step_ms, sum);
+        Some(sum)
+    }
+
+    /// Takes out all items of a database.
+    pub(super) fn clear(&mut self, db: u8) -> Sum {
+        let (all, expiring) = std::mem::take(&mut self.databases[usize::from(db)]);
+        if expiring > 0 {
+            self.steps.retain(|(_, of), _| *of != db);
+        }
+        all
+    }
+
+    #[inline]
+    pub(super) fn first_step_ms(&self) -> Option<u64> {
+        self.steps.first_key_value().map(|((step_ms, _), _)| *step_ms)
+    }
+
+    pub(super) fn size(&self, db: u8) -> Size {
+        let (Sum { items, memory_bytes: bytes, .. }, expiring) = self.databases[usize::from(db)];
+        Size { items, expiring, bytes }
+    }
+}

@@ -1,0 +1,126 @@
+//! The keystore as a transaction reads it: as it is, or with a leader's [`Lookahead`].
+
+use model::operation::{ItemType, ItemView, Stamp};
+use model::transaction::{Facts, Size, Source, Stored};
+
+use super::item::Item;
+use super::table::SHARDS;
+use super::{Keystore, Lookahead, hash};
+
+/// Cursors have at most so many bits, so that JavaScript's numbers can hold them.
+const CURSOR_BITS: u32 = 53;
+
+/// See the top of this file.
+pub struct View<'a> {
+    /// The applied state.
+    pub keystore: &'a Keystore,
+    /// The entries after it.
+    pub lookahead: Option<&'a Lookahead>,
+    /// With a lookahead, the stamp of the next entry. Without one, it has no effect on items.
+    pub now: Stamp,
+    /// Collects the facts, if a command asks for them.
+    pub facts: &'a dyn Fn() -> Facts,
+}
+
+impl View<'_> {
+    #[inline]
+    fn item(&self, db: u8, key: &[u8]) -> Option<&Item> {
+        match self.lookahead {
+            Some(lookahead) => lookahead.get(self.keystore, (db, key), self.now.clock_ms),
+            None => self.keystore.find_item(self.keystore.table.hash_in(db, key), key),
+        }
+    }
+
+    /// The item that the table has under `key`, alive or not.
+    fn in_table(&self, db: u8, key: &[u8]) -> Option<&Item> {
+        self.keystore.table.get(self.keystore.table.hash_in(db, key), key)
+    }
+
+    /// The keys that the lookahead has changed.
+    fn changed(&self, db: u8) -> impl Iterator<Item = &[u8]> {
+        self.lookahead
+            .into_iter()
+            .flat_map(move |it| it.changed[usize::from(db)].keys().map(|key| &**key))
+    }
+
+    /// The cursor of the first shard. The order of a table depends on its seed, so the cursors of
+    /// other tables must differ.
+    fn first_cursor(&self) -> u64 {
+        let name = hash::chained(b"cursor", self.keystore.table.hasher().seed());
+        (name >> (u64::BITS - CURSOR_BITS)) & !(SHARDS as u64 - 1)
+    }
+}
+
+impl Source for View<'_> {
+    fn now(&self) -> Stamp {
+        self.now
+    }
+
+    fn revision(&self) -> u64 {
+        self.lookahead.map_or(self.keystore.applied(), Lookahead::through)
+    }
+
+    fn cas_counter(&self) -> u64 {
+        self.lookahead.map_or(self.keystore.cas_counter(), |lookahead| lookahead.cas_counter)
+    }
+
+    fn get(&self, db: u8, key: &[u8]) -> Option<Stored> {
+        let item = self.item(db, key)?;
+        item.use_at(self.now.clock_ms, true);
+        let ItemView { item_type, flags, deadline_ms, cas, .. } = item.view();
+        let (value, revision) = (item.share_value(), item.index());
+        Some(Stored { item_type, value, flags, deadline_ms, cas, revision })
+    }
+
+    fn was_stored_after(&self, db: u8, key: &[u8], revision: u64) -> bool {
+        let changed = self.lookahead.and_then(|it| it.changed[usize::from(db)].get(key));
+        changed.is_some_and(|changed| changed.index > revision)
+            || self.in_table(db, key).is_some_and(|item| item.index() > revision)
+            || self.keystore.removals.may_have_had(self.keystore.table.hash_in(db, key), revision)
+    }
+
+    fn size(&self, db: u8) -> Size {
+        let Self { keystore, lookahead, now, .. } = *self;
+        let is_flushed = lookahead.is_some_and(|it| it.flushes(keystore, db, now.clock_ms));
+        let mut size = if is_flushed { Size::default() } else { keystore.size(db) };
+        for key in self.changed(db) {
+            let counts = |item: &&Item| !is_flushed && keystore.position.alive.holds(item);
+            for (item, sign) in
+                [(self.item(db, key), 1), (self.in_table(db, key).filter(counts), -1)]
+            {
+                let Some(item) = item else { continue };
+                let add =
+                    |sum: u64, more: u64| sum.saturating_add_signed(sign * more.cast_signed());
+                size.items = add(size.items, 1);
+                size.expiring = add(size.expiring, u64::from(item.deadline_ms() != 0));
+                size.bytes = add(size.bytes, item.memory_bytes());
+            }
+        }
+        size
+    }
+
+    fn scan(&self, db: u8, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
+        let first = self.first_cursor();
+        let at = cursor.checked_sub(first).filter(|at| *at < SHARDS as u64).unwrap_or(0) as usize;
+        let (passed, items) = self.keystore.table.next_items(at);
+        let (is_last, mut examined) = (at + passed == SHARDS, 0);
+        let Keystore { position, tombstones, .. } = self.keystore;
+        for item in items.inspect(|_| examined += 1).filter(|item| item.db() == db) {
+            let item = match self.lookahead {
+                Some(_) => self.item(db, item.key()),
+                None => Some(item).filter(|item| position.alive.shows(item, tombstones)),
+            };
+            item.into_iter().for_each(|item| visit(item.key(), item.item_type()));
+        }
+        if is_last {
+            let new = self.changed(db).filter(|key| self.in_table(db, key).is_none());
+            new.filter_map(|key| self.item(db, key))
+                .for_each(|item| visit(item.key(), item.item_type()));
+        }
+        (if is_last { 0 } else { first + (at + passed) as u64 }, examined)
+    }
+
+    fn facts(&self) -> Facts {
+        (self.facts)()
+    }
+}

@@ -1,0 +1,100 @@
+//! Changes single items in the table, and keeps the sums and indexes in step.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use model::operation::{Change, ItemView, Marks, NewValue, is_plain_key};
+use model::response::Missing;
+
+use super::Keystore;
+use super::item::{self, Head, Item};
+use super::sums::Sum;
+
+impl Keystore {
+    #[inline]
+    pub(super) fn change(&mut self, hash: u64, key: &[u8], change: Change<'_>) {
+        match change {
+            Change::Keep => {}
+            Change::Remove => self.remove(hash, key),
+            Change::Mark { deadline_ms, marks } => self.mark(hash, key, deadline_ms, marks),
+            Change::Put { flags, deadline_ms, marks, cas, value } => {
+                self.position.cas_counter += 1;
+                let cas = cas.unwrap_or(self.position.cas_counter);
+                let head = ItemView { key, flags, cas, deadline_ms, marks, ..ItemView::default() };
+                self.put(hash, head, value);
+            }
+        }
+    }
+
+    /// Gives an item another deadline and other marks, if there is one.
+    pub(super) fn mark(&mut self, hash: u64, key: &[u8], deadline_ms: u64, marks: Marks) {
+        if let Some(ItemView { db, item_type, flags, cas, .. }) = self.find(hash, key) {
+            let head = ItemView { db, key, item_type, flags, cas, deadline_ms, marks, value: b"" };
+            self.put(hash, head, NewValue::Appended(b""));
+        }
+    }
+
+    /// Stores an item like `item` with this value.
+    pub(super) fn put(&mut self, hash: u64, item: ItemView<'_>, value: NewValue<'_>) {
+        self.may_be_stale |= item.marks.stale;
+        let ItemView { db, deadline_ms, .. } = item;
+        let head = Head { item, index: self.position.applied, now_ms: self.now_ms() };
+        let mut digits = itoa::Buffer::new();
+        let hasher = self.table.hasher();
+        let shard = self.table.shard_mut(hash);
+        let Some(item) = shard.get_mut(hash, head.item.key, hasher) else {
+            let value = item::whole(value, &mut digits);
+            let item = Item::build(&mut self.scratch, &head.with(value), b"");
+            let sum = Sum::of(&item);
+            self.locks.stored(&item);
+            shard.insert(hash, item, hasher);
+            if is_plain_key(db, head.item.key) {
+                self.table.index.add(head.item.key);
+            }
+            return self.born(db, deadline_ms, sum);
+        };
+        let (was_alive, old_deadline_ms) = (self.position.alive.holds(item), item.deadline_ms());
+        let before = Sum::of(item);
+        if let Some(digest) = &mut self.digest {
+            digest.leaves(item, before);
+        }
+        let new = match value {
+            NewValue::Appended(value) => {
+                Some(Item::build(&mut self.scratch, &head.with(item.view().value), value))
+            }
+            NewValue::Prepended(value) => {
+                Some(Item::build(&mut self.scratch, &head.with(value), item.view().value))
+            }
+            NewValue::Whole(_) | NewValue::Number(_) => {
+                let head = head.with(item::whole(value, &mut digits));
+                match item.overwrite(&head) {
+                    true => None,
+                    false => Some(Item::build(&mut self.scratch, &head, b"")),
+                }
+            }
+        };
+        if let Some(new) = new {
+            keep(&self.kept, item);
+            *item = new;
+        }
+        self.locks.stored(item);
+        let after = Sum::of(item);
+        self.gone(was_alive, db, old_deadline_ms, before);
+        self.born(db, deadline_ms, after);
+    }
+
+    pub(super) fn remove(&mut self, hash: u64, key: &[u8]) {
+        self.miss_reasons.note(hash, Missing::Absent);
+        let hasher = self.table.hasher();
+        if let Some(item) = self.table.shard_mut(hash).remove(hash, key, hasher) {
+            self.leave(hash, &item);
+        }
+    }
+}
+
+/// Counts an item that was replaced or removed, if something else still shares it.
+#[inline]
+pub(super) fn keep(kept: &AtomicU64, item: &Item) {
+    if item.is_shared() {
+        kept.fetch_add(item.encoded_bytes() as u64, Ordering::Relaxed);
+    }
+}
