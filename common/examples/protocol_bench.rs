@@ -26,7 +26,8 @@ const VALUE: [u8; 100] = [b'v'; 100];
 /// Answers as a server would that has one item under every key.
 fn respond(request: &Request, out: &mut Replies) {
     let (flags, cas, deadline_ms, marks) = (0, 7, 0, Marks::default());
-    let item = ItemView { key: KEY, flags, cas, deadline_ms, marks, value: &VALUE };
+    let item =
+        ItemView { key: KEY, flags, cas, deadline_ms, marks, value: &VALUE, ..ItemView::default() };
     let found = &black_box(Found { item, was_read: true, idle_s: 0, ttl_s: None });
     let hit = Hit { found, share: &|| Bytes::from_static(&VALUE) };
     if request.is_write() {

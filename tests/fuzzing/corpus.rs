@@ -167,6 +167,7 @@ pub(crate) fn forwards() -> Vec<Bytes> {
 fn report(cluster: ClusterId, record: &MemberRecord) -> Report {
     let (id, address) = (record.id, record.info.peer);
     Report {
+        newest_format: 3,
         info: record.info.clone(),
         member: Some((cluster, id)),
         list_version: 2_000_000_003,

@@ -166,7 +166,8 @@ impl Batch {
     /// Otherwise, each batch of a deep pipeline could wait in vain for the full time, one after the
     /// other.
     pub fn time_left(&self) -> Duration {
-        let is_listing = matches!(self.requests[..], [Request::List(_)]);
+        let is_listing = matches!(self.requests[..], [Request::List(_)])
+            || matches!(&self.requests[..], [Request::Transaction(only)] if only.lists_keys());
         let deadline = if is_listing { LIST_DEADLINE } else { self.answer_within };
         deadline.saturating_sub(self.waited)
     }

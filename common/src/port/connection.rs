@@ -279,13 +279,20 @@ impl<C: Codec> Connection<C> {
                 None
             }
             Request::Answered { close, .. } => close.then_some(Next::CloseOnError),
-            Request::List(_) | Request::Get { .. } | Request::Write { .. } if request.is_long() => {
+            Request::List(_)
+            | Request::Get { .. }
+            | Request::Write { .. }
+            | Request::Transaction(_)
+                if request.is_long() =>
+            {
                 Some(Next::Parse)
             }
             Request::List(_)
             | Request::Get { .. }
             | Request::MetaGet { .. }
             | Request::Write { .. }
+            | Request::Transaction(_)
+            | Request::Replied(_)
             | Request::Version
             | Request::Stats { .. }
             | Request::Verbosity { .. }

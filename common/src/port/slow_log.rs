@@ -219,7 +219,11 @@ fn describe(request: &Request) -> (&'static str, Option<&[u8]>, Option<usize>) {
         Request::Verbosity { .. } => ("verbosity", None, None),
         Request::Discover { .. } => ("get-servers", None, None),
         Request::Quit => ("quit", None, None),
-        Request::Answered { .. } => ("other", None, None),
+        Request::Transaction(transaction) => {
+            let key = transaction.keys().next().map(|(_, key)| key);
+            (transaction.name(), key, Some(transaction.body().len()))
+        }
+        Request::Answered { .. } | Request::Replied(_) => ("other", None, None),
     }
 }
 

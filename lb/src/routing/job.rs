@@ -120,6 +120,10 @@ impl Job {
         (self.end - self.cursor) as u64
     }
 
+    pub(super) fn has_transactions(&self) -> bool {
+        self.slice().iter().any(|request| request.transaction().is_some())
+    }
+
     pub(super) fn is_write(&self) -> bool {
         self.is_write
     }

@@ -268,6 +268,9 @@ impl<W: Wire> Router<W> {
     }
 
     fn send(&mut self, now: Duration, over: LinkId, mut job: Job) {
+        if self.routes.lacks_transactions && job.has_transactions() {
+            return self.give_up(job, Refusal::NotUpgraded);
+        }
         let mut ids = job.attempt.ids();
         if job.is_write() {
             let requests = job.slice().len();

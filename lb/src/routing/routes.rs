@@ -10,6 +10,8 @@ pub struct Routes {
     /// The links of the followers and the leader, in a fixed order. Empty without a leader. Each of
     /// these servers passes on to the leader what only the leader can do.
     pub(crate) servers: Vec<LinkId>,
+    /// Whether one of these servers has a program without transactions.
+    pub(crate) lacks_transactions: bool,
 }
 
 impl Routes {

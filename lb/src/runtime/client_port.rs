@@ -96,6 +96,8 @@ impl ClientPort {
             | Request::MetaGet { .. }
             | Request::List(_)
             | Request::Write { .. }
+            | Request::Transaction(_)
+            | Request::Replied(_)
             | Request::Version
             | Request::Verbosity { .. }
             | Request::Quit

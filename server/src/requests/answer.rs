@@ -70,10 +70,19 @@ impl Driver {
                 prefetch::of_next_reads(&self.keystore, job);
             }
             let refusal = if request.is_write() { job.refusal() } else { None };
+            if !is_past && request.transaction().is_some_and(|it| !it.needs().entry) {
+                if self.answer_reading(job) {
+                    job.pass();
+                }
+                continue;
+            }
             let limit = job.reply_limit();
             let to = &mut job.batch.responder(job.cursor);
             match to.request {
-                Request::Write { .. } => match refusal {
+                Request::Transaction(transaction) if !transaction.needs().entry => {
+                    to.send(Response::Refused(Refusal::NoLeader));
+                }
+                Request::Write { .. } | Request::Transaction(_) => match refusal {
                     Some(why) => to.send(Response::Refused(why)),
                     None => return,
                 },
@@ -95,6 +104,7 @@ impl Driver {
                 Request::Version
                 | Request::Verbosity { .. }
                 | Request::Quit
+                | Request::Replied(_)
                 | Request::Answered { .. } => to.send(Response::Done),
             }
             job.pass();

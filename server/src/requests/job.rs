@@ -12,6 +12,7 @@ use model::operation::Operation;
 use model::refusal::Refusal;
 use model::request::{Kind, Left, Request};
 use model::response::{Items, Response};
+use model::transaction::Transaction;
 use state::command::RequestId;
 
 use super::ForwardId;
@@ -37,6 +38,8 @@ pub(super) struct Job {
     pub(super) waits: Waits,
     /// The cluster's time when this leader first tried to answer its reads.
     pub(super) read_at_ms: Option<u64>,
+    /// Whether any of its requests is a transaction.
+    pub(super) has_transactions: bool,
     /// Writes that are not executed here: their positions, and the reasons.
     refused: BTreeMap<usize, Refusal>,
     /// Number of writes that were not applied because their session is unknown. `applied` counts
@@ -67,6 +70,7 @@ impl Job {
         let attempt = Attempt::named(ids);
         let refused = BTreeMap::new();
         Box::new(Job {
+            has_transactions: batch.requests.iter().any(|request| request.transaction().is_some()),
             batch,
             cursor: 0,
             deadline,
@@ -90,6 +94,14 @@ impl Job {
     /// Whether the batch comes from a client of this server that has named its writes.
     pub(super) fn is_named_by_client(&self) -> bool {
         self.forwarded.is_none() && self.attempt.is_named() && !self.attempt.is_named_here()
+    }
+
+    /// This server wanted to forward the batch, but leads now. Unless another server may have executed
+    /// it, it is treated as new and waits for its own entries.
+    pub(super) fn forget_own_ids(&mut self) {
+        if self.attempt.is_named_here() && !self.attempt.is_exposed() {
+            self.attempt = Attempt::default();
+        }
     }
 
     /// Whether no write of the batch was applied, in each case because the session is unknown.
@@ -125,7 +137,7 @@ impl Job {
     /// The highest need of the remaining requests: a write that is not refused, else a read.
     /// `None`: nothing.
     pub(super) fn need(&self) -> Option<Kind> {
-        if self.writes().next().is_some() {
+        if self.entries().next().is_some() {
             return Some(Kind::Write);
         }
         if self.is_about_this_server() {
@@ -138,13 +150,26 @@ impl Job {
         self.left().iter().any(is_read).then_some(Kind::Read)
     }
 
-    /// The remaining writes that are not refused, with their positions.
-    pub(super) fn writes(&self) -> impl Iterator<Item = (usize, &Operation<Bytes>)> {
+    /// The remaining requests that need an entry and are not refused, with their positions.
+    pub(super) fn entries(&self) -> impl Iterator<Item = (usize, &Request)> {
         let left = self.batch.requests.iter().enumerate().skip(self.cursor);
-        left.filter_map(|(position, request)| {
-            let Request::Write { operation, .. } = request else { return None };
-            (!self.refused.contains_key(&position)).then_some((position, operation))
+        left.filter(|(position, request)| {
+            request.is_write() && !self.refused.contains_key(position)
         })
+    }
+
+    /// The operations of these, up to the first transaction.
+    pub(super) fn writes(&self) -> impl Iterator<Item = (usize, &Operation<Bytes>)> {
+        self.entries().map_while(|(position, request)| {
+            let Request::Write { operation, .. } = request else { return None };
+            Some((position, operation))
+        })
+    }
+
+    /// The remaining transactions.
+    pub(super) fn transactions(&self) -> impl Iterator<Item = &Transaction> {
+        let left = if self.has_transactions { self.left() } else { &[] };
+        left.iter().filter_map(Request::transaction)
     }
 
     /// Refuses the writes at these positions, for this reason.
@@ -154,7 +179,7 @@ impl Job {
 
     /// Refuses all remaining writes.
     pub(super) fn refuse_writes(&mut self, why: Refusal) {
-        let positions = self.writes().map(|(position, _)| position).collect();
+        let positions = self.entries().map(|(position, _)| position).collect();
         self.refuse(positions, why);
     }
 
@@ -179,7 +204,8 @@ impl Job {
     /// What is left gets new ids. So a write stays that an earlier sending may have executed, when
     /// values were smaller. Then values without room are answered by errors.
     pub(super) fn leave_too_much(&mut self, items: &impl Items) {
-        if self.forwarded.is_some() && !self.batch.has_rest() {
+        // The replies to transactions are measured as they are made.
+        if self.forwarded.is_some() && !self.batch.has_rest() && !self.has_transactions {
             let may_be_done = |left: &Left| {
                 let at = self.batch.requests.len() - left.requests;
                 self.attempt.is_exposed() && self.batch.requests[at..].iter().any(Request::is_write)

@@ -7,6 +7,7 @@
 //! | `route.rs`, `job.rs` | the way that a batch takes, and its progress |
 //! | `admission/` | limits and obstacles that refuse a request |
 //! | `proposals.rs`, `reads/`, `forwarding.rs` | batches that wait: for the log, a read index, the leader |
+//! | `transactions/` | the leader runs commands and scripts, and proposes their effects |
 //! | `apply/`, `answer.rs` | committed entries and snapshots reach the state; replies |
 //! | `time/` | the cluster's time, and expiry |
 //! | `cluster/` | the leader, the members, their versions, the settings |
@@ -76,6 +77,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod time;
+mod transactions;
 
 use std::time::Duration;
 
@@ -99,6 +101,7 @@ use reads::Reads;
 use status::stats::Telemetry;
 use time::Clock;
 use time::expiry::Expiry;
+use transactions::Transactions;
 
 pub use actions::Actions;
 pub use apply::integrity::{DigestReport, IntegrityFailure, IntegrityOptions};
@@ -147,6 +150,7 @@ pub struct Driver {
     reads: Reads,
     /// Batches that wait for a leader, or for its answer.
     forwarding: Forwarding,
+    transactions: Transactions,
     obstacles: Obstacles,
     admission: Admission,
     versions: Versions,
@@ -169,6 +173,7 @@ impl Driver {
             proposals: Proposals::default(),
             reads: Reads::default(),
             forwarding: Forwarding::new(&process),
+            transactions: Transactions::default(),
             obstacles: Obstacles::default(),
             admission: Admission::default(),
             versions: Versions::new(process.newest),
@@ -243,7 +248,8 @@ impl Driver {
         if self.has_more_to_apply() {
             return 0;
         }
-        self.node.next_deadline().min(self.next_piece())
+        let waits_until = self.transactions.next().unwrap_or(Time::MAX);
+        self.node.next_deadline().min(self.next_piece()).min(waits_until)
     }
 
     /// When the next piece of the long work is due; never, if there is none.
@@ -297,6 +303,7 @@ impl Driver {
             self.propose_own(now, check);
         }
         self.work_in_background(now);
+        self.transactions.tick(&self.keystore);
         self.forwarding.unpark |= !self.forwarding.parked.is_empty();
         self.telemetry.recent.tick(now.mono_us, self.node.commit(), &self.keystore);
     }

@@ -65,6 +65,8 @@ pub(super) fn too_much(
                 bytes += touch.keys().map(|key| answer_bytes(items, key)).sum::<usize>();
             }
             Request::Write { .. }
+            | Request::Transaction(_)
+            | Request::Replied(_)
             | Request::List(_)
             | Request::Version
             | Request::Stats { .. }

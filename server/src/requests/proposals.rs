@@ -44,6 +44,14 @@ pub(super) struct Proposals {
     buffer: BytesMut,
 }
 
+/// The entries of a batch.
+#[derive(Clone, Copy)]
+pub(super) struct Span {
+    pub(super) first: Index,
+    pub(super) last: Index,
+    pub(super) term: Term,
+}
+
 struct Proposed {
     first: Index,
     last: Index,
@@ -61,10 +69,10 @@ impl Proposals {
         now: Now,
         node: &mut Node,
         stamp: Stamp,
-        mut job: Box<Job>,
+        job: Box<Job>,
         cost: Cost,
     ) -> Option<Box<Job>> {
-        let mut range = None;
+        let mut span = None;
         for (position, operation) in job.writes() {
             let command = Command::write(stamp, job.id_of(position), operation.borrowed());
             let payload = match job.batch.encoded.get(position) {
@@ -75,9 +83,16 @@ impl Proposals {
                 None => self.payload(operation.encoded_bytes(), |out| command.encode(out)),
             };
             let Ok((index, term)) = node.propose(now.mono_us, payload) else { break };
-            range.get_or_insert((index, index, term)).1 = index;
+            span.get_or_insert(Span { first: index, last: index, term }).last = index;
         }
-        let Some((first, last, term)) = range else { return Some(job) };
+        let Some(span) = span else { return Some(job) };
+        self.wait(now, span, job, cost);
+        None
+    }
+
+    /// Keeps a batch until the entries that were just proposed for it are applied.
+    pub(super) fn wait(&mut self, now: Now, span: Span, mut job: Box<Job>, cost: Cost) {
+        let Span { first, last, term } = span;
         job.waits.begin(Wait::Majority, now.mono());
         // The new batch is not always the last. There may be batches from an earlier term after it:
         // their entries were truncated here but can still be committed.
@@ -86,11 +101,14 @@ impl Proposals {
         self.waiting.insert(at, Proposed { first, last, term, cost, job: Some(job) });
         self.cost.growth += cost.growth;
         self.cost.opens += cost.opens;
-        None
     }
 
     /// The payload of an entry. `encode` appends a stamp, and an operation of this length.
-    fn payload(&mut self, operation_bytes: usize, encode: impl FnOnce(&mut BytesMut)) -> Payload {
+    pub(super) fn payload(
+        &mut self,
+        operation_bytes: usize,
+        encode: impl FnOnce(&mut BytesMut),
+    ) -> Payload {
         let bytes = STAMP_BYTES + operation_bytes;
         if self.buffer.capacity() < bytes {
             self.buffer = BytesMut::with_capacity(ENCODE_CHUNK_BYTES.max(bytes));

@@ -4,12 +4,14 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use common::cluster::forward::{Attempt, Ended, ForwardReply, Next, Rejection, Unnamed};
+use common::cluster::forward::{Ended, ForwardReply, Next, Rejection, Unnamed};
 use common::port::{Batch, Wait};
 use common::telemetry::counts::Counted;
 use model::operation::Stamp;
 use model::refusal::Refusal;
 use model::request::Kind;
+use model::transaction::Transaction;
+use model::version::TRANSACTIONS;
 use raft::NodeId;
 use state::command::{Action, Command, Payload};
 use state::keystore::Victims;
@@ -43,7 +45,8 @@ impl Driver {
             Some(Kind::Read) => match self.node.leader() {
                 Some(leader)
                     if leader != self.node.id()
-                        && !self.can_read()
+                        && (!self.can_read()
+                            || job.transactions().any(Transaction::has_cursor))
                         && !job.is_about_this_server() =>
                 {
                     self.hand_on(now, leader, job);
@@ -88,6 +91,10 @@ impl Driver {
             }
             job.refuse_writes(why);
         }
+        if job.proposes_transactions() {
+            job.forget_own_ids();
+            return self.propose_transactions(now, stamp, job);
+        }
         let Driver { admission, node, keystore, proposals, .. } = self;
         // The keystore's clock stands still between writes.
         let now_here = Now { wall_ms: stamp.clock_ms, ..now };
@@ -100,11 +107,7 @@ impl Driver {
         if !job.has_writes() {
             return self.route(now, job);
         }
-        if job.attempt.is_named_here() && !job.attempt.is_exposed() {
-            // This server wanted to forward the batch, but leads now. No other server can have
-            // executed it, so it is treated as new and waits for its own entries.
-            job.attempt = Attempt::default();
-        }
+        job.forget_own_ids();
         if let Some(job) = self.proposals.propose(now, &mut self.node, stamp, job, cost) {
             // Too much is uncommitted, or leadership moves. The batch waits here or at its
             // forwarder: some clients avoid a server for seconds after a single error.
@@ -180,6 +183,9 @@ impl Driver {
     pub(super) fn hand_on(&mut self, now: Now, leader: NodeId, mut job: Box<Job>) {
         if job.batch.stays_here {
             return job.give_up(Refusal::NoLeader);
+        }
+        if job.has_transactions && !self.versions.may_share(leader, TRANSACTIONS) {
+            return job.give_up(Refusal::NotUpgraded);
         }
         let mut ids = job.attempt.ids();
         match job.forwarded {

@@ -263,7 +263,12 @@ impl Plan {
         let SessionPlan { spare: Some(spare), replies, spared } = self.sessions else {
             return Limits::default();
         };
-        Limits { sessions: self.hosts + self.lbs + spare, replies, spared_us: spared }
+        Limits {
+            sessions: self.hosts + self.lbs + spare,
+            replies,
+            spared_us: spared,
+            ..Limits::default()
+        }
     }
 
     /// Size of a snapshot's chunks in bytes.

@@ -114,6 +114,9 @@ pub struct Report {
     /// Why it serves no clients, if it cannot honour these settings.
     #[serde(default)]
     pub closed: Option<String>,
+    /// The newest [format](model::version) that its program speaks; 0 before format 3.
+    #[serde(default)]
+    pub newest_format: u32,
 }
 
 /// Why a server asked to be elected.
@@ -195,6 +198,7 @@ impl Report {
     /// The report of a server that is in no cluster and holds nothing.
     pub fn fresh(info: MemberInfo, pid: u32) -> Self {
         Report {
+            newest_format: model::version::NEWEST,
             info,
             member: None,
             role: Role::Fresh,

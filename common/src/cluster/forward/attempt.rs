@@ -108,7 +108,10 @@ impl Ended {
             Refusal::SessionUnknown => Some(Ended::SessionUnknown),
             Refusal::SessionOver => Some(Ended::SessionOver),
             Refusal::OutcomeUnknown => Some(Ended::Lost),
-            Refusal::TooLarge | Refusal::OutOfMemory | Refusal::ReplyTooLarge => None,
+            Refusal::TooLarge
+            | Refusal::OutOfMemory
+            | Refusal::ReplyTooLarge
+            | Refusal::NotUpgraded => None,
         }
     }
 

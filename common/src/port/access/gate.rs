@@ -69,6 +69,9 @@ impl Gate {
             return request;
         }
         if let Some(rights) = &self.rights {
+            if let Request::Transaction(transaction) = &mut request {
+                transaction.scope = rights.scope();
+            }
             if !rights.allow(&request) {
                 return Request::answered(C::word(Notice::NotPermitted), request.noreply());
             }

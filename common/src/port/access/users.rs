@@ -22,6 +22,7 @@ use bytes::Bytes;
 use model::limits::MAX_LOGIN_BYTES;
 use model::request::Request;
 use model::settings::{ClusterSettings, MAX_USERS, PasswordHash, StoredUser, TOO_MANY_USERS};
+use model::transaction::Scope;
 use ring::digest::{SHA256, digest};
 
 use crate::cluster::ids::ClusterId;
@@ -225,7 +226,12 @@ impl Rights {
         self.writes && self.prefix.is_empty()
     }
 
-    /// Whether these rights allow the request.
+    /// The same rights, for a transaction.
+    pub(super) fn scope(&self) -> Scope {
+        Scope { prefix: self.prefix.clone(), is_read_only: !self.writes }
+    }
+
+    /// Whether these rights allow the request. A transaction must have their [scope](Self::scope).
     pub(super) fn allow(&self, request: &Request) -> bool {
         let is_mine = |key: &[u8]| key.starts_with(&self.prefix);
         match request {
@@ -233,7 +239,9 @@ impl Rights {
             Request::MetaGet { key, .. } => is_mine(key),
             Request::List(list) => is_mine(&list.prefix),
             Request::Write { operation, .. } => self.writes && operation.stays_within(&self.prefix),
+            Request::Transaction(transaction) => transaction.is_allowed(),
             Request::Stats { .. }
+            | Request::Replied(_)
             | Request::Discover { .. }
             | Request::Version
             | Request::Verbosity { .. }

@@ -31,7 +31,15 @@ pub(super) struct Memory {
 }
 
 fn send_item(key: &[u8], value: &Bytes, to: &mut Responder<'_>) {
-    let item = ItemView { key, flags: 0, cas: 0, deadline_ms: 0, marks: Marks::default(), value };
+    let item = ItemView {
+        key,
+        flags: 0,
+        cas: 0,
+        deadline_ms: 0,
+        marks: Marks::default(),
+        value,
+        ..ItemView::default()
+    };
     let found = &Found { item, was_read: false, idle_s: 0, ttl_s: None };
     to.send(Response::Item(Hit { found, share: &|| value.clone() }));
 }

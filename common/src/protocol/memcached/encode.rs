@@ -5,6 +5,7 @@ use model::operation::{Fetch, MAX_DIGITS, Operation, Outcome, put_fields};
 use model::refusal::Refusal;
 use model::request::{Confirm, Form, Request};
 use model::response::{Hit, Response, Statistics};
+use model::transaction::Reply;
 
 use super::binary::{put_item, put_outcome};
 use super::refusals::line_of;
@@ -30,6 +31,7 @@ pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
             }
         }
         Response::Written { outcome, cas, item } => written(request, outcome, cas, item, out),
+        Response::Replied(reply) => replied(reply, &mut out.text),
         Response::Listed { found, now_ms } => {
             if let Request::List(list) = request {
                 list::write_item(list, found, now_ms, &mut out.text);
@@ -132,10 +134,20 @@ fn written(
     }
 }
 
+/// Answers `txn`: a line with the length, and a block with the reply.
+fn replied(reply: &Reply, out: &mut BytesMut) {
+    let mut block = Vec::new();
+    reply.encode(&mut block);
+    put_line(&format!("TXN {}", block.len()), out);
+    out.put_slice(&block);
+    out.put_slice(b"\r\n");
+}
+
 fn done(request: &Request, out: &mut BytesMut) {
     match request {
         Request::Version => put_line(VERSION_REPLY, out),
         Request::Answered { reply, .. } => put_line(reply, out),
+        Request::Replied(reply) => out.put_slice(reply),
         Request::Quit => {}
         Request::Verbosity { .. }
         | Request::Stats { .. }
@@ -143,6 +155,7 @@ fn done(request: &Request, out: &mut BytesMut) {
         | Request::Get { .. }
         | Request::MetaGet { .. }
         | Request::List(_)
+        | Request::Transaction(_)
         | Request::Write { .. } => put_line(OK, out),
     }
 }

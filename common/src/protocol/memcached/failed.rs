@@ -42,7 +42,7 @@ fn next_reply(text: &[u8]) -> Option<(usize, bool)> {
     let mut words = line.trim_ascii_end().split(|byte| *byte == b' ');
     let size = match words.next()? {
         b"VALUE" => words.nth(2)?,
-        b"VA" => words.next()?,
+        b"VA" | b"TXN" => words.next()?,
         _ => return Some((line.len(), line.starts_with(SERVER_ERROR))),
     };
     let size: usize = str::from_utf8(size).ok()?.parse().ok()?;

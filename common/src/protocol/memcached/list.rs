@@ -165,7 +165,15 @@ mod tests {
 
     fn item(key: &[u8]) -> Found<'_> {
         let marks = Marks::default();
-        let item = ItemView { key, flags: 7, cas: 9, deadline_ms: 50_000, marks, value: b"value" };
+        let item = ItemView {
+            key,
+            flags: 7,
+            cas: 9,
+            deadline_ms: 50_000,
+            marks,
+            value: b"value",
+            ..ItemView::default()
+        };
         Found { item, was_read: true, idle_s: 3, ttl_s: Some(40) }
     }
 

@@ -39,6 +39,7 @@ lines! {
     TooLarge "object too large for cache"
     OutOfMemory "out of memory storing object"
     ReplyTooLarge "out of memory writing get response"
+    NotUpgraded "transactions need this release on all servers: finish the upgrade"
 }
 
 /// The answer to a value over the limit.

@@ -31,7 +31,9 @@ impl Wording {
             Outcome::NotFound => ("NOT_FOUND", Some("NF"), status::NOT_FOUND),
             Outcome::Deleted => ("DELETED", Some(META_DONE), status::DONE),
             Outcome::Touched => ("TOUCHED", Some(META_DONE), status::DONE),
-            Outcome::Opened | Outcome::Flushed => (OK, Some(META_DONE), status::DONE),
+            Outcome::Opened | Outcome::Flushed | Outcome::Replied => {
+                (OK, Some(META_DONE), status::DONE)
+            }
             Outcome::NonNumeric => (NON_NUMERIC, None, status::NO_NUMBER),
             Outcome::Number(_) => ("", Some(META_DONE), status::DONE),
             // Only `mg` has these outcomes, and it answers with the item.

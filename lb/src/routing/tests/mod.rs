@@ -126,7 +126,7 @@ impl World {
     fn leads(&mut self, leader: u64) {
         let up = |id: &LinkId| !self.links[id.0 as usize].closed.get();
         let servers = (0..3).map(LinkId).filter(up).collect();
-        let routes = Routes { leader: Some(LinkId(leader)), servers };
+        let routes = Routes { leader: Some(LinkId(leader)), servers, ..Routes::default() };
         self.router.handle_routes(self.now, routes);
     }
 

@@ -8,7 +8,7 @@ const TICK: Duration = Duration::from_millis(50);
 /// Only `servers` are connected; they follow the leader.
 fn unseen(world: &mut World, servers: &[u64]) {
     let servers = servers.iter().copied().map(LinkId).collect();
-    world.router.handle_routes(world.now, Routes { leader: None, servers });
+    world.router.handle_routes(world.now, Routes { servers, ..Routes::default() });
     world.settle();
 }
 

@@ -315,6 +315,12 @@ impl<P: Payload> Log<P> {
         self.drop_oldest(surplus);
     }
 
+    /// The entry at `index`, if it is in memory.
+    pub(crate) fn cached(&self, index: Index) -> Option<&Entry<P>> {
+        let at = usize::try_from(index.checked_sub(self.cache_first())?).ok()?;
+        self.cache.get(at).map(|cached| &cached.entry)
+    }
+
     /// The last entry, if it is in memory.
     pub(crate) fn newest(&self) -> Option<&Entry<P>> {
         self.cache.back().map(|cached| &cached.entry)

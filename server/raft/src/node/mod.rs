@@ -18,7 +18,7 @@ use crate::interface::config::{Config, Restored};
 use crate::interface::output::{DurableMark, Event, RoleKind};
 use crate::interface::status::Status;
 use crate::interface::types::{
-    Index, Membership, NodeId, Payload, Position, SnapshotMeta, Term, Time,
+    Entry, Index, Membership, NodeId, Payload, Position, SnapshotMeta, Term, Time,
 };
 use crate::log::Log;
 use crate::membership::Memberships;
@@ -299,6 +299,11 @@ impl<P: Payload> Node<P> {
     /// may be missing.
     pub fn commands_after(&self, index: Index) -> impl Iterator<Item = &P> {
         self.log.commands_after(index)
+    }
+
+    /// The entry at `index`, if it is in memory. One that was returned to be applied may be missing.
+    pub fn entry(&self, index: Index) -> Option<&Entry<P>> {
+        self.log.cached(index)
     }
 
     /// The membership in force, committed or not.

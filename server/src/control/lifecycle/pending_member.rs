@@ -113,6 +113,7 @@ impl PendingMember {
                 Request::Get { .. }
                 | Request::MetaGet { .. }
                 | Request::List(_)
+                | Request::Transaction(_)
                 | Request::Write { .. } => to.send(Response::Refused(why)),
                 Request::Discover { elasticache: true } => {
                     to.send(Response::Voters { version: 0, servers: &[] });
@@ -128,6 +129,7 @@ impl PendingMember {
                 }
                 Request::Version
                 | Request::Verbosity { .. }
+                | Request::Replied(_)
                 | Request::Quit
                 | Request::Answered { .. } => to.send(Response::Done),
             }

@@ -153,6 +153,7 @@ fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
             let flags = operation.store().map(|store| store.flags);
             Line { flags, deadline_ms: flags.and(line.deadline_ms.or(Some(0))), ..line }
         }
+        Action::Effects(_) => Line { op: Some("transaction"), ..line },
         Action::Clock => Line { op: Some("clock"), ..line },
         Action::Configure { change } => {
             let change = change_of(change).map(|change| change.in_words()).ok();

@@ -49,6 +49,7 @@ pub(super) fn log_line(
                 put_keys(out, packed_keys(keys));
                 out.push(b'\n');
             }
+            Action::Effects(_) => writeln!(out, "{index} (transaction)")?,
             Action::Write(Operation::OpenSession(_)) if !all => {}
             Action::Write(operation) | Action::Format0(operation) => {
                 operation_line(out, index, &operation)?;

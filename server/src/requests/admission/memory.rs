@@ -59,6 +59,13 @@ impl Admission {
         (cost, without_memory)
     }
 
+    /// Whether there is room for the effects of a transaction, which make the keystore grow by
+    /// `growth` bytes, beside those `under_way`.
+    pub(crate) fn admit(&mut self, keystore: &mut Keystore, growth: u64, under_way: u64) -> bool {
+        let (need, sweeps) = (Need { key: b"", item_bytes: growth, growth }, &mut { MOST_SWEEPS });
+        growth == 0 || make_room(keystore, need, under_way, sweeps, &mut self.victims)
+    }
+
     /// Takes the evictions that were chosen since the last call.
     pub(crate) fn take_victims(&mut self) -> Vec<Victims> {
         std::mem::take(&mut self.victims)
@@ -128,8 +135,9 @@ fn beyond_memory(
             Some(old) => bytes.saturating_sub(old) as u64,
             None => ITEM_OVERHEAD_BYTES + (key.len() + bytes) as u64,
         };
-        let under_way = (under_way + growth) as usize;
-        if more == 0 || make_room(keystore, key, bytes, under_way, &mut sweeps, victims) {
+        let item_bytes = ITEM_OVERHEAD_BYTES + (key.len() + bytes) as u64;
+        let need = Need { key, item_bytes, growth: more };
+        if more == 0 || make_room(keystore, need, under_way + growth, &mut sweeps, victims) {
             growth += more;
         } else {
             refused.push(position);
@@ -138,7 +146,18 @@ fn beyond_memory(
     (growth, refused)
 }
 
-/// Whether there is room for a value beside `under_way` bytes of others, maybe on credit. Deleted
+/// The memory that a write needs.
+#[derive(Clone, Copy)]
+struct Need<'a> {
+    /// Its key, which is not evicted for it.
+    key: &'a [u8],
+    /// The memory of what it stores.
+    item_bytes: u64,
+    /// The same without what that replaces.
+    growth: u64,
+}
+
+/// Whether there is room for a write beside `under_way` bytes of others, maybe on credit. Deleted
 /// items that are in the way are swept first, if `sweeps` allows it, then others are chosen for
 /// eviction.
 ///
@@ -146,19 +165,17 @@ fn beyond_memory(
 /// the keystore shrinks with each store, and none of them waits for all of that.
 fn make_room(
     keystore: &mut Keystore,
-    key: &[u8],
-    value_bytes: usize,
-    under_way: usize,
+    Need { key, item_bytes, growth }: Need<'_>,
+    under_way: u64,
     sweeps: &mut u32,
     victims: &mut Vec<Victims>,
 ) -> bool {
     let KeystoreLimits { memory_bytes: limit, evicts } = keystore.limits();
-    let item_bytes = ITEM_OVERHEAD_BYTES + (key.len() + value_bytes) as u64;
     // For an item that is larger than all memory, nothing needs to go.
     let may_evict = evicts && limit.is_some_and(|limit| item_bytes <= limit);
     let (at_most, mut freed) = (2 * item_bytes, 0);
     loop {
-        match keystore.missing_bytes(key, value_bytes + under_way) {
+        match keystore.missing_for(growth + under_way) {
             0 => return true,
             _ if freed >= at_most => return true,
             _ if !keystore.is_settled() && *sweeps > 0 => {
@@ -175,7 +192,7 @@ fn make_room(
                     victims.push(chosen);
                 }
                 // What is under way can be evicted as soon as it is there.
-                None => return keystore.has_room(key, value_bytes),
+                None => return keystore.missing_for(growth) == 0,
             },
         }
     }
@@ -208,8 +225,15 @@ mod tests {
         }
         let memory_bytes = Some(keystore.memory_bytes());
         keystore.set_limits(KeystoreLimits { memory_bytes, evicts: false });
-        let has_room = |keystore: &mut Keystore, bytes| {
-            make_room(keystore, b"new", bytes, 0, &mut 0, &mut Vec::new())
+        let has_room = |keystore: &mut Keystore, bytes: u64| {
+            let growth = ITEM_OVERHEAD_BYTES + 3 + bytes;
+            make_room(
+                keystore,
+                Need { key: b"new", item_bytes: growth, growth },
+                0,
+                &mut 0,
+                &mut Vec::new(),
+            )
         };
         assert!(!has_room(&mut keystore, 1));
         let prefix = b"nothing".as_slice();

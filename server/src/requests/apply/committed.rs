@@ -25,6 +25,11 @@ impl Committed {
         if self.unreadable.is_some() { 0 } else { self.entries.len() }
     }
 
+    /// The entry at `index`, if it is among them.
+    pub(crate) fn get(&self, index: Index) -> Option<&Entry<Payload>> {
+        self.entries.get(usize::try_from(index.checked_sub(self.entries.first()?.index)?).ok()?)
+    }
+
     /// Whether the first entry is of this term.
     pub(crate) fn begins_in(&self, term: Term) -> bool {
         self.entries.first().is_some_and(|first| first.term == term)

@@ -200,7 +200,9 @@ impl Integrity {
                 self.verdict = Some(verdict);
                 self.judge(verdict);
             }
-            Action::Write(_) | Action::Format0(_) | Action::Evict { .. } => self.commands += 1,
+            Action::Write(_) | Action::Format0(_) | Action::Effects(_) | Action::Evict { .. } => {
+                self.commands += 1;
+            }
         }
         None
     }

@@ -7,7 +7,7 @@ pub(super) mod replace_state;
 use common::cluster::forward::{Ended, Rejection};
 use model::refusal::Refusal;
 use raft::{Entry, Index};
-use state::command::{Command, Payload};
+use state::command::{Action, Command, Payload};
 use state::keystore::{Applied, PREFETCH_KEYS};
 
 use super::job::{Job, Jobs};
@@ -50,6 +50,7 @@ impl Driver {
             self.committed.end(why);
         }
         self.committed.reuse(entries);
+        self.wake_transactions(now);
         if let Some(jobs) = self.reads.take_awaiting_time() {
             self.resume(now, jobs);
         }
@@ -80,7 +81,8 @@ impl Driver {
             let Some(job) = jobs.pop_front() else { return };
             prefetched = prefetched.saturating_sub(job.keys_to_read().count());
             let Some(job) = self.mind_deadlines(now, job) else { continue };
-            let Some(mut job) = self.reads.lists.take(job) else { continue };
+            let Some(job) = self.reads.lists.take(job, &self.keystore) else { continue };
+            let Some(mut job) = self.pace_reads(now, job) else { continue };
             if self.claim_stale(&mut job) {
                 self.route(now, job);
                 continue;
@@ -140,6 +142,10 @@ impl Driver {
             }
             let is_past = job.attempt.is_exposed() && !self.keystore.is_new(command);
             self.answer_reads(job, is_past);
+            #[cfg(any(test, feature = "simulation"))]
+            if is_past && job.has_transactions {
+                self.count_repeat();
+            }
         }
         let before = self.keystore.cas_counter();
         let applied = self.keystore.apply_begun(command, hash);
@@ -156,9 +162,17 @@ impl Driver {
         {
             self.telemetry.count_evicted(evicted);
         }
+        if applied == Applied::Outdated {
+            return self.run_again(now, index, job);
+        }
         let Some(mut job) = job else { return };
         match applied {
-            Applied::Done(outcome) => self.answer_write(&mut job, outcome, cas),
+            Applied::Done(outcome) => match &command.action {
+                Action::Effects(effects) => {
+                    self.answer_effects(&mut job, (command, effects), outcome)
+                }
+                _ => self.answer_write(&mut job, outcome, cas),
+            },
             // The session has ended between two parts of the batch. Its forwarder opens another one
             // for the rest, of which nothing is executed.
             Applied::NoSession if job.has_outlived_its_session() => {
@@ -166,7 +180,7 @@ impl Driver {
                 return job.leave_rest();
             }
             Applied::NoSession => job.answer_without_session(),
-            Applied::Noted | Applied::Evicted(_) | Applied::Forgotten => {
+            Applied::Noted | Applied::Evicted(_) | Applied::Forgotten | Applied::Outdated => {
                 job.answer_refused(Refusal::OutcomeUnknown);
                 job.applied();
             }

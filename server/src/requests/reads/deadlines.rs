@@ -15,6 +15,7 @@
 use common::cluster::forward::Ended;
 use model::operation::{Target, packed_keys};
 use model::request::Request;
+use model::transaction::Transaction;
 use state::command::{Action, Command};
 
 use crate::requests::job::Job;
@@ -24,8 +25,19 @@ use crate::requests::{Driver, Now};
 const STUCK_AFTER_MS: u64 = 1000;
 
 impl Job {
+    /// Whether it may read items under other keys than those that it names.
     fn lists(&self) -> bool {
-        matches!(self.left(), [Request::List(_)])
+        matches!(self.left(), [Request::List(_)]) || self.reads_any_key()
+    }
+
+    fn reads_any_key(&self) -> bool {
+        self.transactions().any(|transaction| transaction.needs().any_key)
+    }
+
+    /// The keys that its reads name, each with its database.
+    fn named_keys(&self) -> impl Iterator<Item = (u8, &[u8])> {
+        let plain = self.keys_to_read().map(|key| (0, key));
+        plain.chain(self.transactions().flat_map(Transaction::keys))
     }
 }
 
@@ -69,11 +81,12 @@ impl Driver {
 
     /// Whether the batch reads an item that ends after `after_ms`, and up to `until_ms`.
     fn reads_what_ends(&self, job: &Job, after_ms: u64, until_ms: u64) -> bool {
-        let ends =
-            |key| self.keystore.end_of(key).is_some_and(|at| at > after_ms && at <= until_ms);
+        let ends = |(db, key)| {
+            self.keystore.end_of(db, key).is_some_and(|at| at > after_ms && at <= until_ms)
+        };
         self.keystore.may_expire_by(until_ms)
             && after_ms < until_ms
-            && (job.lists() || job.keys_to_read().any(ends))
+            && (job.lists() || job.named_keys().any(ends))
     }
 
     /// The commands in this server's log that are not applied yet.
@@ -91,16 +104,21 @@ impl Driver {
     /// Returns the batch if the time that a majority was told is enough to answer it.
     fn without_the_log(&mut self, job: Box<Job>, time_ms: u64) -> Option<Box<Job>> {
         let promised_ms = self.clock.promised_ms();
-        let has_ended = |key: &[u8]| self.keystore.end_of(key).is_some_and(|at| at <= promised_ms);
-        let matters = |key: &[u8]| has_ended(key) && job.keys_to_read().any(|read| read == key);
+        let matters = |db: u8, key: &[u8]| {
+            self.keystore.end_of(db, key).is_some_and(|at| at <= promised_ms)
+                && (job.reads_any_key() || job.named_keys().any(|read| read == (db, key)))
+        };
         let may_prolong = |command: Command<'_>| match &command.action {
             Action::Write(operation) => match operation.target() {
-                Target::Item(key) => matters(key),
-                Target::Items(keys) => packed_keys(keys).any(matters),
+                Target::Item(key) => matters(0, key),
+                Target::Items(keys) => packed_keys(keys).any(|key| matters(0, key)),
                 // It would replace a later flush.
                 Target::All(_) => true,
                 Target::Prefix(_) | Target::Session(_) => false,
             },
+            Action::Effects(effects) => {
+                effects.flushes != 0 || effects.iter().any(|effect| matters(effect.db, effect.key))
+            }
             _ => false,
         };
         if self.reads_what_ends(&job, promised_ms, time_ms) || self.unapplied().any(may_prolong) {

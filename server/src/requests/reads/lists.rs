@@ -7,14 +7,19 @@
 use common::port::Batch;
 use model::request::{List, Request};
 use model::response::Response;
+use model::transaction::Transaction;
+use model::transaction::commands::glob;
 use raft::Time;
-use state::keystore::{Keystore, Listing, Page, common_prefix};
+use state::keystore::{Keystore, Listing, Matching, Page, common_prefix};
 
 use crate::requests::Now;
 use crate::requests::job::{Job, Jobs};
 
 /// What is done at a time, for a page and for the index: a fraction of a millisecond of work.
 const SLOTS: usize = 4 * 1024;
+
+/// Comparing so many pairs of bytes of a pattern and a key takes about as long as one of these.
+const STEPS_PER_SLOT: usize = 256;
 
 /// From one piece to the next one, in microseconds.
 const INTERVAL_US: Time = 1000;
@@ -30,7 +35,7 @@ const PERIOD_US: Time = 30_000_000;
 #[derive(Default)]
 pub(crate) struct Lists {
     waiting: Jobs,
-    under_way: Option<(Box<Job>, Listing)>,
+    under_way: Option<(Box<Job>, Way)>,
     went_on_at: Time,
     /// Whether the index is being built or freed.
     is_indexing: bool,
@@ -40,6 +45,45 @@ pub(crate) struct Lists {
     period_ends_at: Option<Time>,
     /// The common prefix of the listings in this period.
     needed: Option<Vec<u8>>,
+}
+
+/// The progress of a listing, or of a `KEYS`.
+enum Way {
+    Page(Box<Listing>),
+    Keys(Box<Matching>),
+}
+
+impl Way {
+    fn new(job: &Job, keystore: &Keystore) -> Option<Self> {
+        match keys_of(job) {
+            Some(keys) => Some(Way::Keys(Box::new(Matching::new(keystore, keys.parts().db)))),
+            None => Some(Way::Page(Box::new(Listing::new(keystore, list_of(job)?.clone())))),
+        }
+    }
+
+    /// Does a piece. Returns whether the batch is answered.
+    fn go_on(&mut self, job: &mut Job, keystore: &mut Keystore) -> bool {
+        let matching = match self {
+            Way::Page(listing) => {
+                return listing.go_on(keystore, SLOTS, &mut PageOf(&mut job.batch));
+            }
+            Way::Keys(matching) => matching,
+        };
+        let reply = keys_of(job).and_then(|keys| {
+            let pattern = keys.single("keys")?.last()?;
+            matching.go_on(SLOTS, |key| {
+                let is_match = key.starts_with(&keys.scope.prefix) && glob::matches(pattern, key);
+                (is_match, pattern.len() * key.len() / STEPS_PER_SLOT)
+            })
+        });
+        reply.map(|reply| job.batch.responder(0).send(Response::Replied(&reply))).is_some()
+    }
+}
+
+/// The transaction of a batch that asks for `KEYS` and nothing else.
+fn keys_of(job: &Job) -> Option<&Transaction> {
+    let [Request::Transaction(transaction)] = &job.batch.requests[..] else { return None };
+    transaction.lists_keys().then_some(transaction)
 }
 
 fn list_of(job: &Job) -> Option<&List> {
@@ -70,9 +114,11 @@ fn waits_for_index(job: &Job, keystore: &Keystore) -> bool {
 }
 
 impl Lists {
-    /// Takes a batch whose turn it is, if it asks for a listing.
-    pub(crate) fn take(&mut self, job: Box<Job>) -> Option<Box<Job>> {
-        if list_of(&job).is_none() {
+    /// Takes a batch whose turn it is, if it asks for a listing, or for the `KEYS` of a large
+    /// keystore.
+    pub(crate) fn take(&mut self, job: Box<Job>, keystore: &Keystore) -> Option<Box<Job>> {
+        let is_large = || keystore.len().saturating_add(keystore.dead()) > SLOTS as u64;
+        if list_of(&job).is_none() && !(keys_of(&job).is_some() && is_large()) {
             return Some(job);
         }
         self.waiting.push_back(job);
@@ -117,13 +163,12 @@ impl Lists {
         if self.under_way.is_none()
             && let Some(at) = self.waiting.iter().position(|job| !waits_for_index(job, keystore))
             && let Some(job) = self.waiting.remove(at)
-            && let Some(list) = list_of(&job)
+            && let Some(way) = Way::new(&job, keystore)
         {
-            let listing = Listing::new(keystore, list.clone());
-            self.under_way = Some((job, listing));
+            self.under_way = Some((job, way));
         }
-        if let Some((job, listing)) = &mut self.under_way
-            && listing.go_on(keystore, SLOTS, &mut PageOf(&mut job.batch))
+        if let Some((job, way)) = &mut self.under_way
+            && way.go_on(job, keystore)
             && let Some((job, _)) = self.under_way.take()
         {
             job.batch.finish();
@@ -198,7 +243,7 @@ mod tests {
         for forwarded in [Some(lb), None] {
             let batch = Batch::new(requests("ml a/\r\n"), BytesMut::new(), 7, Arc::new(Nobody));
             let job = Job::new(batch, WriteIds::default(), Duration::from_secs(1), forwarded);
-            assert!(lists.take(job).is_none());
+            assert!(lists.take(job, &Keystore::new(KeystoreLimits::default())).is_none());
         }
         let now = Now { mono_us: 2_000_000, wall_ms: 0 };
         lists.tick(now, &mut Keystore::new(KeystoreLimits::default()));

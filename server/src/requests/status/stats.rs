@@ -178,6 +178,7 @@ impl Driver {
             },
             settings: published.settings.clone(),
             closed: counters.closed_because(),
+            newest_format: process.newest,
         }
     }
 

@@ -152,6 +152,15 @@ impl Clock {
         Some(self.told_ms)
     }
 
+    /// The cluster's time as well as this server knows it.
+    pub(super) fn estimate_ms(&mut self, now: Now, context: Context<'_>) -> u64 {
+        self.time_ms(now, context).unwrap_or_else(|| {
+            let (wall_ms, steady_ms) = (context.shifted(now.wall_ms), self.steady_ms(now, context));
+            let is_off = self.told_at.is_some() && wall_ms.abs_diff(steady_ms) > MARGIN_MS;
+            if is_off { steady_ms } else { vote(wall_ms, steady_ms) }
+        })
+    }
+
     /// As a follower, a time that the leader's has not reached yet. `None`: it knows none.
     pub(super) fn bound_ms(&mut self, now: Now, context: Context<'_>) -> Option<u64> {
         let is_lately = |at: &Time| now.mono_us < at + TOLD_LATELY_US;
@@ -258,11 +267,7 @@ impl Clock {
         if context.node.is_leader() {
             self.count(now, context);
         }
-        let estimate_ms = self.time_ms(now, context).unwrap_or_else(|| {
-            let (wall_ms, steady_ms) = (context.shifted(now.wall_ms), self.steady_ms(now, context));
-            let is_off = self.told_at.is_some() && wall_ms.abs_diff(steady_ms) > MARGIN_MS;
-            if is_off { steady_ms } else { vote(wall_ms, steady_ms) }
-        });
+        let estimate_ms = self.estimate_ms(now, context);
         if self.is_news(estimate_ms.saturating_sub(context.newest.offset_ms), now.wall_ms) {
             tracing::warn!(
                 behind_s = self.behind_ms() / 1000,

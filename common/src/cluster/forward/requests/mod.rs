@@ -11,6 +11,9 @@
 //! write of a meta command   its flags as a value, then as above
 //! mg, me     key and flags as values
 //! listing    count:u32, prefix, last key before it and, of ml, flags as values
+//! transaction  form:u8 bits:u8 max_value_bytes:u32, its scope's prefix and its body as values.
+//!              Bit 0: it is read-only; bit 1: it gets an entry. Since version 3
+//! replied    the bytes as a value. Since version 3
 //! stats      what as a value
 //! answered   close:u8, reply as a value
 //! value      length:u32 bytes
@@ -23,6 +26,7 @@ use bytes::{Buf, BufMut, Bytes};
 use model::limits::MAX_BATCH_REQUESTS;
 use model::operation::{Operation, OperationError, check_packed, pack_key};
 use model::request::{Confirm, Form, Keys, List, ListForm, Request};
+use model::transaction::{ReplyForm, Scope, Transaction, TransactionError};
 
 use crate::protocol::memcached;
 
@@ -58,6 +62,11 @@ const META_ONLY_GET: u8 = 19;
 /// A get with [`Form::Typed`].
 const GET_TYPED: u8 = 20;
 const CACHEDUMP: u8 = 21;
+const TRANSACTION: u8 = 22;
+const REPLIED: u8 = 23;
+
+/// By their codes.
+const REPLY_FORMS: [ReplyForm; 3] = [ReplyForm::Packed, ReplyForm::Resp2, ReplyForm::Resp3];
 
 /// The reason why a frame is not a batch of requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -83,6 +92,14 @@ pub enum DecodeError {
         u32,
         /// The error.
         OperationError,
+    ),
+    /// An invalid transaction.
+    #[error("request {0} of a batch: {1}")]
+    Transaction(
+        /// The number of the request, from 0.
+        u32,
+        /// The error.
+        TransactionError,
     ),
     /// Bytes after the last request.
     #[error("{0} bytes follow the last request of a batch")]
@@ -153,6 +170,11 @@ fn encode(request: &Request, out: &mut impl BufMut) {
                 put_value(flags, out);
             }
         }
+        Request::Transaction(transaction) => put_transaction(transaction, out),
+        Request::Replied(reply) => {
+            out.put_u8(REPLIED);
+            put_value(reply, out);
+        }
         Request::Version => out.put_u8(VERSION),
         Request::Stats { what } => {
             out.put_u8(STATS);
@@ -168,6 +190,15 @@ fn encode(request: &Request, out: &mut impl BufMut) {
             put_value(reply.as_bytes(), out);
         }
     }
+}
+
+fn put_transaction(transaction: &Transaction, out: &mut impl BufMut) {
+    let Transaction { form, max_value_bytes, scope, .. } = transaction;
+    let bits = u8::from(scope.is_read_only) | u8::from(transaction.needs().entry) << 1;
+    out.put_slice(&[TRANSACTION, *form as u8, bits]);
+    out.put_u32_le(u32::try_from(*max_value_bytes).unwrap_or(u32::MAX));
+    put_value(&scope.prefix, out);
+    put_value(transaction.body(), out);
 }
 
 fn put_value(value: &[u8], out: &mut impl BufMut) {
@@ -248,6 +279,8 @@ impl Decoder<'_> {
                 };
                 Request::List(memcached::list(prefix, after, count, form))
             }
+            TRANSACTION => Request::Transaction(self.transaction()?),
+            REPLIED => Request::Replied(self.value()?),
             VERSION => Request::Version,
             STATS => Request::Stats { what: self.value()? },
             VERBOSITY => Request::Verbosity { level: None, noreply },
@@ -261,6 +294,20 @@ impl Decoder<'_> {
             }
             kind => return Err(DecodeError::UnknownKind(self.index, kind)),
         })
+    }
+
+    fn transaction(&mut self) -> Result<Transaction, DecodeError> {
+        let (form, bits, max_value_bytes) = (self.u8()?, self.u8()?, self.u32()? as usize);
+        let (prefix, body) = (self.value()?, self.value()?);
+        let form = REPLY_FORMS.get(usize::from(form)).ok_or(TransactionError::Malformed);
+        let transaction = form.and_then(|form| Transaction::new(body, *form, max_value_bytes));
+        let mut transaction =
+            transaction.map_err(|why| DecodeError::Transaction(self.index, why))?;
+        transaction.scope = Scope { prefix, is_read_only: bits & 1 != 0 };
+        if bits & 2 != 0 {
+            transaction.log();
+        }
+        Ok(transaction)
     }
 
     fn keys(&mut self) -> Result<Keys, DecodeError> {

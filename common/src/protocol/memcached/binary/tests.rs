@@ -70,7 +70,10 @@ fn reply(opcode: u8, parts: [&[u8]; 3], answer: &[u8]) -> Vec<u8> {
 fn head(value: &[u8]) -> BytesMut {
     let (key, marks) = (&b"k"[..], Marks::default());
     let mut head = BytesMut::new();
-    put_item(&ItemView { key, flags: 5, cas: 9, deadline_ms: 0, marks, value }, &mut head);
+    put_item(
+        &ItemView { key, flags: 5, cas: 9, deadline_ms: 0, marks, value, ..ItemView::default() },
+        &mut head,
+    );
     head
 }
 

@@ -1,0 +1,111 @@
+//! Answers transactions: those whose effects are applied, and those that only read.
+
+use common::telemetry::counts::Counted;
+use model::limits::REPLY_PART_BYTES;
+use model::operation::Outcome;
+use model::refusal::Refusal;
+use model::request::{Left, Request};
+use model::response::Response;
+use model::transaction::{Edit, Effects, REPLY_TOO_LARGE};
+use raft::Index;
+use state::command::Command;
+
+use crate::requests::job::Job;
+use crate::requests::{Driver, Now};
+
+impl Job {
+    /// The most bytes of the next reply.
+    pub(super) fn reply_room(&self) -> usize {
+        let own = model::limits::MAX_REPLY_BYTES.saturating_sub(self.batch.out.own_bytes());
+        own.min(self.reply_limit().saturating_sub(self.batch.out.len()))
+    }
+
+    /// Whether the replies so far should leave before there are more.
+    pub(super) fn has_many_replies(&self) -> bool {
+        let out = &self.batch.out;
+        (if self.forwarded.is_some() { out.len() } else { out.own_bytes() }) > REPLY_PART_BYTES
+    }
+}
+
+impl Driver {
+    /// Answers the transaction at the cursor, whose entry was just applied, or skipped as a repeat.
+    pub(in crate::requests) fn answer_effects(
+        &mut self,
+        job: &mut Job,
+        (command, effects): (&Command<'_>, &Effects<'_>),
+        outcome: Outcome,
+    ) {
+        let stored = effects.iter().filter(|effect| matches!(effect.edit, Edit::Put(_))).count();
+        let counts = &mut self.telemetry.counts;
+        counts.add(if effects.flushes == 0 { Counted::CmdSet } else { Counted::CmdFlush }, 1);
+        counts.add(Counted::TotalItems, stored as u64);
+        let (reply, room) = (self.keystore.reply_to(command, effects, outcome), job.reply_room());
+        job.batch.responder(job.cursor).send(match &reply {
+            Some(reply) if reply.is_error() || reply.bytes() <= room => Response::Replied(reply),
+            Some(_) | None => Response::Refused(Refusal::OutcomeUnknown),
+        });
+        job.pass();
+        job.applied();
+    }
+
+    /// Notes that the entry at `index` was outdated. So are all later ones of its batch, which begins
+    /// again there.
+    pub(in crate::requests) fn run_again(&mut self, now: Now, index: Index, job: Option<Box<Job>>) {
+        self.transactions.lookahead.clear();
+        #[cfg(any(test, feature = "simulation"))]
+        {
+            self.transactions.seen.0 += 1;
+        }
+        if let Some(job) = job {
+            self.proposals.abandon(index);
+            self.route(now, job);
+        }
+    }
+
+    /// Counts a transaction that is answered with the reply of an earlier entry.
+    #[cfg(any(test, feature = "simulation"))]
+    pub(in crate::requests) fn count_repeat(&mut self) {
+        self.transactions.seen.1 += 1;
+    }
+
+    /// Lets the batches that have waited for their turn ask again.
+    pub(in crate::requests) fn wake_transactions(&mut self, now: Now) {
+        self.transactions.pacing.wake(now.mono_us);
+    }
+
+    /// Returns a batch of confirmed reads if its transactions may run now.
+    #[inline]
+    pub(in crate::requests) fn pace_reads(&mut self, now: Now, job: Box<Job>) -> Option<Box<Job>> {
+        if !job.has_transactions {
+            return Some(job);
+        }
+        if !self.transactions.pacing.allows(now.mono_us, false) {
+            self.defer(now, job);
+            return None;
+        }
+        // Replies tell the time that items have left, in milliseconds.
+        let (clock, context) = self.clock();
+        let time_ms = clock.estimate_ms(now, context);
+        self.keystore.see_time(time_ms);
+        Some(job)
+    }
+
+    /// Answers the transaction at the cursor, which only reads. If the batch has had enough replies
+    /// or time, and nothing is left to write, it leaves all remaining requests for later instead.
+    /// Returns whether it has answered.
+    pub(in crate::requests) fn answer_reading(&mut self, job: &mut Job) -> bool {
+        let has_had_enough = job.has_many_replies() || self.transactions.pacing.is_spent(false);
+        if has_had_enough && job.cursor > 0 && !job.batch.has_rest() && !job.has_writes() {
+            job.batch.leave(Left { requests: job.left().len(), keys: 0 });
+            return false;
+        }
+        let room = job.reply_room();
+        let to = &mut job.batch.responder(job.cursor);
+        if let Request::Transaction(transaction) = to.request {
+            let reply = self.run(transaction, self.keystore.present(), false).reply;
+            let reply = if reply.bytes() <= room { reply } else { REPLY_TOO_LARGE };
+            to.send(Response::Replied(&reply));
+        }
+        true
+    }
+}

@@ -1,0 +1,102 @@
+//! Runs transactions: those that write at the leader, those that only read at any server.
+//! `model::transaction` has the idea.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `propose.rs` | the leader runs a transaction on its lookahead, and proposes the effects |
+//! | `answer.rs` | the reply, once the effects are applied; transactions that only read |
+//! | `pacing.rs` | transactions and scripts take turns with all other work |
+
+mod answer;
+mod pacing;
+mod propose;
+
+use common::telemetry::counts::Counted;
+use model::operation::Stamp;
+use model::transaction::{Done, Facts, Transaction};
+use raft::{Term, Time};
+use script::Scripts;
+use state::keystore::{Keystore, Lookahead, View};
+
+use super::status::stats::Telemetry;
+use super::{Driver, Node};
+use pacing::Pacing;
+
+/// What a server needs to run transactions.
+#[derive(Default)]
+pub(super) struct Transactions {
+    lookahead: Lookahead,
+    /// The term of the entries in the lookahead.
+    term: Term,
+    scripts: Scripts,
+    pacing: Pacing,
+    /// The buffer for encoded replies.
+    reply: Vec<u8>,
+    /// How many entries were outdated, and how many transactions were answered as repeats.
+    #[cfg(any(test, feature = "simulation"))]
+    seen: (u64, u64),
+}
+
+impl Transactions {
+    /// When a batch that has to wait may go on, if there is one.
+    pub(super) fn next(&self) -> Option<Time> {
+        self.pacing.next()
+    }
+
+    /// Frees the lookahead once all its entries are applied.
+    pub(super) fn tick(&mut self, keystore: &Keystore) {
+        if self.lookahead.through() <= keystore.applied() {
+            self.lookahead.clear();
+        }
+    }
+}
+
+impl Driver {
+    /// Runs a transaction at the time `now`. With `looks_ahead`, it sees the proposed entries.
+    fn run(&mut self, transaction: &Transaction, now: Stamp, looks_ahead: bool) -> Done {
+        let Driver { transactions, keystore, telemetry, node, clock, .. } = self;
+        let Transactions { lookahead, scripts, pacing, .. } = transactions;
+        let facts = &|| facts(node, keystore, telemetry, clock.wall_ms());
+        let view = View { keystore, lookahead: looks_ahead.then_some(lookahead), now, facts };
+        let done = transaction.run(&view, scripts);
+        let script_time = transaction.needs().interpreter.then(|| scripts.take_time());
+        pacing.charge(done.work_bytes, script_time);
+        telemetry.counts.add_get(done.keys_read, done.hits);
+        done
+    }
+
+    /// Limits scripts by their steps instead of their time, so that runs are repeatable.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn ignore_the_clock(&mut self) {
+        self.transactions.scripts.ignore_the_clock();
+    }
+
+    /// How many entries this server has found outdated, and how many transactions it has answered
+    /// with the reply of an earlier entry.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn outdated_and_repeated(&self) -> (u64, u64) {
+        self.transactions.seen
+    }
+}
+
+fn facts(node: &Node, keystore: &Keystore, telemetry: &Telemetry, wall_ms: u64) -> Facts {
+    let Telemetry { process, counts, .. } = telemetry;
+    Facts {
+        server_name: process.info.name.clone(),
+        cluster: process.cluster.to_string(),
+        pid: process.pid,
+        port: process.info.client.port(),
+        uptime_s: wall_ms.saturating_sub(process.started_ms) / 1000,
+        voters: node.membership().voters().count(),
+        connections: process.counters.current_connections(),
+        memory_bytes: keystore.memory_bytes(),
+        resident_bytes: process.counters.resident_bytes(),
+        memory_limit_bytes: keystore.limits().memory_bytes.unwrap_or(0),
+        evicts: keystore.limits().evicts,
+        hits: counts.of(Counted::GetHits),
+        misses: counts.of(Counted::GetMisses),
+        writes: counts.writes(),
+        evictions: counts.of(Counted::Evictions),
+        expirations: counts.of(Counted::Reclaimed),
+    }
+}

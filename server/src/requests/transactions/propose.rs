@@ -1,0 +1,167 @@
+//! The leader runs the transactions of a batch one after the other, and proposes an entry for each.
+//!
+//! Each gets an entry, even one without effects, or one that the memory limit refuses. So its reply
+//! is committed, and a repeat gets the same one.
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+use common::cluster::forward::Ended;
+use common::telemetry::counts::Counted;
+use model::limits::{MAX_DRAFT_BYTES, REPLY_PART_BYTES};
+use model::operation::Stamp;
+use model::refusal::Refusal;
+use model::request::Request;
+use model::transaction::{Done, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE, Transaction};
+use model::version::TRANSACTIONS;
+use state::command::{Action, Command};
+
+use crate::requests::job::Job;
+use crate::requests::prefetch::decode;
+use crate::requests::proposals::{Cost, Span};
+use crate::requests::{Driver, Now};
+
+/// A batch that still has to wait this long before its deadline is given back as not executed.
+/// Otherwise, its outcome would count as unknown.
+const LAST_MOMENT: Duration = Duration::from_millis(300);
+
+/// Transactions wait while the lookahead has more memory.
+const MOST_LOOKAHEAD_BYTES: u64 = MAX_DRAFT_BYTES as u64;
+
+impl Job {
+    /// The remaining transactions that need an entry, with their positions.
+    fn to_propose(&self) -> impl Iterator<Item = (usize, &Transaction)> {
+        self.entries().map_while(|(position, request)| Some((position, request.transaction()?)))
+    }
+
+    /// Whether its next entry is that of a transaction.
+    pub(in crate::requests) fn proposes_transactions(&self) -> bool {
+        self.has_transactions && self.to_propose().next().is_some()
+    }
+
+    /// Gives an entry to the reads before the last write, if the batch may be sent again. After a
+    /// failover, the state that they have seen is gone, but the table of sessions has their replies.
+    fn log_reads(&mut self) {
+        let Some((last, _)) = self.to_propose().last().filter(|_| self.attempt.is_named()) else {
+            return;
+        };
+        for request in &mut self.batch.requests[self.cursor..last] {
+            if let Request::Transaction(transaction) = request {
+                transaction.log();
+            }
+        }
+    }
+}
+
+impl Driver {
+    /// Proposes the next transactions of the batch. Those that have to wait follow when the last of
+    /// these is applied.
+    pub(in crate::requests) fn propose_transactions(
+        &mut self,
+        now: Now,
+        stamp: Stamp,
+        mut job: Box<Job>,
+    ) {
+        if stamp.version < TRANSACTIONS {
+            return self.await_upgrade(now, job);
+        }
+        if job.has_many_replies() && job.is_done_in_part() {
+            return job.leave_rest();
+        }
+        job.log_reads();
+        // If one entry is outdated, all later ones of the batch must be, so all have a guard or none.
+        let is_guarded = job.to_propose().any(|(_, transaction)| transaction.needs().state);
+        let (mut span, mut cost, mut reply_bytes) = (None, Cost::default(), 0);
+        let mut is_refused = false;
+        for (position, transaction) in job.to_propose() {
+            let Needs { interpreter, .. } = transaction.needs();
+            let may_run = reply_bytes <= REPLY_PART_BYTES
+                && self.transactions.pacing.allows(now.mono_us, interpreter)
+                && (!is_guarded || self.look_ahead());
+            if !may_run {
+                break;
+            }
+            let mut done = self.run(transaction, stamp, is_guarded);
+            if reply_bytes + done.reply.bytes() > job.reply_room() {
+                done.abort(REPLY_TOO_LARGE);
+            }
+            let growth = self.admit(now, &mut done, cost.growth);
+            let guard = is_guarded.then(|| self.transactions.lookahead.guard());
+            let reply = &mut self.transactions.reply;
+            reply.clear();
+            done.reply.encode(reply);
+            let effects = done.effects(guard, reply);
+            let command = Command::new(stamp, job.id_of(position), Action::Effects(effects));
+            let encode = |out: &mut BytesMut| command.encode(out);
+            let payload = self.proposals.payload(effects.encoded_bytes(), encode);
+            reply.shrink_to(REPLY_PART_BYTES);
+            let Ok((index, term)) = self.node.propose(now.mono_us, payload) else {
+                is_refused = true;
+                break;
+            };
+            span.get_or_insert(Span { first: index, last: index, term }).last = index;
+            (cost.growth, reply_bytes) = (cost.growth + growth, reply_bytes + done.reply.bytes());
+        }
+        match span {
+            Some(span) => self.proposals.wait(now, span, job, cost),
+            // Too much is uncommitted, or leadership moves.
+            None if is_refused => self.ended(now, job, Ended::NotExecuted),
+            None => self.defer(now, job),
+        }
+    }
+
+    /// Keeps a batch until the next turn.
+    pub(super) fn defer(&mut self, now: Now, job: Box<Job>) {
+        match now.mono() + LAST_MOMENT < job.deadline {
+            true => self.reads.await_time(job),
+            false => self.ended(now, job, Ended::NotExecuted),
+        }
+    }
+
+    /// Handles transactions while a member may not be able to read their entries. One that this
+    /// leader has not met yet is given a moment.
+    fn await_upgrade(&mut self, now: Now, mut job: Box<Job>) {
+        let mut members = self.node.membership().members.keys();
+        let may_come = members.all(|member| self.versions.may_share(*member, TRANSACTIONS));
+        if job.attempt.is_exposed() || (may_come && now.mono() + LAST_MOMENT < job.deadline) {
+            return self.defer(now, job);
+        }
+        job.refuse_writes(Refusal::NotUpgraded);
+        self.route(now, job);
+    }
+
+    /// Brings the lookahead to the end of the log. Returns false if that has to wait until more is
+    /// applied.
+    fn look_ahead(&mut self) -> bool {
+        let Driver { transactions, node, keystore, committed, .. } = self;
+        let lookahead = &mut transactions.lookahead;
+        if std::mem::replace(&mut transactions.term, node.term()) != node.term() {
+            lookahead.clear();
+        }
+        lookahead.follow(keystore, MOST_LOOKAHEAD_BYTES);
+        while lookahead.through() < node.last_index() && lookahead.bytes() <= MOST_LOOKAHEAD_BYTES {
+            let index = lookahead.through() + 1;
+            let Some(entry) = node.entry(index).or_else(|| committed.get(index)) else { break };
+            let Ok(command) = decode(entry).transpose() else { break };
+            lookahead.push(keystore, command.as_ref());
+        }
+        lookahead.through() == node.last_index()
+    }
+
+    /// Makes room for the effects, or drops them all. Returns by how much they make the keystore
+    /// grow. `earlier` is that of the entries before them in their batch.
+    fn admit(&mut self, now: Now, done: &mut Done, earlier: u64) -> u64 {
+        if self.keystore.limits().memory_bytes.is_none() {
+            return 0;
+        }
+        let growth = self.keystore.growth_by(&done.effects(None, &[]));
+        let under_way = self.proposals.cost().growth + earlier;
+        if self.admission.admit(&mut self.keystore, growth, under_way) {
+            return growth;
+        }
+        done.abort(OUT_OF_MEMORY);
+        self.telemetry.counts.add(Counted::StoreNoMemory, 1);
+        self.telemetry.recent.refused(now.mono_us, &self.keystore);
+        0
+    }
+}
