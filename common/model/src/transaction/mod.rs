@@ -179,9 +179,10 @@ impl Transaction {
 
     /// Whether it is a single `KEYS`, which a server answers in many small steps.
     pub fn lists_keys(&self) -> bool {
-        self.needs.any_key
-            && !self.needs.entry
-            && self.single("keys").is_some_and(|it| it.len() == 2)
+        let is_valid = |words: Words<'_>| {
+            words.len() == 2 && words.last().is_some_and(|it| commands::glob::check(it).is_ok())
+        };
+        self.needs.any_key && !self.needs.entry && self.single("keys").is_some_and(is_valid)
     }
 
     /// Whether it must run at the leader although it only reads. The cursor of a `SCAN` is valid at

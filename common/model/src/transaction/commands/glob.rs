@@ -1,6 +1,94 @@
-//! Patterns of keys.
+//! The patterns of `KEYS`, `SCAN` and `CONFIG GET`.
+//!
+//! | pattern | matches |
+//! | --- | --- |
+//! | `*` | any number of bytes |
+//! | `?` | one byte |
+//! | `[abc]`, `[a-c]`, `[^a]` | one byte that is in the set, or is not |
+//! | `\x` | the byte `x` |
+//!
+//! A match takes at most the length of the pattern times that of the text. Only the last `*` is
+//! ever tried again: whatever an earlier one could take more, the last one can take instead.
 
-/// Whether the pattern matches all of the text.
+use crate::transaction::reply::Reply;
+
+/// Longest pattern, in bytes. A match with the longest key then takes some milliseconds at worst.
+pub const MAX_PATTERN_BYTES: usize = 1024;
+
+/// Looking at a byte of a pattern takes about as long as copying this many bytes.
+const BYTES_PER_STEP: usize = 4;
+
+/// Checks a client's pattern.
+///
+/// # Errors
+/// It is longer than [`MAX_PATTERN_BYTES`].
+pub fn check(pattern: &[u8]) -> Result<(), Reply> {
+    if pattern.len() > MAX_PATTERN_BYTES {
+        return Err(Reply::error(format!(
+            "ERR the pattern is longer than {MAX_PATTERN_BYTES} bytes"
+        )));
+    }
+    Ok(())
+}
+
+/// Whether the pattern matches the whole text. One that [`check`] refuses matches nothing.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
-    pattern == b"*" || pattern == text
+    matches_counting(pattern, text, &mut 0)
+}
+
+/// Like [`matches()`]. Adds its work to `work_bytes`, as the bytes that could be copied meanwhile.
+pub fn matches_counting(mut pattern: &[u8], mut text: &[u8], work_bytes: &mut usize) -> bool {
+    if text.is_empty() || pattern.len() > MAX_PATTERN_BYTES {
+        // As in Redis, `**` does not match an empty text.
+        return matches!(pattern, b"" | b"*");
+    }
+    // What follows the last `*`, and the text with which that was last compared.
+    let mut retry = None;
+    loop {
+        *work_bytes += BYTES_PER_STEP;
+        match (pattern, text) {
+            ([b'*'], _) | ([], []) => return true,
+            ([b'*', rest @ ..], _) => (pattern, retry) = (rest, Some((rest, text))),
+            (_, []) => return false,
+            (_, [byte, behind @ ..]) => {
+                let (is_match, rest) = match_one(pattern, *byte);
+                *work_bytes += BYTES_PER_STEP * (pattern.len() - rest.len());
+                (pattern, text) = match retry {
+                    _ if is_match => (rest, behind),
+                    Some((after_star, [_, later @ ..])) => *retry.insert((after_star, later)),
+                    _ => return false,
+                };
+            }
+        }
+    }
+}
+
+/// Whether the first element of a pattern matches this byte, and the rest of the pattern.
+fn match_one(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
+    match pattern {
+        [] => (false, pattern),
+        [b'?', rest @ ..] => (true, rest),
+        [b'[', b'^', set @ ..] => {
+            let (is_in_set, rest) = match_set(set, byte);
+            (!is_in_set, rest)
+        }
+        [b'[', set @ ..] => match_set(set, byte),
+        [b'\\', literal, rest @ ..] | [literal, rest @ ..] => (*literal == byte, rest),
+    }
+}
+
+/// Like [`match_one`], behind a `[`. A set without its `]` ends with the pattern.
+fn match_set(mut set: &[u8], byte: u8) -> (bool, &[u8]) {
+    let mut is_in_set = false;
+    loop {
+        let (from, to, rest) = match set {
+            [] => return (is_in_set, set),
+            [b']', rest @ ..] => return (is_in_set, rest),
+            [b'\\', literal, rest @ ..] => (literal, literal, rest),
+            [from, b'-', to, rest @ ..] => (from.min(to), from.max(to), rest),
+            [literal, rest @ ..] => (literal, literal, rest),
+        };
+        is_in_set |= (*from..=*to).contains(&byte);
+        set = rest;
+    }
 }

@@ -1,97 +1,80 @@
-//! The commands of transactions. Each family has a file with its rules. Names, arguments, replies and
-//! errors are those of Redis; docs/redis.md lists the differences.
+//! The commands of transactions. Each family has a file with its rules. Names, arguments, replies,
+//! errors and the order of checks are those of Redis 7.2; docs/redis.md lists the differences.
 //!
-//! To add a command, write its rule and its line in the table. No format changes, because the log
-//! holds only effects.
+//! To add a command, write its rule and its line in `table.rs`. No format changes, because the log
+//! holds only effects. Every rule keeps to this:
+//!
+//! - If it fails, it has changed nothing. Only scripts are exempt, as in Redis.
+//! - It checks the size of a value before it allocates one that is larger than its request.
+//! - It [charges](Draft::charge) work that grows with a value, and leaves a long loop once the
+//!   transaction has exceeded its limits.
 
+mod arguments;
+mod counters;
+mod errors;
+mod expiry;
+mod float;
 pub mod glob;
+mod hashes;
+mod info;
+mod items;
+mod keys;
+mod scan;
+mod scripts;
+mod server;
+mod spec;
 mod strings;
+mod table;
+#[cfg(test)]
+mod tests;
 
 use bytes::Bytes;
 
-use super::Scope;
-use super::body::Words;
 use super::draft::Draft;
 use super::reply::Reply;
 use super::source::{Aborted, Interpreter};
+use spec::Rule;
 
-/// What a command does to the items.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Access {
-    /// It changes nothing.
-    Read,
-    /// It may change items.
-    Write,
-    /// It runs or loads a script.
-    Script,
-}
+pub use arguments::{database, integer};
+pub use errors::{NO_PERMISSION, NOT_AN_INTEGER, SYNTAX_ERROR, unknown_command, wrong_arity};
+pub use info::REDIS_VERSION;
+pub use spec::{Access, Spec};
 
-/// The rule of a command. It gets all words, and returns its reply or its error.
-type Rule = fn(&mut Draft<'_>, &[Bytes]) -> Result<Reply, Reply>;
+/// The reply of a command, or its error.
+type Answer = Result<Reply, Reply>;
 
-/// A line in the table of commands.
-#[derive(Debug)]
-pub struct Spec {
-    /// Its name in lower case.
-    pub name: &'static str,
-    /// The number of its words, with the name. If negative, at least so many.
-    pub arity: i32,
-    /// What it does to the items.
-    pub access: Access,
-    rule: Rule,
-}
-
-const TABLE: &[Spec] = &[
-    Spec { name: "get", arity: 2, access: Access::Read, rule: strings::get },
-    Spec { name: "set", arity: 3, access: Access::Write, rule: strings::set },
-];
-
-impl Spec {
-    /// The command with this name, in any case.
-    pub fn named(name: &[u8]) -> Option<&'static Spec> {
-        TABLE.iter().find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
-    }
-
-    /// The command of these words.
-    pub fn of(mut words: Words<'_>) -> Option<&'static Spec> {
-        Spec::named(words.next()?)
-    }
-
-    /// The words that are keys.
-    pub fn keys_of<'a>(&self, words: Words<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        words.skip(1).take(1)
-    }
-
-    /// Whether its effects and its reply are the same in any state.
-    pub fn is_blind(&self, _: Words<'_>) -> bool {
-        self.name == "set"
-    }
-
-    /// Whether it may use other items than those of [`Spec::keys_of`] in the first database.
-    pub fn reaches_any_key(&self) -> bool {
-        false
-    }
-
-    /// Whether its reply may contain the values of its keys.
-    pub fn returns_values(&self, _: Words<'_>) -> bool {
-        self.name == "get"
-    }
-
-    /// Whether a client with this scope may run it.
-    pub fn is_allowed(&self, words: Words<'_>, scope: &Scope) -> bool {
-        (self.access != Access::Write || !scope.is_read_only)
-            && self.keys_of(words).all(|key| key.starts_with(&scope.prefix))
+/// The command of these words from a Redis client.
+///
+/// # Errors
+/// What Redis refuses before it queues a command: an unknown command or subcommand, or a wrong
+/// number of arguments. Internal commands count as unknown.
+#[inline]
+pub fn check<'a, W>(words: W) -> Result<&'static Spec, Reply>
+where
+    W: ExactSizeIterator<Item = &'a [u8]> + Clone,
+{
+    let Some(spec) = Spec::of(words.clone()).filter(|spec| !spec.is_internal()) else {
+        return Err(unknown_command(words));
+    };
+    match spec.rule {
+        _ if !spec.takes(words.len()) => Err(wrong_arity(spec.name)),
+        Rule::Family(_) => Err(errors::unknown_subcommand(spec, words)),
+        Rule::Plain(_) | Rule::Script(_) => Ok(spec),
     }
 }
 
 /// Runs one command.
 pub(super) fn execute(
     draft: &mut Draft<'_>,
-    _: &mut dyn Interpreter,
+    interpreter: &mut dyn Interpreter,
     words: &[Bytes],
 ) -> Result<Reply, Aborted> {
-    Ok(match Spec::named(&words[0]).filter(|spec| spec.arity as usize == words.len()) {
-        Some(spec) => (spec.rule)(draft, words).unwrap_or_else(|error| error),
-        None => Reply::fixed_error("ERR unknown command"),
+    let slices = || words.iter().map(|word| &word[..]);
+    let Some(spec) = Spec::of(slices()) else { return Ok(unknown_command(slices())) };
+    Ok(match spec.rule {
+        _ if !spec.takes(words.len()) => wrong_arity(spec.name),
+        Rule::Plain(rule) => rule(draft, words).unwrap_or_else(|error| error),
+        Rule::Script(rule) => rule(draft, interpreter, words)?,
+        Rule::Family(_) => errors::unknown_subcommand(spec, slices()),
     })
 }

@@ -1,16 +1,266 @@
-//! The commands for strings.
+//! The commands for strings. One that replaces a value resets its flags and its expiry. One that
+//! changes a value keeps both.
 
 use bytes::Bytes;
 
+use super::Answer;
+use super::arguments::{is, number};
+use super::errors::{SYNTAX_ERROR, WRONG_TYPE, within_limits, wrong_arity};
+use super::expiry::{self, Unit};
+use crate::limits::MAX_FORWARDED_REPLY_BYTES;
 use crate::operation::ItemType;
+use crate::transaction::REPLY_TOO_LARGE;
 use crate::transaction::draft::{Draft, Item};
 use crate::transaction::reply::Reply;
 
-pub(super) fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Reply, Reply> {
-    Ok(draft.read(&words[1]).map_or(Reply::Nil, |item| Reply::Bulk(item.value)))
+pub(super) fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    string(draft.read(&words[1])).map(value_or_nil)
 }
 
-pub(super) fn set(draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Reply, Reply> {
-    draft.put(&words[1], Item::new(ItemType::String, words[2].clone()))?;
-    Ok(Reply::OK)
+pub(super) fn mget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let (mut values, mut bytes) = (Vec::with_capacity(words.len() - 1), 0);
+    for key in &words[1..] {
+        let value = value_or_nil(draft.read(key).filter(|it| it.item_type == ItemType::String));
+        bytes += value.bytes();
+        if bytes > MAX_FORWARDED_REPLY_BYTES {
+            return Err(REPLY_TOO_LARGE);
+        }
+        within_limits(draft)?;
+        values.push(value);
+    }
+    Ok(Reply::Array(values))
+}
+
+pub(super) fn strlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    Ok(Reply::count(value_of(&string(draft.get(&words[1]))?).len()))
+}
+
+pub(super) fn getrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let (first, last) = (number(&words[2])?, number(&words[3])?);
+    let value = string(draft.read(&words[1]))?.map(|item| item.value).unwrap_or_default();
+    let length = value.len() as i64;
+    let place = |at: i64| if at < 0 { (length + at).max(0) } else { at };
+    let (from, to) = (place(first), place(last).min(length - 1));
+    let is_empty = from > to || first < 0 && first > last;
+    Ok(Reply::Bulk(if is_empty { Bytes::new() } else { value.slice(from as usize..=to as usize) }))
+}
+
+/// When `SET` stores its value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum When<'a> {
+    Missing,
+    Exists,
+    Equals(&'a Bytes),
+}
+
+/// An option of `SET` or `GETEX` about expiry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lifetime<'a> {
+    /// `KEEPTTL` of `SET`, or `PERSIST` of `GETEX`: the opposite of the command's default.
+    Opposite,
+    Until(Unit, &'a Bytes),
+}
+
+#[derive(Default)]
+struct Options<'a> {
+    when: Option<When<'a>>,
+    returns_old: bool,
+    lifetime: Option<Lifetime<'a>>,
+}
+
+impl<'a> Options<'a> {
+    /// An option other than `IFEQ` may be repeated; the last one counts. `opposite` is the name of
+    /// [`Lifetime::Opposite`].
+    fn parse(words: &'a [Bytes], opposite: &str) -> Result<Self, Reply> {
+        let (mut options, mut words) = (Options::default(), words.iter());
+        while let Some(word) = words.next() {
+            let is_valid = if is(word, "nx") || is(word, "xx") {
+                let when = if is(word, "nx") { When::Missing } else { When::Exists };
+                options.when.replace(when).is_none_or(|old| old == when)
+            } else if let Some(unit) = Unit::of_option(word) {
+                let lifetime = Lifetime::Until(unit, words.next().ok_or(SYNTAX_ERROR)?);
+                let old = options.lifetime.replace(lifetime);
+                old.is_none_or(|old| matches!(old, Lifetime::Until(of, _) if of == unit))
+            } else if is(word, "ifeq") {
+                options.when.replace(When::Equals(words.next().ok_or(SYNTAX_ERROR)?)).is_none()
+            } else if is(word, "get") {
+                options.returns_old = true;
+                true
+            } else {
+                let old = options.lifetime.replace(Lifetime::Opposite);
+                is(word, opposite) && old.is_none_or(|old| old == Lifetime::Opposite)
+            };
+            if !is_valid {
+                return Err(SYNTAX_ERROR);
+            }
+        }
+        Ok(options)
+    }
+}
+
+pub(super) fn set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let (key, value) = (&words[1], &words[2]);
+    let Options { when, returns_old, lifetime } = Options::parse(&words[3..], "keepttl")?;
+    let mut expires_ms = match lifetime {
+        Some(Lifetime::Until(unit, time)) => Some(unit.positive(draft, time, "set")?),
+        Some(Lifetime::Opposite) | None => None,
+    };
+    let keeps_expiry = lifetime == Some(Lifetime::Opposite);
+    let old = match when {
+        _ if returns_old => string(draft.read(key))?,
+        Some(When::Equals(_)) => string(draft.get(key))?,
+        None if !keeps_expiry => None,
+        Some(When::Missing | When::Exists) | None => draft.get(key),
+    };
+    let stores = when.is_none_or(|when| match when {
+        When::Missing => old.is_none(),
+        When::Exists => old.is_some(),
+        When::Equals(expected) => has_value(draft, old.as_ref(), expected),
+    });
+    if keeps_expiry {
+        expires_ms = old.as_ref().and_then(|old| old.expires_ms);
+    }
+    if stores {
+        store(draft, key, value, expires_ms)?;
+    }
+    Ok(match stores {
+        _ if returns_old => value_or_nil(old),
+        true => Reply::OK,
+        false => Reply::Nil,
+    })
+}
+
+pub(super) fn setex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let expires_ms = Unit::Seconds.positive(draft, &words[2], "setex")?;
+    store(draft, &words[1], &words[3], Some(expires_ms)).map(|()| Reply::OK)
+}
+
+pub(super) fn psetex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let expires_ms = Unit::Milliseconds.positive(draft, &words[2], "psetex")?;
+    store(draft, &words[1], &words[3], Some(expires_ms)).map(|()| Reply::OK)
+}
+
+pub(super) fn getset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let old = get(draft, words)?;
+    store(draft, &words[1], &words[2], None).map(|()| old)
+}
+
+pub(super) fn getdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let old = get(draft, words)?;
+    draft.remove(&words[1]);
+    Ok(old)
+}
+
+pub(super) fn delifeq(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let old = string(draft.get(&words[1]))?;
+    let is_equal = has_value(draft, old.as_ref(), &words[2]);
+    Ok(Reply::count(is_equal && draft.remove(&words[1])))
+}
+
+pub(super) fn getex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let (key, options) = (&words[1], Options::parse(&words[2..], "persist")?);
+    let Options { when: None, returns_old: false, lifetime } = options else {
+        return Err(SYNTAX_ERROR);
+    };
+    let Some(item) = string(draft.read(key))? else { return Ok(Reply::Nil) };
+    match lifetime {
+        Some(Lifetime::Until(unit, time)) => {
+            let expires_ms = unit.positive(draft, time, "getex")?;
+            expiry::set(draft, key, expires_ms);
+        }
+        Some(Lifetime::Opposite) if item.expires_ms.is_some() => _ = draft.set_expiry(key, None),
+        Some(Lifetime::Opposite) | None => {}
+    }
+    Ok(Reply::Bulk(item.value))
+}
+
+pub(super) fn mset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let (pairs, []) = words[1..].as_chunks() else { return Err(wrong_arity("mset")) };
+    store_all(draft, pairs).map(|()| Reply::OK)
+}
+
+pub(super) fn msetnx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let (pairs, []) = words[1..].as_chunks() else { return Err(wrong_arity("msetnx")) };
+    if pairs.iter().any(|[key, _]| draft.get(key).is_some()) {
+        return Ok(Reply::Integer(0));
+    }
+    store_all(draft, pairs).map(|()| Reply::Integer(1))
+}
+
+pub(super) fn append(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let (key, more) = (&words[1], &words[2][..]);
+    let old = string(draft.get(key))?;
+    let length = value_of(&old).len() + more.len();
+    draft.check(key, length)?;
+    let value = [value_of(&old), more].concat();
+    draft.put(key, changed(old, ItemType::String, value)).map(|()| Reply::count(length))
+}
+
+pub(super) fn setrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let (key, offset, part) = (&words[1], number(&words[2])?, &words[3]);
+    if offset < 0 {
+        return Err(Reply::fixed_error("ERR offset is out of range"));
+    }
+    let old = string(draft.get(key))?;
+    let old_value = value_of(&old);
+    if part.is_empty() {
+        return Ok(Reply::count(old_value.len()));
+    }
+    let end = usize::try_from(offset).unwrap_or(usize::MAX).saturating_add(part.len());
+    let length = end.max(old_value.len());
+    draft.check(key, length)?;
+    let mut value = vec![0; length];
+    value[..old_value.len()].copy_from_slice(old_value);
+    value[end - part.len()..end].copy_from_slice(part);
+    draft.put(key, changed(old, ItemType::String, value)).map(|()| Reply::count(length))
+}
+
+/// The item, unless it has another type than string.
+#[inline]
+pub(super) fn string(item: Option<Item>) -> Result<Option<Item>, Reply> {
+    of_type(item, ItemType::String)
+}
+
+#[inline]
+pub(super) fn of_type(item: Option<Item>, item_type: ItemType) -> Result<Option<Item>, Reply> {
+    if item.as_ref().is_none_or(|it| it.item_type == item_type) {
+        Ok(item)
+    } else {
+        Err(WRONG_TYPE)
+    }
+}
+
+/// The value of an item. That of a missing one is empty.
+pub(super) fn value_of(item: &Option<Item>) -> &[u8] {
+    item.as_ref().map_or(&[], |item| &item.value)
+}
+
+/// The item with another value, or a new one.
+pub(super) fn changed(old: Option<Item>, item_type: ItemType, value: impl Into<Bytes>) -> Item {
+    let (flags, expires_ms) = old.map_or((0, None), |old| (old.flags, old.expires_ms));
+    Item { item_type, value: value.into(), flags, expires_ms }
+}
+
+fn value_or_nil(item: Option<Item>) -> Reply {
+    item.map_or(Reply::Nil, |item| Reply::Bulk(item.value))
+}
+
+fn has_value(draft: &mut Draft<'_>, item: Option<&Item>, expected: &Bytes) -> bool {
+    draft.charge(expected.len());
+    item.is_some_and(|item| item.value == expected)
+}
+
+fn store(
+    draft: &mut Draft<'_>,
+    key: &Bytes,
+    value: &Bytes,
+    expires_ms: Option<i64>,
+) -> Result<(), Reply> {
+    draft.put(key, Item { expires_ms, ..Item::new(ItemType::String, value.clone()) })
+}
+
+/// Stores all values, or none.
+fn store_all(draft: &mut Draft<'_>, pairs: &[[Bytes; 2]]) -> Result<(), Reply> {
+    pairs.iter().try_for_each(|[key, value]| draft.check(key, value.len()))?;
+    pairs.iter().try_for_each(|[key, value]| store(draft, key, value, None))
 }

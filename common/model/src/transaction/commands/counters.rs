@@ -1,0 +1,95 @@
+//! The commands that add to a number in a string, or in a field of a hash. A missing one is 0.
+
+use bytes::Bytes;
+
+use super::Answer;
+use super::arguments::{integer, number};
+use super::errors::NOT_AN_INTEGER;
+use super::float::Float;
+use super::hashes::Hash;
+use super::strings::{changed, string};
+use crate::operation::ItemType;
+use crate::transaction::draft::Draft;
+use crate::transaction::reply::Reply;
+
+const NOT_A_FLOAT: Reply = Reply::fixed_error("ERR value is not a valid float");
+
+pub(super) fn incr(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    add(draft, &words[1], 1)
+}
+
+pub(super) fn decr(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    add(draft, &words[1], -1)
+}
+
+pub(super) fn incrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    add(draft, &words[1], number(&words[2])?)
+}
+
+pub(super) fn decrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let step = number(&words[2])?.checked_neg();
+    add(draft, &words[1], step.ok_or(Reply::fixed_error("ERR decrement would overflow"))?)
+}
+
+fn add(draft: &mut Draft<'_>, key: &Bytes, step: i64) -> Answer {
+    let old = string(draft.get(key))?;
+    let sum = integer_sum(old.as_ref().map(|old| &old.value), step, NOT_AN_INTEGER)?;
+    let digits = Bytes::copy_from_slice(itoa::Buffer::new().format(sum).as_bytes());
+    draft.put(key, changed(old, ItemType::String, digits)).map(|()| Reply::Integer(sum))
+}
+
+pub(super) fn incrbyfloat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let old = string(draft.get(&words[1]))?;
+    let step = float(draft, &words[2]).ok_or(NOT_A_FLOAT)?;
+    let sum = float_sum(draft, old.as_ref().map(|old| &old.value), step, NOT_A_FLOAT)?;
+    draft.put(&words[1], changed(old, ItemType::String, sum.clone())).map(|()| Reply::Bulk(sum))
+}
+
+pub(super) fn hincrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    const INVALID: Reply = Reply::fixed_error("ERR hash value is not an integer");
+    let (key, field, step) = (&words[1], &words[2], number(&words[3])?);
+    let hash = Hash::of(draft.get(key))?;
+    let sum = integer_sum(hash.value(draft, field).as_ref(), step, INVALID)?;
+    hash.set(draft, key, field, itoa::Buffer::new().format(sum).as_bytes())?;
+    Ok(Reply::Integer(sum))
+}
+
+pub(super) fn hincrbyfloat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    const INVALID: Reply = Reply::fixed_error("ERR hash value is not a float");
+    let (key, field, step) = (&words[1], &words[2], float(draft, &words[3]).ok_or(NOT_A_FLOAT)?);
+    if !step.is_finite() {
+        return Err(Reply::fixed_error("ERR value is NaN or Infinity"));
+    }
+    let hash = Hash::of(draft.get(key))?;
+    let old = hash.value(draft, field);
+    let sum = float_sum(draft, old.as_ref(), step, INVALID)?;
+    hash.set(draft, key, field, &sum).map(|()| Reply::Bulk(sum))
+}
+
+/// `invalid` is the error for an old value that is no number.
+fn integer_sum(old: Option<&Bytes>, step: i64, invalid: Reply) -> Result<i64, Reply> {
+    let old = old.map_or(Some(0), |old| integer(old)).ok_or(invalid)?;
+    old.checked_add(step).ok_or(Reply::fixed_error("ERR increment or decrement would overflow"))
+}
+
+/// Like [`integer_sum`]. Returns the sum as text.
+fn float_sum(
+    draft: &mut Draft<'_>,
+    old: Option<&Bytes>,
+    step: Float,
+    invalid: Reply,
+) -> Result<Bytes, Reply> {
+    const INFINITE: Reply = Reply::fixed_error("ERR increment would produce NaN or Infinity");
+    let old = old.map_or(Some(Float::ZERO), |old| float(draft, old)).ok_or(invalid)?;
+    let mut work_bytes = 0;
+    let text = old.plus(step).ok_or(INFINITE)?.to_text(&mut work_bytes);
+    draft.charge(work_bytes);
+    Ok(text.into())
+}
+
+fn float(draft: &mut Draft<'_>, text: &[u8]) -> Option<Float> {
+    let mut work_bytes = 0;
+    let float = Float::parse(text, &mut work_bytes);
+    draft.charge(work_bytes);
+    float
+}

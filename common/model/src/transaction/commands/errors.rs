@@ -1,0 +1,67 @@
+//! The errors that several commands have in common.
+
+use super::spec::Spec;
+use crate::transaction::draft::Draft;
+use crate::transaction::reply::Reply;
+use crate::transaction::source::Aborted;
+
+/// The error for a command or a key that is outside of the client's
+/// [`Scope`](crate::transaction::Scope).
+pub const NO_PERMISSION: Reply = Reply::fixed_error(
+    "NOPERM this user has no permissions to run this command or to access one of its keys",
+);
+
+/// The error for an unknown option, or for options that exclude each other.
+pub const SYNTAX_ERROR: Reply = Reply::fixed_error("ERR syntax error");
+
+/// The error for a word that [`integer`](super::integer) refuses.
+pub const NOT_AN_INTEGER: Reply = Reply::fixed_error("ERR value is not an integer or out of range");
+
+pub(super) const WRONG_TYPE: Reply =
+    Reply::fixed_error("WRONGTYPE Operation against a key holding the wrong kind of value");
+
+/// An error quotes at most this many bytes of a client's word.
+const QUOTED_BYTES: usize = 128;
+
+/// The error for a command with too few or too many words.
+pub fn wrong_arity(name: &str) -> Reply {
+    Reply::error(format!("ERR wrong number of arguments for '{name}' command"))
+}
+
+/// The error for a command that this store lacks. It begins with the whole text of Redis, which
+/// clients look for.
+#[cold]
+pub fn unknown_command<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Reply {
+    let name = quoted(words.next().unwrap_or_default());
+    let mut arguments = Vec::new();
+    for word in words {
+        let Some(room @ 1..) = QUOTED_BYTES.checked_sub(arguments.len()) else { break };
+        arguments.extend([b"'", &word[..word.len().min(room)], b"' "].concat());
+    }
+    let (begin, middle) = (&b"ERR unknown command '"[..], b"', with args beginning with: ");
+    Reply::error([begin, name, middle, &arguments, b"(this store lacks the command)"].concat())
+}
+
+pub(super) fn unknown_subcommand<'a>(
+    family: &Spec,
+    mut words: impl Iterator<Item = &'a [u8]>,
+) -> Reply {
+    let name = words.nth(1).unwrap_or_default();
+    let known = family.subcommands().map(|spec| spec.name.replace('|', " ").to_uppercase());
+    let known = known.collect::<Vec<_>>().join(", ");
+    quoting("ERR unknown subcommand '", name, &format!("'. This store lacks it: it has {known}."))
+}
+
+/// An error with a client's word in it.
+pub(super) fn quoting(before: &str, word: &[u8], after: &str) -> Reply {
+    Reply::error([before.as_bytes(), quoted(word), after.as_bytes()].concat())
+}
+
+fn quoted(word: &[u8]) -> &[u8] {
+    &word[..word.len().min(QUOTED_BYTES)]
+}
+
+/// Ends a rule whose transaction has exceeded its limits. The caller of the rule then aborts it.
+pub(super) fn within_limits(draft: &Draft<'_>) -> Result<(), Reply> {
+    draft.within_limits().map_err(|Aborted(error)| error)
+}

@@ -1,0 +1,145 @@
+//! The commands that set and tell when an item expires.
+
+use bytes::Bytes;
+
+use super::Answer;
+use super::arguments::{is, number};
+use super::errors::quoting;
+use crate::transaction::draft::Draft;
+use crate::transaction::reply::Reply;
+
+/// How a client states a time: from now on, or as Unix time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unit {
+    Seconds,
+    Milliseconds,
+    UnixSeconds,
+    UnixMilliseconds,
+}
+
+impl Unit {
+    /// The unit that an option of `SET` or `GETEX` names.
+    pub(super) fn of_option(word: &[u8]) -> Option<Unit> {
+        let options = [
+            ("ex", Unit::Seconds),
+            ("px", Unit::Milliseconds),
+            ("exat", Unit::UnixSeconds),
+            ("pxat", Unit::UnixMilliseconds),
+        ];
+        options.into_iter().find(|(name, _)| is(word, name)).map(|(_, unit)| unit)
+    }
+
+    /// Like [`Unit::unix_ms`], for a command that refuses 0 and less.
+    pub(super) fn positive(self, draft: &Draft<'_>, word: &[u8], name: &str) -> Result<i64, Reply> {
+        match number(word)? {
+            time @ 1.. => self.unix_ms(draft, time, name),
+            _ => Err(invalid_time(name)),
+        }
+    }
+
+    /// A time in this unit as Unix milliseconds. `name` is that of the command.
+    fn unix_ms(self, draft: &Draft<'_>, time: i64, name: &str) -> Result<i64, Reply> {
+        let (step_ms, zero_ms) = self.scale(draft);
+        let unix_ms = time.checked_mul(step_ms).and_then(|ms| ms.checked_add(zero_ms));
+        unix_ms.ok_or_else(|| invalid_time(name))
+    }
+
+    /// The length of the unit, and the Unix time from which it counts.
+    fn scale(self, draft: &Draft<'_>) -> (i64, i64) {
+        match self {
+            Unit::Seconds => (1000, draft.now_ms()),
+            Unit::Milliseconds => (1, draft.now_ms()),
+            Unit::UnixSeconds => (1000, 0),
+            Unit::UnixMilliseconds => (1, 0),
+        }
+    }
+}
+
+fn invalid_time(name: &str) -> Reply {
+    Reply::error(format!("ERR invalid expire time in '{name}' command"))
+}
+
+/// Makes an item expire. If the time is now or over, the item is removed at once.
+pub(super) fn set(draft: &mut Draft<'_>, key: &Bytes, expires_ms: i64) {
+    if expires_ms > draft.now_ms() {
+        draft.set_expiry(key, Some(expires_ms));
+    } else {
+        draft.remove(key);
+    }
+}
+
+pub(super) fn expire(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    change(draft, words, Unit::Seconds, "expire")
+}
+
+pub(super) fn pexpire(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    change(draft, words, Unit::Milliseconds, "pexpire")
+}
+
+pub(super) fn expireat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    change(draft, words, Unit::UnixSeconds, "expireat")
+}
+
+pub(super) fn pexpireat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    change(draft, words, Unit::UnixMilliseconds, "pexpireat")
+}
+
+fn change(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit, name: &str) -> Answer {
+    let [nx, xx, gt, lt] = conditions(&words[3..])?;
+    let new_ms = unit.unix_ms(draft, number(&words[2])?, name)?;
+    let changes = draft.get(&words[1]).is_some_and(|item| match item.expires_ms {
+        // For `GT` and `LT`, an item that does not expire has an endless time.
+        None => !xx && !gt,
+        Some(old_ms) => !nx && (!gt || new_ms > old_ms) && (!lt || new_ms < old_ms),
+    });
+    if changes {
+        set(draft, &words[1], new_ms);
+    }
+    Ok(Reply::count(changes))
+}
+
+/// Which of the options `NX`, `XX`, `GT` and `LT` are given.
+fn conditions(options: &[Bytes]) -> Result<[bool; 4], Reply> {
+    let mut given = [false; 4];
+    for option in options {
+        let place = ["nx", "xx", "gt", "lt"].iter().position(|name| is(option, name));
+        given[place.ok_or_else(|| quoting("ERR Unsupported option ", option, ""))?] = true;
+    }
+    let clash = match given {
+        [true, xx, gt, lt] if xx || gt || lt => "NX and XX, GT or LT",
+        [_, _, true, true] => "GT and LT",
+        _ => return Ok(given),
+    };
+    Err(Reply::error(format!("ERR {clash} options at the same time are not compatible")))
+}
+
+pub(super) fn persist(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let expires = draft.get(&words[1]).is_some_and(|item| item.expires_ms.is_some());
+    Ok(Reply::count(expires && draft.set_expiry(&words[1], None)))
+}
+
+pub(super) fn ttl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    Ok(tell(draft, &words[1], Unit::Seconds))
+}
+
+pub(super) fn pttl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    Ok(tell(draft, &words[1], Unit::Milliseconds))
+}
+
+pub(super) fn expiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    Ok(tell(draft, &words[1], Unit::UnixSeconds))
+}
+
+pub(super) fn pexpiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    Ok(tell(draft, &words[1], Unit::UnixMilliseconds))
+}
+
+/// When an item expires, rounded to the nearest unit. -1 for never, -2 without an item.
+fn tell(draft: &mut Draft<'_>, key: &Bytes, unit: Unit) -> Reply {
+    let (step_ms, zero_ms) = unit.scale(draft);
+    Reply::Integer(match draft.get(key).map(|item| item.expires_ms) {
+        None => -2,
+        Some(None) => -1,
+        Some(Some(at_ms)) => (at_ms - zero_ms).saturating_add(step_ms / 2) / step_ms,
+    })
+}

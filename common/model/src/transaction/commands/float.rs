@@ -1,0 +1,192 @@
+//! The numbers of `INCRBYFLOAT`: binary floating point with a mantissa of 64 bits.
+//!
+//! Redis on x86-64 adds in C's `long double`, and prints 17 decimal places without the zeros at the
+//! end. So 0.1 + 0.2 is `0.3` there, where `f64` would give `0.30000000000000004`. Rust has no such
+//! type. This file computes the same with integers, rounding to the nearest and ties to even.
+
+/// Longest text of a number, as in Redis.
+const MAX_TEXT_BYTES: usize = 5 * 1024 - 1;
+
+/// The decimal places of a result.
+const PLACES: usize = 17;
+
+/// The exponents of the largest number, and of the smallest that is not taken for 0.
+const EXPONENTS: std::ops::RangeInclusive<i32> = -16_446 - 63..=16_383 - 63;
+
+/// No number in range has more digits before its point, or more zeros behind it.
+const MAX_MAGNITUDE: i64 = 4951;
+
+/// The number `mantissa * 2^exponent`. The highest bit of a mantissa is set, unless it is 0.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Float {
+    is_negative: bool,
+    mantissa: u64,
+    exponent: i32,
+}
+
+impl Float {
+    pub(super) const ZERO: Float = Float { is_negative: false, mantissa: 0, exponent: 0 };
+    const INFINITY: Float = Float { is_negative: false, mantissa: 1 << 63, exponent: i32::MAX };
+
+    /// Reads a text like `-1.5`, `.5e-3` or `inf`. `None` if it is no number, or out of range.
+    pub(super) fn parse(text: &[u8], work_bytes: &mut usize) -> Option<Float> {
+        if text.len() > MAX_TEXT_BYTES {
+            return None;
+        }
+        let (is_negative, text) = signed(str::from_utf8(text).ok()?);
+        if text.eq_ignore_ascii_case("inf") || text.eq_ignore_ascii_case("infinity") {
+            return Some(Float::INFINITY);
+        }
+        let (digits, power) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+        let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+        let (digits, (is_small, power)) = ([whole, fraction].concat(), signed(power));
+        let is_decimal = |it: &str| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_digit());
+        *work_bytes += 8 * text.len();
+        if !is_decimal(&digits) || !is_decimal(power) {
+            return None;
+        }
+        let digits = digits.trim_start_matches('0');
+        if digits.is_empty() {
+            return Some(Float::ZERO);
+        }
+        let power = i64::from(power.parse::<u32>().ok()?);
+        let power = if is_small { -power } else { power } - fraction.len() as i64;
+        if (power + digits.len() as i64).abs() > MAX_MAGNITUDE {
+            return None;
+        }
+        let float = Float::of_decimal(is_negative, digits, power as i32, work_bytes);
+        EXPONENTS.contains(&float.exponent).then_some(float)
+    }
+
+    /// The nearest number to `digits * 10^power`.
+    fn of_decimal(is_negative: bool, digits: &str, power: i32, work_bytes: &mut usize) -> Float {
+        let mut number = Natural { limbs: Vec::new(), work_bytes };
+        for part in digits.as_bytes().chunks(19) {
+            let value = part.iter().fold(0, |value, digit| value * 10 + u64::from(digit - b'0'));
+            number.multiply_and_add(10_u64.pow(part.len() as u32), value);
+        }
+        // A division by ten takes less than 10/3 bits. More bits stay than the mantissa has.
+        let added_bits = 68 + (-power).max(0) * 10 / 3;
+        number.scale(2, added_bits);
+        let mut is_inexact = number.scale(10, power);
+        let dropped_bits = (number.bits() - 128).max(0);
+        is_inexact |= number.scale(2, -dropped_bits);
+        let wide = number.limbs.iter().rev().fold(0, |wide, limb| wide << 64 | u128::from(*limb));
+        Float::rounded(is_negative, wide | u128::from(is_inexact), dropped_bits - added_bits)
+    }
+
+    /// The nearest number to `wide * 2^exponent`. The lowest bit may stand for any further ones.
+    fn rounded(is_negative: bool, wide: u128, exponent: i32) -> Float {
+        if wide == 0 {
+            return Float::ZERO;
+        }
+        let exponent = exponent + 64 - wide.leading_zeros() as i32;
+        let wide = wide << wide.leading_zeros();
+        let (mantissa, rest) = ((wide >> 64) as u64, wide as u64);
+        let rounds_up = rest > 1 << 63 || rest == 1 << 63 && mantissa % 2 == 1;
+        match mantissa.checked_add(rounds_up.into()) {
+            Some(mantissa) => Float { is_negative, mantissa, exponent },
+            None => Float { is_negative, mantissa: 1 << 63, exponent: exponent + 1 },
+        }
+    }
+
+    pub(super) fn is_finite(self) -> bool {
+        self.exponent <= *EXPONENTS.end()
+    }
+
+    /// The sum, if it is finite.
+    pub(super) fn plus(self, other: Float) -> Option<Float> {
+        let mut both = [self, other];
+        both.sort_by_key(|it| (it.mantissa != 0, it.exponent, it.mantissa));
+        let [small, large] = both;
+        if small.mantissa == 0 || !large.is_finite() {
+            return large.is_finite().then_some(large);
+        }
+        // One bit is left for the carry.
+        let [of_small, of_large] = both.map(|it| u128::from(it.mantissa) << 63);
+        let shift = (large.exponent - small.exponent).min(127) as u32;
+        let of_small = of_small >> shift | u128::from(of_small.trailing_zeros() < shift);
+        let has_same_sign = small.is_negative == large.is_negative;
+        let wide = if has_same_sign { of_large + of_small } else { of_large - of_small };
+        let sum = Float::rounded(large.is_negative, wide, large.exponent - 63);
+        sum.is_finite().then_some(sum)
+    }
+
+    /// A finite number in decimal digits, without an exponent.
+    pub(super) fn to_text(self, work_bytes: &mut usize) -> String {
+        let mut number = Natural { limbs: Vec::new(), work_bytes };
+        number.multiply_and_add(1, self.mantissa);
+        number.scale(10, PLACES as i32);
+        let is_inexact = number.scale(2, self.exponent + 1);
+        let has_half = number.divide(2) == 1;
+        let is_odd = number.limbs.first().is_some_and(|limb| limb % 2 == 1);
+        number.multiply_and_add(1, (has_half && (is_inexact || is_odd)).into());
+        let sign = if self.is_negative && !number.limbs.is_empty() { "-" } else { "" };
+        let mut parts = vec![number.divide(10_u64.pow(19))];
+        while !number.limbs.is_empty() {
+            parts.push(number.divide(10_u64.pow(19)));
+        }
+        let digits: String = parts.iter().rev().map(|part| format!("{part:019}")).collect();
+        let (whole, fraction) = digits.split_at(digits.len() - PLACES);
+        let (whole, fraction) = (whole.trim_start_matches('0'), fraction.trim_end_matches('0'));
+        let point = if fraction.is_empty() { "" } else { "." };
+        format!("{sign}{whole:0>1}{point}{fraction}")
+    }
+}
+
+/// Whether a text begins with a minus, and the text without its sign.
+fn signed(text: &str) -> (bool, &str) {
+    (text.starts_with('-'), text.strip_prefix(['-', '+']).unwrap_or(text))
+}
+
+/// A natural number of any size, which counts the work on it.
+struct Natural<'a> {
+    /// Its digits to the base 2^64, the lowest first. The highest is not 0.
+    limbs: Vec<u64>,
+    work_bytes: &'a mut usize,
+}
+
+impl Natural<'_> {
+    /// A step with one limb takes at most as long as copying this many bytes.
+    const BYTES_PER_LIMB: usize = 32;
+
+    fn bits(&self) -> i32 {
+        let unused = self.limbs.last().map_or(0, |limb| limb.leading_zeros());
+        64 * self.limbs.len() as i32 - unused as i32
+    }
+
+    fn multiply_and_add(&mut self, factor: u64, mut carry: u64) {
+        *self.work_bytes += Self::BYTES_PER_LIMB * (1 + self.limbs.len());
+        for limb in &mut self.limbs {
+            let wide = u128::from(*limb) * u128::from(factor) + u128::from(carry);
+            (*limb, carry) = (wide as u64, (wide >> 64) as u64);
+        }
+        self.limbs.extend((carry != 0).then_some(carry));
+    }
+
+    /// Returns the remainder.
+    fn divide(&mut self, divisor: u64) -> u64 {
+        *self.work_bytes += Self::BYTES_PER_LIMB * (1 + self.limbs.len());
+        let (divisor, mut remainder) = (u128::from(divisor), 0);
+        for limb in self.limbs.iter_mut().rev() {
+            let wide = remainder << 64 | u128::from(*limb);
+            (*limb, remainder) = ((wide / divisor) as u64, wide % divisor);
+        }
+        self.limbs.pop_if(|limb| *limb == 0);
+        remainder as u64
+    }
+
+    /// Multiplies by `base^power` and rounds down. Returns whether that has dropped a remainder.
+    fn scale(&mut self, base: u64, power: i32) -> bool {
+        let (mut left, mut is_inexact) = (power.unsigned_abs(), false);
+        while left > 0 {
+            let step = left.min(u64::MAX.ilog(base));
+            match power > 0 {
+                true => self.multiply_and_add(base.pow(step), 0),
+                false => is_inexact |= self.divide(base.pow(step)) != 0,
+            }
+            left -= step;
+        }
+        is_inexact
+    }
+}

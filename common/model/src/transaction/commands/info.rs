@@ -1,0 +1,178 @@
+//! `INFO` and `CONFIG GET`: the fields that clients and exporters read, where this store has a true
+//! value for them. Counters are those of the server that answers.
+
+use std::fmt::{Display, Write};
+
+use bytes::Bytes;
+
+use super::arguments::is;
+use super::errors::within_limits;
+use super::{Answer, glob};
+use crate::operation::{DATABASES, SCRIPTS_DB};
+use crate::transaction::draft::Draft;
+use crate::transaction::reply::Reply;
+use crate::transaction::source::Facts;
+
+/// The version of Redis whose behaviour the commands follow. Clients choose their commands by it.
+pub const REDIS_VERSION: &str = "7.2.4";
+
+/// Collecting and printing the fields takes about as long as copying this many bytes.
+const WORK_BYTES: usize = 32 * 1024;
+
+type Section = fn(&mut Draft<'_>, &Facts) -> String;
+
+const SECTIONS: [(&str, Section); 9] = [
+    ("Server", server),
+    ("Clients", clients),
+    ("Memory", memory),
+    ("Persistence", persistence),
+    ("Stats", stats),
+    ("Replication", replication),
+    ("Modules", |_, _| String::new()),
+    ("Cluster", |_, _| lines(&[("cluster_enabled", &0)])),
+    ("Keyspace", keyspace),
+];
+
+pub(super) fn info(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    draft.charge(WORK_BYTES);
+    let is_named = |name| words[1..].iter().any(|word| is(word, name));
+    let wants_all = words.len() == 1 || ["default", "all", "everything"].into_iter().any(is_named);
+    let facts = draft.facts();
+    let wanted = SECTIONS.iter().filter(|(name, _)| wants_all || is_named(name));
+    let texts = wanted.map(|(name, section)| format!("# {name}\r\n{}", section(draft, &facts)));
+    Ok(Reply::Text(texts.collect::<Vec<_>>().join("\r\n").into()))
+}
+
+fn server(draft: &mut Draft<'_>, facts: &Facts) -> String {
+    lines(&[
+        ("redis_version", &REDIS_VERSION),
+        ("store_version", &env!("CARGO_PKG_VERSION")),
+        ("store_cluster", &facts.cluster.escape_debug()),
+        ("store_server", &facts.server_name.escape_debug()),
+        ("redis_mode", &"standalone"),
+        ("os", &format_args!("{} {}", std::env::consts::OS, std::env::consts::ARCH)),
+        ("arch_bits", &usize::BITS),
+        ("process_id", &facts.pid),
+        ("tcp_port", &facts.port),
+        ("server_time_usec", &draft.now_ms().saturating_mul(1000)),
+        ("uptime_in_seconds", &facts.uptime_s),
+        ("uptime_in_days", &(facts.uptime_s / (24 * 60 * 60))),
+    ])
+}
+
+fn clients(_: &mut Draft<'_>, facts: &Facts) -> String {
+    lines(&[("connected_clients", &facts.connections), ("blocked_clients", &0)])
+}
+
+fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
+    let scripts = draft.size(SCRIPTS_DB);
+    lines(&[
+        ("used_memory", &facts.memory_bytes),
+        ("used_memory_human", &for_people(facts.memory_bytes)),
+        ("used_memory_rss", &facts.resident_bytes),
+        ("used_memory_rss_human", &for_people(facts.resident_bytes)),
+        ("used_memory_scripts", &scripts.bytes),
+        ("number_of_cached_scripts", &scripts.items),
+        ("maxmemory", &facts.memory_limit_bytes),
+        ("maxmemory_human", &for_people(facts.memory_limit_bytes)),
+        ("maxmemory_policy", &policy(facts)),
+    ])
+}
+
+/// The log is what Redis calls an append-only file. A server that cannot write to it ends.
+fn persistence(_: &mut Draft<'_>, _: &Facts) -> String {
+    lines(&[
+        ("loading", &0),
+        ("async_loading", &0),
+        ("rdb_bgsave_in_progress", &0),
+        ("aof_enabled", &1),
+        ("aof_rewrite_in_progress", &0),
+        ("aof_last_write_status", &"ok"),
+    ])
+}
+
+fn stats(_: &mut Draft<'_>, facts: &Facts) -> String {
+    lines(&[
+        // A read of several keys counts once for each.
+        ("total_commands_processed", &(facts.hits + facts.misses + facts.writes)),
+        ("expired_keys", &facts.expirations),
+        ("evicted_keys", &facts.evictions),
+        ("keyspace_hits", &facts.hits),
+        ("keyspace_misses", &facts.misses),
+        ("pubsub_channels", &0),
+        ("pubsub_patterns", &0),
+    ])
+}
+
+/// As `ROLE`, it lists no replicas.
+fn replication(draft: &mut Draft<'_>, facts: &Facts) -> String {
+    lines(&[
+        ("role", &"master"),
+        ("connected_slaves", &0),
+        ("master_repl_offset", &draft.revision()),
+        ("store_voters", &facts.voters),
+    ])
+}
+
+fn keyspace(draft: &mut Draft<'_>, _: &Facts) -> String {
+    let sizes = (0..DATABASES).map(|db| (db, draft.size(db))).filter(|(_, size)| size.items > 0);
+    let lines = sizes.map(|(db, size)| {
+        format!("db{db}:keys={},expires={},avg_ttl=0\r\n", size.items, size.expiring)
+    });
+    lines.collect()
+}
+
+fn lines(fields: &[(&str, &dyn Display)]) -> String {
+    let mut text = String::new();
+    for (name, value) in fields {
+        _ = write!(text, "{name}:{value}\r\n");
+    }
+    text
+}
+
+/// A size as Redis prints it, such as `512B` or `1.25M`.
+fn for_people(bytes: u64) -> String {
+    match (bytes.max(1).ilog(1024) as usize).min(5) {
+        0 => format!("{bytes}B"),
+        power => {
+            let unit = ["K", "M", "G", "T", "P"][power - 1];
+            format!("{:.2}{unit}", bytes as f64 / (1_u64 << (10 * power)) as f64)
+        }
+    }
+}
+
+fn policy(facts: &Facts) -> &'static str {
+    if facts.evicts { "allkeys-lru" } else { "noeviction" }
+}
+
+pub(super) fn config_get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    draft.charge(WORK_BYTES);
+    let facts = draft.facts();
+    let mut left = vec![
+        ("appendfsync", "always".to_owned()),
+        ("appendonly", "yes".to_owned()),
+        ("cluster-enabled", "no".to_owned()),
+        ("databases", DATABASES.to_string()),
+        ("maxmemory", facts.memory_limit_bytes.to_string()),
+        ("maxmemory-policy", policy(&facts).to_owned()),
+        ("notify-keyspace-events", String::new()),
+        ("proto-max-bulk-len", draft.max_value_bytes().to_string()),
+        ("save", String::new()),
+    ];
+    let mut found = Vec::new();
+    for word in &words[2..] {
+        glob::check(word)?;
+        let (pattern, mut work_bytes) = (word.to_ascii_lowercase(), word.len());
+        let is_wanted = |(name, _): &mut (&str, String)| {
+            glob::matches_counting(&pattern, name.as_bytes(), &mut work_bytes)
+        };
+        for (name, value) in left.extract_if(.., is_wanted) {
+            // A name that is no pattern returns as the client has written it.
+            let name = if is(word, name) { Reply::Bulk(word.clone()) } else { Reply::bulk(name) };
+            found.push((name, Reply::Bulk(value.into())));
+        }
+        draft.charge(work_bytes);
+        within_limits(draft)?;
+    }
+    Ok(Reply::Map(found))
+}

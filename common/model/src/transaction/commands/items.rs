@@ -1,0 +1,99 @@
+//! The internal commands, for the store's own programs.
+//!
+//! | command | reply |
+//! | --- | --- |
+//! | `item.get KEY` | nil, or type, raw value, flags, cas token, expiry as Unix ms or -1 |
+//! | `item.put KEY TYPE VALUE FLAGS EXPIRES` | the new cas token; 0 if the item has expired already |
+//! | `item.watch KEY...` | the revision, then for each key whether it has an item, as 1 or 0 |
+//! | `item.echo BYTES` | the reply that has this binary form |
+//!
+//! `EXPIRES` is -1 for never, `+N` for in N milliseconds, or else Unix milliseconds.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::Answer;
+use super::arguments::{is, number};
+use super::errors::{NOT_AN_INTEGER, quoting, within_limits};
+use super::hashes::lookup_bytes;
+use crate::limits::MAX_REPLY_DEPTH;
+use crate::operation::ItemType;
+use crate::transaction::draft::{Draft, Item};
+use crate::transaction::hash;
+use crate::transaction::reply::Reply;
+
+/// Longest argument of `item.echo`. Each of its bytes may become a whole [`Reply`].
+const MAX_ECHO_BYTES: usize = 256 * 1024;
+
+pub(super) fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let Some((item, cas)) = draft.with_token(&words[1]) else { return Ok(Reply::Nil) };
+    Ok(Reply::Array(vec![
+        Reply::bulk(item.item_type.name()),
+        Reply::Bulk(item.value),
+        Reply::Integer(item.flags.into()),
+        Reply::Integer(cas.cast_signed()),
+        Reply::Integer(item.expires_ms.unwrap_or(-1)),
+    ]))
+}
+
+pub(super) fn put(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let (key, type_name, value) = (&words[1], &words[2], words[3].clone());
+    let mut types = (0..).map_while(ItemType::of_code);
+    let item_type = types.find(|known| is(type_name, known.name()));
+    let item_type = item_type.ok_or_else(|| quoting("ERR unknown type '", type_name, "'"))?;
+    let flags = number(&words[4])?.try_into().map_err(|_| NOT_AN_INTEGER)?;
+    let expires_ms = match &words[5][..] {
+        b"-1" => None,
+        [b'+', ms @ ..] => Some(number(ms)?.saturating_add(draft.now_ms())),
+        unix_ms => Some(number(unix_ms)?),
+    };
+    draft.check(key, value.len())?;
+    match item_type {
+        ItemType::String => {}
+        ItemType::Hash => check_hash(draft, &value)?,
+    }
+    draft.put(key, Item { item_type, value, flags, expires_ms })?;
+    Ok(Reply::Integer(draft.with_token(key).map_or(0, |(_, cas)| cas.cast_signed())))
+}
+
+fn check_hash(draft: &mut Draft<'_>, packed: &[u8]) -> Result<(), Reply> {
+    let (mut seen, mut anew) = (BTreeSet::new(), Vec::with_capacity(packed.len()));
+    for (field, value) in hash::fields(packed) {
+        draft.charge(lookup_bytes(field, seen.len()));
+        within_limits(draft)?;
+        if seen.insert(field) {
+            hash::put_field(field, value, &mut anew);
+        }
+    }
+    if seen.is_empty() || anew != packed {
+        return Err(Reply::fixed_error("ERR the hash is malformed, is empty or has a field twice"));
+    }
+    Ok(())
+}
+
+pub(super) fn watch(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut parts = vec![Reply::count(draft.revision())];
+    parts.extend(words[1..].iter().map(|key| Reply::count(draft.get(key).is_some())));
+    Ok(Reply::Array(parts))
+}
+
+pub(super) fn echo(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let packed = Some(&words[1]).filter(|packed| packed.len() <= MAX_ECHO_BYTES);
+    draft.charge(packed.map_or(0, |packed| packed.len() * 2 * size_of::<Reply>()));
+    let reply = packed.and_then(|packed| Reply::decode(packed));
+    // The transaction puts its own arrays around it, and the whole must still be decoded.
+    let reply = reply.filter(|reply| depth(reply) <= MAX_REPLY_DEPTH);
+    reply.ok_or(Reply::fixed_error("ERR the reply to echo is malformed or too large"))
+}
+
+/// How many arrays are within each other.
+fn depth(reply: &Reply) -> usize {
+    match reply {
+        Reply::Array(parts) | Reply::Set(parts) => 1 + parts.iter().map(depth).max().unwrap_or(0),
+        Reply::Map(pairs) => {
+            1 + pairs.iter().map(|(name, value)| depth(name).max(depth(value))).max().unwrap_or(0)
+        }
+        _ => 0,
+    }
+}

@@ -1,0 +1,155 @@
+//! The commands that list keys or fields by a pattern.
+
+use bytes::Bytes;
+
+use super::arguments::{is, number};
+use super::errors::{SYNTAX_ERROR, within_limits};
+use super::hashes::Hash;
+use super::{Answer, glob};
+use crate::limits::{MAX_FORWARDED_REPLY_BYTES, MAX_WORK_BYTES, REPLY_PART_BYTES};
+use crate::transaction::REPLY_TOO_LARGE;
+use crate::transaction::draft::Draft;
+use crate::transaction::reply::Reply;
+
+/// A `SCAN` that finds too few keys examines ten items for each that is wanted, within these bounds.
+/// With fewer, a rare pattern would take many round trips. With more, other clients would wait.
+const LEAST_EXAMINED: usize = 1000;
+const MOST_EXAMINED: usize = 20_000;
+
+/// A `SCAN` also ends after this much work, so that a costly pattern does not abort it.
+const MAX_SCAN_WORK_BYTES: usize = MAX_WORK_BYTES / 8;
+
+struct Options<'a> {
+    pattern: &'a [u8],
+    count: usize,
+    type_name: Option<&'a [u8]>,
+    has_values: bool,
+}
+
+impl<'a> Options<'a> {
+    const DEFAULT: Self = Options { pattern: b"*", count: 10, type_name: None, has_values: true };
+
+    fn parse(words: &'a [Bytes], is_of_hash: bool) -> Result<Self, Reply> {
+        let (mut options, mut words) = (Options::DEFAULT, words.iter());
+        while let Some(name) = words.next() {
+            if is_of_hash && is(name, "novalues") {
+                options.has_values = false;
+                continue;
+            }
+            match words.next() {
+                Some(pattern) if is(name, "match") => options.pattern = pattern,
+                Some(count) if is(name, "count") => {
+                    let count = Some(number(count)?).filter(|it| *it > 0).ok_or(SYNTAX_ERROR)?;
+                    options.count = count.try_into().unwrap_or(usize::MAX);
+                }
+                Some(word) if is(name, "type") && !is_of_hash => options.type_name = Some(word),
+                _ => return Err(SYNTAX_ERROR),
+            }
+        }
+        glob::check(options.pattern).map(|()| options)
+    }
+}
+
+/// The keys that were found so far.
+#[derive(Default)]
+struct Found {
+    keys: Vec<Reply>,
+    bytes: usize,
+    examined: usize,
+}
+
+impl Found {
+    /// Adds the keys of one part of the database. Returns the cursor of the next.
+    fn add_part(
+        &mut self,
+        draft: &mut Draft<'_>,
+        cursor: u64,
+        options: &Options<'_>,
+    ) -> Result<u64, Reply> {
+        let mut work_bytes = 0;
+        let (next, examined) = draft.scan(cursor, &mut |key, item_type| {
+            // With more work, the transaction is aborted anyway.
+            if work_bytes <= MAX_WORK_BYTES
+                && options.type_name.is_none_or(|name| is(name, item_type.name()))
+                && glob::matches_counting(options.pattern, key, &mut work_bytes)
+            {
+                let key = Reply::bulk(key);
+                (self.bytes, work_bytes) = (self.bytes + key.bytes(), work_bytes + key.bytes());
+                self.keys.push(key);
+            }
+        });
+        self.examined += examined;
+        draft.charge(work_bytes);
+        within_limits(draft).map(|()| next)
+    }
+}
+
+pub(super) fn scan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let (mut cursor, options) = (cursor(&words[1])?, Options::parse(&words[2..], false)?);
+    let most_examined = options.count.saturating_mul(10).clamp(LEAST_EXAMINED, MOST_EXAMINED);
+    let most_work_bytes = draft.work_bytes() + MAX_SCAN_WORK_BYTES;
+    let mut found = Found::default();
+    loop {
+        cursor = found.add_part(draft, cursor, &options)?;
+        let has_enough = found.keys.len() >= options.count || found.bytes >= REPLY_PART_BYTES;
+        let is_tired = found.examined >= most_examined || draft.work_bytes() >= most_work_bytes;
+        if cursor == 0 || has_enough || is_tired {
+            return Ok(page(cursor, found.keys));
+        }
+    }
+}
+
+/// This rule serves `MULTI` and scripts. A server answers a single `KEYS` in many small steps.
+pub(super) fn keys(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    glob::check(&words[1])?;
+    let options = Options { pattern: &words[1], ..Options::DEFAULT };
+    let (mut cursor, mut found) = (0, Found::default());
+    loop {
+        cursor = found.add_part(draft, cursor, &options)?;
+        if found.bytes > MAX_FORWARDED_REPLY_BYTES {
+            return Err(REPLY_TOO_LARGE);
+        } else if cursor == 0 {
+            return Ok(Reply::Array(found.keys));
+        }
+    }
+}
+
+/// Returns all fields at once, whatever the cursor and `COUNT` are, as Redis does for small hashes.
+pub(super) fn hscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    cursor(&words[2])?;
+    let hash = Hash::of(draft.read(&words[1]))?;
+    if !hash.exists() {
+        return Ok(page(0, Vec::new()));
+    }
+    let (options, mut parts) = (Options::parse(&words[3..], true)?, Vec::new());
+    for (field, value) in hash.fields() {
+        // A field can be much longer than a key, so even one match may be too much.
+        if field.len().saturating_mul(options.pattern.len()) > MAX_WORK_BYTES / 4 {
+            return Err(Reply::fixed_error("ERR the pattern is too long for a field of this hash"));
+        }
+        let mut work_bytes = 16;
+        if glob::matches_counting(options.pattern, field, &mut work_bytes) {
+            parts.push(hash.bulk(draft, field));
+            parts.extend(options.has_values.then(|| hash.bulk(draft, value)));
+        }
+        draft.charge(work_bytes);
+        within_limits(draft)?;
+    }
+    Ok(page(0, parts))
+}
+
+/// Redis reads a cursor with C's `strtoul`: it may be empty, and a negative one wraps around.
+fn cursor(word: &[u8]) -> Result<u64, Reply> {
+    let parse = |digits| str::from_utf8(digits).ok()?.parse::<u64>().ok();
+    let cursor = match word {
+        [] => Some(0),
+        _ if word.len() > 64 => None,
+        [b'-', b'0'..=b'9', ..] => parse(&word[1..]).map(u64::wrapping_neg),
+        _ => parse(word),
+    };
+    cursor.ok_or(Reply::fixed_error("ERR invalid cursor"))
+}
+
+fn page(cursor: u64, parts: Vec<Reply>) -> Reply {
+    Reply::Array(vec![Reply::bulk(itoa::Buffer::new().format(cursor)), Reply::Array(parts)])
+}

@@ -1,0 +1,266 @@
+//! The commands that load and run scripts. The [`Interpreter`] knows the language; this file decides
+//! which commands a script may call.
+//!
+//! A loaded script is a string in [`SCRIPTS_DB`] under its SHA-1. So it is replicated, and
+//! `EVALSHA` finds it after a failover.
+
+use bytes::Bytes;
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+
+use super::Answer;
+use super::arguments::{is, is_flush_mode, number};
+use super::errors::quoting;
+use super::spec::{Access, Rule, Spec};
+use crate::limits::MAX_SCRIPTS_BYTES;
+use crate::operation::{ItemType, SCRIPTS_DB};
+use crate::transaction::draft::{BYTES_PER_ITEM, Draft, Item};
+use crate::transaction::reply::Reply;
+use crate::transaction::source::{Aborted, Interpreter, Script};
+
+const SHA_DIGITS: usize = 40;
+
+const NO_SCRIPT: Reply = Reply::fixed_error("NOSCRIPT No matching script. Please use EVAL.");
+
+const NOT_FOR_SCRIPTS: Reply =
+    Reply::fixed_error("ERR This Redis command is not allowed from script");
+
+/// The commands that a connection answers by itself, and that are not in the table.
+const OF_CONNECTIONS: [&str; 10] =
+    ["auth", "client", "discard", "exec", "hello", "multi", "quit", "reset", "unwatch", "watch"];
+
+/// The result of a rule that uses the interpreter.
+type Run = Result<Reply, Aborted>;
+
+/// How a command names its script.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Named {
+    ByText,
+    BySha,
+}
+
+pub(super) fn eval(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
+    run(draft, with, words, Named::ByText, Access::Write)
+}
+
+pub(super) fn eval_ro(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
+    run(draft, with, words, Named::ByText, Access::Read)
+}
+
+pub(super) fn evalsha(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
+    run(draft, with, words, Named::BySha, Access::Write)
+}
+
+pub(super) fn evalsha_ro(
+    draft: &mut Draft<'_>,
+    with: &mut dyn Interpreter,
+    words: &[Bytes],
+) -> Run {
+    run(draft, with, words, Named::BySha, Access::Read)
+}
+
+fn run(
+    draft: &mut Draft<'_>,
+    interpreter: &mut dyn Interpreter,
+    words: &[Bytes],
+    named: Named,
+    access: Access,
+) -> Run {
+    let (loaded, key_count) = match prepare(draft, interpreter, words, named) {
+        Ok(prepared) => prepared,
+        Err(error) => return Ok(error),
+    };
+    if (access, loaded.declares) == (Access::Read, Some(Access::Write)) {
+        let text = "ERR Can not execute a script with write flag using *_ro command.";
+        return Ok(Reply::fixed_error(text));
+    }
+    let may_write = access == Access::Write && loaded.declares != Some(Access::Read);
+    let (keys, arguments) = words[3..].split_at(key_count);
+    let script = Script { sha: loaded.sha(), source: &loaded.source, keys, arguments };
+    let selected = draft.db();
+    let result = interpreter.run(script, &mut |words| {
+        let reply = call(draft, words, may_write).unwrap_or_else(|error| error);
+        // The interpreter copies the words and the reply.
+        let copied = words.iter().map(|word| word.len() + size_of::<Bytes>()).sum::<usize>();
+        draft.charge(BYTES_PER_ITEM + copied + reply.bytes());
+        draft.within_limits().map(|()| reply)
+    });
+    draft.select(selected);
+    result
+}
+
+/// The script of an `EVAL` or `EVALSHA`, and the number of its keys.
+fn prepare(
+    draft: &mut Draft<'_>,
+    interpreter: &mut dyn Interpreter,
+    words: &[Bytes],
+    named: Named,
+) -> Result<(Loaded, usize), Reply> {
+    if named == Named::BySha && words[1].len() != SHA_DIGITS {
+        return Err(NO_SCRIPT);
+    }
+    let key_count = match number(&words[2])? {
+        ..0 => Err("ERR Number of keys can't be negative"),
+        count if count <= words.len() as i64 - 3 => Ok(count as usize),
+        _ => Err("ERR Number of keys can't be greater than number of args"),
+    };
+    let key_count = key_count.map_err(Reply::fixed_error)?;
+    if named == Named::BySha {
+        let (sha, text) = stored(draft, &words[1]).ok_or(NO_SCRIPT)?;
+        return Ok((Loaded::new(sha, &text)?, key_count));
+    }
+    let loaded = Loaded::new(sha_of(draft, &words[1]), &words[1])?;
+    if stored(draft, &loaded.sha).is_none() {
+        interpreter.compile(loaded.sha(), &loaded.source)?;
+        // A program that sends ever new scripts leaves half of the room to `SCRIPT LOAD`. A script
+        // that is not stored runs all the same.
+        if has_room(draft, &words[1], MAX_SCRIPTS_BYTES / 2) && has_memory(draft, &words[1]) {
+            _ = store(draft, &loaded.sha, &words[1]);
+        }
+    }
+    Ok((loaded, key_count))
+}
+
+/// Runs one command for a script.
+fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool) -> Answer {
+    const UNKNOWN: &str = "ERR Unknown Redis command called from script: this store lacks '";
+    let slices = || words.iter().map(|word| &word[..]);
+    let name = slices().next().unwrap_or_default();
+    let Some(spec) = Spec::of(slices()).filter(|spec| !spec.is_internal()) else {
+        let is_known = OF_CONNECTIONS.iter().any(|known| is(name, known));
+        return Err(if is_known { NOT_FOR_SCRIPTS } else { quoting(UNKNOWN, name, "'") });
+    };
+    Err(Reply::fixed_error(match spec.rule {
+        _ if !spec.takes(words.len()) => {
+            "ERR Wrong number of args calling Redis command from script"
+        }
+        Rule::Family(_) => return Err(quoting(UNKNOWN, &words[..2].join(&b' '), "'")),
+        Rule::Script(_) => return Err(NOT_FOR_SCRIPTS),
+        Rule::Plain(_) if !spec.is_for_scripts() => return Err(NOT_FOR_SCRIPTS),
+        Rule::Plain(_) if !spec.is_allowed(slices(), draft.scope()) => {
+            "ERR ACL failure in script: this user has no permissions to run this command or to \
+             access one of its keys"
+        }
+        Rule::Plain(_) if spec.access == Access::Write && !may_write => {
+            "ERR Write commands are not allowed from read-only scripts."
+        }
+        Rule::Plain(rule) => return rule(draft, words),
+    }))
+}
+
+pub(super) fn load(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
+    Ok(load_text(draft, with, &words[2]).unwrap_or_else(|error| error))
+}
+
+fn load_text(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, text: &Bytes) -> Answer {
+    let loaded = Loaded::new(sha_of(draft, text), text)?;
+    if stored(draft, &loaded.sha).is_none() {
+        interpreter.compile(loaded.sha(), &loaded.source)?;
+        if !has_room(draft, text, MAX_SCRIPTS_BYTES) {
+            return Err(Reply::error(format!(
+                "ERR the loaded scripts would take more than {} MiB: remove them with SCRIPT FLUSH",
+                MAX_SCRIPTS_BYTES >> 20
+            )));
+        }
+        store(draft, &loaded.sha, text)?;
+    }
+    Ok(Reply::Bulk(loaded.sha))
+}
+
+pub(super) fn exists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let found = words[2..].iter().map(|sha| Reply::count(stored(draft, sha).is_some()));
+    Ok(Reply::Array(found.collect()))
+}
+
+pub(super) fn flush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    if !is_flush_mode(&words[2..]) {
+        return Err(Reply::fixed_error("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
+    }
+    draft.flush(SCRIPTS_DB);
+    Ok(Reply::OK)
+}
+
+/// A script whose first line was read.
+struct Loaded {
+    /// Of its whole text, in lower case.
+    sha: Bytes,
+    /// Its text without a `#!` line. The line end stays, so that errors name the right lines.
+    source: Bytes,
+    /// What its `#!` line says that it does.
+    declares: Option<Access>,
+}
+
+impl Loaded {
+    fn new(sha: Bytes, text: &Bytes) -> Result<Loaded, Reply> {
+        /// These flags are about states in which no script runs here.
+        const WITHOUT_EFFECT: [&[u8]; 4] =
+            [b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys"];
+        /// The line is read at each run.
+        const MAX_LINE_BYTES: usize = 512;
+        if !text.starts_with(b"#!") {
+            return Ok(Loaded { sha, source: text.clone(), declares: None });
+        }
+        let end = text.iter().take(MAX_LINE_BYTES).position(|byte| *byte == b'\n');
+        let end = end.ok_or(Reply::fixed_error("ERR Invalid script shebang"))?;
+        let mut parts = text[..end].split(u8::is_ascii_whitespace).filter(|part| !part.is_empty());
+        if let Some(engine) = parts.next().filter(|engine| *engine != b"#!lua") {
+            return Err(quoting("ERR Unexpected engine in script shebang: ", engine, ""));
+        }
+        let mut declares = Access::Write;
+        for part in parts {
+            let unknown = || quoting("ERR Unknown lua shebang option: ", part, "");
+            let flags = part.strip_prefix(b"flags=").ok_or_else(unknown)?;
+            for flag in flags.split(|byte| *byte == b',').filter(|_| !flags.is_empty()) {
+                if flag == b"no-writes" {
+                    declares = Access::Read;
+                } else if !WITHOUT_EFFECT.contains(&flag) {
+                    return Err(quoting("ERR Unexpected flag in script shebang: ", flag, ""));
+                }
+            }
+        }
+        Ok(Loaded { sha, source: text.slice(end..), declares: Some(declares) })
+    }
+
+    fn sha(&self) -> &str {
+        str::from_utf8(&self.sha).expect("scripts are stored under hexadecimal digits")
+    }
+}
+
+fn sha_of(draft: &mut Draft<'_>, text: &[u8]) -> Bytes {
+    draft.charge(8 * text.len());
+    let sha = digest(&SHA1_FOR_LEGACY_USE_ONLY, text);
+    let halves = sha.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+    halves.map(|half| b"0123456789abcdef"[usize::from(half)]).collect()
+}
+
+/// The script with this SHA-1 in any case: the SHA-1 in lower case, and its text.
+fn stored(draft: &mut Draft<'_>, sha: &Bytes) -> Option<(Bytes, Bytes)> {
+    if sha.len() != SHA_DIGITS || !sha.is_ascii() {
+        return None;
+    }
+    let has_upper_case = sha.iter().any(u8::is_ascii_uppercase);
+    let sha = if has_upper_case { sha.to_ascii_lowercase().into() } else { sha.clone() };
+    let selected = draft.select(SCRIPTS_DB);
+    let item = draft.get(&sha);
+    draft.select(selected);
+    Some((sha, item?.value))
+}
+
+fn store(draft: &mut Draft<'_>, sha: &Bytes, text: &Bytes) -> Result<(), Reply> {
+    let selected = draft.select(SCRIPTS_DB);
+    let result = draft.put(sha, Item::new(ItemType::String, text.clone()));
+    draft.select(selected);
+    result
+}
+
+/// Scripts of the same transaction do not count yet. Its own limit of size bounds them.
+fn has_room(draft: &mut Draft<'_>, text: &[u8], most_bytes: u64) -> bool {
+    draft.size(SCRIPTS_DB).bytes + text.len() as u64 <= most_bytes
+}
+
+/// Whether the memory limit leaves room for a script. If not, storing it would fail an `EVAL` that
+/// only reads or deletes.
+fn has_memory(draft: &Draft<'_>, text: &[u8]) -> bool {
+    let facts = draft.facts();
+    let needed_bytes = facts.memory_bytes + (text.len() + BYTES_PER_ITEM) as u64;
+    facts.evicts || facts.memory_limit_bytes == 0 || needed_bytes <= facts.memory_limit_bytes
+}

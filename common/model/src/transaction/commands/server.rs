@@ -1,0 +1,75 @@
+//! The commands about the connection and the server. To a Redis client, the whole cluster is one
+//! master.
+
+use bytes::Bytes;
+
+use super::Answer;
+use super::arguments::{database, integer, number};
+use super::errors::wrong_arity;
+use crate::transaction::draft::Draft;
+use crate::transaction::reply::Reply;
+
+pub(super) fn ping(_: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    match words {
+        [_] => Ok(Reply::status("PONG")),
+        [_, text] => Ok(Reply::Bulk(text.clone())),
+        _ => Err(wrong_arity("ping")),
+    }
+}
+
+pub(super) fn echo(_: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    Ok(Reply::Bulk(words[1].clone()))
+}
+
+pub(super) fn select(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    draft.select(database(&words[1])?);
+    Ok(Reply::OK)
+}
+
+/// Seconds and microseconds, by the clock that decides about expiry. It counts milliseconds.
+pub(super) fn time(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    let parts = [draft.now_ms() / 1000, draft.now_ms() % 1000 * 1000];
+    Ok(Reply::Array(parts.map(|part| Reply::bulk(itoa::Buffer::new().format(part))).into()))
+}
+
+pub(super) fn dbsize(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    Ok(Reply::count(draft.size(draft.db()).items))
+}
+
+/// It lists no replicas: a client has no need to find them.
+pub(super) fn role(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    let offset = Reply::count(draft.revision());
+    Ok(Reply::Array(vec![Reply::bulk("master"), offset, Reply::Array(Vec::new())]))
+}
+
+pub(super) fn wait(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    number(&words[1])?;
+    check_timeout(draft, &words[2])?;
+    Ok(further_copies(draft))
+}
+
+pub(super) fn waitaof(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    if !(0..=1).contains(&number(&words[1])?) {
+        return Err(Reply::fixed_error("ERR value is out of range, value must between 0 and 1"));
+    }
+    if integer(&words[2]).is_none_or(|replicas| replicas < 0) {
+        return Err(Reply::fixed_error("ERR value is out of range, must be positive"));
+    }
+    check_timeout(draft, &words[3])?;
+    Ok(Reply::Array(vec![Reply::Integer(1), further_copies(draft)]))
+}
+
+/// Every acknowledged write is synced at a majority of the voters, so there is nothing to wait for.
+/// One of those copies counts as the master's.
+fn further_copies(draft: &Draft<'_>) -> Reply {
+    Reply::count(draft.facts().voters / 2)
+}
+
+fn check_timeout(draft: &Draft<'_>, word: &[u8]) -> Result<(), Reply> {
+    Err(Reply::fixed_error(match integer(word) {
+        None => "ERR timeout is not an integer or out of range",
+        Some(..0) => "ERR timeout is negative",
+        Some(ms) if ms.checked_add(draft.now_ms()).is_none() => "ERR timeout is out of range",
+        Some(_) => return Ok(()),
+    }))
+}

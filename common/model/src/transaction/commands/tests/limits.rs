@@ -1,0 +1,124 @@
+//! Sizes, work and scopes.
+
+use super::super::glob;
+use super::*;
+use crate::limits::{MAX_LONG_KEY_BYTES, MAX_WORK_BYTES};
+
+const TOO_MUCH_WORK: &str = "ERR the transaction or script reads or writes too much";
+
+#[test]
+fn nothing_grows_beyond_the_largest_value_or_key() {
+    let mut store = Store { max_value_bytes: 8, ..Store::new() };
+    let long = "k".repeat(MAX_LONG_KEY_BYTES + 1);
+    store.play(&format!(
+        "set a 1234567; append a 8; hset h f 12345 -> [OK, 8, 1]
+         append a 9 -> ERR string exceeds maximum allowed size (max-item-size, 8)
+         set a 123456789 -> ERR string exceeds...
+         setrange a 8 x -> ERR string exceeds...
+         setrange b 9223372036854775807 x -> ERR string exceeds...
+         incrbyfloat a 0.5 -> ERR string exceeds...
+         hset h g 1 -> ERR string exceeds...
+         hincrby h f 99999 -> ERR string exceeds...
+         mset b 1 {long} 2 -> ERR the key is longer than 4096 bytes
+         rename a {long} -> ERR the key is longer...
+         get {long}; del {long}; hdel {long} f -> [nil, 0, 0]
+         mget a b; hgetall h -> [[12345678, nil], [f=12345]]
+         set {} 1 -> OK",
+        &long[1..]
+    ));
+}
+
+/// A command with these arguments for each number below `count`.
+fn repeated(beginning: &str, count: usize, each: impl Fn(usize) -> String) -> String {
+    (0..count).fold(beginning.to_owned(), |line, number| line + " " + &each(number))
+}
+
+#[test]
+fn many_fields_of_a_large_hash_take_one_pass() {
+    let mut store = Store::new();
+    let fields = |name| repeated(name, 20_000, |n| format!("f{n}"));
+    let pairs = repeated("hset h", 20_000, |n| format!("f{n} {n}"));
+    assert_eq!([store.ask(&pairs), store.ask(&pairs)], ["20000", "0"]);
+    assert!(store.ask(&fields("hmget h")).ends_with("19998, 19999]"));
+    assert!(store.ask(&["hlen h"; 1000].join("; ")).starts_with(TOO_MUCH_WORK));
+    assert_eq!([store.ask(&fields("hdel h")), store.ask("exists h")], ["20000", "0"]);
+}
+
+#[test]
+fn too_much_work_or_reply_has_no_effect() {
+    let mut store = Store::new();
+    store.play("setrange a 1000000 x -> 1000001");
+    for costly in ["append a x", "copy a b replace", "incrbyfloat n 1e4900"] {
+        let reply = store.ask(&[costly; 2000].join("; "));
+        assert!(reply.starts_with(TOO_MUCH_WORK), "{costly}: {reply:.99}");
+    }
+    assert!(store.ask(&repeated("mget", 99, |_| "a".into())).starts_with("ERR the reply is too"));
+    store.play("strlen a; dbsize -> [1000001, 1]");
+}
+
+#[test]
+fn a_scan_ends_with_enough_keys_or_enough_work() {
+    let mut store = Store::new();
+    store.ask(&repeated("mset", 21_000, |n| format!("k{n:05} v")));
+    store.play(
+        "scan 0 -> [500, [k00000, k00001...
+         scan 0 count 501 -> [1000, [k00000...
+         scan 0 match k00777 -> [1000, [k00777]]
+         scan 0 match none count 300 -> [3000, []]
+         scan 0 type hash count 9999999 -> [20000, []]
+         del k20998; hset k2099x f v; keys k2099[7-z] -> [1, 1, [k20997, k20999, k2099x]]",
+    );
+}
+
+#[test]
+fn no_pattern_takes_long() {
+    let (text, mut work_bytes) = ("a".repeat(MAX_LONG_KEY_BYTES), 0);
+    let stars = "*a".repeat(500) + "b";
+    assert!(!glob::matches_counting(stars.as_bytes(), text.as_bytes(), &mut work_bytes));
+    assert!(work_bytes < MAX_WORK_BYTES / 1000, "{work_bytes}");
+
+    let (mut store, worst) = (Store::new(), format!("*[{}]b", "a".repeat(1000)));
+    store.ask(&repeated("mset", 20, |n| format!("{n:02}{} v", &text[2..])));
+    store.play(&format!(
+        "keys {worst} -> {TOO_MUCH_WORK}...
+         keys {text} -> ERR the pattern is longer than 1024 bytes
+         scan 0 match {text} -> ERR the pattern is longer than 1024 bytes
+         hset h {} v -> 1
+         hscan h 0 match {worst} -> ERR the pattern is too long for a field of this hash",
+        text.repeat(10)
+    ));
+}
+
+#[test]
+fn a_scope_limits_keys_and_writes() {
+    let mut store = Store::new();
+    store.play("mset my/a 1 other 2 -> OK");
+    // Whether it is allowed with a prefix, and for a user who may only read.
+    for (line, allowed) in [
+        ("get my/a", [true, true]),
+        ("get other", [false, true]),
+        ("mget my/a other", [false, true]),
+        ("mset my/a other my/b other", [true, false]),
+        ("mset my/a 1 other 2", [false, false]),
+        ("copy my/a my/b db 3", [true, false]),
+        ("rename my/a other", [false, false]),
+        ("getex my/a", [true, false]),
+        ("eval other 1 my/a other", [true, true]),
+        ("eval x 2 my/a other", [false, true]),
+        ("eval x 9223372036854775807 other", [false, true]),
+        ("item.watch my/a other", [false, true]),
+        ("item.put other string v 0 -1", [false, false]),
+        ("flushdb", [false, false]),
+        ("flushall", [false, false]),
+        ("script flush", [false, false]),
+        ("script load x", [true, true]),
+    ] {
+        let found = [("my/", false), ("", true)].map(|(prefix, is_read_only)| {
+            store.scope = Scope { prefix: prefix.into(), is_read_only };
+            store.transaction(Shape::Single, &[&line.split(' ').collect::<Vec<_>>()]).is_allowed()
+        });
+        assert_eq!(found, allowed, "{line}");
+    }
+    store.scope = Scope { prefix: "my/".into(), is_read_only: false };
+    store.play("keys *; scan 0 -> [[my/a], [0, [my/a]]]");
+}

@@ -1,0 +1,192 @@
+//! What the comparison with Redis (tests/processes/redis_differential) cannot show: newer commands,
+//! the flow of time, limits, scopes, and what the table promises about each command.
+
+mod limits;
+mod numbers;
+mod properties;
+mod rules;
+mod scripts;
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use crate::limits::DEFAULT_MAX_VALUE_BYTES;
+use crate::operation::{ItemType, Stamp};
+use crate::transaction::{
+    Aborted, Builder, Call, Done, Edit, Facts, Interpreter, Reply, ReplyForm, Scope, Script, Shape,
+    Size, Source, Stored, Transaction,
+};
+
+const NOW_MS: u64 = 1_800_000_000_000;
+
+/// A keystore, with the client that uses it.
+#[derive(Clone)]
+struct Store {
+    items: BTreeMap<(u8, Vec<u8>), Stored>,
+    now_ms: u64,
+    cas_counter: u64,
+    facts: Facts,
+    /// How often the items were looked at.
+    reads: Cell<usize>,
+    scope: Scope,
+    max_value_bytes: usize,
+}
+
+impl Store {
+    fn new() -> Store {
+        Store {
+            items: BTreeMap::new(),
+            now_ms: NOW_MS,
+            cas_counter: 0,
+            facts: Facts::default(),
+            reads: Cell::new(0),
+            scope: Scope::default(),
+            max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
+        }
+    }
+
+    fn transaction<W: AsRef<[u8]>>(&self, shape: Shape, commands: &[&[W]]) -> Transaction {
+        let mut builder = Builder::default();
+        commands.iter().for_each(|words| builder.then(words));
+        let body = builder.body(shape, 0);
+        let transaction = Transaction::new(body, ReplyForm::Packed, self.max_value_bytes).unwrap();
+        Transaction { scope: self.scope.clone(), ..transaction }
+    }
+
+    fn run(&mut self, transaction: &Transaction) -> Done {
+        let done = transaction.run(self, &mut Lines);
+        let (effects, last_token) = (done.effects(None, &[]), self.cas_counter);
+        effects.flushed().for_each(|db| self.items.retain(|(of, _), _| *of != db));
+        for effect in effects.iter() {
+            let place = (effect.db, effect.key.to_vec());
+            let old = self.items.remove(&place);
+            let new = match effect.edit {
+                Edit::Remove => continue,
+                Edit::Deadline(deadline_ms) => Stored { deadline_ms, ..old.unwrap() },
+                Edit::Put(put) => Stored {
+                    item_type: put.item_type,
+                    value: put.parts(&old.map(|old| old.value).unwrap_or_default()).concat().into(),
+                    flags: put.flags,
+                    deadline_ms: put.deadline_ms,
+                    cas: last_token + u64::from(put.token),
+                    revision: 0,
+                },
+            };
+            self.cas_counter = self.cas_counter.max(new.cas);
+            self.items.insert(place, new);
+        }
+        done
+    }
+
+    fn reply(&mut self, words: &[impl AsRef<[u8]>]) -> Reply {
+        self.run(&self.transaction(Shape::Single, &[words])).reply
+    }
+
+    /// Runs one command, or several with `; ` between them as in a `MULTI`.
+    fn ask(&mut self, line: &str) -> String {
+        let commands: Vec<Vec<_>> = line.split("; ").map(|it| it.split(' ').collect()).collect();
+        let commands: Vec<_> = commands.iter().map(Vec::as_slice).collect();
+        let shape = if commands.len() == 1 { Shape::Single } else { Shape::Exec };
+        show(&self.run(&self.transaction(shape, &commands)).reply)
+    }
+
+    /// Checks lines like `get a -> nil`. An expected reply that ends with `...` is a beginning.
+    #[track_caller]
+    fn play(&mut self, lines: &str) {
+        for line in lines.lines().map(str::trim) {
+            let (command, expected) = line.split_once(" -> ").unwrap();
+            let reply = self.ask(command);
+            match expected.strip_suffix("...") {
+                Some(beginning) => assert!(reply.starts_with(beginning), "{line}, but {reply}"),
+                None => assert_eq!(reply, expected, "{command}"),
+            }
+        }
+    }
+
+    fn live(&self, db: u8) -> impl Iterator<Item = (&[u8], &Stored)> {
+        self.reads.update(|reads| reads + 1);
+        let items = self.items.range((db, Vec::new())..(db + 1, Vec::new()));
+        items.map(|((_, key), item)| (&key[..], item)).filter(|(_, item)| self.is_live(item))
+    }
+
+    fn is_live(&self, item: &Stored) -> bool {
+        item.deadline_ms == 0 || item.deadline_ms > self.now_ms
+    }
+}
+
+impl Source for Store {
+    fn now(&self) -> Stamp {
+        Stamp { clock_ms: self.now_ms, offset_ms: 0, version: crate::version::TRANSACTIONS }
+    }
+
+    fn revision(&self) -> u64 {
+        77
+    }
+
+    fn cas_counter(&self) -> u64 {
+        self.cas_counter
+    }
+
+    fn get(&self, db: u8, key: &[u8]) -> Option<Stored> {
+        self.reads.update(|reads| reads + 1);
+        self.items.get(&(db, key.to_vec())).filter(|item| self.is_live(item)).cloned()
+    }
+
+    fn was_stored_after(&self, _: u8, _: &[u8], _: u64) -> bool {
+        false
+    }
+
+    fn size(&self, db: u8) -> Size {
+        self.live(db).fold(Size::default(), |size, (key, item)| Size {
+            items: size.items + 1,
+            expiring: size.expiring + u64::from(item.deadline_ms != 0),
+            bytes: size.bytes + (key.len() + item.value.len()) as u64,
+        })
+    }
+
+    /// A part has 500 items.
+    fn scan(&self, db: u8, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
+        let part = self.live(db).skip(cursor as usize).take(500);
+        let examined = part.map(|(key, item)| visit(key, item.item_type)).count();
+        (if examined == 500 { cursor + 500 } else { 0 }, examined)
+    }
+
+    fn facts(&self) -> Facts {
+        self.facts.clone()
+    }
+}
+
+/// A language in which each line is a command. A script returns all replies.
+struct Lines;
+
+impl Interpreter for Lines {
+    fn compile(&mut self, _: &str, source: &[u8]) -> Result<(), Reply> {
+        if source == b"invalid" { Err(Reply::fixed_error("ERR does not compile")) } else { Ok(()) }
+    }
+
+    fn run(&mut self, script: Script<'_>, call: &mut Call<'_>) -> Result<Reply, Aborted> {
+        let lines = str::from_utf8(script.source).unwrap().lines();
+        let replies =
+            lines.filter(|line| !line.is_empty() && !line.starts_with("--")).map(|line| {
+                call(&line.split(' ').map(|word| word.to_owned().into()).collect::<Vec<_>>())
+            });
+        replies.collect::<Result<_, _>>().map(Reply::Array)
+    }
+}
+
+/// A reply in one line.
+fn show(reply: &Reply) -> String {
+    let list = |parts: Vec<String>| format!("[{}]", parts.join(", "));
+    match reply {
+        Reply::Status(text) | Reply::Error(text) | Reply::Bulk(text) | Reply::Text(text) => {
+            String::from_utf8_lossy(text).into_owned()
+        }
+        Reply::Integer(number) => number.to_string(),
+        Reply::Nil => "nil".to_owned(),
+        Reply::Array(parts) => list(parts.iter().map(show).collect()),
+        Reply::Map(pairs) => {
+            list(pairs.iter().map(|(name, it)| format!("{}={}", show(name), show(it))).collect())
+        }
+        other => format!("{other:?}"),
+    }
+}

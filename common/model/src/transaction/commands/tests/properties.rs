@@ -1,0 +1,103 @@
+//! Servers rely on what the table says about a command. Random commands check it for every line.
+
+use std::collections::BTreeSet;
+
+use proptest::prelude::Rng;
+use proptest::test_runner::{RngAlgorithm, TestRng};
+
+use super::super::table::COMMANDS;
+use super::super::{Access, Spec};
+use super::*;
+use crate::limits::MAX_LONG_KEY_BYTES;
+
+const KEYS: &[&str] = &["string", "hash", "missing"];
+const NUMBERS: &[&str] = &["0", "1", "1", "7", "-1", "1.5", "9223372036854775807"];
+const OTHERS: &[&str] = &[
+    "nx",
+    "xx",
+    "get",
+    "keepttl",
+    "ifeq",
+    "ex",
+    "pxat",
+    "persist",
+    "gt",
+    "db",
+    "replace",
+    "match",
+    "*",
+    "sync",
+    "",
+    "\x01",
+    "ping",
+    "a value that is too long",
+];
+
+fn random_words(spec: &Spec, long_key: &'static str, rng: &mut TestRng) -> Vec<&'static str> {
+    let mut below = |bound: usize| rng.next_u32() as usize % bound;
+    let mut words: Vec<_> = spec.name.split('|').collect();
+    let count = spec.arity.unsigned_abs() as usize + if spec.arity < 0 { below(4) } else { 0 };
+    while words.len() < count {
+        let kind = if words.len() == 1 && below(2) == 0 { 0 } else { below(16) };
+        let choice = match kind {
+            0..4 => KEYS,
+            4..10 => NUMBERS,
+            10..15 => OTHERS,
+            _ => &[long_key],
+        };
+        words.push(choice[below(choice.len())]);
+    }
+    words
+}
+
+#[test]
+fn every_command_keeps_the_promises_of_its_line() {
+    let mut filled = Store { max_value_bytes: 20, ..Store::new() };
+    filled.play("set string 1 ex 9; hset hash 1 7 string value -> [OK, 2]");
+    let long_key = "k".repeat(MAX_LONG_KEY_BYTES + 1).leak();
+    let mut rng = TestRng::from_seed(RngAlgorithm::XorShift, &[35; 16]);
+    let mut never_succeeded = BTreeSet::new();
+    for spec in COMMANDS.iter().flat_map(|spec| spec.subcommands().chain([spec])) {
+        never_succeeded.insert(spec.name);
+        for _ in 0..600 {
+            let (mut store, words) = (filled.clone(), random_words(spec, long_key, &mut rng));
+            let mut transaction = store.transaction(Shape::Single, &[&words]);
+            let needs = transaction.needs();
+            // Without an entry, the changes of a command that should only read would not show.
+            transaction.log();
+            store.reads.set(0);
+            let done = store.run(&transaction);
+            let effects = done.effects(None, &[]);
+            let is_unchanged = effects.flushes == 0 && effects.changes.is_empty();
+            let is_named = |db, key| transaction.keys().any(|named| named == (db, key));
+
+            assert!(needs.state || store.reads.get() == 0, "{words:?} is not blind");
+            assert!(needs.entry || is_unchanged, "{words:?} writes");
+            assert!(needs.any_key || effects.iter().all(|it| is_named(it.db, it.key)), "{words:?}");
+            if !done.reply.is_error() {
+                never_succeeded.remove(spec.name);
+            } else if spec.access != Access::Script {
+                assert!(is_unchanged, "{words:?} has failed and changed something");
+            }
+        }
+    }
+    // No random word is the SHA-1 of a script, or a subcommand of `SCRIPT`.
+    assert_eq!(Vec::from_iter(never_succeeded), ["evalsha", "evalsha_ro", "script"]);
+}
+
+#[test]
+fn every_command_is_found_by_its_name() {
+    for spec in COMMANDS {
+        let found = Spec::named(spec.name.to_uppercase().as_bytes());
+        assert!(found.is_some_and(|found| std::ptr::eq(found, spec)), "{}", spec.name);
+    }
+    assert!(Spec::all().all(|spec| !spec.name.contains('.')));
+}
+
+#[test]
+fn plain_writes_are_blind() {
+    for line in ["set a b", "set a b EX 5", "setex a 5 b", "mset a b c d", "flushall"] {
+        let words: Vec<_> = line.split(' ').collect();
+        assert!(!Store::new().transaction(Shape::Single, &[&words]).needs().state, "{line}");
+    }
+}

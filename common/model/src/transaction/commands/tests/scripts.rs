@@ -1,0 +1,100 @@
+//! What scripts may call, and how they are stored. The language is that of [`Lines`].
+
+use super::*;
+use crate::limits::MAX_SCRIPTS_BYTES;
+use crate::operation::SCRIPTS_DB;
+
+/// The SHA-1 of `ping`.
+const PING: &str = "572982bbc4f29ee92ae2d65a9edc2453d2c9170c";
+
+impl Store {
+    fn eval(&mut self, command: &str, script: &str) -> String {
+        show(&self.reply(&[command, script, "0"]))
+    }
+}
+
+#[test]
+fn scripts_stay_until_they_are_flushed() {
+    let upper = PING.to_uppercase();
+    Store::new().play(&format!(
+        "evalsha {PING} 0 -> NOSCRIPT No matching script. Please use EVAL.
+         eval invalid 0 -> ERR does not compile
+         script load invalid -> ERR does not compile
+         eval ping 0 -> [PONG]
+         flushall; dbsize; keys * -> [OK, 0, []]
+         script exists {PING} {upper} x; evalsha_ro {upper} 0 -> [[1, 1, 0], [PONG]]
+         script flush; script exists {PING} -> [OK, [0]]
+         script load ping; evalsha {PING} 0 -> [{PING}, [PONG]]
+         select 16 -> ERR DB index is out of range
+         copy a a db 16 -> ERR DB index is out of range"
+    ));
+}
+
+#[test]
+fn eval_leaves_half_of_the_room_to_script_load() {
+    let mut store = Store::new();
+    let (filler, most) = ("-".repeat(1_000_000), MAX_SCRIPTS_BYTES / 1_000_000);
+    for number in 0..=most / 2 {
+        assert_eq!(store.eval("eval", &format!("echo {number}\n{filler}")), format!("[{number}]"));
+    }
+    assert_eq!(store.size(SCRIPTS_DB).items, most / 2);
+    let mut load = |number| show(&store.reply(&["script", "load", &format!("{number}{filler}")]));
+    assert!((most / 2..most).all(|number| load(number).len() == 40));
+    assert!(load(most).ends_with("more than 16 MiB: remove them with SCRIPT FLUSH"));
+    assert_eq!(load(most - 1).len(), 40, "it is there already");
+}
+
+#[test]
+fn eval_stores_nothing_at_the_memory_limit() {
+    let mut store = Store::new();
+    (store.facts.memory_bytes, store.facts.memory_limit_bytes) = (1000, 1000);
+    store.play(&format!("eval ping 0; script exists {PING} -> [[PONG], [0]]"));
+}
+
+#[test]
+fn a_script_calls_only_what_it_may() {
+    let mut store = Store::new();
+    store.scope.prefix = "my/".into();
+    for (script, beginning) in [
+        (
+            "lpush my/a 1",
+            "[ERR Unknown Redis command called from script: this store lacks 'lpush']",
+        ),
+        ("item.get my/a", "[ERR Unknown Redis command"),
+        ("script kill", "[ERR Unknown Redis command"),
+        ("get", "[ERR Wrong number of args"),
+        ("eval ping 0", "[ERR This Redis command is not allowed"),
+        ("script flush", "[ERR This Redis command is not allowed"),
+        ("multi", "[ERR This Redis command is not allowed"),
+        ("get other", "[ERR ACL failure in script"),
+        ("copy my/a other", "[ERR ACL failure in script"),
+        ("flushall", "[ERR ACL failure in script"),
+        ("#!lua flags=allow-oom,no-writes\nset my/a 1", "[ERR Write commands are not allowed"),
+        ("#!lua flags=some\nping", "ERR Unexpected flag in script shebang: some"),
+        ("#!lua flags=\nset my/a 1", "[OK]"),
+    ] {
+        let reply = store.eval("eval", script);
+        assert!(reply.starts_with(beginning), "{script}: {reply}");
+    }
+    assert!(store.eval("eval_ro", "get my/a\ndel my/a").starts_with("[1, ERR Write commands"));
+    assert!(store.eval("eval_ro", "#!lua\nping").starts_with("ERR Can not execute a script"));
+    store.scope.is_read_only = true;
+    assert!(store.eval("eval", "get my/a\ndel my/a").starts_with("[1, ERR ACL failure"));
+}
+
+#[test]
+fn select_ends_with_its_script() {
+    let mut store = Store::new();
+    let commands: [&[&str]; 2] = [&["eval", "select 2\nset a 1", "0"], &["get", "a"]];
+    let reply = store.run(&store.transaction(Shape::Exec, &commands)).reply;
+    assert_eq!(show(&reply), "[[OK, OK], nil]");
+    store.play("select 2; get a -> [OK, 1]");
+}
+
+#[test]
+fn a_script_that_reads_too_much_has_no_effect() {
+    let mut store = Store::new();
+    let script = "setrange a 1000000 x\n".to_owned() + &"get a\n".repeat(200);
+    assert!(store.eval("eval", &script).starts_with("ERR the transaction or script reads"));
+    assert!(store.items.is_empty());
+}
