@@ -34,6 +34,7 @@ pub(crate) mod process;
 pub(crate) mod proxy;
 pub(crate) mod pulse;
 pub(crate) mod releases;
+pub(crate) mod resp;
 pub(crate) mod small_disk;
 pub(crate) mod stock;
 pub(crate) mod terminal;

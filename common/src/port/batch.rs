@@ -115,9 +115,9 @@ impl Batch {
         origin: Arc<dyn Finish>,
     ) -> Self {
         Batch {
+            protocol: Protocol::of_requests(&requests),
             requests,
             encoded: EncodedWrites::default(),
-            protocol: Protocol::default(),
             out: out.into(),
             bytes,
             ids: WriteIds::default(),

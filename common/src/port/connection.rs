@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use model::limits::{MAX_BATCH_BYTES, MAX_BATCH_REQUESTS};
 use model::refusal::Refusal;
 use model::request::{Kind, Request, WriteIds};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::tcp::OwnedWriteHalf;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 
 use super::access::{Gate, LoginResult, TlsSession};
@@ -22,7 +22,7 @@ use super::large_requests::LargeRequests;
 use super::reply_side::ReplySide;
 use super::request_side::RequestSide;
 use super::{ClientAddress, KEEP_BYTES, PortConfig, Service};
-use crate::protocol::{Codec, Notice, Parsed, Protocol};
+use crate::protocol::{BatchEnd, Codec, Notice, Parsed, Protocol};
 use crate::telemetry::{audit, log_levels};
 
 /// The pause before the answer to a wrong password. It keeps clients from trying many over one
@@ -75,19 +75,20 @@ impl<C: Codec> Connection<C> {
     /// A connection in `protocol`, whose codec is `C`.
     pub(super) fn new(
         protocol: Protocol,
-        ((read, write), client): ((OwnedReadHalf, OwnedWriteHalf), ClientAddress),
-        (session, gate, input): (Option<Arc<TlsSession>>, Gate, BytesMut),
+        (client, write, address): (RequestSide, OwnedWriteHalf, ClientAddress),
+        (session, gate): (Option<Arc<TlsSession>>, Gate),
         config: PortConfig,
         large: Arc<LargeRequests>,
         service: Arc<dyn Service>,
     ) -> Self {
         let mut codec = C::before_login();
+        codec.set_address(&address);
         if !gate.is_closed() {
             codec.admit(config.value_limit());
         }
         Connection {
-            client: RequestSide::new(read, session.clone(), input, &config, large.clone()),
-            link: Arc::new(ReplySide::new(write, client, session, config.counters.clone())),
+            client,
+            link: Arc::new(ReplySide::new(write, address, session, config.counters.clone())),
             service,
             gate,
             protocol,
@@ -174,11 +175,11 @@ impl<C: Codec> Connection<C> {
                 Parsed::Incomplete => break Next::Read,
                 Parsed::Broken => break Next::Close,
                 Parsed::Request(request) if self.gate.is_open() => request,
-                Parsed::Request(request) => self.gate.pass::<C>(request),
-                Parsed::Login(login) => self.gate.log_in::<C>(&login),
+                Parsed::Request(request) => self.gate.pass(&mut self.codec, request),
+                Parsed::Login(login) => self.gate.log_in(&mut self.codec, &login),
                 Parsed::Shutdown { understood } => self.shut_down(understood),
             };
-            let ids = self.codec.ids();
+            let (ids, taken) = (self.codec.ids(), taken.max(made_bytes(&request)));
             if !self.goes_on(&request, ids.as_ref()) {
                 self.held = Some(Held { request, ids, bytes: taken });
                 break Next::Parse;
@@ -187,8 +188,11 @@ impl<C: Codec> Connection<C> {
             if let Some(next) = self.add(request, ids) {
                 break next;
             }
-            if self.gate.has_news() {
-                break Next::Parse;
+            match self.codec.ends_batch() {
+                Some(BatchEnd::Closes) => break Next::CloseOnError,
+                Some(BatchEnd::AwaitsReply) => break Next::Parse,
+                None if self.gate.has_news() => break Next::Parse,
+                None => {}
             }
         };
         (next, bytes)
@@ -206,7 +210,8 @@ impl<C: Codec> Connection<C> {
             }
             true => Notice::NotPermitted,
         };
-        self.gate.pass::<C>(Request::answered(C::word(refusal), false))
+        let request = self.codec.answer(refusal, false);
+        self.gate.pass(&mut self.codec, request)
     }
 
     /// Handles a `verbosity` of a client that may do everything.
@@ -221,7 +226,7 @@ impl<C: Codec> Connection<C> {
     async fn note_login(&mut self) {
         // The pause also hides whether there was a hash to check.
         let pause = tokio::time::sleep(FAILED_LOGIN_PAUSE);
-        if let Some(answer) = self.gate.hash_password::<C>().await
+        if let Some(answer) = self.gate.hash_password(&mut self.codec).await
             && let Some(refusal) =
                 self.held.as_mut().map(|held| &mut held.request).or(self.requests.last_mut())
         {
@@ -229,10 +234,11 @@ impl<C: Codec> Connection<C> {
         }
         let succeeded = self.gate.take_news() == Some(LoginResult::Succeeded);
         self.config.counters.logged_in(succeeded);
-        match succeeded {
-            true => self.codec.admit(self.config.value_limit()),
-            false => pause.await,
-        }
+        let Some((name, scope)) = self.gate.user().filter(|_| succeeded) else {
+            return pause.await;
+        };
+        self.codec.set_user(name, scope);
+        self.codec.admit(self.config.value_limit());
     }
 
     /// Lets requests for data wait until the node knows the cluster's settings, or their time is up.
@@ -338,7 +344,7 @@ impl<C: Codec> Connection<C> {
             let mut batch = batch.breaking_on_error(breaks);
             batch.protocol = self.protocol;
             if !self.is_confirmed {
-                refuse_data::<C>(&mut batch);
+                refuse_data(&mut self.codec, &mut batch);
             }
             self.service.call(batch);
 
@@ -347,7 +353,7 @@ impl<C: Codec> Connection<C> {
                 next != Next::Read || permit.is_some() || self.config.idle_timeout.is_some();
             let mut finished = self.take_back(wanted, shutdown.as_mut(), stopped).await;
             // However slowly the client reads the answer, others may go on.
-            drop((permit, self.client.answered()));
+            drop((permit, self.client.answered(&self.codec)));
             if finished.complete {
                 self.link.write_all(&mut finished.out, replaced, &self.large).await?;
             }
@@ -406,16 +412,25 @@ impl<C: Codec> Connection<C> {
     }
 }
 
+/// The bytes that a codec has made for a request. For `EXEC`, they are many more than were read.
+#[inline]
+fn made_bytes(request: &Request) -> usize {
+    if let Request::Replied(reply) = request {
+        return reply.len();
+    }
+    request.transaction().map_or(0, |transaction| transaction.body().len())
+}
+
 fn needs_data(requests: &[Request]) -> bool {
     requests.iter().any(|request| matches!(request.kind(), Kind::Read | Kind::Write))
 }
 
 /// Answers the requests for data at a node that has not heard from a leader yet.
-fn refuse_data<C: Codec>(batch: &mut Batch) {
+fn refuse_data(codec: &mut impl Codec, batch: &mut Batch) {
     let why = if batch.ids.again { Refusal::OutcomeUnknown } else { Refusal::NoLeader };
     for request in &mut batch.requests {
         if needs_data(std::slice::from_ref(request)) {
-            *request = Request::answered(C::word(Notice::Refused(why)), request.noreply());
+            *request = codec.answer(Notice::Refused(why), request.noreply());
         }
     }
     // The refusal of a first half answers the whole request.

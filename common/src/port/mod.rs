@@ -24,7 +24,8 @@
 //! | busy | one incomplete request, or the bytes read of a pipeline; and the replies of one batch |
 //!
 //! An incomplete request may be a `get` line of
-//! [`MAX_GET_LINE_BYTES`](model::limits::MAX_GET_LINE_BYTES), or a line and the largest value. Large
+//! [`MAX_GET_LINE_BYTES`](model::limits::MAX_GET_LINE_BYTES), or a line and the largest value, or a
+//! transaction. The commands of a `MULTI` count as an incomplete request until `EXEC`. Large
 //! values in replies take no memory on a server, which shares them with its keystore
 //! ([`Replies`](crate::protocol::Replies)). Batches that were forwarded are answered in parts ([`Batch::leave`]).
 //!
@@ -84,11 +85,13 @@ use crate::auth::unauthenticated::{PendingAuth, UnauthenticatedTasks};
 use crate::os::reload;
 use crate::protocol::Protocol;
 use crate::protocol::memcached::Memcached;
+use crate::protocol::resp::Resp;
 use crate::telemetry::audit;
 use access::{Gate, TlsSession};
 use connection::Connection;
 use large_requests::LargeRequests;
 use over_limit::OverLimit;
+use request_side::RequestSide;
 
 pub use access::{Access, AccessError, AccessFiles, TlsFiles, copy_of_users};
 pub use batch::{Batch, Finish, Finished, Rest};
@@ -387,13 +390,23 @@ async fn serve_one(
         entered = enter((socket, client, input), (pending_auth, &shutdown), &config.access) => entered,
     };
     match entered {
-        Ok((socket, entry)) => {
-            let (_, _, input) = &entry;
+        Ok(((read, write), (session, gate, input))) => {
             config.counters.read(input.len());
-            let (protocol, socket) = (Protocol::default(), (socket, client));
+            let mut read = RequestSide::new(read, session.clone(), input, &config, large.clone());
+            let protocol = read.protocol(&shutdown).await.unwrap_or_else(|| {
+                // The client has sent no request. Its connection only says goodbye.
+                shutdown.cancel();
+                Protocol::default()
+            });
+            let (socket, entry) = ((read, write, client), (session, gate));
             let ends_process = match protocol {
                 Protocol::Memcached => {
                     Connection::<Memcached>::new(protocol, socket, entry, config, large, service)
+                        .serve(shutdown)
+                        .await
+                }
+                Protocol::Resp => {
+                    Connection::<Resp>::new(protocol, socket, entry, config, large, service)
                         .serve(shutdown)
                         .await
                 }

@@ -7,15 +7,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Counters;
 use crate::protocol::memcached::TOO_MANY_CONNECTIONS;
+use crate::protocol::resp;
 
-/// What a connection above the limit is told, before a line end. Its protocol is not known yet.
+/// What a connection above the limit is told, before a line end, unless it has begun in RESP.
 pub const OVER_LIMIT: &str = TOO_MANY_CONNECTIONS;
 
 /// The answer of a server that only waits for the end of this process.
@@ -24,7 +25,10 @@ pub const WATCHING: &[u8] = b"watching\r\n";
 /// Most connections above the limit. They are some of the files that a node keeps for itself.
 const PLACES: usize = 32;
 
-/// The time for that answer.
+/// The time for a client to show that it speaks RESP. Libraries send a command at once.
+const FIRST_BYTE_WITHIN: Duration = Duration::from_millis(50);
+
+/// The time for the answer of a server.
 const ANSWER_WITHIN: Duration = Duration::from_millis(250);
 
 /// The connections above the limit that are not closed yet.
@@ -36,15 +40,31 @@ impl OverLimit {
     /// server.
     pub(super) fn add(&mut self, socket: TcpStream, counters: &Arc<Counters>) {
         counters.rejected();
-        let line = [OVER_LIMIT.as_bytes(), b"\r\n"].concat();
-        // A new socket's buffer has room for the line. A client that has already left misses
-        // nothing.
-        let _ = socket.try_write(&line);
         while self.0.try_join_next().is_some() {}
         if self.0.len() < PLACES {
-            self.0.spawn(keep_if_watching(socket));
+            self.0.spawn(turn_away(socket));
+        } else {
+            tell(&socket, OVER_LIMIT);
         }
     }
+}
+
+async fn turn_away(mut socket: TcpStream) {
+    let mut first = [0];
+    let _ = timeout(FIRST_BYTE_WITHIN, socket.peek(&mut first)).await;
+    if first != [resp::ARRAY] {
+        tell(&socket, OVER_LIMIT);
+        return keep_if_watching(socket).await;
+    }
+    tell(&socket, resp::TOO_MANY_CONNECTIONS);
+    // Closing with unread bytes would reset the connection, and the client could miss the reason.
+    let _ = socket.shutdown().await;
+    let _ = timeout(ANSWER_WITHIN, tokio::io::copy(&mut socket, &mut tokio::io::sink())).await;
+}
+
+/// A new socket's buffer has room for the line. A client that has already left misses nothing.
+fn tell(socket: &TcpStream, line: &str) {
+    let _ = socket.try_write([line, "\r\n"].concat().as_bytes());
 }
 
 async fn keep_if_watching(mut socket: TcpStream) {

@@ -11,14 +11,15 @@ use bytes::BytesMut;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedReadHalf;
-use tokio_util::sync::WaitForCancellationFuture;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 
 use super::access::TlsSession;
 use super::counters::Counters;
 use super::large_requests::{LargeRequests, Place};
 use super::slow_clients::Slow;
 use super::{INITIAL_BYTES, KEEP_BYTES, PortConfig};
-use crate::protocol::Codec;
+use crate::protocol::memcached::Memcached;
+use crate::protocol::{Codec, Protocol};
 
 /// A connection that was closed for an error goes on reading for this time. So its client sees the
 /// reply instead of a reset.
@@ -80,6 +81,20 @@ impl RequestSide {
         }
     }
 
+    /// Reads until the first bytes tell the protocol. `None` if the connection ends before.
+    pub(super) async fn protocol(&mut self, ends: &CancellationToken) -> Option<Protocol> {
+        loop {
+            if let Some(protocol) = Protocol::of_client(&self.input) {
+                return Some(protocol);
+            }
+            // Any codec that awaits a login reads little.
+            match self.read(&Memcached::before_login(), pin!(ends.cancelled())).await {
+                Ok(0) | Err(_) => return None,
+                Ok(bytes) => self.counters.read(bytes),
+            }
+        }
+    }
+
     /// Whether there is something to read, or the client has left.
     pub(super) fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.tls.as_ref().is_some_and(|tls| tls.has_ended) {
@@ -101,9 +116,11 @@ impl RequestSide {
     }
 
     /// The requests so far are answered. Returns the place that they had. What is left of the input
-    /// belongs to the next request, and its time begins now.
-    pub(super) fn answered(&mut self) -> Option<Place> {
-        self.half_sent = None;
+    /// belongs to the next request, and its time begins now. The time of a long `MULTI` goes on.
+    pub(super) fn answered(&mut self, codec: &impl Codec) -> Option<Place> {
+        if codec.held_bytes() <= INITIAL_BYTES {
+            self.half_sent = None;
+        }
         self.place.take()
     }
 
@@ -127,22 +144,20 @@ impl RequestSide {
             };
         }
         // A place counts before anything of the value has arrived.
-        let has_place = self.place.is_some();
-        if self.input.len() <= INITIAL_BYTES && !has_place {
+        let (has_place, held) = (self.place.is_some(), self.input.len() + codec.held_bytes());
+        if held <= INITIAL_BYTES && !has_place {
             return self.read_unless_idle(codec, shutdown).await;
         }
-        let since = self.since_progress();
+        let since = self.since_progress(held);
         let (counters, large) = (Arc::clone(&self.counters), Arc::clone(&self.large));
         let is_short = || counters.is_short() || (has_place && large.are_waiting());
-        let held = self.input.len();
         let slow = Slow::new(&counters, since);
         slow.wait(|| held, is_short, self.read_unless_idle(codec, shutdown)).await?
     }
 
     /// When the client had last sent another [`KEEP_BYTES`] of a request. The time for all of
     /// it also depends on how busy this process is.
-    fn since_progress(&mut self) -> Instant {
-        let bytes = self.input.len();
+    fn since_progress(&mut self, bytes: usize) -> Instant {
         match self.half_sent {
             Some((since, before)) if bytes < before + KEEP_BYTES => since,
             _ => self.half_sent.insert((Instant::now(), bytes)).0,

@@ -1,9 +1,12 @@
 //! What a protocol must provide.
 
+use std::fmt::Display;
+
 use bytes::{Bytes, BytesMut};
 use model::refusal::Refusal;
 use model::request::{List, Request, WriteIds};
 use model::response::Response;
+use model::transaction::Scope;
 
 use super::replies::Replies;
 
@@ -16,8 +19,17 @@ pub trait Codec: Send + Sync + 'static {
     /// What a connection remembers of a batch, to frame its replies.
     type Framing: Send + Sync;
 
+    /// Whether a client loses its rights when another login of it fails.
+    const FAILED_LOGIN_LOGS_OUT: bool;
+
     /// The codec of a new connection. It accepts only what a login needs, until [`Codec::admit`].
     fn before_login() -> Self;
+
+    /// Notes where the client is.
+    fn set_address(&mut self, _address: &dyn Display) {}
+
+    /// Notes who has logged in. The port checks the rights of each request all the same.
+    fn set_user(&mut self, _name: &[u8], _scope: Scope) {}
 
     /// From now on, the client may send any request, with values of up to `max_value_bytes`.
     fn admit(&mut self, max_value_bytes: usize);
@@ -29,18 +41,31 @@ pub trait Codec: Send + Sync + 'static {
     /// bytes appended to the rest.
     fn decode(&mut self, input: &mut BytesMut) -> Parsed;
 
+    /// Why nothing may be decoded until the last request is answered, if that is so.
+    #[inline]
+    fn ends_batch(&self) -> Option<BatchEnd> {
+        None
+    }
+
     /// The ids of the last request, if it is a write that has any.
     fn ids(&self) -> Option<WriteIds>;
 
     /// How many bytes of the current value are still missing. `input` already has room for them.
     fn missing_bytes(&self, input: &BytesMut) -> usize;
 
+    /// The memory for requests that are still incomplete, besides the input.
+    #[inline]
+    fn held_bytes(&self) -> usize {
+        0
+    }
+
     /// What a request means if its client has not logged in: a login, or a request without effect
     /// that takes its place.
     fn as_login(request: Request) -> Unauthenticated;
 
-    /// The reply for [`Request::Answered`] that tells a client of the port's decision.
-    fn word(notice: Notice) -> &'static str;
+    /// The request whose answer tells the client of the port's decision. `silent`: the client wants
+    /// no answer.
+    fn answer(&mut self, notice: Notice, silent: bool) -> Request;
 
     /// Appends a response to `request`.
     fn encode(request: &Request, response: Response<'_>, out: &mut Replies);
@@ -91,6 +116,15 @@ pub enum Parsed {
     Broken,
 }
 
+/// Why a request is the last of its batch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum BatchEnd {
+    /// The next requests depend on its reply, which [`Codec::frame`] reads.
+    AwaitsReply,
+    /// The connection closes after its reply.
+    Closes,
+}
+
 /// What a client that has not logged in has sent.
 #[derive(Debug)]
 pub enum Unauthenticated {
@@ -114,6 +148,8 @@ pub enum Login {
     },
     /// The client tries another method, or its message is malformed.
     Unsupported,
+    /// The client logs out.
+    End,
 }
 
 /// What a port tells a client by itself.
@@ -123,6 +159,8 @@ pub enum Notice {
     LoginMethods,
     /// The login has succeeded.
     LoggedIn,
+    /// The client has logged out.
+    LoggedOut,
     /// The name or the password is wrong.
     LoginFailed,
     /// This port has no users.

@@ -7,14 +7,17 @@
 mod codec;
 pub mod memcached;
 mod replies;
+pub mod resp;
 
 use bytes::Bytes;
 use model::request::{List, Request};
 use model::response::Response;
+use model::transaction::ReplyForm;
 
 use memcached::Memcached;
+use resp::Resp;
 
-pub use codec::{Codec, Login, Notice, Parsed, Unauthenticated};
+pub use codec::{BatchEnd, Codec, Login, Notice, Parsed, Unauthenticated};
 pub use replies::{Mark, Replies};
 
 /// The protocol of a batch. With it, code that is not generic reaches the batch's [`Codec`].
@@ -23,6 +26,8 @@ pub enum Protocol {
     /// memcached's protocols: text, meta and binary. Nodes answer each other in it, too.
     #[default]
     Memcached,
+    /// Redis's protocol, RESP2 and RESP3.
+    Resp,
 }
 
 /// Calls a function of the codec of `$protocol`.
@@ -30,11 +35,38 @@ macro_rules! dispatch {
     ($protocol:expr, $function:ident($($argument:expr),*)) => {
         match $protocol {
             Protocol::Memcached => Memcached::$function($($argument),*),
+            Protocol::Resp => Resp::$function($($argument),*),
         }
     };
 }
 
 impl Protocol {
+    /// The protocol of a client that has begun with `input`. `None` if more bytes must tell.
+    pub fn of_client(input: &[u8]) -> Option<Protocol> {
+        resp::is_resp(input)
+            .map(|is_resp| if is_resp { Protocol::Resp } else { Protocol::Memcached })
+    }
+
+    /// The protocol in which these requests of one client have come. A [`Request::Replied`] does not
+    /// tell, and is answered alike in all protocols.
+    #[inline]
+    pub fn of_requests(requests: &[Request]) -> Protocol {
+        let first = requests.iter().find(|request| !matches!(request, Request::Replied(_)));
+        match first.and_then(Request::transaction).map(|transaction| transaction.form) {
+            Some(ReplyForm::Resp2 | ReplyForm::Resp3) => Protocol::Resp,
+            Some(ReplyForm::Packed) | None => Protocol::Memcached,
+        }
+    }
+
+    /// The line that turns away a client that has begun with `input`, for the reason in memcached's
+    /// `error`.
+    pub(crate) fn turning_away(input: &[u8], error: &str) -> String {
+        match input.first() {
+            Some(&resp::ARRAY) => format!("{}\r\n", error.replacen("CLIENT_ERROR", "-ERR", 1)),
+            _ => format!("{error}\r\n"),
+        }
+    }
+
     /// See [`Codec::encode`].
     #[inline(always)]
     pub fn encode(self, request: &Request, response: Response<'_>, out: &mut Replies) {

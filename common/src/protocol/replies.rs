@@ -62,12 +62,29 @@ impl Replies {
     #[inline]
     pub(super) fn put_value(&mut self, hit: Hit<'_>) {
         let value = hit.found.item.value;
-        let shared_from = if self.text.len() > MUCH_TEXT { SHARED_THEN_FROM } else { SHARED_FROM };
-        if value.len() >= shared_from {
+        if self.shares(value) {
             self.share((hit.share)());
         } else {
             self.text.put_slice(value);
         }
+    }
+
+    /// Appends a value in the reply to a transaction. If nothing else holds it, as with the result of
+    /// a script, its memory counts here.
+    #[inline]
+    pub(super) fn put_bulk(&mut self, value: &Bytes) {
+        if !self.shares(value) {
+            self.text.put_slice(value);
+        } else if value.is_unique() {
+            self.append(value.clone());
+        } else {
+            self.share(value.clone());
+        }
+    }
+
+    #[inline]
+    fn shares(&self, value: &[u8]) -> bool {
+        value.len() >= if self.text.len() > MUCH_TEXT { SHARED_THEN_FROM } else { SHARED_FROM }
     }
 
     /// Appends replies that came from another server.

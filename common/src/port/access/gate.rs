@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use model::request::Request;
+use model::transaction::Scope;
 use tokio::sync::Semaphore;
 
 use super::in_force::Admission;
@@ -57,6 +58,11 @@ impl Gate {
         self.is_open() || self.rights.as_ref().is_some_and(|rights| rights.are_full())
     }
 
+    /// The name and the rights of the user who has logged in.
+    pub(in crate::port) fn user(&self) -> Option<(&[u8], Scope)> {
+        self.rights.as_ref().map(|rights| (rights.name(), rights.scope()))
+    }
+
     /// Whether a client must log in first.
     pub(in crate::port) fn is_closed(&self) -> bool {
         self.users.is_some() && self.rights.is_none()
@@ -64,7 +70,11 @@ impl Gate {
 
     /// Returns the request if it may pass, or else an answer that takes its place. What ends the
     /// connection always passes.
-    pub(in crate::port) fn pass<C: Codec>(&mut self, mut request: Request) -> Request {
+    pub(in crate::port) fn pass<C: Codec>(
+        &mut self,
+        codec: &mut C,
+        mut request: Request,
+    ) -> Request {
         if self.is_open() {
             return request;
         }
@@ -73,7 +83,7 @@ impl Gate {
                 transaction.scope = rights.scope();
             }
             if !rights.allow(&request) {
-                return Request::answered(C::word(Notice::NotPermitted), request.noreply());
+                return codec.answer(Notice::NotPermitted, request.noreply());
             }
             if let Request::MetaGet { claims, .. } = &mut request {
                 *claims &= rights.writes();
@@ -81,20 +91,26 @@ impl Gate {
             return request;
         }
         match C::as_login(request) {
-            Unauthenticated::Login(login) => self.log_in::<C>(&login),
+            Unauthenticated::Login(login) => self.log_in(codec, &login),
             Unauthenticated::Other(instead) => instead,
         }
     }
 
     /// Handles a step of a login. Returns its answer.
-    pub(in crate::port) fn log_in<C: Codec>(&mut self, login: &Login) -> Request {
+    pub(in crate::port) fn log_in<C: Codec>(&mut self, codec: &mut C, login: &Login) -> Request {
         let notice = match login {
+            Login::End => Notice::LoggedOut,
             _ if self.is_open() => Notice::NoLogins,
             Login::Methods => Notice::LoginMethods,
             Login::Password { name, password } => self.check(Some((name, password))),
             Login::Unsupported => self.check(None),
         };
-        Request::answered(C::word(notice), false)
+        if notice == Notice::LoggedOut
+            || (notice == Notice::LoginFailed && C::FAILED_LOGIN_LOGS_OUT)
+        {
+            self.rights = None;
+        }
+        codec.answer(notice, false)
     }
 
     /// Whether the last request was a login. The requests after it must wait for the result.
@@ -109,7 +125,10 @@ impl Gate {
 
     /// Checks the last login against the hashes of the cluster's users, on another thread. Returns
     /// the answer that takes the place of its refusal, if the password is right.
-    pub(in crate::port) async fn hash_password<C: Codec>(&mut self) -> Option<Request> {
+    pub(in crate::port) async fn hash_password(
+        &mut self,
+        codec: &mut impl Codec,
+    ) -> Option<Request> {
         let ((name, password), users) = self.unhashed.take().zip(self.users.clone())?;
         let permit = HASHING.acquire().await;
         let rights = tokio::task::spawn_blocking(move || {
@@ -118,7 +137,7 @@ impl Gate {
             users.log_in_by_hash(&name, &password).or_else(|| users.log_in(&name, &password))
         });
         let rights = rights.await.ok()??;
-        Some(Request::answered(C::word(self.enter(rights)), false))
+        Some(codec.answer(self.enter(rights), false))
     }
 
     fn check(&mut self, login: Option<(&[u8], &[u8])>) -> Notice {
@@ -130,7 +149,7 @@ impl Gate {
             }
             self.unhashed = needs_hash.then(|| (name.to_vec(), password.to_vec()));
         }
-        (self.rights, self.news) = (None, Some(LoginResult::Failed));
+        self.news = Some(LoginResult::Failed);
         Notice::LoginFailed
     }
 

@@ -51,6 +51,7 @@ use crate::auth::cluster_key::ClusterKey;
 use crate::auth::unauthenticated::PendingAuth;
 use crate::input::text_file::{self, FileError};
 use crate::os::time::unix_ms;
+use crate::protocol::Protocol;
 use crate::protocol::memcached::{PORT_CLOSED, PROVES_KEY, SPEAK_TLS, TLS_HANDSHAKE};
 use crate::telemetry::limited_log::LimitedLog;
 use crate::telemetry::vitals::{ClientCertificate, Vitals};
@@ -231,14 +232,15 @@ impl Access {
                 (by_key, None)
             }
             (_, _, _, Some(why)) => {
-                to.write_all(format!("{PORT_CLOSED}: {why}\r\n").as_bytes()).await?;
+                let line = Protocol::turning_away(input, &format!("{PORT_CLOSED}: {why}"));
+                to.write_all(line.as_bytes()).await?;
                 linger(from, to).await;
                 return Err(io::Error::other(why));
             }
             (TLS_HANDSHAKE, Some(tls), ..) => (tls, Some(admission)),
             (_, None, ..) => return Ok((None, Gate::new(users, pending_auth).admitted(admission))),
             (_, Some(_), ..) => {
-                to.write_all([SPEAK_TLS, "\r\n"].concat().as_bytes()).await?;
+                to.write_all(Protocol::turning_away(input, SPEAK_TLS).as_bytes()).await?;
                 return Err(io::Error::other("it does not speak TLS"));
             }
         };

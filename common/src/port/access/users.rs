@@ -216,6 +216,11 @@ fn secret(name: &[u8], password: &[u8]) -> [u8; 32] {
 }
 
 impl Rights {
+    /// The user's name.
+    pub(super) fn name(&self) -> &[u8] {
+        &self.name
+    }
+
     /// Whether these rights include writes.
     pub(super) fn writes(&self) -> bool {
         self.writes

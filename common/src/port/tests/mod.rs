@@ -15,6 +15,7 @@ use crate::protocol::memcached::VERSION_REPLY;
 mod large;
 mod limits;
 mod parts;
+mod resp;
 mod slow;
 
 use model::operation::{Operation, Outcome};

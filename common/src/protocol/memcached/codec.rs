@@ -24,6 +24,8 @@ impl Codec for Memcached {
     /// The heads of the frames, in the binary protocol.
     type Framing = Vec<Asked>;
 
+    const FAILED_LOGIN_LOGS_OUT: bool = true;
+
     fn before_login() -> Self {
         Memcached(Parser::before_login())
     }
@@ -75,17 +77,18 @@ impl Codec for Memcached {
         Unauthenticated::Other(Request::answered(UNAUTHENTICATED, false))
     }
 
-    fn word(notice: Notice) -> &'static str {
-        match notice {
+    fn answer(&mut self, notice: Notice, silent: bool) -> Request {
+        let reply = match notice {
             Notice::LoginMethods => SASL_MECHANISMS,
             Notice::LoggedIn => STORED,
             Notice::LoginFailed => LOGIN_FAILED,
-            Notice::NoLogins => ERROR,
+            Notice::NoLogins | Notice::LoggedOut => ERROR,
             Notice::NotPermitted => NOT_PERMITTED,
             Notice::NoShutdown => NO_SHUTDOWN,
             Notice::BadShutdown => BAD_SHUTDOWN,
             Notice::Refused(why) => line_of(why),
-        }
+        };
+        Request::answered(reply, silent)
     }
 
     #[inline(always)]

@@ -20,6 +20,7 @@ use super::gate::Gate;
 use super::*;
 use crate::port::PortConfig;
 use crate::port::tests::{Memory, Running, exchange, expect_end, start_with};
+use crate::protocol::Codec as _;
 use crate::protocol::memcached::Memcached;
 
 const USERS: &str = "\u{feff}\
@@ -91,8 +92,9 @@ fn only_who_may_write_can_win_a_stale_item() {
             exptime: 0,
             value: format!("{name} {word}").into(),
         });
-        gate.pass::<Memcached>(write(login));
-        let passed = gate.pass::<Memcached>(get.clone());
+        let mut codec = Memcached::before_login();
+        gate.pass(&mut codec, write(login));
+        let passed = gate.pass(&mut codec, get.clone());
         assert!(matches!(passed, Request::MetaGet { claims, .. } if claims == wins), "{name}");
     }
 }
@@ -216,6 +218,21 @@ async fn a_client_that_speaks_no_tls_is_told() {
     let mut client = running.connect().await;
     exchange(&mut client, "get a\r\n", "CLIENT_ERROR this port speaks TLS only\r\n").await;
     expect_end(&mut client).await;
+}
+
+#[tokio::test]
+async fn resp_is_told_by_the_first_bytes_inside_tls() {
+    let certificates = Certificates::new();
+    let (running, _) = start(certificates.files(false)).await;
+    for ping in ["*1\r\n$4\r\nPING\r\n", "PING\r\n"] {
+        let mut client = certificates.connect(&running, false).await;
+        exchange(&mut client, ping, "+PONG\r\n").await;
+        exchange(&mut client, "QUIT\r\n", "+OK\r\n").await;
+        assert_eq!(client.read(&mut [0; 10]).await.unwrap(), 0, "an orderly end");
+    }
+    let mut plain = running.connect().await;
+    exchange(&mut plain, "*1\r\n$4\r\nPING\r\n", "-ERR this port speaks TLS only\r\n").await;
+    expect_end(&mut plain).await;
 }
 
 #[tokio::test]

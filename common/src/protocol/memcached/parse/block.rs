@@ -8,6 +8,7 @@ use model::request::{Confirm, Request};
 
 use super::meta_flags::MetaSet;
 use super::rest::keep;
+use super::transaction::TransactionLine;
 use crate::protocol::memcached::texts::{BAD_CHUNK, BAD_LOGIN_END};
 
 /// Valid lengths of values.
@@ -26,6 +27,7 @@ pub(super) struct Header {
 pub(super) enum Announced {
     Store { verb: StoreVerb, key: Range<usize>, flags: u32, exptime: i64, noreply: bool },
     Meta(MetaSet),
+    Transaction(TransactionLine),
     Login,
 }
 
@@ -56,6 +58,7 @@ impl Header {
                 Request::Write { operation, confirm: Confirm::unless(*noreply) }
             }
             Announced::Meta(set) => set.take(whole, value),
+            Announced::Transaction(line) => line.take(keep(whole, value)),
             Announced::Login => {
                 let (verb, key, value) = (StoreVerb::Set, Bytes::new(), keep(whole, value));
                 let operation = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });

@@ -8,6 +8,7 @@ use model::request::{Confirm, Form, Keys, Request, WriteIds};
 
 use super::block::{Announced, Header, LENGTHS, Line};
 use super::rest::{Rest, too_large};
+use super::transaction::{self, TransactionLine};
 use crate::protocol::memcached::ids;
 use crate::protocol::memcached::refusals::TOO_LARGE;
 use crate::protocol::memcached::texts::{
@@ -60,6 +61,7 @@ pub(super) fn parse_line(
         b"ml" => return Line::Request(rest.meta_list()),
         b"me" => return Line::Request(rest.meta_debug()),
         b"mn" => return Line::Request(rest.done(Request::answered(NO_OP, false))),
+        b"txn" => return rest.transaction(max_value_bytes, awaits_login),
         b"flush_all" => return Line::Request(rest.flush()),
         b"session" => return Line::Request(rest.session()),
         b"verbosity" => return Line::Request(rest.verbosity()),
@@ -265,6 +267,28 @@ impl Rest<'_> {
             }
             None => self.refuse(BAD_FORMAT, false),
         }
+    }
+
+    /// `txn <bytes> [token]`
+    fn transaction(&mut self, max_value_bytes: usize, awaits_login: bool) -> Line {
+        let arguments: Arguments<1> = self.arguments();
+        let length = signed(&self.line()[arguments.word(0)]);
+        let Some(length) = length.filter(|length| LENGTHS.contains(length)) else {
+            return Line::Request(self.refuse(BAD_FORMAT, false));
+        };
+        let value_bytes = length as usize;
+        let error = if !self.note_ids(&arguments, 1) {
+            BAD_WRITE_ID
+        } else if arguments.count != 1 + usize::from(self.ids.is_some()) {
+            BAD_FORMAT
+        } else if value_bytes > transaction::most_bytes(max_value_bytes, awaits_login) {
+            TOO_LARGE
+        } else {
+            let line = TransactionLine { max_value_bytes, has_token: self.ids.is_some() };
+            let command = Announced::Transaction(line);
+            return Line::Block(Header { command, line_bytes: self.line_bytes, value_bytes });
+        };
+        Line::Refused { request: self.refuse(error, false), block_bytes: length as u64 + 2 }
     }
 
     /// `<command> <key> <flags> <exptime> <bytes> [<cas>] [noreply|token]`

@@ -14,6 +14,7 @@ mod login;
 mod meta;
 mod meta_flags;
 mod rest;
+mod transaction;
 
 #[cfg(test)]
 mod tests;

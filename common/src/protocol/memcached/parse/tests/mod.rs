@@ -1,6 +1,7 @@
 mod meta;
 mod random;
 mod times;
+mod transactions;
 
 use model::limits::MAX_KEY_BYTES;
 use model::operation::{Arithmetic, Delete, Delta, Flush, OpenSession, Operation, Store};

@@ -1,0 +1,155 @@
+//! RESP as a [`Codec`].
+
+use std::fmt::Display;
+
+use bytes::{Buf, Bytes, BytesMut};
+use model::limits::max_transaction_bytes;
+use model::request::{List, Request, WriteIds};
+use model::response::Response;
+use model::transaction::commands::NO_PERMISSION;
+use model::transaction::{Reply, ReplyForm, Scope};
+
+use super::dispatch::{Resp, State};
+use super::login::{NO_AUTH, WRONG_PASSWORD};
+use super::multi::Awaited;
+use super::parse::{Limits, Parser, Step};
+use super::{encode, scan};
+use crate::protocol::codec::{BatchEnd, Codec, Notice, Parsed, Unauthenticated};
+use crate::protocol::replies::Replies;
+
+impl Codec for Resp {
+    type Framing = Awaited;
+
+    const FAILED_LOGIN_LOGS_OUT: bool = false;
+
+    fn before_login() -> Self {
+        Resp { parser: Parser::default(), state: State::new() }
+    }
+
+    fn set_address(&mut self, address: &dyn Display) {
+        self.state.profile.address = address.to_string().into();
+    }
+
+    fn set_user(&mut self, name: &[u8], scope: Scope) {
+        self.state.profile.user = Bytes::copy_from_slice(name);
+        self.state.scope = Some(scope);
+    }
+
+    #[inline]
+    fn admit(&mut self, max_value_bytes: usize) {
+        self.state.max_value_bytes = Some(max_value_bytes);
+    }
+
+    #[inline]
+    fn awaits_login(&self) -> bool {
+        self.state.max_value_bytes.is_none()
+    }
+
+    fn decode(&mut self, input: &mut BytesMut) -> Parsed {
+        let Resp { parser, state } = self;
+        if state.pending.is_some() {
+            state.settle();
+        }
+        let limits = state.max_value_bytes.map_or(Limits::BEFORE_LOGIN, |max_value_bytes| {
+            Limits::after_login(max_transaction_bytes(max_value_bytes))
+        });
+        let parsed = match parser.next(limits, input) {
+            Ok(Step::Incomplete) => return Parsed::Incomplete,
+            Ok(Step::Command) => state.handle(parser.command(input)),
+            Ok(Step::TooLarge) => Parsed::Request(state.refuse_large(parser.command(input))),
+            Err(error) => {
+                state.is_closed = true;
+                return Parsed::Request(state.reply(&error));
+            }
+        };
+        parser.remove(input);
+        parsed
+    }
+
+    #[inline]
+    fn ends_batch(&self) -> Option<BatchEnd> {
+        match self.state.is_closed {
+            true => Some(BatchEnd::Closes),
+            false => self.state.pending.as_ref().map(|_| BatchEnd::AwaitsReply),
+        }
+    }
+
+    #[inline]
+    fn ids(&self) -> Option<WriteIds> {
+        None
+    }
+
+    #[inline]
+    fn missing_bytes(&self, input: &BytesMut) -> usize {
+        self.parser.missing_bytes(input)
+    }
+
+    #[inline]
+    fn held_bytes(&self) -> usize {
+        self.parser.held_bytes() + self.state.held_bytes()
+    }
+
+    /// Before the login, [`Resp::decode`] has answered all that is no login.
+    fn as_login(request: Request) -> Unauthenticated {
+        match matches!(request, Request::Replied(_)) {
+            true => Unauthenticated::Other(request),
+            false => Unauthenticated::Other(encode::replied(&NO_AUTH, ReplyForm::Resp2)),
+        }
+    }
+
+    fn answer(&mut self, notice: Notice, _: bool) -> Request {
+        let state = &mut self.state;
+        let reply = match notice {
+            Notice::LoggedIn => std::mem::take(&mut state.greeting).apply(&mut state.profile),
+            Notice::LoggedOut => Reply::status("RESET"),
+            Notice::LoginFailed | Notice::LoginMethods | Notice::NoLogins => WRONG_PASSWORD,
+            Notice::NotPermitted | Notice::NoShutdown | Notice::BadShutdown => NO_PERMISSION,
+            Notice::Refused(why) => encode::refusal(why),
+        };
+        state.reply(&reply)
+    }
+
+    #[inline]
+    fn encode(request: &Request, response: Response<'_>, out: &mut Replies) {
+        encode::encode(request, response, out);
+    }
+
+    /// A bulk string. `KEYS` and `SCAN` are transactions, so no [`List`] has this protocol.
+    fn listed_bytes(_: &List, key: &[u8]) -> usize {
+        key.len() + "$4096\r\n\r\n".len()
+    }
+
+    #[inline]
+    fn take_framing(&mut self) -> Option<Awaited> {
+        self.state.pending.as_ref().map(|(awaited, _)| awaited.clone())
+    }
+
+    fn frame(awaited: &Awaited, _: usize, later: usize, out: &mut Replies) {
+        if later == 0 {
+            awaited.read(out);
+        }
+    }
+
+    #[inline]
+    fn hides_errors(_: Option<&Awaited>, _: usize, _: &[Request]) -> bool {
+        false
+    }
+
+    fn next_page(_: &List, _: &mut Replies) -> Option<List> {
+        None
+    }
+
+    #[inline]
+    fn count_refusals(replies: &Replies) -> u64 {
+        scan::count_refusals(replies)
+    }
+
+    fn begins_with_refusal(replies: &Replies) -> bool {
+        scan::is_refusal(replies.chunk())
+    }
+
+    /// No request is answered in halves.
+    fn without_end(_: &Bytes) -> Option<Bytes> {
+        None
+    }
+}

@@ -1,0 +1,319 @@
+//! Converts each command of a connection to one request.
+
+use bytes::{Bytes, BytesMut};
+use model::limits::{MAX_COMMANDS, MAX_WORDS, max_transaction_bytes};
+use model::request::Request;
+use model::transaction::commands::{NO_PERMISSION, Spec, wrong_arity};
+use model::transaction::{Reply, Scope, Transaction, put_single};
+
+use super::encode::replied;
+use super::login::{self, Credentials, Greeting, HELLO_NEEDS_AUTH, NO_AUTH, WRONG_PASSWORD};
+use super::multi::{Awaited, Queue, Watches};
+use super::parse::{Command, Parser};
+use super::profile::{DEFAULT_USER, Profile};
+use super::table::{self, Verb};
+use crate::protocol::codec::{Login, Parsed};
+
+/// The size of the buffer that the bodies of small transactions share.
+const BODIES_BYTES: usize = 4 * 1024;
+
+const QUEUED: Bytes = Bytes::from_static(b"+QUEUED\r\n");
+
+/// The codec of a connection that speaks RESP.
+#[derive(Debug)]
+pub struct Resp {
+    pub(super) parser: Parser,
+    pub(super) state: State,
+}
+
+/// All that a connection keeps between its commands.
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) profile: Profile,
+    /// `None` until the client is admitted.
+    pub(super) max_value_bytes: Option<usize>,
+    /// The rights of the user. `None` if nobody has ever logged in.
+    pub(super) scope: Option<Scope>,
+    /// What the last login does if it succeeds.
+    pub(super) greeting: Greeting,
+    /// The last request, if the next commands depend on its reply.
+    pub(super) pending: Option<(Awaited, Pending)>,
+    /// Whether the last request ends the connection.
+    pub(super) is_closed: bool,
+    queue: Option<Queue>,
+    watches: Watches,
+    bodies: BytesMut,
+}
+
+/// What a request changes in its connection if it succeeds.
+#[derive(Debug)]
+pub(super) enum Pending {
+    Watch(Vec<Box<[u8]>>),
+    Exec(Profile),
+}
+
+impl State {
+    pub(super) fn new() -> Self {
+        State {
+            profile: Profile::new(),
+            max_value_bytes: None,
+            scope: None,
+            greeting: Greeting::Auth,
+            pending: None,
+            is_closed: false,
+            queue: None,
+            watches: Watches::default(),
+            bodies: BytesMut::new(),
+        }
+    }
+
+    /// The memory for `MULTI` and `WATCH`.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.queue.as_ref().map_or(0, Queue::held_bytes) + self.watches.held_bytes()
+    }
+
+    /// Lets the last request take effect, now that it is answered.
+    pub(super) fn settle(&mut self) {
+        let Some((awaited, pending)) = self.pending.take() else { return };
+        match (pending, awaited.array()) {
+            (Pending::Watch(keys), Some(reply)) => self.watches.add(self.profile.db, keys, reply),
+            (Pending::Watch(_), None) => self.watches.fail(),
+            (Pending::Exec(profile), Some(_)) => self.profile = profile,
+            (Pending::Exec(_), None) => {}
+        }
+    }
+
+    /// The request for a command.
+    #[inline]
+    pub(super) fn handle(&mut self, command: Command<'_>) -> Parsed {
+        let request = match table::check(command) {
+            Err(_) if is_http(command.name()) => return Parsed::Broken,
+            Err(error) => Err(error),
+            Ok(verb) if self.max_value_bytes.is_none() && !verb.needs_no_login() => Err(NO_AUTH),
+            Ok(Verb::Data) if self.queue.is_none() => {
+                self.single(command.words(), command.bytes()).map(Request::Transaction)
+            }
+            Ok(verb @ (Verb::Auth | Verb::Hello)) => match self.log_in(verb, command) {
+                Ok(parsed) => return parsed,
+                Err(error) => Err(error),
+            },
+            Ok(Verb::Reset) => return self.reset(),
+            Ok(verb) => self.run(verb, command),
+        };
+        Parsed::Request(request.unwrap_or_else(|error| self.refuse(command, &error)))
+    }
+
+    /// The request for the start of a command that is over a limit.
+    pub(super) fn refuse_large(&mut self, command: Command<'_>) -> Request {
+        if self.max_value_bytes.is_none() {
+            return self.reply(&NO_AUTH);
+        }
+        if Verb::of(command.name()) == Verb::Watch {
+            self.watches.fail();
+        }
+        self.refuse(command, &self.too_large())
+    }
+
+    /// A request that the connection answers with `reply`.
+    pub(super) fn reply(&self, reply: &Reply) -> Request {
+        replied(reply, self.profile.form)
+    }
+
+    /// Refuses a command. That aborts a `MULTI`, and a refused `EXEC` also ends it.
+    fn refuse(&mut self, command: Command<'_>, error: &Reply) -> Request {
+        if let Some(queue) = &mut self.queue {
+            queue.abort();
+        }
+        let (Verb::Exec, Reply::Error(why)) = (Verb::of(command.name()), error) else {
+            return self.reply(error);
+        };
+        self.discard();
+        let why = why.strip_prefix(b"ERR ").unwrap_or(why);
+        self.reply(&Reply::error([b"EXECABORT Transaction discarded because of: ", why].concat()))
+    }
+
+    /// # Errors
+    /// The command is refused. Other errors are replies, and do not abort a `MULTI`.
+    fn run(&mut self, verb: Verb, command: Command<'_>) -> Result<Request, Reply> {
+        let reply = match (verb, self.queue.is_some()) {
+            (Verb::Quit, _) => {
+                self.is_closed = true;
+                Reply::OK
+            }
+            (Verb::Multi, false) => {
+                self.queue = Some(Queue::new(self.profile.clone()));
+                Reply::OK
+            }
+            (Verb::Multi, true) => Reply::fixed_error("ERR MULTI calls can not be nested"),
+            (Verb::Exec, _) => return self.exec(),
+            (Verb::Discard, false) => Reply::fixed_error("ERR DISCARD without MULTI"),
+            (Verb::Discard, true) | (Verb::Unwatch, false) => {
+                self.discard();
+                Reply::OK
+            }
+            (Verb::Watch, false) => {
+                return self.watch(command).inspect_err(|_| self.watches.fail());
+            }
+            (Verb::Watch, true) => Reply::fixed_error("ERR WATCH inside MULTI is not allowed"),
+            (_, false) => answer(verb, command, &mut self.profile),
+            (_, true) => return self.enqueue(verb, command),
+        };
+        Ok(self.reply(&reply))
+    }
+
+    fn discard(&mut self) {
+        (self.queue, self.watches) = (None, Watches::default());
+    }
+
+    /// The transaction of one command, whose words were sent in `bytes`.
+    #[inline]
+    fn single<'a>(
+        &mut self,
+        words: impl ExactSizeIterator<Item = &'a [u8]>,
+        bytes: usize,
+    ) -> Result<Transaction, Reply> {
+        let (mut own, bytes) = (BytesMut::new(), bytes + 16);
+        let buffer = if bytes > BODIES_BYTES { &mut own } else { &mut self.bodies };
+        if buffer.capacity() < bytes {
+            buffer.reserve(bytes.max(BODIES_BYTES));
+        }
+        put_single(self.profile.db, words, buffer);
+        let body = buffer.split().freeze();
+        self.transaction(body)
+    }
+
+    #[inline]
+    fn transaction(&self, body: Bytes) -> Result<Transaction, Reply> {
+        Transaction::new(body, self.profile.form, self.max_value_bytes.unwrap_or(0))
+            .map_err(|_| self.too_large())
+    }
+
+    fn most_bytes(&self) -> usize {
+        max_transaction_bytes(self.max_value_bytes.unwrap_or(0))
+    }
+
+    fn too_large(&self) -> Reply {
+        Reply::error(format!(
+            "ERR the command or transaction is too large, not executed: split it. The limits are \
+             {MAX_COMMANDS} commands, {MAX_WORDS} arguments and {} bytes",
+            self.most_bytes()
+        ))
+    }
+
+    fn enqueue(&mut self, verb: Verb, command: Command<'_>) -> Result<Request, Reply> {
+        if let Some(scope) = &self.scope
+            && Spec::of(command.words()).is_some_and(|it| !it.is_allowed(command.words(), scope))
+        {
+            return Err(NO_PERMISSION);
+        }
+        let most_bytes = self.most_bytes();
+        let queue = self.queue.as_mut().expect("only commands within MULTI are queued");
+        let mut constant = Vec::new();
+        let words = match verb {
+            Verb::Client | Verb::Command | Verb::Unwatch => {
+                answer(verb, command, &mut queue.profile).encode(&mut constant);
+                vec![&b"item.echo"[..], &constant]
+            }
+            Verb::Select => {
+                // The server gives the same reply, and selects for the commands after it.
+                answer(verb, command, &mut queue.profile);
+                command.words().collect()
+            }
+            _ => command.words().collect(),
+        };
+        match queue.push(&words, &self.watches, most_bytes) {
+            true => Ok(Request::Replied(QUEUED)),
+            false => Err(self.too_large()),
+        }
+    }
+
+    fn exec(&mut self) -> Result<Request, Reply> {
+        let Some(mut queue) = self.queue.take() else {
+            return Ok(self.reply(&Reply::fixed_error("ERR EXEC without MULTI")));
+        };
+        let watches = std::mem::take(&mut self.watches);
+        if queue.is_aborted() {
+            let error = "EXECABORT Transaction discarded because of previous errors.";
+            return Ok(self.reply(&Reply::fixed_error(error)));
+        }
+        if watches.have_failed() {
+            return Ok(self.reply(&Reply::NilArray));
+        }
+        let transaction = self.transaction(queue.body(&watches, self.profile.db))?;
+        if queue.profile != self.profile {
+            self.pending = Some((Awaited::new(false), Pending::Exec(queue.profile)));
+        }
+        Ok(Request::Transaction(transaction))
+    }
+
+    fn watch(&mut self, command: Command<'_>) -> Result<Request, Reply> {
+        let keys = command.arguments();
+        if !self.watches.have_room(&keys, self.most_bytes()) {
+            return Err(self.too_large());
+        }
+        let words = [&[&b"item.watch"[..]], &keys[..]].concat();
+        let transaction = self.single(words.into_iter(), command.bytes())?;
+        let keys = keys.into_iter().map(Box::from).collect();
+        self.pending = Some((Awaited::new(true), Pending::Watch(keys)));
+        Ok(Request::Transaction(transaction))
+    }
+
+    /// `AUTH` and `HELLO`. Within `MULTI`, they would change the user or the form of the replies in
+    /// the middle of a transaction.
+    fn log_in(&mut self, verb: Verb, command: Command<'_>) -> Result<Parsed, Reply> {
+        if self.queue.is_some() {
+            return Err(Reply::fixed_error("ERR Command not allowed inside a transaction"));
+        }
+        let (arguments, awaits_login) = (command.arguments(), self.max_value_bytes.is_none());
+        let has_users = awaits_login || self.scope.is_some();
+        let (greeting, credentials): (_, Option<Credentials<'_>>) = match verb {
+            Verb::Auth => (Greeting::Auth, Some(login::auth(&arguments, has_users)?)),
+            _ => login::hello(&arguments)?,
+        };
+        match credentials {
+            Some((name, password)) if has_users => {
+                self.greeting = greeting;
+                let [name, password] = [name, password].map(Bytes::copy_from_slice);
+                Ok(Parsed::Login(Login::Password { name, password }))
+            }
+            None if awaits_login => Err(HELLO_NEEDS_AUTH),
+            // Redis without a password has one user, for whom any password is right.
+            Some((name, _)) if name != DEFAULT_USER => Err(WRONG_PASSWORD),
+            Some(_) | None => {
+                let reply = greeting.apply(&mut self.profile);
+                Ok(Parsed::Request(self.reply(&reply)))
+            }
+        }
+    }
+
+    fn reset(&mut self) -> Parsed {
+        self.discard();
+        self.profile.reset();
+        if self.scope.is_some() {
+            self.max_value_bytes = None;
+        }
+        Parsed::Login(Login::End)
+    }
+}
+
+/// The reply to a command that needs only the connection.
+fn answer(verb: Verb, command: Command<'_>, profile: &mut Profile) -> Reply {
+    let arguments = command.arguments();
+    let result = match (verb, &arguments[..]) {
+        (Verb::Ping, []) => Ok(Reply::status("PONG")),
+        (Verb::Ping | Verb::Echo, [text]) => Ok(Reply::bulk(text)),
+        (Verb::Ping, _) => Err(wrong_arity("ping")),
+        (Verb::Select, [db]) => profile.select(db),
+        (Verb::Client, _) => profile.client(&arguments),
+        (Verb::Command, _) => Ok(table::describe(&arguments)),
+        // `UNWATCH` within `MULTI` comes too late to change anything.
+        _ => Ok(Reply::OK),
+    };
+    result.unwrap_or_else(|error| error)
+}
+
+/// Whether a browser has sent this, perhaps for a malicious page. The next lines may look like
+/// commands.
+fn is_http(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
+}

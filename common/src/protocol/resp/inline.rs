@@ -1,0 +1,59 @@
+//! Splits an inline command into words.
+//!
+//! | written | means |
+//! | --- | --- |
+//! | `"a b"` | one word. A backslash escapes: `\n`, `\r`, `\t`, `\b`, `\a`, `\x41`, else the next byte |
+//! | `'a b'` | one word. Only `\'` is an escape |
+//!
+//! A quote may open within a word. It must close at the word's end.
+
+use std::ops::Range;
+
+/// Appends the places of the words. Each word replaces its quoted form in `line`, which is never
+/// shorter. `None` if the quotes are unbalanced.
+pub(super) fn split(line: &mut [u8], words: &mut Vec<Range<usize>>) -> Option<()> {
+    let mut at = 0;
+    while let Some(blanks) = line[at..].iter().position(|byte| !is_blank(*byte)) {
+        let start = at + blanks;
+        let is_end = |byte: &u8| b" \r\t\"'".contains(byte);
+        at = line[start..].iter().position(is_end).map_or(line.len(), |plain| start + plain);
+        let mut end = at;
+        if let Some(&quote @ (b'"' | b'\'')) = line.get(at) {
+            at += 1;
+            while *line.get(at)? != quote {
+                let (byte, written) = quoted_byte(&line[at..], quote);
+                line[end] = byte;
+                (end, at) = (end + 1, at + written);
+            }
+            at += 1;
+            if line.get(at).is_some_and(|next| !is_blank(*next)) {
+                return None;
+            }
+        }
+        words.push(start..end);
+    }
+    Some(())
+}
+
+fn is_blank(byte: u8) -> bool {
+    matches!(byte, b' ' | b'\t'..=b'\r')
+}
+
+/// The byte that the start of `text` stands for, and the length of that start.
+fn quoted_byte(text: &[u8], quote: u8) -> (u8, usize) {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    if let (b'"', [b'\\', b'x', high, low, ..]) = (quote, text)
+        && let Some((high, low)) = digit(high).zip(digit(low))
+    {
+        return ((high << 4 | low) as u8, 4);
+    }
+    match (quote, text) {
+        (b'"', [b'\\', b'n', ..]) => (b'\n', 2),
+        (b'"', [b'\\', b'r', ..]) => (b'\r', 2),
+        (b'"', [b'\\', b't', ..]) => (b'\t', 2),
+        (b'"', [b'\\', b'b', ..]) => (8, 2),
+        (b'"', [b'\\', b'a', ..]) => (7, 2),
+        (b'"', [b'\\', other, ..]) | (_, [b'\\', other @ b'\'', ..]) => (*other, 2),
+        _ => (text[0], 1),
+    }
+}

@@ -1,0 +1,97 @@
+//! `AUTH` and `HELLO`. The port checks the password, and only then do they take effect.
+
+use bytes::Bytes;
+use model::transaction::commands::{REDIS_VERSION, SYNTAX_ERROR, integer};
+use model::transaction::{Reply, ReplyForm};
+
+use super::profile::{DEFAULT_USER, Profile, client_name};
+use super::table::quoting;
+
+pub(super) const NO_AUTH: Reply = Reply::fixed_error("NOAUTH Authentication required.");
+
+pub(super) const WRONG_PASSWORD: Reply =
+    Reply::fixed_error("WRONGPASS invalid username-password pair or user is disabled.");
+
+pub(super) const HELLO_NEEDS_AUTH: Reply = Reply::fixed_error(
+    "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
+     <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP \
+     protocol version at the same time",
+);
+
+const NO_PASSWORD: Reply = Reply::fixed_error(
+    "ERR AUTH <password> called without any password configured for the default user. Are you \
+     sure your configuration is correct?",
+);
+
+/// The name and the password of a user.
+pub(super) type Credentials<'a> = (&'a [u8], &'a [u8]);
+
+/// What `AUTH` or `HELLO` does once the login has succeeded.
+#[derive(Default, Debug)]
+pub(super) enum Greeting {
+    #[default]
+    Auth,
+    Hello {
+        form: Option<ReplyForm>,
+        name: Option<Bytes>,
+    },
+}
+
+/// `AUTH [user] password`
+pub(super) fn auth<'a>(arguments: &[&'a [u8]], has_users: bool) -> Result<Credentials<'a>, Reply> {
+    match arguments {
+        [_] if !has_users => Err(NO_PASSWORD),
+        [password] => Ok((DEFAULT_USER, password)),
+        [user, password] => Ok((user, password)),
+        _ => Err(SYNTAX_ERROR),
+    }
+}
+
+/// `HELLO [version [AUTH user password] [SETNAME name]]`
+pub(super) fn hello<'a>(
+    mut arguments: &[&'a [u8]],
+) -> Result<(Greeting, Option<Credentials<'a>>), Reply> {
+    let form = match arguments.split_off_first().map(|version| integer(version)) {
+        None => None,
+        Some(Some(2)) => Some(ReplyForm::Resp2),
+        Some(Some(3)) => Some(ReplyForm::Resp3),
+        Some(Some(_)) => return Err(Reply::fixed_error("NOPROTO unsupported protocol version")),
+        Some(None) => {
+            return Err(Reply::fixed_error(
+                "ERR Protocol version is not an integer or out of range",
+            ));
+        }
+    };
+    let (mut credentials, mut name) = (None, None);
+    while let Some(option) = arguments.split_off_first() {
+        match (&option.to_ascii_lowercase()[..], arguments) {
+            (b"auth", [user, password, rest @ ..]) => {
+                (credentials, arguments) = (Some((*user, *password)), rest);
+            }
+            (b"setname", [new, rest @ ..]) => (name, arguments) = (Some(client_name(new)?), rest),
+            _ => return Err(quoting("ERR Syntax error in HELLO option ", option, "")),
+        }
+    }
+    Ok((Greeting::Hello { form, name }, credentials))
+}
+
+impl Greeting {
+    /// Takes effect, and returns the reply.
+    pub(super) fn apply(self, profile: &mut Profile) -> Reply {
+        let Greeting::Hello { form, name } = self else { return Reply::OK };
+        profile.form = form.unwrap_or(profile.form);
+        if let Some(name) = name {
+            profile.name = name;
+        }
+        let fields = [
+            ("server", Reply::bulk("redis")),
+            ("version", Reply::bulk(REDIS_VERSION)),
+            ("proto", Reply::count(profile.version())),
+            ("id", Reply::count(profile.id)),
+            ("mode", Reply::bulk("standalone")),
+            ("role", Reply::bulk("master")),
+            ("modules", Reply::Array(Vec::new())),
+        ];
+        Reply::Map(fields.map(|(name, value)| (Reply::bulk(name), value)).into())
+    }
+}

@@ -1,0 +1,44 @@
+//! Redis's protocol, RESP2 and RESP3.
+//!
+//! Each command becomes one request. A command for data becomes a transaction, and the connection
+//! answers the others itself. Servers keep nothing for a connection:
+//!
+//! ```text
+//! client     request                                          the connection keeps
+//! WATCH a    the transaction `item.watch a`                   its reply: a revision
+//! MULTI      replied: +OK
+//! INCR a     replied: +QUEUED                                 the command
+//! EXEC       the transaction "if a is unchanged, INCR a"
+//! ```
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `detect` | whether a client speaks RESP |
+//! | `parse`, `inline` | bytes to words |
+//! | `table` | the commands of a connection, and `COMMAND` |
+//! | `codec`, `dispatch` | words to requests |
+//! | `profile`, `login`, `multi` | what a connection keeps |
+//! | `encode`, `scan` | replies to bytes, and what the connection reads in these |
+//!
+//! Source: Redis 7.2, compared with a running server.
+
+mod codec;
+mod detect;
+mod dispatch;
+mod encode;
+mod inline;
+mod login;
+mod multi;
+mod parse;
+mod profile;
+mod scan;
+mod table;
+
+#[cfg(test)]
+mod tests;
+
+pub(crate) use detect::{ARRAY, is_resp};
+pub use dispatch::Resp;
+
+/// The answer to a connection above the limit. Clients know this text, and connect again.
+pub(crate) const TOO_MANY_CONNECTIONS: &str = "-ERR max number of clients reached";

@@ -1,0 +1,115 @@
+//! What a client has chosen for its connection, and `CLIENT`, which tells of it.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use model::transaction::commands::database;
+use model::transaction::{Reply, ReplyForm};
+
+use super::table::{Verb, quoting};
+
+/// The longest name of a client or of its library, in bytes.
+const MAX_NAME_BYTES: usize = 1024;
+
+/// The user of `AUTH` without a name, and of a port without users.
+pub(super) const DEFAULT_USER: &[u8] = b"default";
+
+/// The state of a connection, apart from `MULTI` and `WATCH`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Profile {
+    /// It is unique within this process.
+    pub(super) id: u64,
+    pub(super) address: Bytes,
+    pub(super) user: Bytes,
+    pub(super) form: ReplyForm,
+    pub(super) db: u8,
+    pub(super) name: Bytes,
+    library: Bytes,
+    library_version: Bytes,
+}
+
+impl Profile {
+    /// The profile of a new connection.
+    pub(super) fn new() -> Self {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(1);
+        Profile {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
+            address: Bytes::new(),
+            user: Bytes::from_static(DEFAULT_USER),
+            form: ReplyForm::Resp2,
+            db: 0,
+            name: Bytes::new(),
+            library: Bytes::new(),
+            library_version: Bytes::new(),
+        }
+    }
+
+    /// `RESET`. The library stays the same.
+    pub(super) fn reset(&mut self) {
+        (self.form, self.db, self.name) = (ReplyForm::Resp2, 0, Bytes::new());
+    }
+
+    /// `SELECT`.
+    pub(super) fn select(&mut self, db: &[u8]) -> Result<Reply, Reply> {
+        self.db = database(db)?;
+        Ok(Reply::OK)
+    }
+
+    /// A checked `CLIENT`.
+    pub(super) fn client(&mut self, arguments: &[&[u8]]) -> Result<Reply, Reply> {
+        match (&arguments[0].to_ascii_lowercase()[..], &arguments[1..]) {
+            (b"id", _) => return Ok(Reply::count(self.id)),
+            (b"info", _) => return Ok(self.info()),
+            (b"getname", _) if self.name.is_empty() => return Ok(Reply::Nil),
+            (b"getname", _) => return Ok(Reply::Bulk(self.name.clone())),
+            (b"setname", [name]) => self.name = client_name(name)?,
+            (b"setinfo", [what, value]) => {
+                let field = match &what.to_ascii_lowercase()[..] {
+                    b"lib-name" => &mut self.library,
+                    b"lib-ver" => &mut self.library_version,
+                    _ => return Err(quoting("ERR Unrecognized option ", what, "")),
+                };
+                *field = valid_name(value, &String::from_utf8_lossy(what))?;
+            }
+            _ => return Ok(Verb::Client.help()),
+        }
+        Ok(Reply::OK)
+    }
+
+    /// The number of the protocol's version.
+    pub(super) fn version(&self) -> u8 {
+        if self.form == ReplyForm::Resp3 { 3 } else { 2 }
+    }
+
+    /// Times and buffers are not measured. Their fields are 0, because libraries need them.
+    fn info(&self) -> Reply {
+        let Profile { id, db, .. } = self;
+        let [address, name, user, library, library_version] =
+            [&self.address, &self.name, &self.user, &self.library, &self.library_version]
+                .map(|text| String::from_utf8_lossy(text).replace(' ', "_"));
+        let line = format!(
+            "id={id} addr={address} name={name} age=0 idle=0 flags=N db={db} sub=0 psub=0 ssub=0 \
+             multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 obl=0 oll=0 omem=0 tot-mem=0 \
+             cmd=client|info user={user} redir=-1 resp={} lib-name={library} \
+             lib-ver={library_version}\n",
+            self.version()
+        );
+        Reply::Text(line.into())
+    }
+}
+
+/// Checks the name of a client.
+pub(super) fn client_name(name: &[u8]) -> Result<Bytes, Reply> {
+    valid_name(name, "Client names")
+}
+
+fn valid_name(name: &[u8], what: &str) -> Result<Bytes, Reply> {
+    let flaw = if !name.iter().all(u8::is_ascii_graphic) {
+        "contain spaces, newlines or special characters.".to_owned()
+    } else if name.len() > MAX_NAME_BYTES {
+        format!("be longer than {MAX_NAME_BYTES} bytes.")
+    } else {
+        return Ok(Bytes::copy_from_slice(name));
+    };
+    Err(Reply::error(format!("ERR {what} cannot {flaw}")))
+}
