@@ -11,9 +11,11 @@ use bytes::{Bytes, BytesMut};
 use common::cluster::control::{Hello, MemberInfo, ToLb, ToPeer, ToServer};
 use common::cluster::forward::{ForwardFrame, decode_forward, decode_requests, encode_requests};
 use common::input::cluster_file::ClusterFile;
-use common::protocol::Parsed;
 use common::protocol::memcached::Parser;
+use common::protocol::resp::Resp;
+use common::protocol::{BatchEnd, Codec, Parsed, Protocol, Replies};
 use common::quic::ClusterKey;
+use model::limits::max_transaction_bytes;
 use model::operation::{Operation, Store, StoreVerb};
 use state::command::Command;
 use state::keystore::{Keystore, KeystoreLimits};
@@ -79,6 +81,45 @@ fn what_clients_send() {
                     Parsed::Broken => return,
                 }
                 assert!(requests <= input.len() + 1, "the parser makes requests of nothing");
+            }
+        }
+    });
+}
+
+/// The parser reserves memory for one announced word. What is sent also stands in for the reply of a
+/// server, which the codec reads, too.
+#[test]
+fn what_redis_clients_send() {
+    let fixed = FIXED_BYTES + max_transaction_bytes(1024);
+    fuzz("resp::Resp", &corpus::resp_streams(), 30_000, fixed, |input| {
+        let _ = Protocol::of_client(input);
+        let replies = Replies::from(BytesMut::from(input));
+        assert!(Resp::count_refusals(&replies) <= input.len() as u64);
+        let (mut codec, mut buffer, mut requests) = (Resp::before_login(), BytesMut::new(), 0);
+        if input.len() % 8 != 0 {
+            codec.admit(1024);
+        }
+        for chunk in input.chunks(1 + input.len() / 3) {
+            buffer.extend_from_slice(chunk);
+            loop {
+                match codec.decode(&mut buffer) {
+                    Parsed::Request(request) => {
+                        let (requests, mut frame) = (vec![request], Vec::new());
+                        encode_requests(&requests, &mut frame);
+                        assert_eq!(decode_requests(frame.into()), Ok(requests), "it is forwarded");
+                    }
+                    Parsed::Login(_) | Parsed::Shutdown { .. } => {}
+                    Parsed::Incomplete => break,
+                    Parsed::Broken => return,
+                }
+                requests += 1;
+                assert!(requests <= input.len(), "the parser makes requests of nothing");
+                if let Some(framing) = codec.take_framing() {
+                    Resp::frame(&framing, 0, 0, &mut replies.clone());
+                }
+                if codec.ends_batch() == Some(BatchEnd::Closes) {
+                    return;
+                }
             }
         }
     });

@@ -126,6 +126,31 @@ pub(crate) fn streams() -> Vec<Vec<u8>> {
     streams.push(format!("get {}\r\n", "k".repeat(251)).into_bytes());
     streams.push(vec![b'x'; 3000]);
     streams.push(vec![0x80, 0, 0, 3]);
+    streams.push(b"txn 11 @1f.4.3\r\n\x02\0\0\0\x02\x03get\x01k\r\nget k\r\n".to_vec());
+    streams
+}
+
+/// What Redis clients send: each text inline, and as arrays.
+pub(crate) fn resp_streams() -> Vec<Vec<u8>> {
+    let texts = [
+        "GET key;SET key value EX 60 NX;MSET a 1 b 2;DEL a b",
+        "HELLO 3 AUTH default pw SETNAME app;AUTH pw;SELECT 15;RESET;QUIT",
+        "WATCH a b;MULTI;INCR a;SELECT 1;CLIENT SETNAME x;UNWATCH;EXEC;DISCARD",
+        "CLIENT SETINFO lib-name x;CLIENT INFO;CLIENT ID;PING;ECHO hi",
+        "COMMAND COUNT;COMMAND INFO get client;COMMAND GETKEYS eval x 2 a b",
+        "EVAL return 1 k v;SCRIPT LOAD x;SCAN 0 MATCH * COUNT 5;KEYS *",
+        r#"SET "a\x41\n" 'b\'c';LPUSH list x"#,
+    ];
+    let array = |line: &str| {
+        let bulks: Vec<_> =
+            line.split(' ').map(|it| format!("${}\r\n{it}\r\n", it.len())).collect();
+        format!("*{}\r\n{}", bulks.len(), bulks.concat())
+    };
+    let forms =
+        |text: &str| [text.replace(';', "\r\n") + "\n", text.split(';').map(array).collect()];
+    let mut streams: Vec<_> = texts.into_iter().flat_map(forms).map(String::into_bytes).collect();
+    streams.push(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$41943040\r\nwhatever\r\n".to_vec());
+    streams.push(b"*200000\r\n$5\r\nWATCH\r\n$1\r\nk\r\n$1\r\nj\r\n".to_vec());
     streams
 }
 

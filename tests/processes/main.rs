@@ -70,6 +70,7 @@ mod released_api;
 mod released_data;
 mod released_lines;
 mod repair;
+mod resp;
 mod restarts;
 mod restores;
 mod rolling_upgrade;

@@ -1,0 +1,108 @@
+//! Users, TLS and the other ways to a port, and what operators see of Redis clients.
+
+use std::fs;
+use std::net::{SocketAddr, TcpStream};
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+
+use super::ask_all;
+use crate::access::write_certificates;
+use crate::support::background::Background;
+use crate::support::cluster::PATIENCE;
+use crate::support::resp::Redis;
+use crate::support::{self, http};
+
+fn with_tls(home: &Background, address: SocketAddr) -> Redis {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(home.cwd().join("ca.pem")).unwrap()).unwrap();
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = rustls::ClientConfig::builder_with_provider(provider);
+    let config = config.with_safe_default_protocol_versions().unwrap();
+    let config = Arc::new(config.with_root_certificates(roots).with_no_client_auth());
+    let session = rustls::ClientConnection::new(config, address.ip().into()).unwrap();
+    let socket = TcpStream::connect(address).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    Redis::over(rustls::StreamOwned::new(session, socket))
+}
+
+#[test]
+fn users_have_the_same_rights_as_in_memcacheds_protocol() {
+    let home = Background::new();
+    write_certificates(&home);
+    fs::write(home.cwd().join("users"), "default:secret\nshop:pw1:shop/:rw\nreader:pw2::r\n")
+        .unwrap();
+    let options = "--auth-file users --tls-cert cert.pem --tls-key key.pem";
+    home.store(&format!("up --servers 2 --ip {} {options}", home.lb.ip())).expect(0);
+    assert_eq!(Redis::open(home.lb).unwrap().ask("PING"), "-ERR this port speaks TLS only");
+    for port in [home.lb.port(), 7001, 7002] {
+        let mut client = with_tls(&home, SocketAddr::new(home.lb.ip(), port));
+        let replies = ask_all(&mut client, "GET other; AUTH secret; MSET other x shop/a 1");
+        assert_eq!(replies, "-NOAUTH Authentication required.; +OK; +OK");
+        assert!(client.ask("HELLO 3 AUTH shop pw1").starts_with("%[server, redis"));
+        a_prefix_holds_everywhere(&mut client);
+
+        client.expect(&[("AUTH reader pw2", "+OK"), ("GET other", "x"), ("WATCH other", "+OK")]);
+        assert!(client.ask("DEL other").starts_with("-NOPERM"));
+        assert!(client.call(&["EVAL", "redis.call('DEL', 'other')", "0"]).starts_with('-'));
+        let replies = ask_all(&mut client, "GET other; RESET; GET other");
+        assert_eq!(replies, "x; +RESET; -NOAUTH Authentication required.");
+    }
+}
+
+fn a_prefix_holds_everywhere(shop: &mut Redis) {
+    shop.expect(&[("INCR shop/a", ":2"), ("KEYS *", "[shop/a]")]);
+    assert_eq!(shop.ask("SCAN 0 COUNT 100000"), "[0, [shop/a]]");
+    for line in
+        ["GET other", "MSET shop/a 3 other y", "RENAME shop/a other", "FLUSHDB", "WATCH other"]
+    {
+        assert!(shop.ask(line).starts_with("-NOPERM"), "{line}");
+    }
+    let replies = ask_all(shop, "MULTI; INCR shop/a; DEL other; EXEC");
+    assert!(replies.contains("+QUEUED; -NOPERM") && replies.contains("-EXECABORT"), "{replies}");
+    let reply = shop.call(&["EVAL", "return redis.call('GET', 'other')", "0"]);
+    assert!(reply.starts_with('-') && reply.contains("NOPERM"), "{reply}");
+    assert_eq!(shop.call(&["EVAL", "return redis.call('KEYS', '*')", "0"]), "[shop/a]");
+    assert_eq!(
+        ask_all(shop, "MULTI; KEYS *; GET shop/a; EXEC"),
+        "+OK; +QUEUED; +QUEUED; [[shop/a], 2]"
+    );
+}
+
+#[test]
+fn redis_clients_use_every_entrance_and_are_seen_there() {
+    let home = Background::new();
+    let options = "-s lb.sock --proxy-protocol 127.0.0.0/8 --log-slow 1ns";
+    home.store(&format!("up --servers 1 --ip {} {options}", home.lb.ip())).expect(0);
+    fs::write(home.cwd().join("password"), "correct horse\n").unwrap();
+    home.store("user add shop --password-file password").expect(0);
+
+    // The load balancer knows only the hash of this password.
+    let socket = UnixStream::connect(home.cwd().join("lb.sock")).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut local = Redis::over(socket);
+    assert!(local.ask("HELLO 3 AUTH shop guess").starts_with("-WRONGPASS"));
+    assert!(local.call(&["HELLO", "3", "AUTH", "shop", "correct horse"]).starts_with("%[server"));
+    local.expect(&[("HSET basket pears 3", ":1")]);
+
+    let mut proxied = Redis::open(home.lb).unwrap();
+    proxied.send("PROXY TCP4 192.0.2.9 192.0.2.1 4711 5002\r\n").unwrap();
+    assert_eq!(proxied.call(&["AUTH", "shop", "correct horse"]), "+OK");
+    let info = proxied.ask("CLIENT INFO");
+    assert!(info.contains(" addr=192.0.2.9:4711 ") && info.contains(" user=shop "), "{info}");
+    // The log has ten such lines in a second, so some requests have none.
+    let lb = home.home().join("lb-1");
+    support::deadline::ready("the request in the log", || {
+        proxied.expect(&[("HGET basket pears", "3")]);
+        support::look_in_log(&lb, &["client=192.0.2.9:4711", "hget", "basket"])
+    });
+    assert!(support::look_in_log(&lb, &["horse"]).is_err(), "a password is in the log");
+    let metrics = http::get(SocketAddr::new(home.lb.ip(), 5080), "/metrics").unwrap().body;
+    let failed = metrics.lines().find(|line| line.starts_with("store_logins_failed_total"));
+    assert!(failed.is_some_and(|line| line.ends_with(" 1")), "{failed:?}");
+
+    home.store("user remove shop").expect(0);
+    assert!(local.is_closed() && proxied.is_closed());
+}

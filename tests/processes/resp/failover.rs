@@ -1,0 +1,93 @@
+//! Redis clients of a load balancer, while leaders are killed.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
+
+use super::ask_all;
+use super::watch::executes;
+use crate::support::cluster::{PATIENCE, TestCluster};
+use crate::support::resp::{Redis, command};
+use crate::support::{Stop, eventually};
+
+const CLIENTS: u64 = 4;
+
+/// Kills the leader, waits for the next one, and starts the server again.
+fn fail_over(cluster: &mut TestCluster) {
+    let leader = cluster.wait_for_leader(PATIENCE);
+    cluster.kill9(&leader);
+    cluster.wait_for_leader(PATIENCE);
+    cluster.start_server(&leader);
+    cluster.wait_for_servers(3);
+}
+
+#[test]
+fn a_failover_is_only_a_pause() {
+    let mut cluster = TestCluster::empty(3);
+    // An election takes longer on a busy machine.
+    cluster.start_lb_with("--answer-within 10s");
+    for name in ["srv-1", "srv-2", "srv-3"] {
+        cluster.start_server(name);
+    }
+    cluster.wait_for_servers(3);
+    let lb = cluster.lb_client();
+    let [mut kept, mut changed, mut queued] = [(); 3].map(|()| Redis::open(lb).unwrap());
+    assert_eq!(ask_all(&mut kept, "MSET a 1 b 1 c 1; WATCH a"), "+OK; +OK");
+    assert_eq!(ask_all(&mut changed, "WATCH b; SET b 1"), "+OK; +OK");
+    assert_eq!(ask_all(&mut queued, "WATCH c; MULTI; INCR c"), "+OK; +OK; +QUEUED");
+    let sha = kept.call(&[
+        "SCRIPT",
+        "LOAD",
+        "redis.call('INCR', 'all') return redis.call('INCR', KEYS[1])",
+    ]);
+
+    let (stop, rounds) = (AtomicBool::new(false), AtomicU64::new(0));
+    thread::scope(|scope| {
+        let _stop = Stop(&stop);
+        let (sha, stop, rounds) = (&sha, &stop, &rounds);
+        let clients: Vec<_> = (0..CLIENTS)
+            .map(|number| scope.spawn(move || count(lb, number, sha, stop, rounds)))
+            .collect();
+        let wait_for_load = || {
+            let wanted = rounds.load(Ordering::Relaxed) + 5 * CLIENTS;
+            eventually("the clients count", PATIENCE, || {
+                assert!(!clients.iter().any(|client| client.is_finished()), "a client has failed");
+                let done = rounds.load(Ordering::Relaxed);
+                if done >= wanted { Ok(()) } else { Err(format!("{done} of {wanted} rounds")) }
+            });
+        };
+        for _ in 0..2 {
+            wait_for_load();
+            fail_over(&mut cluster);
+        }
+        wait_for_load();
+    });
+    assert_eq!(kept.ask("GET all"), (2 * rounds.into_inner()).to_string());
+    assert!(executes(&mut kept) && !executes(&mut changed));
+    assert_eq!(ask_all(&mut queued, "INCR c; EXEC"), "+QUEUED; [:2, :3]");
+}
+
+/// Counts in a key of its own in all ways, and expects each number. Each round adds 2 to `all`.
+fn count(lb: SocketAddr, number: u64, sha: &str, stop: &AtomicBool, rounds: &AtomicU64) {
+    let (mut client, key, mut n) = (Redis::open(lb).unwrap(), format!("n/{number}"), 0);
+    while !stop.load(Ordering::Relaxed) {
+        let round = [
+            (vec!["INCR", &key], format!(":{}", n + 1)),
+            (vec!["GET", &key], format!("{}", n + 1)),
+            (vec!["MULTI"], "+OK".to_owned()),
+            (vec!["INCR", &key], "+QUEUED".to_owned()),
+            (vec!["EVALSHA", sha, "1", &key], "+QUEUED".to_owned()),
+            (vec!["EXEC"], format!("[:{}, :{}]", n + 2, n + 3)),
+            (vec!["EVALSHA", sha, "1", &key], format!(":{}", n + 4)),
+            (vec!["MGET", &key, "none"], format!("[{}, nil]", n + 4)),
+        ];
+        client
+            .send(round.iter().flat_map(|(words, _)| command(words)).collect::<Vec<_>>())
+            .unwrap();
+        for (words, expected) in round {
+            assert_eq!(client.reply(), expected, "{words:?}");
+        }
+        n += 4;
+        rounds.fetch_add(1, Ordering::Relaxed);
+    }
+}

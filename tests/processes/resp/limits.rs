@@ -1,0 +1,79 @@
+//! The limits of size, of memory and of a script's time.
+
+use std::net::SocketAddr;
+use std::thread;
+
+use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_COMMANDS, max_transaction_bytes};
+
+use super::{ask_all, pipeline};
+use crate::support::cluster::{PATIENCE, TestCluster};
+use crate::support::memcached::Connection;
+use crate::support::resp::{Redis, command};
+
+pub(super) fn large_requests_and_replies(node: SocketAddr) {
+    let mut client = Redis::open(node).unwrap();
+    let value = "v".repeat(DEFAULT_MAX_VALUE_BYTES);
+    assert_eq!(client.call(&["SET", "large", &value]), "+OK");
+    assert!(client.call(&["SET", "large", &format!("{value}v")]).starts_with("-ERR"));
+
+    // A node that forwards this batch gets its replies in parts.
+    client.send(pipeline("GET large; GET large; GET large; WATCH large; PING")).unwrap();
+    (0..3).for_each(|_| assert!(client.reply() == value));
+    assert_eq!([client.reply(), client.reply()], ["+OK", "+PONG"]);
+    assert_eq!(ask_all(&mut client, "MULTI; DEL large; EXEC"), "+OK; +QUEUED; [:1]");
+
+    let too_large = "v".repeat(max_transaction_bytes(DEFAULT_MAX_VALUE_BYTES));
+    let bytes = command(&["SET", "large", &too_large]);
+    client.send(&bytes[..100]).unwrap();
+    assert!(client.reply().contains("too large, not executed"), "it is refused at once");
+    client.send(&bytes[100..]).unwrap();
+    client.expect(&[("EXISTS large", ":0")]);
+
+    for (count, end) in [(MAX_COMMANDS, ":10000]; 10000"), (MAX_COMMANDS + 1, "errors.; 10000")] {
+        let replies =
+            ask_all(&mut client, &format!("MULTI; {} EXEC; GET c", "INCR c;".repeat(count)));
+        assert!(replies.ends_with(end), "{}", &replies[replies.len() - 200..]);
+    }
+}
+
+#[test]
+fn the_memory_limit_decides_for_all_writes_or_none() {
+    let cluster = TestCluster::start_with(1, "-m 2");
+    let mut client = Redis::open(cluster.lb_client()).unwrap();
+    let value = "v".repeat(800_000);
+    assert_eq!(client.call(&["SET", "a", &value]), "+OK");
+    let script =
+        "redis.call('SET', 'n', 1) redis.call('COPY', 'a', 'b') redis.call('COPY', 'a', 'c')";
+    let refusals = [
+        client.call(&["MSET", "n", "1", "b", &value, "c", &value]),
+        client.call(&["EVAL", script, "0"]),
+        ask_all(&mut client, "MULTI; INCR n; COPY a b; COPY a c; EXEC"),
+    ];
+    for refusal in refusals {
+        assert!(refusal.ends_with("-OOM command not allowed when used memory > 'maxmemory'."));
+    }
+    client.expect(&[("EXISTS n b c", ":0")]);
+    let replies = ask_all(&mut client, "MULTI; COPY a b; COPY a c; DEL a; EXEC");
+    assert!(replies.ends_with("[:1, :1, :1]"), "what it frees counts: {replies}");
+}
+
+#[test]
+fn endless_scripts_end_with_an_error_and_cause_no_election() {
+    let cluster = TestCluster::start_undisturbed(3, "");
+    let term = || {
+        let leader = cluster.client_address(&cluster.wait_for_leader(PATIENCE));
+        Connection::open(leader).unwrap().stats().unwrap()["raft_term"].clone()
+    };
+    let (before, lb) = (term(), cluster.lb_client());
+    let script = "redis.call('SET', 'begun', 1) while true do pcall(function() end) end";
+    thread::scope(|scope| {
+        for _ in 0..20 {
+            scope.spawn(|| {
+                let reply = Redis::open(lb).unwrap().call(&["EVAL", script, "0"]);
+                assert!(reply.starts_with('-'), "{reply}");
+            });
+        }
+    });
+    assert_eq!(term(), before);
+    Redis::open(lb).unwrap().expect(&[("EXISTS begun", ":0")]);
+}
