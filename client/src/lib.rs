@@ -4,6 +4,7 @@
 //!   until its deadline. Writes have ids, so they take effect once, however often they are sent. At
 //!   a server without ids, such as another memcached, a write is repeated only if it was certainly
 //!   not executed.
+//! - [`transaction`] reads and changes several keys in one step, in any database.
 //! - [`Lock`] is held by one client at a time.
 //! - [`status`] asks a load balancer or a server for the state of its cluster.
 //!
@@ -69,7 +70,7 @@ pub mod v0;
 pub use api::cluster::{Cluster, Outcome};
 pub use api::lock::{Lock, LockOptions};
 pub use api::meta::{Item, MetaCount, MetaDelete, MetaGet, MetaSet};
-pub use api::status;
+pub use api::{status, transaction};
 #[cfg(feature = "cli")]
 pub use cli::{Console, closed_pipe as output, command_line, lbs, run, values};
 pub use common::cluster::status::NodeKind;

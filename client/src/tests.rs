@@ -8,6 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use model::transaction::{Reply, ReplyForm, Transaction};
+
 /// The reaction to a request.
 pub(crate) enum Act {
     Reply(Vec<u8>),
@@ -19,6 +21,25 @@ pub(crate) enum Act {
 
 pub(crate) fn reply(text: impl AsRef<[u8]>) -> Act {
     Act::Reply(text.as_ref().to_vec())
+}
+
+/// The answer to `txn`.
+pub(crate) fn packed(of: &Reply) -> Act {
+    let mut block = Vec::new();
+    of.encode(&mut block);
+    reply([format!("TXN {}\r\n", block.len()).as_bytes(), &block, b"\r\n"].concat())
+}
+
+/// The answer to a transaction whose conditions are met.
+pub(crate) fn met(replies: impl IntoIterator<Item = Reply>) -> Act {
+    packed(&Reply::Array(vec![Reply::Integer(1), Reply::Array(replies.into_iter().collect())]))
+}
+
+/// The commands in the block of a `txn`, with blanks between their words.
+pub(crate) fn commands_of(body: &[u8]) -> Vec<String> {
+    let transaction = Transaction::new(body.to_vec().into(), ReplyForm::Packed, 0).unwrap();
+    let commands = transaction.parts().commands();
+    commands.map(|words| words.collect::<Vec<_>>().join(&b' ').escape_ascii().to_string()).collect()
 }
 
 #[derive(Default)]
@@ -141,6 +162,7 @@ fn serve(mut stream: &TcpStream, shared: &Shared, script: &Mutex<Script>) {
         let length = match words[0] {
             "set" | "add" | "replace" | "append" | "prepend" | "cas" => Some(words[4]),
             "ms" => Some(words[2]),
+            "txn" => Some(words[1]),
             _ => None,
         };
         if let Some(length) = length {

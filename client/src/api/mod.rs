@@ -1,7 +1,8 @@
-//! What programs call: the commands of the store, locks, and the status of a node.
+//! What programs call: the commands of the store, transactions, locks, and the status of a node.
 
 pub(crate) mod cluster;
 pub(crate) mod keys;
 pub(crate) mod lock;
 pub(crate) mod meta;
 pub mod status;
+pub mod transaction;

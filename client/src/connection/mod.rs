@@ -2,6 +2,7 @@
 //! memory.
 
 pub(crate) mod access;
+mod answer;
 pub(crate) mod protocol;
 pub(crate) mod unix_socket;
 
@@ -13,7 +14,8 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use common::protocol::memcached::UNAUTHENTICATED;
-use model::limits::MAX_DISCOVERY_LINES;
+use model::limits::{MAX_DISCOVERY_LINES, MAX_FRAME_BYTES};
+use model::transaction::Reply;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -21,13 +23,13 @@ use tokio_util::either::Either;
 
 use crate::error::{is_about_access, is_text_of};
 use access::{Access, Stream};
-use protocol::{Line, ListedPage, MAX_REPLY_LINE_BYTES, Status, parse_number};
+use protocol::{Line, ListedPage, MAX_REPLY_LINE_BYTES, UNKNOWN_COMMAND};
+
+pub use answer::Value;
+pub(crate) use answer::{Answer, Expect, Flags};
 
 /// Most lines in the answer to `stats`. With more, the peer counts as broken.
 const MAX_STATS_LINES: usize = 10_000;
-
-/// Longest `STAT` line with JSON. The status of the largest cluster is much shorter.
-const MAX_JSON_BYTES: usize = 4 * 1024 * 1024;
 
 /// Most lines in an answer to `get-servers`. With more, the peer counts as broken. Load balancers
 /// of this version send fewer.
@@ -45,108 +47,6 @@ pub(crate) const ANYTHING: &[u8] = b"version\r\n";
 
 /// Longest wait for the answer to a login. A wrong password is answered after half a second.
 const LOGIN_WAIT: Duration = Duration::from_secs(1);
-
-/// An item that was found.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Value {
-    /// The key, as in the request.
-    pub key: Vec<u8>,
-    /// The flags from the `set`, which mean nothing to the store.
-    pub flags: u32,
-    /// The token for `cas`. Only `gets` returns it.
-    pub cas: Option<u64>,
-    /// The value.
-    pub value: Vec<u8>,
-}
-
-/// The valid replies to a request.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Expect {
-    /// `STORED`, `NOT_STORED`, `EXISTS`, `NOT_FOUND`
-    Store,
-    /// `DELETED`, `NOT_FOUND`
-    Delete,
-    /// `TOUCHED`, `NOT_FOUND`
-    Touch,
-    /// a number, `NOT_FOUND`
-    Number,
-    /// At most this many values, then `END`.
-    Values { at_most: usize, max_value_bytes: usize },
-    /// Any answer to a meta command, with or without a value.
-    Meta { max_value_bytes: usize },
-    /// `OK`
-    Ok,
-    /// At most this many `KY` lines, then `EN`.
-    Page { at_most: usize },
-    /// `VERSION ...`
-    Version,
-    /// `STAT` lines, then `END`.
-    Stats,
-    /// As `Stats`, but one line may be long.
-    Json,
-}
-
-impl Expect {
-    /// The longest line of the reply, without a data block.
-    fn line_bytes(self) -> usize {
-        match self {
-            Expect::Json => MAX_JSON_BYTES,
-            _ => MAX_REPLY_LINE_BYTES,
-        }
-    }
-}
-
-/// A complete reply.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Answer {
-    Stored,
-    NotStored,
-    Exists,
-    NotFound,
-    Deleted,
-    Touched,
-    Ok,
-    Number(u64),
-    Values(Vec<Value>),
-    /// The answer to a meta command, with its flags and value.
-    Meta(Status, Flags, Vec<u8>),
-    Page(ListedPage),
-    Version(String),
-    Stats(Vec<(String, String)>),
-    ClientError(String),
-    ServerError(Vec<u8>),
-}
-
-/// The flags in an answer to a meta command.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Flags(Vec<u8>);
-
-impl Flags {
-    fn word(&self, letter: u8) -> Option<&[u8]> {
-        self.0.split(|byte| *byte == b' ').find(|word| word.first() == Some(&letter))
-    }
-
-    /// The text after `name=` in an answer to `me`.
-    pub(crate) fn named(&self, name: &str) -> Option<&str> {
-        let mut words = str::from_utf8(&self.0).ok()?.split(' ');
-        words.find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
-    }
-
-    /// Whether the flag is present.
-    pub(crate) fn has(&self, letter: u8) -> bool {
-        self.word(letter).is_some()
-    }
-
-    /// The number after a flag, if there is one.
-    pub(crate) fn find(&self, letter: u8) -> Option<u64> {
-        parse_number(&self.word(letter)?[1..])
-    }
-
-    /// The number after a flag, or 0.
-    pub(crate) fn number(&self, letter: u8) -> u64 {
-        self.find(letter).unwrap_or(0)
-    }
-}
 
 /// The reason why there is no reply. The connection cannot be used any more.
 #[derive(Clone, Debug)]
@@ -414,11 +314,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                     };
                     return Ok(Answer::Meta(status, Flags(flags.to_vec()), value));
                 }
+                (Expect::Transaction, Line::Transaction { bytes }) => {
+                    let block = self.read_value(bytes, MAX_FRAME_BYTES).await?;
+                    let reply = Reply::decode(&block).map(Answer::Transaction);
+                    return reply.ok_or_else(|| unexpected("the transaction", &block));
+                }
                 (_, Line::ServerError(text)) => return Ok(Answer::ServerError(text.to_vec())),
                 (_, Line::ClientError(text)) => return Ok(Answer::ClientError(lossy(text))),
                 (_, Line::Error(text)) => {
-                    let text =
-                        format!("the server does not know this command: ERROR {}", lossy(text));
+                    let text = format!("{UNKNOWN_COMMAND} {}", lossy(text));
                     return Ok(Answer::ClientError(text.trim_end().into()));
                 }
                 _ => return Err(unexpected("the request", &text)),

@@ -17,6 +17,13 @@ pub(crate) const MAX_REPLY_LINE_BYTES: usize = 4096;
 /// Most bytes of the ids of a write in its request line, and the text before them.
 pub(crate) const TOKEN_BYTES: usize = 64;
 
+/// The beginning of the error for the reply `ERROR`.
+pub(crate) const UNKNOWN_COMMAND: &str = "the server does not know this command: ERROR";
+
+/// A transaction without conditions and commands. It is harmless at a server that does not know
+/// `txn`, and so reads the block as another command.
+pub(crate) const EMPTY_TRANSACTION: &[u8] = b"txn 4\r\n\x02\0\0\0\r\n";
+
 /// One line of a reply, without its line end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Line<'a> {
@@ -47,6 +54,10 @@ pub(crate) enum Line<'a> {
         status: Status,
         bytes: Option<usize>,
         flags: &'a [u8],
+    },
+    /// A block of `bytes` bytes with the reply to a transaction follows.
+    Transaction {
+        bytes: usize,
     },
     /// `ERROR`, with the text that some servers append.
     Error(&'a [u8]),
@@ -102,6 +113,9 @@ impl<'a> Line<'a> {
             (b"EN" | b"NF", _) => Line::Meta { status: Status::NotFound, bytes: None, flags: rest },
             (b"NS", _) => Line::Meta { status: Status::NotStored, bytes: None, flags: rest },
             (b"EX", _) => Line::Meta { status: Status::Exists, bytes: None, flags: rest },
+            (b"TXN", false) => parse_number(rest)
+                .and_then(|bytes| usize::try_from(bytes).ok())
+                .map_or(Line::Garbage, |bytes| Line::Transaction { bytes }),
             (b"ERROR", _) => Line::Error(rest),
             (b"CLIENT_ERROR", _) => Line::ClientError(rest),
             (b"SERVER_ERROR", _) => Line::ServerError(rest),
@@ -286,6 +300,27 @@ pub(crate) fn encode_arithmetic(key: &[u8], delta: Delta) -> Result<Vec<u8>, Err
     Ok([word, key, b" ", itoa::Buffer::new().format(delta).as_bytes(), b"\r\n"].concat())
 }
 
+pub(crate) fn encode_transaction(body: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(body.len() + 32 + TOKEN_BYTES);
+    for part in [b"txn ", itoa::Buffer::new().format(body.len()).as_bytes(), b"\r\n", body, b"\r\n"]
+    {
+        out.extend_from_slice(part);
+    }
+    out
+}
+
+/// Appends a command in Redis's protocol.
+pub(crate) fn put_redis_command(words: &[&[u8]], out: &mut Vec<u8>) {
+    out.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
+    for word in words {
+        for part in
+            [b"$", itoa::Buffer::new().format(word.len()).as_bytes(), b"\r\n", word, b"\r\n"]
+        {
+            out.extend_from_slice(part);
+        }
+    }
+}
+
 pub(crate) fn encode_stats(what: &str) -> Result<Vec<u8>, Error> {
     if what.bytes().any(|byte| byte.is_ascii_control()) || what.len() > MAX_KEY_BYTES {
         return Err(Error::ClientError("stats: the words contain control characters".into()));
@@ -359,6 +394,9 @@ mod tests {
         assert_eq!(set, b"cas k 7 -1 4 9\r\na\r\nb\r\n");
         assert_eq!(encode_get("gets", &["a", "b"]).unwrap(), b"gets a b\r\n");
         assert_eq!(encode_arithmetic(b"n", Delta::Decr(3)).unwrap(), b"decr n 3\r\n");
+        let empty =
+            model::transaction::Builder::default().body(model::transaction::Shape::Branch, 0);
+        assert_eq!(encode_transaction(&empty), EMPTY_TRANSACTION);
         assert_eq!(encode_stats("").unwrap(), b"stats\r\n");
         assert!(encode_stats("a\r\nflush_all").is_err());
         let many = vec!["k".repeat(250); MAX_GET_LINE_BYTES / 250];

@@ -25,6 +25,7 @@ use super::hedge::first_good_after;
 use super::retry::{Attempts, Backoff};
 use super::session::{Call, WriteSession};
 use crate::connection::access::Access;
+use crate::connection::protocol::EMPTY_TRANSACTION;
 use crate::connection::{Answer, Connection, Expect, NoReply, unix_socket};
 use crate::error::{ADVICE_LB, ADVICE_MAJORITY, ADVICE_SERVER, Error};
 
@@ -72,6 +73,8 @@ struct Held {
     /// The number of lookups at that time, and whether the server was the first choice.
     lookups: u64,
     first: bool,
+    /// Whether the server is known to have the command `txn`.
+    has_transactions: bool,
 }
 
 /// One connection to the cluster, which can move to another server.
@@ -180,7 +183,9 @@ impl Router {
         let ended = self.attempt(&mut left, &mut answers, attempts).await;
         let answers = answers.into_iter().map(Ok).chain(ended.err().map(Err).into_iter().cycle());
         for (call, answer) in left.into_iter().zip(answers) {
-            self.judge(call, answer, attempts);
+            if !call.is_settled() {
+                self.judge(call, answer, attempts);
+            }
         }
     }
 
@@ -252,6 +257,41 @@ impl Router {
         Err(self.failed(held.server, &NoReply { sent: false, cause }, attempts))
     }
 
+    /// Finds out whether the server has transactions, before the first one on a connection. A server
+    /// without them would read the keys and values in the block as commands. If it refuses, the
+    /// transactions among `calls` end with its error.
+    async fn check_transactions(
+        &mut self,
+        held: &mut Held,
+        calls: &mut [&mut Call],
+        attempts: &mut Attempts,
+    ) -> Result<(), NoReply> {
+        let is_transaction = |call: &Call| matches!(call.expect(), Expect::Transaction);
+        if held.has_transactions || !calls.iter().any(|call| is_transaction(call)) {
+            return Ok(());
+        }
+        let until = self.until(attempts);
+        let answer = held.connection.call(EMPTY_TRANSACTION, Expect::Transaction, until).await;
+        let cause = match answer {
+            Ok(Answer::ClientError(text)) => {
+                // If an earlier sending may have taken effect, another server must tell.
+                for call in calls.iter_mut().filter(|it| is_transaction(it) && !it.is_exposed()) {
+                    call.settle(Err(Error::ClientError(text.clone())));
+                }
+                text
+            }
+            Ok(Answer::ServerError(text)) if refusal_of(&text) != Some(Refusal::NotUpgraded) => {
+                attempts.answered(&text)
+            }
+            Ok(_) => {
+                held.has_transactions = true;
+                return Ok(());
+            }
+            Err(failure) => failure.cause,
+        };
+        Err(self.failed(held.server, &NoReply { sent: false, cause }, attempts))
+    }
+
     fn until(&self, attempts: &Attempts) -> Instant {
         attempts.deadline().min(Instant::now() + self.options.attempt_timeout)
     }
@@ -265,6 +305,7 @@ impl Router {
         attempts: &mut Attempts,
     ) -> Result<(), NoReply> {
         let mut held = self.take_connection(attempts).await?;
+        self.check_transactions(&mut held, calls, attempts).await?;
         for call in calls.iter_mut().filter(|call| call.takes_ids()) {
             if !self.session.assign_ids(call) {
                 self.open_session(&mut held, attempts).await?;
@@ -333,7 +374,7 @@ impl Router {
                     known.failed(*other, Instant::now());
                 }
                 let (lookups, first) = (known.lookups(), known.is_first(server));
-                Ok(Held { server, connection, lookups, first })
+                Ok(Held { server, connection, lookups, first, has_transactions: false })
             }
             Err(all) => {
                 for (server, error) in &all {

@@ -8,6 +8,10 @@ pub const MAX_KEY_BYTES: usize = 250;
 /// Longest key of a transaction, and so of a Redis client, in bytes.
 pub const MAX_LONG_KEY_BYTES: usize = 4 * 1024;
 
+/// The largest limit for the size of an item. An item must fit into one frame between servers, with
+/// some room.
+pub const MAX_ITEM_BYTES: usize = 8 * 1024 * 1024;
+
 /// Most commands in one transaction. A server runs them in one go, in some milliseconds.
 pub const MAX_COMMANDS: usize = 10_000;
 

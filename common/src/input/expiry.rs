@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use crate::input;
 
 /// The most seconds that the protocol counts from now: 30 days.
-const LONGEST_RELATIVE_S: i64 = 30 * 24 * 3600;
+pub const LONGEST_RELATIVE_S: i64 = 30 * 24 * 3600;
 
 /// A smaller number is not meant as a Unix time: that would be before September 2001.
 const FIRST_UNIX_TIME: i64 = 1_000_000_000;

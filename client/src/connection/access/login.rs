@@ -36,6 +36,12 @@ impl User {
         requests
     }
 
+    /// The names and passwords to try in turn, for Redis's `AUTH`.
+    pub(super) fn passwords(&self) -> Vec<(String, String)> {
+        let logins = self.logins.iter().filter_map(|login| login.split_once(' '));
+        logins.map(|(name, password)| (name.to_owned(), password.to_owned())).collect()
+    }
+
     /// Notes that a port has accepted this request.
     pub(super) fn note_accepted(&self, accepted: &[u8]) {
         if let Some(place) = self.logins.iter().position(|login| request(login) == accepted) {

@@ -269,6 +269,11 @@ impl Access {
         self.user.as_ref().map(User::requests).unwrap_or_default()
     }
 
+    /// The same as names and passwords, for Redis's `AUTH`. A name may be empty.
+    pub(crate) fn passwords(&self) -> Vec<(String, String)> {
+        self.user.as_ref().map(User::passwords).unwrap_or_default()
+    }
+
     /// Notes which of the [`logins`](Self::logins) a port has accepted. It comes first from now on.
     pub(crate) fn note_accepted(&self, login: &[u8]) {
         self.user.iter().for_each(|user| user.note_accepted(login));

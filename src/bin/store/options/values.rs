@@ -10,7 +10,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, Command};
 use common::input::{Address, duration, size};
 use common::os::dns::Remote;
-use model::limits::MAX_REQUEST_DEADLINE;
+use model::limits::{MAX_ITEM_BYTES, MAX_REQUEST_DEADLINE};
 use server::backup::repository::Location;
 
 /// The default port of a load balancer for servers.
@@ -57,13 +57,22 @@ impl TypedValueParser for LocationParser {
         option: Option<&Arg>,
         value: &OsStr,
     ) -> Result<Location, clap::Error> {
-        let place = value.to_str().map_or_else(|| Err("it is not UTF-8".to_owned()), str::parse);
-        place.map_err(|why| {
-            let option = option.and_then(Arg::get_long).unwrap_or_default();
-            let message = format!("invalid value for '--{option}': {why}\n");
-            clap::Error::raw(ErrorKind::ValueValidation, message).with_cmd(command)
-        })
+        parse_secret(command, option, value, str::parse)
     }
+}
+
+/// Parses a value that may have a password. Unlike clap's own errors, this one does not repeat it.
+pub(crate) fn parse_secret<T>(
+    command: &Command,
+    option: Option<&Arg>,
+    value: &OsStr,
+    parse: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<T, clap::Error> {
+    value.to_str().map_or_else(|| Err("it is not UTF-8".to_owned()), parse).map_err(|why| {
+        let option = option.and_then(Arg::get_long).unwrap_or_default();
+        let message = format!("invalid value for '--{option}': {why}\n");
+        clap::Error::raw(ErrorKind::ValueValidation, message).with_cmd(command)
+    })
 }
 
 /// Parses the time limit for answers to clients.
@@ -94,9 +103,6 @@ pub(crate) fn file(text: &str) -> Result<PathBuf, String> {
 
 /// The smallest limit for the size of an item, as in memcached.
 const MIN_ITEM_BYTES: usize = 1024;
-/// The largest limit for the size of an item. An item must fit into one frame between servers, with
-/// some room.
-const MAX_ITEM_BYTES: usize = 8 * 1024 * 1024;
 
 /// The smallest time limit for answers. With less, clients would see an error whenever a disk is slow.
 const MIN_ANSWER_WITHIN: Duration = Duration::from_millis(100);

@@ -1,0 +1,138 @@
+//! Collects a transaction, encodes its request, and reads its answer.
+
+use model::limits::{MAX_COMMANDS, MAX_ITEM_BYTES, MAX_WORDS, max_transaction_bytes};
+use model::operation::DATABASES;
+use model::transaction::commands::Spec;
+use model::transaction::{self, Builder, Reply, ReplyForm, Shape};
+
+use super::condition::Condition;
+use super::error::TransactionError;
+use super::operation::{Op, flaw_of_key};
+use super::output::{Done, Form, Output};
+use crate::api::cluster::misfit;
+use crate::connection::protocol::encode_transaction;
+use crate::connection::{Answer, Expect};
+use crate::error::Error;
+use crate::routing::session::Call;
+
+/// Conditions and operations, for [`Cluster::transact`](crate::Cluster::transact). Each method adds
+/// to what is there. Operations run in their order, and see the writes before them.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[must_use = "it does nothing until `Cluster::transact` runs it"]
+pub struct Transaction {
+    db: u8,
+    body: Builder,
+    /// For each command, the form of its result. `None` if it has none.
+    then: Vec<Option<Form>>,
+    otherwise: Vec<Option<Form>>,
+    /// The words of all commands, and one for each condition.
+    words: usize,
+    /// The first reason why it cannot be sent.
+    flaw: Option<String>,
+}
+
+impl Transaction {
+    /// An empty transaction in database 0, which has the items of all other methods.
+    pub fn new() -> Self {
+        Transaction::default()
+    }
+
+    /// An empty transaction in one of the databases 0 to 15.
+    pub fn in_database(db: u8) -> Self {
+        let flaw = (db >= DATABASES)
+            .then(|| format!("there is no database {db}: they are 0 to {}", DATABASES - 1));
+        Transaction { db, flaw, ..Transaction::default() }
+    }
+
+    /// Adds conditions. Without any, the operations of [`then`](Self::then) always run.
+    pub fn when(mut self, conditions: impl IntoIterator<Item = Condition>) -> Self {
+        for condition in conditions {
+            let condition = condition.in_database(self.db);
+            self.flaw = self.flaw.or_else(|| flaw_of_key(condition.key));
+            self.words += 1;
+            self.body.when(condition);
+        }
+        self
+    }
+
+    /// Adds operations that run if all conditions are met.
+    pub fn then(self, operations: impl IntoIterator<Item = Op>) -> Self {
+        operations.into_iter().fold(self, |all, operation| all.with(true, &operation))
+    }
+
+    /// Adds operations that run if a condition is not met.
+    pub fn otherwise(self, operations: impl IntoIterator<Item = Op>) -> Self {
+        operations.into_iter().fold(self, |all, operation| all.with(false, &operation))
+    }
+
+    fn with(mut self, if_met: bool, operation: &Op) -> Self {
+        self.flaw = self.flaw.or_else(|| operation.flaw());
+        let mut form = Some(operation.form);
+        for words in &operation.commands {
+            self.words += words.len();
+            if if_met {
+                self.body.then(words);
+                self.then.push(form.take());
+            } else {
+                self.body.otherwise(words);
+                self.otherwise.push(form.take());
+            }
+        }
+        self
+    }
+
+    /// Refuses what no server accepts, or what is too large for a client with this limit for values.
+    pub(crate) fn check(&self, max_value_bytes: usize) -> Result<(), TransactionError> {
+        let most_bytes = max_transaction_bytes(max_value_bytes.min(MAX_ITEM_BYTES));
+        let sizes = [
+            (self.then.len() + self.otherwise.len(), MAX_COMMANDS, "operations"),
+            (self.words, MAX_WORDS, "conditions and arguments"),
+            (self.body.bytes(), most_bytes, "bytes"),
+        ];
+        let excess = sizes.into_iter().find(|(count, most, _)| count > most);
+        let excess =
+            excess.map(|(_, most, what)| format!("it has more than {most} {what}; split it"));
+        self.flaw.clone().or(excess).map_or(Ok(()), |why| Err(TransactionError::Invalid(why)))
+    }
+
+    /// The request. Only one that may write has ids.
+    pub(crate) fn call(&self, max_value_bytes: usize) -> Result<Call, TransactionError> {
+        self.check(max_value_bytes)?;
+        let body = self.body.body(Shape::Branch, self.db);
+        let checked = transaction::Transaction::new(body, ReplyForm::Packed, MAX_ITEM_BYTES)
+            .map_err(|why| TransactionError::Invalid(why.to_string()))?;
+        // A newer server may know a command that this client does not.
+        let has_unknown = checked.parts().commands().any(|words| Spec::of(words).is_none());
+        let request = encode_transaction(checked.body());
+        Ok(match checked.needs().entry || has_unknown {
+            true => Call::write(request, Expect::Transaction),
+            false => Call::read(request, Expect::Transaction),
+        })
+    }
+
+    /// Reads the answer to [`call`](Self::call).
+    pub(crate) fn done(&self, answer: Result<Answer, Error>) -> Result<Done, TransactionError> {
+        match answer.map_err(|error| TransactionError::of_request(error, self.body.bytes()))? {
+            Answer::Transaction(Reply::Error(text)) => Err(TransactionError::of_reply(&text)),
+            Answer::Transaction(reply) => self.results(reply).ok_or_else(|| {
+                let cause = "the reply does not fit the transaction".to_owned();
+                Error::OutcomeUnknown { cause }.into()
+            }),
+            other => Err(misfit(&other).into()),
+        }
+    }
+
+    fn results(&self, reply: Reply) -> Option<Done> {
+        let Reply::Array(parts) = reply else { return None };
+        let [Reply::Integer(met), Reply::Array(replies)] = <[_; 2]>::try_from(parts).ok()? else {
+            return None;
+        };
+        let forms = if met == 1 { &self.then } else { &self.otherwise };
+        if forms.len() != replies.len() {
+            return None;
+        }
+        let replies = forms.iter().zip(replies).filter_map(|(form, reply)| Some(((*form)?, reply)));
+        let results = replies.map(|(form, reply)| Output::of(form, reply));
+        Some(Done { is_met: met == 1, results: results.collect::<Option<_>>()? })
+    }
+}

@@ -1,0 +1,82 @@
+//! Transactions: conditions on several keys, then reads and writes, else others.
+//!
+//! A transaction is one step. No client sees a part of it, and if one of its operations fails,
+//! nothing has changed. It takes effect once and returns its results, also if the leader changes.
+//!
+//! This transfers an amount between two accounts, unless the first one has too little:
+//!
+//! ```no_run
+//! use store_client::Cluster;
+//! use store_client::transaction::{Condition, Op, Transaction, TransactionError};
+//!
+//! async fn transfer(
+//!     store: &Cluster,
+//!     (from, to): (&str, &str),
+//!     amount: i64,
+//! ) -> Result<bool, TransactionError> {
+//!     let mut done = store.transact(&Transaction::new().then([Op::get(from)])).await?;
+//!     loop {
+//!         let Some(account) = done.results[0].item() else { return Ok(false) };
+//!         if account.number().is_none_or(|balance| balance < amount) {
+//!             return Ok(false);
+//!         }
+//!         let transfer = Transaction::new()
+//!             .when([Condition::token(from, account.token)])
+//!             .then([Op::incr(from, -amount), Op::incr(to, amount)])
+//!             // Another client was faster: read the new balance.
+//!             .otherwise([Op::get(from)]);
+//!         done = store.transact(&transfer).await?;
+//!         if done.is_met {
+//!             return Ok(true);
+//!         }
+//!     }
+//! }
+//! ```
+//!
+//! Keys are any bytes, up to 4 KiB. `docs/transactions.md` has the other limits.
+
+mod builder;
+mod condition;
+mod error;
+mod operation;
+mod output;
+
+pub use builder::Transaction;
+pub use condition::Condition;
+pub use error::TransactionError;
+pub use operation::{Expiry, Op};
+pub use output::{Content, Done, Found, Output, Reply};
+
+use super::cluster::Cluster;
+
+impl Cluster {
+    /// Runs a transaction. Conditions that are not met are no error: see [`Done::is_met`].
+    ///
+    /// # Errors
+    /// See [`TransactionError`]. Nothing has changed, unless the error says that the outcome is
+    /// unknown.
+    pub async fn transact(&self, transaction: &Transaction) -> Result<Done, TransactionError> {
+        let call = transaction.call(self.options().max_value_bytes)?;
+        transaction.done(self.run(call).await)
+    }
+
+    /// Sends the transactions of a transfer together. Each has its own deadline and its own result.
+    pub(crate) async fn transact_each(
+        &self,
+        transactions: &[Transaction],
+    ) -> Result<Vec<Result<Done, TransactionError>>, crate::error::Error> {
+        let calls = transactions.iter().map(|it| it.call(self.options().max_value_bytes));
+        let mut sent = Vec::new();
+        let checked: Vec<_> = calls.map(|call| call.map(|call| sent.push(call))).collect();
+        let answers = if sent.is_empty() { Vec::new() } else { self.run_each(sent).await? };
+        let mut answers = answers.into_iter();
+        let results = transactions.iter().zip(checked).map(|(transaction, checked)| {
+            checked?;
+            transaction.done(answers.next().expect("one answer for each request"))
+        });
+        Ok(results.collect())
+    }
+}
+
+#[cfg(test)]
+mod tests;
