@@ -7,6 +7,7 @@ use std::thread;
 
 use common::input::text_file::Lines;
 use tokio::runtime::Runtime;
+use tokio::sync::mpsc;
 
 use super::args::{DumpArgs, LoadArgs};
 use super::console::Console;
@@ -14,7 +15,9 @@ use super::exit::{DONE, SAID_NO, Stop};
 use super::request::bytes;
 use crate::api::cluster::Cluster;
 use crate::error::Error;
-use crate::transfer::{self, Batch, Batches, Progress, Which, Written, lines};
+use crate::transfer::{self, Batch, Progress, Record, WAITING, Written, lines};
+
+type Batches = mpsc::Sender<Vec<Record>>;
 
 pub(super) fn dump(
     args: &DumpArgs,
@@ -30,17 +33,17 @@ pub(super) fn dump(
     // On a terminal, a progress bar would disturb the printed items.
     let is_drawn = !std::io::stdout().is_terminal();
     let progress = Progress::new("dump", all);
-    let (out, batches) = transfer::channel();
-    let which = Which::Listed { prefix };
+    let (out, batches) = mpsc::channel(WAITING);
     thread::scope(|scope| {
         // If this function ends with an error, this is dropped, which ends the other thread.
         let mut batches = batches;
-        let reading = scope.spawn(move || runtime.block_on(transfer::read(cluster, which, out)));
+        let reading = transfer::read_records(cluster, &prefix, out);
+        let reading = scope.spawn(move || runtime.block_on(reading));
         let (mut items, mut text) = (0, Vec::new());
         while let Some(batch) = batches.blocking_recv() {
             text.clear();
-            for entry in &batch {
-                lines::print(entry, None, &mut text)?;
+            for record in &batch {
+                lines::print_record(record, &mut text)?;
             }
             console.stdout.write_all(&text)?;
             items += batch.len() as u64;
@@ -89,10 +92,10 @@ pub(super) fn load(
         }
     };
     let progress = Progress::new("load", size);
-    let (out, batches) = transfer::channel();
+    let (out, batches) = mpsc::channel(WAITING);
     let keep = args.keep;
     let (read, written) = thread::scope(|scope| {
-        let writing = transfer::write_and_check(cluster, batches, keep, |_| {});
+        let writing = transfer::write_records(cluster, batches, keep, |_| {});
         let writing = scope.spawn(move || runtime.block_on(writing));
         let read = read_lines(input, limit, &out, &progress);
         drop(out);
@@ -140,7 +143,7 @@ fn read_lines(
 }
 
 fn read_into(
-    batch: &mut Batch<transfer::Entry>,
+    batch: &mut Batch<Record>,
     input: &mut dyn BufRead,
     limit: usize,
     out: &Batches,
@@ -160,8 +163,8 @@ fn read_into(
             let why = r#"each line must be one item, like {"key":"a","value":"b"}"#;
             return Err((number, why.to_owned()));
         }
-        let entry = lines::parse(line).map(|entry| transfer::Entry { line: number, ..entry });
-        if let Some(full) = batch.push(entry.map_err(|why| (number, why))?, bytes) {
+        let record = lines::parse_record(line, number).map_err(|why| (number, why))?;
+        if let Some(full) = batch.push(record, bytes) {
             if out.blocking_send(full).is_err() {
                 return Ok(());
             }

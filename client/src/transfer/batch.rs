@@ -8,7 +8,7 @@ use super::entry::Entry;
 pub(super) const LANES: usize = 4;
 
 /// Most batches that wait in a channel.
-pub(super) const WAITING: usize = 4;
+pub(crate) const WAITING: usize = 4;
 
 /// A batch ends after this many items or bytes.
 pub(super) const BATCH_ITEMS: usize = 1024;

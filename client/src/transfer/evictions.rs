@@ -8,13 +8,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::batch::Batch;
 use super::entry::now;
 use super::fetch::get_valid;
+use super::record::Record;
 use super::spool::{Spool, spool_failed};
 use crate::api::cluster::Cluster;
+use crate::api::transaction::{Condition, Transaction};
 use crate::connection::protocol::Listed;
 use crate::error::Error;
 
 /// Expiries are exact to this many seconds.
 const INEXACT_S: u64 = 2;
+
+/// In the spool, a byte comes before each key: its database, or this for a plain item.
+const PLAIN: u8 = u8::MAX;
 
 /// The items that are copied into a store. Clones share them.
 #[derive(Clone, Default, Debug)]
@@ -69,12 +74,22 @@ impl Copied {
         Ok(Copied(Some(Arc::new(Mutex::new(watched)))))
     }
 
-    /// Notes that the store has this item now.
+    /// Notes that the store has this plain item now.
     pub(super) fn note(&self, key: &[u8], bytes: usize, expires: Option<u64>) {
+        self.note_in(PLAIN, key, bytes, expires);
+    }
+
+    /// Notes that the store has this item now.
+    pub(super) fn note_record(&self, record: &Record) {
+        let db = if let Record::Extended(item) = record { item.db } else { PLAIN };
+        self.note_in(db, record.key(), record.bytes(), record.expires());
+    }
+
+    fn note_in(&self, db: u8, key: &[u8], bytes: usize, expires: Option<u64>) {
         let Some(watched) = &self.0 else { return };
         let mut watched = watched.lock().unwrap_or_else(PoisonError::into_inner);
         watched.largest = watched.largest.max(bytes as u64);
-        let listed = Listed { key: key.to_vec(), bytes, expires };
+        let listed = Listed { key: [&[db], key].concat(), bytes, expires };
         // That is no reason to end the copying.
         watched.keys.take_if(|keys| keys.push(&listed).is_err());
     }
@@ -96,18 +111,28 @@ impl Copied {
         while let Some(listed) = keys.next().map_err(spool_failed)? {
             let bytes = listed.bytes;
             if let Some(full) = batch.push(listed, bytes) {
-                evicted += count_missing(store, &full).await?;
+                evicted += count_missing(store, full).await?;
             }
         }
-        Ok(evicted + count_missing(store, &batch.take()).await?)
+        Ok(evicted + count_missing(store, batch.take()).await?)
     }
 }
 
 /// How many of these items are gone before their time.
-async fn count_missing(store: &Cluster, keys: &[Listed]) -> Result<u64, Error> {
-    let found = get_valid(store, keys).await?;
+async fn count_missing(store: &Cluster, keys: Vec<Listed>) -> Result<u64, Error> {
+    let (mut plain, others): (Vec<_>, Vec<_>) = keys.into_iter().partition(|it| it.key[0] == PLAIN);
+    for listed in &mut plain {
+        listed.key.remove(0);
+    }
+    let mut found: Vec<_> = get_valid(store, &plain).await?.iter().map(Option::is_some).collect();
+    let exists = |Listed { key, .. }: &Listed| {
+        Transaction::in_database(key[0]).when([Condition::exists(&key[1..])])
+    };
+    for answer in store.transact_each(&others.iter().map(exists).collect::<Vec<_>>()).await? {
+        found.push(answer?.is_met);
+    }
     let expired_up_to = now() + INEXACT_S;
-    let missing = keys.iter().zip(found).filter(|(_, item)| item.is_none());
+    let missing = plain.iter().chain(&others).zip(found).filter(|(_, is_found)| !is_found);
     let early = missing.filter(|(listed, _)| listed.expires.is_none_or(|at| at > expired_up_to));
     Ok(early.count() as u64)
 }

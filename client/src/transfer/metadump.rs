@@ -48,7 +48,7 @@ fn parse(line: &[u8]) -> Option<Listed> {
 }
 
 /// Decodes bytes that are written as `%0A`.
-fn decode(text: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn decode(text: &[u8]) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(text.len());
     let mut bytes = text.iter();
     while let Some(byte) = bytes.next() {

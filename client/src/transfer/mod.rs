@@ -10,6 +10,9 @@
 //! [`read()`] and [`write()`] exchange batches over a channel. So the slower side sets the pace,
 //! and few items are in memory. The stores may be any memcached from 1.6 on.
 //!
+//! These functions carry plain items: strings in database 0, under keys that meta commands can name.
+//! `dump` and `load` also carry all others, by transactions, and so does [`redis`].
+//!
 //! The items are not a snapshot: each one is as it was when it was read. Those that clients have
 //! invalidated count as absent.
 
@@ -23,17 +26,23 @@ mod metadump;
 mod mirror;
 mod progress;
 mod read;
+mod record;
+pub mod redis;
+mod scan;
 mod spool;
 mod write;
 
-pub(crate) use batch::Batch;
+pub(crate) use batch::{Batch, WAITING};
 pub use batch::{Batches, channel};
 pub use entry::{Entry, now};
 pub(crate) use evictions::{Copied, MemoryStats};
 pub(crate) use mirror::mirror;
 pub use progress::Progress;
 pub(crate) use progress::bar;
+pub(crate) use read::read_records;
 pub use read::{Which, count, read};
+pub(crate) use record::Record;
+pub(crate) use write::write_records;
 pub use write::{Refused, Written, write, write_and_check};
 
 #[cfg(test)]

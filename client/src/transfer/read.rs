@@ -9,6 +9,8 @@ use super::batch::{Batch, Batches, LANES, WAITING};
 use super::entry::Entry;
 use super::fetch::fetch;
 use super::listing::Listing;
+use super::record::{Record, has_transactions};
+use super::scan::read_extended;
 use super::write::Written;
 use crate::api::cluster::Cluster;
 use crate::api::meta;
@@ -30,6 +32,14 @@ pub enum Which {
     Keys(Vec<Vec<u8>>),
 }
 
+/// What to do about keys that no meta command can carry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OddKeys {
+    Refuse,
+    /// Transactions read their items.
+    Skip,
+}
+
 /// The number of items, if the server reports it.
 ///
 /// # Errors
@@ -46,18 +56,45 @@ pub async fn count(cluster: &Cluster) -> Result<Option<u64>, Error> {
 /// # Errors
 /// The store cannot be reached, or does not list its keys. The items sent before are valid.
 pub async fn read(from: &Cluster, which: Which, out: Batches) -> Result<Written, Error> {
+    read_plain(from, which, OddKeys::Refuse, out).await
+}
+
+/// As [`read()`], for the items of all types and databases whose keys begin with `prefix`.
+pub(crate) async fn read_records(
+    from: &Cluster,
+    prefix: &[u8],
+    out: mpsc::Sender<Vec<Record>>,
+) -> Result<Written, Error> {
+    let which = Which::Listed { prefix: prefix.to_vec() };
+    if !has_transactions(from).await? {
+        return read_plain(from, which, OddKeys::Refuse, out).await;
+    }
+    let mut unread = read_plain(from, which, OddKeys::Skip, out.clone()).await?;
+    unread.add(read_extended(from, prefix, &out).await?);
+    Ok(unread)
+}
+
+async fn read_plain<T: From<Entry> + Send + 'static>(
+    from: &Cluster,
+    which: Which,
+    odd_keys: OddKeys,
+    out: mpsc::Sender<Vec<T>>,
+) -> Result<Written, Error> {
     let (keys, batches) = mpsc::channel(WAITING);
     let batches = Arc::new(Mutex::new(batches));
     let mut tasks = JoinSet::new();
     let cluster = from.clone();
-    tasks.spawn(async move { list(&cluster, which, keys).await });
+    tasks.spawn(async move {
+        let unread = list(&cluster, which, keys).await?;
+        Ok(if odd_keys == OddKeys::Skip { Written::default() } else { unread })
+    });
     for _ in 0..LANES {
         let (cluster, batches, out) = (from.clone(), batches.clone(), out.clone());
         tasks.spawn(async move {
             loop {
                 let Some(keys) = batches.lock().await.recv().await else { break };
                 let items = fetch(&cluster, keys).await?;
-                if out.send(items).await.is_err() {
+                if out.send(items.into_iter().map(T::from).collect()).await.is_err() {
                     break;
                 }
             }

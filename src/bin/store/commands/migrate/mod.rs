@@ -1,6 +1,7 @@
-//! `store migrate`: copies the items of a memcached while clients continue to use it. With
-//! `--serve`, it also moves its clients.
+//! `store migrate`: copies the items of a memcached or a Redis while clients continue to use it.
+//! With `--serve`, it also moves the clients of a memcached.
 
+mod redis;
 mod serve;
 
 use std::fs::File;
@@ -17,7 +18,7 @@ use common::input::text_file::Lines;
 
 use crate::cluster::query::wait_for;
 use crate::cluster::{Cluster, access};
-use crate::options::command_line::MigrateArgs;
+use crate::options::command_line::{MigrateArgs, Source};
 use crate::output::{CommandResult, Failure, complain, say};
 
 /// A failover of the cluster costs time, and nothing else.
@@ -31,14 +32,19 @@ const ADVICE_SOURCE: &str = "--from-login names a file with its user, --from-tls
 /// Runs `store migrate`.
 pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
     let source = source_access(args)?;
+    let memcached = match &args.from {
+        Source::Memcached(memcached) => memcached,
+        Source::Redis(url) => return redis::run(args, url, source),
+    };
+    let source = source.with_host_names([&memcached.typed]);
     if let Some(at) = args.serve {
-        return serve::run(args, source, at);
+        return serve::run(args, memcached, source, at);
     }
     let keys = args.keys_from.as_deref().map(read_keys).transpose()?;
     let lbs = Cluster::find(&args.cluster)?.clients().map_err(Failure::unreachable)?;
     let options = |access| Options { deadline: DEADLINE, access, ..Options::default() };
-    let from = client::Cluster::with_servers(args.from.addresses.clone(), options(source));
-    wait_for(check_source(&from, args.from.addresses[0]))??;
+    let from = client::Cluster::with_servers(memcached.addresses.clone(), options(source));
+    wait_for(check_source(&from, memcached.addresses[0]))??;
     let to = client::Cluster::new(lbs, options(access::access()));
     let (written, evicted) = wait_for(migrate(args, keys, &from, &to))?.map_err(|error| {
         let message = format!("{error}; the items copied before that stay in the cluster");
@@ -46,9 +52,14 @@ pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
     })?;
     show_refused(&written);
     say!("{written}.");
-    match (written.refused, evicted) {
+    verdict(written.refused, evicted)
+}
+
+/// Fails if items were not copied, or are gone again.
+fn verdict(not_copied: u64, evicted: u64) -> CommandResult {
+    match (not_copied, evicted) {
         (0, 0) => Ok(()),
-        (refused, 0) => Err(Failure::refused(format!("{refused} items were not copied"))),
+        (_, 0) => Err(Failure::refused(format!("{not_copied} items were not copied"))),
         (_, evicted) => Err(Failure::refused(format!(
             "{evicted} of the stored items are gone again: the cluster is full, and has evicted them; \
              raise its memory limit (-m), and copy them again"
@@ -56,7 +67,7 @@ pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
     }
 }
 
-/// The login and the TLS for the memcached. Those of the environment are for the cluster alone.
+/// The login and the TLS for the source. Those of the environment are for the cluster alone.
 fn source_access(args: &MigrateArgs) -> CommandResult<Access> {
     let access = AccessArgs {
         login: args.from_login.clone(),
@@ -64,8 +75,7 @@ fn source_access(args: &MigrateArgs) -> CommandResult<Access> {
         tls_name: args.from_tls_name.clone(),
         tls_identity: args.from_tls_identity.clone(),
     };
-    let access = access.read().map_err(|error| Failure::usage(error.to_string()))?;
-    Ok(access.with_host_names([&args.from.typed]))
+    access.read().map_err(|error| Failure::usage(error.to_string()))
 }
 
 /// Fails soon if the memcached does not let us in, and names the options for that.
@@ -114,6 +124,15 @@ fn read_keys(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
     })
 }
 
+/// Takes the number of further items that are done, and shows their sum.
+fn counter(progress: &Progress) -> impl Fn(u64) + Clone + Send + 'static + use<> {
+    let (progress, done) = (progress.clone(), Arc::new(AtomicU64::new(0)));
+    move |more| {
+        let done = done.fetch_add(more, Ordering::Relaxed) + more;
+        progress.show(done, done);
+    }
+}
+
 /// Returns the result, and how many of the stored items the cluster has evicted.
 async fn migrate(
     args: &MigrateArgs,
@@ -125,18 +144,11 @@ async fn migrate(
         Some(keys) => (Some(keys.len() as u64), Which::Keys(keys)),
         None => (transfer::count(from).await?, Which::Listed { prefix: Vec::new() }),
     };
-    let (progress, done) = (Progress::new("migrate", total), Arc::new(AtomicU64::new(0)));
-    let show = {
-        let progress = progress.clone();
-        move |more| {
-            let done = done.fetch_add(more, Ordering::Relaxed) + more;
-            progress.show(done, done);
-        }
-    };
+    let progress = Progress::new("migrate", total);
     let (out, batches) = transfer::channel();
     let (read, written) = tokio::join!(
         transfer::read(from, which, out),
-        transfer::write_and_check(to, batches, args.keep, show)
+        transfer::write_and_check(to, batches, args.keep, counter(&progress))
     );
     progress.finish();
     // If writing fails, reading fails because of that: the first error counts.

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::show_refused;
 use crate::cluster::query::wait_for;
 use crate::cluster::{Cluster, access};
-use crate::options::command_line::MigrateArgs;
+use crate::options::command_line::{Memcached, MigrateArgs};
 use crate::output::{CommandResult, Failure, complain, say};
 use crate::process::{open_files, signals};
 
@@ -25,13 +25,18 @@ const COPY_EVERY: Duration = Duration::from_millis(200);
 /// The time between two looks whether the cluster still knows that clients have moved.
 const REMEMBER_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) fn run(args: &MigrateArgs, source: Access, at: SocketAddr) -> CommandResult {
+pub(super) fn run(
+    args: &MigrateArgs,
+    from: &Memcached,
+    source: Access,
+    at: SocketAddr,
+) -> CommandResult {
     let lbs = Cluster::find(&args.cluster)?.clients().map_err(Failure::unreachable)?;
     let stop = signals::listen()?;
     open_files::raise_limit().map_err(Failure::usage)?;
     let lb = lbs[0];
     wait_for(async {
-        let (from, is_by_tls) = (args.from.addresses.clone(), source.is_by_tls());
+        let (from, is_by_tls) = (from.addresses.clone(), source.is_by_tls());
         let migration = Migration::with_source_access(from, source, lbs, access::access()).await;
         let migration = Arc::new(migration.map_err(Failure::refused)?);
         let listener = TcpListener::bind(at).await;

@@ -1,11 +1,14 @@
 //! The commands for a running cluster, and the options that choose it.
 
+use std::ffi::OsStr;
 use std::io::{IsTerminal, stdin, stdout};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::builder::TypedValueParser;
+use clap::{Arg, Args, Command};
 use client::lbs::{self, LbNames};
+use client::transfer::redis;
 
 use super::DataDirArgs;
 use crate::options::values;
@@ -106,21 +109,25 @@ pub(crate) struct TransferArgs {
     The memcached must be 1.6.9 or later. With --keys-from, any 1.6 will do.\n\n\
     store migrate --from 10.0.0.5 --serve 10.0.0.9:11211\n\n\
     This also moves the clients, without losing a write. Give them the address 10.0.0.9:11211.\n\
-    They use the memcached until you press Enter, and the cluster from then on.")]
+    They use the memcached until you press Enter, and the cluster from then on.\n\n\
+    store migrate --from redis://10.0.0.5\n\n\
+    This copies the strings and hashes of a Redis with their remaining times, and counts what it\n\
+    leaves. The whole form is redis://[[user]:password@]host[:port][/db]. Without /db, it copies all\n\
+    databases. For TLS, write rediss:// and give --from-tls-ca.")]
 pub(crate) struct MigrateArgs {
-    /// The memcached
-    #[arg(long, value_name = "HOST[:PORT]", value_parser = memcached)]
-    pub(crate) from: Memcached,
-    /// Log in at the memcached as the first user in FILE, a line `name:password`
+    /// The memcached, or a Redis as `redis://HOST[:PORT][/DB]`
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = SourceParser)]
+    pub(crate) from: Source,
+    /// Log in at the source as the first user in FILE, a line `name:password`
     #[arg(long, value_name = "FILE")]
     pub(crate) from_login: Option<PathBuf>,
-    /// Use TLS with the memcached. FILE has the authorities that sign its certificate (PEM)
+    /// Use TLS with the source. FILE has the authorities that sign its certificate (PEM)
     #[arg(long, value_name = "FILE")]
     pub(crate) from_tls_ca: Option<PathBuf>,
-    /// Name in the memcached's certificate [default: the host of --from]
+    /// Name in the source's certificate [default: the host of --from]
     #[arg(long, value_name = "NAME", requires = "from_tls_ca")]
     pub(crate) from_tls_name: Option<String>,
-    /// FILE has the certificate that the memcached asks for, and its key (PEM)
+    /// FILE has the certificate that the source asks for, and its key (PEM)
     #[arg(long, value_name = "FILE", requires = "from_tls_ca")]
     pub(crate) from_tls_identity: Option<PathBuf>,
     /// Copy only the keys in FILE, one per line, e.g. if the memcached cannot list its keys
@@ -141,6 +148,13 @@ pub(crate) struct MigrateArgs {
 /// Where a memcached listens.
 const MEMCACHED_PORT: u16 = 11211;
 
+/// The server whose items are copied.
+#[derive(Clone, Debug)]
+pub(crate) enum Source {
+    Memcached(Memcached),
+    Redis(redis::Url),
+}
+
 /// A memcached.
 #[derive(Clone, Debug)]
 pub(crate) struct Memcached {
@@ -149,7 +163,25 @@ pub(crate) struct Memcached {
     pub(crate) typed: String,
 }
 
-fn memcached(text: &str) -> Result<Memcached, String> {
-    let addresses = lbs::resolve(text, MEMCACHED_PORT)?;
-    Ok(Memcached { addresses, typed: text.to_owned() })
+/// Parses a [`Source`]. Its errors do not repeat the value, which may have a password.
+#[derive(Clone)]
+struct SourceParser;
+
+impl TypedValueParser for SourceParser {
+    type Value = Source;
+
+    fn parse_ref(
+        &self,
+        command: &Command,
+        option: Option<&Arg>,
+        value: &OsStr,
+    ) -> Result<Source, clap::Error> {
+        values::parse_secret(command, option, value, |text| {
+            if redis::Url::is_meant(text) {
+                return text.parse().map(Source::Redis);
+            }
+            let addresses = lbs::resolve(text, MEMCACHED_PORT)?;
+            Ok(Source::Memcached(Memcached { addresses, typed: text.to_owned() }))
+        })
+    }
 }

@@ -96,7 +96,7 @@ pub(crate) enum Command {
     Backup(BackupArgs),
     /// Make the first server of a new cluster from a backup
     Restore(RestoreArgs),
-    /// Copy the items of a running memcached into the cluster
+    /// Copy the items of a running memcached or Redis into the cluster
     Migrate(MigrateArgs),
     /// Continue with one surviving server after a permanent loss of the majority
     Recover(RecoverArgs),

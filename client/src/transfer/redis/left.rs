@@ -1,0 +1,75 @@
+//! Counts the keys of a Redis that are not copied.
+
+use std::collections::BTreeMap;
+
+use common::input::size_text;
+use model::limits::MAX_LONG_KEY_BYTES;
+use model::operation::DATABASES;
+
+/// Most types that are counted apart. Modules of Redis add types.
+const MAX_TYPES: usize = 64;
+
+/// Most bytes that are shown of a key or of the name of a type.
+const SHOWN_BYTES: usize = 60;
+
+/// The reason why a key is left.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Reason {
+    OtherType,
+    /// It is larger than this limit.
+    TooLarge(usize),
+    LongKey,
+    FieldsExpire,
+    Changed,
+}
+
+/// The keys that are left, by type and reason.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Left {
+    /// For each reason and type: the number of keys, and the first of them.
+    kinds: BTreeMap<(Reason, String), (u64, String)>,
+    pub(super) in_other_databases: u64,
+}
+
+impl Left {
+    /// The number of all keys.
+    pub fn all(&self) -> u64 {
+        self.in_other_databases + self.kinds.values().map(|(count, _)| count).sum::<u64>()
+    }
+
+    /// One line for each type and reason, with a key as an example.
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for ((reason, item_type), (count, first)) in &self.kinds {
+            let why = match reason {
+                Reason::OtherType => "the store has only strings and hashes".to_owned(),
+                Reason::TooLarge(limit) => {
+                    format!("larger than the cluster's max-item-size, {}", size_text(*limit as u64))
+                }
+                Reason::LongKey => format!("the key has more than {MAX_LONG_KEY_BYTES} bytes"),
+                Reason::FieldsExpire => "fields have expiry times of their own".to_owned(),
+                Reason::Changed => "its type has changed meanwhile".to_owned(),
+            };
+            lines.push(format!("{count} of type {item_type}: {why}; for example {first}"));
+        }
+        if self.in_other_databases > 0 {
+            let (count, last) = (self.in_other_databases, DATABASES - 1);
+            lines.push(format!("{count} in databases above {last}, which the store does not have"));
+        }
+        lines
+    }
+
+    pub(super) fn note(&mut self, reason: Reason, item_type: &[u8], db: u8, key: &[u8]) {
+        let mut kind = (reason, shown(item_type));
+        if self.kinds.len() >= MAX_TYPES && !self.kinds.contains_key(&kind) {
+            kind.1 = "other".to_owned();
+        }
+        let first = || (0, format!("`{}` in database {db}", shown(key)));
+        self.kinds.entry(kind).or_insert_with(first).0 += 1;
+    }
+}
+
+fn shown(bytes: &[u8]) -> String {
+    let dots = if bytes.len() > SHOWN_BYTES { "..." } else { "" };
+    format!("{}{dots}", bytes[..bytes.len().min(SHOWN_BYTES)].escape_ascii())
+}

@@ -1,0 +1,240 @@
+//! A connection to a Redis. It speaks RESP2, and keeps only as much of a reply as its caller allows.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::url::Url;
+use crate::connection::access::{Access, Stream};
+use crate::connection::protocol::{MAX_REPLY_LINE_BYTES, put_redis_command};
+
+/// Longest wait for a connection, with its TLS handshake.
+const CONNECT_WAIT: Duration = Duration::from_secs(5);
+
+/// Longest wait for a reply, or for requests to be taken.
+const REPLY_WAIT: Duration = Duration::from_secs(60);
+
+/// Most arrays within each other. The reply to `SCAN` has two.
+const MAX_DEPTH: usize = 2;
+
+/// What each part of a reply counts for beside its bytes. A hash in the store needs no less.
+const PART_BYTES: usize = 1;
+
+/// The reason why a Redis cannot be read. It never has the password.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SourceError {
+    /// There is no connection, or it was lost.
+    #[error("{0}")]
+    Connection(String),
+    /// The Redis wants a login, and there is none.
+    #[error("it demands a login")]
+    NoLogin,
+    /// The Redis has refused the login or a command.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl From<io::Error> for SourceError {
+    fn from(error: io::Error) -> Self {
+        SourceError::Connection(match error.kind() {
+            io::ErrorKind::UnexpectedEof => "it has closed the connection".to_owned(),
+            _ => error.to_string(),
+        })
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Reply {
+    /// A word or a value.
+    Bytes(Vec<u8>),
+    Error(String),
+    Integer(i64),
+    Nil,
+    Array(Vec<Reply>),
+    /// It was read and dropped.
+    TooLarge,
+}
+
+impl Reply {
+    /// The error for a reply that `command` should not get.
+    pub(super) fn unexpected(&self, command: &str) -> SourceError {
+        SourceError::Refused(match self {
+            Reply::Error(text) => format!("it refuses {command}: {text}"),
+            _ => format!("its reply to {command} is not that of a Redis"),
+        })
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Link {
+    stream: BufReader<Stream>,
+    /// The requests that are not sent yet.
+    output: Vec<u8>,
+}
+
+impl Link {
+    /// Connects and logs in.
+    pub(super) async fn open(url: &Url, access: Access) -> Result<Self, SourceError> {
+        let access = access.with_host_names([url.to_string()]);
+        let addresses = url.address.resolve(url.port());
+        let mut stream = Err(SourceError::Connection("the host has no address".into()));
+        for address in addresses.map_err(|why| SourceError::Connection(why.to_string()))? {
+            stream = within(CONNECT_WAIT, connect(address, &access)).await;
+            if stream.is_ok() {
+                break;
+            }
+        }
+        let mut link =
+            Link { stream: BufReader::with_capacity(64 * 1024, stream?), output: Vec::new() };
+        let logins = url.login.clone().map_or_else(|| access.passwords(), |login| vec![login]);
+        match link.log_in(&logins).await {
+            Err(SourceError::Connection(why)) => Err(access.explain(io::Error::other(why)).into()),
+            result => result.map(|()| link),
+        }
+    }
+
+    /// Tries the `logins` in turn. It sends none before the peer has answered as a Redis does.
+    async fn log_in(&mut self, logins: &[(String, String)]) -> Result<(), SourceError> {
+        let greeting = self.ask(&[b"PING"], MAX_REPLY_LINE_BYTES).await?;
+        match &greeting {
+            Reply::Error(text) if logins.is_empty() && text.starts_with("NOAUTH") => {
+                return Err(SourceError::NoLogin);
+            }
+            Reply::Error(text) if !text.starts_with("NO") => {
+                return Err(greeting.unexpected("PING"));
+            }
+            _ if logins.is_empty() => return Ok(()),
+            _ => {}
+        }
+        for (user, password) in logins {
+            let user = Some(user.as_bytes()).filter(|user| !user.is_empty());
+            let words: Vec<_> = [Some(&b"AUTH"[..]), user, Some(password.as_bytes())]
+                .into_iter()
+                .flatten()
+                .collect();
+            if self.ask(&words, MAX_REPLY_LINE_BYTES).await? == Reply::Bytes(b"OK".to_vec()) {
+                return Ok(());
+            }
+        }
+        // The text of its error may quote the password.
+        Err(SourceError::Refused(match greeting {
+            Reply::Error(_) => "the name or the password is wrong".into(),
+            _ => "it refuses the login, and demands none".into(),
+        }))
+    }
+
+    /// Adds a request for the next [`send`](Self::send).
+    pub(super) fn push(&mut self, words: &[&[u8]]) {
+        put_redis_command(words, &mut self.output);
+    }
+
+    pub(super) async fn send(&mut self) -> Result<(), SourceError> {
+        let output = std::mem::take(&mut self.output);
+        within(REPLY_WAIT, async {
+            self.stream.write_all(&output).await?;
+            self.stream.flush().await
+        })
+        .await
+    }
+
+    /// Reads the next reply. If its values have more than `most_bytes`, it is [`Reply::TooLarge`].
+    pub(super) async fn receive(&mut self, most_bytes: usize) -> Result<Reply, SourceError> {
+        let mut room = Some(most_bytes.saturating_add(PART_BYTES));
+        let reply = within(REPLY_WAIT, self.read(&mut room, 0)).await?;
+        Ok(if room.is_some() { reply } else { Reply::TooLarge })
+    }
+
+    /// Sends one request while no other is pending, and reads its reply.
+    pub(super) async fn ask(
+        &mut self,
+        words: &[&[u8]],
+        most_bytes: usize,
+    ) -> Result<Reply, SourceError> {
+        self.push(words);
+        self.send().await?;
+        self.receive(most_bytes).await
+    }
+
+    /// Reads a reply or a part of one. `room` becomes `None` when it is used up.
+    async fn read(&mut self, room: &mut Option<usize>, depth: usize) -> io::Result<Reply> {
+        let line = self.line().await?;
+        let (code, rest) = line.split_first().ok_or_else(garbage)?;
+        let number =
+            || str::from_utf8(rest).ok().and_then(|it| it.parse().ok()).ok_or_else(garbage);
+        let mut take = |bytes: usize| {
+            *room = room.and_then(|room| room.checked_sub(bytes)?.checked_sub(PART_BYTES));
+            room.is_some()
+        };
+        match code {
+            b'+' | b'-' | b':' => {
+                // A single line is short, and may be the error in place of a value.
+                take(if depth == 0 { 0 } else { rest.len() });
+                Ok(match code {
+                    b'+' => Reply::Bytes(rest.to_vec()),
+                    b'-' => {
+                        Reply::Error(String::from_utf8_lossy(rest).replace(char::is_control, " "))
+                    }
+                    _ => Reply::Integer(number()?),
+                })
+            }
+            b'$' | b'*' if rest == b"-1" => {
+                take(0);
+                Ok(Reply::Nil)
+            }
+            b'$' => {
+                let bytes = usize::try_from(number()?).map_err(|_| garbage())?;
+                let mut value = vec![0; if take(bytes) { bytes } else { 0 }];
+                self.stream.read_exact(&mut value).await?;
+                let mut excess = (&mut self.stream).take((bytes - value.len()) as u64);
+                tokio::io::copy_buf(&mut excess, &mut tokio::io::sink()).await?;
+                if self.line().await?.is_empty() { Ok(Reply::Bytes(value)) } else { Err(garbage()) }
+            }
+            b'*' if depth < MAX_DEPTH => {
+                take(0);
+                let mut parts = Vec::new();
+                for _ in 0..number()? {
+                    let part = Box::pin(self.read(room, depth + 1)).await?;
+                    parts.extend(room.map(|_| part));
+                }
+                Ok(Reply::Array(parts))
+            }
+            _ => Err(garbage()),
+        }
+    }
+
+    async fn line(&mut self) -> io::Result<Vec<u8>> {
+        let mut line = Vec::new();
+        (&mut self.stream).take(MAX_REPLY_LINE_BYTES as u64).read_until(b'\n', &mut line).await?;
+        match line.strip_suffix(b"\r\n").map(<[u8]>::len) {
+            Some(length) => {
+                line.truncate(length);
+                Ok(line)
+            }
+            None if line.is_empty() => Err(io::ErrorKind::UnexpectedEof.into()),
+            None => Err(garbage()),
+        }
+    }
+}
+
+async fn connect(address: SocketAddr, access: &Access) -> io::Result<Stream> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    access.secure(address, stream).await
+}
+
+async fn within<T>(
+    wait: Duration,
+    work: impl Future<Output = io::Result<T>>,
+) -> Result<T, SourceError> {
+    let late = |_| SourceError::Connection(format!("no answer within {} s", wait.as_secs()));
+    Ok(timeout(wait, work).await.map_err(late)??)
+}
+
+fn garbage() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "its answer is not that of a Redis")
+}

@@ -1,0 +1,127 @@
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+
+use super::*;
+use crate::api::transaction::Content;
+use crate::transfer::record::Record;
+
+/// A Redis for one connection. `answer` gets each command, with blanks between its words.
+fn fake(mut answer: impl FnMut(&str) -> String + Send + 'static) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        let stream = listener.accept().unwrap().0;
+        let mut lines = BufReader::new(&stream).lines().map_while(Result::ok);
+        while let Some(count) = lines.next() {
+            let parts = lines.by_ref().take(2 * count[1..].parse::<usize>().unwrap());
+            let words: Vec<_> = parts.skip(1).step_by(2).collect();
+            let _ = (&stream).write_all((answer(&words.join(" ")) + "\r\n").as_bytes());
+        }
+    });
+    address
+}
+
+fn bulk(text: &str) -> String {
+    format!("${}\r\n{text}", text.len())
+}
+
+fn array(texts: &str) -> String {
+    let parts: Vec<_> = texts.split(' ').map(bulk).collect();
+    format!("*{}\r\n{}", parts.len(), parts.join("\r\n"))
+}
+
+fn page(cursor: &str, texts: &str) -> String {
+    format!("*2\r\n{}\r\n{}", bulk(cursor), array(texts))
+}
+
+async fn open(url: &str) -> Result<Source, SourceError> {
+    Source::open(&url.parse().unwrap(), Access::default()).await
+}
+
+#[test]
+fn urls_are_read_and_never_show_their_login() {
+    for (text, shown, login, db) in [
+        ("redis://a.example", "a.example:6379", None, None),
+        (" REDIS://[::1]:7/3/ ", "[::1]:7", None, Some(3)),
+        ("rediss://:p%40ss@h/", "h:6379", Some(("", "p@ss")), None),
+        ("valkey://u:a:b@c/d?@h/0", "h:6379", Some(("u", "a:b@c/d?")), Some(0)),
+        ("redis://word@h", "h:6379", Some(("", "word")), None),
+    ] {
+        let url: Url = text.parse().unwrap();
+        let found = url.login.as_ref().map(|(user, password)| (user.as_str(), password.as_str()));
+        assert_eq!((format!("{url:?}"), found, url.db), (format!("Url({shown})"), login, db));
+    }
+    for (text, why) in [
+        ("redis://:secret", "no host"),
+        ("redis://u:secret@", "no host"),
+        ("redis://h?password=secret", "no options"),
+        ("redis://h/secret", "from 0 to 15"),
+        ("redis://h/16", "from 0 to 15"),
+        ("redis://:secret%@h", "%25"),
+    ] {
+        let error = text.parse::<Url>().unwrap_err();
+        assert!(error.contains(why) && !error.contains("secret"), "{text}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn items_that_change_meanwhile_or_cannot_be_copied_are_counted() {
+    let info = "db0:keys=6,subexpiry=0\r\ndb2:keys=2,subexpiry=1\r\ndb16:keys=5\r\ndb300:keys=1";
+    let mut db = 0;
+    let address = fake(move |command| match command {
+        "PING" => "+PONG".into(),
+        "INFO" => bulk(info),
+        "SELECT 2" => {
+            db = 2;
+            "+OK".into()
+        }
+        "SCAN 0 COUNT 500" if db == 2 => page("0", "hash-timed hash-long"),
+        "SCAN 0 COUNT 500" => page("9", "fits grown gone"),
+        "SCAN 9 COUNT 500" => page("0", "retyped expired hash-wide"),
+        _ if command.starts_with("TYPE hash") => "+hash".into(),
+        _ if command.starts_with("TYPE") => "+string".into(),
+        "GET fits" | "GET expired" => bulk("0123456789"),
+        "GET grown" => bulk("0123456789a"),
+        "GET gone" => "$-1".into(),
+        "GET retyped" => "-WRONGTYPE no".into(),
+        "HGETALL hash-wide" => array("a 01234 b 56789"),
+        "HSCAN hash-long 0 COUNT 512" => page("4", "a 1"),
+        "HSCAN hash-long 4 COUNT 512" => page("0", "a 1 b 2"),
+        "HSCAN hash-timed 0 COUNT 512" => page("0", "a 1"),
+        "HPTTL hash-timed FIELDS 1 a" => "*1\r\n:5000".into(),
+        _ if command.starts_with("HPTTL") => "*1\r\n:-1".into(),
+        "PTTL expired" | "PTTL gone" => ":-2".into(),
+        _ if command.starts_with("PTTL") => ":-1".into(),
+        _ => ":2".into(),
+    });
+    let source = open(&format!("redis://{address}")).await.unwrap();
+    assert_eq!(source.keys(), Some(8));
+    let (out, mut batches) = mpsc::channel(99);
+    let left = source.reader.read(10, out).await.unwrap();
+    let read =
+        std::iter::from_fn(|| batches.try_recv().ok()).flatten().map(|record| match record {
+            Record::Extended(item) => (item.db, item.content),
+            Record::Plain(entry) => panic!("{entry:?}"),
+        });
+    let fields = [("a", "1"), ("b", "2")].map(|(name, value)| (name.into(), value.into()));
+    let wanted = [(0, Content::String("0123456789".into())), (2, Content::Hash(fields.into()))];
+    assert_eq!(read.collect::<Vec<_>>(), wanted);
+    let lines = left.lines();
+    assert_eq!((left.all(), lines.len()), (10, 5), "{lines:?}");
+    let parts = ["`hash-wide`", "`grown`", "`hash-timed` in database 2", "`retyped`", "6 in data"];
+    assert!(lines.iter().zip(parts).all(|(line, part)| line.contains(part)), "{lines:?}");
+}
+
+#[tokio::test]
+async fn a_peer_that_is_no_redis_gets_no_password_and_no_error_shows_it() {
+    let (long, deep) = ("+".repeat(5000), "*1\r\n".repeat(9));
+    for answer in ["ERROR", "$x", "$-7", "$1\r\nabc", ":", "", &long, &deep].map(str::to_owned) {
+        let address =
+            fake(move |command| if command == "PING" { answer.clone() } else { "+OK".into() });
+        let error = open(&format!("redis://:secret@{address}")).await.unwrap_err();
+        assert_eq!(error.to_string(), "its answer is not that of a Redis");
+    }
+    let address = fake(|command| format!("-NOAUTH {command}"));
+    let error = open(&format!("redis://:secret@{address}")).await.unwrap_err();
+    assert_eq!(error.to_string(), "the name or the password is wrong");
+}
