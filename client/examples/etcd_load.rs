@@ -1,7 +1,7 @@
-//! Measures puts and linearizable ranges against etcd v3, with the options and the report of
-//! `client bench`, so that the results can be compared.
+//! Measures puts, transactions and linearizable ranges against etcd v3, with the options and the
+//! report of `client bench`, so that the results can be compared.
 //!
-//! It encodes the three gRPC messages itself, because they are a few bytes of protobuf, and a
+//! It encodes the four gRPC messages itself, because they are a few bytes of protobuf, and a
 //! generated client would need a compiler for them. Each client has one pending request, as in
 //! etcd's own `benchmark put --conns C --clients N`.
 //!
@@ -36,6 +36,9 @@ struct Arguments {
     /// Clients that share one connection, each with one pending request
     #[arg(long, default_value_t = 1)]
     clients_per_connection: usize,
+    /// Make each write a transaction of two puts, like `client bench --redis --workload multi`
+    #[arg(long)]
+    txn: bool,
     #[command(flatten)]
     plan: Plan,
     /// Print the report as JSON
@@ -82,11 +85,14 @@ async fn run(arguments: &Arguments) -> Result<(), Failure> {
             sequential: true,
             ..plan.clone()
         };
-        measure(&prefill, &clients).await?;
+        measure(&prefill, false, &clients).await?;
     }
-    let tally = measure(plan, &clients).await?;
+    let tally = measure(plan, arguments.txn, &clients).await?;
     let names: Vec<String> = endpoints.iter().map(SocketAddr::to_string).collect();
-    let report = Results::new(plan, names.join(","), &tally);
+    let mut report = Results::new(plan, names.join(","), &tally);
+    if arguments.txn && plan.op == Operation::Set {
+        report.op = "txn";
+    }
     match arguments.json {
         true => println!("{}", report.to_json()),
         false => print!("{report}"),
@@ -169,7 +175,11 @@ impl Shared {
     }
 }
 
-async fn measure(plan: &Plan, clients: &[SendRequest<Bytes>]) -> Result<Tally, Failure> {
+async fn measure(
+    plan: &Plan,
+    is_txn: bool,
+    clients: &[SendRequest<Bytes>],
+) -> Result<Tally, Failure> {
     let shared = Rc::new(RefCell::new(Shared {
         plan: plan.clone(),
         tally: Tally::new(),
@@ -182,7 +192,7 @@ async fn measure(plan: &Plan, clients: &[SendRequest<Bytes>]) -> Result<Tally, F
     let mut watch = Stopwatch::start();
     let mut tasks = JoinSet::new();
     for handle in clients {
-        tasks.spawn_local(one_client(handle.clone(), shared.clone()));
+        tasks.spawn_local(one_client(handle.clone(), is_txn, shared.clone()));
     }
     let mut warm = plan.warmup().is_zero();
     loop {
@@ -209,24 +219,14 @@ async fn measure(plan: &Plan, clients: &[SendRequest<Bytes>]) -> Result<Tally, F
     Ok(tally)
 }
 
-async fn one_client(handle: SendRequest<Bytes>, shared: Rc<RefCell<Shared>>) {
+async fn one_client(handle: SendRequest<Bytes>, is_txn: bool, shared: Rc<RefCell<Shared>>) {
     let (operation, value) = {
         let plan = &shared.borrow().plan;
         (plan.op, vec![b'x'; plan.value_size])
     };
     loop {
         let Some(key) = shared.borrow_mut().next() else { return };
-        let key = format!("key-{key:08}");
-        // PutRequest: 1 key, 2 value. RangeRequest: 1 key; linearizable by default.
-        let mut message = BytesMut::with_capacity(value.len() + 32);
-        push_field(&mut message, 1, key.as_bytes());
-        let path = match operation {
-            Operation::Get => "/etcdserverpb.KV/Range",
-            _ => {
-                push_field(&mut message, 2, &value);
-                "/etcdserverpb.KV/Put"
-            }
-        };
+        let (path, message) = request(operation, is_txn, &format!("key-{key:08}"), &value);
         let since = Instant::now();
         let reply = call(&handle, path, message.freeze()).await;
         let now = Instant::now();
@@ -249,6 +249,38 @@ async fn one_client(handle: SendRequest<Bytes>, shared: Rc<RefCell<Shared>>) {
             }
         }
     }
+}
+
+/// The path and the message of a request.
+fn request(
+    operation: Operation,
+    is_txn: bool,
+    key: &str,
+    value: &[u8],
+) -> (&'static str, BytesMut) {
+    // PutRequest: 1 key, 2 value.
+    let put = |key: &str| {
+        let mut put = BytesMut::with_capacity(value.len() + 32);
+        push_field(&mut put, 1, key.as_bytes());
+        push_field(&mut put, 2, value);
+        put
+    };
+    let mut message = BytesMut::new();
+    if operation == Operation::Get {
+        // RangeRequest: 1 key; linearizable by default.
+        push_field(&mut message, 1, key.as_bytes());
+        return ("/etcdserverpb.KV/Range", message);
+    }
+    if !is_txn {
+        return ("/etcdserverpb.KV/Put", put(key));
+    }
+    // TxnRequest: 2 success, for each RequestOp { 2 request_put }.
+    for key in [key, &format!("{key}:2")] {
+        let mut operation = BytesMut::new();
+        push_field(&mut operation, 2, &put(key));
+        push_field(&mut message, 2, &operation);
+    }
+    ("/etcdserverpb.KV/Txn", message)
 }
 
 /// One unary call. Returns the message of the reply.

@@ -105,7 +105,7 @@ impl<'a> Load<'a> {
                 retry_at: Instant::now(),
                 flights: Vec::with_capacity(plan.pipeline),
                 answered: 0,
-                scanner: Scanner::new(plan.redis),
+                scanner: Scanner::new(targets.redis.as_ref()),
                 unsent: Vec::new(),
                 unread: Vec::new(),
             });
@@ -225,7 +225,7 @@ impl<'a> Load<'a> {
                         lane.socket = Some(Socket::Plain(stream));
                         return;
                     };
-                    match Socket::get_in(stream.into(), peer, self.targets.access()) {
+                    match Socket::get_in(stream.into(), peer, self.targets) {
                         Ok(socket) => lane.socket = Some(socket),
                         Err(error) => return self.lose(index, &format!("cannot connect: {error}")),
                     }
@@ -387,7 +387,7 @@ impl<'a> Load<'a> {
         lane.answered = 0;
         lane.unsent.clear();
         lane.unread.clear();
-        lane.scanner = Scanner::new(self.plan.redis);
+        lane.scanner = Scanner::new(self.targets.redis.as_ref());
         lane.retry_at = Instant::now() + RECONNECT_AFTER;
     }
 
@@ -431,7 +431,7 @@ fn connect(targets: &Targets, index: usize, poll: &Poll) -> Result<Socket, Error
     let opened = opened.and_then(|stream| {
         let interest = Interest::READABLE | Interest::WRITABLE;
         poll.registry().register(&mut SourceFd(&stream.as_raw_fd()), Token(index), interest)?;
-        Socket::get_in(stream, address, targets.access())
+        Socket::get_in(stream, address, targets)
     });
     opened.map_err(|error| {
         unreachable(vec![Tried { address, kind: NodeKind::Server, said: error.to_string() }])

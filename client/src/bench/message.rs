@@ -8,8 +8,8 @@ pub(crate) enum Kind {
     Delete,
 }
 
-/// A request without its key: the bytes before the key, and those behind it.
-pub(super) type Form = (Vec<u8>, Vec<u8>);
+/// A request without its key, which goes between each two of these parts.
+pub(super) type Form = Vec<Vec<u8>>;
 
 /// The outcome of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,5 +1,5 @@
 //! A load generator for servers with the memcached text protocol. It also speaks enough of Redis's
-//! (`redis.rs`) to put the same load on that.
+//! (`redis.rs`) to put the same load on a Redis and on this store.
 //!
 //! It runs on one thread, and needs one write and one read for each round trip, because it shares
 //! the machine with the servers that it measures. The report has its own CPU time per request
@@ -40,7 +40,7 @@ mod workload;
 use std::time::{Duration, Instant};
 
 pub use load::Ends;
-pub use options::{Operation, Plan};
+pub use options::{Operation, Plan, RedisPlan, RedisWorkload};
 pub use report::{Latency, Results, Tally};
 pub use stopwatch::Stopwatch;
 pub use targets::Targets;
@@ -65,13 +65,25 @@ const CLEAN_UP_PAUSE: Duration = Duration::from_millis(50);
 
 /// Runs `plan` against `targets`: prefill, warm-up, measurement, and deletion of the keys unless
 /// they are to be kept. If `ends` is set, the report has the results up to that moment.
-pub fn run(plan: &Plan, mut targets: Targets, ends: &Ends) -> Result<Results, Error> {
+pub fn run(plan: &Plan, targets: Targets, ends: &Ends) -> Result<Results, Error> {
+    run_with(plan, &RedisPlan::default(), targets, ends)
+}
+
+/// As [`run`]. `redis` has further options, which count if the plan is for Redis's protocol.
+pub fn run_with(
+    plan: &Plan,
+    redis: &RedisPlan,
+    mut targets: Targets,
+    ends: &Ends,
+) -> Result<Results, Error> {
+    targets.redis = plan.redis.then_some(*redis);
     let mut keys = Keys::new(plan.seed, plan.keys as u32);
     let measured = fill_and_measure(plan, &mut targets, &mut keys, ends);
     if !plan.keep {
         clean_up(plan, &mut targets, &mut keys);
     }
-    measured.map(|report| Results { keys_left: keys.left(), ..report })
+    let op = targets.redis.unwrap_or_default().workload.name(plan.op);
+    measured.map(|report| Results { op, keys_left: keys.left(), ..report })
 }
 
 fn fill_and_measure(
@@ -80,6 +92,7 @@ fn fill_and_measure(
     keys: &mut Keys,
     ends: &Ends,
 ) -> Result<Results, Error> {
+    let redis = targets.redis;
     if plan.is_filled() {
         let prefill = Plan {
             op: Operation::Set,
@@ -91,7 +104,7 @@ fn fill_and_measure(
             label: "prefill",
             ..plan.clone()
         };
-        let report = measure(&prefill, targets, Workload::new(&prefill, keys), ends)?;
+        let report = measure(&prefill, targets, Workload::new(&prefill, redis, keys), ends)?;
         if report.sets < plan.keys && ends.get().is_none() {
             let errors: Vec<&String> = report.errors.keys().collect();
             return Err(Error::ServerError(format!(
@@ -101,7 +114,7 @@ fn fill_and_measure(
             )));
         }
     }
-    measure(plan, targets, Workload::new(plan, keys), ends)
+    measure(plan, targets, Workload::new(plan, redis, keys), ends)
 }
 
 /// Deletes the keys. The load generator does not repeat requests that were lost with a leader, so
@@ -117,7 +130,7 @@ fn clean_up(plan: &Plan, targets: &mut Targets, keys: &mut Keys) {
             label: "delete",
             ..plan.clone()
         };
-        let workload = Workload::clean_up(&deletes, keys);
+        let workload = Workload::clean_up(&deletes, targets.redis, keys);
         let deleted = measure(&deletes, targets, workload, &Ends::new());
         if keys.left() < left {
             (left, since) = (keys.left(), Instant::now());

@@ -35,6 +35,8 @@ Examples:
   client bench --op mix --ratio 0.9              nine gets for each set
   client bench --op set --rate 20000             fixed rate: latency as users see it
   client bench --server 127.0.0.1:11211 --json   measures a memcached
+  client bench --redis --workload multi          transactions of two writes
+  client bench --redis --workload script --keys 1    a script on one hot key
 
 It uses its own keys, and deletes them at the end, also after Ctrl-C.
 
@@ -90,8 +92,8 @@ pub struct Plan {
     /// Do not delete the keys at the end, for another run with --no-prefill
     #[arg(long)]
     pub keep: bool,
-    /// The server is a Redis: speak its protocol, for a comparison
-    #[arg(long, conflicts_with_all = ["exptime", "spread"])]
+    /// Speak Redis's protocol, to this store or to a Redis
+    #[arg(long, conflicts_with = "exptime")]
     pub redis: bool,
     /// Take the keys in turn instead of at random.
     #[arg(skip)]
@@ -99,6 +101,52 @@ pub struct Plan {
     /// The text beside the progress bar.
     #[arg(skip = "bench")]
     pub label: &'static str,
+}
+
+/// The further options of a measurement by Redis's protocol.
+#[derive(Args, Clone, Copy, Default, Debug)]
+#[non_exhaustive]
+pub struct RedisPlan {
+    /// With --redis, what a write is
+    #[arg(long, value_enum, ignore_case = true, default_value_t, requires = "redis")]
+    pub workload: RedisWorkload,
+    /// With --redis, the database
+    #[arg(long, default_value_t = 0, value_name = "N", requires = "redis")]
+    pub db: u8,
+    /// With --redis, send `WAITAOF 1 1 0` with each write: it waits for two disks
+    #[arg(long, requires = "redis")]
+    pub waitaof: bool,
+}
+
+/// The commands of a measurement by Redis's protocol. A read is a `GET`, or an `HGET` of a hash.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum)]
+#[non_exhaustive]
+pub enum RedisWorkload {
+    /// SET
+    #[default]
+    String,
+    /// HSET of one field
+    Hash,
+    /// INCR
+    Incr,
+    /// MULTI, two SETs and EXEC
+    Multi,
+    /// EVALSHA of a rate limiter
+    Script,
+}
+
+impl RedisWorkload {
+    /// The name of these requests in the report.
+    pub(super) fn name(self, operation: Operation) -> &'static str {
+        match (self, operation) {
+            (RedisWorkload::Hash, Operation::Get) => "hget",
+            (RedisWorkload::String, _) | (_, Operation::Get | Operation::Mix) => operation.name(),
+            (RedisWorkload::Hash, Operation::Set) => "hset",
+            (RedisWorkload::Incr, Operation::Set) => "incr",
+            (RedisWorkload::Multi, Operation::Set) => "multi",
+            (RedisWorkload::Script, Operation::Set) => "script",
+        }
+    }
 }
 
 impl Operation {

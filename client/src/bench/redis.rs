@@ -1,29 +1,190 @@
-//! `GET`, `SET` and `DEL` in the protocol of Redis (RESP2).
+//! The requests in the protocol of Redis (RESP2), and the replies that they must get.
 //!
 //! A comparison needs the same load generator for both sides. `redis-benchmark` takes twice the
 //! processor time for a request, so on a small machine it would make Redis look slower than it is.
 
 use super::message::{Form, Kind, Reply, Step};
+use super::options::{RedisPlan, RedisWorkload};
+use crate::connection::protocol::put_redis_command;
+
+/// A rate limiter: it counts, and the first request starts the window.
+pub(super) const SCRIPT: &str = "local n = redis.call('INCR', KEYS[1]) \
+    if n == 1 then redis.call('PEXPIRE', KEYS[1], 60000) end return n";
+
+/// The SHA-1 of [`SCRIPT`].
+pub(super) const SCRIPT_SHA: &str = "644e68fbfbe2f6c28d6a8b0c7f771e02d16d0a2f";
+
+/// Stands for the key until a request is cut at it. Nothing else in a request has this byte.
+const KEY_BYTE: u8 = 0;
+
+/// A line of a reply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Line {
+    Exactly(&'static [u8]),
+    /// The head of an array of two lines. An error in its place has no lines after it.
+    Pair,
+    Integer,
+    /// The number of disks or replicas that have the write.
+    Confirmed,
+    Value,
+}
+
+const OK: Line = Line::Exactly(b"+OK");
+const QUEUED: Line = Line::Exactly(b"+QUEUED");
 
 /// The requests for keys of this length, in the order of [`Kind`].
-pub(super) fn forms(key_bytes: usize, value: &str) -> [Form; 3] {
-    let value = format!("\r\n${}\r\n{value}\r\n", value.len());
-    [(2, "GET", "\r\n"), (3, "SET", &value), (2, "DEL", "\r\n")].map(|(words, name, behind)| {
-        (format!("*{words}\r\n$3\r\n{name}\r\n${key_bytes}\r\n").into(), behind.into())
+pub(super) fn forms(plan: &RedisPlan, key_bytes: usize, value: &str) -> [Form; 3] {
+    let (key, value) = (&vec![KEY_BYTE; key_bytes][..], value.as_bytes());
+    let second = &[key, b":2"].concat()[..];
+    let (mut get, mut delete): (Vec<&[u8]>, Vec<&[u8]>) = (vec![b"GET", key], vec![b"DEL", key]);
+    let mut write: Vec<Vec<&[u8]>> = match plan.workload {
+        RedisWorkload::String => vec![vec![b"SET", key, value]],
+        RedisWorkload::Hash => {
+            get = vec![b"HGET", key, b"field"];
+            vec![vec![b"HSET", key, b"field", value]]
+        }
+        RedisWorkload::Incr => vec![vec![b"INCR", key]],
+        RedisWorkload::Multi => {
+            delete.push(second);
+            vec![
+                vec![b"MULTI"],
+                vec![b"SET", key, value],
+                vec![b"SET", second, value],
+                vec![b"EXEC"],
+            ]
+        }
+        RedisWorkload::Script => vec![vec![b"EVALSHA", SCRIPT_SHA.as_bytes(), b"1", key]],
+    };
+    if plan.waitaof {
+        write.push(vec![b"WAITAOF", b"1", b"1", b"0"]);
+    }
+    [vec![get], write, vec![delete]].map(|commands| {
+        let mut bytes = Vec::new();
+        commands.iter().for_each(|words| put_redis_command(words, &mut bytes));
+        let parts = bytes.split(|byte| *byte == KEY_BYTE).filter(|part| !part.is_empty());
+        parts.map(<[u8]>::to_vec).collect()
     })
 }
 
-/// Reads the first line of a reply. `Err`: a value of this length follows.
-pub(super) fn line(kind: Kind, line: &[u8]) -> Result<Step<'_>, usize> {
-    Ok(Step::Reply(match (kind, line) {
-        (Kind::Set, b"+OK") => Reply::Stored,
-        (Kind::Delete, b":0" | b":1") => Reply::Deleted,
-        (Kind::Get, b"$-1") => Reply::Miss,
-        (Kind::Get, [b'$', digits @ ..]) => {
-            let bytes = str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
-            return bytes.map_or(Ok(Step::Garbage), Err);
+/// Checks the lines of the replies on one connection.
+#[derive(Debug)]
+pub(super) struct Replies {
+    /// The lines that answer a write.
+    of_write: Vec<Line>,
+    /// The number of lines of the current request that are done.
+    done: usize,
+    /// The first error of the current request; empty if it has none.
+    error: Vec<u8>,
+}
+
+/// What follows a line.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Follows {
+    Line,
+    /// A value of this length, which ends the reply.
+    Value(usize),
+    /// The next reply. This one is [`Replies::outcome`].
+    End,
+    Garbage,
+}
+
+impl Replies {
+    pub(super) fn new(plan: &RedisPlan) -> Self {
+        let mut of_write = match plan.workload {
+            RedisWorkload::String => vec![OK],
+            RedisWorkload::Hash | RedisWorkload::Incr | RedisWorkload::Script => {
+                vec![Line::Integer]
+            }
+            RedisWorkload::Multi => vec![OK, QUEUED, QUEUED, Line::Pair, OK, OK],
+        };
+        if plan.waitaof {
+            of_write.extend([Line::Pair, Line::Confirmed, Line::Confirmed]);
         }
-        (_, [b'-', ..]) => Reply::Refused(line),
-        _ => return Ok(Step::Garbage),
-    }))
+        Replies { of_write, done: 0, error: Vec::new() }
+    }
+
+    /// Reads the next line of the reply to a request of `kind`.
+    pub(super) fn line(&mut self, kind: Kind, line: &[u8]) -> Follows {
+        let lines = match kind {
+            Kind::Get => &[Line::Value][..],
+            Kind::Set => &self.of_write,
+            Kind::Delete => &[Line::Integer],
+        };
+        if self.done == 0 {
+            self.error.clear();
+        }
+        let error: &[u8] = match (lines[self.done], line) {
+            (wanted, [b'-', ..]) => {
+                self.done += if wanted == Line::Pair { 2 } else { 0 };
+                line
+            }
+            (Line::Exactly(wanted), _) if wanted == line => b"",
+            (Line::Confirmed, b":0") => b"WAITAOF: no disk or no replica has the write",
+            (Line::Pair, b"*2") | (Line::Integer | Line::Confirmed, [b':', ..]) => b"",
+            (Line::Value, b"$-1") => b"",
+            (Line::Value, [b'$', digits @ ..]) => {
+                let bytes = str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
+                return bytes.map_or(Follows::Garbage, Follows::Value);
+            }
+            _ => return Follows::Garbage,
+        };
+        if self.error.is_empty() {
+            self.error.extend_from_slice(error);
+        }
+        self.done += 1;
+        if self.done < lines.len() {
+            return Follows::Line;
+        }
+        self.done = 0;
+        Follows::End
+    }
+
+    /// The outcome of the request that has just ended without a value.
+    pub(super) fn outcome(&self, kind: Kind) -> Step<'_> {
+        Step::Reply(match kind {
+            _ if !self.error.is_empty() => Reply::Refused(&self.error),
+            Kind::Get => Reply::Miss,
+            Kind::Set => Reply::Stored,
+            Kind::Delete => Reply::Deleted,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn multi() -> RedisPlan {
+        RedisPlan { workload: RedisWorkload::Multi, waitaof: true, db: 0 }
+    }
+
+    #[test]
+    fn a_request_is_cut_at_each_key() {
+        let [_, write, delete] = forms(&multi(), 1, "").map(|form| form.join(&b'k'));
+        let words = "*1 $5 MULTI *3 $3 SET $1 k $0  *3 $3 SET $3 k:2 $0  *1 $4 EXEC \
+            *4 $7 WAITAOF $1 1 $1 1 $1 0 ";
+        assert_eq!(write, words.replace(' ', "\r\n").as_bytes());
+        assert_eq!(delete, b"*3\r\n$3\r\nDEL\r\n$1\r\nk\r\n$3\r\nk:2\r\n");
+    }
+
+    #[test]
+    fn the_replies_to_several_commands_are_one_outcome() {
+        let mut replies = Replies::new(&multi());
+        for (lines, outcome) in [
+            ("+OK -OOM +QUEUED -EXECABORT *2 :1 :2", Reply::Refused(b"-OOM")),
+            ("+OK +QUEUED +QUEUED *2 +OK +OK *2 :1 :2", Reply::Stored),
+            ("+OK +QUEUED +QUEUED *2 +OK +OK -ERR", Reply::Refused(b"-ERR")),
+            (
+                "+OK +QUEUED +QUEUED *2 +OK +OK *2 :1 :0",
+                Reply::Refused(b"WAITAOF: no disk or no replica has the write"),
+            ),
+        ] {
+            let mut all: Vec<_> =
+                lines.split(' ').map(|it| replies.line(Kind::Set, it.as_bytes())).collect();
+            assert_eq!(all.pop(), Some(Follows::End), "{lines}");
+            assert!(all.iter().all(|follows| *follows == Follows::Line), "{lines}");
+            assert_eq!(replies.outcome(Kind::Set), Step::Reply(outcome));
+        }
+        assert_eq!(replies.line(Kind::Set, b":1"), Follows::Garbage);
+    }
 }

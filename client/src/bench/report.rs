@@ -150,7 +150,7 @@ impl Latency {
 /// The result of a measurement.
 #[derive(Clone, Debug, Serialize)]
 pub struct Results {
-    /// `set`, `get` or `mix`.
+    /// `set`, `get` or `mix`; by Redis's protocol also `hset`, `hget`, `incr`, `multi` or `script`.
     pub op: &'static str,
     /// The server or servers, separated by commas.
     pub server: String,

@@ -2,7 +2,8 @@
 
 use super::keys::Keys;
 use super::message::{Kind, Reply, Step};
-use super::redis;
+use super::options::RedisPlan;
+use super::redis::{Follows, Replies};
 use crate::connection::protocol::{Line, MAX_REPLY_LINE_BYTES};
 
 /// The position within the reply to a get.
@@ -18,18 +19,19 @@ enum Within {
 pub(crate) struct Scanner {
     within: Within,
     hit: bool,
-    is_redis: bool,
+    /// Present for Redis's protocol.
+    redis: Option<Replies>,
 }
 
 impl Scanner {
-    pub(crate) fn new(is_redis: bool) -> Self {
-        Scanner { within: Within::Line, hit: false, is_redis }
+    pub(crate) fn new(redis: Option<&RedisPlan>) -> Self {
+        Scanner { within: Within::Line, hit: false, redis: redis.map(Replies::new) }
     }
 
     /// Looks in `input` for the end of the reply to a request of `kind` for `key`. Starts at `*at`,
     /// and moves it behind the scanned bytes.
     pub(crate) fn next<'a>(
-        &mut self,
+        &'a mut self,
         kind: Kind,
         key: (&Keys, u32),
         input: &'a [u8],
@@ -58,7 +60,7 @@ impl Scanner {
                     }
                     *at += 2;
                     self.within = Within::Line;
-                    if self.is_redis {
+                    if self.redis.is_some() {
                         return Step::Reply(Reply::Hit);
                     }
                 }
@@ -72,26 +74,34 @@ impl Scanner {
                     };
                     let line = rest[..end].strip_suffix(b"\r").unwrap_or(&rest[..end]);
                     *at += end + 1;
-                    if let Some(step) = self.line(kind, key, line) {
-                        return step;
+                    match self.redis.as_mut().map(|replies| replies.line(kind, line)) {
+                        Some(Follows::Line) => {}
+                        Some(Follows::Value(bytes)) => self.within = Within::Value(bytes),
+                        Some(Follows::End) => {
+                            return self
+                                .redis
+                                .as_ref()
+                                .map_or(Step::Garbage, |it| it.outcome(kind));
+                        }
+                        Some(Follows::Garbage) => return Step::Garbage,
+                        None => {
+                            if let Some(step) = self.line(kind, key, line) {
+                                return step;
+                            }
+                        }
                     }
                 }
             }
         }
     }
 
-    /// Handles one line. Returns `None` if a value follows.
+    /// Handles one line of memcached's protocol. Returns `None` if a value follows.
     fn line<'a>(
         &mut self,
         kind: Kind,
         (keys, key): (&Keys, u32),
         line: &'a [u8],
     ) -> Option<Step<'a>> {
-        if self.is_redis {
-            return redis::line(kind, line)
-                .map_err(|bytes| self.within = Within::Value(bytes))
-                .ok();
-        }
         let reply = match (kind, Line::parse(line)) {
             (Kind::Get, Line::Value { key: found, bytes, .. }) => {
                 if self.hit || !keys.is(key, found) {
@@ -122,7 +132,7 @@ mod tests {
 
     /// Scans `input` in pieces of `piece` bytes.
     fn scan(kinds: &[(Kind, u32)], input: &[u8], piece: usize) -> Vec<String> {
-        scan_by(Scanner::new(false), kinds, input, piece)
+        scan_by(Scanner::new(None), kinds, input, piece)
     }
 
     fn scan_by(
@@ -167,7 +177,11 @@ mod tests {
         }
         let input = b"+OK\r\n$5\r\n+OK\r\n\r\n$-1\r\n+OK\r\n:1\r\n:0\r\n";
         for piece in 1..=input.len() {
-            assert_eq!(scan_by(Scanner::new(true), &kinds, input, piece), replies, "{piece}");
+            assert_eq!(
+                scan_by(Scanner::new(Some(&RedisPlan::default())), &kinds, input, piece),
+                replies,
+                "{piece}"
+            );
         }
     }
 

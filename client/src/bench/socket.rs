@@ -7,8 +7,12 @@ use std::time::Duration;
 use mio::net::TcpStream;
 use rustls::{ClientConnection, StreamOwned};
 
+use super::options::{RedisPlan, RedisWorkload};
+use super::redis::{SCRIPT, SCRIPT_SHA};
+use super::targets::Targets;
 use crate::connection::ANYTHING;
 use crate::connection::access::Access;
+use crate::connection::protocol::{MAX_REPLY_LINE_BYTES, put_redis_command};
 
 /// A login must be answered within this time. A wrong password is answered after half a second.
 const GET_IN_WAIT: Duration = Duration::from_secs(2);
@@ -24,27 +28,42 @@ impl Socket {
     pub(super) fn get_in(
         stream: net::TcpStream,
         at: net::SocketAddr,
-        access: &Access,
+        targets: &Targets,
     ) -> io::Result<Socket> {
-        Self::enter(stream, at, access).map_err(|error| access.explain(error))
+        let access = targets.access();
+        Self::enter(stream, at, access, targets.redis.as_ref())
+            .map_err(|error| access.explain(error))
     }
 
-    fn enter(stream: net::TcpStream, at: net::SocketAddr, access: &Access) -> io::Result<Socket> {
+    fn enter(
+        stream: net::TcpStream,
+        at: net::SocketAddr,
+        access: &Access,
+        redis: Option<&RedisPlan>,
+    ) -> io::Result<Socket> {
         let (logins, tls) = (access.logins(), access.tls(at)?);
-        if !logins.is_empty() || tls.is_some() {
+        if !logins.is_empty() || tls.is_some() || redis.is_some() {
             stream.set_nonblocking(false)?;
             stream.set_read_timeout(Some(GET_IN_WAIT))?;
         }
         let Some(mut tls) = tls else {
-            log_in(&stream, &logins)?;
+            match redis {
+                Some(plan) => prepare_redis(&stream, plan, access)?,
+                None => log_in(&stream, &logins)?,
+            }
             stream.set_nonblocking(true)?;
             return Ok(Socket::Plain(TcpStream::from_std(stream)));
         };
         tls.complete_io(&mut &stream)?;
-        if logins.is_empty() && access.may_be_refused_late() {
-            ask(&mut rustls::Stream::new(&mut tls, &mut &stream), ANYTHING)?;
+        let mut socket = &stream;
+        let mut secured = rustls::Stream::new(&mut tls, &mut socket);
+        match redis {
+            Some(plan) => prepare_redis(secured, plan, access)?,
+            None if logins.is_empty() && access.may_be_refused_late() => {
+                ask(&mut secured, ANYTHING)?;
+            }
+            None => log_in(secured, &logins)?,
         }
-        log_in(rustls::Stream::new(&mut tls, &mut &stream), &logins)?;
         stream.set_nonblocking(true)?;
         Ok(Socket::Tls(Box::new(StreamOwned::new(tls, TcpStream::from_std(stream)))))
     }
@@ -71,11 +90,52 @@ fn log_in(mut stream: impl Read + Write, logins: &[Vec<u8>]) -> io::Result<()> {
     Err(io::Error::new(ErrorKind::PermissionDenied, why))
 }
 
+/// Logs in if the port asks for it, selects the database, and loads the script.
+fn prepare_redis(
+    mut stream: impl Read + Write,
+    plan: &RedisPlan,
+    access: &Access,
+) -> io::Result<()> {
+    let mut run = |words: &[&str]| {
+        let mut request = Vec::new();
+        put_redis_command(
+            &words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>(),
+            &mut request,
+        );
+        let line = ask(&mut stream, &request)?;
+        let line = if line.starts_with(b"$") { ask(&mut stream, b"")? } else { line };
+        io::Result::Ok(line.trim_ascii().escape_ascii().to_string())
+    };
+    if run(&["PING"])?.starts_with("-NOAUTH") {
+        let mut logins = access.passwords().into_iter();
+        loop {
+            let refused =
+                || io::Error::new(ErrorKind::PermissionDenied, "it demands a valid login");
+            let (name, password) = logins.next().ok_or_else(refused)?;
+            let name = if name.is_empty() { "default" } else { &name };
+            if run(&["AUTH", name, &password])? == "+OK" {
+                break;
+            }
+        }
+    }
+    let mut demand = |words: &[&str], wanted: &str| match run(words)? {
+        answer if answer == wanted => Ok(()),
+        answer => Err(io::Error::other(format!("it refuses {}: {answer}", words[0]))),
+    };
+    if plan.db > 0 {
+        demand(&["SELECT", &plan.db.to_string()], "+OK")?;
+    }
+    if plan.workload == RedisWorkload::Script {
+        demand(&["SCRIPT", "LOAD", SCRIPT], SCRIPT_SHA)?;
+    }
+    Ok(())
+}
+
 /// Sends a request, and reads the line that answers it.
 fn ask(stream: &mut (impl Read + Write), request: &[u8]) -> io::Result<Vec<u8>> {
     stream.write_all(request)?;
     let (mut answer, mut byte) = (Vec::new(), [0]);
-    while byte != *b"\n" {
+    while byte != *b"\n" && answer.len() < MAX_REPLY_LINE_BYTES {
         stream.read_exact(&mut byte)?;
         answer.extend(byte);
     }

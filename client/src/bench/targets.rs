@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use super::options::RedisPlan;
 use crate::api::cluster::Cluster;
 use crate::connection::access::Access;
 use crate::error::Error;
@@ -21,6 +22,8 @@ pub struct Targets {
     servers: Vec<SocketAddr>,
     access: Access,
     discovery: Option<Discovery>,
+    /// Present if the connections speak Redis's protocol.
+    pub(super) redis: Option<RedisPlan>,
 }
 
 #[derive(Debug)]
@@ -34,7 +37,7 @@ struct Discovery {
 impl Targets {
     /// Fixed servers. The connections are distributed over them.
     pub fn fixed(servers: Vec<SocketAddr>, access: Access) -> Self {
-        Targets { servers, access, discovery: None }
+        Targets { servers, access, discovery: None, redis: None }
     }
 
     pub(super) fn access(&self) -> &Access {
@@ -58,7 +61,8 @@ impl Targets {
             Options { deadline: REFRESH_WAIT, connect_timeout: REFRESH_WAIT, ..options.clone() };
         let cluster = cluster.another(options);
         let discovery = Discovery { cluster, spread, asked_at: Instant::now(), runtime };
-        let mut targets = Targets { servers: Vec::new(), access, discovery: Some(discovery) };
+        let mut targets =
+            Targets { servers: Vec::new(), access, discovery: Some(discovery), redis: None };
         targets.take(servers);
         Ok(targets)
     }

@@ -2,7 +2,7 @@
 
 use super::keys::Keys;
 use super::message::{Form, Kind};
-use super::options::{Operation, Plan};
+use super::options::{Operation, Plan, RedisPlan};
 use super::redis;
 
 /// How keys are chosen.
@@ -33,26 +33,26 @@ pub(crate) struct Workload<'a> {
 
 impl<'a> Workload<'a> {
     /// The requests for `plan`.
-    pub(crate) fn new(plan: &Plan, keys: &'a mut Keys) -> Self {
+    pub(crate) fn new(plan: &Plan, redis: Option<RedisPlan>, keys: &'a mut Keys) -> Self {
         let choice = if plan.sequential { Choice::Sequential } else { Choice::Random };
-        Self::of(choice, plan, keys)
+        Self::of(choice, plan, redis, keys)
     }
 
     /// The requests that delete the keys.
-    pub(crate) fn clean_up(plan: &Plan, keys: &'a mut Keys) -> Self {
-        Self::of(Choice::CleanUp, plan, keys)
+    pub(crate) fn clean_up(plan: &Plan, redis: Option<RedisPlan>, keys: &'a mut Keys) -> Self {
+        Self::of(Choice::CleanUp, plan, redis, keys)
     }
 
-    fn of(choice: Choice, plan: &Plan, keys: &'a mut Keys) -> Self {
+    fn of(choice: Choice, plan: &Plan, redis: Option<RedisPlan>, keys: &'a mut Keys) -> Self {
         // Text that compresses badly, and needs no escapes when printed.
         let value: String =
             (0..plan.value_size).map(|at| char::from(b'a' + (at * 7 % 26) as u8)).collect();
-        let forms = match plan.redis {
-            true => redis::forms(keys.length(), &value),
-            false => {
+        let forms = match redis {
+            Some(redis) => redis::forms(&redis, keys.length(), &value),
+            None => {
                 let block = format!(" 0 {} {}\r\n{value}\r\n", plan.exptime, value.len());
                 [("get ", "\r\n"), ("set ", &block), ("delete ", "\r\n")]
-                    .map(|(before, behind)| (before.into(), behind.into()))
+                    .map(|(before, behind)| vec![before.into(), behind.into()])
             }
         };
         Workload {
@@ -95,10 +95,12 @@ impl<'a> Workload<'a> {
             (_, Operation::Mix) if self.random() < self.get_below => Kind::Get,
             (_, Operation::Mix) => Kind::Set,
         };
-        let (before, behind) = &self.forms[kind as usize];
-        out.extend_from_slice(before);
-        self.keys.push(key, out);
-        out.extend_from_slice(behind);
+        let form = &self.forms[kind as usize];
+        out.extend_from_slice(&form[0]);
+        for part in &form[1..] {
+            self.keys.push(key, out);
+            out.extend_from_slice(part);
+        }
         if kind == Kind::Set {
             self.keys.note_set(key);
         }

@@ -12,8 +12,9 @@ use super::exit::Stop;
 use super::lbs::{self, LbNames};
 use super::lock::{LockArgs, RunLockedArgs, SuperviseArgs};
 use super::request::Request;
+use super::txn::TxnArgs;
 use crate::api::cluster::Cluster;
-use crate::bench::Plan;
+use crate::bench::{Plan, RedisPlan};
 use crate::connection::access::AccessArgs;
 use crate::routing::router::Options;
 
@@ -134,6 +135,8 @@ impl Target {
 pub(crate) enum Command {
     #[command(flatten)]
     Request(Request),
+    /// Check conditions on several keys, then read and write, all in one step
+    Txn(TxnArgs),
     /// Write all items to standard output, one per line
     Dump(DumpArgs),
     /// Store the items of a file that `dump` has written
@@ -149,7 +152,12 @@ pub(crate) enum Command {
     /// Read commands from a prompt or from standard input, one per line
     Shell,
     /// Measure operations per second and latency
-    Bench(Plan),
+    Bench {
+        #[command(flatten)]
+        plan: Plan,
+        #[command(flatten)]
+        redis: RedisPlan,
+    },
 }
 
 impl Command {
@@ -160,7 +168,7 @@ impl Command {
             Command::Request(request) => !request.is_write(),
             Command::Dump(_) => true,
             Command::Shell => is_interactive,
-            Command::Load(_) | Command::Bench(_) => false,
+            Command::Txn(_) | Command::Load(_) | Command::Bench { .. } => false,
             Command::Lock(_) | Command::SuperviseLocked(_) | Command::RunLocked(_) => false,
         }
     }
@@ -176,6 +184,9 @@ Examples:
 Each line is an item: {\"key\":\"a\",\"value\":\"hello\",\"flags\":7,\"expires\":1767225600}. `expires` is in
 seconds since 1970, and absent if the item never expires. Flags of 0 are left out. Keys and values
 that are not UTF-8 are in base64, as key_base64 and value_base64.
+
+Items of Redis's clients may also have `db`, `hash` in place of `value`, and `expires_ms` in place of
+`expires`: {\"db\":3,\"key\":\"user:7\",\"hash\":{\"name\":\"Ada\"},\"expires_ms\":1767225600250}.
 
 Items may change while the dump runs. For a consistent snapshot, use `store backup`.")]
 pub(crate) struct DumpArgs {

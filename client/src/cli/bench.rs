@@ -7,11 +7,12 @@ use super::args::{Addresses, Target};
 use super::console::Console;
 use super::exit::{DONE, Stop, UNREACHABLE};
 use super::interrupt;
-use crate::bench::{self, Plan, Targets};
+use crate::bench::{self, Plan, RedisPlan, Targets};
 
 /// Runs the measurement and prints the report. It also goes to `json_file`, as JSON.
 pub(super) fn run(
     plan: &Plan,
+    redis: &RedisPlan,
     target: &Target,
     json: bool,
     json_file: Option<&Path>,
@@ -26,7 +27,7 @@ pub(super) fn run(
         true => interrupt::listen()?,
         false => Arc::default(),
     };
-    let report = bench::run(plan, targets, &ends)?;
+    let report = bench::run_with(plan, redis, targets, &ends)?;
     match json {
         true => writeln!(console.stdout, "{}", report.to_json())?,
         false => write!(console.stdout, "{report}")?,

@@ -99,7 +99,7 @@ impl Executor<'_, '_> {
     }
 
     /// The expiry time for the protocol. It prints what the user may not expect of it.
-    fn exptime(&mut self, expiry: Expiry) -> io::Result<i64> {
+    pub(super) fn exptime(&mut self, expiry: Expiry) -> io::Result<i64> {
         if let Some(warning) = expiry.warning {
             writeln!(self.console.stderr, "Warning: {warning}")?;
         }
@@ -156,7 +156,7 @@ impl Executor<'_, '_> {
 
     /// The value from the command line, a file, or standard input. `None` if a stream is too long:
     /// its size is not known, as it may never end.
-    fn read_value(
+    pub(super) fn read_value(
         &mut self,
         typed: Option<&OsString>,
         with: &ValueArgs,

@@ -15,6 +15,7 @@ mod lock;
 mod request;
 mod shell;
 mod transfer;
+mod txn;
 pub mod values;
 
 use std::ffi::OsString;
@@ -90,6 +91,7 @@ fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop>
             runtime()?.block_on(executor.run(request))
         }
         Command::Shell => shell::run(&runtime()?, target.cluster()?, *json, console),
+        Command::Txn(args) => txn::run(args, &runtime()?, &target.cluster()?, *json, console),
         Command::Dump(args) => transfer::dump(args, &runtime()?, &target.cluster()?, console),
         Command::Load(args) => {
             transfer::load(args, &runtime()?, &target.cluster()?, *json, console)
@@ -97,7 +99,9 @@ fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop>
         Command::Lock(args) => runtime()?.block_on(lock::run(args, &target.cluster()?, console)),
         Command::SuperviseLocked(args) => lock::supervise(args),
         Command::RunLocked(args) => lock::become_command(args, console),
-        Command::Bench(args) => bench::run(args, target, *json, json_file.as_deref(), console),
+        Command::Bench { plan, redis } => {
+            bench::run(plan, redis, target, *json, json_file.as_deref(), console)
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use crate::cli::request::Request;
 #[derive(Parser, Debug)]
 #[command(no_binary_name = true, disable_help_flag = true, after_help = "quit  Ends the shell")]
 #[command(help_template = "{subcommands}{after-help}")]
-pub(super) struct Line {
+pub(crate) struct Line {
     #[command(subcommand)]
-    pub(super) request: Request,
+    pub(crate) request: Request,
 }

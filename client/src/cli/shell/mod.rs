@@ -1,6 +1,6 @@
 //! `client shell`: each line is a request, or a comment that begins with `#`.
 
-mod line;
+pub(super) mod line;
 mod prompt;
 pub(crate) mod split;
 

@@ -32,13 +32,13 @@ fn split_last_word(line: &[u8]) -> (&[u8], &[u8]) {
 }
 
 /// The line with its command in lower case.
-pub(super) fn with_lower_case_command(line: &[u8]) -> Vec<u8> {
+pub(crate) fn with_lower_case_command(line: &[u8]) -> Vec<u8> {
     let (command, rest) = line.split_at(split_word(line).0.len());
     [&command.to_ascii_lowercase(), rest].concat()
 }
 
 /// The words of a line without blanks at its ends.
-pub(super) fn words(line: &[u8]) -> Vec<OsString> {
+pub(crate) fn words(line: &[u8]) -> Vec<OsString> {
     let (command, rest) = split_word(line);
     let words = match command {
         b"set" | b"add" | b"replace" | b"append" | b"prepend" => with_value(rest, 1),

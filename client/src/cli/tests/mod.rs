@@ -1,4 +1,5 @@
 mod closed_streams;
+mod txn;
 
 use std::io::Write;
 use std::net::SocketAddr;
