@@ -1,0 +1,43 @@
+//! The table `bit`: operations on signed numbers of 32 bits, as LuaBitOp defines them.
+
+use mlua::Result;
+
+use crate::native::{Library, Native};
+
+type Operation = fn(i32, i32) -> i32;
+
+pub(super) fn add(bit: &Library<'_>) -> Result<()> {
+    bit.add("tobit", |native| bits(native, 1))?;
+    bit.add("bnot", |native| Ok(!bits(native, 1)?))?;
+    bit.add("bswap", |native| Ok(bits(native, 1)?.swap_bytes()))?;
+    let folds: [(_, Operation); 3] =
+        [("band", |a, b| a & b), ("bor", |a, b| a | b), ("bxor", |a, b| a ^ b)];
+    for (name, operation) in folds {
+        bit.add(name, move |native| {
+            (2..=native.arguments.len())
+                .try_fold(bits(native, 1)?, |all, next| Ok(operation(all, bits(native, next)?)))
+        })?;
+    }
+    let shifts: [(_, Operation); 5] = [
+        ("lshift", |a, by| a << by),
+        ("rshift", |a, by| (a.cast_unsigned() >> by).cast_signed()),
+        ("arshift", |a, by| a >> by),
+        ("rol", |a, by| a.rotate_left(by.cast_unsigned())),
+        ("ror", |a, by| a.rotate_right(by.cast_unsigned())),
+    ];
+    for (name, operation) in shifts {
+        bit.add(name, move |native| Ok(operation(bits(native, 1)?, bits(native, 2)? & 31)))?;
+    }
+    bit.add("tohex", |native| {
+        let number = bits(native, 1)?;
+        // A negative count of digits asks for capitals.
+        let digits = if native.value(2).is_nil() { 8 } else { bits(native, 2)? };
+        let text = if digits < 0 { format!("{number:08X}") } else { format!("{number:08x}") };
+        native.new_string(&text[8 - digits.unsigned_abs().min(8) as usize..])
+    })
+}
+
+/// The lowest 32 bits of an argument.
+fn bits(native: &Native<'_>, position: usize) -> Result<i32> {
+    Ok(native.number(position)?.round_ties_even() as i64 as i32)
+}

@@ -1,0 +1,289 @@
+//! The table `cjson`, with the settings that Redis gives it. Strings are bytes: they need not be
+//! UTF-8.
+
+use mlua::{Error, Result, Table, Value};
+
+use crate::limits::MAX_NESTING;
+use crate::native::{Library, Native, as_number, type_name};
+use crate::numbers;
+
+/// Bytes that are written as a backslash and a letter.
+const ESCAPES: [(u8, u8); 8] = [
+    (b'"', b'"'),
+    (b'\\', b'\\'),
+    (b'/', b'/'),
+    (0x08, b'b'),
+    (0x0c, b'f'),
+    (b'\n', b'n'),
+    (b'\r', b'r'),
+    (b'\t', b't'),
+];
+
+pub(super) fn add(cjson: &Library<'_>) -> Result<()> {
+    cjson.table.set("null", Value::NULL)?;
+    cjson.add("encode", |native| {
+        one_argument(native)?;
+        let mut encoder = Encoder { native, out: Vec::new() };
+        encoder.value(native.value(1), 0)?;
+        native.new_string(encoder.out)
+    })?;
+    cjson.add("decode", |native| {
+        one_argument(native)?;
+        let text = native.string(1)?.as_bytes();
+        let mut decoder = Decoder { native, text: &text, at: 0, token_start: 0 };
+        let first = decoder.token()?;
+        let value = decoder.value(first, 0)?;
+        match decoder.token()? {
+            Token::End => Ok(value),
+            other => Err(decoder.unexpected("the end", &other)),
+        }
+    })
+}
+
+fn one_argument(native: &Native<'_>) -> Result<()> {
+    match native.arguments.len() {
+        1 => Ok(()),
+        _ => Err(native.bad_argument(1, "expected 1 argument")),
+    }
+}
+
+struct Encoder<'a> {
+    native: &'a Native<'a>,
+    out: Vec<u8>,
+}
+
+impl Encoder<'_> {
+    fn put(&mut self, text: impl AsRef<[u8]>) -> Result<()> {
+        self.native.append(&mut self.out, text.as_ref())
+    }
+
+    fn refuse(&self, value: &Value, why: &str) -> Error {
+        self.native.error(format_args!("Cannot serialise {}: {why}", type_name(value)))
+    }
+
+    fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
+        match (value, as_number(value)) {
+            (_, Some(number)) if number.is_finite() => self.put(numbers::rounded(number)),
+            (_, Some(_)) => Err(self.refuse(value, "must not be NaN or Inf")),
+            (Value::Nil | Value::LightUserData(_), _) => self.put("null"),
+            (Value::Boolean(is_true), _) => self.put(if *is_true { "true" } else { "false" }),
+            (Value::String(text), _) => self.string(&text.as_bytes()),
+            (Value::Table(table), _) => self.table(table, depth + 1),
+            _ => Err(self.refuse(value, "type not supported")),
+        }
+    }
+
+    fn string(&mut self, mut text: &[u8]) -> Result<()> {
+        self.put("\"")?;
+        let is_special = |byte: &u8| matches!(byte, ..b' ' | b'"' | b'\\' | b'/' | 0x7f);
+        while let Some(plain) = text.iter().position(is_special) {
+            self.put(&text[..plain])?;
+            match ESCAPES.iter().find(|(byte, _)| *byte == text[plain]) {
+                Some((_, letter)) => self.put([b'\\', *letter])?,
+                None => self.put(format!("\\u{:04x}", text[plain]))?,
+            }
+            text = &text[plain + 1..];
+        }
+        self.put(text)?;
+        self.put("\"")
+    }
+
+    fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
+        if depth > MAX_NESTING {
+            return Err(self
+                .native
+                .error(format!("Cannot serialise, excessive nesting ({depth})")));
+        }
+        let (entries, Some(length @ 1..)) = self.native.shape(table)? else {
+            return self.object(table, depth);
+        };
+        if length > 10 && length > 2 * entries {
+            return Err(self.native.error("Cannot serialise table: excessively sparse array"));
+        }
+        for index in 1..=length {
+            self.put(if index == 1 { "[" } else { "," })?;
+            self.value(&table.raw_get(index)?, depth)?;
+        }
+        self.put("]")
+    }
+
+    fn object(&mut self, table: &Table, depth: usize) -> Result<()> {
+        self.put("{")?;
+        let mut separator = "";
+        self.native.for_each(table, |key, value| {
+            self.put(std::mem::replace(&mut separator, ","))?;
+            match &key {
+                Value::String(text) => self.string(&text.as_bytes())?,
+                Value::Integer(_) | Value::Number(_) => {
+                    self.put("\"")?;
+                    self.value(&key, depth)?;
+                    self.put("\"")?;
+                }
+                _ => return Err(self.refuse(&key, "table key must be a number or string")),
+            }
+            self.put(":")?;
+            self.value(&value, depth)
+        })?;
+        self.put("}")
+    }
+}
+
+enum Token {
+    /// One of `{}[]:,`.
+    Mark(u8),
+    Scalar(Value),
+    End,
+    /// What is wrong.
+    Invalid(&'static str),
+}
+
+struct Decoder<'a> {
+    native: &'a Native<'a>,
+    text: &'a [u8],
+    at: usize,
+    /// Where the last token begins, or where it is wrong.
+    token_start: usize,
+}
+
+impl Decoder<'_> {
+    fn unexpected(&self, expected: &str, token: &Token) -> Error {
+        let found = match token {
+            Token::Mark(b'{') => "T_OBJ_BEGIN",
+            Token::Mark(b'}') => "T_OBJ_END",
+            Token::Mark(b'[') => "T_ARR_BEGIN",
+            Token::Mark(b']') => "T_ARR_END",
+            Token::Mark(b':') => "T_COLON",
+            Token::Mark(_) => "T_COMMA",
+            Token::Scalar(Value::String(_)) => "T_STRING",
+            Token::Scalar(Value::Number(_)) => "T_NUMBER",
+            Token::Scalar(Value::Boolean(_)) => "T_BOOLEAN",
+            Token::Scalar(_) => "T_NULL",
+            Token::End => "T_END",
+            Token::Invalid(what) => what,
+        };
+        let position = self.token_start + 1;
+        self.native.error(format!("Expected {expected} but found {found} at character {position}"))
+    }
+
+    fn value(&mut self, first: Token, depth: usize) -> Result<Value> {
+        let (close, after_entry) = match first {
+            Token::Scalar(value) => return Ok(value),
+            Token::Mark(b'[') => (b']', "comma or array end"),
+            Token::Mark(b'{') => (b'}', "comma or object end"),
+            other => return Err(self.unexpected("value", &other)),
+        };
+        if depth == MAX_NESTING {
+            let (depth, at) = (depth + 1, self.at);
+            let text = format!("Found too many nested data structures ({depth}) at character {at}");
+            return Err(self.native.error(text));
+        }
+        let (table, mut token) = (self.native.lua.create_table()?, self.token()?);
+        if matches!(token, Token::Mark(mark) if mark == close) {
+            return Ok(Value::Table(table));
+        }
+        for index in 1.. {
+            let mut key = Value::Integer(index);
+            if close == b'}' {
+                key = self.key(token)?;
+                token = self.token()?;
+            }
+            table.raw_set(key, self.value(token, depth + 1)?)?;
+            token = match self.token()? {
+                Token::Mark(b',') => self.token()?,
+                Token::Mark(mark) if mark == close => break,
+                other => return Err(self.unexpected(after_entry, &other)),
+            };
+        }
+        Ok(Value::Table(table))
+    }
+
+    /// Takes the colon, too.
+    fn key(&mut self, token: Token) -> Result<Value> {
+        let Token::Scalar(key @ Value::String(_)) = token else {
+            return Err(self.unexpected("object key string", &token));
+        };
+        match self.token()? {
+            Token::Mark(b':') => Ok(key),
+            other => Err(self.unexpected("colon", &other)),
+        }
+    }
+
+    fn token(&mut self) -> Result<Token> {
+        self.native.spend(1)?;
+        while let Some(b' ' | b'\t' | b'\r' | b'\n') = self.text.get(self.at) {
+            self.at += 1;
+        }
+        self.token_start = self.at;
+        let rest = &self.text[self.at..];
+        let (length, token) = match rest {
+            [] => (0, Token::End),
+            [mark @ (b'{' | b'}' | b'[' | b']' | b':' | b','), ..] => (1, Token::Mark(*mark)),
+            [b'"', ..] => return self.string(),
+            [b't', b'r', b'u', b'e', ..] => (4, Token::Scalar(Value::Boolean(true))),
+            [b'f', b'a', b'l', b's', b'e', ..] => (5, Token::Scalar(Value::Boolean(false))),
+            [b'n', b'u', b'l', b'l', ..] => (4, Token::Scalar(Value::NULL)),
+            [first, ..] => {
+                let is_part = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
+                let word = &rest[..rest.iter().take_while(is_part).count()];
+                match (number(word), first) {
+                    (Some(number), _) => (word.len(), Token::Scalar(Value::Number(number))),
+                    (None, b'0'..=b'9' | b'-' | b'+') => (0, Token::Invalid("invalid number")),
+                    (None, _) => (0, Token::Invalid("invalid token")),
+                }
+            }
+        };
+        self.at += length;
+        Ok(token)
+    }
+
+    fn string(&mut self) -> Result<Token> {
+        let mut out = Vec::new();
+        self.at += 1;
+        let problem = loop {
+            let rest = &self.text[self.at..];
+            let plain = memchr::memchr3(b'"', b'\\', 0, rest).unwrap_or(rest.len());
+            self.native.append(&mut out, &rest[..plain])?;
+            self.at += plain;
+            self.at += match &rest[plain..] {
+                [b'"', ..] => {
+                    self.at += 1;
+                    return self.native.new_string(out).map(Token::Scalar);
+                }
+                escape @ [b'\\', b'u', ..] => {
+                    let Some(character) = unicode(escape) else {
+                        break "invalid unicode escape code";
+                    };
+                    out.extend(character.encode_utf8(&mut [0; 4]).bytes());
+                    6 * character.len_utf16()
+                }
+                [b'\\', rest @ ..] => {
+                    let known = ESCAPES.iter().find(|(_, letter)| rest.first() == Some(letter));
+                    let Some((byte, _)) = known else { break "invalid escape code" };
+                    out.push(*byte);
+                    2
+                }
+                _ => break "unexpected end of string",
+            };
+        };
+        self.token_start = self.at;
+        Ok(Token::Invalid(problem))
+    }
+}
+
+/// Also what JSON lacks and cjson accepts: `+1`, `0x10`, `nan`, `inf`.
+fn number(word: &[u8]) -> Option<f64> {
+    let word = str::from_utf8(word).ok().filter(|word| !word.starts_with('.'))?;
+    match word.strip_prefix("0x") {
+        Some(digits) => u64::from_str_radix(digits, 16).ok().map(|number| number as f64),
+        None => word.parse().ok(),
+    }
+}
+
+/// The character of one escape such as `\u00e9`, or of a surrogate pair of two.
+fn unicode(text: &[u8]) -> Option<char> {
+    let units = text.chunks_exact(6).map_while(|escape| {
+        let digit = |unit: u16, byte: &u8| Some(unit << 4 | char::from(*byte).to_digit(16)? as u16);
+        escape.strip_prefix(b"\\u")?.iter().try_fold(0, digit)
+    });
+    char::decode_utf16(units).next()?.ok()
+}

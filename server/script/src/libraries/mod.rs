@@ -1,0 +1,73 @@
+//! The library functions that are written in Rust: those that Redis adds to Lua, and those of Lua
+//! that need a limit.
+
+mod bit;
+pub(crate) mod errors;
+mod json;
+mod msgpack;
+mod pattern;
+mod random;
+pub(crate) mod redis;
+mod strings;
+mod structs;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+
+use mlua::{Lua, Result, Table};
+
+use crate::limits::Limit;
+use crate::meter::Meter;
+use crate::native::Library;
+
+/// Most entries that one `table.insert` or `table.remove` may move. That takes some milliseconds.
+const MAX_MOVES: f64 = 250_000.0;
+
+/// What the libraries remember during one run. One thread uses it at a time.
+#[derive(Default)]
+pub(crate) struct RunState {
+    /// Whether the script has called `redis.setresp(3)`.
+    pub(crate) is_resp3: AtomicBool,
+    /// The line of the error that has ended the script.
+    pub(crate) error_line: AtomicUsize,
+    /// The state of `math.random`; 0 before its first use.
+    random: AtomicU64,
+    /// The number of runs so far.
+    runs: AtomicU64,
+}
+
+impl RunState {
+    pub(crate) fn reset(&self) {
+        self.is_resp3.store(false, Relaxed);
+        self.error_line.store(1, Relaxed);
+        self.random.store(0, Relaxed);
+        self.runs.store(self.runs.load(Relaxed) + 1, Relaxed);
+    }
+}
+
+/// Adds the libraries to Lua's globals. Returns the helpers of `sandbox.lua`.
+pub(crate) fn add(lua: &Lua, meter: &Arc<Meter>, state: &Arc<RunState>) -> Result<Table> {
+    let library = |name: &str| -> Result<Library<'_>> {
+        let table = match lua.globals().get(name)? {
+            Some(table) => table,
+            None => lua.create_table()?,
+        };
+        lua.globals().set(name, &table)?;
+        Ok(Library { lua, meter, table })
+    };
+    let helpers = Library { lua, meter, table: lua.create_table()? };
+    bit::add(&library("bit")?)?;
+    errors::add(&helpers, state)?;
+    json::add(&library("cjson")?)?;
+    msgpack::add(&library("cmsgpack")?)?;
+    random::add(&library("math")?, state)?;
+    redis::add(&library("redis")?, &helpers, state)?;
+    strings::add(&library("string")?, &library("table")?, &helpers)?;
+    structs::add(&library("struct")?)?;
+    helpers.add("spend_moves", |native| match native.number(1)? {
+        moves if moves > MAX_MOVES => Err(native.meter.abort(Limit::Time)),
+        moves => native.spend(moves as usize / 4),
+    })?;
+    Ok(helpers.table)
+}

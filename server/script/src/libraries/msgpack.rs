@@ -1,0 +1,191 @@
+//! The table `cmsgpack`: MessagePack without its binary and extension types.
+
+use mlua::{MultiValue, Result, Table, Value};
+
+use crate::limits::MAX_NESTING;
+use crate::native::{Library, Native};
+
+/// A table that is nested more deeply is packed as nil, as in Redis.
+const PACKED_DEPTH: usize = 16;
+
+const NIL: u8 = 0xc0;
+
+pub(super) fn add(cmsgpack: &Library<'_>) -> Result<()> {
+    cmsgpack.add("pack", |native| {
+        if native.arguments.is_empty() {
+            return Err(native.bad_argument(0, "MessagePack pack needs input."));
+        }
+        let mut packer = Packer { native, out: Vec::new() };
+        native.arguments.iter().try_for_each(|value| packer.value(value, 0))?;
+        native.new_string(packer.out)
+    })?;
+    cmsgpack.add("unpack", |native| unpack(native, 0, 0))?;
+    cmsgpack.add("unpack_one", |native| unpack(native, 1, native.integer_or(2, 0)?))?;
+    cmsgpack
+        .add("unpack_limit", |native| unpack(native, native.integer(2)?, native.integer_or(3, 0)?))
+}
+
+struct Packer<'a> {
+    native: &'a Native<'a>,
+    out: Vec<u8>,
+}
+
+impl Packer<'_> {
+    /// A code, then the lowest `bytes` of a number.
+    fn put(&mut self, code: u8, number: u64, bytes: usize) -> Result<()> {
+        self.out.push(code);
+        self.native.append(&mut self.out, &number.to_be_bytes()[8 - bytes..])
+    }
+
+    /// The head of a string, an array or a map. `short` has room for a length below `most`.
+    fn head(&mut self, length: usize, (short, most): (u8, usize), long: u8) -> Result<()> {
+        match length {
+            _ if length < most => self.put(short | length as u8, 0, 0),
+            ..=0xffff => self.put(long, length as u64, 2),
+            _ => self.put(long + 1, length as u64, 4),
+        }
+    }
+
+    fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
+        match *value {
+            Value::Boolean(is_true) => self.put(0xc2 + u8::from(is_true), 0, 0),
+            Value::Integer(number) => self.integer(number),
+            Value::Number(number) if f64::from(number as f32) == number => {
+                self.put(0xca, (number as f32).to_bits().into(), 4)
+            }
+            Value::Number(number) => self.put(0xcb, number.to_bits(), 8),
+            Value::String(ref text) => {
+                let text = text.as_bytes();
+                match text.len() {
+                    length @ 32..=0xff => self.put(0xd9, length as u64, 1)?,
+                    length => self.head(length, (0xa0, 32), 0xda)?,
+                }
+                self.native.append(&mut self.out, &text)
+            }
+            Value::Table(ref table) if depth < PACKED_DEPTH => self.table(table, depth + 1),
+            _ => self.put(NIL, 0, 0),
+        }
+    }
+
+    fn integer(&mut self, number: i64) -> Result<()> {
+        let (code, bytes) = match number {
+            -32..=0x7f => (number as u8, 0),
+            0x80..=0xff => (0xcc, 1),
+            0x100..=0xffff => (0xcd, 2),
+            0x1_0000..=0xffff_ffff => (0xce, 4),
+            0x1_0000_0000.. => (0xcf, 8),
+            -0x80..-32 => (0xd0, 1),
+            -0x8000..-0x80 => (0xd1, 2),
+            -0x8000_0000..-0x8000 => (0xd2, 4),
+            _ => (0xd3, 8),
+        };
+        self.put(code, number.cast_unsigned(), bytes)
+    }
+
+    fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
+        let (entries, greatest) = self.native.shape(table)?;
+        if greatest == Some(entries) {
+            self.head(entries, (0x90, 16), 0xdc)?;
+            return (1..=entries).try_for_each(|index| self.value(&table.raw_get(index)?, depth));
+        }
+        self.head(entries, (0x80, 16), 0xde)?;
+        self.native.for_each(table, |key, value| {
+            self.value(&key, depth)?;
+            self.value(&value, depth)
+        })
+    }
+}
+
+/// Unpacks up to `most` values from `offset` on. Unless both are 0, which means all values, the
+/// first result is the offset of the rest, or -1.
+fn unpack(native: &Native<'_>, most: i64, offset: i64) -> Result<MultiValue> {
+    let (text, is_all) = (native.string(1)?.as_bytes(), most == 0 && offset == 0);
+    if most < 0 || offset < 0 {
+        let text =
+            format!("Invalid request to unpack with offset of {offset} and limit of {most}.");
+        return Err(native.error(text));
+    }
+    let length = text.len();
+    let rest = text.get(offset as usize..).ok_or_else(|| {
+        native.error(format_args!("Start offset {offset} greater than input length {length}."))
+    })?;
+    let (mut unpacker, mut results) = (Unpacker { native, rest }, MultiValue::new());
+    while !unpacker.rest.is_empty() && (is_all || (results.len() as i64) < most) {
+        native.add_result(&mut results, unpacker.value(0)?)?;
+    }
+    match unpacker.rest.len() {
+        _ if is_all => {}
+        0 => results.push_front(Value::Integer(-1)),
+        left => results.push_front(Value::Number((length - left) as f64)),
+    }
+    Ok(results)
+}
+
+struct Unpacker<'a> {
+    native: &'a Native<'a>,
+    rest: &'a [u8],
+}
+
+impl<'a> Unpacker<'a> {
+    fn take(&mut self, bytes: u64) -> Result<&'a [u8]> {
+        let taken = self.rest.split_off(..bytes as usize);
+        taken.ok_or_else(|| self.native.error("Missing bytes in input."))
+    }
+
+    fn number(&mut self, bytes: u64) -> Result<u64> {
+        Ok(self.take(bytes)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
+    }
+
+    /// The length after a code. It is in the code's lowest bits, or else in so many bytes.
+    fn length(&mut self, code: u8) -> Result<u64> {
+        match code {
+            0x80..=0x9f => Ok(u64::from(code & 0xf)),
+            0xa0..=0xbf => Ok(u64::from(code & 0x1f)),
+            0xd9 => self.number(1),
+            0xda | 0xdc | 0xde => self.number(2),
+            _ => self.number(4),
+        }
+    }
+
+    fn value(&mut self, depth: usize) -> Result<Value> {
+        self.native.spend(1)?;
+        let code = self.number(1)? as u8;
+        Ok(Value::Number(match code {
+            0x00..=0x7f | 0xe0..=0xff => code.cast_signed().into(),
+            0xca => f32::from_bits(self.number(4)? as u32).into(),
+            0xcb => f64::from_bits(self.number(8)?),
+            0xcc..=0xcf => self.number(1 << (code - 0xcc))? as f64,
+            0xd0..=0xd3 => {
+                let bytes = 1 << (code - 0xd0);
+                let unused = 64 - 8 * bytes;
+                ((self.number(bytes)? << unused).cast_signed() >> unused) as f64
+            }
+            NIL => return Ok(Value::Nil),
+            0xc2 | 0xc3 => return Ok(Value::Boolean(code == 0xc3)),
+            0xa0..=0xbf | 0xd9..=0xdb => {
+                let length = self.length(code)?;
+                return self.native.new_string(self.take(length)?);
+            }
+            0x80..=0x9f | 0xdc..=0xdf => return self.table(code, depth + 1),
+            _ => return Err(self.native.error("Bad data format in input.")),
+        }))
+    }
+
+    fn table(&mut self, code: u8, depth: usize) -> Result<Value> {
+        if depth > MAX_NESTING {
+            return Err(self.native.error("Too many nested tables in input."));
+        }
+        let (table, is_map) = (self.native.lua.create_table()?, matches!(code, ..0x90 | 0xde..));
+        for index in 1..=self.length(code)? {
+            let key = if is_map { self.value(depth)? } else { Value::Number(index as f64) };
+            match key {
+                Value::Nil => return Err(self.native.error("table index is nil")),
+                Value::Number(number) if number.is_nan() => {
+                    return Err(self.native.error("table index is NaN"));
+                }
+                key => table.raw_set(key, self.value(depth)?)?,
+            }
+        }
+        Ok(Value::Table(table))
+    }
+}

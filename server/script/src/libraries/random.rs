@@ -1,0 +1,52 @@
+//! `math.random`. Each run has a generator of its own. After `math.randomseed` it gives the same
+//! numbers as in Redis, since both are POSIX's `lrand48`.
+
+use std::hash::{BuildHasher, DefaultHasher, Hasher, RandomState};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use mlua::Result;
+
+use super::RunState;
+use crate::native::{Library, Native};
+
+/// Marks a state that has a seed. The generator uses only the 48 bits below.
+const SEEDED: u64 = 1 << 48;
+
+pub(super) fn add(math: &Library<'_>, state: &Arc<RunState>) -> Result<()> {
+    let shared = Arc::clone(state);
+    math.add("randomseed", move |native| {
+        shared.random.store(SEEDED | u64::from(native.integer(1)? as u32) << 16 | 0x330E, Relaxed);
+        Ok(())
+    })?;
+    let state = Arc::clone(state);
+    math.add("random", move |native| {
+        let fraction = next(native, &state);
+        let (least, most) = match native.arguments.len() {
+            0 => return Ok(fraction),
+            1 => (1, native.integer(1)?),
+            2 => (native.integer(1)?, native.integer(2)?),
+            _ => return Err(native.error("wrong number of arguments")),
+        };
+        if least > most {
+            return Err(native.bad_argument(native.arguments.len(), "interval is empty"));
+        }
+        Ok((fraction * (most as f64 - least as f64 + 1.0)).floor() + least as f64)
+    })
+}
+
+/// A number from 0 up to, and without, 1.
+fn next(native: &Native<'_>, state: &RunState) -> f64 {
+    let mut last = state.random.load(Relaxed);
+    if last == 0 {
+        let mut hasher = match native.meter.ignores_the_clock() {
+            true => DefaultHasher::new(),
+            false => RandomState::new().build_hasher(),
+        };
+        hasher.write_u64(state.runs.load(Relaxed));
+        last = hasher.finish();
+    }
+    let next = last.wrapping_mul(0x5_DEEC_E66D).wrapping_add(0xB) % SEEDED;
+    state.random.store(SEEDED | next, Relaxed);
+    ((next >> 17) % i32::MAX as u64) as f64 / f64::from(i32::MAX)
+}

@@ -1,0 +1,143 @@
+//! The table `redis`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use mlua::{LightUserData, Result, Value};
+use model::transaction::{Call, Reply};
+use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY};
+
+use super::RunState;
+use super::errors::coded;
+use crate::native::{Library, Native, as_number};
+use crate::{numbers, replies};
+
+const VERSION: &str = "7.2.4";
+
+const CONSTANTS: [(&str, i64); 10] = [
+    ("REDIS_VERSION_NUM", 0x07_02_04),
+    ("LOG_DEBUG", 0),
+    ("LOG_VERBOSE", 1),
+    ("LOG_NOTICE", 2),
+    ("LOG_WARNING", 3),
+    ("REPL_NONE", 0),
+    ("REPL_AOF", 1),
+    ("REPL_REPLICA", 2),
+    ("REPL_SLAVE", 2),
+    ("REPL_ALL", 3),
+];
+
+/// `redis.pcall` is `redis.call` with this before its arguments. No script can make such a value.
+const PROTECTED: LightUserData = LightUserData(std::ptr::dangling_mut());
+
+const WRONG_ARGUMENTS: &str = "ERR wrong number or type of arguments";
+
+/// Adds all but `call`, which each run sets, and `pcall`, which is in `sandbox.lua`.
+pub(super) fn add(redis: &Library<'_>, helpers: &Library<'_>, state: &Arc<RunState>) -> Result<()> {
+    helpers.table.set("protected", PROTECTED)?;
+    redis.table.set("REDIS_VERSION", VERSION)?;
+    CONSTANTS.into_iter().try_for_each(|(name, value)| redis.table.set(name, value))?;
+    redis.add("error_reply", error_reply)?;
+    redis.add("status_reply", |native| match (native.arguments.len(), native.value(1)) {
+        (1, text @ Value::String(_)) => native.new_record("ok", text.clone()),
+        _ => native.new_record("err", native.new_string(WRONG_ARGUMENTS)?),
+    })?;
+    redis.add("sha1hex", sha1hex)?;
+    // The server's log is the operator's, so the message is dropped.
+    redis.add("log", |native| match native.integer(1) {
+        _ if native.arguments.len() < 2 => {
+            Err(coded("ERR redis.log() requires two arguments or more."))
+        }
+        Ok(0..=3) => Ok(()),
+        Ok(_) => Err(coded("ERR Invalid debug level.")),
+        Err(_) => Err(coded("ERR First argument must be a number (log level).")),
+    })?;
+    // All effects are always replicated.
+    redis.add("replicate_commands", |_| Ok(true))?;
+    redis.add("set_repl", |native| match native.integer(1) {
+        _ if native.arguments.len() != 1 => {
+            Err(coded("ERR redis.set_repl() requires one argument."))
+        }
+        Ok(0..=3) => Ok(()),
+        _ => Err(coded(
+            "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
+        )),
+    })?;
+    let state = Arc::clone(state);
+    redis.add("setresp", move |native| match native.integer(1) {
+        _ if native.arguments.len() != 1 => {
+            Err(coded("ERR redis.setresp() requires one argument."))
+        }
+        Ok(version @ (2 | 3)) => {
+            state.is_resp3.store(version == 3, Relaxed);
+            Ok(())
+        }
+        _ => Err(coded("ERR RESP version must be 2 or 3.")),
+    })
+}
+
+/// `redis.call` and `redis.pcall`.
+pub(crate) fn call(native: &Native<'_>, state: &RunState, call: &mut Call<'_>) -> Result<Value> {
+    let is_protected = matches!(native.value(1), Value::LightUserData(it) if *it == PROTECTED);
+    let reply = match words(native, usize::from(is_protected))? {
+        None => {
+            Reply::fixed_error("ERR Lua redis lib command arguments must be strings or integers")
+        }
+        Some(words) if words.is_empty() => {
+            Reply::fixed_error("ERR Please specify at least one argument for this redis lib call")
+        }
+        Some(words) => call(&words).map_err(|aborted| native.meter.abort(aborted))?,
+    };
+    match reply {
+        Reply::Error(text) if !is_protected => Err(coded(text)),
+        reply => replies::to_lua(native, &reply, state.is_resp3.load(Relaxed)),
+    }
+}
+
+/// The arguments after the first `skipped`. `None` if one is neither a string nor a number.
+fn words(native: &Native<'_>, skipped: usize) -> Result<Option<Vec<Bytes>>> {
+    let (mut words, mut bytes) = (Vec::with_capacity(native.arguments.len()), 0);
+    for argument in native.arguments.iter().skip(skipped) {
+        let word = match (argument, as_number(argument)) {
+            (Value::String(string), _) => Bytes::copy_from_slice(&string.as_bytes()),
+            (_, Some(number)) => numbers::shortest(number).into(),
+            _ => return Ok(None),
+        };
+        bytes += word.len();
+        native.allow(bytes)?;
+        words.push(word);
+    }
+    native.spend_bytes(bytes)?;
+    Ok(Some(words))
+}
+
+fn error_reply(native: &Native<'_>) -> Result<Value> {
+    let text = match (native.arguments.len(), native.value(1)) {
+        (1, Value::String(text)) => {
+            let text = text.as_bytes();
+            let mut text = text.strip_prefix(b"-").unwrap_or(&text);
+            while let [rest @ .., b'\r' | b'\n'] = text {
+                text = rest;
+            }
+            // The first of several words is the code.
+            if text.contains(&b' ') { text.to_vec() } else { [b"ERR ", text].concat() }
+        }
+        _ => WRONG_ARGUMENTS.into(),
+    };
+    native.new_record("err", native.new_string(text)?)
+}
+
+fn sha1hex(native: &Native<'_>) -> Result<Value> {
+    if native.arguments.len() != 1 {
+        return Err(coded("ERR wrong number of arguments"));
+    }
+    let text = native.text_of(native.value(1))?.map(|text| text.as_bytes());
+    let mut context = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
+    for block in text.as_deref().unwrap_or_default().chunks(4096) {
+        native.spend(block.len() / 16)?;
+        context.update(block);
+    }
+    let hash = context.finish();
+    native.new_string(String::from_iter(hash.as_ref().iter().map(|byte| format!("{byte:02x}"))))
+}

@@ -1,0 +1,155 @@
+//! Replaces the functions of Lua that search strings or make long ones.
+
+use std::ops::Range;
+
+use mlua::{MultiValue, Result, Value};
+
+use super::pattern::Matcher;
+use crate::native::{Library, Native, type_name};
+
+/// A pattern without any of these is a plain string.
+const SPECIALS: &[u8] = b"^$*+?.([%-";
+
+pub(super) fn add(string: &Library<'_>, table: &Library<'_>, helpers: &Library<'_>) -> Result<()> {
+    string.add("find", find)?;
+    string.add("match", first_match)?;
+    string.add("gsub", gsub)?;
+    string.add("rep", rep)?;
+    // Lua's own leave garbage of many times the size of a long string.
+    string.add("lower", |native| changed(native, <[u8]>::make_ascii_lowercase))?;
+    string.add("upper", |native| changed(native, <[u8]>::make_ascii_uppercase))?;
+    string.add("reverse", |native| changed(native, <[u8]>::reverse))?;
+    table.add("concat", concat)?;
+    // These two only check and convert the arguments.
+    helpers.add("gmatch", |native| Ok((native.string(1)?, native.string(2)?)))?;
+    helpers.add("gsub", |native| {
+        Ok((native.string(1)?, native.string(2)?, native.integer_or(4, i64::MAX)?))
+    })?;
+    helpers.add("next_match", next_match)
+}
+
+/// Where a search begins. A negative position counts from the end.
+fn start(native: &Native<'_>, length: usize) -> Result<usize> {
+    let (position, length) = (native.integer_or(3, 1)?, length as i64);
+    Ok(if position < 0 { length + position } else { position - 1 }.clamp(0, length) as usize)
+}
+
+/// The first and the last position of a match, as Lua counts them.
+fn positions(found: &Range<usize>) -> MultiValue {
+    [found.start + 1, found.end].into_iter().map(|at| Value::Number(at as f64)).collect()
+}
+
+fn no_match() -> MultiValue {
+    vec![Value::Nil].into()
+}
+
+fn find(native: &Native<'_>) -> Result<MultiValue> {
+    let (text, pattern) = (native.string(1)?.as_bytes(), native.string(2)?.as_bytes());
+    let from = start(native, text.len())?;
+    let is_plain = !matches!(native.value(4), Value::Nil | Value::Boolean(false));
+    native.spend_bytes(pattern.len())?;
+    if is_plain || !pattern.iter().take_while(|it| **it != 0).any(|it| SPECIALS.contains(it)) {
+        let found = memchr::memmem::find(&text[from..], &pattern);
+        native.spend_bytes(found.unwrap_or(text.len() - from))?;
+        let found = found.map(|offset| from + offset..from + offset + pattern.len());
+        return Ok(found.as_ref().map_or_else(no_match, positions));
+    }
+    let mut matcher = Matcher::new(native, &text, &pattern, true);
+    let Some(found) = matcher.find(from)? else { return Ok(no_match()) };
+    let mut results = positions(&found);
+    matcher.add_captures(&found, 0, &mut results)?;
+    Ok(results)
+}
+
+fn first_match(native: &Native<'_>) -> Result<MultiValue> {
+    let (text, pattern) = (native.string(1)?.as_bytes(), native.string(2)?.as_bytes());
+    let mut matcher = Matcher::new(native, &text, &pattern, true);
+    let Some(found) = matcher.find(start(native, text.len())?)? else { return Ok(no_match()) };
+    let mut results = MultiValue::new();
+    matcher.add_captures(&found, 1, &mut results)?;
+    Ok(results)
+}
+
+/// One step of the loops in `sandbox.lua`. The fourth argument says whether `^` anchors.
+fn next_match(native: &Native<'_>) -> Result<MultiValue> {
+    let (text, pattern) = (native.string(1)?.as_bytes(), native.string(2)?.as_bytes());
+    let may_anchor = matches!(native.value(4), Value::Boolean(true));
+    let mut matcher = Matcher::new(native, &text, &pattern, may_anchor);
+    let Some(found) = matcher.find(native.integer(3)? as usize - 1)? else { return Ok(no_match()) };
+    let mut results = positions(&found);
+    matcher.add_captures(&found, 1, &mut results)?;
+    Ok(results)
+}
+
+/// With a string as the replacement. `sandbox.lua` deals with tables and functions.
+fn gsub(native: &Native<'_>) -> Result<(Value, i64)> {
+    let (text, pattern) = (native.string(1)?.as_bytes(), native.string(2)?.as_bytes());
+    let most = native.integer_or(4, i64::MAX)?;
+    let Some(replacement) = native.text_of(native.value(3))?.map(|it| it.as_bytes()) else {
+        return Err(native.bad_argument(3, "string/function/table expected"));
+    };
+    let mut matcher = Matcher::new(native, &text, &pattern, true);
+    let (mut out, mut matches, mut copied, mut from) = (Vec::new(), 0, 0, 0);
+    while matches < most
+        && let Some(found) = matcher.find(from)?
+    {
+        native.append(&mut out, &text[copied..found.start])?;
+        let mut rest = &*replacement;
+        while let Some(percent) = memchr::memchr(b'%', rest) {
+            native.append(&mut out, &rest[..percent])?;
+            match rest.get(percent + 1).copied().unwrap_or(0) {
+                b'0' => native.append(&mut out, &text[found.clone()])?,
+                digit @ b'1'..=b'9' => {
+                    let capture = matcher.capture(usize::from(digit - b'1'), &found)?;
+                    let capture = native.text_of(&capture)?.map(|it| it.as_bytes());
+                    native.append(&mut out, capture.as_deref().unwrap_or_default())?;
+                }
+                other => native.append(&mut out, &[other])?,
+            }
+            rest = rest.get(percent + 2..).unwrap_or_default();
+        }
+        native.append(&mut out, rest)?;
+        (matches, copied, from) = (matches + 1, found.end, found.end.max(found.start + 1));
+        if matcher.is_anchored {
+            break;
+        }
+        matcher.clear();
+    }
+    native.append(&mut out, &text[copied..])?;
+    Ok((native.new_string(out)?, matches))
+}
+
+fn rep(native: &Native<'_>) -> Result<Value> {
+    let text = native.string(1)?.as_bytes();
+    let count = if text.is_empty() { native.integer(2).map(|_| 0) } else { native.integer(2) }?;
+    let count = usize::try_from(count).unwrap_or(0);
+    native.allow(text.len().saturating_mul(count))?;
+    native.new_string(text.repeat(count))
+}
+
+fn changed(native: &Native<'_>, change: fn(&mut [u8])) -> Result<Value> {
+    let mut bytes = native.string(1)?.as_bytes().to_vec();
+    change(&mut bytes);
+    native.new_string(bytes)
+}
+
+fn concat(native: &Native<'_>) -> Result<Value> {
+    let separator = (!native.value(2).is_nil()).then(|| native.string(2)).transpose()?;
+    let (table, separator) = (native.table(1)?, separator.map(|it| it.as_bytes()));
+    let last = native.integer_or(4, table.raw_len() as i64)?;
+    let mut out = Vec::new();
+    for index in native.integer_or(3, 1)?..=last {
+        let value = table.raw_get(index)?;
+        let Some(text) = native.text_of(&value)? else {
+            let found = type_name(&value);
+            return Err(native.error(format_args!(
+                "invalid value ({found}) at index {index} in table for 'concat'"
+            )));
+        };
+        native.append(&mut out, &text.as_bytes())?;
+        if let Some(separator) = separator.as_ref().filter(|_| index < last) {
+            native.append(&mut out, separator)?;
+        }
+    }
+    native.new_string(out)
+}

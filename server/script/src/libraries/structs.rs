@@ -1,0 +1,192 @@
+//! The table `struct`: packs numbers and strings as C lays them out on a little-endian machine of
+//! 64 bits.
+
+use mlua::{MultiValue, Result, Value};
+
+use crate::native::{Library, Native, as_number};
+
+/// Most bytes of an integer, and the alignment that `!` alone asks for.
+const WORD_BYTES: usize = 8;
+
+pub(super) fn add(library: &Library<'_>) -> Result<()> {
+    library.add("pack", pack)?;
+    library.add("unpack", unpack)?;
+    library.add("size", size)
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Signed,
+    Unsigned,
+    Float,
+    Padding,
+    /// So many bytes. With 0, the length is that of the argument, or is the previous value.
+    Characters,
+    /// A string that ends with a zero.
+    Terminated,
+}
+
+/// Reads a format.
+struct Format<'a> {
+    native: &'a Native<'a>,
+    rest: &'a [u8],
+    is_big_endian: bool,
+    alignment: usize,
+}
+
+impl<'a> Format<'a> {
+    fn new(native: &'a Native<'a>, rest: &'a [u8]) -> Self {
+        Format { native, rest, is_big_endian: false, alignment: 1 }
+    }
+
+    fn number_or(&mut self, default: usize) -> Result<usize> {
+        let (digits, rest) =
+            self.rest.split_at(self.rest.iter().take_while(|it| it.is_ascii_digit()).count());
+        self.rest = rest;
+        match String::from_utf8_lossy(digits).parse::<u32>() {
+            _ if digits.is_empty() => Ok(default),
+            Ok(number) => Ok(number as usize),
+            Err(_) => Err(self.native.error("integral size overflow")),
+        }
+    }
+
+    /// The next field, if it comes after `offset` bytes: its kind, its start and its size.
+    fn next(&mut self, offset: usize) -> Result<Option<(Kind, usize, usize)>> {
+        while let Some(&letter) = self.rest.split_off_first() {
+            self.native.spend(1)?;
+            let integer = if letter.is_ascii_lowercase() { Kind::Signed } else { Kind::Unsigned };
+            let (kind, size) = match letter {
+                b'b' | b'B' => (integer, 1),
+                b'h' | b'H' => (integer, 2),
+                b'l' | b'L' | b'T' => (integer, WORD_BYTES),
+                b'i' | b'I' => match self.number_or(4)? {
+                    size @ 1..=WORD_BYTES => (integer, size),
+                    size => {
+                        let text = format!("integral size {size} is not from 1 to {WORD_BYTES}");
+                        return Err(self.native.error(text));
+                    }
+                },
+                b'f' => (Kind::Float, 4),
+                b'd' => (Kind::Float, 8),
+                b'x' => (Kind::Padding, 1),
+                b'c' => return Ok(Some((Kind::Characters, offset, self.number_or(1)?))),
+                b's' => return Ok(Some((Kind::Terminated, offset, 0))),
+                _ => {
+                    self.set(letter)?;
+                    continue;
+                }
+            };
+            return Ok(Some((kind, offset.next_multiple_of(size.min(self.alignment)), size)));
+        }
+        Ok(None)
+    }
+
+    fn set(&mut self, letter: u8) -> Result<()> {
+        match letter {
+            b' ' => {}
+            b'<' | b'>' => self.is_big_endian = letter == b'>',
+            b'!' => match self.number_or(WORD_BYTES)? {
+                bytes if bytes.is_power_of_two() => self.alignment = bytes,
+                bytes => {
+                    return Err(self
+                        .native
+                        .error(format!("alignment {bytes} is not a power of 2")));
+                }
+            },
+            other => {
+                let why = format!("invalid format option '{}'", other.escape_ascii());
+                return Err(self.native.bad_argument(1, why));
+            }
+        }
+        Ok(())
+    }
+
+    /// Turns bytes in little-endian order into the format's order, and back.
+    fn order(&self, bytes: &mut [u8]) {
+        if self.is_big_endian {
+            bytes.reverse();
+        }
+    }
+}
+
+fn pack(native: &Native<'_>) -> Result<Value> {
+    let format = native.string(1)?.as_bytes();
+    let (mut format, mut out, mut position) = (Format::new(native, &format), Vec::new(), 1);
+    while let Some((kind, start, size)) = format.next(out.len())? {
+        out.resize(start, 0);
+        position += usize::from(kind != Kind::Padding);
+        let bits = match kind {
+            Kind::Padding => 0,
+            Kind::Signed | Kind::Unsigned => native.number(position)? as i128 as u64,
+            Kind::Float if size == 4 => (native.number(position)? as f32).to_bits().into(),
+            Kind::Float => native.number(position)?.to_bits(),
+            Kind::Characters | Kind::Terminated => {
+                let text = native.string(position)?.as_bytes();
+                let text = text.get(..if size == 0 { text.len() } else { size });
+                let text = text.ok_or_else(|| native.bad_argument(position, "string too short"))?;
+                native.append(&mut out, text)?;
+                out.extend((kind == Kind::Terminated).then_some(0));
+                continue;
+            }
+        };
+        native.append(&mut out, &bits.to_le_bytes()[..size])?;
+        format.order(&mut out[start..]);
+    }
+    native.new_string(out)
+}
+
+/// Returns the values, then the position of the rest.
+fn unpack(native: &Native<'_>) -> Result<MultiValue> {
+    let (format, data) = (native.string(1)?.as_bytes(), native.string(2)?.as_bytes());
+    let mut offset = match native.integer_or(3, 1)? {
+        position @ 1.. => position as usize - 1,
+        _ => return Err(native.bad_argument(3, "offset must be 1 or greater")),
+    };
+    let (mut format, mut results) = (Format::new(native, &format), MultiValue::new());
+    let too_short = || native.bad_argument(2, "data string too short");
+    while let Some((kind, start, mut size)) = format.next(offset)? {
+        let rest = data.get(start..).ok_or_else(too_short)?;
+        if kind == Kind::Terminated {
+            let end = memchr::memchr(0, rest);
+            size = 1 + end.ok_or_else(|| native.error("unfinished string in data"))?;
+        } else if size == 0 {
+            let previous = results.pop_back().as_ref().and_then(as_number);
+            size =
+                previous.ok_or_else(|| native.error("format 'c0' needs a previous size"))? as usize;
+        }
+        let bytes = rest.get(..size).ok_or_else(too_short)?;
+        offset = start + size;
+        let value = match kind {
+            Kind::Padding => continue,
+            Kind::Characters => native.new_string(bytes)?,
+            Kind::Terminated => native.new_string(&bytes[..size - 1])?,
+            Kind::Signed | Kind::Unsigned | Kind::Float => {
+                let mut word = [0; WORD_BYTES];
+                word[..size].copy_from_slice(bytes);
+                format.order(&mut word[..size]);
+                let (bits, unused) = (u64::from_le_bytes(word), 64 - 8 * size);
+                Value::Number(match kind {
+                    Kind::Float if size == 4 => f32::from_bits(bits as u32).into(),
+                    Kind::Float => f64::from_bits(bits),
+                    Kind::Signed => ((bits << unused).cast_signed() >> unused) as f64,
+                    _ => bits as f64,
+                })
+            }
+        };
+        native.add_result(&mut results, value)?;
+    }
+    results.push_back(Value::Number(offset as f64 + 1.0));
+    Ok(results)
+}
+
+fn size(native: &Native<'_>) -> Result<usize> {
+    let format = native.string(1)?.as_bytes();
+    let (mut format, mut offset) = (Format::new(native, &format), 0);
+    while let Some((_, start, size)) = format.next(offset)? {
+        if size == 0 {
+            return Err(native.bad_argument(1, "options 'c0' - 's' have undefined sizes"));
+        }
+        offset = start + size;
+    }
+    Ok(offset)
+}

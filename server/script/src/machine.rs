@@ -1,0 +1,154 @@
+//! The Lua state, with the scripts that it has compiled.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use mlua::chunk::ChunkMode;
+use mlua::{
+    Error, Function, Lua, LuaOptions, LuaString, MultiValue, RegistryKey, Result, StdLib, Table,
+    Value,
+};
+use model::transaction::{Call, Reply, Script};
+
+use crate::libraries::{self, RunState, errors, redis};
+use crate::meter::{Meter, lift_memory_limit};
+use crate::native::{Native, SCRIPT_NAME};
+use crate::{replies, source};
+
+pub(crate) struct Machine {
+    /// By their SHA-1.
+    compiled: BTreeMap<Box<str>, RegistryKey>,
+    meter: Arc<Meter>,
+    state: Arc<RunState>,
+    /// The globals as scripts see them: read-only.
+    environment: Table,
+    /// Lua's own `xpcall`, and the handler that notes the line of an error.
+    xpcall: Function,
+    locate: Function,
+    /// Wraps a compiled script for `xpcall`.
+    with_one_result: Function,
+    keys: Slot,
+    arguments: Slot,
+    call: Slot,
+    lua: Lua,
+}
+
+/// A field that each run sets anew.
+struct Slot(Table, LuaString);
+
+impl Slot {
+    fn set(&self, value: Value) -> Result<()> {
+        self.0.raw_set(&self.1, value)
+    }
+
+    fn set_strings(&self, native: &Native<'_>, strings: &[Bytes]) -> Result<()> {
+        let table = native.lua.create_table_with_capacity(strings.len(), 0)?;
+        for (index, string) in strings.iter().enumerate() {
+            table.raw_seti(index + 1, native.new_string(string)?)?;
+        }
+        self.set(Value::Table(table))
+    }
+}
+
+impl Machine {
+    pub(crate) fn new(meter: &Arc<Meter>) -> Result<Machine> {
+        let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
+        let state = Arc::new(RunState::default());
+        let (xpcall, helpers) =
+            (lua.globals().get("xpcall")?, libraries::add(&lua, meter, &state)?);
+        let sandbox =
+            lua.load(include_str!("sandbox.lua")).set_name(format!("={}", errors::SANDBOX_NAME));
+        let (environment, globals): (Table, Table) = sandbox.call(&helpers)?;
+        let slot = |table, name| lua.create_string(name).map(|name| Slot(table, name));
+        let machine = Machine {
+            compiled: BTreeMap::new(),
+            meter: Arc::clone(meter),
+            state,
+            environment,
+            xpcall,
+            locate: helpers.get("locate")?,
+            with_one_result: helpers.get("with_one_result")?,
+            keys: slot(globals.clone(), "KEYS")?,
+            arguments: slot(globals, "ARGV")?,
+            call: slot(lua.globals().get("redis")?, "call")?,
+            lua,
+        };
+        meter.attach(&machine.lua)?;
+        Ok(machine)
+    }
+
+    /// Comes before each use.
+    pub(crate) fn begin(&self) -> Result<()> {
+        self.meter.begin(&self.lua)
+    }
+
+    /// Comes after each use. Returns whether the machine should be kept.
+    pub(crate) fn end(&self) -> bool {
+        let rest = || {
+            lift_memory_limit(&self.lua)?;
+            self.keys.set(Value::Nil)?;
+            self.arguments.set(Value::Nil)?;
+            self.meter.rest(&self.lua)
+        };
+        !self.meter.wants_rest(&self.lua) || rest().unwrap_or(false)
+    }
+
+    /// The function of a script, or the reply that says why it has none.
+    pub(crate) fn compile(
+        &mut self,
+        sha: &str,
+        source: &[u8],
+    ) -> Result<std::result::Result<Function, Reply>> {
+        if let Some(key) = self.compiled.get(sha) {
+            return self.lua.registry_value(key).map(Ok);
+        }
+        source::check(source).map_err(|limit| self.meter.abort(limit))?;
+        lift_memory_limit(&self.lua)?;
+        let chunk = self.lua.load(source).set_name(format!("@{SCRIPT_NAME}"));
+        let chunk = chunk.set_mode(ChunkMode::Text).set_environment(self.environment.clone());
+        let compiled = chunk.into_function();
+        self.meter.spend(&self.lua, source.len())?;
+        match compiled {
+            Ok(function) => {
+                let function: Function = self.with_one_result.call(function)?;
+                self.compiled.insert(sha.into(), self.lua.create_registry_value(&function)?);
+                Ok(Ok(function))
+            }
+            Err(Error::SyntaxError { message, .. } | Error::RuntimeError(message)) => Ok(Err(
+                Reply::error(format!("ERR Error compiling script (new function): {message}")),
+            )),
+            Err(other) => Err(other),
+        }
+    }
+
+    pub(crate) fn run(
+        &self,
+        function: &Function,
+        script: Script<'_>,
+        call: &mut Call<'_>,
+    ) -> Result<Reply> {
+        let (context, state) = ((&self.lua, &self.meter), &*self.state);
+        state.reset();
+        let call = RefCell::new(call);
+        let (is_ok, result): (bool, Value) = self.lua.scope(|scope| {
+            Native::run(context, "", MultiValue::new(), |native| {
+                let command = scope.create_function(|_, arguments| {
+                    Native::run(context, "call", arguments, |native| {
+                        redis::call(native, state, &mut **call.borrow_mut())
+                    })
+                })?;
+                self.call.set(Value::Function(command))?;
+                self.keys.set_strings(native, script.keys)?;
+                self.arguments.set_strings(native, script.arguments)
+            })?;
+            self.xpcall.call((function, &self.locate))
+        })?;
+        Native::run(context, "", MultiValue::new(), |native| match is_ok {
+            true => replies::from_lua(native, &result, state.is_resp3.load(Relaxed)),
+            false => errors::reply(native, result, script.sha, state.error_line.load(Relaxed)),
+        })
+    }
+}

@@ -1,0 +1,182 @@
+//! Checks the time and memory of a running script, and collects its garbage.
+//!
+//! One instruction can take long: comparing two strings of 10 MB takes up to 80 ms. Two rules keep
+//! the time between two checks short all the same:
+//!
+//! - The more memory a script has, the fewer instructions run between two checks.
+//! - Between two checks its memory can only grow by a factor, so it cannot outrun the first rule.
+//!
+//! Lua's collector is stopped, and runs only from here. So no finalizer runs where an error of it
+//! would jump over Rust's frames.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mlua::{HookTriggers, Lua, Result, VmState};
+use model::transaction::Aborted;
+
+use crate::clock::Clock;
+use crate::limits::{Limit, MAX_CACHE_BYTES, MAX_MEMORY_BYTES};
+
+/// Most instructions between two checks.
+const MAX_INTERVAL: usize = 16;
+
+/// Most bytes that the instructions between two checks could go through, if each used all the
+/// memory of the script.
+const INTERVAL_BYTES: usize = 1024 * 1024;
+
+/// Between two checks, the memory of a script may grow by this factor, and by `GROWTH_BYTES`.
+const GROWTH_FACTOR: usize = 16;
+const GROWTH_BYTES: usize = 1024 * 1024;
+
+/// Less garbage than this is not worth a collection.
+const GARBAGE_BYTES: usize = 128 * 1024;
+
+/// Between runs, collections are repeated while each frees this much.
+const SHRINK_BYTES: usize = 32 * 1024;
+
+/// What the hook and the library functions share.
+#[derive(Default)]
+pub(crate) struct Meter(Mutex<Readings>);
+
+#[derive(Default)]
+struct Readings {
+    clock: Clock,
+    /// Why the script must end. Once it is set, every check fails.
+    aborted: Option<Aborted>,
+    /// The instructions between two calls of the hook.
+    interval: usize,
+    /// The memory after the last collection between runs.
+    resting_bytes: usize,
+    /// The memory that is not the running script's.
+    base_bytes: usize,
+    /// The memory at which the running script's garbage is collected.
+    collect_at_bytes: usize,
+}
+
+impl Readings {
+    fn abort(&mut self, reason: impl Into<Aborted>) -> mlua::Error {
+        self.aborted.get_or_insert_with(|| reason.into());
+        mlua::Error::runtime("aborted")
+    }
+
+    fn spend(&mut self, steps: usize, used_bytes: usize) -> Result<()> {
+        if self.aborted.is_some() || self.clock.is_up(steps) {
+            return Err(self.abort(Limit::Time));
+        }
+        if used_bytes > MAX_MEMORY_BYTES {
+            return Err(self.abort(Limit::Memory));
+        }
+        Ok(())
+    }
+}
+
+impl Meter {
+    fn readings(&self) -> MutexGuard<'_, Readings> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn ignore_the_clock(&self) {
+        self.readings().clock = Clock::Steps(0);
+    }
+
+    pub(crate) fn ignores_the_clock(&self) -> bool {
+        matches!(self.readings().clock, Clock::Steps(_))
+    }
+
+    pub(crate) fn take_time(&self) -> Duration {
+        self.readings().clock.take()
+    }
+
+    /// Ends the script. Returns the error that unwinds it.
+    pub(crate) fn abort(&self, reason: impl Into<Aborted>) -> mlua::Error {
+        self.readings().abort(reason)
+    }
+
+    pub(crate) fn take_abort(&self) -> Option<Aborted> {
+        self.readings().aborted.take()
+    }
+
+    /// Takes charge of a new Lua state.
+    pub(crate) fn attach(&self, lua: &Lua) -> Result<()> {
+        let mut readings = self.readings();
+        (readings.interval, readings.resting_bytes) = (0, collect(lua)?);
+        Ok(())
+    }
+
+    /// Begins a run.
+    pub(crate) fn begin(&self, lua: &Lua) -> Result<()> {
+        let (mut readings, used) = (self.readings(), lua.used_memory());
+        (readings.base_bytes, readings.collect_at_bytes) = (used, next_collection(used));
+        readings.spend(1, used)
+    }
+
+    /// Whether the runs so far have left enough garbage for [`Meter::rest`].
+    pub(crate) fn wants_rest(&self, lua: &Lua) -> bool {
+        lua.used_memory() > next_collection(self.readings().resting_bytes)
+    }
+
+    /// Collects the garbage between runs. Returns whether the rest is small enough to keep.
+    pub(crate) fn rest(&self, lua: &Lua) -> Result<bool> {
+        let (mut readings, mut left) = (self.readings(), collect(lua)?);
+        // A collection only halves Lua's buffer, its stack and its table of strings.
+        let mut before = usize::MAX;
+        while left > readings.resting_bytes + SHRINK_BYTES && left + SHRINK_BYTES < before {
+            (before, left) = (left, collect(lua)?);
+        }
+        readings.resting_bytes = left;
+        Ok(left <= MAX_CACHE_BYTES)
+    }
+
+    /// Counts the work of Rust code, and checks the limits.
+    pub(crate) fn spend(&self, lua: &Lua, steps: usize) -> Result<()> {
+        self.readings().spend(steps, lua.used_memory())
+    }
+
+    /// Checks the limits before Lua's instructions go on, and sets those until the next check.
+    pub(crate) fn check(self: &Arc<Self>, lua: &Lua, steps: usize) -> Result<()> {
+        let (mut readings, mut used) = (self.readings(), lua.used_memory());
+        readings.spend(steps, used)?;
+        if used > readings.collect_at_bytes {
+            used = collect(lua)?;
+            // The garbage of earlier runs is gone, too.
+            readings.base_bytes = readings.base_bytes.min(readings.resting_bytes);
+            readings.collect_at_bytes = next_collection(used);
+        }
+        let own = used.saturating_sub(readings.base_bytes);
+        // Lua's table of all strings may double at any time.
+        let growth = own * GROWTH_FACTOR + GROWTH_BYTES + readings.base_bytes / 2;
+        lua.set_memory_limit(MAX_MEMORY_BYTES.min(used + growth))?;
+
+        let interval = (INTERVAL_BYTES / own.max(1)).clamp(1, MAX_INTERVAL);
+        if interval != readings.interval {
+            readings.interval = interval;
+            let meter = Arc::clone(self);
+            let triggers = HookTriggers::new().every_nth_instruction(interval as u32);
+            lua.set_global_hook(triggers, move |lua, _| {
+                meter.check(lua, interval).map(|()| VmState::Continue)
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// Lets Rust code allocate freely until the next [`Meter::check`]. It must call [`Meter::spend`]
+/// instead. Without a limit, mlua needs no protected call for each string and table.
+pub(crate) fn lift_memory_limit(lua: &Lua) -> Result<()> {
+    lua.set_memory_limit(0).map(drop)
+}
+
+/// Returns the memory that is left.
+fn collect(lua: &Lua) -> Result<usize> {
+    let limit = lua.set_memory_limit(0)?;
+    let result = lua.gc_collect();
+    // A collection restarts the collector.
+    lua.gc_stop();
+    lua.set_memory_limit(limit)?;
+    result.map(|()| lua.used_memory())
+}
+
+fn next_collection(used_bytes: usize) -> usize {
+    (used_bytes + used_bytes.max(GARBAGE_BYTES)).min(used_bytes.midpoint(MAX_MEMORY_BYTES))
+}

@@ -1,0 +1,234 @@
+//! What the library functions in Rust share: arguments, errors and the count of their work.
+
+use std::cell::Cell;
+use std::fmt::Display;
+use std::sync::Arc;
+
+use mlua::{Error, Function, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
+
+use crate::limits::{Limit, MAX_NESTING, MAX_STRING_BYTES};
+use crate::meter::{Meter, lift_memory_limit};
+use crate::numbers;
+
+/// The name of a script's source in error messages.
+pub(crate) const SCRIPT_NAME: &str = "user_script";
+
+/// The limits are checked after so many steps.
+const STEPS_PER_CHECK: usize = 256;
+
+/// Copying so many bytes counts as a step.
+const BYTES_PER_STEP: usize = 256;
+
+/// Most results of a function. mlua can refer to 8,000 values at a time.
+const MAX_RESULTS: usize = 7_000;
+
+/// Work in Rust on behalf of a script.
+pub(crate) struct Native<'a> {
+    pub(crate) lua: &'a Lua,
+    pub(crate) meter: &'a Arc<Meter>,
+    pub(crate) arguments: MultiValue,
+    name: &'static str,
+    /// The steps that the meter does not know of yet.
+    steps: Cell<usize>,
+}
+
+impl<'a> Native<'a> {
+    /// Does `work`, then hands the control back to the meter.
+    pub(crate) fn run<T>(
+        (lua, meter): (&'a Lua, &'a Arc<Meter>),
+        name: &'static str,
+        arguments: MultiValue,
+        work: impl FnOnce(&Native<'_>) -> Result<T>,
+    ) -> Result<T> {
+        lift_memory_limit(lua)?;
+        let steps = Cell::new(1 + arguments.len());
+        let native = Native { lua, meter, arguments, name, steps };
+        let result = work(&native);
+        meter.check(lua, native.steps.get())?;
+        result
+    }
+
+    /// Counts work. Every loop whose length a script chooses must call this.
+    #[inline]
+    pub(crate) fn spend(&self, steps: usize) -> Result<()> {
+        self.steps.set(self.steps.get() + steps);
+        if self.steps.get() < STEPS_PER_CHECK {
+            return Ok(());
+        }
+        self.meter.spend(self.lua, self.steps.take())
+    }
+
+    /// Counts the work of going through so many bytes.
+    pub(crate) fn spend_bytes(&self, bytes: usize) -> Result<()> {
+        self.spend(1 + bytes / BYTES_PER_STEP)
+    }
+
+    /// Checks the length of a string before it is made.
+    pub(crate) fn allow(&self, bytes: usize) -> Result<()> {
+        if bytes > MAX_STRING_BYTES { Err(self.meter.abort(Limit::Memory)) } else { Ok(()) }
+    }
+
+    /// Appends to a string in the making.
+    pub(crate) fn append(&self, out: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
+        self.allow(out.len() + bytes.len())?;
+        out.extend_from_slice(bytes);
+        self.spend_bytes(bytes.len())
+    }
+
+    /// Appends to the results of the function.
+    pub(crate) fn add_result(&self, results: &mut MultiValue, value: Value) -> Result<()> {
+        results.push_back(value);
+        if results.len() > MAX_RESULTS { Err(self.error("too many results")) } else { Ok(()) }
+    }
+
+    /// Visits the keys and values of a table.
+    pub(crate) fn for_each(
+        &self,
+        table: &Table,
+        mut visit: impl FnMut(Value, Value) -> Result<()>,
+    ) -> Result<()> {
+        table.for_each(|key, value| self.spend(1).and_then(|()| visit(key, value)))?;
+        // Even an empty table may have a million empty slots.
+        self.meter.spend(self.lua, self.steps.take())
+    }
+
+    /// The number of a table's entries and, if all keys are positive integers, the greatest.
+    pub(crate) fn shape(&self, table: &Table) -> Result<(usize, Option<usize>)> {
+        let (mut entries, mut greatest) = (0, Some(0));
+        self.for_each(table, |key, _| {
+            let index = key.as_usize().filter(|index| *index > 0);
+            (entries, greatest) = (entries + 1, greatest.zip(index).map(|(a, b)| a.max(b)));
+            Ok(())
+        })?;
+        Ok((entries, greatest))
+    }
+
+    pub(crate) fn new_string(&self, bytes: impl AsRef<[u8]>) -> Result<Value> {
+        self.spend_bytes(bytes.as_ref().len())?;
+        self.lua.create_string(bytes).map(Value::String)
+    }
+
+    /// A table with one field.
+    pub(crate) fn new_record(&self, name: &str, value: Value) -> Result<Value> {
+        self.lua.create_table_from([(name, value)]).map(Value::Table)
+    }
+
+    /// An error that the script may catch. It names the script's line.
+    pub(crate) fn error(&self, text: impl Display) -> Error {
+        match script_line(self.lua) {
+            Some(line) => Error::runtime(format!("{SCRIPT_NAME}:{line}: {text}")),
+            None => Error::runtime(text),
+        }
+    }
+
+    pub(crate) fn bad_argument(&self, position: usize, why: impl Display) -> Error {
+        self.error(format_args!("bad argument #{position} to '{}' ({why})", self.name))
+    }
+
+    fn wrong_type(&self, position: usize, expected: &str) -> Error {
+        let found = self.arguments.get(position - 1).map_or("no value", type_name);
+        self.bad_argument(position, format_args!("{expected} expected, got {found}"))
+    }
+
+    /// An argument, or nil. The first has position 1.
+    pub(crate) fn value(&self, position: usize) -> &Value {
+        self.arguments.get(position - 1).unwrap_or(&Value::Nil)
+    }
+
+    pub(crate) fn string(&self, position: usize) -> Result<LuaString> {
+        self.text_of(self.value(position))?.ok_or_else(|| self.wrong_type(position, "string"))
+    }
+
+    /// A string, or a number as Lua prints it.
+    pub(crate) fn text_of(&self, value: &Value) -> Result<Option<LuaString>> {
+        match value {
+            Value::String(string) => Ok(Some(string.clone())),
+            Value::Integer(_) | Value::Number(_) => self.lua.coerce_string(value.clone()),
+            _ => Ok(None),
+        }
+    }
+
+    pub(crate) fn number(&self, position: usize) -> Result<f64> {
+        let number = match self.value(position) {
+            value @ Value::String(string) => {
+                self.spend(string.as_bytes().len() / 16)?;
+                self.lua.coerce_number(value.clone())?
+            }
+            value => as_number(value),
+        };
+        number.ok_or_else(|| self.wrong_type(position, "number"))
+    }
+
+    pub(crate) fn integer(&self, position: usize) -> Result<i64> {
+        self.number(position).map(numbers::truncated)
+    }
+
+    pub(crate) fn integer_or(&self, position: usize, default: i64) -> Result<i64> {
+        if self.value(position).is_nil() { Ok(default) } else { self.integer(position) }
+    }
+
+    pub(crate) fn table(&self, position: usize) -> Result<&Table> {
+        self.value(position).as_table().ok_or_else(|| self.wrong_type(position, "table"))
+    }
+}
+
+/// A table to which functions are added.
+pub(crate) struct Library<'a> {
+    pub(crate) lua: &'a Lua,
+    pub(crate) meter: &'a Arc<Meter>,
+    pub(crate) table: Table,
+}
+
+impl Library<'_> {
+    /// Adds a function. Its result must be a finished Lua value: see [`Native::new_string`].
+    pub(crate) fn add<T: IntoLuaMulti>(
+        &self,
+        name: &'static str,
+        work: impl Fn(&Native<'_>) -> Result<T> + Send + 'static,
+    ) -> Result<()> {
+        let meter = Arc::clone(self.meter);
+        let function: Function = self.lua.create_function(move |lua, arguments| {
+            Native::run((lua, &meter), name, arguments, &work)
+        })?;
+        self.table.raw_set(name, function)
+    }
+}
+
+/// mlua tells whole numbers from others, although Lua 5.1 does not.
+pub(crate) fn as_number(value: &Value) -> Option<f64> {
+    match *value {
+        Value::Integer(number) => Some(number as f64),
+        Value::Number(number) => Some(number),
+        _ => None,
+    }
+}
+
+/// What Lua's `type` returns.
+pub(crate) fn type_name(value: &Value) -> &'static str {
+    match value {
+        Value::Integer(_) => "number",
+        Value::LightUserData(_) => "userdata",
+        other => other.type_name(),
+    }
+}
+
+/// The line at which the script is. `None` if it has left by a tail call.
+pub(crate) fn script_line(lua: &Lua) -> Option<usize> {
+    // Above it are a few functions of the sandbox, and one for each table that is being visited.
+    let frames = (0..MAX_NESTING + 8).map_while(|level| {
+        lua.inspect_stack(level, |frame| {
+            frame
+                .current_line()
+                .filter(|_| frame.source().short_src.as_deref() == Some(SCRIPT_NAME))
+        })
+    });
+    frames.flatten().next()
+}
+
+/// The error that a Rust function has returned, without what mlua has put around it.
+pub(crate) fn cause(error: &Error) -> &Error {
+    match error {
+        Error::CallbackError { cause: inner, .. } => cause(inner),
+        other => other,
+    }
+}

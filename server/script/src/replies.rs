@@ -1,0 +1,153 @@
+//! Converts the replies of commands to Lua's values, and the result of a script to a reply.
+//!
+//! | reply | in Lua | after `redis.setresp(3)` |
+//! | --- | --- | --- |
+//! | status, error | `{ok = text}`, `{err = text}` | the same |
+//! | nil | `false` | `nil` |
+//! | map, set | an array | `{map = {name = value}}`, `{set = {member = true}}` |
+
+use mlua::{Result, Table, Value};
+use model::limits::{MAX_FORWARDED_REPLY_BYTES, MAX_REPLY_DEPTH};
+use model::transaction::Reply;
+
+use crate::limits::Limit;
+use crate::native::{Native, as_number};
+use crate::numbers;
+
+pub(crate) fn to_lua(native: &Native<'_>, reply: &Reply, is_resp3: bool) -> Result<Value> {
+    let convert = |part: &Reply| to_lua(native, part, is_resp3);
+    let array = |length, parts: &mut dyn Iterator<Item = &Reply>| {
+        let table = native.lua.create_table_with_capacity(length, 0)?;
+        for (index, part) in parts.enumerate() {
+            table.raw_seti(index + 1, convert(part)?)?;
+        }
+        Ok(Value::Table(table))
+    };
+    native.spend(1)?;
+    match reply {
+        Reply::Integer(number) => Ok(Value::Number(*number as f64)),
+        Reply::Status(text) => native.new_record("ok", native.new_string(text)?),
+        Reply::Error(text) => native.new_record("err", native.new_string(text)?),
+        Reply::Nil | Reply::NilArray if is_resp3 => Ok(Value::Nil),
+        Reply::Nil | Reply::NilArray => Ok(Value::Boolean(false)),
+        Reply::Boolean(is_true) if is_resp3 => Ok(Value::Boolean(*is_true)),
+        Reply::Boolean(is_true) => Ok(Value::Integer((*is_true).into())),
+        Reply::Double(text) if is_resp3 => {
+            let number = String::from_utf8_lossy(text).parse().unwrap_or(f64::NAN);
+            native.new_record("double", Value::Number(number))
+        }
+        Reply::Text(text) if is_resp3 => {
+            let fields =
+                [("format", native.new_string("txt")?), ("string", native.new_string(text)?)];
+            let table = native.lua.create_table_from(fields)?;
+            native.new_record("verbatim_string", Value::Table(table))
+        }
+        Reply::Bulk(bytes) | Reply::Double(bytes) | Reply::Text(bytes) => native.new_string(bytes),
+        Reply::Set(members) if is_resp3 => {
+            let table = native.lua.create_table()?;
+            members.iter().try_for_each(|member| table.raw_set(convert(member)?, true))?;
+            native.new_record("set", Value::Table(table))
+        }
+        Reply::Map(pairs) if is_resp3 => {
+            let table = native.lua.create_table()?;
+            pairs.iter().try_for_each(|(name, it)| table.raw_set(convert(name)?, convert(it)?))?;
+            native.new_record("map", Value::Table(table))
+        }
+        Reply::Array(parts) | Reply::Set(parts) => array(parts.len(), &mut parts.iter()),
+        Reply::Map(pairs) => {
+            array(2 * pairs.len(), &mut pairs.iter().flat_map(|(name, value)| [name, value]))
+        }
+    }
+}
+
+/// No metamethod is called, so the script cannot run any more.
+pub(crate) fn from_lua(native: &Native<'_>, value: &Value, is_resp3: bool) -> Result<Reply> {
+    Conversion { native, is_resp3, bytes: 0 }.value(value, 0)
+}
+
+struct Conversion<'a> {
+    native: &'a Native<'a>,
+    is_resp3: bool,
+    /// The size of the reply so far. A small table may stand for a huge one: `t = {t, t}`.
+    bytes: usize,
+}
+
+impl Conversion<'_> {
+    fn value(&mut self, value: &Value, depth: usize) -> Result<Reply> {
+        let reply = match value {
+            Value::Boolean(is_true) if self.is_resp3 => Reply::Boolean(*is_true),
+            Value::Boolean(true) => Reply::Integer(1),
+            Value::Integer(number) => Reply::Integer(*number),
+            Value::Number(number) => Reply::Integer(numbers::truncated(*number)),
+            Value::String(string) => Reply::bulk(string.as_bytes()),
+            Value::Table(table) => match scalar(table)? {
+                Some(reply) => reply,
+                None => return self.collection(table, depth + 1),
+            },
+            _ => Reply::Nil,
+        };
+        self.count(reply.bytes())?;
+        Ok(reply)
+    }
+
+    fn count(&mut self, bytes: usize) -> Result<()> {
+        self.bytes += bytes;
+        if self.bytes > MAX_FORWARDED_REPLY_BYTES {
+            return Err(self.native.meter.abort(Limit::ReplySize));
+        }
+        self.native.spend_bytes(bytes)
+    }
+
+    fn collection(&mut self, table: &Table, depth: usize) -> Result<Reply> {
+        if depth > MAX_REPLY_DEPTH {
+            return Err(self.native.meter.abort(Limit::ReplyDepth));
+        }
+        self.native.spend(8)?;
+        self.count(Reply::Nil.bytes())?;
+        if let Value::Table(map) = table.raw_get("map")? {
+            let mut pairs = Vec::new();
+            self.native.for_each(&map, |name, value| {
+                pairs.push((self.value(&name, depth)?, self.value(&value, depth)?));
+                Ok(())
+            })?;
+            return Ok(Reply::Map(pairs));
+        }
+        let mut parts = Vec::new();
+        if let Value::Table(set) = table.raw_get("set")? {
+            self.native.for_each(&set, |member, _| {
+                parts.push(self.value(&member, depth)?);
+                Ok(())
+            })?;
+            return Ok(Reply::Set(parts));
+        }
+        loop {
+            match table.raw_get(parts.len() + 1)? {
+                Value::Nil => return Ok(Reply::Array(parts)),
+                part => parts.push(self.value(&part, depth)?),
+            }
+        }
+    }
+}
+
+/// The reply for a table that stands for a single value.
+fn scalar(table: &Table) -> Result<Option<Reply>> {
+    if let Value::String(text) = table.raw_get("err")? {
+        return Ok(Some(Reply::error(&*text.as_bytes())));
+    }
+    if let Value::String(text) = table.raw_get("ok")? {
+        let blank = |byte: &u8| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte };
+        return Ok(Some(Reply::Status(text.as_bytes().iter().map(blank).collect())));
+    }
+    if let Some(number) = as_number(&table.raw_get("double")?) {
+        return Ok(Some(Reply::Double(numbers::shortest(number).into())));
+    }
+    if let Value::String(digits) = table.raw_get("big_number")? {
+        return Ok(Some(Reply::bulk(digits.as_bytes())));
+    }
+    if let Value::Table(verbatim) = table.raw_get("verbatim_string")?
+        && let Value::String(text) = verbatim.raw_get("string")?
+    {
+        return Ok(Some(Reply::Text(text.as_bytes().to_vec().into())));
+    }
+    Ok(None)
+}

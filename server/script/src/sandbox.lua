@@ -1,0 +1,204 @@
+-- Builds the globals of scripts from Lua's own and from the libraries in Rust. Returns the
+-- read-only view that scripts get, and the table behind it.
+--
+-- A function is listed here only if its time is at most linear in the memory that it is given.
+
+local helpers = ...
+local caught, spend_moves, next_match = helpers.caught, helpers.spend_moves, helpers.next_match
+local error, type, select, tonumber, tostring = error, type, select, tonumber, tostring
+local pcall, rawget, rawset, setmetatable, unpack = pcall, rawget, rawset, setmetatable, unpack
+local sub, format, gsub, concat = string.sub, string.format, string.gsub, table.concat
+local insert, remove, sort = table.insert, table.remove, table.sort
+local foreach, foreachi = table.foreach, table.foreachi
+
+local globals = {
+  _VERSION = _VERSION, assert = assert, error = error, getmetatable = getmetatable,
+  ipairs = ipairs, next = next, pairs = pairs, rawequal = rawequal, select = select,
+  setmetatable = setmetatable, tonumber = tonumber, type = type,
+}
+
+-- Read-only tables
+
+local READ_ONLY = "Attempt to modify a readonly table"
+
+-- For each view, the table that it shows. A view itself is empty.
+local shown = {}
+
+local function refuse() error(READ_ONLY, 2) end
+
+local function view(contents)
+  local result = setmetatable({}, { __index = contents, __newindex = refuse, __metatable = false })
+  shown[result] = contents
+  return result
+end
+
+function globals.rawget(t, key) return (rawget(shown[t] or t, key)) end
+
+function globals.rawset(t, key, value)
+  if shown[t] then error(READ_ONLY, 0) end
+  return (rawset(t, key, value))
+end
+
+-- Errors. `caught` raises again if the script has exceeded a limit.
+
+-- Lua's own pcall and xpcall reserve no room for many results, and a debug build asserts on that.
+-- So they get one result only.
+local function pack(...) return { count = select("#", ...), ... } end
+local function packed_call(body, ...) return pack(body(...)) end
+
+function helpers.with_one_result(script)
+  return function() return (script()) end
+end
+
+function globals.pcall(...)
+  local is_ok, result = pcall(packed_call, ...)
+  if is_ok then return true, unpack(result, 1, result.count) end
+  result = caught(result)
+  local text = type(result) == "table" and rawget(result, "err")
+  return false, type(text) == "string" and text or result
+end
+
+-- The handler runs after the stack is unwound. Lua's own xpcall would run it inside of the hook
+-- that has raised the error, where no other hook can end it.
+function globals.xpcall(body, handler)
+  local is_ok, result = pcall(packed_call, body)
+  if is_ok then return true, unpack(result, 1, result.count) end
+  is_ok, result = pcall(packed_call, handler, caught(result))
+  if is_ok then return false, result[1] end
+  return false, caught(result)
+end
+
+local redis, protected = redis, helpers.protected
+
+function redis.pcall(...) return (redis.call(protected, ...)) end
+
+-- What would tell of addresses, or of other scripts
+
+-- Tables and functions are numbered in each run. KEYS is new in each, so it marks the numbering.
+local numbers, count = {}, 0
+
+function globals.tostring(...)
+  local text, kind = tostring(...), type((...))
+  if kind ~= "table" and kind ~= "function" then return text end
+  if type(text) ~= "string" or sub(text, 1, #kind + 4) ~= kind .. ": 0x" then return text end
+  if not numbers[globals.KEYS] then
+    numbers, count = setmetatable({ [globals.KEYS] = 0 }, { __mode = "k" }), 0
+  end
+  local value = ...
+  if not numbers[value] then
+    count = count + 1
+    numbers[value] = count
+  end
+  return format("%s: 0x%08x", kind, numbers[value])
+end
+
+function globals.collectgarbage() return 0 end
+
+-- Tables. Lua's functions count in C's int, and `#t` can be a billion for a table of 30 entries.
+
+local function is_index(number) return number > -2^30 and number < 2^30 end
+
+function globals.unpack(t, first, last)
+  if type(t) == "table" then
+    local from, to = tonumber(first) or 1, tonumber(last) or #t
+    if not (is_index(from) and is_index(to)) then error("too many results to unpack") end
+  end
+  return unpack(t, first, last)
+end
+
+local function before_moves(t, position)
+  position = tonumber(position)
+  if type(t) ~= "table" or not position then return end
+  if not is_index(position) then error("position out of bounds") end
+  if #t - position > 100 then spend_moves(#t - position) end
+end
+
+function table.insert(t, ...)
+  if shown[t] then error(READ_ONLY, 0) end
+  if select("#", ...) > 1 then before_moves(t, (...)) end
+  insert(t, ...)
+end
+
+function table.remove(t, position)
+  if position then before_moves(t, position) end
+  return remove(t, position)
+end
+
+-- The hook runs only in Lua functions, so each callback goes through one.
+local function hooked(callback)
+  if type(callback) ~= "function" then return callback end
+  return function(a, b) return (callback(a, b)) end
+end
+
+local function is_less(a, b) return a < b end
+
+function table.sort(t, order) sort(t, order == nil and is_less or hooked(order)) end
+function table.foreach(t, visit) return foreach(t, hooked(visit)) end
+function table.foreachi(t, visit) return foreachi(t, hooked(visit)) end
+
+-- Patterns. `next_match` returns the first and last position of a match, then its captures.
+
+function string.gmatch(text, pattern)
+  text, pattern = helpers.gmatch(text, pattern)
+  local position = 1
+  local function advance(first, last, ...)
+    if not first then return end
+    position = last < first and first + 1 or last + 1
+    return ...
+  end
+  return function() return advance(next_match(text, pattern, position, false)) end
+end
+
+local function replace(with, first, last, ...)
+  if not first then return end
+  if type(with) == "table" then return first, last, with[(...)] end
+  return first, last, (with(...))
+end
+
+function string.gsub(text, pattern, with, most)
+  if type(with) ~= "table" and type(with) ~= "function" then
+    return gsub(text, pattern, with, most)
+  end
+  text, pattern, most = helpers.gsub(text, pattern, with, most)
+  local is_anchored = sub(pattern, 1, 1) == "^"
+  local parts, matches, copied, position = {}, 0, 0, 1
+  while matches < most do
+    local first, last, new = replace(with, next_match(text, pattern, position, true))
+    if not first then break end
+    if new then
+      if type(new) ~= "string" and type(new) ~= "number" then
+        error("invalid replacement value (a " .. type(new) .. ")")
+      end
+      parts[#parts + 1] = sub(text, copied + 1, first - 1)
+      parts[#parts + 1] = new
+      copied = last
+    end
+    matches, position = matches + 1, last < first and first + 1 or last + 1
+    if is_anchored then break end
+  end
+  parts[#parts + 1] = sub(text, copied + 1)
+  return concat(parts), matches
+end
+
+-- Printing one number can take ten microseconds.
+function string.format(...)
+  if select("#", ...) > 1000 then error("too many arguments to 'format'") end
+  return format(...)
+end
+
+string.gfind, string.dump = string.gmatch, nil
+
+-- The whole
+
+local libraries = { "bit", "cjson", "cmsgpack", "math", "redis", "string", "struct", "table" }
+for _, name in ipairs(libraries) do globals[name] = view(_G[name]) end
+getmetatable("").__metatable = view { __index = globals.string }
+
+globals._G = view(globals)
+setmetatable(globals, {
+  __index = function(_, name)
+    name = type(name) == "string" and name or type(name)
+    error("Script attempted to access nonexistent global variable '" .. name .. "'", 2)
+  end,
+})
+return globals._G, globals

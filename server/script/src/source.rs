@@ -1,0 +1,33 @@
+//! Refuses sources that could take long to compile.
+//!
+//! Lua's compiler is quadratic in two places. It walks a list of jumps for each branch that joins
+//! the list, and it walks the variables in scope for each name. Counting words gives an upper bound
+//! for both. Words in comments and strings count, too.
+
+use crate::limits::{Limit, MAX_SOURCE_BYTES};
+
+/// Most steps of those walks. Each takes a nanosecond or two.
+const MAX_WALK_STEPS: usize = 32_000_000;
+
+/// Lua's limit of local variables in one function.
+const FUNCTION_VARIABLES: usize = 200;
+
+pub(crate) fn check(source: &[u8]) -> Result<(), Limit> {
+    if source.len() > MAX_SOURCE_BYTES {
+        return Err(Limit::Source);
+    }
+    let (mut words, mut branches, mut functions) = (0, 0, 1);
+    let mut variables = memchr::memchr_iter(b',', source).count();
+    for word in source.split(|byte| !byte.is_ascii_alphabetic()).filter(|word| !word.is_empty()) {
+        match word {
+            b"and" | b"or" | b"if" | b"elseif" | b"while" | b"until" | b"break" => branches += 1,
+            b"function" => (functions, variables) = (functions + 1, variables + 2),
+            b"local" | b"for" => variables += 4,
+            _ => words += 1,
+        }
+    }
+    // A name may have no letter.
+    words += memchr::memchr_iter(b'_', source).count();
+    let steps = branches * branches + words * variables.min(functions * FUNCTION_VARIABLES);
+    if steps > MAX_WALK_STEPS { Err(Limit::Complexity) } else { Ok(()) }
+}

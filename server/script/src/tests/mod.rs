@@ -1,0 +1,99 @@
+//! Runs scripts against a few fake commands.
+
+mod hostile;
+mod libraries;
+mod redis;
+
+use bytes::Bytes;
+use model::transaction::{Aborted, Interpreter, Reply, Script};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+
+use crate::Scripts;
+
+/// Counts steps, so that no result depends on the speed of the machine.
+fn scripts() -> Scripts {
+    let mut scripts = Scripts::default();
+    scripts.ignore_the_clock();
+    scripts
+}
+
+fn sha(source: &[u8]) -> String {
+    let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, source);
+    hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn command(words: &[Bytes]) -> Result<Reply, Aborted> {
+    Ok(match &*words[0] {
+        b"echo" => Reply::Array(words[1..].iter().cloned().map(Reply::Bulk).collect()),
+        b"set" => Reply::OK,
+        b"get" => Reply::Nil,
+        b"incr" => Reply::Integer(42),
+        b"hgetall" => Reply::Map(vec![(Reply::bulk("f"), Reply::bulk("v"))]),
+        b"info" => Reply::Text("lines".into()),
+        b"abort" => return Err(Aborted(Reply::fixed_error("ERR too much, not executed"))),
+        _ => Reply::fixed_error("WRONGTYPE no"),
+    })
+}
+
+/// Runs a script within the current transaction.
+fn run_within(scripts: &mut Scripts, source: &[u8], arguments: &[Bytes]) -> Result<Reply, Aborted> {
+    let script = Script { sha: &sha(source), source, keys: &["k".into()], arguments };
+    scripts.run(script, &mut command)
+}
+
+/// Runs a script as a transaction of its own. Returns its reply as text, or `!` and why it was
+/// aborted. The end of an error, which names the script and its line, is cut down to `@line`.
+fn run(scripts: &mut Scripts, source: &str) -> String {
+    let result = run_within(scripts, source.as_bytes(), &["a".into(), "7".into()]);
+    scripts.take_time();
+    match result {
+        Ok(reply) => {
+            let end = format!(" script: {}, on @user_script:", sha(source.as_bytes()));
+            show(&reply).replace(&end, " @")
+        }
+        Err(Aborted(error)) => format!("!{}", show(&error)),
+    }
+}
+
+fn show(reply: &Reply) -> String {
+    let text = |bytes: &Bytes| -> String {
+        let character = |byte: &u8| match byte {
+            b' '..=b'~' => char::from(*byte).to_string(),
+            _ => format!("<{byte:02x}>"),
+        };
+        bytes.iter().map(character).collect()
+    };
+    let list = |parts: &[Reply]| Vec::from_iter(parts.iter().map(show)).join(" ");
+    match reply {
+        Reply::Status(bytes) => format!("+{}", text(bytes)),
+        Reply::Error(bytes) => format!("-{}", text(bytes)),
+        Reply::Integer(number) => number.to_string(),
+        Reply::Bulk(bytes) => format!("'{}'", text(bytes)),
+        Reply::Nil | Reply::NilArray => "nil".to_owned(),
+        Reply::Boolean(is_true) => is_true.to_string(),
+        Reply::Double(bytes) => format!(",{}", text(bytes)),
+        Reply::Text(bytes) => format!("={}", text(bytes)),
+        Reply::Array(parts) => format!("[{}]", list(parts)),
+        Reply::Set(parts) => format!("~[{}]", list(parts)),
+        Reply::Map(pairs) => {
+            let pairs = pairs.iter().map(|(name, value)| format!("{}:{}", show(name), show(value)));
+            format!("{{{}}}", Vec::from_iter(pairs).join(" "))
+        }
+    }
+}
+
+/// Runs cases of the form `script => result`, one on each line, in one interpreter. A line may go
+/// on in the next, which then begins with `=>`.
+#[track_caller]
+fn check(cases: &str) {
+    let (mut scripts, mut wrong) = (scripts(), Vec::new());
+    let lines = Vec::from_iter(cases.trim().lines().map(str::trim));
+    for case in lines.join("\n").replace("\n=>", " =>").lines() {
+        let (source, expected) = case.split_once(" => ").expect(case);
+        let found = run(&mut scripts, source);
+        if found != expected {
+            wrong.push(format!("{source}\n   found {found}\nexpected {expected}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
