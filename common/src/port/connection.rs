@@ -22,7 +22,7 @@ use super::large_requests::LargeRequests;
 use super::reply_side::ReplySide;
 use super::request_side::RequestSide;
 use super::{ClientAddress, KEEP_BYTES, PortConfig, Service};
-use crate::protocol::{BatchEnd, Codec, Notice, Parsed, Protocol};
+use crate::protocol::{BatchEnd, Codec, Login, Notice, Parsed, Protocol};
 use crate::telemetry::{audit, log_levels};
 
 /// The pause before the answer to a wrong password. It keeps clients from trying many over one
@@ -49,6 +49,8 @@ pub(super) struct Connection<C> {
     ends_process: bool,
     /// The cluster's settings are known to admit this client.
     is_confirmed: bool,
+    /// The batch refuses a password only because these settings, with their users, are not known.
+    awaits_users: bool,
 }
 
 /// A request that does not belong to the batch before it.
@@ -101,6 +103,7 @@ impl<C: Codec> Connection<C> {
             out: BytesMut::new(),
             ends_process: false,
             is_confirmed: false,
+            awaits_users: false,
         }
     }
 
@@ -176,7 +179,7 @@ impl<C: Codec> Connection<C> {
                 Parsed::Broken => break Next::Close,
                 Parsed::Request(request) if self.gate.is_open() => request,
                 Parsed::Request(request) => self.gate.pass(&mut self.codec, request),
-                Parsed::Login(login) => self.gate.log_in(&mut self.codec, &login),
+                Parsed::Login(login) => self.log_in(&login),
                 Parsed::Shutdown { understood } => self.shut_down(understood),
             };
             let (ids, taken) = (self.codec.ids(), taken.max(made_bytes(&request)));
@@ -196,6 +199,16 @@ impl<C: Codec> Connection<C> {
             }
         };
         (next, bytes)
+    }
+
+    /// Handles a step of a login. Redis clients give up when their password is refused. So that waits
+    /// for the cluster's settings, as a request for data does.
+    fn log_in(&mut self, login: &Login) -> Request {
+        self.awaits_users |= !self.is_confirmed
+            && self.gate.is_open()
+            && self.protocol == Protocol::Resp
+            && matches!(login, Login::Password { .. });
+        self.gate.log_in(&mut self.codec, login)
     }
 
     /// Handles a `shutdown`. It takes effect at the end of the connection, after the requests before
@@ -242,16 +255,17 @@ impl<C: Codec> Connection<C> {
     }
 
     /// Lets requests for data wait until the node knows the cluster's settings, or their time is up.
-    /// Breaks if these settings do not admit the client.
+    /// Breaks if these settings do not admit the client, or if a login has waited in vain.
     async fn await_settings(&mut self, ends: &CancellationToken) -> ControlFlow<()> {
-        let access = &self.config.access;
-        if !access.is_confirmed() && needs_data(&self.requests) {
+        let (access, awaits_users) = (&self.config.access, std::mem::take(&mut self.awaits_users));
+        if !access.is_confirmed() && (awaits_users || needs_data(&self.requests)) {
             let left = self.config.answer_within.saturating_sub(self.client.waited(true));
             ends.run_until_cancelled(tokio::time::timeout(left, access.confirmed())).await;
         }
         // In this order: the settings close connections before they count as confirmed.
         self.is_confirmed = access.is_confirmed();
-        if ends.is_cancelled() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        let has_ended = ends.is_cancelled() || (awaits_users && !self.is_confirmed);
+        if has_ended { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
 
     /// Whether a request with these ids belongs to the current batch. Either all requests of a

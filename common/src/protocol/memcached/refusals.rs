@@ -81,7 +81,10 @@ mod tests {
         for &(text, refusal) in TEXTS {
             let by_end = match refusal {
                 Refusal::OutcomeUnknown | Refusal::SessionOver => Some(Refusal::OutcomeUnknown),
-                Refusal::TooLarge | Refusal::OutOfMemory | Refusal::ReplyTooLarge => None,
+                Refusal::TooLarge
+                | Refusal::OutOfMemory
+                | Refusal::ReplyTooLarge
+                | Refusal::NotUpgraded => None,
                 _ => Some(Refusal::NoLeader),
             };
             assert_eq!(refusal_of(text.as_bytes()), Some(refusal), "{text}");

@@ -10,7 +10,7 @@ use model::transaction::commands::NO_PERMISSION;
 use model::transaction::{Reply, ReplyForm, Scope};
 
 use super::dispatch::{Resp, State};
-use super::login::{NO_AUTH, WRONG_PASSWORD};
+use super::login::{NO_AUTH, NO_PASSWORD, WRONG_PASSWORD};
 use super::multi::Awaited;
 use super::parse::{Limits, Parser, Step};
 use super::{encode, scan};
@@ -102,6 +102,7 @@ impl Codec for Resp {
         let reply = match notice {
             Notice::LoggedIn => std::mem::take(&mut state.greeting).apply(&mut state.profile),
             Notice::LoggedOut => Reply::status("RESET"),
+            Notice::NoLogins if !state.greeting.names_user() => NO_PASSWORD,
             Notice::LoginFailed | Notice::LoginMethods | Notice::NoLogins => WRONG_PASSWORD,
             Notice::NotPermitted | Notice::NoShutdown | Notice::BadShutdown => NO_PERMISSION,
             Notice::Refused(why) => encode::refusal(why),

@@ -7,7 +7,7 @@ use model::transaction::commands::{NO_PERMISSION, Spec, wrong_arity};
 use model::transaction::{Reply, Scope, Transaction, put_single};
 
 use super::encode::replied;
-use super::login::{self, Credentials, Greeting, HELLO_NEEDS_AUTH, NO_AUTH, WRONG_PASSWORD};
+use super::login::{self, Greeting, HELLO_NEEDS_AUTH, NO_AUTH};
 use super::multi::{Awaited, Queue, Watches};
 use super::parse::{Command, Parser};
 use super::profile::{DEFAULT_USER, Profile};
@@ -266,19 +266,19 @@ impl State {
         }
         let (arguments, awaits_login) = (command.arguments(), self.max_value_bytes.is_none());
         let has_users = awaits_login || self.scope.is_some();
-        let (greeting, credentials): (_, Option<Credentials<'_>>) = match verb {
-            Verb::Auth => (Greeting::Auth, Some(login::auth(&arguments, has_users)?)),
+        let (greeting, credentials) = match verb {
+            Verb::Auth => login::auth(&arguments)?,
             _ => login::hello(&arguments)?,
         };
+        // Redis without a password has one user. Any password is right if the client names it.
+        let is_anyone = |name| !has_users && name == DEFAULT_USER && greeting.names_user();
         match credentials {
-            Some((name, password)) if has_users => {
+            Some((name, password)) if !is_anyone(name) => {
                 self.greeting = greeting;
                 let [name, password] = [name, password].map(Bytes::copy_from_slice);
                 Ok(Parsed::Login(Login::Password { name, password }))
             }
             None if awaits_login => Err(HELLO_NEEDS_AUTH),
-            // Redis without a password has one user, for whom any password is right.
-            Some((name, _)) if name != DEFAULT_USER => Err(WRONG_PASSWORD),
             Some(_) | None => {
                 let reply = greeting.apply(&mut self.profile);
                 Ok(Parsed::Request(self.reply(&reply)))

@@ -18,19 +18,21 @@ pub(super) const HELLO_NEEDS_AUTH: Reply = Reply::fixed_error(
      protocol version at the same time",
 );
 
-const NO_PASSWORD: Reply = Reply::fixed_error(
+pub(super) const NO_PASSWORD: Reply = Reply::fixed_error(
     "ERR AUTH <password> called without any password configured for the default user. Are you \
      sure your configuration is correct?",
 );
 
 /// The name and the password of a user.
-pub(super) type Credentials<'a> = (&'a [u8], &'a [u8]);
+type Credentials<'a> = (&'a [u8], &'a [u8]);
 
 /// What `AUTH` or `HELLO` does once the login has succeeded.
 #[derive(Default, Debug)]
 pub(super) enum Greeting {
     #[default]
     Auth,
+    /// `AUTH` without the name of a user.
+    PasswordOnly,
     Hello {
         form: Option<ReplyForm>,
         name: Option<Bytes>,
@@ -38,11 +40,12 @@ pub(super) enum Greeting {
 }
 
 /// `AUTH [user] password`
-pub(super) fn auth<'a>(arguments: &[&'a [u8]], has_users: bool) -> Result<Credentials<'a>, Reply> {
+pub(super) fn auth<'a>(
+    arguments: &[&'a [u8]],
+) -> Result<(Greeting, Option<Credentials<'a>>), Reply> {
     match arguments {
-        [_] if !has_users => Err(NO_PASSWORD),
-        [password] => Ok((DEFAULT_USER, password)),
-        [user, password] => Ok((user, password)),
+        [password] => Ok((Greeting::PasswordOnly, Some((DEFAULT_USER, password)))),
+        [user, password] => Ok((Greeting::Auth, Some((user, password)))),
         _ => Err(SYNTAX_ERROR),
     }
 }
@@ -76,6 +79,10 @@ pub(super) fn hello<'a>(
 }
 
 impl Greeting {
+    pub(super) fn names_user(&self) -> bool {
+        !matches!(self, Greeting::PasswordOnly)
+    }
+
     /// Takes effect, and returns the reply.
     pub(super) fn apply(self, profile: &mut Profile) -> Reply {
         let Greeting::Hello { form, name } = self else { return Reply::OK };

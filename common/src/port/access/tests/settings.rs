@@ -61,6 +61,23 @@ async fn without_settings_a_request_fails_in_time() {
     exchange(&mut client, &gat, &format!("{refusal}MN\r\n")).await;
 }
 
+/// The client connects again after the end of its connection, but not after `WRONGPASS`.
+#[tokio::test]
+async fn no_password_of_a_redis_client_is_refused_before_the_settings_are_known() {
+    let (access, answer_within) = (Arc::<Access>::default(), Duration::from_millis(100));
+    let config = PortConfig { access: Arc::clone(&access), answer_within, ..Default::default() };
+    let running = start_with(Memory::default(), config).await;
+    access.set_settings(&Arc::default(), false);
+    let mut client = running.connect().await;
+    exchange(&mut client, "GET a\r\n", "-TRYAGAIN no leader, not executed\r\n").await;
+    exchange(&mut client, "AUTH alice secret\r\n", "").await;
+    expect_end(&mut client).await;
+    for (settings, reply) in [(Arc::default(), "-WRONGPASS"), (with_alice(), "+OK\r\n")] {
+        access.set_settings(&settings, true);
+        exchange(&mut running.connect().await, "AUTH alice secret\r\n", reply).await;
+    }
+}
+
 #[test]
 fn files_with_the_same_users_have_the_same_copy_in_one_cluster_only() {
     let copy = |text: &str, cluster| {

@@ -19,19 +19,20 @@ struct Connection {
     input: BytesMut,
     /// The server's reply to each transaction whose reply the codec reads.
     reply: Reply,
+    has_users: bool,
     is_closed: bool,
 }
 
 impl Connection {
     fn open() -> Self {
-        let mut connection = Connection::with_users();
+        let mut connection = Connection { has_users: false, ..Connection::with_users() };
         connection.codec.admit(DEFAULT_MAX_VALUE_BYTES);
         connection
     }
 
     fn with_users() -> Self {
         let (codec, input) = (Resp::before_login(), BytesMut::new());
-        Connection { codec, input, reply: numbers(&[7, 1, 0]), is_closed: false }
+        Connection { codec, input, reply: numbers(&[7, 1, 0]), has_users: true, is_closed: false }
     }
 
     /// The requests for these bytes: a transaction in words, or the reply with blanks for line ends.
@@ -58,6 +59,7 @@ impl Connection {
     fn log_in(&mut self, login: &Login) -> Request {
         match login {
             Login::End => self.codec.answer(Notice::LoggedOut, false),
+            _ if !self.has_users => self.codec.answer(Notice::NoLogins, false),
             Login::Password { name, password } if name == "shop" && password == "pw" => {
                 let request = self.codec.answer(Notice::LoggedIn, false);
                 self.codec.set_user(name, Scope { prefix: "shop/".into(), is_read_only: false });
