@@ -46,7 +46,8 @@ fn users_have_the_same_rights_as_in_memcacheds_protocol() {
 
         client.expect(&[("AUTH reader pw2", "+OK"), ("GET other", "x"), ("WATCH other", "+OK")]);
         assert!(client.ask("DEL other").starts_with("-NOPERM"));
-        assert!(client.call(&["EVAL", "redis.call('DEL', 'other')", "0"]).starts_with('-'));
+        let reply = client.call(&["EVAL", "redis.call('DEL', 'other')", "0"]);
+        assert!(reply.starts_with("-NOPERM"), "{reply}");
         let replies = ask_all(&mut client, "GET other; RESET; GET other");
         assert_eq!(replies, "x; +RESET; -NOAUTH Authentication required.");
     }

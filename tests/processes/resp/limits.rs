@@ -1,6 +1,7 @@
 //! The limits of size, of memory and of a script's time.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_COMMANDS, max_transaction_bytes};
@@ -50,7 +51,8 @@ fn the_memory_limit_decides_for_all_writes_or_none() {
         ask_all(&mut client, "MULTI; INCR n; COPY a b; COPY a c; EXEC"),
     ];
     for refusal in refusals {
-        assert!(refusal.ends_with("-OOM command not allowed when used memory > 'maxmemory'."));
+        let wanted = "-OOM command not allowed when used memory > 'maxmemory'.";
+        assert!(refusal.ends_with(wanted), "{refusal}");
     }
     client.expect(&[("EXISTS n b c", ":0")]);
     let replies = ask_all(&mut client, "MULTI; COPY a b; COPY a c; DEL a; EXEC");
@@ -66,14 +68,17 @@ fn endless_scripts_end_with_an_error_and_cause_no_election() {
     };
     let (before, lb) = (term(), cluster.lb_client());
     let script = "redis.call('SET', 'begun', 1) while true do pcall(function() end) end";
+    let is_stopped = AtomicBool::new(false);
     thread::scope(|scope| {
         for _ in 0..20 {
             scope.spawn(|| {
                 let reply = Redis::open(lb).unwrap().call(&["EVAL", script, "0"]);
-                assert!(reply.starts_with('-'), "{reply}");
+                is_stopped.fetch_or(reply.contains("the script exceeded"), Ordering::Relaxed);
+                assert!(reply.starts_with('-') && reply.contains("not executed"), "{reply}");
             });
         }
     });
+    assert!(is_stopped.into_inner(), "no script has had its turn");
     assert_eq!(term(), before);
     Redis::open(lb).unwrap().expect(&[("EXISTS begun", ":0")]);
 }
