@@ -69,7 +69,9 @@ fn with_clocks(servers: &[&str]) -> (TestCluster, Vec<Clock>) {
 fn wait_for_format_2(cluster: &TestCluster) {
     eventually("format 2", PATIENCE, || {
         let stats = cluster.connect(&cluster.leader()?).stats().map_err(|it| it.to_string())?;
-        (stats["format_version"] == "2").then_some(()).ok_or_else(|| format!("{stats:?}"))
+        (stats["format_version"] == model::version::NEWEST.to_string())
+            .then_some(())
+            .ok_or_else(|| format!("{stats:?}"))
     });
 }
 

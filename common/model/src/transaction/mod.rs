@@ -33,6 +33,8 @@ mod packing;
 mod reply;
 mod run;
 mod source;
+#[cfg(test)]
+mod tests;
 
 use bytes::Bytes;
 

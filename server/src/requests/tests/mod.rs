@@ -22,6 +22,7 @@ mod sessions;
 mod statistics;
 mod stopping;
 mod time;
+mod transactions;
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -38,7 +38,7 @@ impl Cluster {
         })
     }
 
-    fn hand_over(
+    pub(in crate::requests::tests) fn hand_over(
         &mut self,
         id: u64,
         requests: Vec<Request>,

@@ -1,10 +1,12 @@
 //! Compares the keystore with a plain map.
 
+mod databases;
 mod eviction;
 mod expiry;
 mod items;
 mod listing;
 mod locks;
+mod lookahead;
 mod marks;
 mod prefixes;
 mod restart;

@@ -1,0 +1,106 @@
+//! The binary forms: what is written is read again, and no bytes make a reader panic.
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use super::*;
+use crate::limits::DEFAULT_MAX_VALUE_BYTES;
+use crate::operation::ItemType;
+
+fn transaction(body: Bytes) -> Result<Transaction, TransactionError> {
+    Transaction::new(body, ReplyForm::Packed, DEFAULT_MAX_VALUE_BYTES)
+}
+
+fn bytes() -> impl Strategy<Value = Vec<u8>> {
+    prop::collection::vec(prop_oneof![0..6_u8, any::<u8>()], 0..40)
+}
+
+fn reply() -> impl Strategy<Value = Reply> {
+    let with_bytes = [Reply::Status, Reply::Error, Reply::Bulk, Reply::Double, Reply::Text];
+    let leaf = prop_oneof![
+        prop::sample::select(vec![Reply::OK, Reply::Nil, Reply::NilArray]),
+        any::<bool>().prop_map(Reply::Boolean),
+        any::<i64>().prop_map(Reply::Integer),
+        (0..5_usize, bytes()).prop_map(move |(kind, bytes)| with_bytes[kind](bytes.into())),
+    ];
+    leaf.prop_recursive(3, 20, 4, |part| {
+        prop_oneof![
+            prop::collection::vec(part.clone(), 0..4).prop_map(Reply::Array),
+            prop::collection::vec(part.clone(), 0..4).prop_map(Reply::Set),
+            prop::collection::vec((part.clone(), part), 0..4).prop_map(Reply::Map),
+        ]
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(35), ..ProptestConfig::default() })]
+
+    #[test]
+    fn replies_are_read_again(reply in reply()) {
+        let mut encoded = Vec::new();
+        reply.encode(&mut encoded);
+        prop_assert!(encoded.len() <= reply.bytes());
+        prop_assert_eq!(Reply::decode(&encoded[..encoded.len() - 1]), None);
+        prop_assert_eq!(Reply::decode(&encoded), Some(reply));
+    }
+
+    #[test]
+    fn effects_are_read_again(
+        (key, middle, guard) in (bytes(), bytes(), any::<Option<u64>>()),
+        (deadline_ms, flags, token, front, back) in (any::<u64>(), any::<u32>(), 1_u32.., 0_usize.., 0_usize..),
+    ) {
+        let (item_type, middle) = (ItemType::Hash, &middle[..]);
+        let put = Put { deadline_ms, item_type, flags, token, front, back, middle };
+        let edits = [Edit::Remove, Edit::Deadline(deadline_ms), Edit::Put(put)];
+        let all = edits.map(|edit| Effect { db: 16, key: &key, edit });
+        let (mut changes, mut encoded) = (Vec::new(), Vec::new());
+        all.iter().for_each(|effect| effect.encode(&mut changes));
+        let effects = Effects { guard, flushes: 1 << 16 | 2, reply: &key, changes: &changes };
+        effects.encode(&mut encoded);
+        prop_assert!(encoded.len() <= effects.encoded_bytes());
+        prop_assert_eq!(Effects::decode(&encoded), Some(effects));
+        prop_assert!(effects.iter().eq(all) && effects.flushed().eq([1, 16]));
+    }
+
+    #[test]
+    fn bodies_are_read_again(key in bytes(), since: u64, words in prop::collection::vec(bytes(), 1..4)) {
+        let unchanged = Test::Unchanged { since, existed: since % 2 == 0 };
+        let tests = [Test::Exists, Test::Missing, Test::Token(since), Test::Value(&key), unchanged];
+        let conditions = tests.map(|test| Condition { db: 15, key: &key, test });
+        let mut builder = Builder::default();
+        conditions.into_iter().for_each(|condition| builder.when(condition));
+        builder.then(&words);
+        builder.otherwise(&["get", "k"]);
+        let read = transaction(builder.body(Shape::Branch, 3)).unwrap();
+        let Parts { shape, db, mut then, otherwise, .. } = read.parts();
+        prop_assert!(read.parts().conditions().eq(conditions));
+        prop_assert!(then.next().unwrap().eq(&words));
+        prop_assert_eq!((shape, db, then.count(), otherwise.count()), (Shape::Branch, 3, 0, 1));
+    }
+
+    #[test]
+    fn any_bytes_are_read_or_refused(bytes in bytes()) {
+        let _ = (Reply::decode(&bytes), Effects::decode(&bytes).map(|it| it.iter().count()));
+        let _ = transaction(bytes.into()).map(|it| (it.keys().count(), it.is_allowed()));
+    }
+}
+
+#[test]
+fn a_transaction_over_a_limit_is_refused() {
+    let many = |commands, words: &[&[u8]]| {
+        let mut builder = Builder::default();
+        (0..commands).for_each(|_| builder.then(words));
+        transaction(builder.body(Shape::Exec, 0)).is_ok()
+    };
+    assert!(many(MAX_COMMANDS, &[b"ping"]) && !many(MAX_COMMANDS + 1, &[b"ping"]));
+    assert!(many(MAX_WORDS / 20, &[&b"del"[..]; 20]) && !many(MAX_WORDS / 20, &[&b"del"[..]; 21]));
+    let set: [&[u8]; 3] = [b"set", b"k", &vec![0; DEFAULT_MAX_VALUE_BYTES]];
+    assert!(many(3, &set) && !many(4, &set));
+}
+
+#[test]
+fn a_reply_that_is_nested_too_deeply_is_refused() {
+    let nested = |depth| [[11, 1].repeat(depth), vec![1]].concat();
+    assert!(Reply::decode(&nested(crate::limits::MAX_REPLY_DEPTH + 2)).is_some());
+    assert_eq!(Reply::decode(&nested(100_000)), None);
+}

@@ -1,0 +1,164 @@
+//! Databases, types and keys of any length; the effects of transactions, and their replies.
+
+use model::limits::MAX_LONG_KEY_BYTES;
+use model::operation::{DeletePrefix, Flush, ItemType, Store, StoreVerb};
+use model::response::Items;
+use model::transaction::{Edit, Effect, Effects, Facts, Put, Reply, Source};
+
+use super::restart::there_and_back;
+use super::*;
+use crate::command::RequestId;
+
+pub(super) const NOW: Stamp = Stamp { clock_ms: 1_800_000_000_000, offset_ms: 0, version: 3 };
+
+pub(super) fn put(middle: &[u8]) -> Put<'_> {
+    let item_type = ItemType::String;
+    Put { deadline_ms: 0, item_type, flags: 0, token: 1, front: 0, back: 0, middle }
+}
+
+fn keystore() -> Keystore {
+    Keystore::seeded(KeystoreLimits::default(), 1)
+}
+
+fn act(keystore: &mut Keystore, id: Option<RequestId>, action: Action<'_>) -> Applied {
+    let mut bytes = Vec::new();
+    Command::new(NOW, id, action).encode(&mut bytes);
+    keystore.apply(keystore.applied() + 1, &Command::decode(&bytes).unwrap())
+}
+
+fn change(keystore: &mut Keystore, flushes: u32, edits: &[(u8, &[u8], Edit<'_>)]) {
+    let mut changes = Vec::new();
+    edits.iter().for_each(|&(db, key, edit)| Effect { db, key, edit }.encode(&mut changes));
+    let effects = Effects { guard: None, flushes, reply: Reply::ENCODED_OK, changes: &changes };
+    assert_eq!(act(keystore, None, Action::Effects(effects)), Applied::Done(Outcome::Stored));
+}
+
+fn value<'a>(keystore: &'a Keystore, db: u8, key: &[u8]) -> Option<&'a [u8]> {
+    keystore.get_in(db, key).map(|item| item.value)
+}
+
+fn view(keystore: &Keystore) -> View<'_> {
+    View { keystore, lookahead: None, now: NOW, facts: &Facts::default }
+}
+
+#[test]
+fn each_database_has_its_own_keys_of_any_length() {
+    let (mut keystore, long) = (keystore(), vec![0; MAX_LONG_KEY_BYTES]);
+    let keys = [&b""[..], b"k", &long[..250], &long[..251], &long];
+    let all = || (0..=SCRIPTS_DB).flat_map(|db| keys.map(|key| (db, key)));
+    all().for_each(|(db, key)| change(&mut keystore, 0, &[(db, key, Edit::Put(put(&[db])))]));
+    for keystore in [&keystore, &there_and_back(&keystore.freeze())] {
+        all().for_each(|(db, key)| assert_eq!(value(keystore, db, key), Some(&[db][..])));
+        assert_eq!((keystore.len(), keystore.size(7).items), (16 * 5, 5));
+    }
+
+    act(&mut keystore, None, Action::Write(Operation::Flush(Flush { exptime: 0 })));
+    change(&mut keystore, 1 << 3, &[(3, b"k", Edit::Put(put(b"new")))]);
+    let prefix = &b"k"[..];
+    act(&mut keystore, None, Action::Write(Operation::DeletePrefix(DeletePrefix { prefix })));
+    keystore.settle();
+    assert_eq!([0, 1, 3].map(|db| keystore.size(db).items), [0, 5, 1]);
+    assert_eq!(
+        [0, 1, 3].map(|db| value(&keystore, db, b"k")),
+        [None, Some(&[1][..]), Some(b"new")]
+    );
+    assert_eq!(there_and_back(&keystore.freeze()).digest(), keystore.digest());
+}
+
+#[test]
+fn memcached_misses_a_hash_or_replaces_it() {
+    let mut keystore = keystore();
+    let hash = Put { item_type: ItemType::Hash, ..put(b"\x01a\x01b") };
+    change(&mut keystore, 0, &[(0, b"h", Edit::Put(hash))]);
+    assert!(keystore.get(b"h").is_none() && keystore.look(b"h", true).is_err());
+    let mut store = |verb| {
+        let store = Store { verb, key: &b"h"[..], flags: 0, exptime: 0, value: b"x" };
+        act(&mut keystore, None, Action::Write(Operation::Store(store)))
+    };
+    assert_eq!(store(StoreVerb::APPEND), Applied::Done(Outcome::NotStored));
+    assert_eq!(store(StoreVerb::Add), Applied::Done(Outcome::Stored));
+    assert_eq!((keystore.get(b"h").unwrap().value, keystore.len()), (&b"x"[..], 1));
+}
+
+#[test]
+fn eviction_takes_items_of_all_databases_but_no_scripts() {
+    let (mut keystore, long) = (keystore(), [7; 300]);
+    let items = [(0, &b"plain"[..]), (0, &long), (5, b""), (SCRIPTS_DB, b"script")];
+    change(&mut keystore, 0, &items.map(|(db, key)| (db, key, Edit::Put(put(b"v")))));
+    keystore.set_limits(KeystoreLimits { memory_bytes: Some(1), evicts: true });
+    let Victims { up_to, keys, .. } = keystore.choose_victims(1 << 20, b"other").unwrap();
+    act(&mut keystore, None, Action::Evict { up_to, keys: &keys });
+    assert_eq!(
+        items.map(|(db, key)| value(&keystore, db, key).is_some()),
+        [false, false, false, true]
+    );
+}
+
+#[test]
+fn a_key_that_came_and_went_is_noticed_among_many_others() {
+    let mut keystore = keystore();
+    let come_and_go = |keystore: &mut Keystore, key: &[u8]| {
+        change(keystore, 0, &[(1, key, Edit::Put(put(b"v")))]);
+        change(keystore, 0, &[(1, key, Edit::Remove)]);
+    };
+    come_and_go(&mut keystore, b"before");
+    let since = keystore.applied();
+    come_and_go(&mut keystore, b"deleted");
+    change(&mut keystore, 0, &[(2, b"flushed", Edit::Put(put(b"v")))]);
+    change(&mut keystore, 1 << 2, &[(1, b"in one entry", Edit::Remove)]);
+    let keys = [(1, "before"), (1, "never"), (1, "deleted"), (2, "flushed"), (1, "in one entry")];
+    let stored =
+        |it: &Keystore| keys.map(|(db, key)| view(it).was_stored_after(db, key.as_bytes(), since));
+    assert_eq!(stored(&keystore), [false, false, true, true, true]);
+    (0..2000_u32).for_each(|other| come_and_go(&mut keystore, &other.to_le_bytes()));
+    keystore.sweep(usize::MAX);
+    assert_eq!(stored(&keystore), [false, false, true, true, true]);
+    assert_eq!(stored(&there_and_back(&keystore.freeze())), [true; 5], "a checkpoint cannot tell");
+}
+
+#[test]
+fn the_cursor_of_another_server_begins_anew() {
+    let [one, other] = [1, 2].map(|seed| {
+        let mut keystore = Keystore::seeded(KeystoreLimits::default(), seed);
+        (0..=255)
+            .for_each(|key| change(&mut keystore, 0, &[(key % 2, &[key], Edit::Put(put(b"")))]));
+        keystore
+    });
+    let (mut cursor, mut seen) = (0, std::collections::BTreeSet::new());
+    for server in std::iter::repeat_n(&one, 100).chain(std::iter::repeat(&other)) {
+        cursor = view(server).scan(1, cursor, &mut |key, _| drop(seen.replace(key.to_vec()))).0;
+        assert!(cursor < 1 << 53);
+        if cursor == 0 {
+            break;
+        }
+    }
+    assert!(seen.into_iter().eq((1..=255).step_by(2).map(|key| vec![key])));
+}
+
+#[test]
+fn a_repeat_gets_its_whole_reply_while_the_budget_lasts() {
+    let mut keystore = keystore();
+    keystore.limit_sessions(sessions::Limits { reply_bytes: 2500, ..Default::default() });
+    let run = |keystore: &mut Keystore, session, text: &[u8]| {
+        let open = Operation::OpenSession(OpenSession { session });
+        act(keystore, None, Action::Write(open));
+        let (mut reply, mut changes) = (Vec::new(), Vec::new());
+        Reply::bulk(text).encode(&mut reply);
+        Effect { db: 0, key: b"k", edit: Edit::Put(put(text)) }.encode(&mut changes);
+        let effects = Effects { guard: None, flushes: 0, reply: &reply, changes: &changes };
+        let id = Some(RequestId { session, sequence: 1, done_below: 1 });
+        let Applied::Done(outcome) = act(keystore, id, Action::Effects(effects)) else { panic!() };
+        keystore.reply_to(&Command::new(NOW, id, Action::Effects(effects)), &effects, outcome)
+    };
+    for session in 1..=3 {
+        let text = [session as u8; 1000];
+        assert_eq!(run(&mut keystore, session, &text), Some(Reply::bulk(text)));
+    }
+    let mut restarted = there_and_back(&keystore.freeze());
+    assert_eq!(restarted.digest(), keystore.digest());
+    for keystore in [&mut keystore, &mut restarted] {
+        assert_eq!(run(keystore, 1, b"again"), None, "the oldest has made room");
+        assert_eq!(run(keystore, 2, b"again"), Some(Reply::bulk([2; 1000])));
+        assert_eq!(value(keystore, 0, b"k"), Some(&[3; 1000][..]), "neither is applied again");
+    }
+}

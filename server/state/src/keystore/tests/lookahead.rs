@@ -1,0 +1,195 @@
+//! A keystore that lags, with its lookahead, against one that applies each entry at once.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use model::operation::{
+    Arithmetic, Delete, DeletePrefix, Delta, Fetch, Flush, ItemType, Store, StoreVerb, Touch,
+    lock_value, pack_any_key,
+};
+use model::transaction::{Edit, Effect, Effects, Facts, Put, Reply, Source, Stored};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::databases::{NOW, put};
+use super::restart::there_and_back;
+use super::*;
+use crate::command::RequestId;
+
+const KEYS: [&[u8]; 5] = [b"a/1", b"a/2", b"b", b"a/3.lock", &[b'a'; 300]];
+
+struct World {
+    random: StdRng,
+    now: Stamp,
+    eager: Keystore,
+    lagging: Keystore,
+    lookahead: Lookahead,
+    unapplied: VecDeque<Vec<u8>>,
+    outdated: u64,
+}
+
+impl World {
+    fn new(seed: u64) -> World {
+        let [eager, lagging] = [1, 2].map(|hash_seed| {
+            let mut keystore = Keystore::seeded(KeystoreLimits::default(), hash_seed);
+            keystore.limit_sessions(sessions::Limits { sessions: 2, ..Default::default() });
+            keystore
+        });
+        let (random, (lookahead, unapplied, outdated)) =
+            (StdRng::seed_from_u64(seed), Default::default());
+        World { random, now: NOW, eager, lagging, lookahead, unapplied, outdated }
+    }
+
+    fn below(&mut self, end: u64) -> u64 {
+        self.random.random_range(0..end)
+    }
+
+    fn value(&mut self) -> Vec<u8> {
+        [self.below(100).to_string(), lock_value("me", 1)][self.below(2) as usize].clone().into()
+    }
+
+    fn effect(&mut self, db: u8, key: &[u8], changes: &mut Vec<u8>) {
+        let (value, deadline_ms) =
+            (self.value(), (self.now.clock_ms + self.below(3000)) * self.below(2));
+        let item_type = [ItemType::String, ItemType::Hash][self.below(4) as usize / 3];
+        let (front, back) = (self.below(4) as usize / 3, self.below(4) as usize / 3);
+        let token = 1 + self.below(3) as u32;
+        let new = Edit::Put(Put { deadline_ms, item_type, token, front, back, ..put(&value) });
+        let edit = [Edit::Remove, Edit::Deadline(deadline_ms), new, new][self.below(4) as usize];
+        Effect { db, key, edit }.encode(changes);
+    }
+
+    /// A random entry. Its guard is that of the lookahead.
+    fn entry(&mut self) -> Vec<u8> {
+        let (key, value) = (KEYS[self.below(4) as usize], self.value());
+        let (exptime, session) = (self.below(3).cast_signed(), 1 + self.below(3));
+        let (mut keys, mut changes) = (Vec::new(), Vec::new());
+        let verb = [StoreVerb::Set, StoreVerb::Add, StoreVerb::APPEND, StoreVerb::PREPEND];
+        let verb = verb[self.below(4) as usize];
+        let action = match self.below(20) {
+            0..4 => Action::Write(Operation::Store(Store {
+                verb,
+                key,
+                flags: 1,
+                exptime,
+                value: &value,
+            })),
+            4 => Action::Write(Operation::Delete(Delete { key })),
+            5 => Action::Write(Operation::Arithmetic(Arithmetic {
+                key,
+                delta: Delta::Incr(1),
+                initial: None,
+            })),
+            6 => {
+                KEYS[..4].iter().for_each(|key| pack_any_key(0, key, &mut keys));
+                Action::Write(Operation::Touch(Touch {
+                    fetch: Fetch::Outcome,
+                    exptime,
+                    keys: &keys,
+                }))
+            }
+            7 => Action::Write(Operation::Flush(Flush { exptime })),
+            8 => Action::Write(Operation::DeletePrefix(DeletePrefix { prefix: &key[..1] })),
+            9 => Action::Write(Operation::OpenSession(OpenSession { session })),
+            10 => {
+                // No leader chooses a lock.
+                [KEYS[0], KEYS[4]]
+                    .iter()
+                    .for_each(|key| pack_any_key(exptime as u8, key, &mut keys));
+                Action::Evict { up_to: self.lagging.applied(), keys: &keys }
+            }
+            _ => {
+                for _ in 0..=self.below(3) {
+                    let (db, key) = (self.below(2) as u8, KEYS[self.below(5) as usize]);
+                    self.effect(db, key, &mut changes);
+                }
+                let flushes = self.below(40).saturating_sub(36) as u32;
+                let guard = Some(self.lookahead.guard());
+                Action::Effects(Effects {
+                    guard,
+                    flushes,
+                    reply: Reply::ENCODED_OK,
+                    changes: &changes,
+                })
+            }
+        };
+        let sequence = self.eager.applied() / 4 + self.below(20);
+        let is_named = self.below(3) == 0 && !matches!(action, Action::Evict { .. });
+        let id = is_named.then_some(RequestId { session, sequence, done_below: sequence / 2 });
+        let mut bytes = Vec::new();
+        Command::new(self.now, id, action).encode(&mut bytes);
+        bytes
+    }
+
+    fn step(&mut self) {
+        self.now.clock_ms += self.below(300);
+        self.lookahead.follow(&self.lagging, self.random.random_range(0..2000));
+        let done = (self.lookahead.through() - self.lagging.applied()) as usize;
+        for entry in self.unapplied.range(done..) {
+            self.lookahead.push(&self.lagging, Some(&Command::decode(entry).unwrap()));
+        }
+        let entry = self.entry();
+        let command = Command::decode(&entry).unwrap();
+        self.eager.begin(self.eager.applied() + 1, &command);
+        if self.lookahead.guard() == self.eager.position().skips {
+            self.compare();
+        }
+        self.eager.apply_begun(&command, self.eager.hash_of(&command));
+        self.unapplied.push_back(entry);
+        while self.below(40) < self.unapplied.len() as u64 {
+            let entry = self.unapplied.pop_front().unwrap();
+            let index = self.lagging.applied() + 1;
+            if self.lagging.apply(index, &Command::decode(&entry).unwrap()) == Applied::Outdated {
+                self.lookahead.clear();
+                self.outdated += 1;
+            }
+            self.lagging.sweep(self.random.random_range(0..3));
+        }
+    }
+
+    fn compare(&self) {
+        let (now, facts) = (self.now, &Facts::default);
+        let real = View { keystore: &self.eager, lookahead: None, now, facts };
+        let ahead = View { keystore: &self.lagging, lookahead: Some(&self.lookahead), now, facts };
+        assert_eq!(ahead.cas_counter(), real.cas_counter());
+        for db in 0..2 {
+            for key in KEYS {
+                // A flush stores the locks again, which is no change for a client.
+                let is_lock = key.ends_with(b".lock");
+                let seen =
+                    |it: Stored| Stored { revision: if is_lock { 0 } else { it.revision }, ..it };
+                assert_eq!(ahead.get(db, key).map(seen), real.get(db, key).map(seen));
+            }
+            assert_eq!(keys_of(&ahead, db), keys_of(&real, db));
+        }
+    }
+}
+
+fn keys_of(view: &View<'_>, db: u8) -> BTreeSet<Vec<u8>> {
+    let (mut keys, mut cursor) = (BTreeSet::new(), None);
+    while cursor != Some(0) {
+        let visit = &mut |key: &[u8], _| assert!(keys.insert(key.to_vec()));
+        cursor = Some(view.scan(db, cursor.unwrap_or(0), visit).0);
+    }
+    keys
+}
+
+#[test]
+fn the_lookahead_shows_what_will_be_or_its_guard_differs() {
+    let mut outdated = 0;
+    for seed in 0..12 {
+        let mut world = World::new(seed);
+        (0..400).for_each(|_| world.step());
+        outdated += world.outdated;
+        let World { mut eager, lagging, unapplied, .. } = world;
+        let mut restarted = there_and_back(&lagging.freeze());
+        restarted.limit_sessions(eager.sessions().limits());
+        for entry in unapplied {
+            restarted.apply(restarted.applied() + 1, &Command::decode(&entry).unwrap());
+        }
+        eager.settle();
+        restarted.settle();
+        assert_eq!(restarted.digest(), eager.digest(), "seed {seed}");
+        assert_eq!([0, 1].map(|db| restarted.size(db)), [0, 1].map(|db| eager.size(db)));
+    }
+    assert!((1..12 * 400 / 4).contains(&outdated), "{outdated} entries were outdated");
+}
