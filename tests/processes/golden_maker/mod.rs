@@ -2,6 +2,8 @@
 //! that the formats of this version know. Ids and salts are random, so each
 //! run gives other bytes of the same meaning.
 
+mod transactions;
+
 use std::fs;
 use std::path::Path;
 
@@ -11,7 +13,7 @@ use model::operation::{
     Arithmetic, Delete, DeletePrefix, Delta, Operation, Stamp, Store, StoreVerb,
 };
 use raft::{Body, Entry, HardState, Member, Membership, NodeId, Suffrage};
-use state::command::{Action, Command, Payload};
+use state::command::{Action, Command, Payload, RequestId};
 use storage::backup_file::{self, BackupMeta};
 use storage::identity::{Folder, Identity};
 use storage::keystore_file;
@@ -138,6 +140,9 @@ impl History {
         for body in commands() {
             self.commit(log, state, vec![body])?;
         }
+        for body in transactions::entries() {
+            self.commit(log, state, vec![body])?;
+        }
         let change = br#"{"source":{"operator":{"who":"alice","order":7}},"values":{"keep":"3"}}"#;
         self.commit(log, state, vec![entry(140, Action::Configure { change })])?;
         self.commit(log, state, vec![entry(140, Action::Check { algorithm: 1 })])?;
@@ -191,11 +196,16 @@ fn command(second: u64, operation: Operation<&[u8]>) -> Body<Payload> {
 }
 
 fn entry(second: u64, action: Action<'_>) -> Body<Payload> {
+    named(second, None, action)
+}
+
+fn named(second: u64, id: Option<RequestId>, action: Action<'_>) -> Body<Payload> {
     let mut bytes = Vec::new();
-    // The cluster is upgraded, and later its time is reset.
-    let (version, offset_ms) = (if second < 20 { 1 } else { 2 }, if second < 30 { 0 } else { 123 });
+    // The cluster is upgraded, its time is reset, and it is upgraded again.
+    let version = 1 + u32::from(second >= 20) + u32::from(second >= 50);
+    let offset_ms = if second < 30 { 0 } else { 123 };
     let stamp = Stamp { clock_ms: BEGIN_MS + second * 1000 + offset_ms, offset_ms, version };
-    Command::new(stamp, None, action).encode(&mut bytes);
+    Command::new(stamp, id, action).encode(&mut bytes);
     Body::Command(Payload(bytes.into()))
 }
 
