@@ -13,6 +13,7 @@ use support::memcached::Connection;
 use support::ports::free_port;
 use support::process::run;
 use support::releases::LAST;
+use support::resp::Redis;
 use support::{Stop, eventually, look_in_log, wait_for_log};
 
 use crate::support;
@@ -182,18 +183,31 @@ impl Upgrade<'_> {
         wait_for_log(&self.cluster.home().join("srv-3"), &["continuing with the snapshot"]);
     }
 
+    /// Asserts that a new server refuses the write of a Redis client, and says why.
+    fn refuses_transactions(&self, server: &str) {
+        let mut client = Redis::open(self.cluster.client_address(server)).unwrap();
+        eventually("a transaction is refused", PATIENCE, || match client.ask("HSET early a 1") {
+            reply if reply.contains("finish the upgrade") => Ok(()),
+            reply if reply.contains("TRYAGAIN") || reply.contains("UNKNOWN") => Err(reply),
+            reply => panic!("{server} has answered {reply}"),
+        });
+    }
+
     fn play(&mut self, old: &[String]) {
         self.writes_go_on();
         self.restart("srv-1", NEW);
         self.restart("srv-2", NEW);
         self.lead("srv-1");
         self.leave_behind(old);
+        self.refuses_transactions("srv-1");
+        self.refuses_transactions("srv-2");
         self.agree_in(LAST.format);
         // The way back: the release reads all that the new servers have written.
         self.restart("srv-1", old);
         self.restart("srv-2", old);
         self.restart("srv-3", NEW);
         self.lead("srv-1");
+        self.refuses_transactions("srv-3");
         self.agree_in(LAST.format);
         self.restart("srv-2", NEW);
         self.restart("srv-1", NEW);
@@ -248,5 +262,6 @@ fn a_cluster_of_the_last_release_is_upgraded_under_load_and_can_go_back() {
     for (own, rounds) in (1..).zip(&rounds) {
         assert_written(&mut lb, own, rounds.load(Ordering::Relaxed));
     }
+    Redis::open(addresses[0]).unwrap().expect(&[("HSET late a 1", ":1"), ("EXISTS early", ":0")]);
     upgrade.cluster.store("verify store-data").expect(0);
 }

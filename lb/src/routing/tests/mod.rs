@@ -22,6 +22,7 @@ mod bounds;
 mod parts;
 mod stop;
 mod unseen;
+mod versions;
 
 /// One end of a link, with the frames that were sent over it.
 #[derive(Clone, Default)]

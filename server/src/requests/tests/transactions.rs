@@ -138,7 +138,8 @@ fn a_small_change_of_a_large_item_is_a_small_entry() {
 fn large_replies_leave_in_parts() {
     let mut cluster = Cluster::led(3);
     cluster.command(1, &format!("set k {}", "x".repeat(600_000))).is("+OK");
-    for command in ["get k", "getex k ex 100"] {
+    // Both go to the leader.
+    for command in ["get k; scan 0", "getex k ex 100"] {
         let answer = cluster.command(3, &[command; 40].join(", "));
         assert_eq!((answer.text().unwrap().len() / 600_000, answer.left()), (2, 38), "{command}");
     }

@@ -1,0 +1,29 @@
+//! Servers with an older program.
+
+use model::transaction::{Builder, ReplyForm, Shape, Transaction};
+
+use super::*;
+
+#[test]
+fn no_transaction_is_sent_while_a_server_cannot_read_it() {
+    let mut world = World::new(Policy::Leader);
+    let routes = Routes { lacks_transactions: true, ..world.router.routes.clone() };
+    world.router.handle_routes(world.now, routes);
+    let mut builder = Builder::default();
+    builder.then(&["get", "k"]);
+    let get = Transaction::new(builder.body(Shape::Single, 0), ReplyForm::Resp2, 1).unwrap();
+    let client = Client::default();
+    let batch =
+        Batch::new(vec![Request::Transaction(get)], BytesMut::new(), 0, Arc::new(client.clone()));
+    let job = Some(Job::new(batch, world.now + Duration::from_secs(1)));
+    proceed(
+        job,
+        |_| {},
+        |job| {
+            job.into_iter().for_each(|job| world.router.handle_job(world.now, job));
+            world.router.poll_answered()
+        },
+    );
+    assert!(client.answer().unwrap().contains("finish the upgrade"));
+    assert!(world.links.iter().all(|link| link.frames.borrow().is_empty()));
+}
