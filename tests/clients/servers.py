@@ -1,4 +1,5 @@
-"""What clients are played against: clusters of `store`, and a memcached that says what is right.
+"""What clients are played against: clusters of `store`, and a memcached or a Redis that says what
+is right.
 
 Each has an address of its own in 127.0.0.0/8, so that nothing else is met there.
 """
@@ -8,6 +9,7 @@ import itertools
 import json
 import os
 import select
+import shutil
 import signal
 import socket
 import subprocess
@@ -30,24 +32,41 @@ def build():
     return ROOT / "target" / "debug" / "store"
 
 
-class Memcached:
-    """A memcached that is not ours."""
+class Original:
+    """A server that is not ours."""
 
     def __enter__(self):
         ip = next(ADDRESSES)
-        # The user counts only for root, as whom it refuses to run.
-        self.process = subprocess.Popen(["memcached", "-l", ip, "-U", "0", "-u", "nobody"])
+        self.process = self.start(ip)
         while self.process.poll() is None:
             try:
-                socket.create_connection((ip, 11211)).close()
-                return f"{ip}:11211"
+                socket.create_connection((ip, self.port)).close()
+                return f"{ip}:{self.port}"
             except ConnectionRefusedError:
                 time.sleep(0.01)
-        raise RuntimeError(f"memcached at {ip} ended with exit code {self.process.returncode}")
+        raise RuntimeError(f"{self.process.args} ended with exit code {self.process.returncode}")
 
     def __exit__(self, *error):
         self.process.kill()
         self.process.wait()
+
+
+class Memcached(Original):
+    port = 11211
+
+    def start(self, ip):
+        # The user counts only for root, as whom it refuses to run.
+        return subprocess.Popen(["memcached", "-l", ip, "-U", "0", "-u", "nobody"])
+
+
+class Redis(Original):
+    port = 6379
+
+    def start(self, ip):
+        # Debian's redis-server is a link to this program, which goes by the name that it is called.
+        program = shutil.which("redis-server") or shutil.which("redis-check-rdb")
+        command = ["redis-server", "--bind", ip, "--save", "", "--protected-mode", "no"]
+        return subprocess.Popen(command, executable=program, stdout=subprocess.DEVNULL)
 
 
 def kill(pid):
@@ -114,13 +133,18 @@ class Cluster:
     def status(self):
         return json.loads(self.store("status", "--json"))
 
-    def kill_leader(self):
-        """Kills who leads with `kill -9`, and returns once it votes again."""
+    def status_with_leader(self):
         while not (status := self.status())["leader"]:
             time.sleep(0.01)
+        return status
+
+    def kill_leader(self):
+        """Kills the leader with `kill -9`, and returns its term once it votes again."""
+        status = self.status_with_leader()
         name = status["leader"]
         kill(status["servers"][name]["pid"])
         self.store("addsrv", "--name", name)
+        return status["servers"][name]["term"]
 
     def keep_one(self):
         """Kills all servers but one, which then cannot answer."""

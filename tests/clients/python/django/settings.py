@@ -1,4 +1,4 @@
-"""Settings of Django's own tests: its memcached backends, and what its tests of caches need."""
+"""Settings of Django's own tests: its backends for memcached and Redis, and what the tests need."""
 
 import os
 
@@ -9,4 +9,8 @@ MEMCACHED = "django.core.cache.backends.memcached"
 CACHES = {
     "default": {"BACKEND": f"{MEMCACHED}.PyMemcacheCache", "LOCATION": os.environ["SERVER"]},
     "pylibmc": {"BACKEND": f"{MEMCACHED}.PyLibMCCache", "LOCATION": os.environ["SERVER"]},
+    "redis": {
+        "BACKEND": "django.core.cache.backends.redis.RedisCache",
+        "LOCATION": f"redis://{os.environ['SERVER']}",
+    },
 }
