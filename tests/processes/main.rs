@@ -65,6 +65,7 @@ mod platforms;
 mod point_in_time;
 mod power_cut;
 mod protocol;
+mod redis_crate;
 mod redis_tools;
 mod relays;
 mod released_api;
