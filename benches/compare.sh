@@ -28,9 +28,9 @@ set -euo pipefail
 
 every=memcached,redis,redis-benchmark,etcd,floor,store,store-lb,store-lease,store-spread,store-5
 rounds=3 seconds=10 loads=50 ops=set,get only=memcached,redis,etcd,store json='' dir='' cport=5002 sport=5001
-redis_port=21212 floor_port=21213 etcd_port=22379
+redis_port=21212 floor_port=21213
 source "$(dirname "${BASH_SOURCE[0]}")/systems.sh"
-etcd_load=${ETCD_LOAD:-$target/examples/etcd_load} floor=${FLOOR:-$target/examples/floor}
+floor=${FLOOR:-$target/examples/floor}
 
 while (($#)); do
     case $1 in
@@ -70,28 +70,6 @@ start_floor() {
     "$floor" $floor_port "$work/floor-$1" >"$work/floor.log" 2>&1 &
     pids+=($!)
     wait_for "$work/floor.log" "$client" --server 127.0.0.1:$floor_port --timeout 1s set ready yes
-}
-
-start_etcd() {
-    local i cluster='' base
-    for i in 0 1 2; do
-        base=$((etcd_port + 2 * i))
-        is_free $base
-        is_free $((base + 1))
-        cluster+=${cluster:+,}n$i=http://127.0.0.1:$((base + 1))
-    done
-    for i in 0 1 2; do
-        base=$((etcd_port + 2 * i))
-        etcd --name n$i --data-dir "$work/etcd-$1/n$i" --logger zap --log-outputs "$work/etcd-$i.log" \
-            --listen-client-urls http://127.0.0.1:$base --advertise-client-urls http://127.0.0.1:$base \
-            --listen-peer-urls http://127.0.0.1:$((base + 1)) \
-            --initial-advertise-peer-urls http://127.0.0.1:$((base + 1)) \
-            --initial-cluster "$cluster" --initial-cluster-state new >>"$work/etcd-$i.log" 2>&1 &
-        pids+=($!)
-    done
-    etcd_at=(--endpoint 127.0.0.1:$etcd_port --endpoint 127.0.0.1:$((etcd_port + 2))
-        --endpoint 127.0.0.1:$((etcd_port + 4)) --target-leader)
-    wait_for "$work/etcd-0.log" "$etcd_load" "${etcd_at[@]}" --requests 10 --connections 1
 }
 
 start_redis-benchmark() { start_redis "$1"; }

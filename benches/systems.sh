@@ -2,11 +2,12 @@
 # setting `cport` and `sport`, and call `begin` once they have read their options.
 
 script=${0##*/}
-memcached_port=21211
+memcached_port=21211 etcd_port=22379
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 target=${CARGO_TARGET_DIR:-$root/target}/release
 client=${CLIENT:-$target/client}
 store=${STORE:-$target/store}
+etcd_load=${ETCD_LOAD:-$target/examples/etcd_load}
 pids=()
 # The folders of the running store, and of one that was started before it and still runs.
 store_runs='' earlier_runs=''
@@ -88,6 +89,29 @@ start_memcached() {
     memcached "${user[@]}" -l 127.0.0.1 -p $memcached_port -U 0 -m 4096 -c 16384 -I 2m >"$work/memcached.log" 2>&1 &
     pids+=($!)
     wait_for "$work/memcached.log" "$client" --server 127.0.0.1:$memcached_port --timeout 1s version
+}
+
+# start_etcd NAME: three servers in the folder etcd-NAME. `etcd_at` has the options for `etcd_load`.
+start_etcd() {
+    local i cluster='' base
+    for i in 0 1 2; do
+        base=$((etcd_port + 2 * i))
+        is_free $base
+        is_free $((base + 1))
+        cluster+=${cluster:+,}n$i=http://127.0.0.1:$((base + 1))
+    done
+    for i in 0 1 2; do
+        base=$((etcd_port + 2 * i))
+        etcd --name n$i --data-dir "$work/etcd-$1/n$i" --logger zap --log-outputs "$work/etcd-$i.log" \
+            --listen-client-urls http://127.0.0.1:$base --advertise-client-urls http://127.0.0.1:$base \
+            --listen-peer-urls http://127.0.0.1:$((base + 1)) \
+            --initial-advertise-peer-urls http://127.0.0.1:$((base + 1)) \
+            --initial-cluster "$cluster" --initial-cluster-state new >>"$work/etcd-$i.log" 2>&1 &
+        pids+=($!)
+    done
+    etcd_at=(--endpoint 127.0.0.1:$etcd_port --endpoint 127.0.0.1:$((etcd_port + 2))
+        --endpoint 127.0.0.1:$((etcd_port + 4)) --target-leader)
+    wait_for "$work/etcd-0.log" "$etcd_load" "${etcd_at[@]}" --requests 10 --connections 1
 }
 
 # start_store NAME OPTION...: `servers` servers, by default three, and a load balancer in the folder
