@@ -20,8 +20,8 @@ pub(crate) use settings::*;
 /// The default data folder.
 pub(crate) const DEFAULT_DIR: &str = "store-data";
 
-/// A replicated, durable, linearizable key-value store that any memcached
-/// client can use.
+/// A replicated, durable, linearizable key-value store for memcached and Redis
+/// clients.
 #[derive(Parser, Debug)]
 #[command(
     name = "store",
