@@ -77,6 +77,7 @@ impl Hash {
         let mut count = 0;
         for (field, old) in self.fields() {
             draft.charge(BYTES_PER_STEP + lookup_bytes(field, left.len()));
+            within_limits(draft)?;
             match left.remove(field).unwrap_or(Some(old)) {
                 Some(value) => hash::put_field(field, value, &mut new),
                 None => count += 1,
@@ -154,6 +155,7 @@ pub(super) fn hmget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let mut values: BTreeMap<_, _> = wanted.iter().map(|field| (&field[..], Reply::Nil)).collect();
     for (field, value) in hash.fields() {
         draft.charge(lookup_bytes(field, values.len()));
+        within_limits(draft)?;
         if let Some(reply) = values.get_mut(field) {
             *reply = hash.bulk(draft, value);
         }
