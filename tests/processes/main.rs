@@ -66,6 +66,7 @@ mod point_in_time;
 mod power_cut;
 mod protocol;
 mod redis_crate;
+mod redis_differential;
 mod redis_tools;
 mod relays;
 mod released_api;

@@ -1,4 +1,4 @@
-//! The original memcached, where it is installed.
+//! The original memcached and Redis, where they are installed.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -29,16 +29,30 @@ impl Stock {
         let mut command = Command::new("memcached");
         // The user counts only for root, as whom it refuses to run.
         command.args(options).args(["-l", "127.0.0.1", "-U", "0", "-u", "nobody", "-p"]);
-        let child = match command.arg(address.port().to_string()).stderr(Stdio::null()).spawn() {
+        Stock::spawn(command.arg(address.port().to_string()), address)
+    }
+
+    /// A Redis that writes no files.
+    pub(crate) fn start_redis(options: &[&str]) -> Option<Stock> {
+        let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
+        let mut command = Command::new("redis-server");
+        command.args(["--bind", "127.0.0.1", "--save", "", "--port", &address.port().to_string()]);
+        Stock::spawn(command.args(options).stdout(Stdio::null()), address)
+    }
+
+    fn spawn(command: &mut Command, address: SocketAddr) -> Option<Stock> {
+        let name = command.get_program().display().to_string();
+        let child = match command.stderr(Stdio::null()).spawn() {
             Ok(child) => child,
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                skipped("a comparison with memcached", error, "apt-get install memcached");
+                let remedy = format!("apt-get install {name}");
+                skipped(&format!("a comparison with {name}"), error, &remedy);
                 return None;
             }
-            Err(error) => panic!("memcached: {error}"),
+            Err(error) => panic!("{name}: {error}"),
         };
         let stock = Stock { child, address };
-        deadline::ready("memcached answers", || {
+        deadline::ready(&format!("{name} answers"), || {
             TcpStream::connect(address).map(drop).map_err(|error| error.to_string())
         });
         Some(stock)
