@@ -1,7 +1,7 @@
 //! Makes the commands of a seed.
 //!
 //! No reply depends on how fast the test runs. A time is over or days away, and no two times that
-//! count from now are near each other. So a damaged command never gets a number that it did not have.
+//! count from now are near each other. That is why damage never adds a number to a command.
 
 use crate::differential::Dice;
 
@@ -19,8 +19,8 @@ pub(super) const CALLING_SCRIPTS: &[&str] = &[
     "#!lua flags=no-writes\nreturn redis.pcall(unpack(ARGV))",
 ];
 
-/// A word in capitals is filled in: see [`Generator::fill`]. What follows a `|` is an option. Some of
-/// the options are given, in any order.
+/// A word in capitals is filled in: see [`Generator::fill`]. What follows a `|` is an option. Some
+/// of the options are given, in any order.
 const DATA: &[&str] = &[
     "set KEY VALUE",
     "set KEY INTEGER",

@@ -61,8 +61,8 @@ impl Hash {
         self.edit(draft, key, &[(field, Some(value))]).map(drop)
     }
 
-    /// Stores the hash with these edits. Of several for one field, the last counts. Returns how many
-    /// fields were added or removed.
+    /// Stores the hash with these edits. Of several for one field, the last counts. Returns how
+    /// many fields were added or removed.
     fn edit(self, draft: &mut Draft<'_>, key: &Bytes, edits: &[Edit<'_>]) -> Result<usize, Reply> {
         draft.charge(2 * edits.iter().map(|it| lookup_bytes(it.0, edits.len())).sum::<usize>());
         within_limits(draft)?;

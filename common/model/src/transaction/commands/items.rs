@@ -3,7 +3,7 @@
 //! | command | reply |
 //! | --- | --- |
 //! | `item.get KEY` | nil, or type, raw value, flags, cas token, expiry as Unix ms or -1 |
-//! | `item.put KEY TYPE VALUE FLAGS EXPIRES` | the new cas token; 0 if the item has expired already |
+//! | `item.put KEY TYPE VALUE FLAGS EXPIRES` | the new cas token; 0 if it has expired already |
 //! | `item.watch KEY...` | the revision, then for each key whether it has an item, as 1 or 0 |
 //! | `item.echo BYTES` | the reply that has this binary form |
 //!

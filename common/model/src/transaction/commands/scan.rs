@@ -11,8 +11,8 @@ use crate::transaction::REPLY_TOO_LARGE;
 use crate::transaction::draft::Draft;
 use crate::transaction::reply::Reply;
 
-/// A `SCAN` that finds too few keys examines ten items for each that is wanted, within these bounds.
-/// With fewer, a rare pattern would take many round trips. With more, other clients would wait.
+/// A `SCAN` that finds too few keys examines ten items for each that is wanted, within these
+/// bounds. With fewer, a rare pattern would take many round trips. With more, others would wait.
 const LEAST_EXAMINED: usize = 1000;
 const MOST_EXAMINED: usize = 20_000;
 

@@ -1,5 +1,5 @@
-//! The commands that load and run scripts. The [`Interpreter`] knows the language; this file decides
-//! which commands a script may call.
+//! The commands that load and run scripts. The [`Interpreter`] knows the language; this file
+//! decides which commands a script may call.
 //!
 //! A loaded script is a string in [`SCRIPTS_DB`] under its SHA-1. So it is replicated, and
 //! `EVALSHA` finds it after a failover.
