@@ -78,6 +78,7 @@ const DATA: &[&str] = &[
     "hstrlen HASH FIELD",
     "hincrby HASH FIELD INTEGER",
     "hincrbyfloat HASH FIELD FLOAT",
+    "hscan HASH CURSOR match PATTERN",
     "hscan HASH CURSOR |match PATTERN |count INTEGER |type hash",
     // With this count, both sides finish in one call.
     "scan 0 count 5000 |match PATTERN |type TYPE |count 0",
@@ -144,6 +145,13 @@ const JUNK: &[&str] = &["", "junk", "nx", "get", "match"];
 
 pub(super) fn words(line: &str) -> Vec<String> {
     line.split(' ').map(str::to_owned).collect()
+}
+
+/// The first commands of a round. Without them, most commands for hashes and scripts would fail.
+pub(super) fn opening() -> impl Iterator<Item = Vec<String>> {
+    let loads = SCRIPTS[..SHAS.len()].iter().map(|it| ["script", "load", it].map(str::to_owned));
+    let others = ["flushall", "script flush", "hset h b 1 a x ab 2.5", "set a 10"].map(words);
+    others.into_iter().chain(loads.map(Vec::from))
 }
 
 fn shuffle<T>(dice: &mut Dice, all: &mut [T]) {
@@ -240,8 +248,9 @@ impl Generator {
             "FLOAT" if cfg!(target_arch = "x86_64") && !self.one_in(3) => return self.float(),
             "PATTERN" => return self.pattern(),
             "SHA" => SHAS,
-            "KEY" => &["a", "a", "a", "b", "b", "b", "ab", "h", "", "é \r\n*"],
-            "HASH" => &["h", "h", "h", "h", "ab", "a"],
+            "KEY" | "HASH" if self.one_in(4) => &["a", "b", "h", "ab", "", "é \r\n*"],
+            "KEY" => &["a", "b"],
+            "HASH" => &["h"],
             "FIELD" => &["a", "a", "b", "ab", "", "7"],
             "VALUE" => &["", "x", "12", "hello world", "\r\n\0", "nx", "-3"],
             "INTEGER" if self.one_in(2) => &INTEGERS[..7],
@@ -249,7 +258,8 @@ impl Generator {
             "FLOAT" => PLAIN_FLOATS,
             "OFFSET" => &["0", "1", "3", "20", "300", "-1", "9223372036854775807"],
             "DB" => &["0", "0", "0", "0", "1", "1", "15", "16", "-1", "2147483648"],
-            "CURSOR" => &["0", "0", "7", "-1", "", "1x", "18446744073709551616"],
+            "CURSOR" if !self.one_in(4) => &["0"],
+            "CURSOR" => &["7", "-1", "", "1x", "18446744073709551616"],
             "TYPE" => &["string", "HASH", "list"],
             "COUNT" => &["0", "1", "1", "2", "-1"],
             "SCRIPT" => SCRIPTS,

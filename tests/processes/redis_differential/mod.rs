@@ -50,9 +50,9 @@ fn play(seed: u64, ours: SocketAddr, redis: SocketAddr) {
     let protocol = if seed % 4 < 2 { "2" } else { "3" };
     let mut pairs = [(); 2].map(|()| Pair::open(ours, redis, protocol));
     let (mut generator, mut history) = (Generator::new(seed), String::new());
-    let start = ["flushall", "script flush"].map(|line| (0, generator::words(line)));
+    let start = generator::opening().map(|words| (0, words));
     let random = (0..COMMANDS_PER_ROUND).map(|_| generator.next_command());
-    for (connection, words) in start.into_iter().chain(random) {
+    for (connection, words) in start.chain(random) {
         history += &format!("{connection}: {words:?}\n");
         if let Err(difference) = pairs[connection].compare(&words) {
             panic!("seed {seed}, RESP{protocol}, at the last of these:\n{history}{difference}");
