@@ -184,6 +184,8 @@ impl<'a> Draft<'a> {
     /// Changes when an item expires. Its cas token stays. Returns whether there is such an item.
     pub fn set_expiry(&mut self, key: &Bytes, expires_ms: Option<i64>) -> bool {
         let Some(item) = self.get(key) else { return false };
+        // Each server stores the item anew.
+        self.charge(item.value.len());
         let token = self.change_of(self.db, key).flatten().map_or(0, |changed| changed.token);
         self.change(key, Some(Changed { item: Item { expires_ms, ..item }, token }));
         true
@@ -191,17 +193,17 @@ impl<'a> Draft<'a> {
 
     /// Removes an item. Returns whether there was one.
     pub fn remove(&mut self, key: &Bytes) -> bool {
-        let exists = self.get(key).is_some();
-        if exists {
-            self.change(key, None);
-        }
-        exists
+        let Some(item) = self.get(key) else { return false };
+        // Each server takes the item out of its hash of the contents, which is faster than a copy.
+        self.charge(item.value.len() / 8);
+        self.change(key, None);
+        true
     }
 
     /// Empties a database. In database 0, locks stay.
     pub fn flush(&mut self, db: u8) {
         self.flushes |= 1 << db;
-        self.charge(self.changed.len() * BYTES_PER_ITEM / 8);
+        self.charge((self.changed.len() + self.source.unapplied_keys(db)) * BYTES_PER_ITEM / 8);
         for ((_, key), changed) in self.changed.iter_mut().filter(|((of, _), _)| *of == db) {
             changed.take_if(|Changed { item, .. }| {
                 let deadline_ms = item.expires_ms.map_or(0, |_| 1);
@@ -213,7 +215,7 @@ impl<'a> Draft<'a> {
     /// The size of a database. Only its number of items includes the changes so far.
     pub fn size(&mut self, db: u8) -> Size {
         self.has_read = true;
-        self.charge(self.changed.len() * BYTES_PER_ITEM);
+        self.charge((self.changed.len() + self.source.unapplied_keys(db)) * BYTES_PER_ITEM);
         let mut size = if self.is_flushed(db) { Size::default() } else { self.source.size(db) };
         for ((_, key), changed) in self.changed.iter().filter(|((of, _), _)| *of == db) {
             let had = !self.is_flushed(db) && self.source.get(db, key).is_some();
@@ -312,10 +314,8 @@ impl<'a> Draft<'a> {
     fn change(&mut self, key: &Bytes, new: Option<Changed>) {
         let now_ms = self.now_ms();
         let new = new.filter(|new| new.item.expires_ms.is_none_or(|at| at >= now_ms));
-        let bytes = |it: &Option<Changed>| {
-            let value = it.as_ref().filter(|it| it.token > 0).map_or(0, |it| it.item.value.len());
-            key.len() + value
-        };
+        let bytes =
+            |it: &Option<Changed>| key.len() + it.as_ref().map_or(0, |it| it.item.value.len());
         self.changed_bytes += bytes(&new);
         if let Some(old) = self.changed.insert((self.db, key.clone()), new) {
             self.changed_bytes = self.changed_bytes.saturating_sub(bytes(&old));

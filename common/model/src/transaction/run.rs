@@ -69,7 +69,7 @@ impl Transaction {
                 done.flushes = draft.encode(self.needs.state, &mut done.changes);
                 done.reply = reply;
                 let bytes = done.changes.len() + done.reply.bytes();
-                if bytes > max_transaction_bytes(self.max_value_bytes) {
+                if bytes > max_transaction_bytes(self.max_value_bytes) && !done.changes.is_empty() {
                     done.abort(TOO_MANY_CHANGES);
                 }
             }

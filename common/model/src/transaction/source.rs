@@ -42,6 +42,12 @@ pub trait Source {
     /// The size of a database.
     fn size(&self, db: u8) -> Size;
 
+    /// The number of keys that entries have changed which are not applied yet. [`Source::size`]
+    /// examines each.
+    fn unapplied_keys(&self, _db: u8) -> usize {
+        0
+    }
+
     /// Visits the keys in one small part of a database, and returns the cursor of the next part and
     /// the number of items that it has examined. Cursor 0 is the first part, and follows the last.
     /// A cursor of another server begins anew.

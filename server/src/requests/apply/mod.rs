@@ -60,14 +60,14 @@ impl Driver {
         self.telemetry.process.counters.set_replaced_bytes(self.keystore.replaced_bytes());
     }
 
-    /// Continues with batches that have waited for the time.
+    /// Continues with batches that have waited for the time or for their turn, in their order.
     fn resume(&mut self, now: Now, jobs: Jobs) {
-        // The state that their read index was for may have made room for a snapshot.
-        let is_read = |job: &Job| !job.has_writes() && !self.awaits_state;
-        let (reads, others): (Jobs, Jobs) = jobs.into_iter().partition(|job| is_read(job));
-        self.answer_confirmed(now, reads);
-        for job in others {
-            self.route(now, job);
+        for job in jobs {
+            // The state that a read index was for may have made room for a snapshot.
+            match job.has_writes() || self.awaits_state {
+                true => self.route(now, job),
+                false => self.answer_confirmed(now, Jobs::from([job])),
+            }
         }
     }
 

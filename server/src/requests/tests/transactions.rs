@@ -121,6 +121,23 @@ fn the_memory_limit_decides_for_all_or_nothing() {
     cluster.command(3, "set a 2; set b 2; set c 2, mget a b").is(&format!("{full} *2 $1 1 $-1"));
     cluster.command(3, "set b 2, set c 2").is(&format!("+OK {full}"));
     cluster.command(3, "del a; set c 3").is("*2 :1 +OK");
+    // Only the first of these frees the memory of `b`.
+    let answer = cluster.command(3, "del b; set d 4, del b; set e 5");
+    answer.is(&format!("*2 :1 +OK {full}"));
+}
+
+#[test]
+fn no_transaction_runs_behind_an_unapplied_entry_of_an_older_format() {
+    let mut cluster = Cluster::new(3);
+    cluster.driver(1).handle_link_up(NodeId(2), 2);
+    cluster.elect(1);
+    cluster.play(1, &set("n", "0")).expect("STORED\r\n");
+    // The lookahead would take the second for a write without a session.
+    let older = [cluster.ask(1, "session a\r\n"), cluster.ask(1, "incr n 100 @a.1.1\r\n")];
+    cluster.driver(1).handle_link_up(NodeId(2), 3);
+    let answer = cluster.command(1, "incr n");
+    older[1].expect("100\r\n");
+    answer.is(":101");
 }
 
 #[test]
@@ -157,6 +174,19 @@ fn long_transactions_take_turns_with_other_work() {
     assert_eq!(answered(), 1);
     cluster.advance_ms(500);
     assert!(answers.iter().all(|answer| answer.text().unwrap().starts_with("*30\r\n")));
+}
+
+#[test]
+fn long_reads_do_not_starve_writes() {
+    let mut cluster = Cluster::led(1);
+    let long = format!("exists{}", " k".repeat(60_000));
+    cluster.command(1, &long);
+    let write = cluster.command(1, "set k v");
+    for _ in 0..10 {
+        cluster.command(1, &long);
+        cluster.advance_ms(10);
+    }
+    write.is("+OK");
 }
 
 #[test]

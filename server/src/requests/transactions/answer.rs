@@ -21,7 +21,7 @@ impl Job {
     }
 
     /// Whether the replies so far should leave before there are more.
-    pub(super) fn has_many_replies(&self) -> bool {
+    fn has_many_replies(&self) -> bool {
         let out = &self.batch.out;
         (if self.forwarded.is_some() { out.len() } else { out.own_bytes() }) > REPLY_PART_BYTES
     }
@@ -51,7 +51,11 @@ impl Driver {
     /// Notes that the entry at `index` was outdated. So are all later ones of its batch, which begins
     /// again there.
     pub(in crate::requests) fn run_again(&mut self, now: Now, index: Index, job: Option<Box<Job>>) {
-        self.transactions.lookahead.clear();
+        // Those that were proposed with the same prediction say nothing about a new one.
+        if index > self.transactions.mispredicted {
+            self.transactions.mispredicted = self.node.last_index();
+            self.transactions.lookahead.clear();
+        }
         #[cfg(any(test, feature = "simulation"))]
         {
             self.transactions.seen.0 += 1;

@@ -14,7 +14,7 @@ mod propose;
 use common::telemetry::counts::Counted;
 use model::operation::Stamp;
 use model::transaction::{Done, Facts, Transaction};
-use raft::{Term, Time};
+use raft::{Index, Term, Time};
 use script::Scripts;
 use state::keystore::{Keystore, Lookahead, View};
 
@@ -28,6 +28,8 @@ pub(super) struct Transactions {
     lookahead: Lookahead,
     /// The term of the entries in the lookahead.
     term: Term,
+    /// The end of the log when the lookahead last turned out to be wrong.
+    mispredicted: Index,
     scripts: Scripts,
     pacing: Pacing,
     /// The buffer for encoded replies.

@@ -2,7 +2,7 @@
 //! for other clients. Each has a limit of its own, but a crowd of them could still fill seconds.
 //!
 //! So their work adds to a debt, which the passing of time pays off. While the debt is too high,
-//! further ones wait. For example, 50 clients send an endless script each:
+//! further ones wait, in the order of their arrival. For example, 50 clients send an endless script each:
 //!
 //! ```text
 //! loop  | script 1 |  others  | script 2 |  others  | ...
@@ -29,19 +29,19 @@ pub(super) struct Pacing {
     now: Time,
     /// When the debts are paid off: that of transactions without scripts, and that of the others.
     paid_at: [Time; 2],
-    /// When the first of those that wait may go on.
-    next: Option<Time>,
+    /// For each of the two: when those that wait may go on.
+    next: [Option<Time>; 2],
 }
 
 impl Pacing {
     /// Whether a transaction may run now. If not, a turn is due when it may.
     pub(super) fn allows(&mut self, now: Time, has_script: bool) -> bool {
         self.now = now;
-        let at = self.due_at(has_script);
+        let (at, next) = (self.due_at(has_script), &mut self.next[usize::from(has_script)]);
         if at > now {
-            self.next = Some(self.next.map_or(at, |next| next.min(at)));
+            *next = Some(at);
         }
-        at <= now
+        next.is_none()
     }
 
     /// Whether the transactions since the last question have used up the time.
@@ -62,11 +62,11 @@ impl Pacing {
     }
 
     pub(super) fn next(&self) -> Option<Time> {
-        self.next
+        self.next.into_iter().flatten().min()
     }
 
     /// All that wait are about to ask again.
     pub(super) fn wake(&mut self, now: Time) {
-        (self.now, self.next) = (now, None);
+        (self.now, self.next) = (now, [None; 2]);
     }
 }

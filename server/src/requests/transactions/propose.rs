@@ -12,9 +12,10 @@ use model::limits::{MAX_DRAFT_BYTES, REPLY_PART_BYTES};
 use model::operation::Stamp;
 use model::refusal::Refusal;
 use model::request::Request;
-use model::transaction::{Done, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE, Transaction};
+use model::transaction::{Done, Facts, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE, Transaction};
 use model::version::TRANSACTIONS;
 use state::command::{Action, Command};
+use state::keystore::View;
 
 use crate::requests::job::Job;
 use crate::requests::prefetch::decode;
@@ -39,12 +40,10 @@ impl Job {
         self.has_transactions && self.to_propose().next().is_some()
     }
 
-    /// Gives an entry to the reads before the last write, if the batch may be sent again. After a
-    /// failover, the state that they have seen is gone, but the table of sessions has their replies.
+    /// Gives an entry to the reads before the last write. So they take turns with other work, and a
+    /// failover repeats their replies, although the state that they have seen is gone.
     fn log_reads(&mut self) {
-        let Some((last, _)) = self.to_propose().last().filter(|_| self.attempt.is_named()) else {
-            return;
-        };
+        let last = self.to_propose().last().map_or(self.cursor, |(last, _)| last);
         for request in &mut self.batch.requests[self.cursor..last] {
             if let Request::Transaction(transaction) = request {
                 transaction.log();
@@ -55,7 +54,7 @@ impl Job {
 
 impl Driver {
     /// Proposes the next transactions of the batch. Those that have to wait follow when the last of
-    /// these is applied.
+    /// these is answered.
     pub(in crate::requests) fn propose_transactions(
         &mut self,
         now: Now,
@@ -65,12 +64,15 @@ impl Driver {
         if stamp.version < TRANSACTIONS {
             return self.await_upgrade(now, job);
         }
-        if job.has_many_replies() && job.is_done_in_part() {
+        if job.is_done_in_part() {
+            // The replies so far leave, and the rest comes again with the whole time of a request.
             return job.leave_rest();
         }
         job.log_reads();
         // If one entry is outdated, all later ones of the batch must be, so all have a guard or none.
-        let is_guarded = job.to_propose().any(|(_, transaction)| transaction.needs().state);
+        // The memory limit needs the sizes of what they replace.
+        let is_guarded = self.keystore.limits().memory_bytes.is_some()
+            || job.to_propose().any(|(_, transaction)| transaction.needs().state);
         let (mut span, mut cost, mut reply_bytes) = (None, Cost::default(), 0);
         let mut is_refused = false;
         for (position, transaction) in job.to_propose() {
@@ -85,7 +87,7 @@ impl Driver {
             if reply_bytes + done.reply.bytes() > job.reply_room() {
                 done.abort(REPLY_TOO_LARGE);
             }
-            let growth = self.admit(now, &mut done, cost.growth);
+            let growth = self.admit(now, stamp, &mut done, cost.growth);
             let guard = is_guarded.then(|| self.transactions.lookahead.guard());
             let reply = &mut self.transactions.reply;
             reply.clear();
@@ -143,6 +145,10 @@ impl Driver {
             let index = lookahead.through() + 1;
             let Some(entry) = node.entry(index).or_else(|| committed.get(index)) else { break };
             let Ok(command) = decode(entry).transpose() else { break };
+            // No guard notices if a write of an older format is skipped.
+            if command.is_some_and(|command| command.version < TRANSACTIONS) {
+                break;
+            }
             lookahead.push(keystore, command.as_ref());
         }
         lookahead.through() == node.last_index()
@@ -150,11 +156,13 @@ impl Driver {
 
     /// Makes room for the effects, or drops them all. Returns by how much they make the keystore
     /// grow. `earlier` is that of the entries before them in their batch.
-    fn admit(&mut self, now: Now, done: &mut Done, earlier: u64) -> u64 {
+    fn admit(&mut self, now: Now, stamp: Stamp, done: &mut Done, earlier: u64) -> u64 {
         if self.keystore.limits().memory_bytes.is_none() {
             return 0;
         }
-        let growth = self.keystore.growth_by(&done.effects(None, &[]));
+        let (keystore, lookahead) = (&self.keystore, Some(&self.transactions.lookahead));
+        let view = View { keystore, lookahead, now: stamp, facts: &Facts::default };
+        let growth = view.growth_by(&done.effects(None, &[]));
         let under_way = self.proposals.cost().growth + earlier;
         if self.admission.admit(&mut self.keystore, growth, under_way) {
             return growth;

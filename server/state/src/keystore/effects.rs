@@ -98,7 +98,7 @@ impl Keystore {
         effects: &Effects<'_>,
         outcome: Outcome,
     ) -> Option<Reply> {
-        match command.id {
+        match command.id.filter(|_| self.last_skipped == self.applied()) {
             _ if outcome == OK => Some(Reply::OK),
             None => Reply::decode(effects.reply),
             Some(id) => Reply::decode(self.sessions.reply_to(id)?),

@@ -1,7 +1,5 @@
 //! The memory limit. A leader checks it before it proposes, so applying an entry ignores it.
 
-use model::transaction::{Edit, Effect, Effects};
-
 use super::Keystore;
 use super::item::{ITEM_OVERHEAD_BYTES, Item};
 
@@ -38,7 +36,8 @@ impl Keystore {
             return 0;
         }
         let new = ITEM_OVERHEAD_BYTES + key.len() as u64 + value_bytes as u64;
-        self.missing_for(new.saturating_sub(self.memory_of(0, key)))
+        let old = self.find_item(self.table.hash(key), key).map_or(0, Item::memory_bytes);
+        self.missing_for(new.saturating_sub(old))
     }
 
     /// Like [`Keystore::missing_bytes`], for a growth by so many bytes.
@@ -46,28 +45,5 @@ impl Keystore {
         let Some(limit) = self.limits.memory_bytes.filter(|_| growth > 0) else { return 0 };
         let used = self.memory_bytes().saturating_sub(self.eviction.chosen_bytes);
         (used + growth).saturating_sub(limit)
-    }
-
-    /// By how many bytes these effects would make the keystore grow now.
-    pub fn growth_by(&self, effects: &Effects<'_>) -> u64 {
-        let mut old: u64 = effects.flushed().map(|db| self.size(db).bytes).sum();
-        let mut new = 0;
-        for Effect { db, key, edit } in effects.iter() {
-            match edit {
-                Edit::Deadline(_) => continue,
-                Edit::Remove => {}
-                Edit::Put(put) => {
-                    new += ITEM_OVERHEAD_BYTES + (key.len() + put.value_bytes()) as u64
-                }
-            }
-            if effects.flushes & 1 << db == 0 {
-                old += self.memory_of(db, key);
-            }
-        }
-        new.saturating_sub(old)
-    }
-
-    fn memory_of(&self, db: u8, key: &[u8]) -> u64 {
-        self.find_item(self.table.hash_in(db, key), key).map_or(0, Item::memory_bytes)
     }
 }

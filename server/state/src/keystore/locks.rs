@@ -18,7 +18,7 @@ use super::item::Item;
 use super::sums::Sum;
 
 /// The first format in which locks stay.
-pub(super) const STAY_SINCE: u32 = 2;
+const STAY_SINCE: u32 = 2;
 
 /// The keys of all locks in the table. A key stays until its item leaves the table, even if that has
 /// expired or is no lock any more. So replicas may differ in this set, but not in its living locks.

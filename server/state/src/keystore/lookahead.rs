@@ -26,7 +26,6 @@ use model::transaction::{Edit, Effect, Effects};
 use super::Keystore;
 use super::effects::{head_of, skips_with};
 use super::item::{self, Head, ITEM_OVERHEAD_BYTES, Item};
-use super::locks::STAY_SINCE;
 use super::sessions::Known;
 use crate::command::{Action, Command};
 
@@ -39,7 +38,6 @@ pub struct Lookahead {
     /// The last entry that it includes.
     through: u64,
     clock_ms: u64,
-    version: u32,
     flush_at_ms: u64,
     pub(super) cas_counter: u64,
     skips: u64,
@@ -71,7 +69,6 @@ struct Wipe {
     index: u64,
     db: u8,
     prefix: Box<[u8]>,
-    keeps_locks: bool,
 }
 
 impl Lookahead {
@@ -105,7 +102,7 @@ impl Lookahead {
         if is_behind {
             let position = &keystore.position;
             (self.through, self.clock_ms) = (applied, position.alive.clock_ms);
-            (self.version, self.flush_at_ms) = (position.version, position.flush_at_ms);
+            self.flush_at_ms = position.flush_at_ms;
             (self.cas_counter, self.skips) = (position.cas_counter, position.skips);
         }
         let limit =
@@ -122,11 +119,10 @@ impl Lookahead {
         }
     }
 
-    /// Includes the next entry, whose command this is, if it has one.
+    /// Includes the next entry, whose command this is, if it has one. It must have format 3 or later.
     pub fn push(&mut self, keystore: &Keystore, command: Option<&Command<'_>>) {
         self.through += 1;
         let Some(command) = command else { return };
-        self.version = self.version.max(command.version);
         if self.is_flush_due(command.clock_ms) {
             self.wipe(0, b"");
         }
@@ -181,7 +177,7 @@ impl Lookahead {
         let wipes = |wipe: &Wipe| {
             let is_meant =
                 item.index() < wipe.index && wipe.db == db && key.starts_with(&wipe.prefix);
-            is_meant && !(wipe.keeps_locks && item.view().is_lock())
+            is_meant && !item.view().is_lock()
         };
         let is_gone = (1..=clock_ms.max(self.clock_ms)).contains(&item.deadline_ms())
             || (db == 0 && self.is_flush_due(clock_ms) && !item.view().is_lock())
@@ -219,8 +215,7 @@ impl Lookahead {
     }
 
     fn wipe(&mut self, db: u8, prefix: &[u8]) {
-        let (index, keeps_locks) = (self.through, self.version >= STAY_SINCE);
-        self.wipes.push(Wipe { index, db, prefix: prefix.into(), keeps_locks });
+        self.wipes.push(Wipe { index: self.through, db, prefix: prefix.into() });
         self.bytes += ITEM_OVERHEAD_BYTES;
         if db == 0 && prefix.is_empty() {
             self.flush_at_ms = 0;

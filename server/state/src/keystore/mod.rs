@@ -143,6 +143,8 @@ pub struct Keystore {
     locks: Locks,
     miss_reasons: MissReasons,
     removals: Removals,
+    /// The last entry whose write was skipped since this server has started.
+    last_skipped: u64,
     /// A requested digest that is not complete yet.
     digest: Option<Digest>,
     sessions: Sessions,
@@ -188,6 +190,7 @@ impl Keystore {
             locks: Locks::default(),
             miss_reasons: MissReasons::default(),
             removals: Removals::default(),
+            last_skipped: 0,
             digest: None,
             sessions,
             settings: Arc::default(),
@@ -256,6 +259,7 @@ impl Keystore {
             Known::Forgotten => Applied::Forgotten,
         };
         self.position.skips = effects::skips_with(self.position.skips, self.applied(), command);
+        self.last_skipped = self.applied();
         Some(skipped)
     }
 

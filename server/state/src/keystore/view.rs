@@ -1,9 +1,9 @@
 //! The keystore as a transaction reads it: as it is, or with a leader's [`Lookahead`].
 
 use model::operation::{ItemType, ItemView, Stamp};
-use model::transaction::{Facts, Size, Source, Stored};
+use model::transaction::{Edit, Effect, Effects, Facts, Size, Source, Stored};
 
-use super::item::Item;
+use super::item::{ITEM_OVERHEAD_BYTES, Item};
 use super::table::SHARDS;
 use super::{Keystore, Lookahead, hash};
 
@@ -23,6 +23,25 @@ pub struct View<'a> {
 }
 
 impl View<'_> {
+    /// By how many bytes these effects make it grow.
+    pub fn growth_by(&self, effects: &Effects<'_>) -> u64 {
+        let mut old: u64 = effects.flushed().map(|db| self.size(db).bytes).sum();
+        let mut new = 0;
+        for Effect { db, key, edit } in effects.iter() {
+            match edit {
+                Edit::Deadline(_) => continue,
+                Edit::Remove => {}
+                Edit::Put(put) => {
+                    new += ITEM_OVERHEAD_BYTES + (key.len() + put.value_bytes()) as u64
+                }
+            }
+            if effects.flushes & 1 << db == 0 {
+                old += self.item(db, key).map_or(0, Item::memory_bytes);
+            }
+        }
+        new.saturating_sub(old)
+    }
+
     #[inline]
     fn item(&self, db: u8, key: &[u8]) -> Option<&Item> {
         match self.lookahead {
@@ -99,6 +118,10 @@ impl Source for View<'_> {
         size
     }
 
+    fn unapplied_keys(&self, db: u8) -> usize {
+        self.lookahead.map_or(0, |lookahead| lookahead.changed[usize::from(db)].len())
+    }
+
     fn scan(&self, db: u8, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
         let first = self.first_cursor();
         let at = cursor.checked_sub(first).filter(|at| *at < SHARDS as u64).unwrap_or(0) as usize;
@@ -113,6 +136,7 @@ impl Source for View<'_> {
             item.into_iter().for_each(|item| visit(item.key(), item.item_type()));
         }
         if is_last {
+            examined += self.unapplied_keys(db);
             let new = self.changed(db).filter(|key| self.in_table(db, key).is_none());
             new.filter_map(|key| self.item(db, key))
                 .for_each(|item| visit(item.key(), item.item_type()));
