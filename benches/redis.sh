@@ -38,7 +38,10 @@ fi
 begin "$dir"
 bench=("$client" bench --lb "127.0.0.1:$cport")
 
-has_replicas() { [[ $(redis-cli -p $redis_port info replication | grep -c state=online) == 2 ]]; }
+# A new replica confirms no syncs until it has caught up and has written its first file.
+replicas_sync() {
+    [[ $(printf 'set ready yes\nwaitaof 1 2 1000\n' | redis-cli -p $redis_port | xargs) == 'OK 1 2' ]]
+}
 
 # A primary and two replicas. Each syncs each write.
 start_redis() {
@@ -52,7 +55,7 @@ start_redis() {
         pids+=($!)
         role=(--replicaof 127.0.0.1 "$redis_port")
     done
-    wait_for "$work/redis-0.log" has_replicas
+    wait_for "$work/redis-0.log" replicas_sync
 }
 
 # measure LOAD GENERATOR...: notes the operations per second in this round.
@@ -116,6 +119,7 @@ measure_speed() {
         measure_store
         start_redis
         fill "${at_redis[@]}"
+        wait_for "$work/redis-0.log" replicas_sync
         measure "SET, Redis" "${at_redis[@]}" --waitaof
         stop_round
         start_etcd round
