@@ -47,7 +47,7 @@ fn users_have_the_same_rights_as_in_memcacheds_protocol() {
         client.expect(&[("AUTH reader pw2", "+OK"), ("GET other", "x"), ("WATCH other", "+OK")]);
         assert!(client.ask("DEL other").starts_with("-NOPERM"));
         let reply = client.call(&["EVAL", "redis.call('DEL', 'other')", "0"]);
-        assert!(reply.starts_with("-NOPERM"), "{reply}");
+        assert!(reply.starts_with("-ERR ACL failure in script"), "{reply}");
         let replies = ask_all(&mut client, "GET other; RESET; GET other");
         assert_eq!(replies, "x; +RESET; -NOAUTH Authentication required.");
     }
@@ -64,7 +64,7 @@ fn a_prefix_holds_everywhere(shop: &mut Redis) {
     let replies = ask_all(shop, "MULTI; INCR shop/a; DEL other; EXEC");
     assert!(replies.contains("+QUEUED; -NOPERM") && replies.contains("-EXECABORT"), "{replies}");
     let reply = shop.call(&["EVAL", "return redis.call('GET', 'other')", "0"]);
-    assert!(reply.starts_with('-') && reply.contains("NOPERM"), "{reply}");
+    assert!(reply.starts_with("-ERR ACL failure in script"), "{reply}");
     assert_eq!(shop.call(&["EVAL", "return redis.call('KEYS', '*')", "0"]), "[shop/a]");
     assert_eq!(
         ask_all(shop, "MULTI; KEYS *; GET shop/a; EXEC"),

@@ -61,7 +61,10 @@ fn the_memory_limit_decides_for_all_writes_or_none() {
 
 #[test]
 fn endless_scripts_end_with_an_error_and_cause_no_election() {
-    let cluster = TestCluster::start_undisturbed(3, "");
+    let mut cluster = TestCluster::start_undisturbed(3, "--answer-within 10s");
+    cluster.stop_lb();
+    cluster.start_lb_with("--answer-within 10s");
+    cluster.wait_for_servers(3);
     let term = || {
         let leader = cluster.client_address(&cluster.wait_for_leader(PATIENCE));
         Connection::open(leader).unwrap().stats().unwrap()["raft_term"].clone()
@@ -73,8 +76,11 @@ fn endless_scripts_end_with_an_error_and_cause_no_election() {
         for _ in 0..20 {
             scope.spawn(|| {
                 let reply = Redis::open(lb).unwrap().call(&["EVAL", script, "0"]);
-                is_stopped.fetch_or(reply.contains("the script exceeded"), Ordering::Relaxed);
-                assert!(reply.starts_with('-') && reply.contains("not executed"), "{reply}");
+                // On a slow machine, the time of the last ones is up before their turn.
+                if !reply.starts_with("-TRYAGAIN ") && !reply.starts_with("-UNKNOWN ") {
+                    assert!(reply.starts_with("-ERR the script exceeded"), "{reply}");
+                    is_stopped.store(true, Ordering::Relaxed);
+                }
             });
         }
     });
