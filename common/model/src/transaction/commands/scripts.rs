@@ -113,7 +113,7 @@ fn prepare(
         interpreter.compile(loaded.sha(), &loaded.source)?;
         // A program that sends ever new scripts leaves half of the room to `SCRIPT LOAD`. A script
         // that is not stored runs all the same.
-        if has_room(draft, &words[1], MAX_SCRIPTS_BYTES / 2) && has_memory(draft, &words[1]) {
+        if has_room(draft, &words[1], room_bytes(draft) / 2) && has_memory(draft, &words[1]) {
             _ = store(draft, &loaded.sha, &words[1]);
         }
     }
@@ -155,10 +155,10 @@ fn load_text(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, text: &By
     let loaded = Loaded::new(sha_of(draft, text), text)?;
     if stored(draft, &loaded.sha).is_none() {
         interpreter.compile(loaded.sha(), &loaded.source)?;
-        if !has_room(draft, text, MAX_SCRIPTS_BYTES) {
+        if !has_room(draft, text, room_bytes(draft)) {
             return Err(Reply::error(format!(
                 "ERR the loaded scripts would take more than {} MiB: remove them with SCRIPT FLUSH",
-                MAX_SCRIPTS_BYTES >> 20
+                room_bytes(draft) >> 20
             )));
         }
         store(draft, &loaded.sha, text)?;
@@ -250,6 +250,16 @@ fn store(draft: &mut Draft<'_>, sha: &Bytes, text: &Bytes) -> Result<(), Reply> 
     let result = draft.put(sha, Item::new(ItemType::String, text.clone()));
     draft.select(selected);
     result
+}
+
+/// The client may load scripts while all of them take no more. So it cannot take the room of users
+/// with more rights.
+fn room_bytes(draft: &Draft<'_>) -> u64 {
+    match draft.scope() {
+        scope if scope.is_read_only => MAX_SCRIPTS_BYTES / 8,
+        scope if !scope.prefix.is_empty() => MAX_SCRIPTS_BYTES / 4 * 3,
+        _ => MAX_SCRIPTS_BYTES,
+    }
 }
 
 /// Scripts of the same transaction do not count yet. Its own limit of size bounds them.

@@ -45,6 +45,16 @@ fn eval_leaves_half_of_the_room_to_script_load() {
 }
 
 #[test]
+fn users_leave_room_for_the_scripts_of_those_with_more_rights() {
+    let (mut store, filler) = (Store::new(), "-".repeat(1_000_000));
+    for (is_read_only, prefix, most) in [(true, "", 2), (false, "my/", 12), (false, "", 16)] {
+        (store.scope.is_read_only, store.scope.prefix) = (is_read_only, prefix.into());
+        let mut load = |number| store.reply(&["script", "load", &format!("{number}{filler}")]);
+        assert_eq!((0..).position(|number| load(number).is_error()), Some(most));
+    }
+}
+
+#[test]
 fn eval_stores_nothing_at_the_memory_limit() {
     let mut store = Store::new();
     (store.facts.memory_bytes, store.facts.memory_limit_bytes) = (1000, 1000);
