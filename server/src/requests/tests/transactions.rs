@@ -177,6 +177,16 @@ fn long_transactions_take_turns_with_other_work() {
 }
 
 #[test]
+fn a_transaction_that_waits_too_long_is_known_not_to_be_executed() {
+    let mut cluster = Cluster::led(1);
+    cluster.command(1, "setrange k 999999 x").is(":1000000");
+    let long = ["setrange k 0 y"; 50].join("; ");
+    let answers = [(); 50].map(|()| cluster.submit(1, &long));
+    cluster.advance_ms(BEFORE_THE_DEADLINE_MS);
+    answers[49].is("-TRYAGAIN busy, not executed");
+}
+
+#[test]
 fn long_reads_do_not_starve_writes() {
     let mut cluster = Cluster::led(1);
     let long = format!("exists{}", " k".repeat(60_000));

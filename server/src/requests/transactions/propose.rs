@@ -22,7 +22,7 @@ use crate::requests::prefetch::decode;
 use crate::requests::proposals::{Cost, Span};
 use crate::requests::{Driver, Now};
 
-/// A batch that still has to wait this long before its deadline is given back as not executed.
+/// A batch that still has to wait this long before its deadline is refused as not executed.
 /// Otherwise, its outcome would count as unknown.
 const LAST_MOMENT: Duration = Duration::from_millis(300);
 
@@ -116,7 +116,7 @@ impl Driver {
     pub(super) fn defer(&mut self, now: Now, job: Box<Job>) {
         match now.mono() + LAST_MOMENT < job.deadline {
             true => self.reads.await_time(job),
-            false => self.ended(now, job, Ended::NotExecuted),
+            false => job.give_up(Refusal::Busy),
         }
     }
 
