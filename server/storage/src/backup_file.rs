@@ -235,9 +235,9 @@ impl<R: Read> Opened<R> {
         let Opened { about, rest, head_bytes, size } = self;
         let read = keystore_file::read_from(path, rest, size - head_bytes);
         let (keystore, meta) = read.map_err(|error| shifted(error, head_bytes))?;
-        let same =
-            (about.index, about.term, about.items) == (meta.index, meta.term, keystore.len());
-        if !same {
+        // The head counts the loaded scripts, too.
+        let items = keystore.len() + keystore.size(model::operation::SCRIPTS_DB).items;
+        if (about.index, about.term, about.items) != (meta.index, meta.term, items) {
             return Err(damaged(path, 0, "its head describes other contents"));
         }
         Ok(Backup { about, keystore, meta })

@@ -81,7 +81,7 @@ impl Frozen {
         self.is_settled
     }
 
-    /// Number of items, as in [`Keystore::len`].
+    /// Number of items, as in [`Keystore::len`], but with the scripts.
     pub fn len(&self) -> u64 {
         self.position.sum.items
     }
