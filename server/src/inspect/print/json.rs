@@ -1,8 +1,9 @@
-//! Lines of JSON, as the [module](super) describes them.
+//! Lines of JSON, as docs/files.md describes them.
 
 use std::io;
 
-use model::operation::{Description, Operation, Stamp, deadline_ms, packed_keys};
+use model::operation::{Description, ItemType, Operation, Stamp, deadline_ms, packed_keys};
+use model::transaction::{Edit, Effect, hash};
 use raft::{Body, Entry, Membership, Suffrage};
 use serde::Serialize;
 use serde_json::Value;
@@ -10,7 +11,7 @@ use state::command::{Action, Command, Payload, change_of};
 use state::keystore::ItemView;
 use storage::replay::command;
 
-use super::{PrintError, hex};
+use super::{PrintError, changes_nothing, hex};
 
 /// A line. Fields that an entry does not have are left out.
 #[derive(Serialize, Default)]
@@ -28,6 +29,8 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     op: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    db: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_hex: Option<String>,
@@ -37,6 +40,11 @@ struct Line<'a> {
     /// All of them in hexadecimal, if one is not UTF-8.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     keys_hex: Vec<String>,
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    item_type: Option<&'static str>,
+    /// Those of a hash, in the place of its value.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    fields: Vec<Field<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -61,6 +69,28 @@ struct Line<'a> {
     members: Option<Vec<Member>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     dismissed: Vec<Dismissed>,
+    /// The databases that a transaction empties.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    flushed: Option<Vec<u8>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    changes: Option<Vec<Line<'a>>>,
+    /// The bytes that a splice keeps before and after its value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    front: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    back: Option<usize>,
+}
+
+#[derive(Serialize)]
+struct Field<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name_hex: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_hex: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -79,7 +109,8 @@ struct Dismissed {
 }
 
 impl<'a> Line<'a> {
-    fn key(mut self, key: &'a [u8]) -> Self {
+    fn key(mut self, db: u8, key: &'a [u8]) -> Self {
+        self.db = Some(db).filter(|db| *db != 0);
         (self.key, self.key_hex) = text_or_hex(key);
         self
     }
@@ -87,6 +118,22 @@ impl<'a> Line<'a> {
     fn value(mut self, value: &'a [u8]) -> Self {
         (self.value, self.value_hex) = text_or_hex(value);
         self
+    }
+
+    fn of_type(self, item_type: ItemType) -> Self {
+        Line { item_type: (item_type != ItemType::String).then(|| item_type.name()), ..self }
+    }
+
+    fn content(self, item_type: ItemType, value: &'a [u8]) -> Self {
+        let field = |(name, value)| {
+            let ((name, name_hex), (value, value_hex)) = (text_or_hex(name), text_or_hex(value));
+            Field { name, name_hex, value, value_hex }
+        };
+        let line = self.of_type(item_type);
+        match item_type {
+            ItemType::String => line.value(value),
+            ItemType::Hash => Line { fields: hash::fields(value).map(field).collect(), ..line },
+        }
     }
 
     fn put(&self, out: &mut Vec<u8>) -> io::Result<()> {
@@ -128,7 +175,7 @@ pub(super) fn log_line(
                     | Action::Clock
                     | Action::Configure { .. }
                     | Action::Write(Operation::OpenSession(_))
-            );
+            ) || matches!(&command.action, Action::Effects(effects) if changes_nothing(effects));
             if inner && !all {
                 return Ok(());
             }
@@ -153,7 +200,12 @@ fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
             let flags = operation.store().map(|store| store.flags);
             Line { flags, deadline_ms: flags.and(line.deadline_ms.or(Some(0))), ..line }
         }
-        Action::Effects(_) => Line { op: Some("transaction"), ..line },
+        Action::Effects(effects) => Line {
+            op: Some("transaction"),
+            flushed: Some(effects.flushed().collect()),
+            changes: Some(effects.iter().map(|it| change_line(command.stamp(), it)).collect()),
+            ..line
+        },
         Action::Clock => Line { op: Some("clock"), ..line },
         Action::Configure { change } => {
             let change = change_of(change).map(|change| change.in_words()).ok();
@@ -173,6 +225,24 @@ fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
             Line { op: Some("verdict"), at: Some(*index), digest, ..line }
         }
     }
+}
+
+fn change_line(stamp: Stamp, Effect { db, key, edit }: Effect<'_>) -> Line<'_> {
+    let line = Line::default().key(db, key);
+    let deadline = |ms| Some(stamp.deadline_in_unix_ms(ms));
+    let put = match edit {
+        Edit::Remove => return Line { op: Some("delete"), ..line },
+        Edit::Deadline(ms) => {
+            return Line { op: Some("expire"), deadline_ms: deadline(ms), ..line };
+        }
+        Edit::Put(put) => put,
+    };
+    let line = Line { flags: Some(put.flags), deadline_ms: deadline(put.deadline_ms), ..line };
+    if put.front == 0 && put.back == 0 {
+        return Line { op: Some("set"), ..line }.content(put.item_type, put.middle);
+    }
+    let line = Line { op: Some("splice"), front: Some(put.front), back: Some(put.back), ..line };
+    line.of_type(put.item_type).value(put.middle)
 }
 
 fn texts<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
@@ -247,5 +317,5 @@ pub(super) fn item_line(out: &mut Vec<u8>, item: ItemView<'_>) -> io::Result<()>
         deadline_ms: Some(item.deadline_ms),
         ..Line::default()
     };
-    line.key(item.key).value(item.value).put(out)
+    line.key(item.db, item.key).content(item.item_type, item.value).put(out)
 }

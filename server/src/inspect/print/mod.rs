@@ -5,42 +5,8 @@
 //! records commits up to a heartbeat late; `committed` in the options can contain a newer index
 //! from the server itself.
 //!
-//! # Lines
-//!
-//! [`print_log_file`] prints `<index> <key> <value>` for entries that store a value. Other commands
-//! are in parentheses in the place of the value:
-//!
-//! ```text
-//! 7 greeting hello
-//! 8 greeting (append " world")
-//! 9 greeting (prepend "> ")
-//! 10 count (incr 5)
-//! 11 count (decr 2)
-//! 12 greeting (delete)
-//! 13 (touch 60 greeting count)  expires in 60 s
-//! 14 (noop)                     only with `all`
-//! 15 (membership 3 voters, 0 learners)   only with `all`
-//! 16 (integrity check)          only with `all`
-//! 17 (integrity verdict 00c0ffee00c0ffee at 16)   only with `all`
-//! ```
-//! For `add`, `replace` and `cas`, this is the value that they would store. Whether they did is
-//! shown by [`print_keystore_file`]. It prints `<key> <value>`, sorted by key, from the checkpoint
-//! and the committed entries after it.
-//!
-//! # Values
-//!
-//! Plain text is printed unchanged. A value is printed in double quotes if it is empty or not
-//! UTF-8, begins or ends with a blank, begins with `"` or `(`, or contains control characters. The
-//! escapes are `\"`, `\\`, `\n`, `\r`, `\t`, and `\xNN` for other unprintable bytes. The same
-//! applies to keys, and also to those with a blank. So each item is one line.
-//!
-//! # JSON
-//!
-//! One object per line. An entry has `index`, `term`, `clock_ms`, `op`, which is the word of the
-//! text or the command (`set`, `add`, ...), and the fields of that: `key`, `keys`, `value`, `flags`,
-//! `deadline_ms`, `cas`, `delta`, `session`, `members`, `algorithm`, `at`, `digest`. An item has
-//! `key`, `value`, `flags`, `cas` and `deadline_ms`. Bytes that are not UTF-8 are in `key_hex` and
-//! `value_hex` instead. If one of `keys` is not UTF-8, `keys_hex` has all of them exactly.
+//! docs/files.md describes the lines of text and of JSON. They are an interface: fields may be
+//! added, and none may change.
 
 mod json;
 #[cfg(test)]
@@ -51,6 +17,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use model::transaction::Effects;
 use raft::Index;
 use storage::keystore_file::KeystoreFileError;
 use storage::log_file::{LogError, LogReader};
@@ -68,7 +35,7 @@ pub struct PrintOptions {
     pub to: Option<Index>,
     /// Entries up to this one are committed, even if the log does not say so yet. 0 if unknown.
     pub committed: Index,
-    /// Whether to print no-ops, memberships and integrity checks, too.
+    /// Whether to print the entries that change no item, too.
     pub all: bool,
     /// As JSON.
     pub json: bool,
@@ -206,7 +173,7 @@ pub fn print_keystore_file(
             && options.to.as_deref().is_none_or(|to| key <= to)
     };
     let mut items: Vec<_> = frozen.items().filter(|item| wanted(item.key)).collect();
-    items.sort_unstable_by_key(|item| item.key);
+    items.sort_unstable_by_key(|item| (item.db, item.key));
     let mut line = Vec::new();
     for item in items {
         line.clear();
@@ -217,6 +184,11 @@ pub fn print_keystore_file(
         out.write_all(&line)?;
     }
     Ok(out.flush()?)
+}
+
+/// Such a transaction has an entry only for its reply.
+fn changes_nothing(effects: &Effects<'_>) -> bool {
+    effects.flushes == 0 && effects.changes.is_empty()
 }
 
 /// A byte as two hexadecimal digits.

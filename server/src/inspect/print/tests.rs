@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use model::operation::{
-    Arithmetic, Delete, DeletePrefix, Delta, Fetch, Flush, OpenSession, Operation, Plain, Refresh,
-    Store, StoreVerb, Terms, Touch, pack_key,
+    Arithmetic, Delete, DeletePrefix, Delta, Fetch, Flush, ItemType, OpenSession, Operation, Plain,
+    Refresh, SCRIPTS_DB, Store, StoreVerb, Terms, Touch, pack_key,
 };
+use model::transaction::{Edit, Effect, Put, hash};
 use raft::{Body, Entry, Membership, NodeId};
-use state::command::{Command, Payload};
+use state::command::{Action, Command, Payload};
 use state::keystore::{Keystore, KeystoreLimits};
 use storage::keystore_file::{self, CheckpointMeta};
 use storage::log_file::{LogFile, LogOptions};
@@ -186,6 +187,75 @@ fn every_write_has_its_line() {
         let json = format!("{{\"index\":3,\"term\":1,\"clock_ms\":1,{json}}}\n");
         assert_eq!(lines, [format!("3 {text}\n"), json]);
     }
+}
+
+/// The text and the JSON of an entry with these effects.
+fn printed(flushes: u32, effects: &[Effect<'_>], all: bool) -> [String; 2] {
+    let (mut changes, mut bytes) = (Vec::new(), Vec::new());
+    effects.iter().for_each(|effect| effect.encode(&mut changes));
+    let action = Action::Effects(Effects { guard: None, flushes, reply: &[0], changes: &changes });
+    let write = Command::write(1, None, Operation::Delete(Delete { key: b"k".as_slice() }));
+    Command { action, version: model::version::TRANSACTIONS, ..write }.encode(&mut bytes);
+    let entry = Entry { index: 3, term: 1, body: Body::Command(Payload(bytes.into())) };
+    let mut lines = [Vec::new(), Vec::new()];
+    text::log_line(&mut lines[0], &entry, all).unwrap();
+    json::log_line(&mut lines[1], &entry, all).unwrap();
+    lines.map(|line| String::from_utf8(line).unwrap())
+}
+
+#[test]
+fn every_effect_has_its_line() {
+    let mut fields = Vec::new();
+    hash::put_field(b"a b", b"1", &mut fields);
+    hash::put_field(b"\xff", b"\n", &mut fields);
+    let item_type = ItemType::String;
+    let put =
+        Put { deadline_ms: 0, item_type, flags: 0, token: 1, front: 0, back: 0, middle: b"v" };
+    let effect = |db, key: &'static str, edit| Effect { db, key: key.as_bytes(), edit };
+    for (effect, text, json) in [
+        (
+            effect(0, "(db 3)", Edit::Put(put)),
+            r#""(db 3)" v"#,
+            r#""op":"set","key":"(db 3)","value":"v","flags":0,"deadline_ms":0"#,
+        ),
+        (
+            effect(3, "", Edit::Put(Put { item_type: ItemType::Hash, middle: &fields, ..put })),
+            r#"(db 3) "" (hash "a b" "1" "\xff" "\n")"#,
+            concat!(
+                r#""op":"set","db":3,"key":"","type":"hash","fields":[{"name":"a b","value":"1"},"#,
+                r#"{"name_hex":"ff","value":"\n"}],"flags":0,"deadline_ms":0"#
+            ),
+        ),
+        (
+            effect(0, "k", Edit::Put(Put { front: 64, deadline_ms: 9, ..put })),
+            r#"k (splice string 64 "v" 0)"#,
+            r#""op":"splice","key":"k","value":"v","flags":0,"deadline_ms":9,"front":64,"back":0"#,
+        ),
+        (
+            effect(0, "k", Edit::Deadline(9)),
+            "k (expire 9)",
+            r#""op":"expire","key":"k","deadline_ms":9"#,
+        ),
+        (
+            effect(0, "k", Edit::Deadline(0)),
+            "k (persist)",
+            r#""op":"expire","key":"k","deadline_ms":0"#,
+        ),
+        (
+            effect(SCRIPTS_DB, "5a", Edit::Remove),
+            "(script) 5a (delete)",
+            r#""op":"delete","db":16,"key":"5a""#,
+        ),
+    ] {
+        let head = r#""index":3,"term":1,"clock_ms":1,"op":"transaction","flushed":[]"#;
+        let json = format!("{{{head},\"changes\":[{{{json}}}]}}\n");
+        assert_eq!(printed(0, &[effect], false), [format!("3 {text}\n"), json]);
+    }
+    let [text, json] = printed(0b101, &[effect(2, "k", Edit::Put(put))], false);
+    assert_eq!(text, "3 (flush)\n3 (db 2) (flush)\n3 (db 2) k v\n");
+    assert!(json.contains(r#""flushed":[0,2]"#), "{json}");
+    assert_eq!(printed(0, &[], false), ["", ""]);
+    assert_eq!(printed(0, &[], true)[0], "3 (transaction)\n");
 }
 
 #[test]

@@ -1,16 +1,17 @@
-//! Lines of text, as the [module](super) describes them.
+//! Lines of text, as docs/files.md describes them.
 
 use std::io::{self, Write};
 
-use model::operation::{Description, Operation, packed_keys};
+use model::operation::{Description, ItemType, Operation, SCRIPTS_DB, Stamp, packed_keys};
+use model::transaction::{Edit, Effect, Effects, hash};
 use raft::{Body, Entry, Index, Suffrage};
-use state::command::{Action, Payload, change_of};
+use state::command::{Action, Command, Payload, change_of};
 use state::keystore::ItemView;
 use storage::replay::command;
 
-use super::{PrintError, hex};
+use super::{PrintError, changes_nothing, hex};
 
-/// One line for an entry; nothing for one that stores nothing, unless `all`.
+/// The lines of an entry; nothing for one that stores nothing, unless `all`.
 pub(super) fn log_line(
     out: &mut Vec<u8>,
     entry: &Entry<Payload>,
@@ -30,31 +31,77 @@ pub(super) fn log_line(
             writeln!(out, "{index} (membership {voters} voters, {learners} learners{dismissed})")?;
         }
         Body::Noop | Body::Membership(_) => {}
-        Body::Command(payload) => match command(index, payload)?.action {
-            Action::Check { .. } if all => writeln!(out, "{index} (integrity check)")?,
-            Action::Verdict { index: check, digest } if all => {
-                writeln!(out, "{index} (integrity verdict {digest:016x} at {check})")?;
+        Body::Command(payload) => command_lines(out, index, &command(index, payload)?, all)?,
+    }
+    Ok(())
+}
+
+fn command_lines(
+    out: &mut Vec<u8>,
+    index: Index,
+    command: &Command<'_>,
+    all: bool,
+) -> io::Result<()> {
+    match command.action {
+        Action::Check { .. } if all => writeln!(out, "{index} (integrity check)")?,
+        Action::Verdict { index: check, digest } if all => {
+            writeln!(out, "{index} (integrity verdict {digest:016x} at {check})")?;
+        }
+        Action::Clock if all => writeln!(out, "{index} (clock)")?,
+        Action::Configure { change } if all => {
+            let change = change_of(change).map(|change| change.in_words());
+            writeln!(out, "{index} ({})", change.unwrap_or_default())?;
+        }
+        Action::Check { .. }
+        | Action::Verdict { .. }
+        | Action::Clock
+        | Action::Configure { .. } => {}
+        Action::Evict { keys, .. } => {
+            write!(out, "{index} (evict")?;
+            put_keys(out, packed_keys(keys));
+            out.push(b'\n');
+        }
+        Action::Effects(effects) if all && changes_nothing(&effects) => {
+            writeln!(out, "{index} (transaction)")?;
+        }
+        Action::Effects(effects) => effect_lines(out, index, command.stamp(), &effects)?,
+        Action::Write(Operation::OpenSession(_)) if !all => {}
+        Action::Write(operation) | Action::Format0(operation) => {
+            operation_line(out, index, &operation)?;
+        }
+    }
+    Ok(())
+}
+
+/// A line for each flush and each change of a transaction.
+fn effect_lines(
+    out: &mut Vec<u8>,
+    index: Index,
+    stamp: Stamp,
+    effects: &Effects<'_>,
+) -> io::Result<()> {
+    for db in effects.flushed() {
+        write!(out, "{index} ")?;
+        put_database(out, db);
+        out.extend_from_slice(b"(flush)\n");
+    }
+    for Effect { db, key, edit } in effects.iter() {
+        write!(out, "{index} ")?;
+        put_place(out, db, key);
+        match edit {
+            Edit::Remove => write!(out, "(delete)")?,
+            Edit::Deadline(0) => write!(out, "(persist)")?,
+            Edit::Deadline(ms) => write!(out, "(expire {})", stamp.deadline_in_unix_ms(ms))?,
+            Edit::Put(put) if put.front == 0 && put.back == 0 => {
+                put_content(out, put.item_type, put.middle);
             }
-            Action::Clock if all => writeln!(out, "{index} (clock)")?,
-            Action::Configure { change } if all => {
-                let change = change_of(change).map(|change| change.in_words());
-                writeln!(out, "{index} ({})", change.unwrap_or_default())?;
+            Edit::Put(put) => {
+                write!(out, "(splice {} {} ", put.item_type.name(), put.front)?;
+                put_quoted(out, put.middle);
+                write!(out, " {})", put.back)?;
             }
-            Action::Check { .. }
-            | Action::Verdict { .. }
-            | Action::Clock
-            | Action::Configure { .. } => {}
-            Action::Evict { keys, .. } => {
-                write!(out, "{index} (evict")?;
-                put_keys(out, packed_keys(keys));
-                out.push(b'\n');
-            }
-            Action::Effects(_) => writeln!(out, "{index} (transaction)")?,
-            Action::Write(Operation::OpenSession(_)) if !all => {}
-            Action::Write(operation) | Action::Format0(operation) => {
-                operation_line(out, index, &operation)?;
-            }
-        },
+        }
+        out.push(b'\n');
     }
     Ok(())
 }
@@ -94,10 +141,41 @@ fn operation_line(out: &mut Vec<u8>, index: Index, operation: &Operation<&[u8]>)
 
 /// One line for an item.
 pub(super) fn item_line(out: &mut Vec<u8>, item: ItemView<'_>) {
-    put_key(out, item.key);
-    out.push(b' ');
-    put_value(out, item.value);
+    put_place(out, item.db, item.key);
+    put_content(out, item.item_type, item.value);
     out.push(b'\n');
+}
+
+/// Nothing for database 0. It cannot be taken for a key: one that begins with `(` is quoted.
+fn put_database(out: &mut Vec<u8>, db: u8) {
+    match db {
+        0 => {}
+        SCRIPTS_DB => out.extend_from_slice(b"(script) "),
+        _ => out.extend_from_slice(format!("(db {db}) ").as_bytes()),
+    }
+}
+
+/// A database, a key and a blank.
+fn put_place(out: &mut Vec<u8>, db: u8, key: &[u8]) {
+    put_database(out, db);
+    put_key(out, key);
+    out.push(b' ');
+}
+
+fn put_content(out: &mut Vec<u8>, item_type: ItemType, value: &[u8]) {
+    match item_type {
+        ItemType::String => put_value(out, value),
+        ItemType::Hash => {
+            out.extend_from_slice(b"(hash");
+            for (name, value) in hash::fields(value) {
+                out.push(b' ');
+                put_key(out, name);
+                out.push(b' ');
+                put_quoted(out, value);
+            }
+            out.push(b')');
+        }
+    }
 }
 
 /// The end of a parenthesis that lists keys.
