@@ -4,6 +4,7 @@ use crate::support;
 
 #[cfg(feature = "s3")]
 mod buckets;
+mod databases;
 mod folders;
 #[cfg_attr(not(feature = "s3"), allow(dead_code))]
 mod service;
