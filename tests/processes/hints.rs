@@ -36,6 +36,7 @@ const MENTIONS: &[&str] = &[
     "store config set NAME VALUE",
     "store config set backup-to PLACE",
     "client --login FILE",
+    "client load",
 ];
 
 /// A shell in a network that is its own, and what was typed there because a message said so.
@@ -100,6 +101,7 @@ fn beginners(shell: &Shell) {
     let up = shell.follows(&nobody, "store up").expect(0);
     shell.follows(&up, "client set hello world").expect(0);
     shell.follows(&up, "client get hello").expect(0).says("hello world");
+    redis_cli_reads(shell, &up, "redis-cli -p 5002");
     shell.follows(&up, "store status").expect(0).says("srv-3");
     let nowhere = shell.types("store log nowhere").expect(2);
     shell.follows(&nowhere, "store log").expect(0).says("hello world");
@@ -113,12 +115,24 @@ fn beginners(shell: &Shell) {
     shell.follows(&up, "store down").expect(0);
 }
 
+/// The advice opens a prompt, so a command is piped into it.
+fn redis_cli_reads(shell: &Shell, up: &Finished, line: &str) {
+    assert!(advice(up).iter().any(|advised| advised == line), "{up:#?}");
+    match std::process::Command::new("redis-cli").arg("--version").output() {
+        Ok(_) => drop(shell.types(&format!("echo GET hello | {line}")).expect(0).says("world")),
+        Err(error) => {
+            support::skipped("the hint at redis-cli", error, "apt-get install redis-tools")
+        }
+    }
+}
+
 /// Nodes that run, lead or are removed, in an odd folder on other ports.
 fn operators(shell: &Shell) {
     let ports = "--cport 15002 --sport 15001";
     let up = shell.types(&format!("store up --servers 2 --dir {TYPED} {ports}")).expect(0);
     shell.follows(&up, "client set").expect(0);
     shell.follows(&up, "client get").expect(0).says("hello world");
+    redis_cli_reads(shell, &up, "redis-cli -p 15002");
     shell.follows(&up, "store status").expect(0).says("srv-2");
     let runs = shell.types(&format!("store addsrv --name srv-1 --dir {TYPED}")).expect(1);
     shell.follows(&runs, "store stop srv-1").expect(0).says("stopped");

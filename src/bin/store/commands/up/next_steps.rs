@@ -1,6 +1,6 @@
 //! The commands that `store up` suggests at its end, ready to be typed.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use client::lbs;
@@ -22,25 +22,47 @@ pub(super) fn print(data_dir: &DataDir, lb: SocketAddr) {
     if !lbs::is_asked_anyway(lb) {
         client.options.insert_str(0, &format!(" --lb {lb}"));
     }
+    let redis = redis_cli(lb, &files, has_users || files.users.is_some());
     let Client { options, key, writes, missing } = client;
+    let own = |line: &str| suggestions::line(line);
     let steps = [
-        (format!("client set{options} {key} world"), "store a value"),
+        (own(&format!("client set{options} {key} world")), "store a value"),
         match writes {
-            true => (format!("client get{options} {key}"), "read it"),
-            false => (format!("client ping{options} {key}"), "log in as a user who only reads"),
+            true => (own(&format!("client get{options} {key}")), "read it"),
+            false => {
+                (own(&format!("client ping{options} {key}")), "log in as a user who only reads")
+            }
         },
-        ("store status".to_owned(), "see what each server does"),
-        ("store down".to_owned(), "stop everything; the data stays"),
+        (redis, "use it as Redis"),
+        (own("store status"), "see what each server does"),
+        (own("store down"), "stop everything; the data stays"),
     ];
-    let row = |(line, what): &(String, &str)| {
-        vec![format!("  {}", suggestions::line(line)), (*what).into()]
-    };
+    let row = |(line, what): &(String, &str)| vec![format!("  {line}"), (*what).into()];
     let rows: Vec<_> = steps.iter().skip(usize::from(!writes)).map(row).collect();
     let table = table::render(&["Type next:", ""], &[false, false], &rows);
     say!("{}", table.trim_end());
     for file in missing {
         say!("{file}");
     }
+}
+
+/// The command line that opens Redis's prompt.
+fn redis_cli(lb: SocketAddr, files: &AccessFiles, has_users: bool) -> String {
+    let mut line = "redis-cli".to_owned();
+    if lb.ip() != Ipv4Addr::LOCALHOST {
+        line.push_str(&format!(" -h {}", lb.ip()));
+    }
+    line.push_str(&format!(" -p {}", lb.port()));
+    if has_users {
+        line.push_str(" --user NAME --askpass");
+    }
+    if let Some(tls) = &files.tls {
+        line.push_str(" --tls --cacert CA.pem");
+        if tls.client_ca.is_some() {
+            line.push_str(" --cert CLIENT.pem --key CLIENT.pem");
+        }
+    }
+    line
 }
 
 /// How `client` gets in at a port.
