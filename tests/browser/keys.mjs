@@ -16,6 +16,12 @@ async function send(ip, commands) {
   return (await socket.toArray()).join("");
 }
 
+/// Sends commands of Redis, which have no blanks in their words. Returns the answers.
+const redis = (ip, ...lines) => send(ip, lines.map((line) => {
+  const words = line.split(" ");
+  return `*${words.length}\r\n${words.map((word) => `$${word.length}\r\n${word}\r\n`).join("")}`;
+}).join(""));
+
 const set = (key, value) => `set ${key} 7 0 ${value.length}\r\n${value}\r\n`;
 
 /// What a user does in the view.
@@ -104,13 +110,59 @@ async function checkOddItems(opened, user, ip) {
   await user.search("*", "No key begins like this.");
 }
 
+async function checkHashes(opened, user, ip) {
+  const { page } = opened;
+  const longest = `redis/${"x".repeat(4000)}`;
+  await redis(ip, `HSET redis/hash ${MARKUP} \xff\n long ${"y".repeat(2000)}`, "SET redis/plain 1", `SET ${longest} 2`);
+  await user.search("redis/", "3 keys");
+  assert.deepEqual(await page.locator("#key-rows td:first-of-type").allTextContents(), ["hash", "1 B", "1 B"]);
+  await user.open(longest);
+  assert.equal(await user.value.inputValue(), "2");
+  await checkFit(opened);
+  await user.create("redis/hash", "mine");
+  await user.says("There is an item with this key already.");
+  await user.open("redis/hash");
+  const cells = await page.locator("#field-rows tr > *").allTextContents();
+  assert.deepEqual(cells.slice(0, 3), [MARKUP, "\\xff\\x0a", "long"]);
+  assert.match(cells[3], /^y{1024}…/);
+  assert.match(await page.locator("#item-facts").textContent(), /^A hash .* It has 2 fields\.$/);
+  assert.deepEqual([await user.value.isVisible(), await page.locator("#save").isVisible()], [false, false]);
+  await checkLook(opened);
+  await user.click("Delete");
+  await user.says("The item is deleted.");
+  assert.match(await redis(ip, "EXISTS redis/hash"), /^:0/);
+}
+
+async function checkDatabases({ page, faults }, user, ip) {
+  await user.search("*", "No key begins like this.");
+  await page.getByLabel("Database").selectOption("3");
+  await user.search("", "Database 3 has no items yet.");
+  await user.create("two words", "first", "2");
+  await user.says("The item is created.");
+  await user.value.fill("second");
+  await user.click("Save");
+  await user.says("The item is saved.");
+  assert.equal(await user.value.inputValue(), "second");
+  assert.match(await page.locator("#item-facts").textContent(), /expires in/);
+  await redis(ip, "SELECT 3", "SET  empty");
+  await user.search("", "2 keys");
+  await user.open('""');
+  await redis(ip, "SELECT 3", "SET  theirs");
+  await user.click("Delete");
+  await user.says("Somebody has changed this item meanwhile.");
+  assert.match(faults.pop(), /409/, "the browser notes it");
+  await page.getByLabel("Database").selectOption("0");
+}
+
 export async function checkKeys(opened, client, ip) {
   const user = userOf(opened.page);
   opened.page.on("dialog", (dialog) => (dialog.type() === "confirm" ? dialog.accept() : opened.faults.push(dialog.message())));
-  await opened.page.getByText("The store has no items yet.").waitFor();
+  await opened.page.getByText("Database 0 has no items yet.").waitFor();
   await checkChanges(user, client, ip);
   await checkLongKeys(opened, user, ip);
   await checkOddItems(opened, user, ip);
+  await checkHashes(opened, user, ip);
+  await checkDatabases(opened, user, ip);
   await send(ip, Array.from({ length: 130 }, (_, number) => set(`many/${number}`, "x")).join(""));
   await user.search("many/", "The first 100 keys");
   await user.click("More keys");

@@ -60,6 +60,27 @@ fn log_of(cluster: &TestCluster, node: &str) -> String {
     fs::read_to_string(cluster.home().join(node).join("server.log")).unwrap()
 }
 
+/// In base64, the key is `*` and the value is `v`.
+fn other_databases_can_be_browsed(admin: &Admin<'_>) {
+    let ask = |path, body: &str| admin.post(path, body).body.parse::<serde_json::Value>().unwrap();
+    let create = r#"{"db": 3, "key": "Kg==", "value": "dg=="}"#;
+    assert_eq!(admin.post("/api/change", create).status, 200);
+    assert_eq!(admin.post("/api/change", create).status, 409);
+    let row = serde_json::json!({ "key": "Kg==", "type": "string", "bytes": 1, "ttl_ms": -1 });
+    let page = |keys| serde_json::json!({ "keys": keys, "cursor": null });
+    assert_eq!(ask("/api/keys", r#"{"db": 3, "key": "Kg=="}"#), page(vec![row]));
+    assert_eq!(ask("/api/keys", r#"{"db": 3, "key": "Pw=="}"#), page(vec![]), "`?` is no pattern");
+    assert_eq!(ask("/api/keys", "{}"), page(vec![]), "`ml` lists the others");
+    let item = ask("/api/item", r#"{"db": 3, "key": "Kg=="}"#);
+    assert_eq!(item["value"], "dg==");
+    let delete = format!(r#"{{"db": 3, "key": "Kg==", "cas": {}}}"#, item["cas"]);
+    assert_eq!(admin.post("/api/change", &delete).status, 200);
+    assert!(ask("/api/item", r#"{"db": 3, "key": "Kg=="}"#).is_null());
+    for invalid in ["", r#"{"db": 16}"#, r#"{"key": "?"}"#, r#"{"valu": "dg=="}"#] {
+        assert_eq!(admin.post("/api/change", invalid).status, 400, "{invalid}");
+    }
+}
+
 #[test]
 fn administrators_read_items_and_give_orders() {
     let (cluster, [lb, server]) = start();
@@ -76,6 +97,7 @@ fn administrators_read_items_and_give_orders() {
         assert_eq!(admin.post("/api/read", "mg zebra v").body, "VA 5\r\ngreen\r\n");
         assert_eq!(admin.post("/api/write", "set zebra 0 0 4\r\nblue").body, "STORED\r\n");
         assert_eq!(admin.post("/api/write", "flush_all").status, 400);
+        other_databases_can_be_browsed(&admin);
     }
     assert_eq!(Admin { at: server, token: TOKEN }.post("/api/transfer", "").status, 404);
 
@@ -143,6 +165,9 @@ fn nobody_administers_without_the_token() {
         "/api/login",
         "/api/read",
         "/api/write",
+        "/api/keys",
+        "/api/item",
+        "/api/change",
         "/api/transfer",
         "/api/remove",
         "/api/backup",

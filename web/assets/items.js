@@ -1,4 +1,5 @@
-// Reads and changes items with memcached's meta commands.
+// Reads and changes items: plain ones with memcached's meta commands, others by the paths that take
+// JSON. A plain item is a string in database 0 under a key that memcached's clients can name.
 //
 // A key may have any bytes. Here it is a string with one character for each of them.
 
@@ -6,16 +7,40 @@ import { hex, visible } from "./format.js";
 import { ask } from "./session.js";
 
 /**
- * @typedef {object} Item
+ * @typedef {object} Row what a list tells of an item
+ * @property {number} db
  * @property {string} key
- * @property {Uint8Array} value
+ * @property {string} type
+ * @property {number | null} size of a string, in bytes
+ * @property {number} seconds until it expires
+ */
+
+/**
+ * @typedef {object} Item
+ * @property {number} db
+ * @property {string} key
+ * @property {string} type
+ * @property {number} size in bytes
+ * @property {Uint8Array} value of a string
+ * @property {{ name: string, value: string, size: number }[]} fields the first of a hash, cut short
+ * @property {number} fieldCount
  * @property {string} flags
  * @property {string} cas
  * @property {number} expires as a time of `performance.now()`; Infinity for never
  */
 
+/**
+ * @typedef {object} Cursors where the lists of plain and of other items go on; null after the end
+ * @property {string | null} plain
+ * @property {string | null} other
+ */
+
+export const DATABASES = 16;
+/** @type {Cursors} */
+export const BEGINNING = { plain: "", other: "0" };
+
 const KEYS_ON_PAGE = 100;
-const MAX_KEY_BYTES = 250;
+const [MAX_KEY_BYTES, MAX_LONG_KEY_BYTES] = [250, 4096];
 /** With its line, such a value fits into a request to /api/write. */
 export const MAX_VALUE_BYTES = 63 * 1024;
 // A larger expiry time is a Unix time, and that has 31 bits.
@@ -45,29 +70,54 @@ export function textOf(bytes) {
  * A key as people read it.
  * @param {string} key
  */
-export const nameOf = (key) =>
-  visible(textOf(toBytes(key)) ?? key.replace(/[\x80-\xff]/g, (char) => `\\x${hex(char.charCodeAt(0))}`));
+export const nameOf = (key) => textOfChars(key) || '""';
+
+/**
+ * Any bytes as people read them.
+ * @param {string} chars
+ */
+export const textOfChars = (chars) =>
+  visible(textOf(toBytes(chars)) ?? chars.replace(/[\x80-\xff]/g, (char) => `\\x${hex(char.charCodeAt(0))}`));
 
 /**
  * The key that somebody has typed.
  * @param {string} text
  */
-export function keyOf(text) {
+export function keyOf(text, most = MAX_LONG_KEY_BYTES) {
   const key = toChars(encoder.encode(text));
-  if (key.length > MAX_KEY_BYTES) throw new Error(`A key has at most ${MAX_KEY_BYTES} bytes. This has ${key.length}.`);
+  if (key.length > most) throw new Error(`A key has at most ${most} bytes. This has ${key.length}.`);
   return key;
 }
 
 /**
- * A key as a word of a command, and the flag that it needs. The limit for keys also holds for their
- * base64, so long keys go as they are. None of them has a blank, for the same reason.
+ * Whether a meta command can name this key.
  * @param {string} key
+ */
+const isWord = (key) => btoa(key).length <= MAX_KEY_BYTES || (key.length <= MAX_KEY_BYTES && !/[\0 \r\n]/.test(key));
+
+/** @param {{ db: number, key: string, type: string }} item */
+const takesMetaCommands = ({ db, key, type }) => db === 0 && type === "string" && key !== "" && isWord(key);
+
+/**
+ * @param {string} path
+ * @param {number} db
+ * @param {string} key
+ * @param {object} more the other fields of the request
+ */
+const post = async (path, db, key, more = {}) =>
+  toChars(await ask(path, JSON.stringify({ db, key: btoa(key), ...more })));
+
+/** @param {number} ms -1 for never */
+const secondsOfMs = (ms) => (ms < 0 ? Infinity : Math.round(ms / 1000));
+
+/**
+ * A key as a word of a command, and the flag that it needs. The limit for keys also holds for their
+ * base64, so long keys go as they are.
+ * @param {string} key for which `isWord` holds
  */
 function wordOf(key) {
   const encoded = btoa(key);
-  if (encoded.length <= MAX_KEY_BYTES) return [encoded, " b"];
-  if (/[\0 \r\n]/.test(key)) throw new Error("No key of this length has a blank.");
-  return [key, ""];
+  return encoded.length <= MAX_KEY_BYTES ? [encoded, " b"] : [key, ""];
 }
 
 /**
@@ -82,30 +132,87 @@ const refusal = (line) => new Error(`The store says: ${line.replace(/^(SERVER|CL
 /** @param {string} t the flag */
 const secondsOf = (t) => (t === "-1" ? Infinity : Number(t));
 
+/** @type {{ rows: Row[], cursor: string | null }} */
+const NO_PAGE = { rows: [], cursor: null };
+
 /**
- * A page of keys, and the cursor of the next one if there is one.
+ * A page of keys, and where the next one begins. If only the plain items can be listed, as during
+ * an upgrade, `trouble` says why.
+ * @param {number} db
+ * @param {string} prefix
+ * @param {Cursors} from
+ */
+export async function list(db, prefix, from) {
+  const plain = db === 0 && from.plain !== null ? await listPlain(prefix, from.plain) : NO_PAGE;
+  let trouble = "";
+  const other = from.other === null ? NO_PAGE : await listOthers(db, prefix, from.other).catch((error) => {
+    if (plain === NO_PAGE) throw error;
+    trouble = `Hashes and long keys are missing. ${error.message}`;
+    return NO_PAGE;
+  });
+  return { rows: [...plain.rows, ...other.rows], cursors: { plain: plain.cursor, other: other.cursor }, trouble };
+}
+
+/**
+ * @param {number} db
  * @param {string} prefix
  * @param {string} cursor
+ * @returns {Promise<typeof NO_PAGE>}
  */
-export async function list(prefix, cursor) {
-  const [word, flag] = prefix ? wordOf(prefix) : ["*", ""];
+async function listOthers(db, prefix, cursor) {
+  /** @type {{ keys: { key: string, type: string, bytes: number | null, ttl_ms: number }[], cursor: string | null }} */
+  const page = JSON.parse(await post("/api/keys", db, prefix, { cursor }));
+  const rows = page.keys.map(({ key, type, bytes, ttl_ms }) =>
+    ({ db, key: atob(key), type, size: bytes, seconds: secondsOfMs(ttl_ms) }));
+  return { rows, cursor: page.cursor };
+}
+
+/**
+ * @param {string} prefix
+ * @param {string} cursor
+ * @returns {Promise<typeof NO_PAGE>}
+ */
+async function listPlain(prefix, cursor) {
+  // A command can name this much of any prefix.
+  const named = isWord(prefix) ? prefix : prefix.slice(0, MAX_KEY_BYTES / 2);
+  const [word, flag] = prefix ? wordOf(named) : ["*", ""];
   const answer = toChars(await ask("/api/read", toBytes(`ml ${word}${flag} s t N${KEYS_ON_PAGE} ${cursor}`)));
-  const keys = [];
+  const rows = [];
   for (const line of answer.split("\r\n")) {
     const [kind, key, ...rest] = line.split(" ");
-    if (kind === "EN") return { keys, cursor: key ?? "" };
+    if (kind === "EN") return { rows: rows.filter((row) => row.key.startsWith(prefix)), cursor: key || null };
     if (kind !== "KY") throw refusal(line);
     const flags = flagsOf(rest);
-    keys.push({ key: "b" in flags ? atob(key) : key, size: Number(flags.s), seconds: secondsOf(flags.t) });
+    rows.push({ db: 0, key: "b" in flags ? atob(key) : key, type: "string", size: Number(flags.s), seconds: secondsOf(flags.t) });
   }
   throw new Error("The list of keys has no end.");
+}
+
+/**
+ * @param {{ db: number, key: string, type: string }} listed
+ * @returns {Promise<Item>}
+ */
+export async function read(listed) {
+  const { db, key } = listed;
+  if (takesMetaCommands(listed)) return readPlain(key);
+  const item = JSON.parse(await post("/api/item", db, key));
+  if (!item) throw new Error("This item is gone.");
+  /** @type {{ name: string, value: string, bytes: number }[]} */
+  const fields = item.fields ?? [];
+  return {
+    db, key, type: item.type, size: item.bytes, flags: String(item.flags), cas: item.cas,
+    value: toBytes(atob(item.value ?? "")),
+    fields: fields.map(({ name, value, bytes }) => ({ name: atob(name), value: atob(value), size: bytes })),
+    fieldCount: item.field_count ?? 0,
+    expires: performance.now() + secondsOfMs(item.ttl_ms) * 1000,
+  };
 }
 
 /**
  * @param {string} key
  * @returns {Promise<Item>}
  */
-export async function read(key) {
+async function readPlain(key) {
   const answer = await ask("/api/read", toBytes(`mg ${wordOf(key).join("")} v f t c`));
   const end = answer.indexOf(10) + 1;
   const line = toChars(answer.subarray(0, end - 2));
@@ -113,7 +220,8 @@ export async function read(key) {
   if (kind !== "VA") throw kind === "EN" ? new Error("This item is gone.") : refusal(line);
   const { f, c, t } = flagsOf(rest);
   const expires = performance.now() + secondsOf(t) * 1000;
-  return { key, value: answer.subarray(end, end + Number(size)), flags: f, cas: c, expires };
+  const value = answer.subarray(end, end + Number(size));
+  return { db: 0, key, type: "string", size: value.length, value, fields: [], fieldCount: 0, flags: f, cas: c, expires };
 }
 
 /** @param {BlobPart[]} request */
@@ -128,6 +236,15 @@ async function change(...request) {
   if (!line.startsWith("HD")) throw refusal(line);
 }
 
+/** @param {string} text */
+function valueOf(text) {
+  const value = encoder.encode(text);
+  if (value.length > MAX_VALUE_BYTES) {
+    throw new Error(`This page stores up to ${MAX_VALUE_BYTES} bytes, and the value has ${value.length}. Use client set --file.`);
+  }
+  return value;
+}
+
 /**
  * @param {string} key
  * @param {string} text
@@ -135,10 +252,7 @@ async function change(...request) {
  * @param {string} flags
  */
 async function store(key, text, seconds, flags) {
-  const [[word, flag], value] = [wordOf(key), encoder.encode(text)];
-  if (value.length > MAX_VALUE_BYTES) {
-    throw new Error(`This page stores up to ${MAX_VALUE_BYTES} bytes, and the value has ${value.length}. Use client set --file.`);
-  }
+  const [[word, flag], value] = [wordOf(key), valueOf(text)];
   let expiry = seconds === Infinity ? 0 : Math.max(1, Math.round(seconds));
   if (expiry > MOST_SECONDS) expiry += Math.round(Date.now() / 1000);
   if (expiry > LAST_SECOND) throw new Error("An item can expire until January 2038, or never.");
@@ -146,26 +260,43 @@ async function store(key, text, seconds, flags) {
 }
 
 /**
- * Stores an item, unless there is one with this key.
- * @param {string} key
+ * Stores a string, unless there is an item with this key. Returns the key.
+ * @param {number} db
+ * @param {string} name the key as it was typed
  * @param {string} text
  * @param {number} seconds until it expires
  */
-export async function create(key, text, seconds) {
+export async function create(db, name, text, seconds) {
+  const key = keyOf(name, db === 0 ? MAX_KEY_BYTES : MAX_LONG_KEY_BYTES);
+  if (db !== 0) {
+    const ttl_ms = seconds === Infinity ? null : Math.round(seconds * 1000);
+    await post("/api/change", db, key, { value: btoa(toChars(valueOf(text))), ttl_ms });
+    return key;
+  }
   if (/[^!-~\x80-\xff]/.test(key)) throw new Error("A key has no blanks or control characters: most clients could not read it.");
+  // A meta command would replace a hash. Servers of a release without hashes refuse the question.
+  if ((await post("/api/item", db, key).catch(() => "null")) !== "null") throw new Error("There is an item with this key already.");
   await store(key, text, seconds, "ME");
+  return key;
 }
 
 /**
- * Gives an item another value, unless somebody has changed it since it was read.
+ * Gives a string another value, unless somebody has changed it since it was read.
  * @param {Item} item
  * @param {string} text
  */
-export const replace = ({ key, flags, cas, expires }, text) =>
-  store(key, text, (expires - performance.now()) / 1000, `F${flags} C${cas}`);
+export async function replace(item, text) {
+  const { db, key, flags, cas, expires } = item;
+  if (takesMetaCommands(item)) await store(key, text, (expires - performance.now()) / 1000, `F${flags} C${cas}`);
+  else await post("/api/change", db, key, { cas, value: btoa(toChars(valueOf(text))) });
+}
 
 /**
  * Deletes an item, unless somebody has changed it since it was read.
  * @param {Item} item
  */
-export const remove = ({ key, cas }) => change(toBytes(`md ${wordOf(key).join("")} C${cas}`));
+export async function remove(item) {
+  const { db, key, cas } = item;
+  if (takesMetaCommands(item)) await change(toBytes(`md ${wordOf(key).join("")} C${cas}`));
+  else await post("/api/change", db, key, { cas });
+}

@@ -5,13 +5,16 @@
 //! POST /api/read       mg user:7 v        an item or keys, with the commands mg, me and ml
 //! POST /api/write      md user:7          changes an item, with any command for one; a value is the
 //!                                         second line
+//! POST /api/keys, /api/item, /api/change  the same for all other items: see `items`
 //! POST /api/transfer   srv-2              the next leader; if empty, the most up-to-date voter
 //! POST /api/remove     srv-3              removes a server, as `store removesrv` does
 //! POST /api/backup                        has a server write a scheduled backup now
 //! POST /api/log        store_lb=debug     what is logged until the process ends, as in STORE_LOG
 //! ```
 //!
-//! Load balancers have all of them; servers, which take no orders, only the first three and the last.
+//! Load balancers have all of them; servers, which take no orders, lack transfer, remove and backup.
+
+mod items;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -55,7 +58,12 @@ type Answer = Result<String, (StatusCode, String)>;
 pub(crate) fn paths(node: &Arc<Node>) -> Router {
     let Some(token) = &node.token else { return Router::new() };
     let write = post(write).layer(DefaultBodyLimit::max(MAX_ITEM_BYTES));
-    let paths = Router::new()
+    let items = Router::new()
+        .route("/api/keys", post(items::keys))
+        .route("/api/item", post(items::item))
+        .route("/api/change", post(items::change))
+        .layer(DefaultBodyLimit::max(items::MAX_REQUEST_BYTES));
+    let paths = items
         .route("/api/login", post("The token is right.\n"))
         .route("/api/read", post(read))
         .route("/api/write", write)
