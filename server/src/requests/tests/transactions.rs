@@ -57,6 +57,13 @@ fn a_transaction_sees_the_writes_that_are_not_applied_yet() {
 }
 
 #[test]
+fn the_revision_of_a_watch_is_before_the_next_write_of_its_batch() {
+    let mut cluster = Cluster::led(3);
+    let alone = cluster.command(1, "item.watch k").text().unwrap();
+    cluster.command(1, "item.watch k, set k 1").expect(&format!("{alone}+OK\r\n"));
+}
+
+#[test]
 fn reads_need_no_entry() {
     let mut cluster = Cluster::led(3);
     cluster.command(3, "hset h a 1").is(":1");

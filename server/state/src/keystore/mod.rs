@@ -156,6 +156,8 @@ pub struct Keystore {
     seen_ms: u64,
     /// Whether there may be stale items.
     may_be_stale: bool,
+    /// Whether only the [first half](Keystore::begin) of the last entry is applied.
+    is_begun: bool,
     /// See [`Keystore::replaced_bytes`].
     kept: Arc<AtomicU64>,
     program: program::Part,
@@ -199,6 +201,7 @@ impl Keystore {
             scratch,
             seen_ms,
             may_be_stale,
+            is_begun: false,
             kept,
             program: program::Part::default(),
         }
@@ -216,10 +219,12 @@ impl Keystore {
     pub fn begin(&mut self, index: u64, command: &Command<'_>) {
         self.advance(index);
         self.take_stamp(command.stamp());
+        self.is_begun = true;
     }
 
     /// The second half of [`Keystore::apply`]. `hash` is [`Keystore::hash_of`] the command.
     pub fn apply_begun(&mut self, command: &Command<'_>, hash: u64) -> Applied {
+        self.is_begun = false;
         let index = self.position.applied;
         let clock_ms = self.clock_ms();
         let operation = match &command.action {

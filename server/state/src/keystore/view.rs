@@ -76,7 +76,9 @@ impl Source for View<'_> {
     }
 
     fn revision(&self) -> u64 {
-        self.lookahead.map_or(self.keystore.applied(), Lookahead::through)
+        // A read just before a write of its batch does not see that entry's changes.
+        let applied = self.keystore.applied() - u64::from(self.keystore.is_begun);
+        self.lookahead.map_or(applied, Lookahead::through)
     }
 
     fn cas_counter(&self) -> u64 {
