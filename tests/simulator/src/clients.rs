@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use common::cluster::forward::WriteIds;
-use common::protocol::memcached;
 use model::operation::{self, Operation, StoreVerb};
-use model::refusal::Refusal;
 use model::request::{Confirm, Form, Request};
 use raft::Index;
 
+use crate::answers::parse;
 use crate::history::{
-    Action, Arithmetic, History, Key, Moment, Op, OpId, Outcome, Reply, Seen, Write, key_name,
+    Action, Arithmetic, History, Key, Moment, Op, OpId, Outcome, Seen, Write, key_name,
 };
 use crate::nameless::Nameless;
 use crate::names::Names;
-use crate::plan::WorkPlan;
+use crate::plan::{Plan, WorkPlan};
 use crate::queue::Micros;
 use crate::rng::Rng;
+use crate::transactions::Workload;
 
 /// The result of a batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -56,10 +56,12 @@ pub(crate) struct Clients {
     /// The first operation and the number of operations of each pending batch.
     out: BTreeMap<u64, (OpId, usize)>,
     nameless: Nameless,
+    pub(crate) transactions: Option<Workload>,
 }
 
 impl Clients {
-    pub(crate) fn new(seed: u64, plan: &WorkPlan) -> Self {
+    pub(crate) fn new(plan: &Plan) -> Self {
+        let (seed, transactions, plan) = (plan.seed, Workload::new(plan), &plan.work);
         let client = |number| Client { rng: Rng::new(seed, 100 + number), token: None };
         Clients {
             clients: (0..plan.clients as u64).map(client).collect(),
@@ -69,6 +71,7 @@ impl Clients {
             next_batch: 0,
             out: BTreeMap::new(),
             nameless: Nameless::default(),
+            transactions,
         }
     }
 
@@ -158,9 +161,22 @@ impl Clients {
         if let Some(session) = self.names.open(client, self.next_batch) {
             return self.open_session(session);
         }
-        if !self.names.names_next(client) {
-            return self.ask(client, when);
+        let (is_named, first) = (self.names.names_next(client), self.history.ops.len() as OpId);
+        let workload = self.transactions.as_mut();
+        let actions = match workload.and_then(|workload| workload.next(client, first, is_named)) {
+            Some(batch) => batch.into_iter().map(|it| (Action::Transaction(it), false)).collect(),
+            None if is_named => self.invent_named(client),
+            None => self.invent(client, when),
+        };
+        let (batch, requests) = self.send(client, when, actions);
+        if is_named {
+            self.names.assign(client, batch, requests.len());
         }
+        (batch, requests)
+    }
+
+    /// Invents a batch of writes that can have ids.
+    fn invent_named(&mut self, client: usize) -> Vec<(Action, bool)> {
         let count = 1 + self.clients[client].rng.below(self.plan.pipeline) as usize;
         let mut actions = Vec::with_capacity(count);
         while actions.len() < count {
@@ -171,13 +187,11 @@ impl Clients {
                 actions.push((action, false));
             }
         }
-        let (batch, requests) = self.send(client, when, actions);
-        self.names.assign(client, batch, count);
-        (batch, requests)
+        actions
     }
 
-    /// Creates a new batch for `client`. Returns its number and requests.
-    fn ask(&mut self, client: usize, when: When) -> (u64, Vec<Request>) {
+    /// Invents a batch of any of memcached's requests.
+    fn invent(&mut self, client: usize, when: When) -> Vec<(Action, bool)> {
         let count = 1 + self.clients[client].rng.below(self.plan.pipeline);
         let mut actions = Vec::with_capacity(count as usize);
         while (actions.len() as u64) < count {
@@ -187,7 +201,7 @@ impl Clients {
                 actions.push(action);
             }
         }
-        self.send(client, when, actions)
+        actions
     }
 
     /// Creates a batch with the given actions.
@@ -259,6 +273,11 @@ impl Clients {
             }
             if let Some(client) = self.clients.get_mut(client) {
                 client.learn(op);
+            }
+            if let (Some(workload), Action::Transaction(transaction), Outcome::Returned(reply)) =
+                (&mut self.transactions, &op.action, &op.outcome)
+            {
+                workload.learn(client, transaction, reply);
             }
         }
         if text.is_empty() {
@@ -387,6 +406,7 @@ fn request(action: &Action, number: OpId, noreply: bool) -> Request {
             let keys = keys.iter().map(|key| key_name(*key)).collect();
             Request::Get { keys, form: if *with_cas { Form::LinesWithCas } else { Form::Lines } }
         }
+        Action::Transaction(transaction) => transaction.request(),
         Action::Write { key, write } => {
             let operation = write.operation(*key, number);
             // Writes that only meta commands have are answered as such.
@@ -399,88 +419,4 @@ fn request(action: &Action, number: OpId, noreply: bool) -> Request {
             Request::Write { operation, confirm }
         }
     }
-}
-
-/// Parses the answer to `action` at the front of `text`.
-fn parse(action: &Action, text: &mut &[u8]) -> Option<Outcome> {
-    let Action::Get { keys, .. } = action else {
-        let line = take_line(text)?;
-        return match line {
-            b"STORED" => Some(Outcome::Replied(Reply::Stored)),
-            b"NOT_STORED" => Some(Outcome::Replied(Reply::NotStored)),
-            b"EXISTS" => Some(Outcome::Replied(Reply::Exists)),
-            b"NOT_FOUND" | b"NF" | b"EN" => Some(Outcome::Replied(Reply::NotFound)),
-            b"DELETED" => Some(Outcome::Replied(Reply::Deleted)),
-            b"TOUCHED" => Some(Outcome::Replied(Reply::Touched)),
-            // `X` alone: the request was sent again, and the item has become stale meanwhile.
-            b"HD" | b"HD W" | b"HD X" | b"HD Z" | b"HD X W" | b"HD Z X" => {
-                Some(Outcome::Replied(done(action, line)))
-            }
-            b"OK" => Some(Outcome::Replied(Reply::Flushed)),
-            line => {
-                number(line).map(|n| Outcome::Replied(Reply::Number(n))).or_else(|| failed(line))
-            }
-        };
-    };
-    let mut values: Vec<Option<Seen>> = vec![None; keys.len()];
-    loop {
-        let line = take_line(text)?;
-        if line == b"END" {
-            return Some(Outcome::Values(values));
-        }
-        let Some(header) = line.strip_prefix(b"VALUE ") else { return failed(line) };
-        let mut words = header.split(|byte| *byte == b' ');
-        let key = crate::history::key_of(words.next()?)?;
-        let flags = number(words.next()?)? as u32;
-        let length = number(words.next()?)? as usize;
-        let cas = words.next().map(number);
-        let value = Bytes::copy_from_slice(text.get(..length)?);
-        *text = text[length..].strip_prefix(b"\r\n")?;
-        let position = keys.iter().position(|asked| *asked == key)?;
-        values[position] = Some(Seen { value, flags, cas: cas.flatten() });
-    }
-}
-
-/// The meaning of `HD` in the answer to a write.
-fn done(action: &Action, line: &[u8]) -> Reply {
-    match action {
-        Action::Write { write: Write::Invalidate, .. } => Reply::Deleted,
-        Action::Write { write: Write::Refresh { .. }, .. } => match line.ends_with(b"W") {
-            true => Reply::Won,
-            false => Reply::Found,
-        },
-        Action::Write { .. } | Action::Get { .. } => Reply::Flushed,
-    }
-}
-
-fn failed(line: &[u8]) -> Option<Outcome> {
-    let is = |why| line == memcached::line_of(why).as_bytes();
-    if is(Refusal::OutcomeUnknown) || is(Refusal::SessionOver) {
-        Some(Outcome::Unknown)
-    } else if is(Refusal::NoLeader)
-        || is(Refusal::Busy)
-        || is(Refusal::DiskFull)
-        || is(Refusal::OutOfMemory)
-        || is(Refusal::NotLogged)
-        || is(Refusal::DataDiffer)
-        || is(Refusal::ShuttingDown)
-        || is(Refusal::SessionUnknown)
-    {
-        Some(Outcome::NotExecuted)
-    } else if line == memcached::NON_NUMERIC.as_bytes() {
-        Some(Outcome::Replied(Reply::NonNumeric))
-    } else {
-        None
-    }
-}
-
-fn take_line<'a>(text: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let end = text.windows(2).position(|pair| pair == b"\r\n")?;
-    let line = &text[..end];
-    *text = &text[end + 2..];
-    Some(line)
-}
-
-fn number(text: &[u8]) -> Option<u64> {
-    std::str::from_utf8(text).ok()?.parse().ok()
 }

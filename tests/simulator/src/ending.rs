@@ -7,11 +7,12 @@ use common::protocol::memcached;
 use model::operation::StoreVerb;
 use model::refusal::Refusal;
 use model::request::Request;
+use model::version::TRANSACTIONS;
 
 use crate::clients::Answer;
 use crate::event::Event;
-use crate::history::{Action, Key, OpId, Outcome, Reply, Write};
-use crate::oracle::{Model, Violation, search, witness};
+use crate::history::{Action, Key, OpId, Outcome, Reply, Write, db_of, key_name};
+use crate::oracle::{Counts, Model, Violation, audits, search, witness};
 use crate::queue::Micros;
 use crate::world::World;
 
@@ -319,9 +320,22 @@ impl World {
         batch
     }
 
-    /// A write, and a read of every key.
+    /// A write, and a read of every key. Some are transactions, if the run has them.
     fn ask_for_all(&mut self, client: usize, name: &str) -> (u64, Vec<Request>) {
         let when = self.when();
+        let leader = self.leader().and_then(|leader| self.hosts[leader].driver());
+        let is_upgraded = leader.is_some_and(|driver| driver.version() >= TRANSACTIONS);
+        if let Some(workload) = &self.clients.transactions
+            && is_upgraded
+            && client.is_multiple_of(2)
+        {
+            let probe = workload.probe(self.clients.history.ops.len() as OpId);
+            return self.clients.send(
+                client,
+                when,
+                probe.map(|it| (Action::Transaction(it), false)).into(),
+            );
+        }
         let value = format!("probe of {name} at {}", self.now).into();
         let write = Write::Store { verb: StoreVerb::Set, value, expected: None, exptime: 0 };
         let actions = vec![
@@ -333,30 +347,38 @@ impl World {
 
     pub(crate) fn is_served(&self, batch: u64) -> bool {
         let ops = self.clients.history.ops.iter().rev().take_while(|op| op.batch >= batch);
-        ops.filter(|op| op.batch == batch)
-            .all(|op| matches!(op.outcome, Outcome::Replied(Reply::Stored) | Outcome::Values(_)))
+        ops.filter(|op| op.batch == batch).all(|op| {
+            matches!(
+                op.outcome,
+                Outcome::Replied(Reply::Stored) | Outcome::Values(_) | Outcome::Returned(_)
+            )
+        })
     }
 
     /// Checks the whole history.
     fn judge(&mut self) {
-        if let Err(violation) = self.verdict() {
-            self.out.watch.fail(violation);
+        match self.verdict() {
+            Ok(counts) => self.counts = counts,
+            Err(violation) => self.out.watch.fail(violation),
         }
     }
 
-    fn verdict(&self) -> Result<(), Violation> {
+    fn verdict(&self) -> Result<Counts, Violation> {
         let history = &self.clients.history;
         let (log, memory_bytes) = (&self.out.watch.log, self.plan.work.memory_bytes);
-        let model = witness::check(history, log, self.plan.session_limits(), memory_bytes)?;
+        let (model, counts) =
+            witness::check(history, log, self.plan.session_limits(), memory_bytes)?;
         // No order of requests explains why an item was evicted.
         if memory_bytes.is_none() {
             search::check_rounds(history, &self.ending.census)?;
+            audits::check(history)?;
         }
         let count = self.out.watch.log.len() as u64;
         let complete = |host: &usize| {
             self.hosts[*host].driver().is_some_and(|driver| driver.keystore().applied() == count)
         };
-        self.members().filter(complete).try_for_each(|host| self.compare(host, &model))
+        self.members().filter(complete).try_for_each(|host| self.compare(host, &model))?;
+        Ok(counts)
     }
 
     /// Compares the keystore of a replica with the result of the log.
@@ -374,10 +396,10 @@ impl World {
             return Err(Violation::new(RULE, what));
         }
         for (key, item) in &model.items {
-            let held = keystore.get(&crate::history::key_name(*key));
+            let held = keystore.get_in(db_of(*key), &key_name(*key));
             let same = held.is_some_and(|held| {
                 (held.value, held.flags, held.cas) == (&item.value[..], item.flags, item.cas)
-                    && held.marks == item.marks
+                    && (held.marks, held.item_type) == (item.marks, item.item_type)
             });
             if !same {
                 let what =

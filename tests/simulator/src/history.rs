@@ -2,11 +2,12 @@
 
 use bytes::{Bytes, BytesMut};
 use model::operation::{
-    self, Delta, Fetch, Operation, Plain, Store, StoreVerb, Terms, Touch, pack_key,
+    self, Delta, Fetch, Operation, Plain, SCRIPTS_DB, Store, StoreVerb, Terms, Touch, pack_key,
 };
 use raft::Index;
 
 use crate::queue::Micros;
+use crate::transactions::{Script, Transaction, Value};
 
 pub(crate) use model::operation::Outcome as Reply;
 
@@ -14,8 +15,11 @@ pub(crate) use model::operation::Outcome as Reply;
 pub(crate) type Moment = u64;
 
 /// Number of a key. One in three has the same prefix: the name of key 7 is `k1/7`. Even keys
-/// can be locks: the name of key 8 is `k2/8.lock`.
+/// can be locks: the name of key 8 is `k2/8.lock`. Key 2008 has the same name in database 2.
 pub(crate) type Key = u16;
+
+/// Number of keys in each database.
+const KEYS: Key = 1000;
 
 /// Number of prefixes.
 const PREFIXES: Key = 3;
@@ -49,6 +53,8 @@ pub(crate) enum Action {
     Get { keys: Vec<Key>, with_cas: bool },
     /// A write.
     Write { key: Key, write: Write },
+    /// Conditions and commands on several keys.
+    Transaction(Transaction),
 }
 
 /// The effect of a write.
@@ -88,8 +94,8 @@ impl Write {
     /// Whether a write to `key` affects `other`.
     pub(crate) fn concerns(&self, key: Key, other: Key) -> bool {
         match self {
-            Write::Flush { .. } => true,
-            Write::DeletePrefix => key % PREFIXES == other % PREFIXES,
+            Write::Flush { .. } => db_of(other) == 0,
+            Write::DeletePrefix => db_of(other) == 0 && key % PREFIXES == other % PREFIXES,
             Write::Store { .. }
             | Write::Delete
             | Write::Touch { .. }
@@ -178,6 +184,8 @@ pub(crate) enum Outcome {
     Replied(Reply),
     /// The items of a get, in the order of its keys.
     Values(Vec<Option<Seen>>),
+    /// A transaction's reply.
+    Returned(Value),
 }
 
 /// An item in the answer to a get.
@@ -194,6 +202,16 @@ pub(crate) struct History {
     pub(crate) ops: Vec<Op>,
     /// Whether any clock was ever wrong. If not, the time of the entries is the true one.
     pub(crate) has_wrong_clocks: bool,
+    /// When servers have loaded a checkpoint or a snapshot, and its last entry.
+    pub(crate) loads: Vec<(Moment, Index)>,
+}
+
+impl History {
+    /// Whether a server has loaded the state after a later entry than `index` before `op` ended.
+    pub(crate) fn has_loaded_after(&self, index: Index, op: &Op) -> bool {
+        let is_before = |moment: Moment| op.ret.is_none_or(|ret| moment < ret);
+        self.loads.iter().any(|(moment, loaded)| *loaded > index && is_before(*moment))
+    }
 }
 
 /// The delta of an `incr` or `decr`, which contains the operation's number. Never 0.
@@ -224,8 +242,22 @@ pub(crate) fn can_be_lock(key: Key) -> bool {
     key.is_multiple_of(2)
 }
 
+/// The key's database.
+pub(crate) fn db_of(key: Key) -> u8 {
+    (key / KEYS) as u8
+}
+
+/// The key in `db` that has the same name as `key`.
+pub(crate) fn key_in(db: u8, key: Key) -> Key {
+    Key::from(db) * KEYS + key % KEYS
+}
+
 /// The key's name.
 pub(crate) fn key_name(key: Key) -> Bytes {
+    if db_of(key) == SCRIPTS_DB {
+        return Script::ALL[usize::from(key % KEYS)].sha().into();
+    }
+    let key = key % KEYS;
     let end = if can_be_lock(key) { ".lock" } else { "" };
     Bytes::from(format!("k{}/{key}{end}", key % PREFIXES))
 }
@@ -235,7 +267,7 @@ pub(crate) fn prefix_of(key: Key) -> Bytes {
     Bytes::from(format!("k{}/", key % PREFIXES))
 }
 
-/// The key with this name.
+/// The key with this name in database 0.
 pub(crate) fn key_of(name: &[u8]) -> Option<Key> {
     let name = name.strip_suffix(b".lock").unwrap_or(name);
     std::str::from_utf8(name.strip_prefix(b"k")?).ok()?.split_once('/')?.1.parse().ok()

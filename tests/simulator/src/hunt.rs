@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use nix::time::{ClockId, clock_gettime};
 
 use crate::bugs::Bug;
+use crate::oracle::Counts;
 use crate::run::{Options, RUNNER, Report, run};
 
 /// The runs to play.
@@ -37,6 +38,8 @@ pub struct Tally {
     pub events: u64,
     /// Number of requests from clients.
     pub requests: u64,
+    /// What the transactions have met with.
+    pub transactions: Counts,
     /// Failed runs, by seed.
     pub failures: Vec<(Options, Report)>,
 }
@@ -99,6 +102,7 @@ impl Tally {
         self.simulated_us += report.simulated_us;
         self.events += report.events;
         self.requests += report.requests as u64;
+        self.transactions += report.transactions;
         self.cpu_time += took;
         if report.violation.is_some() {
             self.failures.push((options, report));

@@ -24,7 +24,8 @@
 //! | `lost_writes` | batches that the disk has reported as synced, but not stored |
 //! | `host`, `process`, `machine`, `life`, `storage` | a server process and its machine |
 //! | `logs` | the readers of the servers' logs |
-//! | `clients`, `nameless`, `traffic` | memcached clients with pipelines, cas tokens, noreply |
+//! | `clients`, `answers`, `nameless`, `traffic` | memcached clients with pipelines, cas tokens, noreply |
+//! | `transactions` | their transactions, `WATCH` and scripts, in the forms of the library and of Redis |
 //! | `balancers`, `control` | the load balancers' disks and clocks, and their links to the hosts |
 //! | `client_port`, `routing` | the connections of their clients, and the way of requests to the servers and back |
 //! | `operator` | operators who remove servers and transfer leadership |
@@ -54,6 +55,8 @@
 //! - The clients' history, by two independent checkers (see `oracle`). One order of all operations
 //!   must explain every answer and respect real time. No acknowledged write is lost, no refused one
 //!   takes effect, none is applied twice, and a get of several keys is one snapshot.
+//! - Each transaction has the effects and the reply that a naive model gives at its place in that
+//!   order, and a `WATCH` misses no change.
 //! - All keystores equal a naive model, including cas tokens and flags.
 //!
 //! # Planted bugs
@@ -71,6 +74,7 @@
 
 mod absence;
 mod admin;
+mod answers;
 mod balancers;
 mod bounds;
 mod bugs;
@@ -120,6 +124,7 @@ mod storage;
 mod time;
 mod trace;
 mod traffic;
+mod transactions;
 mod versions;
 mod votes;
 mod watch;
@@ -128,6 +133,6 @@ mod world;
 pub use bugs::{BUGS, Bug};
 pub use faults::{ALL_FAULTS, Fault, FaultSet};
 pub use hunt::{CATCH_WITHIN, Catch, Hunt, Tally, catch, on_a_runner, shrink};
-pub use oracle::Violation;
+pub use oracle::{Counts, Violation};
 pub use run::{Options, Report, run};
 pub use slow::{SLOW, Slow};

@@ -56,6 +56,7 @@ impl World {
         }
         self.out.watch.started(driver.node(), &restored);
         let interval_us = self.plan.check_interval;
+        driver.ignore_the_clock();
         driver.set_integrity(IntegrityOptions { interval_us, ..IntegrityOptions::default() });
         let at = &mut self.hosts[host];
         at.life += 1;
@@ -89,8 +90,9 @@ impl World {
         }
     }
 
-    /// Applies the settings of this run to a loaded keystore.
-    pub(crate) fn prepare(&self, keystore: &mut Keystore) {
+    /// Notes that a keystore was loaded, and applies the settings of this run to it.
+    pub(crate) fn prepare(&mut self, keystore: &mut Keystore) {
+        self.clients.history.loads.push((self.out.watch.moment(), keystore.applied()));
         keystore.limit_sessions(self.plan.session_limits());
         let memory_bytes = self.plan.work.memory_bytes;
         keystore.set_limits(KeystoreLimits { memory_bytes, evicts: true });

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use simulator::mutants::{self, Mutant, Workshop};
-use simulator::{BUGS, Bug, CATCH_WITHIN, FaultSet, Hunt, Options, Report, Slow, Tally};
+use simulator::{BUGS, Bug, CATCH_WITHIN, Counts, FaultSet, Hunt, Options, Report, Slow, Tally};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -240,6 +240,12 @@ fn print_tally(tally: &Tally) {
         tally.speed(),
         tally.requests,
         tally.events
+    );
+    let Counts { applied, repeated, repeated_after_failover, outdated, partial_changes, aborted } =
+        tally.transactions;
+    println!(
+        "transactions: {applied} applied, {repeated} repeated ({repeated_after_failover} after a \
+         failover), {outdated} outdated, {aborted} aborted by WATCH; {partial_changes} partial changes"
     );
 }
 

@@ -21,7 +21,7 @@ const NAMED_PERMILLE: u64 = 700;
 const HANG_UP_PERMILLE: u64 = 100;
 
 /// A batch is given up after this many sendings.
-const MOST_SENDINGS: u32 = 12;
+pub(crate) const MOST_SENDINGS: u32 = 12;
 
 struct Naming {
     rng: Rng,

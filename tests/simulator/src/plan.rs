@@ -95,8 +95,10 @@ pub(crate) struct Plan {
 pub(crate) struct SessionPlan {
     /// Number of sessions beyond the number of servers and load balancers. `None` for the product's
     /// limit.
-    spare: Option<usize>,
-    replies: usize,
+    pub(crate) spare: Option<usize>,
+    pub(crate) replies: usize,
+    /// The memory for the replies to transactions.
+    pub(crate) reply_bytes: usize,
     /// New sessions of clients push out no session that was used within this time.
     spared: Micros,
 }
@@ -224,7 +226,7 @@ impl Plan {
             slow: None,
         };
         let plan = relays.shape(plan).with_slowness().with_busy_leaders();
-        plan.with_restarts().with_damage().with_absence()
+        plan.with_restarts().with_damage().with_absence().with_transactions()
     }
 
     /// Makes this a long run of `length`, in which servers join, leave, die and return.
@@ -260,15 +262,10 @@ impl Plan {
     /// The limits of the table of sessions. There is always room for all current forwarders, or
     /// they would only push out each other.
     pub(crate) fn session_limits(&self) -> Limits {
-        let SessionPlan { spare: Some(spare), replies, spared } = self.sessions else {
+        let SessionPlan { spare: Some(spare), replies, reply_bytes, spared } = self.sessions else {
             return Limits::default();
         };
-        Limits {
-            sessions: self.hosts + self.lbs + spare,
-            replies,
-            spared_us: spared,
-            ..Limits::default()
-        }
+        Limits { sessions: self.hosts + self.lbs + spare, replies, reply_bytes, spared_us: spared }
     }
 
     /// Size of a snapshot's chunks in bytes.
@@ -281,6 +278,7 @@ fn draw_sessions(rng: &mut Rng) -> SessionPlan {
     SessionPlan {
         spare: *rng.pick(&[Some(0), Some(1), Some(3), None]),
         replies: *rng.pick(&[20, 60, 1_000]),
+        reply_bytes: Limits::default().reply_bytes,
         spared: rng.between(100, 1_500) * MS,
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Once;
 use crate::bugs::Bug;
 use crate::faults::FaultSet;
 use crate::logs;
-use crate::oracle::Violation;
+use crate::oracle::{Counts, Violation};
 use crate::plan::Plan;
 use crate::queue::Micros;
 use crate::slow::Slow;
@@ -75,6 +75,8 @@ pub struct Report {
     pub requests: usize,
     /// Entries committed.
     pub committed: usize,
+    /// What the transactions have met with.
+    pub transactions: Counts,
     /// Equal for identical runs.
     pub fingerprint: u64,
     /// The timeline, if it was recorded.
@@ -116,6 +118,7 @@ pub fn run(options: Options) -> Report {
         events: world.events,
         requests: world.clients.history.ops.len(),
         committed: world.out.watch.log.len(),
+        transactions: world.counts,
         fingerprint: world.fingerprint,
         trace: world.out.watch.trace.take(),
     }

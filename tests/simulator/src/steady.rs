@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use common::protocol::memcached::line_of;
 use model::refusal::Refusal;
 use raft::{NodeId, RoleKind};
 
+use crate::answers::is_refusal;
 use crate::faults::Fault;
 use crate::host::DiskMode;
 use crate::network::lb_node;
@@ -140,14 +140,11 @@ impl World {
         if self.mind_steadiness_of(lb) != Some(since) {
             return;
         }
-        let refused =
-            [Refusal::NoLeader, Refusal::OutcomeUnknown].map(line_of).into_iter().find(|text| {
-                answer.split(|byte| *byte == b'\n').any(|line| line.starts_with(text.as_bytes()))
-            });
-        if let Some(text) = refused {
+        let lines = || answer.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
+        let refusals = [Refusal::NoLeader, Refusal::OutcomeUnknown];
+        if let Some(why) = refusals.into_iter().find(|why| lines().any(|it| is_refusal(it, *why))) {
             let conditions = self.steady.lbs[lb];
-            let what =
-                format!("lb-{} says of batch {batch} `{text}`, under {conditions:?}", lb + 1);
+            let what = format!("lb-{} says of batch {batch} {why:?}, under {conditions:?}", lb + 1);
             self.fail("load balancers serve while their servers do", what);
         }
     }

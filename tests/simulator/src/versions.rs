@@ -4,34 +4,39 @@
 //! Nobody can go back once something was written in the later version. So servers only return to
 //! the older program in runs in which host 0 keeps it, and remains a member. In the others, servers
 //! that join after that get the later program.
+//!
+//! In runs with transactions, only the later program has them. Clients are refused until all have it.
 
-use model::version::OLDEST;
+use model::version::{OLDEST, TRANSACTIONS};
 use raft::NodeId;
 
 use crate::faults::Fault;
+use crate::plan::Plan;
 use crate::queue::Micros;
 use crate::rng::Rng;
 use crate::world::World;
 
-/// The newest version of the later program.
-const LATER: u32 = OLDEST + 1;
-
 /// The host that keeps the older program, if one does.
 const KEEPS: usize = 0;
+
+impl Plan {
+    /// The newest version of the older program. That of the later one is the next.
+    pub(crate) fn older_version(&self) -> u32 {
+        if self.has_transactions() { TRANSACTIONS - 1 } else { OLDEST }
+    }
+}
 
 impl World {
     /// Restarts a server with another program.
     pub(crate) fn change_program(&mut self, host: usize, length: Micros, rng: &mut Rng) {
         let is_fixed = !self.plan.faults.iter().any(Fault::changes_members);
         // While a damaged host 0 is replaced, the others go on to the later version for good.
-        let has_kept = self.hosts[KEEPS].newest == OLDEST;
+        let older = self.plan.older_version();
+        let has_kept = self.hosts[KEEPS].newest == older;
         let one_keeps = is_fixed && has_kept && self.plan.seed.is_multiple_of(2);
         let at = &mut self.hosts[host];
-        at.newest = match at.newest {
-            OLDEST if one_keeps && host == KEEPS => OLDEST,
-            LATER if one_keeps => OLDEST,
-            _ => LATER,
-        };
+        let gets_older = one_keeps && (host == KEEPS || at.newest > older);
+        at.newest = if gets_older { older } else { older + 1 };
         let newest = at.newest;
         self.out.watch.trace.note(|| format!("h{host} is to speak versions up to {newest}"));
         match rng.chance(500) {
@@ -66,8 +71,8 @@ impl World {
         if let Some(id) = members.find(|id| self.newest_of(**id) < version) {
             let what = format!("h{host} writes version {version}, which {id} cannot read");
             self.fail("every member can read what the leader writes", what);
-        } else if version == LATER {
-            self.hosts.iter_mut().for_each(|host| host.newest = LATER);
+        } else if version > self.plan.older_version() {
+            self.hosts.iter_mut().for_each(|host| host.newest = version);
         }
     }
 }

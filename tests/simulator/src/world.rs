@@ -6,7 +6,6 @@ use bytes::BytesMut;
 use common::cluster::ids::ClusterId;
 use lb::cluster::saved_state::SavedState;
 use model::request::Request;
-use model::version::OLDEST;
 use raft::{Membership, NodeId};
 use server::control;
 
@@ -24,7 +23,7 @@ use crate::host::{DiskMode, Host, Outgoing};
 use crate::links::Links;
 use crate::network::{Lane, Network};
 use crate::operator::Operators;
-use crate::oracle::Violation;
+use crate::oracle::{Counts, Violation};
 use crate::paths::Paths;
 use crate::plan::Plan;
 use crate::process::{Input, Process};
@@ -81,6 +80,8 @@ pub(crate) struct World {
     /// A hash of all events. It is equal for identical runs.
     pub(crate) fingerprint: u64,
     pub(crate) events: u64,
+    /// What the transactions have met with. It is known at the end.
+    pub(crate) counts: Counts,
 }
 
 impl World {
@@ -91,7 +92,7 @@ impl World {
             .map(|host| Host::new(host, origins.below(1 << 40), disk(), plan.lbs))
             .collect();
         if allowed.and(plan.faults).has(Fault::Upgrade) {
-            hosts.iter_mut().for_each(|host| host.newest = OLDEST);
+            hosts.iter_mut().for_each(|host| host.newest = plan.older_version());
         }
         let ids = |host: usize| NodeId(host as u64 + 1);
         let allowed_ever = allowed;
@@ -128,7 +129,7 @@ impl World {
             network: Network::new(plan.seed, plan.network.clone(), allowed),
             hosts,
             out,
-            clients: Clients::new(plan.seed, &plan.work),
+            clients: Clients::new(&plan),
             requests: BTreeMap::new(),
             lbs: Vec::new(),
             control: Control::default(),
@@ -147,6 +148,7 @@ impl World {
             allowed_ever,
             fingerprint: 0xcbf2_9ce4_8422_2325,
             events: 0,
+            counts: Counts::default(),
             plan,
         };
         world.open(&first);

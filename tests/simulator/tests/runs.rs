@@ -1,11 +1,15 @@
 //! A few dozen seeds with every `cargo test`; many more with `cargo simulate`.
 
-use simulator::{Bug, Hunt, Options, catch, on_a_runner};
+use simulator::{Bug, Counts, Hunt, Options, Tally, catch, on_a_runner};
 
-fn hunt(options: Options, runs: u64) -> Vec<String> {
+fn hunt(options: Options, runs: u64) -> Tally {
     let hunt = Hunt { options, runs, within: None, jobs: 2, first_only: false };
     let tally = hunt.play(|_, _| {});
     assert_eq!(tally.runs, runs);
+    tally
+}
+
+fn failures(tally: &Tally) -> Vec<String> {
     let failures = tally.failures.iter();
     failures
         .filter_map(|(options, report)| {
@@ -17,7 +21,11 @@ fn hunt(options: Options, runs: u64) -> Vec<String> {
 
 #[test]
 fn a_few_dozen_seeds_break_no_rule() {
-    assert_eq!(hunt(Options::of_seed(1), 36), Vec::<String>::new());
+    let tally = hunt(Options::of_seed(1), 36);
+    assert_eq!(failures(&tally), Vec::<String>::new());
+    let Counts { applied, repeated, outdated, partial_changes, aborted, .. } = tally.transactions;
+    let reached = [applied, repeated, outdated, partial_changes, aborted];
+    assert!(!reached.contains(&0), "the runs miss a case: {:?}", tally.transactions);
 }
 
 #[test]

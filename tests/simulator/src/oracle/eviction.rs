@@ -6,9 +6,13 @@ use state::keystore::ITEM_OVERHEAD_BYTES;
 
 use super::model::Item;
 use crate::history::{Action, History, Key, Write, key_name};
+use crate::transactions::Command;
 
 /// The longest number that an `incr` can store.
 const DIGITS: usize = 20;
+
+/// What a word of a command may add to the memory, besides its bytes.
+const WORD_BYTES: usize = ITEM_OVERHEAD_BYTES as usize;
 
 /// The servers' memory limit, and the sizes of what was stored.
 pub(super) struct EvictionBound {
@@ -16,16 +20,26 @@ pub(super) struct EvictionBound {
     largest_item: u64,
     /// The largest value in a request. An `append` adds it to an item.
     largest_value: u64,
+    /// The most items that one request may store.
+    most_items: u64,
 }
 
 impl EvictionBound {
     pub(super) fn new(history: &History, limit: Option<u64>) -> Self {
         let values = history.ops.iter().filter_map(|op| match &op.action {
             Action::Write { write: Write::Store { value, .. }, .. } => Some(value.len()),
+            Action::Transaction(transaction) => {
+                let words = transaction.commands().flat_map(Command::words);
+                Some(words.map(|word| WORD_BYTES + word.len()).sum())
+            }
             _ => None,
         });
+        let items = history.ops.iter().map(|op| match &op.action {
+            Action::Transaction(transaction) => transaction.then.len() as u64,
+            Action::Get { .. } | Action::Write { .. } => 1,
+        });
         let largest_value = values.fold(DIGITS, usize::max) as u64;
-        EvictionBound { limit, largest_item: 0, largest_value }
+        EvictionBound { limit, largest_item: 0, largest_value, most_items: items.fold(1, u64::max) }
     }
 
     /// Whether a leader can refuse a write for lack of memory.
@@ -42,7 +56,7 @@ impl EvictionBound {
     /// and a little in advance, rounded up to whole items.
     pub(super) fn allows(&self, evicted: &[(Key, Item)]) -> bool {
         let bytes: u64 = evicted.iter().map(|(key, item)| memory_bytes(*key, item)).sum();
-        let new = self.largest_item + self.largest_value;
+        let new = self.most_items * self.largest_item + self.largest_value;
         self.limit.is_some_and(|limit| bytes <= 2 * new + self.largest_item.max(limit / 64))
     }
 }

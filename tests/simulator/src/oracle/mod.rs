@@ -6,18 +6,23 @@
 //!   including gets of several keys and cas tokens, in O(n log n).
 //! - [`search`] does not use the log. For each key, it searches for any order that explains the
 //!   answers. Linearizability is local (Herlihy and Wing 1990, theorem 1), so each key can be
-//!   checked alone.
+//!   checked alone. It leaves out the keys that transactions change. For their accounts, [`audits`]
+//!   checks the sums.
 
+mod describe;
 mod eviction;
 mod model;
 pub(crate) mod search;
 mod sessions;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod versions;
 pub(crate) mod witness;
 
 pub(crate) use model::Model;
+pub use transactions::Counts;
+pub(crate) use transactions::audits;
 
 use std::fmt;
 

@@ -1,18 +1,20 @@
 //! A naive model of the keystore: memcached's commands in the simplest form.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use model::operation::{Marks, Stamp, StoreVerb};
+use model::operation::{ItemType, Marks, SCRIPTS_DB, Stamp, StoreVerb};
 use raft::Index;
 
 use crate::history::{
-    Arithmetic, FLUSH_AFTER_S, HOLDER, Key, OpId, Reply, Write, can_be_lock, delta_of, exptime,
+    Arithmetic, FLUSH_AFTER_S, HOLDER, Key, OpId, Reply, Write, can_be_lock, db_of, delta_of,
+    exptime,
 };
 
 /// An item.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Item {
+    pub(crate) item_type: ItemType,
     pub(crate) value: Bytes,
     pub(crate) flags: u32,
     pub(crate) cas: u64,
@@ -27,7 +29,13 @@ pub(crate) struct Item {
 impl Item {
     /// Whether it is a lock, if it has this key.
     pub(crate) fn is_lock(&self, key: Key) -> bool {
-        can_be_lock(key) && self.deadline_ms.is_some() && self.value.ends_with(HOLDER.as_bytes())
+        let is_plain = db_of(key) == 0 && self.is_string();
+        let has_holder = self.value.ends_with(HOLDER.as_bytes());
+        is_plain && can_be_lock(key) && self.deadline_ms.is_some() && has_holder
+    }
+
+    pub(crate) fn is_string(&self) -> bool {
+        self.item_type == ItemType::String
     }
 }
 
@@ -132,6 +140,8 @@ pub(crate) struct Model {
     pub(crate) applied: Index,
     /// Whether locks outlast flushes and deletes of a prefix, as they do from format 2 on.
     pub(crate) keeps_locks: bool,
+    /// The last entry that has flushed database 0, or deleted a prefix.
+    pub(super) cleared: Index,
     /// The time of a later flush.
     flush_at_ms: Option<u64>,
     /// Expired items that a keystore still counts, and until when.
@@ -139,14 +149,14 @@ pub(crate) struct Model {
 }
 
 impl Model {
-    /// The number of items that a keystore reports.
+    /// The number of items that a keystore reports. Scripts do not count.
     pub(crate) fn counted(&self) -> usize {
-        self.items.len() + self.lingering.len()
+        self.items.keys().filter(|key| db_of(**key) != SCRIPTS_DB).count() + self.lingering.len()
     }
 
     /// When an item expires or is flushed.
     pub(crate) fn end_of(&self, key: Key, item: &Item) -> Option<u64> {
-        let stays = self.keeps_locks && item.is_lock(key);
+        let stays = db_of(key) != 0 || (self.keeps_locks && item.is_lock(key));
         item.deadline_ms.into_iter().chain(self.flush_at_ms.filter(|_| !stays)).min()
     }
 
@@ -156,11 +166,15 @@ impl Model {
             |key: &Key| self.end_of(*key, &self.items[key]).is_some_and(|at| at <= clock_ms);
         let gone: Vec<Key> = self.items.keys().copied().filter(has_ended).collect();
         let flushes = self.flush_at_ms.take_if(|at| *at <= clock_ms).is_some();
+        if flushes {
+            self.cleared = self.applied;
+        }
         for key in &gone {
             let deadline_ms = self.items.remove(key).and_then(|item| item.deadline_ms);
             self.lingering.insert(*key, deadline_ms.map_or(0, half_second));
         }
-        self.lingering.retain(|_, until_ms| !flushes && *until_ms > clock_ms);
+        self.lingering
+            .retain(|key, until_ms| !(flushes && db_of(*key) == 0) && *until_ms > clock_ms);
         gone
     }
 
@@ -170,9 +184,23 @@ impl Model {
         self.items.extract_if(.., goes).collect()
     }
 
+    /// Takes the items that a transaction has left, which has changed these keys and databases.
+    pub(super) fn replace(
+        &mut self,
+        items: BTreeMap<Key, Item>,
+        changed: &BTreeSet<Key>,
+        flushed: &BTreeSet<u8>,
+    ) {
+        self.items = items;
+        self.lingering.retain(|key, _| !changed.contains(key) && !flushed.contains(&db_of(*key)));
+        if flushed.contains(&0) {
+            (self.flush_at_ms, self.cleared) = (None, self.applied);
+        }
+    }
+
     /// Executes `write` at `stamp` and returns its reply.
     pub(crate) fn apply(&mut self, op: OpId, key: Key, write: &Write, stamp: Stamp) -> Reply {
-        let old = self.items.get(&key);
+        let old = self.items.get(&key).filter(|item| item.is_string());
         let cas_matches = match (write, old) {
             (Write::Store { verb: StoreVerb::Cas(token), .. }, Some(item)) => item.cas == *token,
             _ => false,
@@ -207,7 +235,9 @@ impl Model {
                 self.lingering.remove(&key);
                 self.cas += 1;
                 let (cas, index) = (self.cas, self.applied);
-                self.items.insert(key, Item { value, flags, cas, deadline_ms, marks, index });
+                let item_type = ItemType::String;
+                self.items
+                    .insert(key, Item { item_type, value, flags, cas, deadline_ms, marks, index });
             }
             Effect::Expire => {
                 let is_touch = matches!(write, Write::Touch { .. });
@@ -224,6 +254,9 @@ impl Model {
                     !write.concerns(key, *other) || (keeps_locks && item.is_lock(*other))
                 });
                 self.lingering.retain(|other, _| !write.concerns(key, *other));
+                if *write != Write::Delete {
+                    self.cleared = self.applied;
+                }
             }
         }
         if let Write::Flush { later } = write {

@@ -8,8 +8,8 @@ use linearizability::{Call as Times, Object};
 use model::operation::StoreVerb;
 
 use super::Violation;
+use super::describe::describe;
 use super::model::{Effect, step};
-use super::witness::describe;
 use crate::history::{Action, History, Key, Op, OpId, Outcome, Reply, Seen, Write};
 
 /// Most steps for one key. Operations with unknown outcomes multiply the number of possible orders,
@@ -32,12 +32,15 @@ pub(crate) fn check(history: &History) -> Result<Verdict, Violation> {
     check_rounds(history, &[])
 }
 
-/// Keys whose items expire or are flushed later. No order of requests explains that, so only the
-/// witness checks them.
-fn mortal(history: &History) -> BTreeSet<Key> {
+/// Keys whose items expire, are flushed later, or are changed by transactions. No order of the
+/// requests for one key explains that, so only the witness checks them.
+fn left_out(history: &History) -> BTreeSet<Key> {
     let keys = keys(&history.ops);
-    let mut mortal = BTreeSet::new();
+    let mut left_out = BTreeSet::new();
     for op in &history.ops {
+        if let Action::Transaction(transaction) = &op.action {
+            left_out.extend(keys.iter().filter(|key| transaction.may_change(**key)));
+        }
         let Action::Write { key, write } = &op.action else { continue };
         let ends = match write {
             Write::Touch { .. }
@@ -51,17 +54,18 @@ fn mortal(history: &History) -> BTreeSet<Key> {
             | Write::Flush { later: false } => false,
         };
         if ends {
-            mortal.extend(keys.iter().filter(|other| write.concerns(*key, **other)));
+            left_out.extend(keys.iter().filter(|other| write.concerns(*key, **other)));
         }
     }
-    mortal
+    left_out
 }
 
-/// All keys in the operations.
+/// All keys in memcached's requests.
 fn keys(ops: &[Op]) -> BTreeSet<Key> {
     let named = |op: &Op| match &op.action {
         Action::Write { key, .. } => vec![*key],
         Action::Get { keys, .. } => keys.clone(),
+        Action::Transaction(_) => Vec::new(),
     };
     ops.iter().flat_map(named).collect()
 }
@@ -70,14 +74,14 @@ fn keys(ops: &[Op]) -> BTreeSet<Key> {
 /// reads every key, while nothing else happens. So each round is searched alone, from the values of
 /// one read to those of the next.
 pub(crate) fn check_rounds(history: &History, reads: &[OpId]) -> Result<Verdict, Violation> {
-    let mortal = mortal(history);
+    let left_out = left_out(history);
     let mut undecided = 0;
     let mut begin = 0;
     let mut initial: BTreeMap<Key, Bytes> = BTreeMap::new();
     let ends = reads.iter().map(|read| *read as usize + 1).chain([history.ops.len()]);
     for end in ends {
         let mut calls = by_key(history, begin..end);
-        calls.retain(|key, _| !mortal.contains(key));
+        calls.retain(|key, _| !left_out.contains(key));
         for (key, calls) in calls {
             undecided += usize::from(!search(history, key, &calls, initial.get(&key))?);
         }
@@ -148,7 +152,8 @@ fn by_key(history: &History, range: Range<usize>) -> BTreeMap<Key, Vec<Call<'_>>
                     add(*key, Kind::Read(seen.as_ref().map(|seen| &seen.value)));
                 }
             }
-            (Action::Get { .. }, Outcome::Replied(_)) => {}
+            (Action::Get { .. }, Outcome::Replied(_) | Outcome::Returned(_))
+            | (Action::Transaction(_), _) => {}
             (Action::Write { key, write }, outcome) => {
                 let reply = match outcome {
                     Outcome::Replied(reply) => Some(reply),

@@ -35,14 +35,16 @@ impl Sessions {
         Sessions { limits, clock_ms: 0, open: BTreeMap::new() }
     }
 
-    /// Whether the entry at `index` changes the keystore. Call it for all entries in the order of
-    /// the log.
-    pub(super) fn admits(&mut self, index: Index, command: &Command<'_>) -> bool {
+    /// Whether the entry is a repeat, or has no session. Call it for all entries in the order of the
+    /// log.
+    pub(super) fn skips(&mut self, command: &Command<'_>) -> bool {
         self.clock_ms = self.clock_ms.max(command.clock_ms);
+        command.id.is_some_and(|id| self.is_over(command.clock_ms) || !self.is_first(id))
+    }
+
+    /// Applies the entry at `index`, which is not skipped. Returns whether it may change items.
+    pub(super) fn admits(&mut self, index: Index, command: &Command<'_>) -> bool {
         let stale = self.is_over(command.clock_ms);
-        if command.id.is_some_and(|id| stale || !self.is_first(id)) {
-            return false;
-        }
         if let Some(id) = command.id {
             self.touch(id.session, index);
         }

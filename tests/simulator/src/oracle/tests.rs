@@ -26,7 +26,7 @@ struct Story {
 impl Default for Story {
     /// Its clock begins in 1970.
     fn default() -> Self {
-        let history = History { ops: Vec::new(), has_wrong_clocks: true };
+        let history = History { has_wrong_clocks: true, ..History::default() };
         let (log, model, moment, clock_ms, memory_bytes) = Default::default();
         Story { history, log, model, moment, clock_ms, memory_bytes }
     }
@@ -455,7 +455,7 @@ fn play(steps: &[Step], corrupt: bool) -> Story {
                 let op = called.remove(at);
                 let outcome = match story.history.ops[op as usize].action.clone() {
                     Action::Get { keys, .. } => story.read(&keys),
-                    Action::Write { .. } => Outcome::Replied(story.apply(op)),
+                    _ => Outcome::Replied(story.apply(op)),
                 };
                 effective.push((op, outcome));
             }

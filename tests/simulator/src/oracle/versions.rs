@@ -29,6 +29,11 @@ impl Place {
     pub(super) fn of(index: Index) -> Self {
         Place { index, is_written: true }
     }
+
+    /// The last entry that is applied here.
+    pub(super) fn revision(self) -> Index {
+        self.index.saturating_sub((!self.is_written).into())
+    }
 }
 
 impl fmt::Display for Place {
@@ -100,10 +105,42 @@ impl Versions {
         }
     }
 
+    /// The places after `floor` and up to `last` at which any of the keys may have changed.
+    pub(super) fn changes(
+        &self,
+        keys: &[Key],
+        floor: Place,
+        last: Place,
+    ) -> impl Iterator<Item = Place> {
+        let later = move |key: &Key| self.at(*key, floor).1.iter().map(|(place, _)| *place);
+        keys.iter().flat_map(move |key| later(key).take_while(move |place| *place <= last))
+    }
+
+    /// What a reader may see of the keys at a place: their items, without those that end by some
+    /// time that it may miss.
+    pub(super) fn views(
+        &self,
+        keys: &[Key],
+        place: Place,
+        reader: Reader,
+    ) -> impl Iterator<Item = BTreeMap<Key, Item>> {
+        let versions =
+            move || keys.iter().filter_map(move |key| Some((*key, self.at(*key, place).0?)));
+        let ends = move || versions().filter_map(|(_, (_, end_ms))| *end_ms);
+        let hidden = [0].into_iter().chain(ends().filter(move |ms| *ms <= reader.hidden_ms));
+        let is_enough =
+            move |until_ms: &u64| ends().all(|ms| ms <= *until_ms || ms > reader.called_ms);
+        hidden.filter(is_enough).map(move |until_ms| {
+            let shown = versions().filter(|(_, (_, end_ms))| end_ms.is_none_or(|ms| ms > until_ms));
+            shown.map(|(key, (item, _))| (key, item.clone())).collect()
+        })
+    }
+
     /// The tokens of the items at `place` that a read has seen, or else has missed.
     fn tokens(&self, keys: &[Key], seen: &[Option<Seen>], place: Place, hit: bool) -> Vec<u64> {
         let keys = keys.iter().zip(seen).filter(|(_, seen)| seen.is_some() == hit);
-        keys.filter_map(|(key, _)| Some(self.at(*key, place).0?.0.cas)).collect()
+        let items = keys.filter_map(|(key, _)| Some(&self.at(*key, place).0?.0));
+        items.filter(|item| item.is_string()).map(|item| item.cas).collect()
     }
 
     /// Notes the answer of a read that has returned.
@@ -119,7 +156,8 @@ impl Versions {
 }
 
 fn matches(version: Option<&Version>, seen: Option<&Seen>, reader: Reader) -> bool {
-    match (version, seen) {
+    // To memcached's clients, a hash is a miss.
+    match (version.filter(|(item, _)| item.is_string()), seen) {
         (None, None) => true,
         (None, Some(_)) => false,
         (Some((_, end_ms)), None) => end_ms.is_some_and(|end_ms| end_ms <= reader.hidden_ms),

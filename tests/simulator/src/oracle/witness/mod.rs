@@ -7,22 +7,25 @@
 //! An entry has two places: first its time comes and items expire, then its write takes effect.
 //! `versions.rs` has the rules for what a read may see at a place.
 
+mod transactions;
+
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use model::operation::{Delta, Operation, StoreVerb, packed_keys};
+use model::operation::{Delta, Operation, any_packed_keys};
 use raft::{Body, Index};
 use state::command::{self, Command, Payload};
 use state::keystore::sessions::Limits;
 
 use super::Violation;
+use super::describe::describe;
 use super::eviction::EvictionBound;
 use super::model::Model;
 use super::sessions::Sessions;
+use super::transactions::{Counts, Entries, Watches};
 use super::versions::{Place, Reader, Versions};
 use crate::clock::true_ms;
 use crate::history::{
-    Action, History, Key, Moment, Op, OpId, Outcome, Reply, Seen, Write, exptime, key_of, prefix_of,
+    Action, History, Key, Moment, Op, OpId, Outcome, Reply, Seen, Write, key_in, key_of,
 };
 
 /// An applied entry, and the time of its first application.
@@ -34,13 +37,14 @@ pub(crate) struct Applied {
 }
 
 /// Checks `history` against `log`, whose first entry has index 1. Returns the store that results
-/// from the log. `limits` are those of the table of sessions, `memory_bytes` that of the keystore.
+/// from the log, and what its transactions have met with. `limits` are those of the table of
+/// sessions, `memory_bytes` that of the keystore.
 pub(crate) fn check(
     history: &History,
     log: &[Applied],
     limits: Limits,
     memory_bytes: Option<u64>,
-) -> Result<Model, Violation> {
+) -> Result<(Model, Counts), Violation> {
     let replay = |late| Replay {
         history,
         model: Model::default(),
@@ -52,11 +56,14 @@ pub(crate) fn check(
         sessions: Sessions::new(limits),
         eviction: EvictionBound::new(history, memory_bytes),
         clock_ms: 0,
+        watches: Watches::default(),
+        entries: Entries::default(),
     };
     let mut first = replay(None);
-    first.play(log).or_else(|violation| {
+    first.play(log, limits).or_else(|violation| {
         // Each way to match entries and writes that breaks no rule is a witness.
-        let other = first.doubtful.iter().find_map(|index| replay(Some(*index)).play(log).ok());
+        let other =
+            first.doubtful.iter().find_map(|index| replay(Some(*index)).play(log, limits).ok());
         other.ok_or(violation)
     })
 }
@@ -78,6 +85,8 @@ struct Replay<'a> {
     eviction: EvictionBound,
     /// The clock of the last command.
     clock_ms: u64,
+    watches: Watches,
+    entries: Entries,
 }
 
 /// No later operation can have a place before this.
@@ -140,15 +149,21 @@ fn form_of<B: AsRef<[u8]>>(operation: &Operation<B>) -> Vec<u8> {
 }
 
 impl Replay<'_> {
-    fn play(&mut self, log: &[Applied]) -> Result<Model, Violation> {
+    fn play(&mut self, log: &[Applied], limits: Limits) -> Result<(Model, Counts), Violation> {
         for (position, applied) in log.iter().enumerate() {
             if let Body::Command(payload) = &applied.body {
-                self.command(position as Index + 1, applied, payload)?;
+                let index = position as Index + 1;
+                self.command(index, applied, payload)?;
+                if self.model.cleared == index {
+                    self.watches.cleared(index);
+                }
             }
         }
         self.nothing_lost()?;
+        self.no_reply_lost(limits)?;
         self.real_time()?;
-        Ok(std::mem::take(&mut self.model))
+        let counts = Counts { aborted: self.aborted(), ..self.entries.counts };
+        Ok((std::mem::take(&mut self.model), counts))
     }
 
     fn command(
@@ -175,17 +190,28 @@ impl Replay<'_> {
             self.note(Place::time_of(index), key);
         }
         // The servers' own entries also advance the clock, which ends sessions.
-        let admitted = self.sessions.admits(index, &command);
-        let operation = match &command.action {
-            command::Action::Write(operation) if admitted => operation,
-            command::Action::Evict { up_to, keys } => {
-                return self.evict(index, *up_to, keys);
-            }
-            _ => {
-                // This is one of the servers' own entries, or has no effect.
-                return Ok(());
-            }
-        };
+        if self.sessions.skips(&command) {
+            self.entries.skipped(index, applied.term, &command);
+            return Ok(());
+        }
+        match &command.action {
+            command::Action::Effects(effects) if self.entries.is_outdated(effects) => Ok(()),
+            _ if !self.sessions.admits(index, &command) => Ok(()),
+            command::Action::Write(operation) => self.write(index, applied, (&command, operation)),
+            command::Action::Effects(effects) => self.effects(index, applied, (&command, effects)),
+            command::Action::Evict { up_to, keys } => self.evict(index, *up_to, keys),
+            // This is one of the servers' own entries.
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks and applies the entry of a write that takes effect.
+    fn write(
+        &mut self,
+        index: Index,
+        applied: &Applied,
+        (command, operation): (&Command<'_>, &Operation<&[u8]>),
+    ) -> Result<(), Violation> {
         let phantom = || {
             let what = format!("entry {index} is {command:?}");
             Violation::new("an entry that nobody asked for", what)
@@ -199,23 +225,16 @@ impl Replay<'_> {
         if write.operation(*key, number).borrowed() != *operation || op.call > applied.moment {
             return Err(phantom());
         }
-        if let Some(first) = self.places[number as usize].replace(Place::of(index)) {
-            let what = format!("{} is entry {first} and entry {index}", describe(number, op));
-            return Err(Violation::new("a write was applied twice", what));
-        }
-        if !self.history.has_wrong_clocks && self.clock_ms < true_ms(op.at) {
-            let what = format!("{} has the time {}", describe(number, op), self.clock_ms);
-            return Err(Violation::new("a write's time is before its call", what));
-        }
+        self.take_place(number, index)?;
+        let cas = self.model.cas;
         let reply = self.model.apply(number, *key, write, command.stamp());
+        if self.model.cas > cas {
+            self.watches.stored(*key, index);
+        }
         let is_other = |other: &Key| other != key && write.concerns(*key, *other);
         let others: Vec<Key> = self.versions.keys().filter(is_other).collect();
         others.into_iter().chain([*key]).for_each(|key| self.note(Place::of(index), key));
         match &op.outcome {
-            Outcome::NotExecuted => {
-                let what = format!("{}, and is entry {index}", describe(number, op));
-                Err(Violation::new("a refused write took effect", what))
-            }
             Outcome::Replied(told) if !fits(write, *told, reply) => {
                 let what = format!("{} as entry {index}, but was {reply:?}", describe(number, op));
                 Err(Violation::new("wrong reply", what))
@@ -224,9 +243,28 @@ impl Replay<'_> {
         }
     }
 
+    /// Notes that the operation `number` takes effect by the entry at `index`.
+    fn take_place(&mut self, number: OpId, index: Index) -> Result<(), Violation> {
+        let op = &self.history.ops[number as usize];
+        if let Some(first) = self.places[number as usize].replace(Place::of(index)) {
+            let what = format!("{} is entry {first} and entry {index}", describe(number, op));
+            return Err(Violation::new("a write was applied twice", what));
+        }
+        if !self.history.has_wrong_clocks && self.clock_ms < true_ms(op.at) {
+            let what = format!("{} has the time {}", describe(number, op), self.clock_ms);
+            return Err(Violation::new("a write's time is before its call", what));
+        }
+        if op.outcome == Outcome::NotExecuted {
+            let what = format!("{}, and is entry {index}", describe(number, op));
+            return Err(Violation::new("a refused write took effect", what));
+        }
+        Ok(())
+    }
+
     /// Removes what a leader has evicted to make room.
     fn evict(&mut self, index: Index, up_to: Index, keys: &[u8]) -> Result<(), Violation> {
-        let keys: Vec<Key> = packed_keys(keys).filter_map(key_of).collect();
+        let key = |(db, name)| Some(key_in(db, key_of(name)?));
+        let keys: Vec<Key> = any_packed_keys(keys).filter_map(key).collect();
         let evicted = self.model.evict(up_to, &keys);
         if evicted.iter().any(|(key, item)| item.is_lock(*key)) {
             let what = format!("entry {index} evicts {evicted:?}");
@@ -330,8 +368,17 @@ impl Replay<'_> {
 
     /// The place of an operation. `None` if it never takes effect, or its answer does not show it.
     fn place(&self, number: OpId, op: &Op, floor: Floor) -> Result<Option<Place>, Violation> {
+        let called_ms = if self.history.has_wrong_clocks { 0 } else { true_ms(op.at) };
+        let reader = Reader { called_ms, hidden_ms: op.hidden_ms };
         match (&op.action, &op.outcome) {
-            (Action::Write { .. }, _) => {
+            (Action::Transaction(transaction), Outcome::Returned(told))
+                if self.places[number as usize].is_none() =>
+            {
+                self.case(number, transaction)
+                    .place(told, &self.versions, floor.place, reader)
+                    .map(Some)
+            }
+            (Action::Write { .. } | Action::Transaction(_), _) => {
                 let Some(place) = self.places[number as usize] else { return Ok(None) };
                 if place <= floor.place {
                     let before = self.named(floor);
@@ -342,8 +389,6 @@ impl Replay<'_> {
                 Ok(Some(place))
             }
             (Action::Get { keys, .. }, Outcome::Values(seen)) => {
-                let called_ms = if self.history.has_wrong_clocks { 0 } else { true_ms(op.at) };
-                let reader = Reader { called_ms, hidden_ms: op.hidden_ms };
                 let place = self.versions.snapshot(keys, seen, floor.place, reader);
                 match place.filter(|place| *place <= Place::of(op.applied_at_ret)) {
                     Some(place) if self.versions.sees_missed(keys, seen, place) => {
@@ -391,57 +436,4 @@ impl Replay<'_> {
 fn fits(write: &Write, told: Reply, reply: Reply) -> bool {
     let is_gone = matches!(write, Write::Refresh { .. }) && told == Reply::NotFound;
     told == reply || (is_gone && matches!(reply, Reply::Found | Reply::Won))
-}
-
-/// Describes an operation for people.
-pub(crate) fn describe(number: OpId, op: &Op) -> String {
-    let short = |value: &Bytes| {
-        let text = String::from_utf8_lossy(&value[..value.len().min(24)]).into_owned();
-        if value.len() > 24 { format!("{text}.. ({} bytes)", value.len()) } else { text }
-    };
-    let action = match &op.action {
-        Action::Get { keys, with_cas } => {
-            let keys: Vec<_> = keys.iter().map(|key| format!("k{key}")).collect();
-            format!("get{} {}", if *with_cas { "s" } else { "" }, keys.join(" "))
-        }
-        Action::Write { key, write: Write::Delete } => format!("delete k{key}"),
-        Action::Write { key, write: Write::DeletePrefix } => {
-            format!("mx {}", String::from_utf8_lossy(&prefix_of(*key)))
-        }
-        Action::Write { write: Write::Flush { later }, .. } => {
-            format!("flush_all{}", if *later { " 1" } else { "" })
-        }
-        Action::Write { key, write: Write::Touch { ends } } => {
-            format!("touch k{key} {}", exptime(number, *ends))
-        }
-        Action::Write { key, write: Write::Invalidate } => {
-            format!("md k{key} I T{}", exptime(number, false))
-        }
-        Action::Write { key, write: Write::Refresh { ends } } => {
-            format!("mg k{key} T{}", exptime(number, *ends))
-        }
-        Action::Write { key, write: Write::Arithmetic { operation } } => {
-            format!("{} k{key}", format!("{operation:?}").to_lowercase())
-        }
-        Action::Write { key, write: Write::Store { verb, value, exptime, .. } } => match verb {
-            StoreVerb::Cas(token) => format!("cas k{key} {token} = {}", short(value)),
-            verb => {
-                let verb = format!("{verb:?}").to_lowercase();
-                format!("{verb} k{key} = {}, exptime {exptime}", short(value))
-            }
-        },
-    };
-    let outcome = match &op.outcome {
-        Outcome::Unknown => "outcome unknown".to_owned(),
-        Outcome::NotExecuted => "refused".to_owned(),
-        Outcome::Replied(reply) => format!("{reply:?}"),
-        Outcome::Values(values) => {
-            let values: Vec<_> = values
-                .iter()
-                .map(|seen| seen.as_ref().map_or("nothing".to_owned(), |seen| short(&seen.value)))
-                .collect();
-            values.join(", ")
-        }
-    };
-    format!("op {number} of client {} at {} ms ({action} -> {outcome})", op.client, op.at / 1000)
 }

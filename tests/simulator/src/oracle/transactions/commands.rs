@@ -1,0 +1,249 @@
+//! The meaning of the simulated clients' transactions, in the simplest form. It shares no rule with
+//! the product, and runs no Lua.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use model::operation::{ItemType, Marks};
+use model::transaction::{Shape, hash};
+use raft::Index;
+
+use crate::history::{Key, db_of, key_name};
+use crate::oracle::model::Item;
+use crate::transactions::{Command, OVERDRAFT, Script, Transaction, Value, tag};
+
+/// The cas token of an item that has got a new value. The entry says which token it gets.
+pub(super) const NEW: u64 = 0;
+
+const WRONG_TYPE: &str = "WRONGTYPE";
+
+type Fields = Vec<(Bytes, Bytes)>;
+
+/// The reply to a command, or the code of its error.
+type Reply<T = Value> = Result<T, &'static str>;
+
+/// The items that a transaction runs on.
+#[derive(Clone, Debug)]
+pub(super) struct Store {
+    pub(super) items: BTreeMap<Key, Item>,
+    /// The keys that it has stored an item under.
+    pub(super) stored: BTreeSet<Key>,
+    /// The databases that it has emptied.
+    pub(super) flushed: BTreeSet<u8>,
+    /// The last entry before it.
+    revision: Index,
+    clock_ms: u64,
+}
+
+impl Store {
+    pub(super) fn new(items: BTreeMap<Key, Item>, revision: Index, clock_ms: u64) -> Self {
+        Store { items, stored: BTreeSet::new(), flushed: BTreeSet::new(), revision, clock_ms }
+    }
+
+    /// Runs the branch for conditions that hold, or the other one. Returns the reply.
+    pub(super) fn run(&mut self, transaction: &Transaction, holds: bool) -> Value {
+        let before = self.clone();
+        let commands = if holds { &transaction.then } else { &transaction.otherwise };
+        let mut replies: Vec<Value> =
+            commands.iter().map(|it| self.execute(it).unwrap_or_else(Value::error)).collect();
+        let error = replies.iter().find(|reply| matches!(reply, Value::Error(_))).cloned();
+        match (transaction.shape, error) {
+            (Shape::Single, _) => replies.remove(0),
+            (Shape::Exec, _) if holds => Value::Array(replies),
+            (Shape::Exec, _) => Value::Nil,
+            (Shape::Branch, None) => {
+                Value::Array(vec![Value::Integer(holds.into()), Value::Array(replies)])
+            }
+            (Shape::Branch, Some(error)) => {
+                *self = before;
+                error
+            }
+        }
+    }
+
+    fn execute(&mut self, command: &Command) -> Reply {
+        let bulk = |value: Option<Bytes>| value.map_or(Value::Nil, Value::Bulk);
+        Ok(match command {
+            Command::Echo(number) => Value::Bulk(tag(*number)),
+            Command::Select(_) => Value::Ok,
+            Command::Get(key) => bulk(self.string(*key)?),
+            Command::MultiGet(keys) => Value::Array(
+                keys.iter().map(|key| bulk(self.string(*key).ok().flatten())).collect(),
+            ),
+            Command::Item(key) => self.items.get(key).map_or(Value::Nil, |item| {
+                let texts = [item.item_type.name().into(), item.value.clone()].map(Value::Bulk);
+                let numbers = [item.flags.into(), item.cas.cast_signed(), -1].map(Value::Integer);
+                Value::Array(texts.into_iter().chain(numbers).collect())
+            }),
+            Command::Watch(keys) => {
+                let exist = keys.iter().map(|key| self.items.contains_key(key).into());
+                let numbers = [self.revision.cast_signed()].into_iter().chain(exist);
+                Value::Array(numbers.map(Value::Integer).collect())
+            }
+            Command::Set { key, only_new: true, .. } if self.items.contains_key(key) => Value::Nil,
+            Command::Set { key, value, lasts_ms, .. } => {
+                self.set(*key, value.clone(), *lasts_ms);
+                Value::Ok
+            }
+            Command::Increment(key, by) => Value::Integer(self.increment(*key, *by)?),
+            Command::Append(key, more) => {
+                let value = [self.string(*key)?.unwrap_or_default(), more.clone()].concat();
+                let length = value.len() as i64;
+                self.change(*key, ItemType::String, value.into());
+                Value::Integer(length)
+            }
+            Command::Delete(key) => Value::Integer(self.items.remove(key).is_some().into()),
+            Command::Expire(key, ms) => {
+                let (deadline_ms, index) = (Some(self.deadline_in(*ms)), self.revision + 1);
+                let item = self.items.get_mut(key);
+                let found = item.map(|item| (item.deadline_ms, item.index) = (deadline_ms, index));
+                Value::Integer(found.is_some().into())
+            }
+            Command::Rename(from, to) => {
+                let item = self.items.remove(from).ok_or("ERR")?;
+                self.put(*to, item);
+                Value::Ok
+            }
+            Command::HashSet(key, new) => {
+                let mut fields = self.fields(*key)?;
+                let before = fields.len();
+                new.iter().for_each(|(field, value)| set_field(&mut fields, field, value.clone()));
+                self.put_fields(*key, &fields);
+                Value::Integer((fields.len() - before) as i64)
+            }
+            Command::HashIncrement(key, field, by) => {
+                let mut fields = self.fields(*key)?;
+                let old = fields.iter().find(|(name, _)| name == field);
+                let sum = add(old.map(|(_, value)| value), *by)?;
+                set_field(&mut fields, field, sum.to_string().into());
+                self.put_fields(*key, &fields);
+                Value::Integer(sum)
+            }
+            Command::HashDelete(key, field) => {
+                let mut fields = self.fields(*key)?;
+                let removed = fields.extract_if(.., |(name, _)| name == field).count();
+                if removed > 0 {
+                    self.put_fields(*key, &fields);
+                }
+                Value::Integer(removed as i64)
+            }
+            Command::HashGetAll(key) => {
+                let words = self.fields(*key)?.into_iter().flat_map(<[Bytes; 2]>::from);
+                Value::Array(words.map(Value::Bulk).collect())
+            }
+            Command::Flush(db) => {
+                self.items.retain(|key, item| db_of(*key) != *db || item.is_lock(*key));
+                self.flushed.insert(*db);
+                Value::Ok
+            }
+            Command::Eval { script, by_sha, number, keys, amount } => {
+                if !by_sha {
+                    self.load(*script);
+                }
+                self.items.get(&script.key()).ok_or("NOSCRIPT")?;
+                let replies = self.script(*script, *keys, *amount)?;
+                Value::Array([Value::Bulk(tag(*number))].into_iter().chain(replies).collect())
+            }
+        })
+    }
+
+    fn load(&mut self, script: Script) {
+        if !self.items.contains_key(&script.key()) {
+            self.set(script.key(), script.source().into(), None);
+        }
+    }
+
+    /// What a script returns after its tag.
+    fn script(&mut self, script: Script, [from, to]: [Key; 2], amount: i64) -> Reply<Vec<Value>> {
+        Ok(match script {
+            Script::Transfer => {
+                let balance = add(self.string(from)?.as_ref(), 0)?;
+                if balance - amount < -OVERDRAFT {
+                    return Ok(vec![Value::Integer(balance)]);
+                }
+                self.set(from, (balance - amount).to_string().into(), None);
+                vec![Value::Integer(balance), Value::Integer(self.increment(to, amount)?)]
+            }
+            Script::Copy => {
+                let value = self.string(from)?;
+                match &value {
+                    Some(value) => self.set(to, value.clone(), None),
+                    None => drop(self.items.remove(&to)),
+                }
+                vec![Value::Integer(value.map_or(-1, |value| value.len() as i64))]
+            }
+            Script::List => {
+                let keys = self.items.keys().filter(|key| db_of(**key) == db_of(from));
+                let names: BTreeSet<Bytes> = keys.map(|key| key_name(*key)).collect();
+                vec![Value::Array(names.into_iter().map(Value::Bulk).collect())]
+            }
+        })
+    }
+
+    fn value(&self, key: Key, item_type: ItemType) -> Reply<Option<Bytes>> {
+        match self.items.get(&key) {
+            Some(item) if item.item_type != item_type => Err(WRONG_TYPE),
+            item => Ok(item.map(|item| item.value.clone())),
+        }
+    }
+
+    fn string(&self, key: Key) -> Reply<Option<Bytes>> {
+        self.value(key, ItemType::String)
+    }
+
+    fn fields(&self, key: Key) -> Reply<Fields> {
+        let packed = self.value(key, ItemType::Hash)?.unwrap_or_default();
+        let owned = |(field, value)| (packed.slice_ref(field), packed.slice_ref(value));
+        Ok(hash::fields(&packed).map(owned).collect())
+    }
+
+    fn put_fields(&mut self, key: Key, fields: &Fields) {
+        let mut packed = Vec::new();
+        fields.iter().for_each(|(field, value)| hash::put_field(field, value, &mut packed));
+        match fields.is_empty() {
+            true => drop(self.items.remove(&key)),
+            false => self.change(key, ItemType::Hash, packed.into()),
+        }
+    }
+
+    fn increment(&mut self, key: Key, by: i64) -> Reply<i64> {
+        let sum = add(self.string(key)?.as_ref(), by)?;
+        self.change(key, ItemType::String, sum.to_string().into());
+        Ok(sum)
+    }
+
+    /// An item lives through the last millisecond of its time.
+    fn deadline_in(&self, ms: u64) -> u64 {
+        self.clock_ms + ms + 1
+    }
+
+    fn set(&mut self, key: Key, value: Bytes, lasts_ms: Option<u64>) {
+        let deadline_ms = lasts_ms.map(|ms| self.deadline_in(ms));
+        self.put(key, Item { value, deadline_ms, ..Item::default() });
+    }
+
+    /// Gives an item another value. Its flags and its deadline stay.
+    fn change(&mut self, key: Key, item_type: ItemType, value: Bytes) {
+        let old = self.items.get(&key).cloned().unwrap_or_default();
+        self.put(key, Item { item_type, value, ..old });
+    }
+
+    fn put(&mut self, key: Key, item: Item) {
+        let (index, marks) = (self.revision + 1, Marks::default());
+        self.items.insert(key, Item { cas: NEW, index, marks, ..item });
+        self.stored.insert(key);
+    }
+}
+
+fn set_field(fields: &mut Fields, field: &Bytes, value: Bytes) {
+    match fields.iter_mut().find(|(name, _)| name == field) {
+        Some((_, old)) => *old = value,
+        None => fields.push((field.clone(), value)),
+    }
+}
+
+/// Adds to a number. No value counts as 0.
+pub(super) fn add(value: Option<&Bytes>, by: i64) -> Reply<i64> {
+    let number = value.map_or(Some(0), |value| str::from_utf8(value).ok()?.parse::<i64>().ok());
+    number.and_then(|number| number.checked_add(by)).ok_or("ERR")
+}

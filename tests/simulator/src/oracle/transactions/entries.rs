@@ -1,0 +1,74 @@
+//! Decides which entries of transactions count.
+
+use std::collections::BTreeMap;
+
+use model::transaction::{Edit, Effects};
+use model::version::TRANSACTIONS;
+use raft::{Index, Term};
+use state::command::{Action, Command};
+
+use super::Counts;
+use crate::history::OpId;
+
+/// The entries so far.
+#[derive(Default)]
+pub(in crate::oracle) struct Entries {
+    /// The hash of the indexes of all skipped writes, as in a guard.
+    skips: u64,
+    /// The transactions with ids that took effect, by their session and their number.
+    firsts: BTreeMap<(u64, u64), First>,
+    pub(in crate::oracle) counts: Counts,
+}
+
+struct First {
+    term: Term,
+    op: Option<OpId>,
+    repeats: u32,
+}
+
+impl Entries {
+    /// Notes a write that is skipped, as a repeat or for want of a session.
+    pub(in crate::oracle) fn skipped(&mut self, index: Index, term: Term, command: &Command<'_>) {
+        if command.version >= TRANSACTIONS {
+            self.skips = xxhash_rust::xxh3::xxh3_64_with_seed(&index.to_le_bytes(), self.skips);
+        }
+        if let (Some(id), Action::Effects(_)) = (command.id, command.action)
+            && let Some(first) = self.firsts.get_mut(&(id.session, id.sequence))
+        {
+            first.repeats += 1;
+            self.counts.repeated += 1;
+            self.counts.repeated_after_failover += u64::from(first.term != term);
+        }
+    }
+
+    /// Whether the leader has computed these effects from another state.
+    pub(in crate::oracle) fn is_outdated(&mut self, effects: &Effects<'_>) -> bool {
+        let is_outdated = effects.guard.is_some_and(|guard| guard != self.skips);
+        self.counts.outdated += u64::from(is_outdated);
+        is_outdated
+    }
+
+    /// Notes effects that count, and their operation if that is known.
+    pub(in crate::oracle) fn applied(
+        &mut self,
+        term: Term,
+        (command, effects): (&Command<'_>, &Effects<'_>),
+        op: Option<OpId>,
+    ) {
+        let is_partial = |edit| matches!(edit, Edit::Put(put) if put.front + put.back > 0);
+        self.counts.partial_changes +=
+            effects.iter().filter(|it| is_partial(it.edit)).count() as u64;
+        self.counts.applied += 1;
+        if let Some(id) = command.id {
+            self.firsts.insert((id.session, id.sequence), First { term, op, repeats: 0 });
+        }
+    }
+
+    /// The operations that were repeated at least so many times.
+    pub(in crate::oracle) fn repeated(&self, times: u32) -> impl Iterator<Item = OpId> {
+        self.firsts
+            .values()
+            .filter(move |first| first.repeats >= times)
+            .filter_map(|first| first.op)
+    }
+}

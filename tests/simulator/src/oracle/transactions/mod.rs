@@ -1,0 +1,161 @@
+//! Checks transactions, as a part of the [witness](super::witness).
+//!
+//! | a transaction | its place | what must hold there |
+//! | --- | --- | --- |
+//! | whose number is in an entry | that entry | the model gives the same effects and the same reply |
+//! | any other one with a reply | the earliest that explains the reply | the model changes no item |
+//!
+//! The witness then compares the places of all operations with real time. So transactions are
+//! strictly serializable, among themselves and with memcached's requests.
+
+pub(crate) mod audits;
+mod commands;
+mod effects;
+mod entries;
+#[cfg(test)]
+mod tests;
+mod watches;
+
+use std::collections::BTreeMap;
+
+use model::operation::SCRIPTS_DB;
+
+use super::Violation;
+use super::describe::describe;
+use super::model::Item;
+use super::versions::{Place, Reader, Versions};
+use crate::history::{History, Key, Op, OpId, db_of};
+use crate::transactions::{Command, Transaction, Value, number_in_tag};
+use commands::Store;
+use watches::Holds;
+
+pub(super) use effects::{Entry, number_of};
+pub(super) use entries::Entries;
+pub(super) use watches::Watches;
+
+/// What the transactions of some runs have met with.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Counts {
+    /// Entries of transactions that took effect.
+    pub applied: u64,
+    /// Entries of transactions that had taken effect before.
+    pub repeated: u64,
+    /// Those of them that another leader had proposed the first time.
+    pub repeated_after_failover: u64,
+    /// Entries without effect, because their leader had predicted the state wrongly.
+    pub outdated: u64,
+    /// Changes that keep parts of the old value.
+    pub partial_changes: u64,
+    /// `EXEC`s that a watched key has aborted.
+    pub aborted: u64,
+}
+
+impl std::ops::AddAssign for Counts {
+    fn add_assign(&mut self, other: Counts) {
+        self.applied += other.applied;
+        self.repeated += other.repeated;
+        self.repeated_after_failover += other.repeated_after_failover;
+        self.outdated += other.outdated;
+        self.partial_changes += other.partial_changes;
+        self.aborted += other.aborted;
+    }
+}
+
+/// A transaction of a history, with what the witness knows for its check.
+#[derive(Clone, Copy)]
+pub(super) struct Case<'a> {
+    pub(super) history: &'a History,
+    pub(super) watches: &'a Watches,
+    pub(super) number: OpId,
+    pub(super) transaction: &'a Transaction,
+}
+
+impl Case<'_> {
+    fn op(&self) -> &Op {
+        &self.history.ops[self.number as usize]
+    }
+
+    fn holds(&self, items: &BTreeMap<Key, Item>, revision: u64) -> Holds {
+        self.watches.holds(self.history, (self.op(), self.transaction), items, revision)
+    }
+
+    fn violation(&self, rule: &'static str, what: impl std::fmt::Display) -> Violation {
+        Violation::new(rule, format!("{} {what}", describe(self.number, self.op())))
+    }
+
+    /// The place of a transaction whose number is in no entry: the first one from `floor` on that
+    /// explains the reply `told`.
+    pub(super) fn place(
+        &self,
+        told: &Value,
+        versions: &Versions,
+        floor: Place,
+        reader: Reader,
+    ) -> Result<Place, Violation> {
+        let first = |from| self.first_place(told, versions, from, reader);
+        first(floor).ok_or_else(|| {
+            let rule = match number_in_reply(told) {
+                Some(_) => "an acknowledged transaction was lost",
+                None if *told == Value::Nil && !self.transaction.conditions.is_empty() => {
+                    "only a change aborts a WATCH"
+                }
+                None if first(Place::default()).is_some() => "a stale read",
+                None => "no state explains a reply",
+            };
+            self.violation(rule, format_args!("behind entry {floor}"))
+        })
+    }
+
+    fn first_place(
+        &self,
+        told: &Value,
+        versions: &Versions,
+        floor: Place,
+        reader: Reader,
+    ) -> Option<Place> {
+        let scripts = self.transaction.commands().filter_map(|command| match command {
+            Command::Eval { script, .. } => Some(script.key()),
+            _ => None,
+        });
+        let keys: Vec<Key> = self.transaction.keys().chain(scripts).collect();
+        let last = Place::of(self.op().applied_at_ret);
+        let mut places = match (&self.transaction.then[..], told.parts()) {
+            // If it has an entry, the time of that entry has come.
+            ([Command::Watch(_)], [Value::Integer(revision), ..]) => {
+                let revision = revision.cast_unsigned();
+                vec![Place::of(revision), Place::time_of(revision + 1)]
+            }
+            _ => versions.changes(&keys, floor, last).chain([floor, last]).collect(),
+        };
+        places.sort_unstable();
+        places.into_iter().filter(|place| (floor..=last).contains(place)).find(|place| {
+            let explains = |items| self.explains(told, items, place.revision());
+            versions.views(&keys, *place, reader).any(explains)
+        })
+    }
+
+    /// Whether the transaction can have this reply on these items, and leave them as they are.
+    fn explains(&self, told: &Value, items: BTreeMap<Key, Item>, revision: u64) -> bool {
+        let holds = self.holds(&items, revision);
+        let store = Store::new(items, revision, 0);
+        let gives = |holds| {
+            let mut after = store.clone();
+            let reply = after.run(self.transaction, holds);
+            // An `EVAL` loads its script even if that fails.
+            let is_data = |(key, _): &(&Key, &Item)| db_of(**key) != SCRIPTS_DB;
+            reply == *told
+                && after.items.iter().filter(is_data).eq(store.items.iter().filter(is_data))
+        };
+        (holds != Holds::No && gives(true)) || (holds != Holds::Yes && gives(false))
+    }
+}
+
+/// The number of an operation at the front of a reply with several parts.
+fn number_in_reply(reply: &Value) -> Option<OpId> {
+    let first = match reply.parts() {
+        [Value::Integer(_), Value::Array(replies)] => replies.first()?,
+        replies => replies.first()?,
+    };
+    let Value::Bulk(bytes) = first else { return None };
+    number_in_tag(bytes)
+}

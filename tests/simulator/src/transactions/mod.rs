@@ -1,0 +1,199 @@
+//! The transactions of the simulated clients. `oracle/transactions` has their meaning.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `workload` | which transactions the clients send |
+//! | `request`, `scripts` | their words for the product |
+//! | `value` | their replies, and how those are parsed |
+//!
+//! The log holds only the effects and the reply of a transaction. So one that changes anything puts
+//! the number of its operation there: by an `ECHO`, in the reply of its script, or in the value or
+//! the increment of its only command.
+
+mod request;
+mod scripts;
+mod value;
+mod workload;
+
+use bytes::Bytes;
+use model::transaction::{ReplyForm, Shape};
+
+use crate::history::{Key, OpId, db_of};
+
+pub(crate) use scripts::{OVERDRAFT, Script};
+pub(crate) use value::{Value, parse};
+pub(crate) use workload::{Workload, is_audit};
+
+/// Conditions, then commands, else others.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Transaction {
+    pub(crate) shape: Shape,
+    pub(crate) conditions: Vec<(Key, Test)>,
+    pub(crate) then: Vec<Command>,
+    pub(crate) otherwise: Vec<Command>,
+    pub(crate) form: ReplyForm,
+    /// Whether it asks for an entry even if it only reads.
+    pub(crate) is_logged: bool,
+}
+
+/// What must be true of a key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Test {
+    Exists,
+    Missing,
+    Token(u64),
+    Value(Bytes),
+    /// What `WATCH` has seen.
+    Unchanged {
+        since: u64,
+        existed: bool,
+    },
+}
+
+/// A command. All its keys are in the selected database.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Command {
+    /// Returns the [`tag`] of an operation.
+    Echo(OpId),
+    Select(u8),
+    Get(Key),
+    MultiGet(Vec<Key>),
+    /// Reads the value and the cas token of an item that does not expire.
+    Item(Key),
+    Watch(Vec<Key>),
+    Set {
+        key: Key,
+        value: Bytes,
+        only_new: bool,
+        lasts_ms: Option<u64>,
+    },
+    Increment(Key, i64),
+    Append(Key, Bytes),
+    Delete(Key),
+    /// Lets an item expire in so many milliseconds.
+    Expire(Key, u64),
+    Rename(Key, Key),
+    HashSet(Key, Vec<(Bytes, Bytes)>),
+    HashIncrement(Key, Bytes, i64),
+    HashDelete(Key, Bytes),
+    HashGetAll(Key),
+    Flush(u8),
+    /// `EVAL`, or `EVALSHA`.
+    Eval {
+        script: Script,
+        by_sha: bool,
+        number: OpId,
+        keys: [Key; 2],
+        amount: i64,
+    },
+}
+
+/// The number of an operation, as it is in replies.
+pub(crate) fn tag(number: OpId) -> Bytes {
+    format!("op {number}").into()
+}
+
+/// The number in a tag.
+pub(crate) fn number_in_tag(tag: &[u8]) -> Option<OpId> {
+    str::from_utf8(tag.strip_prefix(b"op ")?).ok()?.parse().ok()
+}
+
+/// A value with the number of an operation.
+pub(crate) fn value_of(number: OpId) -> Bytes {
+    format!("v{number}.").into()
+}
+
+/// The number at the front of a value.
+pub(crate) fn number_in_value(value: &[u8]) -> Option<OpId> {
+    let digits = value.strip_prefix(b"v")?.split(|byte| *byte == b'.').next()?;
+    str::from_utf8(digits).ok()?.parse().ok()
+}
+
+impl Command {
+    /// The keys that it names.
+    pub(crate) fn keys(&self) -> Vec<Key> {
+        match self {
+            Command::Echo(_) | Command::Select(_) | Command::Flush(_) => Vec::new(),
+            Command::MultiGet(keys) | Command::Watch(keys) => keys.clone(),
+            Command::Rename(from, to) => vec![*from, *to],
+            Command::Eval { keys, .. } => keys.to_vec(),
+            Command::Get(key)
+            | Command::Item(key)
+            | Command::Set { key, .. }
+            | Command::Increment(key, _)
+            | Command::Append(key, _)
+            | Command::Delete(key)
+            | Command::Expire(key, _)
+            | Command::HashSet(key, _)
+            | Command::HashIncrement(key, ..)
+            | Command::HashDelete(key, _)
+            | Command::HashGetAll(key) => vec![*key],
+        }
+    }
+
+    /// The database that must be selected for it, if it uses one.
+    fn db(&self) -> Option<u8> {
+        match self {
+            Command::Flush(db) => Some(*db),
+            _ => self.keys().first().map(|key| db_of(*key)),
+        }
+    }
+
+    /// Whether it may change the item under `key`.
+    fn may_change(&self, key: Key) -> bool {
+        match self {
+            Command::Get(_)
+            | Command::MultiGet(_)
+            | Command::Item(_)
+            | Command::Watch(_)
+            | Command::HashGetAll(_) => false,
+            Command::Flush(db) => *db == db_of(key),
+            _ => self.keys().contains(&key),
+        }
+    }
+}
+
+impl Transaction {
+    /// A transaction without conditions. It selects the databases that its commands need.
+    pub(crate) fn new(shape: Shape, commands: impl IntoIterator<Item = Command>) -> Self {
+        let (mut then, mut selected) = (Vec::new(), None);
+        for command in commands {
+            if let Some(db) = command.db()
+                && selected.replace(db).is_some_and(|before| before != db)
+            {
+                then.push(Command::Select(db));
+            }
+            then.push(command);
+        }
+        let (conditions, otherwise) = (Vec::new(), Vec::new());
+        Transaction {
+            shape,
+            conditions,
+            then,
+            otherwise,
+            form: ReplyForm::Packed,
+            is_logged: false,
+        }
+    }
+
+    /// One command alone.
+    pub(crate) fn single(command: Command) -> Self {
+        Transaction::new(Shape::Single, [command])
+    }
+
+    /// The commands of both branches.
+    pub(crate) fn commands(&self) -> impl Iterator<Item = &Command> {
+        self.then.iter().chain(&self.otherwise)
+    }
+
+    /// The keys that its conditions and commands name.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = Key> {
+        let tested = self.conditions.iter().map(|(key, _)| *key);
+        tested.chain(self.commands().flat_map(Command::keys))
+    }
+
+    /// Whether it may change the item under `key`.
+    pub(crate) fn may_change(&self, key: Key) -> bool {
+        self.commands().any(|command| command.may_change(key))
+    }
+}

@@ -1,0 +1,64 @@
+//! The Lua scripts of the simulated clients.
+//!
+//! Each gets two keys of one database. `ARGV` is the tag of the operation, an amount, and the second
+//! key again. A script that can fail does so before it writes.
+
+use model::operation::SCRIPTS_DB;
+
+use crate::history::{Key, key_in};
+
+/// No transfer by a script takes an account further below zero.
+pub(crate) const OVERDRAFT: i64 = 100;
+
+const TRANSFER: &str = "
+local balance, amount = tonumber(redis.call('GET', KEYS[1]) or 0), tonumber(ARGV[2])
+if balance - amount < -100 then return {ARGV[1], balance} end
+redis.call('SET', KEYS[1], balance - amount)
+return {ARGV[1], balance, redis.call('INCRBY', KEYS[2], amount)}";
+
+const COPY: &str = "
+local value = redis.call('GET', KEYS[1])
+if value then redis.call('SET', ARGV[3], value) else redis.call('DEL', ARGV[3]) end
+return {ARGV[1], value and #value or -1}";
+
+const LIST: &str = "
+local keys = redis.call('KEYS', '*')
+table.sort(keys)
+return {ARGV[1], keys}";
+
+/// A script.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Script {
+    /// Moves the amount from one account to another, within the [`OVERDRAFT`].
+    Transfer,
+    /// Makes the second key equal to the first. It does not declare the second one.
+    Copy,
+    /// Lists the keys of the database.
+    List,
+}
+
+impl Script {
+    pub(crate) const ALL: [Script; 3] = [Script::Transfer, Script::Copy, Script::List];
+
+    pub(crate) fn source(self) -> &'static str {
+        match self {
+            Script::Transfer => TRANSFER,
+            Script::Copy => COPY,
+            Script::List => LIST,
+        }
+    }
+
+    /// The SHA-1 of its source.
+    pub(crate) fn sha(self) -> &'static str {
+        match self {
+            Script::Transfer => "1716a68a547834836283999d9257fb1e4703da3d",
+            Script::Copy => "accb1b595b613bba5fa5a57c7eb68fac32bcfe4d",
+            Script::List => "f561d51be92c31462f989f130867feb96b0fdf61",
+        }
+    }
+
+    /// The key under which the store keeps it.
+    pub(crate) fn key(self) -> Key {
+        key_in(SCRIPTS_DB, self as Key)
+    }
+}
