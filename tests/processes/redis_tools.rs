@@ -76,11 +76,22 @@ fn items() -> String {
 fn a_dump_has_all_types_and_databases() {
     let cluster = empty_cluster("");
     let (items, here) = (items(), cluster.cwd());
-    let over = "{\"db\":1,\"key\":\"over\",\"value\":\"\",\"expires_ms\":1}\n";
-    fs::write(here.join("items"), items.clone() + over).unwrap();
-    assert_eq!(client(&cluster, "load items").expect(0).out, "2509 items stored, 1 had expired\n");
+    // The last line with a key counts, and a refused one does not affect its neighbours.
+    let large = "v".repeat((1 << 20) + 1);
+    let before = format!(
+        r#"{{"key":"plain","hash":{{"a":"b"}}}}
+        {{"db":1,"key":"over","value":"","expires_ms":1}}
+        {{"db":2,"key":"large","value":"{large}"}}
+        {{"key":"sx/hash","value":"x"}}
+        "#
+    );
+    let after = "{\"db\":2,\"key\":\"2499\",\"hash\":{\"n\":\"2499\"}}";
+    let long = format!("{{\"db\":2,\"key\":\"{}\",\"value\":\"\"}}\n", "l".repeat(4097));
+    fs::write(here.join("items"), before + &items + &long + after).unwrap();
+    let loaded = client(&cluster, "load items").expect(1).complains("line 3: `large`");
+    assert_eq!(loaded.out, "2512 items stored, 1 had expired, 2 were refused\n");
     let mut redis = Redis::open(cluster.lb_client()).unwrap();
-    assert!(redis.ask("HGET s*/hash z").contains('1'));
+    assert_eq!(redis.ask("HGET s*/hash z"), "1");
     assert_same(&client(&cluster, "dump").expect(0).out, &items, 1000);
 
     let others = r#"{"key":"s*/hash","value":"x"}

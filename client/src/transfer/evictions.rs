@@ -8,10 +8,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::batch::Batch;
 use super::entry::now;
 use super::fetch::get_valid;
-use super::record::Record;
+use super::record::{Extended, exist};
 use super::spool::{Spool, spool_failed};
 use crate::api::cluster::Cluster;
-use crate::api::transaction::{Condition, Transaction};
 use crate::connection::protocol::Listed;
 use crate::error::Error;
 
@@ -80,9 +79,8 @@ impl Copied {
     }
 
     /// Notes that the store has this item now.
-    pub(super) fn note_record(&self, record: &Record) {
-        let db = if let Record::Extended(item) = record { item.db } else { PLAIN };
-        self.note_in(db, record.key(), record.bytes(), record.expires());
+    pub(super) fn note_extended(&self, item: &Extended) {
+        self.note_in(item.db, &item.key, item.bytes(), item.expires_ms.map(|ms| ms / 1000));
     }
 
     fn note_in(&self, db: u8, key: &[u8], bytes: usize, expires: Option<u64>) {
@@ -125,12 +123,8 @@ async fn count_missing(store: &Cluster, keys: Vec<Listed>) -> Result<u64, Error>
         listed.key.remove(0);
     }
     let mut found: Vec<_> = get_valid(store, &plain).await?.iter().map(Option::is_some).collect();
-    let exists = |Listed { key, .. }: &Listed| {
-        Transaction::in_database(key[0]).when([Condition::exists(&key[1..])])
-    };
-    for answer in store.transact_each(&others.iter().map(exists).collect::<Vec<_>>()).await? {
-        found.push(answer?.is_met);
-    }
+    let with_databases: Vec<_> = others.iter().map(|it| (it.key[0], &it.key[1..])).collect();
+    found.extend(exist(store, &with_databases).await?);
     let expired_up_to = now() + INEXACT_S;
     let missing = plain.iter().chain(&others).zip(found).filter(|(_, is_found)| !is_found);
     let early = missing.filter(|(listed, _)| listed.expires.is_none_or(|at| at > expired_up_to));

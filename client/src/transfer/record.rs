@@ -1,4 +1,6 @@
 //! Items of any type and database, on their way between stores and files.
+//!
+//! A server answers the transactions of a connection one by one. So each carries many items.
 
 use std::time::{Duration, SystemTime};
 
@@ -11,6 +13,9 @@ use crate::api::transaction::{
     Condition, Content, Expiry, Found, Op, Transaction, TransactionError,
 };
 use crate::error::Error;
+
+/// Most keys in one transaction. So many of the longest ones fit into it.
+pub(super) const MOST_KEYS: usize = 512;
 
 /// An item, by the way in which it is read and written.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -48,18 +53,10 @@ impl Record {
         }
     }
 
-    pub(super) fn line(&self) -> u64 {
+    pub(super) fn db(&self) -> u8 {
         match self {
-            Record::Plain(entry) => entry.line,
-            Record::Extended(item) => item.line,
-        }
-    }
-
-    /// Expiry in seconds since 1970, rounded up.
-    pub(super) fn expires(&self) -> Option<u64> {
-        match self {
-            Record::Plain(entry) => entry.expires,
-            Record::Extended(item) => item.expires_ms.map(|ms| ms.div_ceil(1000)),
+            Record::Plain(_) => 0,
+            Record::Extended(item) => item.db,
         }
     }
 
@@ -67,17 +64,6 @@ impl Record {
         match self {
             Record::Plain(entry) => entry.expires.is_some_and(|at| at <= now_ms / 1000),
             Record::Extended(item) => item.expires_ms.is_some_and(|at| at <= now_ms),
-        }
-    }
-
-    /// The size of its value, or of its fields with their values.
-    pub(super) fn bytes(&self) -> usize {
-        match self {
-            Record::Plain(Entry { value, .. })
-            | Record::Extended(Extended { content: Content::String(value), .. }) => value.len(),
-            Record::Extended(Extended { content: Content::Hash(fields), .. }) => {
-                fields.iter().map(|(name, value)| name.len() + value.len()).sum()
-            }
         }
     }
 }
@@ -90,22 +76,61 @@ impl Extended {
         Extended { db, key, content: found.content, flags: found.flags, expires_ms, line: 0 }
     }
 
-    /// The transaction that stores it. With `keep`, its condition is that the key has no item.
-    pub(super) fn store(&self, keep: bool) -> Transaction {
+    /// The size of its value, or of its fields with their values.
+    pub(super) fn bytes(&self) -> usize {
+        match &self.content {
+            Content::String(value) => value.len(),
+            Content::Hash(fields) => {
+                fields.iter().map(|(name, value)| name.len() + value.len()).sum()
+            }
+        }
+    }
+
+    /// The operation that stores it in the selected database.
+    fn put(&self) -> Op {
         let at = |ms| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms));
         let expiry = self.expires_ms.and_then(at).map_or(Expiry::Never, Expiry::At);
-        let put = |item_type, value| Op::put(&self.key, item_type, value, self.flags, expiry);
-        let mut packed = Vec::new();
-        let put = match &self.content {
+        let put =
+            |item_type, value: &[u8]| Op::put(&self.key, item_type, value, self.flags, expiry);
+        match &self.content {
             Content::String(value) => put(ItemType::String, value),
             Content::Hash(fields) => {
+                let mut packed = Vec::new();
                 fields.iter().for_each(|(name, value)| hash::put_field(name, value, &mut packed));
                 put(ItemType::Hash, &packed)
             }
-        };
-        let condition = keep.then(|| Condition::missing(&self.key));
-        Transaction::in_database(self.db).when(condition).then([put])
+        }
     }
+}
+
+/// Stores items of one database, all or none. With `keep`, it stores none if a key has an item.
+/// Returns whether it has stored them.
+pub(super) async fn put_all(
+    store: &Cluster,
+    items: &[Extended],
+    keep: bool,
+) -> Result<bool, TransactionError> {
+    let conditions = items.iter().filter(|_| keep).map(|item| Condition::missing(&item.key));
+    let transaction = Transaction::in_database(items.first().map_or(0, |item| item.db))
+        .when(conditions)
+        .then(items.iter().map(Extended::put));
+    Ok(store.transact(&transaction).await?.is_met)
+}
+
+/// Whether each of these keys has an item in its database.
+pub(super) async fn exist(store: &Cluster, keys: &[(u8, &[u8])]) -> Result<Vec<bool>, Error> {
+    let mut found = Vec::with_capacity(keys.len());
+    for keys in keys.chunks(MOST_KEYS) {
+        let exists = |(db, key): &(u8, &[u8])| [select(*db), Op::command([b"exists", *key])];
+        let done = store.transact(&Transaction::new().then(keys.iter().flat_map(exists))).await?;
+        found.extend(done.results.chunks(2).map(|pair| pair[1].number() == Some(1)));
+    }
+    Ok(found)
+}
+
+/// The operation after which the others use this database.
+pub(super) fn select(db: u8) -> Op {
+    Op::command(["select", &db.to_string()])
 }
 
 /// Whether a store can have other items than plain ones.

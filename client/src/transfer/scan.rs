@@ -7,7 +7,7 @@ use std::hash::{BuildHasher, RandomState};
 use model::operation::DATABASES;
 use tokio::sync::mpsc;
 
-use super::record::{Extended, Record};
+use super::record::{Extended, MOST_KEYS, Record, select};
 use super::write::Written;
 use crate::api::cluster::Cluster;
 use crate::api::meta::{ENCODED_KEY_BYTES, check_any_key};
@@ -17,8 +17,8 @@ use crate::error::Error;
 /// The number of items that one `SCAN` examines. So many of the longest keys fit into a reply.
 const SCAN_COUNT: &[u8] = b"2000";
 
-/// Items that are read together. Their sizes are not known before.
-const FETCH_ITEMS: usize = 64;
+/// The wanted size of a reply with items. It arrives within one attempt, also over a slow network.
+const REPLY_BYTES: usize = 512 * 1024;
 
 /// The keys that one pass of `SCAN` looks for.
 #[derive(Clone, Copy)]
@@ -36,6 +36,8 @@ struct Scanner<'a> {
     /// Hashes of 128 bits of the keys so far in this database. At a new leader, `SCAN` begins anew.
     seen: HashSet<[u64; 2]>,
     hashers: [RandomState; 2],
+    /// How many items the next transaction reads. Their sizes are not known before.
+    keys_at_once: usize,
     unread: Written,
 }
 
@@ -50,7 +52,7 @@ pub(super) async fn read_extended(
     out: &mpsc::Sender<Vec<Record>>,
 ) -> Result<Written, Error> {
     let (seen, hashers, unread) = Default::default();
-    let mut scanner = Scanner { from, prefix, out, seen, hashers, unread };
+    let mut scanner = Scanner { from, prefix, out, seen, hashers, keys_at_once: 1, unread };
     for db in databases_in_use(from).await? {
         scanner.seen.clear();
         let passes = if db == 0 { &[Pass::Hashes, Pass::LongStrings][..] } else { &[Pass::All] };
@@ -66,10 +68,15 @@ pub(super) async fn read_extended(
 
 /// The databases that have items. All of them for a user who may not count the items of others.
 async fn databases_in_use(from: &Cluster) -> Result<Vec<u8>, Error> {
-    let size = |db| Transaction::in_database(db).then([Op::command(["dbsize"])]);
-    let sizes = from.transact_each(&(0..DATABASES).map(size).collect::<Vec<_>>()).await?;
-    let is_empty = sizes.into_iter().map(|it| it.is_ok_and(|it| it.results[0].number() == Some(0)));
-    Ok((0..).zip(is_empty).filter_map(|(db, is_empty)| (!is_empty).then_some(db)).collect())
+    let sizes = (0..DATABASES).flat_map(|db| [select(db), Op::command(["dbsize"])]);
+    match from.transact(&Transaction::new().then(sizes)).await.map_err(Error::from) {
+        Ok(done) => {
+            let is_empty = |db: &u8| done.results[2 * usize::from(*db) + 1].number() == Some(0);
+            Ok((0..DATABASES).filter(|db| !is_empty(db)).collect())
+        }
+        Err(error) if error.is_refusal() => Ok((0..DATABASES).collect()),
+        Err(error) => Err(error),
+    }
 }
 
 impl Scanner<'_> {
@@ -101,26 +108,39 @@ impl Scanner<'_> {
     /// Sends the items with these keys that still exist, unless they were sent before.
     async fn fetch(&mut self, db: u8, mut keys: Vec<Vec<u8>>) -> Result<(), Error> {
         keys.retain(|key| self.seen.insert(self.hashers.each_ref().map(|it| it.hash_one(key))));
-        for keys in keys.chunks(FETCH_ITEMS) {
-            let get = |key| Transaction::in_database(db).then([Op::get(key)]);
-            let answers =
-                self.from.transact_each(&keys.iter().map(get).collect::<Vec<_>>()).await?;
-            let mut items = Vec::with_capacity(keys.len());
-            for (key, answer) in keys.iter().zip(answers) {
-                match answer.map(|mut done| done.results.pop()).map_err(Error::from) {
-                    Ok(Some(Output::Item(Some(found)))) => {
-                        items.push(Record::Extended(Extended::of(db, key.clone(), found)));
-                    }
-                    Ok(_) => {}
-                    Err(error) if error.is_refusal() => self.unread.refuse_key(key, 0, error),
-                    Err(error) => return Err(error),
+        let mut rest = &keys[..];
+        while !rest.is_empty() && !self.out.is_closed() {
+            let keys = &rest[..rest.len().min(self.keys_at_once)];
+            let read = Transaction::in_database(db).then(keys.iter().map(Op::get));
+            match self.from.transact(&read).await.map_err(Error::from) {
+                Ok(done) => self.send(db, keys, done.results).await,
+                // The reply may be too large for the server, or for the network.
+                Err(_) if keys.len() > 1 => {
+                    self.keys_at_once = 1;
+                    continue;
                 }
+                Err(error) if error.is_refusal() => self.unread.refuse_key(&keys[0], 0, error),
+                Err(error) => return Err(error),
             }
-            if self.out.send(items).await.is_err() {
-                break;
-            }
+            rest = &rest[keys.len()..];
         }
         Ok(())
+    }
+
+    /// Sends the items that were found, and takes their sizes for those of the next ones.
+    async fn send(&mut self, db: u8, keys: &[Vec<u8>], results: Vec<Output>) {
+        let (mut items, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+        for (key, result) in keys.iter().zip(results) {
+            if let Output::Item(Some(found)) = result {
+                let item = Extended::of(db, key.clone(), found);
+                bytes += item.bytes();
+                items.push(Record::Extended(item));
+            }
+        }
+        let fitting = keys.len() * REPLY_BYTES / bytes.max(1);
+        self.keys_at_once = fitting.clamp(1, MOST_KEYS.min(2 * self.keys_at_once));
+        // If the receiver is gone, it reports the reason.
+        let _ = self.out.send(items).await;
     }
 }
 
@@ -144,14 +164,14 @@ fn page(output: Output) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
 
 #[cfg(test)]
 mod tests {
-    use model::transaction::Reply as Raw;
+    use model::transaction::{REPLY_TOO_LARGE, Reply as Raw};
 
     use super::*;
     use crate::routing::router::Options;
-    use crate::tests::{Act, Fake, commands_of, met};
+    use crate::tests::{Act, Fake, commands_of, met, packed};
 
     #[tokio::test]
-    async fn keys_that_a_new_leader_lists_again_are_read_once() {
+    async fn each_item_is_read_once_despite_a_new_leader_and_large_replies() {
         let page = |cursor, keys: &[&str]| {
             met([Raw::Array(vec![
                 Raw::bulk(cursor),
@@ -159,20 +179,27 @@ mod tests {
             ])])
         };
         let mut pages =
-            [page("7", &["a*1", "a*2"]), Act::Close, page("0", &["a*2", "a*3"])].into_iter();
-        let store = Fake::start(move |_, body| match commands_of(body).concat().as_str() {
-            "" => met([]),
-            "dbsize" => met([Raw::Integer((body[1] == 5).into())]),
-            scan if scan.contains(r" match \\a\\** ") => pages.next().unwrap(),
-            _ => {
-                let item = [Raw::bulk("string"), Raw::bulk("v")];
-                met([Raw::Array(item.into_iter().chain([0, 1, -1].map(Raw::Integer)).collect())])
+            [page("7", &["a*1", "a*2"]), Act::Close, page("0", &["a*2", "a*3", "a*4"])].into_iter();
+        let store = Fake::start(move |_, body| match &commands_of(body)[..] {
+            [scan] if scan.contains(r" match \\a\\** ") => pages.next().unwrap(),
+            // Only database 5 has items.
+            sizes @ [_, second, ..] if second == "dbsize" => {
+                met((0..sizes.len()).map(|at| Raw::Integer((at == 11).into())))
+            }
+            [_, _, ..] => packed(&REPLY_TOO_LARGE),
+            gets => {
+                let item = [Raw::bulk("string"), Raw::bulk("v")].into_iter();
+                let item = Raw::Array(item.chain([0, 1, -1].map(Raw::Integer)).collect());
+                met(vec![item; gets.len()])
             }
         });
         let store = Cluster::with_servers(vec![store.address], Options::default());
         let (out, mut batches) = mpsc::channel(9);
         assert_eq!(read_extended(&store, b"a*", &out).await, Ok(Written::default()));
         let read: Vec<_> = std::iter::from_fn(|| batches.try_recv().ok()).flatten().collect();
-        assert_eq!(read.iter().map(Record::key).collect::<Vec<_>>(), [b"a*1", b"a*2", b"a*3"]);
+        assert_eq!(
+            read.iter().map(Record::key).collect::<Vec<_>>(),
+            [b"a*1", b"a*2", b"a*3", b"a*4"]
+        );
     }
 }

@@ -1,5 +1,6 @@
 //! Writes items into a store.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 
@@ -12,12 +13,11 @@ use tokio::task::JoinSet;
 use super::batch::LANES;
 use super::entry::Entry;
 use super::evictions::Copied;
-use super::record::{Record, has_transactions};
+use super::record::{Extended, MOST_KEYS, Record, exist, has_transactions, put_all};
 use crate::api::cluster::{Cluster, Outcome};
 use crate::api::meta::{self, MetaSet};
-use crate::api::transaction::{Condition, Transaction};
+use crate::api::transaction::TransactionError;
 use crate::error::Error;
-use crate::routing::session::Call;
 
 /// Most refused items that are reported with their reason.
 const REFUSED_SHOWN: usize = 10;
@@ -143,7 +143,7 @@ pub(crate) async fn write_records(
     let copied = Copied::watch(to).await?;
     let existing = match keep {
         false => Existing::Replace,
-        true if has_transactions(to).await? => Existing::KeepHashes,
+        true if has_transactions(to).await? => Existing::KeepAnyType,
         true => Existing::Keep,
     };
     let written = write_all(to, batches, existing, &copied, progress).await?;
@@ -201,13 +201,7 @@ enum Existing {
     Replace,
     Keep,
     /// The same in a store that may have hashes. To memcached's `add`, a hash is no item.
-    KeepHashes,
-}
-
-/// A request that stores an item, and what reads its answer.
-enum Sent {
-    Meta,
-    Transaction(Transaction),
+    KeepAnyType,
 }
 
 async fn store(
@@ -217,38 +211,72 @@ async fn store(
     copied: &Copied,
     written: &mut Written,
 ) -> Result<(), Error> {
-    let (all, now_ms) = (records.len(), unix_ms());
+    let (all, now_ms, keep) = (records.len(), unix_ms(), existing != Existing::Replace);
     records.retain(|record| !record.has_expired(now_ms));
     written.expired += (all - records.len()) as u64;
-    if existing == Existing::KeepHashes {
+    if existing == Existing::KeepAnyType {
         written.kept += drop_existing(cluster, &mut records).await?;
     }
-    let (mut calls, mut sent) = (Vec::new(), Vec::new());
-    for record in records {
-        match request(cluster, &record, existing != Existing::Replace) {
-            Ok((call, how)) => {
-                calls.push(call);
-                sent.push((record, how));
+    while !records.is_empty() {
+        let (mut entries, mut items) = (Vec::new(), Vec::new());
+        for record in records.drain(..reorderable(&records)) {
+            match record {
+                Record::Plain(entry) => entries.push(entry),
+                Record::Extended(item) => items.push(item),
             }
-            Err(error) => written.refuse_key(record.key(), record.line(), error),
+        }
+        store_plain(cluster, entries, keep, copied, written).await?;
+        items.sort_by_key(|item| item.db);
+        for items in items.chunk_by(|a, b| a.db == b.db).flat_map(|all| all.chunks(MOST_KEYS)) {
+            store_extended(cluster, items, keep, copied, written).await?;
+        }
+    }
+    Ok(())
+}
+
+/// How many of the first records can be sorted by their kinds and databases: they end before a key
+/// comes again. Plain ones alone keep their order anyway.
+fn reorderable(records: &[Record]) -> usize {
+    if records.iter().all(|record| matches!(record, Record::Plain(_))) {
+        return records.len();
+    }
+    let mut keys = HashSet::new();
+    records.iter().take_while(|record| keys.insert((record.db(), record.key()))).count()
+}
+
+async fn store_plain(
+    cluster: &Cluster,
+    entries: Vec<Entry>,
+    keep: bool,
+    copied: &Copied,
+    written: &mut Written,
+) -> Result<(), Error> {
+    let verb = if keep { StoreVerb::Add } else { StoreVerb::Set };
+    let (mut calls, mut sent) = (Vec::new(), Vec::new());
+    for entry in entries {
+        let exptime = entry.expires.map_or(0, |at| at.cast_signed());
+        let how = MetaSet { flags: entry.flags, exptime, ..MetaSet::default() };
+        let call = cluster.check_size(&entry.value);
+        match call.and_then(|()| how.call(verb, &entry.key, &entry.value)) {
+            Ok(call) => {
+                calls.push(call);
+                sent.push(entry);
+            }
+            Err(error) => written.refuse(&entry, error),
         }
     }
     if calls.is_empty() {
         return Ok(());
     }
-    for ((record, how), answer) in sent.iter().zip(cluster.run_each(calls).await?) {
-        let is_stored = match how {
-            Sent::Meta => answer.and_then(meta::outcome).map(|(it, _)| it == Outcome::Stored),
-            Sent::Transaction(it) => it.done(answer).map(|done| done.is_met).map_err(Error::from),
-        };
-        match is_stored {
-            Ok(true) => {
+    for (entry, answer) in sent.iter().zip(cluster.run_each(calls).await?) {
+        match answer.and_then(meta::outcome) {
+            Ok((Outcome::Stored, _)) => {
                 written.stored += 1;
-                copied.note_record(record);
+                copied.note(&entry.key, entry.value.len(), entry.expires);
             }
-            Ok(false) => written.kept += 1,
+            Ok(_) => written.kept += 1,
             Err(error) if error.is_refusal() => {
-                written.refuse_key(record.key(), record.line(), error.of_value(record.bytes()));
+                written.refuse(entry, error.of_value(entry.value.len()));
             }
             Err(error) => return Err(error),
         }
@@ -256,37 +284,57 @@ async fn store(
     Ok(())
 }
 
-fn request(cluster: &Cluster, record: &Record, keep: bool) -> Result<(Call, Sent), Error> {
-    match record {
-        Record::Plain(entry) => {
-            let verb = if keep { StoreVerb::Add } else { StoreVerb::Set };
-            let exptime = entry.expires.map_or(0, |at| at.cast_signed());
-            let how = MetaSet { flags: entry.flags, exptime, ..MetaSet::default() };
-            cluster.check_size(&entry.value)?;
-            Ok((how.call(verb, &entry.key, &entry.value)?, Sent::Meta))
-        }
-        Record::Extended(item) => {
-            let transaction = item.store(keep);
-            let call = transaction.call(cluster.options().max_value_bytes)?;
-            Ok((call, Sent::Transaction(transaction)))
+/// Stores items of one database in one transaction. If that has no effect, each half is tried, down
+/// to the items that are the cause.
+async fn store_extended(
+    cluster: &Cluster,
+    items: &[Extended],
+    keep: bool,
+    copied: &Copied,
+    written: &mut Written,
+) -> Result<(), Error> {
+    let mut parts = vec![items];
+    while let Some(part) = parts.pop() {
+        match put_all(cluster, part, keep).await {
+            Ok(true) => {
+                written.stored += part.len() as u64;
+                part.iter().for_each(|item| copied.note_extended(item));
+            }
+            Err(TransactionError::Store(error)) if !error.is_refusal() => return Err(error),
+            Ok(false) if part.len() == 1 => written.kept += 1,
+            Err(error) if part.len() == 1 || is_about_store(&error) => {
+                let error = Error::from(error);
+                part.iter().for_each(|it| written.refuse_key(&it.key, it.line, error.clone()));
+            }
+            Ok(false) | Err(_) => {
+                let (first, second) = part.split_at(part.len() / 2);
+                parts.extend([second, first]);
+            }
         }
     }
+    Ok(())
 }
 
-/// Drops the plain records whose keys have an item. Returns their number.
+/// Whether any other items would get this error, too.
+fn is_about_store(error: &TransactionError) -> bool {
+    matches!(error, TransactionError::Unsupported | TransactionError::NotUpgraded)
+}
+
+/// Drops the records whose keys have an item. Returns their number.
 async fn drop_existing(cluster: &Cluster, records: &mut Vec<Record>) -> Result<u64, Error> {
-    let is_plain = |record: &Record| matches!(record, Record::Plain(_));
-    let exists = |it: &Record| Transaction::new().when([Condition::exists(it.key())]);
-    let questions: Vec<_> = records.iter().filter(|it| is_plain(it)).map(exists).collect();
-    let mut answers = Vec::new();
-    for answer in cluster.transact_each(&questions).await? {
-        answers.push(match answer.map_err(Error::from) {
+    let keys: Vec<_> = records.iter().map(|record| (record.db(), record.key())).collect();
+    let mut found = Vec::with_capacity(keys.len());
+    let mut parts = vec![&keys[..]];
+    while let Some(part) = parts.pop() {
+        match exist(cluster, part).await {
+            Ok(answers) => found.extend(answers),
             Err(error) if !error.is_refusal() => return Err(error),
-            // After a refusal, the write gets its own.
-            answer => answer.is_ok_and(|done| done.is_met),
-        });
+            // The user may not use this key, so its write is refused, too.
+            Err(_) if part.len() == 1 => found.push(false),
+            Err(_) => parts.extend(part.chunks(1).rev()),
+        }
     }
-    let (all, mut answers) = (records.len(), answers.into_iter());
-    records.retain(|record| !is_plain(record) || answers.next() == Some(false));
+    let (all, mut found) = (records.len(), found.into_iter());
+    records.retain(|_| found.next() == Some(false));
     Ok((all - records.len()) as u64)
 }

@@ -96,7 +96,7 @@ impl Transaction {
     }
 
     /// The request. Only one that may write has ids.
-    pub(crate) fn call(&self, max_value_bytes: usize) -> Result<Call, TransactionError> {
+    pub(super) fn call(&self, max_value_bytes: usize) -> Result<Call, TransactionError> {
         self.check(max_value_bytes)?;
         let body = self.body.body(Shape::Branch, self.db);
         let checked = transaction::Transaction::new(body, ReplyForm::Packed, MAX_ITEM_BYTES)
@@ -111,7 +111,7 @@ impl Transaction {
     }
 
     /// Reads the answer to [`call`](Self::call).
-    pub(crate) fn done(&self, answer: Result<Answer, Error>) -> Result<Done, TransactionError> {
+    pub(super) fn done(&self, answer: Result<Answer, Error>) -> Result<Done, TransactionError> {
         match answer.map_err(|error| TransactionError::of_request(error, self.body.bytes()))? {
             Answer::Transaction(Reply::Error(text)) => Err(TransactionError::of_reply(&text)),
             Answer::Transaction(reply) => self.results(reply).ok_or_else(|| {

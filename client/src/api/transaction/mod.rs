@@ -59,23 +59,6 @@ impl Cluster {
         let call = transaction.call(self.options().max_value_bytes)?;
         transaction.done(self.run(call).await)
     }
-
-    /// Sends the transactions of a transfer together. Each has its own deadline and its own result.
-    pub(crate) async fn transact_each(
-        &self,
-        transactions: &[Transaction],
-    ) -> Result<Vec<Result<Done, TransactionError>>, crate::error::Error> {
-        let calls = transactions.iter().map(|it| it.call(self.options().max_value_bytes));
-        let mut sent = Vec::new();
-        let checked: Vec<_> = calls.map(|call| call.map(|call| sent.push(call))).collect();
-        let answers = if sent.is_empty() { Vec::new() } else { self.run_each(sent).await? };
-        let mut answers = answers.into_iter();
-        let results = transactions.iter().zip(checked).map(|(transaction, checked)| {
-            checked?;
-            transaction.done(answers.next().expect("one answer for each request"))
-        });
-        Ok(results.collect())
-    }
 }
 
 #[cfg(test)]

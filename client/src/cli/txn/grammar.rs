@@ -111,7 +111,10 @@ impl Parser {
             (b"get" | b"gets" | b"set" | b"delete" | b"touch" | b"ttl" | b"incr" | b"decr", _) => {
                 operations_of(&self.request(&text)?, executor)?
             }
-            _ => return Err(OPERATIONS.into()),
+            (word, _) => {
+                let word = word[..word.len().min(40)].escape_ascii();
+                return Err(format!("`{word}` is unknown here: {OPERATIONS}"));
+            }
         };
         let (operations, labels): (Vec<_>, Vec<_>) = operations.into_iter().unzip();
         self.labels[branch as usize].extend(labels);

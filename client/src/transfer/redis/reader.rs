@@ -223,13 +223,13 @@ impl Reader {
                 other => self.skip(&other, command(&wanted), &wanted).map(|()| None)?,
             };
             let ttl = self.link.receive(0).await?;
-            put(self.record(wanted, content, &ttl, asked_ms)?, &mut batch, out).await;
+            put(self.item(wanted, content, &ttl, asked_ms)?, &mut batch, out).await;
         }
         for wanted in singles {
             let content = self.hash_in_pieces(&wanted, fields_expire).await?.map(Content::Hash);
             let asked_ms = unix_ms();
             let ttl = self.link.ask(&[b"PTTL", &wanted.key], 0).await?;
-            put(self.record(wanted, content, &ttl, asked_ms)?, &mut batch, out).await;
+            put(self.item(wanted, content, &ttl, asked_ms)?, &mut batch, out).await;
         }
         // If the receiver is gone, it has failed, and reports the reason.
         let _ = out.send(batch.take()).await;
@@ -289,13 +289,13 @@ impl Reader {
     }
 
     /// The item, unless it is left or gone. `ttl` is the reply to `PTTL`.
-    fn record(
+    fn item(
         &self,
         Wanted { key, .. }: Wanted,
         content: Option<Content>,
         ttl: &Reply,
         asked_ms: u64,
-    ) -> Result<Option<Record>, SourceError> {
+    ) -> Result<Option<Extended>, SourceError> {
         let expires_ms = match ttl {
             Reply::Integer(-1) => None,
             Reply::Integer(..0) => return Ok(None),
@@ -305,7 +305,7 @@ impl Reader {
         let content =
             content.filter(|it| !matches!(it, Content::Hash(fields) if fields.is_empty()));
         let item = |content| Extended { db: self.db, key, content, flags: 0, expires_ms, line: 0 };
-        Ok(content.map(item).map(Record::Extended))
+        Ok(content.map(item))
     }
 
     /// Handles a reply that has no value. An item may be gone, or have changed since it was listed.
@@ -327,10 +327,10 @@ impl Reader {
 }
 
 /// Adds an item to the batch, and sends that when it is full.
-async fn put(record: Option<Record>, batch: &mut Batch<Record>, out: &mpsc::Sender<Vec<Record>>) {
-    let Some(record) = record else { return };
-    let bytes = record.key().len() + record.bytes();
-    if let Some(full) = batch.push(record, bytes) {
+async fn put(item: Option<Extended>, batch: &mut Batch<Record>, out: &mpsc::Sender<Vec<Record>>) {
+    let Some(item) = item else { return };
+    let bytes = item.key.len() + item.bytes();
+    if let Some(full) = batch.push(Record::Extended(item), bytes) {
         let _ = out.send(full).await;
     }
 }

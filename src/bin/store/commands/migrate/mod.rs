@@ -89,6 +89,7 @@ async fn check_source(from: &client::Cluster, at: SocketAddr) -> CommandResult {
     };
     let advice = match is_about_access(&why) {
         true => "",
+        false if why.contains("`-") => "for a Redis, write --from redis://HOST. For a memcached: ",
         false => "check that it runs there. If it demands a login or TLS: ",
     };
     Err(Failure::unreachable(format!(

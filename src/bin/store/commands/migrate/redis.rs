@@ -3,7 +3,7 @@
 use client::transaction::TransactionError;
 use client::transfer::Progress;
 use client::transfer::redis::{CopyError, Source, SourceError, Url};
-use client::{Access, Options};
+use client::{Access, Options, is_about_access};
 
 use super::{DEADLINE, counter, show_refused, verdict};
 use crate::cluster::query::wait_for;
@@ -71,6 +71,7 @@ fn conflict(args: &MigrateArgs, url: &Url) -> Option<&'static str> {
 
 fn not_open(url: &Url, error: &SourceError) -> Failure {
     let advice = match error {
+        SourceError::Connection(why) if is_about_access(why) => "",
         SourceError::Connection(_) if url.is_tls() => "; check that it runs there with TLS",
         SourceError::Connection(_) => {
             "; check that it runs there. If it demands TLS, write rediss://"
@@ -80,5 +81,7 @@ fn not_open(url: &Url, error: &SourceError) -> Failure {
         }
         _ => "",
     };
+    // The library names the options of `client`.
+    let error = error.to_string().replace(" --tls-", " --from-tls-");
     Failure::unreachable(format!("cannot read the Redis at {url}: {error}{advice}"))
 }
