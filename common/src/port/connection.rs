@@ -201,8 +201,8 @@ impl<C: Codec> Connection<C> {
         (next, bytes)
     }
 
-    /// Handles a step of a login. Redis clients give up when their password is refused. So that waits
-    /// for the cluster's settings, as a request for data does.
+    /// Handles a step of a login. Redis clients give up when their password is refused. So that
+    /// waits for the cluster's settings, as a request for data does.
     fn log_in(&mut self, login: &Login) -> Request {
         self.awaits_users |= !self.is_confirmed
             && self.gate.is_open()

@@ -63,8 +63,8 @@ pub trait Codec: Send + Sync + 'static {
     /// that takes its place.
     fn as_login(request: Request) -> Unauthenticated;
 
-    /// The request whose answer tells the client of the port's decision. `silent`: the client wants
-    /// no answer.
+    /// The request whose answer tells the client of the port's decision. `silent`: the client
+    /// wants no answer.
     fn answer(&mut self, notice: Notice, silent: bool) -> Request;
 
     /// Appends a response to `request`.

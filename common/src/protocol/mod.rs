@@ -47,8 +47,8 @@ impl Protocol {
             .map(|is_resp| if is_resp { Protocol::Resp } else { Protocol::Memcached })
     }
 
-    /// The protocol in which these requests of one client have come. A [`Request::Replied`] does not
-    /// tell, and is answered alike in all protocols.
+    /// The protocol in which these requests of one client have come. A [`Request::Replied`] does
+    /// not tell, and is answered alike in all protocols.
     #[inline]
     pub fn of_requests(requests: &[Request]) -> Protocol {
         let first = requests.iter().find(|request| !matches!(request, Request::Replied(_)));

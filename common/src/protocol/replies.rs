@@ -69,8 +69,8 @@ impl Replies {
         }
     }
 
-    /// Appends a value in the reply to a transaction. If nothing else holds it, as with the result of
-    /// a script, its memory counts here.
+    /// Appends a value in the reply to a transaction. If nothing else holds it, as with the result
+    /// of a script, its memory counts here.
     #[inline]
     pub(super) fn put_bulk(&mut self, value: &Bytes) {
         if !self.shares(value) {

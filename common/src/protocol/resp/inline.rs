@@ -2,7 +2,7 @@
 //!
 //! | written | means |
 //! | --- | --- |
-//! | `"a b"` | one word. A backslash escapes: `\n`, `\r`, `\t`, `\b`, `\a`, `\x41`, else the next byte |
+//! | `"a b"` | one word, with escapes: `\n`, `\r`, `\t`, `\b`, `\a`, `\x41`, else the next byte |
 //! | `'a b'` | one word. Only `\'` is an escape |
 //!
 //! A quote may open within a word. It must close at the word's end.

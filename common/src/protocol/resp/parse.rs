@@ -6,8 +6,8 @@
 //! ```
 //!
 //! A command stays in the input until it is complete, and the parser notes where its words are. The
-//! commands do not depend on how the bytes are split into reads, and each byte is examined a bounded
-//! number of times.
+//! commands do not depend on how the bytes are split into reads, and each byte is examined a
+//! bounded number of times.
 
 use std::ops::Range;
 

@@ -35,7 +35,7 @@ impl Connection {
         Connection { codec, input, reply: numbers(&[7, 1, 0]), has_users: true, is_closed: false }
     }
 
-    /// The requests for these bytes: a transaction in words, or the reply with blanks for line ends.
+    /// The requests for these bytes: a transaction in words, or a reply on one line.
     fn send(&mut self, bytes: impl AsRef<[u8]>) -> Vec<String> {
         self.input.extend_from_slice(bytes.as_ref());
         let mut shown = Vec::new();
