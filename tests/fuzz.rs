@@ -67,7 +67,7 @@ fn forwarded_requests() {
 fn what_clients_send() {
     const MAX_VALUE_BYTES: usize = 100_000;
     let fixed = FIXED_BYTES + 2 * MAX_VALUE_BYTES;
-    fuzz("memcached::Parser", &corpus::streams(), 50_000, fixed, |input| {
+    let parse = |input: &[u8]| {
         let mut parser = Parser::new(MAX_VALUE_BYTES);
         let mut buffer = BytesMut::new();
         let mut requests = 0;
@@ -83,7 +83,10 @@ fn what_clients_send() {
                 assert!(requests <= input.len() + 1, "the parser makes requests of nothing");
             }
         }
-    });
+    };
+    fuzz("memcached::Parser", &corpus::streams(), 50_000, fixed, parse);
+    let fixed = fixed + max_transaction_bytes(MAX_VALUE_BYTES);
+    fuzz("txn", &corpus::txn_streams(), 20_000, fixed, parse);
 }
 
 /// The parser reserves memory for one announced word. What is sent also stands in for the reply of a

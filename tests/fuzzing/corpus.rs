@@ -126,8 +126,15 @@ pub(crate) fn streams() -> Vec<Vec<u8>> {
     streams.push(format!("get {}\r\n", "k".repeat(251)).into_bytes());
     streams.push(vec![b'x'; 3000]);
     streams.push(vec![0x80, 0, 0, 3]);
-    streams.push(b"txn 11 @1f.4.3\r\n\x02\0\0\0\x02\x03get\x01k\r\nget k\r\n".to_vec());
     streams
+}
+
+/// Transactions in memcached's text.
+pub(crate) fn txn_streams() -> Vec<Vec<u8>> {
+    vec![
+        b"txn 11 @1f.4.3\r\n\x02\0\0\0\x02\x03get\x01k\r\nget k\r\n".to_vec(),
+        b"txn 21\r\n\x02\0\x04\0\x01k\x01\x06\x01\x04ping\x02\x03del\x01k\r\n".to_vec(),
+    ]
 }
 
 /// What Redis clients send: each text inline, and as arrays.
@@ -167,7 +174,7 @@ pub(crate) fn batches() -> Vec<Vec<u8>> {
         encode_requests(&requests, &mut out);
         out
     };
-    streams().into_iter().map(parse).collect()
+    streams().into_iter().chain(txn_streams()).map(parse).collect()
 }
 
 pub(crate) fn forwards() -> Vec<Bytes> {
