@@ -245,7 +245,8 @@ fn print_tally(tally: &Tally) {
         tally.transactions;
     println!(
         "transactions: {applied} applied, {repeated} repeated ({repeated_after_failover} after a \
-         failover), {outdated} outdated, {aborted} aborted by WATCH; {partial_changes} partial changes"
+         failover), {outdated} outdated, {aborted} aborted by WATCH; \
+         {partial_changes} partial changes"
     );
 }
 

@@ -5,7 +5,8 @@
 //! the older program in runs in which host 0 keeps it, and remains a member. In the others, servers
 //! that join after that get the later program.
 //!
-//! In runs with transactions, only the later program has them. Clients are refused until all have it.
+//! In runs with transactions, only the later program has them. Until all have it, clients are
+//! refused.
 
 use model::version::{OLDEST, TRANSACTIONS};
 use raft::NodeId;

@@ -1,7 +1,7 @@
 //! The Lua scripts of the simulated clients.
 //!
-//! Each gets two keys of one database. `ARGV` is the tag of the operation, an amount, and the second
-//! key again. A script that can fail does so before it writes.
+//! Each gets two keys of one database. `ARGV` is the tag of the operation, an amount, and the
+//! second key again. A script that can fail does so before it writes.
 
 use model::operation::SCRIPTS_DB;
 

@@ -93,8 +93,8 @@ impl Plan {
         if rng.chance(300) && is_ordinary { self.crowded() } else { self }
     }
 
-    /// Makes this a short run in which a leader nearly always has entries that are not applied. Some
-    /// of them flush, delete a prefix, or end a session that the next write needs.
+    /// Makes this a short run in which a leader nearly always has entries that are not applied.
+    /// Some of them flush, delete a prefix, or end a session that the next write needs.
     fn crowded(mut self) -> Self {
         (self.sessions.spare, self.sessions.replies) = (Some(1), 20);
         let work = WorkPlan {
@@ -117,7 +117,7 @@ impl Workload {
         let (rng, work) = (&mut Rng::new(plan.seed, 61), &plan.work);
         let other_db = rng.between(1, 15) as u8;
         let accounts_db = *rng.pick(&[0, other_db]);
-        // The leader alone runs a transaction. It would pass on a bit that has flipped in its memory.
+        // The leader alone runs a transaction. It would pass on a flipped bit of its memory.
         let lasting = (work.registers + work.counters) as Key;
         let may_rot = |key: &Key| plan.faults.has(Fault::MemoryRot) && (1..lasting).contains(key);
         let all = 0..lasting + work.mortals as Key;

@@ -24,7 +24,7 @@ struct Story {
 }
 
 impl Story {
-    /// Adds a transaction with its reply. If it has changes, it gets an entry; `None` removes a key.
+    /// Adds a transaction with its reply. One with changes gets an entry; `None` removes a key.
     fn add(&mut self, transaction: Transaction, reply: &Reply, changes: &[(Key, Option<&str>)]) {
         let (number, mut encoded) = (self.history.ops.len() as u64, Vec::new());
         reply.encode(&mut encoded);

@@ -3,8 +3,8 @@
 //! An `EXEC` must abort if an item was stored under a watched key, or if the key has lost its item.
 //! It may abort without that in two cases only:
 //!
-//! - The key had no item, and a server has since loaded a later state from a checkpoint or snapshot.
-//!   That server cannot know what has come and gone.
+//! - The key had no item, and a server has since loaded a later state from a checkpoint or
+//!   snapshot. That server cannot know what has come and gone.
 //! - The item is a lock. A flush or the delete of a prefix stores locks again.
 
 use std::collections::BTreeMap;
