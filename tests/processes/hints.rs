@@ -121,7 +121,7 @@ fn redis_cli_reads(shell: &Shell, up: &Finished, line: &str) {
     match std::process::Command::new("redis-cli").arg("--version").output() {
         Ok(_) => drop(shell.types(&format!("echo GET hello | {line}")).expect(0).says("world")),
         Err(error) => {
-            support::skipped("the hint at redis-cli", error, "apt-get install redis-tools")
+            support::skipped("the hint at redis-cli", error, "apt-get install redis-tools");
         }
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! The limit is on the thread's processor time, so that a busy machine ends no script. Reading that
 //! is a system call. So the wall clock, which is cheap and never slower, says when to read it.
+//!
+//! The time before the first reading may have been one slow instruction, or a wait for the
+//! processor. The limit counts a millisecond for it. The server's pacing is told all of it.
 
 use std::time::{Duration, Instant};
 
@@ -19,8 +22,8 @@ pub(crate) enum Clock {
     Idle,
     Running {
         started: Instant,
-        /// The processor time at the start, once it is known.
-        origin: Option<Duration>,
+        /// The processor time at the first reading, and the wall time until then.
+        first: Option<(Duration, Duration)>,
         /// The limit cannot be reached before this much has elapsed.
         next_reading: Duration,
     },
@@ -34,16 +37,17 @@ impl Clock {
         match self {
             Clock::Idle => {
                 *self =
-                    Clock::Running { started: Instant::now(), origin: None, next_reading: SHORT };
+                    Clock::Running { started: Instant::now(), first: None, next_reading: SHORT };
                 false
             }
-            Clock::Running { started, origin, next_reading } => {
+            Clock::Running { started, first, next_reading } => {
                 let elapsed = started.elapsed();
                 if elapsed < *next_reading {
                     return false;
                 }
                 let now = processor_time().unwrap_or(elapsed);
-                let used = now.saturating_sub(*origin.get_or_insert(now.saturating_sub(SHORT)));
+                let (origin, before) = *first.get_or_insert((now, elapsed));
+                let used = now.saturating_sub(origin) + before.min(SHORT);
                 *next_reading = elapsed + MAX_TIME.saturating_sub(used);
                 used >= MAX_TIME
             }
@@ -54,13 +58,21 @@ impl Clock {
         }
     }
 
+    /// Makes the next check read the processor's clock.
+    pub(crate) fn read_next_time(&mut self) {
+        if let Clock::Running { next_reading, .. } = self {
+            *next_reading = Duration::ZERO;
+        }
+    }
+
     /// Returns the time so far, and begins anew.
     pub(crate) fn take(&mut self) -> Duration {
         match std::mem::take(self) {
             Clock::Idle => Duration::ZERO,
-            Clock::Running { started, origin: None, .. } => started.elapsed().min(SHORT),
-            Clock::Running { started, origin: Some(origin), .. } => {
-                processor_time().unwrap_or_else(|| started.elapsed()).saturating_sub(origin)
+            Clock::Running { started, first: None, .. } => started.elapsed().min(MAX_TIME),
+            Clock::Running { started, first: Some((origin, before)), .. } => {
+                let now = processor_time().unwrap_or_else(|| started.elapsed());
+                now.saturating_sub(origin) + before.min(MAX_TIME)
             }
             Clock::Steps(count) => {
                 *self = Clock::Steps(0);
@@ -73,4 +85,31 @@ impl Clock {
 /// `None` on a system without that clock. The wall clock then takes its place.
 fn processor_time() -> Option<Duration> {
     ClockId::CLOCK_THREAD_CPUTIME_ID.now().ok().map(Duration::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_first_step_is_reported_but_ends_no_script() {
+        for is_checked in [false, true] {
+            let mut clock = Clock::default();
+            assert!(!clock.is_up(1));
+            std::thread::sleep(MAX_TIME);
+            assert!(!(is_checked && clock.is_up(1)));
+            assert!(clock.take() >= MAX_TIME);
+        }
+    }
+
+    #[test]
+    fn a_step_that_is_announced_counts_in_full() {
+        let mut clock = Clock::default();
+        assert!(!clock.is_up(1));
+        clock.read_next_time();
+        assert!(!clock.is_up(1));
+        let until = processor_time().unwrap() + MAX_TIME + SHORT;
+        while processor_time().unwrap() < until {}
+        assert!(clock.is_up(1));
+    }
 }

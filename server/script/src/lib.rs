@@ -8,6 +8,10 @@
 //! - **A script leaves no trace.** All that outlives a run is read-only, or is made anew for the
 //!   next.
 //!
+//! The first has a known gap. Lua 5.1 hashes numbers without a seed, and resizes a table within one
+//! instruction. Keys that are crafted to collide only at the new size make that instruction
+//! quadratic, and it takes seconds. Closing the gap needs a change in Lua itself.
+//!
 //! | file | contents |
 //! | --- | --- |
 //! | `limits`, `clock`, `meter` | the limits; the time of a transaction; the checks during a run |

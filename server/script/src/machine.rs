@@ -106,6 +106,7 @@ impl Machine {
             return self.lua.registry_value(key).map(Ok);
         }
         source::check(source).map_err(|limit| self.meter.abort(limit))?;
+        self.meter.before_long_step(&self.lua)?;
         lift_memory_limit(&self.lua)?;
         let chunk = self.lua.load(source).set_name(format!("@{SCRIPT_NAME}"));
         let chunk = chunk.set_mode(ChunkMode::Text).set_environment(self.environment.clone());

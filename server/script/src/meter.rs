@@ -128,6 +128,12 @@ impl Meter {
         Ok(left <= MAX_CACHE_BYTES)
     }
 
+    /// Checks the limits before work that nothing can interrupt, so that all its time counts.
+    pub(crate) fn before_long_step(&self, lua: &Lua) -> Result<()> {
+        self.readings().clock.read_next_time();
+        self.spend(lua, 1)
+    }
+
     /// Counts the work of Rust code, and checks the limits.
     pub(crate) fn spend(&self, lua: &Lua, steps: usize) -> Result<()> {
         self.readings().spend(steps, lua.used_memory())

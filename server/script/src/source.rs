@@ -6,8 +6,11 @@
 
 use crate::limits::{Limit, MAX_SOURCE_BYTES};
 
-/// Most steps of those walks. Each takes a nanosecond or two.
-const MAX_WALK_STEPS: usize = 32_000_000;
+/// Most steps of those walks. Each takes less than a nanosecond.
+const MAX_WALK_STEPS: usize = 16_000_000;
+
+/// Following one jump takes as long as so many steps.
+const JUMP_STEPS: usize = 4;
 
 /// Lua's limit of local variables in one function.
 const FUNCTION_VARIABLES: usize = 200;
@@ -28,6 +31,7 @@ pub(crate) fn check(source: &[u8]) -> Result<(), Limit> {
     }
     // A name may have no letter.
     words += memchr::memchr_iter(b'_', source).count();
-    let steps = branches * branches + words * variables.min(functions * FUNCTION_VARIABLES);
+    let steps =
+        JUMP_STEPS * branches * branches + words * variables.min(functions * FUNCTION_VARIABLES);
     if steps > MAX_WALK_STEPS { Err(Limit::Complexity) } else { Ok(()) }
 }

@@ -15,7 +15,7 @@ pub(super) fn add(library: &Library<'_>) -> Result<()> {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Kind {
+enum Field {
     Signed,
     Unsigned,
     Float,
@@ -51,10 +51,10 @@ impl<'a> Format<'a> {
     }
 
     /// The next field, if it comes after `offset` bytes: its kind, its start and its size.
-    fn next(&mut self, offset: usize) -> Result<Option<(Kind, usize, usize)>> {
+    fn next(&mut self, offset: usize) -> Result<Option<(Field, usize, usize)>> {
         while let Some(&letter) = self.rest.split_off_first() {
             self.native.spend(1)?;
-            let integer = if letter.is_ascii_lowercase() { Kind::Signed } else { Kind::Unsigned };
+            let integer = if letter.is_ascii_lowercase() { Field::Signed } else { Field::Unsigned };
             let (kind, size) = match letter {
                 b'b' | b'B' => (integer, 1),
                 b'h' | b'H' => (integer, 2),
@@ -66,11 +66,11 @@ impl<'a> Format<'a> {
                         return Err(self.native.error(text));
                     }
                 },
-                b'f' => (Kind::Float, 4),
-                b'd' => (Kind::Float, 8),
-                b'x' => (Kind::Padding, 1),
-                b'c' => return Ok(Some((Kind::Characters, offset, self.number_or(1)?))),
-                b's' => return Ok(Some((Kind::Terminated, offset, 0))),
+                b'f' => (Field::Float, 4),
+                b'd' => (Field::Float, 8),
+                b'x' => (Field::Padding, 1),
+                b'c' => return Ok(Some((Field::Characters, offset, self.number_or(1)?))),
+                b's' => return Ok(Some((Field::Terminated, offset, 0))),
                 _ => {
                     self.set(letter)?;
                     continue;
@@ -114,18 +114,18 @@ fn pack(native: &Native<'_>) -> Result<Value> {
     let (mut format, mut out, mut position) = (Format::new(native, &format), Vec::new(), 1);
     while let Some((kind, start, size)) = format.next(out.len())? {
         out.resize(start, 0);
-        position += usize::from(kind != Kind::Padding);
+        position += usize::from(kind != Field::Padding);
         let bits = match kind {
-            Kind::Padding => 0,
-            Kind::Signed | Kind::Unsigned => native.number(position)? as i128 as u64,
-            Kind::Float if size == 4 => (native.number(position)? as f32).to_bits().into(),
-            Kind::Float => native.number(position)?.to_bits(),
-            Kind::Characters | Kind::Terminated => {
+            Field::Padding => 0,
+            Field::Signed | Field::Unsigned => native.number(position)? as i128 as u64,
+            Field::Float if size == 4 => (native.number(position)? as f32).to_bits().into(),
+            Field::Float => native.number(position)?.to_bits(),
+            Field::Characters | Field::Terminated => {
                 let text = native.string(position)?.as_bytes();
                 let text = text.get(..if size == 0 { text.len() } else { size });
                 let text = text.ok_or_else(|| native.bad_argument(position, "string too short"))?;
                 native.append(&mut out, text)?;
-                out.extend((kind == Kind::Terminated).then_some(0));
+                out.extend((kind == Field::Terminated).then_some(0));
                 continue;
             }
         };
@@ -146,7 +146,7 @@ fn unpack(native: &Native<'_>) -> Result<MultiValue> {
     let too_short = || native.bad_argument(2, "data string too short");
     while let Some((kind, start, mut size)) = format.next(offset)? {
         let rest = data.get(start..).ok_or_else(too_short)?;
-        if kind == Kind::Terminated {
+        if kind == Field::Terminated {
             let end = memchr::memchr(0, rest);
             size = 1 + end.ok_or_else(|| native.error("unfinished string in data"))?;
         } else if size == 0 {
@@ -157,18 +157,18 @@ fn unpack(native: &Native<'_>) -> Result<MultiValue> {
         let bytes = rest.get(..size).ok_or_else(too_short)?;
         offset = start + size;
         let value = match kind {
-            Kind::Padding => continue,
-            Kind::Characters => native.new_string(bytes)?,
-            Kind::Terminated => native.new_string(&bytes[..size - 1])?,
-            Kind::Signed | Kind::Unsigned | Kind::Float => {
+            Field::Padding => continue,
+            Field::Characters => native.new_string(bytes)?,
+            Field::Terminated => native.new_string(&bytes[..size - 1])?,
+            Field::Signed | Field::Unsigned | Field::Float => {
                 let mut word = [0; WORD_BYTES];
                 word[..size].copy_from_slice(bytes);
                 format.order(&mut word[..size]);
                 let (bits, unused) = (u64::from_le_bytes(word), 64 - 8 * size);
                 Value::Number(match kind {
-                    Kind::Float if size == 4 => f32::from_bits(bits as u32).into(),
-                    Kind::Float => f64::from_bits(bits),
-                    Kind::Signed => ((bits << unused).cast_signed() >> unused) as f64,
+                    Field::Float if size == 4 => f32::from_bits(bits as u32).into(),
+                    Field::Float => f64::from_bits(bits),
+                    Field::Signed => ((bits << unused).cast_signed() >> unused) as f64,
                     _ => bits as f64,
                 })
             }

@@ -151,7 +151,7 @@ fn a_script_cannot_catch_the_abort_of_a_command() {
 fn sources_that_compile_slowly_are_refused() {
     let mut scripts = scripts();
     assert_aborted(&mut scripts, &" ".repeat(MAX_SOURCE_BYTES + 1), "size limit of 64 KiB");
-    assert_aborted(&mut scripts, &format!("return a{}", " or a".repeat(10_000)), "branches");
+    assert_aborted(&mut scripts, &format!("return a{}", " or a".repeat(2100)), "branches");
     let scopes = format!("function f(a{})", ",a".repeat(190)).repeat(60);
     assert_aborted(&mut scripts, &format!("{scopes} return b{}", "+b".repeat(9000)), "variables");
     let line = "if ARGV[1] == 'b' and KEYS[1] then local a = redis.call('get', KEYS[1], 1) end\n";
