@@ -30,6 +30,7 @@ mod record;
 pub mod redis;
 mod scan;
 mod spool;
+mod support;
 mod write;
 
 pub(crate) use batch::{Batch, WAITING};

@@ -132,14 +132,3 @@ pub(super) async fn exist(store: &Cluster, keys: &[(u8, &[u8])]) -> Result<Vec<b
 pub(super) fn select(db: u8) -> Op {
     Op::command(["select", &db.to_string()])
 }
-
-/// Whether a store can have other items than plain ones.
-///
-/// # Errors
-/// The store cannot be reached.
-pub(super) async fn has_transactions(store: &Cluster) -> Result<bool, Error> {
-    match store.transact(&Transaction::new()).await {
-        Err(TransactionError::Store(error)) if !error.is_refusal() => Err(error),
-        result => Ok(result.is_ok()),
-    }
-}

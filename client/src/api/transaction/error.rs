@@ -13,7 +13,7 @@ use crate::error::Error;
 #[non_exhaustive]
 pub enum TransactionError {
     /// An operation has failed, such as an `incr` of a text. The text is the one that Redis has, and
-    /// begins with a code such as `WRONGTYPE`.
+    /// begins with a code such as `WRONGTYPE`. Control characters are escaped.
     #[error("an operation has failed, so nothing has changed: {0}")]
     Failed(String),
 
@@ -47,7 +47,7 @@ impl TransactionError {
     pub(super) fn of_reply(text: &[u8]) -> Self {
         match OUT_OF_MEMORY {
             Reply::Error(full) if full == text => TransactionError::OutOfMemory,
-            _ => TransactionError::Failed(String::from_utf8_lossy(text).into_owned()),
+            _ => TransactionError::Failed(printable(text)),
         }
     }
 
@@ -66,6 +66,18 @@ impl TransactionError {
             _ => Self::Store(error),
         }
     }
+}
+
+/// The text with its control characters escaped. A script may put any stored value into its error.
+fn printable(text: &[u8]) -> String {
+    let mut printable = String::with_capacity(text.len());
+    for letter in String::from_utf8_lossy(text).chars() {
+        match letter.is_control() {
+            true => printable.extend(letter.escape_default()),
+            false => printable.push(letter),
+        }
+    }
+    printable
 }
 
 impl From<Error> for TransactionError {

@@ -110,14 +110,14 @@ async fn an_older_server_cannot_tell_the_outcome_of_an_earlier_sending() {
 #[tokio::test]
 async fn each_refusal_has_its_error() {
     let server = scripted([
-        packed(&Raw::error("WRONGTYPE no")),
+        packed(&Raw::error("WRONGTYPE 'ä' \x1b[2J\u{9b}")),
         packed(&OUT_OF_MEMORY),
         reply("SERVER_ERROR transactions need this release on all servers: finish the upgrade\r\n"),
         met([Raw::Nil]),
         met([]),
     ]);
     let store = patient(&server);
-    let failed = TransactionError::Failed("WRONGTYPE no".into());
+    let failed = TransactionError::Failed(r"WRONGTYPE 'ä' \u{1b}[2J\u{9b}".into());
     for error in [failed, TransactionError::OutOfMemory, TransactionError::NotUpgraded] {
         assert_eq!(store.transact(&incr()).await, Err(error));
     }

@@ -85,6 +85,7 @@ fn a_wrong_line_is_named_and_nothing_is_sent() {
         let error = sent(&[], lines).unwrap_err();
         assert!(error.contains(why), "{why}: {error}");
     }
+    assert!(sent(&["--if", "exists a"], "set a 1").unwrap_err().contains("needs --then or --else"));
     assert!(sent(&["--then", "get a", "--then", ""], "").unwrap_err().contains("--then number 2"));
 }
 

@@ -73,6 +73,9 @@ pub(super) fn run(
             writeln!(executor.console.stderr, "Type the transaction. Ctrl-D runs it.")?;
         }
         read_lines(&mut **stdin, &mut parser, executor)?;
+    } else if args.then.is_empty() && args.otherwise.is_empty() {
+        let why = "--if needs --then or --else; on standard input, write a line `if CONDITION`";
+        return Err(Stop::Usage(why.into()));
     } else {
         read_arguments(args, &mut parser, executor)?;
     }

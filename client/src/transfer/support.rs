@@ -1,0 +1,79 @@
+//! Finds out whether a store can have other items than plain ones.
+//!
+//! A load balancer of an earlier release has no transactions, but its servers may have hashes and
+//! databases already. A transfer through it would miss these without a word.
+
+use model::version::TRANSACTIONS;
+use tokio::time::Instant;
+
+use crate::api::cluster::Cluster;
+use crate::api::transaction::{Transaction, TransactionError};
+use crate::error::Error;
+
+const OLD_LOAD_BALANCER: &str = "this load balancer is of an earlier release, and would hide the \
+    cluster's hashes and databases: upgrade it, or name a server with --server";
+
+/// Whether the store has transactions. If not, all its items are plain.
+///
+/// # Errors
+/// The store cannot be reached, or may have items that this client cannot get at.
+pub(super) async fn has_transactions(store: &Cluster) -> Result<bool, Error> {
+    match store.transact(&Transaction::new()).await {
+        Ok(_) => Ok(true),
+        Err(TransactionError::NotUpgraded) => Ok(false),
+        Err(TransactionError::Unsupported) => {
+            let stats = store.stats("").await?;
+            let is_load_balancer = stats.iter().any(|(name, _)| name.starts_with("lb."));
+            match is_load_balancer && format_behind(store).await.is_none_or(|it| it >= TRANSACTIONS)
+            {
+                true => Err(Error::ClientError(OLD_LOAD_BALANCER.into())),
+                false => Ok(false),
+            }
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// The format of the cluster behind a load balancer. `None` if no server tells it.
+async fn format_behind(lb: &Cluster) -> Option<u32> {
+    let mut options = lb.options().clone();
+    let servers = lb.open().await.ok()?.discover(Instant::now() + options.deadline).await.ok()?;
+    options.access.unix_socket = None;
+    let stats = Cluster::with_servers(servers, options).stats("").await.ok()?;
+    let format = stats.iter().find(|(name, _)| name == "format_version");
+    format.map_or(Some(0), |(_, format)| format.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use super::*;
+    use crate::routing::router::Options;
+    use crate::tests::{Fake, refusing_address, reply};
+
+    /// Asks a node that answers `txn` and `stats` so, and lists `server`.
+    async fn ask(txn: &'static str, stat: &'static str, server: SocketAddr) -> Result<bool, Error> {
+        let node = Fake::start(move |line, _| match line {
+            "stats" => reply(format!("STAT {stat}\r\nEND\r\n")),
+            "get-servers" => reply(format!("{server}\r\nend\r\n")),
+            _ => reply(format!("{txn}\r\n")),
+        });
+        has_transactions(&Cluster::with_servers(vec![node.address], Options::default())).await
+    }
+
+    #[tokio::test]
+    async fn only_a_store_that_cannot_have_other_items_counts_as_plain() {
+        let [old, new] = [2, 3].map(|format| {
+            Fake::start(move |_, _| reply(format!("STAT format_version {format}\r\nEND\r\n")))
+        });
+        assert_eq!(ask("ERROR", "pid 1", new.address).await, Ok(false));
+        assert_eq!(ask("ERROR", "lb.name lb-1", old.address).await, Ok(false));
+        for server in [new.address, refusing_address()] {
+            let hidden = Err(Error::ClientError(OLD_LOAD_BALANCER.into()));
+            assert_eq!(ask("ERROR", "lb.name lb-1", server).await, hidden);
+        }
+        let refused = ask("CLIENT_ERROR no", "pid 1", new.address).await;
+        assert_eq!(refused, Err(Error::ClientError("no".into())));
+    }
+}
