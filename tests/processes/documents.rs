@@ -163,8 +163,13 @@ impl Reader {
             self.types("store down").expect(0);
             done = self.types(line);
         }
-        // `client lock` says so if the answer takes long. A telnet session ends lines otherwise.
-        let found = done.out.replace("waiting for the lock `nightly`\n", "").replace('\r', "");
+        // Commands say so if an answer takes long. A telnet session ends lines otherwise.
+        let is_notice = |line: &str| {
+            line.starts_with("waiting for the lock `nightly`")
+                || (line.starts_with("store: ") && line.contains("waiting up to "))
+        };
+        let lines = done.out.split_inclusive('\n').filter(|line| !is_notice(line));
+        let found = lines.collect::<String>().replace('\r', "");
         let is_example = EXAMPLES.iter().any(|example| line.starts_with(example));
         let is_right = match shown.as_str() {
             _ if done.code == OUT_OF_REACH => {
