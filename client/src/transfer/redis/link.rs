@@ -83,7 +83,7 @@ impl Link {
         let access = access.with_host_names([url.to_string()]);
         let addresses = url.address.resolve(url.port());
         let mut stream = Err(SourceError::Connection("the host has no address".into()));
-        for address in addresses.map_err(|why| SourceError::Connection(why.to_string()))? {
+        for address in addresses.map_err(SourceError::Connection)? {
             stream = within(CONNECT_WAIT, connect(address, &access)).await;
             if stream.is_ok() {
                 break;

@@ -171,7 +171,7 @@ impl Reader {
                     self.left.note(Reason::LongKey, &item_type, self.db, &key);
                 }
                 b"string" | b"hash" => {
-                    wanted.push(Wanted { key, is_hash: item_type == b"hash", length: 0 })
+                    wanted.push(Wanted { key, is_hash: item_type == b"hash", length: 0 });
                 }
                 _ => self.left.note(Reason::OtherType, &item_type, self.db, &key),
             }
@@ -314,7 +314,7 @@ impl Reader {
             Reply::Nil => {}
             Reply::TooLarge => self.leave(Reason::TooLarge(self.limit), wanted),
             Reply::Error(text) if text.starts_with("WRONGTYPE") => {
-                self.leave(Reason::Changed, wanted)
+                self.leave(Reason::Changed, wanted);
             }
             other => return Err(other.unexpected(command)),
         }

@@ -169,7 +169,7 @@ impl Driver {
         match applied {
             Applied::Done(outcome) => match &command.action {
                 Action::Effects(effects) => {
-                    self.answer_effects(&mut job, (command, effects), outcome)
+                    self.answer_effects(&mut job, (command, effects), outcome);
                 }
                 _ => self.answer_write(&mut job, outcome, cas),
             },

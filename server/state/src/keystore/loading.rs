@@ -16,7 +16,7 @@ pub struct Restorer {
     hasher: KeyHasher,
     expected: u64,
     sum: Sum,
-    sums: Sums,
+    sums: Box<Sums>,
     has_stale: bool,
     locks: Locks,
 }
@@ -68,7 +68,7 @@ impl Restorer {
         let (mut sum, mut sums, mut may_be_stale) = (Sum::default(), Sums::default(), false);
         for part in parts {
             sum.add(part.sum);
-            sums.merge(part.sums);
+            sums.merge(*part.sums);
             may_be_stale |= part.has_stale;
             locks.extend(part.locks);
             let groups = part.groups.into_iter().enumerate();

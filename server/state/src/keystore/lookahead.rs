@@ -250,7 +250,7 @@ impl Lookahead {
             Change::Keep => {}
             Change::Remove => self.set(0, key, None),
             Change::Mark { deadline_ms, marks } => {
-                self.mark(keystore, (0, key), deadline_ms, Some(marks))
+                self.mark(keystore, (0, key), deadline_ms, Some(marks));
             }
             Change::Put { flags, deadline_ms, marks, cas, value } => {
                 self.cas_counter += 1;

@@ -32,7 +32,7 @@ impl View<'_> {
                 Edit::Deadline(_) => continue,
                 Edit::Remove => {}
                 Edit::Put(put) => {
-                    new += ITEM_OVERHEAD_BYTES + (key.len() + put.value_bytes()) as u64
+                    new += ITEM_OVERHEAD_BYTES + (key.len() + put.value_bytes()) as u64;
                 }
             }
             if effects.flushes & 1 << db == 0 {
