@@ -2,7 +2,7 @@
 
 use std::io;
 
-use model::operation::{Description, ItemType, Operation, Stamp, deadline_ms, packed_keys};
+use model::operation::{Description, ItemType, Operation, Stamp, any_packed_keys, deadline_ms};
 use model::transaction::{Edit, Effect, hash};
 use raft::{Body, Entry, Membership, Suffrage};
 use serde::Serialize;
@@ -40,6 +40,9 @@ struct Line<'a> {
     /// All of them in hexadecimal, if one is not UTF-8.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     keys_hex: Vec<String>,
+    /// The database of each, if one is not in database 0.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    dbs: Vec<u8>,
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     item_type: Option<&'static str>,
     /// Those of a hash, in the place of its value.
@@ -213,8 +216,9 @@ fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
         }
         Action::Evict { keys, .. } => Line {
             op: Some("evict"),
-            keys: texts(packed_keys(keys)),
+            keys: texts(keys),
             keys_hex: hex_if_binary(keys),
+            dbs: databases(keys),
             ..line
         },
         Action::Check { algorithm } => {
@@ -245,13 +249,18 @@ fn change_line(stamp: Stamp, Effect { db, key, edit }: Effect<'_>) -> Line<'_> {
     line.of_type(put.item_type).value(put.middle)
 }
 
-fn texts<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
-    keys.map(|key| String::from_utf8_lossy(key).into_owned()).collect()
+fn texts(packed: &[u8]) -> Vec<String> {
+    any_packed_keys(packed).map(|(_, key)| String::from_utf8_lossy(key).into_owned()).collect()
 }
 
 fn hex_if_binary(packed: &[u8]) -> Vec<String> {
-    let is_binary = packed_keys(packed).any(|key| str::from_utf8(key).is_err());
-    packed_keys(packed).filter(|_| is_binary).map(hex_text).collect()
+    let is_binary = any_packed_keys(packed).any(|(_, key)| str::from_utf8(key).is_err());
+    any_packed_keys(packed).filter(|_| is_binary).map(|(_, key)| hex_text(key)).collect()
+}
+
+fn databases(packed: &[u8]) -> Vec<u8> {
+    let has_others = any_packed_keys(packed).any(|(db, _)| db != 0);
+    any_packed_keys(packed).filter(|_| has_others).map(|(db, _)| db).collect()
 }
 
 fn hex_text(bytes: &[u8]) -> String {
@@ -271,7 +280,7 @@ fn operation_line<'a>(
         op: Some(name),
         key,
         key_hex,
-        keys: texts(packed_keys(keys)),
+        keys: texts(keys),
         keys_hex: hex_if_binary(keys),
         value,
         value_hex,

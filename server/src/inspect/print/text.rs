@@ -2,7 +2,9 @@
 
 use std::io::{self, Write};
 
-use model::operation::{Description, ItemType, Operation, SCRIPTS_DB, Stamp, packed_keys};
+use model::operation::{
+    Description, ItemType, Operation, SCRIPTS_DB, Stamp, any_packed_keys, packed_keys,
+};
 use model::transaction::{Edit, Effect, Effects, hash};
 use raft::{Body, Entry, Index, Suffrage};
 use state::command::{Action, Command, Payload, change_of};
@@ -58,8 +60,12 @@ fn command_lines(
         | Action::Configure { .. } => {}
         Action::Evict { keys, .. } => {
             write!(out, "{index} (evict")?;
-            put_keys(out, packed_keys(keys));
-            out.push(b'\n');
+            for (db, key) in any_packed_keys(keys) {
+                out.push(b' ');
+                put_database(out, db);
+                put_key(out, key);
+            }
+            out.extend_from_slice(b")\n");
         }
         Action::Effects(effects) if all && changes_nothing(&effects) => {
             writeln!(out, "{index} (transaction)")?;
