@@ -38,7 +38,8 @@ pub(super) fn of_writes(keystore: &Keystore, commands: &[Decoded<'_>]) -> [u64; 
 /// Reads the items that the first of these batches ask for. Returns their number, [`PREFETCH_KEYS`] at most.
 pub(super) fn of_reads(keystore: &Keystore, jobs: &Jobs) -> usize {
     let (mut hashes, mut count) = ([0; PREFETCH_KEYS], 0);
-    for (hash, key) in hashes.iter_mut().zip(jobs.iter().flat_map(|job| job.keys_to_read())) {
+    let jobs = jobs.iter().take(PREFETCH_KEYS);
+    for (hash, key) in hashes.iter_mut().zip(jobs.flat_map(|job| job.keys_to_read())) {
         *hash = keystore.hash(key);
         count += 1;
     }

@@ -91,6 +91,7 @@ impl Proposals {
     }
 
     /// Keeps a batch until the entries that were just proposed for it are applied.
+    #[inline(always)]
     pub(super) fn wait(&mut self, now: Now, span: Span, mut job: Box<Job>, cost: Cost) {
         let Span { first, last, term } = span;
         job.waits.begin(Wait::Majority, now.mono());

@@ -253,12 +253,14 @@ impl Request {
         }
     }
 
-    /// The keys that a `get`, `mg` or `me` reads.
+    /// The keys that a `get`, `mg` or `me` reads, and the [likely](Transaction::likely_key) one of a
+    /// transaction.
     #[inline]
     pub fn keys_to_read(&self) -> impl Iterator<Item = &[u8]> {
         let (many, one) = match self {
             Request::Get { keys, .. } => (Some(keys), None),
             Request::MetaGet { key, .. } => (None, Some(&key[..])),
+            Request::Transaction(transaction) => (None, transaction.likely_key()),
             Request::List(_)
             | Request::Write { .. }
             | Request::Version
@@ -266,7 +268,6 @@ impl Request {
             | Request::Verbosity { .. }
             | Request::Discover { .. }
             | Request::Quit
-            | Request::Transaction(_)
             | Request::Replied(_)
             | Request::Answered { .. } => (None, None),
         };

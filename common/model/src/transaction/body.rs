@@ -101,16 +101,22 @@ impl<'a> Parts<'a> {
         self.then.chain(self.otherwise)
     }
 
-    /// The number of conditions. `None` if a condition or a command is malformed.
-    pub(super) fn check(mut self) -> Option<usize> {
-        let mut conditions = 0;
+    /// Visits all commands, and returns the number of conditions. `None` if a condition or a command
+    /// is malformed.
+    #[inline]
+    pub(super) fn check(mut self, mut visit: impl FnMut(Words<'a>)) -> Option<usize> {
+        let mut counts = [0; 3];
         while !self.conditions.is_empty() {
             Condition::take(&mut self.conditions)?;
-            conditions += 1;
+            counts[0] += 1;
         }
-        let counts = (conditions, self.then.by_ref().count(), self.otherwise.by_ref().count());
-        let fits_shape = self.shape != Shape::Single || counts == (0, 1, 0);
-        (fits_shape && self.then.0.is_empty() && self.otherwise.0.is_empty()).then_some(conditions)
+        for (count, mut commands) in counts[1..].iter_mut().zip([self.then, self.otherwise]) {
+            while !commands.0.is_empty() {
+                visit(commands.next()?);
+                *count += 1;
+            }
+        }
+        (self.shape != Shape::Single || counts == [0, 1, 0]).then_some(counts[0])
     }
 }
 
@@ -152,6 +158,15 @@ impl Builder {
         body.put_slice(&self.then);
         body.into()
     }
+}
+
+/// See [`Transaction::likely_key`](super::Transaction::likely_key).
+#[inline]
+pub(super) fn first_argument(body: &[u8]) -> Option<&[u8]> {
+    let mut words = body.strip_prefix(&[Shape::Single as u8, 0, 0, 0])?;
+    take_length(&mut words)?;
+    take_bytes(&mut words)?;
+    take_bytes(&mut words)
 }
 
 /// Appends the body of one command.

@@ -121,10 +121,8 @@ impl Transaction {
         max_value_bytes: usize,
     ) -> Result<Self, TransactionError> {
         let parts = Parts::of(&body).ok_or(TransactionError::Malformed)?;
-        let conditions = parts.check().ok_or(TransactionError::Malformed)?;
-        let mut needs = Needs { state: conditions > 0, ..Needs::default() };
-        let (mut commands, mut words) = (0, conditions);
-        for command in parts.commands() {
+        let (mut needs, mut commands, mut words) = (Needs::default(), 0, 0);
+        let conditions = parts.check(|command| {
             (commands, words) = (commands + 1, words + command.len());
             if let Some(spec) = Spec::of(command) {
                 needs.entry |= spec.access != Access::Read;
@@ -132,7 +130,9 @@ impl Transaction {
                 needs.state |= !spec.is_blind(command);
                 needs.any_key |= spec.reaches_any_key();
             }
-        }
+        });
+        let conditions = conditions.ok_or(TransactionError::Malformed)?;
+        (needs.state, words) = (needs.state || conditions > 0, words + conditions);
         let most_bytes = max_transaction_bytes(max_value_bytes);
         if commands > MAX_COMMANDS || words > MAX_WORDS || body.len() > most_bytes {
             return Err(TransactionError::TooLarge(most_bytes));
@@ -160,6 +160,13 @@ impl Transaction {
     /// Gives a transaction that only reads an entry, too. Then a repeat gets the same reply.
     pub fn log(&mut self) {
         self.needs.entry = true;
+    }
+
+    /// The first argument of a single command in database 0. It is mostly a key, and worth
+    /// prefetching.
+    #[inline]
+    pub fn likely_key(&self) -> Option<&[u8]> {
+        body::first_argument(&self.body)
     }
 
     /// The name of its command, or of its kind.

@@ -32,6 +32,10 @@ pub(super) fn take_u8(input: &mut &[u8]) -> Option<u8> {
 
 #[inline]
 pub(super) fn take_number(input: &mut &[u8]) -> Option<u64> {
+    if let [short @ ..0x80, ref rest @ ..] = **input {
+        *input = rest;
+        return Some(short.into());
+    }
     let mut number = 0;
     for place in 0..MAX_NUMBER_BYTES {
         let byte = take_u8(input)?;

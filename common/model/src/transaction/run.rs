@@ -58,7 +58,7 @@ impl Transaction {
         draft.select(parts.db);
         let holds = parts.conditions().all(|condition| condition.holds(source));
         let commands = if holds { parts.then } else { parts.otherwise };
-        let result = self.run_commands(commands, holds, &mut draft, interpreter);
+        let result = self.run_commands((commands, parts.shape), holds, &mut draft, interpreter);
         let ((keys_read, hits), work_bytes) = (draft.reads, draft.work_bytes());
         let (flushes, changes) = (0, Vec::new());
         let mut done = Done { reply: Reply::Nil, keys_read, hits, work_bytes, flushes, changes };
@@ -79,12 +79,11 @@ impl Transaction {
 
     fn run_commands(
         &self,
-        commands: Commands<'_>,
+        (commands, shape): (Commands<'_>, Shape),
         holds: bool,
         draft: &mut Draft<'_>,
         interpreter: &mut dyn Interpreter,
     ) -> Result<Reply, Aborted> {
-        let shape = self.parts().shape;
         let (mut replies, mut bytes, mut words) = (Vec::new(), 0, Vec::<Bytes>::new());
         for command in commands {
             words.clear();

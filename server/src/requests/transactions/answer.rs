@@ -88,9 +88,11 @@ impl Driver {
             return None;
         }
         // Replies tell the time that items have left, in milliseconds.
-        let (clock, context) = self.clock();
-        let time_ms = clock.estimate_ms(now, context);
-        self.keystore.see_time(time_ms);
+        if std::mem::replace(&mut self.transactions.timed_at, now.mono_us) != now.mono_us {
+            let (clock, context) = self.clock();
+            let time_ms = clock.estimate_ms(now, context);
+            self.keystore.see_time(time_ms);
+        }
         Some(job)
     }
 

@@ -32,6 +32,8 @@ pub(super) struct Transactions {
     mispredicted: Index,
     scripts: Scripts,
     pacing: Pacing,
+    /// When the keystore was last told the time for reads.
+    timed_at: Time,
     /// The buffer for encoded replies.
     reply: Vec<u8>,
     /// How many entries were outdated, and how many transactions were answered as repeats.

@@ -307,11 +307,11 @@ impl Item {
     }
 
     /// Where the key begins, and its length.
-    #[inline]
+    #[inline(always)]
     fn key_place(&self) -> (usize, usize) {
         let (bytes, at) = (self.bytes(), self.layout().extension_at());
         match bytes[1] {
-            0 => (at + Layout::EXTENSION_BYTES, number(bytes, at + 2, 2) as usize),
+            0 => (at + Layout::EXTENSION_BYTES, long_key_bytes(&bytes[at..])),
             length => (at, length.into()),
         }
     }
@@ -449,6 +449,12 @@ impl<'a> Head<'a> {
         let Head { item, index, now_ms } = *self;
         Head { item: ItemView { value, ..item }, index, now_ms }
     }
+}
+
+/// The length of the key in the last part of a header.
+#[cold]
+fn long_key_bytes(extension: &[u8]) -> usize {
+    u16::from_le_bytes([extension[2], extension[3]]).into()
 }
 
 fn bits(marks: Marks) -> u8 {

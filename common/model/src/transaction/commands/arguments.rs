@@ -5,15 +5,18 @@ use crate::operation::DATABASES;
 use crate::transaction::reply::Reply;
 
 /// The number that is written in exactly this way: no `+`, no blank, no leading zero, no `-0`.
+#[inline]
 pub fn integer(word: &[u8]) -> Option<i64> {
-    const LONGEST: usize = "-9223372036854775808".len();
-    match word {
-        b"0" => Some(0),
-        [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..] if word.len() <= LONGEST => {
-            str::from_utf8(word).ok()?.parse().ok()
-        }
-        _ => None,
-    }
+    let (sign, digits) = match word {
+        b"0" => return Some(0),
+        [b'1'..=b'9', ..] => (1, word),
+        [b'-', b'1'..=b'9', ..] => (-1, &word[1..]),
+        _ => return None,
+    };
+    digits.iter().try_fold(0_i64, |number, byte| {
+        let digit = byte.is_ascii_digit().then(|| i64::from(byte - b'0'))?;
+        number.checked_mul(10)?.checked_add(sign * digit)
+    })
 }
 
 pub(super) fn number(word: &[u8]) -> Result<i64, Reply> {
