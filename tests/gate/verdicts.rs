@@ -130,7 +130,7 @@ fn a_deadline_of_the_harness_is_repeated_once_and_listed() {
     gate.with_each(&faults, |run| run.is_green && is_repeated(run));
     gate.with_each(&["no leader always"], |run| !run.is_green && is_repeated(run));
 
-    let suite = "tests/clients/run";
+    let suite = "tests/clients/run_redis";
     for (codes, is_green) in [("75 0", true), ("75 75 0", false), ("75 1 0", false)] {
         let run = gate.run(&[("STEP", suite), ("CODES", codes)]);
         assert_eq!((run.is_green, run.times(suite), run.listed()), (is_green, 2, vec![suite]));
