@@ -234,8 +234,8 @@ fn items_that_the_cluster_evicts_do_not_count_as_copied() {
     let loaded = cluster.client("load items").expect(1);
     loaded.complains(&format!(" {} of the stored items are gone again", gone()));
 
-    // To evict other items is what a cache is for.
-    let new = format!("{{\"key\":\"new\",\"value\":\"{}\"}}\n", "v".repeat(30_000));
+    // To evict other items is what a cache is for. This one exceeds what was freed in advance.
+    let new = format!("{{\"key\":\"new\",\"value\":\"{}\"}}\n", "v".repeat(200_000));
     fs::write(cluster.cwd().join("new"), new).unwrap();
     let before = gone();
     cluster.client("load new").expect(0);
