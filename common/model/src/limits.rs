@@ -85,6 +85,29 @@ pub const REPLY_PART_BYTES: usize = 1024 * 1024;
 /// The longest page of a listing, in bytes of lines.
 pub const MAX_PAGE_BYTES: usize = 12 * 1024 * 1024;
 
+/// Default for the size of the history. That is 200,000 events with values of 100 bytes.
+pub const DEFAULT_HISTORY_BYTES: u64 = 32 * 1024 * 1024;
+
+/// The largest history. `XINFO STREAM` examines all of it in one go, and each checkpoint has it.
+pub const MAX_HISTORY_BYTES: u64 = 1024 * 1024 * 1024;
+
+/// Most items whose expiry one entry reports, in less than a tenth of a second. If more expire at
+/// once, the history begins anew, and all watchers are told that they are too old.
+pub const MAX_EXPIRIES_AT_ONCE: usize = 200_000;
+
+/// Most prefixes of one watch. Each event is compared with all of them.
+pub const MAX_WATCHED_PREFIXES: usize = 64;
+
+/// A server answers a poll after this time at the latest. So long, it may keep one whose client has
+/// left.
+pub const MAX_POLL_WAIT: Duration = Duration::from_secs(20);
+
+/// Most polls that wait at one server.
+pub const MAX_POLLS: usize = 131_072;
+
+/// Most bytes of these polls, which are mostly their prefixes.
+pub const MAX_POLLS_BYTES: usize = 64 * 1024 * 1024;
+
 /// Default for the client connections on one listener (memcached's `-c` is 1024).
 pub const DEFAULT_MAX_CONNECTIONS: usize = 4096;
 

@@ -66,6 +66,12 @@ pub struct ItemView<'a> {
 }
 
 impl ItemView<'_> {
+    /// The same fields, with an empty key and an empty value.
+    pub fn without_bytes(self) -> ItemView<'static> {
+        let ItemView { db, item_type, flags, cas, deadline_ms, marks, .. } = self;
+        ItemView { db, key: b"", item_type, flags, cas, deadline_ms, marks, value: b"" }
+    }
+
     /// Whether memcached's clients see it: a string in database 0, under a key that they can name.
     #[inline]
     pub fn is_plain(&self) -> bool {

@@ -5,6 +5,7 @@
 
 mod ids;
 mod list;
+pub mod watch;
 
 use bytes::{Bytes, BytesMut};
 
@@ -239,7 +240,9 @@ impl Request {
             Request::Write { .. } => self.touched_items() > 1,
             // The writes of a batch are all transactions, or none is.
             Request::Transaction(transaction) => {
-                transaction.form == ReplyForm::Packed || transaction.lists_keys()
+                transaction.form == ReplyForm::Packed
+                    || transaction.lists_keys()
+                    || transaction.is_watch()
             }
             Request::Get { keys: Keys::One(_), .. }
             | Request::MetaGet { .. }

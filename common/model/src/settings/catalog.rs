@@ -19,6 +19,8 @@ pub const MEMORY_LIMIT: &str = "memory-limit";
 pub const EVICT: &str = "evict";
 /// The largest value in bytes.
 pub const MAX_ITEM_SIZE: &str = "max-item-size";
+/// The size of the history for watches in bytes; 0 for none.
+pub const HISTORY_SIZE: &str = "history-size";
 /// `index` or `lease`.
 pub const READS: &str = "reads";
 /// The silence in milliseconds after which a voter is removed; 0 for never.

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use super::Scope;
 use super::effects::{Edit, Effect, Put};
 use super::reply::Reply;
-use super::source::{Aborted, Facts, Size, Source, Stored};
+use super::source::{Aborted, Facts, HistorySummary, Size, Source, Stored};
 use crate::limits::{MAX_DRAFT_BYTES, MAX_LONG_KEY_BYTES, MAX_WORK_BYTES};
-use crate::operation::{ItemType, ItemView, Marks, Stamp};
+use crate::operation::{Event, ItemType, ItemView, Marks, Stamp};
 
 /// Values from this length on are logged as a change of the old one.
 const SPLICED_FROM: usize = 256;
@@ -249,6 +249,16 @@ impl<'a> Draft<'a> {
         }
         self.charge((1 + examined) * BYTES_PER_ITEM);
         (next, examined)
+    }
+
+    /// Like [`Source::history`], in the selected database. One call is always within the limit of work.
+    pub fn history(&mut self, prefix: &[u8]) -> HistorySummary {
+        self.has_read = true;
+        let summary = self.source.history(self.db, prefix);
+        let bytes =
+            summary.examined * Event::HEADER_BYTES + summary.first.len() + summary.last.len();
+        self.charge(bytes.min(MAX_WORK_BYTES / 2));
+        summary
     }
 
     /// Counts work that takes about as long as copying so many bytes.

@@ -47,7 +47,7 @@ pub use draft::{Draft, Item};
 pub use effects::{Edit, Effect, Effects, Put};
 pub use reply::Reply;
 pub use run::{Done, OUT_OF_MEMORY, REPLY_TOO_LARGE};
-pub use source::{Aborted, Call, Facts, Interpreter, Script, Size, Source, Stored};
+pub use source::{Aborted, Call, Facts, HistorySummary, Interpreter, Script, Size, Source, Stored};
 
 /// A transaction, on its way from a client to the server that runs it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -82,6 +82,14 @@ pub struct Scope {
     pub is_read_only: bool,
 }
 
+impl Scope {
+    /// The prefix of those keys with `prefix` that the client may use. `None` if there are none.
+    pub fn narrow<'a>(&'a self, prefix: &'a [u8]) -> Option<&'a [u8]> {
+        let own = &self.prefix[..];
+        if own.starts_with(prefix) { Some(own) } else { prefix.starts_with(own).then_some(prefix) }
+    }
+}
+
 /// What the commands of a transaction need.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Needs {
@@ -93,6 +101,8 @@ pub struct Needs {
     pub interpreter: bool,
     /// Items under other keys than [`Transaction::keys`].
     pub any_key: bool,
+    /// To be alone in its transaction, as a step of a [watch](crate::request::watch).
+    pub watch: bool,
 }
 
 /// The reason why bytes are no transaction.
@@ -129,6 +139,7 @@ impl Transaction {
                 needs.interpreter |= spec.access == Access::Script;
                 needs.state |= !spec.is_blind(command);
                 needs.any_key |= spec.reaches_any_key();
+                needs.watch |= spec.is_watch() && parts.shape == Shape::Single;
             }
         });
         let conditions = conditions.ok_or(TransactionError::Malformed)?;
@@ -192,6 +203,18 @@ impl Transaction {
             words.len() == 2 && words.last().is_some_and(|it| commands::glob::check(it).is_ok())
         };
         self.needs.any_key && !self.needs.entry && self.single("keys").is_some_and(is_valid)
+    }
+
+    /// Whether it is a step of a [watch](crate::request::watch). It then has a batch of its own.
+    #[inline]
+    pub fn is_watch(&self) -> bool {
+        self.needs.watch && !self.needs.entry
+    }
+
+    /// The words of its command, if it is a step of a watch with this name.
+    #[inline]
+    pub fn watch(&self, name: &str) -> Option<Words<'_>> {
+        self.is_watch().then(|| self.single(name))?
     }
 
     /// Whether it must run at the leader although it only reads. The cursor of a `SCAN` is valid at

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::reply::Reply;
-use crate::operation::{ItemType, Stamp};
+use crate::operation::{EventId, ItemType, Stamp};
 
 /// An item of the keystore.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -55,6 +55,28 @@ pub trait Source {
 
     /// What `INFO` and its like tell.
     fn facts(&self) -> Facts;
+
+    /// The events of a prefix that the history has. It examines all events.
+    fn history(&self, _db: u8, _prefix: &[u8]) -> HistorySummary {
+        HistorySummary::default()
+    }
+}
+
+/// See [`Source::history`].
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct HistorySummary {
+    /// The oldest place after which the history has all events.
+    pub oldest: EventId,
+    /// No event is after this place.
+    pub newest: EventId,
+    /// The number of all its events.
+    pub examined: usize,
+    /// The number of the events of the prefix.
+    pub events: usize,
+    /// The first of these, encoded. Empty if there is none.
+    pub first: Bytes,
+    /// The last one.
+    pub last: Bytes,
 }
 
 /// The size of a database. Expired items count for up to half a second more.

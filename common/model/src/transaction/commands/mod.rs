@@ -23,6 +23,7 @@ mod scan;
 mod scripts;
 mod server;
 mod spec;
+mod streams;
 mod strings;
 mod table;
 #[cfg(test)]
@@ -39,6 +40,7 @@ pub use arguments::{database, integer};
 pub use errors::{NO_PERMISSION, NOT_AN_INTEGER, SYNTAX_ERROR, unknown_command, wrong_arity};
 pub use info::REDIS_VERSION;
 pub use spec::{Access, Spec};
+pub use streams::{entry_fields, stream_prefix};
 
 /// The reply of a command, or its error.
 type Answer = Result<Reply, Reply>;

@@ -48,6 +48,8 @@ pub(super) const NO_SCRIPT: u8 = 1 << 4;
 pub(super) const INTERNAL: u8 = 1 << 5;
 /// See [`Spec::has_movable_keys`].
 pub(super) const COUNTED_KEYS: u8 = 1 << 6;
+/// See [`Spec::is_watch`].
+pub(super) const WATCH: u8 = 1 << 7;
 
 /// A line in the table of commands.
 #[derive(Debug)]
@@ -103,6 +105,12 @@ impl Spec {
     /// Whether a script may call it.
     pub fn is_for_scripts(&self) -> bool {
         !self.has(NO_SCRIPT | INTERNAL)
+    }
+
+    /// Whether it is a step of a [watch](crate::request::watch).
+    #[inline]
+    pub fn is_watch(&self) -> bool {
+        self.has(WATCH)
     }
 
     /// Whether its third word says how many keys follow.

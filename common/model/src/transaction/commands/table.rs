@@ -2,9 +2,9 @@
 
 use super::spec::{
     ANY_KEY, Access, BLIND, COUNTED_KEYS, FULL_RIGHTS, INTERNAL, NO_SCRIPT, PlainRule, Rule,
-    SET_OPTIONS, ScriptRule, Spec,
+    SET_OPTIONS, ScriptRule, Spec, WATCH,
 };
-use super::{counters, expiry, hashes, info, items, keys, scan, scripts, server, strings};
+use super::{counters, expiry, hashes, info, items, keys, scan, scripts, server, streams, strings};
 
 /// The places of the first key and of the last, and the distance between two.
 type Keys = (i32, i32, i32);
@@ -96,6 +96,11 @@ pub(super) static COMMANDS: &[Spec] = &[
     read("waitaof", 4, NO_KEY, server::waitaof).with(NO_SCRIPT),
     read("info", -1, NO_KEY, info::info).with(ANY_KEY),
     family("config", CONFIG),
+    // Watches
+    read("xread", -4, NO_KEY, streams::not_alone).with(WATCH | NO_SCRIPT),
+    family("xinfo", XINFO),
+    read("changes.poll", -4, NO_KEY, streams::not_alone).with(WATCH | INTERNAL),
+    read("changes.list", -2, NO_KEY, streams::not_alone).with(WATCH | INTERNAL),
     // Whole items
     read("item.get", 2, ONE_KEY, items::get).with(INTERNAL),
     write("item.put", 6, ONE_KEY, items::put).with(INTERNAL),
@@ -108,6 +113,8 @@ const SCRIPT: &[Spec] = &[
     read("script|exists", -3, NO_KEY, scripts::exists).with(NO_SCRIPT | ANY_KEY),
     write("script|flush", -2, NO_KEY, scripts::flush).with(NO_SCRIPT | BLIND | FULL_RIGHTS),
 ];
+
+const XINFO: &[Spec] = &[read("xinfo|stream", 3, NO_KEY, streams::xinfo_stream).with(NO_SCRIPT)];
 
 const CONFIG: &[Spec] = &[read("config|get", -3, NO_KEY, info::config_get).with(NO_SCRIPT)];
 

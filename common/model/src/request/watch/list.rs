@@ -1,0 +1,77 @@
+//! The items that a watch begins with, page by page.
+//!
+//! ```text
+//! changes.list PREFIX [AFTER]
+//! ```
+
+use bytes::Bytes;
+
+use super::{MALFORMED, events_of, narrow, transaction};
+use crate::operation::Events;
+use crate::transaction::{Reply, Transaction};
+
+/// Asks for a page of the items of a prefix, of all types.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct ListItems {
+    /// The database.
+    pub db: u8,
+    /// The prefix.
+    pub prefix: Bytes,
+    /// The last key of the page before.
+    pub after: Option<Bytes>,
+}
+
+impl ListItems {
+    /// The listing that a transaction asks for, within its scope. `None` if it is none.
+    pub fn of(transaction: &Transaction) -> Option<Result<ListItems, Reply>> {
+        let mut words = transaction.watch("changes.list")?.skip(1);
+        let (prefix, after) = (words.next(), words.next().map(Bytes::copy_from_slice));
+        let prefix = prefix.filter(|_| words.next().is_none()).ok_or(MALFORMED);
+        let prefix = prefix.and_then(|prefix| narrow(prefix, &transaction.scope));
+        Some(prefix.map(|prefix| ListItems { db: transaction.parts().db, prefix, after }))
+    }
+
+    /// The transaction that asks for it.
+    ///
+    /// # Errors
+    /// The reply if the prefix is far beyond its limit.
+    pub fn transaction(&self) -> Result<Transaction, Reply> {
+        let mut words = vec![&b"changes.list"[..], &self.prefix];
+        words.extend(self.after.as_deref());
+        transaction(self.db, &words)
+    }
+}
+
+/// The answer to [`ListItems`].
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Page {
+    /// The encoded items: see [`Page::items`].
+    pub encoded: Bytes,
+    /// The items are those after this entry of the log.
+    pub revision: u64,
+    /// Whether there are items after the last one.
+    pub has_more: bool,
+}
+
+impl Page {
+    /// A `set` for each item, in the order of the keys. Their ids are the end of the page's revision.
+    pub fn items(&self) -> Events<'_> {
+        Events(&self.encoded)
+    }
+
+    /// The page as a reply.
+    pub fn into_reply(self) -> Reply {
+        let Page { encoded, revision, has_more } = self;
+        Reply::Array(vec![Reply::Bulk(encoded), Reply::count(revision), Reply::Boolean(has_more)])
+    }
+
+    /// Reads a reply. `None` if it is an error, or malformed.
+    pub fn of(reply: &Reply) -> Option<Page> {
+        let Reply::Array(parts) = reply else { return None };
+        let [items, Reply::Integer(revision), Reply::Boolean(has_more), ..] = &parts[..] else {
+            return None;
+        };
+        let (encoded, revision) = (events_of(items)?, u64::try_from(*revision).ok()?);
+        Some(Page { encoded, revision, has_more: *has_more })
+    }
+}

@@ -1,0 +1,78 @@
+//! The history as Redis's streams: `changes:PREFIX` has the events of that prefix.
+//!
+//! `XREAD` waits, so it is no part of a transaction. Its connection turns it into the polls of a
+//! [watch](crate::request::watch).
+
+use bytes::Bytes;
+
+use super::Answer;
+use super::errors::NO_PERMISSION;
+use crate::operation::{Event, EventKind, Events, ItemType};
+use crate::transaction::draft::Draft;
+use crate::transaction::hash;
+use crate::transaction::reply::Reply;
+
+/// The prefix of the items that a stream with this name tells of.
+///
+/// # Errors
+/// The reply if there is no such stream.
+pub fn stream_prefix(name: &[u8]) -> Result<&[u8], Reply> {
+    name.strip_prefix(b"changes:").ok_or(Reply::fixed_error(
+        "ERR this store has no streams but those of its changes: name one as changes:PREFIX",
+    ))
+}
+
+/// Visits the names and values in the entry of an event. A name is made of two parts.
+#[inline]
+pub fn entry_fields(event: &Event<'_>, mut visit: impl FnMut([&[u8]; 2], &[u8])) {
+    let is_hash = event.item_type == ItemType::Hash;
+    visit([b"event", b""], event.kind.name().as_bytes());
+    visit([b"key", b""], event.key);
+    visit([b"value", b""], if is_hash { b"" } else { event.value });
+    match (event.deadline_ms, event.kind) {
+        (0, EventKind::Deadline) => visit([b"deadline", b""], b"-1"),
+        (0, _) => {}
+        (ms, _) => visit([b"deadline", b""], itoa::Buffer::new().format(ms).as_bytes()),
+    }
+    if event.flags != 0 {
+        visit([b"flags", b""], itoa::Buffer::new().format(event.flags).as_bytes());
+    }
+    if is_hash {
+        visit([b"type", b""], event.item_type.name().as_bytes());
+        hash::fields(event.value).for_each(|(name, value)| visit([b"field:", name], value));
+    }
+}
+
+/// The rule of the commands of watches, if they are not alone in their transaction.
+pub(super) fn not_alone(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    Err(Reply::fixed_error("ERR XREAD cannot be a part of a transaction: send it by itself"))
+}
+
+/// `XINFO STREAM key`. The ids are those of the whole history, the entries those of the prefix.
+pub(super) fn xinfo_stream(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let prefix = draft.scope().narrow(stream_prefix(&words[2])?).ok_or(NO_PERMISSION)?;
+    let (db, summary) = (draft.db(), draft.history(prefix));
+    let id = |id: &dyn ToString| Reply::bulk(id.to_string());
+    let entry = |encoded: &[u8]| {
+        let Some(event) = Events(encoded).find_map(|it| it.for_prefix(db, prefix)) else {
+            return Reply::Nil;
+        };
+        let mut fields = Vec::new();
+        entry_fields(&event, |name, value| fields.extend([&name.concat(), value].map(Reply::bulk)));
+        Reply::Array(vec![id(&event.id), Reply::Array(fields)])
+    };
+    let first_id = Events(&summary.first).next().map(|event| event.id).unwrap_or_default();
+    let pairs = [
+        ("length", Reply::count(summary.events)),
+        ("radix-tree-keys", Reply::Integer(0)),
+        ("radix-tree-nodes", Reply::Integer(0)),
+        ("last-generated-id", id(&summary.newest)),
+        ("max-deleted-entry-id", id(&summary.oldest)),
+        ("entries-added", Reply::count(summary.events)),
+        ("recorded-first-entry-id", id(&first_id)),
+        ("groups", Reply::Integer(0)),
+        ("first-entry", entry(&summary.first)),
+        ("last-entry", entry(&summary.last)),
+    ];
+    Ok(Reply::Map(pairs.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect()))
+}
