@@ -118,7 +118,7 @@ pub fn write_to<W: Write>(
     about: &BackupMeta,
 ) -> Result<W, WriteError> {
     out.write_all(&head(about)?)?;
-    keystore_file::write_to(out, frozen, meta).map(|(out, _)| out)
+    keystore_file::write_to(out, &frozen.clone().without_history(), meta).map(|(out, _)| out)
 }
 
 /// Writes a backup to the empty `file` at the pace of a checkpoint, beside the work for clients.
@@ -133,7 +133,7 @@ pub fn write_beside_log(
     write_directly(file, |out| {
         out.write_all(&head)?;
         let mut pace = keystore_file::at_rate(CHECKPOINT_BYTES_PER_SECOND);
-        keystore_file::write_beside_log(out, frozen, meta, &mut pace).map(drop)
+        keystore_file::write_beside_log(out, frozen.without_history(), meta, &mut pace).map(drop)
     })
 }
 

@@ -15,7 +15,7 @@
 //! outdated entry, all that the leader has proposed with the same prediction are outdated, too. So
 //! the requests of a batch keep their order.
 
-use model::operation::{ItemView, Marks, NewValue, Outcome};
+use model::operation::{EventKind, ItemView, Marks, NewValue, Outcome};
 use model::transaction::{Edit, Effect, Effects, Put, Reply};
 use model::version::TRANSACTIONS;
 
@@ -70,7 +70,7 @@ impl Keystore {
     fn apply_effect(&mut self, Effect { db, key, edit }: Effect<'_>, hash: u64, cas_counter: u64) {
         match edit {
             Edit::Remove => {
-                self.remove(hash, key);
+                self.remove(EventKind::Delete, hash, key);
                 // The same transaction may have made the item.
                 self.removals.note(hash, self.applied());
             }

@@ -16,7 +16,7 @@
 
 use std::collections::BTreeMap;
 
-use model::operation::{any_packed_keys, pack_any_key};
+use model::operation::{EventKind, any_packed_keys, pack_any_key};
 use model::response::Prefetcher;
 
 use super::Keystore;
@@ -159,7 +159,7 @@ impl Keystore {
             evicted.unread += u64::from(!was_read);
             evicted.mortal += u64::from(item.deadline_ms() != 0);
             evicted.idle_s = idle_s;
-            self.remove(hash, key);
+            self.remove(EventKind::Evict, hash, key);
         }
         evicted
     }

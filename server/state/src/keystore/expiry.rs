@@ -11,6 +11,7 @@
 //!   the end of its step.
 //! - Each item has the index of the entry that stored it. If that is lower than the index of the
 //!   last flush of its database, the item is flushed.
+//! - Only the history has work for each item that expires, up to a bound (see `history/record.rs`).
 //! - Expired and flushed items stay in the table until another item takes their place, or until
 //!   [`Keystore::sweep`] removes them. Clients cannot see them, so each server may do that at its
 //!   own time.
@@ -20,7 +21,7 @@
 
 use std::sync::Arc;
 
-use model::operation::{ALL_DATABASES, EXPIRY_STEP_MS, Stamp, step_of};
+use model::operation::{ALL_DATABASES, EXPIRY_STEP_MS, EventKind, Stamp, step_of};
 use model::response::Missing;
 
 use super::Keystore;
@@ -164,6 +165,10 @@ impl Keystore {
         if clock_ms <= self.position.alive.clock_ms {
             return;
         }
+        if self.deadlines.next_ms().is_some_and(|next_ms| next_ms <= clock_ms) {
+            self.record_expiries(clock_ms);
+        }
+        self.deadlines.skip_to(clock_ms);
         self.position.alive.clock_ms = clock_ms;
         if (1..=clock_ms).contains(&self.position.flush_at_ms) {
             self.flush(0);
@@ -176,6 +181,7 @@ impl Keystore {
 
     /// Flushes all items of a database but locks.
     pub(super) fn flush(&mut self, db: u8) {
+        self.history.removed(EventKind::Flush, db, b"");
         let mut locks = Vec::new();
         if db == 0 {
             locks = self.keep_locks(b"");
@@ -191,6 +197,7 @@ impl Keystore {
 
     /// Deletes all items of database 0 whose keys begin with `prefix`, but no locks.
     pub(super) fn delete_prefix(&mut self, prefix: &[u8]) {
+        self.history.removed(EventKind::DeletePrefix, 0, prefix);
         self.keep_locks(prefix);
         let (index, swept) = (self.position.applied, self.expiry.swept);
         Arc::make_mut(&mut self.tombstones).add(prefix, index, swept);
@@ -294,6 +301,7 @@ impl Keystore {
         self.removals.note(hash, item.index());
         keep(&self.kept, item);
         self.locks.left(item);
+        self.deadlines.change(hash, item.deadline_ms(), 0);
         if let Some(digest) = &mut self.digest {
             digest.leaves(item, Sum::of(item));
         }

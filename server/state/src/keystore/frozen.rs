@@ -7,12 +7,13 @@ use bytes::Bytes;
 use model::operation::ItemView;
 use model::settings::ClusterSettings;
 
-use super::expiry::Alive;
+use super::expiry::{Alive, Hidden};
 use super::hash::KeyHasher;
+use super::history::History;
 use super::item::Item;
 use super::sessions::Sessions;
 use super::sums::Sum;
-use super::table::{Group, SHARDS_PER_GROUP, group_of};
+use super::table::{Group, SHARDS, SHARDS_PER_GROUP, group_of};
 use super::tombstones::Tombstones;
 use super::{Keystore, Position};
 
@@ -29,6 +30,7 @@ pub struct Frozen {
     /// Whether the sums are exactly those of the visible items.
     is_settled: bool,
     sessions: Sessions,
+    history: Option<History>,
     settings: Arc<ClusterSettings>,
     hasher: KeyHasher,
     kept: Kept,
@@ -48,6 +50,7 @@ impl Frozen {
             tombstones: Arc::clone(&keystore.tombstones),
             is_settled: keystore.is_settled(),
             sessions: keystore.sessions.clone(),
+            history: Some(keystore.history.clone()),
             hasher: keystore.table.hasher(),
             settings: Arc::clone(&keystore.settings),
             kept: Kept {
@@ -116,6 +119,18 @@ impl Frozen {
         self.position.alive.shows(item, &self.tombstones).then_some(item)
     }
 
+    /// The same keystore with all items that no entry has removed.
+    pub(super) fn without_hiding(mut self) -> Self {
+        self.position.alive.hidden = Hidden::default();
+        self.without_history()
+    }
+
+    /// The first shard from `at` on that may have items, or the number of shards.
+    pub(super) fn next_shard(&self, at: usize) -> usize {
+        let next = self.groups.partition_point(|(number, _)| *number < at / SHARDS_PER_GROUP);
+        self.groups.get(next).map_or(SHARDS, |(number, _)| at.max(number * SHARDS_PER_GROUP))
+    }
+
     /// The items of one of the table's shards.
     pub(super) fn shard(&self, at: usize) -> impl Iterator<Item = &Item> {
         let (alive, tombstones) = (&self.position.alive, &self.tombstones);
@@ -140,6 +155,17 @@ impl Frozen {
         &self.sessions
     }
 
+    /// The newest events, unless they were left out.
+    pub fn history(&self) -> Option<&History> {
+        self.history.as_ref()
+    }
+
+    /// The same state without its history.
+    #[must_use]
+    pub fn without_history(self) -> Self {
+        Frozen { history: None, ..self }
+    }
+
     /// The cluster's settings.
     pub fn settings(&self) -> &ClusterSettings {
         &self.settings
@@ -147,7 +173,8 @@ impl Frozen {
 
     /// The same state as the first one of a new cluster.
     pub fn for_restore(self) -> Self {
-        Frozen { settings: Arc::new(self.settings.for_restore()), ..self }
+        let settings = Arc::new(self.settings.for_restore());
+        Frozen { settings, ..self.without_history() }
     }
 
     /// The state of an embedding program's machine.

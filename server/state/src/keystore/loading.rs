@@ -1,5 +1,6 @@
 //! Builds a keystore from the items of a checkpoint.
 
+use super::deadlines::Deadlines;
 use super::expiry::Expiry;
 use super::hash::KeyHasher;
 use super::item::Item;
@@ -19,6 +20,7 @@ pub struct Restorer {
     sums: Box<Sums>,
     has_stale: bool,
     locks: Locks,
+    deadlines: Deadlines,
 }
 
 impl Restorer {
@@ -26,8 +28,8 @@ impl Restorer {
     /// of the tables.
     pub fn new(hasher: KeyHasher, expected: u64) -> Self {
         let groups = (0..GROUPS).map(|_| None).collect();
-        let (sum, sums, has_stale, locks) = Default::default();
-        Restorer { groups, hasher, expected, sum, sums, has_stale, locks }
+        let (sum, sums, has_stale, locks, deadlines) = Default::default();
+        Restorer { groups, hasher, expected, sum, sums, has_stale, locks, deadlines }
     }
 
     /// Adds an item with its cas token.
@@ -50,6 +52,7 @@ impl Restorer {
         let sum = Sum::of(&item);
         self.has_stale |= item.view().marks.stale;
         self.locks.stored(&item);
+        self.deadlines.change(hash, 0, item.deadline_ms());
         self.sum.add(sum);
         self.sums.add(item.db(), item.step_ms(), sum);
         shard.insert(hash, item, self.hasher);
@@ -64,13 +67,14 @@ impl Restorer {
         parts: impl IntoIterator<Item = Restorer>,
     ) -> Keystore {
         let mut table = Table::new(hasher);
-        let mut locks = Locks::default();
+        let (mut locks, mut deadlines) = (Locks::default(), Deadlines::default());
         let (mut sum, mut sums, mut may_be_stale) = (Sum::default(), Sums::default(), false);
         for part in parts {
             sum.add(part.sum);
             sums.merge(*part.sums);
             may_be_stale |= part.has_stale;
             locks.extend(part.locks);
+            deadlines.merge(part.deadlines);
             let groups = part.groups.into_iter().enumerate();
             for (number, shards) in groups.filter_map(|(number, group)| Some((number, group?))) {
                 table.put_group(number, shards);
@@ -79,8 +83,10 @@ impl Restorer {
         let position = Position { sum, ..position };
         let (expiry, limits) = (Expiry::restored(sums), KeystoreLimits::default());
         let removals = Removals::after(position.applied);
+        deadlines.pass(position.alive.clock_ms);
         Keystore {
             locks,
+            deadlines,
             removals,
             may_be_stale,
             ..Keystore::with(table, position, expiry, limits)

@@ -1,5 +1,5 @@
 //! Locks stay when other items are flushed or deleted by their prefix, or two clients could hold
-//! one. [`ItemView::is_lock`](model::operation::ItemView::is_lock) says which items are locks.
+//! one. [`ItemView::is_lock`] says which items are locks.
 //!
 //! A flush, like the delete of a prefix, removes the items that earlier entries have stored. So its
 //! entry first stores the locks again, with the same value, token and deadline. To everything else
@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
 
-use model::operation::LOCK_SUFFIX;
+use model::operation::{EventKind, ItemView, LOCK_SUFFIX};
 
 use super::Keystore;
 use super::item::Item;
@@ -75,9 +75,9 @@ impl Keystore {
         for key in keys {
             let hash = self.table.hash(&key);
             let Some(lock) = self.find(hash, &key).filter(|item| item.is_lock()) else { continue };
-            let (deadline_ms, marks) = (lock.deadline_ms, lock.marks);
-            self.mark(hash, &key, deadline_ms, marks);
-            kept.extend(self.find_item(hash, &key).map(|item| (deadline_ms, Sum::of(item))));
+            let lock = ItemView { key: &key, ..lock.without_bytes() };
+            self.store_again(Some(EventKind::Set), hash, lock);
+            kept.extend(self.find_item(hash, &key).map(|item| (lock.deadline_ms, Sum::of(item))));
         }
         kept
     }

@@ -16,6 +16,7 @@
 //!   number.
 //! - **Expiry, flushes and deletes of a prefix** take the same short time for any number of items
 //!   (see `expiry` and `tombstones`). Only locks outlast the last two (see `locks`).
+//! - **Each change is an event** in the [`History`], which watches read.
 //!
 //! The rules for writes are in [`model::operation`]. A transaction runs at the leader, on a [`View`]
 //! with its [`Lookahead`], and only its effects are applied here (see `effects`).
@@ -23,6 +24,7 @@
 //! `apply` ignores the memory limit. The leader asks
 //! [`Keystore::has_room`] before it proposes a write.
 
+mod deadlines;
 mod digest;
 mod effects;
 mod eviction;
@@ -30,6 +32,7 @@ mod expiry;
 pub mod format0;
 mod frozen;
 mod hash;
+mod history;
 mod index;
 mod item;
 mod limits;
@@ -56,12 +59,15 @@ mod write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use model::operation::{OpenSession, Operation, Outcome, SCRIPTS_DB, Stamp, Target, packed_keys};
+use model::operation::{
+    EventId, OpenSession, Operation, Outcome, SCRIPTS_DB, Stamp, Target, packed_keys,
+};
 use model::response::Prefetcher;
 use model::settings::ClusterSettings;
 use model::transaction::Size;
 
 use crate::command::{Action, Command};
+use deadlines::Deadlines;
 use digest::Digest;
 use eviction::Eviction;
 use expiry::{Expiry, Hidden};
@@ -78,10 +84,11 @@ pub use eviction::{Evicted, Victims};
 pub use expiry::{Alive, Reclaimed};
 pub use frozen::{Frozen, Kept};
 pub use hash::KeyHasher;
+pub use history::{Excerpt, History};
 pub use index::common_prefix;
 pub use item::ITEM_OVERHEAD_BYTES;
 pub use limits::KeystoreLimits;
-pub use listing::{Listing, Matching, Page};
+pub use listing::{ItemListing, Listing, Matching, Page};
 pub use loading::Restorer;
 pub use lookahead::Lookahead;
 pub use lookup::AsWritten;
@@ -138,6 +145,8 @@ pub struct Keystore {
     table: Table,
     position: Position,
     expiry: Expiry,
+    deadlines: Deadlines,
+    history: History,
     /// Shared with frozen keystores.
     tombstones: Arc<Tombstones>,
     locks: Locks,
@@ -188,6 +197,8 @@ impl Keystore {
             table,
             position,
             expiry,
+            deadlines: Deadlines::default(),
+            history: History::after(EventId::end_of(position.applied)),
             tombstones,
             locks: Locks::default(),
             miss_reasons: MissReasons::default(),
@@ -332,6 +343,7 @@ impl Keystore {
     pub fn advance(&mut self, index: u64) {
         assert!(index > self.position.applied, "entries are applied once, in order");
         self.position.applied = index;
+        self.history.begin(index);
         self.position.alive.hidden = Hidden::default();
     }
 
@@ -431,7 +443,8 @@ impl Keystore {
         let Some(item) = self.table.shard_mut(hash).get_mut(hash, key, hasher) else {
             return false;
         };
-        *item = item.rotten();
+        let old_ms = std::mem::replace(item, item.rotten()).deadline_ms();
+        self.deadlines.change(hash, old_ms, item.deadline_ms());
         true
     }
 

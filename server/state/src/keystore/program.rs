@@ -73,6 +73,8 @@ impl Keystore {
             program.restore(&self.program.save())?;
         }
         self.program = Part::Runs(program);
+        // It has no watchers.
+        self.limit_history(0);
         Ok(())
     }
 
@@ -81,6 +83,7 @@ impl Keystore {
     /// # Errors
     /// As [`Keystore::run`].
     pub fn succeed(&mut self, old: &mut Keystore) -> Result<(), String> {
+        self.inherit_history_limit(old);
         match std::mem::take(&mut old.program) {
             Part::Runs(program) => self.run(program),
             Part::Saved(_) => Ok(()),

@@ -1,5 +1,5 @@
-//! The cluster's settings, as a part of the replicated state. Applying an entry never depends on
-//! them.
+//! The cluster's settings, as a part of the replicated state. The result of an entry never
+//! depends on them.
 
 use std::sync::Arc;
 
@@ -18,12 +18,14 @@ impl Keystore {
     /// Takes the settings of a checkpoint.
     pub fn restore_settings(&mut self, settings: ClusterSettings) {
         self.settings = Arc::new(settings);
+        self.obey_history_size();
     }
 
     /// Applies the change in the current entry, which was checked when it was decoded.
     pub(super) fn configure(&mut self, change: &[u8]) {
         if let Ok(change) = change_of(change) {
             Arc::make_mut(&mut self.settings).apply(self.position.applied, change);
+            self.obey_history_size();
         }
     }
 

@@ -255,6 +255,12 @@ impl Shard {
         find(&self.0.table, hash, key).or_else(older)
     }
 
+    /// The newest item with this hash that `matches`.
+    pub(super) fn find(&self, hash: u64, matches: impl Fn(&Item) -> bool) -> Option<&Item> {
+        let older = || self.0.older.as_ref()?.table.find(hash, &matches);
+        self.0.table.find(hash, &matches).or_else(older)
+    }
+
     /// The place of an item. If a frozen keystore shares the item, it must be replaced.
     #[inline(always)]
     pub(super) fn get_mut(

@@ -1,7 +1,7 @@
 //! The keystore as a transaction reads it: as it is, or with a leader's [`Lookahead`].
 
 use model::operation::{ItemType, ItemView, Stamp};
-use model::transaction::{Edit, Effect, Effects, Facts, Size, Source, Stored};
+use model::transaction::{Edit, Effect, Effects, Facts, HistorySummary, Size, Source, Stored};
 
 use super::item::{ITEM_OVERHEAD_BYTES, Item};
 use super::table::SHARDS;
@@ -148,5 +148,9 @@ impl Source for View<'_> {
 
     fn facts(&self) -> Facts {
         (self.facts)()
+    }
+
+    fn history(&self, db: u8, prefix: &[u8]) -> HistorySummary {
+        self.keystore.history.summary(db, prefix)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use model::operation::{Change, ItemView, Marks, NewValue, is_plain_key};
+use model::operation::{Change, EventKind, ItemView, Marks, NewValue, is_plain_key};
 use model::response::Missing;
 
 use super::Keystore;
@@ -14,7 +14,7 @@ impl Keystore {
     pub(super) fn change(&mut self, hash: u64, key: &[u8], change: Change<'_>) {
         match change {
             Change::Keep => {}
-            Change::Remove => self.remove(hash, key),
+            Change::Remove => self.remove(EventKind::Delete, hash, key),
             Change::Mark { deadline_ms, marks } => self.mark(hash, key, deadline_ms, marks),
             Change::Put { flags, deadline_ms, marks, cas, value } => {
                 self.position.cas_counter += 1;
@@ -27,14 +27,30 @@ impl Keystore {
 
     /// Gives an item another deadline and other marks, if there is one.
     pub(super) fn mark(&mut self, hash: u64, key: &[u8], deadline_ms: u64, marks: Marks) {
-        if let Some(ItemView { db, item_type, flags, cas, .. }) = self.find(hash, key) {
-            let head = ItemView { db, key, item_type, flags, cas, deadline_ms, marks, value: b"" };
-            self.put(hash, head, NewValue::Appended(b""));
-        }
+        let Some(old) = self.find(hash, key) else { return };
+        let event = (old.deadline_ms != deadline_ms).then_some(EventKind::Deadline);
+        self.store_again(event, hash, ItemView { key, deadline_ms, marks, ..old.without_bytes() });
+    }
+
+    /// Stores an item like `item` with the value that it has.
+    pub(super) fn store_again(&mut self, event: Option<EventKind>, hash: u64, item: ItemView<'_>) {
+        self.store(event, hash, item, NewValue::Appended(b""));
     }
 
     /// Stores an item like `item` with this value.
+    #[inline]
     pub(super) fn put(&mut self, hash: u64, item: ItemView<'_>, value: NewValue<'_>) {
+        self.store(Some(EventKind::Set), hash, item, value);
+    }
+
+    fn store(
+        &mut self,
+        event: Option<EventKind>,
+        hash: u64,
+        item: ItemView<'_>,
+        value: NewValue<'_>,
+    ) {
+        let stamp = self.stamp();
         self.may_be_stale |= item.marks.stale;
         let ItemView { db, deadline_ms, .. } = item;
         let head = Head { item, index: self.position.applied, now_ms: self.now_ms() };
@@ -46,6 +62,8 @@ impl Keystore {
             let item = Item::build(&mut self.scratch, &head.with(value), b"");
             let sum = Sum::of(&item);
             self.locks.stored(&item);
+            self.deadlines.change(hash, 0, deadline_ms);
+            event.inspect(|kind| self.history.stored((*kind, head.with(value).item), stamp, false));
             shard.insert(hash, item, hasher);
             if is_plain_key(db, head.item.key) {
                 self.table.index.add(head.item.key);
@@ -54,6 +72,8 @@ impl Keystore {
         };
         let (was_alive, old_deadline_ms) = (self.position.alive.holds(item), item.deadline_ms());
         let before = Sum::of(item);
+        // This matters only if the new item has expired already.
+        let was_shown = deadline_ms != 0 && self.position.alive.shows(item, &self.tombstones);
         if let Some(digest) = &mut self.digest {
             digest.leaves(item, before);
         }
@@ -77,15 +97,24 @@ impl Keystore {
             *item = new;
         }
         self.locks.stored(item);
+        self.deadlines.change(hash, old_deadline_ms, deadline_ms);
+        if let Some(kind) = event {
+            let value = if let NewValue::Whole(value) = value { value } else { item.view().value };
+            self.history.stored((kind, head.with(value).item), stamp, was_shown);
+        }
         let after = Sum::of(item);
         self.gone(was_alive, db, old_deadline_ms, before);
         self.born(db, deadline_ms, after);
     }
 
-    pub(super) fn remove(&mut self, hash: u64, key: &[u8]) {
+    /// Removes an item. `why` is its event, if clients saw it.
+    pub(super) fn remove(&mut self, why: EventKind, hash: u64, key: &[u8]) {
         self.miss_reasons.note(hash, Missing::Absent);
         let hasher = self.table.hasher();
         if let Some(item) = self.table.shard_mut(hash).remove(hash, key, hasher) {
+            if self.position.alive.shows(&item, &self.tombstones) {
+                self.history.removed(why, item.db(), key);
+            }
             self.leave(hash, &item);
         }
     }

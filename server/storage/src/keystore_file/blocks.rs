@@ -4,13 +4,14 @@ use std::io::Read;
 use std::path::Path;
 
 use bytes::{Buf, Bytes, BytesMut};
+use model::operation::EventId;
 use model::settings::ClusterSettings;
 use state::keystore::sessions::Sessions;
-use state::keystore::{Alive, KeyHasher, Position, Sum};
+use state::keystore::{Alive, History, KeyHasher, Position, Sum};
 
 use super::{
-    BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, KeystoreFileError, MAGIC, POSITION,
-    PROGRAM, SESSIONS, SETTINGS, VERSION, digest_of,
+    BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, HISTORY, KeystoreFileError, MAGIC,
+    POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, digest_of,
 };
 use crate::format0::checkpoint as format0;
 use crate::log_file::{REJOIN, take_membership};
@@ -95,6 +96,8 @@ pub(super) struct Blocks<'a, R> {
     /// The sessions, if their block was read.
     pub(super) sessions: Option<Sessions>,
     pub(super) settings: ClusterSettings,
+    /// The pieces so far of the history.
+    pub(super) history: Option<History>,
     /// The pieces so far of a program's state.
     pub(super) program: BytesMut,
     /// `Some` if the file has format 0: the block of its sessions, which the next one completes.
@@ -103,7 +106,7 @@ pub(super) struct Blocks<'a, R> {
 
 impl<'a, R: Read> Blocks<'a, R> {
     pub(super) fn new(path: &'a Path, file: R, size: u64) -> Self {
-        let (sessions, settings, program, format0) = Default::default();
+        let (sessions, settings, history, program, format0) = Default::default();
         Blocks {
             path,
             file,
@@ -113,6 +116,7 @@ impl<'a, R: Read> Blocks<'a, R> {
             digest: 0,
             sessions,
             settings,
+            history,
             program,
             format0,
         }
@@ -144,6 +148,13 @@ impl<'a, R: Read> Blocks<'a, R> {
         }
         let uses = (block.kind == format0::USES).then_some(&block.body[..]);
         Sessions::decode(&format0::sessions(old, uses)?)
+    }
+
+    /// Takes a piece of the history, and returns whether it is valid.
+    fn restore_history(&mut self, mut body: &[u8]) -> Option<bool> {
+        let (revision, number) = (body.try_get_u64_le().ok()?, body.try_get_u32_le().ok()?);
+        let oldest = EventId { revision, number };
+        Some(self.history.get_or_insert_with(|| History::after(oldest)).restore(body))
     }
 
     /// Handles a block without items. `number` and `digest` are of the blocks before it. Returns
@@ -185,6 +196,10 @@ impl<'a, R: Read> Blocks<'a, R> {
                     settings.map_err(|_| self.damaged(&block, "these are no settings"))?;
                 Ok(None)
             }
+            HISTORY => match self.restore_history(&block.body) {
+                Some(true) => Ok(None),
+                Some(false) | None => Err(self.damaged(&block, "these are no events")),
+            },
             PROGRAM => {
                 self.program.extend_from_slice(&block.body);
                 Ok(None)

@@ -28,6 +28,9 @@
 //!           the table of `keystore/sessions/`, as described there
 //! kind 5    the state of a program that embeds the server, in pieces; none in a store
 //! kind 6    the cluster's settings as JSON, when there are any; from version 2 on
+//! kind 7    a piece of the history, from version 3 on: the oldest place after which it
+//!           has all events as revision:u64 number:u32, then events as described in
+//!           `common/model/src/operation/event.rs`; none in a backup
 //! kind 3    footer: blocks before it:u64 items:u64 contents:u64 digest:u64;
 //!           the file ends behind it
 //! ```
@@ -84,6 +87,7 @@ const FOOTER: u32 = 3;
 const SESSIONS: u32 = 4;
 const PROGRAM: u32 = 5;
 const SETTINGS: u32 = 6;
+const HISTORY: u32 = 7;
 
 /// The digest after one more block, given the first bytes of that block.
 fn digest_of(header: &[u8], before: u64) -> u64 {

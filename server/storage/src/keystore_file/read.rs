@@ -95,6 +95,9 @@ pub fn read_from<R: Read>(
         };
         let mut keystore = Restorer::finish(start.hasher, start.position, parts);
         keystore.restore_sessions(blocks.sessions.take().unwrap_or_default());
+        if let Some(history) = blocks.history.take() {
+            keystore.restore_history(history);
+        }
         keystore.restore_settings(std::mem::take(&mut blocks.settings));
         keystore.restore_program(std::mem::take(&mut blocks.program).freeze());
         let found = keystore.position().sum;

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use bytes::BufMut;
 use common::os::files::FileSystem as _;
-use state::keystore::{Frozen, Kept, encode_settings};
+use state::keystore::{Frozen, History, Kept, encode_settings};
 
 use super::{
-    BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, ITEMS, MAGIC, POSITION, PROGRAM,
-    SESSIONS, SETTINGS, VERSION, digest_of,
+    BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, HISTORY, ITEMS, MAGIC, POSITION,
+    PROGRAM, SESSIONS, SETTINGS, VERSION, digest_of,
 };
 use crate::files::{DirectWriter, Disk, write_directly};
 use crate::log_file::put_membership;
@@ -216,8 +216,11 @@ fn stream<W: Write>(
         out.end(begin)?;
     }
 
+    if let Some(history) = frozen.history().filter(|_| version >= 3) {
+        out.history(history)?;
+    }
     let (mut items, mut contents) = (0, 0u64);
-    for (number, group) in frozen.into_groups() {
+    for (number, group) in frozen.without_history().into_groups() {
         let mut begin = out.begin_items(number);
         for item in group.items() {
             if out.buffer.len() - begin >= BLOCK_BYTES {
@@ -281,6 +284,17 @@ impl<W: Write> Blocks<'_, W> {
         let begin = self.begin(ITEMS);
         self.buffer.put_u32_le(group as u32);
         begin
+    }
+
+    fn history(&mut self, history: &History) -> io::Result<()> {
+        for piece in history.pieces() {
+            let begin = self.begin(HISTORY);
+            self.buffer.put_u64_le(history.oldest().revision);
+            self.buffer.put_u32_le(history.oldest().number);
+            self.buffer.put_slice(piece);
+            self.end(begin)?;
+        }
+        Ok(())
     }
 
     fn end(&mut self, begin: usize) -> io::Result<()> {

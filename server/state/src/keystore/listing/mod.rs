@@ -8,6 +8,7 @@
 //!
 //! The index belongs to this server alone. Cursors are keys, so they are valid on all servers.
 
+mod items;
 mod matching;
 mod scan;
 mod walk;
@@ -21,6 +22,7 @@ use super::table::SHARDS;
 use scan::Scan;
 use walk::Walk;
 
+pub use items::ItemListing;
 pub use matching::Matching;
 
 /// Takes the responses that make a page.

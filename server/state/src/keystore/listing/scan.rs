@@ -15,7 +15,7 @@ use crate::keystore::table::SHARDS;
 use crate::keystore::{Frozen, Keystore, found};
 
 /// Keeping an item takes about as long as examining this many slots.
-const SLOTS_PER_KEPT: usize = 4;
+pub(super) const SLOTS_PER_KEPT: usize = 4;
 
 pub(super) struct Scan {
     frozen: Frozen,
@@ -32,7 +32,7 @@ pub(super) struct Scan {
 
 /// An item, ordered by its key.
 #[derive(Clone)]
-struct Listed(Item);
+pub(super) struct Listed(pub(super) Item);
 
 impl Ord for Listed {
     fn cmp(&self, other: &Self) -> Ordering {

@@ -1,0 +1,205 @@
+//! The history: the newest events, for watches.
+//!
+//! **Every server has the same events.** They follow from the state and the entry, like everything
+//! that `apply` does. Within an entry, the expiries come first, in the order of their deadlines
+//! (`record.rs`).
+//!
+//! **Each server decides how far back its history goes**, so the history is no part of the digest. It
+//! knows the [oldest](History::oldest) place after which it has all events, and refuses to read from
+//! before it. It is in checkpoints and snapshots, and not in backups.
+//!
+//! Events are copied into segments, which a frozen keystore shares. If they shared the items instead,
+//! no write could change an item in place.
+
+mod read;
+mod record;
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use model::limits::DEFAULT_HISTORY_BYTES;
+use model::operation::{Event, EventId, Events};
+
+pub use read::Excerpt;
+
+/// The size of a segment, unless the history is small or an event is large. A read searches the
+/// segment in which it begins.
+const SEGMENT_BYTES: usize = 32 * 1024;
+
+/// A small history has at least so many segments, because it loses a whole one at a time.
+const LEAST_SEGMENTS: u64 = 16;
+
+/// See the top of this file.
+#[derive(Clone, Debug)]
+pub struct History {
+    sealed: VecDeque<Segment>,
+    /// The events after those.
+    open: Vec<u8>,
+    /// The bytes of all segments that were ever sealed.
+    sealed_bytes: u64,
+    oldest: EventId,
+    newest: EventId,
+    /// The id of the next event.
+    next: EventId,
+    limit_bytes: u64,
+    /// The limit while the cluster has none.
+    own_limit_bytes: u64,
+}
+
+#[derive(Clone, Debug)]
+struct Segment {
+    events: Bytes,
+    last: EventId,
+    /// [`History::sealed_bytes`] with this segment.
+    end: u64,
+}
+
+impl Default for History {
+    fn default() -> Self {
+        History::after(EventId::default())
+    }
+}
+
+impl History {
+    /// An empty history that knows nothing up to this place.
+    pub fn after(oldest: EventId) -> Self {
+        // No entry has the index 0.
+        let oldest = if oldest.revision == 0 { EventId::default() } else { oldest };
+        History {
+            sealed: VecDeque::new(),
+            open: Vec::new(),
+            sealed_bytes: 0,
+            oldest,
+            newest: oldest,
+            next: EventId::default(),
+            limit_bytes: DEFAULT_HISTORY_BYTES,
+            own_limit_bytes: DEFAULT_HISTORY_BYTES,
+        }
+    }
+
+    /// The oldest place after which it has all events.
+    pub fn oldest(&self) -> EventId {
+        self.oldest
+    }
+
+    /// No event is after this place.
+    #[inline]
+    pub fn newest(&self) -> EventId {
+        self.newest
+    }
+
+    /// The size of its events. It exceeds the limit by one segment or one event at most.
+    pub fn bytes(&self) -> u64 {
+        let first = self.sealed.front().map(|first| first.end - first.events.len() as u64);
+        first.map_or(0, |first| self.sealed_bytes - first) + self.open.len() as u64
+    }
+
+    /// The limit in force, in bytes. With 0, there are no watches.
+    #[inline]
+    pub fn limit_bytes(&self) -> u64 {
+        self.limit_bytes
+    }
+
+    /// Places before this one have at least half of a full history after them.
+    pub fn at_risk_before(&self) -> EventId {
+        let old_bytes = self.sealed_bytes.saturating_sub(self.limit_bytes / 2);
+        let old = self.sealed.partition_point(|segment| segment.end <= old_bytes);
+        old.checked_sub(1).map_or(self.oldest, |last| self.sealed[last].last)
+    }
+
+    /// All events, encoded, in some pieces.
+    pub fn pieces(&self) -> impl Iterator<Item = &[u8]> {
+        self.pieces_after(EventId::default())
+    }
+
+    /// The pieces from the one on that has the first event after `place`.
+    fn pieces_after(&self, place: EventId) -> impl Iterator<Item = &[u8]> {
+        let first = self.sealed.partition_point(|segment| segment.last <= place);
+        let sealed = self.sealed.range(first..).map(|segment| &segment.events[..]);
+        sealed.chain([&self.open[..]])
+    }
+
+    /// Appends one of the [pieces](History::pieces) of a checkpoint. Returns false if these bytes are
+    /// no events that follow the others.
+    #[must_use]
+    pub fn restore(&mut self, piece: &[u8]) -> bool {
+        let mut events = Events(piece);
+        for event in events.by_ref() {
+            if event.id <= self.newest {
+                return false;
+            }
+            self.newest = event.id;
+        }
+        self.open.extend_from_slice(piece);
+        self.seal(0);
+        events.0.is_empty()
+    }
+
+    /// The next events belong to the entry at `index`.
+    #[inline]
+    pub(super) fn begin(&mut self, index: u64) {
+        self.next = EventId { revision: index, number: 0 };
+    }
+
+    /// Gives an event the next id, and adds it.
+    #[inline]
+    pub(super) fn push(&mut self, event: Event<'_>) {
+        if self.limit_bytes == 0 || self.next <= self.oldest {
+            return self.lose();
+        }
+        if event.encoded_bytes() > self.open.capacity() - self.open.len() {
+            self.make_room(event.encoded_bytes());
+        }
+        Event { id: self.next, ..event }.encode(&mut self.open);
+        self.newest = self.next;
+        self.next.number += 1;
+    }
+
+    /// An event of the current entry is not recorded. So nothing up to its end can be read.
+    pub(super) fn lose(&mut self) {
+        if self.bytes() > 0 {
+            (self.sealed, self.open) = Default::default();
+        }
+        self.oldest = self.newest.max(EventId::end_of(self.next.revision));
+        self.newest = self.oldest;
+    }
+
+    #[cold]
+    fn make_room(&mut self, bytes: usize) {
+        let usual = SEGMENT_BYTES.min((self.limit_bytes / LEAST_SEGMENTS) as usize);
+        self.seal(bytes.max(usual));
+        self.trim(bytes as u64);
+    }
+
+    /// Begins another segment, of this size.
+    fn seal(&mut self, bytes: usize) {
+        let mut events = std::mem::replace(&mut self.open, Vec::with_capacity(bytes));
+        if events.len() < events.capacity() / 8 * 7 {
+            // Only its events count for the limit.
+            events = events.as_slice().into();
+        }
+        if !events.is_empty() {
+            self.sealed_bytes += events.len() as u64;
+            let (last, end) = (self.newest, self.sealed_bytes);
+            self.sealed.push_back(Segment { events: events.into(), last, end });
+        }
+    }
+
+    /// Drops the oldest segments, until so many more bytes are within the limit.
+    fn trim(&mut self, more_bytes: u64) {
+        while self.bytes() + more_bytes > self.limit_bytes
+            && let Some(dropped) = self.sealed.pop_front()
+        {
+            self.oldest = dropped.last;
+        }
+    }
+
+    /// Obeys the cluster's limit, or else its own.
+    fn set_limit(&mut self, of_cluster: Option<u64>) {
+        self.limit_bytes = of_cluster.unwrap_or(self.own_limit_bytes);
+        if self.bytes() > self.limit_bytes {
+            self.seal(0);
+            self.trim(0);
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Reads the history for a watch.
+
+use bytes::Bytes;
+use model::limits::MAX_PAGE_BYTES;
+use model::operation::{Event, EventId, EventKind, Events};
+use model::request::watch::{Poll, TooOld};
+use model::transaction::HistorySummary;
+
+use super::History;
+use crate::keystore::Keystore;
+
+/// An excerpt ends with the transaction in which it reaches this size, in bytes.
+const ENOUGH_BYTES: usize = 128 * 1024;
+
+/// It also ends after examining so many events, in a fraction of a millisecond.
+const ENOUGH_EXAMINED: usize = 8 * 1024;
+
+/// The next events of a watch.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Excerpt {
+    /// The encoded events.
+    pub encoded: Vec<u8>,
+    /// It has all wanted events up to this place.
+    pub through: EventId,
+    /// Whether the history has no later event.
+    pub is_last: bool,
+    /// The number of examined events.
+    pub examined: usize,
+}
+
+impl History {
+    /// The events after a place.
+    ///
+    /// # Errors
+    /// Some of them are no longer there.
+    pub fn events_after(&self, place: EventId) -> Result<impl Iterator<Item = Event<'_>>, TooOld> {
+        if place < self.oldest {
+            return Err(TooOld { oldest: self.oldest });
+        }
+        let pieces = self.pieces_after(place).filter(move |_| place < self.newest);
+        Ok(pieces.flat_map(Events).skip_while(move |event| event.id <= place))
+    }
+
+    /// What `XINFO STREAM` tells.
+    pub(in crate::keystore) fn summary(&self, db: u8, prefix: &[u8]) -> HistorySummary {
+        let (oldest, newest) = (self.oldest, self.newest);
+        let mut summary = HistorySummary { oldest, newest, ..HistorySummary::default() };
+        let (mut first, mut last) = (None, None);
+        for event in self.pieces().flat_map(Events) {
+            summary.examined += 1;
+            if event.for_prefix(db, prefix).is_some() {
+                summary.events += 1;
+                (first, last) = (first.or(Some(event)), Some(event));
+            }
+        }
+        [summary.first, summary.last] = [first, last].map(|event| {
+            let mut encoded = Vec::new();
+            event.inspect(|event| event.encode(&mut encoded));
+            Bytes::from(encoded)
+        });
+        summary
+    }
+}
+
+impl Keystore {
+    /// The first events after `place` that a poll wants.
+    ///
+    /// # Errors
+    /// The history no longer has all events after that place.
+    pub fn excerpt(&self, poll: &Poll, place: EventId) -> Result<Excerpt, TooOld> {
+        let mut excerpt =
+            Excerpt { encoded: Vec::new(), through: place, is_last: false, examined: 0 };
+        let (mut count, mut is_expiry) = (0, false);
+        let most = if poll.count == 0 { u32::MAX } else { poll.count };
+        for event in self.history.events_after(place)? {
+            let Excerpt { encoded, through, examined, .. } = &mut excerpt;
+            let is_between = event.id.revision > through.revision;
+            if is_between {
+                *through = EventId::end_of(event.id.revision - 1);
+            }
+            let has_enough =
+                count >= most || encoded.len() >= ENOUGH_BYTES || *examined >= ENOUGH_EXAMINED;
+            // Expiries belong to no transaction.
+            if has_enough && (is_between || is_expiry) {
+                return Ok(excerpt);
+            }
+            if poll.matches(event) {
+                if count > 0 && encoded.len() + event.encoded_bytes() > MAX_PAGE_BYTES {
+                    return Ok(excerpt);
+                }
+                event.encode(encoded);
+                count += 1;
+            }
+            (*through, is_expiry) = (event.id, event.kind == EventKind::Expire);
+            *examined += 1;
+        }
+        Ok(Excerpt { through: place.max(self.history_end()), is_last: true, ..excerpt })
+    }
+
+    /// The place after the last entry that is applied.
+    pub fn history_end(&self) -> EventId {
+        debug_assert!(!self.is_begun, "the entry may have more events");
+        EventId::end_of(self.applied())
+    }
+}
