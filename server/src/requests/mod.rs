@@ -8,6 +8,7 @@
 //! | `admission/` | limits and obstacles that refuse a request |
 //! | `proposals.rs`, `reads/`, `forwarding.rs` | batches that wait: for the log, a read index, the leader |
 //! | `transactions/` | the leader runs commands and scripts, and proposes their effects |
+//! | `watches/` | polls that wait for events |
 //! | `apply/`, `answer.rs` | committed entries and snapshots reach the state; replies |
 //! | `time/` | the cluster's time, and expiry |
 //! | `cluster/` | the leader, the members, their versions, the settings |
@@ -78,6 +79,7 @@ mod status;
 mod tests;
 mod time;
 mod transactions;
+mod watches;
 
 use std::time::Duration;
 
@@ -102,6 +104,7 @@ use status::stats::Telemetry;
 use time::Clock;
 use time::expiry::Expiry;
 use transactions::Transactions;
+use watches::Watches;
 
 pub use actions::Actions;
 pub use apply::integrity::{DigestReport, IntegrityFailure, IntegrityOptions};
@@ -151,6 +154,8 @@ pub struct Driver {
     /// Batches that wait for a leader, or for its answer.
     forwarding: Forwarding,
     transactions: Transactions,
+    /// Polls that wait for events.
+    watches: Watches,
     obstacles: Obstacles,
     admission: Admission,
     versions: Versions,
@@ -174,6 +179,7 @@ impl Driver {
             reads: Reads::default(),
             forwarding: Forwarding::new(&process),
             transactions: Transactions::default(),
+            watches: Watches::default(),
             obstacles: Obstacles::default(),
             admission: Admission::default(),
             versions: Versions::new(process.newest),
@@ -228,6 +234,7 @@ impl Driver {
             // Without a candidate this fails, and the others elect after their timeout.
             let _ = self.transfer(now, None, HandOver::Stop);
         }
+        self.give_back_watches(now);
         for job in self.forwarding.parked.take_all() {
             job.give_up(Refusal::ShuttingDown);
         }
@@ -248,7 +255,8 @@ impl Driver {
         if self.has_more_to_apply() {
             return 0;
         }
-        let waits_until = self.transactions.next().unwrap_or(Time::MAX);
+        let waits = [self.transactions.next(), self.watches.next(), self.expiry.next_report()];
+        let waits_until = waits.into_iter().flatten().min().unwrap_or(Time::MAX);
         self.node.next_deadline().min(self.next_piece()).min(waits_until)
     }
 

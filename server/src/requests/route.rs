@@ -67,7 +67,7 @@ impl Driver {
 
     /// Whether this server can serve reads soon. Without a writable log, no new term becomes
     /// durable, so no read can be confirmed in it. A snapshot may take minutes to arrive.
-    fn can_read(&self) -> bool {
+    pub(super) fn can_read(&self) -> bool {
         self.obstacles.to_writes().is_none() && !self.node.awaits_snapshot()
     }
 
@@ -331,6 +331,7 @@ impl Driver {
         for job in reads {
             self.ended(now, job, Ended::NotExecuted);
         }
+        self.give_back_watches(now);
         std::mem::take(&mut self.forwarding.refused)
     }
 }

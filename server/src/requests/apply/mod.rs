@@ -57,6 +57,8 @@ impl Driver {
         while let Some(jobs) = self.reads.take_confirmed(self.keystore.applied()) {
             self.answer_confirmed(now, jobs);
         }
+        self.serve_watches(now);
+        self.report_expiries(now);
         self.telemetry.process.counters.set_replaced_bytes(self.keystore.replaced_bytes());
     }
 
@@ -81,6 +83,7 @@ impl Driver {
             let Some(job) = jobs.pop_front() else { return };
             prefetched = prefetched.saturating_sub(job.keys_to_read().count());
             let Some(job) = self.mind_deadlines(now, job) else { continue };
+            let Some(job) = self.watches.take(now, job) else { continue };
             let Some(job) = self.reads.lists.take(job, &self.keystore) else { continue };
             let Some(mut job) = self.pace_reads(now, job) else { continue };
             if self.claim_stale(&mut job) {

@@ -21,6 +21,7 @@ impl Driver {
         for job in self.reads.lists.take_all() {
             self.ended(now, job, Ended::NotExecuted);
         }
+        self.give_back_watches(now);
         let mut empty = Keystore::new(self.keystore.limits());
         // A program keeps its own state until it gets that of the snapshot.
         empty.succeed(&mut self.keystore).ok()?;

@@ -49,6 +49,11 @@ impl Driver {
         !self.versions.may_share(peer, SINCE_VERSION)
     }
 
+    /// Sets the size of the history for the case that the cluster has no such setting.
+    pub fn limit_history(&mut self, bytes: u64) {
+        self.keystore.limit_history(bytes);
+    }
+
     /// Obeys these settings from now on.
     pub fn set_rules(&mut self, limits: KeystoreLimits, lease_reads: bool) {
         self.keystore.set_limits(limits);

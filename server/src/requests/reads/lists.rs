@@ -5,12 +5,13 @@
 //! index is freed when nobody lists any more.
 
 use common::port::Batch;
+use model::request::watch::ListItems;
 use model::request::{List, Request};
 use model::response::Response;
-use model::transaction::Transaction;
 use model::transaction::commands::glob;
+use model::transaction::{Reply, Transaction};
 use raft::Time;
-use state::keystore::{Keystore, Listing, Matching, Page, common_prefix};
+use state::keystore::{ItemListing, Keystore, Listing, Matching, Page, common_prefix};
 
 use crate::requests::Now;
 use crate::requests::job::{Job, Jobs};
@@ -47,14 +48,18 @@ pub(crate) struct Lists {
     needed: Option<Vec<u8>>,
 }
 
-/// The progress of a listing, or of a `KEYS`.
+/// The progress of a listing, of a `KEYS`, or of the items for a watch.
 enum Way {
     Page(Box<Listing>),
     Keys(Box<Matching>),
+    Items(Result<Box<ItemListing>, Reply>),
 }
 
 impl Way {
     fn new(job: &Job, keystore: &Keystore) -> Option<Self> {
+        if let Some(items) = items_of(job) {
+            return Some(Way::Items(items.map(|it| Box::new(ItemListing::new(keystore, it)))));
+        }
         match keys_of(job) {
             Some(keys) => Some(Way::Keys(Box::new(Matching::new(keystore, keys.parts().db)))),
             None => Some(Way::Page(Box::new(Listing::new(keystore, list_of(job)?.clone())))),
@@ -63,19 +68,21 @@ impl Way {
 
     /// Does a piece. Returns whether the batch is answered.
     fn go_on(&mut self, job: &mut Job, keystore: &mut Keystore) -> bool {
-        let matching = match self {
+        let reply = match self {
             Way::Page(listing) => {
                 return listing.go_on(keystore, SLOTS, &mut PageOf(&mut job.batch));
             }
-            Way::Keys(matching) => matching,
+            Way::Keys(matching) => keys_of(job).and_then(|keys| {
+                let pattern = keys.single("keys")?.last()?;
+                matching.go_on(SLOTS, |key| {
+                    let is_match =
+                        key.starts_with(&keys.scope.prefix) && glob::matches(pattern, key);
+                    (is_match, pattern.len() * key.len() / STEPS_PER_SLOT)
+                })
+            }),
+            Way::Items(Ok(listing)) => listing.go_on(SLOTS).map(|page| page.into_reply()),
+            Way::Items(Err(error)) => Some(error.clone()),
         };
-        let reply = keys_of(job).and_then(|keys| {
-            let pattern = keys.single("keys")?.last()?;
-            matching.go_on(SLOTS, |key| {
-                let is_match = key.starts_with(&keys.scope.prefix) && glob::matches(pattern, key);
-                (is_match, pattern.len() * key.len() / STEPS_PER_SLOT)
-            })
-        });
         reply.map(|reply| job.batch.responder(0).send(Response::Replied(&reply))).is_some()
     }
 }
@@ -84,6 +91,12 @@ impl Way {
 fn keys_of(job: &Job) -> Option<&Transaction> {
     let [Request::Transaction(transaction)] = &job.batch.requests[..] else { return None };
     transaction.lists_keys().then_some(transaction)
+}
+
+#[inline]
+fn items_of(job: &Job) -> Option<Result<ListItems, Reply>> {
+    let [Request::Transaction(transaction)] = &job.batch.requests[..] else { return None };
+    ListItems::of(transaction)
 }
 
 fn list_of(job: &Job) -> Option<&List> {
@@ -118,7 +131,10 @@ impl Lists {
     /// keystore.
     pub(crate) fn take(&mut self, job: Box<Job>, keystore: &Keystore) -> Option<Box<Job>> {
         let is_large = || keystore.len().saturating_add(keystore.dead()) > SLOTS as u64;
-        if list_of(&job).is_none() && !(keys_of(&job).is_some() && is_large()) {
+        if list_of(&job).is_none()
+            && items_of(&job).is_none()
+            && !(keys_of(&job).is_some() && is_large())
+        {
             return Some(job);
         }
         self.waiting.push_back(job);

@@ -1,0 +1,247 @@
+//! Answers the polls of watches from the history. `model::request::watch` has the idea.
+//!
+//! ```text
+//! confirmed like a read --> ready --> reads the history --> answered
+//!                             ^              | no event so far
+//!                             |              v
+//!                             +--------- waiting
+//!          an event of its prefix; its time is up; its place is at risk; another leader
+//! ```
+//!
+//! **Invariant.** No event up to [`Watches::seen`] concerns a poll that waits. So a poll goes on from
+//! there, and waiting costs nothing for each poll.
+//!
+//! A poll is answered before its place is too old, even without an event. If this server fails, the
+//! forwarder sends the same poll to another one, which must still have that place.
+
+mod waiting;
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use common::cluster::forward::Ended;
+use common::port::Batch;
+use model::limits::{MAX_POLLS, MAX_POLLS_BYTES};
+use model::operation::EventId;
+use model::refusal::Refusal;
+use model::request::Request;
+use model::request::watch::{Poll, Polled};
+use model::response::Response;
+use model::transaction::Reply;
+use raft::{Index, NodeId, Time};
+use state::keystore::{Excerpt, Keystore};
+
+use super::job::{Job, Jobs};
+use super::{Driver, Now};
+use waiting::Waiting;
+
+/// The work of one turn, as bytes that could be copied in that time. It is a fraction of a
+/// millisecond, so that watchers delay no write for longer.
+const TURN_BYTES: usize = 512 * 1024;
+
+/// An answer, and examining an event, take about as long as copying so many bytes.
+const ANSWER_BYTES: usize = 4 * 1024;
+const EXAMINED_BYTES: usize = 32;
+
+/// A follower with polls asks for the commit index if it has not learned it after this time, in
+/// microseconds. Otherwise the last write before a pause would wait for the next heartbeat.
+const ASKS_AFTER_US: Time = 500;
+
+const NO_HISTORY: Reply = Reply::fixed_error(
+    "ERR this cluster keeps no history for watches: raise the setting history-size",
+);
+
+/// A poll with its progress.
+struct Watch {
+    job: Box<Job>,
+    poll: Poll,
+    /// No event up to this place is left to deliver.
+    place: EventId,
+    /// It waits no longer than until then.
+    until: Time,
+}
+
+/// The polls at this server.
+#[derive(Default)]
+pub(super) struct Watches {
+    ready: VecDeque<Watch>,
+    waiting: Waiting,
+    /// The size of all of them.
+    bytes: usize,
+    /// See the top of this file.
+    seen: EventId,
+    /// The leader that the waiting polls rely on, and whether this server could follow it.
+    source: (Option<NodeId>, bool),
+    /// The commit index of a follower with later entries, when it asks next, and the pause before.
+    lagging: Option<(Index, Time, Time)>,
+}
+
+impl Watches {
+    /// The number of polls.
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.ready.len() + self.waiting.len()
+    }
+
+    /// When there is something to do, apart from new events.
+    #[inline]
+    pub(super) fn next(&self) -> Option<Time> {
+        let asks_at = self.lagging.map(|(_, at, _)| at);
+        let waiting = || self.waiting.next_time().into_iter().chain(asks_at).min();
+        if self.ready.is_empty() { waiting() } else { Some(0) }
+    }
+
+    /// Takes a batch of confirmed reads if it is a poll.
+    #[inline]
+    pub(super) fn take(&mut self, now: Now, mut job: Box<Job>) -> Option<Box<Job>> {
+        let [Request::Transaction(transaction)] = &job.batch.requests[..] else { return Some(job) };
+        match Poll::of(transaction) {
+            None => return Some(job),
+            Some(Err(error)) => answer(job, &error),
+            Some(Ok(_)) if self.len() >= MAX_POLLS || self.bytes > MAX_POLLS_BYTES => {
+                job.give_up(Refusal::Busy);
+            }
+            Some(Ok(poll)) => {
+                job.batch.bytes = job.batch.bytes.max(transaction.body().len());
+                self.bytes += job.batch.bytes;
+                let wait_us = if poll.prefixes.is_empty() { 0 } else { poll.wait.as_micros() };
+                let (place, until) = (poll.after, now.mono_us + wait_us as Time);
+                self.ready.push_back(Watch { job, poll, place, until });
+            }
+        }
+        None
+    }
+
+    /// Takes out all batches, unanswered.
+    pub(super) fn take_all(&mut self) -> Jobs {
+        let Watches { ready, mut waiting, .. } = std::mem::take(self);
+        let all = ready.into_iter().chain(std::iter::from_fn(|| waiting.take_any()));
+        all.map(|watch| watch.job).collect()
+    }
+
+    /// Makes a poll ready for which no event up to `place` is left.
+    fn wake(&mut self, watch: Watch, place: EventId) {
+        self.ready.push_back(Watch { place: watch.place.max(place), ..watch });
+    }
+
+    /// Has all polls answered that wait.
+    fn wake_all(&mut self) {
+        while let Some(watch) = self.waiting.take_any() {
+            self.wake(Watch { until: 0, ..watch }, self.seen);
+        }
+    }
+
+    /// Wakes the polls that the new events concern.
+    fn see(&mut self, keystore: &Keystore) {
+        let history = keystore.history();
+        if self.waiting.len() > 0 {
+            let Ok(events) = history.events_after(self.seen) else { return self.wake_all() };
+            for event in events {
+                while let Some(watch) = self.waiting.take_concerned(event) {
+                    self.wake(watch, self.seen);
+                }
+                if self.waiting.len() == 0 {
+                    return;
+                }
+                self.seen = event.id;
+            }
+        }
+    }
+
+    /// Answers a poll that is ready, or lets it wait. Returns the work in bytes.
+    fn go_on(&mut self, now: Now, watch: Watch, keystore: &Keystore, cluster: &Bytes) -> usize {
+        let Watch { poll, place, until, .. } = &watch;
+        let (history, end) = (keystore.history(), keystore.history_end());
+        let place = if poll.prefixes.is_empty() { end } else { *place };
+        let (reply, work) = match keystore.excerpt(poll, place) {
+            _ if history.limit_bytes() == 0 => (NO_HISTORY, 0),
+            Err(too_old) => (too_old.reply(), 0),
+            Ok(Excerpt { encoded, through, is_last, examined }) => {
+                let at_risk_before = history.at_risk_before();
+                let work = examined * EXAMINED_BYTES + 2 * encoded.len();
+                let is_safe = poll.after >= at_risk_before;
+                if encoded.is_empty() && is_last && is_safe && now.mono_us < *until {
+                    self.waiting.insert(Watch { place: through, ..watch });
+                    return work + ANSWER_BYTES / 4;
+                }
+                let (encoded, is_current, cluster) = (encoded.into(), is_last, cluster.clone());
+                (
+                    Polled { encoded, through, is_current, at_risk_before, cluster }.into_reply(),
+                    work,
+                )
+            }
+        };
+        self.bytes -= watch.job.batch.bytes;
+        answer(watch.job, &reply);
+        work + ANSWER_BYTES
+    }
+}
+
+fn answer(mut job: Box<Job>, reply: &Reply) {
+    job.batch.responder(0).send(Response::Replied(reply));
+    job.finish();
+}
+
+impl Driver {
+    /// Answers polls, as many as one turn has time for.
+    #[inline]
+    pub(super) fn serve_watches(&mut self, now: Now) {
+        if self.watches.len() > 0 {
+            self.serve_polls(now);
+        } else {
+            self.watches.lagging = None;
+        }
+    }
+
+    fn serve_polls(&mut self, now: Now) {
+        let source = (self.node.leader(), self.can_read());
+        let Driver { watches, keystore, telemetry, .. } = self;
+        watches.see(keystore);
+        watches.seen = keystore.history_end();
+        // Their next polls find the way to a server that has the news.
+        if std::mem::replace(&mut watches.source, source) != source {
+            watches.wake_all();
+        }
+        let at_risk_before = keystore.history().at_risk_before();
+        while let Some(watch) = watches.waiting.take_due(now.mono_us, at_risk_before) {
+            watches.wake(watch, watches.seen);
+        }
+        let (mut work, mut cluster) = (0, None);
+        while work < TURN_BYTES
+            && let Some(watch) = watches.ready.pop_front()
+        {
+            let cluster =
+                cluster.get_or_insert_with(|| telemetry.process.cluster.to_string().into());
+            work += watches.go_on(now, watch, keystore, cluster);
+        }
+        self.keep_up(now);
+    }
+
+    /// Lets a follower with waiting polls learn soon that its last entries are committed. A read
+    /// tells it. Each further one for the same commit index waits twice as long.
+    fn keep_up(&mut self, now: Now) {
+        let (commit, watches) = (self.node.commit(), &mut self.watches);
+        let follows = self.node.leader().is_some() && !self.node.is_leader();
+        if !follows || watches.waiting.len() == 0 || self.node.last_index() <= commit {
+            watches.lagging = None;
+            return;
+        }
+        match watches.lagging.filter(|(known, ..)| *known == commit) {
+            None => watches.lagging = Some((commit, now.mono_us + ASKS_AFTER_US, ASKS_AFTER_US)),
+            Some((_, at, pause)) if at <= now.mono_us => {
+                let pause = pause.saturating_mul(2);
+                watches.lagging = Some((commit, now.mono_us.saturating_add(pause), pause));
+                self.handle_client(now, Batch::unheard(Vec::new()));
+                self.reads.ask(now, &mut self.node);
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// Gives all polls back to their senders, which ask again.
+    pub(super) fn give_back_watches(&mut self, now: Now) {
+        for job in self.watches.take_all() {
+            self.ended(now, job, Ended::NotExecuted);
+        }
+    }
+}
