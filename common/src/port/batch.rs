@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use model::limits::{LATE_CHANCE, LIST_DEADLINE, MAX_BATCH_BYTES, REQUEST_DEADLINE};
 use model::refusal::Refusal;
+use model::request::watch::Poll;
 use model::request::{Left, Request, WriteIds};
 
 use super::slow_log::Waits;
@@ -166,9 +167,15 @@ impl Batch {
     /// Otherwise, each batch of a deep pipeline could wait in vain for the full time, one after the
     /// other.
     pub fn time_left(&self) -> Duration {
-        let is_listing = matches!(self.requests[..], [Request::List(_)])
-            || matches!(&self.requests[..], [Request::Transaction(only)] if only.lists_keys());
-        let deadline = if is_listing { LIST_DEADLINE } else { self.answer_within };
+        let deadline = match &self.requests[..] {
+            [Request::List(_)] => LIST_DEADLINE,
+            [Request::Transaction(only)] if only.is_watch() => match Poll::of(only) {
+                Some(poll) => self.answer_within + poll.map_or(Duration::ZERO, |poll| poll.wait),
+                None => LIST_DEADLINE,
+            },
+            [Request::Transaction(only)] if only.lists_keys() => LIST_DEADLINE,
+            _ => self.answer_within,
+        };
         deadline.saturating_sub(self.waited)
     }
 

@@ -21,6 +21,7 @@ use super::framed::Framed;
 use super::large_requests::LargeRequests;
 use super::reply_side::ReplySide;
 use super::request_side::RequestSide;
+use super::watch::{self, LookedAt, Watcher};
 use super::{ClientAddress, KEEP_BYTES, PortConfig, Service};
 use crate::protocol::{BatchEnd, Codec, Login, Notice, Parsed, Protocol};
 use crate::telemetry::{audit, log_levels};
@@ -51,6 +52,7 @@ pub(super) struct Connection<C> {
     is_confirmed: bool,
     /// The batch refuses a password only because these settings, with their users, are not known.
     awaits_users: bool,
+    looked_at: LookedAt,
 }
 
 /// A request that does not belong to the batch before it.
@@ -104,6 +106,7 @@ impl<C: Codec> Connection<C> {
             ends_process: false,
             is_confirmed: false,
             awaits_users: false,
+            looked_at: None,
         }
     }
 
@@ -133,7 +136,15 @@ impl<C: Codec> Connection<C> {
                 if !self.is_confirmed && self.await_settings(&ends).await.is_break() {
                     return;
                 }
-                match self.exchange(next, bytes, shutdown.as_mut(), &mut stopped).await {
+                let is_watch = |only: &Request| only.transaction().is_some_and(|it| it.is_watch());
+                let answered = match &self.requests[..] {
+                    // Few connections watch, so the others do not have the memory for it.
+                    [only] if is_watch(only) && self.is_confirmed => {
+                        Box::pin(self.watch(shutdown.as_mut())).await
+                    }
+                    _ => self.exchange(next, bytes, shutdown.as_mut(), &mut stopped).await,
+                };
+                match answered {
                     Ok(true) => {}
                     Ok(false) | Err(_) => return,
                 }
@@ -386,6 +397,32 @@ impl<C: Codec> Connection<C> {
             self.client.read_at = None;
             (requests, is_second_half, waited) = (rest.requests, rest.is_halved, Duration::ZERO);
         }
+    }
+
+    /// Answers the only request of the batch, a step of a watch. Returns false if the client has
+    /// left meanwhile, or the port is shut down.
+    async fn watch(
+        &mut self,
+        shutdown: Pin<&mut WaitForCancellationFuture<'_>>,
+    ) -> io::Result<bool> {
+        let Some(Request::Transaction(transaction)) = self.requests.pop() else { return Ok(true) };
+        drop(self.client.answered(&self.codec));
+        let (service, answer_within) = (&*self.service, self.config.answer_within);
+        let watcher = Watcher { service, answer_within, looked_at: &mut self.looked_at };
+        let mut out = tokio::select! {
+            biased;
+            out = watcher.answer(&transaction) => out,
+            has_left = self.client.read_on(&self.codec, shutdown), if watch::may_wait(&transaction) => {
+                if has_left {
+                    return Ok(false);
+                }
+                watch::encode(&transaction, &Err(Refusal::Busy))
+            }
+        };
+        self.client.read_at = None;
+        self.config.counters.failed(C::count_refusals(&out));
+        self.link.write_all(&mut out, self.config.counters.replaced_bytes(), &self.large).await?;
+        Ok(true)
     }
 
     /// The one who gets the next part of a batch back, after `earlier` requests were answered.

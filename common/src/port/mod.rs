@@ -59,6 +59,7 @@ mod slow_log;
 pub mod stats;
 mod unix_socket;
 pub mod usage;
+mod watch;
 
 #[cfg(test)]
 mod tests;

@@ -155,6 +155,22 @@ impl RequestSide {
         slow.wait(|| held, is_short, self.read_unless_idle(codec, shutdown)).await?
     }
 
+    /// Reads while a request waits, to notice that its client leaves. Returns true then, and if the
+    /// port is shut down. Returns false once much input waits behind that request.
+    pub(super) async fn read_on(
+        &mut self,
+        codec: &impl Codec,
+        mut shutdown: Pin<&mut WaitForCancellationFuture<'_>>,
+    ) -> bool {
+        while self.input.len() < KEEP_BYTES {
+            match self.read_some(codec, shutdown.as_mut()).await {
+                Ok(0) | Err(_) => return true,
+                Ok(bytes) => self.counters.read(bytes),
+            }
+        }
+        false
+    }
+
     /// When the client had last sent another [`KEEP_BYTES`] of a request. The time for all of
     /// it also depends on how busy this process is.
     fn since_progress(&mut self, bytes: usize) -> Instant {

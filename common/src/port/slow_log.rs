@@ -148,6 +148,11 @@ impl SlowLog {
 
     /// Logs a batch that [is slow](Self::is_slow).
     pub fn batch(&self, sender: Sender, requests: &[Request], waits: &Waits, took: Duration) {
+        // A poll waits on purpose.
+        if matches!(requests, [Request::Transaction(only)] if only.watch("changes.poll").is_some())
+        {
+            return;
+        }
         // Writes take the longest, and the rest of the batch waits for them.
         let shown = requests.iter().find(|request| request.is_write()).or(requests.first());
         let (Some(shown), Some(left_out)) = (shown, self.admit()) else { return };

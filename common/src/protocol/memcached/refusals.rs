@@ -7,6 +7,7 @@
 //! asked.
 
 use model::refusal::Refusal;
+use model::transaction::Reply;
 
 /// The beginning of the lines with these errors.
 pub(super) const SERVER_ERROR: &[u8] = b"SERVER_ERROR ";
@@ -70,6 +71,17 @@ pub fn result_of_write(reply: &[u8]) -> Result<(), Refusal> {
         b"STORED\r\n" | b"OK\r\n" => Ok(()),
         other => Err(refusal_of_line(other.trim_ascii_end()).unwrap_or(Refusal::OutcomeUnknown)),
     }
+}
+
+/// Reads the reply to one `txn`.
+///
+/// # Errors
+/// As [`result_of_write`].
+pub fn result_of_transaction(reply: &[u8]) -> Result<Reply, Refusal> {
+    let block = reply.strip_prefix(b"TXN ").and_then(|rest| {
+        Reply::decode(rest[memchr::memchr(b'\n', rest)? + 1..].strip_suffix(b"\r\n")?)
+    });
+    block.ok_or_else(|| refusal_of_line(reply.trim_ascii_end()).unwrap_or(Refusal::OutcomeUnknown))
 }
 
 #[cfg(test)]

@@ -120,7 +120,7 @@ fn put_line(kind: u8, line: &[u8], out: &mut BytesMut) {
 }
 
 #[inline]
-fn put_number(kind: u8, number: impl itoa::Integer, out: &mut BytesMut) {
+pub(super) fn put_number(kind: u8, number: impl itoa::Integer, out: &mut BytesMut) {
     out.put_u8(kind);
     out.put_slice(itoa::Buffer::new().format(number).as_bytes());
     out.put_slice(b"\r\n");

@@ -18,6 +18,7 @@
 //! | `table` | the commands of a connection, and `COMMAND` |
 //! | `codec`, `dispatch` | words to requests |
 //! | `profile`, `login`, `multi` | what a connection keeps |
+//! | `xread` | the streams of watches |
 //! | `encode`, `scan` | replies to bytes, and what the connection reads in these |
 //!
 //! Source: Redis 7.2, compared with a running server.
@@ -33,12 +34,14 @@ mod parse;
 mod profile;
 mod scan;
 mod table;
+mod xread;
 
 #[cfg(test)]
 mod tests;
 
 pub(crate) use detect::{ARRAY, is_resp};
 pub use dispatch::Resp;
+pub(crate) use xread::Xread;
 
 /// The answer to a connection above the limit. Clients know this text, and connect again.
 pub(crate) const TOO_MANY_CONNECTIONS: &str = "-ERR max number of clients reached";
