@@ -9,7 +9,7 @@ use common::cluster::control::{MemberRecord, Role, Waiting};
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
 use common::os::dns::Remote;
 use common::port::PortOptions;
-use model::limits::DEFAULT_MAX_VALUE_BYTES;
+use model::limits::{DEFAULT_HISTORY_BYTES, DEFAULT_MAX_VALUE_BYTES};
 use model::settings::Options;
 use storage::log_file::LogOptions;
 
@@ -55,6 +55,8 @@ pub struct ServerConfig {
     pub memory_bytes: Option<u64>,
     /// Instead of refusing stores, a leader evicts items.
     pub evicts: bool,
+    /// The size of the history for watches, in bytes. Zero: there are no watches.
+    pub history_bytes: u64,
     /// Scheduled backups. `None`: this server writes none.
     pub backups: Option<BackupPlan>,
     /// The options that were given, of those that are settings of the cluster. The fields above
@@ -110,6 +112,7 @@ impl ServerConfig {
             keep_log: false,
             memory_bytes: None,
             evicts: false,
+            history_bytes: DEFAULT_HISTORY_BYTES,
             backups: None,
             options: Options::new(),
             clients: PortOptions::default(),

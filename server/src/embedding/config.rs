@@ -57,6 +57,7 @@ impl ReplicaConfig {
             checkpoint_after_bytes: u64::MAX,
             // There are no clients.
             max_value_bytes: 0,
+            history_bytes: 0,
             ..ServerConfig::new(&id.to_string(), &self.dir, PathBuf::new())
         }
     }

@@ -59,12 +59,13 @@ const fn setting(name: &'static str, default: &'static str, unit: Unit) -> Setti
 }
 
 /// All settings, in the order in which they are shown.
-pub const ALL: [Setting; 12] = [
+pub const ALL: [Setting; 13] = [
     setting(AUTH_FILE, "", Unit::Users),
     setting(REQUIRE_TLS, "false", Unit::Text),
     setting(MEMORY_LIMIT, "0", Unit::Bytes),
     setting(EVICT, "none", Unit::Text),
     setting(MAX_ITEM_SIZE, "1048576", Unit::Bytes),
+    setting(HISTORY_SIZE, "33554432", Unit::Bytes),
     setting(READS, "index", Unit::Text),
     setting(DEAD_AFTER, "30000", Unit::Milliseconds),
     setting(BACKUP_TO, "", Unit::Text),

@@ -100,7 +100,9 @@ impl Xread {
                 }
                 _ if names.len() == 1 => Start::List,
                 _ => {
-                    return Err(Reply::fixed_error("ERR the id 'list' is for one stream at a time"));
+                    return Err(Reply::fixed_error(
+                        "ERR the id 'list' is for one stream at a time",
+                    ));
                 }
             };
             read.streams.push(Stream { name: Bytes::copy_from_slice(name), prefix, start });

@@ -216,6 +216,7 @@ pub(crate) fn read(
     };
     let (memory_bytes, evicts) = (config.memory_bytes, config.evicts);
     keystore.set_limits(KeystoreLimits { memory_bytes, evicts });
+    keystore.limit_history(config.history_bytes);
     Ok(Read::Start(Box::new(Start { restored, keystore, log, replayed, found })))
 }
 
@@ -224,7 +225,9 @@ pub(crate) fn read(
 fn read_checkpoint(config: &ServerConfig) -> anyhow::Result<(Option<State>, FoundCheckpoint)> {
     let path = &config.keystore_file;
     let damage = match keystore_file::read(path) {
-        Ok(Some((keystore, meta))) => {
+        Ok(Some((mut keystore, meta))) => {
+            // The limit holds while the log is replayed, too.
+            keystore.limit_history(config.history_bytes);
             let found = FoundCheckpoint::Whole(meta.clone());
             return Ok((Some(State { keystore, meta }), found));
         }

@@ -67,8 +67,9 @@ mod tests {
             options.port.read().access.required_tls().to_string(),
             ALL.iter().find(|it| it.name == REQUIRE_TLS).unwrap().default
         );
-        let plan = options.config("a", "a".as_ref(), "key".into()).backups;
-        assert_eq!(plan, Some(BackupPlan::to("/b".parse().unwrap())));
+        let config = options.config("a", "a".as_ref(), "key".into());
+        assert_eq!(config.history_bytes, model::limits::DEFAULT_HISTORY_BYTES);
+        assert_eq!(config.backups, Some(BackupPlan::to("/b".parse().unwrap())));
     }
 
     #[test]

@@ -61,6 +61,9 @@ pub(crate) struct ServerOptions {
     #[arg(long, default_value = "none", value_name = "POLICY")]
     #[arg(ignore_case = true, hide_possible_values = true)]
     evict: Eviction,
+    /// Memory for the newest changes, within which watches can resume; 16k to 1g. 0: no watches
+    #[arg(long, default_value = "32m", value_parser = values::history_size, value_name = "SIZE")]
+    history_size: u64,
     /// Write a checkpoint after the log has grown by this, or by the size of the data if that is more
     #[arg(long, default_value = "64m", value_parser = values::checkpoint_after, value_name = "SIZE")]
     checkpoint_after: u64,
@@ -140,6 +143,7 @@ impl ServerOptions {
             keep_log: self.keep_log && backup_to.is_none(),
             memory_bytes: Some(self.memory_limit).filter(|bytes| *bytes > 0),
             evicts: self.evict == Eviction::Lru,
+            history_bytes: self.history_size,
             backups: backup_to.map(|to| BackupPlan {
                 every: self.backup_every,
                 to,

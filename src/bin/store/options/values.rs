@@ -10,7 +10,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, Command};
 use common::input::{Address, duration, size};
 use common::os::dns::Remote;
-use model::limits::{MAX_ITEM_BYTES, MAX_REQUEST_DEADLINE};
+use model::limits::{MAX_HISTORY_BYTES, MAX_ITEM_BYTES, MAX_REQUEST_DEADLINE};
 use server::backup::repository::Location;
 
 /// The default port of a load balancer for servers.
@@ -110,11 +110,25 @@ const MIN_ANSWER_WITHIN: Duration = Duration::from_millis(100);
 /// The smallest growth of the log between checkpoints. With less, the disk would do nothing else.
 const MIN_CHECKPOINT_AFTER: u64 = 64 * 1024;
 
+/// The smallest history. With less, a single transaction would often leave all watchers behind.
+const MIN_HISTORY_BYTES: u64 = 16 * 1024;
+
 /// Parses the largest size of an item, like memcached's `-I`: `1m`, `512k`, `2048`.
 pub(crate) fn item_size(text: &str) -> Result<usize, String> {
     match usize::try_from(size(text)?) {
         Ok(bytes @ MIN_ITEM_BYTES..=MAX_ITEM_BYTES) => Ok(bytes),
         _ => Err(format!("`{text}` is out of bounds: from 1k to 8m")),
+    }
+}
+
+/// Parses the size of the history for watches; 0 for none.
+pub(crate) fn history_size(text: &str) -> Result<u64, String> {
+    match size(text)? {
+        bytes @ (0 | MIN_HISTORY_BYTES..=MAX_HISTORY_BYTES) => Ok(bytes),
+        number if number <= MAX_HISTORY_BYTES >> 20 && !text.contains(char::is_alphabetic) => {
+            Err(format!("a number without a unit counts bytes: for {number} MiB, write {number}m"))
+        }
+        _ => Err(format!("`{text}` is out of bounds: from 16k to 1g, or 0 for no watches")),
     }
 }
 
@@ -298,6 +312,18 @@ mod tests {
         for bad in ["", "m", "1", "9m", "-1", "99999999999999999999m"] {
             assert!(item_size(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_history_is_off_or_of_a_useful_size() {
+        for (text, bytes) in [("0", 0), ("16k", 16 << 10), ("65536", 64 << 10), ("1G", 1 << 30)] {
+            assert_eq!(history_size(text), Ok(bytes), "{text}");
+        }
+        assert!(history_size("64").unwrap_err().contains("for 64 MiB, write 64m"));
+        for bad in ["64b", "15k", "2000", "1025m"] {
+            assert!(history_size(bad).unwrap_err().contains("from 16k to 1g"), "{bad}");
+        }
+        assert!(history_size("").is_err() && history_size("-1").is_err());
     }
 
     #[test]
