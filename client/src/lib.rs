@@ -5,6 +5,7 @@
 //!   a server without ids, such as another memcached, a write is repeated only if it was certainly
 //!   not executed.
 //! - [`transaction`] reads and changes several keys in one step, in any database.
+//! - [`watch`] follows the changes of a prefix, or keeps a local copy of it.
 //! - [`Lock`] is held by one client at a time.
 //! - [`status`] asks a load balancer or a server for the state of its cluster.
 //!
@@ -70,7 +71,7 @@ pub mod v0;
 pub use api::cluster::{Cluster, Outcome};
 pub use api::lock::{Lock, LockOptions};
 pub use api::meta::{Item, MetaCount, MetaDelete, MetaGet, MetaSet};
-pub use api::{status, transaction};
+pub use api::{status, transaction, watch};
 #[cfg(feature = "cli")]
 pub use cli::{Console, closed_pipe as output, command_line, lbs, run, values};
 pub use common::cluster::status::NodeKind;

@@ -1,4 +1,5 @@
-//! What programs call: the commands of the store, transactions, locks, and the status of a node.
+//! What programs call: the commands of the store, transactions, watches, locks, and the status of a
+//! node.
 
 pub(crate) mod cluster;
 pub(crate) mod keys;
@@ -6,3 +7,4 @@ pub(crate) mod lock;
 pub(crate) mod meta;
 pub mod status;
 pub mod transaction;
+pub mod watch;

@@ -325,7 +325,7 @@ impl Router {
         sent.map_err(|failure| self.failed(held.server, &failure, attempts))?;
         let mut in_step = true;
         for call in calls {
-            let answer = held.connection.receive(call.expect(), until).await;
+            let answer = held.connection.receive(call.expect(), until + call.wait()).await;
             let answer = answer.map_err(|failure| self.failed(held.server, &failure, attempts))?;
             // After a `CLIENT_ERROR` or `ERROR` to a storage command, the server may read the data
             // block as commands.

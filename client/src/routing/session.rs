@@ -93,6 +93,8 @@ pub(crate) struct Call {
     /// Whether the command can have a token.
     takes_ids: bool,
     expect: Expect,
+    /// How much longer than others its answer may take.
+    wait: Duration,
     attempt: Attempt,
     result: Option<Result<Answer, Error>>,
 }
@@ -103,7 +105,8 @@ impl Call {
         let token_at = memchr::memchr(b'\r', &bytes).unwrap_or(bytes.len());
         let (is_write, takes_ids) = (true, true);
         let (attempt, result) = (Attempt::default(), None);
-        Call { bytes, token_at, token_bytes: 0, is_write, takes_ids, expect, attempt, result }
+        let (token_bytes, wait) = (0, Duration::ZERO);
+        Call { bytes, token_at, token_bytes, is_write, takes_ids, expect, wait, attempt, result }
     }
 
     /// A write without ids, which is sent only once.
@@ -114,6 +117,16 @@ impl Call {
     /// A request that changes nothing, and needs no ids.
     pub(crate) fn read(bytes: Vec<u8>, expect: Expect) -> Self {
         Call { is_write: false, ..Call::without_ids(bytes, expect) }
+    }
+
+    /// The same request, whose answer may take so much longer at each sending, even beyond the
+    /// deadline.
+    pub(crate) fn waiting(self, wait: Duration) -> Self {
+        Call { wait, ..self }
+    }
+
+    pub(crate) fn wait(&self) -> Duration {
+        self.wait
     }
 
     /// Ends the request with this result.

@@ -69,7 +69,7 @@ impl TransactionError {
 }
 
 /// The text with its control characters escaped. A script may put any stored value into its error.
-fn printable(text: &[u8]) -> String {
+pub(crate) fn printable(text: &[u8]) -> String {
     let mut printable = String::with_capacity(text.len());
     for letter in String::from_utf8_lossy(text).chars() {
         match letter.is_control() {

@@ -44,6 +44,7 @@ mod output;
 pub use builder::Transaction;
 pub use condition::Condition;
 pub use error::TransactionError;
+pub(crate) use error::printable;
 pub use operation::{Expiry, Op};
 pub use output::{Content, Done, Found, Output, Reply};
 

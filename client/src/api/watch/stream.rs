@@ -1,0 +1,165 @@
+//! A watch as a stream.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::future::poll_fn;
+use std::panic::resume_unwind;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_core::{FusedStream, Stream};
+use tokio::task::JoinError;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::error::WatchError;
+use super::event::EventId;
+use super::follower::Follower;
+use super::options::{Start, WatchOptions};
+use super::source::Source;
+use super::update::Update;
+use crate::api::cluster::Cluster;
+use crate::error::Error;
+use crate::routing::router::Options;
+
+/// How long a server may keep a poll. A server that hangs is noticed after this time and
+/// [`Options::attempt_timeout`].
+const WAIT: Duration = Duration::from_secs(3);
+
+/// The pause after [`Update::Stalled`].
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The follower after a step, and the updates of that step.
+type Stepped = Result<(Follower, Vec<Update>), WatchError>;
+
+/// It owns the follower while it runs, so nothing is lost if a caller stops waiting.
+type Step = Pin<Box<dyn Future<Output = Stepped> + Send + Sync>>;
+
+/// The changes of a prefix: see [`Cluster::watch`]. The stream ends only after an error.
+///
+/// It asks a server for more only while it is polled, so a slow reader costs no memory. A reader
+/// that falls behind by the whole history gets [`WatchError::TooOld`].
+#[must_use = "it does nothing unless it is polled"]
+pub struct Watch {
+    ready: VecDeque<Update>,
+    /// `None` after an error.
+    step: Option<Step>,
+    cluster_id: String,
+    began_at: EventId,
+}
+
+impl Watch {
+    pub(super) async fn begin(
+        cluster: &Cluster,
+        prefix: &[u8],
+        options: WatchOptions,
+    ) -> Result<Self, WatchError> {
+        let own = cluster.another(Options { connections: 1, ..cluster.options().clone() });
+        let source = Source::new(own, options.db, prefix)?;
+        let (follower, present) = Follower::begin(source, options.start, WAIT).await?;
+        let cluster_id = follower.cluster_id();
+        if options.cluster_id.is_some_and(|wanted| wanted != cluster_id) {
+            return Err(WatchError::OtherCluster);
+        }
+        let step = Some(next_step(follower, Duration::ZERO));
+        Ok(Watch { ready: VecDeque::new(), step, cluster_id, began_at: present.id })
+    }
+
+    /// A watch of several prefixes in database 0, by the connections of `cluster`. It begins when it
+    /// is polled, with a bookmark. A removal of several prefixes names only the first.
+    pub(crate) fn of_keys(cluster: Cluster, keys: &[&str], wait: Duration) -> Self {
+        let prefixes = keys.iter().map(|key| Bytes::copy_from_slice(key.as_bytes())).collect();
+        let step = in_task(async move {
+            let source = Source { cluster, db: 0, prefixes };
+            let (follower, present) = Follower::begin(source, Start::Now, wait).await?;
+            Ok((follower, vec![Update::Bookmark(present)]))
+        });
+        let (cluster_id, began_at) = (String::new(), EventId::end_of(0));
+        Watch { ready: VecDeque::new(), step: Some(step), cluster_id, began_at }
+    }
+
+    /// Waits for the next update. `None` after an error.
+    ///
+    /// It is cancel-safe: if the future is dropped, the next call gets that update.
+    pub async fn next(&mut self) -> Option<Result<Update, WatchError>> {
+        poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
+    }
+
+    /// The end of the cluster's newest revision when the watch began. With [`WatchOptions::now`],
+    /// the events are those after it.
+    pub fn began_at(&self) -> EventId {
+        self.began_at
+    }
+
+    /// The id of the cluster that the ids of the events belong to. A restored cluster has another one.
+    pub fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+}
+
+/// A step that begins when it is first polled, and then runs to its end. If it stood still with its
+/// caller, it could keep the turn to look up servers, which all requests of the client share.
+fn in_task(step: impl Future<Output = Stepped> + Send + Sync + 'static) -> Step {
+    Box::pin(async move {
+        match AbortOnDropHandle::new(tokio::spawn(step)).await.map_err(JoinError::try_into_panic) {
+            Ok(stepped) => stepped,
+            Err(Ok(panic)) => resume_unwind(panic),
+            Err(Err(_)) => {
+                Err(Error::ClientError("the runtime of the watch has ended".into()).into())
+            }
+        }
+    })
+}
+
+fn next_step(mut follower: Follower, pause: Duration) -> Step {
+    in_task(async move {
+        if !pause.is_zero() {
+            sleep(pause).await;
+        }
+        let updates = follower.step().await.or_else(|error| match error.as_outage() {
+            Some(outage) => Ok(vec![Update::Stalled(outage.clone())]),
+            None => Err(error),
+        });
+        Ok((follower, updates?))
+    })
+}
+
+impl Stream for Watch {
+    type Item = Result<Update, WatchError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        loop {
+            if let Some(update) = self.ready.pop_front() {
+                return Poll::Ready(Some(Ok(update)));
+            }
+            let Some(step) = &mut self.step else { return Poll::Ready(None) };
+            match ready!(step.as_mut().poll(context)) {
+                Ok((follower, updates)) => {
+                    let is_stalled = matches!(updates[..], [Update::Stalled(_)]);
+                    let pause = if is_stalled { PAUSE } else { Duration::ZERO };
+                    (self.step, self.ready) = (Some(next_step(follower, pause)), updates.into());
+                }
+                Err(error) => {
+                    self.step = None;
+                    return Poll::Ready(Some(Err(error)));
+                }
+            }
+        }
+    }
+}
+
+impl FusedStream for Watch {
+    fn is_terminated(&self) -> bool {
+        self.step.is_none()
+    }
+}
+
+impl fmt::Debug for Watch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut shown = f.debug_struct("Watch");
+        shown.field("cluster_id", &self.cluster_id).field("began_at", &self.began_at);
+        shown.finish_non_exhaustive()
+    }
+}
