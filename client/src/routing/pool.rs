@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 use super::discovery::Discovery;
@@ -19,6 +19,8 @@ pub(crate) struct Pool {
     /// The free connections, the last used one at the end.
     idle: Mutex<Vec<Router>>,
     places: Semaphore,
+    /// Half as many, for those that keep a connection while they wait for an event.
+    places_to_wait: Arc<Semaphore>,
 }
 
 /// A connection in use. It returns to the pool when this is dropped, even in the middle of a
@@ -39,7 +41,8 @@ impl Pool {
 
     fn with_discovery(discovery: Arc<Discovery>, options: Options) -> Self {
         let places = Semaphore::new(options.connections.clamp(1, Semaphore::MAX_PERMITS));
-        Pool { discovery, options, idle: Mutex::default(), places }
+        let places_to_wait = Arc::new(Semaphore::new(places.available_permits() / 2));
+        Pool { discovery, options, idle: Mutex::default(), places, places_to_wait }
     }
 
     /// A pool with its own connections. It shares what is known about the servers.
@@ -49,6 +52,11 @@ impl Pool {
 
     pub(crate) fn options(&self) -> &Options {
         &self.options
+    }
+
+    /// The right to keep one connection for requests that wait, if enough are left for others.
+    pub(crate) fn place_to_wait(&self) -> Option<OwnedSemaphorePermit> {
+        self.places_to_wait.clone().try_acquire_owned().ok()
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Router>> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::operation::{Delta, StoreVerb};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use crate::connection::{Answer, Connection, Expect, Value, protocol};
@@ -91,6 +92,11 @@ impl Cluster {
     pub(crate) async fn run(&self, call: Call) -> Result<Answer, Error> {
         let answer = self.pool.take().await?.run(vec![call]).await.pop();
         answer.expect("one answer for each request")
+    }
+
+    /// See [`Pool::place_to_wait`].
+    pub(crate) fn place_to_wait(&self) -> Option<OwnedSemaphorePermit> {
+        self.pool.place_to_wait()
     }
 
     /// Opens a connection that is not shared.

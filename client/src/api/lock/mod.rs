@@ -25,8 +25,9 @@
 //! stands still for longer than the time limit does not know that it has lost the lock. The system
 //! that receives its writes can notice it by the token. See `docs/locks.md`.
 //!
-//! **Order**: see `queue.rs`.
+//! **Order**: see `queue.rs`. **Waiting**: see `lookout.rs`.
 
+mod lookout;
 mod queue;
 
 use std::sync::Arc;
@@ -40,6 +41,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use super::cluster::{Cluster, Outcome};
 use crate::connection::Value;
 use crate::error::Error;
+use lookout::{Lookout, Seen};
 use queue::Queue;
 
 /// The pause between attempts to renew a lock.
@@ -128,6 +130,7 @@ impl Lock {
         let item = Item { cluster: cluster.clone(), name: name.to_owned(), key, value, ttl };
         let mut contender = Contender {
             queue: Queue::new(cluster.clone(), name, id),
+            lookout: Lookout::new(cluster.clone(), item.key.clone(), item.value.clone()),
             item: Arc::new(item),
             holder: "a client that waited before".to_owned(),
             added_at: None,
@@ -142,7 +145,7 @@ impl Lock {
         };
         let won = tokio::select! {
             won = contender.win(is_patient) => won,
-            () = over => match timeout(LEAVE_WITHIN, contender.look(false)).await {
+            () = over => match timeout(LEAVE_WITHIN, contender.look_last()).await {
                 Ok(Ok(Some(lock))) => Ok(lock),
                 _ => Err(contender.too_late()),
             },
@@ -246,6 +249,7 @@ impl Item {
 struct Contender {
     item: Arc<Item>,
     queue: Queue,
+    lookout: Lookout,
     /// The holder at the last look.
     holder: String,
     /// The time of the `add` that may have created the item.
@@ -265,14 +269,21 @@ impl Contender {
                 Err(Error::Unreachable { .. } | Error::OutcomeUnknown { .. }) if was_reached => {}
                 Err(error) => return Err(error),
             }
-            sleep(self.queue.next_look()).await;
+            self.lookout.wait(&mut self.queue).await;
         }
+    }
+
+    /// The look at the end of the waiting time.
+    async fn look_last(&mut self) -> Result<Option<Lock>, Error> {
+        self.lookout.stop().await;
+        self.look(false).await
     }
 
     /// Looks at the lock and its queue once, and takes the lock if it is this client's turn.
     async fn look(&mut self, is_patient: bool) -> Result<Option<Lock>, Error> {
         let item = self.item.clone();
         let keys = [item.key.as_str(), self.queue.key()];
+        self.lookout.seen = None;
         let found = item.cluster.gets(&keys).await?;
         let at = |key: &str| found.iter().find(|found| found.key == key.as_bytes());
         let (held, queue) = (at(&item.key), at(self.queue.key()));
@@ -302,6 +313,7 @@ impl Contender {
             return Err(self.too_late());
         }
         self.queue.join(queue).await?;
+        self.lookout.seen = Some(Seen { held: held.cloned(), queue: queue.cloned() });
         Ok(None)
     }
 
@@ -327,6 +339,7 @@ impl Contender {
     }
 
     async fn give_up(&mut self) {
+        self.lookout.stop().await;
         let _ = self.queue.leave(false).await;
         if self.added_at.is_some() {
             let _ = self.item.put(-1).await;
@@ -334,7 +347,9 @@ impl Contender {
     }
 
     fn too_late(&self) -> Error {
-        Error::Locked { name: self.item.name.clone(), holder: self.holder.clone() }
+        let watched = self.lookout.seen.as_ref().and_then(|seen| seen.held.as_ref());
+        let holder = watched.map_or_else(|| self.holder.clone(), holder_of);
+        Error::Locked { name: self.item.name.clone(), holder }
     }
 }
 

@@ -83,9 +83,14 @@ impl Queue {
         (LOOK_EVERY + LOOK_LATER * self.place as u32).min(LOOK_AT_LEAST_EVERY)
     }
 
+    /// Whether this client is in the queue.
+    pub(super) fn is_among(&self, queue: Option<&Value>) -> bool {
+        queue.is_some_and(|queue| lines(queue).contains(&self.line))
+    }
+
     /// Joins the queue, unless this client is in it.
     pub(super) async fn join(&mut self, seen: Option<&Value>) -> Result<(), Error> {
-        if seen.is_some_and(|queue| lines(queue).contains(&self.line)) {
+        if self.is_among(seen) {
             return Ok(());
         }
         self.is_in = true;
