@@ -13,6 +13,7 @@ use super::lbs::{self, LbNames};
 use super::lock::{LockArgs, RunLockedArgs, SuperviseArgs};
 use super::request::Request;
 use super::txn::TxnArgs;
+use super::watch::WatchArgs;
 use crate::api::cluster::Cluster;
 use crate::bench::{Plan, RedisPlan};
 use crate::connection::access::AccessArgs;
@@ -37,6 +38,7 @@ Examples:
   client incr visits 5
   client list user/                       the keys that begin with user/
   client delete --prefix user/7/          deletes them all at once
+  client watch user/                      prints their changes
   client --server 127.0.0.1:7001 stats    asks one server, without a load balancer
   client bench --op mix --duration 10s
   client --lb 192.168.1.10,192.168.1.11 get greeting    asks the first one that answers
@@ -137,6 +139,8 @@ pub(crate) enum Command {
     Request(Request),
     /// Check conditions on several keys, then read and write, all in one step
     Txn(TxnArgs),
+    /// Print the changes of the keys with a prefix, or run a command for each
+    Watch(WatchArgs),
     /// Write all items to standard output, one per line
     Dump(DumpArgs),
     /// Store the items of a file that `dump` has written
@@ -162,11 +166,13 @@ pub(crate) enum Command {
 
 impl Command {
     /// Whether the command ends when its output pipe is closed. Writes do not: their exit code says
-    /// whether they took effect. Neither does a script for the shell, which may have writes.
+    /// whether they took effect. Neither does a script for the shell, which may have writes, nor a
+    /// watch with a command.
     pub(crate) fn ends_with_reader(&self, is_interactive: bool) -> bool {
         match self {
             Command::Request(request) => !request.is_write(),
             Command::Dump(_) => true,
+            Command::Watch(args) => args.command.is_empty(),
             Command::Shell => is_interactive,
             Command::Txn(_) | Command::Load(_) | Command::Bench { .. } => false,
             Command::Lock(_) | Command::SuperviseLocked(_) | Command::RunLocked(_) => false,

@@ -308,3 +308,11 @@ fn print_hit(hit: &Value, style: Style, out: &mut dyn Write) -> io::Result<()> {
 pub(super) fn is_plain_text(value: &[u8]) -> bool {
     std::str::from_utf8(value).is_ok_and(|text| !text.chars().any(char::is_control))
 }
+
+/// The bytes as text on one line.
+pub(super) fn shown(bytes: &[u8]) -> String {
+    match is_plain_text(bytes) {
+        true => String::from_utf8_lossy(bytes).into_owned(),
+        false => bytes.escape_ascii().to_string(),
+    }
+}

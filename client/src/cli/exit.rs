@@ -1,6 +1,8 @@
 //! How the command ends: its exit codes, and the reasons to end early.
 
 use std::io;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
 
 use super::console::Console;
 use crate::error::Error;
@@ -13,6 +15,9 @@ pub(crate) const SAID_NO: u8 = 1;
 pub(crate) const USAGE: u8 = 2;
 /// The store cannot be reached, or the outcome of a write is unknown.
 pub(crate) const UNREACHABLE: u8 = 3;
+/// Exit codes of shells for a command that cannot be run, or that does not exist.
+pub(crate) const NOT_RUN: u8 = 126;
+pub(crate) const NOT_THERE: u8 = 127;
 
 /// The reason why a command ends early.
 #[derive(Debug)]
@@ -44,6 +49,17 @@ pub(crate) fn exit_code(error: &Error) -> u8 {
         error if error.is_refusal() => SAID_NO,
         _ => UNREACHABLE,
     }
+}
+
+/// The exit code of a shell for a process that this signal has ended.
+pub(super) fn by_signal(number: i32) -> u8 {
+    128 + number as u8
+}
+
+/// The exit code that passes on how a command has ended.
+pub(super) fn code_of_command(status: ExitStatus) -> u8 {
+    let by_signal = status.signal().map(by_signal);
+    by_signal.unwrap_or_else(|| status.code().unwrap_or_default() as u8)
 }
 
 /// Prints the help, or what is wrong with the command line. Returns the exit code.

@@ -10,13 +10,8 @@ use std::task::Poll;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::closed_pipe;
-use super::exit::DONE;
+use super::exit::{DONE, by_signal};
 use crate::bench::Ends;
-
-/// The exit code of a shell for a process that this signal has ended.
-pub(super) fn by_signal(number: i32) -> u8 {
-    128 + number as u8
-}
 
 /// Listens until the process ends.
 pub(super) fn listen() -> io::Result<Arc<Ends>> {

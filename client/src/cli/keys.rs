@@ -1,6 +1,6 @@
 //! Requests for many keys: `list`, `delete --prefix` and `flush`.
 
-use super::commands::{Executor, is_plain_text};
+use super::commands::{Executor, shown};
 use super::exit::{DONE, SAID_NO, Stop};
 use super::request::{FlushArgs, ListArgs, bytes};
 use crate::api::keys::SHORT_PAGE_KEYS;
@@ -15,11 +15,7 @@ impl Executor<'_, '_> {
             let page = self.cluster.list_up_to(SHORT_PAGE_KEYS, &prefix, next.as_deref()).await?;
             count += page.keys.len();
             for key in page.keys {
-                let text = match is_plain_text(&key) {
-                    true => String::from_utf8_lossy(&key).into_owned(),
-                    false => key.escape_ascii().to_string(),
-                };
-                self.print(text, || [lines::name(&key)])?;
+                self.print(shown(&key), || [lines::name(&key)])?;
             }
             match page.next {
                 Some(more) => next = Some(more),

@@ -17,6 +17,7 @@ mod shell;
 mod transfer;
 mod txn;
 pub mod values;
+mod watch;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -95,6 +96,9 @@ fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop>
         Command::Dump(args) => transfer::dump(args, &runtime()?, &target.cluster()?, console),
         Command::Load(args) => {
             transfer::load(args, &runtime()?, &target.cluster()?, *json, console)
+        }
+        Command::Watch(args) => {
+            runtime()?.block_on(watch::run(args, &target.cluster()?, *json, console))
         }
         Command::Lock(args) => runtime()?.block_on(lock::run(args, &target.cluster()?, console)),
         Command::SuperviseLocked(args) => lock::supervise(args),

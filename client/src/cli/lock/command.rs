@@ -13,11 +13,7 @@ use super::args::RunLockedArgs;
 use super::signals;
 use super::stderr::say;
 use crate::cli::console::Console;
-use crate::cli::exit::Stop;
-
-/// Exit codes of shells for a command that does not exist, or that cannot be run.
-const NOT_THERE: u8 = 127;
-pub(super) const NOT_RUN: u8 = 126;
+use crate::cli::exit::{NOT_RUN, NOT_THERE, Stop};
 
 /// The pause between two looks at the supervisor.
 const LOOK_AGAIN: Duration = Duration::from_millis(1);

@@ -34,11 +34,10 @@ use tokio::process::Child;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::console::Console;
-use super::exit::{Stop, UNREACHABLE};
-use super::interrupt::by_signal;
+use super::exit::{NOT_RUN, Stop, UNREACHABLE, by_signal, code_of_command};
 use crate::api::cluster::Cluster;
 use crate::api::lock::{Lock, LockOptions};
-use command::{NOT_RUN, this_program};
+use command::this_program;
 use messages::{Order, Report};
 use signals::{Listener, Received};
 use stderr::{SILENT_FOR, say};
@@ -161,7 +160,7 @@ impl Holder<'_, '_> {
         if is_lost {
             return self.not_alone();
         }
-        let code = status.map(exit_code).unwrap_or_else(|| {
+        let code = status.map(code_of_command).unwrap_or_else(|| {
             say(self.console, "Error: the command was killed, because its supervisor has ended");
             by_signal(Signal::SIGKILL as i32)
         });
@@ -251,9 +250,4 @@ impl Holder<'_, '_> {
         say(self.console, &format!("Error: {text}"));
         UNREACHABLE
     }
-}
-
-fn exit_code(status: ExitStatus) -> u8 {
-    let by_signal = status.signal().map(by_signal);
-    by_signal.unwrap_or_else(|| status.code().unwrap_or_default() as u8)
 }

@@ -1,5 +1,6 @@
 mod closed_streams;
 mod txn;
+mod watch;
 
 use std::io::Write;
 use std::net::SocketAddr;

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::{Value as Json, json};
 
 use crate::api::transaction::{Content, Done, Found, Output, Reply};
-use crate::cli::commands::is_plain_text;
+use crate::cli::commands::shown;
 use crate::transfer::lines::{self, Line};
 
 /// The commands whose results are printed in different ways.
@@ -124,13 +124,6 @@ fn item_text(key: &[u8], found: &Found, token: Option<u64>) -> String {
         }
     }
     words.join(" ")
-}
-
-fn shown(bytes: &[u8]) -> String {
-    match is_plain_text(bytes) {
-        true => String::from_utf8_lossy(bytes).into_owned(),
-        false => bytes.escape_ascii().to_string(),
-    }
 }
 
 fn bytes_json(bytes: &[u8]) -> Json {

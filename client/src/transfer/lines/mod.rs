@@ -80,6 +80,17 @@ impl<'a> Line<'a> {
         line
     }
 
+    /// A key without an item.
+    pub(crate) fn of_key(key: &'a [u8]) -> Self {
+        let (key, key_base64) = texts(key);
+        Line { key, key_base64, ..Line::default() }
+    }
+
+    /// The same line with this deadline, in milliseconds since 1970.
+    pub(crate) fn expiring(self, expires_ms: Option<u64>) -> Self {
+        Line { expires_ms, ..self }
+    }
+
     fn read(line: &'a [u8]) -> Result<Self, String> {
         serde_json::from_slice(line).map_err(|error| {
             let (text, column) = (error.to_string(), error.column());
