@@ -8,6 +8,9 @@
 //!
 //! For a new file of tests, write `mod NAME;` below, and begin the file with `use crate::support;`.
 
+// The examples of the library use it by its own name.
+extern crate client as store_client;
+
 #[path = "../support/mod.rs"]
 mod support;
 
@@ -96,3 +99,4 @@ mod time;
 mod transactions;
 mod upgrades;
 mod watch;
+mod watching;

@@ -1,0 +1,92 @@
+//! Leader election: the leader is the candidate that holds a lock, and observers watch that lock.
+//!
+//! ```text
+//! store up
+//! cargo run -p store-client --example leader_election [-- LOAD_BALANCER]
+//! ```
+//!
+//! The first leader resigns, and the next one takes over at once. If a leader crashes instead, the
+//! next one takes over when the lock expires.
+
+use std::error::Error;
+
+use store_client::watch::{Update, Watch, WatchOptions};
+use store_client::{Cluster, Lock, LockOptions, Options};
+use tokio::sync::oneshot;
+
+const ELECTION: &str = "example/scheduler";
+
+/// The item of the lock. Its value is the holder's description, a blank, `#` and a number.
+const KEY: &str = "example/scheduler.lock";
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let lb = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:5002".to_owned());
+    run(&Cluster::new(vec![lb.parse()?], Options::default()), |line| println!("{line}")).await
+}
+
+pub(crate) async fn run(
+    store: &Cluster,
+    mut say: impl FnMut(String),
+) -> Result<(), Box<dyn Error>> {
+    let mut observer =
+        Observer { watch: store.watch(KEY, WatchOptions::now()).await?, leader: None };
+
+    let (resign_ada, resigns) = oneshot::channel();
+    let ada = tokio::spawn(candidate(store.clone(), "ada", resigns));
+    say(observer.next_change().await?);
+
+    let (resign_bob, resigns) = oneshot::channel();
+    let bob = tokio::spawn(candidate(store.clone(), "bob", resigns));
+    drop(resign_ada);
+    say(observer.next_change().await?);
+    say(observer.next_change().await?);
+
+    drop(resign_bob);
+    say(observer.next_change().await?);
+    say(format!("bob's token is larger than ada's: {}", ada.await?? < bob.await??));
+    Ok(())
+}
+
+/// Waits for its turn, and leads until it resigns or loses the lock. Returns its fencing token,
+/// which a leader sends with its writes to other systems.
+async fn candidate(
+    store: Cluster,
+    name: &str,
+    resigns: oneshot::Receiver<()>,
+) -> Result<u64, store_client::Error> {
+    let options = LockOptions { holder: name.to_owned(), ..LockOptions::default() };
+    let mut lock = Lock::acquire(&store, ELECTION, options).await?;
+    let token = lock.token();
+    tokio::select! {
+        // The leader's work belongs here. It is dropped if the lock is lost.
+        _ = resigns => drop(lock.release().await?),
+        () = lock.lost() => eprintln!("{name} no longer leads"),
+    }
+    Ok(token)
+}
+
+/// Follows who leads. Unlike a mirror, a watch shows each leader, however briefly it has led.
+struct Observer {
+    watch: Watch,
+    leader: Option<String>,
+}
+
+impl Observer {
+    async fn next_change(&mut self) -> Result<String, Box<dyn Error>> {
+        while let Some(update) = self.watch.next().await {
+            let Update::Events(events) = update? else { continue };
+            let Some(last) = events.iter().rfind(|event| event.key == KEY.as_bytes()) else {
+                continue;
+            };
+            let value = last.value().map(String::from_utf8_lossy);
+            let leader = value.and_then(|value| Some(value.rsplit_once(" #")?.0.to_owned()));
+            // A renewal stores the same value again.
+            if leader != self.leader {
+                self.leader = leader;
+                return Ok(format!("{} leads", self.leader.as_deref().unwrap_or("nobody")));
+            }
+        }
+        Err("the watch has ended".into())
+    }
+}

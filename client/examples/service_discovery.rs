@@ -1,0 +1,70 @@
+//! Service discovery: each instance keeps a key with a TTL alive, and clients mirror these keys.
+//!
+//! ```text
+//! store up
+//! cargo run -p store-client --example service_discovery [-- LOAD_BALANCER]
+//! ```
+//!
+//! One instance leaves and deletes its key. The other one crashes, and its key expires.
+
+use std::error::Error;
+use std::time::Duration;
+
+use store_client::transaction::{Expiry, Op, Transaction};
+use store_client::watch::Mirror;
+use store_client::{Cluster, Options};
+use tokio::time::sleep;
+
+const PREFIX: &str = "example/services/web/";
+
+/// An instance counts as dead this long after its last sign of life. It must be longer than a
+/// failover of the cluster.
+const TTL: Duration = Duration::from_secs(3);
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let lb = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:5002".to_owned());
+    run(&Cluster::new(vec![lb.parse()?], Options::default()), |line| println!("{line}")).await
+}
+
+pub(crate) async fn run(
+    store: &Cluster,
+    mut say: impl FnMut(String),
+) -> Result<(), Box<dyn Error>> {
+    let mut instances = store.mirror(PREFIX).await?;
+
+    let first = tokio::spawn(stay_registered(store.clone(), "web-1", "10.0.0.1:80"));
+    let second = tokio::spawn(stay_registered(store.clone(), "web-2", "10.0.0.2:80"));
+    say(format!("two have started: {:?}", addresses(&mut instances, 2).await));
+
+    first.abort();
+    let _ = first.await;
+    store.delete(format!("{PREFIX}web-1")).await?;
+    say(format!("web-1 has left: {:?}", addresses(&mut instances, 1).await));
+
+    second.abort();
+    say(format!("web-2 has crashed: {:?}", addresses(&mut instances, 0).await));
+    Ok(())
+}
+
+/// What an instance does. It stores the whole item each time, so it returns if its key has expired.
+async fn stay_registered(store: Cluster, name: &str, address: &str) {
+    let register = Op::set_with(format!("{PREFIX}{name}"), address, 0, Expiry::In(TTL));
+    let register = Transaction::new().then([register]);
+    loop {
+        if let Err(error) = store.transact(&register).await {
+            eprintln!("{name} could not register: {error}");
+        }
+        sleep(TTL / 3).await;
+    }
+}
+
+/// What a client does: it reads the addresses, here as soon as there are so many.
+async fn addresses(instances: &mut Mirror, count: usize) -> Vec<String> {
+    let mut snapshot = instances.snapshot();
+    while snapshot.items().len() != count {
+        snapshot = instances.changed().await;
+    }
+    let values = snapshot.items().values().filter_map(|item| item.value());
+    values.map(|address| String::from_utf8_lossy(address).into_owned()).collect()
+}
