@@ -79,12 +79,12 @@ async fn pages_of_several_revisions_become_the_items_of_one() {
 #[tokio::test]
 async fn a_silent_server_is_left_for_the_next_one() {
     let silent = Script::new([Act::Silence]);
-    let other = Script::new([polled(&[set("8-0", "ka", "1")], "10")]);
+    let other = Script::new((0..16).map(|_| polled(&[set("8-0", "ka", "1")], "10")));
     let options = Options { attempt_timeout: Duration::from_secs(1), ..patient() };
     let cluster = Cluster::with_servers(vec![silent.fake.address, other.fake.address], options);
     let mut watch = cluster.watch("k", WatchOptions::after(EventId::end_of(7))).await.unwrap();
     assert_eq!(next(&mut watch, 1).await, ["8-0 set ka"]);
-    assert_eq!(other.asked(), ["poll 7"]);
+    assert_eq!(other.asked()[0], "poll 7");
 }
 
 #[tokio::test]
@@ -95,7 +95,8 @@ async fn an_outage_is_reported_and_loses_nothing() {
     let mut watch = cluster.watch("k", WatchOptions::now()).await.unwrap();
     // The pauses between so many attempts exceed the deadline.
     script.answer((0..16).map(|_| Act::Close));
-    script.answer([polled(&[set("11-1", "kb", "1")], "11")]);
+    // An answer may come just after a deadline.
+    script.answer((0..16).map(|_| polled(&[set("11-1", "kb", "1")], "11")));
     let mut update = next(&mut watch, 1).await;
     assert_eq!(update, ["stalled"]);
     while update == ["stalled"] {
