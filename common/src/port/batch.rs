@@ -167,14 +167,15 @@ impl Batch {
     /// Otherwise, each batch of a deep pipeline could wait in vain for the full time, one after the
     /// other.
     pub fn time_left(&self) -> Duration {
-        let deadline = match &self.requests[..] {
-            [Request::List(_)] => LIST_DEADLINE,
-            [Request::Transaction(only)] if only.is_watch() => match Poll::of(only) {
+        let alone = self.requests.first().filter(|_| self.requests.len() == 1);
+        let deadline = match alone.and_then(Request::transaction) {
+            Some(only) if only.is_watch() => match Poll::of(only) {
                 Some(poll) => self.answer_within + poll.map_or(Duration::ZERO, |poll| poll.wait),
                 None => LIST_DEADLINE,
             },
-            [Request::Transaction(only)] if only.lists_keys() => LIST_DEADLINE,
-            _ => self.answer_within,
+            Some(only) if only.lists_keys() => LIST_DEADLINE,
+            None if matches!(alone, Some(Request::List(_))) => LIST_DEADLINE,
+            Some(_) | None => self.answer_within,
         };
         deadline.saturating_sub(self.waited)
     }

@@ -7,11 +7,18 @@ use super::{Cluster, Kind, hit, set};
 
 const MISS: &str = "END\r\n";
 
+/// With a history, the leader would move the clock at each deadline, mostly before a read comes.
+fn without_history() -> Cluster {
+    let mut cluster = Cluster::led(3);
+    (1..=3).for_each(|id| cluster.driver(id).limit_history(0));
+    cluster
+}
+
 #[test]
 fn deadlines_are_exact_at_every_server_whatever_the_millisecond() {
     for (server, late_ms) in (1..=3).flat_map(|server| [10, 130, 490].map(|ms| (server, ms))) {
         for write in [lives("k", 1), [&set("k", "x"), "flush_all 1\r\n"].concat()] {
-            let mut cluster = Cluster::led(3);
+            let mut cluster = without_history();
             cluster.advance_ms(late_ms);
             cluster.play(1, &write);
             cluster.advance_ms(1_000);
@@ -32,7 +39,7 @@ fn every_kind_of_read_misses_at_once() {
         ("touch k 10\r\n", "NOT_FOUND\r\n"),
         ("lru_crawler mgdump all\r\n", "EN\r\n"),
     ] {
-        let mut cluster = Cluster::led(3);
+        let mut cluster = without_history();
         cluster.advance_ms(20);
         cluster.play(1, &lives("k", 1));
         cluster.advance_ms(1_010);
@@ -44,7 +51,7 @@ fn every_kind_of_read_misses_at_once() {
 
 #[test]
 fn only_reads_of_expired_items_cost_an_entry_and_they_share_it() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = without_history();
     cluster.advance_ms(20);
     cluster.play(1, &[lives("k", 1), lives("j", 60)].concat());
     cluster.advance_ms(1_010);
@@ -59,7 +66,7 @@ fn only_reads_of_expired_items_cost_an_entry_and_they_share_it() {
 
 #[test]
 fn the_first_reads_of_a_new_leader_miss_what_expired_without_one() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = without_history();
     cluster.play(1, &lives("k", 5));
     cluster.isolate(1);
     cluster.hold(Kind::OtherRaft);
@@ -74,7 +81,7 @@ fn the_first_reads_of_a_new_leader_miss_what_expired_without_one() {
 
 /// A cluster whose disks take nothing more, with `k` for a second and `j` for a minute.
 fn stuck() -> Cluster {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = without_history();
     cluster.play(1, &[lives("k", 1), lives("j", 60)].concat());
     (1..=3).for_each(|server| cluster.slow_disk(server));
     cluster

@@ -23,6 +23,7 @@ mod statistics;
 mod stopping;
 mod time;
 mod transactions;
+mod watches;
 
 use std::sync::{Arc, Mutex, PoisonError};
 

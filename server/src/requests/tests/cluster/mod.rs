@@ -193,6 +193,15 @@ impl Cluster {
         }
     }
 
+    /// Lets time pass in steps of a millisecond, without ticks and heartbeats.
+    pub(super) fn pass_ms(&mut self, time_ms: u64) {
+        for _ in 0..time_ms {
+            self.now.mono_us += 1000;
+            self.now.wall_ms += 1;
+            self.run();
+        }
+    }
+
     pub(super) fn elect(&mut self, id: u64) {
         let now = self.now;
         self.driver(id).node_mut().campaign(now.mono_us);

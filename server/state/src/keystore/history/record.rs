@@ -25,10 +25,9 @@ impl History {
             if was_shown {
                 self.removed(EventKind::Expire, db, key);
             }
-        } else if kind == EventKind::Deadline {
-            self.push(event);
         } else if db != SCRIPTS_DB {
-            self.push(Event { item_type, flags, cas, value, ..event });
+            let is_set = kind == EventKind::Set;
+            self.push(if is_set { Event { item_type, flags, cas, value, ..event } } else { event });
         }
     }
 

@@ -3,6 +3,7 @@
 mod databases;
 mod eviction;
 mod expiry;
+mod history;
 mod items;
 mod listing;
 mod locks;

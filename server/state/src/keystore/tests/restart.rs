@@ -9,6 +9,8 @@ pub(super) fn there_and_back(frozen: &Frozen) -> Keystore {
     (position.alive.hidden, position.alive.flushed) = Default::default();
     let mut sessions = Vec::new();
     frozen.sessions().encode(&mut sessions);
+    let mut history = History::after(frozen.history().unwrap().oldest());
+    assert!(frozen.history().unwrap().pieces().all(|piece| history.restore(piece)));
     let mut restorer = Restorer::new(hasher, position.sum.items);
     for (number, group) in frozen.into_groups() {
         for item in group.items() {
@@ -20,5 +22,6 @@ pub(super) fn there_and_back(frozen: &Frozen) -> Keystore {
     let mut keystore = Restorer::finish(hasher, position, [restorer]);
     assert_eq!(keystore.position().sum, position.sum);
     keystore.restore_sessions(Sessions::decode(&sessions).unwrap());
+    keystore.restore_history(history);
     keystore
 }

@@ -6,12 +6,15 @@ mod random;
 use std::collections::BTreeMap;
 use std::fs;
 
-use model::operation::{Arithmetic, Delta, OpenSession, Operation, Outcome, Store, StoreVerb};
+use model::operation::{
+    Arithmetic, Delta, OpenSession, Operation, Outcome, Stamp, Store, StoreVerb,
+};
 use raft::{Membership, NodeId};
-use state::command::{Command, RequestId};
+use state::command::{Action, Command, RequestId};
 use state::keystore::{Applied, Keystore, KeystoreLimits};
 
 use super::*;
+use crate::backup_file;
 use crate::files::faults::{Errno, Faults, Kind};
 
 fn keystore(items: u64, value_bytes: usize) -> Keystore {
@@ -51,6 +54,34 @@ fn contents(keystore: &Keystore) -> (Contents, [u64; 5]) {
         keystore.memory_bytes(),
     ];
     (items.collect(), counters)
+}
+
+#[test]
+fn the_history_is_read_back_unless_the_format_or_a_backup_has_none() {
+    for (version, is_backup, has_history) in [(3, false, true), (3, true, false), (2, false, false)]
+    {
+        let mut keystore = keystore(2000, 100);
+        keystore.limit_history(100_000);
+        let stamp = Stamp { version, ..keystore.stamp() };
+        keystore.apply(keystore.applied() + 1, &Command::new(stamp, None, Action::Clock));
+        let (frozen, meta) = (keystore.freeze(), meta(&keystore));
+        let (read, _) = if is_backup {
+            let about = backup_file::BackupMeta::new(&frozen, &meta, 0);
+            let dir = tempfile::tempdir().unwrap();
+            let (path, bytes) = (dir.path().join("backup"), Vec::new());
+            fs::write(&path, backup_file::write_to(bytes, &frozen, &meta, &about).unwrap())
+                .unwrap();
+            (backup_file::read(&path).unwrap().keystore, meta)
+        } else {
+            let (bytes, written) = write_to(Vec::new(), &frozen, &meta).unwrap();
+            read_from(Path::new("file"), &bytes[..], written.bytes).unwrap()
+        };
+        let oldest = if has_history { keystore.history().oldest() } else { keystore.history_end() };
+        assert!(read.history().oldest() == oldest && oldest.revision > 1000);
+        let [before, after] =
+            [&keystore, &read].map(|it| it.history().events_after(oldest).unwrap());
+        assert!(before.eq(after));
+    }
 }
 
 #[test]

@@ -82,7 +82,10 @@ fn every_command_keeps_the_promises_of_its_line() {
         }
     }
     // No random word is the SHA-1 of a script, or a subcommand of `SCRIPT`.
-    assert_eq!(Vec::from_iter(never_succeeded), ["evalsha", "evalsha_ro", "script"]);
+    let of_scripts = ["evalsha", "evalsha_ro", "script"];
+    // Watches are no part of transactions, and no random word is a stream.
+    let of_watches = ["changes.list", "changes.poll", "xinfo", "xinfo|stream", "xread"];
+    assert_eq!(never_succeeded, of_scripts.into_iter().chain(of_watches).collect());
 }
 
 #[test]
