@@ -1,4 +1,4 @@
-"""What `run` and `run_redis` share: starting clients, comparing what they print, and the report."""
+"""What the suites here share: starting clients, comparing what they print, and the report."""
 
 import difflib
 import os

@@ -8,7 +8,7 @@ const path = require('path');
 const util = require('util');
 
 const [, , name, mode, host, port] = process.argv;
-const { CA, HITS, KEY, LIMIT, LOGIN, SETTINGS, UNTIL } = process.env;
+const { CA, HITS, IDS, KEY, LIMIT, LOGIN, SETTINGS, STREAM, UNTIL } = process.env;
 const url = `${CA ? 'rediss' : 'redis'}://${LOGIN ? `${LOGIN}@` : ''}${host}:${port}`;
 const ca = CA && fs.readFileSync(CA);
 
@@ -182,8 +182,21 @@ async function failure(c) {
   console.log(await outcome.catch(() => 'fails'));
 }
 
+async function streams(c) {
+  const isIoredis = name === 'ioredis';
+  const info = isIoredis ? c.xinfo('STREAM', STREAM) : c.xInfoStream(STREAM);
+  const failed = (error) => `error:${JSON.stringify(error.message)}`;
+  console.log(JSON.stringify(await info));
+  for (const id of IDS.split(' ')) {
+    const reply = isIoredis
+      ? c.xread('BLOCK', 1, 'STREAMS', STREAM, id)
+      : c.xRead({ key: STREAM, id }, { BLOCK: 1 });
+    console.log(await reply.then(JSON.stringify, failed));
+  }
+}
+
 async function main() {
-  await { session, rounds, cut, failure }[mode](await connect());
+  await { session, rounds, cut, failure, streams }[mode](await connect());
   process.exit(0);
 }
 

@@ -1,15 +1,17 @@
-"""Plays a Redis client for Python: run.py CLIENT session|rounds|cut|failure HOST PORT
+"""Plays a Redis client for Python: run.py CLIENT session|rounds|cut|failure|streams HOST PORT
 
 session  plays the lines of CLIENT.txt as Python's prompt does, each with its outcome
 rounds   prints a line for each round, until the file $UNTIL is there; see `rounds` in ../run_redis
 cut      increments $KEY once, which may fail; with SETTINGS=default, with the client's defaults
 failure  reads from a cluster that cannot answer: the client `fails` or `misses`
+streams  prints XINFO STREAM of $STREAM, and XREAD from each of $IDS, as lines of JSON
 
 $LOGIN is name:password, $CA the authority of a server that speaks TLS.
 """
 
 import asyncio
 import contextlib
+import json
 import os
 import sys
 import time
@@ -153,10 +155,29 @@ def failure(client):
         print("fails")
 
 
+def streams(client):
+    stream = os.environ["STREAM"]
+
+    def text(value):
+        if isinstance(value, dict):
+            return {text(field): text(inner) for field, inner in value.items()}
+        if isinstance(value, list | tuple):
+            return list(map(text, value))
+        return value.decode() if isinstance(value, bytes) else value
+
+    print(json.dumps(text(client.xinfo_stream(stream))))
+    for after in os.environ["IDS"].split():
+        try:
+            print(json.dumps(text(client.xread({stream: after}, block=1))))
+        except redis.ResponseError as error:
+            print(f"error:{json.dumps(str(error))}")
+
+
 CONNECT, ROUNDS = {
     "redis-py-2": (lambda: redis_py(protocol=2), redis_py_rounds),
     "redis-py-3": (redis_py, redis_py_rounds),
     "django": (django, django_rounds),
     "limits": (limits, limits_rounds),
 }[name]
-{"session": session, "rounds": rounds, "cut": cut, "failure": failure}[mode](CONNECT())
+MODES = {"session": session, "rounds": rounds, "cut": cut, "failure": failure, "streams": streams}
+MODES[mode](CONNECT())

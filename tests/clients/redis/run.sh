@@ -36,5 +36,12 @@ cut_off() { cli incr "$KEY" || true; }
 
 failure() { if cli get k; then echo misses; else echo fails; fi; }
 
+streams() {
+    local id
+    cli --json xinfo stream "$STREAM"
+    # Without -e, an error is printed like any other reply.
+    for id in $IDS; do redis-cli "${access[@]}" --json xread block 1 streams "$STREAM" "$id"; done
+}
+
 # `cut` is a command that sessions use.
 "${mode/cut/cut_off}"
