@@ -1,14 +1,14 @@
 //! Measures puts, transactions and linearizable ranges against etcd v3, with the options and the
 //! report of `client bench`, so that the results can be compared.
 //!
-//! It encodes the four gRPC messages itself, because they are a few bytes of protobuf, and a
-//! generated client would need a compiler for them. Each client has one pending request, as in
-//! etcd's own `benchmark put --conns C --clients N`.
+//! Each client has one pending request, as in etcd's own `benchmark put --conns C --clients N`.
 //!
 //! ```text
 //! cargo run --release -p store-client --example etcd_load -- \
 //!     --endpoint 127.0.0.1:2379 --endpoint 127.0.0.1:22379 --target-leader --op set
 //! ```
+
+mod grpc;
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -16,13 +16,13 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use clap::Parser;
 use h2::client::SendRequest;
-use http::Request;
 use store_client::bench::{Operation, Plan, Results, Stopwatch, Tally};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
+
+use grpc::{Failure, call, field_bytes, leader, open, push_field};
 
 /// Measures etcd like `client bench` measures the store
 #[derive(Parser)]
@@ -45,8 +45,6 @@ struct Arguments {
     #[arg(long)]
     json: bool,
 }
-
-type Failure = Box<dyn std::error::Error>;
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
@@ -117,34 +115,6 @@ async fn connect(
         clients.extend((0..sharers).map(|_| handle.clone()));
     }
     Ok(clients)
-}
-
-async fn open(endpoint: SocketAddr) -> Result<SendRequest<Bytes>, Failure> {
-    let stream = TcpStream::connect(endpoint)
-        .await
-        .map_err(|error| format!("cannot connect to etcd at {endpoint}: {error}"))?;
-    stream.set_nodelay(true)?;
-    let (handle, connection) = h2::client::handshake(stream).await?;
-    tokio::task::spawn_local(async move {
-        // The clients notice the end of the connection in their own requests.
-        let _ = connection.await;
-    });
-    Ok(handle)
-}
-
-/// Asks each endpoint for its status. The leader names itself.
-async fn leader(endpoints: &[SocketAddr]) -> Result<SocketAddr, Failure> {
-    for endpoint in endpoints {
-        let handle = open(*endpoint).await?;
-        let reply = call(&handle, "/etcdserverpb.Maintenance/Status", Bytes::new()).await?;
-        // StatusResponse: 1 header { 2 member_id }, 4 leader.
-        let header = field_bytes(&reply, 1).unwrap_or_default();
-        let (member, leads) = (field_number(&header, 2), field_number(&reply, 4));
-        if member.is_some() && member == leads {
-            return Ok(*endpoint);
-        }
-    }
-    Err("no endpoint says that it leads; give all endpoints, each with --endpoint".into())
 }
 
 /// The state that the clients share.
@@ -228,7 +198,7 @@ async fn one_client(handle: SendRequest<Bytes>, is_txn: bool, shared: Rc<RefCell
         let Some(key) = shared.borrow_mut().next() else { return };
         let (path, message) = request(operation, is_txn, &format!("key-{key:08}"), &value);
         let since = Instant::now();
-        let reply = call(&handle, path, message.freeze()).await;
+        let reply = call(&handle, path, &message).await;
         let now = Instant::now();
         let tally = &mut shared.borrow_mut().tally;
         match reply {
@@ -281,110 +251,4 @@ fn request(
         push_field(&mut message, 2, &operation);
     }
     ("/etcdserverpb.KV/Txn", message)
-}
-
-/// One unary call. Returns the message of the reply.
-async fn call(
-    handle: &SendRequest<Bytes>,
-    path: &'static str,
-    message: Bytes,
-) -> Result<Bytes, Failure> {
-    let mut handle = handle.clone().ready().await?;
-    let request = Request::post(format!("http://etcd{path}"))
-        .header("content-type", "application/grpc")
-        .header("te", "trailers")
-        .body(())?;
-    let (response, mut stream) = handle.send_request(request, false)?;
-    // One flag byte (not compressed), four bytes of length, the message.
-    let mut frame = BytesMut::with_capacity(5 + message.len());
-    frame.extend_from_slice(&[0]);
-    frame.extend_from_slice(&(message.len() as u32).to_be_bytes());
-    frame.extend_from_slice(&message);
-    stream.send_data(frame.freeze(), true)?;
-    let mut body = response.await?.into_body();
-    let mut reply = BytesMut::new();
-    while let Some(data) = body.data().await {
-        let data = data?;
-        body.flow_control().release_capacity(data.len())?;
-        reply.extend_from_slice(&data);
-    }
-    let trailers = body.trailers().await?.ok_or("a reply without trailers")?;
-    let status = trailers.get("grpc-status").map_or("none", |value| value.to_str().unwrap_or("?"));
-    if status != "0" {
-        let text = trailers.get("grpc-message").and_then(|value| value.to_str().ok());
-        return Err(format!("gRPC status {status}: {}", text.unwrap_or("")).into());
-    }
-    if reply.len() < 5 {
-        return Err("a reply without a message".into());
-    }
-    reply.advance(5);
-    Ok(reply.freeze())
-}
-
-/// A length-delimited protobuf field.
-fn push_field(out: &mut BytesMut, number: u8, content: &[u8]) {
-    out.extend_from_slice(&[number << 3 | 2]);
-    let mut length = content.len();
-    while length >= 0x80 {
-        out.extend_from_slice(&[length as u8 | 0x80]);
-        length >>= 7;
-    }
-    out.extend_from_slice(&[length as u8]);
-    out.extend_from_slice(content);
-}
-
-enum Field {
-    Number(u64),
-    Content(Bytes),
-}
-
-/// The first field with this number.
-fn field(message: &Bytes, wanted: u64) -> Option<Field> {
-    let mut rest = message.clone();
-    while rest.has_remaining() {
-        let tag = varint(&mut rest)?;
-        let found = match tag & 7 {
-            0 => Field::Number(varint(&mut rest)?),
-            1 if rest.len() >= 8 => Field::Content(rest.split_to(8)),
-            5 if rest.len() >= 4 => Field::Content(rest.split_to(4)),
-            2 => {
-                let length = usize::try_from(varint(&mut rest)?).ok()?;
-                (length <= rest.len()).then(|| Field::Content(rest.split_to(length)))?
-            }
-            _ => return None,
-        };
-        if tag >> 3 == wanted {
-            return Some(found);
-        }
-    }
-    None
-}
-
-fn field_number(message: &Bytes, wanted: u64) -> Option<u64> {
-    match field(message, wanted)? {
-        Field::Number(number) => Some(number),
-        Field::Content(_) => None,
-    }
-}
-
-fn field_bytes(message: &Bytes, wanted: u64) -> Option<Bytes> {
-    match field(message, wanted)? {
-        Field::Content(content) => Some(content),
-        Field::Number(_) => None,
-    }
-}
-
-fn varint(input: &mut Bytes) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        if !input.has_remaining() {
-            return None;
-        }
-        let byte = input.get_u8();
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(number);
-        }
-    }
-    None
 }

@@ -1,0 +1,161 @@
+//! As much of gRPC as the load generators for etcd need.
+//!
+//! They encode their messages themselves, because those are a few bytes of protobuf, and a
+//! generated client would need a compiler for them.
+
+use std::net::SocketAddr;
+
+use bytes::{Buf, Bytes, BytesMut};
+use h2::SendStream;
+use h2::client::{ResponseFuture, SendRequest};
+use http::Request;
+use tokio::net::TcpStream;
+
+pub(crate) type Failure = Box<dyn std::error::Error>;
+
+/// A message comes after one flag byte (not compressed) and four bytes of length.
+pub(crate) const HEADER_BYTES: usize = 5;
+
+/// So much may be on its way to a client. HTTP/2's default of 64 KiB would hold etcd's events back.
+const WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+
+pub(crate) async fn open(endpoint: SocketAddr) -> Result<SendRequest<Bytes>, Failure> {
+    let stream = TcpStream::connect(endpoint)
+        .await
+        .map_err(|error| format!("cannot connect to etcd at {endpoint}: {error}"))?;
+    stream.set_nodelay(true)?;
+    let (handle, connection) = h2::client::Builder::new()
+        .initial_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
+        .handshake(stream)
+        .await?;
+    tokio::task::spawn_local(async move {
+        // The clients notice the end of the connection in their own requests.
+        let _ = connection.await;
+    });
+    Ok(handle)
+}
+
+/// Asks each endpoint for its status. The leader names itself.
+pub(crate) async fn leader(endpoints: &[SocketAddr]) -> Result<SocketAddr, Failure> {
+    for endpoint in endpoints {
+        let handle = open(*endpoint).await?;
+        let reply = call(&handle, "/etcdserverpb.Maintenance/Status", &[]).await?;
+        // StatusResponse: 1 header { 2 member_id }, 4 leader.
+        let header = field_bytes(&reply, 1).unwrap_or_default();
+        let (member, leads) = (field_number(header, 2), field_number(&reply, 4));
+        if member.is_some() && member == leads {
+            return Ok(*endpoint);
+        }
+    }
+    Err("no endpoint says that it leads; give all endpoints, each with --endpoint".into())
+}
+
+/// Begins a call with its first message.
+pub(crate) async fn begin(
+    handle: &SendRequest<Bytes>,
+    path: &'static str,
+    message: &[u8],
+    is_last: bool,
+) -> Result<(ResponseFuture, SendStream<Bytes>), Failure> {
+    let mut handle = handle.clone().ready().await?;
+    let request = Request::post(format!("http://etcd{path}"))
+        .header("content-type", "application/grpc")
+        .header("te", "trailers")
+        .body(())?;
+    let (response, mut stream) = handle.send_request(request, false)?;
+    let mut frame = BytesMut::with_capacity(HEADER_BYTES + message.len());
+    frame.extend_from_slice(&[0]);
+    frame.extend_from_slice(&(message.len() as u32).to_be_bytes());
+    frame.extend_from_slice(message);
+    stream.send_data(frame.freeze(), is_last)?;
+    Ok((response, stream))
+}
+
+/// One unary call. Returns the message of the reply.
+pub(crate) async fn call(
+    handle: &SendRequest<Bytes>,
+    path: &'static str,
+    message: &[u8],
+) -> Result<Bytes, Failure> {
+    let (response, _stream) = begin(handle, path, message, true).await?;
+    let mut body = response.await?.into_body();
+    let mut reply = BytesMut::new();
+    while let Some(data) = body.data().await {
+        let data = data?;
+        body.flow_control().release_capacity(data.len())?;
+        reply.extend_from_slice(&data);
+    }
+    let trailers = body.trailers().await?.ok_or("a reply without trailers")?;
+    let status = trailers.get("grpc-status").map_or("none", |value| value.to_str().unwrap_or("?"));
+    if status != "0" {
+        let text = trailers.get("grpc-message").and_then(|value| value.to_str().ok());
+        return Err(format!("gRPC status {status}: {}", text.unwrap_or("")).into());
+    }
+    if reply.len() < HEADER_BYTES {
+        return Err("a reply without a message".into());
+    }
+    reply.advance(HEADER_BYTES);
+    Ok(reply.freeze())
+}
+
+/// A length-delimited protobuf field.
+pub(crate) fn push_field(out: &mut BytesMut, number: u8, content: &[u8]) {
+    out.extend_from_slice(&[number << 3 | 2]);
+    let mut length = content.len();
+    while length >= 0x80 {
+        out.extend_from_slice(&[length as u8 | 0x80]);
+        length >>= 7;
+    }
+    out.extend_from_slice(&[length as u8]);
+    out.extend_from_slice(content);
+}
+
+pub(crate) enum Field<'a> {
+    Number(u64),
+    Content(&'a [u8]),
+}
+
+/// The fields of a message with their numbers, up to the first one that is malformed.
+pub(crate) fn fields(mut rest: &[u8]) -> impl Iterator<Item = (u64, Field<'_>)> {
+    std::iter::from_fn(move || {
+        let tag = varint(&mut rest)?;
+        let length = match tag & 7 {
+            0 => return Some((tag >> 3, Field::Number(varint(&mut rest)?))),
+            1 => 8,
+            5 => 4,
+            2 => usize::try_from(varint(&mut rest)?).ok()?,
+            _ => return None,
+        };
+        Some((tag >> 3, Field::Content(rest.split_off(..length)?)))
+    })
+}
+
+/// The first field with this number.
+pub(crate) fn field_number(message: &[u8], wanted: u64) -> Option<u64> {
+    match fields(message).find(|(number, _)| *number == wanted)?.1 {
+        Field::Number(number) => Some(number),
+        Field::Content(_) => None,
+    }
+}
+
+/// The first field with this number.
+pub(crate) fn field_bytes(message: &[u8], wanted: u64) -> Option<&[u8]> {
+    match fields(message).find(|(number, _)| *number == wanted)?.1 {
+        Field::Content(content) => Some(content),
+        Field::Number(_) => None,
+    }
+}
+
+#[inline]
+fn varint(input: &mut &[u8]) -> Option<u64> {
+    let mut number = 0;
+    for shift in (0..64).step_by(7) {
+        let byte = *input.split_off_first()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte & 0x80 == 0 {
+            return Some(number);
+        }
+    }
+    None
+}
