@@ -221,7 +221,7 @@ struct Inventor<'a> {
 }
 
 impl Inventor<'_> {
-    /// One transaction, and perhaps a read that belongs to it.
+    /// One transaction, and perhaps another that follows it in its pipeline.
     fn invent(&mut self) -> Vec<Transaction> {
         let single = Transaction::single;
         if self.rng.chance(self.mix.read_permille) {
@@ -242,7 +242,12 @@ impl Inventor<'_> {
                 single(Command::Watch(vec![key, self.beside(key)]))
             }
             48..62 => self.come_or_go(),
-            62..68 => {
+            62..65 => {
+                let key = self.key();
+                self.number += 1;
+                return vec![single(Command::Watch(vec![key])), single(self.set(key))];
+            }
+            65..68 => {
                 let key = self.key();
                 single(self.set(key))
             }
