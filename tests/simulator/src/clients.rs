@@ -9,6 +9,7 @@ use model::request::{Confirm, Form, Request};
 use raft::Index;
 
 use crate::answers::parse;
+use crate::faults::Fault;
 use crate::history::{
     Action, Arithmetic, History, Key, Moment, Op, OpId, Outcome, Seen, Write, key_name,
 };
@@ -18,6 +19,7 @@ use crate::plan::{Plan, WorkPlan};
 use crate::queue::Micros;
 use crate::rng::Rng;
 use crate::transactions::Workload;
+use crate::watchers::Record;
 
 /// The result of a batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -61,13 +63,15 @@ pub(crate) struct Clients {
 
 impl Clients {
     pub(crate) fn new(plan: &Plan) -> Self {
+        let (bytes, may_rot) = (plan.history_bytes(), plan.faults.has(Fault::MemoryRot));
+        let watched = Record { limits: (bytes, bytes), may_rot, ..Record::default() };
         let (seed, transactions, plan) = (plan.seed, Workload::new(plan), &plan.work);
         let client = |number| Client { rng: Rng::new(seed, 100 + number), token: None };
         Clients {
             clients: (0..plan.clients as u64).map(client).collect(),
             names: Names::new(seed, plan.clients),
             plan: plan.clone(),
-            history: History::default(),
+            history: History { watched, ..History::default() },
             next_batch: 0,
             out: BTreeMap::new(),
             nameless: Nameless::default(),

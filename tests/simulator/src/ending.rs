@@ -4,10 +4,11 @@
 //! have been silent for a while, a new session must be granted.
 
 use common::protocol::memcached;
-use model::operation::StoreVerb;
+use model::operation::{ItemView, SCRIPTS_DB, StoreVerb};
 use model::refusal::Refusal;
 use model::request::Request;
 use model::version::TRANSACTIONS;
+use state::keystore::{ITEM_OVERHEAD_BYTES, Keystore};
 
 use crate::clients::Answer;
 use crate::event::Event;
@@ -32,6 +33,9 @@ const AFTERMATH: Micros = 1_100_000;
 const STEADY: Micros = 2_000_000;
 
 const LOOK_EVERY: Micros = 20_000;
+
+/// The item of a probe takes less memory.
+const PROBE_BYTES: u64 = 200;
 
 /// The progress of the recovery.
 #[derive(Default)]
@@ -142,6 +146,9 @@ impl World {
                     true => Stage::Steady { since: self.now, term },
                     false => Stage::Settling,
                 };
+                if served {
+                    self.post_sentinel();
+                }
             }
             Stage::Steady { since, term } => {
                 let (since, term) = (*since, *term);
@@ -259,6 +266,9 @@ impl World {
         if self.leader().is_none() {
             return Some("nobody leads");
         }
+        if !self.watchers.are_done() {
+            return Some("a watcher has not caught up");
+        }
         let count = self.out.watch.log.len() as u64;
         let up_to_date = |host: usize| {
             self.hosts[host].driver().is_some_and(|driver| {
@@ -325,8 +335,10 @@ impl World {
         let when = self.when();
         let leader = self.leader().and_then(|leader| self.hosts[leader].driver());
         let is_upgraded = leader.is_some_and(|driver| driver.version() >= TRANSACTIONS);
+        let is_full = leader.is_some_and(|driver| self.is_full_of_locks(driver.keystore()));
         if let Some(workload) = &self.clients.transactions
             && is_upgraded
+            && !is_full
             && client.is_multiple_of(2)
         {
             let probe = workload.probe(self.clients.history.ops.len() as OpId);
@@ -338,6 +350,7 @@ impl World {
         }
         let value = format!("probe of {name} at {}", self.now).into();
         let write = Write::Store { verb: StoreVerb::Set, value, expected: None, exptime: 0 };
+        let write = if is_full { Write::Delete } else { write };
         let actions = vec![
             (Action::Write { key: 0, write }, false),
             (Action::Get { keys: self.keys(), with_cas: true }, false),
@@ -345,18 +358,32 @@ impl World {
         self.clients.send(client, when, actions)
     }
 
+    /// Whether locks, which are never evicted, may leave no room for the item of a probe.
+    fn is_full_of_locks(&self, keystore: &Keystore) -> bool {
+        let work = &self.plan.work;
+        let keys = 0..(work.registers + work.counters + work.mortals) as Key;
+        let locks = keys.filter_map(|key| keystore.get(&key_name(key))).filter(ItemView::is_lock);
+        let bytes = locks.map(|it| ITEM_OVERHEAD_BYTES + (it.key.len() + it.value.len()) as u64);
+        let scripts_bytes = keystore.size(SCRIPTS_DB).bytes;
+        work.memory_bytes
+            .is_some_and(|limit| bytes.sum::<u64>() + scripts_bytes + PROBE_BYTES > limit)
+    }
+
     pub(crate) fn is_served(&self, batch: u64) -> bool {
         let ops = self.clients.history.ops.iter().rev().take_while(|op| op.batch >= batch);
         ops.filter(|op| op.batch == batch).all(|op| {
             matches!(
                 op.outcome,
-                Outcome::Replied(Reply::Stored) | Outcome::Values(_) | Outcome::Returned(_)
+                Outcome::Replied(Reply::Stored | Reply::Deleted | Reply::NotFound)
+                    | Outcome::Values(_)
+                    | Outcome::Returned(_)
             )
         })
     }
 
     /// Checks the whole history.
     fn judge(&mut self) {
+        self.note_histories();
         match self.verdict() {
             Ok(counts) => self.counts = counts,
             Err(violation) => self.out.watch.fail(violation),

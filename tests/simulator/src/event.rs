@@ -113,6 +113,8 @@ pub(crate) enum Event {
         client: usize,
         round: u32,
     },
+    /// The next request of a watcher.
+    Watcher(usize),
     Request {
         host: usize,
         batch: u64,

@@ -8,6 +8,7 @@ use raft::Index;
 
 use crate::queue::Micros;
 use crate::transactions::{Script, Transaction, Value};
+use crate::watchers::Record;
 
 pub(crate) use model::operation::Outcome as Reply;
 
@@ -204,6 +205,7 @@ pub(crate) struct History {
     pub(crate) has_wrong_clocks: bool,
     /// When servers have loaded a checkpoint or a snapshot, and its last entry.
     pub(crate) loads: Vec<(Moment, Index)>,
+    pub(crate) watched: Record,
 }
 
 impl History {

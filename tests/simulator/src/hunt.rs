@@ -9,6 +9,7 @@ use nix::time::{ClockId, clock_gettime};
 use crate::bugs::Bug;
 use crate::oracle::Counts;
 use crate::run::{Options, RUNNER, Report, run};
+use crate::watchers::WatchCounts;
 
 /// The runs to play.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +41,8 @@ pub struct Tally {
     pub requests: u64,
     /// What the transactions have met with.
     pub transactions: Counts,
+    /// What the watchers have met with.
+    pub watches: WatchCounts,
     /// Failed runs, by seed.
     pub failures: Vec<(Options, Report)>,
 }
@@ -103,6 +106,7 @@ impl Tally {
         self.events += report.events;
         self.requests += report.requests as u64;
         self.transactions += report.transactions;
+        self.watches += report.watches;
         self.cpu_time += took;
         if report.violation.is_some() {
             self.failures.push((options, report));

@@ -26,6 +26,7 @@
 //! | `logs` | the readers of the servers' logs |
 //! | `clients`, `answers`, `nameless`, `traffic` | memcached clients with pipelines, cas tokens, noreply |
 //! | `transactions` | their transactions, `WATCH` and scripts, in the forms of the library and of Redis |
+//! | `watchers` | clients that list items and follow changes, at any server or load balancer |
 //! | `balancers`, `control` | the load balancers' disks and clocks, and their links to the hosts |
 //! | `client_port`, `routing` | the connections of their clients, and the way of requests to the servers and back |
 //! | `operator` | operators who remove servers and transfer leadership |
@@ -57,6 +58,7 @@
 //!   takes effect, none is applied twice, and a get of several keys is one snapshot.
 //! - Each transaction has the effects and the reply that a naive model gives at its place in that
 //!   order, and a `WATCH` misses no change.
+//! - Watchers get exactly the events that the naive model gives, and catch up at the end.
 //! - All keystores equal a naive model, including cas tokens and flags.
 //!
 //! # Planted bugs
@@ -128,6 +130,7 @@ mod transactions;
 mod versions;
 mod votes;
 mod watch;
+mod watchers;
 mod world;
 
 pub use bugs::{BUGS, Bug};
@@ -136,3 +139,4 @@ pub use hunt::{CATCH_WITHIN, Catch, Hunt, Tally, catch, on_a_runner, shrink};
 pub use oracle::{Counts, Violation};
 pub use run::{Options, Report, run};
 pub use slow::{SLOW, Slow};
+pub use watchers::WatchCounts;

@@ -20,6 +20,7 @@ use crate::host::DiskMode;
 use crate::network::Cut;
 use crate::process::{self, Process};
 use crate::queue::Micros;
+use crate::watchers::Held;
 use crate::world::World;
 
 /// A server that has ended by itself, or could not start, restarts after this time.
@@ -41,7 +42,7 @@ impl World {
         let Some((restored, mut keystore, lost)) = self.recover(host, id, notices.is_some()) else {
             return;
         };
-        self.prepare(&mut keystore);
+        self.prepare(host, &mut keystore);
         let config = self.config(host);
         let checkpoint = restored.snapshot.index;
         let found = Found::new(&restored, keystore.memory_bytes(), lost);
@@ -90,12 +91,14 @@ impl World {
         }
     }
 
-    /// Notes that a keystore was loaded, and applies the settings of this run to it.
-    pub(crate) fn prepare(&mut self, keystore: &mut Keystore) {
+    /// Notes that `host` has loaded a keystore, and applies the settings of this run to it.
+    pub(crate) fn prepare(&mut self, host: usize, keystore: &mut Keystore) {
         self.clients.history.loads.push((self.out.watch.moment(), keystore.applied()));
         keystore.limit_sessions(self.plan.session_limits());
         let memory_bytes = self.plan.work.memory_bytes;
         keystore.set_limits(KeystoreLimits { memory_bytes, evicts: true });
+        keystore.limit_history(self.plan.history_bytes());
+        self.clients.history.watched.held.push(Held::of(host, keystore));
     }
 
     /// Reads the disk, and repairs it like the server. `None` if the server cannot start. Also

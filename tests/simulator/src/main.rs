@@ -8,7 +8,9 @@ use std::time::Duration;
 use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use simulator::mutants::{self, Mutant, Workshop};
-use simulator::{BUGS, Bug, CATCH_WITHIN, Counts, FaultSet, Hunt, Options, Report, Slow, Tally};
+use simulator::{
+    BUGS, Bug, CATCH_WITHIN, Counts, FaultSet, Hunt, Options, Report, Slow, Tally, WatchCounts,
+};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -247,6 +249,12 @@ fn print_tally(tally: &Tally) {
         "transactions: {applied} applied, {repeated} repeated ({repeated_after_failover} after a \
          failover), {outdated} outdated, {aborted} aborted by WATCH; \
          {partial_changes} partial changes"
+    );
+    let WatchCounts { events, listings, too_old, from_edge, from_future, timed_expiries } =
+        tally.watches;
+    println!(
+        "watches: {events} events, {listings} listings, {too_old} too old, {from_edge} from the \
+         edge, {from_future} from the future, {timed_expiries} timed expiries"
     );
 }
 

@@ -11,6 +11,7 @@ use crate::oracle::{Counts, Violation};
 use crate::plan::Plan;
 use crate::queue::Micros;
 use crate::slow::Slow;
+use crate::watchers::WatchCounts;
 use crate::world::World;
 
 /// The options of a run.
@@ -77,6 +78,8 @@ pub struct Report {
     pub committed: usize,
     /// What the transactions have met with.
     pub transactions: Counts,
+    /// What the watchers have met with.
+    pub watches: WatchCounts,
     /// Equal for identical runs.
     pub fingerprint: u64,
     /// The timeline, if it was recorded.
@@ -119,6 +122,7 @@ pub fn run(options: Options) -> Report {
         requests: world.clients.history.ops.len(),
         committed: world.out.watch.log.len(),
         transactions: world.counts,
+        watches: world.watchers.counts,
         fingerprint: world.fingerprint,
         trace: world.out.watch.trace.take(),
     }

@@ -7,7 +7,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::settings::{BACKUP_EVERY, Change, ClusterSettings, KEEP, Options, READS, Source, USER};
+use model::settings::{
+    BACKUP_EVERY, Change, ClusterSettings, HISTORY_SIZE, KEEP, Options, READS, Source, USER,
+};
 use raft::NodeId;
 use server::control::Input;
 
@@ -44,6 +46,7 @@ impl World {
             0 if self.plan.lease_reads => (READS.into(), Some(*rng.pick(&["index", "lease"]))),
             1 => (format!("{USER}{}", rng.below(3)), *rng.pick(&[Some(""), None])),
             2 => (KEEP.into(), *rng.pick(&[Some("3"), None])),
+            3 if self.plan.has_watchers() => (HISTORY_SIZE.into(), self.draw_history_size(rng)),
             _ => (BACKUP_EVERY.into(), Some(*rng.pick(&["1000", "2000"]))),
         };
         let source = Source::Operator { who: "operator".to_owned(), order };

@@ -290,7 +290,7 @@ impl World {
             self.fail("a snapshot arrives whole", format!("h{host} at {index}"));
             return None;
         };
-        self.prepare(&mut keystore);
+        self.prepare(host, &mut keystore);
         self.give(host, Input::ReleaseState(mpsc::channel().0));
         Some(Input::Arrived(Box::new(Arrived { meta, next_offset, keystore })))
     }

@@ -137,6 +137,9 @@ impl World {
     pub(crate) fn answer(&mut self, batch: u64, answer: &Answer) {
         self.fingerprint(7, batch as usize & 0xff);
         self.steady.hung_up(batch);
+        if self.watchers.has_sent(batch) {
+            return self.watcher_answered(batch, answer);
+        }
         if self.clients.is_given_up(batch) || self.send_again(batch, answer) {
             return;
         }

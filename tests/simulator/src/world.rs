@@ -35,7 +35,9 @@ use crate::slow::Measured;
 use crate::steady::Steady;
 use crate::time::Times;
 use crate::trace::Trace;
+use crate::transactions::Workload;
 use crate::watch::Watch;
+use crate::watchers::Watchers;
 
 /// The id of the first cluster, if no load balancer forms it.
 const FIRST_CLUSTER: ClusterId = ClusterId(1);
@@ -55,6 +57,7 @@ pub(crate) struct World {
     pub(crate) network: Network,
     pub(crate) out: Outgoing,
     pub(crate) clients: Clients,
+    pub(crate) watchers: Watchers,
     /// The requests of each pending batch.
     pub(crate) requests: BTreeMap<u64, Vec<Request>>,
     pub(crate) lbs: Vec<Lb>,
@@ -117,6 +120,8 @@ impl World {
             paths: Paths::new(),
             acks_before_sync: bug == Some(Bug::AckBeforeSync),
         };
+        let clients = Clients::new(&plan);
+        let other_db = clients.transactions.as_ref().map_or(0, Workload::other_db);
         let mut world = World {
             times: Times::default(),
             settings_seen: SeenSettings::default(),
@@ -129,7 +134,8 @@ impl World {
             network: Network::new(plan.seed, plan.network.clone(), allowed),
             hosts,
             out,
-            clients: Clients::new(&plan),
+            clients,
+            watchers: Watchers::new(&plan, other_db),
             requests: BTreeMap::new(),
             lbs: Vec::new(),
             control: Control::default(),
@@ -194,6 +200,7 @@ impl World {
         for client in 0..self.plan.work.clients {
             self.client_thinks(client);
         }
+        self.wake_watchers();
     }
 
     pub(crate) fn client_thinks(&mut self, client: usize) {
@@ -283,6 +290,7 @@ impl World {
             Event::Mend(cut) if !self.healed => self.mend(&cut),
             Event::DiskFine { host } => self.hosts[host].disk_mode = DiskMode::Fine,
             Event::Client { client, round } if round == self.round => self.client(client),
+            Event::Watcher(watcher) => self.watcher(watcher),
             Event::Request { host, batch } => self.request(host, batch),
             Event::Answer { batch, answer } => self.answer(batch, &answer),
             Event::Fault => self.fault(),
@@ -372,6 +380,7 @@ impl World {
         self.measure_leadership(host);
         self.check_parked(host);
         self.check_bounds(host);
+        self.check_history(host);
         self.settle_with_lbs(host);
         if let Some(ending) = self.out.ended.take() {
             self.ended(host, &ending);

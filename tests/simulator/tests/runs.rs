@@ -1,6 +1,6 @@
 //! A few dozen seeds with every `cargo test`; many more with `cargo simulate`.
 
-use simulator::{Bug, Counts, Hunt, Options, Tally, catch, on_a_runner};
+use simulator::{Bug, Counts, Hunt, Options, Tally, WatchCounts, catch, on_a_runner};
 
 fn hunt(options: Options, runs: u64) -> Tally {
     let hunt = Hunt { options, runs, within: None, jobs: 2, first_only: false };
@@ -26,6 +26,10 @@ fn a_few_dozen_seeds_break_no_rule() {
     let Counts { applied, repeated, outdated, partial_changes, aborted, .. } = tally.transactions;
     let reached = [applied, repeated, outdated, partial_changes, aborted];
     assert!(!reached.contains(&0), "the runs miss a case: {:?}", tally.transactions);
+    let WatchCounts { events, listings, too_old, from_edge, from_future, timed_expiries } =
+        tally.watches;
+    let reached = [events, listings, too_old, from_edge, from_future, timed_expiries];
+    assert!(!reached.contains(&0), "the runs miss a case: {:?}", tally.watches);
 }
 
 #[test]

@@ -8,6 +8,8 @@
 //!   answers. Linearizability is local (Herlihy and Wing 1990, theorem 1), so each key can be
 //!   checked alone. It leaves out the keys that transactions change. For their accounts, [`audits`]
 //!   checks the sums.
+//!
+//! The witness also has the answers to watchers compared with the log: see `watchers`.
 
 mod describe;
 mod eviction;
@@ -18,6 +20,7 @@ mod sessions;
 mod tests;
 mod transactions;
 mod versions;
+mod watchers;
 pub(crate) mod witness;
 
 pub(crate) use model::Model;

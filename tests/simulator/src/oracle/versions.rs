@@ -81,6 +81,11 @@ impl Versions {
         (before.last().and_then(|(_, version)| version.as_ref()), later)
     }
 
+    /// All items at a place.
+    pub(super) fn items(&self, place: Place) -> impl Iterator<Item = (Key, &Item)> {
+        self.keys().filter_map(move |key| Some((key, &self.at(key, place).0?.0)))
+    }
+
     /// The first place from `floor` on at which all keys have the seen values.
     pub(super) fn snapshot(
         &self,

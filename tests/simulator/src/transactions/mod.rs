@@ -21,7 +21,7 @@ use model::transaction::{ReplyForm, Shape};
 use crate::history::{Key, OpId, db_of};
 
 pub(crate) use scripts::{OVERDRAFT, Script};
-pub(crate) use value::{Value, parse};
+pub(crate) use value::{Value, parse, take_packed};
 pub(crate) use workload::{Workload, is_audit};
 
 /// Conditions, then commands, else others.

@@ -82,13 +82,16 @@ pub(crate) fn parse(form: ReplyForm, text: &mut &[u8]) -> Option<Outcome> {
         return take_line(text).and(Some(outcome));
     }
     let value = match form {
-        ReplyForm::Packed => {
-            let length = take_line(text)?.strip_prefix(b"TXN ")?;
-            Value::decode(take_block(text, integer(length)?)?)?
-        }
+        ReplyForm::Packed => Value::of(take_packed(text)?)?,
         ReplyForm::Resp2 | ReplyForm::Resp3 => take_resp(form, text)?,
     };
     Some(if value == Value::error("OOM") { Outcome::NotExecuted } else { Outcome::Returned(value) })
+}
+
+/// Takes a reply in the form for the client library.
+pub(crate) fn take_packed(text: &mut &[u8]) -> Option<Reply> {
+    let length = take_line(text)?.strip_prefix(b"TXN ")?;
+    Reply::decode(take_block(text, integer(length)?)?)
 }
 
 fn take_resp(form: ReplyForm, text: &mut &[u8]) -> Option<Value> {

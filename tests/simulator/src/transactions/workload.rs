@@ -167,6 +167,11 @@ impl Workload {
         Some(batch.into_iter().map(|it| Transaction { form, is_logged: is_named, ..it }).collect())
     }
 
+    /// The database that its transactions use besides database 0.
+    pub(crate) fn other_db(&self) -> u8 {
+        self.mix.other_db
+    }
+
     /// Takes the reply to a transaction of `client`.
     pub(crate) fn learn(&mut self, client: usize, transaction: &Transaction, reply: &Value) {
         let Some(Client { intent, .. }) = self.clients.get_mut(client) else { return };

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::operation::{Marks, SCRIPTS_DB};
+use model::operation::{EventKind, Marks, SCRIPTS_DB};
 use model::transaction::{Edit, Effect, Effects, Shape};
 use raft::Index;
 
@@ -11,6 +11,7 @@ use super::watches::Holds;
 use super::{Case, number_in_reply};
 use crate::history::{Key, OpId, Outcome, db_of, key_in, key_of};
 use crate::oracle::model::Item;
+use crate::oracle::watchers::Changes;
 use crate::oracle::{Model, Violation};
 use crate::transactions::{Script, Value, number_in_value};
 
@@ -133,6 +134,21 @@ impl Entry {
                 fail("wrong reply", format!(" had {reply:?}"))
             }
             _ => Ok(store.stored),
+        }
+    }
+
+    /// Notes its events, in the order of its `effects`. The model has the items before it.
+    pub(in crate::oracle) fn note_changes(
+        &self,
+        effects: &Effects<'_>,
+        model: &Model,
+        changes: &mut Changes,
+    ) {
+        self.flushed.iter().for_each(|db| changes.flushed(*db, &model.items));
+        for key in effects.iter().filter_map(|effect| key_of_effect(&effect)) {
+            let has_stayed = |old: &&Item| !self.flushed.contains(&db_of(key)) || old.is_lock(key);
+            let old = model.items.get(&key).filter(has_stayed);
+            changes.changed(key, old, self.items.get(&key), EventKind::Delete);
         }
     }
 

@@ -11,7 +11,7 @@ mod transactions;
 
 use std::collections::BTreeMap;
 
-use model::operation::{Delta, Operation, any_packed_keys};
+use model::operation::{Delta, EventKind, Operation, any_packed_keys};
 use raft::{Body, Index};
 use state::command::{self, Command, Payload};
 use state::keystore::sessions::Limits;
@@ -23,6 +23,7 @@ use super::model::Model;
 use super::sessions::Sessions;
 use super::transactions::{Counts, Entries, Watches};
 use super::versions::{Place, Reader, Versions};
+use super::watchers::{self, Changes, Known};
 use crate::clock::true_ms;
 use crate::history::{
     Action, History, Key, Moment, Op, OpId, Outcome, Reply, Seen, Write, key_in, key_of,
@@ -58,6 +59,7 @@ pub(crate) fn check(
         clock_ms: 0,
         watches: Watches::default(),
         entries: Entries::default(),
+        changes: Changes::default(),
     };
     let mut first = replay(None);
     first.play(log, limits).or_else(|violation| {
@@ -87,6 +89,7 @@ struct Replay<'a> {
     clock_ms: u64,
     watches: Watches,
     entries: Entries,
+    changes: Changes,
 }
 
 /// No later operation can have a place before this.
@@ -161,7 +164,8 @@ impl Replay<'_> {
         }
         self.nothing_lost()?;
         self.no_reply_lost(limits)?;
-        self.real_time()?;
+        let acknowledged = self.real_time()?;
+        watchers::check(self.history, &self.changes, &self.versions, &acknowledged)?;
         let counts = Counts { aborted: self.aborted(), ..self.entries.counts };
         Ok((std::mem::take(&mut self.model), counts))
     }
@@ -186,8 +190,12 @@ impl Replay<'_> {
             let keys: Vec<Key> = self.model.items.keys().copied().collect();
             keys.into_iter().for_each(|key| self.note(Place::time_of(index), key));
         }
+        self.changes.begin(index, command.stamp(), &self.model.items);
         for key in self.model.expire(self.clock_ms) {
             self.note(Place::time_of(index), key);
+        }
+        if self.model.cleared == index {
+            self.changes.flushed(0, &self.model.items);
         }
         // The servers' own entries also advance the clock, which ends sessions.
         if self.sessions.skips(&command) {
@@ -226,8 +234,9 @@ impl Replay<'_> {
             return Err(phantom());
         }
         self.take_place(number, index)?;
-        let cas = self.model.cas;
+        let (cas, old) = (self.model.cas, self.model.items.get(key).cloned());
         let reply = self.model.apply(number, *key, write, command.stamp());
+        self.changes.wrote((*key, write), old.as_ref(), &self.model.items);
         if self.model.cas > cas {
             self.watches.stored(*key, index);
         }
@@ -265,7 +274,7 @@ impl Replay<'_> {
     fn evict(&mut self, index: Index, up_to: Index, keys: &[u8]) -> Result<(), Violation> {
         let key = |(db, name)| Some(key_in(db, key_of(name)?));
         let keys: Vec<Key> = any_packed_keys(keys).filter_map(key).collect();
-        let evicted = self.model.evict(up_to, &keys);
+        let mut evicted = self.model.evict(up_to, &keys);
         if evicted.iter().any(|(key, item)| item.is_lock(*key)) {
             let what = format!("entry {index} evicts {evicted:?}");
             return Err(Violation::new("no lock is evicted", what));
@@ -274,7 +283,11 @@ impl Replay<'_> {
             let what = format!("entry {index} evicts {evicted:?}");
             return Err(Violation::new("only what is in the way is evicted", what));
         }
-        evicted.into_iter().for_each(|(key, _)| self.note(Place::of(index), key));
+        evicted.sort_by_key(|(key, _)| keys.iter().position(|named| named == key));
+        for (key, item) in evicted {
+            self.changes.changed(key, Some(&item), None, EventKind::Evict);
+            self.note(Place::of(index), key);
+        }
         Ok(())
     }
 
@@ -318,7 +331,8 @@ impl Replay<'_> {
         Ok(())
     }
 
-    fn real_time(&mut self) -> Result<(), Violation> {
+    /// Checks the places against real time. Returns the revisions that the answers have shown.
+    fn real_time(&mut self) -> Result<Known, Violation> {
         // Calls and returns in order of time. The requests of a batch have the same times.
         let mut events: Vec<(Moment, bool, usize)> = Vec::new();
         for (number, op) in self.history.ops.iter().enumerate() {
@@ -330,9 +344,11 @@ impl Replay<'_> {
         events.sort_unstable();
         let mut floor = Floor { place: Place::default(), op: None };
         let (mut batch, mut call) = ((u64::MAX, floor), floor);
-        for (_, is_return, number) in events {
+        let mut known = Known::default();
+        for (moment, is_return, number) in events {
             if is_return {
                 floor.raise(self.places[number], number);
+                known.note(moment, floor.place.revision());
                 self.returned(number);
                 continue;
             }
@@ -352,7 +368,7 @@ impl Replay<'_> {
             }
             self.places[number] = self.places[number].or(place);
         }
-        Ok(())
+        Ok(known)
     }
 
     /// Notes which items a read has missed although the log still had them.

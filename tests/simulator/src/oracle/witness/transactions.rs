@@ -48,6 +48,7 @@ impl Replay<'_> {
         self.entries.applied(applied.term, (command, effects), number);
         let flushed = self.versions.keys().filter(|key| entry.flushed.contains(&db_of(*key)));
         let keys: Vec<Key> = flushed.chain(entry.changed.iter().copied()).collect();
+        entry.note_changes(effects, &self.model, &mut self.changes);
         entry.apply(&mut self.model);
         keys.into_iter().for_each(|key| self.note(Place::of(index), key));
         Ok(())

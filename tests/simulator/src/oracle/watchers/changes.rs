@@ -1,0 +1,183 @@
+//! The events that the log must lead to. They come from the naive model's items before and after each
+//! entry, so they owe nothing to the product's history.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use model::operation::{Event, EventId, EventKind, SCRIPTS_DB, Stamp};
+use model::version::TRANSACTIONS;
+use raft::Index;
+
+use crate::history::{Key, Write, db_of, key_name, prefix_of};
+use crate::oracle::model::Item;
+
+type Items = BTreeMap<Key, Item>;
+
+/// An event that owns its key and its value.
+#[derive(Clone, Debug)]
+pub(super) struct Change {
+    head: Event<'static>,
+    key: Bytes,
+    value: Bytes,
+    /// The item's deadline on the replicated clock, if the clock has caused this event. Then it
+    /// belongs to no transaction.
+    pub(super) due_ms: Option<u64>,
+}
+
+impl Change {
+    /// The `set` of an item, when the replicated clock is `offset_ms` ahead of Unix time.
+    pub(super) fn set(id: EventId, key: Key, item: &Item, offset_ms: u64) -> Self {
+        let Item { item_type, flags, cas, .. } = *item;
+        let deadline_ms = item.deadline_ms.map_or(0, |ms| ms.saturating_sub(offset_ms).max(1));
+        let (kind, db) = (EventKind::Set, db_of(key));
+        let head = Event { id, kind, db, item_type, flags, cas, deadline_ms, ..Event::default() };
+        Change { head, key: key_name(key), value: item.value.clone(), due_ms: None }
+    }
+
+    pub(super) fn id(&self) -> EventId {
+        self.head.id
+    }
+
+    pub(super) fn event(&self) -> Event<'_> {
+        Event { key: &self.key, value: &self.value, ..self.head }
+    }
+
+    /// Whether it may change an item with this prefix.
+    pub(super) fn concerns(&self, db: u8, prefix: &[u8]) -> bool {
+        let is_wide = matches!(self.head.kind, EventKind::Flush | EventKind::DeletePrefix);
+        self.head.db == db
+            && (self.key.starts_with(prefix) || (is_wide && prefix.starts_with(&self.key)))
+    }
+}
+
+/// The events of the entries so far.
+#[derive(Default)]
+pub(in crate::oracle) struct Changes {
+    all: Vec<Change>,
+    next: EventId,
+    /// The entries from which on the replicated clock has another offset from Unix time.
+    offsets: Vec<(Index, u64)>,
+    /// The first entry in a format whose checkpoints have the history.
+    kept_from: Option<Index>,
+    /// The last entry that has stored each lock again, because it has outlasted other items.
+    spared: BTreeMap<Key, Index>,
+}
+
+impl Changes {
+    /// Begins the entry at `index`. Its time ends some of the `items`.
+    pub(in crate::oracle) fn begin(&mut self, index: Index, stamp: Stamp, items: &Items) {
+        self.next = EventId { revision: index, number: 0 };
+        if stamp.offset_ms != self.offset_at(index) {
+            self.offsets.push((index, stamp.offset_ms));
+        }
+        if stamp.version >= TRANSACTIONS {
+            self.kept_from.get_or_insert(index);
+        }
+        let due = items.iter().filter_map(|(key, item)| {
+            let due_ms = item.deadline_ms.filter(|ms| *ms <= stamp.clock_ms)?;
+            let stored = item.index.max(self.spared.get(key).copied().unwrap_or(0));
+            Some((due_ms, stored, db_of(*key), key_name(*key)))
+        });
+        let mut due: Vec<_> = due.collect();
+        due.sort();
+        for (due_ms, _, db, key) in due {
+            self.push(Change { due_ms: Some(due_ms), ..removal(EventKind::Expire, db, key) });
+        }
+    }
+
+    /// The entry has flushed a database, and left the locks among these items.
+    pub(in crate::oracle) fn flushed(&mut self, db: u8, items: &Items) {
+        self.cleared(removal(EventKind::Flush, db, Bytes::new()), items);
+    }
+
+    fn cleared(&mut self, change: Change, items: &Items) {
+        let stays = |(key, item): &(&Key, &Item)| {
+            item.is_lock(**key) && change.concerns(db_of(**key), &key_name(**key))
+        };
+        let mut locks: Vec<_> = items.iter().filter(stays).collect();
+        locks.sort_by_key(|(key, _)| key_name(**key));
+        self.push(change);
+        for (key, item) in locks {
+            self.spared.insert(*key, self.next.revision);
+            self.push(self.set(*key, item));
+        }
+    }
+
+    /// The entry is this write of a key that had the item `old`. It has left these `items`.
+    pub(in crate::oracle) fn wrote(
+        &mut self,
+        (key, write): (Key, &Write),
+        old: Option<&Item>,
+        items: &Items,
+    ) {
+        match write {
+            Write::Flush { later: true } => {}
+            Write::Flush { later: false } => self.flushed(0, items),
+            Write::DeletePrefix => {
+                self.cleared(removal(EventKind::DeletePrefix, 0, prefix_of(key)), items);
+            }
+            Write::Delete => self.changed(key, old, items.get(&key), EventKind::Delete),
+            // These remove an item only by a deadline in the past.
+            Write::Store { .. }
+            | Write::Touch { .. }
+            | Write::Arithmetic { .. }
+            | Write::Invalidate
+            | Write::Refresh { .. } => self.changed(key, old, items.get(&key), EventKind::Expire),
+        }
+    }
+
+    /// The entry has changed the item of a key. If that is gone, `gone` says why.
+    pub(in crate::oracle) fn changed(
+        &mut self,
+        key: Key,
+        old: Option<&Item>,
+        new: Option<&Item>,
+        gone: EventKind,
+    ) {
+        match (old, new) {
+            (None, None) => {}
+            (Some(_), None) => self.push(removal(gone, db_of(key), key_name(key))),
+            (Some(old), Some(new)) if old.cas == new.cas => {
+                if old.deadline_ms != new.deadline_ms {
+                    let mut change = removal(EventKind::Deadline, db_of(key), key_name(key));
+                    change.head.deadline_ms = self.set(key, new).head.deadline_ms;
+                    self.push(change);
+                }
+            }
+            (_, Some(new)) => self.push(self.set(key, new)),
+        }
+    }
+
+    fn set(&self, key: Key, item: &Item) -> Change {
+        Change::set(self.next, key, item, self.offset_at(self.next.revision))
+    }
+
+    fn push(&mut self, mut change: Change) {
+        if change.head.db != SCRIPTS_DB {
+            change.head.id = self.next;
+            self.next.number += 1;
+            self.all.push(change);
+        }
+    }
+
+    /// How far the replicated clock is ahead of Unix time after an entry.
+    pub(super) fn offset_at(&self, index: Index) -> u64 {
+        self.offsets.iter().rev().find(|(from, _)| *from <= index).map_or(0, |(_, ms)| *ms)
+    }
+
+    /// Whether a checkpoint after this entry has the history.
+    pub(super) fn is_kept_at(&self, index: Index) -> bool {
+        self.kept_from.is_some_and(|from| from <= index)
+    }
+
+    /// The events after one place, and up to another.
+    pub(super) fn between(&self, after: EventId, through: EventId) -> &[Change] {
+        let up_to = |place| self.all.partition_point(|change| change.id() <= place);
+        &self.all[up_to(after)..up_to(through.max(after))]
+    }
+}
+
+/// An event without an item.
+fn removal(kind: EventKind, db: u8, key: Bytes) -> Change {
+    Change { head: Event::new(kind, db, b""), key, value: Bytes::new(), due_ms: None }
+}

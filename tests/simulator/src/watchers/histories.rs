@@ -1,0 +1,67 @@
+//! The servers' histories: their sizes in a run, and what they hold.
+//!
+//! All of them are small. So watchers often reach their edge, and checkpoints stay quick.
+
+use model::operation::Events;
+use state::keystore::Keystore;
+
+use super::record::Held;
+use crate::plan::Plan;
+use crate::rng::Rng;
+use crate::world::World;
+
+/// A history loses at most this share of its size at a time, or else one event.
+pub(crate) const SEGMENTS: u64 = 16;
+
+impl Plan {
+    /// The size of the servers' histories in bytes, while the cluster has no setting for it.
+    pub(crate) fn history_bytes(&self) -> u64 {
+        let sizes: &[u64] = match (self.has_watchers(), self.tight) {
+            (false, _) => &[0, 0, 300],
+            (true, true) => &[200, 600, 2_500],
+            (true, false) => &[200, 600, 2_500, 10_000],
+        };
+        *Rng::new(self.seed, 71).pick(sizes)
+    }
+}
+
+impl Held {
+    pub(crate) fn of(host: usize, keystore: &Keystore) -> Self {
+        let history = keystore.history();
+        let events = history.pieces().collect::<Vec<_>>().concat().into();
+        Held { host, oldest: history.oldest(), applied: keystore.applied(), events }
+    }
+}
+
+impl World {
+    /// Chooses a value for the setting `history-size`.
+    pub(crate) fn draw_history_size(&mut self, rng: &mut Rng) -> Option<&'static str> {
+        let size = *rng.pick(&[None, Some("0"), Some("300"), Some("300"), Some("2000")]);
+        if let Some(bytes) = size.and_then(|size| size.parse::<u64>().ok()) {
+            let (least, largest) = &mut self.clients.history.watched.limits;
+            (*least, *largest) = (bytes.min(*least), bytes.max(*largest));
+        }
+        size
+    }
+
+    /// Checks the size of a server's history, after a turn.
+    pub(crate) fn check_history(&mut self, host: usize) {
+        let Some(driver) = self.hosts[host].driver() else { return };
+        let (keystore, (_, largest)) = (driver.keystore(), self.clients.history.watched.limits);
+        let (history, bytes) = (keystore.history(), keystore.history().bytes());
+        if bytes > history.limit_bytes().min(largest) + largest / SEGMENTS
+            && history.pieces().flat_map(Events).nth(1).is_some()
+        {
+            let what =
+                format!("h{host} has {bytes} bytes, and the limit {}", history.limit_bytes());
+            self.fail("the history stays bounded", what);
+        }
+    }
+
+    /// Notes the histories of all members, at the end of a run.
+    pub(crate) fn note_histories(&mut self) {
+        let held = |host: usize| Some(Held::of(host, self.hosts[host].driver()?.keystore()));
+        let held: Vec<Held> = self.members().filter_map(held).collect();
+        self.clients.history.watched.held.extend(held);
+    }
+}
