@@ -151,7 +151,9 @@ impl Reader {
         store.send(&[b"XREAD", b"BLOCK", b"0", b"STREAMS", stream.as_bytes(), after]).await?;
         // One stream, which is a pair of its name and its entries.
         let entries = |input: &mut &[u8]| {
-            (length(input)?, length(input)?, bulk(input)?);
+            length(input)?;
+            length(input)?;
+            bulk(input)?;
             length(input)
         };
         let mut left = store.parse(entries).await?;
