@@ -12,7 +12,6 @@ use common::port::Finished;
 use lb::cluster::registry::LinkId;
 use lb::config::Policy;
 use lb::routing::{Job, Router};
-use model::limits::REQUEST_DEADLINE;
 use model::request::Request;
 use server::control::Input;
 use server::control::lifecycle::pending_member;
@@ -136,7 +135,8 @@ impl World {
         let Some(port) = &self.lbs[lb].port else { return };
         let bytes = requests.len() * REQUEST_BYTES;
         let batch = port.batch(batch, requests, bytes).named(ids);
-        self.proceed(lb, Some(Job::new(batch, now + REQUEST_DEADLINE)));
+        let deadline = now + batch.time_left();
+        self.proceed(lb, Some(Job::new(batch, deadline)));
     }
 
     /// Calls the router of a load balancer, and delivers the resulting answers.
@@ -179,7 +179,8 @@ impl World {
             let bytes = finished.rest.requests.len() * REQUEST_BYTES;
             let mut rest = port.batch(batch, finished.rest.requests, bytes).named(ids);
             rest.out = finished.out;
-            self.proceed(lb, Some(Job::new(rest, now + REQUEST_DEADLINE)));
+            let deadline = now + rest.time_left();
+            self.proceed(lb, Some(Job::new(rest, deadline)));
         }
     }
 
