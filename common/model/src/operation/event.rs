@@ -148,13 +148,13 @@ impl<'a> Event<'a> {
     }
 
     /// The length of its binary form.
-    #[inline]
+    #[inline(always)]
     pub fn encoded_bytes(&self) -> usize {
         Event::HEADER_BYTES + self.key.len() + self.value.len()
     }
 
     /// Appends the binary form.
-    #[inline]
+    #[inline(always)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut header = [0; Event::HEADER_BYTES];
         header[..3].copy_from_slice(&[self.kind as u8, self.db, self.item_type.code()]);

@@ -27,6 +27,7 @@ impl Stamp {
     }
 
     /// A deadline as Unix time. 0 stays 0.
+    #[inline]
     pub fn deadline_in_unix_ms(self, deadline_ms: u64) -> u64 {
         deadline_ms.saturating_sub(self.offset_ms).max(deadline_ms.min(1))
     }

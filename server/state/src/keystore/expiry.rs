@@ -58,13 +58,13 @@ pub struct Hidden {
 
 impl Alive {
     /// Whether the item counts in the sums.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn holds(&self, item: &Item) -> bool {
         let step_ms = item.step_ms();
         !self.is_flushed(item) && (step_ms == 0 || step_ms > self.clock_ms)
     }
 
-    #[inline]
+    #[inline(always)]
     fn is_flushed(&self, item: &Item) -> bool {
         item.index() < self.flushed[usize::from(item.db())]
     }
@@ -129,7 +129,7 @@ impl Expiry {
 
 impl Keystore {
     /// Adds an item to the sums. It may already have expired.
-    #[inline]
+    #[inline(always)]
     pub(super) fn born(&mut self, db: u8, deadline_ms: u64, sum: Sum) {
         let step_ms = step_of(deadline_ms);
         if (1..=self.position.alive.clock_ms).contains(&step_ms) {
@@ -141,7 +141,7 @@ impl Keystore {
     }
 
     /// Subtracts an item that has left the table or was changed.
-    #[inline]
+    #[inline(always)]
     pub(super) fn gone(&mut self, was_alive: bool, db: u8, deadline_ms: u64, sum: Sum) {
         if !was_alive {
             self.expiry.dead = self.expiry.dead.saturating_sub(1);

@@ -247,7 +247,7 @@ impl Item {
     }
 
     /// Its memory, as in [`Keystore::memory_bytes`](super::Keystore::memory_bytes).
-    #[inline]
+    #[inline(always)]
     pub(super) fn memory_bytes(&self) -> u64 {
         ITEM_OVERHEAD_BYTES + (self.bytes().len() - self.key_place().0) as u64
     }
@@ -296,12 +296,12 @@ impl Item {
     }
 
     /// The bytes from `layout` on.
-    #[inline]
+    #[inline(always)]
     pub(super) fn bytes(&self) -> &[u8] {
         &self.0.slice
     }
 
-    #[inline]
+    #[inline(always)]
     fn layout(&self) -> Layout {
         Layout(self.bytes()[0], self.0.header.header.deadline)
     }
@@ -316,7 +316,7 @@ impl Item {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn key(&self) -> &[u8] {
         let (at, length) = self.key_place();
         &self.bytes()[at..][..length]
@@ -328,7 +328,7 @@ impl Item {
         self.bytes()[1] != 0
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn db(&self) -> u8 {
         if self.is_plain() { 0 } else { self.bytes()[self.layout().extension_at()] }
     }
@@ -342,7 +342,7 @@ impl Item {
     }
 
     /// Index of the entry that stored it.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn index(&self) -> u64 {
         let bytes = self.bytes();
         number(bytes, Layout::INDEX_AT, self.layout().index_bytes())
@@ -362,7 +362,7 @@ impl Item {
     }
 
     /// The [step](step_of) of its deadline; 0 for never.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn step_ms(&self) -> u64 {
         match self.layout() {
             Layout(bits, 0) if bits & Layout::DEADLINE == 0 => 0,
@@ -442,6 +442,7 @@ pub(crate) struct Head<'a> {
 
 impl<'a> Head<'a> {
     /// The same fields with another first part of the value.
+    #[inline(always)]
     pub(super) fn with<'b>(&self, value: &'b [u8]) -> Head<'b>
     where
         'a: 'b,

@@ -27,7 +27,7 @@ pub(super) struct Locks(BTreeSet<Box<[u8]>>);
 
 impl Locks {
     /// Notes an item that was put into the table.
-    #[inline]
+    #[inline(always)]
     pub(super) fn stored(&mut self, item: &Item) {
         if has_key_of_lock(item) && item.view().is_lock() && !self.0.contains(item.key()) {
             self.0.insert(item.key().into());
@@ -52,7 +52,7 @@ impl Locks {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn has_key_of_lock(item: &Item) -> bool {
     item.key().ends_with(LOCK_SUFFIX.as_bytes()) && item.db() == 0
 }

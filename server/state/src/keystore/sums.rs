@@ -20,7 +20,7 @@ pub struct Sum {
 }
 
 impl Sum {
-    #[inline]
+    #[inline(always)]
     pub(super) fn of(item: &Item) -> Self {
         Sum { items: 1, memory_bytes: item.memory_bytes(), contents: item.contents() }
     }

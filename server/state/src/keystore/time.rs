@@ -18,6 +18,7 @@ impl Default for Position {
 
 impl Position {
     /// The time and the format of the last entry.
+    #[inline]
     pub fn stamp(&self) -> Stamp {
         let Position { alive, offset_ms, version, .. } = *self;
         Stamp { clock_ms: alive.clock_ms, offset_ms, version }
@@ -31,6 +32,7 @@ impl Keystore {
     }
 
     /// The time and the format of the last entry.
+    #[inline]
     pub fn stamp(&self) -> Stamp {
         self.position.stamp()
     }

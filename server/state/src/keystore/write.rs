@@ -63,7 +63,9 @@ impl Keystore {
             let sum = Sum::of(&item);
             self.locks.stored(&item);
             self.deadlines.change(hash, 0, deadline_ms);
-            event.inspect(|kind| self.history.stored((*kind, head.with(value).item), stamp, false));
+            if let Some(kind) = event {
+                self.history.stored((kind, head.with(value).item), stamp, false);
+            }
             shard.insert(hash, item, hasher);
             if is_plain_key(db, head.item.key) {
                 self.table.index.add(head.item.key);

@@ -142,7 +142,7 @@ impl History {
     }
 
     /// Gives an event the next id, and adds it.
-    #[inline]
+    #[inline(always)]
     pub(super) fn push(&mut self, event: Event<'_>) {
         if self.limit_bytes == 0 || self.next <= self.oldest {
             return self.lose();

@@ -11,7 +11,7 @@ use crate::keystore::item::Item;
 impl History {
     /// Records that an item was stored at the time of `stamp`, or has got another deadline. `was_shown`
     /// says whether its key had an item that clients saw.
-    #[inline]
+    #[inline(always)]
     pub(in crate::keystore) fn stored(
         &mut self,
         (kind, item): (EventKind, ItemView<'_>),
