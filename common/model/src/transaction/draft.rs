@@ -209,6 +209,13 @@ impl<'a> Draft<'a> {
                 let deadline_ms = item.expires_ms.map_or(0, |_| 1);
                 !is_lock((db, key), item.item_type, &item.value, deadline_ms)
             });
+            // The flush takes an item that only its new deadline makes a lock, so it is stored anew.
+            if let Some(Changed { token: token @ 0, .. }) = changed
+                && self.source.get(db, key).is_some_and(|stored| stored.deadline_ms == 0)
+            {
+                self.tokens += 1;
+                *token = self.tokens;
+            }
         }
     }
 

@@ -64,6 +64,14 @@ fn the_revision_of_a_watch_is_before_the_next_write_of_its_batch() {
 }
 
 #[test]
+fn an_item_that_a_transaction_makes_a_lock_outlasts_its_flush() {
+    let mut cluster = Cluster::led(3);
+    cluster.play(1, &set("a.lock", &model::operation::lock_value("me", 1)));
+    cluster.command(1, "expire a.lock 50; flushdb; exists a.lock").is("*3 :1 +OK :1");
+    cluster.command(2, "ttl a.lock").is(":50");
+}
+
+#[test]
 fn reads_need_no_entry() {
     let mut cluster = Cluster::led(3);
     cluster.command(3, "hset h a 1").is(":1");
