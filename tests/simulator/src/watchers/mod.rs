@@ -148,11 +148,11 @@ impl World {
     pub(crate) fn watcher(&mut self, watcher: usize) {
         let committed = self.out.watch.log.len() as u64;
         let question = self.watchers.all[watcher].ask(committed, self.healed);
-        self.send_question(watcher, question, (0..self.hosts.len()).collect());
+        self.send_question(watcher, question, &Vec::from_iter(0..self.hosts.len()));
     }
 
     /// Sends a request to one of these hosts, or to a load balancer.
-    fn send_question(&mut self, watcher: usize, question: Question, hosts: Vec<usize>) {
+    fn send_question(&mut self, watcher: usize, question: Question, hosts: &[usize]) {
         let (call, batch) = (self.when(), self.watchers.next_batch);
         let rng = self.watchers.rng(watcher);
         match !self.lbs.is_empty() && rng.chance(400) {
@@ -161,7 +161,7 @@ impl World {
                 self.send_to_lb(lb, batch, vec![question.request()]);
             }
             false => {
-                let host = *rng.pick(&hosts);
+                let host = *rng.pick(hosts);
                 self.send_batch(host, batch, vec![question.request()]);
             }
         }
@@ -243,7 +243,7 @@ impl World {
         }
         let poll =
             Poll { db: 0, prefixes: vec![Bytes::new()], after, count: 0, wait: SENTINEL_WAIT };
-        self.send_question(SENTINEL, Question::Poll(poll), self.members().collect());
+        self.send_question(SENTINEL, Question::Poll(poll), &Vec::from_iter(self.members()));
     }
 }
 

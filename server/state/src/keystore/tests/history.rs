@@ -117,7 +117,7 @@ fn follow(copy: &mut Items, event: Event<'_>) {
             );
         }
         EventKind::Delete | EventKind::Expire | EventKind::Evict => {
-            drop(copy.remove(&name).unwrap())
+            copy.remove(&name).unwrap();
         }
         EventKind::Flush | EventKind::DeletePrefix => {
             copy.retain(|(of, other), _| *of != db || !other.starts_with(key));
