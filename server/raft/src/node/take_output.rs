@@ -17,6 +17,7 @@ impl<P: Payload> Node<P> {
         self.forward_reads();
         self.begin_read_round();
         self.replicate();
+        self.tell_readers();
         if out.persist.is_none() && !(out.holds_batch && self.has_batch()) {
             self.persist(out);
             out.snapshots.append(&mut self.out.snapshots);
@@ -49,6 +50,7 @@ impl<P: Payload> Node<P> {
             || self.forward_due()
             || self.read_round_due()
             || self.supply_due()
+            || self.readers_due()
     }
 
     /// The last index that this replica has to send to nobody.

@@ -64,6 +64,13 @@ impl Reads {
     }
 }
 
+impl Peer {
+    /// Whether it serves reads, and has the entries up to `commit` without having been told so.
+    fn awaits_commit(&self, commit: Index, now: Time) -> bool {
+        now < self.reads_until && self.matched >= commit && self.told_commit < commit
+    }
+}
+
 /// The reads at a follower or learner, on their way to the leader.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Forward {
@@ -120,6 +127,8 @@ impl<P: Payload> Node<P> {
             return;
         };
         peer.deferred_until = 0;
+        // The answer tells it.
+        peer.told_commit = self.commit.min(peer.matched);
         peer.reads_until = self.now.saturating_add(self.config.heartbeat_us);
         let waiting = &mut leader.reads.waiting;
         waiting.retain(|asker| !matches!(asker, Asker::Peer(peer, _) if *peer == from));
@@ -209,6 +218,28 @@ impl<P: Payload> Node<P> {
                     self.out.say(&self.ballot, peer, reply);
                 }
             }
+        }
+    }
+
+    /// Whether [`tell_readers`](Self::tell_readers) would send anything.
+    pub(crate) fn readers_due(&self) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        self.commit == self.log.last().index
+            && leader.peers.iter().any(|peer| peer.awaits_commit(self.commit, self.now))
+    }
+
+    /// Tells the peers that serve reads of a commit that no further append will carry. Otherwise
+    /// their watchers would learn of the last write before a pause only with the next heartbeat.
+    pub(crate) fn tell_readers(&mut self) {
+        if !self.readers_due() {
+            return;
+        }
+        let (commit, now, lease) = (self.commit, self.now, self.uses_leases());
+        let Role::Leader(leader) = &mut self.role else { return };
+        for peer in leader.peers.iter_mut().filter(|peer| peer.awaits_commit(commit, now)) {
+            peer.told_commit = commit;
+            let heartbeat = Message::Heartbeat { commit, read_round: leader.reads.round, lease };
+            self.out.say(&self.ballot, peer.id, heartbeat);
         }
     }
 

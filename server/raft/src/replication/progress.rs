@@ -49,6 +49,8 @@ pub(crate) struct Peer {
     pub(crate) deferred_until: Time,
     /// Until then, it counts as serving reads, for which it needs each entry at once.
     pub(crate) reads_until: Time,
+    /// While it serves reads, it has been told of the commits up to this index.
+    pub(crate) told_commit: Index,
     /// Whether this learner keeps up.
     pub(crate) is_close: bool,
 }
@@ -127,6 +129,7 @@ impl Peer {
             fetch: None,
             deferred_until: 0,
             reads_until: 0,
+            told_commit: 0,
             is_close: false,
         }
     }

@@ -227,3 +227,16 @@ fn an_answer_to_a_former_life_is_not_taken_for_ones_own() {
         .collect();
     assert_eq!(requests.len(), 100);
 }
+
+#[test]
+fn a_follower_that_serves_reads_learns_of_a_commit_at_once() {
+    let mut world = led(false);
+    world.read(2);
+    world.run_for(1_000);
+    let index = world.propose(1, 5).unwrap();
+    world.run_for(2_000);
+    assert_eq!([1, 2, 3].map(|id| world.node(id).commit()), [index, index, index - 1]);
+    let before = world.messages;
+    world.run_for(10_000);
+    assert_eq!(world.messages, before, "it is told once");
+}
