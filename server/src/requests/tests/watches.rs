@@ -68,6 +68,16 @@ fn an_event_wakes_the_polls_that_it_concerns_at_all_servers() {
 }
 
 #[test]
+fn a_poll_that_has_long_waited_at_a_follower_needs_no_heartbeat() {
+    let mut cluster = Cluster::led(3);
+    let place = cluster.place();
+    let answer = cluster.poll(2, &["k"], place);
+    cluster.advance_ms(1000);
+    cluster.play(1, &set("k", "1"));
+    answer.tells(&["set k"]);
+}
+
+#[test]
 fn a_poll_without_events_ends_with_a_bookmark_of_the_present() {
     let mut cluster = Cluster::led(3);
     let place = cluster.place();

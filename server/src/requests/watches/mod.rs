@@ -28,7 +28,7 @@ use model::request::Request;
 use model::request::watch::{Poll, Polled};
 use model::response::Response;
 use model::transaction::Reply;
-use raft::{Index, NodeId, Time};
+use raft::{NodeId, Time};
 use state::keystore::{Excerpt, Keystore};
 
 use super::job::{Job, Jobs};
@@ -42,10 +42,6 @@ const TURN_BYTES: usize = 512 * 1024;
 /// An answer, and examining an event, take about as long as copying so many bytes.
 const ANSWER_BYTES: usize = 4 * 1024;
 const EXAMINED_BYTES: usize = 32;
-
-/// A follower with polls asks for the commit index if it has not learned it after this time, in
-/// microseconds. Otherwise the last write before a pause would wait for the next heartbeat.
-const ASKS_AFTER_US: Time = 500;
 
 const NO_HISTORY: Reply = Reply::fixed_error(
     "ERR this cluster keeps no history for watches: raise the setting history-size",
@@ -72,8 +68,8 @@ pub(super) struct Watches {
     seen: EventId,
     /// The leader that the waiting polls rely on, and whether this server could follow it.
     source: (Option<NodeId>, bool),
-    /// The commit index of a follower with later entries, when it asks next, and the pause before.
-    lagging: Option<(Index, Time, Time)>,
+    /// Until then, a follower need not read again: see [`Driver::keep_up`].
+    next_read: Time,
 }
 
 impl Watches {
@@ -86,9 +82,7 @@ impl Watches {
     /// When there is something to do, apart from new events.
     #[inline]
     pub(super) fn next(&self) -> Option<Time> {
-        let asks_at = self.lagging.map(|(_, at, _)| at);
-        let waiting = || self.waiting.next_time().into_iter().chain(asks_at).min();
-        if self.ready.is_empty() { waiting() } else { Some(0) }
+        if self.ready.is_empty() { self.waiting.next_time() } else { Some(0) }
     }
 
     /// Takes a batch of confirmed reads if it is a poll.
@@ -188,8 +182,6 @@ impl Driver {
     pub(super) fn serve_watches(&mut self, now: Now) {
         if self.watches.len() > 0 {
             self.serve_polls(now);
-        } else {
-            self.watches.lagging = None;
         }
     }
 
@@ -203,13 +195,14 @@ impl Driver {
             watches.wake_all();
         }
         let at_risk_before = keystore.history().at_risk_before();
-        while let Some(watch) = watches.waiting.take_due(now.mono_us, at_risk_before) {
-            watches.wake(watch, watches.seen);
-        }
         let (mut work, mut cluster) = (0, None);
-        while work < TURN_BYTES
-            && let Some(watch) = watches.ready.pop_front()
-        {
+        loop {
+            // One at a time: a poll that is ready for long has to examine the events of that time.
+            if let Some(watch) = watches.waiting.take_due(now.mono_us, at_risk_before) {
+                watches.wake(watch, watches.seen);
+            }
+            let next = (work < TURN_BYTES).then(|| watches.ready.pop_front());
+            let Some(watch) = next.flatten() else { break };
             let cluster =
                 cluster.get_or_insert_with(|| telemetry.process.cluster.to_string().into());
             work += watches.go_on(now, watch, keystore, cluster);
@@ -217,24 +210,15 @@ impl Driver {
         self.keep_up(now);
     }
 
-    /// Lets a follower with waiting polls learn soon that its last entries are committed. A read
-    /// tells it. Each further one for the same commit index waits twice as long.
+    /// Lets a follower with waiting polls learn at once when its last entries are committed. The
+    /// leader tells it so for a heartbeat after each read.
     fn keep_up(&mut self, now: Now) {
-        let (commit, watches) = (self.node.commit(), &mut self.watches);
         let follows = self.node.leader().is_some() && !self.node.is_leader();
-        if !follows || watches.waiting.len() == 0 || self.node.last_index() <= commit {
-            watches.lagging = None;
-            return;
-        }
-        match watches.lagging.filter(|(known, ..)| *known == commit) {
-            None => watches.lagging = Some((commit, now.mono_us + ASKS_AFTER_US, ASKS_AFTER_US)),
-            Some((_, at, pause)) if at <= now.mono_us => {
-                let pause = pause.saturating_mul(2);
-                watches.lagging = Some((commit, now.mono_us.saturating_add(pause), pause));
-                self.handle_client(now, Batch::unheard(Vec::new()));
-                self.reads.ask(now, &mut self.node);
-            }
-            Some(_) => {}
+        let waits = self.watches.waiting.len() > 0 && self.node.last_index() > self.node.commit();
+        if follows && waits && now.mono_us >= self.watches.next_read {
+            self.watches.next_read = now.mono_us + self.node.config().heartbeat_us / 2;
+            self.handle_client(now, Batch::unheard(Vec::new()));
+            self.reads.ask(now, &mut self.node);
         }
     }
 

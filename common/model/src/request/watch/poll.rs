@@ -80,7 +80,7 @@ pub struct Polled {
     pub through: EventId,
     /// Whether that includes all writes that were acknowledged before the poll was sent.
     pub is_current: bool,
-    /// Places before this one are in the older half of a full history, so they will be too old soon.
+    /// Places before this one are in the oldest quarter of a full history: too old soon.
     pub at_risk_before: EventId,
     /// The id of the cluster. The revisions of two clusters have nothing to do with each other.
     pub cluster: Bytes,

@@ -100,9 +100,9 @@ impl History {
         self.limit_bytes
     }
 
-    /// Places before this one have at least half of a full history after them.
+    /// Places before this one have at least three quarters of a full history after them.
     pub fn at_risk_before(&self) -> EventId {
-        let old_bytes = self.sealed_bytes.saturating_sub(self.limit_bytes / 2);
+        let old_bytes = self.sealed_bytes.saturating_sub(self.limit_bytes / 4 * 3);
         let old = self.sealed.partition_point(|segment| segment.end <= old_bytes);
         old.checked_sub(1).map_or(self.oldest, |last| self.sealed[last].last)
     }
