@@ -124,6 +124,11 @@ impl Job {
         self.slice().iter().any(|request| request.transaction().is_some())
     }
 
+    /// Whether the slice is a poll of a watch, which waits at its server on purpose.
+    pub(super) fn is_poll(&self) -> bool {
+        matches!(self.slice(), [Request::Transaction(only)] if only.watch("changes.poll").is_some())
+    }
+
     pub(super) fn is_write(&self) -> bool {
         self.is_write
     }

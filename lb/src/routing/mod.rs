@@ -78,6 +78,8 @@ pub struct Router<W> {
     followers_skipped: usize,
     chooser: Chooser,
     sent: InFlight<LinkId, Job>,
+    /// How many of those are polls. They are no load for their servers.
+    sent_polls: usize,
     parked: ParkingLot<Job>,
     /// The size of all jobs in the router.
     bytes: usize,
@@ -100,6 +102,7 @@ impl<W: Wire> Router<W> {
             followers_skipped: 0,
             chooser: Chooser::new(policy),
             sent: InFlight::new(0),
+            sent_polls: 0,
             parked: ParkingLot::default(),
             bytes: 0,
             session: Session::new(session_seed),
@@ -147,8 +150,8 @@ impl<W: Wire> Router<W> {
 
     /// What was routed so far, and what waits.
     pub fn routing(&self) -> Routing {
-        let (waiting_sent, waiting_parked) = self.waiting();
-        Routing { waiting_sent, waiting_parked, ..self.routed }
+        let (sent, waiting_parked) = self.waiting();
+        Routing { waiting_sent: sent - self.sent_polls, waiting_parked, ..self.routed }
     }
 
     /// Adds a link that was opened.
@@ -203,7 +206,7 @@ impl<W: Wire> Router<W> {
             return;
         }
         let Some(mut job) = self.sent.take(over, number) else { return };
-        self.chooser.answered(over);
+        self.count_back(over, &job);
         match reply {
             ForwardReply::Done(replies) => {
                 job.done(replies, Left::default());
@@ -234,7 +237,7 @@ impl<W: Wire> Router<W> {
     /// Answers overdue jobs, and tries again with parked ones.
     pub fn handle_tick(&mut self, now: Duration) {
         for (over, job) in self.sent.take_overdue(now) {
-            self.chooser.answered(over);
+            self.count_back(over, &job);
             self.ended(now, job, Ended::Overdue, None);
         }
         self.open_session(now);
@@ -294,7 +297,10 @@ impl<W: Wire> Router<W> {
         match sent {
             Ok(()) => {
                 job.waits.send(&ids, now);
-                self.chooser.sent(over);
+                match job.is_poll() {
+                    true => self.sent_polls += 1,
+                    false => self.chooser.sent(over),
+                }
                 self.sent.insert(number, over, job);
             }
             Err(SendError::TooLong { .. }) if !job.attempt.is_exposed() => {
@@ -379,10 +385,18 @@ impl<W: Wire> Router<W> {
         self.ready.push(job);
     }
 
+    /// Counts a job that no longer waits for an answer over this link.
+    fn count_back(&mut self, over: LinkId, job: &Job) {
+        match job.is_poll() {
+            true => self.sent_polls -= 1,
+            false => self.chooser.answered(over),
+        }
+    }
+
     fn take_sent(&mut self, matches: impl Fn(LinkId) -> bool) -> Vec<Job> {
         let taken = self.sent.take_if(|over, _| matches(over));
         let answered = |(over, job)| {
-            self.chooser.answered(over);
+            self.count_back(over, &job);
             job
         };
         taken.into_iter().map(answered).collect()

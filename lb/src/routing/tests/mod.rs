@@ -20,6 +20,7 @@ use super::*;
 
 mod bounds;
 mod parts;
+mod polls;
 mod stop;
 mod unseen;
 mod versions;
