@@ -3,6 +3,7 @@
 mod alerts;
 mod exposition;
 mod findings;
+mod watches;
 
 use std::sync::{Arc, OnceLock};
 
@@ -43,6 +44,7 @@ pub(crate) async fn scrape(
                 info("server", &report.info.name, &report.version, report.uptime_secs, &mut text);
                 alerts::cluster(report.member.map(|(cluster, _)| cluster), &mut text);
                 server(&report, &node.counters, &mut text);
+                watches::of_server(&report.driver.watches, &mut text);
                 backups(report.backups.as_ref(), &mut text);
             }
         }
@@ -55,6 +57,7 @@ pub(crate) async fn scrape(
                 alerts::cluster(status.cluster, &mut text);
                 servers(&status, &mut text);
                 alerts::speeds(&status, &mut text);
+                watches::of_servers(&status, &mut text);
                 backups(status.backups().as_ref(), &mut text);
             }
         }

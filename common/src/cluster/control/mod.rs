@@ -16,7 +16,7 @@ use super::ids::{ClusterId, FolderId, ServerId};
 
 pub use backups::Backups;
 pub use peer::ToPeer;
-pub use report::{Cause, DriverCounts, HandOver, Report, Waiting, WrittenToDisk};
+pub use report::{Cause, DriverCounts, HandOver, Report, Waiting, WatchCounts, WrittenToDisk};
 
 /// The first frame on every link, in both directions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

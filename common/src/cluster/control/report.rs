@@ -192,6 +192,37 @@ pub struct DriverCounts {
     pub earlier_commit_index: Option<u64>,
     /// Whether no majority had the same data in the last check that it knows of.
     pub data_disagree: bool,
+    /// Its watches, and their history.
+    pub watches: WatchCounts,
+}
+
+/// The polls of watches at a server, and its history. Earlier releases report zeros.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WatchCounts {
+    /// Polls that wait for an event.
+    pub watch_polls: u64,
+    /// The size of the history.
+    pub history_bytes: u64,
+    /// Its limit in bytes; 0 if there are no watches.
+    pub history_limit_bytes: u64,
+    /// The oldest revision that a watch can resume after.
+    pub history_oldest_revision: u64,
+    /// The revision of the newest event.
+    pub history_newest_revision: u64,
+}
+
+impl WatchCounts {
+    /// The figures by their names in `stats`.
+    pub fn named(&self) -> [(&'static str, u64); 5] {
+        [
+            ("watch_polls", self.watch_polls),
+            ("history_bytes", self.history_bytes),
+            ("history_limit_bytes", self.history_limit_bytes),
+            ("history_oldest_revision", self.history_oldest_revision),
+            ("history_newest_revision", self.history_newest_revision),
+        ]
+    }
 }
 
 impl Report {

@@ -16,7 +16,9 @@ use model::settings::{Conflict, SettingsReport, Shown};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::control::{Backups, MemberInfo, MemberRecord, Report, Role, Trouble, WrittenToDisk};
+use super::control::{
+    Backups, MemberInfo, MemberRecord, Report, Role, Trouble, WatchCounts, WrittenToDisk,
+};
 use super::ids::{ClusterId, FolderId, ServerId};
 use crate::os::time::unix_ms;
 use crate::telemetry::counts::Counted;
@@ -124,7 +126,7 @@ pub struct Routing {
     pub routed_writes: u64,
     /// Batches that were sent again.
     pub repeats: u64,
-    /// Batches that wait for a server's answer.
+    /// Batches that wait for a server's answer, without the polls of watches.
     pub waiting_sent: usize,
     /// Batches that wait for a leader.
     pub waiting_parked: usize,
@@ -226,6 +228,9 @@ pub struct Said {
     /// What else its health is judged by.
     #[serde(flatten)]
     pub condition: Condition,
+    /// Its watches, and their history.
+    #[serde(flatten)]
+    pub watches: WatchCounts,
     /// How many keys were read.
     pub reads: u64,
     /// How many of the read keys were found.
@@ -456,6 +461,7 @@ impl Server {
             disk: report.disk,
             vitals: report.vitals,
             condition: Condition::of(report),
+            watches: report.driver.watches,
             reads: report.counts.of(Counted::CmdGet),
             hits: report.counts.of(Counted::GetHits),
             writes: report.counts.writes(),

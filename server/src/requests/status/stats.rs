@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
-use common::cluster::control::{Backups, DriverCounts, MemberInfo, Report, Trouble};
+use common::cluster::control::{Backups, DriverCounts, MemberInfo, Report, Trouble, WatchCounts};
 use common::cluster::ids::{ClusterId, ServerId};
 use common::cluster::status::{CURRENT, json_statistics};
 use common::port::stats::{Stats, resets};
@@ -175,10 +175,22 @@ impl Driver {
                 refused_ago_secs: self.telemetry.recent.refused_ago_secs(),
                 earlier_commit_index: Some(self.telemetry.recent.earlier_commit()),
                 data_disagree: self.integrity.is_disputed(),
+                watches: self.watch_counts(),
             },
             settings: published.settings.clone(),
             closed: counters.closed_because(),
             newest_format: process.newest,
+        }
+    }
+
+    fn watch_counts(&self) -> WatchCounts {
+        let history = self.keystore.history();
+        WatchCounts {
+            watch_polls: self.watches.len() as u64,
+            history_bytes: history.bytes(),
+            history_limit_bytes: history.limit_bytes(),
+            history_oldest_revision: history.oldest().revision,
+            history_newest_revision: history.newest().revision,
         }
     }
 
@@ -217,6 +229,9 @@ impl Driver {
             out.put("store_version", env!("CARGO_PKG_VERSION"));
             out.put("client_buffer_bytes", counters.buffer_bytes());
             out.put("clients_cut_off", counters.cut_off_connections());
+            for (name, value) in self.watch_counts().named() {
+                out.put(name, value);
+            }
             self.put_raft_stats(out);
         };
         stats.answer(what, own, to);
