@@ -7,25 +7,25 @@ import { checkFit, checkLook } from "./page.mjs";
 
 // Too long for base64, in which keys with special bytes travel.
 const LONG = `long/${"W".repeat(245)}`;
-const MARKUP = "odd/<img/src=x/onerror=alert(1)>";
+export const MARKUP = "odd/<img/src=x/onerror=alert(1)>";
 
 /// Sends commands to the load balancer, one character for each byte. Returns the answers.
-async function send(ip, commands) {
+export async function send(ip, commands) {
   const socket = connect(5002, ip).setEncoding("latin1");
   socket.write(`${commands}quit\r\n`, "latin1");
   return (await socket.toArray()).join("");
 }
 
 /// Sends commands of Redis, which have no blanks in their words. Returns the answers.
-const redis = (ip, ...lines) => send(ip, lines.map((line) => {
+export const redis = (ip, ...lines) => send(ip, lines.map((line) => {
   const words = line.split(" ");
   return `*${words.length}\r\n${words.map((word) => `$${word.length}\r\n${word}\r\n`).join("")}`;
 }).join(""));
 
-const set = (key, value) => `set ${key} 7 0 ${value.length}\r\n${value}\r\n`;
+export const set = (key, value) => `set ${key} 7 0 ${value.length}\r\n${value}\r\n`;
 
 /// What a user does in the view.
-function userOf(page) {
+export function userOf(page) {
   const click = (name) => page.getByRole("button", { name, exact: true }).click();
   return {
     click,
@@ -61,6 +61,7 @@ async function checkChanges(user, client, ip) {
   const [, seconds] = (await send(ip, `mg ${btoa("user/gr\xc3\xbc\xc3\x9fe")} b t v\r\n`)).match(/t(\d+).*\r\ngood day/);
   assert.equal(Math.round(seconds / 86_400), 60, "it keeps its expiry");
 
+  await user.value.fill("mine");
   client("set", "user/grüße", "theirs");
   await user.click("Save");
   await user.says("Somebody has changed this item meanwhile.");
@@ -147,6 +148,7 @@ async function checkDatabases({ page, faults }, user, ip) {
   await redis(ip, "SELECT 3", "SET  empty");
   await user.search("", "2 keys");
   await user.open('""');
+  await user.value.fill("mine");
   await redis(ip, "SELECT 3", "SET  theirs");
   await user.click("Delete");
   await user.says("Somebody has changed this item meanwhile.");

@@ -13,6 +13,7 @@ import { join } from "node:path";
 
 import { root, withBrowser } from "./browser.mjs";
 import { checkKeys } from "./keys.mjs";
+import { checkLiveKeys } from "./live.mjs";
 import { DESK, PHONE, checkLook, choose, open, rowOf } from "./page.mjs";
 import { checkStates } from "./shown.mjs";
 
@@ -149,6 +150,8 @@ await withCluster(({ store, client, ip, url }) => withBrowser(async (browser) =>
   await checkLogin(opened);
   await checkKeys(opened, client, ip);
   console.log("keys: good");
+  await checkLiveKeys(opened, store, ip);
+  console.log("live keys: good");
   await checkOrders(opened, store);
   assert.deepEqual(opened.faults, []);
   console.log("administration: good");

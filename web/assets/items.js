@@ -96,7 +96,7 @@ export function keyOf(text, most = MAX_LONG_KEY_BYTES) {
 const isWord = (key) => btoa(key).length <= MAX_KEY_BYTES || (key.length <= MAX_KEY_BYTES && !/[\0 \r\n]/.test(key));
 
 /** @param {{ db: number, key: string, type: string }} item */
-const takesMetaCommands = ({ db, key, type }) => db === 0 && type === "string" && key !== "" && isWord(key);
+export const takesMetaCommands = ({ db, key, type }) => db === 0 && type === "string" && key !== "" && isWord(key);
 
 /**
  * @param {string} path
@@ -108,7 +108,7 @@ const post = async (path, db, key, more = {}) =>
   toChars(await ask(path, JSON.stringify({ db, key: btoa(key), ...more })));
 
 /** @param {number} ms -1 for never */
-const secondsOfMs = (ms) => (ms < 0 ? Infinity : Math.round(ms / 1000));
+export const secondsOfMs = (ms) => (ms < 0 ? Infinity : Math.round(ms / 1000));
 
 /**
  * A key as a word of a command, and the flag that it needs. The limit for keys also holds for their
@@ -193,10 +193,20 @@ async function listPlain(prefix, cursor) {
  * @returns {Promise<Item>}
  */
 export async function read(listed) {
-  const { db, key } = listed;
-  if (takesMetaCommands(listed)) return readPlain(key);
-  const item = JSON.parse(await post("/api/item", db, key));
+  if (takesMetaCommands(listed)) return readPlain(listed.key);
+  const item = await find(listed);
   if (!item) throw new Error("This item is gone.");
+  return item;
+}
+
+/**
+ * The item with this key, of whatever type.
+ * @param {{ db: number, key: string }} place
+ * @returns {Promise<Item | null>}
+ */
+export async function find({ db, key }) {
+  const item = JSON.parse(await post("/api/item", db, key));
+  if (!item) return null;
   /** @type {{ name: string, value: string, bytes: number }[]} */
   const fields = item.fields ?? [];
   return {

@@ -1,70 +1,162 @@
 // The key browser: a list by database and prefix, and beside it the item that is open, or a new one.
+// A watch keeps both current.
 
 /** @import { Item, Row } from "./items.js" */
-import { element, field, part } from "./dom.js";
+import { element, field, part, patch } from "./dom.js";
 import { bytes, hex, period } from "./format.js";
 import * as items from "./items.js";
+import { Listing } from "./listing.js";
 import { onSubmit, session, tell } from "./session.js";
+import { newsOf } from "./watch.js";
 
 // So much is shown of a value that is no text.
 const DUMPED_BYTES = 1024;
 
-/**
- * A list that has no page yet.
- * @param {number} db
- * @param {string} prefix
- */
-const listingOf = (db, prefix) =>
-  ({ db, prefix, cursors: items.BEGINNING, rows: /** @type {Map<string, Row>} */ (new Map()) });
+// The pause between two steps of the watch, and that after one that could not wait for changes.
+const [SHORT_PAUSE_MS, LONG_PAUSE_MS] = [250, 2000];
 
-let listing = listingOf(0, "");
+let listing = new Listing(0, "");
+/** @type {Map<string, Element>} */
+const tableRows = new Map();
 /** @type {Item | null} */
 let shown = null;
 /** Counts what the user has opened, so that a late answer does not replace something newer. */
 let opened = 0;
+/** The value in the form before the user has edited it. */
+let unedited = "";
+/** Ends the watch. */
+let watching = new AbortController();
+/** The watch rests while so many pages and items are being read. */
+let readings = 0;
 
 /** @param {number} seconds */
 const expiry = (seconds) => (seconds === Infinity ? "never" : `in ${period(seconds)}`);
 
 /** @param {Row} row */
-function tableRow(row) {
+function cellsOf(row) {
   const name = items.nameOf(row.key);
   const button = element("button", { type: "button", class: "key", title: name, "data-key": btoa(row.key) }, name);
-  button.addEventListener("click", () => tell("item-outcome", () => open(row)));
-  return element("tr", {},
+  if (row.key === shown?.key) button.ariaCurrent = "true";
+  return [
     element("th", { scope: "row" }, button),
     element("td", { class: "number" }, row.size === null ? row.type : bytes(row.size)),
-    element("td", { class: "number" }, expiry(row.seconds)));
+    element("td", { class: "number" }, expiry(row.seconds)),
+  ];
 }
 
-/**
- * Shows a list with its next page.
- * @param {typeof listing} from
- */
-async function list(from) {
-  const asked = (listing = { ...from });
-  const { rows, cursors, trouble } = await items.list(asked.db, asked.prefix, asked.cursors);
-  if (asked !== listing) return part("keys-outcome").textContent ?? "";
-  listing.cursors = cursors;
-  // SCAN may find a key twice.
-  for (const row of rows) listing.rows.set(row.key, row);
-  const sorted = [...listing.rows.values()].sort((a, b) => (a.key < b.key ? -1 : 1));
-  part("key-rows").replaceChildren(...sorted.map(tableRow));
-  markOpen();
-  const hasMore = cursors.plain !== null || cursors.other !== null;
-  part("more").hidden = !hasMore;
-  return trouble ? `${summary(hasMore)} (${trouble})` : summary(hasMore);
+part("key-rows").addEventListener("click", ({ target }) => {
+  const key = target instanceof HTMLElement ? target.dataset.key : undefined;
+  const row = key === undefined ? undefined : listing.rows.get(atob(key));
+  if (row) tell("item-outcome", () => open(row));
+});
+
+/** Shows the rows. Those that stay keep their elements, and so the focus. Returns a summary. */
+function draw() {
+  for (const [key, tableRow] of tableRows) {
+    if (listing.rows.has(key)) continue;
+    tableRow.remove();
+    tableRows.delete(key);
+  }
+  let next = part("key-rows").firstElementChild;
+  for (const row of [...listing.rows.values()].sort((a, b) => (a.key < b.key ? -1 : 1))) {
+    const tableRow = tableRows.get(row.key) ?? element("tr");
+    tableRows.set(row.key, tableRow);
+    patch(tableRow, ...cellsOf(row));
+    if (tableRow === next) next = next.nextElementSibling;
+    else part("key-rows").insertBefore(tableRow, next);
+  }
+  part("more").hidden = listing.pages === 0 || !listing.hasMore;
+  return listing.trouble ? `${summary()} (${listing.trouble})` : summary();
 }
 
-/** @param {boolean} hasMore */
-function summary(hasMore) {
-  const { db, prefix, rows: { size } } = listing;
+function summary() {
+  const { db, prefix, hasMore, rows: { size } } = listing;
   if (size) return `${hasMore ? "The first " : ""}${size} key${size === 1 ? "" : "s"}`;
   if (hasMore) return "No key was found so far.";
   return prefix ? "No key begins like this." : `Database ${db} has no items yet.`;
 }
 
-const listAgain = () => tell("keys-outcome", () => list(listingOf(listing.db, listing.prefix)));
+/**
+ * Shows a list with its next page.
+ * @param {Listing} asked
+ */
+const list = (asked) => reading(async () => {
+  listing = asked;
+  await asked.addPage();
+  // The watch of a new list does not tell what has happened to the open item before it.
+  if (asked.pages === 1 && asked.place !== null) await refreshItem();
+  return asked === listing ? draw() : part("keys-outcome").textContent ?? "";
+});
+
+const listAgain = () => tell("keys-outcome", () => list(new Listing(listing.db, listing.prefix)));
+
+const isSeen = () => "loggedIn" in document.body.dataset && location.hash === "#keys";
+
+/**
+ * Runs `work` while the watch rests. The watch then goes on from its place, so it brings all that
+ * has changed since `work` has read it.
+ * @template T
+ * @param {() => Promise<T>} work
+ */
+async function reading(work) {
+  readings += 1;
+  watching.abort();
+  try {
+    return await work();
+  } finally {
+    readings -= 1;
+    watchAgain();
+  }
+}
+
+/** A hidden page does not watch: a browser has only six connections for all pages of a port. */
+function watchAgain() {
+  watching.abort();
+  watching = new AbortController();
+  if (readings === 0 && listing.pages > 0 && isSeen() && !document.hidden) watch(watching.signal);
+}
+
+/** @param {AbortSignal} signal */
+async function watch(signal) {
+  while (!signal.aborted) {
+    let [pause, trouble] = [LONG_PAUSE_MS, ""];
+    try {
+      pause = await step(signal);
+    } catch (error) {
+      trouble = `Changes do not appear by themselves. ${error instanceof Error ? error.message : error}`;
+    }
+    if (!signal.aborted) patch(part("not-live"), ...(trouble ? [trouble] : []));
+    await new Promise((wake) => {
+      setTimeout(wake, pause);
+    });
+  }
+}
+
+/**
+ * Waits for changes, and shows them. Returns the pause before the next step.
+ * @param {AbortSignal} signal
+ */
+async function step(signal) {
+  const followed = listing;
+  // After trouble, a step that does not wait tells whether it is over.
+  if (part("not-live").textContent) {
+    const { trouble } = await newsOf(new Listing(0, ""), undefined, signal);
+    if (trouble) throw new Error(trouble);
+    patch(part("not-live"));
+  }
+  const news = await newsOf(followed, shown?.key, signal);
+  if (signal.aborted) return 0;
+  if (news.trouble) throw new Error(news.trouble);
+  const isWhole = followed.place !== null && !news.isStale && followed.apply(news);
+  const current = isWhole ? followed : await followed.renewed();
+  if (news.itemChanged || !isWhole) await refreshItem();
+  if (signal.aborted) return 0;
+  if (isWhole) current.place = news.place;
+  listing = current;
+  patch(part("keys-outcome"), draw());
+  part("keys-outcome").classList.remove("failed");
+  return isWhole && !news.isCrowded ? SHORT_PAUSE_MS : LONG_PAUSE_MS;
+}
 
 function markOpen() {
   const key = shown && btoa(shown.key);
@@ -80,6 +172,7 @@ function markOpen() {
 function show(pane, item = null) {
   opened += 1;
   shown = item;
+  part("item-news").textContent = "";
   for (const id of ["no-item", "item", "new-item"]) part(id).hidden = id !== pane;
   markOpen();
   // On a phone, it is below the list.
@@ -115,10 +208,19 @@ function aboutFields({ fields, fieldCount }) {
 }
 
 /** @param {{ db: number, key: string, type: string }} listed */
-async function open(listed) {
+const open = (listed) => reading(async () => {
   const turn = ++opened;
   const item = await items.read(listed);
   if (turn !== opened) return;
+  fill(item);
+  show("item", item);
+});
+
+/**
+ * Puts an item into its form.
+ * @param {Item} item
+ */
+function fill(item, keepsValue = false) {
   const isHash = item.type === "hash";
   const [text, why] = isHash ? ["", aboutFields(item)] : view(item.value);
   const left = (item.expires - performance.now()) / 1000;
@@ -126,10 +228,29 @@ async function open(listed) {
   part("item-title").textContent = items.nameOf(item.key);
   part("item-facts").textContent = `A ${item.type} of ${bytes(item.size)}, flags ${item.flags}, ${expires}. ${why}`;
   [part("string-value").hidden, part("hash-value").hidden] = [isHash, !isHash];
-  part("field-rows").replaceChildren(...item.fields.map(fieldRow));
-  field("item-value").value = text;
+  patch(part("field-rows"), ...item.fields.map(fieldRow));
   field("item-value").readOnly = part("save").hidden = why !== "";
-  show("item", item);
+  if (keepsValue) return;
+  field("item-value").value = text;
+  unedited = field("item-value").value;
+}
+
+/** Reads the open item again. An edited value stays, with its token, so it overwrites nothing. */
+async function refreshItem() {
+  const before = shown;
+  if (!before) return;
+  const item = await items.find(before);
+  if (shown !== before) return;
+  const isSame = item?.cas === before.cas;
+  if (!isSame && field("item-value").value !== unedited) {
+    patch(part("item-news"), `The item ${item ? "has changed" : "is gone"} since you began to edit it.`);
+  } else if (item) {
+    fill(item, isSame);
+    shown = item;
+  } else {
+    show("no-item");
+    part("item-news").textContent = `${items.nameOf(before.key)} is gone.`;
+  }
 }
 
 onSubmit("item", "item-outcome", async () => {
@@ -145,7 +266,7 @@ part("delete").addEventListener("click", () => tell("item-outcome", async () => 
   const item = shown;
   if (!item || !confirm(`Delete ${items.nameOf(item.key)}?`)) return;
   await items.remove(item);
-  if (shown === item) show("no-item");
+  if (shown?.key === item.key || part("item-news").textContent) show("no-item");
   part("prefix").focus();
   await listAgain();
   return "The item is deleted.";
@@ -167,7 +288,7 @@ onSubmit("new-item", "item-outcome", async () => {
   const [{ db }, amount] = [listing, field("new-expiry").value];
   const seconds = amount ? Number(amount) * Number(field("new-unit").value) : Infinity;
   const key = await items.create(db, field("new-key").value, field("new-value").value, seconds);
-  if (!key.startsWith(listing.prefix)) field("prefix").value = listing.prefix = "";
+  if (!key.startsWith(listing.prefix)) listing = new Listing(listing.db, (field("prefix").value = ""));
   if (db === listing.db) await open({ db, key, type: "string" });
   await listAgain();
   return "The item is created.";
@@ -175,30 +296,33 @@ onSubmit("new-item", "item-outcome", async () => {
 
 part("search").addEventListener("submit", (event) => {
   event.preventDefault();
-  tell("keys-outcome", () => list(listingOf(listing.db, items.keyOf(field("prefix").value))));
+  tell("keys-outcome", () => list(new Listing(listing.db, items.keyOf(field("prefix").value))));
 });
 part("more").addEventListener("click", () => tell("keys-outcome", () => list(listing)));
 
 part("database").append(...Array.from({ length: items.DATABASES }, (_, db) => element("option", { value: db }, `DB ${db}`)));
 part("database").addEventListener("change", () => {
-  listing.db = Number(field("database").value);
+  listing = new Listing(Number(field("database").value), listing.prefix);
   part("item-outcome").textContent = "";
-  part("key-rows").replaceChildren();
-  part("more").hidden = true;
+  draw();
   show("no-item");
   listAgain();
 });
 
 /** Lists the keys when the view is seen: a listing costs the servers an index of all keys. */
 function listIfSeen() {
-  if ("loggedIn" in document.body.dataset && location.hash === "#keys") listAgain();
+  if (isSeen()) listAgain();
+  else watching.abort();
 }
+document.addEventListener("visibilitychange", watchAgain);
 session.addEventListener("login", listIfSeen);
 addEventListener("hashchange", listIfSeen);
 session.addEventListener("logout", () => {
-  listing = listingOf(0, "");
+  watching.abort();
+  listing = new Listing(0, "");
+  draw();
   field("database").value = "0";
   show("no-item");
-  for (const id of ["key-rows", "field-rows", "item-title", "item-facts", "item-outcome"]) part(id).replaceChildren();
+  for (const id of ["not-live", "field-rows", "item-title", "item-facts", "item-outcome"]) part(id).replaceChildren();
   for (const id of ["prefix", "item-value", "new-key", "new-value"]) field(id).value = "";
 });

@@ -12,10 +12,11 @@ export const session = new EventTarget();
  * Posts a line. Returns the bytes of the answer; fails with its text if it is refused.
  * @param {string} path
  * @param {BodyInit} body
+ * @param {AbortSignal} [signal]
  */
-export async function ask(path, body) {
+export async function ask(path, body, signal) {
   const headers = { Authorization: `Bearer ${token}`, "Content-Type": "text/plain" };
-  const answer = await fetch(path, { method: "POST", headers, body }).catch(() => {
+  const answer = await fetch(path, { method: "POST", headers, body, signal }).catch(() => {
     throw new Error("The load balancer does not answer. It may have got the request all the same.");
   });
   const bytes = new Uint8Array(await answer.arrayBuffer());

@@ -14,7 +14,7 @@ use common::os::systemd;
 use common::port::{Batch, Counters, Finish, Finished, Service};
 use model::request::Request;
 use serde::de::DeserializeOwned;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::auth::token::Token;
 
@@ -25,6 +25,10 @@ const ANSWER_MARGIN: Duration = Duration::from_millis(500);
 /// An answer of the node is used again for so long. So it costs the node nothing if many people ask
 /// for metrics.
 const FRESH: Duration = Duration::from_millis(200);
+
+/// Most key browsers that wait for changes at a time. Each holds a connection of the port, so further
+/// ones are answered at once.
+const MAX_WATCHERS: usize = 4;
 
 type Readiness = Result<(), NotReady>;
 
@@ -59,6 +63,8 @@ pub struct Node {
     pub(crate) hosts: Arc<[String]>,
     /// Takes administrators who give orders.
     pub(crate) orders: Option<mpsc::Sender<Administrator>>,
+    /// The places of key browsers that wait for changes.
+    pub(crate) watchers: Semaphore,
     /// The latest answer to each `stats WHAT`, and when it came.
     answers: tokio::sync::Mutex<HashMap<&'static str, (Instant, Bytes)>>,
     /// The latest answer of [`Node::ready`], and when it came.
@@ -69,7 +75,8 @@ impl Node {
     /// A node with this service and these counters behind its port for clients.
     pub fn new(kind: NodeKind, service: Arc<dyn Service>, counters: Arc<Counters>) -> Self {
         let (hosts, answers, readiness) = Default::default();
-        Node { kind, service, counters, token: None, hosts, orders: None, answers, readiness }
+        let (token, orders, watchers) = (None, None, Semaphore::new(MAX_WATCHERS));
+        Node { kind, service, counters, token, hosts, orders, watchers, answers, readiness }
     }
 
     /// The same node, for those that `access` names, too. A load balancer takes the `orders` of

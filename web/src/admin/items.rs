@@ -30,7 +30,7 @@ const PAGE_SCANS: usize = 50;
 const SHOWN_FIELDS: usize = 1000;
 const SHOWN_BYTES: usize = 1024;
 
-type Failure = (StatusCode, String);
+pub(super) type Failure = (StatusCode, String);
 
 /// A request to any of the three paths.
 #[derive(Deserialize, Default)]
@@ -52,25 +52,28 @@ impl Asked {
     /// The request and its key.
     fn parse(body: &[u8]) -> Result<(Asked, Vec<u8>), Failure> {
         let asked: Asked = serde_json::from_slice(body).map_err(invalid)?;
-        if asked.db >= DATABASES {
-            return Err(invalid(format!("the databases are 0 to {}", DATABASES - 1)));
-        }
+        check_database(asked.db)?;
         let key = STANDARD.decode(&asked.key).map_err(invalid)?;
         Ok((asked, key))
     }
 }
 
-fn invalid(why: impl std::fmt::Display) -> Failure {
+pub(super) fn check_database(db: u8) -> Result<(), Failure> {
+    let unknown = || invalid(format!("the databases are 0 to {}", DATABASES - 1));
+    (db < DATABASES).then_some(()).ok_or_else(unknown)
+}
+
+pub(super) fn invalid(why: impl std::fmt::Display) -> Failure {
     (StatusCode::BAD_REQUEST, format!("The request is invalid: {why}.\n"))
 }
 
-fn refused(text: &[u8]) -> Failure {
+pub(super) fn refused(text: &[u8]) -> Failure {
     let text = String::from_utf8_lossy(text.trim_ascii_end());
     let text = text.trim_start_matches("SERVER_ERROR ").trim_start_matches("ERR ");
     (StatusCode::SERVICE_UNAVAILABLE, format!("The store says: {text}.\n"))
 }
 
-fn unexpected() -> Failure {
+pub(super) fn unexpected() -> Failure {
     (StatusCode::BAD_GATEWAY, "The store's answer cannot be read.\n".to_owned())
 }
 
@@ -78,17 +81,22 @@ fn unexpected() -> Failure {
 async fn run(node: &Node, db: u8, commands: &Builder) -> Result<Option<Vec<Reply>>, Failure> {
     let body = commands.body(Shape::Exec, db);
     let transaction = Transaction::new(body, ReplyForm::Packed, MAX_ITEM_BYTES).map_err(invalid)?;
+    match send(node, transaction).await? {
+        Reply::Array(replies) => Ok(Some(replies)),
+        Reply::NilArray => Ok(None),
+        Reply::Error(text) => Err(refused(&text)),
+        _ => Err(unexpected()),
+    }
+}
+
+/// Sends a transaction, and returns its reply.
+pub(super) async fn send(node: &Node, transaction: Transaction) -> Result<Reply, Failure> {
     let answer = node.call(Request::Transaction(transaction)).await;
     let answer =
         answer.ok_or((StatusCode::SERVICE_UNAVAILABLE, "There is no answer.\n".to_owned()))?;
     let block = answer.strip_prefix(b"TXN ").ok_or_else(|| refused(&answer))?;
     let packed = block.splitn(2, |byte| *byte == b'\n').nth(1);
-    match packed.and_then(|packed| Reply::decode(packed.strip_suffix(b"\r\n")?)) {
-        Some(Reply::Array(replies)) => Ok(Some(replies)),
-        Some(Reply::NilArray) => Ok(None),
-        Some(Reply::Error(text)) => Err(refused(&text)),
-        _ => Err(unexpected()),
-    }
+    packed.and_then(|packed| Reply::decode(packed.strip_suffix(b"\r\n")?)).ok_or_else(unexpected)
 }
 
 /// A page of the keys with a prefix that `ml` does not list, in no order. The last page has no

@@ -6,6 +6,7 @@
 //! POST /api/write      md user:7          changes an item, with any command for one; a value is the
 //!                                         second line
 //! POST /api/keys, /api/item, /api/change  the same for all other items: see `items`
+//! POST /api/watch                         waits for changes of keys: see `watch`
 //! POST /api/transfer   srv-2              the next leader; if empty, the most up-to-date voter
 //! POST /api/remove     srv-3              removes a server, as `store removesrv` does
 //! POST /api/backup                        has a server write a scheduled backup now
@@ -15,6 +16,7 @@
 //! Load balancers have all of them; servers, which take no orders, lack transfer, remove and backup.
 
 mod items;
+mod watch;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -62,6 +64,7 @@ pub(crate) fn paths(node: &Arc<Node>) -> Router {
         .route("/api/keys", post(items::keys))
         .route("/api/item", post(items::item))
         .route("/api/change", post(items::change))
+        .route("/api/watch", post(watch::step))
         .layer(DefaultBodyLimit::max(items::MAX_REQUEST_BYTES));
     let paths = items
         .route("/api/login", post("The token is right.\n"))

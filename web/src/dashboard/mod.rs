@@ -54,9 +54,11 @@ const FILES: &[(&str, &str, &str)] = &[
     asset!("format.js", SCRIPT),
     asset!("items.js", SCRIPT),
     asset!("keys.js", SCRIPT),
+    asset!("listing.js", SCRIPT),
     asset!("load.js", SCRIPT),
     asset!("session.js", SCRIPT),
     asset!("settings.js", SCRIPT),
+    asset!("watch.js", SCRIPT),
 ];
 
 /// Has nginx pass each update on at once, instead of collecting some first.

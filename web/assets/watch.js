@@ -1,0 +1,47 @@
+// One step of the watch that keeps the key browser current. web/src/admin/watch.rs answers it.
+
+/** @import { Row } from "./items.js" */
+import { secondsOfMs } from "./items.js";
+import { ask } from "./session.js";
+
+/**
+ * @typedef {object} News
+ * @property {string} trouble why there is no watch at the moment, if so
+ * @property {boolean} isStale the changes are lost or too many, so the keys must be listed again
+ * @property {boolean} isCrowded so many pages watch that this one was not kept waiting
+ * @property {string | null} place where the next step begins
+ * @property {string[]} cleared prefixes whose keys were removed, before the changes in `keys`
+ * @property {[string, Partial<Row> | null][]} keys what is new of each key; null if it is gone
+ * @property {boolean} itemChanged
+ */
+
+/** @param {{ type?: string, bytes?: number | null, ttl_ms: number }} told */
+function rowOf({ type, bytes, ttl_ms }) {
+  const seconds = secondsOfMs(ttl_ms);
+  return type ? { type, size: bytes, seconds } : { seconds };
+}
+
+/**
+ * Waits for changes after `place`. Without one, it only asks for the place of the present.
+ * @param {{ db: number, prefix: string, place: string | null }} listing
+ * @param {string} [item] the key of the open item
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<News>}
+ */
+export async function newsOf({ db, prefix, place }, item, signal) {
+  const asked = { db, prefix: btoa(prefix), item: item === undefined ? null : btoa(item), place };
+  const told = await ask("/api/watch", JSON.stringify(asked), signal)
+    .then((bytes) => JSON.parse(new TextDecoder().decode(bytes)))
+    .catch(() => ({ trouble: "The load balancer does not answer." }));
+  /** @type {[string, Parameters<typeof rowOf>[0] | null][]} */
+  const keys = told.keys ?? [];
+  return {
+    trouble: told.trouble ?? "",
+    isStale: told.is_stale ?? false,
+    isCrowded: told.is_crowded ?? false,
+    place: told.place ?? null,
+    cleared: (told.cleared ?? []).map(atob),
+    keys: keys.map(([key, row]) => [atob(key), row && rowOf(row)]),
+    itemChanged: told.item_changed ?? false,
+  };
+}

@@ -1,0 +1,230 @@
+//! Keeps the key browser current. Each request is one step of a watch, and its answer has the last
+//! change of each key, without values.
+//!
+//! ```text
+//! {"db", "prefix", "item", "place"}  ->  {"place", "cleared", "keys", "item_changed", "is_crowded"}
+//!                                        {"is_stale": true}    the page must list its keys again
+//!                                        {"trouble": "..."}    there is no watch at the moment
+//! ```
+//!
+//! Keys are in base64. Without a place, the answer comes at once and has that of the present.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use common::os::time::unix_ms;
+use model::limits::MAX_POLL_WAIT;
+use model::operation::{Event, EventId, EventKind, ItemType};
+use model::request::watch::{Poll, Polled, TooOld};
+use model::transaction::Reply;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::Answer;
+use super::items::{Failure, check_database, invalid, refused, send, unexpected};
+use crate::node::Node;
+
+/// A page that is behind by more polls, bytes of events or keys than this lists its keys again.
+/// That costs less than following a flood.
+const MAX_POLLS: usize = 64;
+const MAX_BYTES: usize = 4 * 1024 * 1024;
+const MAX_KEYS: usize = 2000;
+
+#[derive(Deserialize, Default)]
+#[serde(default, deny_unknown_fields)]
+struct Asked {
+    db: u8,
+    prefix: String,
+    /// The key of the open item. It need not have the prefix.
+    item: Option<String>,
+    /// That of the last answer: `ID@CLUSTER`.
+    place: Option<String>,
+}
+
+/// Waits for changes, and answers with all that there are.
+pub(super) async fn step(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
+    let Asked { db, prefix, item, place } = serde_json::from_slice(&body).map_err(invalid)?;
+    check_database(db)?;
+    let decode = |text: String| STANDARD.decode(text).map(Bytes::from).map_err(invalid);
+    let (prefix, item) = (decode(prefix)?, item.map(decode).transpose()?);
+    let place = place.as_deref().map(|place| {
+        let parts = place.split_once('@');
+        let read = parts.and_then(|(id, cluster)| Some((EventId::parse(id.as_bytes())?, cluster)));
+        read.ok_or_else(|| invalid("the place is none of an earlier answer"))
+    });
+    let changes = Changes { db, prefix, item, ..Changes::default() };
+    let answer = match follow(&node, changes, place.transpose()?).await {
+        Ok(Some(news)) => news,
+        Ok(None) => json!({ "is_stale": true }),
+        Err((_, why)) => json!({ "trouble": why.trim_end() }),
+    };
+    Ok(answer.to_string())
+}
+
+/// The changes after a place. `None` if they are lost, or too many.
+async fn follow(
+    node: &Node,
+    mut changes: Changes,
+    place: Option<(EventId, &str)>,
+) -> Result<Option<Value>, Failure> {
+    let mut poll = Poll { db: changes.db, ..Poll::default() };
+    let room = node.watchers.try_acquire();
+    if let Some((after, _)) = place {
+        poll.prefixes = [changes.prefix.clone()].into_iter().chain(changes.item.clone()).collect();
+        poll.after = after;
+        poll.wait = if room.is_ok() { MAX_POLL_WAIT } else { Duration::ZERO };
+    }
+    let mut bytes = 0;
+    for _ in 0..MAX_POLLS {
+        let waits = !poll.wait.is_zero();
+        let answer = ask(node, &poll).await;
+        poll.wait = Duration::ZERO;
+        let polled = match answer {
+            Ok(Some(polled)) => polled,
+            Ok(None) => break,
+            // A failover may have used up its time.
+            Err(_) if waits => continue,
+            Err(failure) => return Err(failure),
+        };
+        let cluster = String::from_utf8_lossy(&polled.cluster);
+        bytes += polled.encoded.len();
+        if place.is_some_and(|(_, known)| known != cluster)
+            || !polled.events().all(|event| changes.add(event))
+        {
+            break;
+        }
+        if polled.is_current {
+            let mut news = changes.into_json();
+            news["place"] = format!("{}@{cluster}", polled.through).into();
+            news["is_crowded"] = room.is_err().into();
+            return Ok(Some(news));
+        }
+        if bytes > MAX_BYTES {
+            break;
+        }
+        poll.after = polled.through;
+    }
+    Ok(None)
+}
+
+/// The answer to a poll. `None` if its place is too old.
+async fn ask(node: &Node, poll: &Poll) -> Result<Option<Polled>, Failure> {
+    let reply = match poll.transaction() {
+        Ok(transaction) => send(node, transaction).await?,
+        Err(error) => error,
+    };
+    match &reply {
+        _ if TooOld::of(&reply).is_some() => Ok(None),
+        Reply::Error(text) => Err(refused(text)),
+        _ => Polled::of(&reply).map(Some).ok_or_else(unexpected),
+    }
+}
+
+/// What some events come to.
+#[derive(Default)]
+struct Changes {
+    db: u8,
+    prefix: Bytes,
+    item: Option<Bytes>,
+    item_changed: bool,
+    /// All keys with these prefixes were removed, before the changes in `keys`.
+    cleared: BTreeSet<Vec<u8>>,
+    /// The new fields of each row; `null` if it is gone.
+    keys: BTreeMap<Vec<u8>, Value>,
+}
+
+impl Changes {
+    /// Adds the next event. Returns false if there are too many changes now.
+    fn add(&mut self, event: Event<'_>) -> bool {
+        self.item_changed |= self.item.as_ref().is_some_and(|item| {
+            item == event.key || (event.kind.is_of_prefix() && item.starts_with(event.key))
+        });
+        let Some(event) = event.for_prefix(self.db, &self.prefix) else { return true };
+        let ttl_ms = match event.deadline_ms {
+            0 => json!(-1),
+            deadline_ms => json!(deadline_ms.saturating_sub(unix_ms())),
+        };
+        let key = event.key.to_vec();
+        match event.kind {
+            EventKind::Set => {
+                let bytes = (event.item_type == ItemType::String).then_some(event.value.len());
+                let name = event.item_type.name();
+                self.keys.insert(key, json!({ "type": name, "bytes": bytes, "ttl_ms": ttl_ms }));
+            }
+            EventKind::Deadline => self.keys.entry(key).or_default()["ttl_ms"] = ttl_ms,
+            EventKind::Delete | EventKind::Expire | EventKind::Evict => {
+                self.keys.insert(key, Value::Null);
+            }
+            EventKind::Flush | EventKind::DeletePrefix => {
+                self.keys.retain(|known, _| !known.starts_with(&key));
+                self.cleared.insert(key);
+            }
+        }
+        self.keys.len() + self.cleared.len() <= MAX_KEYS
+    }
+
+    fn into_json(self) -> Value {
+        let cleared = Vec::from_iter(self.cleared.iter().map(|prefix| STANDARD.encode(prefix)));
+        let keys = self.keys.into_iter().map(|(key, row)| json!([STANDARD.encode(key), row]));
+        json!({ "cleared": cleared, "keys": Vec::from_iter(keys), "item_changed": self.item_changed })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn changes() -> Changes {
+        Changes { prefix: "a".into(), item: Some("item".into()), ..Changes::default() }
+    }
+
+    #[test]
+    fn only_the_last_change_of_a_key_is_told() {
+        let mut changes = changes();
+        for (kind, key, value) in [
+            (EventKind::Set, "a1", "x"),
+            (EventKind::Set, "a1", "xyz"),
+            (EventKind::Deadline, "a1", ""),
+            (EventKind::Set, "a2", "x"),
+            (EventKind::Expire, "a2", ""),
+            (EventKind::Deadline, "a3", ""),
+            (EventKind::Set, "ab1", "x"),
+            (EventKind::DeletePrefix, "ab", ""),
+            (EventKind::Set, "item2", "x"),
+        ] {
+            let event = Event::new(kind, 0, key.as_bytes());
+            assert!(changes.add(Event { value: value.as_bytes(), ..event }));
+        }
+        let keys = json!([
+            [STANDARD.encode("a1"), { "type": "string", "bytes": 3, "ttl_ms": -1 }],
+            [STANDARD.encode("a2"), null],
+            [STANDARD.encode("a3"), { "ttl_ms": -1 }],
+        ]);
+        let told = json!({ "cleared": ["YWI="], "keys": keys, "item_changed": false });
+        assert_eq!(changes.into_json(), told);
+    }
+
+    #[test]
+    fn the_open_item_need_not_be_in_the_list() {
+        for (kind, key) in [(EventKind::Set, "item"), (EventKind::DeletePrefix, "it")] {
+            let mut changes = changes();
+            changes.add(Event::new(kind, 0, key.as_bytes()));
+            assert_eq!(
+                changes.into_json(),
+                json!({ "cleared": [], "keys": [], "item_changed": true })
+            );
+        }
+    }
+
+    #[test]
+    fn a_flood_of_keys_is_given_up() {
+        let mut changes = changes();
+        let mut add = |n| changes.add(Event::new(EventKind::Set, 0, format!("a{n}").as_bytes()));
+        assert!((0..MAX_KEYS).all(&mut add) && add(0) && !add(MAX_KEYS));
+    }
+}
