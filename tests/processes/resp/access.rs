@@ -15,7 +15,7 @@ use crate::support::cluster::PATIENCE;
 use crate::support::resp::Redis;
 use crate::support::{self, http};
 
-fn with_tls(home: &Background, address: SocketAddr) -> Redis {
+pub(super) fn with_tls(home: &Background, address: SocketAddr) -> Redis {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(home.cwd().join("ca.pem")).unwrap()).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());

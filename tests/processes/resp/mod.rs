@@ -4,6 +4,7 @@ mod access;
 mod failover;
 mod limits;
 mod watch;
+mod xread;
 
 use crate::support;
 
