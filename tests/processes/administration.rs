@@ -81,6 +81,27 @@ fn other_databases_can_be_browsed(admin: &Admin<'_>) {
     }
 }
 
+/// In base64, the prefix is `w`, and the key is `w1`.
+fn changes_can_be_followed(admin: &Admin<'_>) {
+    let step = |place: serde_json::Value| {
+        let asked = serde_json::json!({ "prefix": "dw==", "item": "dzE=", "place": place });
+        admin.post("/api/watch", &asked.to_string()).body.parse::<serde_json::Value>().unwrap()
+    };
+    let mut place = step(serde_json::Value::Null)["place"].take();
+    let row = serde_json::json!({ "type": "string", "bytes": 4, "ttl_ms": -1 });
+    for (line, row) in [("ms w1 4\r\nblue", row), ("md w1", serde_json::Value::Null)] {
+        assert_eq!(admin.post("/api/write", line).status, 200);
+        let mut news = step(place);
+        assert_eq!(news["keys"], serde_json::json!([["dzE=", row]]), "{news}");
+        assert_eq!(news["item_changed"], true);
+        place = news["place"].take();
+    }
+    assert_eq!(step("0@other-cluster".into())["is_stale"], true);
+    for invalid in ["", r#"{"db": 16}"#, r#"{"prefix": "?"}"#, r#"{"place": "1-0"}"#] {
+        assert_eq!(admin.post("/api/watch", invalid).status, 400, "{invalid}");
+    }
+}
+
 #[test]
 fn administrators_read_items_and_give_orders() {
     let (cluster, [lb, server]) = start();
@@ -98,6 +119,7 @@ fn administrators_read_items_and_give_orders() {
         assert_eq!(admin.post("/api/write", "set zebra 0 0 4\r\nblue").body, "STORED\r\n");
         assert_eq!(admin.post("/api/write", "flush_all").status, 400);
         other_databases_can_be_browsed(&admin);
+        changes_can_be_followed(&admin);
     }
     assert_eq!(Admin { at: server, token: TOKEN }.post("/api/transfer", "").status, 404);
 
@@ -168,6 +190,7 @@ fn nobody_administers_without_the_token() {
         "/api/keys",
         "/api/item",
         "/api/change",
+        "/api/watch",
         "/api/transfer",
         "/api/remove",
         "/api/backup",

@@ -111,12 +111,14 @@ fn metrics_are_those_that_are_documented() {
     assert!(value(&texts[1], "store_writes_total") >= 1.0);
     assert!(value(&texts[1], "store_log_sync_duration_seconds_count") >= 1.0);
     assert!(value(&texts[1], "store_request_duration_seconds_count") >= 2.0);
+    assert_eq!(value(&texts[1], "store_history_limit_bytes"), f64::from(32 << 20));
+    assert!(value(&texts[1], "store_history_newest_revision") >= 1.0);
     eventually("the load balancer has its report", PATIENCE, || {
         let text = get(lb, "/metrics").map_err(|error| error.to_string())?.body;
         let counts = ["read_hits_total", "log_written_bytes_total", "log_syncs_total", "log_bytes"];
         let of =
             |count: &str| value(&text, &format!("store_lb_server_{count}{{server=\"srv-1\"}}"));
-        match counts.into_iter().all(|count| of(count) >= 1.0) {
+        match counts.into_iter().chain(["history_bytes"]).all(|count| of(count) >= 1.0) {
             true => Ok(()),
             false => Err(text),
         }
