@@ -42,7 +42,10 @@ async function checkItem(page, user, ip) {
 async function checkFailover(page, store, ip) {
   const { leader, servers } = JSON.parse(store("status", "--json"));
   process.kill(servers[leader].pid, "SIGKILL");
-  while (!(await redis(ip, "SET live/a later")).startsWith("+OK"));
+  const until = performance.now() + 60_000;
+  while (!(await redis(ip, "SET live/a later")).startsWith("+OK")) {
+    assert.ok(performance.now() < until, "no new leader takes writes");
+  }
   await hasValue(page, "later");
   store("addsrv", "--name", leader);
   await redis(ip, "DEL live/a");
@@ -79,7 +82,11 @@ export async function checkLiveKeys(opened, store, ip) {
   const user = userOf(page);
   await user.search("live/", "No key begins like this.");
   const asked = [];
-  page.on("request", (request) => asked.push(new URL(request.url()).pathname));
+  page.on("request", (request) => {
+    const { pathname } = new URL(request.url());
+    // The stream of the status reconnects whenever the port has closed it.
+    if (pathname !== "/api/stream") asked.push(pathname);
+  });
   await checkRows(page, ip);
   assert.deepEqual([...new Set(asked)], ["/api/watch"], "nothing was listed");
   await checkItem(page, user, ip);
