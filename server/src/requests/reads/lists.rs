@@ -5,6 +5,7 @@
 //! index is freed when nobody lists any more.
 
 use common::port::Batch;
+use model::refusal::Refusal;
 use model::request::watch::ListItems;
 use model::request::{List, Request};
 use model::response::Response;
@@ -171,6 +172,11 @@ impl Lists {
         self.went_on_at = now.mono_us;
         // Whoever has passed these on no longer waits.
         self.waiting.retain(|job| job.forwarded.is_none() || now.mono() < job.deadline);
+        // A watcher asks again after its deadline, so late listings would only pile up.
+        let is_late = |job: &Job| job.deadline <= now.mono() && items_of(job).is_some();
+        while let Some(at) = self.waiting.iter().position(|job| is_late(job)) {
+            self.waiting.remove(at).into_iter().for_each(|job| job.give_up(Refusal::Busy));
+        }
         if self.under_way.is_none() {
             self.choose_index(now, keystore);
         }
