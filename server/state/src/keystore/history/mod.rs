@@ -102,7 +102,12 @@ impl History {
 
     /// Places before this one have at least three quarters of a full history after them.
     pub fn at_risk_before(&self) -> EventId {
-        let old_bytes = self.sealed_bytes.saturating_sub(self.limit_bytes / 4 * 3);
+        self.place_before(self.limit_bytes / 4 * 3)
+    }
+
+    /// The end of the newest segment that has at least so many bytes after it, or the oldest place.
+    fn place_before(&self, bytes: u64) -> EventId {
+        let old_bytes = self.sealed_bytes.saturating_sub(bytes);
         let old = self.sealed.partition_point(|segment| segment.end <= old_bytes);
         old.checked_sub(1).map_or(self.oldest, |last| self.sealed[last].last)
     }

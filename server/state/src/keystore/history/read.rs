@@ -1,7 +1,7 @@
 //! Reads the history for a watch.
 
 use bytes::Bytes;
-use model::limits::MAX_PAGE_BYTES;
+use model::limits::{DEFAULT_HISTORY_BYTES, MAX_PAGE_BYTES};
 use model::operation::{Event, EventId, EventKind, Events};
 use model::request::watch::{Poll, TooOld};
 use model::transaction::HistorySummary;
@@ -41,12 +41,14 @@ impl History {
         Ok(pieces.flat_map(Events).skip_while(move |event| event.id <= place))
     }
 
-    /// What `XINFO STREAM` tells.
+    /// What `XINFO STREAM` tells. It examines no more than a history of the default size, in some
+    /// milliseconds.
     pub(in crate::keystore) fn summary(&self, db: u8, prefix: &[u8]) -> HistorySummary {
         let (oldest, newest) = (self.oldest, self.newest);
         let mut summary = HistorySummary { oldest, newest, ..HistorySummary::default() };
         let (mut first, mut last) = (None, None);
-        for event in self.pieces().flat_map(Events) {
+        let from = self.place_before(DEFAULT_HISTORY_BYTES);
+        for event in self.pieces_after(from).flat_map(Events) {
             summary.examined += 1;
             if event.for_prefix(db, prefix).is_some() {
                 summary.events += 1;
