@@ -98,6 +98,9 @@ pub const MAX_EXPIRIES_AT_ONCE: usize = 200_000;
 /// Most prefixes of one watch. Each event is compared with all of them.
 pub const MAX_WATCHED_PREFIXES: usize = 64;
 
+/// Most bytes of those prefixes together. So a few polls cannot take all of [`MAX_POLLS_BYTES`].
+pub const MAX_WATCHED_BYTES: usize = 16 * 1024;
+
 /// A server answers a poll after this time at the latest. So long, it may keep one whose client has
 /// left.
 pub const MAX_POLL_WAIT: Duration = Duration::from_secs(20);

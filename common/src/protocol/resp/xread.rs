@@ -19,6 +19,9 @@ use model::transaction::{REPLY_TOO_LARGE, Reply, ReplyForm, Transaction};
 
 use super::encode::put_number;
 
+/// A quiet stream gets a bookmark once it is so many revisions behind the events of another.
+const MOST_BEHIND: u64 = 16;
+
 const UNBALANCED: Reply = Reply::fixed_error(
     "ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified.",
 );
@@ -146,18 +149,20 @@ impl Xread {
     /// The reply after a poll. `None` if there is nothing to tell.
     ///
     /// A stream without events gets a bookmark before the client's id is too old. So a client that
-    /// always asks with the last id that it got can watch a quiet prefix for ever.
+    /// always asks with the last id that it got can watch a quiet prefix for ever. Beside a stream
+    /// with events, it gets one sooner: the next poll begins at the oldest id.
     ///
     /// # Errors
     /// The reply would be too large.
     pub(crate) fn encode_events(&self, polled: &Polled) -> Result<Option<BytesMut>, Reply> {
         let events = |stream| self.events_of(stream, polled.events());
-        let news = self.streams.iter().filter_map(|stream| {
-            let count = events(stream).count();
+        let mut news: Vec<_> = self.streams.iter().map(|it| (it, events(it).count())).collect();
+        let has_events = news.iter().any(|(_, count)| *count > 0);
+        news.retain(|(stream, count)| {
             let is_at_risk = polled.is_current && stream.after() < polled.at_risk_before;
-            (count > 0 || is_at_risk).then_some((stream, count))
+            let behind = polled.through.revision.saturating_sub(stream.after().revision);
+            *count > 0 || is_at_risk || (has_events && behind > MOST_BEHIND)
         });
-        let news: Vec<_> = news.collect();
         if news.is_empty() {
             return Ok(None);
         }

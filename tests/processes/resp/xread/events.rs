@@ -147,6 +147,16 @@ fn streams_and_databases(client: &mut Redis) {
     let reply = client.ask(&read);
     assert_eq!(told(&reply), "set s/a 2; set s/a 1; set s/a 2; set s/b 3");
     assert!(reply.starts_with("[[changes:s/a, ") && !reply.contains("changes:none"), "{reply}");
+
+    // Otherwise each request would examine all events since the id of the quiet stream.
+    ask_all(client, &["SET s/other 1"; 20].join("; "));
+    let before = present(client);
+    client.expect(&[("SET s/a 4", "+OK")]);
+    let read = format!("XREAD STREAMS changes:s/a changes:none {before} {middle}");
+    assert_eq!(told(&client.ask(&read)), "set s/a 4; bookmark none");
+    let long = format!("changes:{} ", "k".repeat(4000)).repeat(5);
+    let refused = client.ask(&format!("XREAD STREAMS {long}{}", [&*before; 5].join(" ")));
+    assert!(refused.contains("at most 16384 bytes of prefixes"), "{refused}");
 }
 
 fn a_list_is_followed(client: &mut Redis) {

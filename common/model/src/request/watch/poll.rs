@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{MALFORMED, events_of, id_of, id_reply, narrow, transaction};
-use crate::limits::{MAX_POLL_WAIT, MAX_WATCHED_PREFIXES};
+use crate::limits::{MAX_POLL_WAIT, MAX_WATCHED_BYTES, MAX_WATCHED_PREFIXES};
 use crate::operation::{Event, EventId, Events};
 use crate::transaction::commands::integer;
 use crate::transaction::{Reply, Transaction};
@@ -42,7 +42,11 @@ impl Poll {
                 return Err(Reply::error(text));
             }
             let prefixes = words.by_ref().map(|prefix| narrow(prefix, &transaction.scope));
-            let prefixes = prefixes.collect::<Result<_, _>>()?;
+            let prefixes = prefixes.collect::<Result<Vec<Bytes>, _>>()?;
+            if prefixes.iter().map(Bytes::len).sum::<usize>() > MAX_WATCHED_BYTES {
+                let text = format!("ERR a watch has at most {MAX_WATCHED_BYTES} bytes of prefixes");
+                return Err(Reply::error(text));
+            }
             let wait = Duration::from_millis(wait_ms.into()).min(MAX_POLL_WAIT);
             Ok(Poll { db: transaction.parts().db, prefixes, after, count, wait })
         };
