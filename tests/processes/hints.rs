@@ -37,6 +37,8 @@ const MENTIONS: &[&str] = &[
     "store config set backup-to PLACE",
     "client --login FILE",
     "client load",
+    // `watch.rs` plays this.
+    "client watch --list",
 ];
 
 /// A shell in a network that is its own, and what was typed there because a message said so.
