@@ -155,7 +155,7 @@ fn streams_and_databases(client: &mut Redis) {
     let read = format!("XREAD STREAMS changes:s/a changes:none {before} {middle}");
     assert_eq!(told(&client.ask(&read)), "set s/a 4; bookmark none");
     let long = format!("changes:{} ", "k".repeat(4000)).repeat(5);
-    let refused = client.ask(&format!("XREAD STREAMS {long}{}", [&*before; 5].join(" ")));
+    let refused = client.ask(&format!("XREAD STREAMS {long}{}", "0 ".repeat(5).trim()));
     assert!(refused.contains("at most 16384 bytes of prefixes"), "{refused}");
 }
 
