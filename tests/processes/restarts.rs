@@ -69,10 +69,12 @@ fn nodes_take_options_from_variables_and_read_their_file_again() {
     };
     save("enable-shutdown = true\r\n[lb]\r\nmax-connections = 77");
     let mut up = command(STORE, home.cwd(), &["up", "--config", "store.toml", "-d", "-t", "4"]);
+    up.args(["-R", "20"]);
     up.env("STORE_IDLE_TIMEOUT", "99s").env("STORE_LOG_FORMAT", "json");
-    finish(&mut up).expect(0).complains("-t has no effect");
+    finish(&mut up).expect(0).complains("-R has no effect");
     let settings = || ["maxconns", "shutdown_command", "idle_timeout"].map(setting);
     assert_eq!(settings(), ["77", "yes", "99"]);
+    assert_eq!(setting("num_threads"), "4");
     home.client("set kept 1").expect(0);
 
     // Nothing stops for a start that would fail, or that would cost the majority.

@@ -1,6 +1,6 @@
 //! Batches: requests on their way to a service, and the replies on their way back.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -8,6 +8,7 @@ use model::limits::{LATE_CHANCE, LIST_DEADLINE, MAX_BATCH_BYTES, REQUEST_DEADLIN
 use model::refusal::Refusal;
 use model::request::watch::Poll;
 use model::request::{Left, Request, WriteIds};
+use tokio::sync::oneshot;
 
 use super::slow_log::Waits;
 use crate::cluster::forward::EncodedWrites;
@@ -70,6 +71,22 @@ impl Rest {
 pub trait Finish: Send + Sync {
     /// Takes back the buffers of a batch, answered or not.
     fn finish(&self, finished: Finished);
+}
+
+/// An origin that hands its batch to the task that waits for it, if that still does.
+pub(super) fn way_back() -> (Arc<dyn Finish>, oneshot::Receiver<Finished>) {
+    struct Back(Mutex<Option<oneshot::Sender<Finished>>>);
+
+    impl Finish for Back {
+        fn finish(&self, finished: Finished) {
+            if let Some(back) = self.0.lock().unwrap_or_else(PoisonError::into_inner).take() {
+                let _ = back.send(finished);
+            }
+        }
+    }
+
+    let (back, finished) = oneshot::channel();
+    (Arc::new(Back(Some(back).into())), finished)
 }
 
 /// The parts of a finished batch, for its origin.
@@ -225,6 +242,16 @@ impl Batch {
             self.requests.push(std::mem::replace(request, second));
         }
         self.rest = Rest { requests: rest, is_halved: left.keys > 0 };
+    }
+
+    /// Gives the batch to `call`. Whichever thread finishes it, its origin gets it on this task.
+    pub(super) async fn finish_here(mut self, call: impl FnOnce(Batch)) {
+        let (back, finished) = way_back();
+        let origin = self.origin.replace(back);
+        call(self);
+        if let (Ok(finished), Some(origin)) = (finished.await, origin) {
+            origin.finish(finished);
+        }
     }
 
     /// Whether requests were left for later.

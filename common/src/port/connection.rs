@@ -22,7 +22,7 @@ use super::large_requests::LargeRequests;
 use super::reply_side::ReplySide;
 use super::request_side::RequestSide;
 use super::watch::{self, LookedAt, Watcher};
-use super::{ClientAddress, KEEP_BYTES, PortConfig, Service};
+use super::{ClientAddress, KEEP_BYTES, PortConfig, Service, workers};
 use crate::protocol::{BatchEnd, Codec, Login, Notice, Parsed, Protocol};
 use crate::telemetry::{audit, log_levels};
 
@@ -52,6 +52,7 @@ pub(super) struct Connection<C> {
     is_confirmed: bool,
     /// The batch refuses a password only because these settings, with their users, are not known.
     awaits_users: bool,
+    is_on_worker: bool,
     looked_at: LookedAt,
 }
 
@@ -106,6 +107,7 @@ impl<C: Codec> Connection<C> {
             ends_process: false,
             is_confirmed: false,
             awaits_users: false,
+            is_on_worker: workers::is_worker(),
             looked_at: None,
         }
     }
@@ -371,7 +373,10 @@ impl<C: Codec> Connection<C> {
             if !self.is_confirmed {
                 refuse_data(&mut self.codec, &mut batch);
             }
-            self.service.call(batch);
+            match self.is_on_worker {
+                true => Box::pin(batch.finish_here(|batch| self.service.call(batch))).await,
+                false => self.service.call(batch),
+            }
 
             // A place must be free as soon as the answer is written, and idle time counts from then on.
             let wanted =

@@ -56,6 +56,8 @@ counters! {
     rejected_connections
     /// The limit for the number of connections.
     max_connections
+    /// The threads that serve connections.
+    threads
     /// Bytes read from clients.
     bytes_read
     /// Bytes written to clients.
@@ -271,6 +273,7 @@ impl Counters {
             Arc::downgrade(&config.access);
         let idle_timeout_s = config.idle_timeout.map_or(0, |idle| idle.as_secs());
         self.max_connections.store(config.max_connections as u64, Ordering::Relaxed);
+        self.threads.store(config.threads as u64, Ordering::Relaxed);
         self.max_buffer_bytes.store(config.max_buffer_bytes, Ordering::Relaxed);
         self.idle_timeout_s.store(idle_timeout_s, Ordering::Relaxed);
         self.allows_shutdown.store(config.allow_shutdown, Ordering::Relaxed);

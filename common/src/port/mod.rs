@@ -14,7 +14,7 @@
 //! The requests and the reply buffer travel with the batch and return with it. Both are used again,
 //! so a busy connection does not allocate. The thread that finishes a batch also writes its replies
 //! to the socket (see `reply_side.rs`). The connection's task sleeps on until the client's next
-//! bytes.
+//! bytes. With several threads, the task of a connection on a worker does that (`workers.rs`).
 //!
 //! # Memory of a connection
 //!
@@ -60,6 +60,7 @@ pub mod stats;
 mod unix_socket;
 pub mod usage;
 mod watch;
+mod workers;
 
 #[cfg(test)]
 mod tests;
@@ -93,6 +94,7 @@ use connection::Connection;
 use large_requests::LargeRequests;
 use over_limit::OverLimit;
 use request_side::RequestSide;
+use workers::Workers;
 
 pub use access::{Access, AccessError, AccessFiles, TlsFiles, copy_of_users};
 pub use batch::{Batch, Finish, Finished, Rest};
@@ -141,6 +143,8 @@ pub trait Service: Send + Sync + 'static {
 /// The options of a client port.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PortOptions {
+    /// The threads that serve connections, with the caller's. 0: it follows the cores.
+    pub threads: usize,
     /// Most connections. Further clients are told so, and closed.
     pub max_connections: usize,
     /// A connection is closed after this time without bytes from the client; `None` for never.
@@ -164,6 +168,7 @@ pub struct PortOptions {
 impl Default for PortOptions {
     fn default() -> Self {
         PortOptions {
+            threads: 1,
             max_connections: DEFAULT_MAX_CONNECTIONS,
             idle_timeout: None,
             max_buffer_bytes: DEFAULT_MAX_BUFFER_BYTES,
@@ -180,6 +185,8 @@ impl Default for PortOptions {
 /// The configuration of a port.
 #[derive(Clone, Debug)]
 pub struct PortConfig {
+    /// The threads that serve connections, with the caller's.
+    pub threads: usize,
     /// Most connections. Further clients are told so, and closed.
     pub max_connections: usize,
     /// The longest value in bytes, unless the cluster has a limit. Longer ones are refused, and their
@@ -219,6 +226,7 @@ impl PortConfig {
         let access = Access::load(options.access.clone(), key)?;
         let unix_socket = options.unix_socket.as_ref().map(UnixSocketFile::bind).transpose()?;
         Ok(PortConfig {
+            threads: workers::threads_for(options.threads),
             unix_socket: unix_socket.map(Arc::new),
             proxies: Arc::new(Proxies::new(options.proxies.clone())),
             max_connections: options.max_connections,
@@ -248,6 +256,7 @@ impl PortConfig {
 impl Default for PortConfig {
     fn default() -> Self {
         PortConfig {
+            threads: 1,
             max_connections: DEFAULT_MAX_CONNECTIONS,
             max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
             access: Arc::default(),
@@ -272,8 +281,8 @@ impl Listener {
     /// more, waits up to a second for batches that the service still has, and closes all
     /// connections.
     ///
-    /// Connections are tasks of the runtime that runs this future. That runtime must have IO and
-    /// time enabled. Dropping the future closes everything at once.
+    /// Connections are tasks of the runtime that runs this future, or of workers. That runtime must
+    /// have IO and time enabled. Dropping the future closes everything at once.
     pub fn serve(
         listener: TcpListener,
         config: PortConfig,
@@ -298,6 +307,7 @@ impl Listener {
         let _ = socket2::SockRef::from(&listener).listen(BACKLOG);
         let unix = config.unix_socket.take();
         let large = Arc::new(LargeRequests::new(config.max_buffer_bytes));
+        let workers = Workers::start(config.threads);
         let (mut connections, mut over_limit) = (JoinSet::new(), OverLimit::default());
         let mut unauthenticated = UnauthenticatedTasks::default();
         let mut warned = None;
@@ -313,19 +323,20 @@ impl Listener {
                 _ = changes.changed() => show_rules(&config, is_reached),
                 () = unauthenticated.end_late(ENTER_WITHIN) => {}
                 accepted = unix_socket::accept(&listener, unix.as_deref()) => match accepted {
-                    Ok(client) => {
+                    Ok((socket, client)) => {
                         let is_full = connections.len() >= config.max_connections;
                         // Where everybody gets in, a client whose task has not begun yet may stay.
                         if is_full && !(config.access.is_guarded() && unauthenticated.end_oldest()) {
-                            over_limit.add(client.0, &config.counters);
+                            over_limit.add(socket, &config.counters);
                             continue;
                         }
                         let (config, large) = (config.clone(), large.clone());
                         let (service, shutdown) = (service.clone(), shutdown.child_token());
                         unauthenticated.add(|pending_auth| {
-                            connections.spawn(serve_one(
-                                client, pending_auth, config, large, service, shutdown,
-                            ))
+                            workers.spawn(&mut connections, socket, move |socket| {
+                                let client = (socket, client);
+                                serve_one(client, pending_auth, config, large, service, shutdown)
+                            })
                         });
                     }
                     Err(error) => pause(&error, &mut warned).await,

@@ -119,7 +119,7 @@ impl Stats<'_> {
             ("connection_structures", connections.current_connections()),
             ("limit_maxbytes", self.limit_bytes),
             ("accepting_conns", 1),
-            ("threads", 1),
+            ("threads", connections.threads().max(1)),
             ("bytes", self.items_bytes),
             ("curr_items", self.items),
         ];
@@ -149,7 +149,7 @@ impl Stats<'_> {
         let needs_login = yes_or_no(self.connections.needs_login());
         for (name, value) in [
             ("shutdown_command", yes_or_no(self.connections.allows_shutdown())),
-            ("num_threads", "1"),
+            ("num_threads", &self.connections.threads().max(1).to_string()),
             ("stat_key_prefix", ":"),
             ("detail_enabled", "no"),
             ("cas_enabled", "yes"),

@@ -4,7 +4,6 @@
 //! client's time is up. The polls return to the connection's task, and not to its socket. So a client
 //! that leaves frees its connection at once, while a server still has its poll.
 
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
@@ -15,10 +14,9 @@ use model::request::Request;
 use model::request::watch::{Page, Poll, Polled};
 use model::response::Response;
 use model::transaction::{Reply, Transaction};
-use tokio::sync::oneshot;
 
 use super::Service;
-use super::batch::{Batch, Finish, Finished};
+use super::batch::{Batch, way_back};
 use crate::protocol::resp::Xread;
 use crate::protocol::{Protocol, Replies, memcached};
 
@@ -109,9 +107,9 @@ impl Watcher<'_> {
             Ok(transaction) => transaction,
             Err(error) => return Ok(error),
         };
-        let (bytes, (back, finished)) = (transaction.body().len(), oneshot::channel());
-        let (requests, back) = (vec![Request::Transaction(transaction)], Back(Some(back).into()));
-        let batch = Batch::new(requests, BytesMut::new(), bytes, Arc::new(back));
+        let (bytes, (back, finished)) = (transaction.body().len(), way_back());
+        let batch =
+            Batch::new(vec![Request::Transaction(transaction)], BytesMut::new(), bytes, back);
         self.service.call(batch.within(self.answer_within));
         let finished = finished.await.ok().filter(|finished| finished.complete);
         memcached::result_of_transaction(&finished.ok_or(Refusal::NoLeader)?.out.into_text())
@@ -129,15 +127,4 @@ pub(super) fn encode(transaction: &Transaction, answer: &Answer) -> Replies {
 /// What `of` reads in an answer. Any other answer is an error for the client.
 fn parsed<T>(answer: Answer, of: fn(&Reply) -> Option<T>) -> Result<T, Answer> {
     answer.as_ref().ok().and_then(of).ok_or(answer)
-}
-
-/// Hands a batch to the task that waits for it, if that still does.
-struct Back(Mutex<Option<oneshot::Sender<Finished>>>);
-
-impl Finish for Back {
-    fn finish(&self, finished: Finished) {
-        if let Some(back) = self.0.lock().unwrap_or_else(PoisonError::into_inner).take() {
-            let _ = back.send(finished);
-        }
-    }
 }

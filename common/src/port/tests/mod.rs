@@ -17,6 +17,7 @@ mod limits;
 mod parts;
 mod resp;
 mod slow;
+mod workers;
 
 use model::operation::{Operation, Outcome};
 

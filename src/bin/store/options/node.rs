@@ -220,6 +220,10 @@ pub(crate) struct ClientPort {
     /// Most client connections at a time
     #[arg(short = 'c', long, default_value = "4096", value_parser = values::count, value_name = "N")]
     max_connections: usize,
+    /// Threads for client connections, with the one of the node's loop; at most 64 count. 0: one
+    /// less than the cores, at least 1 and at most 8
+    #[arg(short, long, default_value_t = 0, value_name = "N")]
+    threads: usize,
     /// Close client connections after this time without a request; 0: never
     #[arg(long, default_value = "0", value_parser = input::duration, value_name = "TIME")]
     idle_timeout: Duration,
@@ -282,6 +286,7 @@ impl ClientPort {
         let tls = named(&self.tls_cert).zip(named(&self.tls_key));
         let client_ca = named(&self.tls_client_ca);
         PortOptions {
+            threads: self.threads,
             max_connections: self.max_connections,
             idle_timeout: Some(self.idle_timeout).filter(|idle| !idle.is_zero()),
             max_buffer_bytes: self.client_buffers,

@@ -1,5 +1,5 @@
 //! memcached's flags on the command lines that start nodes. Each works, is said to have no effect, or
-//! is refused with its counterpart. `-m`, `-I`, `-c`, `-s`, `-a`, `-A` and `-Y` are options of ours.
+//! is refused with its counterpart. `-m`, `-I`, `-c`, `-t`, `-s`, `-a`, `-A` and `-Y` are ours, too.
 
 use std::ffi::{OsStr, OsString};
 use std::net::{IpAddr, SocketAddr};
@@ -32,7 +32,7 @@ const NO_SLABS: Handling = Needless("there are no slabs");
 const BY_USERS: Handling = Refused("give users fewer rights, by their lines in --auth-file");
 
 /// The letter, the long name, whether it takes a value, and what becomes of it.
-const FLAGS: [(char, &str, bool, Handling); 27] = [
+const FLAGS: [(char, &str, bool, Handling); 26] = [
     ('p', "port", true, Is("cport")),
     ('c', "conn-limit", true, Is("max_connections")),
     ('l', "listen", true, Address),
@@ -40,7 +40,6 @@ const FLAGS: [(char, &str, bool, Handling); 27] = [
     ('M', "disable-evictions", false, NoEviction),
     ('U', "udp-port", true, Only("0", "clients use TCP or --unix-socket, and no UDP")),
     ('B', "protocol", true, Only("auto", "every port speaks both protocols")),
-    ('t', "threads", true, Needless("a node chooses its threads itself")),
     ('f', "slab-growth-factor", true, NO_SLABS),
     ('n', "slab-min-size", true, NO_SLABS),
     ('L', "enable-largepages", false, NO_SLABS),

@@ -232,7 +232,7 @@ fn the_flags_of_memcached_work_or_name_their_counterpart() {
     let host = Host::with("");
     for (line, wanted) in [
         ("addsrv -p 11211 -l 127.0.0.2 -d -M", "cip=127.0.0.2 cport=11211 evict=none"),
-        ("addsrv -dMp1 -U 0 -B auto -t 4 -f 1.25 -LC", "cport=1 evict=none"),
+        ("addsrv -dMp1 -U 0 -B auto -t 4 -f 1.25 -LC", "cport=1 evict=none threads=4"),
         ("addlb --port=1 --conn-limit 2 -M -l0.0.0.0", "cport=1 listen=0.0.0.0 max_connections=2"),
         ("addlb -l [::1]:7 --daemon", "cip=::1 cport=7"),
         ("STORE_CPORT=2 addsrv -p 1", "cport=1"),
