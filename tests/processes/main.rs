@@ -95,6 +95,7 @@ mod spans;
 mod statistics;
 mod stopping;
 mod strangers;
+mod threads;
 mod time;
 mod transactions;
 mod upgrades;
