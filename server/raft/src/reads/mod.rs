@@ -18,7 +18,8 @@ use crate::replication::quorum::is_majority;
 
 /// A round of reads goes only to the voters that were the first to answer the one before, if they
 /// are enough for a majority. In three servers, that spares one of two followers the work. If they
-/// take longer than this share of a heartbeat, the others are asked, too.
+/// take longer than this share of a heartbeat, the others are asked, too. While one of them has
+/// entries to sync, all are asked at once.
 const RETRY_SHARE: Time = 16;
 
 /// The reads at a leader.
@@ -163,7 +164,9 @@ impl<P: Payload> Node<P> {
             let own = usize::from(self.memberships.current().is_voter(self.config.id));
             let voters = peers.iter().filter(|peer| peer.voter).count();
             let quick = peers.iter().filter(|peer| peer.voter && peer.is_quick).count();
-            let spares = quick < voters && is_majority(own + quick, own + voters);
+            // A follower that waits for its disk answers late.
+            let is_syncing = peers.iter().any(|peer| peer.is_quick && peer.has_inflight());
+            let spares = !is_syncing && quick < voters && is_majority(own + quick, own + voters);
             reads.ask_others_at =
                 spares.then(|| self.now.saturating_add(self.config.heartbeat_us / RETRY_SHARE));
             self.ask_voters(|peer| peer.is_quick || !spares);

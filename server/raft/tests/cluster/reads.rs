@@ -31,6 +31,25 @@ fn reads_of_one_turn_share_one_round() {
 }
 
 #[test]
+fn a_round_does_not_rely_on_a_follower_that_has_entries_to_sync() {
+    let mut world = led(false);
+    world.read(1);
+    world.run_for(1_000);
+    let messages_of_a_read = |world: &mut World| {
+        let (before, read) = (world.messages, world.read(1));
+        world.run_for(1_000);
+        assert!(world.is_answered(read));
+        world.messages - before
+    };
+    assert_eq!(messages_of_a_read(&mut world), 2);
+    world.filter =
+        Some(Box::new(|envelope| !matches!(envelope.message, Message::AppendReply { .. })));
+    world.propose(1, 5).unwrap();
+    world.run_for(2_000);
+    assert_eq!(messages_of_a_read(&mut world), 4);
+}
+
+#[test]
 fn reads_that_come_during_a_round_wait_for_the_next() {
     let mut world = led(false);
     let first = world.read(1);
