@@ -83,7 +83,7 @@ async fn answer(shared: &Shared, incoming: Incoming) -> Option<(Link, Hello)> {
             return None;
         }
     };
-    match handshake::exchange(connection, &shared.hello()).await {
+    match handshake::exchange(connection, shared).await {
         Ok(link) => {
             shared.close_if_revoked(&link.0);
             Some(link)

@@ -105,7 +105,7 @@ async fn greet(
     timeout: Duration,
 ) -> Result<(Link, Hello), ConnectError> {
     let deadline = deadline.max(Instant::now() + HELLO_TIMEOUT);
-    match timeout_at(deadline, handshake::exchange(connection, &shared.hello())).await {
+    match timeout_at(deadline, handshake::exchange(connection, shared)).await {
         Ok(Ok(link)) => {
             shared.close_if_revoked(&link.0);
             Ok(link)

@@ -62,14 +62,16 @@ impl Endpoint {
     ) -> io::Result<Self> {
         settings::enlarge_buffers(&socket);
         let (client, server) = settings::sides(key);
+        let socket = Arc::new(Socket::new(socket)?);
         let quinn = quinn::Endpoint::new_with_abstract_socket(
             settings::endpoint(key, address),
             Some(server),
-            Arc::new(Socket::new(socket)?),
+            socket.clone(),
             Arc::new(quinn::TokioRuntime),
         )?;
         let shared = Arc::new(Shared {
             quinn,
+            socket: Arc::downgrade(&socket),
             refusals: LimitedLog::default(),
             identity: watch::Sender::new(Identity::of(key, client)),
             hello: Mutex::new(Arc::new(hello)),

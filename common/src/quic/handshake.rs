@@ -4,11 +4,12 @@ use std::pin::pin;
 
 use model::version::Versions;
 use quinn::{Connection, ConnectionError, RecvStream};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::lanes::Lane;
 use super::link::{CODE_RULES, CODE_VERSION, Link};
 use super::read::{self, Fault};
+use super::shared::Shared;
 use crate::cluster::control::Hello;
 
 /// Longest hello in bytes.
@@ -40,11 +41,22 @@ enum AnyHello {
     },
 }
 
+/// A hello, with what only concerns the link.
+#[derive(Serialize, Deserialize)]
+struct Greeting {
+    #[serde(flatten)]
+    hello: Hello,
+    /// Whether its sender takes datagrams. Earlier releases do not.
+    #[serde(default)]
+    datagrams: bool,
+}
+
 /// Sends a hello and waits for the peer's. Neither side waits for the other before it sends.
 pub(super) async fn exchange(
     connection: Connection,
-    ours: &Hello,
+    shared: &Shared,
 ) -> Result<(Link, Hello), Setback> {
+    let ours = &*shared.hello();
     let open = || async { connection.open_uni().await.map_err(Setback::Lost) };
     // The order is that of `Lane::ALL`, because the peer uses the first stream for control.
     let mut opening = pin!(async {
@@ -56,8 +68,9 @@ pub(super) async fn exchange(
             open().await?,
             open().await?,
         ];
-        let text = serde_json::to_vec(ours).expect("a hello is plain data");
-        Ok(Link::new(connection.clone(), streams, &text))
+        let text = serde_json::to_vec(&Greeting { hello: ours.clone(), datagrams: true })
+            .expect("a hello is plain data");
+        Ok(Link::new(connection.clone(), shared.socket.clone(), streams, &text))
     });
     let mut listening = pin!(listen(&connection, ours));
     // A peer of another version may allow fewer streams. Its hello says why.
@@ -73,7 +86,10 @@ pub(super) async fn exchange(
                 None => opening.await?,
             };
             link.inner().keep_control(control);
-            return Ok((link, theirs));
+            if theirs.datagrams {
+                link.inner().allow_datagrams();
+            }
+            return Ok((link, theirs.hello));
         }
         Err(BadHello::Version(reason)) => (CODE_VERSION, reason),
         Err(BadHello::Fault(Fault::Rules(reason))) => (CODE_RULES, reason),
@@ -100,7 +116,7 @@ impl From<Fault> for BadHello {
 }
 
 /// Reads the peer's hello. Returns it with the stream that it came on.
-async fn listen(connection: &Connection, ours: &Hello) -> Result<(Hello, RecvStream), BadHello> {
+async fn listen(connection: &Connection, ours: &Hello) -> Result<(Greeting, RecvStream), BadHello> {
     let mut control = connection.accept_uni().await.map_err(|_| Fault::Lost)?;
     let lane = read::lane(&mut control).await?;
     if lane != Lane::Control {

@@ -4,17 +4,20 @@ use std::fmt;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use quinn::{Connection, ConnectionError, RecvStream, SendStream, VarInt};
+use quinn::{AsyncUdpSocket as _, Connection, ConnectionError, RecvStream, SendStream, VarInt};
 
+use super::datagrams::{self, Cipher};
 use super::error::SendError;
 use super::lanes::{LANES, Lane, Outgoing};
+use super::locked;
 use super::read::{self, Fault, Receive};
 use super::settings::SILENCE_LIMIT;
+use super::socket::Socket;
 
 /// A normal close. These codes are for the peer's program; the text of the reason is for people.
 pub(super) const CODE_CLOSED: VarInt = VarInt::from_u32(0);
@@ -59,6 +62,10 @@ impl Drop for Handle {
 pub(super) struct Inner {
     connection: Connection,
     remote: SocketAddr,
+    /// A handle of a closed link must not keep the port bound.
+    socket: Weak<Socket>,
+    /// Set while the link is open, if the peer takes datagrams.
+    datagrams: Mutex<Option<datagrams::Sender>>,
     lanes: [Mutex<Outgoing>; LANES],
     /// Wakes the writer's task. Set once that task has run.
     writer: OnceLock<Waker>,
@@ -70,15 +77,14 @@ pub(super) struct Inner {
     reason: OnceLock<String>,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic elsewhere ends the process in a release build. In a test, the queue is still whole,
-    // because bytes are only appended to it.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Link {
     /// Creates the link and sends the hello. Must be called within the runtime.
-    pub(super) fn new(connection: Connection, streams: [SendStream; LANES], hello: &[u8]) -> Self {
+    pub(super) fn new(
+        connection: Connection,
+        socket: Weak<Socket>,
+        streams: [SendStream; LANES],
+        hello: &[u8],
+    ) -> Self {
         let mut lanes = Lane::ALL.into_iter();
         let lanes = streams.map(|stream| {
             Mutex::new(Outgoing::new(lanes.next().expect("as many lanes as streams"), stream))
@@ -86,6 +92,8 @@ impl Link {
         let inner = Arc::new(Inner {
             remote: connection.remote_address(),
             connection,
+            socket,
+            datagrams: Mutex::new(None),
             lanes,
             writer: OnceLock::new(),
             control: Mutex::new(None),
@@ -143,6 +151,22 @@ impl Link {
         let was_idle = locked(&self.0.0.lanes[lane.index()]).share(frame)?;
         self.queued(was_idle);
         Ok(())
+    }
+
+    /// Sends a short frame of [`Lane::Urgent`] that may be lost, and may overtake others. If such
+    /// frames follow each other closely, they take much less time than in the lane. The caller must
+    /// wait for an answer or a timer before it sends the next one. Never blocks.
+    ///
+    /// # Errors
+    /// [`SendError`]; no part of the frame is then sent.
+    pub fn send_unreliably(&self, encode: impl Fn(&mut BytesMut)) -> Result<(), SendError> {
+        let Inner { datagrams, socket, .. } = self.inner();
+        if let Some(packet) = locked(datagrams).as_mut().and_then(|sender| sender.packet(&encode))
+            && socket.upgrade().is_some_and(|socket| socket.try_send(&packet).is_ok())
+        {
+            return Ok(());
+        }
+        self.send_with(Lane::Urgent, encode)
     }
 
     fn queued(&self, was_idle: bool) {
@@ -232,6 +256,11 @@ impl Inner {
         *locked(&self.control) = Some(stream);
     }
 
+    /// Notes that the peer takes datagrams.
+    pub(super) fn allow_datagrams(&self) {
+        *locked(&self.datagrams) = datagrams::Sender::new(&self.connection);
+    }
+
     /// Whether this is the lane's first stream.
     fn first_of(&self, lane: Lane) -> bool {
         let bit = 1 << lane.index();
@@ -248,6 +277,7 @@ impl Inner {
     }
 
     fn shut(&self) {
+        locked(&self.datagrams).take();
         for lane in &self.lanes {
             locked(lane).shut();
         }
@@ -318,6 +348,9 @@ async fn deliver(link: Link, mut control: RecvStream, receive: Arc<dyn Receive>)
             inner.close(CODE_RULES, &reason);
         }
     };
+    let receivers = inner.socket.upgrade().map(|socket| Arc::clone(&socket.receivers));
+    let cipher = Cipher::of(&inner.connection, !inner.connection.side());
+    let receiving = receivers.as_ref().zip(cipher).map(|(all, it)| all.add(it, receive.clone()));
     tokio::join!(
         async { checked(read::frames(Lane::Control, &mut control, &*receive).await) },
         async { checked(next_lane(inner, &*receive).await) },
@@ -326,6 +359,7 @@ async fn deliver(link: Link, mut control: RecvStream, receive: Arc<dyn Receive>)
         async { checked(next_lane(inner, &*receive).await) },
         async { checked(next_lane(inner, &*receive).await) },
     );
+    drop(receiving);
     receive.closed(link.closed().await);
 }
 

@@ -4,7 +4,7 @@
 //! Each process has one [`Endpoint`] on one bound socket, which dials and accepts. Each [`Link`]
 //! carries frames in six [`Lane`]s. A lane is its own QUIC stream in each direction, so an
 //! acknowledgement never queues behind a snapshot. Incoming frames go to a [`Receive`], which is
-//! called on the link's task.
+//! called on a task of the endpoint.
 //!
 //! # Dialling, and dialling again
 //!
@@ -36,16 +36,17 @@
 //! A stream starts with one byte that names its lane. Then frames follow: a little-endian `u32`
 //! with the length, then that many bytes. The first frame on [`Lane::Control`] is the sender's
 //! [`Hello`](crate::cluster::control::Hello) as JSON. A [`Link`] exists once both hellos have been read and
-//! they share a version.
+//! they share a version. If a hello has `"datagrams": true`, its sender also takes frames as
+//! datagrams (`datagrams.rs`).
 //!
 //! # What is not here
 //!
-//! - No datagrams.
 //! - No 0-RTT, because a replayed request would be executed twice.
 //! - No session resumption, because a restarted process could not resume anyway.
 //! - No migration to another address. If a peer's address changes, it is dialled again.
 
 mod accept;
+mod datagrams;
 mod dial;
 mod endpoint;
 mod error;
@@ -62,6 +63,8 @@ mod tls;
 #[cfg(test)]
 mod tests;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 pub use crate::auth::cluster_key::ClusterKey;
 pub use endpoint::Endpoint;
 pub use error::{ConnectError, SendError};
@@ -69,3 +72,9 @@ pub use lanes::Lane;
 pub use link::{Link, PathStats};
 pub use read::Receive;
 pub use settings::{KEEP_ALIVE_INTERVAL, SILENCE_LIMIT};
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // A panic elsewhere ends the process in a release build. In a test, a queue is still whole,
+    // because bytes are only appended to it.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -7,7 +7,7 @@ use quinn::{ReadError, ReadExactError, RecvStream};
 use super::lanes::{HEADER_BYTES, Lane};
 
 /// Receives the frames of a link. The frames of a lane arrive in the order in which they were sent.
-/// The calls come from the link's task, so they must not block.
+/// The calls come from the endpoint's tasks, so they must not block.
 pub trait Receive: Send + Sync {
     /// Handles a frame. It may be a slice of the datagrams that it arrived in, which can hold up to
     /// 64 KiB of memory. So copy what must be kept for long.

@@ -1,11 +1,12 @@
 //! The part of an endpoint that dialling and accepting share.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 
 use super::link::{CODE_CLOSED, Link};
+use super::socket::Socket;
 use crate::auth::cluster_key::{Certificates, ClusterKey};
 use crate::cluster::control::Hello;
 use crate::telemetry::limited_log::LimitedLog;
@@ -13,6 +14,7 @@ use crate::telemetry::limited_log::LimitedLog;
 /// The state that dialling and accepting share.
 pub(super) struct Shared {
     pub(super) quinn: quinn::Endpoint,
+    pub(super) socket: Weak<Socket>,
     pub(super) refusals: LimitedLog,
     pub(super) identity: watch::Sender<Arc<Identity>>,
     pub(super) hello: Mutex<Arc<Hello>>,

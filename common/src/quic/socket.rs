@@ -22,6 +22,7 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
+use super::datagrams::Receivers;
 use super::settings::MAX_PAYLOAD_BYTES;
 
 /// The kernel joins packets of one sender for a read, up to the size of one UDP datagram. quinn
@@ -39,6 +40,7 @@ pub(super) struct Socket {
     address: SocketAddr,
     /// A packet has found no room, and its sender does not wait yet.
     is_full: AtomicBool,
+    pub(super) receivers: Arc<Receivers>,
 }
 
 impl Socket {
@@ -50,7 +52,16 @@ impl Socket {
             address: socket.local_addr()?,
             readable: watch(socket.into(), Interest::READABLE)?,
             is_full: AtomicBool::new(false),
+            receivers: Arc::default(),
         })
+    }
+
+    /// Delivers the datagrams in a buffer. QUIC gets it only if it has other packets, too.
+    fn take_datagrams(&self, buffer: &[u8], meta: &mut RecvMeta) {
+        let packets = buffer[..meta.len].chunks(meta.stride.max(1));
+        if packets.filter(|packet| !self.receivers.deliver(packet)).count() == 0 {
+            meta.len = 0;
+        }
     }
 }
 
@@ -81,6 +92,9 @@ impl AsyncUdpSocket for Socket {
                     // this task again.
                     if count < buffers.len().min(BATCH_SIZE) {
                         readiness.clear_ready();
+                    }
+                    for (buffer, meta) in buffers.iter().zip(meta).take(count) {
+                        self.take_datagrams(buffer, meta);
                     }
                     return Poll::Ready(Ok(count));
                 }

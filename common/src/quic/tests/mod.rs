@@ -3,6 +3,7 @@
 
 mod authentication;
 mod certificates;
+mod datagrams;
 mod links;
 mod paths;
 mod restart;

@@ -65,6 +65,19 @@ async fn a_bad_beginning_is_refused_with_a_reason() {
 }
 
 #[tokio::test]
+async fn an_earlier_release_gets_no_datagrams() {
+    let b = endpoint("b");
+    let earlier = Rogue::dial(&b).await;
+    let _control = earlier.write(&frame(b'C', &serde_json::to_vec(&hello("old")).unwrap())).await;
+    let (link, _) = accept(&b).await;
+    (0..3).for_each(|number| link.send_unreliably(|out| out.extend([number])).unwrap());
+    let _hello = earlier.connection.accept_uni().await.unwrap();
+    let (mut urgent, mut bytes) = (earlier.connection.accept_uni().await.unwrap(), [0; 16]);
+    urgent.read_exact(&mut bytes).await.unwrap();
+    assert_eq!(&bytes, b"U\x01\0\0\0\x00\x01\0\0\0\x01\x01\0\0\0\x02");
+}
+
+#[tokio::test]
 async fn broken_rules_close_the_link_with_a_reason() {
     let b = endpoint("b");
     let text = serde_json::to_vec(&hello("rogue")).unwrap();

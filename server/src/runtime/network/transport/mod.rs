@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use common::cluster::control::{Hello, Incarnation, MemberRecord, Party, Reached};
 use common::cluster::ids::{ClusterId, ServerId};
 use common::quic::{Endpoint, Lane, Link, Receive};
@@ -311,11 +311,16 @@ impl Transport {
             return;
         }
         if let Some((_, link)) = self.link(envelope.to) {
-            let lane = wire::lane_of(&envelope.message);
-            let sent = link.send_with(lane, |out| {
+            let encode = |out: &mut BytesMut| {
                 out.reserve(wire::size_hint(&envelope.message));
                 wire::encode(envelope, out);
-            });
+            };
+            let sent = match envelope.message {
+                Message::Heartbeat { .. } | Message::HeartbeatReply { .. } => {
+                    link.send_unreliably(encode)
+                }
+                _ => link.send_with(wire::lane_of(&envelope.message), encode),
+            };
             if let Err(error) = sent {
                 tracing::debug!(to = envelope.to.0, %error, "message shed");
             }

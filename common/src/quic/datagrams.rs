@@ -1,0 +1,197 @@
+//! Datagrams beside QUIC, for small frames that may be lost.
+//!
+//! A read waits for a heartbeat and its answer. QUIC would number both, keep them until they are
+//! acknowledged, set timers for them, and pass them through three tasks. That is 40% of the time of
+//! a read. A datagram goes from the caller to the socket, and from the socket to the receiver.
+//!
+//! ```text
+//! id:8  number:u64  the frame, encrypted  tag:16
+//! ```
+//!
+//! Each direction of a link has its own id and key, which both sides export from the link's TLS
+//! session (RFC 8446, section 7.5). The cipher is ChaCha20-Poly1305, with the number as its nonce.
+//! Numbers only grow, so a datagram that is repeated or overtaken is dropped.
+//!
+//! Datagrams only continue what a lane has just carried. So QUIC still measures the path and notices
+//! a restarted peer, and regular heartbeats are never lost. There is no congestion control: a caller
+//! must wait for an answer or a timer before it sends the next one.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use quinn::udp::Transmit;
+use quinn::{Connection, Side};
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
+
+use super::lanes::Lane;
+use super::locked;
+use super::read::Receive;
+
+/// Frames go as datagrams for this long after one has gone by its lane.
+const AFTER_LANE: Duration = Duration::from_millis(20);
+
+const ID_BYTES: usize = 8;
+const HEADER_BYTES: usize = ID_BYTES + 8;
+
+type Id = [u8; ID_BYTES];
+
+/// Seals or opens the datagrams of one direction.
+pub(super) struct Cipher {
+    id: Id,
+    key: LessSafeKey,
+    /// The number of the last datagram.
+    last: u64,
+}
+
+impl Cipher {
+    /// The cipher for what `sender` sends over this connection.
+    pub(super) fn of(connection: &Connection, sender: Side) -> Option<Cipher> {
+        let (mut secret, side) = ([0; ID_BYTES + 32], [u8::from(sender.is_server())]);
+        connection.export_keying_material(&mut secret, b"EXPORTER-store-datagrams", &side).ok()?;
+        Cipher::new(&secret)
+    }
+
+    fn new(secret: &[u8]) -> Option<Cipher> {
+        let (&(mut id), key) = secret.split_first_chunk::<ID_BYTES>()?;
+        // If QUIC gets the datagram, it drops it like any packet of an unknown connection.
+        id[0] &= 0x7f;
+        let key = LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, key).ok()?);
+        Some(Cipher { id, key, last: 0 })
+    }
+
+    fn seal(&mut self, encode: impl FnOnce(&mut BytesMut), out: &mut BytesMut) -> Option<()> {
+        self.last += 1;
+        out.put_slice(&self.id);
+        out.put_u64_le(self.last);
+        encode(out);
+        let frame = &mut out[HEADER_BYTES..];
+        let tag =
+            self.key.seal_in_place_separate_tag(nonce(self.last), Aad::empty(), frame).ok()?;
+        out.put_slice(tag.as_ref());
+        Some(())
+    }
+
+    fn open(&mut self, datagram: &[u8]) -> Option<Bytes> {
+        let (number, sealed) = datagram.get(ID_BYTES..)?.split_first_chunk()?;
+        let number = Some(u64::from_le_bytes(*number)).filter(|number| *number > self.last)?;
+        let mut frame = sealed.to_vec();
+        let length = self.key.open_in_place(nonce(number), Aad::empty(), &mut frame).ok()?.len();
+        frame.truncate(length);
+        self.last = number;
+        Some(frame.into())
+    }
+}
+
+fn nonce(number: u64) -> Nonce {
+    let mut nonce = [0; 12];
+    nonce[4..].copy_from_slice(&number.to_le_bytes());
+    Nonce::assume_unique_for_key(nonce)
+}
+
+/// Sends the datagrams of one link.
+pub(super) struct Sender {
+    cipher: Cipher,
+    /// A packet to the peer, without its contents.
+    route: Transmit<'static>,
+    buffer: BytesMut,
+    /// When a frame has last gone by its lane instead.
+    by_lane_at: Option<Instant>,
+}
+
+impl Sender {
+    pub(super) fn new(connection: &Connection) -> Option<Sender> {
+        let (destination, src_ip) = (connection.remote_address(), connection.local_ip());
+        let route = Transmit { destination, src_ip, ecn: None, contents: &[], segment_size: None };
+        let cipher = Cipher::of(connection, connection.side())?;
+        Some(Sender { cipher, route, buffer: BytesMut::new(), by_lane_at: None })
+    }
+
+    /// The packet for a frame. `None` if this frame must go by its lane.
+    pub(super) fn packet(&mut self, encode: impl FnOnce(&mut BytesMut)) -> Option<Transmit<'_>> {
+        let now = Instant::now();
+        if self.by_lane_at.is_none_or(|at| now - at >= AFTER_LANE) {
+            self.by_lane_at = Some(now);
+            return None;
+        }
+        self.buffer.clear();
+        self.cipher.seal(encode, &mut self.buffer)?;
+        Some(Transmit { contents: &self.buffer, ..self.route.clone() })
+    }
+}
+
+/// The started links of a socket, by the ids of their incoming datagrams.
+#[derive(Default)]
+pub(super) struct Receivers(Mutex<BTreeMap<Id, (Cipher, Arc<dyn Receive>)>>);
+
+/// A link receives datagrams until this is dropped.
+pub(super) struct Receiving<'a>(&'a Receivers, Id);
+
+impl Receivers {
+    pub(super) fn add(&self, cipher: Cipher, receive: Arc<dyn Receive>) -> Receiving<'_> {
+        let id = cipher.id;
+        locked(&self.0).insert(id, (cipher, receive));
+        Receiving(self, id)
+    }
+
+    /// Delivers a packet as a frame of [`Lane::Urgent`], if it is genuine and new. Returns whether
+    /// it has the id of a link's datagrams.
+    pub(super) fn deliver(&self, packet: &[u8]) -> bool {
+        let mut links = locked(&self.0);
+        let link = packet.first_chunk().and_then(|id| links.get_mut(id));
+        let Some((cipher, receive)) = link else { return false };
+        if let Some(frame) = cipher.open(packet) {
+            receive.frame(Lane::Urgent, frame);
+        }
+        true
+    }
+}
+
+impl Drop for Receiving<'_> {
+    fn drop(&mut self) {
+        locked(&self.0.0).remove(&self.1);
+    }
+}
+
+impl std::fmt::Debug for Receivers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Receivers").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cipher(secret: u8) -> Cipher {
+        Cipher::new(&[secret; 40]).unwrap()
+    }
+
+    fn sealed(sender: &mut Cipher, frame: &str) -> BytesMut {
+        let mut out = BytesMut::new();
+        sender.seal(|out| out.put_slice(frame.as_bytes()), &mut out).unwrap();
+        out
+    }
+
+    #[test]
+    fn a_datagram_that_is_repeated_or_overtaken_is_dropped() {
+        let (mut sender, mut receiver) = (cipher(1), cipher(1));
+        let [one, two, three] = ["one", "two", "three"].map(|frame| sealed(&mut sender, frame));
+        assert!(!three.windows(5).any(|part| part == b"three"));
+        let opened = [&two, &two, &one, &three].map(|datagram| receiver.open(datagram));
+        assert_eq!(opened, [Some("two".into()), None, None, Some("three".into())]);
+    }
+
+    #[test]
+    fn a_datagram_that_is_changed_cut_or_foreign_has_no_effect() {
+        let (genuine, mut receiver) = (sealed(&mut cipher(1), "frame"), cipher(1));
+        for at in ID_BYTES..genuine.len() {
+            let mut changed = genuine.clone();
+            changed[at] ^= 0x80;
+            assert_eq!([&changed[..], &genuine[..at]].map(|it| receiver.open(it)), [None, None]);
+        }
+        assert_eq!(receiver.open(&sealed(&mut cipher(2), "frame")), None);
+        assert_eq!(receiver.open(&genuine), Some("frame".into()));
+    }
+}

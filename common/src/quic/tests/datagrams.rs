@@ -1,0 +1,21 @@
+use bytes::BufMut as _;
+
+use super::{Lane, endpoint, pair, start};
+
+#[tokio::test]
+async fn frames_that_follow_each_other_closely_pass_quic_by() {
+    const ROUNDS: u32 = 2000;
+    let (a, b) = (endpoint("a"), endpoint("b"));
+    let (there, back) = pair(&a, &b).await;
+    let (mut at_a, mut at_b) = (start(&there), start(&back));
+    for round in 0..ROUNDS {
+        for (link, events) in [(&there, &mut at_b), (&back, &mut at_a)] {
+            link.send_unreliably(|out| out.put_u32(round)).unwrap();
+            assert_eq!(events.frame().await, (Lane::Urgent, round.to_be_bytes().to_vec().into()));
+        }
+    }
+    assert!(there.path().sent.max(back.path().sent) < ROUNDS.into(), "{:?}", there.path());
+    there.close("enough");
+    assert!(there.send_unreliably(|out| out.put_u8(0)).is_err());
+    assert_eq!(at_b.closed().await, "enough");
+}
