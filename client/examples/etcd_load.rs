@@ -1,7 +1,8 @@
 //! Measures puts, transactions and linearizable ranges against etcd v3, with the options and the
 //! report of `client bench`, so that the results can be compared.
 //!
-//! Each client has one pending request, as in etcd's own `benchmark put --conns C --clients N`.
+//! Each client has one pending request, as in etcd's own `benchmark put --conns C --clients N`. etcd
+//! has no TTLs for keys, so keys with the same kind of value share a lease.
 //!
 //! ```text
 //! cargo run --release -p store-client --example etcd_load -- \
@@ -19,10 +20,15 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use clap::Parser;
 use h2::client::SendRequest;
-use store_client::bench::{Operation, Plan, Results, Stopwatch, Tally};
+use store_client::bench::{Operation, Plan, Results, Sampler, Shape, Stopwatch, Tally};
 use tokio::task::JoinSet;
 
-use grpc::{Failure, call, field_bytes, leader, open, push_field};
+use grpc::{Failure, call, field_bytes, field_number, leader, open, push_field};
+
+/// The prefill sends transactions of at most this many puts and about this many bytes. By default,
+/// etcd takes 128 and 1.5 MiB.
+const PREFILL_PUTS: usize = 100;
+const PREFILL_BYTES: usize = 256 << 10;
 
 /// Measures etcd like `client bench` measures the store
 #[derive(Parser)]
@@ -41,6 +47,8 @@ struct Arguments {
     txn: bool,
     #[command(flatten)]
     plan: Plan,
+    #[command(flatten)]
+    shape: Shape,
     /// Print the report as JSON
     #[arg(long)]
     json: bool,
@@ -67,27 +75,24 @@ fn main() -> ExitCode {
 
 async fn run(arguments: &Arguments) -> Result<(), Failure> {
     let plan = &arguments.plan;
-    if plan.op == Operation::Mix || plan.pipeline != 1 || plan.rate.is_some() {
-        return Err("only --op set and --op get, without --pipeline and --rate".into());
+    if plan.pipeline != 1 || plan.rate.is_some() {
+        return Err("--pipeline and --rate do not work with etcd; leave them out".into());
     }
     let mut endpoints = arguments.endpoint.clone();
     if arguments.target_leader {
         endpoints = vec![leader(&endpoints).await?];
     }
     let clients = connect(plan, &endpoints, arguments.clients_per_connection).await?;
+    let sampler = Sampler::new(plan, &arguments.shape);
+    let values = values(&sampler, &clients[0]).await?;
+    let requests = Requests { sampler, values, seed: plan.seed, is_txn: arguments.txn };
     if plan.is_filled() {
-        let prefill = Plan {
-            op: Operation::Set,
-            requests: Some(plan.keys),
-            warmup: None,
-            sequential: true,
-            ..plan.clone()
-        };
-        measure(&prefill, false, &clients).await?;
+        prefill(plan, requests.clone(), &clients[0]).await?;
     }
-    let tally = measure(plan, arguments.txn, &clients).await?;
+    let tally = measure(plan, requests, &clients).await?;
     let names: Vec<String> = endpoints.iter().map(SocketAddr::to_string).collect();
     let mut report = Results::new(plan, names.join(","), &tally);
+    report.value_size = arguments.shape.mean_value_size(plan);
     if arguments.txn && plan.op == Operation::Set {
         report.op = "txn";
     }
@@ -117,52 +122,89 @@ async fn connect(
     Ok(clients)
 }
 
+/// For each kind of value, the fields of a `PutRequest` after the key: 2 value, 3 lease.
+async fn values(sampler: &Sampler, handle: &SendRequest<Bytes>) -> Result<Vec<BytesMut>, Failure> {
+    let mut values = Vec::new();
+    for kind in sampler.value_kinds() {
+        let mut fields = BytesMut::new();
+        push_field(&mut fields, 2, &vec![b'x'; kind.bytes]);
+        if let Some(ttl) = kind.ttl_s {
+            // LeaseGrantRequest: 1 TTL. LeaseGrantResponse: 2 ID.
+            let mut grant = BytesMut::new();
+            push_number(&mut grant, 1, ttl);
+            let reply = call(handle, "/etcdserverpb.Lease/LeaseGrant", &grant).await?;
+            push_number(&mut fields, 3, field_number(&reply, 2).ok_or("etcd granted no lease")?);
+        }
+        values.push(fields);
+    }
+    Ok(values)
+}
+
+/// A protobuf field with a varint.
+fn push_number(out: &mut BytesMut, field: u8, mut number: u64) {
+    out.extend_from_slice(&[field << 3]);
+    while number >= 0x80 {
+        out.extend_from_slice(&[number as u8 | 0x80]);
+        number >>= 7;
+    }
+    out.extend_from_slice(&[number as u8]);
+}
+
+/// Puts every key once. Single puts would take longer than most measurements.
+async fn prefill(
+    plan: &Plan,
+    mut requests: Requests,
+    handle: &SendRequest<Bytes>,
+) -> Result<(), Failure> {
+    let (mut txn, mut puts) = (BytesMut::new(), 0);
+    for number in 0..plan.keys {
+        requests.push_put(&mut txn, &requests.key(number as u32));
+        puts += 1;
+        if puts == PREFILL_PUTS || txn.len() >= PREFILL_BYTES || number + 1 == plan.keys {
+            call(handle, "/etcdserverpb.KV/Txn", &txn.split()).await?;
+            puts = 0;
+        }
+    }
+    Ok(())
+}
+
 /// The state that the clients share.
 struct Shared {
     plan: Plan,
     tally: Tally,
     issued: u64,
-    next_key: u64,
-    state: u64,
+    requests: Requests,
     stop: bool,
 }
 
 impl Shared {
-    /// The next key. `None` once the measurement is over.
-    fn next(&mut self) -> Option<u64> {
+    /// The next request. `None` once the measurement is over.
+    fn next(&mut self) -> Option<Request> {
         if self.stop || self.plan.requests.is_some_and(|requests| self.issued >= requests) {
             return None;
         }
         self.issued += 1;
-        if self.plan.sequential {
-            self.next_key += 1;
-            return Some((self.next_key - 1) % self.plan.keys);
-        }
-        // A scrambled Weyl sequence, in which all keys are about equally likely.
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.state ^ (self.state >> 31)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        Some((mixed >> 11) % self.plan.keys)
+        Some(self.requests.draw())
     }
 }
 
 async fn measure(
     plan: &Plan,
-    is_txn: bool,
+    requests: Requests,
     clients: &[SendRequest<Bytes>],
 ) -> Result<Tally, Failure> {
     let shared = Rc::new(RefCell::new(Shared {
         plan: plan.clone(),
         tally: Tally::new(),
         issued: 0,
-        next_key: 0,
-        state: plan.seed,
+        requests,
         stop: false,
     }));
     let begin = Instant::now();
     let mut watch = Stopwatch::start();
     let mut tasks = JoinSet::new();
     for handle in clients {
-        tasks.spawn_local(one_client(handle.clone(), is_txn, shared.clone()));
+        tasks.spawn_local(one_client(handle.clone(), shared.clone()));
     }
     let mut warm = plan.warmup().is_zero();
     loop {
@@ -189,21 +231,16 @@ async fn measure(
     Ok(tally)
 }
 
-async fn one_client(handle: SendRequest<Bytes>, is_txn: bool, shared: Rc<RefCell<Shared>>) {
-    let (operation, value) = {
-        let plan = &shared.borrow().plan;
-        (plan.op, vec![b'x'; plan.value_size])
-    };
+async fn one_client(handle: SendRequest<Bytes>, shared: Rc<RefCell<Shared>>) {
     loop {
-        let Some(key) = shared.borrow_mut().next() else { return };
-        let (path, message) = request(operation, is_txn, &format!("key-{key:08}"), &value);
+        let Some(Request { is_get, path, message }) = shared.borrow_mut().next() else { return };
         let since = Instant::now();
         let reply = call(&handle, path, &message).await;
         let now = Instant::now();
         let tally = &mut shared.borrow_mut().tally;
         match reply {
             // RangeResponse: 2 kvs, absent if there is no such key.
-            Ok(reply) if operation == Operation::Get => {
+            Ok(reply) if is_get => {
                 tally.get(now - since, field_bytes(&reply, 2).is_some());
                 tally.mark(now);
             }
@@ -221,34 +258,59 @@ async fn one_client(handle: SendRequest<Bytes>, is_txn: bool, shared: Rc<RefCell
     }
 }
 
-/// The path and the message of a request.
-fn request(
-    operation: Operation,
+struct Request {
+    is_get: bool,
+    path: &'static str,
+    message: BytesMut,
+}
+
+/// Generates the requests, with the keys and draws of `client bench`.
+#[derive(Clone)]
+struct Requests {
+    sampler: Sampler,
+    /// See [`values`].
+    values: Vec<BytesMut>,
+    seed: u64,
     is_txn: bool,
-    key: &str,
-    value: &[u8],
-) -> (&'static str, BytesMut) {
-    // PutRequest: 1 key, 2 value.
-    let put = |key: &str| {
-        let mut put = BytesMut::with_capacity(value.len() + 32);
+}
+
+impl Requests {
+    fn draw(&mut self) -> Request {
+        let number = self.sampler.key();
+        let (key, is_get) = (self.key(number), self.sampler.is_get());
+        let mut message = BytesMut::new();
+        let path = if is_get {
+            // RangeRequest: 1 key; linearizable by default.
+            push_field(&mut message, 1, key.as_bytes());
+            "/etcdserverpb.KV/Range"
+        } else if self.is_txn {
+            self.push_put(&mut message, &key);
+            self.push_put(&mut message, &format!("{key}:2"));
+            "/etcdserverpb.KV/Txn"
+        } else {
+            message = self.put(&key);
+            "/etcdserverpb.KV/Put"
+        };
+        Request { is_get, path, message }
+    }
+
+    fn key(&self, number: u32) -> String {
+        format!("bench:{}:{number:08}", self.seed)
+    }
+
+    /// A `PutRequest`: 1 key, then a value.
+    fn put(&mut self, key: &str) -> BytesMut {
+        let value = &self.values[self.sampler.value_kind()];
+        let mut put = BytesMut::with_capacity(value.len() + 48);
         push_field(&mut put, 1, key.as_bytes());
-        push_field(&mut put, 2, value);
+        put.extend_from_slice(value);
         put
-    };
-    let mut message = BytesMut::new();
-    if operation == Operation::Get {
-        // RangeRequest: 1 key; linearizable by default.
-        push_field(&mut message, 1, key.as_bytes());
-        return ("/etcdserverpb.KV/Range", message);
     }
-    if !is_txn {
-        return ("/etcdserverpb.KV/Put", put(key));
-    }
-    // TxnRequest: 2 success, for each RequestOp { 2 request_put }.
-    for key in [key, &format!("{key}:2")] {
+
+    /// Adds a put to a `TxnRequest`: 2 success, for each `RequestOp` { 2 request_put }.
+    fn push_put(&mut self, txn: &mut BytesMut, key: &str) {
         let mut operation = BytesMut::new();
-        push_field(&mut operation, 2, &put(key));
-        push_field(&mut message, 2, &operation);
+        push_field(&mut operation, 2, &self.put(key));
+        push_field(txn, 2, &operation);
     }
-    ("/etcdserverpb.KV/Txn", message)
 }

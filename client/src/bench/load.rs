@@ -17,6 +17,7 @@ use mio::{Events, Interest, Poll, Token};
 
 use super::message::{Kind, Reply, Step};
 use super::options::Plan;
+use super::redis::WAITAOF;
 use super::report::Tally;
 use super::scanner::Scanner;
 use super::schedule::{Schedule, TIMER};
@@ -262,11 +263,17 @@ impl<'a> Load<'a> {
             let is_all = kept + received < self.input.len() && socket.is_empty_after_short_read();
             let now = Instant::now();
             let filled = kept + received;
+            let has_asked = self.lanes[index].scanner.is_before_waitaof();
             if !self.scan(index, filled, now) {
                 return self.lose(index, "an answer that does not fit the request");
             }
             if self.lanes[index].is_free() {
                 self.feed(index, now);
+            } else if !has_asked
+                && self.targets.redis.is_some_and(|redis| redis.waits_after_reply(self.plan))
+                && self.lanes[index].scanner.is_before_waitaof()
+            {
+                self.send(index, WAITAOF);
             }
             if is_all {
                 return;

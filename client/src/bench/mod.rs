@@ -31,6 +31,7 @@ mod redis;
 mod report;
 mod scanner;
 mod schedule;
+mod shape;
 mod socket;
 mod stopwatch;
 mod targets;
@@ -42,6 +43,7 @@ use std::time::{Duration, Instant};
 pub use load::Ends;
 pub use options::{Operation, Plan, RedisPlan, RedisWorkload};
 pub use report::{Latency, Results, Tally};
+pub use shape::{Sampler, Shape, ValueKind};
 pub use stopwatch::Stopwatch;
 pub use targets::Targets;
 #[expect(deprecated, reason = "programs for release b67f1a9 use them")]
@@ -73,21 +75,34 @@ pub fn run(plan: &Plan, targets: Targets, ends: &Ends) -> Result<Results, Error>
 pub fn run_with(
     plan: &Plan,
     redis: &RedisPlan,
+    targets: Targets,
+    ends: &Ends,
+) -> Result<Results, Error> {
+    run_shaped(plan, redis, &Shape::default(), targets, ends)
+}
+
+/// As [`run_with`], with skewed keys and mixed values. The report has the mean size of a value.
+pub fn run_shaped(
+    plan: &Plan,
+    redis: &RedisPlan,
+    shape: &Shape,
     mut targets: Targets,
     ends: &Ends,
 ) -> Result<Results, Error> {
     targets.redis = plan.redis.then_some(*redis);
     let mut keys = Keys::new(plan.seed, plan.keys as u32);
-    let measured = fill_and_measure(plan, &mut targets, &mut keys, ends);
+    let measured = fill_and_measure(plan, shape, &mut targets, &mut keys, ends);
     if !plan.keep {
         clean_up(plan, &mut targets, &mut keys);
     }
     let op = targets.redis.unwrap_or_default().workload.name(plan.op);
-    measured.map(|report| Results { op, keys_left: keys.left(), ..report })
+    let value_size = shape.mean_value_size(plan);
+    measured.map(|report| Results { op, value_size, keys_left: keys.left(), ..report })
 }
 
 fn fill_and_measure(
     plan: &Plan,
+    shape: &Shape,
     targets: &mut Targets,
     keys: &mut Keys,
     ends: &Ends,
@@ -104,7 +119,7 @@ fn fill_and_measure(
             label: "prefill",
             ..plan.clone()
         };
-        let report = measure(&prefill, targets, Workload::new(&prefill, redis, keys), ends)?;
+        let report = measure(&prefill, targets, Workload::new(&prefill, shape, redis, keys), ends)?;
         if report.sets < plan.keys && ends.get().is_none() {
             let errors: Vec<&String> = report.errors.keys().collect();
             return Err(Error::ServerError(format!(
@@ -114,7 +129,7 @@ fn fill_and_measure(
             )));
         }
     }
-    measure(plan, targets, Workload::new(plan, redis, keys), ends)
+    measure(plan, targets, Workload::new(plan, shape, redis, keys), ends)
 }
 
 /// Deletes the keys. The load generator does not repeat requests that were lost with a leader, so

@@ -33,6 +33,7 @@ Examples:
   client bench                                   sets over 50 connections for 10 s
   client bench --op get --connections 100
   client bench --op mix --ratio 0.9              nine gets for each set
+  client bench --op mix --zipf 1.2 --ttls 1h:3,1d:1    hot keys, and mixed TTLs
   client bench --op set --rate 20000             fixed rate: latency as users see it
   client bench --server 127.0.0.1:11211 --json   measures a memcached
   client bench --redis --workload multi          transactions of two writes
@@ -116,6 +117,16 @@ pub struct RedisPlan {
     /// With --redis, send `WAITAOF 1 1 0` with each write: it waits for two disks
     #[arg(long, requires = "redis")]
     pub waitaof: bool,
+    /// Send WAITAOF only after the write's reply. Valkey needs that with few connections
+    #[arg(long, requires = "waitaof", conflicts_with = "pipeline")]
+    pub waitaof_after_reply: bool,
+}
+
+impl RedisPlan {
+    /// Whether `WAITAOF` is a round trip of its own. In a pipeline, such as the prefill, it is not.
+    pub(super) fn waits_after_reply(&self, plan: &Plan) -> bool {
+        self.waitaof && self.waitaof_after_reply && plan.pipeline == 1
+    }
 }
 
 /// The commands of a measurement by Redis's protocol. A read is a `GET`, or an `HGET` of a hash.
@@ -189,7 +200,7 @@ fn exptime(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a number within these bounds.
-fn within(least: f64, most: f64) -> impl Fn(&str) -> Result<f64, String> + Clone {
+pub(super) fn within(least: f64, most: f64) -> impl Fn(&str) -> Result<f64, String> + Clone {
     move |text| {
         let number = text.parse().ok().filter(|number| (least..=most).contains(number));
         number.ok_or_else(|| format!("it is between {least} and {most}"))

@@ -14,6 +14,9 @@ pub(super) const SCRIPT: &str = "local n = redis.call('INCR', KEYS[1]) \
 /// The SHA-1 of [`SCRIPT`].
 pub(super) const SCRIPT_SHA: &str = "644e68fbfbe2f6c28d6a8b0c7f771e02d16d0a2f";
 
+/// `WAITAOF 1 1 0`.
+pub(super) const WAITAOF: &[u8] = b"*4\r\n$7\r\nWAITAOF\r\n$1\r\n1\r\n$1\r\n1\r\n$1\r\n0\r\n";
+
 /// Stands for the key until a request is cut at it. Nothing else in a request has this byte.
 const KEY_BYTE: u8 = 0;
 
@@ -31,9 +34,15 @@ enum Line {
 
 const OK: Line = Line::Exactly(b"+OK");
 const QUEUED: Line = Line::Exactly(b"+QUEUED");
+const OF_WAITAOF: [Line; 3] = [Line::Pair, Line::Confirmed, Line::Confirmed];
 
-/// The requests for keys of this length, in the order of [`Kind`].
-pub(super) fn forms(plan: &RedisPlan, key_bytes: usize, value: &str) -> [Form; 3] {
+/// The requests for keys of this length, in the order of [`Kind`]. Only a `SET` has a TTL.
+pub(super) fn forms(
+    plan: &RedisPlan,
+    key_bytes: usize,
+    value: &str,
+    ttl_s: Option<u64>,
+) -> [Form; 3] {
     let (key, value) = (&vec![KEY_BYTE; key_bytes][..], value.as_bytes());
     let second = &[key, b":2"].concat()[..];
     let (mut get, mut delete): (Vec<&[u8]>, Vec<&[u8]>) = (vec![b"GET", key], vec![b"DEL", key]);
@@ -55,6 +64,12 @@ pub(super) fn forms(plan: &RedisPlan, key_bytes: usize, value: &str) -> [Form; 3
         }
         RedisWorkload::Script => vec![vec![b"EVALSHA", SCRIPT_SHA.as_bytes(), b"1", key]],
     };
+    let ttl = ttl_s.map(|seconds| seconds.to_string());
+    if let Some(ttl) = &ttl {
+        for set in write.iter_mut().filter(|words| words[0] == b"SET") {
+            set.extend([b"EX", ttl.as_bytes()]);
+        }
+    }
     if plan.waitaof {
         write.push(vec![b"WAITAOF", b"1", b"1", b"0"]);
     }
@@ -98,7 +113,7 @@ impl Replies {
             RedisWorkload::Multi => vec![OK, QUEUED, QUEUED, Line::Pair, OK, OK],
         };
         if plan.waitaof {
-            of_write.extend([Line::Pair, Line::Confirmed, Line::Confirmed]);
+            of_write.extend(OF_WAITAOF);
         }
         Replies { of_write, done: 0, error: Vec::new() }
     }
@@ -139,6 +154,11 @@ impl Replies {
         Follows::End
     }
 
+    /// With `WAITAOF`: whether only its reply is still missing.
+    pub(super) fn is_before_waitaof(&self) -> bool {
+        self.done + OF_WAITAOF.len() == self.of_write.len()
+    }
+
     /// The outcome of the request that has just ended without a value.
     pub(super) fn outcome(&self, kind: Kind) -> Step<'_> {
         Step::Reply(match kind {
@@ -155,16 +175,24 @@ mod tests {
     use super::*;
 
     fn multi() -> RedisPlan {
-        RedisPlan { workload: RedisWorkload::Multi, waitaof: true, db: 0 }
+        RedisPlan { workload: RedisWorkload::Multi, waitaof: true, ..RedisPlan::default() }
     }
 
     #[test]
     fn a_request_is_cut_at_each_key() {
-        let [_, write, delete] = forms(&multi(), 1, "").map(|form| form.join(&b'k'));
+        let [_, write, delete] = forms(&multi(), 1, "", None).map(|form| form.join(&b'k'));
         let words = "*1 $5 MULTI *3 $3 SET $1 k $0  *3 $3 SET $3 k:2 $0  *1 $4 EXEC \
             *4 $7 WAITAOF $1 1 $1 1 $1 0 ";
         assert_eq!(write, words.replace(' ', "\r\n").as_bytes());
         assert_eq!(delete, b"*3\r\n$3\r\nDEL\r\n$1\r\nk\r\n$3\r\nk:2\r\n");
+    }
+
+    #[test]
+    fn each_set_has_the_ttl() {
+        let write = forms(&multi(), 1, "v", Some(60))[Kind::Set as usize].join(&b'k');
+        let words = "*1 $5 MULTI *5 $3 SET $1 k $1 v $2 EX $2 60 \
+            *5 $3 SET $3 k:2 $1 v $2 EX $2 60 *1 $4 EXEC ";
+        assert_eq!(write, [words.replace(' ', "\r\n").as_bytes(), WAITAOF].concat());
     }
 
     #[test]

@@ -158,7 +158,7 @@ pub struct Results {
     pub connections: usize,
     /// Requests that a connection sends at once.
     pub pipeline: usize,
-    /// Bytes per value.
+    /// Bytes per value; the mean, if the sizes are mixed.
     pub value_size: usize,
     /// Number of keys.
     pub keys: u64,

@@ -28,6 +28,11 @@ impl Scanner {
         Scanner { within: Within::Line, hit: false, redis: redis.map(Replies::new) }
     }
 
+    /// With `WAITAOF`: whether only its reply is still missing.
+    pub(crate) fn is_before_waitaof(&self) -> bool {
+        self.redis.as_ref().is_some_and(Replies::is_before_waitaof)
+    }
+
     /// Looks in `input` for the end of the reply to a request of `kind` for `key`. Starts at `*at`,
     /// and moves it behind the scanned bytes.
     pub(crate) fn next<'a>(

@@ -12,6 +12,10 @@ use crate::tests::{Act, Fake, refusing_address, reply};
 struct Line {
     #[command(flatten)]
     plan: Plan,
+    #[command(flatten)]
+    redis: RedisPlan,
+    #[command(flatten)]
+    shape: Shape,
 }
 
 fn plan(op: Operation, requests: u64) -> Plan {
@@ -56,6 +60,47 @@ fn hits_and_misses() {
     let report = run(&plan(Operation::Mix, 200), at(store.address)).unwrap();
     assert_eq!(report.sets + report.gets, 200);
     assert!(report.sets > 50 && report.gets > 50);
+}
+
+#[test]
+fn a_shaped_load_has_hot_keys_and_mixed_values() {
+    let line = "bench -c 2 -n 200 --keep --zipf 3 --value-sizes 2:1,8:1 --ttls 1h:1,never:1";
+    let Line { plan, redis, shape } = Line::parse_from(line.split(' '));
+    let store = Fake::store();
+    let report = run_shaped(&plan, &redis, &shape, at(store.address), &Ends::new()).unwrap();
+    assert_eq!((report.sets, report.value_size), (200, 5));
+    let log = store.log();
+    let count = |text| log.iter().filter(|line| line.contains(text)).count();
+    let kinds = [" 0 3600 2", " 0 3600 8", " 0 0 2", " 0 0 8"].map(count);
+    assert!(kinds.iter().all(|count| *count > 25), "{kinds:?}");
+    assert!(count("bench:1:00000000 ") > 140, "{log:?}");
+}
+
+#[test]
+fn waitaof_can_follow_the_reply_to_its_write() {
+    use std::io::{Read, Write};
+
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let server = std::thread::spawn(move || {
+        let mut stream = listener.accept().unwrap().0;
+        let set = b"*3\r\n$3\r\nSET\r\n$16\r\nbench:1:00000000\r\n$1\r\na\r\n";
+        for (request, reply) in
+            [(&set[..], "+OK\r\n"), (redis::WAITAOF, "*2\r\n:1\r\n:1\r\n")].repeat(3)
+        {
+            // Each request is one small write, so one read has all that was sent.
+            let mut input = [0; 200];
+            let length = stream.read(&mut input).unwrap();
+            assert_eq!(&input[..length], request);
+            stream.write_all(reply.as_bytes()).unwrap();
+        }
+        stream
+    });
+    let line = "bench -c 1 -n 3 -d 1 --keys 1 --keep --redis --waitaof --waitaof-after-reply";
+    let Line { plan, redis, .. } = Line::parse_from(line.split(' '));
+    let report = run_with(&plan, &redis, at(address), &Ends::new()).unwrap();
+    assert_eq!((report.sets, report.errors.len()), (3, 0));
+    server.join().unwrap();
 }
 
 #[test]

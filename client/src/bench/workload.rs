@@ -2,8 +2,9 @@
 
 use super::keys::Keys;
 use super::message::{Form, Kind};
-use super::options::{Operation, Plan, RedisPlan};
+use super::options::{Plan, RedisPlan};
 use super::redis;
+use super::shape::{Sampler, Shape, ValueKind};
 
 /// How keys are chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,51 +20,33 @@ enum Choice {
 /// Generates the requests of a measurement.
 #[derive(Debug)]
 pub(crate) struct Workload<'a> {
-    operation: Operation,
     choice: Choice,
-    /// A random number below this means a get.
-    get_below: u64,
+    sampler: Sampler,
     keys: &'a mut Keys,
     /// The next key, unless keys are random.
     next: u32,
-    state: u64,
-    /// The requests, in the order of [`Kind`].
-    forms: [Form; 3],
+    /// For each kind of value, the requests in the order of [`Kind`].
+    forms: Vec<[Form; 3]>,
 }
 
 impl<'a> Workload<'a> {
     /// The requests for `plan`.
-    pub(crate) fn new(plan: &Plan, redis: Option<RedisPlan>, keys: &'a mut Keys) -> Self {
+    pub(crate) fn new(
+        plan: &Plan,
+        shape: &Shape,
+        redis: Option<RedisPlan>,
+        keys: &'a mut Keys,
+    ) -> Self {
         let choice = if plan.sequential { Choice::Sequential } else { Choice::Random };
-        Self::of(choice, plan, redis, keys)
+        let sampler = Sampler::new(plan, shape);
+        let kinds = sampler.value_kinds().iter();
+        let forms = kinds.map(|kind| forms(plan, redis, keys.length(), *kind)).collect();
+        Workload { choice, sampler, keys, next: 0, forms }
     }
 
     /// The requests that delete the keys.
     pub(crate) fn clean_up(plan: &Plan, redis: Option<RedisPlan>, keys: &'a mut Keys) -> Self {
-        Self::of(Choice::CleanUp, plan, redis, keys)
-    }
-
-    fn of(choice: Choice, plan: &Plan, redis: Option<RedisPlan>, keys: &'a mut Keys) -> Self {
-        // Text that compresses badly, and needs no escapes when printed.
-        let value: String =
-            (0..plan.value_size).map(|at| char::from(b'a' + (at * 7 % 26) as u8)).collect();
-        let forms = match redis {
-            Some(redis) => redis::forms(&redis, keys.length(), &value),
-            None => {
-                let block = format!(" 0 {} {}\r\n{value}\r\n", plan.exptime, value.len());
-                [("get ", "\r\n"), ("set ", &block), ("delete ", "\r\n")]
-                    .map(|(before, behind)| vec![before.into(), behind.into()])
-            }
-        };
-        Workload {
-            operation: plan.op,
-            choice,
-            get_below: (plan.ratio * u64::MAX as f64) as u64,
-            keys,
-            next: 0,
-            state: plan.seed,
-            forms,
-        }
+        Workload { choice: Choice::CleanUp, ..Self::new(plan, &Shape::default(), redis, keys) }
     }
 
     /// The keys.
@@ -80,22 +63,17 @@ impl<'a> Workload<'a> {
     /// there is nothing left to delete.
     pub(crate) fn push_next(&mut self, out: &mut Vec<u8>) -> Option<(Kind, u32)> {
         let key = match self.choice {
-            // The high half of the product avoids a division. The bias is below 2^-32.
-            Choice::Random => {
-                ((u128::from(self.random()) * u128::from(self.keys.count())) >> 64) as u32
-            }
+            Choice::Random => self.sampler.key(),
             Choice::Sequential => self.next % self.keys.count(),
             Choice::CleanUp => self.keys.next_set(self.next)?,
         };
         self.next = key + 1;
-        let kind = match (self.choice, self.operation) {
-            (Choice::CleanUp, _) => Kind::Delete,
-            (_, Operation::Set) => Kind::Set,
-            (_, Operation::Get) => Kind::Get,
-            (_, Operation::Mix) if self.random() < self.get_below => Kind::Get,
-            (_, Operation::Mix) => Kind::Set,
+        let (kind, value) = match self.choice {
+            Choice::CleanUp => (Kind::Delete, 0),
+            _ if self.sampler.is_get() => (Kind::Get, 0),
+            _ => (Kind::Set, self.sampler.value_kind()),
         };
-        let form = &self.forms[kind as usize];
+        let form = &self.forms[value][kind as usize];
         out.extend_from_slice(&form[0]);
         for part in &form[1..] {
             self.keys.push(key, out);
@@ -106,13 +84,18 @@ impl<'a> Workload<'a> {
         }
         Some((kind, key))
     }
+}
 
-    /// SplitMix64.
-    fn random(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.state;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+/// The requests for one kind of value, in the order of [`Kind`].
+fn forms(plan: &Plan, redis: Option<RedisPlan>, key_bytes: usize, kind: ValueKind) -> [Form; 3] {
+    // Text that compresses badly, and needs no escapes when printed.
+    let value: String = (0..kind.bytes).map(|at| char::from(b'a' + (at * 7 % 26) as u8)).collect();
+    if let Some(mut redis) = redis {
+        redis.waitaof &= !redis.waits_after_reply(plan);
+        return redis::forms(&redis, key_bytes, &value, kind.ttl_s);
     }
+    let exptime = kind.ttl_s.unwrap_or(plan.exptime);
+    let block = format!(" 0 {exptime} {}\r\n{value}\r\n", value.len());
+    [("get ", "\r\n"), ("set ", &block), ("delete ", "\r\n")]
+        .map(|(before, behind)| vec![before.into(), behind.into()])
 }

@@ -15,7 +15,7 @@ use super::request::Request;
 use super::txn::TxnArgs;
 use super::watch::WatchArgs;
 use crate::api::cluster::Cluster;
-use crate::bench::{Plan, RedisPlan};
+use crate::bench::{Plan, RedisPlan, Shape};
 use crate::connection::access::AccessArgs;
 use crate::routing::router::Options;
 
@@ -159,6 +159,8 @@ pub(crate) enum Command {
     Bench {
         #[command(flatten)]
         plan: Plan,
+        #[command(flatten)]
+        shape: Shape,
         #[command(flatten)]
         redis: RedisPlan,
     },

@@ -7,17 +7,23 @@ use super::args::{Addresses, Target};
 use super::console::Console;
 use super::exit::{DONE, Stop, UNREACHABLE};
 use super::interrupt;
-use crate::bench::{self, Plan, RedisPlan, Targets};
+use crate::bench::{self, Plan, RedisPlan, RedisWorkload, Shape, Targets};
 
 /// Runs the measurement and prints the report. It also goes to `json_file`, as JSON.
 pub(super) fn run(
     plan: &Plan,
     redis: &RedisPlan,
+    shape: &Shape,
     target: &Target,
     json: bool,
     json_file: Option<&Path>,
     console: &mut Console<'_>,
 ) -> Result<u8, Stop> {
+    if shape.has_ttls() && !matches!(redis.workload, RedisWorkload::String | RedisWorkload::Multi) {
+        return Err(Stop::Usage(
+            "--ttls needs writes by SET: use --workload string or multi".into(),
+        ));
+    }
     let options = target.options()?;
     let targets = match target.addresses().map_err(Stop::Usage)? {
         Addresses::Lbs(lbs) => Targets::discovered(lbs, &options, plan.spread)?,
@@ -27,7 +33,7 @@ pub(super) fn run(
         true => interrupt::listen()?,
         false => Arc::default(),
     };
-    let report = bench::run_with(plan, redis, targets, &ends)?;
+    let report = bench::run_shaped(plan, redis, shape, targets, &ends)?;
     match json {
         true => writeln!(console.stdout, "{}", report.to_json())?,
         false => write!(console.stdout, "{report}")?,

@@ -103,8 +103,8 @@ fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop>
         Command::Lock(args) => runtime()?.block_on(lock::run(args, &target.cluster()?, console)),
         Command::SuperviseLocked(args) => lock::supervise(args),
         Command::RunLocked(args) => lock::become_command(args, console),
-        Command::Bench { plan, redis } => {
-            bench::run(plan, redis, target, *json, json_file.as_deref(), console)
+        Command::Bench { plan, shape, redis } => {
+            bench::run(plan, redis, shape, target, *json, json_file.as_deref(), console)
         }
     }
 }
