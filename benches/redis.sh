@@ -19,7 +19,7 @@
 set -euo pipefail
 
 items=500000 rounds=5 dir='' cport=5002 sport=5001 figures=()
-redis_server=${REDIS_SERVER:-redis-server} redis_port=21221 before=${BEFORE:-}
+valkey_server=${REDIS_SERVER:-redis-server} before=${BEFORE:-}
 # shellcheck source=benches/systems.sh
 source "$(dirname "${BASH_SOURCE[0]}")/systems.sh"
 
@@ -29,34 +29,10 @@ need "$store" "build it with: cargo build --release"
 if [[ ${figures[*]} == *speed* ]]; then
     need etcd "install it with: apt-get install etcd-server"
     need "$etcd_load" "build it with: cargo build --release -p store-client --example etcd_load"
-    need redis-cli "install it with: apt-get install redis-tools"
-    need "$redis_server" "see --help"
-    version=$("$redis_server" --version | sed 's/.* v=\([0-9.]*\).*/\1/')
-    printf '7.2\n%s\n' "$version" | sort -VC ||
-        fail "$redis_server $version has no WAITAOF: set REDIS_SERVER, see --help"
+    need_valkey "$valkey_server" "set REDIS_SERVER, see --help"
 fi
 begin "$dir"
 bench=("$client" bench --lb "127.0.0.1:$cport")
-
-# A new replica confirms no syncs until it has caught up and has written its first file.
-replicas_sync() {
-    [[ $(printf 'set ready yes\nwaitaof 1 2 1000\n' | redis-cli -p $redis_port | xargs) == 'OK 1 2' ]]
-}
-
-# A primary and two replicas. Each syncs each write.
-start_redis() {
-    local node role=()
-    for node in 0 1 2; do
-        is_free $((redis_port + node))
-        mkdir -p "$work/redis-round/$node"
-        "$redis_server" --bind 127.0.0.1 --port $((redis_port + node)) --dir "$work/redis-round/$node" \
-            --save '' --appendonly yes --appendfsync always --repl-diskless-sync-delay 0 "${role[@]}" \
-            >"$work/redis-$node.log" 2>&1 &
-        pids+=($!)
-        role=(--replicaof 127.0.0.1 "$redis_port")
-    done
-    wait_for "$work/redis-0.log" replicas_sync
-}
 
 # measure LOAD GENERATOR...: notes the operations per second in this round.
 measure() {
@@ -112,21 +88,21 @@ row() {
 ratio() { printf '%s %s |\n' "$(row %.2f "$1" "$2")" "$3"; }
 
 measure_speed() {
-    local round load op at_redis=("$client" bench --server "127.0.0.1:$redis_port" --redis)
+    local round load op at_redis=("$client" bench --server "127.0.0.1:$valkey_port" --redis)
     for ((round = 1; round <= rounds; round++)); do
         printf 'round %s of %s\n' "$round" "$rounds" >&2
         [[ ! $before ]] || measure_before
         measure_store
-        start_redis
+        start_valkey round
         fill "${at_redis[@]}"
-        wait_for "$work/redis-0.log" replicas_sync
+        wait_for_replicas
         measure "SET, Redis" "${at_redis[@]}" --waitaof
         stop_round
         start_etcd round
         measure "transaction, etcd" "$etcd_load" "${etcd_at[@]}" --txn
         stop_round
     done
-    printf '%s; %s\n\n' "$("$redis_server" --version | cut -d' ' -f1-3)" "$(etcd --version | sed -n 1p)"
+    printf '%s; %s\n\n' "$("$valkey_server" --version | cut -d' ' -f1-3)" "$(etcd --version | sed -n 1p)"
     printf '| per second | median | lowest | highest |\n| --- | ---: | ---: | ---: |\n'
     cut -f1 "$work/results" | awk '!seen[$0]++' | while read -r load; do row %.0f "$load" && echo; done
     printf '\n| ratio | median | lowest | highest | aim, at least |\n| --- | ---: | ---: | ---: | ---: |\n'

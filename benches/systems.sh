@@ -2,7 +2,7 @@
 # setting `cport` and `sport`, and call `begin` once they have read their options.
 
 script=${0##*/}
-memcached_port=21211 etcd_port=22379
+memcached_port=21211 etcd_port=22379 valkey_port=21221
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 target=${CARGO_TARGET_DIR:-$root/target}/release
 client=${CLIENT:-$target/client}
@@ -112,6 +112,43 @@ start_etcd() {
     etcd_at=(--endpoint 127.0.0.1:$etcd_port --endpoint 127.0.0.1:$((etcd_port + 2))
         --endpoint 127.0.0.1:$((etcd_port + 4)) --target-leader)
     wait_for "$work/etcd-0.log" "$etcd_load" "${etcd_at[@]}" --requests 10 --connections 1
+}
+
+# need_valkey PROGRAM ADVICE: the program must be Valkey's server, or Redis's from 7.2 on.
+need_valkey() {
+    local version
+    need redis-cli "install it with: apt-get install redis-tools"
+    need "$1" "$2"
+    version=$("$1" --version | sed 's/.* v=\([0-9.]*\).*/\1/')
+    printf '7.2\n%s\n' "$version" | sort -VC || fail "$1 $version has no WAITAOF: $2"
+}
+
+# A new replica confirms no syncs until it has caught up and has written its first file.
+replicas_sync() {
+    [[ $(printf 'set ready yes\nwaitaof 1 2 1000\n' | redis-cli -p $valkey_port | xargs) == 'OK 1 2' ]]
+}
+
+wait_for_replicas() { wait_for "$work/valkey-0.log" replicas_sync; }
+
+# start_valkey NAME: a primary and two replicas of the program `valkey_server`, in the folder
+# valkey-NAME. Each syncs each write.
+start_valkey() {
+    local node role=()
+    for node in 0 1 2; do
+        is_free $((valkey_port + node))
+        mkdir -p "$work/valkey-$1/$node"
+        "${valkey_server:?}" --bind 127.0.0.1 --port $((valkey_port + node)) --dir "$work/valkey-$1/$node" \
+            --save '' --maxclients 16384 --appendonly yes --appendfsync always \
+            --repl-diskless-sync-delay 0 --hz 100 "${role[@]}" >"$work/valkey-$node.log" 2>&1 &
+        pids+=($!)
+        role=(--replicaof 127.0.0.1 "$valkey_port")
+    done
+    wait_for_replicas
+    # A replica reports its syncs once a second, or when the primary asks because a client begins to
+    # wait. If it answers before its sync and all clients wait already, they stall for that second.
+    # This client makes the primary ask at each tick, which is 10 ms with --hz 100.
+    redis-cli -p $valkey_port -r -1 wait 3 1 >/dev/null 2>&1 &
+    pids+=($!)
 }
 
 # start_store NAME OPTION...: `servers` servers, by default three, and a load balancer in the folder
