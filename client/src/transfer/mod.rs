@@ -11,7 +11,8 @@
 //! and few items are in memory. The stores may be any memcached from 1.6 on.
 //!
 //! These functions carry plain items: strings in database 0, under keys that meta commands can name.
-//! `dump` and `load` also carry all others, by transactions, and so does [`redis`].
+//! `dump` and `load` also carry all others, by transactions, and so do [`redis`] and
+//! [`rebalance`].
 //!
 //! The items are not a snapshot: each one is as it was when it was read. Those that clients have
 //! invalidated count as absent.
@@ -26,6 +27,7 @@ mod metadump;
 mod mirror;
 mod progress;
 mod read;
+pub mod rebalance;
 mod record;
 pub mod redis;
 mod scan;

@@ -87,7 +87,7 @@ impl Extended {
     }
 
     /// The operation that stores it in the selected database.
-    fn put(&self) -> Op {
+    pub(super) fn put(&self) -> Op {
         let at = |ms| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms));
         let expiry = self.expires_ms.and_then(at).map_or(Expiry::Never, Expiry::At);
         let put =

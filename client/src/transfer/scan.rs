@@ -88,11 +88,7 @@ impl Scanner<'_> {
         };
         let (pattern, mut cursor) = (pattern(self.prefix, least_bytes), b"0".to_vec());
         while !self.out.is_closed() {
-            let words: [&[u8]; 6] = [b"scan", &cursor, b"match", &pattern, b"count", SCAN_COUNT];
-            let scan = Transaction::in_database(db).then([Op::command(words.iter().chain(filter))]);
-            let page = self.from.transact(&scan).await?.results.pop().and_then(page);
-            let broken = || Error::ListingBroken { cause: "the reply to SCAN is no page".into() };
-            let (next, mut keys) = page.ok_or_else(broken)?;
+            let (next, mut keys) = scan_page(self.from, db, &cursor, &pattern, filter).await?;
             if matches!(pass, Pass::LongStrings) {
                 keys.retain(|key| check_any_key(key).is_err());
             }
@@ -137,11 +133,29 @@ impl Scanner<'_> {
                 items.push(Record::Extended(item));
             }
         }
-        let fitting = keys.len() * REPLY_BYTES / bytes.max(1);
-        self.keys_at_once = fitting.clamp(1, MOST_KEYS.min(2 * self.keys_at_once));
+        self.keys_at_once = keys_at_once(self.keys_at_once, keys.len(), bytes);
         // If the receiver is gone, it reports the reason.
         let _ = self.out.send(items).await;
     }
+}
+
+/// Sends one `SCAN`. Returns the next cursor, which is `0` at the end, and the keys.
+pub(super) async fn scan_page(
+    from: &Cluster,
+    db: u8,
+    cursor: &[u8],
+    pattern: &[u8],
+    filter: &[&[u8]],
+) -> Result<(Vec<u8>, Vec<Vec<u8>>), Error> {
+    let words: [&[u8]; 6] = [b"scan", cursor, b"match", pattern, b"count", SCAN_COUNT];
+    let scan = Transaction::in_database(db).then([Op::command(words.iter().chain(filter))]);
+    let page = from.transact(&scan).await?.results.pop().and_then(page);
+    page.ok_or_else(|| Error::ListingBroken { cause: "the reply to SCAN is no page".into() })
+}
+
+/// The number of items to read next, after `keys` items had `bytes` and `before` were allowed.
+pub(super) fn keys_at_once(before: usize, keys: usize, bytes: usize) -> usize {
+    (keys * REPLY_BYTES / bytes.max(1)).clamp(1, MOST_KEYS.min(2 * before))
 }
 
 /// The pattern of `SCAN` for keys that begin with `prefix`, and have at least so many bytes.

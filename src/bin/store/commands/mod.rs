@@ -11,6 +11,7 @@ mod down;
 mod log_and_keystore;
 mod manual;
 mod migrate;
+mod rebalance;
 mod recover;
 mod removesrv;
 mod reset_time;
@@ -53,6 +54,7 @@ pub(crate) fn dispatch(command: Command) -> CommandResult {
         Command::Backup(args) => backup::run(&args),
         Command::Restore(args) => restore::run(&args),
         Command::Migrate(args) => migrate::run(&args),
+        Command::Rebalance(args) => rebalance::run(&args),
         Command::Recover(args) => recover::run(&args),
         Command::Completions(args) => manual::completions(&args),
         Command::Man(args) => manual::pages(&args),

@@ -4,6 +4,7 @@ mod cluster;
 mod files;
 mod manual;
 mod nodes;
+mod rebalance;
 mod settings;
 
 use std::path::{Path, PathBuf};
@@ -15,6 +16,7 @@ pub(crate) use cluster::*;
 pub(crate) use files::*;
 pub(crate) use manual::*;
 pub(crate) use nodes::*;
+pub(crate) use rebalance::*;
 pub(crate) use settings::*;
 
 /// The default data folder.
@@ -98,6 +100,8 @@ pub(crate) enum Command {
     Restore(RestoreArgs),
     /// Copy the items of a running memcached or Redis into the cluster
     Migrate(MigrateArgs),
+    /// Move the items of several clusters behind twemproxy to those that own their keys
+    Rebalance(RebalanceArgs),
     /// Continue with one surviving server after a permanent loss of the majority
     Recover(RecoverArgs),
     /// Print the completions of `store` or `client` for a shell
@@ -176,7 +180,9 @@ impl Command {
             Command::Log(args) => &args.data_dir,
             Command::Keystore(args) => &args.data_dir,
             Command::Verify(args) => &args.data_dir,
-            Command::Run(_) | Command::Completions(_) | Command::Man(_) => return None,
+            Command::Run(_) | Command::Rebalance(_) | Command::Completions(_) | Command::Man(_) => {
+                return None;
+            }
             Command::Status(_)
             | Command::Doctor(_)
             | Command::Backup(_)

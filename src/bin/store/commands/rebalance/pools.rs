@@ -1,0 +1,205 @@
+//! The pools in the configuration of twemproxy 0.5, as far as they decide where an item is.
+
+use std::collections::BTreeSet;
+
+use model::operation::DATABASES;
+
+use super::ring::{HASHES, Hash, Placement, Server};
+use super::yaml::{self, Setting};
+
+/// Settings that do not affect the owners. Any unknown one might.
+const IGNORED: [&str; 9] = [
+    "listen",
+    "timeout",
+    "backlog",
+    "client_connections",
+    "preconnect",
+    "server_connections",
+    "server_retry_timeout",
+    "server_failure_limit",
+    "tcpkeepalive",
+];
+
+/// Some versions of twemproxy cut longer names short before they hash them.
+const MAX_NAME_BYTES: usize = 80;
+
+/// The name of a server without one is its address, without this port.
+const MEMCACHED_PORT: &str = ":11211";
+
+struct Pool {
+    placement: Placement,
+    db: u8,
+}
+
+/// The placement and the databases of the pool `wanted`, or of all pools.
+pub(super) fn choose(text: &str, wanted: Option<&str>) -> Result<(Placement, Vec<u8>), String> {
+    let (mut chosen, mut others, mut names) = (Vec::new(), Vec::new(), Vec::new());
+    for (name, settings) in yaml::read(text)? {
+        let (pool, shown) = (pool(&settings), format!("`{}`", name.escape_debug()));
+        if wanted.is_none_or(|wanted| wanted == name) {
+            chosen.push(pool.map_err(|why| format!("pool {shown}: {why}"))?);
+        } else {
+            // Pools for other stores may have any settings.
+            others.extend(pool.ok().map(|pool| (shown.clone(), pool)));
+        }
+        names.push(shown);
+    }
+    let names = names.join(", ");
+    let first = chosen.first().ok_or_else(|| format!("there is no such pool, only: {names}"))?;
+    if chosen.iter().any(|pool| pool.placement != first.placement) {
+        return Err(format!(
+            "the pools {names} differ in `servers`, `hash` or `hash_tag`: make these the same, or \
+             choose a pool with --pool"
+        ));
+    }
+    if let Some((name, _)) = others.iter().find(|(_, other)| first.contradicts(other)) {
+        return Err(format!(
+            "pool {name} has the same database of the same clusters, but other owners: make \
+             `servers`, `hash` and `hash_tag` the same"
+        ));
+    }
+    let databases: BTreeSet<_> = chosen.iter().map(|pool| pool.db).collect();
+    Ok((first.placement.clone(), databases.into_iter().collect()))
+}
+
+impl Pool {
+    /// Whether a move for this pool would take items from where the other one looks for them.
+    fn contradicts(&self, other: &Pool) -> bool {
+        let (ours, theirs) = (&self.placement, &other.placement);
+        let is_shared = |one: &Server| theirs.servers.iter().any(|it| it.address == one.address);
+        self.db == other.db && ours != theirs && ours.servers.iter().any(is_shared)
+    }
+}
+
+fn pool(settings: &[Setting]) -> Result<Pool, String> {
+    let mut placement = Placement { hash: Hash::Fnv1a64, tag: None, servers: Vec::new() };
+    let (mut db, mut is_redis, mut has_password, mut seen) = (0, false, false, BTreeSet::new());
+    for Setting { name, values, line } in settings {
+        let wrong = |why: &str| format!("line {line}: `{}` {why}", name.escape_debug());
+        let values: Vec<_> = values.iter().map(String::as_str).collect();
+        match (name.as_str(), &values[..]) {
+            (name, _) if !seen.insert(name) => return Err(wrong("is there twice")),
+            ("servers", all) => placement.servers = servers(all).map_err(|why| wrong(&why))?,
+            ("hash", value) => {
+                let known = HASHES.iter().find(|(name, _)| value == [*name]);
+                let names = HASHES.map(|(name, _)| name).join(", ");
+                placement.hash = known.ok_or_else(|| wrong(&format!("must be one of {names}")))?.1;
+            }
+            ("hash_tag", [tag]) if tag.len() == 2 => placement.tag = tag.as_bytes().try_into().ok(),
+            ("hash_tag", _) => return Err(wrong("must have two characters, such as \"{}\"")),
+            ("distribution", ["ketama"]) | ("auto_eject_hosts" | "redis", ["false"]) => {}
+            ("distribution", _) => return Err(wrong("must be ketama")),
+            ("auto_eject_hosts", _) => return Err(wrong("must be false, or keys change owners")),
+            ("redis", ["true"]) => is_redis = true,
+            ("redis", _) => return Err(wrong("must be true or false")),
+            ("redis_db", value) => {
+                let number = value.concat().parse().ok().filter(|db| *db < DATABASES);
+                db = number.ok_or_else(|| wrong(&format!("must be 0 to {}", DATABASES - 1)))?;
+            }
+            ("redis_auth", _) => has_password = true,
+            (name, _) if IGNORED.contains(&name) => {}
+            _ => return Err(wrong("is no setting of twemproxy 0.5")),
+        }
+    }
+    if placement.servers.is_empty() {
+        return Err("it has no `servers`".to_owned());
+    }
+    if has_password && db != 0 {
+        return Err("twemproxy sends SELECT before AUTH, so with `redis_auth` the items are in \
+                    database 0: remove `redis_db`"
+            .to_owned());
+    }
+    Ok(Pool { placement, db: if is_redis { db } else { 0 } })
+}
+
+/// The servers, in the order of their names.
+fn servers(lines: &[&str]) -> Result<Vec<Server>, String> {
+    let mut servers = Vec::new();
+    for line in lines {
+        let wrong = |why: &str| format!("has `{}`: {why}", line.escape_debug());
+        let server = server(line).ok_or_else(|| wrong("write HOST:PORT:WEIGHT NAME"))?;
+        if server.name.len() > MAX_NAME_BYTES {
+            return Err(wrong(&format!("give it a name of at most {MAX_NAME_BYTES} bytes")));
+        }
+        servers.push(server);
+    }
+    servers.sort_by(|a, b| a.name.cmp(&b.name));
+    match servers.windows(2).find(|pair| pair[0].name == pair[1].name) {
+        Some(pair) => Err(format!("has the name `{}` twice", pair[0].name.escape_debug())),
+        None => Ok(servers),
+    }
+}
+
+/// Reads `HOST:PORT:WEIGHT [NAME]` or `/SOCKET:WEIGHT NAME`.
+fn server(line: &str) -> Option<Server> {
+    let (place, name) = line.rsplit_once(' ').map_or((line, None), |(a, b)| (a, Some(b)));
+    let (address, weight) = place.rsplit_once(':')?;
+    let weight = weight.parse().ok().filter(|weight| *weight > 0)?;
+    if address.starts_with('/') {
+        return Some(Server { name: name?.to_owned(), address: address.to_owned(), weight });
+    }
+    let (host, port) = address.rsplit_once(':')?;
+    let port: u16 = port.parse().ok()?;
+    let name = name.unwrap_or(address.strip_suffix(MEMCACHED_PORT).unwrap_or(address)).to_owned();
+    let address = if host.contains(':') { format!("[{host}]:{port}") } else { address.to_owned() };
+    Some(Server { name, address, weight })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SERVERS: &str = "  servers:\n    - h:1:1 a\n    - h:2:1 b\n";
+
+    #[test]
+    fn servers_are_named_as_twemproxy_names_them() {
+        for (line, name, address) in [
+            ("h:5002:3 a", "a", "h:5002"),
+            ("h:5002:3", "h:5002", "h:5002"),
+            ("h:11211:3", "h", "h:11211"),
+            ("::1:5002:3", "::1:5002", "[::1]:5002"),
+            ("/run/lb.sock:3 a", "a", "/run/lb.sock"),
+        ] {
+            assert_eq!(
+                server(line),
+                Some(Server { name: name.into(), address: address.into(), weight: 3 })
+            );
+        }
+    }
+
+    #[test]
+    fn pools_that_agree_are_moved_together() {
+        let text =
+            format!("---\nm:\n{SERVERS}r: # Redis\n  redis: true\n  redis_db: '3'\n{SERVERS}");
+        assert_eq!(choose(&text, None).unwrap().1, [0, 3]);
+        assert_eq!(choose(&text, Some("r")).unwrap().1, [3]);
+        assert!(choose(&text, Some("x")).unwrap_err().ends_with("only: `m`, `r`"));
+        let text = format!("m:\n{SERVERS}r:\n  hash: md5\n{SERVERS}");
+        assert!(choose(&text, None).unwrap_err().contains("differ in"));
+        assert!(choose(&text, Some("r")).unwrap_err().contains("but other owners"));
+    }
+
+    #[test]
+    fn what_cannot_be_computed_is_refused() {
+        for (setting, why) in [
+            ("hash: jenkins", "line 2: `hash` must be one of md5,"),
+            ("distribution: random", "must be ketama"),
+            ("auto_eject_hosts: true", "must be false"),
+            ("hash_tag: {}", "in quotes"),
+            ("hash_tag: '{'", "two characters"),
+            ("hashtag: '{}'", "is no setting"),
+            ("redis_db: 16", "0 to 15"),
+            ("redis_db: 1\n  redis_auth: secret", "SELECT before AUTH"),
+            ("servers: [h:1:1]", "is there twice"),
+            ("servers: [h:1]", "write HOST:PORT:WEIGHT"),
+            ("servers: [h:1:0]", "write HOST:PORT:WEIGHT"),
+            ("servers: [h:1:1 a, h:2:1 a]", "the name `a` twice"),
+            ("listen: &a x\n  timeout: *a", "line 3: expected a text"),
+            ("redis_auth: 'secret", "no YAML"),
+        ] {
+            let error = choose(&format!("p:\n  {setting}\n{SERVERS}"), None).unwrap_err();
+            assert!(error.contains(why) && !error.contains("secret"), "{setting}: {error}");
+        }
+        assert!(choose("", None).unwrap_err().contains("expected a pool"));
+    }
+}
