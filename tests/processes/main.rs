@@ -81,6 +81,7 @@ mod restarts;
 mod restores;
 mod rolling_upgrade;
 mod routing;
+mod scaling;
 mod scheduled_backups;
 mod security;
 mod service;

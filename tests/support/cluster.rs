@@ -8,7 +8,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::memcached::Connection;
-use super::places::{Places, alone, undisturbed};
+use super::places::{Places, alone, several, undisturbed};
 use super::ports::free_port;
 use super::process::{CLIENT, Finished, Process, STORE, run};
 use super::{deadline, eventually};
@@ -38,6 +38,13 @@ impl TestCluster {
     /// No process yet.
     pub(crate) fn empty(expect: usize) -> TestCluster {
         TestCluster::empty_at(alone(), expect)
+    }
+
+    /// Several clusters without a process yet.
+    pub(crate) fn several_empty<const N: usize>(expect: usize) -> [TestCluster; N] {
+        let mut places = Some(several(N));
+        [(); N]
+            .map(|()| TestCluster::empty_at(places.take().unwrap_or_else(Places::shared), expect))
     }
 
     fn empty_at(places: Places, expect: usize) -> TestCluster {

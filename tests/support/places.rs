@@ -30,6 +30,11 @@ fn queue() -> MutexGuard<'static, Queue> {
 pub(crate) struct Places(usize);
 
 impl Places {
+    /// For a cluster that shares the places of another one.
+    pub(crate) fn shared() -> Places {
+        Places(0)
+    }
+
     /// Waits for so many places.
     fn wait_for(count: usize) -> Places {
         let mut queue = queue();
@@ -66,4 +71,9 @@ pub(crate) fn undisturbed() -> Places {
 /// For a cluster that mostly waits for commands, and whose latencies do not count.
 pub(crate) fn beside_another() -> Places {
     Places::wait_for(1)
+}
+
+/// For so many clusters of one test. Taken one by one, two tests could wait for each other.
+pub(crate) fn several(clusters: usize) -> Places {
+    Places::wait_for(clusters.min(PLACES))
 }
