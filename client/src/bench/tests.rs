@@ -85,9 +85,9 @@ fn waitaof_can_follow_the_reply_to_its_write() {
     let server = std::thread::spawn(move || {
         let mut stream = listener.accept().unwrap().0;
         let set = b"*3\r\n$3\r\nSET\r\n$16\r\nbench:1:00000000\r\n$1\r\na\r\n";
-        for (request, reply) in
-            [(&set[..], "+OK\r\n"), (redis::WAITAOF, "*2\r\n:1\r\n:1\r\n")].repeat(3)
-        {
+        let greeting = (&b"*1\r\n$4\r\nPING\r\n"[..], "+PONG\r\n");
+        let write = [(&set[..], "+OK\r\n"), (redis::WAITAOF, "*2\r\n:1\r\n:1\r\n")];
+        for (request, reply) in [vec![greeting], write.repeat(3)].concat() {
             // Each request is one small write, so one read has all that was sent.
             let mut input = [0; 200];
             let length = stream.read(&mut input).unwrap();
