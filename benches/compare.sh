@@ -167,7 +167,8 @@ measure() {
         mix) load=(--op mix --ratio 0.9 -d "$bytes") ;;
         trace) load=("${trace[@]}") ;;
     esac
-    load+=(-c "$connections" -p "$pipeline" --keys "$keys" --no-prefill --keep --json)
+    load+=(-c "$connections" --keys "$keys" --no-prefill --keep --json)
+    ((pipeline == 1)) || load+=(-p "$pipeline")
     [[ $1 != valkey ]] || load+=(--waitaof)
     # Sent with its set, a lone WAITAOF asks the replicas before they have synced: see start_valkey.
     [[ $1 != valkey ]] || ((connections > 1)) || load+=(--waitaof-after-reply)
