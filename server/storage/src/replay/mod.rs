@@ -112,6 +112,13 @@ impl State {
         (self.meta.index, self.meta.term) = (entry.index, entry.term);
         Ok(())
     }
+
+    /// Goes on as if so many entries without a command had been applied, at least one.
+    pub fn skip(&mut self, entries: u64) {
+        self.meta.index += entries;
+        self.meta.term = self.meta.term.max(1);
+        self.keystore.advance(self.meta.index);
+    }
 }
 
 /// Opens a log and returns its last committed entry. The caller knows that entries up to `known`

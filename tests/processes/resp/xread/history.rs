@@ -1,6 +1,9 @@
 //! How far back a watch can resume: after restarts and snapshots, and in a small history.
 
+use std::fs;
+
 use super::{all_nodes, ask_all, entries, figure, info_id, present, told, trio, wait_for_figure};
+use crate::support::background::Background;
 use crate::support::cluster::{PATIENCE, TestCluster};
 use crate::support::ports::free_port;
 use crate::support::resp::Redis;
@@ -21,6 +24,33 @@ fn a_watch_resumes_as_long_as_the_history_reaches_back() {
     restarts_keep_it(&mut cluster, &mut client);
     a_small_history_has_bookmarks(&cluster, &mut client);
     no_history_is_an_error(&cluster, &mut client);
+}
+
+#[test]
+fn a_restore_that_bumps_the_revision_refuses_the_ids_of_lost_writes() {
+    let home = Background::new();
+    let up = format!("up --servers 3 --ip {}", home.lb.ip());
+    home.store(&up).expect(0);
+    let mut client = Redis::open(home.lb).unwrap();
+    client.expect(&[("SET r/kept 1", "+OK")]);
+    home.store("backup a.backup").expect(0);
+    (0..50).for_each(|_| client.expect(&[("SET r/lost 1", "+OK")]));
+    let saved = present(&mut client);
+    home.store("down").expect(0);
+    fs::rename(home.home(), home.cwd().join("old")).unwrap();
+
+    for wrong in ["0", "1000000000001", "many"] {
+        home.store(&format!("restore a.backup --bump-revision {wrong}")).expect(2);
+    }
+    home.store("restore a.backup --bump-revision 1000000000000").expect(0);
+    home.store(&up).expect(0);
+    let mut client = Redis::open(home.lb).unwrap();
+    let restored = present(&mut client);
+    client.expect(&[("SET r/new 1", "+OK"), ("GET r/kept", "1")]);
+    let reply = client.ask(&format!("XREAD STREAMS changes:r/ {saved}"));
+    assert!(reply.starts_with("-TOOOLD 10000000000"), "{reply}");
+    assert_eq!(told(&client.ask(&format!("XREAD STREAMS changes:r/ {restored}"))), "set r/new 1");
+    home.store("backup b.backup").expect(0);
 }
 
 #[track_caller]

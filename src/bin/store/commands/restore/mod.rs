@@ -66,7 +66,11 @@ pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
 /// Creates the server's folder. It gets its name in the last step, so it is either complete or
 /// absent.
 fn make(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult {
-    let state = state(args, data_dir)?;
+    let mut state = state(args, data_dir)?;
+    let index = state.meta.index;
+    if let Some(revisions) = args.bump_revision {
+        state.skip(revisions);
+    }
     let (client, peer) = addresses(data_dir, args)?;
     ClusterKey::load_or_create(&data_dir.key_file())
         .map_err(|error| Failure::refused(error.to_string()))?;
@@ -86,12 +90,11 @@ fn make(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult {
     let act = format!("restore: it is the first server of cluster {cluster}");
     logging::note_act(&node.log_path(), &act);
     say!(
-        "{} holds {} items ({}) as of entry {} (term {}, {}), as the first server of the new \
+        "{} holds {} items ({}) as of entry {index} (term {}, {}), as the first server of the new \
          cluster {cluster}.",
         node.dir.display(),
         state.keystore.len(),
         HumanBytes(state.keystore.memory_bytes()),
-        state.meta.index,
         state.meta.term,
         time::shown(state.keystore.stamp().unix_ms())
     );
