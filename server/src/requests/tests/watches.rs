@@ -155,3 +155,21 @@ fn without_a_history_a_poll_is_told_so() {
     let Reply::Error(text) = cluster.poll(1, &[""], EventId::default()).reply() else { panic!() };
     assert!(text.ends_with(b"raise the setting history-size"));
 }
+
+#[test]
+fn a_crowd_of_quiet_watches_gets_its_bookmarks_in_time() {
+    let mut cluster = Cluster::led(1);
+    cluster.driver(1).limit_history(16 * 1024);
+    let first = cluster.place();
+    let mut crowd: Vec<_> = (0..500).map(|_| cluster.poll(1, &["quiet/"], first)).collect();
+    let mut bookmarks = 0;
+    for _ in 0..1000 {
+        cluster.play(1, &set("other", "1"));
+        for answer in crowd.iter_mut().filter(|it| !it.0.lock().unwrap().is_empty()) {
+            answer.tells(&[]);
+            *answer = cluster.poll(1, &["quiet/"], answer.polled().through);
+            bookmarks += 1;
+        }
+    }
+    assert!((1000..=2000).contains(&bookmarks), "{bookmarks}");
+}

@@ -43,6 +43,9 @@ const TURN_BYTES: usize = 512 * 1024;
 const ANSWER_BYTES: usize = 4 * 1024;
 const EXAMINED_BYTES: usize = 32;
 
+/// Most polls without events that one turn answers.
+const DUE_PER_TURN: usize = 32;
+
 const NO_HISTORY: Reply = Reply::fixed_error(
     "ERR this cluster keeps no history for watches: raise the setting history-size",
 );
@@ -196,16 +199,22 @@ impl Driver {
         }
         let at_risk_before = keystore.history().at_risk_before();
         let (mut work, mut cluster) = (0, None);
-        loop {
-            // One at a time: a poll that is ready for long has to examine the events of that time.
-            if let Some(watch) = watches.waiting.take_due(now.mono_us, at_risk_before) {
-                watches.wake(watch, watches.seen);
-            }
-            let next = (work < TURN_BYTES).then(|| watches.ready.pop_front());
-            let Some(watch) = next.flatten() else { break };
+        let mut go_on = |watches: &mut Watches, watch| {
             let cluster =
                 cluster.get_or_insert_with(|| telemetry.process.cluster.to_string().into());
-            work += watches.go_on(now, watch, keystore, cluster);
+            watches.go_on(now, watch, keystore, cluster)
+        };
+        while work < TURN_BYTES
+            && let Some(watch) = watches.ready.pop_front()
+        {
+            work += go_on(watches, watch);
+        }
+        // A poll examines all events of the time for which it was ready, and one that is due returns
+        // at once. So these must not make a queue longer.
+        for _ in 0..if watches.ready.is_empty() { DUE_PER_TURN } else { 1 } {
+            let Some(watch) = watches.waiting.take_due(now.mono_us, at_risk_before) else { break };
+            let place = watch.place.max(watches.seen);
+            go_on(watches, Watch { place, ..watch });
         }
         self.keep_up(now);
     }
