@@ -64,7 +64,8 @@ impl Driver {
     /// earlier, so the state that they should see is gone. They are refused, since they must not
     /// see later writes.
     pub(super) fn answer_reads(&mut self, job: &mut Job, is_past: bool) {
-        while let Some(request) = job.batch.requests.get(job.cursor) {
+        while job.cursor < job.batch.requests.len() && !job.leave_if_enough() {
+            let request = &job.batch.requests[job.cursor];
             // The caller has done this for the first requests.
             if job.cursor > 0 && job.cursor.is_multiple_of(PREFETCH_KEYS) {
                 prefetch::of_next_reads(&self.keystore, job);

@@ -10,7 +10,7 @@ use common::port::{Batch, Waits};
 use model::limits::{MAX_FORWARDED_REPLY_BYTES, REPLY_PART_BYTES};
 use model::operation::Operation;
 use model::refusal::Refusal;
-use model::request::{Kind, Left, Request};
+use model::request::{Keys, Kind, Left, Request};
 use model::response::{Items, Response};
 use model::transaction::Transaction;
 use state::command::RequestId;
@@ -40,6 +40,9 @@ pub(super) struct Job {
     pub(super) read_at_ms: Option<u64>,
     /// Whether any of its requests is a transaction.
     pub(super) has_transactions: bool,
+    /// Whether it was forwarded, and each request gets one key. Such a batch is cut while it is
+    /// answered, which spares each key a second lookup.
+    is_cut_late: bool,
     /// Writes that are not executed here: their positions, and the reasons.
     refused: BTreeMap<usize, Refusal>,
     /// Number of writes that were not applied because their session is unknown. `applied` counts
@@ -69,7 +72,9 @@ impl Job {
         let waits = Waits::of(&ids);
         let attempt = Attempt::named(ids);
         let refused = BTreeMap::new();
+        let gets_one = |it: &Request| matches!(it, Request::Get { keys: Keys::One(_), .. });
         Box::new(Job {
+            is_cut_late: forwarded.is_some() && batch.requests.iter().all(gets_one),
             has_transactions: batch.requests.iter().any(|request| request.transaction().is_some()),
             batch,
             cursor: 0,
@@ -205,7 +210,8 @@ impl Job {
     /// values were smaller. Then values without room are answered by errors.
     pub(super) fn leave_too_much(&mut self, items: &impl Items) {
         // The replies to transactions are measured as they are made.
-        if self.forwarded.is_some() && !self.batch.has_rest() && !self.has_transactions {
+        let is_measured_later = self.has_transactions || self.is_cut_late;
+        if self.forwarded.is_some() && !self.batch.has_rest() && !is_measured_later {
             let may_be_done = |left: &Left| {
                 let at = self.batch.requests.len() - left.requests;
                 self.attempt.is_exposed() && self.batch.requests[at..].iter().any(Request::is_write)
@@ -219,10 +225,22 @@ impl Job {
         }
     }
 
+    /// Leaves the remaining requests for later if the batch is cut late, and its answer is large
+    /// enough. Returns whether it did.
+    #[inline]
+    pub(super) fn leave_if_enough(&mut self) -> bool {
+        let has_enough = self.is_cut_late && self.has_many_replies() && !self.batch.has_rest();
+        if has_enough {
+            self.batch.leave(Left { requests: self.left().len(), keys: 0 });
+        }
+        has_enough
+    }
+
     /// Leaves reads for later that would take too long at once. Nothing may stop the answer now: as
     /// long as a batch can go to another server, it must be whole.
     pub(super) fn leave_too_many_keys(&mut self) {
-        if !self.batch.has_rest()
+        if !self.is_cut_late
+            && !self.batch.has_rest()
             && let Some(left) = too_much(self.left(), &NoItems, (usize::MAX, usize::MAX))
         {
             self.batch.leave(left);

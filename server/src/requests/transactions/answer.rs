@@ -21,7 +21,7 @@ impl Job {
     }
 
     /// Whether the replies so far should leave before there are more.
-    fn has_many_replies(&self) -> bool {
+    pub(in crate::requests) fn has_many_replies(&self) -> bool {
         let out = &self.batch.out;
         (if self.forwarded.is_some() { out.len() } else { out.own_bytes() }) > REPLY_PART_BYTES
     }
