@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use crate::support::cluster::{PATIENCE, TestCluster};
 use crate::support::eventually;
 use crate::support::memcached::Connection;
+use crate::support::ports::free_port;
 use crate::support::resp::Redis;
 
 #[test]
@@ -13,7 +14,8 @@ fn clients_on_workers_get_each_number_once() {
     let mut cluster = TestCluster::empty(3);
     cluster.start_lb_with(options);
     for name in ["srv-1", "srv-2", "srv-3"] {
-        cluster.start_server_with(name, &format!("--cport 0 --sport 0 {options}"));
+        let ports = format!("--cport {} --sport {}", free_port(), free_port());
+        cluster.start_server_with(name, &format!("{ports} {options}"));
     }
     let (leader, lb) = (cluster.wait_for_servers(3), cluster.lb_client());
     let others = cluster.running().into_iter().filter(|name| *name != leader);

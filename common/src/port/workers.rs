@@ -120,7 +120,7 @@ mod tests {
             let (tell, told) = oneshot::channel();
             workers.spawn(tasks, listener.accept().await.unwrap().0, async |socket| {
                 tell.send(is_worker()).unwrap();
-                socket.readable().await.unwrap();
+                socket.peek(&mut [0]).await.unwrap();
             });
             (told.await.unwrap(), client)
         };

@@ -52,7 +52,10 @@ fn the_defaults_of_options_are_those_of_the_configurations() {
 fn a_port_for_clients_gets_its_options() {
     let read = |line| typed(line).read::<ServerOptions>().unwrap().port.read();
     let log_slow = Some(Duration::from_millis(100));
-    assert_eq!(read("store addsrv"), PortOptions { log_slow, ..PortOptions::default() });
+    assert_eq!(
+        read("store addsrv"),
+        PortOptions { threads: 0, log_slow, ..PortOptions::default() }
+    );
     let within = read("store addsrv --answer-within 400ms").answer_within;
     assert_eq!(within, Duration::from_millis(400));
 }
