@@ -1,8 +1,8 @@
 //! Datagrams beside QUIC, for small frames that may be lost.
 //!
-//! A read waits for a heartbeat and its answer. QUIC would number both, keep them until they are
-//! acknowledged, set timers for them, and pass them through three tasks. That is 40% of the time of
-//! a read. A datagram goes from the caller to the socket, and from the socket to the receiver.
+//! A single request waits for one message and its answer. QUIC would number both, keep them until they
+//! are acknowledged, set timers for them, and pass them through three tasks. That is a quarter of the
+//! time of a read. A datagram goes from the caller to the socket, and from the socket to the receiver.
 //!
 //! ```text
 //! id:8  number:u64  the frame, encrypted  tag:16
@@ -14,7 +14,8 @@
 //!
 //! Datagrams only continue what a lane has just carried. So QUIC still measures the path and notices
 //! a restarted peer, and regular heartbeats are never lost. There is no congestion control: a caller
-//! must wait for an answer or a timer before it sends the next one.
+//! must wait for an answer or a timer before it sends the next one. QUIC repairs a loss sooner than
+//! the caller would, so a path that loses packets gets no datagrams.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -31,6 +32,9 @@ use super::read::Receive;
 
 /// Frames go as datagrams for this long after one has gone by its lane.
 const AFTER_LANE: Duration = Duration::from_millis(20);
+
+/// No frame goes as a datagram for this long after QUIC has lost a packet.
+const AFTER_LOSS: Duration = Duration::from_secs(10);
 
 const ID_BYTES: usize = 8;
 const HEADER_BYTES: usize = ID_BYTES + 8;
@@ -90,14 +94,37 @@ fn nonce(number: u64) -> Nonce {
     Nonce::assume_unique_for_key(nonce)
 }
 
+/// Decides whether a frame goes as a datagram.
+#[derive(Default)]
+struct Choice {
+    /// When a frame has last gone by its lane.
+    by_lane_at: Option<Instant>,
+    /// The packets that QUIC had lost by then, and when that number was last seen to grow.
+    lost: u64,
+    lost_at: Option<Instant>,
+}
+
+impl Choice {
+    fn is_datagram(&mut self, now: Instant, lost: impl FnOnce() -> u64) -> bool {
+        if self.by_lane_at.is_some_and(|at| now - at < AFTER_LANE) {
+            return self.lost_at.is_none_or(|at| now - at >= AFTER_LOSS);
+        }
+        let lost = lost();
+        if lost > self.lost {
+            (self.lost, self.lost_at) = (lost, Some(now));
+        }
+        self.by_lane_at = Some(now);
+        false
+    }
+}
+
 /// Sends the datagrams of one link.
 pub(super) struct Sender {
     cipher: Cipher,
     /// A packet to the peer, without its contents.
     route: Transmit<'static>,
     buffer: BytesMut,
-    /// When a frame has last gone by its lane instead.
-    by_lane_at: Option<Instant>,
+    choice: Choice,
 }
 
 impl Sender {
@@ -105,14 +132,16 @@ impl Sender {
         let (destination, src_ip) = (connection.remote_address(), connection.local_ip());
         let route = Transmit { destination, src_ip, ecn: None, contents: &[], segment_size: None };
         let cipher = Cipher::of(connection, connection.side())?;
-        Some(Sender { cipher, route, buffer: BytesMut::new(), by_lane_at: None })
+        Some(Sender { cipher, route, buffer: BytesMut::new(), choice: Choice::default() })
     }
 
     /// The packet for a frame. `None` if this frame must go by its lane.
-    pub(super) fn packet(&mut self, encode: impl FnOnce(&mut BytesMut)) -> Option<Transmit<'_>> {
-        let now = Instant::now();
-        if self.by_lane_at.is_none_or(|at| now - at >= AFTER_LANE) {
-            self.by_lane_at = Some(now);
+    pub(super) fn packet(
+        &mut self,
+        connection: &Connection,
+        encode: impl FnOnce(&mut BytesMut),
+    ) -> Option<Transmit<'_>> {
+        if !self.choice.is_datagram(Instant::now(), || connection.stats().path.lost_packets) {
             return None;
         }
         self.buffer.clear();
@@ -123,7 +152,9 @@ impl Sender {
 
 /// The started links of a socket, by the ids of their incoming datagrams.
 #[derive(Default)]
-pub(super) struct Receivers(Mutex<BTreeMap<Id, (Cipher, Arc<dyn Receive>)>>);
+pub(super) struct Receivers(Mutex<BTreeMap<Id, Receiver>>);
+
+type Receiver = (Cipher, Arc<dyn Receive>);
 
 /// A link receives datagrams until this is dropped.
 pub(super) struct Receiving<'a>(&'a Receivers, Id);
@@ -172,6 +203,25 @@ mod tests {
         let mut out = BytesMut::new();
         sender.seal(|out| out.put_slice(frame.as_bytes()), &mut out).unwrap();
         out
+    }
+
+    #[test]
+    fn datagrams_only_follow_a_lane_that_loses_nothing() {
+        let (start, mut choice) = (Instant::now(), Choice::default());
+        for (ms, lost, is_datagram) in [
+            (0, 0, false),
+            (19, 0, true),
+            (20, 0, false),
+            (21, 0, true),
+            (40, 1, false),
+            (41, 1, false),
+            (10_030, 1, false),
+            (10_039, 1, false),
+            (10_040, 1, true),
+        ] {
+            let now = start + Duration::from_millis(ms);
+            assert_eq!(choice.is_datagram(now, || lost), is_datagram, "at {ms} ms");
+        }
     }
 
     #[test]

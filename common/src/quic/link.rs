@@ -153,20 +153,26 @@ impl Link {
         Ok(())
     }
 
-    /// Sends a short frame of [`Lane::Urgent`] that may be lost, and may overtake others. If such
-    /// frames follow each other closely, they take much less time than in the lane. The caller must
-    /// wait for an answer or a timer before it sends the next one. Never blocks.
+    /// Sends a frame of at most 1 KiB that may be lost, and may overtake others. If such frames
+    /// follow each other closely, they take much less time than in `lane`, and arrive as frames of
+    /// [`Lane::Urgent`]. The caller must wait for an answer or a timer before it sends the next one.
+    /// Never blocks.
     ///
     /// # Errors
     /// [`SendError`]; no part of the frame is then sent.
-    pub fn send_unreliably(&self, encode: impl Fn(&mut BytesMut)) -> Result<(), SendError> {
-        let Inner { datagrams, socket, .. } = self.inner();
-        if let Some(packet) = locked(datagrams).as_mut().and_then(|sender| sender.packet(&encode))
+    pub fn send_unreliably(
+        &self,
+        lane: Lane,
+        encode: impl Fn(&mut BytesMut),
+    ) -> Result<(), SendError> {
+        let Inner { connection, datagrams, socket, .. } = self.inner();
+        if let Some(packet) =
+            locked(datagrams).as_mut().and_then(|sender| sender.packet(connection, &encode))
             && socket.upgrade().is_some_and(|socket| socket.try_send(&packet).is_ok())
         {
             return Ok(());
         }
-        self.send_with(Lane::Urgent, encode)
+        self.send_with(lane, encode)
     }
 
     fn queued(&self, was_idle: bool) {

@@ -10,12 +10,12 @@ async fn frames_that_follow_each_other_closely_pass_quic_by() {
     let (mut at_a, mut at_b) = (start(&there), start(&back));
     for round in 0..ROUNDS {
         for (link, events) in [(&there, &mut at_b), (&back, &mut at_a)] {
-            link.send_unreliably(|out| out.put_u32(round)).unwrap();
+            link.send_unreliably(Lane::Urgent, |out| out.put_u32(round)).unwrap();
             assert_eq!(events.frame().await, (Lane::Urgent, round.to_be_bytes().to_vec().into()));
         }
     }
     assert!(there.path().sent.max(back.path().sent) < ROUNDS.into(), "{:?}", there.path());
     there.close("enough");
-    assert!(there.send_unreliably(|out| out.put_u8(0)).is_err());
+    assert!(there.send_unreliably(Lane::Urgent, |out| out.put_u8(0)).is_err());
     assert_eq!(at_b.closed().await, "enough");
 }

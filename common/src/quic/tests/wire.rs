@@ -70,7 +70,9 @@ async fn an_earlier_release_gets_no_datagrams() {
     let earlier = Rogue::dial(&b).await;
     let _control = earlier.write(&frame(b'C', &serde_json::to_vec(&hello("old")).unwrap())).await;
     let (link, _) = accept(&b).await;
-    (0..3).for_each(|number| link.send_unreliably(|out| out.extend([number])).unwrap());
+    (0..3).for_each(|number| {
+        link.send_unreliably(super::Lane::Urgent, |out| out.extend([number])).unwrap();
+    });
     let _hello = earlier.connection.accept_uni().await.unwrap();
     let (mut urgent, mut bytes) = (earlier.connection.accept_uni().await.unwrap(), [0; 16]);
     urgent.read_exact(&mut bytes).await.unwrap();

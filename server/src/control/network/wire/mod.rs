@@ -43,6 +43,20 @@ pub fn lane_of(message: &Message<Payload>) -> common::quic::Lane {
     }
 }
 
+/// Whether a message is one of those that a single request waits for, and fits into one packet. An
+/// append must follow a committed entry: otherwise it could overtake the one before.
+pub fn may_be_datagram(message: &Message<Payload>) -> bool {
+    match message {
+        Message::Heartbeat { .. }
+        | Message::HeartbeatReply { .. }
+        | Message::AppendReply { .. } => true,
+        Message::Append { prev_index, commit, entries, .. } => {
+            entries.len() == 1 && commit == prev_index && size_hint(message) <= 1024
+        }
+        _ => false,
+    }
+}
+
 /// About how many bytes [`encode`] will write.
 pub fn size_hint(message: &Message<Payload>) -> usize {
     match message {

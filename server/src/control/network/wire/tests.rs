@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use raft::{Body, Entry, Envelope, Member, Membership, Message, NodeId, SnapshotMeta, Suffrage};
 use state::command::Payload;
 
-use super::{decode, encode, size_hint};
+use super::{decode, encode, may_be_datagram, size_hint};
 
 fn membership() -> impl Strategy<Value = Membership> {
     let info = || vec(any::<u8>(), 0..20);
@@ -113,5 +113,24 @@ proptest! {
     #[test]
     fn noise_is_never_more_than_an_error(bytes in vec(any::<u8>(), 0..400)) {
         let _ = decode(&bytes.into());
+    }
+}
+
+#[test]
+fn only_a_short_append_after_a_committed_entry_may_be_a_datagram() {
+    let is_datagram = |commit, lengths: &[usize]| {
+        let body = |length| Body::Command(Payload(vec![0; length].into()));
+        let entry = |(index, length): (u64, &usize)| Entry { index, term: 1, body: body(*length) };
+        let entries = (8..).zip(lengths).map(entry).collect();
+        let message =
+            Message::Append { prev_index: 7, prev_term: 1, commit, read_round: 1, entries };
+        let envelope = Envelope { from: NodeId(1), to: NodeId(2), term: 1, message };
+        let mut bytes = Vec::new();
+        encode(&envelope, &mut bytes);
+        may_be_datagram(&envelope.message).then(|| assert!(bytes.len() <= 1024)).is_some()
+    };
+    assert!(is_datagram(7, &[0]) && is_datagram(7, &[928]));
+    for (commit, lengths) in [(7, &[929][..]), (7, &[1, 1]), (7, &[]), (6, &[1]), (8, &[1])] {
+        assert!(!is_datagram(commit, lengths), "{commit} {lengths:?}");
     }
 }

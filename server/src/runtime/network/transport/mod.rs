@@ -315,11 +315,10 @@ impl Transport {
                 out.reserve(wire::size_hint(&envelope.message));
                 wire::encode(envelope, out);
             };
-            let sent = match envelope.message {
-                Message::Heartbeat { .. } | Message::HeartbeatReply { .. } => {
-                    link.send_unreliably(encode)
-                }
-                _ => link.send_with(wire::lane_of(&envelope.message), encode),
+            let lane = wire::lane_of(&envelope.message);
+            let sent = match wire::may_be_datagram(&envelope.message) {
+                true => link.send_unreliably(lane, encode),
+                false => link.send_with(lane, encode),
             };
             if let Err(error) = sent {
                 tracing::debug!(to = envelope.to.0, %error, "message shed");
