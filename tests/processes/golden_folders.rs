@@ -9,6 +9,7 @@ use crate::{golden_maker, support};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use model::operation::{Event, Events};
 use support::background::Background;
 use support::copy_folder;
 use support::ports::free_port;
@@ -47,8 +48,25 @@ fn updates() -> bool {
 fn every_released_folder_opens() {
     for version in golden() {
         the_commands_print_what_is_stored_beside(&version);
+        the_checkpoint_has_the_events_beside(&version);
         servers_start_from(&version);
     }
+}
+
+/// Checkpoints have a history from format 3 on.
+fn the_checkpoint_has_the_events_beside(version: &Path) {
+    let checkpoint = storage::keystore_file::read(&version.join("srv-1/keystore-file"));
+    let (keystore, _) = checkpoint.unwrap().unwrap();
+    let events = keystore.history().pieces().flat_map(Events).map(|event| {
+        let Event { id, kind, db, key, item_type, value, flags, cas, deadline_ms } = event;
+        let (kind, key, value) = (kind.name(), key.escape_ascii(), value.escape_ascii());
+        format!("{id} {kind} {db} {key} {item_type:?} {flags} {cas} {deadline_ms} \"{value}\"\n")
+    });
+    let (events, file) = (events.collect::<Vec<_>>().concat(), version.join("history.txt"));
+    if updates() && !events.is_empty() {
+        fs::write(&file, &events).unwrap();
+    }
+    assert_eq!(events, fs::read_to_string(file).unwrap_or_default());
 }
 
 fn the_commands_print_what_is_stored_beside(version: &Path) {
