@@ -26,8 +26,7 @@ use quinn::udp::Transmit;
 use quinn::{Connection, Side};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 
-use super::lanes::Lane;
-use super::locked;
+use super::lanes::{Lane, locked};
 use super::read::Receive;
 
 /// Frames go as datagrams for this long after one has gone by its lane.

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::pin::{Pin, pin};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use bytes::{Buf, BufMut as _, Bytes, BytesMut};
@@ -216,4 +217,10 @@ impl Outgoing {
         self.closed = true;
         (self.parts, self.part_bytes, self.queue) = Default::default();
     }
+}
+
+pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // A panic elsewhere ends the process in a release build. In a test, a queue is still whole,
+    // because bytes are only appended to it.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -13,8 +13,7 @@ use quinn::{AsyncUdpSocket as _, Connection, ConnectionError, RecvStream, SendSt
 
 use super::datagrams::{self, Cipher};
 use super::error::SendError;
-use super::lanes::{LANES, Lane, Outgoing};
-use super::locked;
+use super::lanes::{LANES, Lane, Outgoing, locked};
 use super::read::{self, Fault, Receive};
 use super::settings::SILENCE_LIMIT;
 use super::socket::Socket;

@@ -63,8 +63,6 @@ mod tls;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use crate::auth::cluster_key::ClusterKey;
 pub use endpoint::Endpoint;
 pub use error::{ConnectError, SendError};
@@ -72,9 +70,3 @@ pub use lanes::Lane;
 pub use link::{Link, PathStats};
 pub use read::Receive;
 pub use settings::{KEEP_ALIVE_INTERVAL, SILENCE_LIMIT};
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic elsewhere ends the process in a release build. In a test, a queue is still whole,
-    // because bytes are only appended to it.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
