@@ -57,6 +57,7 @@ fn a_folder_that_is_not_there_is_an_error_and_is_not_made() {
         ("verify nowhere", 2, "is not there"),
         ("recover nowhere", 2, "is not a folder"),
         ("restore nowhere", 2, "nowhere"),
+        ("rebalance nowhere", 2, "nowhere"),
         ("run 1 nowhere log keys", 2, "nowhere"),
         // These make theirs, where one can be.
         ("up --dir file/nowhere", 2, "cannot make the folder"),
