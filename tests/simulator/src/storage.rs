@@ -118,6 +118,7 @@ impl World {
             }
             DiskMode::Fine | DiskMode::Slow => at.synced(self.now, &mut self.out),
         }
+        self.check_version(host);
         self.check_time(host);
         self.settle(host);
         if self.hosts[host].is_awake() && self.hosts[host].has_work(self.now) {

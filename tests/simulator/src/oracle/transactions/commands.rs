@@ -30,6 +30,8 @@ pub(super) struct Store {
     pub(super) stored: BTreeSet<Key>,
     /// The databases that it has emptied.
     pub(super) flushed: BTreeSet<u8>,
+    /// The keys whose items had no deadline before it.
+    lasting: BTreeSet<Key>,
     /// The last entry before it.
     revision: Index,
     clock_ms: u64,
@@ -37,7 +39,16 @@ pub(super) struct Store {
 
 impl Store {
     pub(super) fn new(items: BTreeMap<Key, Item>, revision: Index, clock_ms: u64) -> Self {
-        Store { items, stored: BTreeSet::new(), flushed: BTreeSet::new(), revision, clock_ms }
+        let lasting = items.iter().filter(|(_, item)| item.deadline_ms.is_none());
+        let lasting = lasting.map(|(key, _)| *key).collect();
+        Store {
+            items,
+            stored: BTreeSet::new(),
+            flushed: BTreeSet::new(),
+            lasting,
+            revision,
+            clock_ms,
+        }
     }
 
     /// Runs the branch for conditions that hold, or the other one. Returns the reply.
@@ -133,6 +144,12 @@ impl Store {
             }
             Command::Flush(db) => {
                 self.items.retain(|key, item| db_of(*key) != *db || item.is_lock(*key));
+                // What only this transaction has made a lock is stored anew.
+                let items = self.items.iter_mut().filter(|(key, _)| db_of(**key) == *db);
+                for (key, item) in items.filter(|(key, _)| self.lasting.contains(*key)) {
+                    item.cas = NEW;
+                    self.stored.insert(*key);
+                }
                 self.flushed.insert(*db);
                 Value::Ok
             }
