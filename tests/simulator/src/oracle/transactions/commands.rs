@@ -142,17 +142,7 @@ impl Store {
                 let words = self.fields(*key)?.into_iter().flat_map(<[Bytes; 2]>::from);
                 Value::Array(words.map(Value::Bulk).collect())
             }
-            Command::Flush(db) => {
-                self.items.retain(|key, item| db_of(*key) != *db || item.is_lock(*key));
-                // What only this transaction has made a lock is stored anew.
-                let items = self.items.iter_mut().filter(|(key, _)| db_of(**key) == *db);
-                for (key, item) in items.filter(|(key, _)| self.lasting.contains(*key)) {
-                    item.cas = NEW;
-                    self.stored.insert(*key);
-                }
-                self.flushed.insert(*db);
-                Value::Ok
-            }
+            Command::Flush(db) => self.flush(*db),
             Command::Eval { script, by_sha, number, keys, amount } => {
                 if !by_sha {
                     self.load(*script);
@@ -162,6 +152,18 @@ impl Store {
                 Value::Array([Value::Bulk(tag(*number))].into_iter().chain(replies).collect())
             }
         })
+    }
+
+    fn flush(&mut self, db: u8) -> Value {
+        self.items.retain(|key, item| db_of(*key) != db || item.is_lock(*key));
+        // What only this transaction has made a lock is stored anew.
+        let items = self.items.iter_mut().filter(|(key, _)| db_of(**key) == db);
+        for (key, item) in items.filter(|(key, _)| self.lasting.contains(*key)) {
+            item.cas = NEW;
+            self.stored.insert(*key);
+        }
+        self.flushed.insert(db);
+        Value::Ok
     }
 
     fn load(&mut self, script: Script) {
