@@ -146,7 +146,19 @@ fn clients_end_nodes_that_allow_it() {
         let options = format!("{} --enable-shutdown --auth-file {}", ports(), users.display());
         cluster.start_server_with(name, &options);
     }
-    let leader = eventually("a leader", PATIENCE, || cluster.leader());
+    // The load balancer inherits the users, and then tells only them who leads.
+    let mut at_lb = eventually("it asks for a login", PATIENCE, || {
+        let mut client = Connection::open(cluster.lb_client()).unwrap();
+        match client.ask("version\r\n").unwrap_or_default() {
+            answer if answer == "CLIENT_ERROR unauthenticated" => Ok(client),
+            answer => Err(answer),
+        }
+    });
+    assert_eq!(at_lb.set("login", "alice secret").unwrap(), "STORED");
+    let leader = eventually("a leader", PATIENCE, || {
+        let mut stats = at_lb.stats().unwrap();
+        stats.remove("lb.leader").filter(|name| name.starts_with("srv-")).ok_or("none".to_owned())
+    });
     let log_in = |login| {
         let mut client = cluster.connect(&leader);
         assert_eq!(client.set("login", login).unwrap(), "STORED");
@@ -167,17 +179,8 @@ fn clients_end_nodes_that_allow_it() {
     support::wait_for_log(&cluster.home().join(&leader), &["audit: shutdown", "from=127.0.0.1:"]);
     cluster.forget(&leader);
 
-    // The load balancer has inherited the users.
-    let mut client = eventually("it asks for a login", PATIENCE, || {
-        let mut client = Connection::open(cluster.lb_client()).unwrap();
-        match client.ask("version\r\n").unwrap_or_default() {
-            answer if answer == "CLIENT_ERROR unauthenticated" => Ok(client),
-            answer => Err(answer),
-        }
-    });
-    assert_eq!(client.set("login", "alice secret").unwrap(), "STORED");
-    client.send("shutdown\r\n").unwrap();
-    assert!(client.is_closed());
+    at_lb.send("shutdown\r\n").unwrap();
+    assert!(at_lb.is_closed());
     eventually("the load balancer ends", PATIENCE, || {
         match Connection::open(cluster.lb_client()) {
             Ok(_) => Err("it listens".to_owned()),
