@@ -107,5 +107,6 @@ fn a_full_disk_refuses_writes_serves_reads_and_heals() {
     assert_all_there(addresses, &acknowledged);
     trio.disk().free();
     trio.wait_for_service();
+    trio.wait_until_level();
     trio.stop();
 }

@@ -245,5 +245,11 @@ fn items_expire_while_the_disks_are_full() {
     trio.disk().free();
     trio.wait_for_service();
     assert!(!is_there(addresses[2], &key));
+    // No item may expire between the stops of two servers, whose keystores are compared.
+    for ttl in seconds {
+        let answer = server.ask(format!("touch k{ttl} 0\r\n")).unwrap();
+        assert!(matches!(&answer[..], "TOUCHED" | "NOT_FOUND"), "{answer}");
+    }
+    trio.wait_until_level();
     trio.stop();
 }
