@@ -1,6 +1,6 @@
 //! Lets tests read what is logged.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// Collects the warnings logged on this thread while it lives.
 #[derive(Clone, Default)]
@@ -8,6 +8,10 @@ pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
 
 impl Warnings {
     pub(crate) fn collect(&self) -> tracing::subscriber::DefaultGuard {
+        // While `tracing` knows only one subscriber, the first thread that reaches an event decides
+        // for all whether it is logged. That may be the thread of a test that collects nothing.
+        static SECOND: OnceLock<tracing::Dispatch> = OnceLock::new();
+        SECOND.get_or_init(|| tracing::Dispatch::new(Warnings::default()));
         tracing::subscriber::set_default(self.clone())
     }
 
