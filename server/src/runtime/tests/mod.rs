@@ -45,6 +45,13 @@ fn own_address() -> Ipv4Addr {
     Ipv4Addr::from_bits(Ipv4Addr::new(127, 128, 0, 0).to_bits() + number)
 }
 
+/// Their ports are below those that the system hands out, which a socket on all addresses may get.
+fn free_addresses() -> impl Iterator<Item = SocketAddr> {
+    let ip = own_address();
+    let all = (30_000..32_768).map(move |port| SocketAddr::from((ip, port)));
+    all.filter(|at| TcpListener::bind(at).is_ok() && UdpSocket::bind(at).is_ok())
+}
+
 fn bind(client: SocketAddr, peer: SocketAddr) -> Sockets {
     let again = |bind: &dyn Fn() -> std::io::Result<Sockets>| {
         let began = Instant::now();
@@ -73,10 +80,8 @@ impl Trio {
 
     pub(super) fn stopped(mut prepare: impl FnMut(u64, &std::path::Path)) -> Trio {
         let dir = tempfile::tempdir().unwrap();
-        let any = SocketAddr::from((own_address(), 0));
-        let mut members = Vec::new();
+        let (mut free, mut members) = (free_addresses(), Vec::new());
         for id in 1..=3 {
-            let sockets = bind(any, any);
             let home = dir.path().join(format!("srv-{id}"));
             std::fs::create_dir_all(&home).unwrap();
             prepare(id, &home);
@@ -86,8 +91,8 @@ impl Trio {
                 info: MemberInfo {
                     folder: FolderId(u128::from(id)),
                     name: format!("srv-{id}"),
-                    client: sockets.client_address,
-                    peer: sockets.peer_address,
+                    client: free.next().unwrap(),
+                    peer: free.next().unwrap(),
                     incarnation: None,
                 },
             });
