@@ -12,10 +12,13 @@ use serde::{Deserialize, Serialize};
 pub const OLDEST: u32 = 1;
 
 /// The newest version that this program speaks.
-pub const NEWEST: u32 = 3;
+pub const NEWEST: u32 = 4;
 
 /// The first version with transactions, databases and hashes.
 pub const TRANSACTIONS: u32 = 3;
+
+/// The first version in which work may take several turns, entries and frames.
+pub const LONG_WORK: u32 = 4;
 
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
