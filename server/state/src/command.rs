@@ -8,6 +8,7 @@
 //!              bit 1: the entry has format 2, else format 1
 //!              bit 2: it has an offset; only from format 2 on
 //!              bit 3, with bit 1: the entry has format 3
+//!              bit 4, with bits 1 and 3: the entry has format 4
 //! action     an operation as in common/model/src/operation, or one of the cluster's own:
 //! check      32 algorithm:u8
 //! verdict    33 index:u64 digest:u64
@@ -95,6 +96,7 @@ const NAMED: u8 = 1;
 const FORMAT_2: u8 = 2;
 const OFFSET: u8 = 4;
 const FORMAT_3: u8 = 8;
+const FORMAT_4: u8 = 16;
 
 const CHECK: u8 = 32;
 const VERDICT: u8 = 33;
@@ -174,6 +176,7 @@ impl<'a> Command<'a> {
         let kind = bit(self.id.is_some(), NAMED)
             | bit(self.version >= 2, FORMAT_2)
             | bit(self.version >= 3, FORMAT_3)
+            | bit(self.version >= 4, FORMAT_4)
             | bit(self.offset_ms != 0, OFFSET)
             | bit(self.version > NEWEST, REHEARSED);
         put_fields::<STAMP_BYTES>(out, |out| {
@@ -281,16 +284,19 @@ fn take_stamp(bytes: &mut &[u8]) -> Result<(Stamp, Option<RequestId>), CommandEr
     if rehearses() {
         kind &= !REHEARSED;
     }
-    if kind > NAMED | FORMAT_2 | OFFSET | FORMAT_3 || (kind & FORMAT_2 == 0 && kind > NAMED) {
-        return Err(CommandError::Stamp(kind));
-    }
+    let version = match kind & !(NAMED | OFFSET) {
+        bits if bits == FORMAT_2 | FORMAT_3 | FORMAT_4 => 4,
+        bits if bits == FORMAT_2 | FORMAT_3 => 3,
+        FORMAT_2 => 2,
+        0 if kind & OFFSET == 0 => 1,
+        _ => return Err(CommandError::Stamp(kind)),
+    };
     let clock_ms = bytes.try_get_u64_le().map_err(short)?;
     let offset_ms = if kind & OFFSET == 0 { 0 } else { bytes.try_get_u64_le().map_err(short)? };
     // Each command has one encoding.
     if kind & OFFSET != 0 && offset_ms == 0 {
         return Err(CommandError::Stamp(kind));
     }
-    let version = 1 + u32::from(kind & FORMAT_2 != 0) + u32::from(kind & FORMAT_3 != 0);
     let stamp = Stamp { clock_ms, offset_ms, version };
     if kind & NAMED == 0 {
         return Ok((stamp, None));
