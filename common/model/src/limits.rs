@@ -12,26 +12,33 @@ pub const MAX_LONG_KEY_BYTES: usize = 4 * 1024;
 /// some room.
 pub const MAX_ITEM_BYTES: usize = 8 * 1024 * 1024;
 
-/// Most commands in one transaction. A server runs them in one go, in some milliseconds.
-pub const MAX_COMMANDS: usize = 10_000;
+/// Most commands in one transaction.
+pub const MAX_COMMANDS: usize = 1_000_000;
 
 /// Most words in all commands of a transaction, and its conditions.
-pub const MAX_WORDS: usize = 100_000;
+pub const MAX_WORDS: usize = 8 * MAX_COMMANDS;
 
-/// Most bytes of a transaction, and of its effects with its reply. One entry of the log holds those.
-/// There is always room for the largest value, and for a short key with it.
-pub const fn max_transaction_bytes(max_value_bytes: usize) -> usize {
-    const LEAST: usize = 4 * 1024 * 1024;
-    let for_one = max_value_bytes.saturating_add(64 * 1024);
-    if for_one > LEAST { for_one } else { LEAST }
+/// Most bytes of a transaction: 64 MiB of values, and some room for their keys and commands.
+pub const MAX_TRANSACTION_BYTES: usize = 65 * 1024 * 1024;
+
+/// Most bytes of a transaction, for any size of items.
+pub const fn max_transaction_bytes(_max_value_bytes: usize) -> usize {
+    MAX_TRANSACTION_BYTES
 }
 
-/// Most work of a transaction or script, as the bytes that could be copied in that time. It takes
-/// less than a tenth of a second, which no follower takes for the end of its leader.
-pub const MAX_WORK_BYTES: usize = 128 * 1024 * 1024;
+/// Most bytes of the effects of a transaction with its reply. The log holds those.
+pub const MAX_EFFECTS_BYTES: usize = 128 * 1024 * 1024;
 
-/// Most memory for the items that one transaction changes.
-pub const MAX_DRAFT_BYTES: usize = 64 * 1024 * 1024;
+/// Most bytes of the reply to a transaction that only reads: 512 MiB of values, and some room for
+/// what a protocol adds.
+pub const MAX_READ_REPLY_BYTES: usize = 520 * 1024 * 1024;
+
+/// Default for the processor time of the scripts in one transaction. After this time, Redis begins
+/// to refuse other clients.
+pub const DEFAULT_SCRIPT_TIME: Duration = Duration::from_secs(5);
+
+/// The most time that the setting may give them. A write must not outlive its session.
+pub const MAX_SCRIPT_TIME: Duration = Duration::from_secs(60);
 
 /// Most arrays within each other in the reply to a command.
 pub const MAX_REPLY_DEPTH: usize = 64;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use nix::time::ClockId;
 
-use crate::limits::{MAX_STEPS, MAX_TIME};
+use crate::limits::STEP_TIME;
 
 /// A transaction that ends within this time never reads the processor's clock.
 const SHORT: Duration = Duration::from_millis(1);
@@ -33,7 +33,7 @@ pub(crate) enum Clock {
 
 impl Clock {
     /// Counts `steps`, and tells whether the time is up. The first call starts the clock.
-    pub(crate) fn is_up(&mut self, steps: usize) -> bool {
+    pub(crate) fn is_up(&mut self, steps: usize, limit: Duration) -> bool {
         match self {
             Clock::Idle => {
                 *self =
@@ -48,12 +48,12 @@ impl Clock {
                 let now = processor_time().unwrap_or(elapsed);
                 let (origin, before) = *first.get_or_insert((now, elapsed));
                 let used = now.saturating_sub(origin) + before.min(SHORT);
-                *next_reading = elapsed + MAX_TIME.saturating_sub(used);
-                used >= MAX_TIME
+                *next_reading = elapsed + limit.saturating_sub(used);
+                used >= limit
             }
             Clock::Steps(count) => {
                 *count = count.saturating_add(steps);
-                *count > MAX_STEPS as usize
+                time_of(*count) > limit
             }
         }
     }
@@ -66,20 +66,24 @@ impl Clock {
     }
 
     /// Returns the time so far, and begins anew.
-    pub(crate) fn take(&mut self) -> Duration {
+    pub(crate) fn take(&mut self, limit: Duration) -> Duration {
         match std::mem::take(self) {
             Clock::Idle => Duration::ZERO,
-            Clock::Running { started, first: None, .. } => started.elapsed().min(MAX_TIME),
+            Clock::Running { started, first: None, .. } => started.elapsed().min(limit),
             Clock::Running { started, first: Some((origin, before)), .. } => {
                 let now = processor_time().unwrap_or_else(|| started.elapsed());
-                now.saturating_sub(origin) + before.min(MAX_TIME)
+                now.saturating_sub(origin) + before.min(limit)
             }
             Clock::Steps(count) => {
                 *self = Clock::Steps(0);
-                MAX_TIME / MAX_STEPS * count.min(MAX_STEPS as usize) as u32
+                time_of(count).min(limit)
             }
         }
     }
+}
+
+fn time_of(steps: usize) -> Duration {
+    STEP_TIME * u32::try_from(steps).unwrap_or(u32::MAX)
 }
 
 /// `None` on a system without that clock. The wall clock then takes its place.
@@ -91,25 +95,27 @@ fn processor_time() -> Option<Duration> {
 mod tests {
     use super::*;
 
+    const MAX_TIME: Duration = Duration::from_millis(50);
+
     #[test]
     fn a_slow_first_step_is_reported_but_ends_no_script() {
         for is_checked in [false, true] {
             let mut clock = Clock::default();
-            assert!(!clock.is_up(1));
+            assert!(!clock.is_up(1, MAX_TIME));
             std::thread::sleep(MAX_TIME);
-            assert!(!(is_checked && clock.is_up(1)));
-            assert!(clock.take() >= MAX_TIME);
+            assert!(!(is_checked && clock.is_up(1, MAX_TIME)));
+            assert!(clock.take(MAX_TIME) >= MAX_TIME);
         }
     }
 
     #[test]
     fn a_step_that_is_announced_counts_in_full() {
         let mut clock = Clock::default();
-        assert!(!clock.is_up(1));
+        assert!(!clock.is_up(1, MAX_TIME));
         clock.read_next_time();
-        assert!(!clock.is_up(1));
+        assert!(!clock.is_up(1, MAX_TIME));
         let until = processor_time().unwrap() + MAX_TIME + SHORT;
         while processor_time().unwrap() < until {}
-        assert!(clock.is_up(1));
+        assert!(clock.is_up(1, MAX_TIME));
     }
 }

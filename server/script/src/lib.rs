@@ -1,16 +1,16 @@
 //! Runs the Lua scripts of Redis clients.
 //!
-//! A script runs on the leader's loop, so nothing else happens there until it ends. All users share
-//! one Lua state. Hence two promises:
+//! A leader has one interpreter on its loop, with small [`Limits`], and one for a thread, where a
+//! script that needs more runs again. All users share their Lua states. Hence two promises:
 //!
 //! - **A script ends soon.** A hook checks time and memory every few instructions. It cannot
 //!   interrupt a function of Lua's library, so those that could take long are replaced or guarded.
 //! - **A script leaves no trace.** All that outlives a run is read-only, or is made anew for the
 //!   next.
 //!
-//! The first has a known gap. Lua 5.1 hashes numbers without a seed, and resizes a table within one
-//! instruction. Keys that are crafted to collide only at the new size make that instruction
-//! quadratic, and it takes seconds. Closing the gap needs a change in Lua itself.
+//! One instruction can still be quadratic: Lua 5.1 hashes numbers without a seed, so keys can be
+//! crafted to collide when their table is resized. On the loop, no table is large enough for that to
+//! matter. A thread that stalls so is abandoned by its server.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -37,6 +37,7 @@ use std::time::Duration;
 
 use model::transaction::{Aborted, Call, Interpreter, Reply, Script};
 
+use limits::Limits;
 use machine::Machine;
 use meter::Meter;
 
@@ -47,11 +48,23 @@ pub struct Scripts {
     machine: Option<Machine>,
     /// Whether the current transaction has used the interpreter.
     is_timing: bool,
+    has_exceeded: bool,
 }
 
 impl Scripts {
+    /// An interpreter with these limits. The default has those of a turn.
+    pub fn new(limits: Limits) -> Scripts {
+        Scripts { meter: Arc::new(Meter::new(limits)), ..Scripts::default() }
+    }
+
+    /// Its limits.
+    pub fn limits(&self) -> Limits {
+        self.meter.limits
+    }
+
     /// Ends a transaction. Returns the processor time of its scripts.
     pub fn take_time(&mut self) -> Duration {
+        self.has_exceeded = false;
         match std::mem::take(&mut self.is_timing) {
             true => self.meter.take_time(),
             false => Duration::ZERO,
@@ -64,23 +77,27 @@ impl Scripts {
         self.meter.ignore_the_clock();
     }
 
-    /// Does `work` within the limits. The Lua state is dropped if it exceeds one, or if the state
+    /// Does `work` within the limits. The Lua state is dropped if it has failed, or if the state
     /// has become too large. That frees all at once, and the next script starts afresh.
     fn within_limits<T>(
         &mut self,
         work: impl FnOnce(&mut Machine) -> mlua::Result<T>,
     ) -> Result<T, Aborted> {
+        let failed = |error| failed(&error, &self.meter.limits);
         let machine = match &mut self.machine {
             Some(machine) => machine,
-            none => none.insert(Machine::new(&self.meter).map_err(|error| failed(&error))?),
+            none => none.insert(Machine::new(&self.meter).map_err(failed)?),
         };
         self.is_timing = true;
         let result = machine.begin().and_then(|()| work(machine));
-        let result = match self.meter.take_abort() {
+        let aborted = self.meter.take_abort();
+        let has_failed = result.is_err() && aborted.is_none();
+        let result = match aborted {
             Some(aborted) => Err(aborted),
-            None => result.map_err(|error| failed(&error)),
+            None => result.map_err(failed),
         };
-        if result.is_err() || !machine.end() {
+        self.has_exceeded |= result.is_err();
+        if has_failed || !machine.end() {
             self.machine = None;
         }
         result
@@ -88,9 +105,9 @@ impl Scripts {
 }
 
 /// The end of a transaction whose error no script has raised.
-fn failed(error: &mlua::Error) -> Aborted {
+fn failed(error: &mlua::Error, limits: &Limits) -> Aborted {
     match native::cause(error) {
-        mlua::Error::MemoryError(_) => limits::Limit::Memory.into(),
+        mlua::Error::MemoryError(_) => limits.error(limits::Limit::Memory),
         other => Aborted(Reply::error(format!("ERR the script failed, not executed: {other}"))),
     }
 }
@@ -99,6 +116,10 @@ impl Interpreter for Scripts {
     fn compile(&mut self, sha: &str, source: &[u8]) -> Result<(), Reply> {
         let compiled = self.within_limits(|machine| machine.compile(sha, source));
         compiled.map_err(|Aborted(error)| error)?.map(drop)
+    }
+
+    fn has_exceeded(&self) -> bool {
+        self.has_exceeded
     }
 
     fn run(&mut self, script: Script<'_>, call: &mut Call<'_>) -> Result<Reply, Aborted> {

@@ -2,24 +2,64 @@
 
 use std::time::Duration;
 
-use model::limits::MAX_REPLY_DEPTH;
+use model::limits::{MAX_EFFECTS_BYTES, MAX_ITEM_BYTES, MAX_REPLY_DEPTH};
 use model::transaction::{Aborted, REPLY_TOO_LARGE, Reply};
+use model::units::time::duration_text;
 
-/// Most processor time for all scripts of one transaction: a quarter of the default election
-/// timeout.
-pub const MAX_TIME: Duration = Duration::from_millis(50);
+/// The time that a step counts for when the clock is ignored. A step is about one instruction.
+pub const STEP_TIME: Duration = Duration::from_nanos(250);
 
-/// The same limit when the clock is ignored. A step is about one instruction.
-pub const MAX_STEPS: u32 = 200_000;
+/// What the scripts of one transaction may take.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Limits {
+    /// Most processor time for all of them.
+    pub time: Duration,
+    /// Most memory of one script.
+    pub memory_bytes: usize,
+    /// Longest source. Nothing can interrupt the compiler.
+    pub source_bytes: usize,
+    /// Most steps of the compiler where it is quadratic. Each takes less than a nanosecond.
+    pub compiler_steps: usize,
+    /// Most bytes of a reply.
+    pub reply_bytes: usize,
+    /// Most instructions between two checks of these limits.
+    pub interval: usize,
+}
 
-/// Most memory of the Lua state, in bytes.
-pub const MAX_MEMORY_BYTES: usize = 32 * 1024 * 1024;
+impl Limits {
+    /// Those on a server's loop. With so little memory, even the slowest instruction is short.
+    pub const TURN: Limits = Limits {
+        time: Duration::from_millis(5),
+        memory_bytes: 512 * 1024,
+        source_bytes: 64 * 1024,
+        compiler_steps: 16_000_000,
+        reply_bytes: 1024 * 1024,
+        interval: 16,
+    };
 
-/// Longest string that a library function makes, and most bytes in the words of one command.
-pub const MAX_STRING_BYTES: usize = MAX_MEMORY_BYTES / 4;
+    /// Those on a thread of their own, with the time that the cluster's setting gives.
+    pub const fn whole(time: Duration) -> Limits {
+        Limits {
+            time,
+            memory_bytes: 512 * 1024 * 1024,
+            source_bytes: MAX_ITEM_BYTES,
+            compiler_steps: 4_000_000_000,
+            reply_bytes: MAX_EFFECTS_BYTES,
+            interval: 128,
+        }
+    }
 
-/// Longest source of a script, in bytes. Nothing can interrupt the compiler.
-pub const MAX_SOURCE_BYTES: usize = 64 * 1024;
+    /// The error for a script that has not ended in time.
+    pub fn too_slow(&self) -> Reply {
+        self.error(Limit::Time).0
+    }
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Limits::TURN
+    }
+}
 
 /// Most memory of the Lua state between runs, in bytes. It is nearly all compiled scripts. Beyond
 /// it they are dropped, and each is compiled again when it is needed.
@@ -30,7 +70,7 @@ pub const MAX_CACHE_BYTES: usize = 2 * 1024 * 1024;
 pub const MAX_NESTING: usize = 100;
 
 /// A limit that a script has exceeded.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Limit {
     Time,
     Memory,
@@ -38,22 +78,31 @@ pub(crate) enum Limit {
     Complexity,
     ReplyDepth,
     ReplySize,
+    /// One of the transaction, which a command has met.
+    Command(Aborted),
 }
 
-impl From<Limit> for Aborted {
-    fn from(limit: Limit) -> Aborted {
+impl From<Aborted> for Limit {
+    fn from(aborted: Aborted) -> Limit {
+        Limit::Command(aborted)
+    }
+}
+
+impl Limits {
+    pub(crate) fn error(&self, limit: Limit) -> Aborted {
         let (what, advice) = match limit {
             Limit::Time => (
-                format!("the time limit of {} ms", MAX_TIME.as_millis()),
-                "do less in one transaction",
+                format!("the time limit of {}", duration_text(self.time)),
+                "do less in one transaction, or raise the setting script-time",
             ),
             Limit::Memory => (
-                format!("the memory limit of {} MiB, or grew too fast", MAX_MEMORY_BYTES >> 20),
+                format!("the memory limit of {} MiB", self.memory_bytes >> 20),
                 "use smaller strings and tables",
             ),
             Limit::Source => {
-                (format!("the size limit of {} KiB", MAX_SOURCE_BYTES >> 10), "pass data in ARGV")
+                (format!("the size limit of {} KiB", self.source_bytes >> 10), "pass data in ARGV")
             }
+            Limit::Command(aborted) => return aborted,
             Limit::Complexity => {
                 ("the compiler's limit of branches and variables".to_owned(), "split it")
             }

@@ -105,14 +105,13 @@ impl Machine {
         if let Some(key) = self.compiled.get(sha) {
             return self.lua.registry_value(key).map(Ok);
         }
-        source::check(source).map_err(|limit| self.meter.abort(limit))?;
+        source::check(source, &self.meter.limits).map_err(|limit| self.meter.abort(limit))?;
         self.meter.before_long_step(&self.lua)?;
         lift_memory_limit(&self.lua)?;
         let chunk = self.lua.load(source).set_name(format!("@{SCRIPT_NAME}"));
         let chunk = chunk.set_mode(ChunkMode::Text).set_environment(self.environment.clone());
         let compiled = chunk.into_function();
-        self.meter.spend(&self.lua, source.len())?;
-        match compiled {
+        let result = match compiled {
             Ok(function) => {
                 let function: Function = self.with_one_result.call(function)?;
                 self.compiled.insert(sha.into(), self.lua.create_registry_value(&function)?);
@@ -122,7 +121,10 @@ impl Machine {
                 Reply::error(format!("ERR Error compiling script (new function): {message}")),
             )),
             Err(other) => Err(other),
-        }
+        };
+        // The function is kept even if this run has no time left for it.
+        self.meter.spend(&self.lua, source.len())?;
+        result
     }
 
     pub(crate) fn run(

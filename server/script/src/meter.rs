@@ -1,10 +1,7 @@
 //! Checks the time and memory of a running script, and collects its garbage.
 //!
-//! One instruction can take long: comparing two strings of 10 MB takes up to 80 ms. Two rules keep
-//! the time between two checks short all the same:
-//!
-//! - The more memory a script has, the fewer instructions run between two checks.
-//! - Between two checks its memory can only grow by a factor, so it cannot outrun the first rule.
+//! One instruction can take long: comparing two strings of 10 MB takes up to 80 ms. So the more
+//! memory a script has, the fewer instructions run between two checks.
 //!
 //! Lua's collector is stopped, and runs only from here. So no finalizer runs where an error of it
 //! would jump over Rust's frames.
@@ -16,18 +13,7 @@ use mlua::{HookTriggers, Lua, Result, VmState};
 use model::transaction::Aborted;
 
 use crate::clock::Clock;
-use crate::limits::{Limit, MAX_CACHE_BYTES, MAX_MEMORY_BYTES};
-
-/// Most instructions between two checks.
-const MAX_INTERVAL: usize = 16;
-
-/// Most bytes that the instructions between two checks could go through, if each used all the
-/// memory of the script.
-const INTERVAL_BYTES: usize = 1024 * 1024;
-
-/// Between two checks, the memory of a script may grow by this factor, and by `GROWTH_BYTES`.
-const GROWTH_FACTOR: usize = 16;
-const GROWTH_BYTES: usize = 1024 * 1024;
+use crate::limits::{Limit, Limits, MAX_CACHE_BYTES};
 
 /// Less garbage than this is not worth a collection.
 const GARBAGE_BYTES: usize = 128 * 1024;
@@ -37,13 +23,18 @@ const SHRINK_BYTES: usize = 32 * 1024;
 
 /// What the hook and the library functions share.
 #[derive(Default)]
-pub(crate) struct Meter(Mutex<Readings>);
+pub(crate) struct Meter {
+    pub(crate) limits: Limits,
+    readings: Mutex<Readings>,
+}
 
 #[derive(Default)]
 struct Readings {
     clock: Clock,
     /// Why the script must end. Once it is set, every check fails.
-    aborted: Option<Aborted>,
+    aborted: Option<Limit>,
+    /// The memory that the Lua state may have during this run.
+    most_bytes: usize,
     /// The instructions between two calls of the hook.
     interval: usize,
     /// The memory after the last collection between runs.
@@ -55,16 +46,21 @@ struct Readings {
 }
 
 impl Readings {
-    fn abort(&mut self, reason: impl Into<Aborted>) -> mlua::Error {
+    fn abort(&mut self, reason: impl Into<Limit>) -> mlua::Error {
         self.aborted.get_or_insert_with(|| reason.into());
         mlua::Error::runtime("aborted")
     }
 
-    fn spend(&mut self, steps: usize, used_bytes: usize) -> Result<()> {
-        if self.aborted.is_some() || self.clock.is_up(steps) {
+    fn plan_collection(&mut self, used_bytes: usize) {
+        self.collect_at_bytes =
+            next_collection(used_bytes).min(used_bytes.midpoint(self.most_bytes));
+    }
+
+    fn spend(&mut self, steps: usize, used_bytes: usize, limits: &Limits) -> Result<()> {
+        if self.aborted.is_some() || self.clock.is_up(steps, limits.time) {
             return Err(self.abort(Limit::Time));
         }
-        if used_bytes > MAX_MEMORY_BYTES {
+        if used_bytes > self.most_bytes {
             return Err(self.abort(Limit::Memory));
         }
         Ok(())
@@ -72,8 +68,12 @@ impl Readings {
 }
 
 impl Meter {
+    pub(crate) fn new(limits: Limits) -> Meter {
+        Meter { limits, readings: Mutex::default() }
+    }
+
     fn readings(&self) -> MutexGuard<'_, Readings> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.readings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn ignore_the_clock(&self) {
@@ -85,16 +85,16 @@ impl Meter {
     }
 
     pub(crate) fn take_time(&self) -> Duration {
-        self.readings().clock.take()
+        self.readings().clock.take(self.limits.time)
     }
 
     /// Ends the script. Returns the error that unwinds it.
-    pub(crate) fn abort(&self, reason: impl Into<Aborted>) -> mlua::Error {
+    pub(crate) fn abort(&self, reason: impl Into<Limit>) -> mlua::Error {
         self.readings().abort(reason)
     }
 
     pub(crate) fn take_abort(&self) -> Option<Aborted> {
-        self.readings().aborted.take()
+        self.readings().aborted.take().map(|limit| self.limits.error(limit))
     }
 
     /// Takes charge of a new Lua state.
@@ -107,8 +107,10 @@ impl Meter {
     /// Begins a run.
     pub(crate) fn begin(&self, lua: &Lua) -> Result<()> {
         let (mut readings, used) = (self.readings(), lua.used_memory());
-        (readings.base_bytes, readings.collect_at_bytes) = (used, next_collection(used));
-        readings.spend(1, used)
+        readings.base_bytes = used;
+        readings.most_bytes = used + self.limits.memory_bytes;
+        readings.plan_collection(used);
+        readings.spend(1, used, &self.limits)
     }
 
     /// Whether the runs so far have left enough garbage for [`Meter::rest`].
@@ -136,25 +138,26 @@ impl Meter {
 
     /// Counts the work of Rust code, and checks the limits.
     pub(crate) fn spend(&self, lua: &Lua, steps: usize) -> Result<()> {
-        self.readings().spend(steps, lua.used_memory())
+        self.readings().spend(steps, lua.used_memory(), &self.limits)
     }
 
     /// Checks the limits before Lua's instructions go on, and sets those until the next check.
     pub(crate) fn check(self: &Arc<Self>, lua: &Lua, steps: usize) -> Result<()> {
         let (mut readings, mut used) = (self.readings(), lua.used_memory());
-        readings.spend(steps, used)?;
+        readings.spend(steps, used, &self.limits)?;
         if used > readings.collect_at_bytes {
             used = collect(lua)?;
             // The garbage of earlier runs is gone, too.
-            readings.base_bytes = readings.base_bytes.min(readings.resting_bytes);
-            readings.collect_at_bytes = next_collection(used);
+            readings.base_bytes = readings.base_bytes.min(used);
+            readings.most_bytes = readings.base_bytes + self.limits.memory_bytes;
+            readings.plan_collection(used);
         }
         let own = used.saturating_sub(readings.base_bytes);
-        // Lua's table of all strings may double at any time.
-        let growth = own * GROWTH_FACTOR + GROWTH_BYTES + readings.base_bytes / 2;
-        lua.set_memory_limit(MAX_MEMORY_BYTES.min(used + growth))?;
+        lua.set_memory_limit(readings.most_bytes)?;
 
-        let interval = (INTERVAL_BYTES / own.max(1)).clamp(1, MAX_INTERVAL);
+        // The garbage of these instructions has room, too.
+        let interval =
+            1 << (self.limits.memory_bytes / own.max(1)).clamp(1, self.limits.interval).ilog2();
         if interval != readings.interval {
             readings.interval = interval;
             let meter = Arc::clone(self);
@@ -184,5 +187,5 @@ fn collect(lua: &Lua) -> Result<usize> {
 }
 
 fn next_collection(used_bytes: usize) -> usize {
-    (used_bytes + used_bytes.max(GARBAGE_BYTES)).min(used_bytes.midpoint(MAX_MEMORY_BYTES))
+    used_bytes + used_bytes.max(GARBAGE_BYTES)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use mlua::{Error, Function, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
 
-use crate::limits::{Limit, MAX_NESTING, MAX_STRING_BYTES};
+use crate::limits::{Limit, MAX_NESTING};
 use crate::meter::{Meter, lift_memory_limit};
 use crate::numbers;
 
@@ -65,7 +65,11 @@ impl<'a> Native<'a> {
 
     /// Checks the length of a string before it is made.
     pub(crate) fn allow(&self, bytes: usize) -> Result<()> {
-        if bytes > MAX_STRING_BYTES { Err(self.meter.abort(Limit::Memory)) } else { Ok(()) }
+        if bytes > self.meter.limits.memory_bytes / 4 {
+            Err(self.meter.abort(Limit::Memory))
+        } else {
+            Ok(())
+        }
     }
 
     /// Appends to a string in the making.

@@ -7,7 +7,7 @@
 //! | map, set | an array | `{map = {name = value}}`, `{set = {member = true}}` |
 
 use mlua::{Result, Table, Value};
-use model::limits::{MAX_FORWARDED_REPLY_BYTES, MAX_REPLY_DEPTH};
+use model::limits::MAX_REPLY_DEPTH;
 use model::transaction::Reply;
 
 use crate::limits::Limit;
@@ -92,7 +92,7 @@ impl Conversion<'_> {
 
     fn count(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
-        if self.bytes > MAX_FORWARDED_REPLY_BYTES {
+        if self.bytes > self.native.meter.limits.reply_bytes {
             return Err(self.native.meter.abort(Limit::ReplySize));
         }
         self.native.spend_bytes(bytes)

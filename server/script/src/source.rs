@@ -4,10 +4,7 @@
 //! the list, and it walks the variables in scope for each name. Counting words gives an upper bound
 //! for both. Words in comments and strings count, too.
 
-use crate::limits::{Limit, MAX_SOURCE_BYTES};
-
-/// Most steps of those walks. Each takes less than a nanosecond.
-const MAX_WALK_STEPS: usize = 16_000_000;
+use crate::limits::{Limit, Limits};
 
 /// Following one jump takes as long as so many steps.
 const JUMP_STEPS: usize = 4;
@@ -15,8 +12,8 @@ const JUMP_STEPS: usize = 4;
 /// Lua's limit of local variables in one function.
 const FUNCTION_VARIABLES: usize = 200;
 
-pub(crate) fn check(source: &[u8]) -> Result<(), Limit> {
-    if source.len() > MAX_SOURCE_BYTES {
+pub(crate) fn check(source: &[u8], limits: &Limits) -> Result<(), Limit> {
+    if source.len() > limits.source_bytes {
         return Err(Limit::Source);
     }
     let (mut words, mut branches, mut functions) = (0, 0, 1);
@@ -33,5 +30,5 @@ pub(crate) fn check(source: &[u8]) -> Result<(), Limit> {
     words += memchr::memchr_iter(b'_', source).count();
     let steps =
         JUMP_STEPS * branches * branches + words * variables.min(functions * FUNCTION_VARIABLES);
-    if steps > MAX_WALK_STEPS { Err(Limit::Complexity) } else { Ok(()) }
+    if steps > limits.compiler_steps { Err(Limit::Complexity) } else { Ok(()) }
 }

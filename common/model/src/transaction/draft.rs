@@ -5,17 +5,19 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::Scope;
+pub(super) use super::budget::BYTES_PER_ITEM;
+use super::budget::Budget;
 use super::effects::{Edit, Effect, Put};
 use super::reply::Reply;
 use super::source::{Aborted, Facts, HistorySummary, Size, Source, Stored};
-use crate::limits::{MAX_DRAFT_BYTES, MAX_LONG_KEY_BYTES, MAX_WORK_BYTES};
-use crate::operation::{Event, ItemType, ItemView, Marks, Stamp};
+use crate::limits::MAX_LONG_KEY_BYTES;
+use crate::operation::{ItemType, ItemView, Marks, Stamp};
 
 /// Values from this length on are logged as a change of the old one.
 const SPLICED_FROM: usize = 256;
 
-/// Looking at an item takes about as long as copying this many bytes.
-pub(super) const BYTES_PER_ITEM: usize = 512;
+/// The memory of a change besides its key and its value.
+const CHANGE_BYTES: usize = 192;
 
 const TOO_MUCH_WORK: Reply = Reply::fixed_error(
     "ERR the transaction or script reads or writes too much, not executed: split it",
@@ -55,6 +57,7 @@ pub struct Draft<'a> {
     now: Stamp,
     scope: &'a Scope,
     max_value_bytes: usize,
+    budget: Budget,
     db: u8,
     /// `None` for a removed item.
     changed: BTreeMap<(u8, Bytes), Option<Changed>>,
@@ -71,12 +74,18 @@ pub struct Draft<'a> {
 
 impl<'a> Draft<'a> {
     /// A draft without changes, in database 0.
-    pub fn new(source: &'a dyn Source, scope: &'a Scope, max_value_bytes: usize) -> Self {
+    pub fn new(
+        source: &'a dyn Source,
+        scope: &'a Scope,
+        max_value_bytes: usize,
+        budget: Budget,
+    ) -> Self {
         Draft {
             source,
             now: source.now(),
             scope,
             max_value_bytes,
+            budget,
             db: 0,
             changed: BTreeMap::new(),
             changed_bytes: 0,
@@ -111,6 +120,11 @@ impl<'a> Draft<'a> {
     /// The longest value, in bytes.
     pub fn max_value_bytes(&self) -> usize {
         self.max_value_bytes
+    }
+
+    /// The limits of this run.
+    pub fn budget(&self) -> Budget {
+        self.budget
     }
 
     /// The selected database.
@@ -258,14 +272,14 @@ impl<'a> Draft<'a> {
         (next, examined)
     }
 
-    /// Like [`Source::history`], in the selected database. One call is always within the limit of work.
+    /// Like [`Source::history`], in the selected database.
     pub fn history(&mut self, prefix: &[u8]) -> HistorySummary {
         self.has_read = true;
-        let summary = self.source.history(self.db, prefix);
-        let bytes =
-            summary.examined * Event::HEADER_BYTES + summary.first.len() + summary.last.len();
-        self.charge(bytes.min(MAX_WORK_BYTES / 2));
-        summary
+        self.charge(self.source.history_bytes());
+        match self.within_limits() {
+            Ok(()) => self.source.history(self.db, prefix),
+            Err(_) => HistorySummary::default(),
+        }
     }
 
     /// Counts work that takes about as long as copying so many bytes.
@@ -284,7 +298,8 @@ impl<'a> Draft<'a> {
     /// # Errors
     /// It is not.
     pub fn within_limits(&self) -> Result<(), Aborted> {
-        let is_within = self.work_bytes <= MAX_WORK_BYTES && self.changed_bytes <= MAX_DRAFT_BYTES;
+        let is_within = self.work_bytes <= self.budget.work_bytes
+            && self.changed_bytes <= self.budget.draft_bytes;
         if is_within { Ok(()) } else { Err(Aborted(TOO_MUCH_WORK)) }
     }
 
@@ -331,8 +346,9 @@ impl<'a> Draft<'a> {
     fn change(&mut self, key: &Bytes, new: Option<Changed>) {
         let now_ms = self.now_ms();
         let new = new.filter(|new| new.item.expires_ms.is_none_or(|at| at >= now_ms));
-        let bytes =
-            |it: &Option<Changed>| key.len() + it.as_ref().map_or(0, |it| it.item.value.len());
+        let bytes = |it: &Option<Changed>| {
+            CHANGE_BYTES + key.len() + it.as_ref().map_or(0, |it| it.item.value.len())
+        };
         self.changed_bytes += bytes(&new);
         if let Some(old) = self.changed.insert((self.db, key.clone()), new) {
             self.changed_bytes = self.changed_bytes.saturating_sub(bytes(&old));

@@ -18,7 +18,7 @@ use crate::limits::MAX_LONG_KEY_BYTES;
 use crate::operation::{ALL_DATABASES, ItemType};
 
 /// The effects of a transaction, and its reply.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Effects<'a> {
     /// Which earlier entries the leader has expected to be skipped. The effects count only if it was
     /// right. `None`: they depend on no state.
@@ -90,6 +90,15 @@ impl<'a> Effects<'a> {
     pub fn iter(&self) -> impl Iterator<Item = Effect<'a>> + use<'a> {
         let mut changes = self.changes;
         std::iter::from_fn(move || Effect::take(&mut changes))
+    }
+
+    /// The changes, each with the length of its binary form.
+    pub fn sized(&self) -> impl Iterator<Item = (Effect<'a>, usize)> + use<'a> {
+        let mut changes = self.changes;
+        std::iter::from_fn(move || {
+            let before = changes.len();
+            Some((Effect::take(&mut changes)?, before - changes.len()))
+        })
     }
 
     /// The databases that are emptied.

@@ -21,9 +21,11 @@
 //! | `body`, `condition` | what a client asks for |
 //! | `commands/` | the meaning of each command |
 //! | `source`, `draft`, `run` | the state that is read; the changes so far; the whole run |
+//! | `budget` | how much a run may do |
 //! | `effects`, `reply`, `hash` | the results, in the forms that the log and the keystore hold |
 
 mod body;
+mod budget;
 pub mod commands;
 mod condition;
 mod draft;
@@ -42,12 +44,16 @@ use crate::limits::{MAX_COMMANDS, MAX_WORDS, max_transaction_bytes};
 use commands::{Access, Spec};
 
 pub use body::{Builder, Commands, Parts, Shape, Words, put_single};
+pub use budget::{BYTES_PER_ITEM, Budget};
 pub use condition::{Condition, Test};
 pub use draft::{Draft, Item};
 pub use effects::{Edit, Effect, Effects, Put};
 pub use reply::Reply;
 pub use run::{Done, OUT_OF_MEMORY, REPLY_TOO_LARGE};
 pub use source::{Aborted, Call, Facts, HistorySummary, Interpreter, Script, Size, Source, Stored};
+
+/// See [`Transaction::is_large`].
+const LARGE_BYTES: usize = 32 * 1024;
 
 /// A transaction, on its way from a client to the server that runs it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -195,6 +201,12 @@ impl Transaction {
         let parts = self.parts();
         let words = parts.commands().next().filter(|_| parts.shape == Shape::Single)?;
         { words }.next()?.eq_ignore_ascii_case(name.as_bytes()).then_some(words)
+    }
+
+    /// Whether even a pass over its keys could hold up a server's loop.
+    #[inline]
+    pub fn is_large(&self) -> bool {
+        self.body.len() > LARGE_BYTES
     }
 
     /// Whether it is a single `KEYS`, which a server answers in many small steps.

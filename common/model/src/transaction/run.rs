@@ -3,13 +3,13 @@
 use bytes::Bytes;
 
 use super::Transaction;
-use super::body::{Commands, Shape};
+use super::body::{Parts, Shape};
+use super::budget::{BYTES_PER_ITEM, Budget};
 use super::commands;
 use super::draft::Draft;
 use super::effects::Effects;
 use super::reply::Reply;
 use super::source::{Aborted, Interpreter, Source};
-use crate::limits::{MAX_FORWARDED_REPLY_BYTES, max_transaction_bytes};
 
 /// The reply to a transaction for whose effects the memory limit has no room.
 pub const OUT_OF_MEMORY: Reply =
@@ -34,6 +34,8 @@ pub struct Done {
     pub hits: u64,
     /// The commands took about as long as copying so many bytes.
     pub work_bytes: usize,
+    /// Whether it has exceeded its budget. The reply then says so, and it has no effects.
+    pub is_unfinished: bool,
     flushes: u32,
     changes: Vec<u8>,
 }
@@ -44,6 +46,11 @@ impl Done {
         (self.reply, self.flushes, self.changes) = (error, 0, Vec::new());
     }
 
+    /// Whether it has changed anything.
+    pub fn has_effects(&self) -> bool {
+        self.flushes != 0 || !self.changes.is_empty()
+    }
+
     /// The effects, with the reply in its binary form.
     pub fn effects<'a>(&'a self, guard: Option<u64>, reply: &'a [u8]) -> Effects<'a> {
         Effects { guard, flushes: self.flushes, reply, changes: &self.changes }
@@ -52,49 +59,71 @@ impl Done {
 
 impl Transaction {
     /// Runs it. Nothing changes in `source`. A transaction that exceeds a limit has no effects.
-    pub fn run(&self, source: &dyn Source, interpreter: &mut dyn Interpreter) -> Done {
+    pub fn run(
+        &self,
+        source: &dyn Source,
+        interpreter: &mut dyn Interpreter,
+        budget: Budget,
+    ) -> Done {
         let parts = self.parts();
-        let mut draft = Draft::new(source, &self.scope, self.max_value_bytes);
+        let mut draft = Draft::new(source, &self.scope, self.max_value_bytes, budget);
         draft.select(parts.db);
-        let holds = parts.conditions().all(|condition| condition.holds(source));
-        let commands = if holds { parts.then } else { parts.otherwise };
-        let result = self.run_commands((commands, parts.shape), holds, &mut draft, interpreter);
+        let result = self.run_commands(&parts, source, &mut draft, interpreter);
         let ((keys_read, hits), work_bytes) = (draft.reads, draft.work_bytes());
         let (flushes, changes) = (0, Vec::new());
-        let mut done = Done { reply: Reply::Nil, keys_read, hits, work_bytes, flushes, changes };
-        match result {
-            Err(Aborted(error)) => done.reply = error,
-            Ok(reply) if !self.needs.entry => done.reply = reply,
-            Ok(reply) => {
-                done.flushes = draft.encode(self.needs.state, &mut done.changes);
-                done.reply = reply;
-                let bytes = done.changes.len() + done.reply.bytes();
-                if bytes > max_transaction_bytes(self.max_value_bytes) && !done.changes.is_empty() {
-                    done.abort(TOO_MANY_CHANGES);
-                }
+        let is_unfinished = result.is_err();
+        let reply = result.unwrap_or_else(|Aborted(error)| error);
+        let is_undone = is_unfinished || (parts.shape == Shape::Branch && reply.is_error());
+        let mut done = Done { reply, keys_read, hits, work_bytes, is_unfinished, flushes, changes };
+        if self.needs.entry && !is_undone {
+            done.flushes = draft.encode(self.needs.state, &mut done.changes);
+            if done.changes.len() + done.reply.bytes() > budget.effects_bytes {
+                done.abort(if done.has_effects() { TOO_MANY_CHANGES } else { REPLY_TOO_LARGE });
+                done.is_unfinished = true;
             }
         }
         done
     }
 
+    /// Charges the words and conditions in advance, so that no command has to stop among its
+    /// arguments.
+    #[cold]
+    fn charge_request(&self, parts: &Parts<'_>, draft: &mut Draft<'_>) -> Result<(), Aborted> {
+        draft.charge(self.body.len());
+        draft.within_limits()?;
+        let counts = parts.commands().map(|words| words.len());
+        counts.chain(parts.conditions().map(|_| 2)).try_for_each(|words| {
+            draft.charge(words * BYTES_PER_ITEM / 2);
+            draft.within_limits()
+        })
+    }
+
     fn run_commands(
         &self,
-        (commands, shape): (Commands<'_>, Shape),
-        holds: bool,
+        parts: &Parts<'_>,
+        source: &dyn Source,
         draft: &mut Draft<'_>,
         interpreter: &mut dyn Interpreter,
     ) -> Result<Reply, Aborted> {
+        if self.is_large() {
+            self.charge_request(parts, draft)?;
+        }
+        let shape = parts.shape;
+        let holds = parts.conditions().all(|condition| condition.holds(source));
         let (mut replies, mut bytes, mut words) = (Vec::new(), 0, Vec::<Bytes>::new());
-        for command in commands {
+        for command in if holds { parts.then } else { parts.otherwise } {
             words.clear();
             words.extend(command.map(|word| self.body.slice_ref(word)));
             let reply = commands::execute(draft, interpreter, &words)?;
             draft.within_limits()?;
             bytes += reply.bytes();
             match shape {
-                _ if bytes > MAX_FORWARDED_REPLY_BYTES => return Err(Aborted(REPLY_TOO_LARGE)),
+                _ if bytes > draft.budget().reply_bytes => return Err(Aborted(REPLY_TOO_LARGE)),
+                _ if self.needs.interpreter && interpreter.has_exceeded() => {
+                    return Err(Aborted(reply));
+                }
                 Shape::Single => return Ok(reply),
-                Shape::Branch if reply.is_error() => return Err(Aborted(reply)),
+                Shape::Branch if reply.is_error() => return Ok(reply),
                 Shape::Exec | Shape::Branch => replies.push(reply),
             }
         }

@@ -56,6 +56,11 @@ pub trait Source {
     /// What `INFO` and its like tell.
     fn facts(&self) -> Facts;
 
+    /// The size of the history.
+    fn history_bytes(&self) -> usize {
+        0
+    }
+
     /// The events of a prefix that the history has. It examines all events.
     fn history(&self, _db: u8, _prefix: &[u8]) -> HistorySummary {
         HistorySummary::default()
@@ -147,4 +152,9 @@ pub trait Interpreter {
     /// # Errors
     /// The script has exceeded a limit, or `call` has. The script cannot catch that.
     fn run(&mut self, script: Script<'_>, call: &mut Call<'_>) -> Result<Reply, Aborted>;
+
+    /// Whether a script of the current transaction has exceeded a limit, also while it was compiled.
+    fn has_exceeded(&self) -> bool {
+        false
+    }
 }

@@ -95,7 +95,7 @@ fn a_transaction_over_a_limit_is_refused() {
     assert!(many(MAX_COMMANDS, &[b"ping"]) && !many(MAX_COMMANDS + 1, &[b"ping"]));
     assert!(many(MAX_WORDS / 20, &[&b"del"[..]; 20]) && !many(MAX_WORDS / 20, &[&b"del"[..]; 21]));
     let set: [&[u8]; 3] = [b"set", b"k", &vec![0; DEFAULT_MAX_VALUE_BYTES]];
-    assert!(many(3, &set) && !many(4, &set));
+    assert!(many(64, &set) && !many(65, &set));
 }
 
 #[test]

@@ -21,8 +21,9 @@ use crate::limits::Limit;
 use crate::meter::Meter;
 use crate::native::Library;
 
-/// Most entries that one `table.insert` or `table.remove` may move. That takes some milliseconds.
-const MAX_MOVES: f64 = 250_000.0;
+/// The memory of an entry in an array. Only a table with holes is longer than its memory allows, and
+/// `table.insert` would take minutes for it.
+const ENTRY_BYTES: usize = 16;
 
 /// What the libraries remember during one run. One thread uses it at a time.
 #[derive(Default)]
@@ -66,7 +67,9 @@ pub(crate) fn add(lua: &Lua, meter: &Arc<Meter>, state: &Arc<RunState>) -> Resul
     strings::add(&library("string")?, &library("table")?, &helpers)?;
     structs::add(&library("struct")?)?;
     helpers.add("spend_moves", |native| match native.number(1)? {
-        moves if moves > MAX_MOVES => Err(native.meter.abort(Limit::Time)),
+        moves if moves as usize > native.meter.limits.memory_bytes / ENTRY_BYTES => {
+            Err(native.meter.abort(Limit::Time))
+        }
         moves => native.spend(moves as usize / 4),
     })?;
     Ok(helpers.table)

@@ -2,9 +2,9 @@
 
 use model::transaction::{Interpreter, Reply};
 
-use super::{check, run, run_within, scripts, sha, show};
+use super::{LIMITS, check, run, run_within, scripts, sha, show};
 use crate::Scripts;
-use crate::limits::{MAX_CACHE_BYTES, MAX_SOURCE_BYTES, MAX_TIME};
+use crate::limits::{Limits, MAX_CACHE_BYTES};
 
 /// A table of 30 entries whose length is half a billion.
 const SPARSE: &str = "local t = {[2^29]=1, [2^28]=1, [2^27]=1, [2^26]=1, [2^25]=1, [2^24]=1, \
@@ -72,7 +72,7 @@ fn assert_aborted(scripts: &mut Scripts, source: &str, limit: &str) {
 fn endless_scripts_are_aborted() {
     let mut scripts = scripts();
     for source in ENDLESS {
-        assert_aborted(&mut scripts, source, "time limit of 50 ms");
+        assert_aborted(&mut scripts, source, "time limit of 50ms");
     }
     for call in ["insert(t, 1, 1)", "remove(t, 1)", "foreachi(t, math.randomseed)"] {
         assert_aborted(&mut scripts, &format!("{SPARSE} table.{call}"), "time limit");
@@ -82,20 +82,20 @@ fn endless_scripts_are_aborted() {
 
 #[test]
 fn the_clock_aborts_scripts_too() {
-    let mut scripts = Scripts::default();
+    let mut scripts = Scripts::new(LIMITS);
     for source in [ENDLESS[0], ENDLESS[3], ENDLESS[10]].iter().chain(SLOW) {
         let error = run_within(&mut scripts, source.as_bytes(), &[]).unwrap_err().0;
         assert!(show(&error).contains("time limit"), "{error:?}");
-        assert!(scripts.take_time() >= MAX_TIME);
+        assert!(scripts.take_time() >= LIMITS.time);
     }
 }
 
 #[test]
 fn time_without_the_processor_does_not_count() {
-    let (mut scripts, source) = (Scripts::default(), b"redis.call('a') redis.call('b') return 1");
+    let (mut scripts, source) = (Scripts::new(LIMITS), b"redis.call('a') redis.call('b') return 1");
     let script = model::transaction::Script { sha: "", source, keys: &[], arguments: &[] };
     let mut stall = |_: &[bytes::Bytes]| {
-        std::thread::sleep(MAX_TIME);
+        std::thread::sleep(LIMITS.time);
         Ok(Reply::OK)
     };
     assert_eq!(scripts.run(script, &mut stall), Ok(Reply::Integer(1)));
@@ -107,7 +107,7 @@ fn the_scripts_of_a_transaction_share_its_time() {
     let runs = (0..100).take_while(|_| run_within(&mut scripts, source, &[]).is_ok()).count();
     assert_eq!(runs, 6);
     assert!(scripts.compile("other", b"return 1").is_err());
-    assert_eq!(scripts.take_time(), MAX_TIME);
+    assert_eq!(scripts.take_time(), LIMITS.time);
     assert_eq!(run_within(&mut scripts, source, &[]), Ok(Reply::Integer(1)));
 }
 
@@ -117,12 +117,23 @@ fn greedy_scripts_are_aborted() {
     for source in GREEDY {
         assert_aborted(&mut scripts, source, "memory limit of 32 MiB");
     }
-    // It would make a string of 10 MB between two checks.
+    // It makes a string of 10 MB between two checks.
     let sudden = format!("local s = ('x'):rep(5e4) return #(s{})", " .. s".repeat(190));
-    assert_aborted(&mut scripts, &sudden, "grew too fast");
+    assert_eq!(run(&mut scripts, &sudden), "9550000");
     assert_aborted(&mut scripts, "local t = {} t[1] = t return t", "64 nested tables");
     let wide = "local s, t = ('x'):rep(1e6), {} for i = 1, 1e3 do t[i] = s end return t";
     assert_aborted(&mut scripts, wide, "the reply is too large");
+}
+
+/// Resizing a table is one instruction, and quadratic if its keys collide.
+#[test]
+fn a_turn_has_no_room_for_a_table_or_string_that_could_stall_it() {
+    let mut scripts = Scripts::new(Limits { time: LIMITS.time, ..Limits::TURN });
+    scripts.ignore_the_clock();
+    let table = "local t = {} for i = 1, 8193 do t[i + 0.5] = 1 end";
+    for source in SLOW.iter().chain(GREEDY).chain([&table]) {
+        assert_aborted(&mut scripts, source, "memory limit");
+    }
 }
 
 #[test]
@@ -150,12 +161,12 @@ fn a_script_cannot_catch_the_abort_of_a_command() {
 #[test]
 fn sources_that_compile_slowly_are_refused() {
     let mut scripts = scripts();
-    assert_aborted(&mut scripts, &" ".repeat(MAX_SOURCE_BYTES + 1), "size limit of 64 KiB");
+    assert_aborted(&mut scripts, &" ".repeat(LIMITS.source_bytes + 1), "size limit of 64 KiB");
     assert_aborted(&mut scripts, &format!("return a{}", " or a".repeat(2100)), "branches");
     let scopes = format!("function f(a{})", ",a".repeat(190)).repeat(60);
     assert_aborted(&mut scripts, &format!("{scopes} return b{}", "+b".repeat(9000)), "variables");
     let line = "if ARGV[1] == 'b' and KEYS[1] then local a = redis.call('get', KEYS[1], 1) end\n";
-    assert_eq!(run(&mut scripts, &line.repeat(MAX_SOURCE_BYTES / line.len())), "nil");
+    assert_eq!(run(&mut scripts, &line.repeat(LIMITS.source_bytes / line.len())), "nil");
     assert!(run(&mut scripts, &"(".repeat(10_000)).contains("too many syntax levels"));
 }
 

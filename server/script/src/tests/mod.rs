@@ -9,10 +9,19 @@ use model::transaction::{Aborted, Interpreter, Reply, Script};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::Scripts;
+use crate::limits::Limits;
+
+/// Large enough for every case, and quick to reach.
+const LIMITS: Limits = Limits {
+    time: std::time::Duration::from_millis(50),
+    memory_bytes: 32 << 20,
+    reply_bytes: 15 << 20,
+    ..Limits::TURN
+};
 
 /// Counts steps, so that no result depends on the speed of the machine.
 fn scripts() -> Scripts {
-    let mut scripts = Scripts::default();
+    let mut scripts = Scripts::new(LIMITS);
     scripts.ignore_the_clock();
     scripts
 }

@@ -62,7 +62,7 @@ impl Driver {
         let Transactions { lookahead, scripts, pacing, .. } = transactions;
         let facts = &|| facts(node, keystore, telemetry, clock.wall_ms());
         let view = View { keystore, lookahead: looks_ahead.then_some(lookahead), now, facts };
-        let done = transaction.run(&view, scripts);
+        let done = transaction.run(&view, scripts, model::transaction::Budget::TURN);
         let script_time = transaction.needs().interpreter.then(|| scripts.take_time());
         pacing.charge(done.work_bytes, script_time);
         telemetry.counts.add_get(done.keys_read, done.hits);

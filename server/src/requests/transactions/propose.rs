@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use common::cluster::forward::Ended;
 use common::telemetry::counts::Counted;
-use model::limits::{MAX_DRAFT_BYTES, REPLY_PART_BYTES};
+use model::limits::REPLY_PART_BYTES;
 use model::operation::Stamp;
 use model::refusal::Refusal;
 use model::request::Request;
@@ -27,7 +27,7 @@ use crate::requests::{Driver, Now};
 const LAST_MOMENT: Duration = Duration::from_millis(300);
 
 /// Transactions wait while the lookahead has more memory.
-const MOST_LOOKAHEAD_BYTES: u64 = MAX_DRAFT_BYTES as u64;
+const MOST_LOOKAHEAD_BYTES: u64 = 64 * 1024 * 1024;
 
 impl Job {
     /// The remaining transactions that need an entry, with their positions.

@@ -6,7 +6,7 @@ use super::arguments::{is, number};
 use super::errors::{SYNTAX_ERROR, within_limits};
 use super::hashes::Hash;
 use super::{Answer, glob};
-use crate::limits::{MAX_FORWARDED_REPLY_BYTES, MAX_WORK_BYTES, REPLY_PART_BYTES};
+use crate::limits::{MAX_READ_REPLY_BYTES, REPLY_PART_BYTES};
 use crate::transaction::REPLY_TOO_LARGE;
 use crate::transaction::draft::Draft;
 use crate::transaction::reply::Reply;
@@ -17,7 +17,10 @@ const LEAST_EXAMINED: usize = 1000;
 const MOST_EXAMINED: usize = 20_000;
 
 /// A `SCAN` also ends after this much work, so that a costly pattern does not abort it.
-const MAX_SCAN_WORK_BYTES: usize = MAX_WORK_BYTES / 8;
+const MAX_SCAN_WORK_BYTES: usize = 16 * 1024 * 1024;
+
+/// Most steps of matching one field. Nothing can interrupt that.
+const MAX_MATCH_STEPS: usize = 32 * 1024 * 1024;
 
 struct Options<'a> {
     pattern: &'a [u8],
@@ -67,9 +70,10 @@ impl Found {
         options: &Options<'_>,
     ) -> Result<u64, Reply> {
         let mut work_bytes = 0;
+        let most_bytes = draft.budget().work_bytes;
         let (next, examined) = draft.scan(cursor, &mut |key, item_type| {
             // With more work, the transaction is aborted anyway.
-            if work_bytes <= MAX_WORK_BYTES
+            if work_bytes <= most_bytes
                 && options.type_name.is_none_or(|name| is(name, item_type.name()))
                 && glob::matches_counting(options.pattern, key, &mut work_bytes)
             {
@@ -99,14 +103,13 @@ pub(super) fn scan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     }
 }
 
-/// This rule serves `MULTI` and scripts. A server answers a single `KEYS` in many small steps.
 pub(super) fn keys(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     glob::check(&words[1])?;
     let options = Options { pattern: &words[1], ..Options::DEFAULT };
     let (mut cursor, mut found) = (0, Found::default());
     loop {
         cursor = found.add_part(draft, cursor, &options)?;
-        if found.bytes > MAX_FORWARDED_REPLY_BYTES {
+        if found.bytes > MAX_READ_REPLY_BYTES {
             return Err(REPLY_TOO_LARGE);
         } else if cursor == 0 {
             return Ok(Reply::Array(found.keys));
@@ -124,7 +127,7 @@ pub(super) fn hscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (options, mut parts) = (Options::parse(&words[3..], true)?, Vec::new());
     for (field, value) in hash.fields() {
         // A field can be much longer than a key, so even one match may be too much.
-        if field.len().saturating_mul(options.pattern.len()) > MAX_WORK_BYTES / 4 {
+        if field.len().saturating_mul(options.pattern.len()) > MAX_MATCH_STEPS {
             return Err(Reply::fixed_error("ERR the pattern is too long for a field of this hash"));
         }
         let mut work_bytes = 16;

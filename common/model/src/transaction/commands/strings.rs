@@ -7,7 +7,7 @@ use super::Answer;
 use super::arguments::{is, number};
 use super::errors::{SYNTAX_ERROR, WRONG_TYPE, within_limits, wrong_arity};
 use super::expiry::{self, Unit};
-use crate::limits::MAX_FORWARDED_REPLY_BYTES;
+use crate::limits::MAX_READ_REPLY_BYTES;
 use crate::operation::ItemType;
 use crate::transaction::REPLY_TOO_LARGE;
 use crate::transaction::draft::{Draft, Item};
@@ -22,7 +22,7 @@ pub(super) fn mget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     for key in &words[1..] {
         let value = value_or_nil(draft.read(key).filter(|it| it.item_type == ItemType::String));
         bytes += value.bytes();
-        if bytes > MAX_FORWARDED_REPLY_BYTES {
+        if bytes > MAX_READ_REPLY_BYTES {
             return Err(REPLY_TOO_LARGE);
         }
         within_limits(draft)?;

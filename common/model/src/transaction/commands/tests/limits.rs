@@ -2,7 +2,7 @@
 
 use super::super::glob;
 use super::*;
-use crate::limits::{MAX_LONG_KEY_BYTES, MAX_WORK_BYTES};
+use crate::limits::MAX_LONG_KEY_BYTES;
 
 const TOO_MUCH_WORK: &str = "ERR the transaction or script reads or writes too much";
 
@@ -75,7 +75,7 @@ fn no_pattern_takes_long() {
     let (text, mut work_bytes) = ("a".repeat(MAX_LONG_KEY_BYTES), 0);
     let stars = "*a".repeat(500) + "b";
     assert!(!glob::matches_counting(stars.as_bytes(), text.as_bytes(), &mut work_bytes));
-    assert!(work_bytes < MAX_WORK_BYTES / 1000, "{work_bytes}");
+    assert!(work_bytes < BUDGET.work_bytes / 1000, "{work_bytes}");
 
     let (mut store, worst) = (Store::new(), format!("*[{}]b", "a".repeat(1000)));
     store.ask(&repeated("mset", 20, |n| format!("{n:02}{} v", &text[2..])));

@@ -13,11 +13,19 @@ use std::collections::BTreeMap;
 use crate::limits::DEFAULT_MAX_VALUE_BYTES;
 use crate::operation::{ItemType, Stamp};
 use crate::transaction::{
-    Aborted, Builder, Call, Done, Edit, Facts, Interpreter, Reply, ReplyForm, Scope, Script, Shape,
-    Size, Source, Stored, Transaction,
+    Aborted, Budget, Builder, Call, Done, Edit, Facts, Interpreter, Reply, ReplyForm, Scope,
+    Script, Shape, Size, Source, Stored, Transaction,
 };
 
 const NOW_MS: u64 = 1_800_000_000_000;
+
+/// Quick to reach.
+const BUDGET: Budget = Budget {
+    work_bytes: 128 << 20,
+    draft_bytes: 64 << 20,
+    reply_bytes: 15 << 20,
+    effects_bytes: 4 << 20,
+};
 
 /// A keystore, with the client that uses it.
 #[derive(Clone)]
@@ -54,7 +62,7 @@ impl Store {
     }
 
     fn run(&mut self, transaction: &Transaction) -> Done {
-        let done = transaction.run(self, &mut Lines);
+        let done = transaction.run(self, &mut Lines, BUDGET);
         let (effects, last_token) = (done.effects(None, &[]), self.cas_counter);
         effects.flushed().for_each(|db| self.items.retain(|(of, _), _| *of != db));
         for effect in effects.iter() {
