@@ -21,6 +21,8 @@ pub const EVICT: &str = "evict";
 pub const MAX_ITEM_SIZE: &str = "max-item-size";
 /// The size of the history for watches in bytes; 0 for none.
 pub const HISTORY_SIZE: &str = "history-size";
+/// The processor time in milliseconds for the scripts of one transaction.
+pub const SCRIPT_TIME: &str = "script-time";
 /// `index` or `lease`.
 pub const READS: &str = "reads";
 /// The silence in milliseconds after which a voter is removed; 0 for never.
@@ -59,13 +61,14 @@ const fn setting(name: &'static str, default: &'static str, unit: Unit) -> Setti
 }
 
 /// All settings, in the order in which they are shown.
-pub const ALL: [Setting; 13] = [
+pub const ALL: [Setting; 14] = [
     setting(AUTH_FILE, "", Unit::Users),
     setting(REQUIRE_TLS, "false", Unit::Text),
     setting(MEMORY_LIMIT, "0", Unit::Bytes),
     setting(EVICT, "none", Unit::Text),
     setting(MAX_ITEM_SIZE, "1048576", Unit::Bytes),
     setting(HISTORY_SIZE, "33554432", Unit::Bytes),
+    setting(SCRIPT_TIME, "5000", Unit::Milliseconds),
     setting(READS, "index", Unit::Text),
     setting(DEAD_AFTER, "30000", Unit::Milliseconds),
     setting(BACKUP_TO, "", Unit::Text),

@@ -9,9 +9,10 @@ use common::cluster::control::Order;
 use common::cluster::status::Status;
 use common::port::copy_of_users;
 use common::telemetry::audit;
+use model::limits::MAX_SCRIPT_TIME;
 use model::settings::{
-    ALL, AUTH_FILE, BACKUP_TO, Change, ClusterSettings, Conflict, REQUIRE_TLS, RequiredTls, Shown,
-    Source, TOO_MANY_USERS, USER, VOTERS,
+    ALL, AUTH_FILE, BACKUP_TO, Change, ClusterSettings, Conflict, REQUIRE_TLS, RequiredTls,
+    SCRIPT_TIME, Shown, Source, TOO_MANY_USERS, USER, VOTERS,
 };
 use serde_json::json;
 
@@ -84,6 +85,12 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
             }
         }
         REQUIRE_TLS => Ok(value.parse::<RequiredTls>().map_err(|why| wrong(&why))?.to_string()),
+        SCRIPT_TIME => match common::input::duration(value).map_err(|why| wrong(&why))? {
+            time if time.as_millis() >= 10 && time <= MAX_SCRIPT_TIME => {
+                Ok(time.as_millis().to_string())
+            }
+            _ => Err(wrong("write a time from 10ms to 60s")),
+        },
         VOTERS => match value.trim().parse::<u8>() {
             Ok(count @ 1..=64) => Ok(count.to_string()),
             _ => Err(wrong("write a number from 1 to 64")),

@@ -47,7 +47,7 @@ fn stored(matches: &ArgMatches, option: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use model::settings::{BACKUP_TO, EVICT, KEEP_LOG, MEMORY_LIMIT, VOTERS};
+    use model::settings::{BACKUP_TO, EVICT, KEEP_LOG, MEMORY_LIMIT, SCRIPT_TIME, VOTERS};
     use server::config::BackupPlan;
 
     use super::*;
@@ -55,9 +55,9 @@ mod tests {
     #[test]
     fn the_defaults_of_settings_are_those_of_the_options() {
         let defaults = RawOptions::default().matches::<ServerOptions>().unwrap();
-        for it in
-            ALL.iter().filter(|it| ![AUTH_FILE, BACKUP_TO, REQUIRE_TLS, VOTERS].contains(&it.name))
-        {
+        for it in ALL.iter().filter(|it| {
+            ![AUTH_FILE, BACKUP_TO, REQUIRE_TLS, SCRIPT_TIME, VOTERS].contains(&it.name)
+        }) {
             let default = stored(&defaults, &it.name.replace('-', "_"));
             assert_eq!(default.as_deref(), Some(it.default), "{}", it.name);
         }
