@@ -206,7 +206,7 @@ impl Member {
                 return super::network::operators::answer(&link, outcome);
             }
             Arrival::BackupAsked(asker) => return self.confirm_backup(now, asker),
-            Arrival::BackupConfirmed(asker, Ok(())) => return self.back_up(asker),
+            Arrival::BackupConfirmed(asker, Ok(())) => return self.back_up(now, asker),
             Arrival::BackupConfirmed(asker, Err(why)) => return self.refuse_backup(&asker, &why),
         };
         replica.handle_input(now, input, devices);

@@ -15,7 +15,8 @@
 //! clock      34
 //! evict      35 up_to:u64 key, at least one; in format 3 also those of other databases
 //! configure  36 a `settings::Change` as JSON
-//! effects    37 those of a transaction, as in common/model/src/transaction; only in format 3
+//! effects    37 those of a transaction, as in common/model/src/transaction; from format 3 on
+//! part       38 number:u32 is_last:u8 effects: see `keystore/series.rs`; from format 4 on
 //! format 0   48 operation
 //! ```
 //!
@@ -26,7 +27,7 @@ use bytes::{Buf, BufMut, Bytes};
 use model::operation::{Operation, OperationError, Stamp, check_any_packed, put_fields};
 use model::settings::Change;
 use model::transaction::Effects;
-use model::version::{NEWEST, TRANSACTIONS, rehearses};
+use model::version::{LONG_WORK, NEWEST, TRANSACTIONS, rehearses};
 
 /// One decoded command; borrows from the entry's payload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,6 +65,8 @@ pub enum Action<'a> {
     Format0(Operation<&'a [u8]>),
     /// What a client's transaction has done, and its reply.
     Effects(Effects<'a>),
+    /// A part of effects that are too large for one entry.
+    Part(Part<'a>),
     /// Each replica notes the digest of its keystore at this entry. Changes nothing.
     Check {
         /// The version of the digest's computation. A replica with another version takes no part.
@@ -92,6 +95,41 @@ pub enum Action<'a> {
     },
 }
 
+/// One entry of a series.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Part<'a> {
+    /// The number of the parts before it.
+    pub number: u32,
+    /// Whether it ends the series. Only the id, the guard and the flushes of that part count.
+    pub is_last: bool,
+    /// Its effects, encoded. They have some of the changes, and a piece of the reply.
+    encoded: &'a [u8],
+}
+
+impl<'a> Part<'a> {
+    /// `None` if these bytes are no [effects](Effects::encode).
+    pub fn new(number: u32, is_last: bool, encoded: &'a [u8]) -> Option<Self> {
+        Effects::decode(encoded).map(|_| Part { number, is_last, encoded })
+    }
+
+    /// Its share of the effects.
+    pub fn effects(&self) -> Effects<'a> {
+        Effects::decode(self.encoded).expect("they were checked")
+    }
+
+    /// The binary form of these.
+    pub fn encoded(&self) -> &'a [u8] {
+        self.encoded
+    }
+
+    #[cold]
+    fn decode(mut bytes: &'a [u8]) -> Option<Self> {
+        let number = bytes.try_get_u32_le().ok()?;
+        let is_last = bytes.try_get_u8().ok().filter(|flag| *flag <= 1)? == 1;
+        Part::new(number, is_last, bytes)
+    }
+}
+
 const NAMED: u8 = 1;
 const FORMAT_2: u8 = 2;
 const OFFSET: u8 = 4;
@@ -104,6 +142,7 @@ const CLOCK: u8 = 34;
 const EVICT: u8 = 35;
 const CONFIGURE: u8 = 36;
 const EFFECTS: u8 = 37;
+const PART: u8 = 38;
 const FORMAT_0: u8 = 48;
 
 /// The bit that marks the stamps of the version that a rehearsal adds.
@@ -207,6 +246,12 @@ impl<'a> Command<'a> {
                 out.put_u8(EFFECTS);
                 effects.encode(out);
             }
+            Action::Part(Part { number, is_last, encoded }) => {
+                out.put_u8(PART);
+                out.put_u32_le(number);
+                out.put_u8(is_last.into());
+                out.put_slice(encoded);
+            }
             Action::Check { algorithm } => {
                 out.put_u8(CHECK);
                 out.put_u8(algorithm);
@@ -260,6 +305,9 @@ impl<'a> Command<'a> {
             [CONFIGURE, change @ ..] => change_of(change).map(|_| Action::Configure { change })?,
             [EFFECTS, effects @ ..] if stamp.version >= TRANSACTIONS => {
                 Action::Effects(Effects::decode(effects).ok_or(CommandError::Effects)?)
+            }
+            [PART, part @ ..] if stamp.version >= LONG_WORK => {
+                Action::Part(Part::decode(part).ok_or(CommandError::Effects)?)
             }
             [FORMAT_0, operation @ ..] => Action::Format0(Operation::decode(operation)?),
             operation => Action::Write(Operation::decode(operation)?),

@@ -195,7 +195,7 @@ fn is_durable(driver: &Driver, meta: &SnapshotMeta) -> bool {
 /// checkpoint now.
 fn freeze(driver: &Driver) -> Option<(Frozen, SnapshotMeta)> {
     let index = driver.keystore().applied();
-    if index == 0 {
+    if index == 0 || driver.keystore().is_half_applied() {
         return None;
     }
     let meta = driver.node().snapshot_meta(index)?;

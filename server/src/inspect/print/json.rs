@@ -176,6 +176,7 @@ pub(super) fn log_line(
                 Action::Check { .. }
                     | Action::Verdict { .. }
                     | Action::Clock
+                    | Action::Part(_)
                     | Action::Configure { .. }
                     | Action::Write(Operation::OpenSession(_))
             ) || matches!(&command.action, Action::Effects(effects) if changes_nothing(effects));
@@ -209,6 +210,7 @@ fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
             changes: Some(effects.iter().map(|it| change_line(command.stamp(), it)).collect()),
             ..line
         },
+        Action::Part(_) => Line { op: Some("part"), ..line },
         Action::Clock => Line { op: Some("clock"), ..line },
         Action::Configure { change } => {
             let change = change_of(change).map(|change| change.in_words()).ok();

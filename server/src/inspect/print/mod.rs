@@ -9,6 +9,7 @@
 //! added, and none may change.
 
 mod json;
+mod series;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -145,6 +146,8 @@ fn print_entries(
     let to = options.to.unwrap_or(Index::MAX).min(commit);
     let mut line = Vec::new();
     each(reader, *next, to, |entry| -> Result<(), PrintError> {
+        let joined = series::joined(reader, entry)?;
+        let entry = joined.as_ref().unwrap_or(entry);
         *next = entry.index + 1;
         line.clear();
         match options.json {

@@ -49,6 +49,9 @@ fn command_lines(
         Action::Verdict { index: check, digest } if all => {
             writeln!(out, "{index} (integrity verdict {digest:016x} at {check})")?;
         }
+        Action::Part(part) if all => {
+            writeln!(out, "{index} (part {} of a transaction)", part.number)?;
+        }
         Action::Clock if all => writeln!(out, "{index} (clock)")?,
         Action::Configure { change } if all => {
             let change = change_of(change).map(|change| change.in_words());
@@ -57,6 +60,7 @@ fn command_lines(
         Action::Check { .. }
         | Action::Verdict { .. }
         | Action::Clock
+        | Action::Part(_)
         | Action::Configure { .. } => {}
         Action::Evict { keys, .. } => {
             write!(out, "{index} (evict")?;

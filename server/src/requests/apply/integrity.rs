@@ -200,7 +200,11 @@ impl Integrity {
                 self.verdict = Some(verdict);
                 self.judge(verdict);
             }
-            Action::Write(_) | Action::Format0(_) | Action::Effects(_) | Action::Evict { .. } => {
+            Action::Write(_)
+            | Action::Format0(_)
+            | Action::Effects(_)
+            | Action::Part(_)
+            | Action::Evict { .. } => {
                 self.commands += 1;
             }
         }

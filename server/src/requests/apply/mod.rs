@@ -183,7 +183,11 @@ impl Driver {
                 return job.leave_rest();
             }
             Applied::NoSession => job.answer_without_session(),
-            Applied::Noted | Applied::Evicted(_) | Applied::Forgotten | Applied::Outdated => {
+            Applied::Noted
+            | Applied::Evicted(_)
+            | Applied::Forgotten
+            | Applied::Outdated
+            | Applied::Unfinished => {
                 job.answer_refused(Refusal::OutcomeUnknown);
                 job.applied();
             }

@@ -31,7 +31,7 @@ impl Job {
     }
 
     fn reads_any_key(&self) -> bool {
-        self.transactions().any(|transaction| transaction.needs().any_key)
+        self.transactions().any(|transaction| transaction.needs().any_key || transaction.is_large())
     }
 
     /// The keys that its reads name, each with its database.
@@ -119,6 +119,7 @@ impl Driver {
             Action::Effects(effects) => {
                 effects.flushes != 0 || effects.iter().any(|effect| matters(effect.db, effect.key))
             }
+            Action::Part(_) => true,
             _ => false,
         };
         if self.reads_what_ends(&job, promised_ms, time_ms) || self.unapplied().any(may_prolong) {

@@ -127,10 +127,13 @@ impl Member {
         }
     }
 
-    pub(crate) fn back_up(&self, asker: Asker) {
+    pub(crate) fn back_up(&mut self, now: Now, asker: Asker) {
         let driver = self.replica.driver();
         if driver.awaits_state() {
             return self.refuse_backup(&asker, "it is taking over a snapshot");
+        }
+        if driver.keystore().is_half_applied() {
+            return self.confirm_backup(now, asker);
         }
         let frozen = driver.keystore().freeze();
         let Some(meta) = driver.node().snapshot_meta(frozen.applied()) else {

@@ -20,7 +20,7 @@ use model::transaction::{Edit, Effect, Effects, Put, Reply};
 use model::version::TRANSACTIONS;
 
 use super::{Applied, Keystore, hash};
-use crate::command::Command;
+use crate::command::{Command, RequestId};
 
 /// The hash of the skipped entries, after the write of the entry at `index` was skipped, too.
 pub(super) fn skips_with(skips: u64, index: u64, command: &Command<'_>) -> u64 {
@@ -46,28 +46,53 @@ impl Keystore {
         effects: &Effects<'_>,
         hash: u64,
     ) -> Applied {
-        if let Some(skipped) = self.skip(command) {
-            return skipped;
+        if let Some(not_applied) = self.begin_effects(command, effects) {
+            return not_applied;
         }
-        if effects.guard.is_some_and(|guard| guard != self.position.skips) {
-            return Applied::Outdated;
-        }
-        effects.flushed().for_each(|db| self.flush(db));
         let (cas_counter, mut first_hash) = (self.position.cas_counter, Some(hash));
         for effect in effects.iter() {
             let hash =
                 first_hash.take().unwrap_or_else(|| self.table.hash_in(effect.db, effect.key));
             self.apply_effect(effect, hash, cas_counter);
         }
-        let is_ok = effects.reply == Reply::ENCODED_OK;
-        let (outcome, body) = if is_ok { (OK, &[][..]) } else { (Outcome::Replied, effects.reply) };
-        if let Some(id) = command.id {
+        self.end_effects(command.id, effects.reply)
+    }
+
+    /// Applies the flushes of effects that count. Otherwise returns the result of their entry.
+    #[inline]
+    pub(super) fn begin_effects(
+        &mut self,
+        command: &Command<'_>,
+        effects: &Effects<'_>,
+    ) -> Option<Applied> {
+        if let Some(skipped) = self.skip(command) {
+            return Some(skipped);
+        }
+        if effects.guard.is_some_and(|guard| guard != self.position.skips) {
+            return Some(Applied::Outdated);
+        }
+        effects.flushed().for_each(|db| self.flush(db));
+        None
+    }
+
+    /// Records the reply of effects whose changes are applied.
+    #[inline]
+    pub(super) fn end_effects(&mut self, id: Option<RequestId>, reply: &[u8]) -> Applied {
+        let is_ok = reply == Reply::ENCODED_OK;
+        let (outcome, body) = if is_ok { (OK, &[][..]) } else { (Outcome::Replied, reply) };
+        if let Some(id) = id {
             self.sessions.record_with(id, outcome, body, self.clock_ms(), self.applied());
         }
         Applied::Done(outcome)
     }
 
-    fn apply_effect(&mut self, Effect { db, key, edit }: Effect<'_>, hash: u64, cas_counter: u64) {
+    #[inline(always)]
+    pub(super) fn apply_effect(
+        &mut self,
+        Effect { db, key, edit }: Effect<'_>,
+        hash: u64,
+        cas_counter: u64,
+    ) {
         match edit {
             Edit::Remove => {
                 self.remove(EventKind::Delete, hash, key);
@@ -90,6 +115,11 @@ impl Keystore {
         }
     }
 
+    /// Whether the write of the last entry was a repeat, or had no session.
+    pub fn has_skipped(&self) -> bool {
+        self.last_skipped == self.applied()
+    }
+
     /// The reply to the transaction of an entry that has just had this outcome. For a repeat, that is
     /// the reply of the first time. `None` if it is no longer known.
     pub fn reply_to(
@@ -98,7 +128,7 @@ impl Keystore {
         effects: &Effects<'_>,
         outcome: Outcome,
     ) -> Option<Reply> {
-        match command.id.filter(|_| self.last_skipped == self.applied()) {
+        match command.id.filter(|_| self.has_skipped()) {
             _ if outcome == OK => Some(Reply::OK),
             None => Reply::decode(effects.reply),
             Some(id) => Reply::decode(self.sessions.reply_to(id)?),

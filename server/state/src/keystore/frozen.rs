@@ -30,6 +30,7 @@ pub struct Frozen {
     /// Whether the sums are exactly those of the visible items.
     is_settled: bool,
     sessions: Sessions,
+    parts: Vec<Bytes>,
     history: Option<History>,
     settings: Arc<ClusterSettings>,
     hasher: KeyHasher,
@@ -40,7 +41,9 @@ pub struct Frozen {
 
 impl Frozen {
     pub(super) fn of(keystore: &Keystore) -> Self {
+        assert!(!keystore.is_half_applied(), "half a transaction is never frozen");
         Frozen {
+            parts: keystore.series.parts.iter().cloned().collect(),
             groups: keystore
                 .table
                 .occupied_groups()
@@ -150,6 +153,11 @@ impl Frozen {
         })
     }
 
+    /// The encoded effects of an unfinished series.
+    pub fn parts(&self) -> &[Bytes] {
+        &self.parts
+    }
+
     /// The table of sessions.
     pub fn sessions(&self) -> &Sessions {
         &self.sessions
@@ -174,7 +182,7 @@ impl Frozen {
     /// The same state as the first one of a new cluster.
     pub fn for_restore(self) -> Self {
         let settings = Arc::new(self.settings.for_restore());
-        Frozen { settings, ..self.without_history() }
+        Frozen { settings, parts: Vec::new(), ..self.without_history() }
     }
 
     /// The state of an embedding program's machine.

@@ -119,7 +119,8 @@ impl Lookahead {
         }
     }
 
-    /// Includes the next entry, whose command this is, if it has one. It must have format 3 or later.
+    /// Includes the next entry, whose command this is, if it has one. It must have format 3 or later,
+    /// and must not end a series.
     pub fn push(&mut self, keystore: &Keystore, command: Option<&Command<'_>>) {
         self.through += 1;
         let Some(command) = command else { return };
@@ -153,6 +154,7 @@ impl Lookahead {
                 }
             }
             Action::Effects(_)
+            | Action::Part(_)
             | Action::Check { .. }
             | Action::Clock
             | Action::Configure { .. }

@@ -45,6 +45,7 @@ mod miss_reasons;
 mod prefetch;
 mod program;
 mod removals;
+mod series;
 pub mod sessions;
 mod settings;
 mod sums;
@@ -117,6 +118,8 @@ pub enum Applied {
     /// The effects of a transaction were not applied, because the leader has run it on another state
     /// than this one. It may be run again.
     Outdated,
+    /// The entry ends a series. [`Keystore::apply_more`] must follow until it has another result.
+    Unfinished,
 }
 
 /// The replicated state besides the items and the sessions.
@@ -156,6 +159,7 @@ pub struct Keystore {
     last_skipped: u64,
     /// A requested digest that is not complete yet.
     digest: Option<Digest>,
+    series: series::Series,
     sessions: Sessions,
     settings: Arc<ClusterSettings>,
     limits: KeystoreLimits,
@@ -205,6 +209,7 @@ impl Keystore {
             removals: Removals::default(),
             last_skipped: 0,
             digest: None,
+            series: series::Series::default(),
             sessions,
             settings: Arc::default(),
             limits,
@@ -222,7 +227,11 @@ impl Keystore {
     /// applied again, and has the same outcome.
     pub fn apply(&mut self, index: u64, command: &Command<'_>) -> Applied {
         self.begin(index, command);
-        self.apply_begun(command, self.hash_of(command))
+        let mut applied = self.apply_begun(command, self.hash_of(command));
+        while applied == Applied::Unfinished {
+            applied = self.apply_more();
+        }
+        applied
     }
 
     /// The first half of [`Keystore::apply`]: time moves on to that of the entry.
@@ -230,6 +239,7 @@ impl Keystore {
     pub fn begin(&mut self, index: u64, command: &Command<'_>) {
         self.advance(index);
         self.take_stamp(command.stamp());
+        self.series.interrupt(command);
         self.is_begun = true;
     }
 
@@ -241,6 +251,7 @@ impl Keystore {
         let operation = match &command.action {
             Action::Write(operation) | Action::Format0(operation) => operation,
             Action::Effects(effects) => return self.apply_effects(command, effects, hash),
+            Action::Part(part) => return self.take_part(command, part),
             Action::Evict { up_to, keys } => return Applied::Evicted(self.evict(*up_to, keys)),
             Action::Configure { change } => {
                 self.configure(change);

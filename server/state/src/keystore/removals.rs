@@ -12,7 +12,7 @@ const PLACES: usize = 1 << 16;
 /// The places are in so many parts. A part has no memory before it has an entry.
 const PARTS: usize = 1 << 8;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Removals {
     /// Nothing is known about the entries up to this index.
     unknown_until: u64,

@@ -77,6 +77,11 @@ impl Sums {
         }
     }
 
+    /// A copy that knows only the [sizes](Sums::size).
+    pub(super) fn sizes_only(&self) -> Sums {
+        Sums { databases: self.databases, ..Sums::default() }
+    }
+
     /// Adds the sums of other items.
     pub(super) fn merge(&mut self, other: Sums) {
         for ((all, expiring), (sum, more)) in self.databases.iter_mut().zip(other.databases) {

@@ -79,6 +79,16 @@ impl Table {
         Table { groups, occupied, hasher, index: Index::default() }
     }
 
+    /// A copy that shares the groups.
+    pub(super) fn without_index(&self) -> Self {
+        Table {
+            groups: self.groups.clone(),
+            occupied: self.occupied.clone(),
+            hasher: self.hasher,
+            index: Index::default(),
+        }
+    }
+
     /// Lets `work` change the index while it reads the items.
     pub(super) fn with_index<T>(&mut self, work: impl FnOnce(&Table, &mut Index) -> T) -> T {
         let mut index = std::mem::take(&mut self.index);

@@ -1,8 +1,11 @@
 //! The keystore as a transaction reads it: as it is, or with a leader's [`Lookahead`].
 
+use std::sync::Arc;
+
 use model::operation::{ItemType, ItemView, Stamp};
 use model::transaction::{Edit, Effect, Effects, Facts, HistorySummary, Size, Source, Stored};
 
+use super::expiry::Expiry;
 use super::item::{ITEM_OVERHEAD_BYTES, Item};
 use super::table::SHARDS;
 use super::{Keystore, Lookahead, hash};
@@ -20,6 +23,21 @@ pub struct View<'a> {
     pub now: Stamp,
     /// Collects the facts, if a command asks for them.
     pub facts: &'a dyn Fn() -> Facts,
+}
+
+impl Keystore {
+    /// A copy with all that a [`View`] reads, for another thread. Like [`Keystore::freeze`], it takes
+    /// the same short time for any number of items.
+    pub fn fork(&self) -> Keystore {
+        assert!(!self.is_half_applied(), "half a transaction is never read");
+        let expiry = Expiry::restored(self.expiry.sums.sizes_only());
+        Keystore {
+            history: self.history.clone(),
+            tombstones: Arc::clone(&self.tombstones),
+            removals: self.removals.clone(),
+            ..Keystore::with(self.table.without_index(), self.position, expiry, self.limits)
+        }
+    }
 }
 
 impl View<'_> {
@@ -43,7 +61,7 @@ impl View<'_> {
     }
 
     #[inline]
-    fn item(&self, db: u8, key: &[u8]) -> Option<&Item> {
+    pub(super) fn item(&self, db: u8, key: &[u8]) -> Option<&Item> {
         match self.lookahead {
             Some(lookahead) => lookahead.get(self.keystore, (db, key), self.now.clock_ms),
             None => self.keystore.find_item(self.keystore.table.hash_in(db, key), key),
@@ -148,6 +166,10 @@ impl Source for View<'_> {
 
     fn facts(&self) -> Facts {
         (self.facts)()
+    }
+
+    fn history_bytes(&self) -> usize {
+        self.keystore.history.bytes() as usize
     }
 
     fn history(&self, db: u8, prefix: &[u8]) -> HistorySummary {

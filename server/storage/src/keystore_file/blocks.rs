@@ -6,12 +6,13 @@ use std::path::Path;
 use bytes::{Buf, Bytes, BytesMut};
 use model::operation::EventId;
 use model::settings::ClusterSettings;
+use model::transaction::Effects;
 use state::keystore::sessions::Sessions;
 use state::keystore::{Alive, History, KeyHasher, Position, Sum};
 
 use super::{
     BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, HISTORY, KeystoreFileError, MAGIC,
-    POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, digest_of,
+    PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, digest_of,
 };
 use crate::format0::checkpoint as format0;
 use crate::log_file::{REJOIN, take_membership};
@@ -98,6 +99,7 @@ pub(super) struct Blocks<'a, R> {
     pub(super) settings: ClusterSettings,
     /// The pieces so far of the history.
     pub(super) history: Option<History>,
+    pub(super) parts: Vec<Bytes>,
     /// The pieces so far of a program's state.
     pub(super) program: BytesMut,
     /// `Some` if the file has format 0: the block of its sessions, which the next one completes.
@@ -117,6 +119,7 @@ impl<'a, R: Read> Blocks<'a, R> {
             sessions,
             settings,
             history,
+            parts: Vec::new(),
             program,
             format0,
         }
@@ -200,6 +203,12 @@ impl<'a, R: Read> Blocks<'a, R> {
                 Some(true) => Ok(None),
                 Some(false) | None => Err(self.damaged(&block, "these are no events")),
             },
+            PART => {
+                Effects::decode(&block.body)
+                    .ok_or_else(|| self.damaged(&block, "these are no effects"))?;
+                self.parts.push(Bytes::copy_from_slice(&block.body));
+                Ok(None)
+            }
             PROGRAM => {
                 self.program.extend_from_slice(&block.body);
                 Ok(None)

@@ -31,6 +31,8 @@
 //! kind 7    a piece of the history, from version 3 on: the oldest place after which it
 //!           has all events as revision:u64 number:u32, then events as described in
 //!           `common/model/src/operation/event.rs`; none in a backup
+//! kind 8    the effects of one part of an unfinished series, from version 4 on: see
+//!           `keystore/series.rs`
 //! kind 3    footer: blocks before it:u64 items:u64 contents:u64 digest:u64;
 //!           the file ends behind it
 //! ```
@@ -77,7 +79,7 @@ use state::keystore::Frozen;
 
 const MAGIC: &[u8; 8] = b"STOREKEY";
 /// The newest version.
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
 const HEADER_BYTES: usize = 16;
 const BLOCK_HEADER_BYTES: usize = 12;
 
@@ -88,6 +90,7 @@ const SESSIONS: u32 = 4;
 const PROGRAM: u32 = 5;
 const SETTINGS: u32 = 6;
 const HISTORY: u32 = 7;
+const PART: u32 = 8;
 
 /// The digest after one more block, given the first bytes of that block.
 fn digest_of(header: &[u8], before: u64) -> u64 {

@@ -98,6 +98,7 @@ pub fn read_from<R: Read>(
         if let Some(history) = blocks.history.take() {
             keystore.restore_history(history);
         }
+        keystore.restore_parts(std::mem::take(&mut blocks.parts));
         keystore.restore_settings(std::mem::take(&mut blocks.settings));
         keystore.restore_program(std::mem::take(&mut blocks.program).freeze());
         let found = keystore.position().sum;

@@ -9,8 +9,8 @@ use common::os::files::FileSystem as _;
 use state::keystore::{Frozen, History, Kept, encode_settings};
 
 use super::{
-    BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, HISTORY, ITEMS, MAGIC, POSITION,
-    PROGRAM, SESSIONS, SETTINGS, VERSION, digest_of,
+    BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, HISTORY, ITEMS, MAGIC, PART,
+    POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, digest_of,
 };
 use crate::files::{DirectWriter, Disk, write_directly};
 use crate::log_file::put_membership;
@@ -210,8 +210,9 @@ fn stream<W: Write>(
         out.end(begin)?;
     }
 
-    for piece in frozen.program().chunks(BLOCK_BYTES) {
-        let begin = out.begin(PROGRAM);
+    let program = frozen.program().chunks(BLOCK_BYTES).map(|piece| (PROGRAM, piece));
+    for (kind, piece) in program.chain(frozen.parts().iter().map(|part| (PART, &part[..]))) {
+        let begin = out.begin(kind);
         out.buffer.put_slice(piece);
         out.end(begin)?;
     }
