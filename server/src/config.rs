@@ -10,6 +10,7 @@ use common::cluster::ids::{ClusterId, FolderId, ServerId};
 use common::os::dns::Remote;
 use common::port::PortOptions;
 use model::limits::{DEFAULT_HISTORY_BYTES, DEFAULT_MAX_VALUE_BYTES};
+use model::settings::EvictionPolicy;
 use model::settings::Options;
 use storage::log_file::LogOptions;
 
@@ -53,8 +54,8 @@ pub struct ServerConfig {
     pub keep_log: bool,
     /// The memory limit for items, in bytes. Beyond it, a leader refuses stores. `None`: no limit.
     pub memory_bytes: Option<u64>,
-    /// Instead of refusing stores, a leader evicts items.
-    pub evicts: bool,
+    /// What a leader does at that limit.
+    pub eviction: EvictionPolicy,
     /// The size of the history for watches, in bytes. Zero: there are no watches.
     pub history_bytes: u64,
     /// Scheduled backups. `None`: this server writes none.
@@ -111,7 +112,7 @@ impl ServerConfig {
             checkpoint_after_bytes: 64 << 20,
             keep_log: false,
             memory_bytes: None,
-            evicts: false,
+            eviction: EvictionPolicy::None,
             history_bytes: DEFAULT_HISTORY_BYTES,
             backups: None,
             options: Options::new(),

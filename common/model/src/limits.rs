@@ -98,10 +98,6 @@ pub const DEFAULT_HISTORY_BYTES: u64 = 32 * 1024 * 1024;
 /// The largest history. `XINFO STREAM` examines all of it in one go, and each checkpoint has it.
 pub const MAX_HISTORY_BYTES: u64 = 1024 * 1024 * 1024;
 
-/// Most items whose expiry one entry reports, in less than a tenth of a second. If more expire at
-/// once, the history begins anew, and all watchers are told that they are too old.
-pub const MAX_EXPIRIES_AT_ONCE: usize = 200_000;
-
 /// Most prefixes of one watch. Each event is compared with all of them.
 pub const MAX_WATCHED_PREFIXES: usize = 64;
 

@@ -360,6 +360,7 @@ impl Replica {
 
     fn end_turn<D: Devices>(&mut self, now: Now, devices: &mut D) -> Turn {
         let Replica { driver, actions, reporter, shutdown, .. } = self;
+        driver.end_turn();
         if let Some(why) = driver.unreadable() {
             shutdown.refuse(why.to_owned());
         }

@@ -187,9 +187,9 @@ impl SettingsHandler<'_> {
         let is = |name, word: &str| settings.get::<String>(name).map(|value| value == word);
         let limit = settings.get::<u64>(MEMORY_LIMIT);
         let memory_bytes = limit.or(own_limits.memory_bytes).filter(|bytes| *bytes > 0);
-        let evicts = is(EVICT, "lru").unwrap_or(own_limits.evicts);
+        let policy = settings.get(EVICT).unwrap_or(own_limits.policy);
         let lease_reads = is(READS, "lease").unwrap_or(*own_lease_reads);
-        self.driver.set_rules(KeystoreLimits { memory_bytes, evicts }, lease_reads);
+        self.driver.set_rules(KeystoreLimits { memory_bytes, policy }, lease_reads);
         let dead_after = settings.get(DEAD_AFTER).map(Duration::from_millis);
         self.members.set_dead_after(dead_after.unwrap_or(self.config.dead_after));
         let report =

@@ -24,7 +24,8 @@
 //!    next step.
 //! 4. [`Driver::apply`] applies committed entries and answers the requests that waited for them.
 //! 5. The turn continues from 2 while [`Driver::wants_poll`] returns true.
-//! 6. [`Driver::poll_timeout`] says when the next turn is due at the latest.
+//! 6. [`Driver::end_turn`] renews the budget for long work.
+//! 7. [`Driver::poll_timeout`] says when the next turn is due at the latest.
 //!
 //! # The way of a batch of requests
 //!
@@ -89,7 +90,7 @@ use common::port::Batch;
 use model::refusal::Refusal;
 use raft::{Envelope, NodeId, Output, Time};
 use state::command::{Action, Payload};
-use state::keystore::Keystore;
+use state::keystore::{Keystore, Work};
 
 use admission::memory::Admission;
 use admission::obstacles::Obstacles;
@@ -113,6 +114,9 @@ pub use cluster::members::{Roster, info_bytes, info_of};
 pub use common::cluster::forward::Rejection;
 pub use forwarding::{Forward, ForwardId, Forwarder, Refused};
 pub use status::stats::{ProcessInfo, Published};
+
+/// The budget of a turn for expiry, eviction, freeing and listings: a few milliseconds.
+const TURN_SLOTS: usize = 32 * 1024;
 
 /// The core, with this server's commands.
 pub type Node = raft::Node<Payload>;
@@ -160,12 +164,15 @@ pub struct Driver {
     admission: Admission,
     versions: Versions,
     telemetry: Telemetry,
+    /// The long work of the last turn.
+    last_work: Work,
 }
 
 impl Driver {
     /// A driver of `node`. `keystore` is the state at the checkpoint that the node was restored
     /// from.
-    pub fn new(node: Node, keystore: Keystore, process: ProcessInfo) -> Self {
+    pub fn new(node: Node, mut keystore: Keystore, process: ProcessInfo) -> Self {
+        keystore.limit_work(TURN_SLOTS);
         Driver {
             node,
             output: Output::default(),
@@ -184,6 +191,7 @@ impl Driver {
             admission: Admission::default(),
             versions: Versions::new(process.newest),
             telemetry: Telemetry::new(process),
+            last_work: Work::default(),
         }
     }
 
@@ -265,7 +273,11 @@ impl Driver {
         if self.awaits_state {
             return Time::MAX;
         }
-        let pieces = [self.expiry.next_sweep(&self.keystore), self.reads.lists.next()];
+        let pieces = [
+            self.expiry.next_sweep(&self.keystore),
+            self.reads.lists.next(),
+            self.admission.evictions.next(),
+        ];
         pieces.into_iter().flatten().min().unwrap_or(Time::MAX)
     }
 
@@ -373,6 +385,22 @@ impl Driver {
             false => self.node.has_output(),
         };
         core || self.forwarding.has_output() || self.integrity.has_output()
+    }
+
+    /// Ends a turn.
+    pub fn end_turn(&mut self) {
+        self.last_work = self.keystore.end_turn();
+    }
+
+    /// What the last turn has spent on expiry, eviction, freeing and listings.
+    pub fn last_work(&self) -> Work {
+        self.last_work
+    }
+
+    /// Gives each turn another budget for that.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn limit_work(&mut self, slots: usize) {
+        self.keystore.limit_work(slots);
     }
 
     /// The keystore, for checkpoints and statistics.

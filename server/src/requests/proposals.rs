@@ -13,6 +13,7 @@ use model::operation::Stamp;
 use raft::{Entry, Index, Term};
 use state::command::{Command, Payload, STAMP_BYTES};
 
+use super::admission::memory::Admitted;
 use super::job::{Job, Jobs};
 use super::{Node, Now};
 
@@ -62,7 +63,7 @@ struct Proposed {
 }
 
 impl Proposals {
-    /// Proposes all remaining writes of the batch. If the core takes none, this returns the batch.
+    /// Proposes the admitted writes of the batch. If the core takes none, this returns the batch.
     /// If it takes only some, the rest is proposed again after the last of these is applied.
     pub(super) fn propose(
         &mut self,
@@ -70,10 +71,10 @@ impl Proposals {
         node: &mut Node,
         stamp: Stamp,
         job: Box<Job>,
-        cost: Cost,
+        admitted: &Admitted,
     ) -> Option<Box<Job>> {
         let mut span = None;
-        for (position, operation) in job.writes() {
+        for (position, operation) in job.writes().take_while(|(at, _)| *at < admitted.end) {
             let command = Command::write(stamp, job.id_of(position), operation.borrowed());
             let payload = match job.batch.encoded.get(position) {
                 Some(encoded) => self.payload(encoded.len(), |out| {
@@ -86,7 +87,7 @@ impl Proposals {
             span.get_or_insert(Span { first: index, last: index, term }).last = index;
         }
         let Some(span) = span else { return Some(job) };
-        self.wait(now, span, job, cost);
+        self.wait(now, span, job, admitted.cost);
         None
     }
 

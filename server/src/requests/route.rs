@@ -14,7 +14,6 @@ use model::transaction::Transaction;
 use model::version::TRANSACTIONS;
 use raft::NodeId;
 use state::command::{Action, Command, Payload};
-use state::keystore::Victims;
 
 use super::forwarding::{ForwardId, Forwarder, Forwarding, Refused};
 use super::job::Job;
@@ -83,6 +82,9 @@ impl Driver {
     /// Proposes all remaining writes of the batch for which this leader has room.
     fn propose(&mut self, now: Now, mut job: Box<Job>) {
         let Some(stamp) = self.stamp(now) else { return self.reads.await_time(job) };
+        if self.admission.evictions.is_behind() {
+            return self.defer(now, job);
+        }
         job.leave_too_much(&self.keystore);
         self.claim_stale(&mut job);
         if let Some(why) = self.obstacles.to_writes() {
@@ -98,17 +100,16 @@ impl Driver {
         let Driver { admission, node, keystore, proposals, .. } = self;
         // The keystore's clock stands still between writes.
         let now_here = Now { wall_ms: stamp.clock_ms, ..now };
-        let (cost, refused) =
-            admission.refuse(now_here, node, keystore, proposals.cost(), &mut job);
-        if refused > 0 {
-            self.telemetry.counts.add(Counted::StoreNoMemory, refused);
+        let admitted = admission.refuse(now_here, node, keystore, proposals.cost(), &mut job);
+        if admitted.without_memory > 0 {
+            self.telemetry.counts.add(Counted::StoreNoMemory, admitted.without_memory);
             self.telemetry.recent.refused(now.mono_us, &self.keystore);
         }
         if !job.has_writes() {
             return self.route(now, job);
         }
         job.forget_own_ids();
-        if let Some(job) = self.proposals.propose(now, &mut self.node, stamp, job, cost) {
+        if let Some(job) = self.proposals.propose(now, &mut self.node, stamp, job, &admitted) {
             // Too much is uncommitted, or leadership moves. The batch waits here or at its
             // forwarder: some clients avoid a server for seconds after a single error.
             self.ended(now, job, Ended::NotExecuted);
@@ -131,15 +132,6 @@ impl Driver {
             tracing::debug!(?error, "an entry of the cluster's own is not proposed");
         }
         proposed.is_ok()
-    }
-
-    /// Proposes the evictions that were chosen since the last call.
-    pub(super) fn evict(&mut self, now: Now) {
-        for Victims { up_to, keys, .. } in self.admission.take_victims() {
-            if !self.propose_own(now, Action::Evict { up_to, keys: &keys }) {
-                self.keystore.forget_victims();
-            }
-        }
     }
 
     /// Answers the requests that wait on a server that is cut off: it cannot decide them.

@@ -4,7 +4,7 @@
 //! have been silent for a while, a new session must be granted.
 
 use common::protocol::memcached;
-use model::operation::{ItemView, SCRIPTS_DB, StoreVerb};
+use model::operation::{ItemView, StoreVerb};
 use model::refusal::Refusal;
 use model::request::Request;
 use model::version::TRANSACTIONS;
@@ -364,9 +364,7 @@ impl World {
         let keys = 0..(work.registers + work.counters + work.mortals) as Key;
         let locks = keys.filter_map(|key| keystore.get(&key_name(key))).filter(ItemView::is_lock);
         let bytes = locks.map(|it| ITEM_OVERHEAD_BYTES + (it.key.len() + it.value.len()) as u64);
-        let scripts_bytes = keystore.size(SCRIPTS_DB).bytes;
-        work.memory_bytes
-            .is_some_and(|limit| bytes.sum::<u64>() + scripts_bytes + PROBE_BYTES > limit)
+        work.memory_bytes.is_some_and(|limit| bytes.sum::<u64>() + PROBE_BYTES > limit)
     }
 
     pub(crate) fn is_served(&self, batch: u64) -> bool {

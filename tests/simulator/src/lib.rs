@@ -127,6 +127,7 @@ mod time;
 mod trace;
 mod traffic;
 mod transactions;
+mod turns;
 mod versions;
 mod votes;
 mod watch;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::settings::EvictionPolicy;
 use raft::{Config, NodeId, Restored};
 use server::control::membership::reached;
 use server::control::{Ending, Found, Input, Replica, Settings};
@@ -58,6 +59,7 @@ impl World {
         self.out.watch.started(driver.node(), &restored);
         let interval_us = self.plan.check_interval;
         driver.ignore_the_clock();
+        self.plan.turn_slots().into_iter().for_each(|slots| driver.limit_work(slots));
         driver.set_integrity(IntegrityOptions { interval_us, ..IntegrityOptions::default() });
         let at = &mut self.hosts[host];
         at.life += 1;
@@ -96,7 +98,7 @@ impl World {
         self.clients.history.loads.push((self.out.watch.moment(), keystore.applied()));
         keystore.limit_sessions(self.plan.session_limits());
         let memory_bytes = self.plan.work.memory_bytes;
-        keystore.set_limits(KeystoreLimits { memory_bytes, evicts: true });
+        keystore.set_limits(KeystoreLimits { memory_bytes, policy: EvictionPolicy::Lru });
         keystore.limit_history(self.plan.history_bytes());
         self.clients.history.watched.held.push(Held::of(host, keystore));
     }

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::item::{DATABASES, is_plain_key};
+use super::item::{SCRIPTS_DB, is_plain_key};
 use crate::limits::MAX_KEY_BYTES;
 
 /// The reason why bytes are not a valid operation.
@@ -185,7 +185,7 @@ pub fn check_any_packed(mut packed: &[u8]) -> Result<(), OperationError> {
 }
 
 fn any_key<'a>(input: &mut &'a [u8]) -> Result<(u8, &'a [u8]), OperationError> {
-    let [0, db @ ..DATABASES, low, high, ref rest @ ..] = **input else {
+    let [0, db @ ..=SCRIPTS_DB, low, high, ref rest @ ..] = **input else {
         return Ok((0, key(input)?));
     };
     *input = rest;

@@ -8,6 +8,9 @@ pub const DATABASES: u8 = 16;
 /// The database of loaded scripts. Each is a string under its SHA-1.
 pub const SCRIPTS_DB: u8 = DATABASES;
 
+/// The flags of a script that only `EVAL` has stored. Such a script may be evicted.
+pub const CACHED_SCRIPT: u32 = 1;
+
 /// The number of databases with that of the scripts.
 pub const ALL_DATABASES: usize = SCRIPTS_DB as usize + 1;
 

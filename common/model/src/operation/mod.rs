@@ -71,7 +71,7 @@ pub use description::Description;
 pub use event::{Event, EventId, EventKind, Events};
 pub use expiry::{EXPIRY_STEP_MS, Stamp, deadline_ms, step_of};
 pub use flush::Flush;
-pub use item::{ALL_DATABASES, DATABASES, ItemType, SCRIPTS_DB, is_plain_key};
+pub use item::{ALL_DATABASES, CACHED_SCRIPT, DATABASES, ItemType, SCRIPTS_DB, is_plain_key};
 pub use item::{Change, ItemView, Marks, NewValue};
 pub use lock::{LOCK_SUFFIX, lock_holder, lock_value, migration_mark};
 pub use meta::{Meta, Plain, Terms};

@@ -15,7 +15,7 @@ pub const AUTH_FILE: &str = "auth-file";
 pub const REQUIRE_TLS: &str = "require-tls";
 /// The memory limit for items in bytes; 0 for none.
 pub const MEMORY_LIMIT: &str = "memory-limit";
-/// `none` or `lru`.
+/// An [`EvictionPolicy`](super::EvictionPolicy).
 pub const EVICT: &str = "evict";
 /// The largest value in bytes.
 pub const MAX_ITEM_SIZE: &str = "max-item-size";

@@ -13,6 +13,7 @@
 //! that its options have closed.
 
 mod catalog;
+mod eviction;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ pub use catalog::{
     ALL, AUTH_FILE, BACKUP_EVERY, BACKUP_TO, DEAD_AFTER, EVICT, HISTORY_SIZE, KEEP, KEEP_LOG,
     MAX_ITEM_SIZE, MEMORY_LIMIT, READS, REQUIRE_TLS, RequiredTls, SCRIPT_TIME, Setting, VOTERS,
 };
+pub use eviction::EvictionPolicy;
 pub use report::{Conflict, SettingsReport, Shown};
 pub use user::{MAX_USERS, PasswordHash, StoredUser, TOO_MANY_USERS};
 

@@ -150,12 +150,23 @@ impl<'a> Draft<'a> {
         item
     }
 
+    /// Like [`Draft::get`], but the item does not count as used.
+    pub fn peek(&mut self, key: &Bytes) -> Option<Item> {
+        self.has_read = true;
+        self.charge(BYTES_PER_ITEM);
+        match self.change_of(self.db, key) {
+            Some(changed) => changed.map(|changed| changed.item.clone()),
+            None => self.stored(self.db, key).map(|stored| self.item_of(stored)),
+        }
+    }
+
     /// The item under `key`, with its cas token.
     pub fn with_token(&mut self, key: &Bytes) -> Option<(Item, u64)> {
         self.has_read = true;
         self.charge(BYTES_PER_ITEM);
         let Some(changed) = self.change_of(self.db, key) else {
-            let stored = self.stored(self.db, key)?;
+            let stored =
+                self.source.read(self.db, key).filter(|it| self.stays(self.db, key, it))?;
             let cas = stored.cas;
             return Some((self.item_of(stored), cas));
         };
@@ -332,8 +343,11 @@ impl<'a> Draft<'a> {
 
     /// The item of the source, unless a flush has removed it.
     fn stored(&self, db: u8, key: &[u8]) -> Option<Stored> {
-        let stays = |it: &Stored| is_lock((db, key), it.item_type, &it.value, it.deadline_ms);
-        self.source.get(db, key).filter(|stored| !self.is_flushed(db) || stays(stored))
+        self.source.get(db, key).filter(|stored| self.stays(db, key, stored))
+    }
+
+    fn stays(&self, db: u8, key: &[u8], it: &Stored) -> bool {
+        !self.is_flushed(db) || is_lock((db, key), it.item_type, &it.value, it.deadline_ms)
     }
 
     fn change_of(&self, db: u8, key: &Bytes) -> Option<Option<&Changed>> {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::reply::Reply;
 use crate::operation::{EventId, ItemType, Stamp};
+use crate::settings::EvictionPolicy;
 
 /// An item of the keystore.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,6 +36,11 @@ pub trait Source {
 
     /// The item under `key`.
     fn get(&self, db: u8, key: &[u8]) -> Option<Stored>;
+
+    /// Like [`Source::get`], and the item counts as used, so it is evicted later.
+    fn read(&self, db: u8, key: &[u8]) -> Option<Stored> {
+        self.get(db, key)
+    }
 
     /// Whether a key without an item may have had one that was stored after `revision`.
     fn was_stored_after(&self, db: u8, key: &[u8], revision: u64) -> bool;
@@ -110,7 +116,9 @@ pub struct Facts {
     pub resident_bytes: u64,
     /// 0 for none.
     pub memory_limit_bytes: u64,
-    pub evicts: bool,
+    pub policy: EvictionPolicy,
+    /// The memory of the scripts that may be evicted.
+    pub cached_script_bytes: u64,
     pub hits: u64,
     pub misses: u64,
     pub writes: u64,

@@ -4,6 +4,9 @@
 //! A leader that evicts makes room for a store by an entry of its own, behind that of the store. So
 //! the items that the store needs, as an `append` does, are not evicted under it.
 //!
+//! **A write can use the room that earlier ones of its batch free.** A transaction's effects tell how
+//! much that is. A store of memcached that finds no room waits until those writes are applied.
+//!
 //! After a delete of a prefix, nobody knows how much memory is free until the sweep has passed the
 //! whole keystore. Stores sweep a part of it themselves. If they find too little, they do not wait for
 //! the rest, but may exceed the limit a little: see [`CREDIT`].
@@ -13,8 +16,9 @@ use model::operation::{OpenSession, Operation};
 use model::refusal::Refusal;
 use model::response::Prefetcher;
 use state::keystore::sessions::Sessions;
-use state::keystore::{ITEM_OVERHEAD_BYTES, Keystore, KeystoreLimits, Victims};
+use state::keystore::{ITEM_OVERHEAD_BYTES, Keystore, KeystoreLimits, Share};
 
+use super::evictions::Evictions;
 use super::session_activity::SessionActivity;
 use crate::requests::job::Job;
 use crate::requests::proposals::Cost;
@@ -24,16 +28,31 @@ use crate::requests::{Node, Now};
 /// What a leader remembers to stay within its limits.
 #[derive(Default)]
 pub(crate) struct Admission {
-    /// The items to evict.
-    victims: Vec<Victims>,
+    pub(crate) evictions: Evictions,
     /// The sessions that must not end for others.
     pub(crate) activity: SessionActivity,
 }
 
+/// What the limits mean for the writes of a batch.
+pub(crate) struct Admitted {
+    /// The cost of those that are proposed now.
+    pub(crate) cost: Cost,
+    /// The writes from this position on wait until those are applied.
+    pub(crate) end: usize,
+    /// How many stores were refused for want of memory.
+    pub(crate) without_memory: u64,
+}
+
+impl Admitted {
+    /// All writes of a batch, at this cost.
+    pub(crate) fn all(cost: Cost) -> Self {
+        Admitted { cost, end: usize::MAX, without_memory: 0 }
+    }
+}
+
 impl Admission {
-    /// Refuses the writes of a batch that exceed a limit. Returns the cost of the others, and how many
-    /// stores were refused for want of memory. What is `under_way` was proposed and is not applied
-    /// yet: it counts as applied.
+    /// Refuses the writes of a batch that exceed a limit. What is `under_way` was proposed and is not
+    /// applied yet: it counts as applied.
     pub(crate) fn refuse(
         &mut self,
         now: Now,
@@ -41,34 +60,91 @@ impl Admission {
         keystore: &mut Keystore,
         under_way: Cost,
         job: &mut Job,
-    ) -> (Cost, u64) {
-        let (mut cost, mut without_memory) = (Cost::default(), 0);
+    ) -> Admitted {
+        let mut cost = Cost::default();
         if job.writes().any(|(_, write)| opened_by(write).is_some()) {
             let lately_behind = self.activity.lately_behind(now, node, keystore);
             let is_spared = |last: u64| lately_behind.is_none_or(|behind| last > behind);
             cost.opens = refuse_sessions(now, keystore.sessions(), is_spared, under_way, job);
         }
+        let mut admitted = Admitted::all(cost);
         // A write that may have been executed before can no longer be refused.
         if keystore.limits().memory_bytes.is_some() && !job.attempt.is_exposed() {
-            let (growth, refused) =
-                beyond_memory(keystore, under_way.growth, job, &mut self.victims);
-            without_memory = refused.len() as u64;
+            let refused = self.beyond_memory(keystore, under_way.growth, job, &mut admitted);
+            admitted.without_memory = refused.len() as u64;
             job.refuse(refused, Refusal::OutOfMemory);
-            cost.growth = growth;
         }
-        (cost, without_memory)
+        admitted
     }
 
     /// Whether there is room for the effects of a transaction, which make the keystore grow by
-    /// `growth` bytes, beside those `under_way`.
-    pub(crate) fn admit(&mut self, keystore: &mut Keystore, growth: u64, under_way: u64) -> bool {
-        let (need, sweeps) = (Need { key: b"", item_bytes: growth, growth }, &mut { MOST_SWEEPS });
-        growth == 0 || make_room(keystore, need, under_way, sweeps, &mut self.victims)
+    /// `growth` bytes, beside those `under_way`. Both are negative if they free memory.
+    pub(crate) fn admit_effects(
+        &mut self,
+        keystore: &mut Keystore,
+        growth: i64,
+        under_way: i64,
+    ) -> bool {
+        let need = Need { key: b"", item_bytes: growth.unsigned_abs(), growth };
+        growth <= 0 || self.make_room(keystore, need, under_way)
     }
 
-    /// Takes the evictions that were chosen since the last call.
-    pub(crate) fn take_victims(&mut self) -> Vec<Victims> {
-        std::mem::take(&mut self.victims)
+    /// Returns the positions of the stores for which there is no memory, and adds the others to
+    /// `admitted`.
+    fn beyond_memory(
+        &mut self,
+        keystore: &mut Keystore,
+        under_way: u64,
+        job: &Job,
+        admitted: &mut Admitted,
+    ) -> Vec<usize> {
+        let (mut refused, mut may_free) = (Vec::new(), false);
+        let mut prefetcher = Prefetcher::new(job.writes().filter_map(|(_, write)| write.key()));
+        for (position, write) in job.writes() {
+            let Some(key) = write.key() else {
+                may_free |= opened_by(write).is_none();
+                continue;
+            };
+            prefetcher.step(keystore);
+            let old = keystore.get(key).map(|item| item.value.len());
+            let new = write.value_bytes(old);
+            may_free |= new < old;
+            let Some(bytes) = new else { continue };
+            let item_bytes = ITEM_OVERHEAD_BYTES + (key.len() + bytes) as u64;
+            let growth = old.map_or(item_bytes, |old| bytes.saturating_sub(old) as u64);
+            let need = Need { key, item_bytes, growth: growth.cast_signed() };
+            let under_way = (under_way + admitted.cost.growth).cast_signed();
+            if growth == 0 || self.make_room(keystore, need, under_way) {
+                admitted.cost.growth += growth;
+            } else if may_free {
+                admitted.end = position;
+                break;
+            } else {
+                refused.push(position);
+            }
+        }
+        refused
+    }
+
+    /// Whether there is room for a write beside `under_way` bytes of others, maybe on credit. Deleted
+    /// items that are in the way are swept first, while the turn has time.
+    fn make_room(&mut self, keystore: &mut Keystore, need: Need<'_>, under_way: i64) -> bool {
+        let KeystoreLimits { memory_bytes: Some(limit), policy } = keystore.limits() else {
+            return true;
+        };
+        loop {
+            match keystore.excess_after(need.growth + under_way) {
+                0 => return true,
+                _ if !keystore.is_settled() && keystore.slots_left(Share::Background) > 0 => {
+                    keystore.sweep(SWEPT_SLOTS);
+                }
+                // For an item that is larger than all memory, nothing needs to go.
+                _ if policy.evicts() && need.item_bytes <= limit => {
+                    return self.evictions.make_room(keystore, need.key, need.growth, under_way);
+                }
+                missing => return !keystore.is_settled() && missing <= limit / CREDIT,
+            }
+        }
     }
 }
 
@@ -108,43 +184,9 @@ fn refuse_sessions(
     opens
 }
 
-/// Steps of the sweep that a batch of stores may take. All of a large keystore would take longer than
-/// the followers wait for heartbeats.
-const MOST_SWEEPS: u32 = 32;
-
 /// While the keystore is not [settled](Keystore::is_settled), stores may exceed the memory limit by one
 /// part in this many.
 const CREDIT: u64 = 64;
-
-/// Finds the stores for which there is no memory, even by evicting `victims`. Returns by how many
-/// bytes the others may make the keystore grow, and the positions of those without room.
-fn beyond_memory(
-    keystore: &mut Keystore,
-    under_way: u64,
-    job: &Job,
-    victims: &mut Vec<Victims>,
-) -> (u64, Vec<usize>) {
-    let (mut growth, mut refused, mut sweeps) = (0, Vec::new(), MOST_SWEEPS);
-    let mut prefetcher = Prefetcher::new(job.writes().filter_map(|(_, write)| write.key()));
-    for (position, write) in job.writes() {
-        let Some(key) = write.key() else { continue };
-        prefetcher.step(keystore);
-        let old = keystore.get(key).map(|item| item.value.len());
-        let Some(bytes) = write.value_bytes(old) else { continue };
-        let more = match old {
-            Some(old) => bytes.saturating_sub(old) as u64,
-            None => ITEM_OVERHEAD_BYTES + (key.len() + bytes) as u64,
-        };
-        let item_bytes = ITEM_OVERHEAD_BYTES + (key.len() + bytes) as u64;
-        let need = Need { key, item_bytes, growth: more };
-        if more == 0 || make_room(keystore, need, under_way + growth, &mut sweeps, victims) {
-            growth += more;
-        } else {
-            refused.push(position);
-        }
-    }
-    (growth, refused)
-}
 
 /// The memory that a write needs.
 #[derive(Clone, Copy)]
@@ -154,48 +196,7 @@ struct Need<'a> {
     /// The memory of what it stores.
     item_bytes: u64,
     /// The same without what that replaces.
-    growth: u64,
-}
-
-/// Whether there is room for a write beside `under_way` bytes of others, maybe on credit. Deleted
-/// items that are in the way are swept first, if `sweeps` allows it, then others are chosen for
-/// eviction.
-///
-/// A store evicts no more than about twice its own size. So if the limit was lowered by gigabytes,
-/// the keystore shrinks with each store, and none of them waits for all of that.
-fn make_room(
-    keystore: &mut Keystore,
-    Need { key, item_bytes, growth }: Need<'_>,
-    under_way: u64,
-    sweeps: &mut u32,
-    victims: &mut Vec<Victims>,
-) -> bool {
-    let KeystoreLimits { memory_bytes: limit, evicts } = keystore.limits();
-    // For an item that is larger than all memory, nothing needs to go.
-    let may_evict = evicts && limit.is_some_and(|limit| item_bytes <= limit);
-    let (at_most, mut freed) = (2 * item_bytes, 0);
-    loop {
-        match keystore.missing_for(growth + under_way) {
-            0 => return true,
-            _ if freed >= at_most => return true,
-            _ if !keystore.is_settled() && *sweeps > 0 => {
-                *sweeps -= 1;
-                keystore.sweep(SWEPT_SLOTS);
-            }
-            missing if !may_evict => {
-                let has_credit = !evicts && !keystore.is_settled();
-                return has_credit && limit.is_some_and(|limit| missing <= limit / CREDIT);
-            }
-            missing => match keystore.choose_victims(missing.min(at_most), key) {
-                Some(chosen) => {
-                    freed += chosen.bytes;
-                    victims.push(chosen);
-                }
-                // What is under way can be evicted as soon as it is there.
-                None => return keystore.missing_for(growth) == 0,
-            },
-        }
-    }
+    growth: i64,
 }
 
 /// The session that this operation opens, if any.
@@ -224,16 +225,11 @@ mod tests {
             apply(&mut keystore, Operation::Store(store));
         }
         let memory_bytes = Some(keystore.memory_bytes());
-        keystore.set_limits(KeystoreLimits { memory_bytes, evicts: false });
+        keystore.set_limits(KeystoreLimits { memory_bytes, ..KeystoreLimits::default() });
+        keystore.limit_work(4);
         let has_room = |keystore: &mut Keystore, bytes: u64| {
-            let growth = ITEM_OVERHEAD_BYTES + 3 + bytes;
-            make_room(
-                keystore,
-                Need { key: b"new", item_bytes: growth, growth },
-                0,
-                &mut 0,
-                &mut Vec::new(),
-            )
+            let growth = (ITEM_OVERHEAD_BYTES + 3 + bytes).cast_signed();
+            Admission::default().admit_effects(keystore, growth, 0)
         };
         assert!(!has_room(&mut keystore, 1));
         let prefix = b"nothing".as_slice();

@@ -41,11 +41,10 @@ impl Committed {
         std::mem::replace(&mut self.entries, rest)
     }
 
-    /// Takes back the buffer of the entries that were applied.
-    pub(crate) fn reuse(&mut self, mut applied: Vec<Entry<Payload>>) {
-        applied.clear();
-        applied.append(&mut self.entries);
-        self.entries = applied;
+    /// Takes back the buffer of the entries that were taken, with those that are not applied yet.
+    pub(crate) fn reuse(&mut self, mut left: Vec<Entry<Payload>>) {
+        left.append(&mut self.entries);
+        self.entries = left;
     }
 
     /// A snapshot contains the entries up to `index`.
@@ -80,8 +79,8 @@ mod tests {
         add(&mut committed, 1..=5);
         committed.skip(3);
         for index in [4, 5] {
-            let taken = committed.take(1);
-            assert_eq!(taken.iter().map(|entry| entry.index).collect::<Vec<_>>(), [index]);
+            let mut taken = committed.take(1);
+            assert_eq!(taken.drain(..).map(|entry| entry.index).collect::<Vec<_>>(), [index]);
             committed.reuse(taken);
         }
         committed.end("of a newer version".to_owned());

@@ -16,6 +16,13 @@ use super::{Driver, Now, prefetch};
 /// Applying so many entries, or answering so many batches, takes longer than letting messages leave.
 const MANY: usize = 8;
 
+/// Why an entry is not applied.
+enum Stop {
+    /// This turn has spent its budget.
+    NoTime,
+    Unreadable(String),
+}
+
 impl Driver {
     /// Whether [`Driver::apply`] has so much to do that messages should leave before.
     pub fn has_much_to_apply(&self) -> bool {
@@ -43,12 +50,15 @@ impl Driver {
 
     /// Applies committed entries and sends the answers that are now due.
     pub fn apply(&mut self, now: Now) {
-        let entries = self.committed.take(self.most_at_once());
+        let mut entries = self.committed.take(self.most_at_once());
         assert!(entries.is_empty() || !self.awaits_state, "the core returns none for now");
         let mut parts = entries.chunks(PREFETCH_KEYS);
-        if let Err(why) = parts.try_for_each(|entries| self.apply_entries(now, entries)) {
+        if let Err(Stop::Unreadable(why)) =
+            parts.try_for_each(|entries| self.apply_entries(now, entries))
+        {
             self.committed.end(why);
         }
+        entries.drain(..entries.partition_point(|entry| entry.index <= self.keystore.applied()));
         self.committed.reuse(entries);
         self.wake_transactions(now);
         if let Some(jobs) = self.reads.take_awaiting_time() {
@@ -84,7 +94,7 @@ impl Driver {
             prefetched = prefetched.saturating_sub(job.keys_to_read().count());
             let Some(job) = self.mind_deadlines(now, job) else { continue };
             let Some(job) = self.watches.take(now, job) else { continue };
-            let Some(job) = self.reads.lists.take(job, &self.keystore) else { continue };
+            let Some(job) = self.reads.lists.take(job) else { continue };
             let Some(mut job) = self.pace_reads(now, job) else { continue };
             if self.claim_stale(&mut job) {
                 self.route(now, job);
@@ -105,10 +115,15 @@ impl Driver {
     ///
     /// # Errors
     /// The reason why one of them, and so none after it, can be applied.
-    fn apply_entries(&mut self, now: Now, entries: &[Entry<Payload>]) -> Result<(), String> {
+    fn apply_entries(&mut self, now: Now, entries: &[Entry<Payload>]) -> Result<(), Stop> {
         let commands: Vec<_> = entries.iter().map(prefetch::decode).collect();
         let hashes = prefetch::of_writes(&self.keystore, &commands);
         for ((entry, command), hash) in entries.iter().zip(&commands).zip(hashes) {
+            if let Some(Ok(command)) = command
+                && !self.keystore.prepare(entry.index, command)
+            {
+                return Err(Stop::NoTime);
+            }
             let job = self.take_job(now, entry);
             match command {
                 None => self.keystore.advance(entry.index),
@@ -118,11 +133,11 @@ impl Driver {
                     if let Some(job) = job {
                         job.give_up(Refusal::OutcomeUnknown);
                     }
-                    return Err(format!(
+                    return Err(Stop::Unreadable(format!(
                         "entry {} of the log cannot be applied: {error}. Start this server with the \
                          newest program of its cluster. Its files are unharmed",
                         entry.index
-                    ));
+                    )));
                 }
             }
         }

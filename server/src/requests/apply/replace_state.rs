@@ -25,6 +25,7 @@ impl Driver {
         let mut empty = Keystore::new(self.keystore.limits());
         // A program keeps its own state until it gets that of the snapshot.
         empty.succeed(&mut self.keystore).ok()?;
+        self.committed.skip(raft::Index::MAX);
         self.awaits_state = true;
         Some(std::mem::replace(&mut self.keystore, empty))
     }

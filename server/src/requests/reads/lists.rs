@@ -1,27 +1,25 @@
 //! Listings that clients wait for: one at a time, a piece in each turn, so that they hold up nobody.
 //!
 //! A listing also makes the keystore build an index of its keys, which serves the next pages. Until
-//! that is complete, a page that may end early waits for it, and any other page scans all items. The
-//! index is freed when nobody lists any more.
+//! that is complete, the pages of watches and those that may end early wait for it, and any other page
+//! scans all items. The index is freed when nobody lists any more.
+
+use std::collections::VecDeque;
 
 use common::port::Batch;
 use model::refusal::Refusal;
 use model::request::watch::ListItems;
 use model::request::{List, Request};
 use model::response::Response;
-use model::transaction::commands::glob;
-use model::transaction::{Reply, Transaction};
+use model::transaction::Reply;
 use raft::Time;
-use state::keystore::{ItemListing, Keystore, Listing, Matching, Page, common_prefix};
+use state::keystore::{ItemListing, Keystore, Listing, Page, Share, common_prefix, index_key};
 
 use crate::requests::Now;
 use crate::requests::job::{Job, Jobs};
 
-/// What is done at a time, for a page and for the index: a fraction of a millisecond of work.
+/// What is done at a time, for pages and for the index: a fraction of a millisecond of work.
 const SLOTS: usize = 4 * 1024;
-
-/// Comparing so many pairs of bytes of a pattern and a key takes about as long as one of these.
-const STEPS_PER_SLOT: usize = 256;
 
 /// From one piece to the next one, in microseconds.
 const INTERVAL_US: Time = 1000;
@@ -36,8 +34,8 @@ const PERIOD_US: Time = 30_000_000;
 /// Batches that ask for a listing and nothing else.
 #[derive(Default)]
 pub(crate) struct Lists {
-    waiting: Jobs,
-    under_way: Option<(Box<Job>, Way)>,
+    waiting: VecDeque<Waiting>,
+    under_way: Option<(Waiting, Way)>,
     went_on_at: Time,
     /// Whether the index is being built or freed.
     is_indexing: bool,
@@ -49,49 +47,47 @@ pub(crate) struct Lists {
     needed: Option<Vec<u8>>,
 }
 
-/// The progress of a listing, of a `KEYS`, or of the items for a watch.
+/// A batch, with what it lists.
+struct Waiting {
+    job: Box<Job>,
+    /// As the index has it.
+    prefix: Vec<u8>,
+    /// Its request, if that is for a watch.
+    items: Option<ListItems>,
+}
+
+impl Waiting {
+    fn waits_for_index(&self, keystore: &Keystore) -> bool {
+        list_of(&self.job).is_none_or(|list| list.may_end_early)
+            && !keystore.is_indexed(&self.prefix)
+    }
+}
+
+/// The progress of a listing, or of the items for a watch.
 enum Way {
     Page(Box<Listing>),
-    Keys(Box<Matching>),
-    Items(Result<Box<ItemListing>, Reply>),
+    Items(Box<ItemListing>),
 }
 
 impl Way {
-    fn new(job: &Job, keystore: &Keystore) -> Option<Self> {
-        if let Some(items) = items_of(job) {
-            return Some(Way::Items(items.map(|it| Box::new(ItemListing::new(keystore, it)))));
-        }
-        match keys_of(job) {
-            Some(keys) => Some(Way::Keys(Box::new(Matching::new(keystore, keys.parts().db)))),
-            None => Some(Way::Page(Box::new(Listing::new(keystore, list_of(job)?.clone())))),
-        }
+    fn new(waiting: &Waiting, keystore: &Keystore) -> Option<Self> {
+        Some(match &waiting.items {
+            Some(items) => Way::Items(Box::new(ItemListing::new(keystore, items.clone()))),
+            None => Way::Page(Box::new(Listing::new(keystore, list_of(&waiting.job)?.clone()))),
+        })
     }
 
     /// Does a piece. Returns whether the batch is answered.
-    fn go_on(&mut self, job: &mut Job, keystore: &mut Keystore) -> bool {
-        let reply = match self {
-            Way::Page(listing) => {
-                return listing.go_on(keystore, SLOTS, &mut PageOf(&mut job.batch));
+    fn go_on(&mut self, batch: &mut Batch, keystore: &mut Keystore, slots: usize) -> bool {
+        match self {
+            Way::Page(listing) => listing.go_on(keystore, slots, &mut PageOf(batch)),
+            Way::Items(listing) => {
+                let Some(page) = listing.go_on(keystore, slots) else { return false };
+                batch.responder(0).send(Response::Replied(&page.into_reply()));
+                true
             }
-            Way::Keys(matching) => keys_of(job).and_then(|keys| {
-                let pattern = keys.single("keys")?.last()?;
-                matching.go_on(SLOTS, |key| {
-                    let is_match =
-                        key.starts_with(&keys.scope.prefix) && glob::matches(pattern, key);
-                    (is_match, pattern.len() * key.len() / STEPS_PER_SLOT)
-                })
-            }),
-            Way::Items(Ok(listing)) => listing.go_on(SLOTS).map(|page| page.into_reply()),
-            Way::Items(Err(error)) => Some(error.clone()),
-        };
-        reply.map(|reply| job.batch.responder(0).send(Response::Replied(&reply))).is_some()
+        }
     }
-}
-
-/// The transaction of a batch that asks for `KEYS` and nothing else.
-fn keys_of(job: &Job) -> Option<&Transaction> {
-    let [Request::Transaction(transaction)] = &job.batch.requests[..] else { return None };
-    transaction.lists_keys().then_some(transaction)
 }
 
 #[inline]
@@ -123,29 +119,27 @@ impl Page for PageOf<'_> {
     }
 }
 
-fn waits_for_index(job: &Job, keystore: &Keystore) -> bool {
-    list_of(job).is_some_and(|list| list.may_end_early && !keystore.is_indexed(&list.prefix))
-}
-
 impl Lists {
-    /// Takes a batch whose turn it is, if it asks for a listing, or for the `KEYS` of a large
-    /// keystore.
-    pub(crate) fn take(&mut self, job: Box<Job>, keystore: &Keystore) -> Option<Box<Job>> {
-        let is_large = || keystore.len().saturating_add(keystore.dead()) > SLOTS as u64;
-        if list_of(&job).is_none()
-            && items_of(&job).is_none()
-            && !(keys_of(&job).is_some() && is_large())
-        {
-            return Some(job);
-        }
-        self.waiting.push_back(job);
+    /// Takes a batch whose turn it is, if it asks for a listing.
+    pub(crate) fn take(&mut self, mut job: Box<Job>) -> Option<Box<Job>> {
+        let (prefix, items) = match (list_of(&job), items_of(&job)) {
+            (None, None) => return Some(job),
+            (Some(list), _) => (index_key(0, &list.prefix), None),
+            (None, Some(Ok(items))) => (index_key(items.db, &items.prefix), Some(items)),
+            (None, Some(Err(error))) => {
+                job.batch.responder(0).send(Response::Replied(&error));
+                job.finish();
+                return None;
+            }
+        };
+        self.waiting.push_back(Waiting { job, prefix, items });
         None
     }
 
     /// Takes out all batches. What is listed so far is dropped.
     pub(crate) fn take_all(&mut self) -> Jobs {
-        let mut jobs = std::mem::take(&mut self.waiting);
-        if let Some((mut job, _)) = self.under_way.take() {
+        let mut jobs: Jobs = self.waiting.drain(..).map(|waiting| waiting.job).collect();
+        if let Some((Waiting { mut job, .. }, _)) = self.under_way.take() {
             job.batch.out.clear();
             jobs.push_front(job);
         }
@@ -170,47 +164,65 @@ impl Lists {
             return;
         }
         self.went_on_at = now.mono_us;
-        // Whoever has passed these on no longer waits.
-        self.waiting.retain(|job| job.forwarded.is_none() || now.mono() < job.deadline);
-        // A watcher asks again after its deadline, so late listings would only pile up.
-        let is_late = |job: &Job| job.deadline <= now.mono() && items_of(job).is_some();
-        while let Some(at) = self.waiting.iter().position(|job| is_late(job)) {
-            self.waiting.remove(at).into_iter().for_each(|job| job.give_up(Refusal::Busy));
+        self.end_late(now);
+        // A snapshot has replaced the keystore, and with it the index.
+        let is_lost = |way: &Way| matches!(way, Way::Items(_)) && keystore.index_prefix().is_none();
+        if let Some((waiting, _)) = self.under_way.take_if(|(_, way)| is_lost(way)) {
+            self.waiting.push_front(waiting);
         }
         if self.under_way.is_none() {
             self.choose_index(now, keystore);
         }
         self.is_indexing = keystore.work_on_index(SLOTS);
         self.send_empty_pages(now, keystore);
-        if self.under_way.is_none()
-            && let Some(at) = self.waiting.iter().position(|job| !waits_for_index(job, keystore))
-            && let Some(job) = self.waiting.remove(at)
-            && let Some(way) = Way::new(&job, keystore)
+        // A page that was under way has kept the index from changing, so the next one waits.
+        let is_last = self.under_way.is_some();
+        let end = keystore.slots_left(Share::Background).saturating_sub(SLOTS);
+        while let slots @ 1.. = keystore.slots_left(Share::Background).saturating_sub(end)
+            && let Some((mut waiting, mut way)) =
+                self.under_way.take().or_else(|| self.begin(keystore))
         {
-            self.under_way = Some((job, way));
+            if !way.go_on(&mut waiting.job.batch, keystore, slots) {
+                self.under_way = Some((waiting, way));
+                return;
+            }
+            waiting.job.batch.finish();
+            if is_last {
+                return;
+            }
         }
-        if let Some((job, way)) = &mut self.under_way
-            && way.go_on(job, keystore)
-            && let Some((job, _)) = self.under_way.take()
-        {
-            job.batch.finish();
+    }
+
+    /// Begins the first page that need not wait.
+    fn begin(&mut self, keystore: &Keystore) -> Option<(Waiting, Way)> {
+        let at = self.waiting.iter().position(|waiting| !waiting.waits_for_index(keystore))?;
+        let waiting = self.waiting.remove(at)?;
+        Way::new(&waiting, keystore).map(|way| (waiting, way))
+    }
+
+    /// Ends late listings, which would only pile up: a forwarder no longer waits for them, and a watcher
+    /// asks again.
+    fn end_late(&mut self, now: Now) {
+        let is_late = |Waiting { job, items, .. }: &Waiting| {
+            job.deadline <= now.mono() && (job.forwarded.is_some() || items.is_some())
+        };
+        while let Some(at) = self.waiting.iter().position(is_late) {
+            self.waiting.remove(at).into_iter().for_each(|late| late.job.give_up(Refusal::Busy));
         }
     }
 
     /// Asks for the index that the waiting listings need, and gives up one that is not needed.
     fn choose_index(&mut self, now: Now, keystore: &mut Keystore) {
-        for list in self.waiting.iter().filter_map(|job| list_of(job)) {
-            let needed = self.needed.get_or_insert_with(|| list.prefix.to_vec());
-            needed.truncate(common_prefix(&list.prefix, needed).len());
+        for Waiting { prefix, .. } in &self.waiting {
+            let needed = self.needed.get_or_insert_with(|| prefix.clone());
+            needed.truncate(common_prefix(prefix, needed).len());
         }
         if self.period_ends_at.take_if(|at| *at <= now.mono_us).is_some()
             && self.needed.take().as_deref() != keystore.index_prefix()
         {
             keystore.discard_index();
         }
-        for list in self.waiting.iter().filter_map(|job| list_of(job)) {
-            keystore.index_keys(&list.prefix);
-        }
+        self.waiting.iter().for_each(|waiting| keystore.index_keys(&waiting.prefix));
         if keystore.index_prefix().is_some() {
             self.period_ends_at.get_or_insert(now.mono_us + PERIOD_US);
         }
@@ -218,7 +230,7 @@ impl Lists {
 
     /// Answers those who have long waited for the index with a page that ends where it begins.
     fn send_empty_pages(&mut self, now: Now, keystore: &Keystore) {
-        if !self.waiting.iter().any(|job| waits_for_index(job, keystore)) {
+        if !self.waiting.iter().any(|waiting| waiting.waits_for_index(keystore)) {
             self.empty_page_at = None;
             return;
         }
@@ -226,13 +238,13 @@ impl Lists {
             return;
         }
         self.empty_page_at = None;
-        for mut job in std::mem::take(&mut self.waiting) {
-            match list_of(&job).filter(|_| waits_for_index(&job, keystore)).cloned() {
+        for mut waiting in std::mem::take(&mut self.waiting) {
+            match list_of(&waiting.job).filter(|_| waiting.waits_for_index(keystore)).cloned() {
                 Some(list) => {
-                    job.batch.responder(0).send(Response::PageEnd(Some(&list.after)));
-                    job.batch.finish();
+                    waiting.job.batch.responder(0).send(Response::PageEnd(Some(&list.after)));
+                    waiting.job.batch.finish();
                 }
-                None => self.waiting.push_back(job),
+                None => self.waiting.push_back(waiting),
             }
         }
     }
@@ -265,7 +277,7 @@ mod tests {
         for forwarded in [Some(lb), None] {
             let batch = Batch::new(requests("ml a/\r\n"), BytesMut::new(), 7, Arc::new(Nobody));
             let job = Job::new(batch, WriteIds::default(), Duration::from_secs(1), forwarded);
-            assert!(lists.take(job, &Keystore::new(KeystoreLimits::default())).is_none());
+            assert!(lists.take(job).is_none());
         }
         let now = Now { mono_us: 2_000_000, wall_ms: 0 };
         lists.tick(now, &mut Keystore::new(KeystoreLimits::default()));

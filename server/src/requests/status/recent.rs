@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn a_refusal_is_forgotten_once_the_limit_changes() {
-        let limits = |bytes| KeystoreLimits { memory_bytes: Some(bytes), evicts: false };
+        let limits =
+            |bytes| KeystoreLimits { memory_bytes: Some(bytes), ..KeystoreLimits::default() };
         let (mut recent, mut keystore) = (Recent::default(), Keystore::new(limits(10)));
         recent.refused(1_000_000, &keystore);
         recent.tick(4_000_000, 0, &keystore);

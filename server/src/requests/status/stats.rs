@@ -10,6 +10,7 @@ use common::port::stats::{Stats, resets};
 use common::port::{Counters, Responder};
 use common::telemetry::counts::{Counted, Counts};
 use model::response::{Response, Statistics};
+use model::settings::EvictionPolicy;
 use model::settings::SettingsReport;
 use state::keystore::{Evicted, Reclaimed};
 
@@ -132,7 +133,7 @@ impl Driver {
             keys: self.keystore.len(),
             memory_bytes: self.keystore.memory_bytes(),
             limit_bytes: limits.memory_bytes.unwrap_or(0),
-            evicts: limits.evicts,
+            evicts: limits.policy == EvictionPolicy::Lru,
             evicted_idle_s: self.telemetry.evicted_idle_s,
             uptime_secs,
             counts: *counts,
@@ -221,7 +222,7 @@ impl Driver {
             items: self.keystore.len(),
             items_bytes: self.keystore.memory_bytes(),
             limit_bytes: self.keystore.limits().memory_bytes.unwrap_or(0),
-            evicts: self.keystore.limits().evicts,
+            evicts: self.keystore.limits().policy.evicts(),
             evicted_idle_s: *evicted_idle_s,
         };
         let own = |out: &mut Statistics| {

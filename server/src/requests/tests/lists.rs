@@ -70,7 +70,8 @@ fn the_index_has_no_more_keys_than_listings_need() {
     let mut cluster = with_keys(10);
     let indexed_after = |cluster: &mut Cluster, prefix: &str| {
         page(cluster, &format!("ml {prefix}\r\n"));
-        String::from_utf8(cluster.driver(1).keystore().index_prefix().unwrap().to_vec()).unwrap()
+        String::from_utf8(cluster.driver(1).keystore().index_prefix().unwrap()[1..].to_vec())
+            .unwrap()
     };
     assert_eq!(cluster.driver(1).keystore().index_prefix(), None);
     assert_eq!(indexed_after(&mut cluster, "user/1"), "user/1");

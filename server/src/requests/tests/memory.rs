@@ -1,6 +1,7 @@
 //! A server's memory limit.
 
 use common::telemetry::counts::Counted;
+use model::settings::EvictionPolicy;
 use state::keystore::{ITEM_OVERHEAD_BYTES, KeystoreLimits};
 
 use super::*;
@@ -16,7 +17,10 @@ fn with_room_for(items: u64) -> Cluster {
 }
 
 fn limit(cluster: &mut Cluster, id: u64, memory_bytes: Option<u64>) {
-    cluster.driver(id).keystore.set_limits(KeystoreLimits { memory_bytes, evicts: false });
+    cluster
+        .driver(id)
+        .keystore
+        .set_limits(KeystoreLimits { memory_bytes, ..KeystoreLimits::default() });
 }
 
 fn ten(key: &str) -> String {
@@ -97,7 +101,10 @@ fn a_follower_stores_whatever_the_leader_has_room_for() {
 fn evicting(servers: u64, items: u64) -> Cluster {
     let mut cluster = Cluster::led(servers);
     let memory_bytes = Some(items * (ITEM_OVERHEAD_BYTES + 11));
-    cluster.driver(1).keystore.set_limits(KeystoreLimits { memory_bytes, evicts: true });
+    cluster
+        .driver(1)
+        .keystore
+        .set_limits(KeystoreLimits { memory_bytes, policy: EvictionPolicy::Lru });
     cluster
 }
 
@@ -142,21 +149,6 @@ fn evicted_room_is_given_away_once() {
     (0..8).for_each(|_| cluster.play_slowly(1));
     stored.iter().for_each(|answer| answer.expect("STORED\r\n"));
     assert_eq!(cluster.driver(1).keystore.len(), 4);
-}
-
-#[test]
-fn a_lowered_limit_is_reached_store_by_store() {
-    let mut cluster = evicting(1, 110);
-    (0..100).for_each(|n| cluster.play(1, &ten(&format!("{n:02}"))).expect("STORED\r\n"));
-    assert_eq!(cluster.driver(1).keystore.len(), 100);
-    let memory_bytes = Some(10 * (ITEM_OVERHEAD_BYTES + 12));
-    cluster.driver(1).keystore.set_limits(KeystoreLimits { memory_bytes, evicts: true });
-    cluster.play(1, &ten("new")).expect("STORED\r\n");
-    let left = cluster.driver(1).keystore.len();
-    assert!((90..100).contains(&left), "{left}");
-    (0..100).for_each(|n| cluster.play(1, &ten(&format!("{n:03}"))).expect("STORED\r\n"));
-    let left = cluster.driver(1).keystore.len();
-    assert!(left <= 10, "{left}");
 }
 
 #[test]

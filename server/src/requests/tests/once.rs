@@ -348,11 +348,11 @@ fn a_write_that_was_executed_is_not_refused_for_want_of_room() {
     let answer = cluster.play(3, &set("k", "0123456789"));
     let used = cluster.driver(1).keystore.memory_bytes();
     for id in 1..=3 {
-        let limits = KeystoreLimits { memory_bytes: Some(used), evicts: false };
+        let limits = KeystoreLimits { memory_bytes: Some(used), ..KeystoreLimits::default() };
         cluster.driver(id).keystore.set_limits(limits);
     }
     cluster.play(1, &set("j", "1")).expect("SERVER_ERROR out of memory storing object\r\n");
-    let limits = KeystoreLimits { memory_bytes: Some(used / 2), evicts: false };
+    let limits = KeystoreLimits { memory_bytes: Some(used / 2), ..KeystoreLimits::default() };
     cluster.driver(1).keystore.set_limits(limits);
     cluster.break_link(3, 1);
     cluster.release(1);

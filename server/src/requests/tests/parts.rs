@@ -5,6 +5,7 @@ use raft::{Body, Entry};
 use state::command::Payload;
 
 use super::*;
+use crate::requests::admission::memory::Admitted;
 use crate::requests::job::Job;
 use crate::requests::proposals::{Cost, Proposals};
 use crate::requests::reads::Reads;
@@ -29,7 +30,7 @@ fn a_proposed_batch_is_taken_for_its_own_entries_and_lost_to_others() {
     let mut proposals = Proposals::default();
     for text in ["get k\r\ndelete a\r\ndelete b\r\n", "delete c\r\n", "delete d\r\n"] {
         let cost = Cost { growth: 10, opens: 1 };
-        assert!(proposals.propose(now, node, 0.into(), job(text), cost).is_none());
+        assert!(proposals.propose(now, node, 0.into(), job(text), &Admitted::all(cost)).is_none());
     }
     let take = |proposals: &mut Proposals, index: u64, term: u64| {
         let entry = committed(index, term);
@@ -54,7 +55,7 @@ fn a_proposed_batch_is_taken_for_its_own_entries_and_lost_to_others() {
 
     for (text, growth) in [("delete e\r\n", 1), ("delete f\r\n", 2)] {
         let cost = Cost { growth, opens: 0 };
-        assert!(proposals.propose(now, node, 0.into(), job(text), cost).is_none());
+        assert!(proposals.propose(now, node, 0.into(), job(text), &Admitted::all(cost)).is_none());
     }
     assert_eq!(proposals.take_up_to(first + 4).len(), 1);
     assert_eq!(proposals.cost().growth, 2, "the other one still waits");

@@ -20,11 +20,11 @@ fn batch(text: &str) -> Vec<Request> {
 }
 
 impl Cluster {
-    fn submit(&mut self, id: u64, text: &str) -> Answer {
+    pub(super) fn submit(&mut self, id: u64, text: &str) -> Answer {
         self.hand_over(id, batch(text), |_| {})
     }
 
-    fn command(&mut self, id: u64, text: &str) -> Answer {
+    pub(super) fn command(&mut self, id: u64, text: &str) -> Answer {
         self.play_requests(id, batch(text))
     }
 }
@@ -32,7 +32,7 @@ impl Cluster {
 impl Answer {
     /// Like [`Answer::expect`], with a blank for each line end.
     #[track_caller]
-    fn is(&self, lines: &str) {
+    pub(super) fn is(&self, lines: &str) {
         assert_eq!(self.text().map(|text| text.replace("\r\n", " ")), Some(format!("{lines} ")));
     }
 
@@ -131,7 +131,7 @@ fn the_memory_limit_decides_for_all_or_nothing() {
     cluster
         .driver(1)
         .keystore
-        .set_limits(KeystoreLimits { memory_bytes: Some(limit), evicts: false });
+        .set_limits(KeystoreLimits { memory_bytes: Some(limit), ..KeystoreLimits::default() });
     let full = "-OOM command not allowed when used memory > 'maxmemory'.";
     cluster.command(3, "set a 2; set b 2; set c 2, mget a b").is(&format!("{full} *2 $1 1 $-1"));
     cluster.command(3, "set b 2, set c 2").is(&format!("+OK {full}"));

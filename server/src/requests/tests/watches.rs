@@ -13,32 +13,32 @@ use super::*;
 const WAIT_MS: u64 = 5000;
 
 impl Cluster {
-    fn poll(&mut self, id: u64, prefixes: &[&'static str], after: EventId) -> Answer {
+    pub(super) fn poll(&mut self, id: u64, prefixes: &[&'static str], after: EventId) -> Answer {
         let prefixes = prefixes.iter().map(|prefix| (*prefix).into()).collect();
         let poll =
             Poll { prefixes, after, wait: Duration::from_millis(WAIT_MS), ..Poll::default() };
         self.play_requests(id, vec![Request::Transaction(poll.transaction().unwrap())])
     }
 
-    fn place(&mut self) -> EventId {
+    pub(super) fn place(&mut self) -> EventId {
         self.poll(1, &[], EventId::default()).polled().through
     }
 }
 
 impl Answer {
     #[track_caller]
-    fn reply(&self) -> Reply {
+    pub(super) fn reply(&self) -> Reply {
         let out = self.0.lock().unwrap().first().expect("it is answered").out.clone();
         result_of_transaction(&out.into_text()).unwrap()
     }
 
     #[track_caller]
-    fn polled(&self) -> Polled {
+    pub(super) fn polled(&self) -> Polled {
         Polled::of(&self.reply()).unwrap()
     }
 
     #[track_caller]
-    fn tells(&self, expected: &[&str]) {
+    pub(super) fn tells(&self, expected: &[&str]) {
         let polled = self.polled();
         let told =
             polled.events().map(|it| format!("{} {}", it.kind.name(), it.key.escape_ascii()));

@@ -74,7 +74,7 @@ impl Driver {
         let is_guarded = self.keystore.limits().memory_bytes.is_some()
             || job.to_propose().any(|(_, transaction)| transaction.needs().state);
         let (mut span, mut cost, mut reply_bytes) = (None, Cost::default(), 0);
-        let mut is_refused = false;
+        let (mut is_refused, mut net_growth) = (false, 0);
         for (position, transaction) in job.to_propose() {
             let Needs { interpreter, .. } = transaction.needs();
             let may_run = reply_bytes <= REPLY_PART_BYTES
@@ -87,7 +87,7 @@ impl Driver {
             if reply_bytes + done.reply.bytes() > job.reply_room() {
                 done.abort(REPLY_TOO_LARGE);
             }
-            let growth = self.admit(now, stamp, &mut done, cost.growth);
+            let growth = self.admit(now, stamp, &mut done, net_growth);
             let guard = is_guarded.then(|| self.transactions.lookahead.guard());
             let reply = &mut self.transactions.reply;
             reply.clear();
@@ -102,7 +102,10 @@ impl Driver {
                 break;
             };
             span.get_or_insert(Span { first: index, last: index, term }).last = index;
-            (cost.growth, reply_bytes) = (cost.growth + growth, reply_bytes + done.reply.bytes());
+            // Only this batch may count on what it frees: its guards fail together.
+            net_growth += growth;
+            cost.growth += growth.max(0).unsigned_abs();
+            reply_bytes += done.reply.bytes();
         }
         match span {
             Some(span) => self.proposals.wait(now, span, job, cost),
@@ -113,7 +116,7 @@ impl Driver {
     }
 
     /// Keeps a batch until the next turn.
-    pub(super) fn defer(&mut self, now: Now, job: Box<Job>) {
+    pub(in crate::requests) fn defer(&mut self, now: Now, job: Box<Job>) {
         match now.mono() + LAST_MOMENT < job.deadline {
             true => self.reads.await_time(job),
             false => job.give_up(Refusal::Busy),
@@ -156,15 +159,15 @@ impl Driver {
 
     /// Makes room for the effects, or drops them all. Returns by how much they make the keystore
     /// grow. `earlier` is that of the entries before them in their batch.
-    fn admit(&mut self, now: Now, stamp: Stamp, done: &mut Done, earlier: u64) -> u64 {
+    fn admit(&mut self, now: Now, stamp: Stamp, done: &mut Done, earlier: i64) -> i64 {
         if self.keystore.limits().memory_bytes.is_none() {
             return 0;
         }
         let (keystore, lookahead) = (&self.keystore, Some(&self.transactions.lookahead));
         let view = View { keystore, lookahead, now: stamp, facts: &Facts::default };
         let growth = view.growth_by(&done.effects(None, &[]));
-        let under_way = self.proposals.cost().growth + earlier;
-        if self.admission.admit(&mut self.keystore, growth, under_way) {
+        let under_way = self.proposals.cost().growth.cast_signed() + earlier;
+        if self.admission.admit_effects(&mut self.keystore, growth, under_way) {
             return growth;
         }
         done.abort(OUT_OF_MEMORY);

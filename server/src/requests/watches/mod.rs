@@ -43,6 +43,9 @@ const TURN_BYTES: usize = 512 * 1024;
 const ANSWER_BYTES: usize = 4 * 1024;
 const EXAMINED_BYTES: usize = 32;
 
+/// Most new events that one turn compares with the waiting polls.
+const SEEN_PER_TURN: usize = 32 * 1024;
+
 /// Most polls without events that one turn answers.
 const DUE_PER_TURN: usize = 32;
 
@@ -69,6 +72,10 @@ pub(super) struct Watches {
     bytes: usize,
     /// See the top of this file.
     seen: EventId,
+    /// Whether there are events after that place.
+    is_behind: bool,
+    /// No gap of the history up to this place concerns a poll that waits.
+    gaps_seen: EventId,
     /// The leader that the waiting polls rely on, and whether this server could follow it.
     source: (Option<NodeId>, bool),
     /// Until then, a follower need not read again: see [`Driver::keep_up`].
@@ -85,7 +92,8 @@ impl Watches {
     /// When there is something to do, apart from new events.
     #[inline]
     pub(super) fn next(&self) -> Option<Time> {
-        if self.ready.is_empty() { self.waiting.next_time() } else { Some(0) }
+        let next_time = || self.waiting.next_time().map(|at| if self.is_behind { 0 } else { at });
+        if self.ready.is_empty() { next_time() } else { Some(0) }
     }
 
     /// Takes a batch of confirmed reads if it is a poll.
@@ -128,21 +136,28 @@ impl Watches {
         }
     }
 
-    /// Wakes the polls that the new events concern.
-    fn see(&mut self, keystore: &Keystore) {
+    /// Wakes the polls that the new events concern. Returns whether some events are left for later.
+    fn see(&mut self, keystore: &Keystore) -> bool {
         let history = keystore.history();
-        if self.waiting.len() > 0 {
-            let Ok(events) = history.events_after(self.seen) else { return self.wake_all() };
-            for event in events {
-                while let Some(watch) = self.waiting.take_concerned(event) {
-                    self.wake(watch, self.seen);
-                }
-                if self.waiting.len() == 0 {
-                    return;
-                }
-                self.seen = event.id;
+        for gap in history.gaps_after(std::mem::replace(&mut self.gaps_seen, history.newest())) {
+            for watch in self.waiting.take_in(gap) {
+                self.wake(watch, self.seen);
             }
         }
+        let Ok(mut events) = history.events_after(self.seen) else {
+            self.wake_all();
+            return false;
+        };
+        for _ in 0..SEEN_PER_TURN {
+            let Some(event) = (self.waiting.len() > 0).then(|| events.next()).flatten() else {
+                return false;
+            };
+            while let Some(watch) = self.waiting.take_concerned(event) {
+                self.wake(watch, self.seen);
+            }
+            self.seen = event.id;
+        }
+        true
     }
 
     /// Answers a poll that is ready, or lets it wait. Returns the work in bytes.
@@ -191,8 +206,10 @@ impl Driver {
     fn serve_polls(&mut self, now: Now) {
         let source = (self.node.leader(), self.can_read());
         let Driver { watches, keystore, telemetry, .. } = self;
-        watches.see(keystore);
-        watches.seen = keystore.history_end();
+        watches.is_behind = watches.see(keystore);
+        if !watches.is_behind {
+            watches.seen = keystore.history_end();
+        }
         // Their next polls find the way to a server that has the news.
         if std::mem::replace(&mut watches.source, source) != source {
             watches.wake_all();
@@ -211,7 +228,7 @@ impl Driver {
         }
         // A poll examines all events of the time for which it was ready, and one that is due returns
         // at once. So these must not make a queue longer.
-        for _ in 0..if watches.ready.is_empty() { DUE_PER_TURN } else { 1 } {
+        for _ in 0..if watches.ready.is_empty() && !watches.is_behind { DUE_PER_TURN } else { 1 } {
             let Some(watch) = watches.waiting.take_due(now.mono_us, at_risk_before) else { break };
             let place = watch.place.max(watches.seen);
             go_on(watches, Watch { place, ..watch });

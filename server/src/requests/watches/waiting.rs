@@ -8,7 +8,7 @@ use std::ops::Bound::{Included, Unbounded};
 use bytes::Bytes;
 use model::operation::{DATABASES, Event, EventId};
 use raft::Time;
-use state::keystore::common_prefix;
+use state::keystore::{Gap, common_prefix};
 
 use super::Watch;
 
@@ -71,6 +71,13 @@ impl Waiting {
     /// Takes the poll that has waited longest.
     pub(super) fn take_any(&mut self) -> Option<Watch> {
         self.remove(*self.polls.first_key_value()?.0)
+    }
+
+    /// Takes the polls that may have lost events in a gap.
+    pub(super) fn take_in(&mut self, gap: &Gap) -> Vec<Watch> {
+        let concerned = self.polls.iter().filter(|(_, watch)| gap.concerns(&watch.poll));
+        let numbers: Vec<u64> = concerned.map(|(number, _)| *number).collect();
+        numbers.into_iter().filter_map(|number| self.remove(number)).collect()
     }
 
     /// Takes a poll with a prefix that the event concerns.

@@ -214,8 +214,8 @@ pub(crate) fn read(
         }
         None => Keystore::new(KeystoreLimits::default()),
     };
-    let (memory_bytes, evicts) = (config.memory_bytes, config.evicts);
-    keystore.set_limits(KeystoreLimits { memory_bytes, evicts });
+    let (memory_bytes, policy) = (config.memory_bytes, config.eviction);
+    keystore.set_limits(KeystoreLimits { memory_bytes, policy });
     keystore.limit_history(config.history_bytes);
     Ok(Read::Start(Box::new(Start { restored, keystore, log, replayed, found })))
 }

@@ -29,13 +29,18 @@ pub(super) struct Deadlines {
 }
 
 /// The deadline of one item.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct Due {
     pub(super) ms: u64,
     short_hash: u64,
 }
 
 impl Due {
+    /// The place before all deadlines after `ms`.
+    pub(super) fn first_after(ms: u64) -> Due {
+        Due { ms: ms.saturating_add(1), short_hash: 0 }
+    }
+
     pub(super) fn item_in(self, table: &Table) -> Option<&Item> {
         let hash = self.short_hash.rotate_right(ROTATION);
         table.shard_at(hash).find(hash, |item| {
@@ -69,7 +74,12 @@ impl Deadlines {
 
     /// The deadlines after `ms`, in their order.
     pub(super) fn after(&self, ms: u64) -> impl Iterator<Item = Due> {
-        let (first, least) = place(0, ms.saturating_add(1));
+        self.starting_at(Due::first_after(ms))
+    }
+
+    /// The deadlines from this one on, which need not be there any more.
+    pub(super) fn starting_at(&self, due: Due) -> impl Iterator<Item = Due> {
+        let (first, least) = place(due.short_hash.rotate_right(ROTATION), due.ms);
         self.buckets.range(first..).flat_map(move |(&bucket, numbers)| {
             numbers.range(if bucket == first { least } else { 0 }..).map(move |number| Due {
                 ms: bucket << MS_BITS | number >> HASH_BITS,

@@ -11,7 +11,7 @@
 //!   the end of its step.
 //! - Each item has the index of the entry that stored it. If that is lower than the index of the
 //!   last flush of its database, the item is flushed.
-//! - Only the history has work for each item that expires, up to a bound (see `history/record.rs`).
+//! - Only the history has work for each item that expires (see `history/expiries.rs`).
 //! - Expired and flushed items stay in the table until another item takes their place, or until
 //!   [`Keystore::sweep`] removes them. Clients cannot see them, so each server may do that at its
 //!   own time.
@@ -21,19 +21,19 @@
 
 use std::sync::Arc;
 
-use model::operation::{ALL_DATABASES, EXPIRY_STEP_MS, EventKind, Stamp, step_of};
+use model::operation::{ALL_DATABASES, EXPIRY_STEP_MS, EventKind, SCRIPTS_DB, Stamp, step_of};
 use model::response::Missing;
 
-use super::Keystore;
 use super::digest::Digest;
 use super::item::Item;
 use super::sums::{Sum, Sums};
 use super::table::{SHARDS, Swept};
 use super::tombstones::Tombstones;
 use super::write::keep;
+use super::{Keystore, Share};
 
 /// Hashing this many bytes takes about as long as examining an item.
-const BYTES_PER_SLOT: usize = 1024;
+pub(super) const BYTES_PER_SLOT: usize = 1024;
 
 /// The state that decides whether an item is alive.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -168,6 +168,8 @@ impl Keystore {
         if self.deadlines.next_ms().is_some_and(|next_ms| next_ms <= clock_ms) {
             self.record_expiries(clock_ms);
         }
+        // The sweep may have removed all that was due.
+        self.prepared = None;
         self.deadlines.skip_to(clock_ms);
         self.position.alive.clock_ms = clock_ms;
         if (1..=clock_ms).contains(&self.position.flush_at_ms) {
@@ -186,9 +188,11 @@ impl Keystore {
         if db == 0 {
             locks = self.keep_locks(b"");
             (self.position.flush_at_ms, self.tombstones) = (0, Arc::default());
+        } else if db == SCRIPTS_DB {
+            self.script_cache.clear(&mut self.garbage);
         }
         self.position.alive.flushed[usize::from(db)] = self.position.applied;
-        let sum = self.expiry.sums.clear(db);
+        let sum = self.expiry.sums.clear(db, &mut self.garbage);
         self.position.sum.subtract(sum);
         let gone = sum.items.saturating_sub(locks.len() as u64);
         self.expiry.dead = self.expiry.dead.saturating_add(gone);
@@ -202,7 +206,8 @@ impl Keystore {
         let (index, swept) = (self.position.applied, self.expiry.swept);
         Arc::make_mut(&mut self.tombstones).add(prefix, index, swept);
         // So a tombstone is removed after at most two rounds, and there are never more than 65,536.
-        self.sweep_shard();
+        let cost = self.sweep_shard();
+        self.budget.extend(cost);
     }
 
     /// Moves the deadlines of all items by `by_ms`, and a later flush as well. Use it only where no
@@ -258,11 +263,13 @@ impl Keystore {
     }
 
     /// Frees the memory of removed items, if there are any. It takes about as long as examining
-    /// this many `slots` of the table.
+    /// this many `slots` of the table, or as the turn has left.
     pub fn sweep(&mut self, slots: usize) {
-        let mut left = slots;
+        let mut left = slots.min(self.slots_left(Share::Background));
         while left > 0 && self.is_to_be_swept() {
-            left = left.saturating_sub(self.sweep_shard());
+            let cost = self.garbage.free().unwrap_or_else(|| self.sweep_shard());
+            self.budget.spend(cost);
+            left = left.saturating_sub(cost);
         }
     }
 
@@ -301,6 +308,9 @@ impl Keystore {
         self.removals.note(hash, item.index());
         keep(&self.kept, item);
         self.locks.left(item);
+        if item.db() == SCRIPTS_DB {
+            self.script_cache.left(item);
+        }
         self.deadlines.change(hash, item.deadline_ms(), 0);
         if let Some(digest) = &mut self.digest {
             digest.leaves(item, Sum::of(item));
@@ -313,7 +323,7 @@ impl Keystore {
 
     /// Whether removed items may still be in the table.
     pub fn is_to_be_swept(&self) -> bool {
-        self.expiry.dead > 0 || self.is_sweep_awaited()
+        self.expiry.dead > 0 || !self.garbage.is_empty() || self.is_sweep_awaited()
     }
 
     /// Whether more than memory depends on the sweep: the sums, or a digest.

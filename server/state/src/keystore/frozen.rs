@@ -13,7 +13,7 @@ use super::history::History;
 use super::item::Item;
 use super::sessions::Sessions;
 use super::sums::Sum;
-use super::table::{Group, SHARDS, SHARDS_PER_GROUP, group_of};
+use super::table::{Group, SHARDS_PER_GROUP, group_of};
 use super::tombstones::Tombstones;
 use super::{Keystore, Position};
 
@@ -53,7 +53,7 @@ impl Frozen {
             tombstones: Arc::clone(&keystore.tombstones),
             is_settled: keystore.is_settled(),
             sessions: keystore.sessions.clone(),
-            history: Some(keystore.history.clone()),
+            history: Some(keystore.history.after_gaps()),
             hasher: keystore.table.hasher(),
             settings: Arc::clone(&keystore.settings),
             kept: Kept {
@@ -116,9 +116,9 @@ impl Frozen {
         found.ok().map(|found| &self.groups[found].1)
     }
 
-    /// The item under `key`, if memcached's clients can see it.
+    /// The item of any type under `key`.
     pub(super) fn get(&self, hash: u64, key: &[u8]) -> Option<&Item> {
-        let item = self.group(group_of(hash))?.get(hash, key).filter(|item| item.is_plain())?;
+        let item = self.group(group_of(hash))?.get(hash, key)?;
         self.position.alive.shows(item, &self.tombstones).then_some(item)
     }
 
@@ -126,12 +126,6 @@ impl Frozen {
     pub(super) fn without_hiding(mut self) -> Self {
         self.position.alive.hidden = Hidden::default();
         self.without_history()
-    }
-
-    /// The first shard from `at` on that may have items, or the number of shards.
-    pub(super) fn next_shard(&self, at: usize) -> usize {
-        let next = self.groups.partition_point(|(number, _)| *number < at / SHARDS_PER_GROUP);
-        self.groups.get(next).map_or(SHARDS, |(number, _)| at.max(number * SHARDS_PER_GROUP))
     }
 
     /// The items of one of the table's shards.

@@ -5,16 +5,17 @@
 //! "damson" -> fig damson elder           a leaf is sorted when it is read, or full and split
 //! ```
 //!
-//! A leaf has copies of its keys, so it keeps no value alive.
+//! A leaf has copies of its keys, so it keeps no value alive. Keys and prefixes here begin with their
+//! database: see [`index_key`].
 //!
 //! **Invariant.** A [complete](Index::covers) index has the key of every item in the table that
-//! begins with its prefix, if memcached's clients can name it. That includes expired items, because a write may reuse their place. It
+//! begins with its prefix. That includes expired items, because a write may reuse their place. It
 //! may have more keys: removals do not tell it, and a listing drops those that it meets.
 
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
-use model::limits::MAX_KEY_BYTES;
+use model::limits::MAX_LONG_KEY_BYTES;
 
 /// A leaf is split at this many keys, so sorting it takes some microseconds.
 const LEAF_KEYS: usize = 256;
@@ -27,7 +28,7 @@ const SLOTS_PER_ADDED: usize = 2;
 const SLOTS_PER_SORTED: usize = 1;
 const SLOTS_PER_FREED_LEAF: usize = 8;
 
-const _: () = assert!(MAX_KEY_BYTES <= u8::MAX as usize, "a leaf has one byte for a length");
+const _: () = assert!(MAX_LONG_KEY_BYTES < u16::MAX as usize, "a leaf has two bytes for a length");
 
 #[derive(Default)]
 pub(super) struct Index {
@@ -112,22 +113,23 @@ impl Index {
 
     /// Adds a key of the table, if it belongs here. Returns the cost in slots.
     #[inline]
-    pub(super) fn add(&mut self, key: &[u8]) -> usize {
+    pub(super) fn add(&mut self, db: u8, key: &[u8]) -> usize {
         match self.state {
             State::Absent | State::Outdated => 0,
-            State::Building { .. } | State::Complete { .. } => self.insert(key),
+            State::Building { .. } | State::Complete { .. } => self.insert(db, key),
         }
     }
 
     #[inline(never)]
-    fn insert(&mut self, key: &[u8]) -> usize {
-        if !key.starts_with(&self.prefix) {
+    fn insert(&mut self, db: u8, key: &[u8]) -> usize {
+        if self.prefix.split_first().is_some_and(|(of, rest)| *of != db || !key.starts_with(rest)) {
             return 0;
         }
         if matches!(self.state, State::Complete { most_keys } if self.keys >= most_keys) {
             self.state = State::Outdated;
             return 0;
         }
+        let key = &index_key(db, key);
         let Some((_, leaf)) = leaf_of(&mut self.leaves, key) else { return 0 };
         leaf.push(key);
         self.keys += 1;
@@ -188,6 +190,11 @@ fn leaf_of<'a>(
     Some((bound, leaf))
 }
 
+/// A key or a prefix as the index has it.
+pub fn index_key(db: u8, key: &[u8]) -> Vec<u8> {
+    [&[db], key].concat()
+}
+
 /// The bytes with which both begin.
 pub fn common_prefix<'a>(one: &'a [u8], other: &[u8]) -> &'a [u8] {
     &one[..one.iter().zip(other).take_while(|(one, other)| one == other).count()]
@@ -195,7 +202,7 @@ pub fn common_prefix<'a>(one: &'a [u8], other: &[u8]) -> &'a [u8] {
 
 #[derive(Default)]
 struct Leaf {
-    /// The keys, each after a byte with its length.
+    /// The keys, each after two bytes with its length.
     bytes: Vec<u8>,
     keys: usize,
     /// Whether the keys are in order, and none is repeated.
@@ -204,18 +211,18 @@ struct Leaf {
 
 impl Leaf {
     fn of_sorted(keys: &[&[u8]]) -> Self {
-        let bytes = Vec::with_capacity(keys.iter().map(|key| 1 + key.len()).sum());
+        let bytes = Vec::with_capacity(keys.iter().map(|key| 2 + key.len()).sum());
         let mut leaf = Leaf { bytes, ..Leaf::default() };
         keys.iter().for_each(|key| leaf.push(key));
         Leaf { is_sorted: true, ..leaf }
     }
 
     fn push(&mut self, key: &[u8]) {
-        if self.bytes.capacity() - self.bytes.len() <= key.len() {
+        if self.bytes.capacity() - self.bytes.len() < 2 + key.len() {
             // Doubling would leave a third of the index's memory unused.
-            self.bytes.reserve_exact(1 + key.len() + self.bytes.len() / 4);
+            self.bytes.reserve_exact(2 + key.len() + self.bytes.len() / 4);
         }
-        self.bytes.push(key.len() as u8);
+        self.bytes.extend_from_slice(&(key.len() as u16).to_le_bytes());
         self.bytes.extend_from_slice(key);
         self.keys += 1;
         self.is_sorted = false;
@@ -224,8 +231,8 @@ impl Leaf {
     fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let mut rest = &self.bytes[..];
         std::iter::from_fn(move || {
-            let length = rest.split_off_first()?;
-            rest.split_off(..usize::from(*length))
+            let length = rest.split_off(..2)?;
+            rest.split_off(..usize::from(u16::from_le_bytes([length[0], length[1]])))
         })
     }
 

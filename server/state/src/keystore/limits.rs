@@ -1,15 +1,18 @@
 //! The memory limit. A leader checks it before it proposes, so applying an entry ignores it.
 
+use model::operation::SCRIPTS_DB;
+use model::settings::EvictionPolicy;
+
 use super::Keystore;
 use super::item::{ITEM_OVERHEAD_BYTES, Item};
 
 /// The limits of this server's keystore.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct KeystoreLimits {
-    /// Memory limit for items, as [`Keystore::memory_bytes`] counts it.
+    /// Memory limit for items, as [`Keystore::memory_bytes`] counts it. Scripts have limits of their own.
     pub memory_bytes: Option<u64>,
-    /// Whether a leader without room evicts items. Otherwise it refuses writes.
-    pub evicts: bool,
+    /// What a leader does at that limit.
+    pub policy: EvictionPolicy,
 }
 
 impl Keystore {
@@ -42,8 +45,15 @@ impl Keystore {
 
     /// Like [`Keystore::missing_bytes`], for a growth by so many bytes.
     pub fn missing_for(&self, growth: u64) -> u64 {
-        let Some(limit) = self.limits.memory_bytes.filter(|_| growth > 0) else { return 0 };
-        let used = self.memory_bytes().saturating_sub(self.eviction.chosen_bytes);
-        (used + growth).saturating_sub(limit)
+        if growth == 0 { 0 } else { self.excess_after(growth.cast_signed()) }
+    }
+
+    /// By how many bytes the items exceed the limit after their memory has changed by so many.
+    #[inline]
+    pub fn excess_after(&self, change: i64) -> u64 {
+        let Some(limit) = self.limits.memory_bytes else { return 0 };
+        let exempt = self.eviction.chosen_bytes + self.size(SCRIPTS_DB).bytes;
+        let used = self.memory_bytes().saturating_sub(exempt);
+        used.saturating_add_signed(change).saturating_sub(limit)
     }
 }

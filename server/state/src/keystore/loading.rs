@@ -1,11 +1,14 @@
 //! Builds a keystore from the items of a checkpoint.
 
+use model::operation::SCRIPTS_DB;
+
 use super::deadlines::Deadlines;
 use super::expiry::Expiry;
 use super::hash::KeyHasher;
 use super::item::Item;
 use super::locks::Locks;
 use super::removals::Removals;
+use super::script_cache::ScriptCache;
 use super::sums::{Sum, Sums};
 use super::table::{GROUPS, Shard, Table, group_of, in_db, shard_of};
 use super::{Keystore, KeystoreLimits, Position};
@@ -21,6 +24,7 @@ pub struct Restorer {
     has_stale: bool,
     locks: Locks,
     deadlines: Deadlines,
+    scripts: Vec<Item>,
 }
 
 impl Restorer {
@@ -28,8 +32,8 @@ impl Restorer {
     /// of the tables.
     pub fn new(hasher: KeyHasher, expected: u64) -> Self {
         let groups = (0..GROUPS).map(|_| None).collect();
-        let (sum, sums, has_stale, locks, deadlines) = Default::default();
-        Restorer { groups, hasher, expected, sum, sums, has_stale, locks, deadlines }
+        let (sum, sums, has_stale, locks, deadlines, scripts) = Default::default();
+        Restorer { groups, hasher, expected, sum, sums, has_stale, locks, deadlines, scripts }
     }
 
     /// Adds an item with its cas token.
@@ -53,6 +57,9 @@ impl Restorer {
         self.has_stale |= item.view().marks.stale;
         self.locks.stored(&item);
         self.deadlines.change(hash, 0, item.deadline_ms());
+        if item.db() == SCRIPTS_DB {
+            self.scripts.push(item.clone());
+        }
         self.sum.add(sum);
         self.sums.add(item.db(), item.step_ms(), sum);
         shard.insert(hash, item, self.hasher);
@@ -69,7 +76,9 @@ impl Restorer {
         let mut table = Table::new(hasher);
         let (mut locks, mut deadlines) = (Locks::default(), Deadlines::default());
         let (mut sum, mut sums, mut may_be_stale) = (Sum::default(), Sums::default(), false);
+        let mut script_cache = ScriptCache::default();
         for part in parts {
+            part.scripts.iter().for_each(|script| script_cache.stored(script));
             sum.add(part.sum);
             sums.merge(*part.sums);
             may_be_stale |= part.has_stale;
@@ -88,6 +97,7 @@ impl Restorer {
             locks,
             deadlines,
             removals,
+            script_cache,
             may_be_stale,
             ..Keystore::with(table, position, expiry, limits)
         }

@@ -20,6 +20,9 @@ use super::sums::Sum;
 /// The first format in which locks stay.
 const STAY_SINCE: u32 = 2;
 
+/// Storing a lock again takes about as long as examining this many slots.
+const SLOTS_PER_LOCK: usize = 8;
+
 /// The keys of all locks in the table. A key stays until its item leaves the table, even if that has
 /// expired or is no lock any more. So replicas may differ in this set, but not in its living locks.
 #[derive(Default)]
@@ -72,6 +75,7 @@ impl Keystore {
         }
         let keys = self.locks.0.range::<[u8], _>((Included(prefix), Unbounded));
         let keys: Vec<_> = keys.take_while(|key| key.starts_with(prefix)).cloned().collect();
+        self.budget.extend(keys.len() * SLOTS_PER_LOCK);
         for key in keys {
             let hash = self.table.hash(&key);
             let Some(lock) = self.find(hash, &key).filter(|item| item.is_lock()) else { continue };

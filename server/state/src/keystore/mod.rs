@@ -17,6 +17,7 @@
 //! - **Expiry, flushes and deletes of a prefix** take the same short time for any number of items
 //!   (see `expiry` and `tombstones`). Only locks outlast the last two (see `locks`).
 //! - **Each change is an event** in the [`History`], which watches read.
+//! - **Work for many items** comes in steps, within one budget per turn (see `budget`).
 //!
 //! The rules for writes are in [`model::operation`]. A transaction runs at the leader, on a [`View`]
 //! with its [`Lookahead`], and only its effects are applied here (see `effects`).
@@ -24,6 +25,7 @@
 //! `apply` ignores the memory limit. The leader asks
 //! [`Keystore::has_room`] before it proposes a write.
 
+mod budget;
 mod deadlines;
 mod digest;
 mod effects;
@@ -31,6 +33,7 @@ mod eviction;
 mod expiry;
 pub mod format0;
 mod frozen;
+mod garbage;
 mod hash;
 mod history;
 mod index;
@@ -45,6 +48,7 @@ mod miss_reasons;
 mod prefetch;
 mod program;
 mod removals;
+mod script_cache;
 mod series;
 pub mod sessions;
 mod settings;
@@ -68,28 +72,33 @@ use model::settings::ClusterSettings;
 use model::transaction::Size;
 
 use crate::command::{Action, Command};
+use budget::Budget;
 use deadlines::Deadlines;
 use digest::Digest;
 use eviction::Eviction;
 use expiry::{Expiry, Hidden};
+use garbage::Garbage;
+use history::Prepared;
 use item::Item;
 use locks::Locks;
 use lookup::found;
 use miss_reasons::MissReasons;
 use removals::Removals;
+use script_cache::ScriptCache;
 use sessions::{Known, Sessions};
 use table::Table;
 use tombstones::Tombstones;
 
+pub use budget::{Share, Work};
 pub use eviction::{Evicted, Victims};
 pub use expiry::{Alive, Reclaimed};
 pub use frozen::{Frozen, Kept};
 pub use hash::KeyHasher;
-pub use history::{Excerpt, History};
-pub use index::common_prefix;
+pub use history::{Excerpt, Gap, History};
+pub use index::{common_prefix, index_key};
 pub use item::ITEM_OVERHEAD_BYTES;
 pub use limits::KeystoreLimits;
-pub use listing::{ItemListing, Listing, Matching, Page};
+pub use listing::{ItemListing, Listing, Page};
 pub use loading::Restorer;
 pub use lookahead::Lookahead;
 pub use lookup::AsWritten;
@@ -150,6 +159,11 @@ pub struct Keystore {
     expiry: Expiry,
     deadlines: Deadlines,
     history: History,
+    /// The expiries of the next entry, if they take several turns.
+    prepared: Option<Box<Prepared>>,
+    budget: Budget,
+    garbage: Garbage,
+    script_cache: ScriptCache,
     /// Shared with frozen keystores.
     tombstones: Arc<Tombstones>,
     locks: Locks,
@@ -203,6 +217,10 @@ impl Keystore {
             expiry,
             deadlines: Deadlines::default(),
             history: History::after(EventId::end_of(position.applied)),
+            prepared: None,
+            budget: Budget::default(),
+            garbage: Garbage::default(),
+            script_cache: ScriptCache::default(),
             tombstones,
             locks: Locks::default(),
             miss_reasons: MissReasons::default(),

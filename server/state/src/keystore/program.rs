@@ -84,6 +84,7 @@ impl Keystore {
     /// As [`Keystore::run`].
     pub fn succeed(&mut self, old: &mut Keystore) -> Result<(), String> {
         self.inherit_history_limit(old);
+        self.budget = old.budget;
         match std::mem::take(&mut old.program) {
             Part::Runs(program) => self.run(program),
             Part::Saved(_) => Ok(()),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use model::operation::ALL_DATABASES;
 use model::transaction::Size;
 
+use super::garbage::Garbage;
 use super::item::Item;
 
 /// The sums over some items.
@@ -47,8 +48,10 @@ impl Sum {
 pub(super) struct Sums {
     /// For each database: all items, and the number of those that expire.
     databases: [(Sum, u64); ALL_DATABASES],
-    /// The items that expire, by their step and their database.
-    steps: BTreeMap<(u64, u8), Sum>,
+    /// For each database: the items that expire, by their step.
+    steps: [BTreeMap<u64, Sum>; ALL_DATABASES],
+    /// The first of all steps, and its database.
+    first: Option<(u64, u8)>,
 }
 
 impl Sums {
@@ -58,7 +61,10 @@ impl Sums {
         all.add(sum);
         if step_ms != 0 {
             *expiring += sum.items;
-            self.steps.entry((step_ms, db)).or_default().add(sum);
+            self.steps[usize::from(db)].entry(step_ms).or_default().add(sum);
+            if self.first.is_none_or(|(first_ms, _)| step_ms < first_ms) {
+                self.first = Some((step_ms, db));
+            }
         }
     }
 
@@ -67,12 +73,15 @@ impl Sums {
         let (all, expiring) = &mut self.databases[usize::from(db)];
         all.subtract(sum);
         if step_ms != 0
-            && let Some(step) = self.steps.get_mut(&(step_ms, db))
+            && let Some(step) = self.steps[usize::from(db)].get_mut(&step_ms)
         {
             *expiring = expiring.saturating_sub(sum.items);
             step.subtract(sum);
             if step.items == 0 {
-                self.steps.remove(&(step_ms, db));
+                self.steps[usize::from(db)].remove(&step_ms);
+                if self.first == Some((step_ms, db)) {
+                    self.find_first();
+                }
             }
         }
     }
@@ -88,30 +97,36 @@ impl Sums {
             all.add(sum);
             *expiring += more;
         }
-        other.steps.into_iter().for_each(|(at, sum)| self.steps.entry(at).or_default().add(sum));
+        for (steps, more) in self.steps.iter_mut().zip(other.steps) {
+            more.into_iter().for_each(|(at, sum)| steps.entry(at).or_default().add(sum));
+        }
+        self.find_first();
+    }
+
+    fn find_first(&mut self) {
+        let databases = self.steps.iter().zip(0..);
+        self.first = databases.filter_map(|(steps, db)| Some((*steps.keys().next()?, db))).min();
     }
 
     /// Takes out the items of the next step, if that has ended by `clock_ms`.
     #[inline]
     pub(super) fn expire(&mut self, clock_ms: u64) -> Option<Sum> {
-        let (&(step_ms, db), &sum) =
-            self.steps.first_key_value().filter(|(at, _)| at.0 <= clock_ms)?;
+        let (step_ms, db) = self.first.filter(|(step_ms, _)| *step_ms <= clock_ms)?;
+        let sum = *self.steps[usize::from(db)].get(&step_ms)?;
         self.subtract(db, step_ms, sum);
         Some(sum)
     }
 
     /// Takes out all items of a database.
-    pub(super) fn clear(&mut self, db: u8) -> Sum {
-        let (all, expiring) = std::mem::take(&mut self.databases[usize::from(db)]);
-        if expiring > 0 {
-            self.steps.retain(|(_, of), _| *of != db);
-        }
-        all
+    pub(super) fn clear(&mut self, db: u8, garbage: &mut Garbage) -> Sum {
+        garbage.add(std::mem::take(&mut self.steps[usize::from(db)]).into_iter(), 1);
+        self.find_first();
+        std::mem::take(&mut self.databases[usize::from(db)]).0
     }
 
     #[inline]
     pub(super) fn first_step_ms(&self) -> Option<u64> {
-        self.steps.first_key_value().map(|((step_ms, _), _)| *step_ms)
+        self.first.map(|(step_ms, _)| step_ms)
     }
 
     pub(super) fn size(&self, db: u8) -> Size {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::operation::{ItemType, ItemView, Stamp};
+use model::operation::{ItemType, ItemView, SCRIPTS_DB, Stamp};
 use model::transaction::{Edit, Effect, Effects, Facts, HistorySummary, Size, Source, Stored};
 
 use super::expiry::Expiry;
@@ -41,11 +41,12 @@ impl Keystore {
 }
 
 impl View<'_> {
-    /// By how many bytes these effects make it grow.
-    pub fn growth_by(&self, effects: &Effects<'_>) -> u64 {
-        let mut old: u64 = effects.flushed().map(|db| self.size(db).bytes).sum();
+    /// By how many bytes these effects make its items grow, or shrink. Scripts do not count.
+    pub fn growth_by(&self, effects: &Effects<'_>) -> i64 {
+        let flushed = effects.flushed().filter(|db| *db != SCRIPTS_DB);
+        let mut old: u64 = flushed.map(|db| self.size(db).bytes).sum();
         let mut new = 0;
-        for Effect { db, key, edit } in effects.iter() {
+        for Effect { db, key, edit } in effects.iter().filter(|effect| effect.db != SCRIPTS_DB) {
             match edit {
                 Edit::Deadline(_) => continue,
                 Edit::Remove => {}
@@ -57,7 +58,7 @@ impl View<'_> {
                 old += self.item(db, key).map_or(0, Item::memory_bytes);
             }
         }
-        new.saturating_sub(old)
+        new.cast_signed() - old.cast_signed()
     }
 
     #[inline]
@@ -88,6 +89,12 @@ impl View<'_> {
     }
 }
 
+#[inline(always)]
+fn stored(item: &Item) -> Stored {
+    let ItemView { item_type, flags, deadline_ms, cas, .. } = item.view();
+    Stored { item_type, value: item.share_value(), flags, deadline_ms, cas, revision: item.index() }
+}
+
 impl Source for View<'_> {
     fn now(&self) -> Stamp {
         self.now
@@ -104,11 +111,16 @@ impl Source for View<'_> {
     }
 
     fn get(&self, db: u8, key: &[u8]) -> Option<Stored> {
+        self.item(db, key).map(stored)
+    }
+
+    fn read(&self, db: u8, key: &[u8]) -> Option<Stored> {
         let item = self.item(db, key)?;
         item.use_at(self.now.clock_ms, true);
-        let ItemView { item_type, flags, deadline_ms, cas, .. } = item.view();
-        let (value, revision) = (item.share_value(), item.index());
-        Some(Stored { item_type, value, flags, deadline_ms, cas, revision })
+        if db == SCRIPTS_DB {
+            self.keystore.use_script(key, self.revision() + 1);
+        }
+        Some(stored(item))
     }
 
     fn was_stored_after(&self, db: u8, key: &[u8], revision: u64) -> bool {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use model::operation::{Change, EventKind, ItemView, Marks, NewValue, is_plain_key};
+use model::operation::{Change, EventKind, ItemView, Marks, NewValue, SCRIPTS_DB};
 use model::response::Missing;
 
 use super::Keystore;
@@ -66,10 +66,11 @@ impl Keystore {
             if let Some(kind) = event {
                 self.history.stored((kind, head.with(value).item), stamp, false);
             }
-            shard.insert(hash, item, hasher);
-            if is_plain_key(db, head.item.key) {
-                self.table.index.add(head.item.key);
+            if db == SCRIPTS_DB {
+                self.script_cache.stored(&item);
             }
+            shard.insert(hash, item, hasher);
+            self.table.index.add(db, head.item.key);
             return self.born(db, deadline_ms, sum);
         };
         let (was_alive, old_deadline_ms) = (self.position.alive.holds(item), item.deadline_ms());
@@ -99,6 +100,9 @@ impl Keystore {
             *item = new;
         }
         self.locks.stored(item);
+        if db == SCRIPTS_DB {
+            self.script_cache.stored(item);
+        }
         self.deadlines.change(hash, old_deadline_ms, deadline_ms);
         if let Some(kind) = event {
             let value = if let NewValue::Whole(value) = value { value } else { item.view().value };

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use clap::ArgMatches;
-use model::settings::{ALL, AUTH_FILE, Options, REQUIRE_TLS};
+use model::settings::{ALL, AUTH_FILE, EvictionPolicy, Options, REQUIRE_TLS};
 use server::backup::repository::Location;
 
 use super::{ClientPort, RawOptions, ServerOptions};
@@ -42,6 +42,7 @@ fn stored(matches: &ArgMatches, option: &str) -> Option<String> {
         .or_else(|| get(matches, option).map(usize::to_string))
         .or_else(|| get(matches, option).map(bool::to_string))
         .or_else(|| get(matches, option).map(Location::to_string))
+        .or_else(|| get(matches, option).map(EvictionPolicy::to_string))
         .or_else(word)
 }
 
@@ -81,6 +82,11 @@ mod tests {
         assert_eq!(settings("auth_file", ""), Options::from([(AUTH_FILE.into(), String::new())]));
         assert_eq!(settings("memory_limit", "2")[MEMORY_LIMIT], "2097152");
         assert_eq!(settings("evict", "LRU")[EVICT], "lru");
+        for (name, stored) in
+            [("allkeys-lru", "lru"), ("noeviction", "none"), ("volatile-lru", "volatile-lru")]
+        {
+            assert_eq!(settings("evict", name)[EVICT], stored);
+        }
         assert_eq!(settings("keep_log", "yes")[KEEP_LOG], "true");
         assert_eq!(settings("backup_to", "/B")[BACKUP_TO], "/B");
         assert_eq!(settings("backup_to", "")[BACKUP_TO], "");

@@ -19,6 +19,7 @@ use clap::{ArgAction, Args};
 use common::input;
 use common::port::{AccessFiles, PortOptions, TlsFiles, UnixSocketFile};
 use lb::config::{LbConfig, Policy};
+use model::settings::EvictionPolicy;
 use server::backup::repository::Location;
 use server::config::{BackupPlan, HttpAccess, ServerConfig};
 
@@ -57,10 +58,10 @@ pub(crate) struct ServerOptions {
     /// Memory limit for items, e.g. 512m or 2g; a number alone counts MiB. 0: no limit
     #[arg(short, long, default_value = "0", value_parser = input::memory_limit, value_name = "SIZE")]
     pub(super) memory_limit: u64,
-    /// At the memory limit: `none` refuses writes, `lru` evicts the least recently used items
+    /// At the memory limit: `none` refuses writes, `lru` evicts the least recently used items,
+    /// `volatile-lru` only those that expire
     #[arg(long, default_value = "none", value_name = "POLICY")]
-    #[arg(ignore_case = true, hide_possible_values = true)]
-    evict: Eviction,
+    evict: EvictionPolicy,
     /// Memory for the newest changes, within which watches can resume; 16k to 1g. 0: no watches
     #[arg(long, default_value = "32m", value_parser = values::history_size, value_name = "SIZE")]
     history_size: u64,
@@ -104,18 +105,12 @@ enum Reads {
     Lease,
 }
 
-/// What a leader does when a write would exceed the memory limit.
-#[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-enum Eviction {
-    None,
-    Lru,
-}
-
 impl ServerOptions {
     /// Checks that the options fit together.
     pub(crate) fn check(&self) -> CommandResult {
-        if self.evict == Eviction::Lru && self.memory_limit == 0 {
-            let why = "--evict lru needs a memory limit: set one with --memory-limit";
+        if self.evict.evicts() && self.memory_limit == 0 {
+            let why =
+                format!("--evict {} needs a memory limit: set one with --memory-limit", self.evict);
             return Err(Failure::usage(why));
         }
         let (heartbeat, (shortest, longest)) = (self.heartbeat, self.election_timeout);
@@ -142,7 +137,7 @@ impl ServerOptions {
             checkpoint_after_bytes: self.checkpoint_after,
             keep_log: self.keep_log && backup_to.is_none(),
             memory_bytes: Some(self.memory_limit).filter(|bytes| *bytes > 0),
-            evicts: self.evict == Eviction::Lru,
+            eviction: self.evict,
             history_bytes: self.history_size,
             backups: backup_to.map(|to| BackupPlan {
                 every: self.backup_every,

@@ -80,7 +80,8 @@ pub struct Polled {
     pub encoded: Bytes,
     /// The bookmark: the answer has all wanted events up to this place. The next poll begins there.
     ///
-    /// It is inside of a revision only after an expiry, or if one revision exceeds a whole reply.
+    /// It is inside of a revision only after an expiry, before the first wanted event of a long
+    /// transaction, or if one revision exceeds a whole reply.
     pub through: EventId,
     /// Whether that includes all writes that were acknowledged before the poll was sent.
     pub is_current: bool,

@@ -137,7 +137,7 @@ pub(super) fn pexpiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 /// When an item expires, rounded to the nearest unit. -1 for never, -2 without an item.
 fn tell(draft: &mut Draft<'_>, key: &Bytes, unit: Unit) -> Reply {
     let (step_ms, zero_ms) = unit.scale(draft);
-    Reply::Integer(match draft.get(key).map(|item| item.expires_ms) {
+    Reply::Integer(match draft.peek(key).map(|item| item.expires_ms) {
         None => -2,
         Some(None) => -1,
         Some(Some(at_ms)) => (at_ms - zero_ms).saturating_add(step_ms / 2) / step_ms,

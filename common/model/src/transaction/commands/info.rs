@@ -75,7 +75,7 @@ fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
         ("number_of_cached_scripts", &scripts.items),
         ("maxmemory", &facts.memory_limit_bytes),
         ("maxmemory_human", &for_people(facts.memory_limit_bytes)),
-        ("maxmemory_policy", &policy(facts)),
+        ("maxmemory_policy", &facts.policy.redis_name()),
     ])
 }
 
@@ -141,10 +141,6 @@ fn for_people(bytes: u64) -> String {
     }
 }
 
-fn policy(facts: &Facts) -> &'static str {
-    if facts.evicts { "allkeys-lru" } else { "noeviction" }
-}
-
 pub(super) fn config_get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.charge(WORK_BYTES);
     let facts = draft.facts();
@@ -154,7 +150,7 @@ pub(super) fn config_get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         ("cluster-enabled", "no".to_owned()),
         ("databases", DATABASES.to_string()),
         ("maxmemory", facts.memory_limit_bytes.to_string()),
-        ("maxmemory-policy", policy(&facts).to_owned()),
+        ("maxmemory-policy", facts.policy.redis_name().to_owned()),
         ("notify-keyspace-events", String::new()),
         ("proto-max-bulk-len", draft.max_value_bytes().to_string()),
         ("save", String::new()),

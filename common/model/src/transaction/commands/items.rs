@@ -74,7 +74,7 @@ fn check_hash(draft: &mut Draft<'_>, packed: &[u8]) -> Result<(), Reply> {
 
 pub(super) fn watch(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let mut parts = vec![Reply::count(draft.revision())];
-    parts.extend(words[1..].iter().map(|key| Reply::count(draft.get(key).is_some())));
+    parts.extend(words[1..].iter().map(|key| Reply::count(draft.peek(key).is_some())));
     Ok(Reply::Array(parts))
 }
 

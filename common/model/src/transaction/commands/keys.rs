@@ -16,11 +16,16 @@ pub(super) fn del(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 pub(super) fn exists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    Ok(Reply::count(words[1..].iter().filter(|key| draft.peek(key).is_some()).count()))
+}
+
+/// Like `EXISTS`, but it counts as a use of the items.
+pub(super) fn touch(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::count(words[1..].iter().filter(|key| draft.get(key).is_some()).count()))
 }
 
 pub(super) fn type_of(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(Reply::status(draft.get(&words[1]).map_or("none", |item| item.item_type.name())))
+    Ok(Reply::status(draft.peek(&words[1]).map_or("none", |item| item.item_type.name())))
 }
 
 pub(super) fn rename(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -2,7 +2,8 @@
 //! decides which commands a script may call.
 //!
 //! A loaded script is a string in [`SCRIPTS_DB`] under its SHA-1. So it is replicated, and
-//! `EVALSHA` finds it after a failover.
+//! `EVALSHA` finds it after a failover. One that only `EVAL` has stored has the flags
+//! [`CACHED_SCRIPT`], and the leader evicts it for newer ones. The memory limit ignores scripts.
 
 use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -12,7 +13,7 @@ use super::arguments::{is, is_flush_mode, number};
 use super::errors::quoting;
 use super::spec::{Access, Rule, Spec};
 use crate::limits::MAX_SCRIPTS_BYTES;
-use crate::operation::{ItemType, SCRIPTS_DB};
+use crate::operation::{CACHED_SCRIPT, ItemType, SCRIPTS_DB};
 use crate::transaction::draft::{BYTES_PER_ITEM, Draft, Item};
 use crate::transaction::reply::Reply;
 use crate::transaction::source::{Aborted, Interpreter, Script};
@@ -105,16 +106,15 @@ fn prepare(
     };
     let key_count = key_count.map_err(Reply::fixed_error)?;
     if named == Named::BySha {
-        let (sha, text) = stored(draft, &words[1]).ok_or(NO_SCRIPT)?;
-        return Ok((Loaded::new(sha, &text)?, key_count));
+        let (sha, script) = stored(draft, &words[1]).ok_or(NO_SCRIPT)?;
+        return Ok((Loaded::new(sha, &script.value)?, key_count));
     }
     let loaded = Loaded::new(sha_of(draft, &words[1]), &words[1])?;
     if stored(draft, &loaded.sha).is_none() {
         interpreter.compile(loaded.sha(), &loaded.source)?;
-        // A program that sends ever new scripts leaves half of the room to `SCRIPT LOAD`. A script
-        // that is not stored runs all the same.
-        if has_room(draft, &words[1], room_bytes(draft) / 2) && has_memory(draft, &words[1]) {
-            _ = store(draft, &loaded.sha, &words[1]);
+        // This bound matters only while the eviction lags. The script runs all the same.
+        if draft.size(SCRIPTS_DB).bytes <= 2 * MAX_SCRIPTS_BYTES {
+            _ = store(draft, &loaded.sha, &words[1], CACHED_SCRIPT);
         }
     }
     Ok((loaded, key_count))
@@ -153,15 +153,15 @@ pub(super) fn load(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[B
 
 fn load_text(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, text: &Bytes) -> Answer {
     let loaded = Loaded::new(sha_of(draft, text), text)?;
-    if stored(draft, &loaded.sha).is_none() {
+    if stored(draft, &loaded.sha).is_none_or(|(_, script)| script.flags == CACHED_SCRIPT) {
         interpreter.compile(loaded.sha(), &loaded.source)?;
-        if !has_room(draft, text, room_bytes(draft)) {
+        if !has_room(draft, text) {
             return Err(Reply::error(format!(
                 "ERR the loaded scripts would take more than {} MiB: remove them with SCRIPT FLUSH",
                 room_bytes(draft) >> 20
             )));
         }
-        store(draft, &loaded.sha, text)?;
+        store(draft, &loaded.sha, text, 0)?;
     }
     Ok(Reply::Bulk(loaded.sha))
 }
@@ -232,8 +232,8 @@ fn sha_of(draft: &mut Draft<'_>, text: &[u8]) -> Bytes {
     halves.map(|half| b"0123456789abcdef"[usize::from(half)]).collect()
 }
 
-/// The script with this SHA-1 in any case: the SHA-1 in lower case, and its text.
-fn stored(draft: &mut Draft<'_>, sha: &Bytes) -> Option<(Bytes, Bytes)> {
+/// The script with this SHA-1 in any case: the SHA-1 in lower case, and its item.
+fn stored(draft: &mut Draft<'_>, sha: &Bytes) -> Option<(Bytes, Item)> {
     if sha.len() != SHA_DIGITS || !sha.is_ascii() {
         return None;
     }
@@ -242,12 +242,12 @@ fn stored(draft: &mut Draft<'_>, sha: &Bytes) -> Option<(Bytes, Bytes)> {
     let selected = draft.select(SCRIPTS_DB);
     let item = draft.get(&sha);
     draft.select(selected);
-    Some((sha, item?.value))
+    Some((sha, item?))
 }
 
-fn store(draft: &mut Draft<'_>, sha: &Bytes, text: &Bytes) -> Result<(), Reply> {
+fn store(draft: &mut Draft<'_>, sha: &Bytes, text: &Bytes, flags: u32) -> Result<(), Reply> {
     let selected = draft.select(SCRIPTS_DB);
-    let result = draft.put(sha, Item::new(ItemType::String, text.clone()));
+    let result = draft.put(sha, Item { flags, ..Item::new(ItemType::String, text.clone()) });
     draft.select(selected);
     result
 }
@@ -263,14 +263,7 @@ fn room_bytes(draft: &Draft<'_>) -> u64 {
 }
 
 /// Scripts of the same transaction do not count yet. Its own limit of size bounds them.
-fn has_room(draft: &mut Draft<'_>, text: &[u8], most_bytes: u64) -> bool {
-    draft.size(SCRIPTS_DB).bytes + text.len() as u64 <= most_bytes
-}
-
-/// Whether the memory limit leaves room for a script. If not, storing it would fail an `EVAL` that
-/// only reads or deletes.
-fn has_memory(draft: &Draft<'_>, text: &[u8]) -> bool {
-    let facts = draft.facts();
-    let needed_bytes = facts.memory_bytes + (text.len() + BYTES_PER_ITEM) as u64;
-    facts.evicts || facts.memory_limit_bytes == 0 || needed_bytes <= facts.memory_limit_bytes
+fn has_room(draft: &mut Draft<'_>, text: &[u8]) -> bool {
+    let loaded = draft.size(SCRIPTS_DB).bytes.saturating_sub(draft.facts().cached_script_bytes);
+    loaded + text.len() as u64 <= room_bytes(draft)
 }

@@ -46,7 +46,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     write("del", -2, ALL_KEYS, keys::del),
     write("unlink", -2, ALL_KEYS, keys::del),
     read("exists", -2, ALL_KEYS, keys::exists),
-    read("touch", -2, ALL_KEYS, keys::exists),
+    read("touch", -2, ALL_KEYS, keys::touch),
     read("type", 2, ONE_KEY, keys::type_of),
     write("rename", 3, TWO_KEYS, keys::rename),
     write("renamenx", 3, TWO_KEYS, keys::renamenx),

@@ -332,6 +332,8 @@ impl Cluster {
                 }
             }
             server.driver.apply(now);
+            server.driver.end_turn();
+            assert_eq!(server.driver.last_work().overdraft, 0, "server {id} exceeds its budget");
             if !server.driver.has_output(&server.actions) && !server.driver.has_more_to_apply() {
                 break;
             }

@@ -2,24 +2,31 @@
 //!
 //! **Every server has the same events.** They follow from the state and the entry, like everything
 //! that `apply` does. Within an entry, the expiries come first, in the order of their deadlines
-//! (`record.rs`).
+//! (`expiries.rs`).
 //!
 //! **Each server decides how far back its history goes**, so the history is no part of the digest. It
-//! knows the [oldest](History::oldest) place after which it has all events, and refuses to read from
-//! before it. It is in checkpoints and snapshots, and not in backups.
+//! knows the [oldest](History::oldest) place after which it has all events or their [`Gap`]s, and
+//! refuses to read from before it. It is in checkpoints and snapshots, and not in backups.
 //!
 //! Events are copied into segments, which a frozen keystore shares. If they shared the items instead,
 //! no write could change an item in place.
 
+mod expiries;
+mod gaps;
 mod read;
 mod record;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use model::limits::DEFAULT_HISTORY_BYTES;
-use model::operation::{Event, EventId, Events};
+use model::operation::{Event, EventId, EventKind, Events};
 
+use super::garbage::Garbage;
+
+pub(super) use expiries::Prepared;
+pub use gaps::Gap;
 pub use read::Excerpt;
 
 /// The size of a segment, unless the history is small or an event is large. A read searches the
@@ -28,6 +35,9 @@ const SEGMENT_BYTES: usize = 32 * 1024;
 
 /// A small history has at least so many segments, because it loses a whole one at a time.
 const LEAST_SEGMENTS: u64 = 16;
+
+/// Freeing a segment takes about as long as examining this many slots.
+const SLOTS_PER_SEGMENT: usize = 8;
 
 /// See the top of this file.
 #[derive(Clone, Debug)]
@@ -41,6 +51,9 @@ pub struct History {
     newest: EventId,
     /// The id of the next event.
     next: EventId,
+    gaps: Vec<Arc<Gap>>,
+    /// Where the current burst begins, if that is inside of its revision.
+    burst_from: EventId,
     limit_bytes: u64,
     /// The limit while the cluster has none.
     own_limit_bytes: u64,
@@ -72,6 +85,8 @@ impl History {
             oldest,
             newest: oldest,
             next: EventId::default(),
+            gaps: Vec::new(),
+            burst_from: EventId::default(),
             limit_bytes: DEFAULT_HISTORY_BYTES,
             own_limit_bytes: DEFAULT_HISTORY_BYTES,
         }
@@ -136,7 +151,7 @@ impl History {
             self.newest = event.id;
         }
         self.open.extend_from_slice(piece);
-        self.seal(0);
+        self.seal();
         events.0.is_empty()
     }
 
@@ -152,10 +167,11 @@ impl History {
         if self.limit_bytes == 0 || self.next <= self.oldest {
             return self.lose();
         }
-        if event.encoded_bytes() > self.open.capacity() - self.open.len() {
-            self.make_room(event.encoded_bytes());
+        if event.encoded_bytes() <= self.open.capacity() - self.open.len()
+            || self.make_room(event.encoded_bytes(), event.kind, event.db, event.key)
+        {
+            Event { id: self.next, ..event }.encode(&mut self.open);
         }
-        Event { id: self.next, ..event }.encode(&mut self.open);
         self.newest = self.next;
         self.next.number += 1;
     }
@@ -169,16 +185,22 @@ impl History {
         self.newest = self.oldest;
     }
 
+    /// Begins another segment for an event of this size. Returns false if it is left out instead.
     #[cold]
-    fn make_room(&mut self, bytes: usize) {
+    fn make_room(&mut self, bytes: usize, kind: EventKind, db: u8, key: &[u8]) -> bool {
+        self.seal();
+        if self.leave_out(kind, db, key) {
+            return false;
+        }
         let usual = SEGMENT_BYTES.min((self.limit_bytes / LEAST_SEGMENTS) as usize);
-        self.seal(bytes.max(usual));
+        self.open = Vec::with_capacity(bytes.max(usual));
         self.trim(bytes as u64);
+        true
     }
 
-    /// Begins another segment, of this size.
-    fn seal(&mut self, bytes: usize) {
-        let mut events = std::mem::replace(&mut self.open, Vec::with_capacity(bytes));
+    /// Ends the open segment.
+    fn seal(&mut self) {
+        let mut events = std::mem::take(&mut self.open);
         if events.len() < events.capacity() / 8 * 7 {
             // Only its events count for the limit.
             events = events.as_slice().into();
@@ -197,13 +219,20 @@ impl History {
         {
             self.oldest = dropped.last;
         }
+        self.gaps.retain(|gap| gap.last > self.oldest);
+    }
+
+    /// Leaves it to the sweep to free the segments that no other history shares.
+    fn discard(self, garbage: &mut Garbage) {
+        garbage.add(self.sealed.into_iter(), SLOTS_PER_SEGMENT);
     }
 
     /// Obeys the cluster's limit, or else its own.
-    fn set_limit(&mut self, of_cluster: Option<u64>) {
+    fn set_limit(&mut self, of_cluster: Option<u64>, garbage: &mut Garbage) {
         self.limit_bytes = of_cluster.unwrap_or(self.own_limit_bytes);
         if self.bytes() > self.limit_bytes {
-            self.seal(0);
+            self.clone().discard(garbage);
+            self.seal();
             self.trim(0);
         }
     }

@@ -29,7 +29,7 @@ pub struct Excerpt {
 }
 
 impl History {
-    /// The events after a place.
+    /// The events after a place, except those in [gaps](History::gaps_after).
     ///
     /// # Errors
     /// Some of them are no longer there.
@@ -41,13 +41,20 @@ impl History {
         Ok(pieces.flat_map(Events).skip_while(move |event| event.id <= place))
     }
 
+    /// The oldest place after which it has all events that a poll wants.
+    fn oldest_for(&self, poll: &Poll) -> EventId {
+        let gaps = self.gaps_after(self.oldest).filter(|gap| gap.concerns(poll));
+        gaps.last().map_or(self.oldest, |gap| gap.last)
+    }
+
     /// What `XINFO STREAM` tells. It examines no more than a history of the default size, in some
     /// milliseconds.
     pub(in crate::keystore) fn summary(&self, db: u8, prefix: &[u8]) -> HistorySummary {
-        let (oldest, newest) = (self.oldest, self.newest);
+        let poll = Poll { db, prefixes: vec![Bytes::copy_from_slice(prefix)], ..Poll::default() };
+        let (oldest, newest) = (self.oldest_for(&poll), self.newest);
         let mut summary = HistorySummary { oldest, newest, ..HistorySummary::default() };
         let (mut first, mut last) = (None, None);
-        let from = self.place_before(DEFAULT_HISTORY_BYTES);
+        let from = self.place_before(DEFAULT_HISTORY_BYTES).max(oldest);
         for event in self.pieces_after(from).flat_map(Events) {
             summary.examined += 1;
             if event.for_prefix(db, prefix).is_some() {
@@ -70,9 +77,13 @@ impl Keystore {
     /// # Errors
     /// The history no longer has all events after that place.
     pub fn excerpt(&self, poll: &Poll, place: EventId) -> Result<Excerpt, TooOld> {
+        let oldest = self.history.oldest_for(poll);
+        if place < oldest {
+            return Err(TooOld { oldest });
+        }
         let mut excerpt =
             Excerpt { encoded: Vec::new(), through: place, is_last: false, examined: 0 };
-        let (mut count, mut is_expiry) = (0, false);
+        let (mut count, mut is_expiry, mut wanted_revision) = (0, false, 0);
         let most = if poll.count == 0 { u32::MAX } else { poll.count };
         for event in self.history.events_after(place)? {
             let Excerpt { encoded, through, examined, .. } = &mut excerpt;
@@ -86,7 +97,12 @@ impl Keystore {
             if has_enough && (is_between || is_expiry) {
                 return Ok(excerpt);
             }
+            // A long transaction may have nothing for this poll.
+            if *examined >= 2 * ENOUGH_EXAMINED && wanted_revision != event.id.revision {
+                return Ok(excerpt);
+            }
             if poll.matches(event) {
+                wanted_revision = event.id.revision;
                 if count > 0 && encoded.len() + event.encoded_bytes() > MAX_PAGE_BYTES {
                     return Ok(excerpt);
                 }

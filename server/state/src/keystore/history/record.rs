@@ -1,12 +1,10 @@
 //! Turns the changes of the keystore into events.
 
-use model::limits::MAX_EXPIRIES_AT_ONCE;
 use model::operation::{Event, EventKind, ItemView, SCRIPTS_DB, Stamp};
 use model::settings::HISTORY_SIZE;
 
 use super::History;
 use crate::keystore::Keystore;
-use crate::keystore::item::Item;
 
 impl History {
     /// Records that an item was stored at the time of `stamp`, or has got another deadline. `was_shown`
@@ -63,7 +61,8 @@ impl Keystore {
     }
 
     pub(in crate::keystore) fn obey_history_size(&mut self) {
-        self.history.set_limit(self.settings.get(HISTORY_SIZE));
+        self.prepared = None;
+        self.history.set_limit(self.settings.get(HISTORY_SIZE), &mut self.garbage);
     }
 
     /// When the replicated clock causes its next event, if watches can see that.
@@ -72,30 +71,5 @@ impl Keystore {
         let flush_ms = Some(self.position.flush_at_ms).filter(|at| *at != 0);
         let next_ms = self.deadlines.next_ms().into_iter().chain(flush_ms).min();
         next_ms.filter(|_| self.history.limit_bytes > 0)
-    }
-
-    /// Records the expiry of the items whose deadlines the clock is about to pass on its way to
-    /// `clock_ms`. Their order must not depend on this server's hashes.
-    #[cold]
-    pub(in crate::keystore) fn record_expiries(&mut self, clock_ms: u64) {
-        let due = || self.deadlines.after(self.clock_ms()).take_while(|due| due.ms <= clock_ms);
-        if self.history.limit_bytes == 0 || due().nth(MAX_EXPIRIES_AT_ONCE).is_some() {
-            self.history.lose();
-        } else {
-            let alive = &self.position.alive;
-            let items = due().filter_map(|due| due.item_in(&self.table));
-            let mut items: Vec<(u64, u64, &Item)> = items
-                .filter(|item| alive.keeps(item, &self.tombstones))
-                .map(|item| (item.deadline_ms(), item.index(), item))
-                .collect();
-            items.sort_unstable_by(|&(ms, index, one), &(other_ms, other_index, other)| {
-                let by_key = || (one.db(), one.key()).cmp(&(other.db(), other.key()));
-                (ms, index).cmp(&(other_ms, other_index)).then_with(by_key)
-            });
-            for (_, _, item) in items {
-                self.history.removed(EventKind::Expire, item.db(), item.key());
-            }
-        }
-        self.deadlines.pass(clock_ms);
     }
 }

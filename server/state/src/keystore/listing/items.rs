@@ -1,94 +1,84 @@
 //! A page of the items that a watch begins with: all types, with their values, as of one revision.
 
-use std::collections::BTreeSet;
-
 use model::limits::MAX_PAGE_BYTES;
 use model::operation::{Event, EventId, EventKind, ItemView};
 use model::request::watch::{ListItems, Page};
 
-use super::scan::{Listed, SLOTS_PER_KEPT};
-use crate::keystore::item::Item;
-use crate::keystore::table::SHARDS;
-use crate::keystore::{Frozen, Keystore};
+use super::SLOTS_PER_PAGE;
+use crate::keystore::table::Table;
+use crate::keystore::{Frozen, Keystore, index_key};
+
+/// Finding the item of a key takes about as long as examining this many slots.
+const SLOTS_PER_KEY: usize = 4;
 
 /// Copying so many bytes takes about as long as examining one slot.
 const BYTES_PER_SLOT: usize = 256;
 
-/// It examines all items of a frozen keystore in small steps, and keeps the first ones.
+/// The index names the next keys, and a frozen keystore has their items.
 pub struct ItemListing {
     list: ListItems,
     frozen: Frozen,
-    next_shard: usize,
-    page: BTreeSet<Listed>,
-    bytes: usize,
-    /// The first item after the page.
-    end: Option<Listed>,
+    /// The first key of the index that is not examined yet.
+    from: Box<[u8]>,
     encoded: Vec<u8>,
-}
-
-fn bytes_of(item: &Item) -> usize {
-    let item = item.view();
-    Event::HEADER_BYTES + item.key.len() + item.value.len()
+    /// Set when the page is complete: whether there are items after it.
+    has_more: Option<bool>,
 }
 
 impl ItemListing {
-    /// Starts a page of the items after the last applied entry.
+    /// Starts a page of the items after the last applied entry. Their prefix must be
+    /// [indexed](Keystore::is_indexed), and the rules of [`Listing::new`](super::Listing::new) apply.
     pub fn new(keystore: &Keystore, list: ListItems) -> Self {
-        let (page, bytes, end, encoded) = Default::default();
+        debug_assert!(keystore.is_indexed(&index_key(list.db, &list.prefix)));
+        // No key lies between a key and the same with a zero behind it.
+        let next = list.after.as_ref().map_or(Vec::new(), |after| [&after[..], &[0]].concat());
+        let from = index_key(list.db, next.as_slice().max(&list.prefix)).into();
         let frozen = keystore.freeze().without_hiding();
-        ItemListing { list, frozen, next_shard: 0, page, bytes, end, encoded }
+        ItemListing { list, frozen, from, encoded: Vec::new(), has_more: None }
     }
 
     /// Continues for about as long as examining this many `slots` of the table takes. Returns the page
     /// once it is complete.
-    pub fn go_on(&mut self, slots: usize) -> Option<Page> {
-        let (mut cost, revision) = (0, self.frozen.applied());
-        while cost < slots {
-            self.next_shard = self.frozen.next_shard(self.next_shard);
-            if self.next_shard < SHARDS {
-                cost += self.examine();
-            } else if let Some(Listed(item)) = self.page.pop_first() {
-                cost += SLOTS_PER_KEPT + bytes_of(&item) / BYTES_PER_SLOT;
-                self.write(item.view());
-            } else {
-                let encoded = std::mem::take(&mut self.encoded).into();
-                return Some(Page { encoded, revision, has_more: self.end.is_some() });
+    pub fn go_on(&mut self, keystore: &mut Keystore, slots: usize) -> Option<Page> {
+        let mut cost = 0;
+        while cost < slots && self.has_more.is_none() {
+            let from = std::mem::take(&mut self.from);
+            let (of_leaf, next) = keystore.table.with_index(|table, index| {
+                index.visit(&from, |key| self.examine(key, table, &mut cost))
+            });
+            cost += of_leaf;
+            match next {
+                Some(next) => self.from = next,
+                None => self.has_more = self.has_more.or(Some(false)),
             }
         }
-        None
+        keystore.budget.spend(cost + self.has_more.map_or(0, |_| SLOTS_PER_PAGE));
+        let has_more = self.has_more?;
+        let encoded = std::mem::take(&mut self.encoded).into();
+        Some(Page { encoded, revision: self.frozen.applied(), has_more })
     }
 
-    /// Examines the next shard. Returns the cost in slots.
-    fn examine(&mut self) -> usize {
-        let (ListItems { db, prefix, after }, mut cost) = (&self.list, 1);
-        for item in self.frozen.shard(self.next_shard) {
-            cost += 1;
-            let key = item.key();
-            if item.db() == *db
-                && key.starts_with(prefix)
-                && after.as_ref().is_none_or(|after| key > &after[..])
-                && self.end.as_ref().is_none_or(|end| key < end.0.key())
-            {
-                cost += SLOTS_PER_KEPT;
-                self.bytes += bytes_of(item);
-                self.page.insert(Listed(item.clone()));
-                while self.bytes > MAX_PAGE_BYTES && self.page.len() > 1 {
-                    self.end = self.page.pop_last();
-                    self.bytes -= self.end.as_ref().map_or(0, |end| bytes_of(&end.0));
-                }
-            }
+    /// Adds the item of the next key of the index. Returns whether the index still needs the key.
+    fn examine(&mut self, key: &[u8], table: &Table, cost: &mut usize) -> bool {
+        let (db, key) = (key[0], &key[1..]);
+        if self.has_more.is_some() || db != self.list.db || !key.starts_with(&self.list.prefix) {
+            self.has_more.get_or_insert(false);
+            return true;
         }
-        self.next_shard += 1;
-        cost
-    }
-
-    fn write(&mut self, item: ItemView<'_>) {
-        let ItemView { db, key, item_type, flags, cas, value, .. } = item;
-        let deadline_ms = self.frozen.position().stamp().deadline_in_unix_ms(item.deadline_ms);
+        *cost += SLOTS_PER_KEY;
+        let hash = table.hash_in(db, key);
+        let Some(item) = self.frozen.get(hash, key) else { return table.get(hash, key).is_some() };
+        let ItemView { item_type, flags, cas, deadline_ms, value, .. } = item.view();
+        let deadline_ms = self.frozen.position().stamp().deadline_in_unix_ms(deadline_ms);
         let (id, kind) = (EventId::end_of(self.frozen.applied()), EventKind::Set);
-        self.encoded.reserve_exact(self.bytes - self.encoded.len());
-        Event { id, kind, db, key, item_type, flags, cas, deadline_ms, value }
-            .encode(&mut self.encoded);
+        let event = Event { id, kind, db, key, item_type, flags, cas, deadline_ms, value };
+        if self.encoded.len() + event.encoded_bytes() > MAX_PAGE_BYTES && !self.encoded.is_empty() {
+            self.has_more = Some(true);
+        } else {
+            *cost += event.encoded_bytes() / BYTES_PER_SLOT;
+            event.encode(&mut self.encoded);
+        }
+        true
     }
 }
 

@@ -9,21 +9,22 @@
 //! The index belongs to this server alone. Cursors are keys, so they are valid on all servers.
 
 mod items;
-mod matching;
 mod scan;
 mod walk;
 
-use model::operation::is_plain_key;
 use model::request::List;
 use model::response::Response;
 
-use super::Keystore;
 use super::table::SHARDS;
+use super::{Keystore, Share, index_key};
 use scan::Scan;
 use walk::Walk;
 
 pub use items::ItemListing;
-pub use matching::Matching;
+pub(super) use scan::Listed;
+
+/// Freezing the keystore for a page takes about as long as examining this many slots.
+const SLOTS_PER_PAGE: usize = 256;
 
 /// Takes the responses that make a page.
 pub trait Page {
@@ -60,7 +61,7 @@ impl Listing {
     /// whether the page is complete.
     pub fn go_on(&mut self, keystore: &mut Keystore, slots: usize, out: &mut impl Page) -> bool {
         let starts_again = match self.way {
-            Way::Scan(_) => keystore.is_indexed(&self.list.prefix),
+            Way::Scan(_) => keystore.is_indexed(&index_key(0, &self.list.prefix)),
             // A snapshot has replaced the keystore.
             Way::Walk(_) => keystore.index_prefix().is_none(),
         };
@@ -68,16 +69,18 @@ impl Listing {
             out.clear();
             self.way = Way::best(keystore, &self.list);
         }
-        match &mut self.way {
+        let (is_complete, cost) = match &mut self.way {
             Way::Scan(scan) => scan.go_on(&self.list, slots, out),
             Way::Walk(walk) => walk.go_on(&self.list, &mut keystore.table, slots, out),
-        }
+        };
+        keystore.budget.spend(cost + if is_complete { SLOTS_PER_PAGE } else { 0 });
+        is_complete
     }
 }
 
 impl Way {
     fn best(keystore: &Keystore, list: &List) -> Self {
-        match keystore.is_indexed(&list.prefix) {
+        match keystore.is_indexed(&index_key(0, &list.prefix)) {
             true => Way::Walk(Walk::new(keystore, list)),
             false => Way::Scan(Scan::new(keystore)),
         }
@@ -92,7 +95,7 @@ impl std::fmt::Debug for Listing {
 
 impl Keystore {
     /// Asks for an index of the keys that begin with `prefix`, besides those that are indexed now.
-    /// [`Keystore::work_on_index`] builds it.
+    /// [`Keystore::work_on_index`] builds it. Here and below, a prefix is an [`index_key`].
     pub fn index_keys(&mut self, prefix: &[u8]) {
         self.table.index.extend_to(prefix);
     }
@@ -115,12 +118,13 @@ impl Keystore {
     /// Frees and builds the index for about as long as examining this many `slots` of the table
     /// takes. Returns whether there is more to do.
     pub fn work_on_index(&mut self, slots: usize) -> bool {
-        let mut left = slots;
+        let mut left = slots.min(self.slots_left(Share::Background));
         while left > 0 {
-            match self.table.index.free().or_else(|| self.index_next_shard()) {
-                Some(cost) => left = left.saturating_sub(cost),
-                None => return false,
-            }
+            let Some(cost) = self.table.index.free().or_else(|| self.index_next_shard()) else {
+                return false;
+            };
+            self.budget.spend(cost);
+            left = left.saturating_sub(cost);
         }
         true
     }
@@ -131,8 +135,7 @@ impl Keystore {
         let items = self.len() as usize;
         Some(self.table.with_index(|table, index| {
             let (passed, found) = table.next_items(at);
-            let mut add = |db, key| if is_plain_key(db, key) { index.add(key) } else { 0 };
-            let cost = found.map(|item| 1 + add(item.db(), item.key())).sum::<usize>();
+            let cost = found.map(|item| 1 + index.add(item.db(), item.key())).sum::<usize>();
             match at + passed {
                 SHARDS => index.complete(items),
                 next => index.built_up_to(next),

@@ -15,7 +15,7 @@ use crate::keystore::table::SHARDS;
 use crate::keystore::{Frozen, Keystore, found};
 
 /// Keeping an item takes about as long as examining this many slots.
-pub(super) const SLOTS_PER_KEPT: usize = 4;
+const SLOTS_PER_KEPT: usize = 4;
 
 pub(super) struct Scan {
     frozen: Frozen,
@@ -32,7 +32,7 @@ pub(super) struct Scan {
 
 /// An item, ordered by its key.
 #[derive(Clone)]
-pub(super) struct Listed(pub(super) Item);
+pub(in crate::keystore) struct Listed(pub(in crate::keystore) Item);
 
 impl Ord for Listed {
     fn cmp(&self, other: &Self) -> Ordering {
@@ -67,24 +67,28 @@ impl Scan {
         }
     }
 
-    /// See [`Listing::go_on`](super::Listing::go_on).
-    pub(super) fn go_on(&mut self, list: &List, slots: usize, out: &mut impl Page) -> bool {
-        let mut left = slots;
-        while left > 0 {
-            let cost = match self.looked < SHARDS {
+    /// See [`Listing::go_on`](super::Listing::go_on). Also returns the cost.
+    pub(super) fn go_on(
+        &mut self,
+        list: &List,
+        slots: usize,
+        out: &mut impl Page,
+    ) -> (bool, usize) {
+        let mut cost = 0;
+        while cost < slots {
+            cost += match self.looked < SHARDS {
                 true => self.look(list, out),
                 false => match self.page.pop_first() {
                     Some(listed) => self.write(listed, out),
                     None => {
                         let last = self.last.as_ref().filter(|_| self.end.is_some());
                         out.send(Response::PageEnd(last.map(|last| last.0.key())));
-                        return true;
+                        return (true, cost);
                     }
                 },
             };
-            left = left.saturating_sub(cost);
         }
-        false
+        (false, cost)
     }
 
     /// Examines the next shard.

@@ -1,13 +1,13 @@
 //! A page from the index: the index names the next keys, and a frozen keystore has their items.
 
 use model::limits::MAX_PAGE_BYTES;
-use model::operation::Stamp;
+use model::operation::{Stamp, is_plain_key};
 use model::request::List;
 use model::response::Response;
 
 use super::Page;
 use crate::keystore::table::Table;
-use crate::keystore::{Frozen, Keystore, found};
+use crate::keystore::{Frozen, Keystore, found, index_key};
 
 /// What a step costs, in the time that examining a slot of the table takes.
 const SLOTS_PER_LOOKUP: usize = 2;
@@ -35,20 +35,20 @@ pub(super) struct Walk {
 impl Walk {
     pub(super) fn new(keystore: &Keystore, list: &List) -> Self {
         // No key lies between a key and the same with a zero behind it.
-        let from = [&list.after[..], &[0]].concat().max(list.prefix.to_vec()).into();
+        let from = index_key(0, &[&list.after[..], &[0]].concat().max(list.prefix.to_vec())).into();
         let (frozen, present) = (keystore.freeze(), keystore.present());
         let (last, lines, bytes, skipped, has_more) = Default::default();
         Walk { frozen, present, from, last, lines, bytes, skipped, has_more }
     }
 
-    /// See [`Listing::go_on`](super::Listing::go_on).
+    /// See [`Listing::go_on`](super::Listing::go_on). Also returns the cost.
     pub(super) fn go_on(
         &mut self,
         list: &List,
         table: &mut Table,
         slots: usize,
         out: &mut impl Page,
-    ) -> bool {
+    ) -> (bool, usize) {
         let mut cost = 0;
         while cost < slots && self.has_more.is_none() {
             let from = std::mem::take(&mut self.from);
@@ -61,9 +61,9 @@ impl Walk {
                 None => self.has_more = self.has_more.or(Some(false)),
             }
         }
-        let Some(has_more) = self.has_more else { return false };
+        let Some(has_more) = self.has_more else { return (false, cost) };
         out.send(Response::PageEnd(has_more.then_some(&self.last)));
-        true
+        (true, cost)
     }
 
     /// Writes the line for the next key of the index. Returns whether the index still needs the key.
@@ -75,15 +75,16 @@ impl Walk {
         cost: &mut usize,
         out: &mut impl Page,
     ) -> bool {
-        if self.has_more.is_some() || !key.starts_with(&list.prefix) {
+        let (db, key) = (key[0], &key[1..]);
+        if self.has_more.is_some() || db != 0 || !key.starts_with(&list.prefix) {
             self.has_more.get_or_insert(false);
             return true;
         }
         *cost += SLOTS_PER_LOOKUP;
         let hash = table.hash(key);
-        let Some(item) = self.frozen.get(hash, key) else {
+        let Some(item) = self.frozen.get(hash, key).filter(|item| item.is_plain()) else {
             self.skipped += 1;
-            if self.skipped >= MOST_SKIPPED && list.may_end_early {
+            if self.skipped >= MOST_SKIPPED && list.may_end_early && is_plain_key(db, key) {
                 (self.last, self.has_more) = (key.to_vec(), Some(true));
             }
             return table.get(hash, key).is_some();

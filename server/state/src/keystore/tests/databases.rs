@@ -3,6 +3,7 @@
 use model::limits::MAX_LONG_KEY_BYTES;
 use model::operation::{DeletePrefix, Flush, ItemType, Store, StoreVerb};
 use model::response::Items;
+use model::settings::EvictionPolicy;
 use model::transaction::{Edit, Effect, Effects, Facts, Put, Reply, Source};
 
 use super::restart::there_and_back;
@@ -85,7 +86,7 @@ fn eviction_takes_items_of_all_databases_but_no_scripts() {
     let (mut keystore, long) = (keystore(), [7; 300]);
     let items = [(0, &b"plain"[..]), (0, &long), (5, b""), (SCRIPTS_DB, b"script")];
     change(&mut keystore, 0, &items.map(|(db, key)| (db, key, Edit::Put(put(b"v")))));
-    keystore.set_limits(KeystoreLimits { memory_bytes: Some(1), evicts: true });
+    keystore.set_limits(KeystoreLimits { memory_bytes: Some(1), policy: EvictionPolicy::Lru });
     let Victims { up_to, keys, .. } = keystore.choose_victims(1 << 20, b"other").unwrap();
     act(&mut keystore, None, Action::Evict { up_to, keys: &keys });
     assert_eq!(

@@ -2,6 +2,7 @@
 
 use model::operation::packed_keys;
 use model::response::Items;
+use model::settings::EvictionPolicy;
 
 use super::*;
 
@@ -21,7 +22,7 @@ fn full(items: u64) -> Keystore {
         keystore.apply(number + 1, &Command::write(0, None, Operation::Store(store)));
     }
     let memory_bytes = Some(keystore.memory_bytes());
-    keystore.set_limits(KeystoreLimits { memory_bytes, evicts: true });
+    keystore.set_limits(KeystoreLimits { memory_bytes, policy: EvictionPolicy::Lru });
     keystore
 }
 

@@ -1,6 +1,5 @@
 //! The events are those of the changes, the same on all replicas, and read without gaps.
 
-use model::limits::MAX_EXPIRIES_AT_ONCE;
 use model::operation::{Event, EventKind, Events, ItemType, pack_any_key};
 use model::request::watch::{ListItems, Poll, TooOld};
 use model::transaction::{Edit, Effect, Effects, Put, Reply};
@@ -125,11 +124,17 @@ fn follow(copy: &mut Items, event: Event<'_>) {
     }
 }
 
-fn listed(keystore: &Keystore) -> Items {
+fn page(keystore: &mut Keystore, list: ListItems) -> model::request::watch::Page {
+    keystore.index_keys(&index_key(list.db, &list.prefix));
+    keystore.work_on_index(usize::MAX);
+    let mut listing = ItemListing::new(keystore, list);
+    std::iter::repeat_with(|| listing.go_on(keystore, 5)).flatten().next().unwrap()
+}
+
+fn listed(keystore: &mut Keystore) -> Items {
     let mut items = Items::new();
     for db in [0, 1] {
-        let mut listing = ItemListing::new(keystore, ListItems { db, ..ListItems::default() });
-        let page = std::iter::repeat_with(|| listing.go_on(50)).flatten().next().unwrap();
+        let page = page(keystore, ListItems { db, ..ListItems::default() });
         assert_eq!((page.revision, page.has_more), (keystore.applied(), false));
         page.items().for_each(|item| follow(&mut items, item));
     }
@@ -166,7 +171,7 @@ proptest! {
                 prop_assert_eq!(event.id, EventId { revision: one.applied(), number });
                 follow(&mut copy, event);
             }
-            prop_assert_eq!(&copy, &listed(&one));
+            prop_assert_eq!(&copy, &listed(&mut one));
             match upset {
                 0 => other.sweep(usize::MAX),
                 1 => drop(frozen.replace(other.freeze())),
@@ -263,21 +268,6 @@ fn a_poll_from_the_future_gets_nothing_before_its_place() {
 }
 
 #[test]
-fn watchers_are_told_if_too_many_items_expire_at_once() {
-    let (mut keystore, mut changes) = (keystore(1), Vec::new());
-    let edit = Edit::Put(Put { deadline_ms: NOW.clock_ms + 1, ..put(b"") });
-    for number in 0..=MAX_EXPIRIES_AT_ONCE {
-        Effect { db: 0, key: &number.to_le_bytes(), edit }.encode(&mut changes);
-    }
-    let effects = Effects { guard: None, flushes: 0, reply: Reply::ENCODED_OK, changes: &changes };
-    keystore.apply(1, &Command::new(NOW, None, Action::Effects(effects)));
-    play(&mut keystore, &Step::Wait(1));
-    let too_old = keystore.history().events_after(EventId::end_of(1)).err();
-    assert_eq!(too_old, Some(TooOld { oldest: EventId::end_of(2) }));
-    assert_eq!(told(&mut keystore, &Step::Store(StoreVerb::Set, "b", 0)), "set b");
-}
-
-#[test]
 fn a_large_prefix_is_listed_in_pages() {
     let (mut keystore, value) = (keystore(1), vec![0; 5 << 20]);
     for (index, key) in (1..).zip(["a/3", "a/1", "b", "a/2"]) {
@@ -289,7 +279,7 @@ fn a_large_prefix_is_listed_in_pages() {
         [(None, &["a/1", "a/2"][..], true), (Some("a/2"), &["a/3"], false)]
     {
         let list = ListItems { db: 0, prefix: "a/".into(), after: after.map(Into::into) };
-        let page = ItemListing::new(&keystore, list).go_on(usize::MAX).unwrap();
+        let page = page(&mut keystore, list);
         assert!(page.items().map(|item| item.key).eq(keys.iter().map(|key| key.as_bytes())));
         assert_eq!(page.has_more, has_more);
     }

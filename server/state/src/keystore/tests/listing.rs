@@ -9,6 +9,7 @@ use proptest::prelude::*;
 use super::prefixes::{delete_prefix, flush};
 use super::set;
 use crate::command::Command;
+use crate::keystore::index_key;
 use crate::keystore::{Keystore, KeystoreLimits, Listing, Page};
 
 /// All pages of this many keys under `prefix`. `between` runs during each page.
@@ -66,9 +67,9 @@ impl Page for Keys {
 }
 
 fn index(keystore: &mut Keystore, prefix: &[u8]) {
-    keystore.index_keys(prefix);
+    keystore.index_keys(&index_key(0, prefix));
     while keystore.work_on_index(1000) {}
-    assert!(keystore.is_indexed(prefix));
+    assert!(keystore.is_indexed(&index_key(0, prefix)));
 }
 
 fn delete(keystore: &mut Keystore, key: &[u8]) {
@@ -154,7 +155,7 @@ fn keys_that_come_and_go_do_not_let_the_index_grow_for_ever() {
         delete(&mut keystore, &number.to_be_bytes());
     }
     set(&mut keystore, b"new", b"x");
-    assert!(!keystore.is_indexed(b"") && keystore.table.index.len() <= 1 + 64 * 1024);
+    assert!(!keystore.is_indexed(&[0]) && keystore.table.index.len() <= 1 + 64 * 1024);
     index(&mut keystore, b"");
     assert_eq!(keystore.table.index.len(), 2);
     assert_eq!(pages(&mut keystore, b"", 9, |_| {}), [["mg 0000", "mg new"]]);
@@ -218,7 +219,7 @@ proptest! {
                 Step::DeletePrefix(key) => delete_prefix(&mut keystore, key.to_string().as_bytes()),
                 Step::Flush => flush(&mut keystore),
                 Step::Sweep => keystore.sweep(usize::MAX),
-                Step::Index(prefix) => keystore.index_keys(prefix),
+                Step::Index(prefix) => keystore.index_keys(&index_key(0, prefix)),
                 Step::Discard => keystore.discard_index(),
                 Step::Work(slots) => drop(keystore.work_on_index(slots)),
                 Step::List(prefix, count) => {

@@ -1,6 +1,7 @@
 //! Locks across flushes, deletes of a prefix and evictions, compared with a plain map.
 
 use model::operation::{Stamp, packed_keys};
+use model::settings::EvictionPolicy;
 
 use super::*;
 
@@ -124,7 +125,7 @@ impl Plain {
 
 /// The keys that a leader without any room would evict.
 fn victims(keystore: &mut Keystore) -> Vec<String> {
-    keystore.set_limits(KeystoreLimits { memory_bytes: Some(1), evicts: true });
+    keystore.set_limits(KeystoreLimits { memory_bytes: Some(1), policy: EvictionPolicy::Lru });
     let victims = keystore.choose_victims(1 << 20, b"new").map_or(Vec::new(), |it| it.keys);
     keystore.forget_victims();
     let mut keys: Vec<_> =

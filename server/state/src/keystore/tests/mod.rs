@@ -1,5 +1,6 @@
 //! Compares the keystore with a plain map.
 
+mod bursts;
 mod databases;
 mod eviction;
 mod expiry;
@@ -367,7 +368,8 @@ fn a_frozen_keystore_stays_while_another_thread_reads_it() {
 
 #[test]
 fn append_and_prepend_heed_the_limit_that_came_with_them() {
-    let mut keystore = Keystore::new(KeystoreLimits { memory_bytes: Some(1), evicts: false });
+    let mut keystore =
+        Keystore::new(KeystoreLimits { memory_bytes: Some(1), ..KeystoreLimits::default() });
     set(&mut keystore, b"k", &[b'x'; 99]);
     for (verb, expected) in [
         (StoreVerb::Append(100), Applied::Done(Outcome::Stored)),
@@ -388,7 +390,7 @@ fn append_and_prepend_heed_the_limit_that_came_with_them() {
 fn room_is_counted_for_what_a_set_would_add() {
     let cost = |value: u64| ITEM_OVERHEAD_BYTES + 1 + value;
     let memory_bytes = Some(cost(10) + cost(20));
-    let mut keystore = Keystore::new(KeystoreLimits { memory_bytes, evicts: false });
+    let mut keystore = Keystore::new(KeystoreLimits { memory_bytes, ..KeystoreLimits::default() });
     set(&mut keystore, b"a", &[0; 10]);
     assert!(keystore.has_room(b"b", 20) && !keystore.has_room(b"b", 21));
     set(&mut keystore, b"b", &[0; 20]);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use model::operation::{ItemType, Marks};
+use model::operation::{CACHED_SCRIPT, ItemType, Marks};
 use model::transaction::{Shape, hash};
 use raft::Index;
 
@@ -169,6 +169,7 @@ impl Store {
     fn load(&mut self, script: Script) {
         if !self.items.contains_key(&script.key()) {
             self.set(script.key(), script.source().into(), None);
+            self.items.entry(script.key()).and_modify(|item| item.flags = CACHED_SCRIPT);
         }
     }
 

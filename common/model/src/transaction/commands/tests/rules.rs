@@ -103,7 +103,8 @@ fn the_server_commands_tell_the_facts() {
         store.facts.voters = voters;
         assert_eq!(store.ask("wait 9 0; waitaof 1 9 0"), format!("[{copies}, [1, {copies}]]"));
     }
-    (store.facts.memory_limit_bytes, store.facts.evicts) = (3 << 19, true);
+    (store.facts.memory_limit_bytes, store.facts.policy) =
+        (3 << 19, crate::settings::EvictionPolicy::Lru);
     store.play(
         "waitaof 2 0 0 -> ERR value is out of range, value must between 0 and 1
          waitaof 0 -1 0 -> ERR value is out of range, must be positive

@@ -31,15 +31,16 @@ fn scripts_stay_until_they_are_flushed() {
 }
 
 #[test]
-fn eval_leaves_half_of_the_room_to_script_load() {
+fn eval_leaves_all_room_to_script_load() {
     let mut store = Store::new();
     let (filler, most) = ("-".repeat(1_000_000), MAX_SCRIPTS_BYTES / 1_000_000);
     for number in 0..=most / 2 {
         assert_eq!(store.eval("eval", &format!("echo {number}\n{filler}")), format!("[{number}]"));
     }
-    assert_eq!(store.size(SCRIPTS_DB).items, most / 2);
+    assert_eq!(store.size(SCRIPTS_DB).items, most / 2 + 1);
+    store.facts.cached_script_bytes = store.size(SCRIPTS_DB).bytes;
     let mut load = |number| show(&store.reply(&["script", "load", &format!("{number}{filler}")]));
-    assert!((most / 2..most).all(|number| load(number).len() == 40));
+    assert!((0..most).all(|number| load(number).len() == 40));
     assert!(load(most).ends_with("more than 16 MiB: remove them with SCRIPT FLUSH"));
     assert_eq!(load(most - 1).len(), 40, "it is there already");
 }
@@ -52,13 +53,6 @@ fn users_leave_room_for_the_scripts_of_those_with_more_rights() {
         let mut load = |number| store.reply(&["script", "load", &format!("{number}{filler}")]);
         assert_eq!((0..).position(|number| load(number).is_error()), Some(most));
     }
-}
-
-#[test]
-fn eval_stores_nothing_at_the_memory_limit() {
-    let mut store = Store::new();
-    (store.facts.memory_bytes, store.facts.memory_limit_bytes) = (1000, 1000);
-    store.play(&format!("eval ping 0; script exists {PING} -> [[PONG], [0]]"));
 }
 
 #[test]

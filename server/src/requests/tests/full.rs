@@ -1,0 +1,117 @@
+//! A full store, as Redis programs meet it: what frees room, what counts as use, and what is evicted.
+
+use model::operation::SCRIPTS_DB;
+use model::settings::EvictionPolicy;
+use state::keystore::KeystoreLimits;
+
+use super::*;
+
+const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
+
+/// The SHA-1 of `return(0)`.
+const ZERO: &str = "32ffbd4626940b1f6a9c77ba13acf5b2e95c350c";
+
+impl Cluster {
+    /// Limits the memory of server 1 to what it uses, divided by `divisor`. Returns that limit.
+    pub(super) fn make_full(&mut self, policy: EvictionPolicy, divisor: u64) -> u64 {
+        let keystore = &mut self.driver(1).keystore;
+        let limit = keystore.memory_bytes() / divisor;
+        keystore.set_limits(KeystoreLimits { memory_bytes: Some(limit), policy });
+        limit
+    }
+}
+
+#[test]
+fn a_full_store_takes_the_script_that_releases_a_lock() {
+    let mut cluster = Cluster::led(1);
+    cluster.command(1, "set lock 1").is("+OK");
+    cluster.make_full(EvictionPolicy::None, 1);
+    cluster.driver(1).ignore_the_clock();
+    let loaded =
+        cluster.command(1, "script load return(redis.call('del',KEYS[1]))").text().unwrap();
+    let sha = loaded.strip_prefix("$40").expect(&loaded).trim();
+    cluster.command(1, &format!("evalsha {sha} 1 lock")).is(":1");
+    cluster.command(1, "set lock 2, set more 1").is(&format!("+OK {OOM}"));
+}
+
+#[test]
+fn a_pipeline_uses_the_room_that_it_frees_and_no_more() {
+    let full = || {
+        let mut cluster = Cluster::led(3);
+        cluster.command(1, "mset a1 1 a2 1").is("+OK");
+        cluster.make_full(EvictionPolicy::None, 1);
+        cluster
+    };
+    for id in [1, 2] {
+        for (frees, reply) in
+            [("flushall sync", "+OK"), ("del a1 a2", ":2"), ("getdel a1, expire a2 0", "$1 1 :1")]
+        {
+            let answer = full().command(id, &format!("{frees}, set b1 1, set b2 1, set b3 1"));
+            answer.is(&format!("{reply} +OK +OK {OOM}"));
+        }
+        let sets = ["b1", "b2", "b3"].map(|key| set(key, "1")).concat();
+        for (frees, reply) in
+            [("flush_all", "OK"), ("mx a", "HD"), ("delete a1\r\nmd a2", "DELETED HD")]
+        {
+            let answer = full().play(id, &format!("{frees}\r\n{sets}"));
+            answer.is(&format!("{reply} STORED STORED SERVER_ERROR out of memory storing object"));
+        }
+    }
+}
+
+#[test]
+fn scripts_of_eval_evict_the_least_recently_used_ones_and_no_item() {
+    let mut cluster = Cluster::led(3);
+    cluster.command(1, "set a 1").is("+OK");
+    cluster.make_full(EvictionPolicy::Lru, 1);
+    cluster.driver(1).ignore_the_clock();
+    let [loaded, unused, last] = [
+        "930269f31393d0be681588b6ab08dccee7d6bb67",
+        "572625a1039fb30b308c236ab7091a2bd7724d22",
+        "5dc031e85a3cd7aab141890b4871377cf2adf809",
+    ];
+    cluster.command(1, "eval return(0) 0, eval return(1) 0").is(":0 :1");
+    cluster.command(1, "script load return(1)").is(&format!("$40 {loaded}"));
+    for number in 2..=600 {
+        let answer = cluster.command(1, &format!("eval return({number}) 0; evalsha {ZERO} 0"));
+        cluster.wait_for(&answer);
+        answer.is(&format!("*2 :{number} :0"));
+    }
+    cluster.elect(2);
+    cluster.command(2, &format!("script exists {loaded} {unused} {last}")).is("*3 :1 :0 :1");
+    let keystore = &cluster.driver(2).keystore;
+    assert_eq!((keystore.len(), keystore.size(SCRIPTS_DB).items), (1, 501));
+}
+
+#[test]
+fn asking_about_an_item_is_no_use_of_it() {
+    let questions = ["ttl a", "pttl a", "expiretime a", "type a", "exists a", "item.watch a"];
+    for command in questions.into_iter().chain(["get a", "touch a"]) {
+        let mut cluster = Cluster::led(1);
+        cluster.command(1, "set a 1, set b 1").is("+OK +OK");
+        cluster.make_full(EvictionPolicy::Lru, 1);
+        cluster.command(1, command);
+        cluster.command(1, "set c 1").is("+OK");
+        let is_evicted = cluster.driver(1).keystore.get(b"a").is_none();
+        assert_eq!(is_evicted, questions.contains(&command), "{command}");
+    }
+}
+
+#[test]
+fn volatile_lru_evicts_only_items_that_expire() {
+    // Among many, the few with a deadline are found in another way.
+    for jobs in [1, 40] {
+        let mut cluster = Cluster::led(1);
+        (0..jobs).for_each(|job| cluster.command(1, &format!("set job{job} 1")).is("+OK"));
+        cluster.command(1, "set a 1 ex 100, set b 1 ex 200").is("+OK +OK");
+        cluster.make_full(EvictionPolicy::VolatileLru, 1);
+        cluster.command(1, "get a").is("$1 1");
+        cluster.command(1, "set c 1").is("+OK");
+        cluster.command(1, "exists a, exists b").is(":1 :0");
+        cluster.command(1, "set d 1").is("+OK");
+        cluster.command(1, "set e 1, dbsize").is(&format!("{OOM} :{}", jobs + 2));
+        cluster
+            .command(1, "config get maxmemory-policy")
+            .is("*2 $16 maxmemory-policy $12 volatile-lru");
+    }
+}

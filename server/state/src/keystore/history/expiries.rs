@@ -1,0 +1,127 @@
+//! Turns expiries into events, over several turns if there are many.
+//!
+//! For example, a million items have the same deadline. The entry whose time passes it has a million
+//! events, in an order that must not depend on this server's hashes. So the entry waits while
+//! [`Keystore::prepare`] sorts them, and appends them to a copy of the history. Applying the entry
+//! then only swaps the two histories.
+//!
+//! **Invariant.** Preparing changes nothing that a client or a checkpoint sees, and the events are the
+//! same as without it.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use model::operation::EventKind;
+
+use super::History;
+use crate::command::Command;
+use crate::keystore::deadlines::Due;
+use crate::keystore::listing::Listed;
+use crate::keystore::{Keystore, Share};
+
+/// Each expiry takes two steps of this cost: one finds its item, and one records its event.
+const SLOTS_PER_STEP: usize = 4;
+
+/// The history with some of the expiries of the next entry.
+pub(in crate::keystore) struct Prepared {
+    history: History,
+    expiries: Expiries,
+}
+
+/// The expiries of an entry that are not recorded yet.
+struct Expiries {
+    /// The time of the entry.
+    clock_ms: u64,
+    /// The first deadline whose item is not found yet.
+    next: Due,
+    /// Items with one deadline, by the entry that has stored them, their database and their key.
+    found: BinaryHeap<Reverse<(u64, u8, Listed)>>,
+    found_ms: u64,
+}
+
+impl Expiries {
+    fn new(keystore: &Keystore, clock_ms: u64) -> Self {
+        let next = Due::first_after(keystore.clock_ms());
+        Expiries { clock_ms, next, found: BinaryHeap::new(), found_ms: 0 }
+    }
+
+    /// Takes up to so many `steps`. Without a `copy`, it records to the keystore's own history.
+    fn record(&mut self, keystore: &mut Keystore, copy: Option<&mut History>, steps: usize) {
+        let Keystore { deadlines, table, position, tombstones, history, budget, .. } = keystore;
+        let history = copy.unwrap_or(history);
+        let mut left =
+            deadlines.starting_at(self.next).take_while(|due| due.ms <= self.clock_ms).peekable();
+        for _ in 0..steps {
+            if let Some(due) = left.next_if(|due| self.found.is_empty() || due.ms == self.found_ms)
+            {
+                let item = due.item_in(table).filter(|item| position.alive.keeps(item, tombstones));
+                self.found
+                    .extend(item.map(|it| Reverse((it.index(), it.db(), Listed(it.clone())))));
+                self.found_ms = due.ms;
+            } else if let Some(Reverse((_, db, Listed(item)))) = self.found.pop() {
+                history.removed(EventKind::Expire, db, item.key());
+            } else {
+                break;
+            }
+            budget.spend(SLOTS_PER_STEP);
+        }
+        self.next = left.next().unwrap_or(Due::first_after(self.clock_ms));
+    }
+}
+
+impl Keystore {
+    /// Whether this turn has time to apply the next entry, which has this index and command. If not,
+    /// it does a part of that work: ask again in the next turn.
+    #[inline]
+    pub fn prepare(&mut self, index: u64, command: &Command<'_>) -> bool {
+        if self.deadlines.next_ms().is_some_and(|next_ms| next_ms <= command.clock_ms) {
+            self.prepare_expiries(index, command.clock_ms);
+        }
+        self.slots_left(Share::Applying) > 0
+    }
+
+    /// Goes on until the expiries are recorded, or the budget is spent.
+    #[cold]
+    fn prepare_expiries(&mut self, index: u64, clock_ms: u64) {
+        let steps = self.slots_left(Share::Applying).div_ceil(SLOTS_PER_STEP);
+        let prepared = self.take_prepared(index, clock_ms);
+        let are_few = || {
+            let mut due =
+                self.deadlines.after(self.clock_ms()).take_while(|due| due.ms <= clock_ms);
+            due.nth(steps.saturating_sub(1) / 2).is_none()
+        };
+        if prepared.is_none() && (self.history.limit_bytes == 0 || are_few()) {
+            return;
+        }
+        let mut prepared = prepared.unwrap_or_else(|| {
+            let mut history = self.history.clone();
+            history.begin(index);
+            Box::new(Prepared { history, expiries: Expiries::new(self, clock_ms) })
+        });
+        prepared.expiries.record(self, Some(&mut prepared.history), steps);
+        self.prepared = Some(prepared);
+    }
+
+    fn take_prepared(&mut self, index: u64, clock_ms: u64) -> Option<Box<Prepared>> {
+        let prepared = self.prepared.take();
+        prepared.filter(|it| (it.history.next.revision, it.expiries.clock_ms) == (index, clock_ms))
+    }
+
+    /// Records the expiry of the items whose deadlines the clock is about to pass on its way to
+    /// `clock_ms`.
+    #[cold]
+    pub(in crate::keystore) fn record_expiries(&mut self, clock_ms: u64) {
+        if let Some(prepared) = self.take_prepared(self.applied(), clock_ms) {
+            let Prepared { history, mut expiries } = *prepared;
+            std::mem::replace(&mut self.history, history).discard(&mut self.garbage);
+            expiries.record(self, None, usize::MAX);
+        } else if self.history.limit_bytes == 0 {
+            self.history.lose();
+        } else {
+            Expiries::new(self, clock_ms).record(self, None, usize::MAX);
+        }
+        // The entry's own write is no part of this burst.
+        self.history.burst_from = self.history.next;
+        self.deadlines.pass(clock_ms);
+    }
+}
