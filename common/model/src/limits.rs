@@ -117,8 +117,13 @@ pub const MAX_POLLS_BYTES: usize = 64 * 1024 * 1024;
 /// Default for the client connections on one listener (memcached's `-c` is 1024).
 pub const DEFAULT_MAX_CONNECTIONS: usize = 4096;
 
-/// Default for the memory that slow clients may take: unread replies and half-sent requests.
-pub const DEFAULT_MAX_BUFFER_BYTES: u64 = 256 * 1024 * 1024;
+/// Default for the memory that slow clients may take: unread replies and half-sent requests. It
+/// has room for the longest reply beside the longest pipeline.
+pub const DEFAULT_MAX_BUFFER_BYTES: u64 = 1024 * 1024 * 1024;
+
+/// Most bytes of waiting requests and unread replies of one connection, besides its newest replies.
+/// Many clients write a whole pipeline before they read.
+pub const MAX_PIPELINE_BYTES: usize = 256 * 1024 * 1024;
 
 /// A proposed request waits this long for its outcome, unless an option says otherwise. A request has
 /// one deadline, so the time that it has waited for a leader counts too. It ends before most clients

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::units::size::memory_limit_text;
 use crate::units::time::duration_text;
 
-use super::TOO_MANY_USERS;
+use super::{TOO_MANY_USERS, UNHASHED_USERS};
 
 /// A copy of the file of users: a [`StoredUser`](super::StoredUser) in each line.
 pub const AUTH_FILE: &str = "auth-file";
@@ -90,7 +90,7 @@ pub(super) fn default(name: &str) -> &'static str {
 pub(super) fn show(name: &str, value: &str) -> String {
     match (find(name).map_or(Unit::Text, |setting| setting.unit), value.parse::<u64>()) {
         _ if value.is_empty() => "none".to_owned(),
-        (Unit::Users, _) if value == TOO_MANY_USERS => value.to_owned(),
+        (Unit::Users, _) if [TOO_MANY_USERS, UNHASHED_USERS].contains(&value) => value.to_owned(),
         (Unit::Users, _) => match value.lines().count() {
             1 => "1 user".to_owned(),
             count => format!("{count} users"),

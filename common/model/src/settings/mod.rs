@@ -30,7 +30,7 @@ pub use catalog::{
 };
 pub use eviction::EvictionPolicy;
 pub use report::{Conflict, SettingsReport, Shown};
-pub use user::{MAX_USERS, PasswordHash, StoredUser, TOO_MANY_USERS};
+pub use user::{MAX_USERS, PasswordHash, StoredUser, TOO_MANY_USERS, UNHASHED_USERS};
 
 /// The first format that has settings.
 pub const SINCE_VERSION: u32 = 2;
@@ -204,7 +204,10 @@ impl ClusterSettings {
     }
 
     fn differing<'a>(&self, own: &'a Options) -> impl Iterator<Item = (&'a String, &'a String)> {
-        own.iter().filter(|(name, value)| self.value_or_default(name) != *value)
+        own.iter().filter(|(name, value)| match self.value_or_default(name) {
+            cluster if *name == AUTH_FILE && *value == UNHASHED_USERS => cluster.is_empty(),
+            cluster => cluster != *value,
+        })
     }
 
     fn value_or_default(&self, name: &str) -> &str {

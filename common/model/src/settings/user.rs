@@ -20,6 +20,10 @@ pub const MAX_USERS: usize = 1000;
 /// Stands for the copy of a file with more than [`MAX_USERS`].
 pub const TOO_MANY_USERS: &str = "too many users to copy";
 
+/// Stands for the copy of a file whose passwords are still being hashed. A cluster adopts it only in
+/// place of no copy at all, so that its ports are not open meanwhile.
+pub const UNHASHED_USERS: &str = "users that are being hashed";
+
 const SCHEME: &str = "pbkdf2-sha256";
 
 /// As in SCRAM-SHA-256 (RFC 7677). Each hash records its own number, so this one may grow.
@@ -38,7 +42,7 @@ pub struct StoredUser {
     pub password: PasswordHash,
 }
 
-/// A salted hash of a password. Making or checking one takes about a millisecond.
+/// A salted hash of a password. Making or checking one takes about a tenth of a second.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PasswordHash {
     iterations: NonZeroU32,
@@ -49,9 +53,19 @@ pub struct PasswordHash {
 impl PasswordHash {
     /// Hashes a password. No two users may have the same salt.
     pub fn new(password: &[u8], salt: &[u8]) -> Self {
+        PasswordHash::with_iterations(password, salt, ITERATIONS)
+    }
+
+    /// As [`PasswordHash::new`], at another cost.
+    pub fn with_iterations(password: &[u8], salt: &[u8], iterations: NonZeroU32) -> Self {
         let mut hash = vec![0; 32];
-        pbkdf2::derive(PBKDF2_HMAC_SHA256, ITERATIONS, salt, password, &mut hash);
-        PasswordHash { iterations: ITERATIONS, salt: salt.to_vec(), hash }
+        pbkdf2::derive(PBKDF2_HMAC_SHA256, iterations, salt, password, &mut hash);
+        PasswordHash { iterations, salt: salt.to_vec(), hash }
+    }
+
+    /// Whether it costs less than a new one.
+    pub fn is_cheap(&self) -> bool {
+        self.iterations < ITERATIONS
     }
 
     /// Whether this is the hash of `password`.
