@@ -192,6 +192,7 @@ string.gfind, string.dump = string.gmatch, nil
 
 local libraries = { "bit", "cjson", "cmsgpack", "math", "redis", "string", "struct", "table" }
 for _, name in ipairs(libraries) do globals[name] = view(_G[name]) end
+globals.server = globals.redis
 getmetatable("").__metatable = view { __index = globals.string }
 
 globals._G = view(globals)

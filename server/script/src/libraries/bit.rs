@@ -37,7 +37,7 @@ pub(super) fn add(bit: &Library<'_>) -> Result<()> {
     })
 }
 
-/// The lowest 32 bits of an argument.
+/// The lowest 32 bits of an argument, up to 2^51. The sum rounds it, and has them at its end.
 fn bits(native: &Native<'_>, position: usize) -> Result<i32> {
-    Ok(native.number(position)?.round_ties_even() as i64 as i32)
+    Ok((native.number(position)? + (3_u64 << 51) as f64).to_bits() as i32)
 }

@@ -94,7 +94,7 @@ impl Encoder<'_> {
                 .native
                 .error(format!("Cannot serialise, excessive nesting ({depth})")));
         }
-        let (entries, Some(length @ 1..)) = self.native.shape(table)? else {
+        let (entries, Some(length @ 1..=0x7fff_ffff)) = self.native.shape(table)? else {
             return self.object(table, depth);
         };
         if length > 10 && length > 2 * entries {
@@ -216,6 +216,8 @@ impl Decoder<'_> {
         self.token_start = self.at;
         let rest = &self.text[self.at..];
         let (length, token) = match rest {
+            // An earlier zero is a sign of UTF-16.
+            [0, ..] if self.at >= 2 => (0, Token::End),
             [] => (0, Token::End),
             [mark @ (b'{' | b'}' | b'[' | b']' | b':' | b','), ..] => (1, Token::Mark(*mark)),
             [b'"', ..] => return self.string(),
@@ -225,7 +227,7 @@ impl Decoder<'_> {
             [first, ..] => {
                 let is_part = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
                 let word = &rest[..rest.iter().take_while(is_part).count()];
-                match (number(word), first) {
+                match (self.number(word)?, first) {
                     (Some(number), _) => (word.len(), Token::Scalar(Value::Number(number))),
                     (None, b'0'..=b'9' | b'-' | b'+') => (0, Token::Invalid("invalid number")),
                     (None, _) => (0, Token::Invalid("invalid token")),
@@ -234,6 +236,15 @@ impl Decoder<'_> {
         };
         self.at += length;
         Ok(token)
+    }
+
+    /// Also what JSON lacks and cjson accepts: `+1`, `0x10`, `nan`, `inf`.
+    fn number(&self, word: &[u8]) -> Result<Option<f64>> {
+        match str::from_utf8(word).map(str::parse) {
+            _ if word.starts_with(b".") => Ok(None),
+            Ok(Ok(number)) => Ok(Some(number)),
+            _ => self.native.lua.coerce_number(self.native.new_string(word)?),
+        }
     }
 
     fn string(&mut self) -> Result<Token> {
@@ -267,15 +278,6 @@ impl Decoder<'_> {
         };
         self.token_start = self.at;
         Ok(Token::Invalid(problem))
-    }
-}
-
-/// Also what JSON lacks and cjson accepts: `+1`, `0x10`, `nan`, `inf`.
-fn number(word: &[u8]) -> Option<f64> {
-    let word = str::from_utf8(word).ok().filter(|word| !word.starts_with('.'))?;
-    match word.strip_prefix("0x") {
-        Some(digits) => u64::from_str_radix(digits, 16).ok().map(|number| number as f64),
-        None => word.parse().ok(),
     }
 }
 

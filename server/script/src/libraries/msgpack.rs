@@ -50,6 +50,8 @@ impl Packer<'_> {
         match *value {
             Value::Boolean(is_true) => self.put(0xc2 + u8::from(is_true), 0, 0),
             Value::Integer(number) => self.integer(number),
+            // Also the negative zero.
+            Value::Number(0.0) => self.integer(0),
             Value::Number(number) if f64::from(number as f32) == number => {
                 self.put(0xca, (number as f32).to_bits().into(), 4)
             }
@@ -154,7 +156,8 @@ impl<'a> Unpacker<'a> {
             0x00..=0x7f | 0xe0..=0xff => code.cast_signed().into(),
             0xca => f32::from_bits(self.number(4)? as u32).into(),
             0xcb => f64::from_bits(self.number(8)?),
-            0xcc..=0xcf => self.number(1 << (code - 0xcc))? as f64,
+            // From 2^63 on they turn negative, as in Valkey.
+            0xcc..=0xcf => self.number(1 << (code - 0xcc))?.cast_signed() as f64,
             0xd0..=0xd3 => {
                 let bytes = 1 << (code - 0xd0);
                 let unused = 64 - 8 * bytes;

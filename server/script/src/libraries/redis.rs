@@ -53,6 +53,9 @@ pub(super) fn add(redis: &Library<'_>, helpers: &Library<'_>, state: &Arc<RunSta
         Ok(_) => Err(coded("ERR Invalid debug level.")),
         Err(_) => Err(coded("ERR First argument must be a number (log level).")),
     })?;
+    // There is no debugger.
+    redis.add("breakpoint", |_| Ok(false))?;
+    redis.add("debug", |_| Ok(()))?;
     // All effects are always replicated.
     redis.add("replicate_commands", |_| Ok(true))?;
     redis.add("set_repl", |native| match native.integer(1) {

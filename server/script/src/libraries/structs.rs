@@ -3,9 +3,12 @@
 
 use mlua::{MultiValue, Result, Value};
 
-use crate::native::{Library, Native, as_number};
+use crate::native::{Library, Native};
 
-/// Most bytes of an integer, and the alignment that `!` alone asks for.
+/// Most bytes of an integer. Those beyond a word are zeros.
+const INTEGER_BYTES: usize = 32;
+
+/// The bytes of an integer that count, and the alignment that `!` alone asks for.
 const WORD_BYTES: usize = 8;
 
 pub(super) fn add(library: &Library<'_>) -> Result<()> {
@@ -43,7 +46,7 @@ impl<'a> Format<'a> {
         let (digits, rest) =
             self.rest.split_at(self.rest.iter().take_while(|it| it.is_ascii_digit()).count());
         self.rest = rest;
-        match String::from_utf8_lossy(digits).parse::<u32>() {
+        match String::from_utf8_lossy(digits).parse::<i32>() {
             _ if digits.is_empty() => Ok(default),
             Ok(number) => Ok(number as usize),
             Err(_) => Err(self.native.error("integral size overflow")),
@@ -52,7 +55,7 @@ impl<'a> Format<'a> {
 
     /// The next field, if it comes after `offset` bytes: its kind, its start and its size.
     fn next(&mut self, offset: usize) -> Result<Option<(Field, usize, usize)>> {
-        while let Some(&letter) = self.rest.split_off_first() {
+        while let Some(&letter @ 1..) = self.rest.split_off_first() {
             self.native.spend(1)?;
             let integer = if letter.is_ascii_lowercase() { Field::Signed } else { Field::Unsigned };
             let (kind, size) = match letter {
@@ -60,9 +63,9 @@ impl<'a> Format<'a> {
                 b'h' | b'H' => (integer, 2),
                 b'l' | b'L' | b'T' => (integer, WORD_BYTES),
                 b'i' | b'I' => match self.number_or(4)? {
-                    size @ 1..=WORD_BYTES => (integer, size),
+                    size @ 1..=INTEGER_BYTES => (integer, size),
                     size => {
-                        let text = format!("integral size {size} is not from 1 to {WORD_BYTES}");
+                        let text = format!("integral size {size} is not from 1 to {INTEGER_BYTES}");
                         return Err(self.native.error(text));
                     }
                 },
@@ -76,7 +79,9 @@ impl<'a> Format<'a> {
                     continue;
                 }
             };
-            return Ok(Some((kind, offset.next_multiple_of(size.min(self.alignment)), size)));
+            // For a size that is no power of 2, this is no multiple. Valkey's is the same.
+            let mask = size.min(self.alignment) - 1;
+            return Ok(Some((kind, offset + ((mask + 1 - (offset & mask)) & mask), size)));
         }
         Ok(None)
     }
@@ -129,7 +134,8 @@ fn pack(native: &Native<'_>) -> Result<Value> {
                 continue;
             }
         };
-        native.append(&mut out, &bits.to_le_bytes()[..size])?;
+        native.append(&mut out, &bits.to_le_bytes()[..size.min(WORD_BYTES)])?;
+        out.resize(start + size, 0);
         format.order(&mut out[start..]);
     }
     native.new_string(out)
@@ -150,9 +156,11 @@ fn unpack(native: &Native<'_>) -> Result<MultiValue> {
             let end = memchr::memchr(0, rest);
             size = 1 + end.ok_or_else(|| native.error("unfinished string in data"))?;
         } else if size == 0 {
-            let previous = results.pop_back().as_ref().and_then(as_number);
-            size =
-                previous.ok_or_else(|| native.error("format 'c0' needs a previous size"))? as usize;
+            size = match native.lua.coerce_number(results.pop_back().unwrap_or(Value::Nil))? {
+                Some(previous) if previous > -1.0 => previous as usize,
+                Some(_) => return Err(too_short()),
+                None => return Err(native.error("format 'c0' needs a previous size")),
+            };
         }
         let bytes = rest.get(..size).ok_or_else(too_short)?;
         offset = start + size;
@@ -161,10 +169,11 @@ fn unpack(native: &Native<'_>) -> Result<MultiValue> {
             Field::Characters => native.new_string(bytes)?,
             Field::Terminated => native.new_string(&bytes[..size - 1])?,
             Field::Signed | Field::Unsigned | Field::Float => {
-                let mut word = [0; WORD_BYTES];
+                let mut word = [0; INTEGER_BYTES];
                 word[..size].copy_from_slice(bytes);
                 format.order(&mut word[..size]);
-                let (bits, unused) = (u64::from_le_bytes(word), 64 - 8 * size);
+                let bits = u64::from_le_bytes(std::array::from_fn(|at| word[at]));
+                let unused = 64 - 8 * size.min(WORD_BYTES);
                 Value::Number(match kind {
                     Field::Float if size == 4 => f32::from_bits(bits as u32).into(),
                     Field::Float => f64::from_bits(bits),

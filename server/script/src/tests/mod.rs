@@ -1,5 +1,7 @@
 //! Runs scripts against a few fake commands.
 
+mod corrections;
+mod edges;
 mod hostile;
 mod libraries;
 mod redis;

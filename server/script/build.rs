@@ -1,0 +1,97 @@
+//! Corrects Lua 5.1.5, which its authors no longer change.
+//!
+//! mlua builds the sources of the crate `lua-src` as a static library. This script compiles
+//! corrected copies of some files. They are linked whole, and before that library, so the linker
+//! never takes the originals. `src/tests/corrections.rs` fails if it does.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+use std::{env, fs};
+
+/// A file, and each text in it with its replacement.
+const CORRECTIONS: &[(&str, &[(&str, &str)])] = &[
+    // Lua hashes at most 32 bytes of a string. Strings that differ only elsewhere take quadratic
+    // time.
+    ("lstring.c", &[("for (l1=l; l1>=step; l1-=step)", HASH_ALL_BYTES)]),
+    // CVE-2025-49844: the name of a chunk must be on the stack, or the collector may free it.
+    (
+        "lparser.c",
+        &[
+            (
+                "luaX_setinput(L, &lexstate, z, luaS_new(L, name));",
+                "setsvalue2s(L, L->top, luaS_new(L, name)); incr_top(L); \
+                 luaX_setinput(L, &lexstate, z, rawtsvalue(L->top - 1));",
+            ),
+            ("close_func(&lexstate);", "close_func(&lexstate); L->top--;"),
+        ],
+    ),
+    // CVE-2025-46817: the least index overflows.
+    ("ltable.c", &[("cast(unsigned int, key-1) <", "cast(unsigned int, key)-1 <")]),
+];
+
+/// Hashes a long string by words; the last one overlaps. Short strings keep their hash, and so
+/// their order in tables.
+const HASH_ALL_BYTES: &str = "
+  if (step > 1) {
+    unsigned long long sum = l, word;
+    for (l1 = 0; l1 < l + 8; l1 += 8) {
+      memcpy(&word, str + (l1 + 8 < l ? l1 : l - 8), 8);
+      sum = (sum ^ word) * 0x9e3779b97f4a7c15ULL;
+      sum ^= sum >> 32;
+    }
+    h = cast(unsigned int, sum);
+  }
+  else for (l1=l; l1>=step; l1-=step)";
+
+/// Set while this program looks for the sources: the link that it makes to them.
+const LINK: &str = "LINK_TO_LUA";
+
+fn main() -> ExitCode {
+    if let Some(link) = env::var_os(LINK) {
+        link_to_sources(Path::new(&link));
+        return ExitCode::FAILURE;
+    }
+    println!("cargo::rerun-if-changed=build.rs");
+    let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo runs this"));
+    let sources = find_sources(&out);
+    let mut build = cc::Build::new();
+    for (name, replacements) in CORRECTIONS {
+        let mut text = fs::read_to_string(sources.join(name)).expect(name);
+        for (old, new) in *replacements {
+            assert_eq!(text.matches(old).count(), 1, "lua-src has changed `{old}` in {name}");
+            text = text.replace(old, new);
+        }
+        fs::write(out.join(name), text).expect(name);
+        build.file(out.join(name));
+    }
+    build.include(sources).opt_level(2).warnings(false);
+    build.link_lib_modifier("+whole-archive").compile("lua_corrections");
+    ExitCode::SUCCESS
+}
+
+/// `lua-src` tells only the C compiler where its files are. So a child begins a build, with this
+/// program as the compiler.
+fn find_sources(out: &Path) -> PathBuf {
+    let this = env::current_exe().expect("the path of this program");
+    let link = out.join("sources");
+    let mut child = Command::new(&this);
+    child.env_clear().env("CC", &this).env("OUT_DIR", out).env(LINK, &link);
+    let output = child.output();
+    let sources = fs::read_link(&link);
+    let sources = sources.unwrap_or_else(|_| panic!("lua-src has named no sources: {output:?}"));
+    fs::remove_file(link).expect("a link of our own");
+    sources
+}
+
+/// The work of that child, and of its compiler.
+fn link_to_sources(link: &Path) {
+    let arguments: Vec<_> = env::args_os().skip(1).map(PathBuf::from).collect();
+    if arguments.is_empty() {
+        // Nothing is compiled, so any target will do.
+        let mut build = lua_src::Build::new();
+        eprintln!("{:?}", build.target("x86_64-unknown-linux-gnu").try_build(lua_src::Lua51));
+    } else if let Some(folder) = arguments.iter().find(|it| it.join("lstring.c").is_file()) {
+        // Another call may have been first.
+        let _ = std::os::unix::fs::symlink(folder, link);
+    }
+}

@@ -1,0 +1,84 @@
+//! The corrections of `build.rs`, and the other protections that `docs/security.md` names.
+
+use bytes::Bytes;
+use mlua::{Function, Lua};
+use model::transaction::Reply;
+
+use super::{LIMITS, check, run_within, scripts};
+use crate::limits::Limits;
+
+/// Keys with the same hash fill a table's slots one after the other. So the order of a traversal
+/// shows collisions, without a clock.
+#[test]
+fn strings_that_differ_anywhere_do_not_collide() {
+    let source = b"local t, last, neighbours = {}, 0, 0
+        for i, key in ipairs(ARGV) do t[key] = i end
+        for _, i in pairs(t) do
+          if math.abs(i - last) == 1 then neighbours = neighbours + 1 end
+          last = i
+        end
+        return neighbours";
+    let mut scripts = scripts();
+    for (length, at) in [32, 33, 40, 495].into_iter().flat_map(|n| (0..n).map(move |at| (n, at))) {
+        let string = |id| Bytes::from([vec![0; at], vec![id], vec![0; length - at - 1]].concat());
+        let reply = run_within(&mut scripts, source, &Vec::from_iter((0..130).map(string)));
+        assert!(matches!(reply, Ok(Reply::Integer(..40))), "byte {at} of {length}: {reply:?}");
+        scripts.take_time();
+    }
+}
+
+#[test]
+fn thousands_of_arguments_may_differ_only_in_an_id() {
+    let jobs = Vec::from_iter((0..5000).map(|id| Bytes::from(format!("{id:x<495}"))));
+    assert_eq!(run_within(&mut scripts(), b"return #ARGV", &jobs), Ok(Reply::Integer(5000)));
+}
+
+/// CVE-2025-49844. Scripts have no `load`, so this needs a Lua without the sandbox.
+#[test]
+fn the_name_of_a_chunk_outlasts_a_collection_while_it_is_compiled() {
+    let source = "local others = {}
+        return load(function()
+          collectgarbage()
+          for i = 1, 1000 do others[#others + 1] = tostring(1e6 + #others) end
+        end)";
+    let lua = Lua::new();
+    let chunk: Function = lua.load(source).eval().unwrap();
+    assert_eq!(chunk.info().source.as_deref(), Some("=(load)"));
+}
+
+/// CVE-2024-46981 and CVE-2025-49844.
+#[test]
+fn a_script_cannot_run_the_collector() {
+    check(
+        "local t = setmetatable({{}}, {__mode='v'}) collectgarbage() return #t => 1
+        return {rawget(_G, 'newproxy') == nil, rawget(_G, 'load') == nil} => [1 1]",
+    );
+}
+
+/// CVE-2025-46817.
+#[test]
+fn the_ends_of_an_int_are_no_indexes_of_an_array() {
+    check(
+        "local t = {1, 2} return {t[-2^31] == nil, t[2^31 - 1] == nil} => [1 1]
+        unpack({1}, -1, 2^31 - 1) => -ERR user_script:1: too many results to unpack @1.
+        unpack({1}, -2^31, -2) => -ERR user_script:1: too many results to unpack @1.",
+    );
+}
+
+/// CVE-2025-46818.
+#[test]
+fn the_basic_types_have_no_metatable_to_change() {
+    for value in ["nil", "true", "1", "type", "cjson.null"] {
+        check(&format!(
+            "return {{pcall(setmetatable, {value}, {{}}) or 0, getmetatable({value}) or 0}} => [0 0]"
+        ));
+    }
+}
+
+/// CVE-2025-46819: the lexer counts the `=` of a long bracket in an int, and doubles that.
+#[test]
+fn the_longest_bracket_is_counted_right() {
+    const { assert!(Limits::whole(LIMITS.time).source_bytes < 1 << 29) };
+    let level = "=".repeat(LIMITS.source_bytes / 2 - 8);
+    check(&format!("return [{level}[a]{level}] => 'a'"));
+}
