@@ -87,6 +87,21 @@ fn a_snapshot_crosses_a_network_in_which_packets_overtake_each_other() {
     assert!(log.contains("continuing with the snapshot"), "{log}");
 }
 
+/// QUIC marks its packets for ECN, and the datagrams beside it have no mark.
+#[test]
+fn writes_go_on_when_a_path_begins_to_drop_only_datagrams() {
+    let Some(network) = Network::create_or_skip(SERVERS, "a path that filters") else { return };
+    let trio = Trio::start_in(&network, [0, 1, 2].map(|host| network.places()[host].ip));
+    let mut client = Connection::open(trio.addresses()[leader(&trio.addresses())]).unwrap();
+    for number in 0..200 {
+        if number == 100 {
+            network.drop_packets("ip protocol udp ip ecn not-ect");
+        }
+        assert_eq!(client.set("key", &number.to_string()).unwrap(), "STORED", "write {number}");
+    }
+    trio.wait_until_level();
+}
+
 /// Writes at the server `at` until that gives no answer or an error, then at the others,
 /// until one stores again; how long that took since the last success.
 fn find_next_leader(addresses: [SocketAddr; SERVERS], at: usize, key: &str) -> (String, Duration) {

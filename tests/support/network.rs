@@ -93,6 +93,12 @@ impl Network {
         self.nft(&rules).expect("the network can be cut");
     }
 
+    /// From now on, drops the packets between nodes that match this expression of nftables.
+    pub(crate) fn drop_packets(&self, matching: &str) {
+        self.nft(&format!("add rule bridge chaos forward {matching} drop\n"))
+            .expect("a valid rule");
+    }
+
     /// The calling thread, and what it starts, is where the clients are.
     pub(crate) fn enter(&self) {
         self.hub.enter().expect("a namespace can be entered");

@@ -5,7 +5,7 @@
 //! time of a read. A datagram goes from the caller to the socket, and from the socket to the receiver.
 //!
 //! ```text
-//! id:8  number:u64  the frame, encrypted  tag:16
+//! id:8  number:u64  encrypted: the frame, kind:u8  tag:16
 //! ```
 //!
 //! Each direction of a link has its own id and key, which both sides export from the link's TLS
@@ -16,24 +16,47 @@
 //! a restarted peer, and regular heartbeats are never lost. There is no congestion control: a caller
 //! must wait for an answer or a timer before it sends the next one. QUIC repairs a loss sooner than
 //! the caller would, so a path that loses packets gets no datagrams.
+//!
+//! A path may carry QUIC and still drop datagrams, for example because they have no ECN mark. So a
+//! link that wants to use them sends *probes*, which the peer answers. Frames go as datagrams only
+//! while these answers come.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use quinn::udp::Transmit;
-use quinn::{Connection, Side};
+use quinn::{AsyncUdpSocket as _, Connection, Side};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 
 use super::lanes::{Lane, locked};
+use super::link::Link;
 use super::read::Receive;
+use super::socket::Socket;
 
 /// Frames go as datagrams for this long after one has gone by its lane.
 const AFTER_LANE: Duration = Duration::from_millis(20);
 
-/// No frame goes as a datagram for this long after QUIC has lost a packet.
+/// No frame goes as a datagram for this long after QUIC has lost a packet, or a probe was lost.
 const AFTER_LOSS: Duration = Duration::from_secs(10);
+
+/// The pause between two probes, while frames want to go as datagrams.
+const PROBE_EVERY: Duration = Duration::from_millis(50);
+
+/// A probe without an answer counts as lost after this, until the answer comes.
+const PROBE_LOST_AFTER: Duration = Duration::from_millis(50);
+
+/// The pause between two probes on a path that is not known to work.
+const PROBE_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// Most datagrams that may fail authentication under one key (RFC 9001, section 6.6).
+const INTEGRITY_LIMIT: u64 = 1 << 36;
+
+/// The kinds of datagrams.
+const FRAME: u8 = 0;
+const PROBE: u8 = 1;
+const ANSWER: u8 = 2;
 
 const ID_BYTES: usize = 8;
 const HEADER_BYTES: usize = ID_BYTES + 8;
@@ -46,6 +69,8 @@ pub(super) struct Cipher {
     key: LessSafeKey,
     /// The number of the last datagram.
     last: u64,
+    /// How many datagrams have failed authentication.
+    failures: u64,
 }
 
 impl Cipher {
@@ -61,7 +86,7 @@ impl Cipher {
         // If QUIC gets the datagram, it drops it like any packet of an unknown connection.
         id[0] &= 0x7f;
         let key = LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, key).ok()?);
-        Some(Cipher { id, key, last: 0 })
+        Some(Cipher { id, key, last: 0, failures: 0 })
     }
 
     fn seal(&mut self, encode: impl FnOnce(&mut BytesMut), out: &mut BytesMut) -> Option<()> {
@@ -77,13 +102,21 @@ impl Cipher {
     }
 
     fn open(&mut self, datagram: &[u8]) -> Option<Bytes> {
+        if self.is_used_up() {
+            return None;
+        }
         let (number, sealed) = datagram.get(ID_BYTES..)?.split_first_chunk()?;
         let number = Some(u64::from_le_bytes(*number)).filter(|number| *number > self.last)?;
         let mut frame = sealed.to_vec();
-        let length = self.key.open_in_place(nonce(number), Aad::empty(), &mut frame).ok()?.len();
+        let opened = self.key.open_in_place(nonce(number), Aad::empty(), &mut frame);
+        let length = opened.inspect_err(|_| self.failures += 1).ok()?.len();
         frame.truncate(length);
         self.last = number;
         Some(frame.into())
+    }
+
+    fn is_used_up(&self) -> bool {
+        self.failures >= INTEGRITY_LIMIT
     }
 }
 
@@ -117,35 +150,99 @@ impl Choice {
     }
 }
 
-/// Sends the datagrams of one link.
+/// Knows whether datagrams reach the peer.
+#[derive(Default)]
+struct Probes {
+    /// When the last probe has left.
+    sent_at: Option<Instant>,
+    /// Whether it has an answer, and whether the one before it had.
+    is_answered: bool,
+    was_answered: bool,
+}
+
+impl Probes {
+    /// Whether a probe must leave now.
+    fn take_due(&mut self, now: Instant) -> bool {
+        let pause = match (self.is_answered, self.was_answered) {
+            (true, _) => PROBE_EVERY,
+            (false, true) => AFTER_LOSS,
+            (false, false) => PROBE_AGAIN_AFTER,
+        };
+        let is_due = self.sent_at.is_none_or(|at| now - at >= pause);
+        if is_due {
+            self.sent_at = Some(now);
+            self.was_answered = std::mem::take(&mut self.is_answered);
+        }
+        is_due
+    }
+
+    fn path_works(&self, now: Instant) -> bool {
+        let is_young = |at| now - at < PROBE_LOST_AFTER;
+        self.is_answered || (self.was_answered && self.sent_at.is_some_and(is_young))
+    }
+}
+
+/// Sends the datagrams of one link. A second one for the same connection would repeat nonces.
 pub(super) struct Sender {
     cipher: Cipher,
     /// A packet to the peer, without its contents.
     route: Transmit<'static>,
     buffer: BytesMut,
     choice: Choice,
+    probes: Probes,
+    /// A handle of a closed link must not keep the port bound.
+    socket: Weak<Socket>,
 }
 
 impl Sender {
-    pub(super) fn new(connection: &Connection) -> Option<Sender> {
+    pub(super) fn new(connection: &Connection, socket: Weak<Socket>) -> Option<Sender> {
         let (destination, src_ip) = (connection.remote_address(), connection.local_ip());
         let route = Transmit { destination, src_ip, ecn: None, contents: &[], segment_size: None };
         let cipher = Cipher::of(connection, connection.side())?;
-        Some(Sender { cipher, route, buffer: BytesMut::new(), choice: Choice::default() })
+        Some(Sender {
+            cipher,
+            route,
+            buffer: BytesMut::new(),
+            choice: Choice::default(),
+            probes: Probes::default(),
+            socket,
+        })
     }
 
-    /// The packet for a frame. `None` if this frame must go by its lane.
-    pub(super) fn packet(
+    /// Sends a frame. `false`: it must go by its lane.
+    pub(super) fn send(
         &mut self,
         connection: &Connection,
         encode: impl FnOnce(&mut BytesMut),
-    ) -> Option<Transmit<'_>> {
-        if !self.choice.is_datagram(Instant::now(), || connection.stats().path.lost_packets) {
-            return None;
+    ) -> bool {
+        let now = Instant::now();
+        if !self.choice.is_datagram(now, || connection.stats().path.lost_packets) {
+            return false;
         }
+        if self.probes.take_due(now) {
+            self.transmit(PROBE, |_| {});
+        }
+        self.probes.path_works(now) && self.transmit(FRAME, encode).is_some()
+    }
+
+    fn transmit(&mut self, kind: u8, encode: impl FnOnce(&mut BytesMut)) -> Option<()> {
+        let with_kind = |out: &mut BytesMut| {
+            encode(out);
+            out.put_u8(kind);
+        };
         self.buffer.clear();
-        self.cipher.seal(encode, &mut self.buffer)?;
-        Some(Transmit { contents: &self.buffer, ..self.route.clone() })
+        self.cipher.seal(with_kind, &mut self.buffer)?;
+        let packet = Transmit { contents: &self.buffer, ..self.route.clone() };
+        self.socket.upgrade()?.try_send(&packet).ok()
+    }
+
+    /// Handles a datagram of the peer that has no frame.
+    fn handle(&mut self, kind: u8) {
+        match kind {
+            PROBE => _ = self.transmit(ANSWER, |_| {}),
+            ANSWER => self.probes.is_answered = true,
+            _ => {}
+        }
     }
 }
 
@@ -153,15 +250,20 @@ impl Sender {
 #[derive(Default)]
 pub(super) struct Receivers(Mutex<BTreeMap<Id, Receiver>>);
 
-type Receiver = (Cipher, Arc<dyn Receive>);
+type Receiver = (Cipher, Link, Arc<dyn Receive>);
 
 /// A link receives datagrams until this is dropped.
 pub(super) struct Receiving<'a>(&'a Receivers, Id);
 
 impl Receivers {
-    pub(super) fn add(&self, cipher: Cipher, receive: Arc<dyn Receive>) -> Receiving<'_> {
+    pub(super) fn add(
+        &self,
+        cipher: Cipher,
+        link: Link,
+        receive: Arc<dyn Receive>,
+    ) -> Receiving<'_> {
         let id = cipher.id;
-        locked(&self.0).insert(id, (cipher, receive));
+        locked(&self.0).insert(id, (cipher, link, receive));
         Receiving(self, id)
     }
 
@@ -170,9 +272,21 @@ impl Receivers {
     pub(super) fn deliver(&self, packet: &[u8]) -> bool {
         let mut links = locked(&self.0);
         let link = packet.first_chunk().and_then(|id| links.get_mut(id));
-        let Some((cipher, receive)) = link else { return false };
-        if let Some(frame) = cipher.open(packet) {
-            receive.frame(Lane::Urgent, frame);
+        let Some((cipher, link, receive)) = link else { return false };
+        let mut contents = cipher.open(packet).unwrap_or_default();
+        match contents.last() {
+            Some(&FRAME) => {
+                contents.truncate(contents.len() - 1);
+                receive.frame(Lane::Urgent, contents);
+            }
+            Some(&kind) => {
+                if let Some(sender) = &mut *locked(&link.inner().datagrams) {
+                    sender.handle(kind);
+                }
+            }
+            // The next link has new keys.
+            None if cipher.is_used_up() => link.close("too many forged datagrams have arrived"),
+            None => {}
         }
         true
     }
@@ -221,6 +335,44 @@ mod tests {
             let now = start + Duration::from_millis(ms);
             assert_eq!(choice.is_datagram(now, || lost), is_datagram, "at {ms} ms");
         }
+    }
+
+    #[test]
+    fn frames_go_as_datagrams_only_while_probes_are_answered() {
+        let start = Instant::now();
+        let mut probes = Probes::default();
+        // The time, whether an answer has come, whether a probe leaves, whether a frame may.
+        for (ms, is_answered, is_due, works) in [
+            (0, false, true, false),
+            (999, false, false, false),
+            (1000, false, true, false),
+            (1001, true, false, true),
+            (1050, false, true, true),
+            (1100, false, false, false),
+            // That answer was only late. The next one is lost.
+            (1200, true, true, true),
+            (1249, false, false, true),
+            (1250, false, false, false),
+            (11_199, false, false, false),
+            (11_200, false, true, false),
+            (11_201, true, false, true),
+        ] {
+            let now = start + Duration::from_millis(ms);
+            probes.is_answered |= is_answered;
+            assert_eq!((probes.take_due(now), probes.path_works(now)), (is_due, works), "{ms} ms");
+        }
+    }
+
+    #[test]
+    fn a_key_opens_nothing_after_too_many_failures() {
+        let mut sender = cipher(1);
+        let mut receiver = Cipher { failures: INTEGRITY_LIMIT - 2, ..cipher(1) };
+        for expected in [Some("frame".into()), None] {
+            let genuine = sealed(&mut sender, "frame");
+            assert_eq!(receiver.open(&genuine[..genuine.len() - 1]), None);
+            assert_eq!(receiver.open(&genuine), expected);
+        }
+        assert!(receiver.is_used_up());
     }
 
     #[test]

@@ -46,9 +46,10 @@ enum AnyHello {
 struct Greeting {
     #[serde(flatten)]
     hello: Hello,
-    /// Whether its sender takes datagrams. Earlier releases do not.
+    /// Whether its sender takes datagrams, and answers probes. Release 1da5ec53 has no probes, and
+    /// says `datagrams`. So links to it have no datagrams in either direction.
     #[serde(default)]
-    datagrams: bool,
+    probes: bool,
 }
 
 /// Sends a hello and waits for the peer's. Neither side waits for the other before it sends.
@@ -68,7 +69,7 @@ pub(super) async fn exchange(
             open().await?,
             open().await?,
         ];
-        let text = serde_json::to_vec(&Greeting { hello: ours.clone(), datagrams: true })
+        let text = serde_json::to_vec(&Greeting { hello: ours.clone(), probes: true })
             .expect("a hello is plain data");
         Ok(Link::new(connection.clone(), shared.socket.clone(), streams, &text))
     });
@@ -86,8 +87,8 @@ pub(super) async fn exchange(
                 None => opening.await?,
             };
             link.inner().keep_control(control);
-            if theirs.datagrams {
-                link.inner().allow_datagrams();
+            if !theirs.probes {
+                link.inner().forbid_datagrams();
             }
             return Ok((link, theirs.hello));
         }

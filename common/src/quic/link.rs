@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use quinn::{AsyncUdpSocket as _, Connection, ConnectionError, RecvStream, SendStream, VarInt};
+use quinn::{Connection, ConnectionError, RecvStream, SendStream, VarInt};
 
 use super::datagrams::{self, Cipher};
 use super::error::SendError;
@@ -63,8 +63,8 @@ pub(super) struct Inner {
     remote: SocketAddr,
     /// A handle of a closed link must not keep the port bound.
     socket: Weak<Socket>,
-    /// Set while the link is open, if the peer takes datagrams.
-    datagrams: Mutex<Option<datagrams::Sender>>,
+    /// Made only with the link. Dropped when that closes, or if the peer takes no datagrams.
+    pub(super) datagrams: Mutex<Option<datagrams::Sender>>,
     lanes: [Mutex<Outgoing>; LANES],
     /// Wakes the writer's task. Set once that task has run.
     writer: OnceLock<Waker>,
@@ -90,9 +90,9 @@ impl Link {
         });
         let inner = Arc::new(Inner {
             remote: connection.remote_address(),
+            datagrams: Mutex::new(datagrams::Sender::new(&connection, socket.clone())),
             connection,
             socket,
-            datagrams: Mutex::new(None),
             lanes,
             writer: OnceLock::new(),
             control: Mutex::new(None),
@@ -164,11 +164,8 @@ impl Link {
         lane: Lane,
         encode: impl Fn(&mut BytesMut),
     ) -> Result<(), SendError> {
-        let Inner { connection, datagrams, socket, .. } = self.inner();
-        if let Some(packet) =
-            locked(datagrams).as_mut().and_then(|sender| sender.packet(connection, &encode))
-            && socket.upgrade().is_some_and(|socket| socket.try_send(&packet).is_ok())
-        {
+        let Inner { connection, datagrams, .. } = self.inner();
+        if locked(datagrams).as_mut().is_some_and(|sender| sender.send(connection, &encode)) {
             return Ok(());
         }
         self.send_with(lane, encode)
@@ -261,9 +258,9 @@ impl Inner {
         *locked(&self.control) = Some(stream);
     }
 
-    /// Notes that the peer takes datagrams.
-    pub(super) fn allow_datagrams(&self) {
-        *locked(&self.datagrams) = datagrams::Sender::new(&self.connection);
+    /// Ends the sending of datagrams for good.
+    pub(super) fn forbid_datagrams(&self) {
+        locked(&self.datagrams).take();
     }
 
     /// Whether this is the lane's first stream.
@@ -282,7 +279,7 @@ impl Inner {
     }
 
     fn shut(&self) {
-        locked(&self.datagrams).take();
+        self.forbid_datagrams();
         for lane in &self.lanes {
             locked(lane).shut();
         }
@@ -355,7 +352,8 @@ async fn deliver(link: Link, mut control: RecvStream, receive: Arc<dyn Receive>)
     };
     let receivers = inner.socket.upgrade().map(|socket| Arc::clone(&socket.receivers));
     let cipher = Cipher::of(&inner.connection, !inner.connection.side());
-    let receiving = receivers.as_ref().zip(cipher).map(|(all, it)| all.add(it, receive.clone()));
+    let receiving =
+        receivers.as_ref().zip(cipher).map(|(all, it)| all.add(it, link.clone(), receive.clone()));
     tokio::join!(
         async { checked(read::frames(Lane::Control, &mut control, &*receive).await) },
         async { checked(next_lane(inner, &*receive).await) },

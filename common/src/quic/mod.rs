@@ -36,7 +36,7 @@
 //! A stream starts with one byte that names its lane. Then frames follow: a little-endian `u32`
 //! with the length, then that many bytes. The first frame on [`Lane::Control`] is the sender's
 //! [`Hello`](crate::cluster::control::Hello) as JSON. A [`Link`] exists once both hellos have been read and
-//! they share a version. If a hello has `"datagrams": true`, its sender also takes frames as
+//! they share a version. If a hello has `"probes": true`, its sender also takes frames as
 //! datagrams (`datagrams.rs`).
 //!
 //! # What is not here
