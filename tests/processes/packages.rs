@@ -45,7 +45,8 @@ fn the_debian_package_is_installed_upgraded_and_purged() {
     if !can_install() {
         return;
     }
-    let Some(released) = releases::LAST.source() else { return };
+    // The package of this release has no store.toml yet.
+    let Some(released) = releases::ROLLING[0].source() else { return };
     let _alone = alone();
     let dir = TempDir::new().unwrap();
     let old = package(&released, dir.path(), "0.0.1");

@@ -14,6 +14,9 @@ mod b67f1a9;
 #[allow(clippy::all, clippy::redundant_clone, reason = "the program never changes")]
 #[expect(deprecated, reason = "warnings do not break a program")]
 mod b67f1a9_v0;
+#[path = "../released/1da5ec53/program.rs"]
+#[allow(clippy::all, clippy::redundant_clone, reason = "the program never changes")]
+mod release_1da5ec53;
 
 use std::net::SocketAddr;
 
@@ -33,6 +36,7 @@ fn clients_for_each_release_use_a_cluster() {
     let servers = finish(b67f1a9_v0::use_cluster(lb)).unwrap();
     b67f1a9_v0::measure(lb, servers).unwrap();
     finish(a4e95f79::use_cluster(lb)).unwrap();
+    finish(release_1da5ec53::use_cluster(lb)).unwrap();
 }
 
 #[test]

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use model::operation::Outcome;
@@ -17,6 +18,7 @@ use support::background::Background;
 use support::cluster::PATIENCE;
 use support::namespace::Namespace;
 use support::process::{Finished, Process};
+use support::resp::{Redis, command};
 use support::{eventually, releases};
 
 use crate::support;
@@ -108,6 +110,31 @@ impl Stored {
         }
     }
 
+    /// Asserts the replies that these parts of `redis/expected.json` have, at the Unix socket `lb`.
+    fn assert_replies(&self, login: Option<&str>, parts: &[&str]) {
+        let expected = fs::read(self.path("redis/expected.json")).unwrap();
+        let expected: Value = serde_json::from_slice(&expected).unwrap();
+        let mut client = eventually("the cluster serves", PATIENCE, || {
+            let socket = UnixStream::connect(self.path("lb")).unwrap();
+            socket.set_read_timeout(Some(PATIENCE)).unwrap();
+            let mut client = Redis::over(socket);
+            let replies =
+                Vec::from_iter(login.into_iter().chain(["DBSIZE"]).map(|it| client.ask(it)));
+            let is_served = replies.iter().all(|reply| !reply.starts_with('-'));
+            if is_served { Ok(client) } else { Err(replies.concat()) }
+        });
+        for pair in parts.iter().flat_map(|part| expected[part].as_array().unwrap()) {
+            let words = Vec::from_iter(pair[0].as_array().unwrap().iter().map(latin_1));
+            client.send(command(&words)).unwrap();
+            let mut found = as_json(&mut &client.reply_with_bytes().unwrap().1[..]);
+            if let (Value::Array(fields), true) = (&found, pair[1].is_object()) {
+                found =
+                    fields.chunks(2).map(|it| (it[0].as_str().unwrap(), it[1].clone())).collect();
+            }
+            assert_eq!(found, pair[1], "{}", pair[0]);
+        }
+    }
+
     /// The name and checksum of each file in `dirs`.
     fn files(&self, dirs: &str) -> String {
         self.types(&format!("find {dirs} -type f -exec sha256sum {{}} + | sort")).expect(0).out
@@ -127,6 +154,26 @@ impl Stored {
         }
         let digests: Vec<_> = states.iter().map(|state| state.keystore.digest()).collect();
         assert!(digests.iter().all(|digest| *digest == digests[0]), "at {common}: {digests:?}");
+    }
+}
+
+fn latin_1(text: &Value) -> Vec<u8> {
+    text.as_str().unwrap().chars().map(|it| u8::try_from(it).unwrap()).collect()
+}
+
+/// Takes a reply of RESP2. Strings become Latin-1, and of an error only the code is left.
+fn as_json(rest: &mut &[u8]) -> Value {
+    let end = rest.iter().position(|byte| *byte == b'\n').unwrap();
+    let line = String::from_utf8_lossy(rest.split_off(..=end).unwrap().trim_ascii_end());
+    match (&line[..1], line[1..].parse::<i64>()) {
+        (":", Ok(number)) => number.into(),
+        ("$" | "*", Ok(-1)) => Value::Null,
+        ("*", Ok(count)) => (0..count).map(|_| as_json(rest)).collect(),
+        ("$", Ok(length)) => {
+            let bytes = &rest.split_off(..length as usize + 2).unwrap()[..length as usize];
+            String::from_iter(bytes.iter().copied().map(char::from)).into()
+        }
+        _ => line.split(' ').next().into(),
     }
 }
 
@@ -204,6 +251,29 @@ fn the_backup_of_each_release_is_restored() {
             .expect(0);
         stored.assert_served(5002, "up");
     });
+}
+
+#[test]
+fn what_redis_clients_have_stored_opens_from_a_folder_a_backup_and_a_dump() {
+    let login = Some("AUTH admin admin-password");
+    for release in releases::ALL.iter().filter(|it| it.format >= model::version::TRANSACTIONS) {
+        let Some(stored) = Stored::unpack(release.commit, "data.tar.gz") else { return };
+        stored.types("store verify redis/store-data redis/items.backup").expect(0);
+        // The second start reads what the first one has written.
+        for _ in 0..2 {
+            stored.types("store up --dir redis/store-data -s lb").expect(0);
+            stored.assert_replies(login, &["items", "cluster", "history"]);
+            stored.types("store down --dir redis/store-data").expect(0);
+        }
+        stored.types("store restore redis/items.backup --dir restored").expect(0);
+        stored.types("store up --servers 1 --dir restored -s lb").expect(0);
+        stored.assert_replies(login, &["items", "cluster"]);
+        stored.types("store down --dir restored").expect(0);
+
+        stored.types("store up --servers 1 --dir loaded -s lb").expect(0);
+        stored.types("client load redis/items.dump").expect(0);
+        stored.assert_replies(None, &["items"]);
+    }
 }
 
 /// `tests/released/README.md` says what happened to this cluster.

@@ -1,18 +1,21 @@
-//! A running cluster of the last release, built from the git history, is upgraded server by server
+//! A running cluster of a release, built from the git history, is upgraded server by server
 //! under load. It goes back once, while one server still runs the release. No write is lost or
 //! applied twice, and old and new servers agree on their data.
+
+mod redis_writer;
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use model::version::Versions;
+use model::version::{TRANSACTIONS, Versions};
+use redis_writer::RedisWriter;
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
 use support::ports::free_port;
 use support::process::run;
-use support::releases::LAST;
+use support::releases::{ROLLING, Release};
 use support::resp::Redis;
 use support::{Stop, eventually, look_in_log, wait_for_log};
 
@@ -28,10 +31,11 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// The gate runs this test first, so that no other one waits for the build.
 #[test]
-fn the_last_release_builds() {
-    let Some(old) = LAST.programs() else { return };
-    for program in [old.store, old.client] {
-        run(&program, &std::env::temp_dir(), &["--version"]).expect(0).says("0.1.0");
+fn the_releases_build() {
+    for old in ROLLING.into_iter().filter_map(Release::programs) {
+        for program in [old.store, old.client] {
+            run(&program, &std::env::temp_dir(), &["--version"]).expect(0).says("0.1.0");
+        }
     }
 }
 
@@ -92,6 +96,7 @@ impl Writer<'_> {
 struct Upgrade<'a> {
     cluster: TestCluster,
     rounds: &'a [AtomicU64],
+    from: Release,
 }
 
 impl Upgrade<'_> {
@@ -183,8 +188,11 @@ impl Upgrade<'_> {
         wait_for_log(&self.cluster.home().join("srv-3"), &["continuing with the snapshot"]);
     }
 
-    /// Asserts that a new server refuses the write of a Redis client, and says why.
+    /// If the release has no transactions, asserts that a new server refuses them, and says why.
     fn refuses_transactions(&self, server: &str) {
+        if self.from.format >= TRANSACTIONS {
+            return;
+        }
         let mut client = Redis::open(self.cluster.client_address(server)).unwrap();
         eventually("a transaction is refused", PATIENCE, || match client.ask("HSET early a 1") {
             reply if reply.contains("finish the upgrade") => Ok(()),
@@ -201,14 +209,14 @@ impl Upgrade<'_> {
         self.leave_behind(old);
         self.refuses_transactions("srv-1");
         self.refuses_transactions("srv-2");
-        self.agree_in(LAST.format);
+        self.agree_in(self.from.format);
         // The way back: the release reads all that the new servers have written.
         self.restart("srv-1", old);
         self.restart("srv-2", old);
         self.restart("srv-3", NEW);
         self.lead("srv-1");
         self.refuses_transactions("srv-3");
-        self.agree_in(LAST.format);
+        self.agree_in(self.from.format);
         self.restart("srv-2", NEW);
         self.restart("srv-1", NEW);
         self.cluster.stop_lb();
@@ -235,8 +243,17 @@ fn assert_written(server: &mut Connection, own: usize, rounds: u64) {
 }
 
 #[test]
-fn a_cluster_of_the_last_release_is_upgraded_under_load_and_can_go_back() {
-    let Some(old) = LAST.programs().map(|programs| programs.prefix()) else { return };
+fn a_cluster_of_a4e95f79_is_upgraded_under_load_and_can_go_back() {
+    upgrade(ROLLING[0]);
+}
+
+#[test]
+fn a_cluster_of_1da5ec53_is_upgraded_under_load_and_can_go_back() {
+    upgrade(ROLLING[1]);
+}
+
+fn upgrade(from: Release) {
+    let Some(old) = from.programs().map(|programs| programs.prefix()) else { return };
     let mut cluster = TestCluster::empty(SERVERS.len());
     cluster.start_lb_as(&old, "--http off");
     for name in SERVERS {
@@ -247,19 +264,27 @@ fn a_cluster_of_the_last_release_is_upgraded_under_load_and_can_go_back() {
     cluster.wait_for_servers(SERVERS.len());
     // The second writer's server leads at some times, and forwards at others.
     let addresses = [cluster.lb_client(), cluster.client_address("srv-2")];
-    let (stop, rounds) = (AtomicBool::new(false), [0, 0].map(AtomicU64::new));
-    let mut upgrade = Upgrade { cluster, rounds: &rounds };
+    let redis_at = if from.format >= TRANSACTIONS { &addresses[..] } else { &[] };
+    let mut redis_writers = Vec::from_iter(redis_at.iter().copied().map(RedisWriter::new));
+    let all_rounds = Vec::from_iter(addresses.iter().chain(redis_at).map(|_| AtomicU64::new(0)));
+    let (rounds, redis_rounds) = all_rounds.split_at(addresses.len());
+    let stop = AtomicBool::new(false);
+    let mut upgrade = Upgrade { cluster, rounds: &all_rounds, from };
     std::thread::scope(|scope| {
         let _stop = Stop(&stop);
-        for (session, (address, rounds)) in (1..).zip(addresses.into_iter().zip(&rounds)) {
+        for (session, (address, rounds)) in (1..).zip(addresses.into_iter().zip(rounds)) {
             let mut writer = Writer { address, connection: None, session, sequence: 0, rounds };
             let stop = &stop;
             scope.spawn(move || writer.run(stop));
         }
+        for (writer, rounds) in redis_writers.iter_mut().zip(redis_rounds) {
+            scope.spawn(|| writer.run(&stop, rounds));
+        }
         upgrade.play(&old);
     });
+    redis_writers.iter().for_each(RedisWriter::assert_written);
     let mut lb = Connection::open(addresses[0]).unwrap();
-    for (own, rounds) in (1..).zip(&rounds) {
+    for (own, rounds) in (1..).zip(rounds) {
         assert_written(&mut lb, own, rounds.load(Ordering::Relaxed));
     }
     Redis::open(addresses[0]).unwrap().expect(&[("HSET late a 1", ":1"), ("EXISTS early", ":0")]);

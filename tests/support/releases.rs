@@ -1,7 +1,7 @@
 //! Released versions of this project, from its git history: their sources, and their programs.
 //!
 //! ```text
-//! let Some(old) = releases::LAST.programs() else { return };    // before a cluster takes its place
+//! let Some(old) = release.programs() else { return };    // before a cluster takes its place
 //! run(&old.store, dir, &["up"]);
 //! ```
 //!
@@ -27,11 +27,14 @@ pub(crate) struct Release {
 }
 
 /// All releases, oldest first.
-pub(crate) const ALL: [Release; 2] =
-    [Release { commit: "b67f1a9", format: 0 }, Release { commit: "a4e95f79", format: 1 }];
+pub(crate) const ALL: [Release; 3] = [
+    Release { commit: "b67f1a9", format: 0 },
+    Release { commit: "a4e95f79", format: 1 },
+    Release { commit: "1da5ec53", format: 3 },
+];
 
-/// The release that this program must work with in one cluster.
-pub(crate) const LAST: Release = ALL[ALL.len() - 1];
+/// The releases that this program must work with in one cluster.
+pub(crate) const ROLLING: [Release; 2] = [ALL[1], ALL[2]];
 
 /// The paths of a release's programs.
 #[derive(Clone, Debug)]
@@ -109,7 +112,7 @@ impl Release {
         fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
         let mut cargo = Command::new(env!("CARGO"));
         cargo.current_dir(source).args(["build", "--locked", "--bin", "store", "--bin", "client"]);
-        if self == LAST {
+        if ROLLING.contains(&self) {
             // With these, the dependencies get the same features as for the tests.
             cargo.args(["--workspace", "--test", "tidy"]);
             cargo.args(cfg!(feature = "s3").then_some("--features=store/s3"));
