@@ -1,7 +1,7 @@
 //! Replicas of one process.
 
 use std::collections::BTreeSet;
-use std::net::UdpSocket;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -129,9 +129,10 @@ async fn any_replica_takes_commands() {
 
 #[tokio::test]
 async fn replicas_of_several_processes_find_each_other() {
-    let sockets = [1, 2, 3].map(|id| (NodeId(id), UdpSocket::bind("127.0.0.1:0").unwrap()));
-    let members = sockets.each_ref().map(|(id, socket)| (*id, socket.local_addr().unwrap()));
-    drop(sockets);
+    // No other test has this address, and the system assigns no such ports.
+    let [_, _, high, low] = std::process::id().to_be_bytes();
+    let address = |id| SocketAddr::from(([127, 200, high, low], 30_000 + id as u16));
+    let members = [1, 2, 3].map(|id| (NodeId(id), address(id)));
     let (key, folders) = (ClusterKey::generate(), tempfile::tempdir().unwrap());
     let replicas = members.map(|(id, _)| {
         // Each process has a network of its own.

@@ -11,7 +11,9 @@ use tempfile::TempDir;
 
 use super::places::{Places, beside_another};
 use super::preload::library;
-use super::process::{CLIENT, Finished, STORE, assert_no_panic, finish, is_alive, run, signal};
+use super::process::{
+    CLIENT, Finished, STORE, assert_no_panic, command, finish, is_alive, run, signal,
+};
 
 /// The folder. When it is dropped, everything that runs on it is ended.
 #[derive(Debug)]
@@ -46,8 +48,10 @@ impl Background {
     }
 
     /// A cluster.
+    #[track_caller]
     pub(crate) fn up(&self, servers: usize) {
-        self.store(&format!("up --servers {servers} --ip {}", self.lb.ip())).expect(0);
+        let args = ["up", "--servers", &servers.to_string(), "--ip", &self.lb.ip().to_string()];
+        finish(command(STORE, self.cwd(), &args).envs([super::elections::timeouts()])).expect(0);
     }
 
     /// Runs `client` against the load balancer.

@@ -11,7 +11,7 @@ use super::memcached::Connection;
 use super::places::{Places, alone, several, undisturbed};
 use super::ports::free_port;
 use super::process::{CLIENT, Finished, Process, STORE, run};
-use super::{deadline, eventually};
+use super::{deadline, elections, eventually, settled};
 
 /// How long anything about a cluster may take. A debug build shares the machine with other tests.
 pub(crate) const PATIENCE: Duration =
@@ -27,6 +27,8 @@ pub(crate) struct TestCluster {
     lb_client: u16,
     lb_server: u16,
     expect: usize,
+    /// The variable with the election timeouts of new servers.
+    timeouts: (&'static str, &'static str),
     _places: Places,
 }
 
@@ -36,17 +38,22 @@ fn words(line: &str) -> Vec<String> {
 
 impl TestCluster {
     /// No process yet.
+    #[track_caller]
     pub(crate) fn empty(expect: usize) -> TestCluster {
         TestCluster::empty_at(alone(), expect)
     }
 
     /// Several clusters without a process yet.
+    #[track_caller]
     pub(crate) fn several_empty<const N: usize>(expect: usize) -> [TestCluster; N] {
-        let mut places = Some(several(N));
-        [(); N]
-            .map(|()| TestCluster::empty_at(places.take().unwrap_or_else(Places::shared), expect))
+        let mut clusters = vec![TestCluster::empty_at(several(N), expect)];
+        while clusters.len() < N {
+            clusters.push(TestCluster::empty_at(Places::shared(), expect));
+        }
+        clusters.try_into().unwrap()
     }
 
+    #[track_caller]
     fn empty_at(places: Places, expect: usize) -> TestCluster {
         TestCluster {
             _places: places,
@@ -56,20 +63,24 @@ impl TestCluster {
             lb_client: free_port(),
             lb_server: free_port(),
             expect,
+            timeouts: elections::timeouts(),
         }
     }
 
     /// A load balancer and servers with a leader.
+    #[track_caller]
     pub(crate) fn start(servers: usize) -> TestCluster {
         TestCluster::start_with(servers, "")
     }
 
     /// [`Self::start`] with further options for the servers.
+    #[track_caller]
     pub(crate) fn start_with(servers: usize, options: &str) -> TestCluster {
         TestCluster::empty(servers).serving(options)
     }
 
     /// [`Self::start_with`], and no other test runs meanwhile.
+    #[track_caller]
     pub(crate) fn start_undisturbed(servers: usize, options: &str) -> TestCluster {
         TestCluster::empty_at(undisturbed(), servers).serving(options)
     }
@@ -86,6 +97,7 @@ impl TestCluster {
             self.leader()
         });
         self.wait_for_servers(self.expect);
+        settled::wait(&self.addresses());
         self
     }
 
@@ -196,7 +208,13 @@ impl TestCluster {
             self.home().display()
         ));
         let log = self.home().join(name).join("server.log");
-        let mut server = Process::start_as(name, prefix, &args, &log);
+        let mut prefix = prefix.to_vec();
+        // A server that starts again has the default, as it may have to elect a leader.
+        if !log.exists() {
+            let (variable, value) = self.timeouts;
+            prefix.splice(..0, words(&format!("env {variable}={value}")));
+        }
+        let mut server = Process::start_as(name, &prefix, &args, &log);
         server.wait_for("serving", |line| progress(line, "serving").then_some(()));
         self.servers.retain(|server| server.name != name);
         self.servers.push(server);
@@ -231,6 +249,10 @@ impl TestCluster {
         let text = std::fs::read_to_string(self.home().join(name).join("settings.json")).unwrap();
         let settings: Value = serde_json::from_str(&text).unwrap();
         settings["client"].as_str().unwrap().parse().unwrap()
+    }
+
+    fn addresses(&self) -> Vec<SocketAddr> {
+        self.servers.iter().map(|server| self.client_address(&server.name)).collect()
     }
 
     /// A connection to a server.
@@ -273,31 +295,11 @@ impl TestCluster {
         self.wait_for_leader(PATIENCE)
     }
 
-    /// Waits until every running server has applied all committed entries, and the logs say so. A
+    /// Waits until the running servers are [`settled`], and their logs say so. A
     /// running server records up to a twentieth of a second later how far its log is committed, and
     /// the commands print only that part.
     pub(crate) fn wait_until_level(&self) {
-        let commit = eventually("all servers have applied the same", PATIENCE, || {
-            let mut applied = Vec::new();
-            for name in self.running() {
-                let stats = Connection::open(self.client_address(&name))
-                    .and_then(|mut connection| connection.stats())
-                    .map_err(|error| format!("{name}: {error}"))?;
-                let number = |field: &str| stats.get(field).and_then(|value| value.parse().ok());
-                applied
-                    .push((number("raft_commit"), number("raft_applied"))
-                        as (Option<u64>, Option<u64>));
-            }
-            let (commit, _) = applied[0];
-            match commit {
-                Some(commit)
-                    if applied.iter().all(|&pair| pair == (Some(commit), Some(commit))) =>
-                {
-                    Ok(commit)
-                }
-                _ => Err(format!("{applied:?}")),
-            }
-        });
+        let commit = settled::wait(&self.addresses()).index;
         for name in self.running() {
             eventually("the log says how far it is committed", PATIENCE, || {
                 let dir = self.home().join(&name);

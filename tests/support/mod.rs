@@ -1,12 +1,14 @@
 //! Real processes on loopback, as children of a test, in a temporary folder. They end with the test.
 //!
-//! - **Ports** are below the range from which the system assigns its own. No test uses a default
+//! - **Ports** come from [`ports::free_port`], or stay bound from the start. No test uses a default
 //!   port, where another cluster may run: `STORE_LB` is set to a load balancer that does not exist.
 //! - **[`cluster::TestCluster`]** runs nodes in the foreground, and prints their logs if the test
 //!   fails. [`background::Background`] is a folder for nodes that `up`, `addlb` and `addsrv` leave
 //!   running.
 //! - **Clusters** run side by side, as they mostly wait; `places.rs` says how many. In a release
 //!   build, those whose latencies are judged run alone.
+//! - **Elections** take seconds of silence, except in the tests that `elections.rs` lists.
+//! - **Servers are compared** only when they are [`settled`]: call `wait_until_level` first.
 //! - **Time.** Tests wait for conditions, with a generous bound. They assert only promised figures,
 //!   and those strictly only in a release build: `cargo test --release --test processes failover::`.
 //! - **Failures** are final, except for those of [`deadline`]. A node that panics fails its test.
@@ -16,6 +18,7 @@ pub(crate) mod background;
 pub(crate) mod bucket;
 pub(crate) mod cluster;
 pub(crate) mod deadline;
+mod elections;
 pub(crate) mod errors;
 pub(crate) mod http;
 pub(crate) mod journal;
@@ -35,6 +38,7 @@ pub(crate) mod proxy;
 pub(crate) mod pulse;
 pub(crate) mod releases;
 pub(crate) mod resp;
+pub(crate) mod settled;
 pub(crate) mod small_disk;
 pub(crate) mod stock;
 pub(crate) mod terminal;

@@ -2,10 +2,14 @@
 //! in a debug build, which judges no latency, several clusters share the machine. In a release
 //! build a cluster whose latencies count has the machine to itself.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 
-/// Clusters at a time. `.cargo/config.toml` gives tests more threads than this.
-const PLACES: usize = if cfg!(debug_assertions) { 5 } else { 2 };
+/// Clusters at a time, by the cores that this program may use. The threads for tests in
+/// `.cargo/config.toml` bound it, too.
+static PLACES: LazyLock<usize> = LazyLock::new(|| {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    if cfg!(debug_assertions) { cores * 5 / 2 } else { cores.max(2) }
+});
 
 /// The queue for places: first come, first served. Otherwise a test that wants all of them could
 /// wait for ever.
@@ -40,7 +44,7 @@ impl Places {
         let mut queue = queue();
         let number = queue.next;
         queue.next += 1;
-        while queue.served != number || queue.taken + count > PLACES {
+        while queue.served != number || queue.taken + count > *PLACES {
             queue = CHANGED.wait(queue).unwrap_or_else(PoisonError::into_inner);
         }
         queue.served += 1;
@@ -59,13 +63,13 @@ impl Drop for Places {
 
 /// For a cluster whose latencies count: nothing runs beside it in a release build.
 pub(crate) fn alone() -> Places {
-    Places::wait_for(if cfg!(debug_assertions) { 1 } else { PLACES })
+    Places::wait_for(if cfg!(debug_assertions) { 1 } else { *PLACES })
 }
 
 /// For a cluster that gets more load than it can bear beside another one. Nothing runs beside it in
 /// any build.
 pub(crate) fn undisturbed() -> Places {
-    Places::wait_for(PLACES)
+    Places::wait_for(*PLACES)
 }
 
 /// For a cluster that mostly waits for commands, and whose latencies do not count.
@@ -75,5 +79,5 @@ pub(crate) fn beside_another() -> Places {
 
 /// For so many clusters of one test. Taken one by one, two tests could wait for each other.
 pub(crate) fn several(clusters: usize) -> Places {
-    Places::wait_for(clusters.min(PLACES))
+    Places::wait_for(clusters.min(*PLACES))
 }

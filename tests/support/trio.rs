@@ -8,13 +8,13 @@ use tempfile::TempDir;
 
 use super::cluster::PATIENCE;
 use super::errors::Errors;
-use super::eventually;
 use super::memcached::Connection;
 use super::network::{Network, Place};
 use super::places::{Places, alone};
 use super::ports::free_port;
 use super::process::{Process, STORE, run};
 use super::small_disk::SmallDisk;
+use super::{eventually, settled};
 
 /// How many they usually are.
 pub(crate) const SERVERS: usize = 3;
@@ -196,30 +196,9 @@ impl<const N: usize> Fixed<N> {
         }
     }
 
-    /// Waits until all have applied the same; gives the number of items.
+    /// Waits until they are [`settled`]; gives the number of items.
     pub(crate) fn wait_until_level(&self) -> u64 {
-        eventually("all servers have applied the same", PATIENCE, || {
-            let mut seen = Vec::new();
-            for address in self.clients {
-                let stats = Connection::open(address)
-                    .and_then(|mut connection| connection.stats())
-                    .map_err(|error| format!("{address}: {error}"))?;
-                let number =
-                    |field: &str| stats.get(field).and_then(|value| value.parse::<u64>().ok());
-                let applied = number("raft_applied").ok_or("no raft_applied")?;
-                let commit = number("raft_commit").ok_or("no raft_commit")?;
-                let items = number("curr_items").ok_or("no curr_items")?;
-                let bytes = number("bytes").ok_or("no bytes")?;
-                if applied != commit {
-                    return Err(format!("{address} has applied {applied} of {commit}"));
-                }
-                seen.push((applied, items, bytes));
-            }
-            match seen.iter().all(|one| *one == seen[0]) {
-                true => Ok(seen[0].1),
-                false => Err(format!("{seen:?}")),
-            }
-        })
+        settled::wait(&self.clients).items
     }
 
     /// Stops all, and asserts that their keystores print the same.

@@ -8,10 +8,10 @@ use super::clients::{COUNTERS, Target, is_written_once, read_answer};
 use super::history::{Action, Answer, History, Op};
 use super::log::{Fault, Log, STALL};
 use super::model::{check, check_counter};
-use super::support::bound;
 use super::support::cluster::PATIENCE;
 use super::support::memcached::Connection;
 use super::support::process::{STORE, run};
+use super::support::{bound, settled};
 
 /// Within which everybody serves again once everything is healed.
 const HEALED: Duration = Duration::from_secs(5);
@@ -85,7 +85,8 @@ pub(crate) fn wait_until_whole(arena: &mut Arena, log: &mut Log) -> Result<Durat
 pub(crate) fn compare_keystores(arena: &Arena) -> Result<usize, String> {
     let servers = arena.servers(Life::Runs);
     let until = Instant::now() + PATIENCE;
-    while let Err(why) = level(arena, &servers) {
+    let addresses: Vec<_> = servers.iter().map(|&it| arena.nodes[it].client_address()).collect();
+    while let Err(why) = settled::look(&addresses) {
         if Instant::now() > until {
             return Err(format!("not all servers have applied the same after {PATIENCE:?}: {why}"));
         }
@@ -107,20 +108,6 @@ pub(crate) fn compare_keystores(arena: &Arena) -> Result<usize, String> {
         }
         std::thread::sleep(Duration::from_millis(50));
     }
-}
-
-/// Whether all have applied what all have committed.
-fn level(arena: &Arena, servers: &[usize]) -> Result<(), String> {
-    let mut applied = Vec::new();
-    for &number in servers {
-        let node = &arena.nodes[number];
-        let stats = Connection::open(node.client_address())
-            .and_then(|mut connection| connection.stats())
-            .map_err(|error| format!("{}: {error}", node.name))?;
-        applied.push((stats.get("raft_commit").cloned(), stats.get("raft_applied").cloned()));
-    }
-    let level = applied.iter().all(|one| *one == applied[0]) && applied[0].0 == applied[0].1;
-    level.then_some(()).ok_or_else(|| format!("{applied:?}"))
 }
 
 fn differences(arena: &Arena, servers: &[usize], printed: &[String]) -> String {
