@@ -28,6 +28,13 @@ groups:
         annotations:
           summary: The cluster refuses writes, because its servers cannot write their logs.
 
+      - alert: StoreWritesStalled
+        expr: max by (job, cluster) (store_finding{id="writes-stalled"}) > 0
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: The cluster has a leader, but commits no writes.
+
       - alert: StoreFull
         expr: max by (job, cluster) (store_finding{id="store-full"}) > 0
         for: 30s

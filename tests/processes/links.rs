@@ -11,9 +11,11 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use netpath::Path;
-use support::cluster::PATIENCE;
+use nix::sys::signal::Signal;
+use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
 use support::network::Network;
+use support::process::signal;
 use support::trio::{SERVERS, Trio};
 use support::{bound, eventually};
 
@@ -100,6 +102,25 @@ fn writes_go_on_when_a_path_begins_to_drop_only_datagrams() {
         assert_eq!(client.set("key", &number.to_string()).unwrap(), "STORED", "write {number}");
     }
     trio.wait_until_level();
+}
+
+/// With such timeouts, the leader keeps its place without a majority.
+#[test]
+fn a_cluster_that_cannot_commit_says_so() {
+    let mut cluster = TestCluster::start_with(2, "--election-timeout 100s..200s");
+    let leader = cluster.wait_for_leader(PATIENCE);
+    let other = cluster.running().into_iter().find(|name| *name != leader).unwrap();
+    let other = cluster.server(&other).pid();
+    let mut client = cluster.connect(&leader);
+    for (sent, is_stalled) in [(Signal::SIGSTOP, true), (Signal::SIGCONT, false)] {
+        signal(other, sent);
+        eventually("the finding comes and goes", PATIENCE, || {
+            let answer = client.set("key", "x");
+            let status = cluster.store("status --json").out;
+            let is_right = status.contains("writes-stalled") == is_stalled;
+            is_right.then_some(()).ok_or(format!("{answer:?} {status}"))
+        });
+    }
 }
 
 /// Writes at the server `at` until that gives no answer or an error, then at the others,

@@ -326,6 +326,8 @@ impl Driver {
         self.transactions.tick(&self.keystore);
         self.forwarding.unpark |= !self.forwarding.parked.is_empty();
         self.telemetry.recent.tick(now.mono_us, self.node.commit(), &self.keystore);
+        let waits = self.node.is_leader() && self.node.last_index() > self.node.commit();
+        self.telemetry.recent.waits_after(waits.then(|| self.node.commit()));
     }
 
     /// Collects the results of this turn's inputs. `watch` sees the core and its output, for example

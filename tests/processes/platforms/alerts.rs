@@ -47,6 +47,7 @@ const PROBLEMS: &[(&str, &[(&str, &str)])] = &[
 /// The findings that have an alert of their own.
 const FINDINGS: &[(&str, &str)] = &[
     ("WritesRefused", "writes-refused"),
+    ("WritesStalled", "writes-stalled"),
     ("Full", "store-full"),
     ("NearlyFull", "store-nearly-full"),
     ("DataDisagree", "data-disagree"),

@@ -190,6 +190,8 @@ pub struct DriverCounts {
     pub refused_ago_secs: Option<u64>,
     /// Its commit index of five to ten seconds ago.
     pub earlier_commit_index: Option<u64>,
+    /// For how many seconds it has committed nothing as the leader, although entries wait.
+    pub commit_stalled_secs: u64,
     /// Whether no majority had the same data in the last check that it knows of.
     pub data_disagree: bool,
     /// Its watches, and their history.

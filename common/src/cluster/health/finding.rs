@@ -68,6 +68,7 @@ kinds! {
     NoLeader "no-leader" Critical None;
     LeaderUnreachable "leader-unreachable" Critical None;
     WritesRefused "writes-refused" Critical None;
+    WritesStalled "writes-stalled" Critical None;
     StoreFull "store-full" Critical Some("memory");
     DataDisagree "data-disagree" Critical Some("data");
     CertificateExpired "certificate-expired" Critical None;

@@ -10,6 +10,9 @@ use crate::cluster::status::{Said, Server, State, Status, Vote};
 /// is behind with this lag, which is more than is written between two reports.
 const FAR_BEHIND_ENTRIES: u64 = 100_000;
 
+/// After so long without a commit, writes have missed their default deadline.
+const STALLED_AFTER_SECS: u64 = 5;
+
 pub(super) fn check(status: &Status) -> Vec<Finding> {
     if status.cluster.is_none() {
         return vec![no_cluster(status)];
@@ -160,6 +163,9 @@ fn majority(status: &Status) -> Option<Finding> {
             format!("mend the problems of these servers: writes need {needed} of {all} voters"),
         ));
     }
+    if let Some(stalled) = stalled(status, leader) {
+        return Some(stalled);
+    }
     (able <= needed).then(|| {
         let state = if unable.is_empty() { "are live" } else { "can write" };
         let outlook = match able < needed {
@@ -174,6 +180,19 @@ fn majority(status: &Status) -> Option<Finding> {
                 true => "bring the others back, or add a server with `store addsrv`",
                 false => "three servers survive the loss of one: add one with `store addsrv`",
             },
+        )
+    })
+}
+
+/// A leader that commits nothing, although no server reports a reason.
+fn stalled(status: &Status, leader: &str) -> Option<Finding> {
+    let (.., said) = status.live().find(|(name, ..)| *name == leader)?;
+    let secs = said.condition.commit_stalled_secs;
+    (secs >= STALLED_AFTER_SECS).then(|| {
+        Finding::new(
+            Kind::WritesStalled,
+            format!("writes wait, but the leader {leader} has committed nothing for {secs} s"),
+            "look for disks that hang, and for what drops UDP packets between the servers",
         )
     })
 }

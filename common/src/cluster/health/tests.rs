@@ -120,6 +120,14 @@ fn without_a_cluster_or_a_leader_nobody_is_served() {
 }
 
 #[test]
+fn a_leader_that_commits_nothing_is_a_problem_although_all_are_live() {
+    let after = |secs| three_with(&[1], |report| report.driver.commit_stalled_secs = secs);
+    assert_eq!(ids(&after(4)), WELL);
+    assert_eq!(ids(&after(5)), ["writes-stalled"]);
+    says(&after(7), &["srv-1 has committed nothing for 7 s", "drops UDP packets"]);
+}
+
+#[test]
 fn a_removed_voter_is_missed_until_it_is_replaced_or_accepted() {
     let of = |voters, wanted| {
         let live: Vec<_> = (1..=voters).collect();

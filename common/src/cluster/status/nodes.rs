@@ -25,6 +25,8 @@ pub struct Condition {
     pub clock_ahead_ms: u64,
     /// Its commit index of five to ten seconds ago.
     pub earlier_commit_index: Option<u64>,
+    /// For how many seconds it has committed nothing as the leader, although entries wait.
+    pub commit_stalled_secs: u64,
     /// Whether no majority had the same data in the last check that it knows of.
     pub data_disagree: bool,
 }
@@ -40,6 +42,7 @@ impl Condition {
             clock_behind_ms: driver.clock_behind_ms,
             clock_ahead_ms: driver.clock_ahead_ms,
             earlier_commit_index: driver.earlier_commit_index,
+            commit_stalled_secs: driver.commit_stalled_secs,
             data_disagree: driver.data_disagree,
         }
     }

@@ -14,6 +14,8 @@ pub(crate) struct Recent {
     /// The commit index at the last note, with its time, and at the note before.
     noted: (Index, Time),
     earlier_commit: Index,
+    /// The commit index after which entries of this leader wait, and since when.
+    stalled: Option<(Index, Time)>,
     refusal: Option<Rejection>,
 }
 
@@ -35,6 +37,18 @@ impl Recent {
             keystore.memory_bytes() < then.items_bytes
                 || keystore.limits().memory_bytes != then.limit_bytes
         });
+    }
+
+    /// Notes the commit index, if this server leads and has entries after it.
+    pub(crate) fn waits_after(&mut self, commit: Option<Index>) {
+        if self.stalled.map(|(then, _)| then) != commit {
+            self.stalled = commit.map(|commit| (commit, self.now_us));
+        }
+    }
+
+    /// For how many seconds entries have waited, and none was committed.
+    pub(crate) fn commit_stalled_secs(&self) -> u64 {
+        self.stalled.map_or(0, |(_, since_us)| self.now_us.saturating_sub(since_us) / 1_000_000)
     }
 
     /// Notes that a write was refused for want of memory.
@@ -66,6 +80,18 @@ mod tests {
             recent.tick(second * 1_000_000, second, &keystore);
             let age = second - recent.earlier_commit();
             assert!((5..10).contains(&age) || second < 5, "{age} at {second}");
+        }
+    }
+
+    #[test]
+    fn neither_an_idle_nor_a_busy_leader_is_stalled() {
+        let mut recent = Recent::default();
+        for (commit, secs) in
+            [(None, 0), (None, 0), (Some(1), 0), (Some(2), 0), (Some(2), 9), (None, 0)]
+        {
+            recent.now_us += 9_000_000;
+            recent.waits_after(commit);
+            assert_eq!(recent.commit_stalled_secs(), secs);
         }
     }
 

@@ -175,6 +175,7 @@ impl Driver {
                 .filter(|time_ms| *time_ms > 0),
                 refused_ago_secs: self.telemetry.recent.refused_ago_secs(),
                 earlier_commit_index: Some(self.telemetry.recent.earlier_commit()),
+                commit_stalled_secs: self.telemetry.recent.commit_stalled_secs(),
                 data_disagree: self.integrity.is_disputed(),
                 watches: self.watch_counts(),
             },
