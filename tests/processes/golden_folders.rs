@@ -25,13 +25,12 @@ const PRINTED: &[(&str, &str)] = &[
     ("verify srv-1 backup", "verify.txt"),
 ];
 
-/// The folder of the formats that this program writes.
-const NEWEST: &str = "v3";
-
 fn golden() -> Vec<PathBuf> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden_folders");
-    if updates() && !dir.join(NEWEST).exists() {
-        golden_maker::make(&dir.join(NEWEST)).unwrap();
+    let newest = dir.join(format!("v{}", model::version::NEWEST));
+    if !newest.exists() {
+        assert!(updates(), "{} is missing: run this with UPDATE_GOLDEN=1", newest.display());
+        golden_maker::make(&newest).unwrap();
     }
     let mut versions: Vec<_> =
         fs::read_dir(dir).unwrap().map(|item| item.unwrap().path()).collect();
