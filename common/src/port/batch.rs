@@ -197,6 +197,11 @@ impl Batch {
         deadline.saturating_sub(self.waited)
     }
 
+    /// The time that the batch may wait without any progress.
+    pub fn time_limit(&self) -> Duration {
+        self.answer_within
+    }
+
     /// The least time for this batch if there is a leader, however long it has waited. A large value
     /// takes longer, and has also waited for its turn behind those of other clients.
     pub fn late_chance(&self) -> Duration {
@@ -228,9 +233,9 @@ impl Batch {
     }
 
     /// Leaves requests for later. They are no longer in `requests`. If `left` cuts a `get`, its
-    /// first half stays there, and its reply gets no end.
+    /// first half stays there, and its reply gets no end. After that, nothing more can be left.
     pub fn leave(&mut self, left: Left) {
-        debug_assert!(!self.has_rest(), "{:?}", self.rest);
+        debug_assert!(!self.rest.is_halved, "{:?}", self.rest);
         let at = self.requests.len().saturating_sub(left.requests);
         let mut rest = self.requests.split_off(at);
         // The first half of a `gat` is another write than the one that came.
@@ -241,6 +246,7 @@ impl Batch {
         {
             self.requests.push(std::mem::replace(request, second));
         }
+        rest.append(&mut self.rest.requests);
         self.rest = Rest { requests: rest, is_halved: left.keys > 0 };
     }
 
@@ -257,6 +263,11 @@ impl Batch {
     /// Whether requests were left for later.
     pub fn has_rest(&self) -> bool {
         !self.rest.requests.is_empty()
+    }
+
+    /// Whether the second half of the last request was left for later.
+    pub fn is_halved(&self) -> bool {
+        self.rest.is_halved
     }
 
     /// Returns the batch to its origin. All requests must be answered in `out`.

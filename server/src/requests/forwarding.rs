@@ -21,6 +21,7 @@ use bytes::BytesMut;
 use common::cluster::forward::{self, InFlight, ParkingLot, Rejection, Session, WriteIds};
 use raft::NodeId;
 
+use super::admission::progress::Progress;
 use super::job::Job;
 use super::{Now, ProcessInfo};
 
@@ -86,6 +87,8 @@ pub(super) struct Forwarding {
     pub(super) parked: ParkingLot<Box<Job>>,
     /// Whether parked batches should be tried again.
     pub(super) unpark: bool,
+    /// The long work here or at the leader, which forwarders are told of.
+    pub(super) progress: Progress,
     outgoing: Vec<Forward>,
     pub(super) refused: Vec<Refused>,
 }
@@ -98,6 +101,7 @@ impl Forwarding {
             sent: InFlight::new(process.started_ms << 20),
             parked: ParkingLot::default(),
             unpark: false,
+            progress: Progress::default(),
             outgoing: Vec::new(),
             refused: Vec::new(),
         }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use common::cluster::forward::{Attempt, Failure, Pending, WriteIds};
 use common::cluster::status::CURRENT;
 use common::port::{Batch, Waits};
-use model::limits::{MAX_FORWARDED_REPLY_BYTES, REPLY_PART_BYTES};
+use model::limits::{MAX_FORWARDED_REPLY_BYTES, MAX_READ_REPLY_BYTES, REPLY_PART_BYTES};
 use model::operation::Operation;
 use model::refusal::Refusal;
 use model::request::{Keys, Kind, Left, Request};
@@ -28,7 +28,7 @@ pub(super) struct Job {
     pub(super) batch: Batch,
     /// Requests before this one are answered.
     pub(super) cursor: usize,
-    /// On the monotonic clock.
+    /// On the monotonic clock. Long work puts it off: see `admission/progress.rs`.
     pub(super) deadline: Duration,
     /// The sender and its number, if the batch was forwarded to this server.
     pub(super) forwarded: Option<ForwardId>,
@@ -177,6 +177,13 @@ impl Job {
         left.iter().filter_map(Request::transaction)
     }
 
+    /// Those of them before `end` that are not refused, with their positions.
+    pub(super) fn to_propose(&self, end: usize) -> impl Iterator<Item = (usize, &Transaction)> {
+        let left = self.batch.requests[..end].iter().enumerate().skip(self.cursor);
+        left.filter(|(position, _)| !self.refused.contains_key(position))
+            .filter_map(|(position, request)| Some((position, request.transaction()?)))
+    }
+
     /// Refuses the writes at these positions, for this reason.
     pub(super) fn refuse(&mut self, positions: Vec<usize>, why: Refusal) {
         self.refused.extend(positions.into_iter().map(|position| (position, why)));
@@ -253,10 +260,31 @@ impl Job {
         if self.forwarded.is_some() { MAX_FORWARDED_REPLY_BYTES } else { usize::MAX }
     }
 
+    /// The most bytes of the next reply to a transaction.
+    pub(super) fn reply_room(&self) -> usize {
+        self.reply_limit()
+            .min(MAX_READ_REPLY_BYTES + REPLY_PART_BYTES)
+            .saturating_sub(self.batch.out.len())
+    }
+
+    /// Whether the replies so far should leave before there are more.
+    pub(super) fn has_many_replies(&self) -> bool {
+        let out = &self.batch.out;
+        let counts_shared = self.forwarded.is_some() || self.has_transactions;
+        (if counts_shared { out.len() } else { out.own_bytes() }) > REPLY_PART_BYTES
+    }
+
     /// Whether some requests are answered, and the others can go back to the forwarder as new ones.
     /// They cannot if an earlier sending may have executed them.
     pub(super) fn is_done_in_part(&self) -> bool {
-        self.cursor > 0 && !self.attempt.is_exposed() && !self.batch.has_rest()
+        self.cursor > 0 && !self.attempt.is_exposed() && !self.batch.is_halved()
+    }
+
+    /// Whether a batch of transactions can end at the cursor, and leave the others for later.
+    pub(super) fn can_end_here(&self) -> bool {
+        self.cursor > 0
+            && !self.batch.is_halved()
+            && !(self.attempt.is_exposed() && self.has_writes())
     }
 
     /// Sends the replies so far. The remaining requests were not executed, and their sender sends

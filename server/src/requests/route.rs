@@ -158,15 +158,21 @@ impl Driver {
 
     /// Answers all requests whose deadline has passed.
     pub(super) fn expire(&mut self, now: Now) {
-        let time = now.mono();
-        let mut overdue = self.proposals.take_if(|_, job| job.deadline <= time);
-        overdue.extend(self.forwarding.sent.take_overdue(time).into_iter().map(|(_, job)| job));
-        overdue.extend(self.reads.take_overdue(time));
+        self.forwarding.progress.tick(now, &self.node);
+        let progress = self.forwarding.progress;
+        let is_overdue = |job: &Job| progress.deadline_of(job) <= now.mono();
+        let mut overdue = self.proposals.take_if(|_, job| is_overdue(job));
+        let sent = self.forwarding.sent.take_if(|_, job| is_overdue(job));
+        overdue.extend(sent.into_iter().map(|(_, job)| job));
+        overdue.extend(self.reads.take_if(is_overdue));
         for job in overdue {
             self.ended(now, job, Ended::Overdue);
         }
         let why = if self.node.is_leader() { Refusal::Busy } else { Refusal::NoLeader };
-        for job in self.forwarding.parked.take_overdue(time) {
+        for job in self.forwarding.parked.jobs_mut() {
+            job.deadline = progress.deadline_of(job);
+        }
+        for job in self.forwarding.parked.take_overdue(now.mono()) {
             job.give_up(why);
         }
     }
@@ -237,7 +243,7 @@ impl Driver {
         job.waits.begin(Wait::Leader, now.mono());
         let why = match () {
             () if self.obstacles.stopping => Refusal::ShuttingDown,
-            () if job.deadline <= now.mono() => Refusal::NoLeader,
+            () if self.forwarding.progress.deadline_of(&job) <= now.mono() => Refusal::NoLeader,
             () if self.obstacles.cut_off.is_certain(now, &self.node) => Refusal::NoLeader,
             () => match self.forwarding.parked.park(job) {
                 Ok(()) => return,

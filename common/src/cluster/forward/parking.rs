@@ -53,6 +53,11 @@ impl<J: Pending> ParkingLot<J> {
         overdue
     }
 
+    /// All batches. Their sizes must not change.
+    pub fn jobs_mut(&mut self) -> impl Iterator<Item = &mut J> {
+        self.waiting.iter_mut()
+    }
+
     /// The size of all batches, counted one by one.
     pub fn held_bytes(&self) -> usize {
         self.waiting.iter().map(Pending::bytes).sum()

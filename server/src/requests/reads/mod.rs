@@ -2,6 +2,7 @@
 //! this server has applied up to it, its data are current enough to answer them.
 
 pub(super) mod deadlines;
+pub(super) mod early;
 pub(super) mod lists;
 
 use std::collections::VecDeque;
@@ -95,11 +96,6 @@ impl Reads {
             .front()
             .filter(|group| group.index.is_some())
             .map_or(0, |group| group.jobs.len())
-    }
-
-    /// Takes out reads whose deadline has passed.
-    pub(super) fn take_overdue(&mut self, now: Duration) -> Jobs {
-        self.take_if(|job| job.deadline <= now)
     }
 
     /// Takes out reads that have long waited for this server to catch up, if another server can answer

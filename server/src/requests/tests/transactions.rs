@@ -9,7 +9,7 @@ use super::*;
 
 /// A transaction for each part of `text` between commas. Semicolons separate the commands of an
 /// `EXEC`.
-fn batch(text: &str) -> Vec<Request> {
+pub(super) fn batch(text: &str) -> Vec<Request> {
     let transaction = |text: &str| {
         let mut builder = Builder::default();
         text.split("; ").for_each(|it| builder.then(&it.split(' ').collect::<Vec<_>>()));
@@ -36,7 +36,7 @@ impl Answer {
         assert_eq!(self.text().map(|text| text.replace("\r\n", " ")), Some(format!("{lines} ")));
     }
 
-    fn left(&self) -> usize {
+    pub(super) fn left(&self) -> usize {
         self.0.lock().unwrap()[0].rest.requests.len()
     }
 }
@@ -189,16 +189,6 @@ fn long_transactions_take_turns_with_other_work() {
     assert_eq!(answered(), 1);
     cluster.advance_ms(500);
     assert!(answers.iter().all(|answer| answer.text().unwrap().starts_with("*30\r\n")));
-}
-
-#[test]
-fn a_transaction_that_waits_too_long_is_known_not_to_be_executed() {
-    let mut cluster = Cluster::led(1);
-    cluster.command(1, "setrange k 999999 x").is(":1000000");
-    let long = ["setrange k 0 y"; 50].join("; ");
-    let answers = [(); 50].map(|()| cluster.submit(1, &long));
-    cluster.advance_ms(BEFORE_THE_DEADLINE_MS);
-    answers[49].is("-TRYAGAIN busy, not executed");
 }
 
 #[test]

@@ -1,31 +1,16 @@
 //! Answers transactions: those whose effects are applied, and those that only read.
 
 use common::telemetry::counts::Counted;
-use model::limits::REPLY_PART_BYTES;
 use model::operation::Outcome;
 use model::refusal::Refusal;
 use model::request::{Left, Request};
 use model::response::Response;
-use model::transaction::{Edit, Effects, REPLY_TOO_LARGE};
+use model::transaction::{Done, Edit, Effects, REPLY_TOO_LARGE};
 use raft::Index;
 use state::command::Command;
 
 use crate::requests::job::Job;
 use crate::requests::{Driver, Now};
-
-impl Job {
-    /// The most bytes of the next reply.
-    pub(super) fn reply_room(&self) -> usize {
-        let own = model::limits::MAX_REPLY_BYTES.saturating_sub(self.batch.out.own_bytes());
-        own.min(self.reply_limit().saturating_sub(self.batch.out.len()))
-    }
-
-    /// Whether the replies so far should leave before there are more.
-    pub(in crate::requests) fn has_many_replies(&self) -> bool {
-        let out = &self.batch.out;
-        (if self.forwarded.is_some() { out.len() } else { out.own_bytes() }) > REPLY_PART_BYTES
-    }
-}
 
 impl Driver {
     /// Answers the transaction at the cursor, whose entry was just applied, or skipped as a repeat.
@@ -84,6 +69,7 @@ impl Driver {
             return Some(job);
         }
         if !self.transactions.pacing.allows(now.mono_us, false) {
+            self.note_progress(now);
             self.defer(now, job);
             return None;
         }
@@ -97,18 +83,20 @@ impl Driver {
     }
 
     /// Answers the transaction at the cursor, which only reads. If the batch has had enough replies
-    /// or time, and nothing is left to write, it leaves all remaining requests for later instead.
+    /// or time, it leaves all remaining requests for later instead.
     /// Returns whether it has answered.
     pub(in crate::requests) fn answer_reading(&mut self, job: &mut Job) -> bool {
         let has_had_enough = job.has_many_replies() || self.transactions.pacing.is_spent(false);
-        if has_had_enough && job.cursor > 0 && !job.batch.has_rest() && !job.has_writes() {
+        if has_had_enough && job.can_end_here() {
             job.batch.leave(Left { requests: job.left().len(), keys: 0 });
             return false;
         }
         let room = job.reply_room();
         let to = &mut job.batch.responder(job.cursor);
         if let Request::Transaction(transaction) = to.request {
-            let reply = self.run(transaction, self.keystore.present(), false).reply;
+            let Done { reply, keys_read, hits, .. } =
+                self.run(transaction, self.keystore.present(), false);
+            self.telemetry.counts.add_get(keys_read, hits);
             let reply = if reply.bytes() <= room { reply } else { REPLY_TOO_LARGE };
             to.send(Response::Replied(&reply));
         }

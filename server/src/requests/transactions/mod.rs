@@ -65,7 +65,6 @@ impl Driver {
         let done = transaction.run(&view, scripts, model::transaction::Budget::TURN);
         let script_time = transaction.needs().interpreter.then(|| scripts.take_time());
         pacing.charge(done.work_bytes, script_time);
-        telemetry.counts.add_get(done.keys_read, done.hits);
         done
     }
 

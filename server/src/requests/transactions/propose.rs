@@ -11,8 +11,7 @@ use common::telemetry::counts::Counted;
 use model::limits::REPLY_PART_BYTES;
 use model::operation::Stamp;
 use model::refusal::Refusal;
-use model::request::Request;
-use model::transaction::{Done, Facts, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE, Transaction};
+use model::transaction::{Done, Facts, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE};
 use model::version::TRANSACTIONS;
 use state::command::{Action, Command};
 use state::keystore::View;
@@ -20,6 +19,7 @@ use state::keystore::View;
 use crate::requests::job::Job;
 use crate::requests::prefetch::decode;
 use crate::requests::proposals::{Cost, Span};
+use crate::requests::reads::early::logged::LoggedReads;
 use crate::requests::{Driver, Now};
 
 /// A batch that still has to wait this long before its deadline is refused as not executed.
@@ -30,25 +30,10 @@ const LAST_MOMENT: Duration = Duration::from_millis(300);
 const MOST_LOOKAHEAD_BYTES: u64 = 64 * 1024 * 1024;
 
 impl Job {
-    /// The remaining transactions that need an entry, with their positions.
-    fn to_propose(&self) -> impl Iterator<Item = (usize, &Transaction)> {
-        self.entries().map_while(|(position, request)| Some((position, request.transaction()?)))
-    }
-
     /// Whether its next entry is that of a transaction.
     pub(in crate::requests) fn proposes_transactions(&self) -> bool {
-        self.has_transactions && self.to_propose().next().is_some()
-    }
-
-    /// Gives an entry to the reads before the last write. So they take turns with other work, and a
-    /// failover repeats their replies, although the state that they have seen is gone.
-    fn log_reads(&mut self) {
-        let last = self.to_propose().last().map_or(self.cursor, |(last, _)| last);
-        for request in &mut self.batch.requests[self.cursor..last] {
-            if let Request::Transaction(transaction) = request {
-                transaction.log();
-            }
-        }
+        self.has_transactions
+            && self.entries().next().is_some_and(|(_, it)| it.transaction().is_some())
     }
 }
 
@@ -68,14 +53,19 @@ impl Driver {
             // The replies so far leave, and the rest comes again with the whole time of a request.
             return job.leave_rest();
         }
-        job.log_reads();
+        if job.cursor > 0 {
+            self.note_progress(now);
+        }
+        let end = job.plan_entries();
         // If one entry is outdated, all later ones of the batch must be, so all have a guard or none.
         // The memory limit needs the sizes of what they replace.
         let is_guarded = self.keystore.limits().memory_bytes.is_some()
-            || job.to_propose().any(|(_, transaction)| transaction.needs().state);
+            || job.to_propose(end).any(|(_, transaction)| transaction.needs().state);
         let (mut span, mut cost, mut reply_bytes) = (None, Cost::default(), 0);
         let (mut is_refused, mut net_growth) = (false, 0);
-        for (position, transaction) in job.to_propose() {
+        let (mut reads, mut proposed, mut reads_first) =
+            (LoggedReads::default(), job.cursor, false);
+        for (position, transaction) in job.to_propose(end) {
             let Needs { interpreter, .. } = transaction.needs();
             let may_run = reply_bytes <= REPLY_PART_BYTES
                 && self.transactions.pacing.allows(now.mono_us, interpreter)
@@ -84,6 +74,11 @@ impl Driver {
                 break;
             }
             let mut done = self.run(transaction, stamp, is_guarded);
+            if !reads.admit(transaction, &done) {
+                reads_first = true;
+                break;
+            }
+            self.telemetry.counts.add_get(done.keys_read, done.hits);
             if reply_bytes + done.reply.bytes() > job.reply_room() {
                 done.abort(REPLY_TOO_LARGE);
             }
@@ -106,18 +101,27 @@ impl Driver {
             net_growth += growth;
             cost.growth += growth.max(0).unsigned_abs();
             reply_bytes += done.reply.bytes();
+            proposed = position + 1;
+        }
+        job.log_reads(job.cursor..proposed);
+        if self.transactions.pacing.next().is_some() {
+            self.note_progress(now);
         }
         match span {
             Some(span) => self.proposals.wait(now, span, job, cost),
             // Too much is uncommitted, or leadership moves.
             None if is_refused => self.ended(now, job, Ended::NotExecuted),
+            None if reads_first => {
+                job.leave_writes();
+                self.route(now, job);
+            }
             None => self.defer(now, job),
         }
     }
 
     /// Keeps a batch until the next turn.
     pub(in crate::requests) fn defer(&mut self, now: Now, job: Box<Job>) {
-        match now.mono() + LAST_MOMENT < job.deadline {
+        match now.mono() + LAST_MOMENT < self.forwarding.progress.deadline_of(&job) {
             true => self.reads.await_time(job),
             false => job.give_up(Refusal::Busy),
         }
