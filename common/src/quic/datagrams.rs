@@ -27,13 +27,11 @@ use std::time::{Duration, Instant};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use quinn::udp::Transmit;
-use quinn::{AsyncUdpSocket as _, Connection, Side};
+use quinn::{AsyncUdpSocket, Connection, Side};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 
 use super::lanes::{Lane, locked};
-use super::link::Link;
 use super::read::Receive;
-use super::socket::Socket;
 
 /// Frames go as datagrams for this long after one has gone by its lane.
 const AFTER_LANE: Duration = Duration::from_millis(20);
@@ -191,11 +189,11 @@ pub(super) struct Sender {
     choice: Choice,
     probes: Probes,
     /// A handle of a closed link must not keep the port bound.
-    socket: Weak<Socket>,
+    socket: Weak<dyn AsyncUdpSocket>,
 }
 
 impl Sender {
-    pub(super) fn new(connection: &Connection, socket: Weak<Socket>) -> Option<Sender> {
+    pub(super) fn new(connection: &Connection, socket: Weak<dyn AsyncUdpSocket>) -> Option<Sender> {
         let (destination, src_ip) = (connection.remote_address(), connection.local_ip());
         let route = Transmit { destination, src_ip, ecn: None, contents: &[], segment_size: None };
         let cipher = Cipher::of(connection, connection.side())?;
@@ -246,11 +244,19 @@ impl Sender {
     }
 }
 
+/// The link that datagrams belong to.
+pub(super) trait Owner: Send + Sync {
+    fn sender(&self) -> &Mutex<Option<Sender>>;
+
+    /// Closes the link.
+    fn end(&self, reason: &str);
+}
+
 /// The started links of a socket, by the ids of their incoming datagrams.
 #[derive(Default)]
 pub(super) struct Receivers(Mutex<BTreeMap<Id, Receiver>>);
 
-type Receiver = (Cipher, Link, Arc<dyn Receive>);
+type Receiver = (Cipher, Arc<dyn Owner>, Arc<dyn Receive>);
 
 /// A link receives datagrams until this is dropped.
 pub(super) struct Receiving<'a>(&'a Receivers, Id);
@@ -259,7 +265,7 @@ impl Receivers {
     pub(super) fn add(
         &self,
         cipher: Cipher,
-        link: Link,
+        link: Arc<dyn Owner>,
         receive: Arc<dyn Receive>,
     ) -> Receiving<'_> {
         let id = cipher.id;
@@ -280,12 +286,12 @@ impl Receivers {
                 receive.frame(Lane::Urgent, contents);
             }
             Some(&kind) => {
-                if let Some(sender) = &mut *locked(&link.inner().datagrams) {
+                if let Some(sender) = &mut *locked(link.sender()) {
                     sender.handle(kind);
                 }
             }
             // The next link has new keys.
-            None if cipher.is_used_up() => link.close("too many forged datagrams have arrived"),
+            None if cipher.is_used_up() => link.end("too many forged datagrams have arrived"),
             None => {}
         }
         true

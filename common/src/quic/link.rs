@@ -64,7 +64,7 @@ pub(super) struct Inner {
     /// A handle of a closed link must not keep the port bound.
     socket: Weak<Socket>,
     /// Made only with the link. Dropped when that closes, or if the peer takes no datagrams.
-    pub(super) datagrams: Mutex<Option<datagrams::Sender>>,
+    datagrams: Mutex<Option<datagrams::Sender>>,
     lanes: [Mutex<Outgoing>; LANES],
     /// Wakes the writer's task. Set once that task has run.
     writer: OnceLock<Waker>,
@@ -303,6 +303,16 @@ impl Inner {
     }
 }
 
+impl datagrams::Owner for Inner {
+    fn sender(&self) -> &Mutex<Option<datagrams::Sender>> {
+        &self.datagrams
+    }
+
+    fn end(&self, reason: &str) {
+        self.close(CODE_CLOSED, reason);
+    }
+}
+
 /// The reason for the end of a link, in words.
 pub(super) fn describe(error: &ConnectionError) -> String {
     match error {
@@ -352,8 +362,10 @@ async fn deliver(link: Link, mut control: RecvStream, receive: Arc<dyn Receive>)
     };
     let receivers = inner.socket.upgrade().map(|socket| Arc::clone(&socket.receivers));
     let cipher = Cipher::of(&inner.connection, !inner.connection.side());
-    let receiving =
-        receivers.as_ref().zip(cipher).map(|(all, it)| all.add(it, link.clone(), receive.clone()));
+    let receiving = receivers
+        .as_ref()
+        .zip(cipher)
+        .map(|(all, it)| all.add(it, link.0.0.clone(), receive.clone()));
     tokio::join!(
         async { checked(read::frames(Lane::Control, &mut control, &*receive).await) },
         async { checked(next_lane(inner, &*receive).await) },
