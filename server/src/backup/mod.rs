@@ -6,6 +6,7 @@ mod fetch;
 mod link;
 pub mod repository;
 pub mod restore;
+mod revisions;
 pub(crate) mod serve;
 #[cfg(test)]
 mod tests;

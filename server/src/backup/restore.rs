@@ -13,6 +13,7 @@ use std::path::Path;
 use anyhow::{Context as _, bail, ensure};
 use common::cluster::control::MemberInfo;
 use common::cluster::ids::{ClusterId, ServerId};
+use common::os::time::unix_ms;
 use model::operation::Stamp;
 use raft::{
     Body, Entry, HardState, Index, Member, Membership, NodeId, Position, Restored, Suffrage,
@@ -29,6 +30,7 @@ use storage::replay::streaming::{self, Replaying};
 use storage::replay::{State, command};
 
 use super::repository::KeptLog;
+use super::revisions::first_entry;
 
 /// The end of a replay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,6 +60,8 @@ pub struct Founder {
     pub peer: SocketAddr,
     /// TCP address for clients.
     pub client: SocketAddr,
+    /// Whether its revisions follow those of the state, instead of beginning far beyond them.
+    pub keeps_revisions: bool,
 }
 
 /// Creates the folder `dir` for the first server of a new cluster that holds `state`. The folder
@@ -87,6 +91,10 @@ fn fill(dir: &Path, founder: &Founder, state: &State) -> anyhow::Result<ClusterI
     if index > 0 {
         log.append(Some(HardState { term, vote: None }), &[], 0)?;
         log.reset(Position { index, term })?;
+    }
+    if !founder.keeps_revisions {
+        let entry = first_entry(&state.keystore, &[], term + 1, unix_ms());
+        log.append(Some(HardState { term: entry.term, vote: Some(id) }), &[entry], index)?;
     }
     log.sync()?;
     let server = Some(ServerId(id.0));
@@ -356,22 +364,24 @@ impl Survivor {
         // in the old cluster, beside the other members.
         folder.save(Identity { cluster: Some(cluster), ..identity })?;
         let keystore_file = folder.dir().join("keystore-file");
+        // A term above all others also ends the floor.
+        let Restored { hard_state, floor, entries, .. } = &recovery.restored;
+        let term = hard_state.term.max(last.term).max(floor.map_or(0, |floor| floor.term)) + 1;
+        let empty = State::empty();
+        let keystore = state.as_ref().map_or(&empty.keystore, Replaying::keystore);
+        let first = first_entry(keystore, entries, term, unix_ms());
         if let Some(mut state) = state {
             state.prepare(&keystore_file, &mut recovery)?;
         }
         let Recovery { mut restored, checkpoint_lost, repair, .. } = *recovery;
         if checkpoint_lost {
-            let empty = State::empty();
             let meta = CheckpointMeta { membership: membership.clone(), ..empty.meta };
             keystore_file::write(&keystore_file, &empty.keystore.freeze(), &meta)?;
         }
         keystore_file::write_members(&keystore_file, &membership)?;
-        // A term above all others also ends the floor.
-        let terms = [restored.hard_state.term, last.term, restored.floor.map_or(0, |f| f.term)];
-        let term = terms.into_iter().max().unwrap_or(0) + 1;
         let mut log = opener.repair(LogOptions::default(), repair, &mut restored)?;
-        let entry = Entry { index: last.index + 1, term, body: Body::Membership(membership) };
-        log.append(Some(HardState { term, vote: Some(id) }), &[entry], commit)?;
+        let entry = Entry { index: first.index + 1, term, body: Body::Membership(membership) };
+        log.append(Some(HardState { term, vote: Some(id) }), &[first, entry], commit)?;
         log.sync()?;
         Ok(cluster)
     }

@@ -13,10 +13,14 @@ use std::fmt;
 
 use super::item::ItemType;
 
+/// The entry among the cluster's settings that says by how much revisions exceed the indexes of the
+/// log. Operators do not set it: a cluster gets it when it is restored or recovered.
+pub const REVISION_OFFSET: &str = "revision-offset";
+
 /// A place in the sequence of all events, written as `REVISION-NUMBER`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct EventId {
-    /// The index of an entry of the log.
+    /// The index of an entry of the log, plus the cluster's [offset](REVISION_OFFSET).
     pub revision: u64,
     /// Counts the events of that entry from 0, whatever their keys are.
     pub number: u32,

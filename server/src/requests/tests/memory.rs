@@ -42,8 +42,13 @@ fn a_store_beyond_the_limit_is_refused_and_not_proposed() {
 fn what_does_not_grow_goes_on_while_memory_is_full() {
     let mut cluster = with_room_for(2);
     cluster.play(1, &[ten("a"), ten("b")].concat());
-    let batch =
-        [&set("a", "987654321"), "get a\r\n", "incr a 1\r\n", &ten("c"), "append b 0 0 1\r\nx\r\n"];
+    let batch = [
+        &set("a", "987654321"),
+        "get a\r\n",
+        "incr a 1\r\n",
+        &ten("c"),
+        "append b 0 0 2\r\nxy\r\n",
+    ];
     let replies = ["STORED\r\n", &hit("a", "987654321"), "987654322\r\n", FULL, FULL];
     cluster.play(1, &batch.concat()).expect(&replies.concat());
     cluster.play(1, "delete a\r\n").expect("DELETED\r\n");

@@ -18,14 +18,14 @@ impl Keystore {
     /// Takes the settings of a checkpoint.
     pub fn restore_settings(&mut self, settings: ClusterSettings) {
         self.settings = Arc::new(settings);
-        self.obey_history_size();
+        self.configure_history();
     }
 
     /// Applies the change in the current entry, which was checked when it was decoded.
     pub(super) fn configure(&mut self, change: &[u8]) {
         if let Ok(change) = change_of(change) {
             Arc::make_mut(&mut self.settings).apply(self.position.applied, change);
-            self.obey_history_size();
+            self.configure_history();
         }
     }
 

@@ -27,30 +27,42 @@ fn a_watch_resumes_as_long_as_the_history_reaches_back() {
 }
 
 #[test]
-fn a_restore_that_bumps_the_revision_refuses_the_ids_of_lost_writes() {
+fn a_restored_or_recovered_cluster_refuses_the_ids_of_lost_writes() {
     let home = Background::new();
-    let up = format!("up --servers 3 --ip {}", home.lb.ip());
+    let up = format!("up --servers 1 --ip {}", home.lb.ip());
     home.store(&up).expect(0);
     let mut client = Redis::open(home.lb).unwrap();
     client.expect(&[("SET r/kept 1", "+OK")]);
     home.store("backup a.backup").expect(0);
     (0..50).for_each(|_| client.expect(&[("SET r/lost 1", "+OK")]));
-    let saved = present(&mut client);
+    let mut saved = present(&mut client);
     home.store("down").expect(0);
-    fs::rename(home.home(), home.cwd().join("old")).unwrap();
 
     for wrong in ["0", "1000000000001", "many"] {
         home.store(&format!("restore a.backup --bump-revision {wrong}")).expect(2);
     }
-    home.store("restore a.backup --bump-revision 1000000000000").expect(0);
-    home.store(&up).expect(0);
-    let mut client = Redis::open(home.lb).unwrap();
-    let restored = present(&mut client);
-    client.expect(&[("SET r/new 1", "+OK"), ("GET r/kept", "1")]);
-    let reply = client.ask(&format!("XREAD STREAMS changes:r/ {saved}"));
-    assert!(reply.starts_with("-TOOOLD 10000000000"), "{reply}");
-    assert_eq!(told(&client.ask(&format!("XREAD STREAMS changes:r/ {restored}"))), "set r/new 1");
-    home.store("backup b.backup").expect(0);
+    for line in [
+        "restore a.backup --bump-revision 1000000000000",
+        "restore a.backup",
+        "restore a.backup",
+        "recover store-data/srv-1 --i-understand-data-may-be-lost",
+    ] {
+        if line.starts_with("restore") {
+            fs::remove_dir_all(home.home()).unwrap();
+        }
+        home.store(line).expect(0);
+        home.store(&up).expect(0);
+        let mut client = Redis::open(home.lb).unwrap();
+        let restored = present(&mut client);
+        client.expect(&[("SET r/new 1", "+OK"), ("GET r/kept", "1")]);
+        let reply = client.ask(&format!("XREAD STREAMS changes:r/ {saved}"));
+        assert!(reply.starts_with("-TOOOLD "), "{line}: {reply}");
+        let reply = client.ask(&format!("XREAD STREAMS changes:r/ {restored}"));
+        assert_eq!(told(&reply), "set r/new 1");
+        saved = present(&mut client);
+        home.store(&format!("backup {saved}.backup")).expect(0);
+        home.store("down").expect(0);
+    }
 }
 
 #[track_caller]

@@ -239,8 +239,8 @@ fn the_last_server_of_a_cluster_keeps_its_whole_log() {
         assert!(known == last || damaged && known + 3 > last, "{known} of {last}");
         survivor.recover().unwrap();
         let recovered = Known::of(start(dir, OPTIONS)).unwrap();
-        // The membership with this server alone is the last entry.
-        assert_eq!((recovered.last.index, recovered.floor), (known + 1, None));
+        // The last entries have the new revisions, and the membership with this server alone.
+        assert_eq!((recovered.last.index, recovered.floor), (known + 2, None));
         assert!(damaged || same(&recovered.keystore, &usual.keystore));
     }
 }

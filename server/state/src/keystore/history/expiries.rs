@@ -103,8 +103,8 @@ impl Keystore {
     }
 
     fn take_prepared(&mut self, index: u64, clock_ms: u64) -> Option<Box<Prepared>> {
-        let prepared = self.prepared.take();
-        prepared.filter(|it| (it.history.next.revision, it.expiries.clock_ms) == (index, clock_ms))
+        let entry = (self.history.revision_of(index), clock_ms);
+        self.prepared.take().filter(|it| (it.history.next.revision, it.expiries.clock_ms) == entry)
     }
 
     /// Records the expiry of the items whose deadlines the clock is about to pass on its way to

@@ -51,6 +51,8 @@ pub struct History {
     newest: EventId,
     /// The id of the next event.
     next: EventId,
+    /// A revision is the index of its entry plus this.
+    offset: u64,
     gaps: Vec<Arc<Gap>>,
     /// Where the current burst begins, if that is inside of its revision.
     burst_from: EventId,
@@ -85,6 +87,7 @@ impl History {
             oldest,
             newest: oldest,
             next: EventId::default(),
+            offset: 0,
             gaps: Vec::new(),
             burst_from: EventId::default(),
             limit_bytes: DEFAULT_HISTORY_BYTES,
@@ -158,7 +161,13 @@ impl History {
     /// The next events belong to the entry at `index`.
     #[inline]
     pub(super) fn begin(&mut self, index: u64) {
-        self.next = EventId { revision: index, number: 0 };
+        self.next = EventId { revision: self.revision_of(index), number: 0 };
+    }
+
+    /// The revision of the entry at `index`.
+    #[inline]
+    pub fn revision_of(&self, index: u64) -> u64 {
+        index.wrapping_add(self.offset)
     }
 
     /// Gives an event the next id, and adds it.

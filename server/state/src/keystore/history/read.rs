@@ -118,6 +118,6 @@ impl Keystore {
     /// The place after the last entry that is applied.
     pub fn history_end(&self) -> EventId {
         debug_assert!(!self.is_begun, "the entry may have more events");
-        EventId::end_of(self.applied())
+        EventId::end_of(self.history.revision_of(self.applied()))
     }
 }

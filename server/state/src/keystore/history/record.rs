@@ -1,6 +1,6 @@
 //! Turns the changes of the keystore into events.
 
-use model::operation::{Event, EventKind, ItemView, SCRIPTS_DB, Stamp};
+use model::operation::{Event, EventId, EventKind, ItemView, REVISION_OFFSET, SCRIPTS_DB, Stamp};
 use model::settings::HISTORY_SIZE;
 
 use super::History;
@@ -52,7 +52,7 @@ impl Keystore {
     /// Sets the size of the history for the case that the cluster has no such setting.
     pub fn limit_history(&mut self, bytes: u64) {
         self.history.own_limit_bytes = bytes;
-        self.obey_history_size();
+        self.configure_history();
     }
 
     /// Takes over that size from the keystore that this one replaces.
@@ -60,8 +60,16 @@ impl Keystore {
         self.limit_history(old.history.own_limit_bytes);
     }
 
-    pub(in crate::keystore) fn obey_history_size(&mut self) {
+    pub(in crate::keystore) fn configure_history(&mut self) {
         self.prepared = None;
+        self.history.offset = self.settings.get(REVISION_OFFSET).unwrap_or(0);
+        if self.history.oldest.revision < self.history.offset {
+            // Its places are those of an earlier cluster, which may have had further events.
+            let History { offset, own_limit_bytes, .. } = self.history;
+            let oldest = EventId::end_of(self.history.revision_of(self.applied()));
+            let new = History { offset, own_limit_bytes, ..History::after(oldest) };
+            std::mem::replace(&mut self.history, new).discard(&mut self.garbage);
+        }
         self.history.set_limit(self.settings.get(HISTORY_SIZE), &mut self.garbage);
     }
 

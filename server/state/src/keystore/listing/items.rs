@@ -18,6 +18,7 @@ const BYTES_PER_SLOT: usize = 256;
 pub struct ItemListing {
     list: ListItems,
     frozen: Frozen,
+    revision: u64,
     /// The first key of the index that is not examined yet.
     from: Box<[u8]>,
     encoded: Vec<u8>,
@@ -34,7 +35,8 @@ impl ItemListing {
         let next = list.after.as_ref().map_or(Vec::new(), |after| [&after[..], &[0]].concat());
         let from = index_key(list.db, next.as_slice().max(&list.prefix)).into();
         let frozen = keystore.freeze().without_hiding();
-        ItemListing { list, frozen, from, encoded: Vec::new(), has_more: None }
+        let revision = keystore.history_end().revision;
+        ItemListing { list, frozen, revision, from, encoded: Vec::new(), has_more: None }
     }
 
     /// Continues for about as long as examining this many `slots` of the table takes. Returns the page
@@ -55,7 +57,7 @@ impl ItemListing {
         keystore.budget.spend(cost + self.has_more.map_or(0, |_| SLOTS_PER_PAGE));
         let has_more = self.has_more?;
         let encoded = std::mem::take(&mut self.encoded).into();
-        Some(Page { encoded, revision: self.frozen.applied(), has_more })
+        Some(Page { encoded, revision: self.revision, has_more })
     }
 
     /// Adds the item of the next key of the index. Returns whether the index still needs the key.
@@ -70,7 +72,7 @@ impl ItemListing {
         let Some(item) = self.frozen.get(hash, key) else { return table.get(hash, key).is_some() };
         let ItemView { item_type, flags, cas, deadline_ms, value, .. } = item.view();
         let deadline_ms = self.frozen.position().stamp().deadline_in_unix_ms(deadline_ms);
-        let (id, kind) = (EventId::end_of(self.frozen.applied()), EventKind::Set);
+        let (id, kind) = (EventId::end_of(self.revision), EventKind::Set);
         let event = Event { id, kind, db, key, item_type, flags, cas, deadline_ms, value };
         if self.encoded.len() + event.encoded_bytes() > MAX_PAGE_BYTES && !self.encoded.is_empty() {
             self.has_more = Some(true);

@@ -74,7 +74,8 @@ fn make(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult {
     let (client, peer) = addresses(data_dir, args)?;
     ClusterKey::load_or_create(&data_dir.key_file())
         .map_err(|error| Failure::refused(error.to_string()))?;
-    let founder = Founder { name: args.name.clone(), peer, client };
+    let keeps_revisions = args.bump_revision.is_some();
+    let founder = Founder { name: args.name.clone(), peer, client, keeps_revisions };
     let node = data_dir.node(&args.name);
     let beside = data_dir.node(&format!("{}{RESTORING}", args.name));
     let cluster = restore::found(&beside.dir, &founder, &state)?;

@@ -145,8 +145,8 @@ pub(crate) struct RestoreArgs {
     /// they would have
     #[arg(long)]
     pub(crate) keep_ttl: bool,
-    /// Leave out so many revisions, more than the old cluster has used since the backup. Watchers
-    /// that resume with an id of the old cluster are then told that they are too old
+    /// Leave out exactly so many revisions, more than the old cluster has used since the backup.
+    /// Without this, the clock chooses revisions that no watcher has seen
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000_000), value_name = "N")]
     pub(crate) bump_revision: Option<u64>,
     /// Name of the server and of its folder
