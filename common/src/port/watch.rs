@@ -11,9 +11,10 @@ use model::limits::MAX_POLL_WAIT;
 use model::operation::EventId;
 use model::refusal::Refusal;
 use model::request::Request;
-use model::request::watch::{Page, Poll, Polled};
+use model::request::watch::{Poll, Polled};
 use model::response::Response;
 use model::transaction::{Reply, Transaction};
+use tokio::sync::Semaphore;
 
 use super::Service;
 use super::batch::{Batch, way_back};
@@ -22,6 +23,9 @@ use crate::protocol::{Protocol, Replies, memcached};
 
 /// A poll is overdue this long after the end of its wait. It may have begun anew at another server.
 const OVERDUE_AFTER: Duration = Duration::from_millis(250);
+
+/// Listings of several pages take turns in a process, as each may collect the largest reply.
+static LONG_LISTINGS: Semaphore = Semaphore::const_new(2);
 
 /// The last `XREAD` of a connection that found nothing, and how far it has looked. The client's id
 /// stays the same, but the next one need not look there again.
@@ -50,7 +54,7 @@ impl Watcher<'_> {
     pub(super) async fn answer(mut self, transaction: &Transaction) -> Replies {
         let answer = match (Xread::of(transaction), Poll::of(transaction)) {
             (Some(Ok(read)), _) => match self.read(read).await {
-                Ok(entries) => return entries.into(),
+                Ok(entries) => return entries,
                 Err(answer) => answer,
             },
             (Some(Err(error)), _) | (_, Some(Err(error))) => Ok(error),
@@ -60,10 +64,18 @@ impl Watcher<'_> {
         encode(transaction, &answer)
     }
 
-    async fn read(&mut self, mut read: Xread) -> Result<BytesMut, Answer> {
-        if let Some(list) = read.listing() {
-            let page = parsed(self.ask(list.transaction()).await, Page::of)?;
-            return read.encode_page(&page).map_err(Ok);
+    async fn read(&mut self, mut read: Xread) -> Result<Replies, Answer> {
+        if let Some(mut listing) = read.listing() {
+            let mut permit = None;
+            loop {
+                let answer = self.ask(listing.request()).await.map_err(Err)?;
+                if let Some(entries) = listing.handle(answer).map_err(Ok)? {
+                    return Ok(entries);
+                }
+                if permit.is_none() {
+                    permit = LONG_LISTINGS.acquire().await.ok();
+                }
+            }
         }
         let began = Instant::now();
         // This takes a poll of its own, as one that is sent again would have another present.
@@ -79,7 +91,7 @@ impl Watcher<'_> {
             poll.wait = Duration::from_millis(left.as_micros().div_ceil(1000) as u64);
             let polled = parsed(self.poll(&poll).await, Polled::of)?;
             if let Some(entries) = read.encode_events(&polled).map_err(Ok)? {
-                return Ok(entries);
+                return Ok(entries.into());
             }
             poll.after = polled.through;
             if polled.is_current && began.elapsed() >= read.block {

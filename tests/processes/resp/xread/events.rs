@@ -231,3 +231,14 @@ fn evictions(client: &mut Redis, cluster: &TestCluster) {
     });
     assert_eq!(told(&reply.expect("an eviction")), "evict cache/small");
 }
+
+#[test]
+fn a_listing_may_exceed_a_page() {
+    let cluster = TestCluster::start_with(1, "");
+    let (mut client, value) = (Redis::open(cluster.lb_client()).unwrap(), "x".repeat(1_000_000));
+    let keys = (10..23).map(|number| format!("l/{number}"));
+    keys.clone().for_each(|key| assert_eq!(client.call(&["SET", &key, &value]), "+OK"));
+    let reply = client.ask("XREAD COUNT 5 STREAMS changes:l/ list").replace(&value, "whole");
+    let sets: Vec<_> = keys.map(|key| format!("set {key} whole")).collect();
+    assert_eq!(told(&reply), sets.join("; ") + "; bookmark l/");
+}

@@ -6,18 +6,21 @@
 //!
 //! An id is `REVISION-NUMBER`, `REVISION`, `$` for now, or `list` for the items as they are.
 
+mod listing;
+
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use model::limits::{MAX_REPLY_BYTES, MAX_WATCHED_PREFIXES};
 use model::operation::{Event, EventId, Events};
-use model::request::watch::{ListItems, Page, Poll, Polled, narrow};
+use model::request::watch::{ListItems, Poll, Polled, narrow};
 use model::transaction::commands::{
     NOT_AN_INTEGER, SYNTAX_ERROR, entry_fields, integer, stream_prefix,
 };
 use model::transaction::{REPLY_TOO_LARGE, Reply, ReplyForm, Transaction};
 
 use super::encode::put_number;
+use listing::Listing;
 
 /// A quiet stream gets a bookmark once it is so many revisions behind the events of another.
 const MOST_BEHIND: u64 = 16;
@@ -28,11 +31,6 @@ const UNBALANCED: Reply = Reply::fixed_error(
 
 const INVALID_ID: Reply =
     Reply::fixed_error("ERR Invalid stream ID specified as stream command argument");
-
-const TOO_MANY_ITEMS: Reply = Reply::fixed_error(
-    "ERR the items of this prefix are too large for one reply: list a longer prefix, or use `client \
-     watch --list`",
-);
 
 /// An `XREAD` of a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -113,10 +111,11 @@ impl Xread {
         Ok(read)
     }
 
-    /// What it lists, if that is what it does.
-    pub(crate) fn listing(&self) -> Option<ListItems> {
+    /// The steps of its listing, if that is what it does.
+    pub(crate) fn listing(&self) -> Option<Listing> {
         let stream = self.streams.first().filter(|stream| stream.start == Start::List)?;
-        Some(ListItems { db: self.db, prefix: stream.prefix.clone(), after: None })
+        let list = ListItems { db: self.db, prefix: stream.prefix.clone(), after: None };
+        Some(Listing::new(self.clone(), list))
     }
 
     /// Whether it has the id `$`.
@@ -185,19 +184,6 @@ impl Xread {
         let (db, after) = (self.db, stream.after());
         let later = events.filter(move |event| event.id > after);
         later.filter_map(move |event| event.for_prefix(db, &stream.prefix))
-    }
-
-    /// The reply to a [listing](Xread::listing): a `set` for each item, then a bookmark.
-    ///
-    /// # Errors
-    /// The reply would be too large.
-    pub(crate) fn encode_page(&self, page: &Page) -> Result<BytesMut, Reply> {
-        let stream = self.streams.first().filter(|_| !page.has_more).ok_or(TOO_MANY_ITEMS)?;
-        let mut out = self.begin(1, page.encoded.len());
-        self.begin_stream(stream, page.items().count() + 1, &mut out);
-        page.items().try_for_each(|item| put_event(&item, &mut out))?;
-        put_bookmark(EventId::end_of(page.revision), &stream.prefix, &mut out);
-        Ok(out)
     }
 
     fn begin(&self, streams: usize, bytes: usize) -> BytesMut {
