@@ -387,6 +387,12 @@ impl SnapshotStore for Memory {
     fn let_go(&mut self, _: Keystore) {}
 }
 
+impl server::control::Threads for Memory {
+    fn run(&mut self, task: server::requests::Task) {
+        unreachable!("{task:?}: no transaction is long here");
+    }
+}
+
 impl BackupStore for Memory {}
 
 impl ServerFolder for Memory {

@@ -17,7 +17,7 @@ use state::command::Payload;
 use state::keystore::{Frozen, Keystore};
 
 use crate::config::{Arriving, Progress};
-use crate::requests::{Driver, ForwardId, Forwarder, Node};
+use crate::requests::{Driver, ForwardId, Forwarder, Node, Task};
 
 #[cfg(doc)]
 use super::{CHUNK_BYTES, Input};
@@ -170,6 +170,12 @@ pub trait SnapshotStore {
     fn let_go(&mut self, state: Keystore);
 }
 
+/// The threads for long transactions.
+pub trait Threads {
+    /// Runs a task beside the loop and beside all others; [`Input::Ran`] follows.
+    fn run(&mut self, task: Task);
+}
+
 /// The place of scheduled backups.
 pub trait BackupStore {
     /// Takes the schedule of backups from these settings, and returns whether that is another one.
@@ -213,6 +219,7 @@ pub trait Devices:
     + LogStore
     + CheckpointStore
     + SnapshotStore
+    + Threads
     + BackupStore
     + ServerFolder
 {
@@ -227,6 +234,7 @@ impl<D> Devices for D where
         + LogStore
         + CheckpointStore
         + SnapshotStore
+        + Threads
         + BackupStore
         + ServerFolder
 {

@@ -16,6 +16,7 @@ use storage::keystore_file::WriteError;
 
 use super::disk::snapshots::{Arrived, Chunk, Unread};
 use crate::backup::repository::{Kept, Shipped};
+use crate::requests::Ran;
 
 /// An event for the replica.
 #[derive(Debug)]
@@ -124,6 +125,8 @@ pub enum Input {
     BackedUp(Result<Option<Kept>, String>),
     /// The log beside the backups was continued. `None`: that failed.
     Shipped(Option<Shipped>),
+    /// A long transaction has run.
+    Ran(Box<Ran>),
     /// This server's options have changed.
     Options(Options),
     /// The process is asked to stop.

@@ -89,7 +89,7 @@ use settings::{InForce, SettingsHandler};
 
 pub use devices::{
     BackupStore, CheckpointStore, ClientPort, Devices, Leader, Links, LoadBalancers, LogStore,
-    Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore,
+    Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads,
 };
 pub use disk::snapshots::{Arrived, CHUNK_BYTES, Chunk, Unread};
 pub use disk::write_errors::RETRY_LOG_AFTER;
@@ -285,6 +285,7 @@ impl Replica {
             Input::Placed => files.placed(now, driver, reporter, devices),
             Input::BackedUp(result) => self.backups.backed_up(result, driver),
             Input::Shipped(shipped) => self.backups.shipped(shipped, driver),
+            Input::Ran(ran) => driver.handle_ran(now, *ran),
             Input::Stop => shutdown.begin(now, driver, devices),
         }
     }
@@ -399,6 +400,9 @@ impl Replica {
         }
         for (peer, message) in self.actions.tell.drain(..) {
             network::tell_peer(peer, &message, devices);
+        }
+        while let Some(task) = self.actions.tasks.pop() {
+            devices.run(task);
         }
         for fetch in self.actions.fetch.drain(..) {
             devices.fetch(fetch);

@@ -4,7 +4,7 @@ use common::cluster::control::ToPeer;
 use raft::{Envelope, Fetch, NodeId, Persist, SnapshotTask};
 use state::command::Payload;
 
-use super::{DigestReport, Forward, IntegrityFailure, Refused};
+use super::{DigestReport, Forward, IntegrityFailure, Refused, Task};
 
 #[cfg(doc)]
 use super::Driver;
@@ -26,6 +26,8 @@ pub struct Actions {
     pub tell: Vec<(NodeId, ToPeer)>,
     /// Entries to read from the log-file and pass to the core.
     pub fetch: Vec<Fetch>,
+    /// Long transactions, each for a thread. [`Driver::handle_ran`] follows.
+    pub tasks: Vec<Task>,
     /// Snapshot chunks to read or write.
     pub snapshots: Vec<SnapshotTask>,
     /// This server's digests at integrity checks, for the leader.

@@ -72,6 +72,9 @@ impl Driver {
             }
             let refusal = if request.is_write() { job.refusal() } else { None };
             if !is_past && request.transaction().is_some_and(|it| !it.needs().entry) {
+                if job.is_at_long_read() {
+                    return;
+                }
                 if self.answer_reading(job) {
                     job.pass();
                 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use common::cluster::forward::{Attempt, Failure, Pending, WriteIds};
 use common::cluster::status::CURRENT;
 use common::port::{Batch, Waits};
+use common::protocol::Replies;
 use model::limits::{MAX_FORWARDED_REPLY_BYTES, MAX_READ_REPLY_BYTES, REPLY_PART_BYTES};
 use model::operation::Operation;
 use model::refusal::Refusal;
@@ -40,6 +41,10 @@ pub(super) struct Job {
     pub(super) read_at_ms: Option<u64>,
     /// Whether any of its requests is a transaction.
     pub(super) has_transactions: bool,
+    /// The position of a read that needs more than a turn.
+    pub(super) long_read: Option<usize>,
+    /// The reply to the transaction whose series was proposed last.
+    pub(super) encoded_reply: Option<Box<Replies>>,
     /// Whether it was forwarded, and each request gets one key. Such a batch is cut while it is
     /// answered, which spares each key a second lookup.
     is_cut_late: bool,
@@ -83,6 +88,8 @@ impl Job {
             attempt,
             waits,
             read_at_ms: None,
+            long_read: None,
+            encoded_reply: None,
             refused,
             no_session: 0,
             applied: 0,

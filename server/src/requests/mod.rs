@@ -114,6 +114,7 @@ pub use cluster::members::{Roster, info_bytes, info_of};
 pub use common::cluster::forward::Rejection;
 pub use forwarding::{Forward, ForwardId, Forwarder, Refused};
 pub use status::stats::{ProcessInfo, Published};
+pub use transactions::{Ran, Task, Thresholds};
 
 /// The budget of a turn for expiry, eviction, freeing and listings: a few milliseconds.
 const TURN_SLOTS: usize = 32 * 1024;
@@ -144,6 +145,7 @@ pub struct Driver {
     output: Output<Payload>,
     /// Entries for [`Driver::apply`].
     committed: Committed,
+    unfinished: Option<apply::series::Unfinished>,
     keystore: Keystore,
     /// The keystore is empty, because its state made room for that of a snapshot.
     awaits_state: bool,
@@ -177,6 +179,7 @@ impl Driver {
             node,
             output: Output::default(),
             committed: Committed::default(),
+            unfinished: None,
             keystore,
             awaits_state: false,
             integrity: Integrity::default(),
@@ -253,6 +256,8 @@ impl Driver {
         let hands_over = self.node.is_leader() && self.node.membership().voters().count() > 1;
         !hands_over
             && self.proposals.is_idle()
+            && self.unfinished.is_none()
+            && self.transactions.long.is_idle()
             && self.reads.is_idle()
             && self.forwarding.sent.is_empty()
     }
@@ -276,14 +281,16 @@ impl Driver {
         let pieces = [
             self.expiry.next_sweep(&self.keystore),
             self.reads.lists.next(),
-            self.admission.evictions.next(),
+            self.admission.evictions.next().filter(|_| !self.holds_writes()),
+            self.next_long_work(),
         ];
         pieces.into_iter().flatten().min().unwrap_or(Time::MAX)
     }
 
     /// Does a piece of the long work, if it is time: sweeping the keystore, and listings.
     pub fn work_in_background(&mut self, now: Now) {
-        if self.awaits_state {
+        self.mind_long_work(now);
+        if self.awaits_state || self.keystore.is_half_applied() {
             return;
         }
         self.expiry.sweep(now, &mut self.keystore);
@@ -371,6 +378,7 @@ impl Driver {
         }
         self.forwarding.flush(&mut actions.forward, &mut actions.refuse);
         self.integrity.flush(actions);
+        actions.tasks.append(&mut self.transactions.long.tasks);
     }
 
     /// Whether this turn goes on with [`Driver::poll_actions`]. It does not if entries are left to
@@ -386,7 +394,9 @@ impl Driver {
             true => self.node.has_output_beside_batch(),
             false => self.node.has_output(),
         };
-        core || self.forwarding.has_output() || self.integrity.has_output()
+        core || self.forwarding.has_output()
+            || self.integrity.has_output()
+            || !self.transactions.long.tasks.is_empty()
     }
 
     /// Ends a turn.

@@ -81,6 +81,9 @@ impl Driver {
 
     /// Proposes all remaining writes of the batch for which this leader has room.
     fn propose(&mut self, now: Now, mut job: Box<Job>) {
+        if self.holds_writes() {
+            return self.hold(job);
+        }
         let Some(stamp) = self.stamp(now) else { return self.reads.await_time(job) };
         if self.admission.evictions.is_behind() {
             return self.defer(now, job);
@@ -125,6 +128,7 @@ impl Driver {
 
     /// Like [`Driver::propose_own`], with this stamp.
     pub(super) fn propose_stamped(&mut self, now: Now, stamp: Stamp, action: Action<'_>) -> bool {
+        let Some(stamp) = self.stamp_beside_long_write(stamp, &action) else { return false };
         let mut bytes = BytesMut::new();
         Command::new(stamp, None, action).encode(&mut bytes);
         let proposed = self.node.propose(now.mono_us, Payload(bytes.freeze()));
@@ -167,6 +171,9 @@ impl Driver {
         overdue.extend(self.reads.take_if(is_overdue));
         for job in overdue {
             self.ended(now, job, Ended::Overdue);
+        }
+        for job in self.transactions.long.take_if(is_overdue) {
+            job.give_up(Refusal::Busy);
         }
         let why = if self.node.is_leader() { Refusal::Busy } else { Refusal::NoLeader };
         for job in self.forwarding.parked.jobs_mut() {
@@ -326,6 +333,8 @@ impl Driver {
         }
         let mut reads = self.reads.take_if(|job| job.forwarded.is_some());
         reads.append(&mut self.reads.lists.take_all());
+        reads.append(&mut self.transactions.long.take_if(|job| job.forwarded.is_some()));
+        self.abandon_unfinished(now);
         for job in reads {
             self.ended(now, job, Ended::NotExecuted);
         }

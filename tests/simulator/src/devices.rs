@@ -15,9 +15,9 @@ use server::config::{Arriving, Progress};
 use server::control::network::wire;
 use server::control::{
     BackupStore, CheckpointStore, ClientPort, Leader, Links, LoadBalancers, LogStore, Monitor,
-    Peers, ProcessorUse, ServerFolder, SnapshotStore,
+    Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads,
 };
-use server::requests::{Driver, ForwardId, Forwarder, Node};
+use server::requests::{Driver, ForwardId, Forwarder, Node, Task};
 use state::command::Payload;
 use state::keystore::{Frozen, Keystore};
 
@@ -221,6 +221,12 @@ impl SnapshotStore for VirtualDevices<'_> {
     }
 
     fn let_go(&mut self, _: Keystore) {}
+}
+
+impl Threads for VirtualDevices<'_> {
+    fn run(&mut self, task: Task) {
+        self.out.errands.push(Errand::Run(Box::new(task)));
+    }
 }
 
 impl BackupStore for VirtualDevices<'_> {}

@@ -273,7 +273,9 @@ impl World {
         let up_to_date = |host: usize| {
             self.hosts[host].driver().is_some_and(|driver| {
                 let status = driver.node().status();
-                driver.keystore().applied() == count && status.last_index == count
+                driver.keystore().applied() == count
+                    && status.last_index == count
+                    && !driver.keystore().is_half_applied()
             })
         };
         if !self.members().all(up_to_date) {
@@ -400,7 +402,9 @@ impl World {
         }
         let count = self.out.watch.log.len() as u64;
         let complete = |host: &usize| {
-            self.hosts[*host].driver().is_some_and(|driver| driver.keystore().applied() == count)
+            self.hosts[*host].driver().is_some_and(|driver| {
+                driver.keystore().applied() == count && !driver.keystore().is_half_applied()
+            })
         };
         self.members().filter(complete).try_for_each(|host| self.compare(host, &model))?;
         Ok(counts)

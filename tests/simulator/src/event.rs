@@ -36,6 +36,12 @@ pub(crate) enum Event {
         life: u32,
         fetch: Fetch,
     },
+    /// The thread of a long transaction does its work.
+    Run {
+        host: usize,
+        life: u32,
+        task: Box<server::requests::Task>,
+    },
     Checkpointed {
         host: usize,
         life: u32,

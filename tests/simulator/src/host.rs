@@ -115,6 +115,7 @@ pub(crate) enum Errand {
     /// Sync the written batch.
     Sync,
     Fetch(Fetch),
+    Run(Box<server::requests::Task>),
     Checkpoint(Box<(Frozen, SnapshotMeta)>),
     /// Read or write a chunk of a snapshot.
     Chunk(SnapshotTask),

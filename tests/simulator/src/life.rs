@@ -59,6 +59,7 @@ impl World {
         self.out.watch.started(driver.node(), &restored);
         let interval_us = self.plan.check_interval;
         driver.ignore_the_clock();
+        driver.set_thresholds(self.plan.thresholds());
         self.plan.turn_slots().into_iter().for_each(|slots| driver.limit_work(slots));
         driver.set_integrity(IntegrityOptions { interval_us, ..IntegrityOptions::default() });
         let at = &mut self.hosts[host];

@@ -243,12 +243,20 @@ fn print_tally(tally: &Tally) {
         tally.requests,
         tally.events
     );
-    let Counts { applied, repeated, repeated_after_failover, outdated, partial_changes, aborted } =
-        tally.transactions;
+    let Counts {
+        applied,
+        repeated,
+        repeated_after_failover,
+        outdated,
+        partial_changes,
+        aborted,
+        series,
+        dropped_series,
+    } = tally.transactions;
     println!(
         "transactions: {applied} applied, {repeated} repeated ({repeated_after_failover} after a \
          failover), {outdated} outdated, {aborted} aborted by WATCH; \
-         {partial_changes} partial changes"
+         {partial_changes} partial changes; {series} series, {dropped_series} dropped"
     );
     let WatchCounts { events, listings, too_old, from_edge, from_future, timed_expiries } =
         tally.watches;

@@ -65,6 +65,10 @@ impl World {
             Errand::Fetch(fetch) => {
                 (self.disk_rng.between(50, 2_000), Event::Fetched { host, life, fetch })
             }
+            Errand::Run(task) => {
+                let most = if self.disk_rng.chance(20) { 300_000 } else { 3_000 };
+                (self.disk_rng.between(50, most), Event::Run { host, life, task })
+            }
             Errand::Checkpoint(checkpoint) => {
                 let after = self.disk_rng.between(1_000, 200_000);
                 (after, Event::Checkpointed { host, life, checkpoint })

@@ -252,6 +252,9 @@ impl World {
             Event::Fetched { host, life, fetch } if self.is_alive(host, life) => {
                 self.fetched(host, fetch);
             }
+            Event::Run { host, life, task } if self.is_alive(host, life) => {
+                self.give(host, control::Input::Ran(task.run()));
+            }
             Event::Checkpointed { host, life, checkpoint } if self.is_alive(host, life) => {
                 self.checkpointed(host, *checkpoint);
             }

@@ -23,8 +23,9 @@ fn failures(tally: &Tally) -> Vec<String> {
 fn a_few_dozen_seeds_break_no_rule() {
     let tally = hunt(Options::of_seed(1), 36);
     assert_eq!(failures(&tally), Vec::<String>::new());
-    let Counts { applied, repeated, outdated, partial_changes, aborted, .. } = tally.transactions;
-    let reached = [applied, repeated, outdated, partial_changes, aborted];
+    let Counts { applied, repeated, outdated, partial_changes, aborted, series, .. } =
+        tally.transactions;
+    let reached = [applied, repeated, outdated, partial_changes, aborted, series];
     assert!(!reached.contains(&0), "the runs miss a case: {:?}", tally.transactions);
     let WatchCounts { events, listings, too_old, from_edge, from_future, timed_expiries } =
         tally.watches;

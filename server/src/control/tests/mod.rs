@@ -148,6 +148,12 @@ impl SnapshotStore for Notes {
     fn let_go(&mut self, _: Keystore) {}
 }
 
+impl crate::control::Threads for Notes {
+    fn run(&mut self, task: crate::requests::Task) {
+        unreachable!("{task:?}: no transaction is long here");
+    }
+}
+
 impl BackupStore for Notes {
     fn back_up(&mut self) {
         self.backups += 1;

@@ -109,6 +109,9 @@ impl Driver {
     }
 
     fn evict_more(&mut self, now: Now) {
+        if self.holds_writes() {
+            return;
+        }
         let may_evict = self.may_evict();
         if may_evict && self.keystore.has_too_many_scripts() && self.version() >= LONG_WORK {
             self.admission.evictions.victims.push(self.keystore.choose_scripts());

@@ -3,6 +3,7 @@
 pub(super) mod committed;
 pub(super) mod integrity;
 pub(super) mod replace_state;
+pub(super) mod series;
 
 use common::cluster::forward::{Ended, Rejection};
 use model::refusal::Refusal;
@@ -12,9 +13,13 @@ use state::keystore::{Applied, PREFETCH_KEYS};
 
 use super::job::{Job, Jobs};
 use super::{Driver, Now, prefetch};
+use series::Unfinished;
 
 /// Applying so many entries, or answering so many batches, takes longer than letting messages leave.
 const MANY: usize = 8;
+
+/// Most entries of one turn, however small they are.
+const MOST_ENTRIES: usize = 16 * 1024;
 
 /// Why an entry is not applied.
 enum Stop {
@@ -31,7 +36,7 @@ impl Driver {
 
     /// Whether [`Driver::apply`] has left entries for the next turn.
     pub(super) fn has_more_to_apply(&self) -> bool {
-        self.committed.len() > 0
+        self.committed.len() > 0 || self.keystore.is_half_applied()
     }
 
     /// The most entries that are applied at once.
@@ -42,14 +47,24 @@ impl Driver {
     fn most_at_once(&self) -> usize {
         // Entries of earlier terms have no clients that wait here.
         if !self.node.is_leader() || !self.committed.begins_in(self.node.term()) {
-            return usize::MAX;
+            return MOST_ENTRIES;
         }
         let waiting = self.node.last_index() - self.keystore.applied();
-        (waiting as usize).div_ceil(2).max(2 * MANY)
+        (waiting as usize).div_ceil(2).clamp(2 * MANY, MOST_ENTRIES)
     }
 
     /// Applies committed entries and sends the answers that are now due.
     pub fn apply(&mut self, now: Now) {
+        match self.keystore.is_half_applied() {
+            true => self.apply_part(now),
+            false => self.apply_committed(now),
+        }
+        if !self.keystore.is_half_applied() {
+            self.answer_due(now);
+        }
+    }
+
+    fn apply_committed(&mut self, now: Now) {
         let mut entries = self.committed.take(self.most_at_once());
         assert!(entries.is_empty() || !self.awaits_state, "the core returns none for now");
         let mut parts = entries.chunks(PREFETCH_KEYS);
@@ -59,7 +74,13 @@ impl Driver {
             self.committed.end(why);
         }
         entries.drain(..entries.partition_point(|entry| entry.index <= self.keystore.applied()));
+        if !entries.is_empty() {
+            self.note_progress(now);
+        }
         self.committed.reuse(entries);
+    }
+
+    fn answer_due(&mut self, now: Now) {
         self.wake_transactions(now);
         if let Some(jobs) = self.reads.take_awaiting_time() {
             self.resume(now, jobs);
@@ -102,7 +123,7 @@ impl Driver {
             }
             job.leave_too_many_keys();
             self.answer_until_log(&mut job);
-            job.finish();
+            if job.is_at_long_read() { self.begin_long_read(job) } else { job.finish() }
         }
     }
 
@@ -127,7 +148,7 @@ impl Driver {
             let job = self.take_job(now, entry);
             match command {
                 None => self.keystore.advance(entry.index),
-                Some(Ok(command)) => self.apply_command(now, entry.index, (command, hash), job),
+                Some(Ok(command)) => self.apply_command(now, entry, (command, hash), job)?,
                 // It must come from a newer program.
                 Some(Err(error)) => {
                     if let Some(job) = job {
@@ -148,12 +169,12 @@ impl Driver {
     fn apply_command(
         &mut self,
         now: Now,
-        index: Index,
+        entry: &Entry<Payload>,
         (command, hash): (&Command<'_>, u64),
         mut job: Option<Box<Job>>,
-    ) {
+    ) -> Result<(), Stop> {
         // Reads that came before this write see the state before it, at the time of its entry.
-        self.keystore.begin(index, command);
+        self.keystore.begin(entry.index, command);
         if let Some(job) = &mut job {
             if job.cursor == 0 {
                 prefetch::of_next_reads(&self.keystore, job);
@@ -169,6 +190,24 @@ impl Driver {
         let applied = self.keystore.apply_begun(command, hash);
         // The token of the item that this entry stores.
         let cas = Some(self.keystore.cas_counter()).filter(|cas| *cas != before);
+        if applied == Applied::Unfinished {
+            self.unfinished = Some(Unfinished { entry: entry.clone(), job });
+            return Err(Stop::NoTime);
+        }
+        self.answer_applied(now, entry.index, command, (applied, cas), job);
+        Ok(())
+    }
+
+    /// Does what follows from a command that was just applied. `cas` is the token of its item.
+    #[inline(always)]
+    fn answer_applied(
+        &mut self,
+        now: Now,
+        index: Index,
+        command: &Command<'_>,
+        (applied, cas): (Applied, Option<u64>),
+        job: Option<Box<Job>>,
+    ) {
         self.admission.activity.note_applied(now, &self.node, &self.keystore);
         let verdict = self.integrity.applied(&self.node, &mut self.keystore, &command.action);
         if let Some(verdict) = verdict {
@@ -189,6 +228,7 @@ impl Driver {
                 Action::Effects(effects) => {
                     self.answer_effects(&mut job, (command, effects), outcome);
                 }
+                Action::Part(_) => self.answer_series(&mut job, command, outcome),
                 _ => self.answer_write(&mut job, outcome, cas),
             },
             // The session has ended between two parts of the batch. Its forwarder opens another one

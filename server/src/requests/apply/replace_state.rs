@@ -21,6 +21,7 @@ impl Driver {
         for job in self.reads.lists.take_all() {
             self.ended(now, job, Ended::NotExecuted);
         }
+        self.abandon_unfinished(now);
         self.give_back_watches(now);
         let mut empty = Keystore::new(self.keystore.limits());
         // A program keeps its own state until it gets that of the snapshot.
@@ -52,6 +53,7 @@ impl Driver {
             for job in self.proposals.take_up_to(meta.index) {
                 self.ended(now, job, Ended::Unanswered);
             }
+            self.abandon_unfinished(now);
             self.committed.skip(meta.index);
             state.set_limits(self.keystore.limits());
             if let Err(why) = state.succeed(&mut self.keystore) {

@@ -67,7 +67,7 @@ impl Driver {
             (Some(_), None) => self.reads.await_time(job),
             (Some(_), Some(time_ms)) => {
                 job.read_at_ms = Some(time_ms);
-                if self.is_stuck(now) {
+                if !self.holds_writes() && self.is_stuck(now) {
                     return self.without_the_log(job, time_ms);
                 }
                 if self.newest_stamp().clock_ms < time_ms {

@@ -13,6 +13,7 @@ mod integrity;
 mod large;
 mod leadership;
 mod lists;
+mod long;
 mod masses;
 mod memory;
 mod named;

@@ -5,10 +5,11 @@ use model::operation::Outcome;
 use model::refusal::Refusal;
 use model::request::{Left, Request};
 use model::response::Response;
-use model::transaction::{Done, Edit, Effects, REPLY_TOO_LARGE};
+use model::transaction::{Effects, REPLY_TOO_LARGE};
 use raft::Index;
 use state::command::Command;
 
+use super::long::stored_by;
 use crate::requests::job::Job;
 use crate::requests::{Driver, Now};
 
@@ -20,7 +21,7 @@ impl Driver {
         (command, effects): (&Command<'_>, &Effects<'_>),
         outcome: Outcome,
     ) {
-        let stored = effects.iter().filter(|effect| matches!(effect.edit, Edit::Put(_))).count();
+        let stored = stored_by(effects);
         let counts = &mut self.telemetry.counts;
         counts.add(if effects.flushes == 0 { Counted::CmdSet } else { Counted::CmdFlush }, 1);
         counts.add(Counted::TotalItems, stored as u64);
@@ -30,6 +31,21 @@ impl Driver {
             Some(_) | None => Response::Refused(Refusal::OutcomeUnknown),
         });
         job.pass();
+        job.applied();
+    }
+
+    /// Like [`Driver::answer_effects`], for the last entry of a series.
+    pub(in crate::requests) fn answer_series(
+        &mut self,
+        job: &mut Job,
+        command: &Command<'_>,
+        outcome: Outcome,
+    ) {
+        let Some(reply) = job.encoded_reply.take().filter(|_| !self.keystore.has_skipped()) else {
+            return self.answer_effects(job, (command, &Effects::default()), outcome);
+        };
+        self.telemetry.counts.add(Counted::CmdSet, 1);
+        job.answer_encoded(*reply);
         job.applied();
     }
 
@@ -84,7 +100,7 @@ impl Driver {
 
     /// Answers the transaction at the cursor, which only reads. If the batch has had enough replies
     /// or time, it leaves all remaining requests for later instead.
-    /// Returns whether it has answered.
+    /// Returns whether it has answered. It does not answer a [long](Job::is_at_long_read) one.
     pub(in crate::requests) fn answer_reading(&mut self, job: &mut Job) -> bool {
         let has_had_enough = job.has_many_replies() || self.transactions.pacing.is_spent(false);
         if has_had_enough && job.can_end_here() {
@@ -92,13 +108,18 @@ impl Driver {
             return false;
         }
         let room = job.reply_room();
-        let to = &mut job.batch.responder(job.cursor);
-        if let Request::Transaction(transaction) = to.request {
-            let Done { reply, keys_read, hits, .. } =
-                self.run(transaction, self.keystore.present(), false);
-            self.telemetry.counts.add_get(keys_read, hits);
-            let reply = if reply.bytes() <= room { reply } else { REPLY_TOO_LARGE };
-            to.send(Response::Replied(&reply));
+        if let Request::Transaction(transaction) = &job.batch.requests[job.cursor] {
+            let done = self.run(transaction, self.keystore.present(), false);
+            if done.is_unfinished && !job.has_writes() {
+                match job.can_end_here() {
+                    true => job.batch.leave(Left { requests: job.left().len(), keys: 0 }),
+                    false => job.long_read = Some(job.cursor),
+                }
+                return false;
+            }
+            self.telemetry.counts.add_get(done.keys_read, done.hits);
+            let reply = if done.reply.bytes() <= room { done.reply } else { REPLY_TOO_LARGE };
+            job.batch.responder(job.cursor).send(Response::Replied(&reply));
         }
         true
     }

@@ -5,9 +5,11 @@
 //! | --- | --- |
 //! | `propose.rs` | the leader runs a transaction on its lookahead, and proposes the effects |
 //! | `answer.rs` | the reply, once the effects are applied; transactions that only read |
+//! | `long/` | those that need more than a turn run on a thread |
 //! | `pacing.rs` | transactions and scripts take turns with all other work |
 
 mod answer;
+mod long;
 mod pacing;
 mod propose;
 
@@ -20,7 +22,10 @@ use state::keystore::{Keystore, Lookahead, View};
 
 use super::status::stats::Telemetry;
 use super::{Driver, Node};
+use long::Long;
 use pacing::Pacing;
+
+pub use long::{Ran, Task, Thresholds};
 
 /// What a server needs to run transactions.
 #[derive(Default)]
@@ -32,6 +37,7 @@ pub(super) struct Transactions {
     mispredicted: Index,
     scripts: Scripts,
     pacing: Pacing,
+    pub(super) long: Long,
     /// When the keystore was last told the time for reads.
     timed_at: Time,
     /// The buffer for encoded replies.
@@ -56,13 +62,14 @@ impl Transactions {
 }
 
 impl Driver {
-    /// Runs a transaction at the time `now`. With `looks_ahead`, it sees the proposed entries.
+    /// Runs a transaction at the time `now`, within a turn's budget.
+    /// With `looks_ahead`, it sees the proposed entries.
     fn run(&mut self, transaction: &Transaction, now: Stamp, looks_ahead: bool) -> Done {
         let Driver { transactions, keystore, telemetry, node, clock, .. } = self;
-        let Transactions { lookahead, scripts, pacing, .. } = transactions;
+        let Transactions { lookahead, scripts, pacing, long, .. } = transactions;
         let facts = &|| facts(node, keystore, telemetry, clock.wall_ms());
         let view = View { keystore, lookahead: looks_ahead.then_some(lookahead), now, facts };
-        let done = transaction.run(&view, scripts, model::transaction::Budget::TURN);
+        let done = transaction.run(&view, scripts, long.thresholds.turn);
         let script_time = transaction.needs().interpreter.then(|| scripts.take_time());
         pacing.charge(done.work_bytes, script_time);
         done
@@ -72,6 +79,7 @@ impl Driver {
     #[cfg(any(test, feature = "simulation"))]
     pub fn ignore_the_clock(&mut self) {
         self.transactions.scripts.ignore_the_clock();
+        self.transactions.long.ignores_the_clock = true;
     }
 
     /// How many entries this server has found outdated, and how many transactions it has answered

@@ -13,8 +13,9 @@ use model::operation::Stamp;
 use model::refusal::Refusal;
 use model::transaction::{Done, Facts, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE};
 use model::version::TRANSACTIONS;
-use state::command::{Action, Command};
+use state::command::{Action, Command, RequestId};
 use state::keystore::View;
+use state::keystore::sessions::Known;
 
 use crate::requests::job::Job;
 use crate::requests::prefetch::decode;
@@ -28,6 +29,27 @@ const LAST_MOMENT: Duration = Duration::from_millis(300);
 
 /// Transactions wait while the lookahead has more memory.
 const MOST_LOOKAHEAD_BYTES: u64 = 64 * 1024 * 1024;
+
+/// The entries that a batch has got in one go.
+#[derive(Default)]
+struct Proposed {
+    span: Option<Span>,
+    cost: Cost,
+    /// The position behind their last transaction.
+    end: usize,
+}
+
+/// Why it has got no more.
+enum Stop {
+    /// All are proposed, or the next has to wait for its turn.
+    Enough,
+    /// Too much is uncommitted, or leadership moves.
+    Refused,
+    /// The next only reads, and its reply stays out of the log.
+    LargeRead,
+    /// The one at this position needs a thread.
+    Long(usize),
+}
 
 impl Job {
     /// Whether its next entry is that of a transaction.
@@ -57,14 +79,43 @@ impl Driver {
             self.note_progress(now);
         }
         let end = job.plan_entries();
+        let mut proposed = Proposed { end: job.cursor, ..Proposed::default() };
+        let stop = self.propose_each(now, stamp, (&job, end), &mut proposed);
+        job.log_reads(job.cursor..proposed.end);
+        if self.transactions.pacing.next().is_some() {
+            self.note_progress(now);
+        }
+        if let Some(span) = proposed.span {
+            return self.proposals.wait(now, span, job, proposed.cost);
+        }
+        match stop {
+            Stop::Refused => self.ended(now, job, Ended::NotExecuted),
+            Stop::LargeRead => {
+                job.leave_writes();
+                self.route(now, job);
+            }
+            Stop::Long(position) if self.look_ahead() => {
+                self.begin_long_write(now, stamp, job, position);
+            }
+            Stop::Long(_) | Stop::Enough => self.defer(now, job),
+        }
+    }
+
+    /// Runs and proposes the transactions of a batch before `end`, as far as that goes now.
+    #[inline]
+    fn propose_each(
+        &mut self,
+        now: Now,
+        stamp: Stamp,
+        (job, end): (&Job, usize),
+        proposed: &mut Proposed,
+    ) -> Stop {
         // If one entry is outdated, all later ones of the batch must be, so all have a guard or none.
         // The memory limit needs the sizes of what they replace.
         let is_guarded = self.keystore.limits().memory_bytes.is_some()
             || job.to_propose(end).any(|(_, transaction)| transaction.needs().state);
-        let (mut span, mut cost, mut reply_bytes) = (None, Cost::default(), 0);
-        let (mut is_refused, mut net_growth) = (false, 0);
-        let (mut reads, mut proposed, mut reads_first) =
-            (LoggedReads::default(), job.cursor, false);
+        let mut reads = LoggedReads::default();
+        let (mut reply_bytes, mut net_growth) = (0, 0);
         for (position, transaction) in job.to_propose(end) {
             let Needs { interpreter, .. } = transaction.needs();
             let may_run = reply_bytes <= REPLY_PART_BYTES
@@ -75,8 +126,10 @@ impl Driver {
             }
             let mut done = self.run(transaction, stamp, is_guarded);
             if !reads.admit(transaction, &done) {
-                reads_first = true;
-                break;
+                return Stop::LargeRead;
+            }
+            if done.is_unfinished && !self.is_repeat(stamp, job.id_of(position)) {
+                return Stop::Long(position);
             }
             self.telemetry.counts.add_get(done.keys_read, done.hits);
             if reply_bytes + done.reply.bytes() > job.reply_room() {
@@ -93,30 +146,22 @@ impl Driver {
             let payload = self.proposals.payload(effects.encoded_bytes(), encode);
             reply.shrink_to(REPLY_PART_BYTES);
             let Ok((index, term)) = self.node.propose(now.mono_us, payload) else {
-                is_refused = true;
-                break;
+                return Stop::Refused;
             };
-            span.get_or_insert(Span { first: index, last: index, term }).last = index;
+            proposed.span.get_or_insert(Span { first: index, last: index, term }).last = index;
+            proposed.cost.growth += growth.max(0).unsigned_abs();
+            proposed.end = position + 1;
             // Only this batch may count on what it frees: its guards fail together.
             net_growth += growth;
-            cost.growth += growth.max(0).unsigned_abs();
             reply_bytes += done.reply.bytes();
-            proposed = position + 1;
         }
-        job.log_reads(job.cursor..proposed);
-        if self.transactions.pacing.next().is_some() {
-            self.note_progress(now);
-        }
-        match span {
-            Some(span) => self.proposals.wait(now, span, job, cost),
-            // Too much is uncommitted, or leadership moves.
-            None if is_refused => self.ended(now, job, Ended::NotExecuted),
-            None if reads_first => {
-                job.leave_writes();
-                self.route(now, job);
-            }
-            None => self.defer(now, job),
-        }
+        Stop::Enough
+    }
+
+    /// Whether this write has taken effect. Its entry will be skipped then, whatever that holds.
+    fn is_repeat(&self, stamp: Stamp, id: Option<RequestId>) -> bool {
+        let known = id.map(|id| self.keystore.sessions().look(id, stamp.clock_ms, stamp.clock_ms));
+        matches!(known, Some(Known::Applied(_)))
     }
 
     /// Keeps a batch until the next turn.
@@ -156,6 +201,10 @@ impl Driver {
             if command.is_some_and(|command| command.version < TRANSACTIONS) {
                 break;
             }
+            // A series is too large to be held twice.
+            if command.is_some_and(|it| matches!(it.action, Action::Part(part) if part.is_last)) {
+                break;
+            }
             lookahead.push(keystore, command.as_ref());
         }
         lookahead.through() == node.last_index()
@@ -170,13 +219,22 @@ impl Driver {
         let (keystore, lookahead) = (&self.keystore, Some(&self.transactions.lookahead));
         let view = View { keystore, lookahead, now: stamp, facts: &Facts::default };
         let growth = view.growth_by(&done.effects(None, &[]));
-        let under_way = self.proposals.cost().growth.cast_signed() + earlier;
-        if self.admission.admit_effects(&mut self.keystore, growth, under_way) {
+        if self.admit_growth(now, growth, earlier) {
             return growth;
         }
         done.abort(OUT_OF_MEMORY);
-        self.telemetry.counts.add(Counted::StoreNoMemory, 1);
-        self.telemetry.recent.refused(now.mono_us, &self.keystore);
         0
+    }
+
+    /// Makes room for so many bytes, or counts the refusal.
+    pub(super) fn admit_growth(&mut self, now: Now, growth: i64, earlier: i64) -> bool {
+        let under_way = self.proposals.cost().growth.cast_signed() + earlier;
+        let has_room = self.keystore.limits().memory_bytes.is_none()
+            || self.admission.admit_effects(&mut self.keystore, growth, under_way);
+        if !has_room {
+            self.telemetry.counts.add(Counted::StoreNoMemory, 1);
+            self.telemetry.recent.refused(now.mono_us, &self.keystore);
+        }
+        has_room
     }
 }

@@ -32,9 +32,9 @@ use super::startup::refetch;
 use crate::config::{Arriving, Progress};
 use crate::control::{
     BackupStore, CheckpointStore, ClientPort, Input, Leader, Links, LoadBalancers, LogStore,
-    Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore,
+    Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads,
 };
-use crate::requests::{Driver, ForwardId, Forwarder};
+use crate::requests::{Driver, ForwardId, Forwarder, Task};
 use checkpoint_writer::CheckpointWriter;
 use log_writer::LogWriter;
 use snapshot_files::SnapshotFiles;
@@ -256,6 +256,19 @@ impl SnapshotStore for RealDevices {
 
     fn let_go(&mut self, state: Keystore) {
         tokio::task::spawn_blocking(move || drop(state));
+    }
+}
+
+impl Threads for RealDevices {
+    /// The runtime's own threads would keep the process from ending while a script runs.
+    fn run(&mut self, task: Task) {
+        let inbox = Arc::clone(&self.resources.inbox);
+        let failed = task.not_run();
+        let thread = std::thread::Builder::new().name("transaction".to_owned());
+        if let Err(error) = thread.spawn(move || inbox.push(Input::Ran(task.run()))) {
+            tracing::warn!(%error, "a long transaction gets no thread: raise the limit of processes");
+            self.resources.inbox.push(Input::Ran(failed));
+        }
     }
 }
 

@@ -35,6 +35,9 @@ pub(super) fn head_of<'a>(db: u8, key: &'a [u8], put: &Put<'_>, cas_counter: u64
     ItemView { db, key, item_type, flags, cas, deadline_ms, marks, value: b"" }
 }
 
+/// What a change costs a turn's budget.
+const SLOTS_PER_CHANGE: usize = 2;
+
 /// The outcome that stands for the reply `OK`, so that the table of sessions needs no bytes for it.
 const OK: Outcome = Outcome::Stored;
 
@@ -93,6 +96,7 @@ impl Keystore {
         hash: u64,
         cas_counter: u64,
     ) {
+        self.budget.extend(SLOTS_PER_CHANGE);
         match edit {
             Edit::Remove => {
                 self.remove(EventKind::Delete, hash, key);

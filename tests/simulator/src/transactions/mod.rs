@@ -10,6 +10,7 @@
 //! the number of its operation there: by an `ECHO`, in the reply of its script, or in the value or
 //! the increment of its only command.
 
+mod long;
 mod request;
 mod scripts;
 mod value;

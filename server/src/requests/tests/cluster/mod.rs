@@ -26,6 +26,7 @@ use crate::requests::{
 
 mod clients;
 mod clocks;
+mod threads;
 
 const STEP_MS: u64 = 10;
 
@@ -78,6 +79,8 @@ struct Server {
     /// How far its wall clock is ahead of the true time.
     wall_ahead_ms: i64,
     slow_disk: bool,
+    /// Whether long transactions wait for [`Cluster::run_tasks`].
+    slow_threads: bool,
     /// With the disk, while it is slow.
     writing: Option<DurableMark>,
     /// Whether forwarded requests are refused by the link.
@@ -320,6 +323,7 @@ impl Cluster {
             let server = self.server(id);
             server.driver.poll_actions(now, &mut server.actions, |_, _| {});
             self.carry_out(id);
+            self.mind_threads(id);
             let server = self.server(id);
             if server.writing.is_none()
                 && let Some(persist) = server.actions.persist.take()
@@ -475,6 +479,7 @@ impl Server {
             actions: Actions::default(),
             wall_ahead_ms: 0,
             slow_disk: false,
+            slow_threads: false,
             writing: None,
             no_link: false,
             failures: Vec::new(),

@@ -12,6 +12,7 @@ pub(crate) mod audits;
 mod commands;
 mod effects;
 mod entries;
+pub(in crate::oracle) mod series;
 #[cfg(test)]
 mod tests;
 mod watches;
@@ -48,6 +49,10 @@ pub struct Counts {
     pub partial_changes: u64,
     /// `EXEC`s that a watched key has aborted.
     pub aborted: u64,
+    /// Transactions whose effects took several entries.
+    pub series: u64,
+    /// Series that never got their last entry.
+    pub dropped_series: u64,
 }
 
 impl std::ops::AddAssign for Counts {
@@ -58,6 +63,8 @@ impl std::ops::AddAssign for Counts {
         self.outdated += other.outdated;
         self.partial_changes += other.partial_changes;
         self.aborted += other.aborted;
+        self.series += other.series;
+        self.dropped_series += other.dropped_series;
     }
 }
 

@@ -21,6 +21,7 @@ use super::describe::describe;
 use super::eviction::EvictionBound;
 use super::model::Model;
 use super::sessions::Sessions;
+use super::transactions::series::Series;
 use super::transactions::{Counts, Entries, Watches};
 use super::versions::{Place, Reader, Versions};
 use super::watchers::{self, Changes, Known};
@@ -153,10 +154,11 @@ fn form_of<B: AsRef<[u8]>>(operation: &Operation<B>) -> Vec<u8> {
 
 impl Replay<'_> {
     fn play(&mut self, log: &[Applied], limits: Limits) -> Result<(Model, Counts), Violation> {
+        let mut series = Series::default();
         for (position, applied) in log.iter().enumerate() {
             if let Body::Command(payload) = &applied.body {
                 let index = position as Index + 1;
-                self.command(index, applied, payload)?;
+                self.command(index, applied, payload, &mut series)?;
                 if self.model.cleared == index {
                     self.watches.cleared(index);
                 }
@@ -175,9 +177,11 @@ impl Replay<'_> {
         index: Index,
         applied: &Applied,
         payload: &Payload,
+        series: &mut Series,
     ) -> Result<(), Violation> {
         let command = Command::decode(&payload.0)
             .map_err(|error| Violation::new("entry is no command", format!("{index}: {error}")))?;
+        let command = series.join(command, &mut self.entries.counts)?;
         if command.clock_ms < self.clock_ms {
             let what =
                 format!("entry {index} has {}, one before it {}", command.clock_ms, self.clock_ms);

@@ -1,0 +1,28 @@
+//! The threads of long transactions. They take no time, unless a test makes them slow.
+
+use super::Cluster;
+
+impl Cluster {
+    pub(in crate::requests::tests) fn slow_threads(&mut self, id: u64) {
+        self.server(id).slow_threads = true;
+    }
+
+    /// Returns how many there were.
+    pub(in crate::requests::tests) fn run_tasks(&mut self, id: u64) -> usize {
+        let now = self.now_at(id);
+        let server = self.server(id);
+        let count = server.actions.tasks.len();
+        for task in server.actions.tasks.drain(..) {
+            server.driver.handle_ran(now, *task.run());
+        }
+        count
+    }
+
+    pub(super) fn mind_threads(&mut self, id: u64) {
+        if !self.server(id).slow_threads {
+            self.run_tasks(id);
+        }
+        let now = self.now_at(id);
+        self.driver(id).mind_long_work(now);
+    }
+}

@@ -1,0 +1,122 @@
+//! The part of a long transaction that runs on a thread: all that takes time by its size.
+
+use std::collections::VecDeque;
+
+use common::protocol::{Protocol, Replies};
+use model::operation::Stamp;
+use model::request::Request;
+use model::response::Response;
+use model::transaction::{Budget, Done, Edit, Effects, Facts, Reply, Transaction};
+use model::version::LONG_WORK;
+use script::Scripts;
+use state::command::{Action, Command, Part, Payload, RequestId};
+use state::keystore::{Keystore, Lookahead, View};
+
+pub(super) const NO_THREAD: Reply = Reply::fixed_error(
+    "ERR no thread is free for a long transaction, not executed: see the server's log",
+);
+
+/// A transaction with a copy of the state that it runs on.
+pub struct Task {
+    pub(super) number: u64,
+    pub(super) transaction: Transaction,
+    pub(super) protocol: Protocol,
+    pub(super) keystore: Keystore,
+    /// `None` if the transaction only reads.
+    pub(super) lookahead: Option<Lookahead>,
+    pub(super) stamp: Stamp,
+    pub(super) id: Option<RequestId>,
+    pub(super) facts: Facts,
+    pub(super) scripts: Scripts,
+    pub(super) budget: Budget,
+    pub(super) part_bytes: usize,
+}
+
+/// The result of a [`Task`].
+#[derive(Default)]
+pub struct Ran {
+    pub(super) number: u64,
+    pub(super) scripts: Scripts,
+    /// The reply in its client's protocol.
+    pub(super) reply: Replies,
+    pub(super) keys_read: u64,
+    pub(super) hits: u64,
+    /// The entries with the effects of a write: one, or a series. None if it has not run.
+    pub(super) entries: VecDeque<Payload>,
+    /// By how many bytes they make the keystore grow.
+    pub(super) growth: i64,
+    /// The number of items that they store.
+    pub(super) stored: usize,
+}
+
+impl Task {
+    /// Does the work, which may take seconds. Its result goes to
+    /// [`Driver::handle_ran`](crate::requests::Driver::handle_ran).
+    pub fn run(mut self) -> Box<Ran> {
+        let facts = &|| self.facts.clone();
+        let lookahead = self.lookahead.as_ref();
+        let view = View { keystore: &self.keystore, lookahead, now: self.stamp, facts };
+        let done = self.transaction.run(&view, &mut self.scripts, self.budget);
+        self.scripts.take_time();
+        let Done { keys_read, hits, .. } = done;
+        let mut ran = Ran { number: self.number, keys_read, hits, ..Ran::default() };
+        if let Some(lookahead) = lookahead {
+            let mut reply = Vec::new();
+            done.reply.encode(&mut reply);
+            let effects = done.effects(Some(lookahead.guard()), &reply);
+            ran.growth = view.growth_by(&effects);
+            ran.stored = stored_by(&effects);
+            ran.entries = self.entries(&view, effects);
+        }
+        let request = Request::Transaction(self.transaction);
+        self.protocol.encode(&request, Response::Replied(&done.reply), &mut ran.reply);
+        Box::new(Ran { scripts: self.scripts, ..ran })
+    }
+
+    /// The result if there is no thread for it.
+    pub fn not_run(&self) -> Box<Ran> {
+        let mut ran = Ran { number: self.number, ..Ran::default() };
+        let request = Request::Transaction(self.transaction.clone());
+        self.protocol.encode(&request, Response::Replied(&NO_THREAD), &mut ran.reply);
+        Box::new(ran)
+    }
+
+    fn entries(&self, view: &View<'_>, effects: Effects<'_>) -> VecDeque<Payload> {
+        let parts = view.cut(&effects, self.part_bytes);
+        if parts.len() == 1 || self.stamp.version < LONG_WORK {
+            return [payload(&Command::new(self.stamp, self.id, Action::Effects(effects)))].into();
+        }
+        let entry = |(number, effects): (u32, &Effects<'_>)| {
+            let mut encoded = Vec::with_capacity(effects.encoded_bytes());
+            effects.encode(&mut encoded);
+            let is_last = number as usize + 1 == parts.len();
+            let part = Part::new(number, is_last, &encoded).expect("these are effects");
+            payload(&Command::new(self.stamp, self.id.filter(|_| is_last), Action::Part(part)))
+        };
+        (0..).zip(&parts).map(entry).collect()
+    }
+}
+
+/// The number of items that effects store.
+#[inline]
+pub(in crate::requests) fn stored_by(effects: &Effects<'_>) -> usize {
+    effects.iter().filter(|effect| matches!(effect.edit, Edit::Put(_))).count()
+}
+
+pub(super) fn payload(command: &Command<'_>) -> Payload {
+    let mut bytes = Vec::new();
+    command.encode(&mut bytes);
+    Payload(bytes.into())
+}
+
+impl std::fmt::Debug for Task {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Task").field("number", &self.number).finish_non_exhaustive()
+    }
+}
+
+impl std::fmt::Debug for Ran {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Ran").field("number", &self.number).finish_non_exhaustive()
+    }
+}
