@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use super::batch::{Finish, Finished};
-use super::reply_side::ReplySide;
 use crate::protocol::Codec;
 
 /// The origin of a batch with such replies.
 pub(super) struct Framed<C: Codec> {
-    pub(super) link: Arc<ReplySide<C>>,
+    pub(super) origin: Arc<dyn Finish>,
     pub(super) framing: Arc<C::Framing>,
     /// The requests that earlier parts of the batch have answered.
     pub(super) earlier: usize,
@@ -20,6 +19,6 @@ impl<C: Codec> Finish for Framed<C> {
             let later = finished.rest.requests.len();
             C::frame(&self.framing, self.earlier, later, &mut finished.out);
         }
-        self.link.finish(finished);
+        self.origin.finish(finished);
     }
 }

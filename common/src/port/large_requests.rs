@@ -15,17 +15,16 @@
 //! Then this thread looks for other work, and the next ones get a part.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use model::limits::{DEFAULT_MAX_CONNECTIONS, MAX_LANE_QUEUE_BYTES, MAX_LARGE_BYTES, SMALL_BYTES};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A permit is for so many bytes.
 const PERMIT_BYTES: u64 = 1024;
 
 /// Clients that are sent parts of large answers before it is the turn of all other work. That takes
 /// less than a millisecond.
-const WRITERS: usize = 4;
+const WRITERS: u64 = 4;
 
 // A load balancer can send what all of its clients ask for at once to one server.
 const _: () =
@@ -38,7 +37,7 @@ pub(super) struct LargeRequests {
     /// For giving them to the service.
     under_way: Room,
     /// For writing answers.
-    writing: Semaphore,
+    writing: Room,
 }
 
 /// A request's place. It is free again once this is dropped.
@@ -56,10 +55,11 @@ impl Room {
     }
 
     /// Waits for a place. A request that is larger than all the room takes all of it.
-    async fn place(&self, bytes: usize) -> Option<Place> {
+    fn place(&self, bytes: usize) -> impl Future<Output = Option<Place>> + use<> {
         let permits = (bytes as u64).div_ceil(PERMIT_BYTES).min(self.permits.into()) as u32;
+        let place = Arc::clone(&self.free).acquire_many_owned(permits);
         // It fails only if the semaphore is closed, and nobody does that.
-        Arc::clone(&self.free).acquire_many_owned(permits).await.ok()
+        async { place.await.ok() }
     }
 }
 
@@ -69,19 +69,19 @@ impl LargeRequests {
         LargeRequests {
             reading: Room::new(max_buffer_bytes),
             under_way: Room::new(MAX_LARGE_BYTES as u64),
-            writing: Semaphore::new(WRITERS),
+            writing: Room::new(WRITERS * PERMIT_BYTES),
         }
     }
 
     /// Waits until a part of a large answer may be written. The place must be kept until other work
     /// had its turn.
-    pub(super) async fn to_write(&self) -> Option<SemaphorePermit<'_>> {
-        self.writing.acquire().await.ok()
+    pub(super) fn to_write(&self) -> impl Future<Output = Option<Place>> + use<> {
+        self.writing.place(1)
     }
 
     /// Waits until there is room to read a request of this size.
-    pub(super) async fn to_read(&self, bytes: usize) -> Option<Place> {
-        self.reading.place(bytes).await
+    pub(super) fn to_read(&self, bytes: usize) -> impl Future<Output = Option<Place>> + use<> {
+        self.reading.place(bytes)
     }
 
     /// Whether somebody waits to be read.
@@ -90,13 +90,8 @@ impl LargeRequests {
         self.reading.free.available_permits() == 0
     }
 
-    /// Waits until the service may have a batch of this size, and returns how long that took. Small
-    /// batches need no place.
-    pub(super) async fn permit(&self, bytes: usize) -> (Option<Place>, Duration) {
-        if bytes <= SMALL_BYTES {
-            return (None, Duration::ZERO);
-        }
-        let since = Instant::now();
-        (self.under_way.place(bytes).await, since.elapsed())
+    /// Waits until the service may have a batch of this size.
+    pub(super) fn to_call(&self, bytes: usize) -> impl Future<Output = Option<Place>> + use<> {
+        self.under_way.place(bytes)
     }
 }

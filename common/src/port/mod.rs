@@ -7,9 +7,9 @@
 //! 3. Give the batch to the [`Service`], and wait until it returns with the replies.
 //! 4. Write all replies at once.
 //!
-//! So each batch takes one read, one hand-over and one write. Nothing more is read while the
-//! service has a batch. The kernel's socket buffers hold back a client that pipelines, and a client
-//! that reads slowly cannot make any buffer grow.
+//! So each batch takes one read, one hand-over and one write. If the client does not take its
+//! replies, the connection reads on all the same. [`connection`] decides all that without IO, and
+//! `task.rs` runs it on a socket.
 //!
 //! The requests and the reply buffer travel with the batch and return with it. Both are used again,
 //! so a busy connection does not allocate. The thread that finishes a batch also writes its replies
@@ -22,6 +22,7 @@
 //! | --- | --- |
 //! | idle | at most [`KEEP_BYTES`] each for input and output, usually a few KiB |
 //! | busy | one incomplete request, or the bytes read of a pipeline; and the replies of one batch |
+//! | not reading | also up to [`MAX_PIPELINE_BYTES`] of further requests and replies |
 //!
 //! An incomplete request may be a `get` line of
 //! [`MAX_GET_LINE_BYTES`](model::limits::MAX_GET_LINE_BYTES), or a line and the largest value, or a
@@ -37,7 +38,7 @@
 //! - Large requests wait for their turn in the sockets, and large answers in memory (`large_requests.rs`).
 //! - Some clients do not read their replies, or send half a request. While all of these together
 //!   take more memory than [`PortOptions::max_buffer_bytes`], those are cut off that have taken
-//!   longer than a second (`slow_clients.rs`).
+//!   longer than a second (`connection/flow.rs`).
 //! - Some clients never log in, or never complete their TLS handshake. They have ten seconds. If all
 //!   places are taken, the oldest of them gives way to the next client (`common/src/auth/unauthenticated.rs`).
 //!   Until the login, only short lines are read.
@@ -45,8 +46,9 @@
 mod access;
 mod batch;
 mod client_address;
-mod connection;
+pub mod connection;
 mod counters;
+mod entry;
 mod framed;
 mod large_requests;
 mod over_limit;
@@ -54,9 +56,9 @@ mod proxy;
 mod reply_side;
 mod request_side;
 mod responder;
-mod slow_clients;
 mod slow_log;
 pub mod stats;
+mod task;
 mod unix_socket;
 pub mod usage;
 mod watch;
@@ -70,33 +72,23 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
 use model::limits::{
     DEFAULT_MAX_BUFFER_BYTES, DEFAULT_MAX_CONNECTIONS, DEFAULT_MAX_VALUE_BYTES,
-    MAX_FORWARDED_REPLY_BYTES, MAX_KEY_BYTES, REQUEST_DEADLINE,
+    MAX_FORWARDED_REPLY_BYTES, MAX_KEY_BYTES, MAX_PIPELINE_BYTES, REQUEST_DEADLINE,
 };
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::cluster_key::ClusterKey;
-use crate::auth::unauthenticated::{PendingAuth, UnauthenticatedTasks};
+use crate::auth::unauthenticated::UnauthenticatedTasks;
 use crate::os::reload;
-use crate::protocol::Protocol;
-use crate::protocol::memcached::Memcached;
-use crate::protocol::resp::Resp;
-use crate::telemetry::audit;
-use access::{Gate, TlsSession};
-use connection::Connection;
+use entry::serve_one;
 use large_requests::LargeRequests;
 use over_limit::OverLimit;
-use request_side::RequestSide;
 use workers::Workers;
 
-pub use access::{Access, AccessError, AccessFiles, TlsFiles, copy_of_users};
+pub use access::{Access, AccessError, AccessFiles, PasswordCheck, TlsFiles, copy_of_users};
 pub use batch::{Batch, Finish, Finished, Rest};
 pub use client_address::ClientAddress;
 pub use counters::Counters;
@@ -120,11 +112,6 @@ const ENTER_WITHIN: Duration = Duration::from_secs(10);
 /// Clients that may connect at once and wait until they are accepted. The system may have a bound
 /// of its own (`net.core.somaxconn`).
 const BACKLOG: i32 = 4096;
-
-/// After this time without a packet, the system asks whether the client's machine is still there. With
-/// its usual settings, it closes the connection eleven minutes later. Otherwise, clients that vanished
-/// would take all places in the course of months.
-const ASK_AFTER: Duration = Duration::from_secs(300);
 
 /// The pause after a failed accept. The most likely reason is a lack of file descriptors, and
 /// without a pause the loop would spin until some are free.
@@ -208,6 +195,8 @@ pub struct PortConfig {
     pub unix_socket: Option<Arc<UnixSocket>>,
     /// The proxies that may name their clients.
     pub proxies: Arc<Proxies>,
+    /// Most bytes of waiting requests and unread replies of one client.
+    pub max_pipeline_bytes: usize,
     /// The counters. Keep a clone to show them.
     pub counters: Arc<Counters>,
 }
@@ -237,6 +226,7 @@ impl PortConfig {
             allow_shutdown: options.allow_shutdown,
             access: Arc::new(access),
             max_value_bytes,
+            max_pipeline_bytes: MAX_PIPELINE_BYTES,
             counters: Arc::default(),
         })
     }
@@ -267,6 +257,7 @@ impl Default for PortConfig {
             answer_within: REQUEST_DEADLINE,
             log_slow: None,
             allow_shutdown: false,
+            max_pipeline_bytes: MAX_PIPELINE_BYTES,
             counters: Arc::default(),
         }
     }
@@ -361,96 +352,6 @@ fn show_rules(config: &PortConfig, is_reached: bool) {
         );
     }
     config.counters.set_rules(config, is_open);
-}
-
-async fn serve_one(
-    (mut socket, client): (TcpStream, ClientAddress),
-    pending_auth: PendingAuth,
-    config: PortConfig,
-    large: Arc<LargeRequests>,
-    service: Arc<dyn Service>,
-    shutdown: CancellationToken,
-) {
-    /// Counts the connection as closed, however its task ends.
-    struct Open(Arc<Counters>, ClientAddress);
-
-    impl Drop for Open {
-        fn drop(&mut self) {
-            self.0.closed(self.1);
-        }
-    }
-
-    // Otherwise small replies would wait for the client's delayed acknowledgement. If this fails,
-    // the socket is a Unix socket, or it is broken and the next read will show it.
-    let _ = socket.set_nodelay(true);
-    let asks = socket2::TcpKeepalive::new().with_time(ASK_AFTER);
-    let _ = socket2::SockRef::from(&socket).set_tcp_keepalive(&asks);
-    // Otherwise Linux keeps up to 4 MiB for each client that does not read, and nobody counts them.
-    // Bytes that are under way are not limited, so a distant client reads as fast as before.
-    #[cfg(target_os = "linux")]
-    let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(reply_side::QUANTUM_BYTES as u32);
-    config.counters.opened(client);
-    let mut open = Open(config.counters.clone(), client);
-    let mut input = BytesMut::with_capacity(INITIAL_BYTES);
-    let named = config.proxies.client(client, &mut socket, &mut input);
-    let Some(Some(client)) = shutdown.run_until_cancelled(named).await else { return };
-    config.counters.renamed(std::mem::replace(&mut open.1, client), client);
-    let entered = tokio::select! {
-        biased;
-        () = shutdown.cancelled() => return,
-        () = idle(config.idle_timeout.filter(|_| !config.access.is_guarded())) => return,
-        entered = enter((socket, client, input), (pending_auth, &shutdown), &config.access) => entered,
-    };
-    match entered {
-        Ok(((read, write), (session, gate, input))) => {
-            config.counters.read(input.len());
-            let mut read = RequestSide::new(read, session.clone(), input, &config, large.clone());
-            let protocol = read.protocol(&shutdown).await.unwrap_or_else(|| {
-                // The client has sent no request. Its connection only says goodbye.
-                shutdown.cancel();
-                Protocol::default()
-            });
-            let (socket, entry) = ((read, write, client), (session, gate));
-            let ends_process = match protocol {
-                Protocol::Memcached => {
-                    Connection::<Memcached>::new(protocol, socket, entry, config, large, service)
-                        .serve(shutdown)
-                        .await
-                }
-                Protocol::Resp => {
-                    Connection::<Resp>::new(protocol, socket, entry, config, large, service)
-                        .serve(shutdown)
-                        .await
-                }
-            };
-            if ends_process {
-                audit::note("client", client, "shutdown");
-                // The program ends as with any other SIGTERM. The call cannot fail.
-                let _ = kill(Pid::this(), Signal::SIGTERM);
-            }
-        }
-        Err(error) => tracing::debug!(%error, "a client was not admitted"),
-    }
-}
-
-/// Ends after `timeout`, or never.
-async fn idle(timeout: Option<Duration>) {
-    match timeout {
-        Some(timeout) => tokio::time::sleep(timeout).await,
-        None => std::future::pending().await,
-    }
-}
-
-/// Admits a client, with a TLS handshake if the port requires it.
-async fn enter(
-    (socket, client, mut input): (TcpStream, ClientAddress, BytesMut),
-    pending_auth: (PendingAuth, &CancellationToken),
-    access: &Access,
-) -> io::Result<((OwnedReadHalf, OwnedWriteHalf), (Option<Arc<TlsSession>>, Gate, BytesMut))> {
-    let (mut from, mut to) = socket.into_split();
-    let (session, gate) =
-        access.admit(pending_auth, client, &mut from, &mut to, &mut input).await?;
-    Ok(((from, to), (session.map(Arc::new), gate, input)))
 }
 
 /// Reloads the files that decide about access when they change. Never returns.

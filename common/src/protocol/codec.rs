@@ -31,6 +31,9 @@ pub trait Codec: Send + Sync + 'static {
     /// Notes who has logged in. The port checks the rights of each request all the same.
     fn set_user(&mut self, _name: &[u8], _scope: Scope) {}
 
+    /// Notes that the port needs no login any more.
+    fn clear_user(&mut self) {}
+
     /// From now on, the client may send any request, with values of up to `max_value_bytes`.
     fn admit(&mut self, max_value_bytes: usize);
 
@@ -89,6 +92,12 @@ pub trait Codec: Send + Sync + 'static {
 
     /// How many of these framed replies are refusals.
     fn count_refusals(replies: &Replies) -> u64;
+
+    /// The same for the replies to so many requests. That may spare a walk through the last one.
+    #[inline]
+    fn count_refusals_among(replies: &Replies, _requests: usize) -> u64 {
+        Self::count_refusals(replies)
+    }
 
     /// Whether the first of these encoded replies is a refusal.
     fn begins_with_refusal(replies: &Replies) -> bool;

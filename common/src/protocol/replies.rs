@@ -112,12 +112,6 @@ impl Replies {
         self.text.len() + self.own_bytes
     }
 
-    /// As [`Replies::own_bytes`], after others have dropped `dropped` bytes of values that may be
-    /// among these. It is an upper bound.
-    pub fn held_bytes(&self, dropped: usize) -> usize {
-        self.own_bytes().saturating_add(dropped).min(self.len().max(self.own_bytes()))
-    }
-
     /// All bytes in one piece.
     pub fn into_text(self) -> BytesMut {
         if self.values.is_empty() {

@@ -132,6 +132,7 @@ async fn serve(
                 Opened::Amnesia(why) => resources.forget_itself(&why)?,
             }
         };
+        resources.access.prepare_options(cluster);
         let mut member = member::Member::start(resources, cluster, id, disk)?;
         resources = match member.serve().await {
             Ending::Rejoins(id) => member.rejoin(id)?,

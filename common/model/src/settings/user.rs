@@ -26,8 +26,8 @@ pub const UNHASHED_USERS: &str = "users that are being hashed";
 
 const SCHEME: &str = "pbkdf2-sha256";
 
-/// As in SCRAM-SHA-256 (RFC 7677). Each hash records its own number, so this one may grow.
-const ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).expect("not zero");
+/// As OWASP recommends. Each hash records its own number, so this one may grow.
+const ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).expect("not zero");
 
 /// A user of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,54 +1,68 @@
 //! The gate between a connection's codec and the service. It lets no client pass before login, and
 //! lets each user do only what their rights allow.
+//!
+//! When the rules change, each gate reviews its client:
+//!
+//! | the new rules | the client |
+//! | --- | --- |
+//! | need no login | stays, and may do everything |
+//! | have its user with the same rights | stays, also if the password has changed, as with Redis |
+//! | accept its name and password | stays, with the new rights |
+//! | still need the login that it has not made yet | stays |
+//! | anything else | is closed |
 
 use std::sync::Arc;
 
 use model::request::Request;
 use model::transaction::Scope;
-use tokio::sync::Semaphore;
 
-use super::in_force::Admission;
+use super::hashing::PasswordCheck;
+use super::in_force::Published;
 use super::users::{Rights, Users};
 use crate::auth::unauthenticated::PendingAuth;
 use crate::protocol::{Codec, Login, Notice, Unauthenticated};
-
-/// One password is hashed at a time, so wrong ones cannot take all processors.
-static HASHING: Semaphore = Semaphore::const_new(1);
 
 /// The gate of one connection. Without users, it lets everything pass.
 #[derive(Default)]
 pub(in crate::port) struct Gate {
     users: Option<Arc<Users>>,
     rights: Option<Arc<Rights>>,
-    news: Option<LoginResult>,
+    /// The name and the password of the login in force.
+    credentials: Option<(Vec<u8>, Vec<u8>)>,
     /// Held until the first login.
     pending_auth: Option<PendingAuth>,
-    /// The name and password of a failed login that [`Gate::hash_password`] may still accept.
-    unhashed: Option<(Vec<u8>, Vec<u8>)>,
+    /// The client came in without a login, and stays only if the one under way succeeds.
+    has_one_chance: bool,
     /// `None` for a client with the cluster key, which no change of the rules concerns.
-    admission: Option<Admission>,
+    rules: Option<Arc<Published>>,
+    /// The generation of the rules that the client was last admitted by.
+    generation: u64,
 }
 
-/// The result of a login.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::port) enum LoginResult {
-    Succeeded,
-    Failed,
+/// What new rules mean for a client.
+pub(in crate::port) enum Review {
+    Admitted,
+    /// That is known after [`Gate::password_check`].
+    NeedsHash,
+    Revoked,
 }
 
 impl Gate {
-    /// The gate for a client that has passed everything but a login as one of `users`.
-    pub(super) fn new(users: Option<Arc<Users>>, pending_auth: PendingAuth) -> Self {
-        let pending_auth = users.is_some().then_some(pending_auth);
-        Gate { users, pending_auth, ..Gate::default() }
-    }
-
-    /// The same gate, for a connection that is closed when the rules no longer admit it.
-    pub(super) fn admitted(self, admission: Admission) -> Self {
-        Gate { admission: Some(admission), ..self }
+    /// The gate for a client that has passed everything but a login.
+    pub(super) fn new(rules: &Arc<Published>, pending_auth: PendingAuth) -> Self {
+        let now = rules.rules();
+        Gate {
+            pending_auth: now.users.is_some().then_some(pending_auth),
+            users: now.users,
+            // A port that has closed during the handshake must still review its client.
+            generation: now.generation - u64::from(now.closed.is_some()),
+            rules: Some(Arc::clone(rules)),
+            ..Gate::default()
+        }
     }
 
     /// Whether every client may do everything.
+    #[inline]
     pub(in crate::port) fn is_open(&self) -> bool {
         self.users.is_none()
     }
@@ -63,102 +77,112 @@ impl Gate {
         self.rights.as_ref().map(|rights| (rights.name(), rights.scope()))
     }
 
-    /// Whether a client must log in first.
-    pub(in crate::port) fn is_closed(&self) -> bool {
-        self.users.is_some() && self.rights.is_none()
+    /// Whether the connection must close after the answer to its login.
+    pub(in crate::port) fn has_missed_its_chance(&self) -> bool {
+        self.has_one_chance && !self.is_open()
+    }
+
+    /// Whether the rules have changed since the last [`Gate::review`].
+    #[inline]
+    pub(in crate::port) fn is_outdated(&self) -> bool {
+        self.rules.as_ref().is_some_and(|rules| rules.generation() != self.generation)
+    }
+
+    /// Applies the rules in force to the client.
+    pub(in crate::port) fn review(&mut self, is_logging_in: bool) -> Review {
+        let Some(rules) = self.rules.as_ref().map(|it| it.rules()) else { return Review::Admitted };
+        let was_open = std::mem::replace(&mut self.users, rules.users).is_none();
+        match (&self.users, &self.credentials) {
+            _ if rules.closed.is_some() => return Review::Revoked,
+            (None, _) => {
+                self.rights = None;
+                self.pending_auth = None;
+            }
+            (Some(_), None) if was_open && !is_logging_in => return Review::Revoked,
+            (Some(_), None) => self.has_one_chance |= was_open,
+            (Some(users), _) if self.rights.as_ref().is_some_and(|it| users.has(it)) => {}
+            (Some(users), Some((name, password))) => {
+                self.rights = None;
+                if users.password_check(name, password).is_some() {
+                    return Review::NeedsHash;
+                }
+                let Some(rights) = users.log_in(name, password) else { return Review::Revoked };
+                self.rights = Some(rights);
+            }
+        }
+        self.generation = rules.generation;
+        Review::Admitted
+    }
+
+    /// The hash that must be computed before the review under way, or else before this login.
+    pub(in crate::port) fn password_check(&self, login: Option<&Login>) -> Option<PasswordCheck> {
+        let users = self.users.as_ref()?;
+        match (&self.credentials, login) {
+            (Some((name, password)), _) if self.rights.is_none() => {
+                users.password_check(name, password)
+            }
+            (_, Some(Login::Password { name, password })) => users.password_check(name, password),
+            _ => None,
+        }
     }
 
     /// Returns the request if it may pass, or else an answer that takes its place. What ends the
     /// connection always passes.
+    ///
+    /// # Errors
+    /// The request is a login.
     pub(in crate::port) fn pass<C: Codec>(
-        &mut self,
+        &self,
         codec: &mut C,
         mut request: Request,
-    ) -> Request {
-        if self.is_open() {
-            return request;
+    ) -> Result<Request, Login> {
+        if self.permits(&mut request) {
+            return Ok(request);
         }
-        if let Some(rights) = &self.rights {
-            if let Request::Transaction(transaction) = &mut request {
-                transaction.scope = rights.scope();
-            }
-            if !rights.allow(&request) {
-                return codec.answer(Notice::NotPermitted, request.noreply());
-            }
-            if let Request::MetaGet { claims, .. } = &mut request {
-                *claims &= rights.writes();
-            }
-            return request;
+        if self.rights.is_some() {
+            return Ok(codec.answer(Notice::NotPermitted, request.noreply()));
         }
         match C::as_login(request) {
-            Unauthenticated::Login(login) => self.log_in(codec, &login),
-            Unauthenticated::Other(instead) => instead,
+            Unauthenticated::Login(login) => Err(login),
+            Unauthenticated::Other(instead) => Ok(instead),
         }
     }
 
-    /// Handles a step of a login. Returns its answer.
-    pub(in crate::port) fn log_in<C: Codec>(&mut self, codec: &mut C, login: &Login) -> Request {
-        let notice = match login {
-            Login::End => Notice::LoggedOut,
-            _ if self.is_open() => Notice::NoLogins,
-            Login::Methods => Notice::LoginMethods,
-            Login::Password { name, password } => self.check(Some((name, password))),
-            Login::Unsupported => self.check(None),
+    /// Confines a request to the client's rights. Returns false if it exceeds them.
+    pub(in crate::port) fn permits(&self, request: &mut Request) -> bool {
+        let Some(rights) = &self.rights else { return self.is_open() };
+        if let Request::Transaction(transaction) = request {
+            transaction.scope = rights.scope();
+        }
+        if let Request::MetaGet { claims, .. } = request {
+            *claims &= rights.writes();
+        }
+        rights.allow(request)
+    }
+
+    /// Handles a step of a login that needs no [`Gate::password_check`].
+    pub(in crate::port) fn log_in(&mut self, login: &Login, failure_logs_out: bool) -> Notice {
+        let notice = match (login, &self.users) {
+            (Login::End, _) => Notice::LoggedOut,
+            (_, None) => Notice::NoLogins,
+            (Login::Methods, _) => Notice::LoginMethods,
+            (Login::Unsupported, _) => Notice::LoginFailed,
+            (Login::Password { name, password }, Some(users)) => match users.log_in(name, password)
+            {
+                None => Notice::LoginFailed,
+                rights => {
+                    self.rights = rights;
+                    self.credentials = Some((name.to_vec(), password.to_vec()));
+                    self.pending_auth = None;
+                    self.has_one_chance = false;
+                    Notice::LoggedIn
+                }
+            },
         };
-        if notice == Notice::LoggedOut
-            || (notice == Notice::LoginFailed && C::FAILED_LOGIN_LOGS_OUT)
-        {
+        if notice == Notice::LoggedOut || (notice == Notice::LoginFailed && failure_logs_out) {
             self.rights = None;
+            self.credentials = None;
         }
-        codec.answer(notice, false)
-    }
-
-    /// Whether the last request was a login. The requests after it must wait for the result.
-    pub(in crate::port) fn has_news(&self) -> bool {
-        self.news.is_some()
-    }
-
-    /// Returns the result of the last login, once.
-    pub(in crate::port) fn take_news(&mut self) -> Option<LoginResult> {
-        self.news.take()
-    }
-
-    /// Checks the last login against the hashes of the cluster's users, on another thread. Returns
-    /// the answer that takes the place of its refusal, if the password is right.
-    pub(in crate::port) async fn hash_password(
-        &mut self,
-        codec: &mut impl Codec,
-    ) -> Option<Request> {
-        let ((name, password), users) = self.unhashed.take().zip(self.users.clone())?;
-        let permit = HASHING.acquire().await;
-        let rights = tokio::task::spawn_blocking(move || {
-            let _permit = permit;
-            // The same user may have logged in meanwhile.
-            users.log_in_by_hash(&name, &password).or_else(|| users.log_in(&name, &password))
-        });
-        let rights = rights.await.ok()??;
-        Some(codec.answer(self.enter(rights), false))
-    }
-
-    fn check(&mut self, login: Option<(&[u8], &[u8])>) -> Notice {
-        if let (Some(users), Some((name, password))) = (&self.users, login) {
-            // In this order: another connection may learn the password in between.
-            let needs_hash = users.needs_hash(name);
-            if let Some(rights) = users.log_in(name, password) {
-                return self.enter(rights);
-            }
-            self.unhashed = needs_hash.then(|| (name.to_vec(), password.to_vec()));
-        }
-        self.news = Some(LoginResult::Failed);
-        Notice::LoginFailed
-    }
-
-    fn enter(&mut self, rights: Arc<Rights>) -> Notice {
-        if let Some(admission) = &self.admission {
-            admission.logged_in(&rights);
-        }
-        (self.rights, self.news, self.pending_auth) =
-            (Some(rights), Some(LoginResult::Succeeded), None);
-        Notice::LoggedIn
+        notice
     }
 }

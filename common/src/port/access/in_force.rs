@@ -1,13 +1,16 @@
 //! The rules in force at a port: its own files, combined with the cluster's settings. When they
-//! change, the connections that they no longer admit are closed.
+//! change, all connections are woken, and their gates review their clients.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
 
-use model::settings::{AUTH_FILE, ClusterSettings, REQUIRE_TLS, RequiredTls, TOO_MANY_USERS};
-use tokio_util::sync::CancellationToken;
+use model::settings::{
+    AUTH_FILE, ClusterSettings, REQUIRE_TLS, RequiredTls, TOO_MANY_USERS, UNHASHED_USERS,
+};
 
-use super::users::{Rights, Users};
+use super::users::Users;
 
 /// What a client without the cluster key must do to get in.
 #[derive(Clone, Default)]
@@ -16,15 +19,22 @@ pub(super) struct InForce {
     pub(super) users: Option<Arc<Users>>,
     /// Why nobody gets in, and what to do about it.
     pub(super) closed: Option<String>,
+    /// It grows with each change.
+    pub(super) generation: u64,
 }
 
 impl InForce {
-    /// The rules of a port with these `own` users, and with files for this `tls`.
-    pub(super) fn new(own: Option<&Users>, tls: RequiredTls, settings: &ClusterSettings) -> Self {
+    /// The rules that follow these, at a port with these `own` users, and with files for this `tls`.
+    pub(super) fn next(
+        &self,
+        own: Option<&Users>,
+        tls: RequiredTls,
+        settings: &ClusterSettings,
+    ) -> Self {
         let needs_login = own.is_some() || settings.needs_login();
-        let users = needs_login.then(|| Arc::new(Users::in_force(own, settings)));
-        let lacks_file =
-            own.is_none() && settings.entry(AUTH_FILE).is_some_and(|it| it.value == TOO_MANY_USERS);
+        let users =
+            needs_login.then(|| Arc::new(Users::in_force(own, settings, self.users.as_deref())));
+        let copy = settings.entry(AUTH_FILE).filter(|_| own.is_none()).map(|it| &*it.value);
         let closed = match settings.get(REQUIRE_TLS).filter(|required| *required > tls) {
             Some(RequiredTls::ClientCertificate) => Some(
                 "the cluster requires certificates of clients, and this node has no authority for \
@@ -34,89 +44,76 @@ impl InForce {
                 "the cluster requires TLS, and this node has no certificate: start it with \
                  --tls-cert and --tls-key",
             ),
-            None if lacks_file => Some(
+            None if copy == Some(UNHASHED_USERS) => Some(
+                "the servers still hash the passwords of their file of users: wait, or start this \
+                 node with --auth-file",
+            ),
+            None if copy == Some(TOO_MANY_USERS) => Some(
                 "the cluster's file of users is too long to be copied: start this node with \
                  --auth-file",
             ),
             None => None,
         };
-        InForce { users, closed: closed.map(str::to_owned) }
-    }
-
-    fn keeps(&self, client: &Client) -> bool {
-        self.closed.is_none()
-            && self.users.is_some() == client.needs_login
-            && self.users.as_ref().zip(client.user.as_ref()).is_none_or(|(all, it)| all.has(it))
+        InForce { users, closed: closed.map(str::to_owned), generation: self.generation + 1 }
     }
 }
 
-/// The rules, and the connections that they have admitted.
-#[derive(Clone, Default)]
-pub(super) struct Admitted(Arc<Mutex<State>>);
+/// The rules in force, for all connections.
+#[derive(Default)]
+pub(super) struct Published {
+    /// That of the rules. A connection reads it before each batch.
+    generation: AtomicU64,
+    state: Mutex<State>,
+}
 
 #[derive(Default)]
 struct State {
     rules: InForce,
-    clients: HashMap<u64, Client>,
+    wakers: HashMap<u64, Waker>,
     next: u64,
 }
 
-struct Client {
-    ends: CancellationToken,
-    needs_login: bool,
-    user: Option<Arc<Rights>>,
-}
-
-/// A connection's place among the admitted ones, until this is dropped.
-pub(super) struct Admission {
-    admitted: Admitted,
+/// A task is woken at each change of the rules, until this is dropped.
+pub(in crate::port) struct Subscription {
+    published: Arc<Published>,
     number: u64,
 }
 
-impl Admitted {
+impl Published {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    #[inline]
+    pub(super) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
     }
 
     pub(super) fn rules(&self) -> InForce {
         self.state().rules.clone()
     }
 
-    /// Puts other rules in force. Returns how many connections that closes.
-    pub(super) fn set_rules(&self, rules: InForce) -> usize {
+    pub(super) fn set_rules(&self, rules: InForce) {
         let mut state = self.state();
-        let closed = state.clients.extract_if(|_, client| !rules.keeps(client));
-        let closed = closed.map(|(_, client)| client.ends.cancel()).count();
+        self.generation.store(rules.generation, Ordering::Release);
         state.rules = rules;
-        closed
     }
 
-    /// Admits a connection by the returned rules. `ends` is cancelled once later ones do not.
-    pub(super) fn add(&self, ends: &CancellationToken) -> (InForce, Admission) {
+    pub(super) fn wake_all(&self) {
+        self.state().wakers.values().for_each(Waker::wake_by_ref);
+    }
+
+    pub(super) fn subscribe(self: &Arc<Self>, waker: Waker) -> Subscription {
         let mut state = self.state();
         state.next += 1;
-        let (number, needs_login) = (state.next, state.rules.users.is_some());
-        state.clients.insert(number, Client { ends: ends.clone(), needs_login, user: None });
-        (state.rules.clone(), Admission { admitted: self.clone(), number })
+        let number = state.next;
+        state.wakers.insert(number, waker);
+        Subscription { published: Arc::clone(self), number }
     }
 }
 
-impl Admission {
-    /// Notes the user who has logged in. That user may have been removed since the admission.
-    pub(super) fn logged_in(&self, user: &Arc<Rights>) {
-        let mut state = self.admitted.state();
-        let State { rules, clients, .. } = &mut *state;
-        if let Some(client) = clients.get_mut(&self.number) {
-            client.user = Some(Arc::clone(user));
-            if !rules.keeps(client) {
-                client.ends.cancel();
-            }
-        }
-    }
-}
-
-impl Drop for Admission {
+impl Drop for Subscription {
     fn drop(&mut self) {
-        self.admitted.state().clients.remove(&self.number);
+        self.published.state().wakers.remove(&self.number);
     }
 }

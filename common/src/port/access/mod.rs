@@ -21,10 +21,12 @@
 //!
 //! The cluster's settings add users, and may require TLS ([`Access::set_settings`]).
 //! [`Access::reload`] reads files that have changed. If a file cannot be read or understood, nothing
-//! changes. Connections stay, unless the new rules would not admit them (`in_force.rs`).
+//! changes. Connections stay, unless the new rules would not admit them (`gate.rs`).
 
+mod copy;
 mod expiries;
 mod gate;
+mod hashing;
 mod in_force;
 mod settings;
 #[cfg(test)]
@@ -43,7 +45,6 @@ use model::settings::ClusterSettings;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
 use super::ClientAddress;
 use super::request_side::LINGER;
@@ -55,12 +56,14 @@ use crate::protocol::Protocol;
 use crate::protocol::memcached::{PORT_CLOSED, PROVES_KEY, SPEAK_TLS, TLS_HANDSHAKE};
 use crate::telemetry::limited_log::LimitedLog;
 use crate::telemetry::vitals::{ClientCertificate, Vitals};
+use copy::Copier;
 use expiries::Expiries;
-use in_force::{Admitted, InForce};
+use in_force::{InForce, Published};
 use tls::Tls;
 use users::Users;
 
-pub(super) use gate::{Gate, LoginResult};
+pub(super) use gate::{Gate, Review};
+pub use hashing::PasswordCheck;
 pub use settings::copy_of_users;
 pub use tls::TlsFiles;
 pub(super) use tls::TlsSession;
@@ -117,7 +120,8 @@ pub struct Access {
     is_unconfirmed: AtomicBool,
     /// The cluster's limit for values; 0 if it has none.
     max_value_bytes: AtomicUsize,
-    admitted: Admitted,
+    in_force: Arc<Published>,
+    copier: Mutex<Copier>,
     changes: watch::Sender<()>,
     refusals: LimitedLog,
     expiries: Expiries,
@@ -184,18 +188,23 @@ impl Access {
 
     /// Whether a client needs TLS or a login, or does not get in at all.
     pub(super) fn is_guarded(&self) -> bool {
-        let InForce { users, closed } = self.admitted.rules();
+        let InForce { users, closed, .. } = self.in_force.rules();
         self.has_files() || users.is_some() || closed.is_some()
     }
 
     /// Why no client gets in, if that is so.
     pub(super) fn closed(&self) -> Option<String> {
-        self.admitted.rules().closed
+        self.in_force.rules().closed
     }
 
     /// Whether clients need a name and a password.
     pub(super) fn needs_login(&self) -> bool {
-        self.admitted.rules().users.is_some()
+        self.in_force.rules().users.is_some()
+    }
+
+    /// The gate for a client without TLS, which has no time limit for its login.
+    pub(super) fn gate(&self) -> Gate {
+        Gate::new(&self.in_force, PendingAuth::default())
     }
 
     fn rules(&self) -> Arc<Rules> {
@@ -204,13 +213,12 @@ impl Access {
 
     /// Waits for the first bytes of a client, and performs the TLS handshake if there is one. Returns
     /// the TLS session and the gate of the connection. `input` gets the first bytes for the parser.
-    /// `ends` is cancelled when the rules no longer admit the client.
     ///
     /// # Errors
     /// The client has left, or lacks the TLS or the certificate that the port requires.
     pub(super) async fn admit(
         &self,
-        (pending_auth, ends): (PendingAuth, &CancellationToken),
+        pending_auth: PendingAuth,
         client: ClientAddress,
         from: &mut OwnedReadHalf,
         to: &mut OwnedWriteHalf,
@@ -224,12 +232,10 @@ impl Access {
         let tls = self.rules().tls.clone();
         let by_key = self.by_key.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let is_by_key = input[0] == PROVES_KEY;
-        let (InForce { users, closed }, admission) = self.admitted.add(ends);
-        let (config, admission) = match (input[0], tls, by_key, closed) {
+        let config = match (input[0], tls, by_key, self.closed()) {
             (PROVES_KEY, _, Some(by_key), _) => {
                 input.advance(1);
-                drop(admission);
-                (by_key, None)
+                by_key
             }
             (_, _, _, Some(why)) => {
                 let line = Protocol::turning_away(input, &format!("{PORT_CLOSED}: {why}"));
@@ -237,8 +243,8 @@ impl Access {
                 linger(from, to).await;
                 return Err(io::Error::other(why));
             }
-            (TLS_HANDSHAKE, Some(tls), ..) => (tls, Some(admission)),
-            (_, None, ..) => return Ok((None, Gate::new(users, pending_auth).admitted(admission))),
+            (TLS_HANDSHAKE, Some(tls), ..) => tls,
+            (_, None, ..) => return Ok((None, Gate::new(&self.in_force, pending_auth))),
             (_, Some(_), ..) => {
                 to.write_all(Protocol::turning_away(input, SPEAK_TLS).as_bytes()).await?;
                 return Err(io::Error::other("it does not speak TLS"));
@@ -258,7 +264,7 @@ impl Access {
             }
             return Err(error);
         }
-        let gate = admission.map(|admission| Gate::new(users, pending_auth).admitted(admission));
+        let gate = (!is_by_key).then(|| Gate::new(&self.in_force, pending_auth));
         Ok((Some(session), gate.unwrap_or_default()))
     }
 

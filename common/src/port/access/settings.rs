@@ -2,16 +2,23 @@
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::task::Waker;
 
-use model::settings::{AUTH_FILE, ClusterSettings, MAX_ITEM_SIZE, Options, RequiredTls};
-use tokio::sync::watch;
+use model::settings::{
+    AUTH_FILE, ClusterSettings, MAX_ITEM_SIZE, Options, RequiredTls, UNHASHED_USERS,
+};
+use tokio::sync::{oneshot, watch};
 
-use super::in_force::InForce;
+use super::copy::Copier;
+use super::in_force::Subscription;
 use super::users::Users;
 use super::{Access, AccessError, AccessFiles};
 use crate::cluster::ids::ClusterId;
 use crate::input::text_file;
+
+/// A server with at most so many users in its file hashes their passwords before it serves.
+const FEW_USERS: usize = 8;
 
 impl AccessFiles {
     /// What a port with these files asks of its clients.
@@ -29,7 +36,9 @@ impl AccessFiles {
 /// # Errors
 /// The file cannot be read or understood.
 pub fn copy_of_users(file: &Path, cluster: ClusterId) -> Result<String, AccessError> {
-    Ok(Users::parse(file, &text_file::read(file)?)?.0.copy(cluster))
+    let (users, _) = Users::parse(file, &text_file::read(file)?)?;
+    let copy = Copier::default().copy(&users, (cluster, &ClusterSettings::default()), || true);
+    Ok(copy.expect("no hash was refused"))
 }
 
 impl Access {
@@ -41,8 +50,9 @@ impl Access {
             self.max_value_bytes.store(own.get(MAX_ITEM_SIZE).unwrap_or(0), Ordering::Relaxed);
             self.combine(&own);
         }
-        // Only now, when the connections that these settings do not admit have been told to end.
+        // Only now, when these settings are in force.
         if self.is_unconfirmed.swap(!are_confirmed, Ordering::AcqRel) == are_confirmed {
+            self.in_force.wake_all();
             self.changes.send_replace(());
         }
     }
@@ -50,16 +60,14 @@ impl Access {
     /// Puts the files and these settings in force.
     pub(super) fn combine(&self, settings: &ClusterSettings) {
         let (own, tls) = (self.rules(), self.files.required_tls());
-        let rules = InForce::new(own.users.as_deref(), tls, settings);
-        match (self.admitted.rules().closed, &rules.closed) {
+        let rules = self.in_force.rules().next(own.users.as_deref(), tls, settings);
+        match (self.in_force.rules().closed, &rules.closed) {
             (None, Some(why)) => tracing::error!("this node serves no clients: {why}"),
             (Some(_), None) => tracing::info!("this node serves clients again"),
             _ => {}
         }
-        let connections = self.admitted.set_rules(rules);
-        if connections > 0 {
-            tracing::info!(connections, "closed the connections that are no longer admitted");
-        }
+        self.in_force.set_rules(rules);
+        self.in_force.wake_all();
         self.changes.send_replace(());
     }
 
@@ -69,10 +77,9 @@ impl Access {
         !self.is_unconfirmed.load(Ordering::Acquire)
     }
 
-    /// Waits until they are.
-    pub(in crate::port) async fn confirmed(&self) {
-        // This is the sender, so the channel stays open.
-        let _ = self.changes().wait_for(|()| self.is_confirmed()).await;
+    /// Wakes a task whenever the rules change, or are confirmed.
+    pub(in crate::port) fn subscribe(&self, waker: Waker) -> Subscription {
+        self.in_force.subscribe(waker)
     }
 
     /// Signals each change of the rules.
@@ -86,14 +93,49 @@ impl Access {
         Some(self.max_value_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
-    /// The `given` options of this node, with the users of its file. This hashes each password.
-    pub fn options(&self, cluster: ClusterId, given: &Options) -> Options {
-        let copy = self.rules().users.as_ref().map(|users| users.copy(cluster));
-        given.clone().into_iter().chain(copy.map(|copy| (AUTH_FILE.to_owned(), copy))).collect()
+    /// Hashes the passwords of a short file of users, so that [`Access::options`] has them.
+    /// This blocks, so it comes before a server's loop begins.
+    pub fn prepare_options(&self, cluster: ClusterId) {
+        if let Some(users) = &self.rules().users
+            && users.with_passwords().count() <= FEW_USERS
+        {
+            self.copier().copy(users, (cluster, &ClusterSettings::default()), || true);
+        }
     }
 
-    /// Passes [`Access::options`] to `take`, at once and whenever the files have changed. Never
-    /// returns.
+    /// The `given` options of this node, with the users of its file if their passwords are hashed.
+    pub fn options(&self, cluster: ClusterId, given: &Options) -> Options {
+        let copy = self.rules().users.as_ref().map(|users| {
+            let copy = self.copier().copy(users, (cluster, &ClusterSettings::default()), || false);
+            copy.unwrap_or_else(|| UNHASHED_USERS.to_owned())
+        });
+        with_users(given, copy)
+    }
+
+    fn copier(&self) -> MutexGuard<'_, Copier> {
+        self.copier.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Copies the file of users on another thread. That ends early if this future is dropped.
+    async fn hash_users(
+        self: &Arc<Self>,
+        cluster: ClusterId,
+        settings: Arc<ClusterSettings>,
+    ) -> Option<String> {
+        let users = self.rules().users.clone()?;
+        let access = Arc::clone(self);
+        let (done, copy) = oneshot::channel();
+        tokio::task::spawn_blocking(move || {
+            let mut copier = access.copier().clone();
+            let copy = copier.copy(&users, (cluster, &settings), || !done.is_closed());
+            *access.copier() = copier;
+            let _ = done.send(copy);
+        });
+        copy.await.ok()?
+    }
+
+    /// Passes this node's options to `take`, once its passwords are hashed and whenever its copy of the
+    /// users changes. Never returns.
     pub async fn follow_options(
         self: Arc<Self>,
         cluster: ClusterId,
@@ -105,14 +147,26 @@ impl Access {
             return std::future::pending().await;
         }
         let mut changes = self.changes();
+        let in_force = || self.settings.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut last = None;
         loop {
-            let (rules, access, given) = (self.rules(), Arc::clone(&self), given.clone());
-            let options = tokio::task::spawn_blocking(move || access.options(cluster, &given));
-            if let Ok(options) = options.await {
-                take(options);
+            let rules = self.rules();
+            let settings = in_force();
+            let copy = self.hash_users(cluster, Arc::clone(&settings)).await;
+            if copy.is_some() && copy != last {
+                take(with_users(&given, copy.clone()));
+                last = copy;
             }
-            // This is the sender, so the channel stays open.
-            let _ = changes.wait_for(|()| !Arc::ptr_eq(&rules, &self.rules())).await;
+            while Arc::ptr_eq(&rules, &self.rules())
+                && in_force().entry(AUTH_FILE) == settings.entry(AUTH_FILE)
+            {
+                // This is the sender, so the channel stays open.
+                let _ = changes.changed().await;
+            }
         }
     }
+}
+
+fn with_users(given: &Options, copy: Option<String>) -> Options {
+    given.clone().into_iter().chain(copy.map(|copy| (AUTH_FILE.to_owned(), copy))).collect()
 }

@@ -16,16 +16,15 @@
 //! without them. But memcached and earlier releases count them, so a login with them works, too.
 
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use model::limits::MAX_LOGIN_BYTES;
 use model::request::Request;
-use model::settings::{ClusterSettings, MAX_USERS, PasswordHash, StoredUser, TOO_MANY_USERS};
+use model::settings::{ClusterSettings, StoredUser};
 use model::transaction::Scope;
-use ring::digest::{SHA256, digest};
 
-use crate::cluster::ids::ClusterId;
+use super::hashing::{PasswordCheck, Secret, Verifier, secret};
 use crate::input::text_file::{self, FileError};
 use crate::input::user_fields;
 
@@ -44,19 +43,15 @@ pub(super) struct Users(Vec<User>);
 #[derive(Clone)]
 struct User {
     password: Password,
-    /// The SHA-256 of the name, a zero byte and the password. So the duration of a comparison
-    /// reveals nothing about the password itself. With a hash, it is known from the first login on,
-    /// which makes later ones quick.
-    secret: OnceLock<[u8; 32]>,
     rights: Arc<Rights>,
 }
 
 #[derive(Clone)]
 enum Password {
     /// From this node's file.
-    Plain(Vec<u8>),
+    Plain(Vec<u8>, Secret),
     /// From the cluster.
-    Hashed(PasswordHash),
+    Hashed(Arc<Verifier>),
 }
 
 /// What a user may do.
@@ -72,13 +67,19 @@ pub(super) struct Rights {
 impl User {
     fn plain(name: &[u8], password: &[u8], prefix: &Bytes, writes: bool) -> User {
         let rights = Arc::new(Rights { name: name.to_vec(), prefix: prefix.clone(), writes });
-        let secret = secret(name, password).into();
-        User { password: Password::Plain(password.to_vec()), secret, rights }
+        User { password: Password::Plain(password.to_vec(), secret(name, password)), rights }
     }
 
-    fn stored(StoredUser { name, prefix, writes, password }: StoredUser) -> User {
+    /// A user of the cluster. What logins have shown `before` about the same hash stays known.
+    fn stored(
+        StoredUser { name, prefix, writes, password }: StoredUser,
+        before: Option<&Users>,
+    ) -> User {
+        let known =
+            before.and_then(|all| all.verifiers(&name).find(|it| it.hash == password).cloned());
+        let verifier = known.unwrap_or_else(|| Arc::new(Verifier::new(password)));
         let rights = Arc::new(Rights { name, prefix: prefix.into(), writes });
-        User { password: Password::Hashed(password), secret: OnceLock::new(), rights }
+        User { password: Password::Hashed(verifier), rights }
     }
 }
 
@@ -130,33 +131,25 @@ impl Users {
 
     /// The users of a node. Its `own` file takes the place of the cluster's copy, and the cluster's
     /// added and removed users come before both.
-    pub(super) fn in_force(own: Option<&Users>, settings: &ClusterSettings) -> Users {
+    pub(super) fn in_force(
+        own: Option<&Users>,
+        settings: &ClusterSettings,
+        before: Option<&Users>,
+    ) -> Users {
+        let stored = |user| User::stored(user, before);
         let Some(Users(own)) = own else {
-            return Users(settings.users().map(User::stored).collect());
+            return Users(settings.users().map(stored).collect());
         };
         let own = own.iter().filter(|user| !settings.overrides_user(&user.rights.name));
-        Users(own.cloned().chain(settings.added_users().map(User::stored)).collect())
+        Users(own.cloned().chain(settings.added_users().map(stored)).collect())
     }
 
-    /// The users as the value of the setting `auth-file`. The salts follow from the cluster and the
-    /// names, so servers with the same users have the same value.
-    pub(super) fn copy(&self, cluster: ClusterId) -> String {
-        if self.0.len() > MAX_USERS {
-            return TOO_MANY_USERS.to_owned();
-        }
-        let mut users: Vec<_> = self.0.iter().collect();
-        users.sort_by_key(|user| &user.rights.name);
-        let lines = users.into_iter().map(|User { password, rights, .. }| {
-            let (name, prefix) = (rights.name.clone(), rights.prefix.to_vec());
-            let password = match password {
-                Password::Hashed(hash) => hash.clone(),
-                Password::Plain(password) => {
-                    PasswordHash::new(password, &secret(&name, &cluster.0.to_le_bytes())[..16])
-                }
-            };
-            StoredUser { name, prefix, writes: rights.writes, password }.to_string()
-        });
-        lines.collect::<Vec<_>>().join("\n")
+    /// The users from this node's file, with their passwords.
+    pub(super) fn with_passwords(&self) -> impl Iterator<Item = (&Rights, &[u8])> {
+        self.0.iter().filter_map(|user| match &user.password {
+            Password::Plain(password, _) => Some((&*user.rights, &password[..])),
+            Password::Hashed(_) => None,
+        })
     }
 
     /// Whether there is a user with this name and these rights.
@@ -164,30 +157,31 @@ impl Users {
         self.0.iter().any(|user| *user.rights == *rights)
     }
 
-    /// Like [`Users::log_in`], for passwords that must be hashed first. That takes a millisecond.
-    pub(super) fn log_in_by_hash(&self, name: &[u8], password: &[u8]) -> Option<Arc<Rights>> {
-        let user = self.unknown_of(name).find(|(_, hash)| hash.is_of(password))?.0;
-        user.secret.get_or_init(|| secret(name, password));
-        Some(Arc::clone(&user.rights))
+    /// The next hash that [`Users::log_in`] needs to judge this password.
+    pub(super) fn password_check(&self, name: &[u8], password: &[u8]) -> Option<PasswordCheck> {
+        let secret = secret(name, password);
+        let mut verdicts = self.verifiers(name).map(|it| (it, it.verdict(&secret)));
+        let (verifier, None) = verdicts.find(|(_, verdict)| *verdict != Some(false))? else {
+            return None;
+        };
+        Some(PasswordCheck { verifier: Arc::clone(verifier), secret, password: password.to_vec() })
     }
 
-    /// Whether a password of this user is only known as a hash.
-    pub(super) fn needs_hash(&self, name: &[u8]) -> bool {
-        self.unknown_of(name).next().is_some()
-    }
-
-    fn unknown_of(&self, name: &[u8]) -> impl Iterator<Item = (&User, &PasswordHash)> {
+    fn verifiers(&self, name: &[u8]) -> impl Iterator<Item = &Arc<Verifier>> {
         let named = self.0.iter().filter(move |user| user.rights.name == name);
         named.filter_map(|user| match &user.password {
-            Password::Hashed(hash) if user.secret.get().is_none() => Some((user, hash)),
-            _ => None,
+            Password::Hashed(verifier) => Some(verifier),
+            Password::Plain(..) => None,
         })
     }
 
     /// Returns the rights of the user with that name, if the password is known to be right.
     pub(super) fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Arc<Rights>> {
         let secret = secret(name, password);
-        let user = self.0.iter().find(|user| user.secret.get() == Some(&secret))?;
+        let user = self.0.iter().find(|user| match &user.password {
+            Password::Plain(_, own) => *own == secret,
+            Password::Hashed(verifier) => verifier.verdict(&secret) == Some(true),
+        })?;
         Some(Arc::clone(&user.rights))
     }
 }
@@ -208,11 +202,6 @@ fn obstacle(name: &[u8], password: &[u8]) -> Option<&'static str> {
     } else {
         None
     }
-}
-
-fn secret(name: &[u8], password: &[u8]) -> [u8; 32] {
-    let both = [name, b"\0", password].concat();
-    digest(&SHA256, &both).as_ref().try_into().expect("32 bytes")
 }
 
 impl Rights {

@@ -7,6 +7,7 @@ use model::operation::{ItemView, Marks};
 use model::request::{Kind, Request};
 use model::response::{Found, Hit, Response};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
@@ -15,6 +16,7 @@ use crate::protocol::memcached::VERSION_REPLY;
 mod large;
 mod limits;
 mod parts;
+mod pipelines;
 mod resp;
 mod slow;
 mod workers;
@@ -131,7 +133,7 @@ impl Running {
     }
 
     /// Lets other tasks run until the condition holds.
-    async fn until(&self, condition: impl Fn(&Counters) -> bool) {
+    pub(super) async fn until(&self, condition: impl Fn(&Counters) -> bool) {
         let wait = async {
             while !condition(&self.counters) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -403,33 +405,6 @@ async fn a_batch_that_is_dropped_closes_its_connection() {
 }
 
 #[tokio::test]
-async fn what_is_read_together_waits_together() {
-    const HELD: Duration = Duration::from_millis(30);
-    // More than fits into the first read.
-    const GETS: usize = 3 * model::limits::MAX_BATCH_REQUESTS;
-    let running = start(Memory::holding(), 10).await;
-    let mut client = running.connect().await;
-    client.write_all("get none\r\n".repeat(GETS).as_bytes()).await.expect("sent");
-    let mut waited = Duration::ZERO;
-    for _ in 0..3 {
-        let batch = running.service.take().await;
-        assert_eq!(batch.requests.len(), model::limits::MAX_BATCH_REQUESTS);
-        assert!(batch.waited >= waited, "{:?} after {waited:?}", batch.waited);
-        assert_eq!(batch.waited.is_zero(), waited.is_zero());
-        waited += HELD;
-        tokio::time::sleep(HELD).await;
-        running.service.answer(batch);
-    }
-    expect(&mut client, &"END\r\n".repeat(GETS)).await;
-    // Later requests have not waited.
-    client.write_all(b"get none\r\n").await.expect("sent");
-    let batch = running.service.take().await;
-    assert!(batch.waited.is_zero());
-    running.service.answer(batch);
-    expect(&mut client, "END\r\n").await;
-}
-
-#[tokio::test]
 async fn the_time_for_an_answer_is_an_option() {
     let limit = Duration::from_millis(300);
     let config = PortConfig { answer_within: limit, ..PortConfig::default() };
@@ -437,7 +412,8 @@ async fn the_time_for_an_answer_is_an_option() {
     let mut client = running.connect().await;
     client.write_all(b"get none\r\n").await.expect("sent");
     let batch = running.service.take().await;
-    assert_eq!((batch.time_left(), batch.late_chance()), (limit, limit));
+    assert_eq!(batch.time_left(), limit.saturating_sub(batch.waited));
+    assert_eq!(batch.late_chance(), limit);
     running.service.answer(batch);
     expect(&mut client, "END\r\n").await;
 }

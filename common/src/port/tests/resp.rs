@@ -54,7 +54,7 @@ async fn a_watch_ends_its_batch_even_if_that_is_answered_in_parts() {
     let tests: Vec<_> = exec.parts().conditions().map(|it| format!("{:?}", it.test)).collect();
     assert_eq!(tests, ["Unchanged { since: 7, existed: true }"]);
     answer(batch, &[Response::Refused(Refusal::NoLeader)]);
-    let replies = "*2\r\n:5\r\n:1\r\n+OK\r\n+OK\r\n-TRYAGAIN no leader, not executed\r\n";
+    let replies = "*2\r\n:5\r\n:1\r\n+OK\r\n+OK\r\n-ERR no leader, not executed\r\n";
     expect(&mut client, replies).await;
     assert_eq!(running.counters.errors(), 1);
 }

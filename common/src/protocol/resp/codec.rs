@@ -35,6 +35,10 @@ impl Codec for Resp {
         self.state.scope = Some(scope);
     }
 
+    fn clear_user(&mut self) {
+        self.state.scope = None;
+    }
+
     #[inline]
     fn admit(&mut self, max_value_bytes: usize) {
         self.state.max_value_bytes = Some(max_value_bytes);
@@ -142,7 +146,12 @@ impl Codec for Resp {
 
     #[inline]
     fn count_refusals(replies: &Replies) -> u64 {
-        scan::count_refusals(replies)
+        scan::count_refusals(replies, usize::MAX)
+    }
+
+    #[inline]
+    fn count_refusals_among(replies: &Replies, requests: usize) -> u64 {
+        scan::count_refusals(replies, requests)
     }
 
     fn begins_with_refusal(replies: &Replies) -> bool {

@@ -8,7 +8,7 @@ use model::transaction::{Reply, Scope, Transaction, put_single};
 
 use super::encode::replied;
 use super::login::{self, Greeting, HELLO_NEEDS_AUTH, NO_AUTH};
-use super::multi::{Awaited, Queue, Watches};
+use super::multi::{Awaited, Queue, WATCH_BYTES, Watches};
 use super::parse::{Command, Parser};
 use super::profile::{DEFAULT_USER, Profile};
 use super::table::{self, Verb};
@@ -68,8 +68,13 @@ impl State {
     }
 
     /// The memory for `MULTI` and `WATCH`.
+    #[inline]
     pub(super) fn held_bytes(&self) -> usize {
-        self.queue.as_ref().map_or(0, Queue::held_bytes) + self.watches.held_bytes()
+        let pending = match &self.pending {
+            Some((_, Pending::Watch(keys))) => keys.len() * WATCH_BYTES,
+            _ => 0,
+        };
+        pending + self.queue.as_ref().map_or(0, Queue::held_bytes) + self.watches.held_bytes()
     }
 
     /// Lets the last request take effect, now that it is answered.

@@ -41,6 +41,7 @@ mod tests;
 
 pub(crate) use detect::{ARRAY, is_resp};
 pub use dispatch::Resp;
+pub(crate) use scan::{are_writes_refused, has_failure, without_try_again};
 pub(crate) use xread::Xread;
 
 /// The answer to a connection above the limit. Clients know this text, and connect again.

@@ -17,7 +17,7 @@ use super::scan;
 use crate::protocol::replies::Replies;
 
 /// The memory for a watched key, besides its bytes.
-const WATCH_BYTES: usize = 64;
+pub(super) const WATCH_BYTES: usize = 64;
 
 /// The commands since `MULTI`.
 #[derive(Debug)]
@@ -132,10 +132,7 @@ impl Awaited {
 
     /// Reads the last of these replies. The client of a `WATCH` gets `OK` in its place.
     pub(super) fn read(&self, replies: &mut Replies) {
-        let (at, line) = scan::last_reply(replies);
-        if !line.starts_with(b"*") || line == b"*-1" {
-            return;
-        }
+        let Some(at) = scan::last_array(replies) else { return };
         self.array.get_or_init(|| {
             if !self.is_watch {
                 return Vec::new();

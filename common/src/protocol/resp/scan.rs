@@ -1,68 +1,135 @@
 //! Finds the replies among encoded bytes, which may come from another node.
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
+use model::request::Request;
 use model::transaction::commands::integer;
 
 use crate::protocol::replies::Replies;
 
+const TRY_AGAIN: &[u8] = b"-TRYAGAIN ";
+const UNKNOWN: &[u8] = b"-UNKNOWN ";
+
 /// The starts of the errors which say that the store has failed.
-const REFUSALS: [&[u8]; 3] = [b"-TRYAGAIN ", b"-UNKNOWN ", b"-OOM "];
+const REFUSALS: [&[u8]; 3] = [TRY_AGAIN, UNKNOWN, b"-OOM "];
 
 /// Whether `reply` begins with a refusal.
 pub(super) fn is_refusal(reply: &[u8]) -> bool {
     REFUSALS.iter().any(|start| reply.starts_with(start))
 }
 
-/// Counts the refusals among the replies to one batch. A value or a part of an array is none.
-pub(super) fn count_refusals(replies: &Replies) -> u64 {
+/// Counts the refusals among the first `most` replies. A value or a part of an array is none.
+pub(super) fn count_refusals(replies: &Replies, most: usize) -> u64 {
     // Many small replies are searched faster than they are read. Large values are skipped.
     let (text, is_whole) = (&replies.text[..], replies.len() == replies.text.len());
     if is_whole && !memchr::memchr_iter(b'-', text).any(|at| is_refusal(&text[at..])) {
         return 0;
     }
     let mut refusals = 0;
-    visit_replies(replies, |_, line| refusals += u64::from(is_refusal(line)));
+    visit_first(replies, most, |_, line| refusals += u64::from(is_refusal(line)));
     refusals
 }
 
-/// The position and the first line of the last reply.
-pub(super) fn last_reply(replies: &Replies) -> (usize, &[u8]) {
-    let mut last = (0, &[][..]);
-    visit_replies(replies, |at, line| last = (at, line));
+/// Whether this is our own `TRYAGAIN`. A script may return another.
+fn is_try_again(line: &[u8]) -> bool {
+    line.starts_with(TRY_AGAIN) && line.ends_with(b"not executed")
+}
+
+/// Whether one of the replies says that the cluster could not answer.
+pub(crate) fn has_failure(replies: &Replies) -> bool {
+    let mut has_failure = false;
+    visit_replies(replies, |_, line| {
+        has_failure |= is_try_again(line) || line.starts_with(UNKNOWN);
+    });
+    has_failure
+}
+
+/// Whether the reply to each write among these requests is `TRYAGAIN`.
+pub(crate) fn are_writes_refused(requests: &[Request], replies: &Replies) -> bool {
+    let mut requests = requests.iter();
+    let mut are_refused = true;
+    visit_replies(replies, |_, line| {
+        are_refused &= requests.next().is_some_and(|it| !it.is_write()) || is_try_again(line);
+    });
+    are_refused
+}
+
+/// The same replies with the code `ERR` in place of `TRYAGAIN`.
+pub(crate) fn without_try_again(mut replies: Replies) -> Replies {
+    let mut places = Vec::new();
+    visit_replies(&replies, |at, line| places.extend(is_try_again(line).then_some(at)));
+    let length = replies.len();
+    let mut changed = replies.successor();
+    for at in places {
+        pass_on(at - (length - replies.len()), &mut replies, &mut changed);
+        replies.advance(TRY_AGAIN.len());
+        changed.text.put_slice(b"-ERR ");
+    }
+    pass_on(replies.len(), &mut replies, &mut changed);
+    changed
+}
+
+/// The position of the last reply, if that is an array.
+pub(super) fn last_array(replies: &Replies) -> Option<usize> {
+    let mut last = None;
+    visit_replies(replies, |at, line| {
+        last = (line.starts_with(b"*") && line != b"*-1").then_some(at)
+    });
     last
 }
 
 /// Removes and returns the bytes from position `at` on. Large values before it are not copied.
-pub(super) fn split_off(replies: &mut Replies, mut at: usize) -> BytesMut {
+pub(super) fn split_off(replies: &mut Replies, at: usize) -> BytesMut {
     let mut before = replies.successor();
-    while at > 0 {
-        let piece = replies.chunk().len().min(at);
-        replies.pass_on(piece, &mut before);
-        at -= piece;
-    }
+    pass_on(at, replies, &mut before);
     std::mem::replace(replies, before).into_text()
 }
 
+fn pass_on(mut bytes: usize, from: &mut Replies, to: &mut Replies) {
+    while bytes > 0 {
+        let piece = from.chunk().len().min(bytes);
+        from.pass_on(piece, to);
+        bytes -= piece;
+    }
+}
+
 /// Visits the position and the first line of each reply, without its line end.
-fn visit_replies<'a>(replies: &'a Replies, mut visit: impl FnMut(usize, &'a [u8])) {
+fn visit_replies(replies: &Replies, visit: impl FnMut(usize, &[u8])) {
+    visit_first(replies, usize::MAX, visit);
+}
+
+/// The same for the first `most` replies. Their pieces may be cut anywhere.
+fn visit_first(replies: &Replies, mut most: usize, mut visit: impl FnMut(usize, &[u8])) {
     let (mut start, mut at, mut parts_left) = (0, 0, 0_usize);
-    // A value may have a piece of its own. A line is never split.
+    // The start of the line at `at`, from earlier pieces.
+    let mut cut = Vec::new();
     for piece in replies.parts() {
-        while let Some(rest) = piece.get(at - start..).filter(|rest| !rest.is_empty()) {
-            let Some(end) = memchr::memchr(b'\r', rest) else { return };
-            let line = &rest[..end];
+        while let Some(rest) = piece.get(at + cut.len() - start..) {
+            let Some(end) = memchr::memchr(b'\r', rest) else {
+                cut.extend_from_slice(rest);
+                break;
+            };
+            let mut line = &rest[..end];
+            if !cut.is_empty() {
+                cut.extend_from_slice(line);
+                line = &cut;
+            }
             match parts_left {
-                0 => visit(at, line),
+                0 if most <= 1 => return visit(at, line),
+                0 => {
+                    visit(at, line);
+                    most -= 1;
+                }
                 _ => parts_left -= 1,
             }
             let number = line.get(1..).and_then(integer).and_then(|it| u32::try_from(it).ok());
-            at += end + 2;
-            match (rest[0], number.map(|number| number as usize)) {
-                (b'$' | b'=', Some(length)) => at += length + 2,
-                (b'*' | b'~', Some(count)) => parts_left += count,
-                (b'%', Some(pairs)) => parts_left += 2 * pairs,
+            at += line.len() + 2;
+            match (line.first(), number.map(|number| number as usize)) {
+                (Some(b'$' | b'='), Some(length)) => at += length + 2,
+                (Some(b'*' | b'~'), Some(count)) => parts_left += count,
+                (Some(b'%'), Some(pairs)) => parts_left += 2 * pairs,
                 _ => {}
             }
+            cut.clear();
         }
         start += piece.len();
     }

@@ -1,3 +1,4 @@
+mod changes;
 mod ends;
 mod logins;
 mod settings;
@@ -16,7 +17,6 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::gate::Gate;
 use super::*;
 use crate::port::PortConfig;
 use crate::port::tests::{Memory, Running, exchange, expect_end, start_with};
@@ -84,7 +84,9 @@ fn only_who_may_write_can_win_a_stale_item() {
     let (key, flags) = (Bytes::from_static(b"shop/1"), Bytes::from_static(b" v"));
     let get = Request::MetaGet { key, flags, debug: false, claims: true, peeks: false };
     for (name, word, wins) in [("alice", "secret", true), ("reports", "pw2", false)] {
-        let mut gate = Gate::new(Some(Arc::new(users())), PendingAuth::default());
+        let access = Access::default();
+        access.in_force.set_rules(InForce { users: Some(Arc::new(users())), ..InForce::default() });
+        let mut gate = access.gate();
         let login = Operation::Store(Store {
             verb: StoreVerb::Set,
             key: Bytes::from_static(b"any"),
@@ -93,8 +95,8 @@ fn only_who_may_write_can_win_a_stale_item() {
             value: format!("{name} {word}").into(),
         });
         let mut codec = Memcached::before_login();
-        gate.pass(&mut codec, write(login));
-        let passed = gate.pass(&mut codec, get.clone());
+        gate.log_in(&gate.pass(&mut codec, write(login)).unwrap_err(), true);
+        let passed = gate.pass(&mut codec, get.clone()).unwrap();
         assert!(matches!(passed, Request::MetaGet { claims, .. } if claims == wins), "{name}");
     }
 }

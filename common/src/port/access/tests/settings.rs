@@ -82,7 +82,8 @@ async fn no_password_of_a_redis_client_is_refused_before_the_settings_are_known(
 fn files_with_the_same_users_have_the_same_copy_in_one_cluster_only() {
     let copy = |text: &str, cluster| {
         let users = Users::parse(Path::new("users"), text.as_bytes()).unwrap().0;
-        users.copy(crate::cluster::ids::ClusterId(cluster))
+        let cluster = crate::cluster::ids::ClusterId(cluster);
+        Copier::default().copy(&users, (cluster, &ClusterSettings::default()), || true)
     };
     assert_eq!(copy("a:1\nb:2\n", 1), copy("# others\r\nb:2\r\na:1", 1));
     assert_ne!(copy("a:1", 1), copy("a:2", 1));

@@ -138,7 +138,7 @@ fn a_command_beyond_the_rights_of_the_user_aborts_a_multi() {
 #[test]
 fn a_queue_is_bounded_and_its_memory_counts() {
     let large = array(&["SET", "k", &"v".repeat(1024 * 1024)]);
-    for (command, count) in [(&b"GET k\r\n"[..], MAX_COMMANDS), (&large, 3)] {
+    for (command, count) in [(&b"GET k\r\n"[..], MAX_COMMANDS), (&large, 64)] {
         let mut connection = Connection::open();
         connection.expect(&[("MULTI", "+OK")]);
         assert_eq!(connection.send(command.repeat(count)), vec!["+QUEUED"; count]);
@@ -179,8 +179,9 @@ fn exec_fails_after_a_watch_that_was_refused() {
         ("MULTI\r\nEXEC", "+OK | Resp2 db0"),
     ]);
     // Too large to be read, and too large to be kept.
-    for keys in [vec!["k"; 100_001], vec!["k"; 70_000]] {
-        let shown = connection.send(array(&[vec!["WATCH"], keys].concat()));
+    for (count, bytes) in [(1, model::limits::MAX_TRANSACTION_BYTES), (16_500, 4096)] {
+        let shown =
+            connection.send(array(&[vec!["WATCH"], vec![&"k".repeat(bytes); count]].concat()));
         assert!(shown[0].contains("too large, not executed"));
         connection.expect(&[("MULTI\r\nEXEC", "+OK | *-1")]);
     }

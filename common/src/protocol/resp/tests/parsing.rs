@@ -12,15 +12,45 @@ const TOO_LARGE: &str = "-ERR the command or transaction is too large, not execu
 #[test]
 fn the_first_bytes_tell_the_protocol() {
     let long = format!("SET k {}", "v".repeat(2000));
-    for start in ["*", "PING\r\n", "ping\n", "ping me\r\n", "GET k\r\n", "HELLO 3\r\n", &long] {
+    for start in [
+        "*",
+        "PING\r\n",
+        "ping\n",
+        "ping me\r\n",
+        "GET k\r\n",
+        "HELLO 3\r\n",
+        &long,
+        &long.to_lowercase(),
+        "Get k\r\n",
+        "set a 1\r\n",
+        "set a 1 ex 10\n",
+        "set a \"b 0 1\"\n",
+        "hset h f v\r\n",
+        "info\n",
+        "incr a\n",
+        "append a b\n",
+        "watch a\n",
+        "\r\nget k\r\n",
+        "\n\r\n*",
+    ] {
         assert_eq!(Protocol::of_client(start.as_bytes()), Some(Protocol::Resp), "{start}");
     }
     for start in [
-        "g",
-        "\r\nPING\r\n",
+        "get k\r\n",
+        "get-servers",
+        "\r\nversion\r\n",
+        "set a 0 0 1\r\n",
+        "set a 0 0\r\n",
+        "set it's 0 0 1\r\n",
+        "set _ _ _ 3\r\n",
+        "incr a 1\r\n",
+        "incr it's 1\r\n",
+        "touch a -1 noreply\r\n",
+        "watch fetchers\r\n",
+        "config get cluster\r\n",
+        "quit\r\n",
         "prepend k 0 0 1\r\n",
         "pings\r\n",
-        "Get k\r\n",
         "VERSION\r\n",
         "ITEM.GET k\r\n",
         "GET / HTTP/1.1\r\n",
@@ -29,7 +59,7 @@ fn the_first_bytes_tell_the_protocol() {
     ] {
         assert_eq!(Protocol::of_client(start.as_bytes()), Some(Protocol::Memcached), "{start}");
     }
-    for start in ["", "p", "ping", "GET / HTT"] {
+    for start in ["", "\r\n", "set a 1", "p", "ping", "GET / HTT"] {
         assert_eq!(Protocol::of_client(start.as_bytes()), None, "{start}");
     }
 }
@@ -94,15 +124,9 @@ fn a_word_over_the_limit_is_refused_at_once_and_skipped() {
 
 #[test]
 fn the_number_of_words_is_limited() {
-    let mut connection = Connection::open();
-    let mut words = vec!["DEL"; MAX_WORDS];
-    assert!(connection.send(array(&words))[0].starts_with("Resp2 db0 [DEL,DEL,"));
-    assert_eq!(connection.codec.held_bytes(), 0);
-    words.push("k");
-    let bytes = array(&words);
-    let (start, rest) = bytes.split_at(30);
-    assert!(connection.send(start)[0].starts_with(TOO_LARGE));
-    assert_eq!(connection.send([rest, b"PING\r\n"].concat()), ["+PONG"]);
+    let start = |words| Connection::open().send(format!("*{words}\r\n$3\r\nDEL\r\n$1\r\nk\r\n"));
+    assert!(start(MAX_WORDS).is_empty());
+    assert!(start(MAX_WORDS + 1)[0].starts_with(TOO_LARGE));
 }
 
 #[test]

@@ -110,3 +110,16 @@ fn a_forwarded_batch_is_answered_in_the_protocol_of_its_client() {
     assert_eq!(of(ReplyForm::Packed), Protocol::Memcached);
     assert_eq!(Protocol::of_requests(&[Request::Version]), Protocol::Memcached);
 }
+
+#[test]
+fn refusals_are_found_and_reworded_wherever_the_replies_are_cut() {
+    let others = "$28\r\n-TRYAGAIN busy, not executed\r\n*2\r\n:1\r\n-OOM x\r\n";
+    let with = |code| format!("{others}-{code} busy, not executed\r\n").repeat(2);
+    let whole = with("TRYAGAIN");
+    for length in 1..=whole.len() {
+        let mut replies = Replies::default();
+        whole.as_bytes().chunks(length).for_each(|it| replies.share(Bytes::copy_from_slice(it)));
+        assert_eq!([2, 3, 6].map(|it| Resp::count_refusals_among(&replies, it)), [0, 1, 2]);
+        assert_eq!(crate::protocol::resp::without_try_again(replies).into_text(), with("ERR"));
+    }
+}

@@ -1,0 +1,346 @@
+//! One client connection, as a state machine without a socket or a clock.
+//!
+//! ```text
+//! handle_input --> Inbox --> Decoder --> take_batch --> the service
+//!                                                           |
+//! output <-------- Outbox <-- Pipeline <-- handle_finished -+
+//! ```
+//!
+//! Its owner calls [`Connection::poll`] after each input, and does the [`Step`] that it returns.
+//! Whatever the step is, the owner also writes while there is [output](Connection::output), and
+//! reads while the connection [wants input](Connection::wants_input).
+//!
+//! Invariants, which the simulator checks:
+//!
+//! - The service has at most one batch, so requests run and are answered in their order.
+//! - A client that writes a pipeline before it reads gets all replies. Past a bound it is cut off,
+//!   but it never hangs (`flow.rs`).
+//! - A batch leaves only with the rights that its user has at that moment.
+//! - No reply invites a client to repeat what may have been executed (`pipeline.rs`).
+
+mod decoder;
+mod exchange;
+mod flow;
+mod inbox;
+mod outbox;
+mod pipeline;
+mod slow_clients;
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+use model::request::{Kind, Request};
+
+use super::access::{Gate, PasswordCheck, Review};
+use super::{ClientAddress, PortConfig};
+use crate::protocol::{Codec, Login, Protocol};
+use decoder::Decoder;
+use exchange::Exchange;
+use inbox::Inbox;
+use outbox::Outbox;
+use pipeline::Pipeline;
+use slow_clients::Held;
+
+pub use exchange::Delivery;
+pub use outbox::Written;
+
+/// The pause before the answer to a wrong password. It keeps clients from trying many over one
+/// connection, and hides whether there was a hash to check.
+const FAILED_LOGIN_PAUSE: Duration = Duration::from_millis(500);
+
+/// When a port stops, a pipeline that has begun may go on for this long. Many clients would repeat
+/// all of it if its connection closed in the middle.
+const STOP_WITHIN: Duration = Duration::from_millis(500);
+
+/// With a request of more bytes than this, a step of decoding may take many milliseconds.
+const LONG_DECODING_BYTES: usize = 2 * 1024 * 1024;
+
+/// What a connection needs next. It says the same again until that has happened.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Step {
+    /// Nothing but IO, the return of its batch, other rules, or its [timeout](Connection::timeout).
+    Wait,
+    /// [Take](Connection::take_batch) a batch of so many bytes to the service.
+    Call(usize),
+    /// Answer a step of a watch.
+    Watch,
+    /// Run the [check of a password](Connection::password_check).
+    Hash,
+    /// Call [`Connection::decode`], on a thread that has time for it.
+    Decode,
+    /// Close the socket.
+    Close(Ending),
+}
+
+/// How a connection ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Ending {
+    /// The client has left, has quit or was idle, or the port stops.
+    Orderly,
+    /// The client may still be sending, and must get its last reply all the same.
+    Lingering,
+    /// The rules no longer admit the client.
+    Revoked,
+    /// The client does not read, and has reached the bound for one connection.
+    OverItsBound,
+    /// The client is slow, and all slow ones together have reached the bound for the port.
+    OverPortsBound,
+}
+
+/// A connection whose codec is `C`. Times count from any fixed moment.
+pub struct Connection<C: Codec> {
+    config: PortConfig,
+    protocol: Protocol,
+    inbox: Inbox,
+    decoder: Decoder<C>,
+    exchange: Exchange<C>,
+    pipeline: Pipeline,
+    outbox: Outbox,
+    held: Held,
+    /// The cluster's settings are known to admit this client.
+    is_confirmed: bool,
+    is_watching: bool,
+    /// The socket has bytes that were not read yet.
+    is_readable: bool,
+    /// The client will send no more.
+    has_input_ended: bool,
+    /// The next request has a place among the large ones, and this says whether others wait for it.
+    place_is_wanted: Option<bool>,
+    /// Since when the requests in the input wait.
+    read_at: Duration,
+    /// When the client last sent something or got a reply.
+    active_at: Duration,
+    /// When the current login was decoded.
+    login_at: Option<Duration>,
+    paused_until: Option<Duration>,
+    stops_at: Option<Duration>,
+    /// Set once no more requests run.
+    ending: Option<Ending>,
+    timeout: Option<Duration>,
+}
+
+impl<C: Codec> Connection<C> {
+    /// A connection in `protocol`, which the rules of `config` admit, and which has sent nothing yet.
+    pub fn new(protocol: Protocol, client: ClientAddress, config: PortConfig) -> Self {
+        config.counters.set_limits(&config);
+        Connection::admitted(protocol, client, config.access.gate(), BytesMut::new(), config)
+    }
+
+    /// A connection that has sent `input`, at the time zero.
+    pub(super) fn admitted(
+        protocol: Protocol,
+        client: ClientAddress,
+        gate: Gate,
+        input: BytesMut,
+        config: PortConfig,
+    ) -> Self {
+        let mut pipeline = Pipeline::default();
+        pipeline.bytes = input.len();
+        Connection {
+            protocol,
+            inbox: Inbox::new(input),
+            decoder: Decoder::new(client, gate, &config),
+            exchange: Exchange::default(),
+            pipeline,
+            outbox: Outbox::default(),
+            held: Held::new(config.counters.clone()),
+            config,
+            is_confirmed: false,
+            is_watching: false,
+            is_readable: false,
+            has_input_ended: false,
+            place_is_wanted: None,
+            read_at: Duration::ZERO,
+            active_at: Duration::ZERO,
+            login_at: None,
+            paused_until: None,
+            stops_at: None,
+            ending: None,
+            timeout: None,
+        }
+    }
+
+    /// Goes on as far as possible, and returns what is needed then.
+    #[inline]
+    pub fn poll(&mut self, now: Duration) -> Step {
+        self.timeout = None;
+        self.is_watching = false;
+        if self.pipeline.withheld_until.is_some() {
+            self.mind_withheld(now);
+        }
+        loop {
+            let step = if self.exchange.is_out { Some(Step::Wait) } else { self.advance(now) };
+            match step {
+                Some(step @ Step::Close(_)) => return step,
+                Some(step) if self.mind_memory(now) => return step,
+                _ => {}
+            }
+        }
+    }
+
+    /// When to poll again at the latest.
+    #[inline]
+    pub fn timeout(&self) -> Option<Duration> {
+        self.timeout
+    }
+
+    /// The port stops.
+    pub fn handle_stop(&mut self, now: Duration) {
+        self.stops_at.get_or_insert(now + STOP_WITHIN);
+    }
+
+    /// Decodes the next batch, after [`Step::Decode`].
+    #[inline]
+    pub fn decode(&mut self) {
+        self.decoder.decode(&mut self.inbox, &self.config);
+    }
+
+    /// What [`Step::Hash`] waits for. `None` if another connection has done it meanwhile.
+    pub fn password_check(&self) -> Option<PasswordCheck> {
+        self.decoder.gate.password_check(self.decoder.login.as_ref())
+    }
+
+    /// Whether this process must end now, because the client wants it.
+    pub(super) fn ends_process(&self) -> bool {
+        self.decoder.ends_process() && self.ending != Some(Ending::Revoked)
+    }
+
+    /// Makes one transition while the service has no batch. `None` if another may follow.
+    #[inline]
+    fn advance(&mut self, now: Duration) -> Option<Step> {
+        if let Some(ending) = self.ending {
+            return Some(self.close(now, ending));
+        }
+        // In this order: settings are in force before they count as confirmed.
+        self.is_confirmed = self.config.access.is_confirmed();
+        if self.decoder.gate.is_outdated() {
+            return self.review();
+        }
+        if self.stops_at.is_some_and(|at| !self.has_more() || self.is_due(now, at)) {
+            return self.end(Ending::Orderly);
+        }
+        if !self.may_run() {
+            return Some(Step::Wait);
+        }
+        if self.decoder.login.is_some() {
+            return self.log_in(now);
+        }
+        if !self.decoder.requests.is_empty() {
+            return self.offer_batch(now);
+        }
+        if let Some(ending) = self.decoder.ending {
+            return self.end(ending);
+        }
+        if self.inbox.is_starved() {
+            return self.await_input(now);
+        }
+        if self.inbox.is_exhausted {
+            self.inbox.refill();
+            self.read_at = now;
+        }
+        if self.undecoded_bytes() > LONG_DECODING_BYTES {
+            return Some(Step::Decode);
+        }
+        self.decode();
+        None
+    }
+
+    #[inline]
+    fn await_input(&mut self, now: Duration) -> Option<Step> {
+        let idle = self.config.idle_timeout.filter(|_| self.outbox.is_empty());
+        let is_idle =
+            idle.is_some_and(|idle| self.is_due(now, self.active_at.saturating_add(idle)));
+        if self.has_input_ended || is_idle { self.end(Ending::Orderly) } else { Some(Step::Wait) }
+    }
+
+    #[inline]
+    fn offer_batch(&mut self, now: Duration) -> Option<Step> {
+        if self.paused_until.is_some_and(|until| !self.is_due(now, until)) {
+            return Some(Step::Wait);
+        }
+        let is_refused = self.pipeline.refuses_rest();
+        if !self.is_confirmed
+            && !is_refused
+            && self.decoder.requests.iter().any(needs_data)
+            && !self.is_due(now, self.read_at + self.config.answer_within)
+        {
+            return Some(Step::Wait);
+        }
+        if self.is_confirmed && !is_refused && self.watch().is_some() {
+            return self.offer_watch(now);
+        }
+        Some(Step::Call(if is_refused { 0 } else { self.decoder.bytes }))
+    }
+
+    /// Answers a login. Redis clients give up when their password is refused. So that waits for the
+    /// cluster's settings, as a request for data does.
+    #[cold]
+    fn log_in(&mut self, now: Duration) -> Option<Step> {
+        let since = *self.login_at.get_or_insert(now);
+        let is_password = matches!(self.decoder.login, Some(Login::Password { .. }));
+        let lacks_users = !self.is_confirmed && self.decoder.gate.is_open();
+        if is_password && lacks_users && self.protocol == Protocol::Resp {
+            let is_late = self.is_due(now, since + self.config.answer_within);
+            return if is_late { self.end(Ending::Orderly) } else { Some(Step::Wait) };
+        }
+        if self.password_check().is_some() {
+            return Some(Step::Hash);
+        }
+        self.login_at = None;
+        self.paused_until = self.decoder.log_in(&self.config).then_some(since + FAILED_LOGIN_PAUSE);
+        self.read_at = now;
+        None
+    }
+
+    /// Applies new rules to the client, and to its requests that have not run yet.
+    #[cold]
+    fn review(&mut self) -> Option<Step> {
+        match self.decoder.gate.review(self.decoder.login.is_some()) {
+            Review::NeedsHash => return Some(Step::Hash),
+            Review::Revoked => return self.end(Ending::Revoked),
+            Review::Admitted => self.decoder.check_again(&self.config),
+        }
+        // An error would look like a value behind the first ones, and has no place among write ids.
+        let needs_all = self.exchange.is_second_half || self.decoder.ids.session != 0;
+        if needs_all && !self.decoder.requests.iter().all(needs_data) {
+            return self.end(Ending::Revoked);
+        }
+        None
+    }
+
+    fn end(&mut self, ending: Ending) -> Option<Step> {
+        self.ending = Some(ending);
+        None
+    }
+
+    /// Waits until the last replies have left. A client without rights has only a moment for them.
+    #[cold]
+    fn close(&mut self, now: Duration, ending: Ending) -> Step {
+        let is_done = (self.outbox.is_empty() && self.pipeline.withheld_until.is_none())
+            || (ending == Ending::Revoked
+                && self.is_due(now, self.outbox.since + slow_clients::PATIENCE));
+        if is_done { Step::Close(ending) } else { Step::Wait }
+    }
+
+    /// Whether the client has sent something that is not answered yet, besides the service's batch.
+    #[inline]
+    fn has_more(&self) -> bool {
+        !self.inbox.is_empty() || self.is_readable || self.decoder.has_requests()
+    }
+
+    /// Whether the time `at` has come. If not, the connection is polled again then.
+    fn is_due(&mut self, now: Duration, at: Duration) -> bool {
+        if now < at {
+            self.wake_at(at);
+        }
+        now >= at
+    }
+
+    fn wake_at(&mut self, at: Duration) {
+        self.timeout = Some(self.timeout.map_or(at, |other| other.min(at)));
+    }
+}
+
+fn needs_data(request: &Request) -> bool {
+    matches!(request.kind(), Kind::Read | Kind::Write)
+}

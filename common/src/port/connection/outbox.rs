@@ -1,0 +1,121 @@
+//! The bytes for a client that its socket has not taken yet.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::BufMut;
+
+use crate::port::{INITIAL_BYTES, KEEP_BYTES};
+use crate::protocol::Replies;
+
+/// How a turn of writing has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Written {
+    /// All of the given replies have left.
+    All,
+    /// There is more, but other clients come first.
+    Part,
+    /// The socket takes no more for now.
+    Blocked,
+}
+
+/// A queue of whole replies. It knows nothing of requests, so a message that no request has asked
+/// for can be added between two batches.
+#[derive(Default)]
+pub(super) struct Outbox {
+    chunks: VecDeque<Chunk>,
+    total: Size,
+    /// The socket has refused the last bytes.
+    pub(super) is_blocked: bool,
+    /// Since when the first chunk is the first.
+    pub(super) since: Duration,
+    /// When the socket last took something.
+    pub(super) written_at: Duration,
+}
+
+struct Chunk {
+    replies: Replies,
+    size: Size,
+    /// The node's count of replaced bytes before these replies were made.
+    replaced: u64,
+}
+
+/// Sizes in bytes. A chunk counts in full until all of it has left.
+#[derive(Clone, Copy, Default)]
+struct Size {
+    replies: usize,
+    /// The memory without the values that the keystore holds anyway.
+    own: usize,
+    /// The requests that these replies answer.
+    requests: usize,
+}
+
+impl Size {
+    fn add(&mut self, other: Size) {
+        self.replies += other.replies;
+        self.own += other.own;
+        self.requests += other.requests;
+    }
+}
+
+impl Outbox {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.chunks.is_empty()
+    }
+
+    /// Adds the replies to so many bytes of `requests`.
+    pub(super) fn push(&mut self, now: Duration, replies: Replies, requests: usize, replaced: u64) {
+        if self.is_empty() {
+            self.since = now;
+            self.written_at = now;
+        }
+        let size = Size { replies: replies.len(), own: replies.own_bytes(), requests };
+        self.total.add(size);
+        // Otherwise each short reply would keep a whole buffer.
+        let is_joined = self.chunks.len() > 1 && size.replies < INITIAL_BYTES;
+        match self.chunks.back_mut().filter(|last| is_joined && last.size.replies < KEEP_BYTES) {
+            Some(last) => {
+                last.replies.text.put(replies);
+                last.size.add(size);
+            }
+            None => self.chunks.push_back(Chunk { replies, size, replaced }),
+        }
+    }
+
+    #[inline]
+    pub(super) fn first(&mut self) -> Option<&mut Replies> {
+        self.chunks.front_mut().map(|chunk| &mut chunk.replies)
+    }
+
+    /// Notes a turn of writing. Returns the length of the first chunk and its time, once it has left.
+    pub(super) fn written(&mut self, now: Duration, how: Written) -> Option<(usize, Duration)> {
+        self.is_blocked = how == Written::Blocked;
+        self.written_at = now;
+        if how != Written::All {
+            return None;
+        }
+        let Chunk { size, .. } = self.chunks.pop_front()?;
+        self.total.replies -= size.replies;
+        self.total.own -= size.own;
+        self.total.requests -= size.requests;
+        Some((size.replies, now - std::mem::replace(&mut self.since, now)))
+    }
+
+    /// By how many bytes the replies are longer than their requests.
+    pub(super) fn growth(&self) -> usize {
+        self.total.replies.saturating_sub(self.total.requests)
+    }
+
+    /// The length without the last chunk, which the limits for one reply bound.
+    pub(super) fn earlier_bytes(&self) -> usize {
+        self.total.replies - self.chunks.back().map_or(0, |last| last.size.replies)
+    }
+
+    /// An upper bound for the memory. Values count once the keystore may have `replaced` them.
+    pub(super) fn held_bytes(&self, replaced: u64) -> usize {
+        let Some(first) = self.chunks.front() else { return 0 };
+        let dropped = replaced.wrapping_sub(first.replaced) as usize;
+        self.total.own + dropped.min(self.total.replies.saturating_sub(self.total.own))
+    }
+}

@@ -1,0 +1,368 @@
+//! The task that runs a [`Connection`] on a socket. It decides nothing about the client: it does the
+//! IO, keeps the time, and waits for the connection's turn among the others.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use model::limits::SMALL_BYTES;
+use model::transaction::Transaction;
+use tokio::time::Sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::connection::{Connection, Ending, Step};
+use super::large_requests::{LargeRequests, Place};
+use super::reply_side::ReplySide;
+use super::request_side::RequestSide;
+use super::watch::{LookedAt, Watcher};
+use super::{KEEP_BYTES, PortConfig, Service, workers};
+use crate::protocol::{Codec, Replies};
+
+/// Other tasks get their turn after so many reads, writes and batches of one connection.
+const STEPS_PER_TURN: usize = 16;
+
+/// Something that a task waits for now and then. It takes memory only meanwhile.
+struct Awaited<T>(Option<Pin<Box<dyn Future<Output = T> + Send>>>);
+
+impl<T> Awaited<T> {
+    /// Polls the future, which `start` makes if there is none.
+    fn poll<F>(&mut self, cx: &mut Context<'_>, start: impl FnOnce() -> F) -> Poll<T>
+    where
+        F: Future<Output = T> + Send + 'static,
+    {
+        self.0.get_or_insert_with(|| Box::pin(start()));
+        self.resume(cx)
+    }
+
+    #[inline]
+    fn resume(&mut self, cx: &mut Context<'_>) -> Poll<T> {
+        let Some(future) = &mut self.0 else { return Poll::Pending };
+        let result = ready!(future.as_mut().poll(cx));
+        self.0 = None;
+        Poll::Ready(result)
+    }
+}
+
+/// Why a turn of the task has ended.
+enum Break {
+    /// Others come first. A place among the writers is kept until they have had their turn.
+    Yield(Option<Place>),
+    Decode,
+    Close(Ending),
+}
+
+/// The devices of one connection.
+pub(super) struct Task<C> {
+    client: RequestSide,
+    link: Arc<ReplySide<C>>,
+    service: Arc<dyn Service>,
+    large: Arc<LargeRequests>,
+    config: PortConfig,
+    is_on_worker: bool,
+    /// The places of a large request: from its first bytes, and from its call, to its answer.
+    read_place: Option<Place>,
+    call_place: Option<Place>,
+    to_read: Awaited<Option<Place>>,
+    to_call: Awaited<Option<Place>>,
+    to_write: Awaited<Option<Place>>,
+    /// The batch of a connection on a worker.
+    batch: Awaited<()>,
+    hash: Awaited<()>,
+    watch: Awaited<(Replies, LookedAt)>,
+    /// Its request. The connection may have refused that meanwhile, or given it other rights.
+    watched: Option<Transaction>,
+    looked_at: LookedAt,
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl<C: Codec> Task<C> {
+    pub(super) fn new(
+        client: RequestSide,
+        link: ReplySide<C>,
+        config: PortConfig,
+        large: Arc<LargeRequests>,
+        service: Arc<dyn Service>,
+    ) -> Self {
+        Task {
+            client,
+            link: Arc::new(link),
+            service,
+            large,
+            config,
+            is_on_worker: workers::is_worker(),
+            read_place: None,
+            call_place: None,
+            to_read: Awaited(None),
+            to_call: Awaited(None),
+            to_write: Awaited(None),
+            batch: Awaited(None),
+            hash: Awaited(None),
+            watch: Awaited(None),
+            watched: None,
+            looked_at: None,
+            timer: None,
+        }
+    }
+
+    /// Serves until the connection ends. Returns whether this process must end, because the client
+    /// wants it.
+    pub(super) async fn serve(
+        mut self,
+        mut connection: Box<Connection<C>>,
+        shutdown: CancellationToken,
+    ) -> bool {
+        let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        let _subscription = self.config.access.subscribe(waker);
+        let mut stopped = pin!(shutdown.cancelled());
+        let ending = loop {
+            let turn = poll_fn(|cx| {
+                let now = self.link.now();
+                if stopped.as_mut().poll(cx).is_ready() {
+                    connection.handle_stop(now);
+                }
+                self.turn(cx, now, &mut connection)
+            });
+            match turn.await {
+                Break::Yield(_place) => tokio::task::yield_now().await,
+                Break::Decode => {
+                    let decoded = tokio::task::spawn_blocking(move || {
+                        connection.decode();
+                        connection
+                    });
+                    let Ok(back) = decoded.await else { return false };
+                    connection = back;
+                }
+                Break::Close(ending) => break ending,
+            }
+        };
+        self.log(ending, connection.held_bytes());
+        let ends_process = connection.ends_process();
+        drop(connection);
+        let (mut client, link) = self.into_socket();
+        link.say_goodbye().await;
+        if ending == Ending::Lingering {
+            client.linger().await;
+        }
+        ends_process
+    }
+
+    /// Gives up all places.
+    fn into_socket(self) -> (RequestSide, Arc<ReplySide<C>>) {
+        (self.client, self.link)
+    }
+
+    fn turn(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Duration,
+        connection: &mut Connection<C>,
+    ) -> Poll<Break> {
+        for _ in 0..STEPS_PER_TURN {
+            if connection.is_batch_out() {
+                self.take_back(cx, now, connection);
+            }
+            if self.read_place.is_some() {
+                connection.handle_place(self.large.are_waiting());
+            }
+            let step = connection.poll(now);
+            self.cancel_all_but(step);
+            let done = match step {
+                Step::Wait => Poll::Pending,
+                Step::Call(bytes) => self.call(cx, now, connection, bytes),
+                Step::Watch => self.watch(cx, now, connection),
+                Step::Hash => self.hash(cx, connection),
+                Step::Decode => return Poll::Ready(Break::Decode),
+                Step::Close(ending) => return Poll::Ready(Break::Close(ending)),
+            };
+            match self.write(cx, now, connection) {
+                Poll::Ready(None) => continue,
+                Poll::Ready(place) => return Poll::Ready(Break::Yield(place)),
+                Poll::Pending if done.is_ready() => continue,
+                Poll::Pending => {}
+            }
+            if self.read(cx, now, connection).is_pending() {
+                let Some(at) = connection.timeout() else { return Poll::Pending };
+                ready!(self.sleep_until(cx, at));
+                break;
+            }
+        }
+        Poll::Ready(Break::Yield(None))
+    }
+
+    /// Leaves the queues for other steps. Nobody would poll them, so they would hold up other clients.
+    #[inline]
+    fn cancel_all_but(&mut self, step: Step) {
+        self.to_call.0.take_if(|_| !matches!(step, Step::Call(bytes) if bytes > SMALL_BYTES));
+        self.hash.0.take_if(|_| step != Step::Hash);
+    }
+
+    #[inline]
+    fn call(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Duration,
+        connection: &mut Connection<C>,
+        bytes: usize,
+    ) -> Poll<()> {
+        if bytes > SMALL_BYTES {
+            self.call_place = ready!(self.to_call.poll(cx, || self.large.to_call(bytes)));
+        }
+        self.watch.0 = None;
+        let batch = connection.take_batch(now, self.link.clone());
+        self.link.begins(
+            batch.requests.len() + batch.rest.requests.len(),
+            now,
+            connection.may_write_at_once(),
+        );
+        if self.is_on_worker {
+            let service = Arc::clone(&self.service);
+            self.batch.0 = Some(Box::pin(batch.finish_here(move |batch| service.call(batch))));
+        } else {
+            self.service.call(batch);
+        }
+        Poll::Ready(())
+    }
+
+    /// Looks for the batch. Usually it need not wake this task, as the client's next bytes will.
+    #[inline]
+    fn take_back(&mut self, cx: &mut Context<'_>, now: Duration, connection: &mut Connection<C>) {
+        let _ = self.batch.resume(cx);
+        let Task { link, client, call_place, read_place, .. } = self;
+        let back = link.poll_back(cx, |cx| {
+            if client.poll_ready(cx).is_ready() {
+                connection.handle_readable();
+            }
+            connection.awaits_batch() || call_place.is_some() || read_place.is_some()
+        });
+        if let Poll::Ready((finished, delivery)) = back {
+            // However slowly the client reads the answer, others may go on.
+            self.call_place = None;
+            self.read_place = None;
+            connection.handle_finished(now, finished, delivery);
+        }
+    }
+
+    #[cold]
+    fn watch(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Duration,
+        connection: &mut Connection<C>,
+    ) -> Poll<()> {
+        let transaction = connection.watch().expect("the step says so");
+        if let Some(last) = self.watched.replace(transaction.clone()) {
+            let has_other_keys = last.scope.prefix != transaction.scope.prefix;
+            self.looked_at.take_if(|_| has_other_keys);
+            self.watch.0.take_if(|_| has_other_keys || last.body() != transaction.body());
+        }
+        self.read_place = None;
+        let (out, looked_at) = ready!(self.watch.poll(cx, || {
+            let transaction = transaction.clone();
+            let service = Arc::clone(&self.service);
+            let answer_within = self.config.answer_within;
+            let mut looked_at = self.looked_at.take();
+            async move {
+                let watcher =
+                    Watcher { service: &*service, answer_within, looked_at: &mut looked_at };
+                (watcher.answer(&transaction).await, looked_at)
+            }
+        }));
+        self.looked_at = looked_at;
+        connection.handle_watched(now, out);
+        Poll::Ready(())
+    }
+
+    #[cold]
+    fn hash(&mut self, cx: &mut Context<'_>, connection: &Connection<C>) -> Poll<()> {
+        let Some(check) = connection.password_check() else { return Poll::Ready(()) };
+        self.hash.poll(cx, || check.run_in_turn())
+    }
+
+    /// Writes one quantum. Returns the place that a large one has needed.
+    #[inline]
+    fn write(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Duration,
+        connection: &mut Connection<C>,
+    ) -> Poll<Option<Place>> {
+        let is_blocked = connection.is_blocked();
+        let Some(out) = connection.output() else {
+            self.to_write.0 = None;
+            return Poll::Pending;
+        };
+        if is_blocked {
+            // The write finds an error again.
+            let _ = ready!(self.link.poll_writable(cx));
+        }
+        // For a small rest, the client's next request must not wait for a turn.
+        let place = match out.len() + self.link.sealed_bytes() {
+            0..=SMALL_BYTES => None,
+            _ => ready!(self.to_write.poll(cx, || self.large.to_write())),
+        };
+        match self.link.write_quantum(out) {
+            Ok(how) => connection.handle_written(now, how),
+            Err(_) => connection.handle_broken(),
+        }
+        Poll::Ready(place)
+    }
+
+    /// Reads once, if the connection wants that. A large value first waits for its place.
+    #[inline]
+    fn read(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Duration,
+        connection: &mut Connection<C>,
+    ) -> Poll<()> {
+        if !connection.wants_input() {
+            self.to_read.0 = None;
+            return Poll::Pending;
+        }
+        let missing = connection.missing_bytes();
+        let is_trusted = !connection.awaits_login();
+        let buffer = connection.input_buffer();
+        if let Some(missing) = missing.filter(|it| *it > KEEP_BYTES && self.read_place.is_none()) {
+            let bytes = buffer.len() + missing;
+            self.read_place = ready!(self.to_read.poll(cx, || self.large.to_read(bytes)));
+            return Poll::Ready(());
+        }
+        match ready!(self.client.poll_read(cx, buffer, missing != Some(0), is_trusted)) {
+            Ok(bytes) => connection.handle_input(now, bytes),
+            Err(_) => connection.handle_broken(),
+        }
+        Poll::Ready(())
+    }
+
+    fn sleep_until(&mut self, cx: &mut Context<'_>, at: Duration) -> Poll<()> {
+        let Some(at) = self.link.opened().checked_add(at) else { return Poll::Pending };
+        let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(at)));
+        timer.as_mut().reset(at);
+        timer.as_mut().poll(cx)
+    }
+
+    fn log(&self, ending: Ending, held_bytes: usize) {
+        let client = self.link.client();
+        match ending {
+            Ending::Orderly | Ending::Lingering => {}
+            Ending::Revoked => {
+                tracing::info!(%client, "closed a connection that is no longer admitted");
+            }
+            Ending::OverItsBound => tracing::warn!(
+                %client,
+                "closed a connection whose client does not read: its waiting requests and replies \
+                 exceed {} MiB. Send shorter pipelines, or read while sending",
+                self.config.max_pipeline_bytes >> 20
+            ),
+            Ending::OverPortsBound => tracing::warn!(
+                %client,
+                held_bytes,
+                "closed the connection of a slow client: unread replies and waiting requests of all \
+                 clients exceed {} MiB. Raise --client-buffers if there is memory for more",
+                self.config.max_buffer_bytes >> 20
+            ),
+        }
+    }
+}
