@@ -29,6 +29,7 @@
 //! | `watchers` | clients that list items and follow changes, at any server or load balancer |
 //! | `balancers`, `control` | the load balancers' disks and clocks, and their links to the hosts |
 //! | `client_port`, `routing` | the connections of their clients, and the way of requests to the servers and back |
+//! | `connection` | the socket, client and service around one real connection, apart from the cluster |
 //! | `operator` | operators who remove servers and transfer leadership |
 //! | `versions` | servers that return with an earlier or later release |
 //! | `admin` | how fresh servers react to load balancers; which changes and faults are allowed |
@@ -85,6 +86,7 @@ mod checkpoints;
 mod client_port;
 mod clients;
 mod clock;
+mod connection;
 mod control;
 mod devices;
 mod dials;

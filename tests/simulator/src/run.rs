@@ -107,7 +107,11 @@ pub fn run(options: Options) -> Report {
     }
     let (servers, faults_end_us) = (plan.servers, plan.faults_end.max(plan.churn_until));
     let mut world = World::new(plan, options.faults, options.bug, options.trace);
-    if catch_unwind(AssertUnwindSafe(|| world.play())).is_err() {
+    let play = || match crate::connection::play(options.seed) {
+        Ok(_) => world.play(),
+        Err(violation) => world.out.watch.fail(violation),
+    };
+    if catch_unwind(AssertUnwindSafe(play)).is_err() {
         let what = PANIC.with_borrow_mut(std::mem::take);
         world.fail("nothing panics", what);
     }

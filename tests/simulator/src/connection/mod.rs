@@ -1,0 +1,258 @@
+//! The product's client connection, between a simulated socket and a service that fails.
+//!
+//! Each seed plays one connection before its cluster. The socket has small buffers and splits writes
+//! into packets. The client pipelines, and pauses in reading. Meanwhile an operator adds other users,
+//! and makes the client's user read-only or removes it.
+
+mod client;
+mod service;
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, BytesMut};
+use common::port::connection::{Connection, Delivery, Ending, Step, Written};
+use common::port::{ClientAddress, Finish, Finished, PortConfig};
+use common::protocol::memcached::Memcached;
+use common::protocol::resp::Resp;
+use common::protocol::{Codec, Protocol};
+use model::limits::MAX_BATCH_REQUESTS;
+use model::settings::{Change, ClusterSettings, PasswordHash, Source, StoredUser};
+
+use crate::oracle::Violation;
+use crate::rng::Rng;
+use client::Client;
+use service::Service;
+
+/// The stream of the seed's random numbers.
+const STREAM: u64 = 0xc0_44ec;
+
+const TICK: Duration = Duration::from_millis(10);
+const PACKET_BYTES: usize = 600;
+
+/// A connection hangs if no byte and no batch has moved for this long.
+const HANGS_AFTER: Duration = Duration::from_secs(20);
+
+/// Plays the connection of a seed. Returns how it has ended, if that was before its client was done.
+pub(crate) fn play(seed: u64) -> Result<Option<Ending>, Violation> {
+    let mut rng = Rng::new(seed, STREAM);
+    match rng.chance(700) {
+        true => Scene::<Resp>::new(Protocol::Resp, rng).play(),
+        false => Scene::<Memcached>::new(Protocol::Memcached, rng).play(),
+    }
+}
+
+struct Origin(Sender<Finished>);
+
+impl Finish for Origin {
+    fn finish(&self, finished: Finished) {
+        // The scene may have ended.
+        let _ = self.0.send(finished);
+    }
+}
+
+struct Scene<C: Codec> {
+    rng: Rng,
+    now: Duration,
+    moved_at: Duration,
+    config: PortConfig,
+    settings: ClusterSettings,
+    connection: Connection<C>,
+    client: Client,
+    reads_from: Duration,
+    service: Service,
+    origin: Arc<Origin>,
+    finished: Receiver<Finished>,
+    /// The socket's buffers, and the size of each.
+    requests: BytesMut,
+    replies: BytesMut,
+    socket_bytes: usize,
+}
+
+impl<C: Codec> Scene<C> {
+    fn new(protocol: Protocol, mut rng: Rng) -> Self {
+        let max_pipeline_bytes = *rng.pick(&[4_000, 1 << 20, 1 << 20]);
+        let config = PortConfig { max_pipeline_bytes, ..PortConfig::default() };
+        let mut settings = ClusterSettings::default();
+        set_user(&config, &mut settings, "app", Some(true));
+        let address = ClientAddress::Unix { uid: None, pid: None };
+        let (sender, finished) = channel();
+        Scene {
+            now: Duration::ZERO,
+            moved_at: Duration::ZERO,
+            connection: Connection::new(protocol, address, config.clone()),
+            config,
+            settings,
+            client: Client::new(protocol, rng.between(2, 8)),
+            reads_from: Duration::ZERO,
+            service: Service::new(&mut rng),
+            origin: Arc::new(Origin(sender)),
+            finished,
+            requests: BytesMut::new(),
+            replies: BytesMut::new(),
+            socket_bytes: PACKET_BYTES * *rng.pick(&[1, 3, 20]),
+            rng,
+        }
+    }
+
+    fn play(mut self) -> Result<Option<Ending>, Violation> {
+        while !self.client.is_done() {
+            self.now += TICK;
+            self.run_client()?;
+            self.service.answer(self.now, &mut self.rng)?;
+            if let Ok(finished) = self.finished.try_recv() {
+                self.take_back(finished);
+            }
+            self.run_operator();
+            // As in the product, only an event or its own timeout wakes the connection.
+            let is_due = self.connection.timeout().is_some_and(|at| self.now >= at);
+            if (is_due || self.moved_at == self.now)
+                && let Some(ending) = self.run_connection()?
+            {
+                return self.judge(ending);
+            }
+            if self.now > self.moved_at + HANGS_AFTER {
+                let detail = format!("its client has {} bytes to write", self.client.unsent.len());
+                return Err(Violation::new("a connection never hangs", detail));
+            }
+        }
+        Ok(None)
+    }
+
+    fn run_client(&mut self) -> Result<(), Violation> {
+        let room = (self.socket_bytes - self.requests.len()) / PACKET_BYTES;
+        let packets = room.min(*self.rng.pick(&[1, 20]));
+        let bytes = self.client.unsent.len().min(packets * PACKET_BYTES);
+        if bytes > 0 {
+            self.requests.put(self.client.unsent.split_to(bytes));
+            self.moved_at = self.now;
+        }
+        if self.client.unsent.is_empty() && self.now >= self.reads_from && !self.replies.is_empty()
+        {
+            self.client.receive(&self.replies.split(), &self.service, &mut self.rng)?;
+            self.moved_at = self.now;
+            if self.rng.chance(20) {
+                self.reads_from = self.now + Duration::from_millis(self.rng.below(3000));
+            }
+        }
+        Ok(())
+    }
+
+    fn run_operator(&mut self) {
+        if self.moved_at != self.now || !self.service.may_read || !self.rng.chance(20) {
+            return;
+        }
+        let changes = [("other", Some(true)), ("other", None), ("app", Some(false)), ("app", None)];
+        let (name, writes) =
+            *self.rng.pick(&changes[..if self.client.has_logged_in() { 4 } else { 2 }]);
+        set_user(&self.config, &mut self.settings, name, writes);
+        if name == "app" {
+            self.service.may_read = writes.is_some();
+            self.service.may_write = false;
+        }
+    }
+
+    /// Does what the reply side of a socket does with a finished batch.
+    fn take_back(&mut self, mut finished: Finished) {
+        let fits = finished.out.len() + self.replies.len() <= self.socket_bytes;
+        let delivery = if C::count_refusals(&finished.out) > 0 {
+            Delivery::HasRefusals
+        } else if fits && self.connection.may_write_at_once() {
+            self.replies.put(&mut finished.out);
+            Delivery::Written
+        } else {
+            Delivery::Pending
+        };
+        if !self.requests.is_empty() {
+            self.connection.handle_readable();
+        }
+        self.connection.handle_finished(self.now, finished, delivery);
+        self.moved_at = self.now;
+    }
+
+    fn run_connection(&mut self) -> Result<Option<Ending>, Violation> {
+        loop {
+            match self.connection.poll(self.now) {
+                Step::Close(ending) => return Ok(Some(ending)),
+                Step::Call(_) => {
+                    let batch = self.connection.take_batch(self.now, self.origin.clone());
+                    self.service.call(self.now, batch, &mut self.rng)?;
+                }
+                Step::Hash => drop(self.connection.password_check().map(|check| check.run())),
+                Step::Decode => self.connection.decode(),
+                Step::Watch => unreachable!("this client has no watches"),
+                Step::Wait if self.write() || self.read() => {}
+                Step::Wait => return Ok(None),
+            }
+            let held = self.connection.held_bytes();
+            let batch_bytes = MAX_BATCH_REQUESTS * (self.service.value_bytes + 64);
+            if held > 2 * (self.config.max_pipeline_bytes + self.socket_bytes + batch_bytes) {
+                return Err(Violation::new(
+                    "a connection's memory is bounded",
+                    format!("{held} bytes"),
+                ));
+            }
+        }
+    }
+
+    fn write(&mut self) -> bool {
+        let room = self.socket_bytes - self.replies.len();
+        let is_writable = room > 0 || !self.connection.is_blocked();
+        let Some(out) = self.connection.output().filter(|_| is_writable) else { return false };
+        self.replies.put(Buf::take(&mut *out, room));
+        let how = if out.is_empty() { Written::All } else { Written::Blocked };
+        self.connection.handle_written(self.now, how);
+        true
+    }
+
+    fn read(&mut self) -> bool {
+        let bytes = self.requests.len();
+        let reads = bytes > 0 && self.connection.wants_input();
+        if reads {
+            self.connection.input_buffer().put(self.requests.split());
+            self.connection.handle_input(self.now, bytes);
+        }
+        reads
+    }
+
+    fn judge(&self, ending: Ending) -> Result<Option<Ending>, Violation> {
+        let is_right = match ending {
+            Ending::Revoked => !self.service.may_read,
+            // A refusal is up to four times as long as its request.
+            Ending::OverItsBound => {
+                4 * self.client.pipeline_bytes() > self.config.max_pipeline_bytes
+            }
+            Ending::Orderly | Ending::Lingering | Ending::OverPortsBound => false,
+        };
+        let rule = "a connection is closed only for a reason";
+        if is_right { Ok(Some(ending)) } else { Err(Violation::new(rule, format!("{ending:?}"))) }
+    }
+}
+
+/// Sets a user who `writes` or not, with a new salt. `None` removes the user.
+fn set_user(config: &PortConfig, settings: &mut ClusterSettings, name: &str, writes: Option<bool>) {
+    let index = settings.version() + 1;
+    let password = PasswordHash::with_iterations(b"secret", &index.to_le_bytes(), NonZeroU32::MIN);
+    let user =
+        writes.map(|writes| StoredUser { name: name.into(), prefix: Vec::new(), writes, password });
+    let value = user.map(|user| user.to_string()).unwrap_or_default();
+    settings.apply(index, Change::of(Source::Options, &format!("user.{name}"), Some(value)));
+    config.access.set_settings(&Arc::new(settings.clone()), true);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_keep_their_rules_and_end_in_each_way() {
+        let play =
+            |seed| play(seed).unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"));
+        let endings: Vec<_> = (0..500).map(play).collect();
+        for ending in [None, Some(Ending::Revoked), Some(Ending::OverItsBound)] {
+            assert!(endings.contains(&ending), "{ending:?}");
+        }
+    }
+}

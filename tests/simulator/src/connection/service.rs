@@ -1,0 +1,111 @@
+//! Stands for the cluster behind a connection. It answers late, in parts, or with refusals.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use common::port::Batch;
+use model::operation::Operation;
+use model::refusal::Refusal;
+use model::request::{Kind, Left, Request};
+use model::response::Response;
+
+use crate::oracle::Violation;
+use crate::rng::Rng;
+
+pub(super) struct Service {
+    /// The batch, when it is answered, and how many of a thousand requests then fail.
+    batch: Option<(Batch, Duration, u64)>,
+    written: BTreeSet<Vec<u8>>,
+    /// The rights of the client's user.
+    pub(super) may_read: bool,
+    pub(super) may_write: bool,
+    pub(super) value_bytes: usize,
+    /// How many of a thousand batches meet a fault.
+    faults: u64,
+}
+
+impl Service {
+    pub(super) fn new(rng: &mut Rng) -> Self {
+        Service {
+            batch: None,
+            written: BTreeSet::new(),
+            may_read: true,
+            may_write: true,
+            value_bytes: *rng.pick(&[0, 100]),
+            faults: *rng.pick(&[0, 100, 400]),
+        }
+    }
+
+    pub(super) fn has_written(&self, key: &str) -> bool {
+        self.written.contains(key.as_bytes())
+    }
+
+    pub(super) fn call(
+        &mut self,
+        now: Duration,
+        batch: Batch,
+        rng: &mut Rng,
+    ) -> Result<(), Violation> {
+        let is_forbidden = |request: &&Request| match request.kind() {
+            Kind::Write => !self.may_write,
+            Kind::Read => !self.may_read,
+            Kind::Cluster | Kind::Local => false,
+        };
+        if let Some(request) = batch.requests.iter().find(is_forbidden) {
+            let rule = "a request runs only with the rights that its user has then";
+            return Err(Violation::new(rule, format!("{request:?}")));
+        }
+        assert!(self.batch.is_none(), "a connection has two batches under way");
+        let (delay_ms, failures) = match rng.chance(self.faults) {
+            true => *rng.pick(&[(0, 1000), (0, 500), (2300, 1000), (2000, 0)]),
+            false => (rng.below(20), 0),
+        };
+        self.batch = Some((batch, now + Duration::from_millis(delay_ms), failures));
+        Ok(())
+    }
+
+    /// Answers the batch if it is due.
+    pub(super) fn answer(&mut self, now: Duration, rng: &mut Rng) -> Result<(), Violation> {
+        let Some((mut batch, _, failures)) = self.batch.take_if(|(_, at, _)| now >= *at) else {
+            return Ok(());
+        };
+        if rng.chance(200) {
+            batch
+                .leave(Left { requests: rng.below(batch.requests.len() as u64) as usize, keys: 0 });
+        }
+        for position in 0..batch.requests.len() {
+            let request = &batch.requests[position];
+            let is_write = request.is_write();
+            let Some(key) = key_of(request).map(<[u8]>::to_vec) else {
+                batch.responder(position).send(Response::Done);
+                continue;
+            };
+            let refusals = [Refusal::NoLeader, Refusal::Busy, Refusal::OutcomeUnknown];
+            let refusal = rng.chance(failures).then(|| *rng.pick(&refusals));
+            let is_executed = !refusal.is_some_and(Refusal::can_be_repeated);
+            if is_write && is_executed && !self.written.insert(key.clone()) {
+                let rule = "no reply makes a client repeat what was executed";
+                return Err(Violation::new(
+                    rule,
+                    format!("{} is written twice", key.escape_ascii()),
+                ));
+            }
+            match refusal {
+                Some(why) => batch.responder(position).send(Response::Refused(why)),
+                None => {
+                    let value = vec![b'v'; if is_write { 0 } else { self.value_bytes }];
+                    batch.relay([b"+", &key[..], &value, b"\r\n"].concat().into());
+                }
+            }
+        }
+        batch.finish();
+        Ok(())
+    }
+}
+
+fn key_of(request: &Request) -> Option<&[u8]> {
+    if let Request::Write { operation: Operation::Store(store), .. } = request {
+        return Some(&store.key);
+    }
+    request.keys_to_read().next()
+}
