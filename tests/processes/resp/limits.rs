@@ -1,10 +1,9 @@
 //! The limits of size, of memory and of a script's time.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_COMMANDS, max_transaction_bytes};
+use model::limits::{DEFAULT_MAX_VALUE_BYTES, max_transaction_bytes};
 
 use super::{ask_all, pipeline};
 use crate::support::cluster::{PATIENCE, TestCluster};
@@ -29,12 +28,6 @@ pub(super) fn large_requests_and_replies(node: SocketAddr) {
     assert!(client.reply().contains("too large, not executed"), "it is refused at once");
     client.send(&bytes[100..]).unwrap();
     client.expect(&[("EXISTS large", ":0")]);
-
-    for (count, end) in [(MAX_COMMANDS, ":10000]; 10000"), (MAX_COMMANDS + 1, "errors.; 10000")] {
-        let replies =
-            ask_all(&mut client, &format!("MULTI; {} EXEC; GET c", "INCR c;".repeat(count)));
-        assert!(replies.ends_with(end), "{}", &replies[replies.len() - 200..]);
-    }
 }
 
 #[test]
@@ -61,30 +54,27 @@ fn the_memory_limit_decides_for_all_writes_or_none() {
 
 #[test]
 fn endless_scripts_end_with_an_error_and_cause_no_election() {
-    let mut cluster = TestCluster::start_undisturbed(3, "--answer-within 10s");
-    cluster.stop_lb();
-    cluster.start_lb_with("--answer-within 10s");
-    cluster.wait_for_servers(3);
+    let cluster = TestCluster::start_undisturbed(3, "");
+    cluster.store("config set script-time 2h").expect(2).complains("from 10ms to 60s");
+    // Together they take longer than a request's deadline.
+    cluster.store("config set script-time 300ms").expect(0);
     let term = || {
         let leader = cluster.client_address(&cluster.wait_for_leader(PATIENCE));
         Connection::open(leader).unwrap().stats().unwrap()["raft_term"].clone()
     };
     let (before, lb) = (term(), cluster.lb_client());
     let script = "redis.call('SET', 'begun', 1) while true do pcall(function() end) end";
-    let is_stopped = AtomicBool::new(false);
     thread::scope(|scope| {
-        for _ in 0..20 {
+        for _ in 0..10 {
             scope.spawn(|| {
                 let reply = Redis::open(lb).unwrap().call(&["EVAL", script, "0"]);
-                // On a slow machine, the time of the last ones is up before their turn.
-                if !reply.starts_with("-TRYAGAIN ") && !reply.starts_with("-UNKNOWN ") {
-                    assert!(reply.starts_with("-ERR the script exceeded"), "{reply}");
-                    is_stopped.store(true, Ordering::Relaxed);
-                }
+                assert!(
+                    reply.starts_with("-ERR the script exceeded the time limit of 300ms"),
+                    "{reply}"
+                );
             });
         }
     });
-    assert!(is_stopped.into_inner(), "no script has had its turn");
     assert_eq!(term(), before);
     Redis::open(lb).unwrap().expect(&[("EXISTS begun", ":0")]);
 }

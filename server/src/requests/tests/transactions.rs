@@ -205,18 +205,6 @@ fn long_reads_do_not_starve_writes() {
 }
 
 #[test]
-fn the_keys_of_a_large_keystore_are_found_in_steps() {
-    let mut cluster = Cluster::led(1);
-    let pairs: Vec<_> = (0..5000).map(|number| format!("k{number} v")).collect();
-    cluster.command(1, &format!("mset {}", pairs.join(" "))).is("+OK");
-    let answer = cluster.command(1, "keys k4?99");
-    answer.expect_none();
-    cluster.command(1, "del k4099").is(":1");
-    cluster.advance_ms(500);
-    assert!(answer.text().unwrap().starts_with("*9\r\n"));
-}
-
-#[test]
 fn a_read_misses_what_has_expired_in_any_database() {
     let mut cluster = Cluster::led(3);
     cluster.command(1, "select 5; set k v px 100").is("*2 +OK +OK");

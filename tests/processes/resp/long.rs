@@ -1,0 +1,59 @@
+//! Transactions, scripts and replies of the sizes that ordinary programs have.
+
+use super::{ask_all, nodes};
+use crate::support::cluster::TestCluster;
+use crate::support::resp::{Redis, command};
+
+/// Runs `each` for the numbers below `count` in one `MULTI`, and returns the reply to `EXEC`.
+fn multi(client: &mut Redis, count: usize, each: impl Fn(usize) -> String) -> String {
+    let commands: String = (0..count).map(|number| each(number) + ";").collect();
+    let replies = ask_all(client, &format!("MULTI; {commands} EXEC"));
+    replies.rsplit("; ").next().unwrap().to_owned()
+}
+
+fn array(part: &str, count: usize) -> String {
+    format!("[{}]", vec![part; count].join(", "))
+}
+
+#[test]
+fn large_transactions_and_replies_pass_through_every_node() {
+    let cluster = TestCluster::start(3);
+    let value = "v".repeat(10_000);
+    for node in nodes(&cluster) {
+        let client = &mut Redis::open(node).unwrap();
+        assert_eq!(multi(client, 500, |it| format!("SET k{it} {value}")), array("+OK", 500));
+        let keys = (0..2000).map(|number| format!("k{}", number % 500));
+        let words = Vec::from_iter(["MGET".to_owned()].into_iter().chain(keys));
+        assert!(client.call(&words) == array(&value, 2000));
+        let deleted = multi(client, 10_500, |number| format!("DEL k{number}"));
+        assert_eq!([":1", ":0"].map(|reply| deleted.matches(reply).count()), [500, 10_000]);
+        client.expect(&[("DBSIZE", ":0")]);
+    }
+}
+
+#[test]
+fn long_scripts_take_effect_and_outlast_a_restart() {
+    let mut cluster = TestCluster::start(1);
+    let client = &mut Redis::open(cluster.lb_client()).unwrap();
+    let mut eval = |script: &str| client.call(&["EVAL", script, "0"]);
+    assert_eq!(eval("for i = 1, 20000 do redis.call('SET', 'k' .. i, i) end return 1"), ":1");
+    let delete = "local keys = redis.call('KEYS', 'k*[02468]')
+        for _, key in ipairs(keys) do redis.call('DEL', key) end return #keys";
+    assert_eq!(eval(delete), ":10000");
+
+    let json = format!("[{}]", [r#"{"name":"0123456789012345678901234567","n":1}"#].repeat(10_400).join(","));
+    let edit = "local all = cjson.decode(ARGV[1]) for _, it in ipairs(all) do it.n = 22 end
+        return redis.call('SET', 'json', cjson.encode(all))";
+    client.send([command(&["EVAL", edit, "0", &json]), command(&["STRLEN", "json"])].concat()).unwrap();
+    assert_eq!([client.reply(), client.reply()], ["+OK".to_owned(), format!(":{}", json.len() + 10_400)]);
+
+    cluster.kill9("srv-1");
+    cluster.start_server("srv-1");
+    cluster.wait_for_servers(1);
+    assert_eq!(client.ask("KEYS k*").matches('k').count(), 10_000);
+    // All changes of a series are shown with the entry at which they count.
+    let log = cluster.store("log srv-1").expect(0).out.clone();
+    let deletes = log.lines().filter(|line| line.ends_with("(delete)"));
+    let indexes = Vec::from_iter(deletes.map(|line| line.split(' ').next()));
+    assert_eq!((indexes.len(), indexes.first()), (10_000, indexes.last()));
+}
