@@ -223,7 +223,7 @@ pub(crate) struct ClientPort {
     #[arg(long, default_value = "0", value_parser = input::duration, value_name = "TIME")]
     idle_timeout: Duration,
     /// Memory limit for unread replies and half-sent requests, for all clients together
-    #[arg(long, default_value = "256m", value_parser = input::size, value_name = "SIZE")]
+    #[arg(long, default_value = "1g", value_parser = input::size, value_name = "SIZE")]
     client_buffers: u64,
     /// Answer clients within this time, if need be with an error; 100ms to 10s
     #[arg(long, default_value = "2300ms", value_parser = values::answer_within, value_name = "TIME")]
