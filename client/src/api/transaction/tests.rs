@@ -136,7 +136,7 @@ async fn what_exceeds_a_limit_is_not_sent() {
         (new().then([Op::get(long)]), "a key has 4097 bytes"),
         (new().when([Condition::missing(long)]), "a key has 4097 bytes"),
         (new().otherwise([Op::command([""; 0])]), "no words"),
-        (new().then(vec![Op::get("k"); MAX_COMMANDS + 1]), "10000 operations"),
+        (new().then(vec![Op::get("k"); MAX_COMMANDS + 1]), "1000000 operations"),
         (new().then([Op::command(vec!["del"; 100_001])]), "100000 conditions and arguments"),
         (new().then([Op::set("k", vec![0; 9 << 20])]), "bytes; split it"),
     ] {
