@@ -146,6 +146,20 @@ class Cluster:
         self.store("addsrv", "--name", name)
         return status["servers"][name]["term"]
 
+    @contextlib.contextmanager
+    def without_majority(self):
+        """Kills the leader, and pauses one follower meanwhile."""
+        status = self.status_with_leader()
+        leader = status["servers"].pop(status["leader"])
+        follower = next(iter(status["servers"].values()))
+        os.kill(follower["pid"], signal.SIGSTOP)
+        try:
+            kill(leader["pid"])
+            yield
+        finally:
+            os.kill(follower["pid"], signal.SIGCONT)
+        self.store("addsrv", "--name", status["leader"])
+
     def keep_one(self):
         """Kills all servers but one, which then cannot answer."""
         for server in list(self.status()["servers"].values())[1:]:
