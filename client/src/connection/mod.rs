@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use common::protocol::memcached::UNAUTHENTICATED;
-use model::limits::{MAX_DISCOVERY_LINES, MAX_FRAME_BYTES};
+use model::limits::{MAX_DISCOVERY_LINES, MAX_LONG_FRAME_BYTES};
 use model::transaction::Reply;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
@@ -315,7 +315,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                     return Ok(Answer::Meta(status, Flags(flags.to_vec()), value));
                 }
                 (Expect::Transaction, Line::Transaction { bytes }) => {
-                    let block = self.read_value(bytes, MAX_FRAME_BYTES).await?;
+                    let block = self.read_value(bytes, MAX_LONG_FRAME_BYTES).await?;
                     let reply = Reply::decode(&block).map(Answer::Transaction);
                     return reply.ok_or_else(|| unexpected("the transaction", &block));
                 }

@@ -34,6 +34,8 @@ pub(crate) struct Attempts {
     /// For requests that are sent together, but have a deadline each: the time from one answer to
     /// the next.
     each: Option<Duration>,
+    /// How many attempts have ended because no answer came in time.
+    pub(crate) timeouts: u32,
 }
 
 impl Attempts {
@@ -47,6 +49,7 @@ impl Attempts {
             only_refused: !reached_before,
             was_answered: false,
             each: None,
+            timeouts: 0,
         }
     }
 

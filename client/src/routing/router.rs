@@ -39,7 +39,8 @@ pub struct Options {
     /// Time limit for a request with all its repetitions.
     pub deadline: Duration,
     /// Time limit for one attempt. Servers answer or refuse within [`REQUEST_DEADLINE`], so it must
-    /// be longer than that.
+    /// be longer than that. Only behind a long transaction do they take longer. So the limit doubles
+    /// whenever a request has reached it.
     pub attempt_timeout: Duration,
     /// Time limit for connecting to one address.
     pub connect_timeout: Duration,
@@ -293,7 +294,9 @@ impl Router {
     }
 
     fn until(&self, attempts: &Attempts) -> Instant {
-        attempts.deadline().min(Instant::now() + self.options.attempt_timeout)
+        let limit =
+            self.options.attempt_timeout.saturating_mul(2_u32.saturating_pow(attempts.timeouts));
+        attempts.deadline().min(Instant::now() + limit)
     }
 
     /// Gives ids to the writes among `calls` if there is a session, sends all requests, and reads
@@ -326,6 +329,8 @@ impl Router {
         let mut in_step = true;
         for call in calls {
             let answer = held.connection.receive(call.expect(), until + call.wait()).await;
+            attempts.timeouts +=
+                u32::from(answer.is_err() && Instant::now() >= until + call.wait());
             let answer = answer.map_err(|failure| self.failed(held.server, &failure, attempts))?;
             // After a `CLIENT_ERROR` or `ERROR` to a storage command, the server may read the data
             // block as commands.

@@ -118,6 +118,18 @@ async fn a_read_is_repeated_whatever_happens() {
 }
 
 #[tokio::test]
+async fn an_answer_may_take_longer_than_the_first_attempt() {
+    let attempt_timeout = Duration::from_millis(10);
+    let server = Fake::start(move |_, _| {
+        std::thread::sleep(3 * attempt_timeout);
+        reply("END\r\n")
+    });
+    let options = Options { attempt_timeout, ..patient() };
+    let cluster = Cluster::with_servers(vec![server.address], options);
+    assert!(cluster.get(&["a"]).await.unwrap().is_empty());
+}
+
+#[tokio::test]
 async fn the_next_leader_is_found() {
     let (old, new) = (Fake::store(), Fake::store());
     let named = servers(&[&old]);
