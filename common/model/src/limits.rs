@@ -144,8 +144,8 @@ pub const LIST_DEADLINE: Duration = Duration::from_secs(15);
 /// Most batches that wait for a leader on one node. During an election, each connection has one, so
 /// this must be more than any usual limit of connections.
 pub const MAX_PARKED_BATCHES: usize = 65_536;
-/// Most bytes in the batches that wait for a leader on one server.
-pub const MAX_PARKED_BYTES: usize = 64 * 1024 * 1024;
+/// Most bytes in the batches that wait for a leader on one server. The largest transaction fits.
+pub const MAX_PARKED_BYTES: usize = 128 * 1024 * 1024;
 
 /// Most bytes of requests on their way through one load balancer. Each of the default number of
 /// connections may have a full batch of small requests under way.
@@ -165,9 +165,15 @@ pub const SESSION_RENEWED_AFTER: Duration = Duration::from_secs(4 * 60);
 /// batch of log entries.
 pub const MAX_FRAME_BYTES: usize = 16 * 1024 * 1024;
 
-/// Most bytes of values in the replies to a forwarded batch, which return in one frame. The rest of
+/// Most bytes of values in the replies to a forwarded batch that return in one frame. The rest of
 /// the frame is for short replies, of which each request has at most one.
 pub const MAX_FORWARDED_REPLY_BYTES: usize = MAX_FRAME_BYTES - MAX_BATCH_REQUESTS * 4096 - 64;
+
+/// Largest frame that travels in pieces. It has room for the largest reply, behind others.
+pub const MAX_LONG_FRAME_BYTES: usize = MAX_READ_REPLY_BYTES + 2 * MAX_FRAME_BYTES;
+
+/// Most bytes of such frames that wait for one link.
+pub const MAX_LONG_QUEUE_BYTES: usize = 2 * MAX_LONG_FRAME_BYTES;
 
 /// Most bytes that are queued on one lane of a link. Further frames are refused.
 pub const MAX_LANE_QUEUE_BYTES: usize = 32 * 1024 * 1024;
@@ -202,3 +208,4 @@ const _: () = assert!(MAX_LINE_BYTES > MAX_KEY_BYTES + 128);
 const _: () = assert!(MAX_FRAME_BYTES > DEFAULT_MAX_VALUE_BYTES + 2 * MAX_BATCH_BYTES);
 const _: () = assert!(MAX_PAGE_BYTES < MAX_FORWARDED_REPLY_BYTES);
 const _: () = assert!(MAX_LANE_QUEUE_BYTES >= 2 * MAX_FRAME_BYTES);
+const _: () = assert!(MAX_PARKED_BYTES > MAX_TRANSACTION_BYTES + MAX_BATCH_BYTES);

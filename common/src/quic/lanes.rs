@@ -10,6 +10,7 @@ use model::limits::{MAX_FRAME_BYTES, MAX_LANE_QUEUE_BYTES};
 use quinn::{SendStream, WriteError};
 
 use super::error::SendError;
+use super::long_frames;
 
 /// The number of lanes.
 pub(super) const LANES: usize = 6;
@@ -28,7 +29,7 @@ pub enum Lane {
     Request,
     /// Large replies. They take turns with [`Lane::Request`], packet by packet.
     Large,
-    /// Chunks of snapshots. All other lanes go first.
+    /// Chunks of snapshots, and pieces of long frames. All other lanes go first.
     Snapshot,
 }
 
@@ -94,6 +95,7 @@ pub(super) struct Outgoing {
     part_bytes: usize,
     /// The rest of the queue.
     queue: BytesMut,
+    long: long_frames::Queue,
     closed: bool,
 }
 
@@ -102,7 +104,14 @@ impl Outgoing {
         // Fails only if the stream is finished, which a new one is not.
         let _ = stream.set_priority(lane.priority());
         let queue = BytesMut::from(&[lane.tag()][..]);
-        Self { stream, parts: VecDeque::new(), part_bytes: 0, queue, closed: false }
+        Self {
+            stream,
+            parts: VecDeque::new(),
+            part_bytes: 0,
+            queue,
+            long: long_frames::Queue::default(),
+            closed: false,
+        }
     }
 
     fn len(&self) -> usize {
@@ -164,6 +173,11 @@ impl Outgoing {
         Ok(before == 0)
     }
 
+    /// Queues a frame that travels in pieces. The caller must wake the writer.
+    pub(super) fn push_long(&mut self, frame: Box<dyn Buf + Send>) -> Result<(), SendError> {
+        if self.closed { Err(SendError::Closed) } else { self.long.push(frame) }
+    }
+
     fn add_part(&mut self, part: Bytes) {
         if !part.is_empty() {
             self.part_bytes += part.len();
@@ -174,6 +188,16 @@ impl Outgoing {
     /// Gives QUIC as much as it accepts. If something remains, QUIC calls the waker in `cx` once it
     /// accepts more. An error means the end of the link, which also ends the writer.
     pub(super) fn flush(&mut self, cx: &mut Context<'_>) {
+        self.write(cx);
+        if !self.long.is_empty() && self.len() == 0 {
+            self.long.cut(&mut self.queue);
+            // Other tasks run between two pieces.
+            cx.waker().wake_by_ref();
+        }
+    }
+
+    #[inline]
+    fn write(&mut self, cx: &mut Context<'_>) {
         while !self.parts.is_empty() {
             let written = pin!(self.stream.write_chunks(self.parts.as_mut_slices().0)).poll(cx);
             match written {
@@ -215,7 +239,7 @@ impl Outgoing {
     /// Refuses all further frames, and drops the waiting ones.
     pub(super) fn shut(&mut self) {
         self.closed = true;
-        (self.parts, self.part_bytes, self.queue) = Default::default();
+        (self.parts, self.part_bytes, self.queue, self.long) = Default::default();
     }
 }
 

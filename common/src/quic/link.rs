@@ -9,6 +9,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use model::limits::MAX_FRAME_BYTES;
 use quinn::{Connection, ConnectionError, RecvStream, SendStream, VarInt};
 
 use super::datagrams::{self, Cipher};
@@ -149,6 +150,20 @@ impl Link {
     pub fn send_shared(&self, lane: Lane, frame: impl Buf) -> Result<(), SendError> {
         let was_idle = locked(&self.0.0.lanes[lane.index()]).share(frame)?;
         self.queued(was_idle);
+        Ok(())
+    }
+
+    /// As [`Link::send_shared`], for a frame that may exceed [`MAX_FRAME_BYTES`] if the peer speaks
+    /// version 4. It then travels behind all other traffic, and arrives on [`Lane::Request`].
+    ///
+    /// # Errors
+    /// [`SendError`]; no part of the frame is then sent.
+    pub fn send_long(&self, lane: Lane, frame: impl Buf + Send + 'static) -> Result<(), SendError> {
+        if frame.remaining() <= MAX_FRAME_BYTES {
+            return self.send_shared(lane, frame);
+        }
+        locked(&self.0.0.lanes[Lane::Snapshot.index()]).push_long(Box::new(frame))?;
+        self.queued(true);
         Ok(())
     }
 

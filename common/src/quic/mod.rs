@@ -37,7 +37,7 @@
 //! with the length, then that many bytes. The first frame on [`Lane::Control`] is the sender's
 //! [`Hello`](crate::cluster::control::Hello) as JSON. A [`Link`] exists once both hellos have been read and
 //! they share a version. If a hello has `"probes": true`, its sender also takes frames as
-//! datagrams (`datagrams.rs`).
+//! datagrams (`datagrams.rs`). Frames of many megabytes travel in pieces (`long_frames.rs`).
 //!
 //! # What is not here
 //!
@@ -54,6 +54,7 @@ mod handshake;
 pub mod key_rotation;
 mod lanes;
 mod link;
+mod long_frames;
 mod read;
 mod settings;
 mod shared;

@@ -1,10 +1,13 @@
 //! Reads frames from the stream of a lane.
 
+use std::collections::VecDeque;
+
 use bytes::{Buf as _, Bytes, BytesMut};
 use model::limits::MAX_FRAME_BYTES;
 use quinn::{ReadError, ReadExactError, RecvStream};
 
 use super::lanes::{HEADER_BYTES, Lane};
+use super::long_frames::{Collector, PIECE};
 
 /// Receives the frames of a link. The frames of a lane arrive in the order in which they were sent.
 /// The calls come from the endpoint's tasks, so they must not block.
@@ -12,6 +15,9 @@ pub trait Receive: Send + Sync {
     /// Handles a frame. It may be a slice of the datagrams that it arrived in, which can hold up to
     /// 64 KiB of memory. So copy what must be kept for long.
     fn frame(&self, lane: Lane, frame: Bytes);
+
+    /// Hears that another piece of a long frame has arrived.
+    fn piece(&self) {}
 
     /// Handles the end of the link. This is the last call, and happens once.
     fn closed(&self, reason: String);
@@ -70,10 +76,20 @@ pub(super) async fn frames(
     receive: &dyn Receive,
 ) -> Result<(), Fault> {
     let mut frames = Frames::default();
+    let mut long = Collector::default();
     // Ordered reading: QUIC delivers the chunks in the order of sending, at the sizes in which they
     // arrived.
     while let Some(chunk) = stream.read_chunk(usize::MAX, true).await? {
         frames.push(chunk.bytes, |frame| receive.frame(lane, frame))?;
+        while let Some(piece) = frames.pieces.pop_front() {
+            if lane != Lane::Snapshot {
+                return Err(Fault::Rules(format!("a piece of a long frame on lane {lane:?}")));
+            }
+            match long.push(&piece).map_err(Fault::Rules)? {
+                Some(frame) => receive.frame(Lane::Request, frame),
+                None => receive.piece(),
+            }
+        }
     }
     if frames.is_within_frame() {
         return Err(Fault::Rules("a lane ended within a frame".into()));
@@ -98,6 +114,9 @@ pub(super) struct Frames {
     partial: BytesMut,
     /// The length of the body that is being collected, once known.
     length: Option<usize>,
+    /// Whether that body is a piece of a long frame. Those are not delivered, but wait in `pieces`.
+    is_piece: bool,
+    pieces: VecDeque<Bytes>,
 }
 
 impl Frames {
@@ -120,8 +139,8 @@ impl Frames {
                     None => return Ok(()),
                 },
             };
-            if self.partial.is_empty() && chunk.len() >= length {
-                deliver(chunk.split_to(length));
+            let frame = if self.partial.is_empty() && chunk.len() >= length {
+                chunk.split_to(length)
             } else {
                 if self.partial.is_empty() {
                     self.partial.reserve(length);
@@ -133,7 +152,12 @@ impl Frames {
                     self.length = Some(length);
                     return Ok(());
                 }
-                deliver(std::mem::take(&mut self.partial).freeze());
+                std::mem::take(&mut self.partial).freeze()
+            };
+            if self.is_piece {
+                self.pieces.push_back(frame);
+            } else {
+                deliver(frame);
             }
             self.length = None;
         }
@@ -142,9 +166,7 @@ impl Frames {
     /// Returns the length of the next frame, or `None` if the chunk ends within the header.
     fn header(&mut self, chunk: &mut Bytes) -> Result<Option<usize>, Fault> {
         if self.partial.is_empty() && chunk.len() >= HEADER_BYTES {
-            let length = chunk.get_u32_le() as usize;
-            check_length(length, MAX_FRAME_BYTES)?;
-            return Ok(Some(length));
+            return self.begin(chunk.get_u32_le() as usize);
         }
         let missing = (HEADER_BYTES - self.partial.len()).min(chunk.len());
         self.partial.extend_from_slice(&chunk[..missing]);
@@ -154,6 +176,12 @@ impl Frames {
         }
         let length = self.partial.get_u32_le() as usize;
         self.partial = BytesMut::new();
+        self.begin(length)
+    }
+
+    fn begin(&mut self, header: usize) -> Result<Option<usize>, Fault> {
+        self.is_piece = (PIECE..=PIECE + MAX_FRAME_BYTES).contains(&header);
+        let length = if self.is_piece { header - PIECE } else { header };
         check_length(length, MAX_FRAME_BYTES)?;
         Ok(Some(length))
     }

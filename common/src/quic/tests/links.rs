@@ -258,3 +258,24 @@ async fn an_address_that_cannot_be_dialled_is_named() {
     let error = a.connect(([127, 0, 0, 1], 0).into()).await.unwrap_err();
     assert!(matches!(error, ConnectError::Unusable { .. }), "{error:?}");
 }
+
+#[tokio::test]
+async fn long_frames_arrive_whole_and_hold_up_no_lane() {
+    let (a, b) = (endpoint("a"), endpoint("b"));
+    let (from, to) = pair(&a, &b).await;
+    let mut events = start(&to);
+    let long = Bytes::from(b"0123456".repeat(MAX_FRAME_BYTES / 7 + 2));
+    let frames = [long.slice(1..), long];
+    for frame in &frames {
+        from.send_long(Lane::Large, frame.clone()).unwrap();
+    }
+    for frame in frames {
+        for lane in Lane::ALL {
+            from.send(lane, b"short").unwrap();
+        }
+        for _ in Lane::ALL {
+            assert_eq!(events.frame().await.1.len(), 5);
+        }
+        assert!(events.frame().await == (Lane::Request, frame));
+    }
+}
