@@ -53,7 +53,7 @@ pub(crate) fn commands() -> Vec<Vec<u8>> {
     let encode = |id: Option<RequestId>, action| {
         let (mut out, clock_ms) = (Vec::new(), 1_700_000_000_000);
         let (version, offset_ms) = if id.is_some() { (2, 123) } else { (1, 0) };
-        Command { clock_ms, offset_ms, version, id, action }.encode(&mut out);
+        Command { clock_ms, offset_ms, version, id, reads: &[], action }.encode(&mut out);
         out
     };
     let named = Some(RequestId { session: 5, sequence: 8, done_below: 6 });

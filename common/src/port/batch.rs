@@ -40,6 +40,8 @@ pub struct Batch {
     pub waited: Duration,
     /// Whether it must fail at a server that does not lead, instead of going on to the leader.
     pub stays_here: bool,
+    /// Whether its replies must fit into one frame, because its forwarder knows no long frames.
+    pub needs_one_frame: bool,
     /// The time limit for the answer.
     answer_within: Duration,
     /// What is left for later.
@@ -141,6 +143,7 @@ impl Batch {
             ids: WriteIds::default(),
             waited: Duration::ZERO,
             stays_here: false,
+            needs_one_frame: false,
             answer_within: REQUEST_DEADLINE,
             rest: Rest::default(),
             breaks_on_error: false,

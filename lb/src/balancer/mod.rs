@@ -21,7 +21,7 @@ use common::cluster::control::{Report, Role, ToLb, ToServer, Waiting};
 use common::cluster::discovery::ServerList;
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
 use model::limits::{SILENT_AFTER, UNSEEN_AFTER};
-use model::version::TRANSACTIONS;
+use model::version::{LONG_WORK, TRANSACTIONS};
 
 use crate::cluster::discovery::{self, View};
 use crate::cluster::events::{Events, Kind, Severity};
@@ -355,6 +355,7 @@ impl Balancer {
                 .servers()
                 .iter()
                 .any(|it| it.report.newest_format < TRANSACTIONS),
+            lacks_long_work: leading.servers().iter().any(|it| it.report.newest_format < LONG_WORK),
         });
         if let Some(text) = text {
             self.leader = named;

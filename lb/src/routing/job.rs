@@ -124,6 +124,10 @@ impl Job {
         self.slice().iter().any(|request| request.transaction().is_some())
     }
 
+    pub(super) fn needs_long_work(&self) -> bool {
+        self.slice().iter().filter_map(Request::transaction).any(|it| it.needs().long_work)
+    }
+
     /// Whether the slice is a poll of a watch, which waits at its server on purpose.
     pub(super) fn is_poll(&self) -> bool {
         matches!(self.slice(), [Request::Transaction(only)] if only.watch("changes.poll").is_some())
@@ -136,6 +140,11 @@ impl Job {
     /// Extends the deadline of a batch that has waited long behind others.
     pub(super) fn allow_late_chance(&mut self, now: Duration) {
         self.deadline = self.deadline.max(now + self.batch.late_chance());
+    }
+
+    /// Gives the batch its whole time again, from the last progress of its server on.
+    pub(super) fn renew(&mut self, progressed_at: Duration) {
+        self.deadline = self.deadline.max(progressed_at + self.batch.time_limit());
     }
 
     pub(super) fn hurry(&mut self, deadline: Duration) {

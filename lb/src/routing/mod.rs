@@ -17,6 +17,7 @@
 //!   from a [`Session`] of this process.
 //! - **If there is no way to a server**, requests are parked, within bounds and until their
 //!   deadline.
+//! - **While a server reports progress** of long work, the deadlines of its requests begin anew.
 //!
 //! [`Router`] does no IO except queueing frames, and the caller tells it the time. Its inputs are
 //! the `handle_*` methods; after each, [`Router::poll_answered`] may have jobs. It knows links and
@@ -32,15 +33,16 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 use common::cluster::forward::{
     self, Attempt, Ended, Failure, ForwardReply, InFlight, Next, ParkingLot, Pending, Session,
     Unnamed, encode_requests,
 };
 use common::cluster::status::Routing;
 use common::port::Wait;
+use common::protocol::Replies;
 use common::quic::{Lane, Link, SendError};
-use model::limits::MAX_ROUTED_BYTES;
+use model::limits::{MAX_LARGE_BYTES, MAX_ROUTED_BYTES};
 use model::refusal::Refusal;
 use model::request::Left;
 
@@ -62,11 +64,23 @@ pub trait Wire {
     /// # Errors
     /// The reason why the frame will not be sent.
     fn send(&self, encode: impl FnOnce(&mut BytesMut)) -> Result<(), SendError>;
+
+    /// Queues a frame of many megabytes. Never blocks.
+    ///
+    /// # Errors
+    /// The reason why the frame will not be sent.
+    fn send_long(&self, frame: Replies) -> Result<(), SendError> {
+        self.send(|out| out.put(frame))
+    }
 }
 
 impl Wire for Link {
     fn send(&self, encode: impl FnOnce(&mut BytesMut)) -> Result<(), SendError> {
         self.send_with(Lane::Request, encode)
+    }
+
+    fn send_long(&self, frame: Replies) -> Result<(), SendError> {
+        Link::send_long(self, Lane::Request, frame)
     }
 }
 
@@ -81,6 +95,8 @@ pub struct Router<W> {
     /// How many of those are polls. They are no load for their servers.
     sent_polls: usize,
     parked: ParkingLot<Job>,
+    /// The links that have reported progress since the last tick, and when.
+    progress: BTreeMap<LinkId, Duration>,
     /// The size of all jobs in the router.
     bytes: usize,
     session: Session<LinkId>,
@@ -104,6 +120,7 @@ impl<W: Wire> Router<W> {
             sent: InFlight::new(0),
             sent_polls: 0,
             parked: ParkingLot::default(),
+            progress: BTreeMap::new(),
             bytes: 0,
             session: Session::new(session_seed),
             ready: Vec::new(),
@@ -226,6 +243,24 @@ impl<W: Wire> Router<W> {
         }
     }
 
+    /// Notes that the server behind `over` is busy with long work, and that its queue moves.
+    pub fn handle_progress(&mut self, now: Duration, over: LinkId) {
+        self.session.progressed(now, over);
+        self.progress.insert(over, now);
+    }
+
+    /// Puts off the deadlines of the jobs that wait for servers with progress.
+    fn renew_deadlines(&mut self) {
+        while self.stops_by.is_none()
+            && let Some((over, at)) = self.progress.pop_first()
+        {
+            self.sent.sent_to(over).for_each(|job| job.renew(at));
+            if self.for_writes() == Some(over) {
+                self.parked.jobs_mut().for_each(|job| job.renew(at));
+            }
+        }
+    }
+
     /// Gives up `server`, which has not passed writes on to the leader. The next follower will be
     /// tried, but not at once: otherwise all of them would be asked in turn without a pause.
     fn leave(&mut self, server: LinkId) {
@@ -236,6 +271,7 @@ impl<W: Wire> Router<W> {
 
     /// Answers overdue jobs, and tries again with parked ones.
     pub fn handle_tick(&mut self, now: Duration) {
+        self.renew_deadlines();
         for (over, job) in self.sent.take_overdue(now) {
             self.count_back(over, &job);
             self.ended(now, job, Ended::Overdue, None);
@@ -271,7 +307,9 @@ impl<W: Wire> Router<W> {
     }
 
     fn send(&mut self, now: Duration, over: LinkId, mut job: Job) {
-        if self.routes.lacks_transactions && job.has_transactions() {
+        if (self.routes.lacks_transactions && job.has_transactions())
+            || (self.routes.lacks_long_work && job.needs_long_work())
+        {
             return self.give_up(job, Refusal::NotUpgraded);
         }
         let mut ids = job.attempt.ids();
@@ -290,10 +328,17 @@ impl<W: Wire> Router<W> {
         }
         let Some(link) = self.links.get(&over) else { return self.park(now, job) };
         let number = self.sent.number();
-        let sent = link.send(|out| {
-            forward::encode_requests_head(number, &ids, out);
-            encode_requests(job.slice(), out);
-        });
+        let sent = if job.bytes() > MAX_LARGE_BYTES {
+            let mut frame = Replies::default();
+            forward::encode_requests_head(number, &ids, &mut frame.text);
+            forward::share_requests(job.slice(), &mut frame);
+            link.send_long(frame)
+        } else {
+            link.send(|out| {
+                forward::encode_requests_head(number, &ids, out);
+                encode_requests(job.slice(), out);
+            })
+        };
         match sent {
             Ok(()) => {
                 job.waits.send(&ids, now);

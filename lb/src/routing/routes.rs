@@ -12,6 +12,8 @@ pub struct Routes {
     pub(crate) servers: Vec<LinkId>,
     /// Whether one of these servers has a program without transactions.
     pub(crate) lacks_transactions: bool,
+    /// Whether one has a program that takes only small transactions.
+    pub(crate) lacks_long_work: bool,
 }
 
 impl Routes {

@@ -362,6 +362,7 @@ impl Receiver {
                     .port
                     .with_router(|now, router| router.handle_reply(now, id, number, reply));
             }
+            Ok(ForwardFrame::Progress) => return self.piece(),
             Ok(_) => "a load balancer executes no requests".to_owned(),
             Err(error) => error.to_string(),
         };
@@ -371,6 +372,10 @@ impl Receiver {
 }
 
 impl Receive for Receiver {
+    fn piece(&self) {
+        self.port.with_router(|now, router| router.handle_progress(now, self.id));
+    }
+
     fn frame(&self, lane: Lane, frame: Bytes) {
         match lane {
             Lane::Control => {}

@@ -7,7 +7,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use bytes::BytesMut;
+use bytes::{Buf, BufMut, BytesMut};
 use common::cluster::control::{Backups, Incarnation, ToLb};
 use common::port::Finish;
 use common::quic::{Lane, PathStats};
@@ -52,6 +52,11 @@ pub trait Links {
     /// Sends a frame to a server, or to a load balancer over its link for requests. Returns false
     /// if there is no such link, or if its queue is full.
     fn say(&mut self, to: Forwarder, lane: Lane, write: impl FnOnce(&mut BytesMut)) -> bool;
+
+    /// Like [`Links::say`], for a frame with many megabytes of requests.
+    fn say_long(&mut self, to: Forwarder, frame: impl Buf + Send + 'static) -> bool {
+        self.say(to, Lane::Request, |out| out.put(frame))
+    }
 
     /// The way for the replies of a forwarded batch. `None`: the sender is gone.
     fn way_back(&mut self, id: ForwardId) -> Option<Arc<dyn Finish>>;

@@ -36,6 +36,8 @@ pub enum Input {
     Routed {
         /// The number of its link.
         link: u64,
+        /// The newest version that it speaks.
+        newest: u32,
         /// The frame's contents.
         frame: Bytes,
     },

@@ -83,6 +83,7 @@ use lifecycle::joining::Joining;
 use lifecycle::shutdown::Shutdown;
 use membership::Members;
 use membership::tracker::{self, Tracker};
+use network::forwarders::Forwarders;
 use network::leader_watch::leader_gone;
 use reporter::Reporter;
 use settings::{InForce, SettingsHandler};
@@ -171,6 +172,7 @@ pub struct Replica {
     divergence: Divergence,
     backups: Backups,
     reporter: Reporter,
+    forwarders: Forwarders,
     joining: Joining,
     shutdown: Shutdown,
     /// The next time of the regular work.
@@ -197,6 +199,7 @@ impl Replica {
             divergence: Divergence::default(),
             backups: Backups::default(),
             reporter: Reporter::new(now),
+            forwarders: Forwarders::default(),
             joining: Joining::new(now),
             shutdown: Shutdown::default(),
             rings_at: 0,
@@ -242,8 +245,8 @@ impl Replica {
                     self.refuse_frame(now, Forwarder::Peer(from), &why, devices);
                 }
             }
-            Input::Routed { link, frame } => {
-                if let Err(why) = self.routed(now, link, &frame, devices) {
+            Input::Routed { link, newest, frame } => {
+                if let Err(why) = self.routed(now, link, newest, &frame, devices) {
                     self.refuse_frame(now, Forwarder::LoadBalancer(link), &why, devices);
                 }
             }
@@ -385,10 +388,7 @@ impl Replica {
             devices.send(&envelope);
         }
         for forward in self.actions.forward.drain(..) {
-            let leader = Forwarder::Peer(forward.to);
-            if !devices.say(leader, Lane::Request, |out| forward.encode(out)) {
-                self.driver.handle_forward_failed(now, forward.to, forward.number);
-            }
+            network::messages::send_forward(now, forward, &mut self.driver, devices);
         }
         for refused in self.actions.refuse.drain(..) {
             devices.say(refused.id.from, Lane::Request, |out| refused.encode(out));
@@ -438,6 +438,7 @@ impl Replica {
     fn timer<D: Devices>(&mut self, now: Now, devices: &mut D) {
         let Replica { driver, files, reporter, .. } = self;
         driver.handle_tick(now);
+        self.forwarders.tell(driver, devices);
         if !self.shutdown.takes_nothing() {
             self.members.mind(driver, now);
         }

@@ -61,10 +61,13 @@ impl Driver {
     }
 
     /// Like [`Driver::answer_until_log`]. With `is_past`, the write after these reads took effect
-    /// earlier, so the state that they should see is gone. They are refused, since they must not
-    /// see later writes.
+    /// earlier, so the state that they should see is gone. Unless their items were kept, they are
+    /// refused, since they must not see later writes.
     pub(super) fn answer_reads(&mut self, job: &mut Job, is_past: bool) {
         while job.cursor < job.batch.requests.len() && !job.leave_if_enough() {
+            if is_past && self.answer_recalled(job) {
+                continue;
+            }
             let request = &job.batch.requests[job.cursor];
             // The caller has done this for the first requests.
             if job.cursor > 0 && job.cursor.is_multiple_of(PREFETCH_KEYS) {

@@ -17,8 +17,10 @@
 //! **Batches from a peer** are not forwarded. The peer took this server for the leader. This server
 //! may take the peer for the leader in turn, and the batch would go back and forth.
 
-use bytes::BytesMut;
+use bytes::{Buf, BufMut, BytesMut};
 use common::cluster::forward::{self, InFlight, ParkingLot, Rejection, Session, WriteIds};
+use common::protocol::Replies;
+use model::limits::MAX_BATCH_BYTES;
 use raft::NodeId;
 
 use super::admission::progress::Progress;
@@ -53,14 +55,21 @@ pub struct Forward {
     /// The ids of its writes.
     pub ids: WriteIds,
     /// The requests, encoded by `common::cluster::forward::encode_requests`.
-    pub requests: BytesMut,
+    pub requests: Replies,
 }
 
 impl Forward {
     /// Appends the batch as a frame.
-    pub fn encode(&self, out: &mut BytesMut) {
+    pub fn encode(self, out: &mut BytesMut) {
         forward::encode_requests_head(self.number, &self.ids, out);
-        out.extend_from_slice(&self.requests);
+        out.put(self.requests);
+    }
+
+    /// The same frame, without a copy.
+    pub fn into_frame(self) -> impl Buf + Send {
+        let mut head = BytesMut::new();
+        forward::encode_requests_head(self.number, &self.ids, &mut head);
+        head.chain(self.requests)
     }
 }
 
@@ -125,8 +134,8 @@ impl Forwarding {
     pub(super) fn open_session(&mut self, now: Now, leader: NodeId) {
         let number = self.sent.number();
         if let Some(session) = self.session.open(now.mono(), leader, number) {
-            let mut requests = BytesMut::new();
-            forward::encode_requests(&[forward::open_session(session)], &mut requests);
+            let mut requests = Replies::default();
+            forward::share_requests(&[forward::open_session(session)], &mut requests);
             let ids = WriteIds::default();
             self.outgoing.push(Forward { to: leader, number, ids, requests });
         }
@@ -135,8 +144,9 @@ impl Forwarding {
     /// Sends a batch to the leader.
     pub(super) fn send(&mut self, now: Now, leader: NodeId, ids: WriteIds, mut job: Box<Job>) {
         job.waits.send(&ids, now.mono());
-        let mut requests = BytesMut::with_capacity(job.batch.bytes + 64);
-        forward::encode_requests(job.left(), &mut requests);
+        let mut requests =
+            BytesMut::with_capacity(job.batch.bytes.min(MAX_BATCH_BYTES) + 64).into();
+        forward::share_requests(job.left(), &mut requests);
         let number = self.sent.number();
         self.sent.insert(number, leader, job);
         self.outgoing.push(Forward { to: leader, number, ids, requests });

@@ -218,7 +218,7 @@ impl Job {
     }
 
     /// Leaves requests for later whose replies would be too large for a frame. The replies to a
-    /// forwarded batch must fit into one. Clients of this server have no such limit.
+    /// forwarded batch should fit into one. Clients of this server have no such limit.
     ///
     /// What is left gets new ids. So a write stays that an earlier sending may have executed, when
     /// values were smaller. Then values without room are answered by errors.
@@ -264,7 +264,11 @@ impl Job {
     /// Once the replies reach this size, no more values are written. Values may have grown since
     /// [`Job::leave_too_much`].
     pub(super) fn reply_limit(&self) -> usize {
-        if self.forwarded.is_some() { MAX_FORWARDED_REPLY_BYTES } else { usize::MAX }
+        match self.forwarded {
+            Some(_) if self.batch.needs_one_frame => MAX_FORWARDED_REPLY_BYTES,
+            Some(_) => MAX_READ_REPLY_BYTES + REPLY_PART_BYTES,
+            None => usize::MAX,
+        }
     }
 
     /// The most bytes of the next reply to a transaction.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use common::port::Wait;
 use model::operation::Stamp;
+use model::version::LONG_WORK;
 use raft::{Entry, Index, Term};
 use state::command::{Command, Payload, STAMP_BYTES};
 
@@ -74,8 +75,16 @@ impl Proposals {
         admitted: &Admitted,
     ) -> Option<Box<Job>> {
         let mut span = None;
+        let mut reads = Vec::new();
+        let mut next = job.after_last_write();
         for (position, operation) in job.writes().take_while(|(at, _)| *at < admitted.end) {
-            let command = Command::write(stamp, job.id_of(position), operation.borrowed());
+            let mut command = Command::write(stamp, job.id_of(position), operation.borrowed());
+            if next < position && command.id.is_some() && stamp.version >= LONG_WORK {
+                reads.clear();
+                job.pack_reads(next..position, &mut reads);
+                command.reads = &reads;
+            }
+            next = position + 1;
             let payload = match job.batch.encoded.get(position) {
                 Some(encoded) => self.payload(encoded.len(), |out| {
                     command.encode_stamp(out);

@@ -4,14 +4,17 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use common::cluster::forward::{Ended, ForwardReply, Next, Rejection, Unnamed};
+use common::cluster::forward::{
+    Ended, Failure, ForwardReply, HEAD_BYTES, Next, Rejection, Unnamed,
+};
 use common::port::{Batch, Wait};
 use common::telemetry::counts::Counted;
+use model::limits::MAX_FRAME_BYTES;
 use model::operation::Stamp;
 use model::refusal::Refusal;
 use model::request::Kind;
 use model::transaction::Transaction;
-use model::version::TRANSACTIONS;
+use model::version::{LONG_WORK, TRANSACTIONS};
 use raft::NodeId;
 use state::command::{Action, Command, Payload};
 
@@ -163,6 +166,7 @@ impl Driver {
     /// Answers all requests whose deadline has passed.
     pub(super) fn expire(&mut self, now: Now) {
         self.forwarding.progress.tick(now, &self.node);
+        self.reads.recalled.tick(now.mono());
         let progress = self.forwarding.progress;
         let is_overdue = |job: &Job| progress.deadline_of(job) <= now.mono();
         let mut overdue = self.proposals.take_if(|_, job| is_overdue(job));
@@ -192,6 +196,11 @@ impl Driver {
         if job.has_transactions && !self.versions.may_share(leader, TRANSACTIONS) {
             return job.give_up(Refusal::NotUpgraded);
         }
+        if !self.versions.shares(leader, LONG_WORK)
+            && job.transactions().any(|it| it.needs().long_work)
+        {
+            return job.give_up(Refusal::NotUpgraded);
+        }
         let mut ids = job.attempt.ids();
         match job.forwarded {
             Some(ForwardId { from: Forwarder::Peer(_), .. }) => {
@@ -199,6 +208,8 @@ impl Driver {
             }
             // It was cut to fit into the answer of this server.
             Some(_) if job.batch.has_rest() => return self.ended(now, job, Ended::NotExecuted),
+            // No entry keeps the replies to its last reads, so they leave before the next write.
+            Some(_) if job.is_done_in_part() => return job.leave_rest(),
             // The load balancer has named its writes.
             Some(ForwardId { from: Forwarder::LoadBalancer(_), .. }) => {}
             None if !job.has_writes() => ids = self.forwarding.session.name_reads(),
@@ -302,6 +313,12 @@ impl Driver {
         }
         let Some(mut job) = sent.take(from, number) else { return };
         match reply {
+            // The leader does not know that they are for an older load balancer.
+            ForwardReply::Done(replies) | ForwardReply::DoneInPart(_, replies)
+                if job.batch.needs_one_frame && replies.len() + HEAD_BYTES > MAX_FRAME_BYTES =>
+            {
+                job.fail(Failure { others: Refusal::ReplyTooLarge, ..Failure::UNKNOWN });
+            }
             ForwardReply::Done(replies) => {
                 job.batch.relay(replies.clone());
                 job.batch.finish_after(job.waits);

@@ -20,6 +20,8 @@ use crate::control::Input;
 #[derive(Clone)]
 pub(crate) struct LbLink {
     pub(crate) number: u64,
+    /// The newest version that the load balancer speaks.
+    pub(crate) newest: u32,
     pub(crate) link: Link,
 }
 

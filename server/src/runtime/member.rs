@@ -163,9 +163,9 @@ impl Member {
                 Input::Frame { from, lane, frame }
             }
             Arrival::Routed { link, frame } => {
-                let number = link.number;
+                let input = Input::Routed { link: link.number, newest: link.newest, frame };
                 devices.lbs.note(link);
-                Input::Routed { link: number, frame }
+                input
             }
             Arrival::LbLost(number) => return devices.lbs.lost(number),
             Arrival::Introduced(lb) => {

@@ -1,7 +1,7 @@
 //! The contents of an entry in the log: a stamp, and an action.
 //!
 //! ```text
-//! command    stamp action
+//! command    stamp [reads] action
 //! stamp      kind:u8 clock_ms:u64 [offset_ms:u64] [session:u64 sequence:u64 behind:u32]
 //!              bit 0 of the kind: the write may be sent again, and has its session, its number
 //!                there, and the distance back to the lowest number without an answer
@@ -9,6 +9,7 @@
 //!              bit 2: it has an offset; only from format 2 on
 //!              bit 3, with bit 1: the entry has format 3
 //!              bit 4, with bits 1 and 3: the entry has format 4
+//! reads      39 length:u32 key, at least one; only before an operation, from format 4 on
 //! action     an operation as in common/model/src/operation, or one of the cluster's own:
 //! check      32 algorithm:u8
 //! verdict    33 index:u64 digest:u64
@@ -24,7 +25,9 @@
 //! client's server or load balancer has sent it.
 
 use bytes::{Buf, BufMut, Bytes};
-use model::operation::{Operation, OperationError, Stamp, check_any_packed, put_fields};
+use model::operation::{
+    Operation, OperationError, Stamp, check_any_packed, check_packed, put_fields,
+};
 use model::settings::Change;
 use model::transaction::Effects;
 use model::version::{LONG_WORK, NEWEST, TRANSACTIONS, rehearses};
@@ -40,6 +43,9 @@ pub struct Command<'a> {
     pub version: u32,
     /// The id of a write that may be sent again. The write is applied once.
     pub id: Option<RequestId>,
+    /// The keys that the client has read just before this write, packed. They change nothing in the
+    /// state. Servers keep their items, in case the batch is sent again.
+    pub reads: &'a [u8],
     /// The action.
     pub action: Action<'a>,
 }
@@ -143,6 +149,7 @@ const EVICT: u8 = 35;
 const CONFIGURE: u8 = 36;
 const EFFECTS: u8 = 37;
 const PART: u8 = 38;
+const READS: u8 = 39;
 const FORMAT_0: u8 = 48;
 
 /// The bit that marks the stamps of the version that a rehearsal adds.
@@ -191,7 +198,7 @@ impl<'a> Command<'a> {
     /// A command with this stamp.
     pub fn new(stamp: impl Into<Stamp>, id: Option<RequestId>, action: Action<'a>) -> Self {
         let Stamp { clock_ms, offset_ms, version } = stamp.into();
-        Command { clock_ms, offset_ms, version, id, action }
+        Command { clock_ms, offset_ms, version, id, reads: &[], action }
     }
 
     /// A client's write with its stamp.
@@ -209,7 +216,7 @@ impl<'a> Command<'a> {
         Stamp { clock_ms, offset_ms, version }
     }
 
-    /// Appends the stamp. The binary form of the action must follow.
+    /// Appends the stamp and the reads. The binary form of the action must follow.
     pub fn encode_stamp(&self, out: &mut impl BufMut) {
         let bit = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
         let kind = bit(self.id.is_some(), NAMED)
@@ -231,6 +238,11 @@ impl<'a> Command<'a> {
                 out.put_u32_le(u32::try_from(behind).unwrap_or(u32::MAX));
             }
         });
+        if !self.reads.is_empty() {
+            out.put_u8(READS);
+            out.put_u32_le(self.reads.len() as u32);
+            out.put_slice(self.reads);
+        }
     }
 
     /// Appends the encoded command.
@@ -309,11 +321,25 @@ impl<'a> Command<'a> {
             [PART, part @ ..] if stamp.version >= LONG_WORK => {
                 Action::Part(Part::decode(part).ok_or(CommandError::Effects)?)
             }
+            [READS, rest @ ..] if stamp.version >= LONG_WORK => return with_reads(stamp, id, rest),
             [FORMAT_0, operation @ ..] => Action::Format0(Operation::decode(operation)?),
             operation => Action::Write(Operation::decode(operation)?),
         };
         Ok(Command::new(stamp, id, action))
     }
+}
+
+/// Decodes reads and the write behind them.
+#[inline(never)]
+fn with_reads(
+    stamp: Stamp,
+    id: Option<RequestId>,
+    mut bytes: &[u8],
+) -> Result<Command<'_>, CommandError> {
+    let length = bytes.try_get_u32_le().map_err(|_| CommandError::Short)?;
+    let reads = bytes.split_off(..length as usize).ok_or(CommandError::Short)?;
+    check_packed(reads)?;
+    Ok(Command { reads, ..Command::write(stamp, id, Operation::decode(bytes)?) })
 }
 
 /// Reads the change of an [`Action::Configure`].

@@ -69,6 +69,7 @@ impl World {
         let party = at.party(Some(reached(&driver)));
         let replica = Replica::new(now, driver, settings, found);
         at.process = Some(Process::new(id, party, replica, reasons));
+        self.steady.pauses.loaded_at = self.now;
         self.links.lose_all(host, self.now);
         self.out.watch.trace.note(|| {
             let last = checkpoint + restored.entries.len() as u64;

@@ -131,6 +131,7 @@ impl World {
             requests.insert(at, Request::Discover { elasticache: false });
         }
         self.expect_answer(lb, batch);
+        self.expect_pause(batch);
         let now = self.lb_time(lb);
         let Some(port) = &self.lbs[lb].port else { return };
         let bytes = requests.len() * REQUEST_BYTES;
@@ -169,6 +170,7 @@ impl World {
             self.fail("a load balancer answers what it takes", what);
         }
         if finished.rest.requests.is_empty() {
+            self.check_pause(lb, batch, &finished.out.text);
             self.check_steady_answer(lb, batch, &finished.out.text);
             return self.take_back(batch, finished);
         }
@@ -290,7 +292,7 @@ impl World {
             forward::encode_rejection(batch, why, &mut refusal);
             return self.frame_to_lb(number, refusal.freeze());
         }
-        self.give(host, Input::Routed { link: number.0, frame });
+        self.give(host, Input::Routed { link: number.0, newest: model::version::NEWEST, frame });
     }
 
     fn frame_reaches_lb(&mut self, number: LinkId) {
@@ -307,6 +309,9 @@ impl World {
                 self.with_router(lb, |now, router| {
                     router.handle_reply(now, number, answers, reply);
                 });
+            }
+            Ok(ForwardFrame::Progress) => {
+                self.with_router(lb, |now, router| router.handle_progress(now, number));
             }
             other => self.fail("servers only answer load balancers", format!("{other:?}")),
         }

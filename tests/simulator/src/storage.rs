@@ -309,6 +309,7 @@ impl World {
         let id = process.id;
         self.out.watch.installed(id, meta);
         self.out.watch.trace.note(|| format!("h{host} installs the snapshot at {}", meta.index));
+        self.steady.pauses.loaded_at = self.now;
         self.give(host, Input::Placed);
     }
 }

@@ -109,6 +109,8 @@ pub struct Needs {
     pub any_key: bool,
     /// To be alone in its transaction, as a step of a [watch](crate::request::watch).
     pub watch: bool,
+    /// A server that speaks [`LONG_WORK`](crate::version::LONG_WORK): it is too large for others.
+    pub long_work: bool,
 }
 
 /// The reason why bytes are no transaction.
@@ -150,10 +152,26 @@ impl Transaction {
         });
         let conditions = conditions.ok_or(TransactionError::Malformed)?;
         (needs.state, words) = (needs.state || conditions > 0, words + conditions);
+        needs.long_work = exceeds_format_3(commands, words, body.len(), max_value_bytes);
         let most_bytes = max_transaction_bytes(max_value_bytes);
         if commands > MAX_COMMANDS || words > MAX_WORDS || body.len() > most_bytes {
             return Err(TransactionError::TooLarge(most_bytes));
         }
+        Ok(Transaction { body, needs, form, max_value_bytes, scope: Scope::default() })
+    }
+
+    /// Takes a body whose `needs` another node has found with [`Transaction::new`]. To check a million
+    /// commands again would hold up a server's loop.
+    ///
+    /// # Errors
+    /// It does not even begin like a body.
+    pub fn checked(
+        body: Bytes,
+        needs: Needs,
+        form: ReplyForm,
+        max_value_bytes: usize,
+    ) -> Result<Self, TransactionError> {
+        Parts::of(&body).ok_or(TransactionError::Malformed)?;
         Ok(Transaction { body, needs, form, max_value_bytes, scope: Scope::default() })
     }
 
@@ -233,7 +251,7 @@ impl Transaction {
     /// one server.
     pub fn has_cursor(&self) -> bool {
         let is_scan = |words| Spec::of(words).is_some_and(|spec| spec.name == "scan");
-        self.needs.any_key && self.parts().commands().any(is_scan)
+        self.needs.any_key && (self.needs.long_work || self.parts().commands().any(is_scan))
     }
 
     /// The keys that its conditions and commands name, each with its database.
@@ -256,4 +274,12 @@ impl Transaction {
         parts.conditions().all(|condition| condition.key.starts_with(&self.scope.prefix))
             && parts.commands().all(allows)
     }
+}
+
+/// Whether a program of format 3 would take such a transaction for a malformed one.
+#[inline]
+fn exceeds_format_3(commands: usize, words: usize, bytes: usize, max_value_bytes: usize) -> bool {
+    commands > 10_000
+        || words > 100_000
+        || (bytes > 4 << 20 && bytes - (64 << 10) > max_value_bytes)
 }

@@ -12,6 +12,7 @@
 //! digest           7  index u64  digest u64
 //! done in part     8  number u64  requests u32  keys u32  replies
 //! pace             9  stalled u64  queued u64  sync u64  majority u64  lossy u64
+//! progress        10  0 u64
 //! ```
 //!
 //! Integers are little-endian. `requests` has the format of [`encode_requests`]. `replies` are the
@@ -26,6 +27,8 @@
 //! check with that index in the log.
 //!
 //! A pace is for the leader, too: it says how fast the server works.
+//!
+//! Progress is for forwarders, since version 4: their batches wait in a queue that moves.
 
 use bytes::{Buf, BufMut, Bytes};
 use model::operation::{OpenSession, Operation};
@@ -62,6 +65,8 @@ pub enum ForwardFrame {
     },
     /// How fast the sender works.
     Pace(Pace),
+    /// Long work is under way at the sender, or a long frame is arriving from it.
+    Progress,
 }
 
 /// How fast a server works, in microseconds. A healthy one has some hundred for `sync_us`, and
@@ -135,6 +140,10 @@ const LOST: u8 = 6;
 const DIGEST: u8 = 7;
 const DONE_IN_PART: u8 = 8;
 const PACE: u8 = 9;
+const PROGRESS: u8 = 10;
+
+/// The bytes of [`ForwardFrame::Progress`].
+pub const PROGRESS_FRAME: &[u8] = &[PROGRESS, 0, 0, 0, 0, 0, 0, 0, 0];
 
 /// The number of bytes before the requests of a [`ForwardFrame::Requests`]. This is the longest
 /// head of all frames.
@@ -245,6 +254,7 @@ pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
             majority_us: u64(&mut input)?,
             lossy_us: u64(&mut input)?,
         }),
+        PROGRESS => ForwardFrame::Progress,
         other => return Err(ForwardError::UnknownKind(other)),
     };
     match input.len() {
@@ -319,6 +329,7 @@ mod tests {
         let digest = frame(|out| encode_digest(4, u64::MAX, out));
         let expected = ForwardFrame::Digest { index: 4, digest: u64::MAX };
         assert_eq!(decode_forward(&digest), Ok(expected));
+        assert_eq!(decode_forward(&PROGRESS_FRAME.into()), Ok(ForwardFrame::Progress));
         let pace =
             Pace { stalled_us: 3, queued_us: 4, sync_us: u64::MAX, majority_us: 5, lossy_us: 7 };
         assert_eq!(

@@ -56,6 +56,11 @@ impl<L: Copy + PartialEq, J: Pending> InFlight<L, J> {
         self.sent.values_mut().map(|(_, job)| job)
     }
 
+    /// The batches that were sent to `over`.
+    pub fn sent_to(&mut self, over: L) -> impl Iterator<Item = &mut J> {
+        self.sent.values_mut().filter(move |(to, _)| *to == over).map(|(_, job)| job)
+    }
+
     /// The number of batches.
     pub fn len(&self) -> usize {
         self.sent.len()

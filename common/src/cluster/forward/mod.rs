@@ -41,14 +41,16 @@ use std::time::Duration;
 
 pub use attempt::{Attempt, Ended, Failure, Next};
 pub use frame::{
-    ForwardError, ForwardFrame, ForwardReply, HEAD_BYTES, Pace, Rejection, decode_forward,
-    encode_digest, encode_done, encode_open_session, encode_pace, encode_rejection,
+    ForwardError, ForwardFrame, ForwardReply, HEAD_BYTES, PROGRESS_FRAME, Pace, Rejection,
+    decode_forward, encode_digest, encode_done, encode_open_session, encode_pace, encode_rejection,
     encode_requests_head, is_requests, open_session,
 };
 pub use in_flight::InFlight;
 pub use model::request::WriteIds;
 pub use parking::ParkingLot;
-pub use requests::{DecodeError, EncodedWrites, decode_batch, decode_requests, encode_requests};
+pub use requests::{
+    DecodeError, EncodedWrites, decode_batch, decode_requests, encode_requests, share_requests,
+};
 pub use session::{Session, Unnamed};
 
 /// A batch that waits in a forwarder.

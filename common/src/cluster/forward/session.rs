@@ -111,6 +111,16 @@ impl<L: Copy + PartialEq> Session<L> {
         Some(self.id)
     }
 
+    /// Notes that `link` is busy with long work. An open that waits there is not repeated, because
+    /// each new one would go to the end of the queue.
+    pub fn progressed(&mut self, now: Duration, link: L) {
+        if let State::Opening { over, at, .. } = &mut self.state
+            && *over == link
+        {
+            *at = now;
+        }
+    }
+
     /// Whether this is the answer to the last open.
     pub fn is_opening(&self, by: L, answer: u64) -> bool {
         matches!(self.state, State::Opening { over, number, .. } if (over, number) == (by, answer))

@@ -21,6 +21,7 @@ use super::*;
 mod bounds;
 mod parts;
 mod polls;
+mod progress;
 mod stop;
 mod unseen;
 mod versions;
@@ -208,9 +209,7 @@ impl World {
             ForwardFrame::Requests { number, ids, requests } => {
                 Seen { number, ids, count: decode_requests(requests).unwrap().len() }
             }
-            ForwardFrame::Reply { .. } | ForwardFrame::Digest { .. } | ForwardFrame::Pace(_) => {
-                panic!("an answer to a server")
-            }
+            other => panic!("{other:?} to a server"),
         });
         seen.collect()
     }

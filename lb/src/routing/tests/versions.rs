@@ -6,12 +6,16 @@ use super::*;
 
 #[test]
 fn no_transaction_is_sent_while_a_server_cannot_read_it() {
+    is_refused(1, |routes| routes.lacks_transactions = true);
+    is_refused(10_001, |routes| routes.lacks_long_work = true);
+}
+
+fn is_refused(commands: usize, make_older: fn(&mut Routes)) {
     let mut world = World::new(Policy::Leader);
-    let routes = Routes { lacks_transactions: true, ..world.router.routes.clone() };
-    world.router.handle_routes(world.now, routes);
+    make_older(&mut world.router.routes);
     let mut builder = Builder::default();
-    builder.then(&["get", "k"]);
-    let get = Transaction::new(builder.body(Shape::Single, 0), ReplyForm::Resp2, 1).unwrap();
+    (0..commands).for_each(|_| builder.then(&["get", "k"]));
+    let get = Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Resp2, 1).unwrap();
     let client = Client::default();
     let batch =
         Batch::new(vec![Request::Transaction(get)], BytesMut::new(), 0, Arc::new(client.clone()));

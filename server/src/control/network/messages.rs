@@ -8,15 +8,34 @@ use common::cluster::control::{ToLb, ToPeer, ToServer};
 use common::cluster::forward::{self, ForwardFrame};
 use common::port::Batch;
 use common::quic::Lane;
+use model::limits::MAX_LARGE_BYTES;
 use model::settings::ClusterSettings;
+use model::version::LONG_WORK;
 use raft::NodeId;
 
 use super::{tell_peer, wire};
 use crate::config::Progress;
 use crate::control::membership::tracker::take_place;
 use crate::control::membership::{Place, stops_after_refusal};
-use crate::control::{Devices, Ending, Replica};
-use crate::requests::{DigestReport, ForwardId, Forwarder, Now};
+use crate::control::{Devices, Ending, Links, Replica};
+use crate::requests::{DigestReport, Driver, Forward, ForwardId, Forwarder, Now};
+
+/// Sends a batch to the leader, or gives it back to the driver.
+pub(crate) fn send_forward(
+    now: Now,
+    forward: Forward,
+    driver: &mut Driver,
+    links: &mut impl Links,
+) {
+    let Forward { to, number, .. } = forward;
+    let is_sent = match forward.requests.len() > MAX_LARGE_BYTES {
+        true => links.say_long(Forwarder::Peer(to), forward.into_frame()),
+        false => links.say(Forwarder::Peer(to), Lane::Request, |out| forward.encode(out)),
+    };
+    if !is_sent {
+        driver.handle_forward_failed(now, to, number);
+    }
+}
 
 impl Replica {
     /// Takes a frame from a member. The error says why it is refused.
@@ -53,7 +72,14 @@ impl Replica {
                         self.health.reported(now, from, pace);
                         Ok(())
                     }
-                    request => self.execute(now, Forwarder::Peer(from), request, devices),
+                    ForwardFrame::Progress => {
+                        self.driver.handle_progress(now, from);
+                        Ok(())
+                    }
+                    request => {
+                        let is_older = !self.driver.shares_long_work(from);
+                        self.execute(now, Forwarder::Peer(from), is_older, request, devices)
+                    }
                 }
             }
             Lane::Control => {
@@ -68,14 +94,23 @@ impl Replica {
         &mut self,
         now: Now,
         link: u64,
+        newest: u32,
         frame: &Bytes,
         devices: &mut D,
     ) -> Result<(), String> {
+        let is_older = newest < LONG_WORK;
+        if !is_older {
+            self.forwarders.add_lb(link);
+        }
         match forward::decode_forward(frame).map_err(|error| error.to_string())? {
             ForwardFrame::Reply { .. } | ForwardFrame::Digest { .. } | ForwardFrame::Pace(_) => {
                 Err("nothing was asked".to_owned())
             }
-            request => self.execute(now, Forwarder::LoadBalancer(link), request, devices),
+            ForwardFrame::Progress => {
+                self.driver.note_progress(now);
+                Ok(())
+            }
+            request => self.execute(now, Forwarder::LoadBalancer(link), is_older, request, devices),
         }
     }
 
@@ -83,6 +118,7 @@ impl Replica {
         &mut self,
         now: Now,
         from: Forwarder,
+        needs_one_frame: bool,
         request: ForwardFrame,
         devices: &mut D,
     ) -> Result<(), String> {
@@ -94,6 +130,7 @@ impl Replica {
         if let Some(way_back) = devices.way_back(id) {
             let mut batch = Batch::new(requests, BytesMut::new(), bytes, way_back);
             batch.encoded = encoded;
+            batch.needs_one_frame = needs_one_frame;
             self.driver.handle_forwarded(now, id, ids, batch);
         }
         Ok(())

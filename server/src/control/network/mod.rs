@@ -1,8 +1,9 @@
 //! Decisions about links: who dials, what a frame means, and whether the leader is gone.
 
 pub mod dialling;
+pub(crate) mod forwarders;
 pub(crate) mod leader_watch;
-mod messages;
+pub(super) mod messages;
 pub mod wire;
 
 use common::cluster::control::ToPeer;

@@ -15,7 +15,8 @@
 
 use std::time::Duration;
 
-use raft::Index;
+use model::version::LONG_WORK;
+use raft::{Index, NodeId};
 
 use crate::requests::job::Job;
 use crate::requests::{Driver, Node, Now};
@@ -54,6 +55,25 @@ impl Driver {
         {
             self.forwarding.progress.at = Some(now.mono());
         }
+    }
+
+    /// Takes a peer's sign of progress: the leader does long work, or a long frame is arriving.
+    pub fn handle_progress(&mut self, now: Now, from: NodeId) {
+        if self.node.is_leader() || self.node.leader() == Some(from) {
+            self.forwarding.session.progressed(now.mono(), from);
+            self.note_progress(now);
+        }
+    }
+
+    /// Whether this program and that of a peer know progress and long frames.
+    pub fn shares_long_work(&self, peer: NodeId) -> bool {
+        self.versions.shares(peer, LONG_WORK)
+    }
+
+    /// The members that this server tells of progress: none, unless it leads.
+    pub fn followers_to_tell(&self) -> impl Iterator<Item = NodeId> {
+        let members = self.node.membership().members.keys().copied();
+        members.filter(|peer| self.node.is_leader() && self.shares_long_work(*peer))
     }
 
     /// When long work was last under way, here or at the leader.

@@ -175,6 +175,9 @@ impl Driver {
     ) -> Result<(), Stop> {
         // Reads that came before this write see the state before it, at the time of its entry.
         self.keystore.begin(entry.index, command);
+        if !command.reads.is_empty() {
+            self.keep_early_reads(now, command);
+        }
         if let Some(job) = &mut job {
             if job.cursor == 0 {
                 prefetch::of_next_reads(&self.keystore, job);

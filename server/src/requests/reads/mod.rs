@@ -12,6 +12,7 @@ use raft::Index;
 
 use super::job::{Job, Jobs};
 use super::{Node, Now};
+use early::recalled::Recalled;
 use lists::Lists;
 
 /// A follower that is still behind its read index after this time leaves the reads to the leader.
@@ -32,6 +33,7 @@ pub(super) struct Reads {
     pub(super) hidden_ms: Option<u64>,
     /// Reads that are answered in pieces.
     pub(super) lists: Lists,
+    pub(super) recalled: Recalled,
 }
 
 struct Group {

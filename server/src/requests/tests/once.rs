@@ -14,7 +14,7 @@ const INCR: &str = "incr n 1\r\n";
 const AN_HOUR_MS: u64 = 3_600_000;
 
 /// The first of three servers leads, the third has a session, and `n` is 0.
-fn counting() -> Cluster {
+pub(super) fn counting() -> Cluster {
     let mut cluster = Cluster::led(3);
     cluster.play(3, &set("n", "0")).expect("STORED\r\n");
     cluster.take_sent(3, Kind::Open);
@@ -23,7 +23,7 @@ fn counting() -> Cluster {
 }
 
 /// The leader is gone for server 3, with its answers, and server 2 leads.
-fn fail_over(cluster: &mut Cluster) {
+pub(super) fn fail_over(cluster: &mut Cluster) {
     cluster.isolate(1);
     cluster.release(0);
     cluster.break_link(3, 1);
@@ -62,8 +62,9 @@ fn reads_do_not_see_the_writes_behind_them() {
     let answer = cluster.play(3, &batch);
     fail_over(&mut cluster);
     let version = [common::protocol::memcached::VERSION_REPLY, "\r\n"].concat();
-    // What the first two should have seen is past.
-    answer.expect(&[NO_LEADER, &version, "1\r\n", NO_LEADER, "2\r\n", &hit("n", "2")].concat());
+    answer.expect(
+        &[&hit("n", "0"), &version, "1\r\n", &hit("n", "1"), "2\r\n", &hit("n", "2")].concat(),
+    );
 
     let answer = cluster.play(3, "get n\r\nincr n 1\r\n");
     answer.expect(&[&hit("n", "2"), "3\r\n"].concat());
@@ -80,8 +81,8 @@ fn a_write_is_not_left_for_later_because_a_value_has_grown() {
     let large = "x".repeat(DEFAULT_MAX_VALUE_BYTES);
     cluster.play(1, &set("k", &large)).expect("STORED\r\n");
     fail_over(&mut cluster);
-    // What the read should have seen is past. The write would get new ids, and count twice.
-    answer.expect(&[&*NO_LEADER.repeat(GETS), "1\r\n"].concat());
+    // The write would get new ids, and count twice.
+    answer.expect(&[&*hit("k", "small").repeat(GETS), "1\r\n"].concat());
     expect_count(&mut cluster, 1);
 }
 

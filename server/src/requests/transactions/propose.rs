@@ -166,7 +166,8 @@ impl Driver {
 
     /// Keeps a batch until the next turn.
     pub(in crate::requests) fn defer(&mut self, now: Now, job: Box<Job>) {
-        match now.mono() + LAST_MOMENT < self.forwarding.progress.deadline_of(&job) {
+        let last_moment = LAST_MOMENT.min(job.batch.time_limit() / 4);
+        match now.mono() + last_moment < self.forwarding.progress.deadline_of(&job) {
             true => self.reads.await_time(job),
             false => job.give_up(Refusal::Busy),
         }

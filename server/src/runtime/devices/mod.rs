@@ -105,6 +105,10 @@ impl Links for RealDevices {
         self.link(to).is_some_and(|link| link.send_with(lane, write).is_ok())
     }
 
+    fn say_long(&mut self, to: Forwarder, frame: impl bytes::Buf + Send + 'static) -> bool {
+        self.link(to).is_some_and(|link| link.send_long(Lane::Request, frame).is_ok())
+    }
+
     fn way_back(&mut self, id: ForwardId) -> Option<Arc<dyn Finish>> {
         let link = self.link(id.from)?.clone();
         let (number, counters) = (id.number, Arc::clone(&self.resources.counters));

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use common::cluster::control::{Hello, Party, Report, ToLb, ToServer};
+use common::cluster::forward::PROGRESS_FRAME;
 use common::os::dns::Remote;
 use common::quic::{ConnectError, Endpoint, Lane, Link, Receive};
 use model::limits::REPORT_INTERVAL;
@@ -66,6 +67,10 @@ impl Receive for LbReceiver {
                 tracing::warn!(lb = %self.lb, %error, "message of a load balancer refused");
             }
         }
+    }
+
+    fn piece(&self) {
+        self.frame(Lane::Request, Bytes::from_static(PROGRESS_FRAME));
     }
 
     fn closed(&self, reason: String) {
@@ -130,7 +135,7 @@ pub(crate) async fn keep_registered(
             looked_up = Some(Instant::now());
         }
         match dial(&endpoint, &addresses).await {
-            Ok((link, Hello { from: Party::LoadBalancer { process, .. }, .. })) => {
+            Ok((link, Hello { from: Party::LoadBalancer { process, .. }, versions })) => {
                 told = true;
                 if yields && linked.with(|linked| linked.contains(&process)) {
                     link.close("this server knows the load balancer by another address");
@@ -140,7 +145,7 @@ pub(crate) async fn keep_registered(
                 linked.with(|linked| linked.push(process));
                 tracing::info!(lb = %link.remote(), "load balancer reached");
                 let number = LINKS.fetch_add(1, Ordering::Relaxed);
-                let known = LbLink { number, link: link.clone() };
+                let known = LbLink { number, newest: versions.newest, link: link.clone() };
                 link.start(Arc::new(LbReceiver { inbox: Arc::clone(&inbox), lb, link: known }));
                 report_while_open(&link, may_found, &mut reports, &mut messages).await;
                 linked.remove(process);

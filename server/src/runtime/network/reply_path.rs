@@ -51,9 +51,9 @@ fn answer(link: &Link, number: u64, left: Left, replies: Replies) {
         let encode = |out: &mut BytesMut| forward::encode_done(number, left, replies, out);
         (Lane::Request, link.send_with(Lane::Request, encode))
     } else {
-        let mut head = Vec::with_capacity(forward::HEAD_BYTES);
+        let mut head = BytesMut::with_capacity(forward::HEAD_BYTES);
         forward::encode_done(number, left, Bytes::new(), &mut head);
-        (Lane::Large, link.send_shared(Lane::Large, Buf::chain(&head[..], replies)))
+        (Lane::Large, link.send_long(Lane::Large, head.chain(replies)))
     };
     if let Err(error) = sent {
         refuse_later(link, lane, number, Rejection::Lost, error);
@@ -82,7 +82,7 @@ pub(crate) struct LbLinks(BTreeMap<u64, Link>);
 
 impl LbLinks {
     /// Notes the link of a request.
-    pub(crate) fn note(&mut self, LbLink { number, link }: LbLink) {
+    pub(crate) fn note(&mut self, LbLink { number, link, .. }: LbLink) {
         self.0.entry(number).or_insert(link);
     }
 

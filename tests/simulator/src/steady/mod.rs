@@ -4,6 +4,8 @@
 //! majority for a while. Then it must not answer "no leader" or "outcome unknown", even if it
 //! cannot reach the leader itself.
 
+mod pauses;
+
 use std::collections::BTreeMap;
 
 use model::refusal::Refusal;
@@ -16,6 +18,7 @@ use crate::network::lb_node;
 use crate::plan::MAX_LBS;
 use crate::queue::Micros;
 use crate::world::World;
+use pauses::Pauses;
 
 /// Conditions that have held for this time are steady. A cut link is given up after a second, and
 /// then all must learn of it.
@@ -37,6 +40,7 @@ pub(crate) struct Steady {
     lbs: [Option<(Conditions, Micros)>; MAX_LBS],
     /// Batches that must be answered if the conditions stay, with the time since which they hold.
     due: BTreeMap<u64, Micros>,
+    pub(crate) pauses: Pauses,
 }
 
 impl Steady {

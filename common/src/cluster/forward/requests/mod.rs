@@ -13,6 +13,8 @@
 //! listing    count:u32, prefix, last key before it and, of ml, flags as values
 //! transaction  form:u8 bits:u8 max_value_bytes:u32, its scope's prefix and its body as values.
 //!              Bit 0: it is read-only; bit 1: it gets an entry. Since version 3
+//!              Bit 2: it is too large for version 3, and is not checked again. Then bits 3 to 6
+//!              say whether it needs the state, the interpreter, any key, a watch
 //! replied    the bytes as a value. Since version 3
 //! stats      what as a value
 //! answered   close:u8, reply as a value
@@ -26,9 +28,9 @@ use bytes::{Buf, BufMut, Bytes};
 use model::limits::MAX_BATCH_REQUESTS;
 use model::operation::{Operation, OperationError, check_packed, pack_key};
 use model::request::{Confirm, Form, Keys, List, ListForm, Request};
-use model::transaction::{ReplyForm, Scope, Transaction, TransactionError};
+use model::transaction::{Needs, ReplyForm, Scope, Transaction, TransactionError};
 
-use crate::protocol::memcached;
+use crate::protocol::{Replies, memcached};
 
 #[cfg(test)]
 mod tests;
@@ -117,6 +119,20 @@ pub fn encode_requests(requests: &[Request], out: &mut impl BufMut) {
     }
 }
 
+/// Like [`encode_requests`], but the bodies of large transactions are not copied.
+pub fn share_requests(requests: &[Request], out: &mut Replies) {
+    out.text.put_u32_le(requests.len() as u32);
+    for request in requests {
+        match request.transaction().filter(|transaction| transaction.is_large()) {
+            Some(large) => {
+                put_transaction_head(large, &mut out.text);
+                out.share(large.body().clone());
+            }
+            None => encode(request, &mut out.text),
+        }
+    }
+}
+
 fn encode(request: &Request, out: &mut impl BufMut) {
     let quiet = if request.noreply() { QUIET } else { 0 };
     match request {
@@ -170,7 +186,10 @@ fn encode(request: &Request, out: &mut impl BufMut) {
                 put_value(flags, out);
             }
         }
-        Request::Transaction(transaction) => put_transaction(transaction, out),
+        Request::Transaction(transaction) => {
+            put_transaction_head(transaction, out);
+            out.put_slice(transaction.body());
+        }
         Request::Replied(reply) => {
             out.put_u8(REPLIED);
             put_value(reply, out);
@@ -192,13 +211,21 @@ fn encode(request: &Request, out: &mut impl BufMut) {
     }
 }
 
-fn put_transaction(transaction: &Transaction, out: &mut impl BufMut) {
+/// Writes all that comes before the bytes of the body.
+#[inline]
+fn put_transaction_head(transaction: &Transaction, out: &mut impl BufMut) {
     let Transaction { form, max_value_bytes, scope, .. } = transaction;
-    let bits = u8::from(scope.is_read_only) | u8::from(transaction.needs().entry) << 1;
+    let Needs { entry, long_work, state, interpreter, any_key, watch } = transaction.needs();
+    let mut bits = u8::from(scope.is_read_only) | u8::from(entry) << 1;
+    if long_work {
+        for (bit, is_set) in (2..).zip([long_work, state, interpreter, any_key, watch]) {
+            bits |= u8::from(is_set) << bit;
+        }
+    }
     out.put_slice(&[TRANSACTION, *form as u8, bits]);
     out.put_u32_le(u32::try_from(*max_value_bytes).unwrap_or(u32::MAX));
     put_value(&scope.prefix, out);
-    put_value(transaction.body(), out);
+    out.put_u32_le(transaction.body().len() as u32);
 }
 
 fn put_value(value: &[u8], out: &mut impl BufMut) {
@@ -300,7 +327,15 @@ impl Decoder<'_> {
         let (form, bits, max_value_bytes) = (self.u8()?, self.u8()?, self.u32()? as usize);
         let (prefix, body) = (self.value()?, self.value()?);
         let form = REPLY_FORMS.get(usize::from(form)).ok_or(TransactionError::Malformed);
-        let transaction = form.and_then(|form| Transaction::new(body, *form, max_value_bytes));
+        let transaction = form.and_then(|form| {
+            if bits & 4 == 0 {
+                return Transaction::new(body, *form, max_value_bytes);
+            }
+            let [entry, long_work, state, interpreter, any_key, watch] =
+                [1, 2, 3, 4, 5, 6].map(|bit| bits >> bit & 1 != 0);
+            let needs = Needs { entry, state, interpreter, any_key, watch, long_work };
+            Transaction::checked(body, needs, *form, max_value_bytes)
+        });
         let mut transaction =
             transaction.map_err(|why| DecodeError::Transaction(self.index, why))?;
         transaction.scope = Scope { prefix, is_read_only: bits & 1 != 0 };

@@ -122,3 +122,21 @@ proptest! {
         let _ = decode_requests(Bytes::from(frame));
     }
 }
+
+#[test]
+fn a_large_transaction_is_not_copied_and_keeps_its_needs() {
+    use model::transaction::{Builder, Shape};
+
+    for words in [&["get", "k"][..], &["set", "k", "v"], &["eval", "return 1", "0"], &["keys", "*"]]
+    {
+        let mut builder = Builder::default();
+        (0..10_001).for_each(|_| builder.then(words));
+        let large = Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Resp2, 9).unwrap();
+        assert!(large.needs().long_work);
+        let requests = [Request::Transaction(large), Request::Quit];
+        let mut frame = Replies::default();
+        share_requests(&requests, &mut frame);
+        assert!(frame.own_bytes() < 1000);
+        assert!(decode_requests(frame.into_text().freeze()).unwrap() == requests, "{words:?}");
+    }
+}

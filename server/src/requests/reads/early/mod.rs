@@ -7,5 +7,7 @@
 //! | --- | --- | --- |
 //! | transactions with small replies | each gets an entry with its reply | `logged.rs` |
 //! | other transactions | the forwarder: the write waits until it has their replies | `logged.rs` |
+//! | memcached's | all servers keep the items, whose keys the write's entry names | `recalled.rs` |
 
 pub(in crate::requests) mod logged;
+pub(in crate::requests) mod recalled;

@@ -10,7 +10,7 @@ use common::cluster::control::MemberInfo;
 use common::cluster::forward::{self, ForwardFrame, decode_requests};
 use common::cluster::ids::{ClusterId, FolderId};
 use common::port::{Batch, Finish, Finished};
-use model::limits::MAX_FRAME_BYTES;
+use model::limits::MAX_LONG_FRAME_BYTES;
 use model::request::Request;
 use model::version::NEWEST;
 use raft::{
@@ -108,7 +108,7 @@ impl Finish for ForwardOrigin {
 
 /// Whether a forwarder wants a session of its own.
 fn opens_session(sent: &Forward) -> bool {
-    let requests = decode_requests(sent.requests.clone().freeze()).expect("requests");
+    let requests = decode_requests(sent.requests.clone().into_text().freeze()).expect("requests");
     sent.ids.session == 0 && requests.iter().any(Request::is_write)
 }
 
@@ -383,9 +383,10 @@ impl Cluster {
                 continue;
             }
             let mut frame = BytesMut::new();
-            sent.encode(&mut frame);
             let kind = if opens_session(&sent) { Kind::Open } else { Kind::Requests };
-            self.send(id, sent.to.0, kind, frame.freeze());
+            let to = sent.to.0;
+            sent.encode(&mut frame);
+            self.send(id, to, kind, frame.freeze());
         }
         for refused in refusals {
             if let Forwarder::LoadBalancer(_) = refused.id.from {
@@ -399,7 +400,7 @@ impl Cluster {
     }
 
     fn send(&mut self, from: u64, to: u64, kind: Kind, bytes: Bytes) {
-        assert!(bytes.len() <= MAX_FRAME_BYTES, "a frame that no link carries");
+        assert!(bytes.len() <= MAX_LONG_FRAME_BYTES, "a frame that no link carries");
         self.sent.push((from, kind));
         let frame = Frame { from, to, kind, bytes };
         if self.cut.contains(&(from, to)) {
@@ -433,7 +434,8 @@ impl Cluster {
                 let bytes = requests.len();
                 let requests = decode_requests(requests).expect("requests");
                 let origin = Arc::new(ForwardOrigin { from, replies });
-                let batch = Batch::new(requests, BytesMut::new(), bytes, origin);
+                let mut batch = Batch::new(requests, BytesMut::new(), bytes, origin);
+                batch.needs_one_frame = !server.driver.shares_long_work(NodeId(frame.from));
                 server.driver.handle_forwarded(now, from, ids, batch);
             }
             ForwardFrame::Reply { number, reply } => {
@@ -442,7 +444,7 @@ impl Cluster {
             ForwardFrame::Digest { index, digest } => {
                 server.driver.handle_digest(now, from, DigestReport { index, digest });
             }
-            ForwardFrame::Pace(pace) => panic!("a driver reports no pace: {pace:?}"),
+            other => panic!("a driver does not send {other:?}"),
         }
     }
 }

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use common::cluster::control::{Hello, Incarnation, MemberRecord, Party, Reached};
+use common::cluster::forward::PROGRESS_FRAME;
 use common::cluster::ids::{ClusterId, ServerId};
 use common::quic::{Endpoint, Lane, Link, Receive};
 use raft::{Envelope, Index, Message, NodeId};
@@ -97,6 +98,10 @@ struct PeerReceiver {
 impl Receive for PeerReceiver {
     fn frame(&self, lane: Lane, frame: Bytes) {
         self.inbox.push(Arrival::Frame { from: self.from, link: self.link, lane, frame });
+    }
+
+    fn piece(&self) {
+        self.frame(Lane::Request, Bytes::from_static(PROGRESS_FRAME));
     }
 
     fn closed(&self, reason: String) {

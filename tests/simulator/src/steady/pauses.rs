@@ -1,0 +1,52 @@
+//! Through a load balancer, a failover is a pause, also for reads that stand before a write.
+//!
+//! So "no leader" never comes before the deadline. It may if the session of the batch has ended, or
+//! if a leader cannot know what the reads have seen: it has an older program, or has since
+//! restarted or received a snapshot.
+
+use std::collections::BTreeMap;
+
+use model::limits::REQUEST_DEADLINE;
+use model::refusal::Refusal;
+use model::version::LONG_WORK;
+
+use crate::answers::is_refusal;
+use crate::queue::Micros;
+use crate::world::World;
+
+/// What the rule needs to know.
+#[derive(Default)]
+pub(crate) struct Pauses {
+    /// When batches have reached their load balancers.
+    arrived: BTreeMap<u64, Micros>,
+    /// When a server has last taken its state from a file.
+    pub(crate) loaded_at: Micros,
+}
+
+impl World {
+    /// Notes that a batch reaches a load balancer.
+    pub(crate) fn expect_pause(&mut self, batch: u64) {
+        let mut drivers = self.hosts.iter().filter_map(|host| host.driver()).peekable();
+        if drivers.peek().is_some()
+            && drivers.all(|it| it.keystore().present().version >= LONG_WORK)
+        {
+            self.steady.pauses.arrived.insert(batch, self.now);
+        }
+    }
+
+    /// Checks the answer of a load balancer.
+    pub(crate) fn check_pause(&mut self, lb: usize, batch: u64, answer: &[u8]) {
+        let Some(arrived) = self.steady.pauses.arrived.remove(&batch) else { return };
+        let lines = || answer.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
+        let says = |why| lines().any(|line| is_refusal(line, why));
+        let took = self.now - arrived;
+        let is_excused = took >= REQUEST_DEADLINE.as_micros() as Micros
+            || self.steady.pauses.loaded_at >= arrived
+            || self.lbs[lb].port.as_ref().is_none_or(|port| port.stops.is_some())
+            || says(Refusal::OutcomeUnknown);
+        if !is_excused && says(Refusal::NoLeader) {
+            let what = format!("lb-{} says \"no leader\" of batch {batch} after {took} µs", lb + 1);
+            self.fail("a failover is a pause", what);
+        }
+    }
+}
