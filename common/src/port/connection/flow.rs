@@ -1,13 +1,13 @@
 //! Flow control: when a connection reads, writes and runs requests, and how much it may hold.
 //!
 //! While a client reads its replies, its further requests wait in the socket. Once it does not, the
-//! connection reads on, because the client may be stuck in a write. It then keeps either requests or
-//! their replies, whichever are shorter:
+//! connection reads on, because the client may be stuck in a write. It then runs requests as long as
+//! the unread replies are no longer than what the client has sent:
 //!
 //! | a client that does not read sends | the connection |
 //! | --- | --- |
 //! | `SET`s of 10 kB | runs all of them, and keeps their `+OK`s |
-//! | `GET`s of 10 kB | keeps them, and runs them as the client reads |
+//! | `GET`s of 10 kB | keeps most of them, and runs them as the client reads |
 //!
 //! So a client can make the node hold at most twice what it has sent, and the replies of one batch.
 
