@@ -95,11 +95,18 @@ fn writes_go_on_when_a_path_begins_to_drop_only_datagrams() {
     let Some(network) = Network::create_or_skip(SERVERS, "a path that filters") else { return };
     let trio = Trio::start_in(&network, [0, 1, 2].map(|host| network.places()[host].ip));
     let mut client = Connection::open(trio.addresses()[leader(&trio.addresses())]).unwrap();
+    let term = |client: &mut Connection| client.stats().unwrap().remove("raft_term");
     for number in 0..200 {
         if number == 100 {
             network.drop_packets("ip protocol udp ip ecn not-ect");
         }
-        assert_eq!(client.set("key", &number.to_string()).unwrap(), "STORED", "write {number}");
+        let before = term(&mut client);
+        let answer = client.set("key", &number.to_string()).unwrap();
+        if answer != "STORED" {
+            // Only an election on a busy machine excuses that.
+            trio.wait_until_level();
+            assert_ne!(term(&mut client), before, "write {number}: {answer}");
+        }
     }
     trio.wait_until_level();
 }

@@ -192,11 +192,11 @@ fn foreign_and_newer_files_are_told_apart_from_damage() {
     let keystore = keystore(1, 1);
     write(&path, &keystore.freeze(), &meta(&keystore)).unwrap();
     let mut newer = fs::read(&path).unwrap();
-    newer[8] = 4;
+    newer[8] = 99;
     let crc = crc32c::crc32c(&newer[..12]);
     newer[12..16].copy_from_slice(&crc.to_le_bytes());
     fs::write(&path, &newer).unwrap();
-    assert!(matches!(load(&path), Err(KeystoreFileError::NewerVersion { version: 4, .. })));
+    assert!(matches!(load(&path), Err(KeystoreFileError::NewerVersion { version: 99, .. })));
     fs::write(&path, b"something else, long enough").unwrap();
     assert!(matches!(load(&path), Err(KeystoreFileError::Foreign { .. })));
 }
