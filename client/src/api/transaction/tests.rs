@@ -137,8 +137,8 @@ async fn what_exceeds_a_limit_is_not_sent() {
         (new().when([Condition::missing(long)]), "a key has 4097 bytes"),
         (new().otherwise([Op::command([""; 0])]), "no words"),
         (new().then(vec![Op::get("k"); MAX_COMMANDS + 1]), "1000000 operations"),
-        (new().then([Op::command(vec!["del"; 100_001])]), "100000 conditions and arguments"),
-        (new().then([Op::set("k", vec![0; 9 << 20])]), "bytes; split it"),
+        (new().then([Op::command(vec![""; 8_000_001])]), "8000000 conditions and arguments"),
+        (new().then([Op::set("k", vec![0; 66 << 20])]), "bytes; split it"),
     ] {
         let error = patient(&server).transact(&transaction).await.unwrap_err();
         assert!(matches!(&error, TransactionError::Invalid(it) if it.contains(why)), "{error}");
