@@ -6,20 +6,6 @@ use super::once::{counting, fail_over};
 use super::*;
 
 impl Cluster {
-    /// Lets time pass, while the leader tells its followers of progress as the control loop does.
-    fn advance_telling(&mut self, leader: u64, time_ms: u64) {
-        for _ in 0..time_ms / 50 {
-            let before = self.driver(leader).progressed_at();
-            self.advance_ms(50);
-            let now = self.now();
-            if self.driver(leader).progressed_at() != before {
-                for peer in self.driver(leader).followers_to_tell().collect::<Vec<_>>() {
-                    self.driver(peer.0).handle_progress(now, NodeId(leader));
-                }
-            }
-        }
-    }
-
     /// The server is busy with long work for this time.
     fn work_ms(&mut self, id: u64, time_ms: u64) {
         for _ in 0..time_ms.div_ceil(100) {
@@ -43,9 +29,9 @@ fn a_repeated_pipeline_may_take_longer_than_a_deadline() {
     });
     cluster.run();
     fail_over(&mut cluster);
-    cluster.advance_telling(2, 150);
+    cluster.advance_ms(150);
     answer.expect_none();
-    cluster.advance_telling(2, 20_000);
+    cluster.advance_ms(20_000);
     let replies: Vec<_> = (1..=COUNT).map(|n| format!("*3 :1000000 :1000000 :{n}")).collect();
     answer.is(&replies.join(" "));
 }

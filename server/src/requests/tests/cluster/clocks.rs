@@ -3,6 +3,19 @@
 use super::*;
 
 impl Cluster {
+    /// Tells the followers of a server of its progress in the last step, as the control loop does.
+    pub(super) fn tell_progress(&mut self, id: u64) {
+        let now = self.now;
+        let step = Duration::from_millis(STEP_MS);
+        if self.driver(id).progressed_at().is_some_and(|at| at + step >= now.mono()) {
+            for peer in self.driver(id).followers_to_tell().collect::<Vec<_>>() {
+                if !self.cut.contains(&(id, peer.0)) {
+                    self.driver(peer.0).handle_progress(now, NodeId(id));
+                }
+            }
+        }
+    }
+
     pub(in crate::requests::tests) fn now(&self) -> Now {
         self.now
     }

@@ -191,6 +191,7 @@ impl Cluster {
             for id in 1..=self.servers.len() as u64 {
                 let now = self.now_at(id);
                 self.driver(id).handle_tick(now);
+                self.tell_progress(id);
             }
             self.run();
         }
