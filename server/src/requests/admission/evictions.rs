@@ -110,6 +110,7 @@ impl Driver {
 
     fn evict_more(&mut self, now: Now) {
         if self.holds_writes() {
+            self.admission.evictions.next = None;
             return;
         }
         let may_evict = self.may_evict();
@@ -119,7 +120,9 @@ impl Driver {
         let (evictions, keystore) = (&mut self.admission.evictions, &mut self.keystore);
         let owed = (-evictions.balance).clamp(0, self.proposals.cost().growth.cast_signed());
         if may_evict && keystore.excess_after(owed) > 0 && keystore.may_find_victims() {
-            evictions.go_on(now, keystore);
+            if evictions.go_on(now, keystore) && evictions.is_behind() {
+                self.note_progress(now);
+            }
         } else {
             (evictions.balance, evictions.next) = (0, None);
         }
