@@ -3,6 +3,7 @@
 mod access;
 mod failover;
 mod limits;
+mod long;
 mod long_frames;
 mod watch;
 mod xread;
