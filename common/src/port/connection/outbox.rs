@@ -25,6 +25,8 @@ pub enum Written {
 pub(super) struct Outbox {
     chunks: VecDeque<Chunk>,
     total: Size,
+    /// The length of the replies that were added last.
+    newest_bytes: usize,
     /// The socket has refused the last bytes.
     pub(super) is_blocked: bool,
     /// Since when the first chunk is the first.
@@ -72,6 +74,7 @@ impl Outbox {
         }
         let size = Size { replies: replies.len(), own: replies.own_bytes(), requests };
         self.total.add(size);
+        self.newest_bytes = size.replies;
         // Otherwise each short reply would keep a whole buffer.
         let is_joined = self.chunks.len() > 1 && size.replies < INITIAL_BYTES;
         match self.chunks.back_mut().filter(|last| is_joined && last.size.replies < KEEP_BYTES) {
@@ -107,9 +110,9 @@ impl Outbox {
         self.total.replies.saturating_sub(self.total.requests)
     }
 
-    /// The length without the last chunk, which the limits for one reply bound.
+    /// The length without the newest replies, which the limits for one reply bound.
     pub(super) fn earlier_bytes(&self) -> usize {
-        self.total.replies - self.chunks.back().map_or(0, |last| last.size.replies)
+        self.total.replies.saturating_sub(self.newest_bytes)
     }
 
     /// An upper bound for the memory. Values count once the keystore may have `replaced` them.
