@@ -72,7 +72,7 @@ pub(crate) fn without_try_again(mut replies: Replies) -> Replies {
 pub(super) fn last_array(replies: &Replies) -> Option<usize> {
     let mut last = None;
     visit_replies(replies, |at, line| {
-        last = (line.starts_with(b"*") && line != b"*-1").then_some(at)
+        last = (line.starts_with(b"*") && line != b"*-1").then_some(at);
     });
     last
 }
