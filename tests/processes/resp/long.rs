@@ -41,11 +41,19 @@ fn long_scripts_take_effect_and_outlast_a_restart() {
         for _, key in ipairs(keys) do redis.call('DEL', key) end return #keys";
     assert_eq!(eval(delete), ":10000");
 
-    let json = format!("[{}]", [r#"{"name":"0123456789012345678901234567","n":1}"#].repeat(10_400).join(","));
+    let json = format!(
+        "[{}]",
+        [r#"{"name":"0123456789012345678901234567","n":1}"#].repeat(10_400).join(",")
+    );
     let edit = "local all = cjson.decode(ARGV[1]) for _, it in ipairs(all) do it.n = 22 end
         return redis.call('SET', 'json', cjson.encode(all))";
-    client.send([command(&["EVAL", edit, "0", &json]), command(&["STRLEN", "json"])].concat()).unwrap();
-    assert_eq!([client.reply(), client.reply()], ["+OK".to_owned(), format!(":{}", json.len() + 10_400)]);
+    client
+        .send([command(&["EVAL", edit, "0", &json]), command(&["STRLEN", "json"])].concat())
+        .unwrap();
+    assert_eq!(
+        [client.reply(), client.reply()],
+        ["+OK".to_owned(), format!(":{}", json.len() + 10_400)]
+    );
 
     cluster.kill9("srv-1");
     cluster.start_server("srv-1");

@@ -110,7 +110,7 @@ impl Driver {
         let room = job.reply_room();
         if let Request::Transaction(transaction) = &job.batch.requests[job.cursor] {
             let done = self.run(transaction, self.keystore.present(), false);
-            if done.is_unfinished && !job.has_writes() {
+            if done.is_unfinished && (job.can_end_here() || !job.has_writes()) {
                 match job.can_end_here() {
                     true => job.batch.leave(Left { requests: job.left().len(), keys: 0 }),
                     false => job.long_read = Some(job.cursor),
