@@ -39,9 +39,12 @@ use store_server::config::{Arriving, Progress};
 use store_server::control::network::wire;
 use store_server::control::{
     BackupStore, CheckpointStore, ClientPort, Found, Input, Leader, Links, LoadBalancers, LogStore,
-    Monitor, Peers, ProcessorUse, Replica, ServerFolder, Settings, SnapshotStore, Turn, Wrote,
+    Monitor, Peers, ProcessorUse, Replica, ServerFolder, Settings, SnapshotStore, Threads, Turn,
+    Wrote,
 };
-use store_server::requests::{Driver, ForwardId, Forwarder, Node, Now, ProcessInfo, info_bytes};
+use store_server::requests::{
+    Driver, ForwardId, Forwarder, Node, Now, ProcessInfo, Task, info_bytes,
+};
 
 const SERVERS: u64 = 3;
 const VALUE: [u8; 100] = [b'v'; 100];
@@ -387,8 +390,8 @@ impl SnapshotStore for Memory {
     fn let_go(&mut self, _: Keystore) {}
 }
 
-impl server::control::Threads for Memory {
-    fn run(&mut self, task: server::requests::Task) {
+impl Threads for Memory {
+    fn run(&mut self, task: Task) {
         unreachable!("{task:?}: no transaction is long here");
     }
 }

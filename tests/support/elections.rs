@@ -12,9 +12,10 @@ use std::panic::Location;
 const DEFAULT: &str = "balancers.rs cluster.rs commands.rs copies.rs crowded.rs disk_errors.rs \
     elsewhere.rs failover.rs gaps.rs health.rs hints.rs interrupted.rs joining.rs listing.rs \
     locked_commands.rs locks.rs membership.rs once.rs power_cut.rs relays.rs repair.rs \
-    resp/failover.rs restarts.rs routing.rs slow.rs snapshots.rs soak.rs stopping.rs time.rs";
+    resp/failover.rs resp/limits.rs \
+    restarts.rs routing.rs slow.rs snapshots.rs soak.rs stopping.rs time.rs";
 
-/// Shorter than the deadline of a request.
+/// Far longer than a busy machine stops a leader.
 const LONG: &str = "2s..3s";
 
 /// The variable for the servers of the calling test, with its value. An empty one is not set.

@@ -21,11 +21,6 @@ pub const MAX_WORDS: usize = 8 * MAX_COMMANDS;
 /// Most bytes of a transaction: 64 MiB of values, and some room for their keys and commands.
 pub const MAX_TRANSACTION_BYTES: usize = 65 * 1024 * 1024;
 
-/// Most bytes of a transaction, for any size of items.
-pub const fn max_transaction_bytes(_max_value_bytes: usize) -> usize {
-    MAX_TRANSACTION_BYTES
-}
-
 /// Most bytes of the effects of a transaction with its reply. The log holds those.
 pub const MAX_EFFECTS_BYTES: usize = 128 * 1024 * 1024;
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::thread;
 
-use model::limits::{DEFAULT_MAX_VALUE_BYTES, max_transaction_bytes};
+use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_TRANSACTION_BYTES};
 
 use super::{ask_all, pipeline};
 use crate::support::cluster::{PATIENCE, TestCluster};
@@ -22,7 +22,7 @@ pub(super) fn large_requests_and_replies(node: SocketAddr) {
     assert_eq!([client.reply(), client.reply()], ["+OK", "+PONG"]);
     assert_eq!(ask_all(&mut client, "MULTI; DEL large; EXEC"), "+OK; +QUEUED; [:1]");
 
-    let too_large = "v".repeat(max_transaction_bytes(DEFAULT_MAX_VALUE_BYTES));
+    let too_large = "v".repeat(MAX_TRANSACTION_BYTES);
     let bytes = command(&["SET", "large", &too_large]);
     client.send(&bytes[..100]).unwrap();
     assert!(client.reply().contains("too large, not executed"), "it is refused at once");

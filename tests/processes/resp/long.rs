@@ -60,7 +60,7 @@ fn long_scripts_take_effect_and_outlast_a_restart() {
     cluster.wait_for_servers(1);
     assert_eq!(client.ask("KEYS k*").matches('k').count(), 10_000);
     // All changes of a series are shown with the entry at which they count.
-    let log = cluster.store("log srv-1").expect(0).out.clone();
+    let log = cluster.store("log srv-1").expect(0).out;
     let deletes = log.lines().filter(|line| line.ends_with("(delete)"));
     let indexes = Vec::from_iter(deletes.map(|line| line.split(' ').next()));
     assert_eq!((indexes.len(), indexes.first()), (10_000, indexes.last()));

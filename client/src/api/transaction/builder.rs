@@ -1,6 +1,6 @@
 //! Collects a transaction, encodes its request, and reads its answer.
 
-use model::limits::{MAX_COMMANDS, MAX_ITEM_BYTES, MAX_WORDS, max_transaction_bytes};
+use model::limits::{MAX_COMMANDS, MAX_ITEM_BYTES, MAX_TRANSACTION_BYTES, MAX_WORDS};
 use model::operation::DATABASES;
 use model::transaction::commands::Spec;
 use model::transaction::{self, Builder, Reply, ReplyForm, Shape};
@@ -81,13 +81,12 @@ impl Transaction {
         self
     }
 
-    /// Refuses what no server accepts, or what is too large for a client with this limit for values.
-    pub(crate) fn check(&self, max_value_bytes: usize) -> Result<(), TransactionError> {
-        let most_bytes = max_transaction_bytes(max_value_bytes.min(MAX_ITEM_BYTES));
+    /// Refuses what no server accepts.
+    pub(crate) fn check(&self) -> Result<(), TransactionError> {
         let sizes = [
             (self.then.len() + self.otherwise.len(), MAX_COMMANDS, "operations"),
             (self.words, MAX_WORDS, "conditions and arguments"),
-            (self.body.bytes(), most_bytes, "bytes"),
+            (self.body.bytes(), MAX_TRANSACTION_BYTES, "bytes"),
         ];
         let excess = sizes.into_iter().find(|(count, most, _)| count > most);
         let excess =
@@ -96,8 +95,8 @@ impl Transaction {
     }
 
     /// The request. Only one that may write has ids.
-    pub(super) fn call(&self, max_value_bytes: usize) -> Result<Call, TransactionError> {
-        self.check(max_value_bytes)?;
+    pub(super) fn call(&self) -> Result<Call, TransactionError> {
+        self.check()?;
         let body = self.body.body(Shape::Branch, self.db);
         let checked = transaction::Transaction::new(body, ReplyForm::Packed, MAX_ITEM_BYTES)
             .map_err(|why| TransactionError::Invalid(why.to_string()))?;

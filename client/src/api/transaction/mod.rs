@@ -57,7 +57,7 @@ impl Cluster {
     /// See [`TransactionError`]. Nothing has changed, unless the error says that the outcome is
     /// unknown.
     pub async fn transact(&self, transaction: &Transaction) -> Result<Done, TransactionError> {
-        let call = transaction.call(self.options().max_value_bytes)?;
+        let call = transaction.call()?;
         transaction.done(self.run(call).await)
     }
 }

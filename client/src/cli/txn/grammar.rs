@@ -137,7 +137,7 @@ impl Parser {
     /// Checks the limits after each addition, so endless input ends.
     fn add(&mut self, add: impl FnOnce(Transaction) -> Transaction) -> Result<(), String> {
         self.transaction = add(std::mem::take(&mut self.transaction));
-        self.transaction.check(usize::MAX).map_err(|error| error.to_string())
+        self.transaction.check().map_err(|error| error.to_string())
     }
 
     fn request(&mut self, text: &[u8]) -> Result<Request, String> {

@@ -40,7 +40,7 @@ mod tests;
 
 use bytes::Bytes;
 
-use crate::limits::{MAX_COMMANDS, MAX_WORDS, max_transaction_bytes};
+use crate::limits::{MAX_COMMANDS, MAX_TRANSACTION_BYTES, MAX_WORDS};
 use commands::{Access, Spec};
 
 pub use body::{Builder, Commands, Parts, Shape, Words, put_single};
@@ -153,7 +153,7 @@ impl Transaction {
         let conditions = conditions.ok_or(TransactionError::Malformed)?;
         (needs.state, words) = (needs.state || conditions > 0, words + conditions);
         needs.long_work = exceeds_format_3(commands, words, body.len(), max_value_bytes);
-        let most_bytes = max_transaction_bytes(max_value_bytes);
+        let most_bytes = MAX_TRANSACTION_BYTES;
         if commands > MAX_COMMANDS || words > MAX_WORDS || body.len() > most_bytes {
             return Err(TransactionError::TooLarge(most_bytes));
         }
@@ -227,7 +227,7 @@ impl Transaction {
         self.body.len() > LARGE_BYTES
     }
 
-    /// Whether it is a single `KEYS`, which a server answers in many small steps.
+    /// Whether it is a single `KEYS`, which examines all items.
     pub fn lists_keys(&self) -> bool {
         let is_valid = |words: Words<'_>| {
             words.len() == 2 && words.last().is_some_and(|it| commands::glob::check(it).is_ok())

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use bytes::{Buf, Bytes, BytesMut};
-use model::limits::max_transaction_bytes;
+use model::limits::MAX_TRANSACTION_BYTES;
 use model::request::{List, Request, WriteIds};
 use model::response::Response;
 use model::transaction::commands::NO_PERMISSION;
@@ -54,9 +54,9 @@ impl Codec for Resp {
         if state.pending.is_some() {
             state.settle();
         }
-        let limits = state.max_value_bytes.map_or(Limits::BEFORE_LOGIN, |max_value_bytes| {
-            Limits::after_login(max_transaction_bytes(max_value_bytes))
-        });
+        let limits = state
+            .max_value_bytes
+            .map_or(Limits::BEFORE_LOGIN, |_| Limits::after_login(MAX_TRANSACTION_BYTES));
         let parsed = match parser.next(limits, input) {
             Ok(Step::Incomplete) => return Parsed::Incomplete,
             Ok(Step::Command) => state.handle(parser.command(input)),

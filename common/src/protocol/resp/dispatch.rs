@@ -1,7 +1,7 @@
 //! Converts each command of a connection to one request.
 
 use bytes::{Bytes, BytesMut};
-use model::limits::{MAX_COMMANDS, MAX_WORDS, max_transaction_bytes};
+use model::limits::{MAX_COMMANDS, MAX_TRANSACTION_BYTES, MAX_WORDS};
 use model::request::Request;
 use model::transaction::commands::{NO_PERMISSION, Spec, wrong_arity};
 use model::transaction::{Reply, Scope, Transaction, put_single};
@@ -193,15 +193,10 @@ impl State {
             .map_err(|_| self.too_large())
     }
 
-    fn most_bytes(&self) -> usize {
-        max_transaction_bytes(self.max_value_bytes.unwrap_or(0))
-    }
-
     fn too_large(&self) -> Reply {
         Reply::error(format!(
             "ERR the command or transaction is too large, not executed: split it. The limits are \
-             {MAX_COMMANDS} commands, {MAX_WORDS} arguments and {} bytes",
-            self.most_bytes()
+             {MAX_COMMANDS} commands, {MAX_WORDS} arguments and {MAX_TRANSACTION_BYTES} bytes"
         ))
     }
 
@@ -211,7 +206,7 @@ impl State {
         {
             return Err(NO_PERMISSION);
         }
-        let most_bytes = self.most_bytes();
+        let most_bytes = MAX_TRANSACTION_BYTES;
         let queue = self.queue.as_mut().expect("only commands within MULTI are queued");
         let mut constant = Vec::new();
         let words = match verb {
@@ -253,7 +248,7 @@ impl State {
 
     fn watch(&mut self, command: Command<'_>) -> Result<Request, Reply> {
         let keys = command.arguments();
-        if !self.watches.have_room(&keys, self.most_bytes()) {
+        if !self.watches.have_room(&keys, MAX_TRANSACTION_BYTES) {
             return Err(self.too_large());
         }
         let words = [&[&b"item.watch"[..]], &keys[..]].concat();

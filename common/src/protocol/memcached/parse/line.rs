@@ -281,7 +281,7 @@ impl Rest<'_> {
             BAD_WRITE_ID
         } else if arguments.count != 1 + usize::from(self.ids.is_some()) {
             BAD_FORMAT
-        } else if value_bytes > transaction::most_bytes(max_value_bytes, awaits_login) {
+        } else if value_bytes > transaction::most_bytes(awaits_login) {
             TOO_LARGE
         } else {
             let line = TransactionLine { max_value_bytes, has_token: self.ids.is_some() };

@@ -5,7 +5,7 @@
 //! ```
 
 use bytes::Bytes;
-use model::limits::{MAX_LOGIN_BYTES, max_transaction_bytes};
+use model::limits::{MAX_LOGIN_BYTES, MAX_TRANSACTION_BYTES};
 use model::request::Request;
 use model::transaction::{ReplyForm, Transaction, TransactionError};
 
@@ -20,8 +20,8 @@ pub(super) struct TransactionLine {
 }
 
 /// The longest body.
-pub(super) fn most_bytes(max_value_bytes: usize, awaits_login: bool) -> usize {
-    if awaits_login { MAX_LOGIN_BYTES } else { max_transaction_bytes(max_value_bytes) }
+pub(super) fn most_bytes(awaits_login: bool) -> usize {
+    if awaits_login { MAX_LOGIN_BYTES } else { MAX_TRANSACTION_BYTES }
 }
 
 impl TransactionLine {

@@ -1,6 +1,6 @@
 //! Bytes to commands, and the limits for them.
 
-use model::limits::{MAX_WORDS, max_transaction_bytes};
+use model::limits::{MAX_TRANSACTION_BYTES, MAX_WORDS};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -110,7 +110,7 @@ fn a_browser_is_not_answered() {
 
 #[test]
 fn a_word_over_the_limit_is_refused_at_once_and_skipped() {
-    let bytes = max_transaction_bytes(DEFAULT_MAX_VALUE_BYTES);
+    let bytes = MAX_TRANSACTION_BYTES;
     let mut connection = Connection::open();
     let shown = connection.send(format!("*4\r\n$3\r\nSET\r\n$1\r\nk\r\n${bytes}\r\n"));
     assert!(matches!(&shown[..], [error] if error.starts_with(TOO_LARGE)), "{shown:?}");
