@@ -43,7 +43,7 @@ pub(super) struct Job {
     pub(super) has_transactions: bool,
     /// The position of a read that needs more than a turn.
     pub(super) long_read: Option<usize>,
-    /// The reply to the transaction whose series was proposed last.
+    /// The reply to the long transaction that was proposed last, unless its entry has that.
     pub(super) encoded_reply: Option<Box<Replies>>,
     /// Whether it was forwarded, and each request gets one key. Such a batch is cut while it is
     /// answered, which spares each key a second lookup.

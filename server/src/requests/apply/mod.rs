@@ -7,6 +7,7 @@ pub(super) mod series;
 
 use common::cluster::forward::{Ended, Rejection};
 use model::refusal::Refusal;
+use model::transaction::Effects;
 use raft::{Entry, Index};
 use state::command::{Action, Command, Payload};
 use state::keystore::{Applied, PREFETCH_KEYS};
@@ -231,7 +232,9 @@ impl Driver {
                 Action::Effects(effects) => {
                     self.answer_effects(&mut job, (command, effects), outcome);
                 }
-                Action::Part(_) => self.answer_series(&mut job, command, outcome),
+                Action::Part(_) => {
+                    self.answer_effects(&mut job, (command, &Effects::default()), outcome);
+                }
                 _ => self.answer_write(&mut job, outcome, cas),
             },
             // The session has ended between two parts of the batch. Its forwarder opens another one

@@ -103,6 +103,17 @@ fn a_repeat_gets_the_reply_of_the_series_without_a_thread() {
 }
 
 #[test]
+fn the_large_reply_of_a_script_that_only_reads_stays_out_of_the_log() {
+    let mut cluster = Cluster::led(3);
+    let script = "eval return(redis.call('get','k')) 0";
+    cluster.command(3, &format!("{script}, setrange k 99999 x")).is("$-1 :100000");
+    let before = cluster.last_index(1);
+    assert!(cluster.command(3, script).text().unwrap().starts_with("$100000\r\n"));
+    let logged: usize = cluster.driver(1).node.commands_after(before).map(|it| it.0.len()).sum();
+    assert!((1..100).contains(&logged), "{logged}");
+}
+
+#[test]
 fn a_script_that_stalls_is_abandoned() {
     let mut cluster = led();
     cluster.slow_threads(1);

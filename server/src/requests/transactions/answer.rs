@@ -25,27 +25,18 @@ impl Driver {
         let counts = &mut self.telemetry.counts;
         counts.add(if effects.flushes == 0 { Counted::CmdSet } else { Counted::CmdFlush }, 1);
         counts.add(Counted::TotalItems, stored as u64);
+        if let Some(reply) = job.encoded_reply.take()
+            && !self.keystore.has_skipped()
+        {
+            job.answer_encoded(*reply);
+            return job.applied();
+        }
         let (reply, room) = (self.keystore.reply_to(command, effects, outcome), job.reply_room());
         job.batch.responder(job.cursor).send(match &reply {
             Some(reply) if reply.is_error() || reply.bytes() <= room => Response::Replied(reply),
             Some(_) | None => Response::Refused(Refusal::OutcomeUnknown),
         });
         job.pass();
-        job.applied();
-    }
-
-    /// Like [`Driver::answer_effects`], for the last entry of a series.
-    pub(in crate::requests) fn answer_series(
-        &mut self,
-        job: &mut Job,
-        command: &Command<'_>,
-        outcome: Outcome,
-    ) {
-        let Some(reply) = job.encoded_reply.take().filter(|_| !self.keystore.has_skipped()) else {
-            return self.answer_effects(job, (command, &Effects::default()), outcome);
-        };
-        self.telemetry.counts.add(Counted::CmdSet, 1);
-        job.answer_encoded(*reply);
         job.applied();
     }
 

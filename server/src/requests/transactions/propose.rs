@@ -17,6 +17,7 @@ use state::command::{Action, Command, RequestId};
 use state::keystore::View;
 use state::keystore::sessions::Known;
 
+use super::long::is_large_read;
 use crate::requests::job::Job;
 use crate::requests::prefetch::decode;
 use crate::requests::proposals::{Cost, Span};
@@ -78,6 +79,7 @@ impl Driver {
         if job.cursor > 0 {
             self.note_progress(now);
         }
+        job.encoded_reply = None;
         let end = job.plan_entries();
         let mut proposed = Proposed { end: job.cursor, ..Proposed::default() };
         let stop = self.propose_each(now, stamp, (&job, end), &mut proposed);
@@ -128,7 +130,8 @@ impl Driver {
             if !reads.admit(transaction, &done) {
                 return Stop::LargeRead;
             }
-            if done.is_unfinished && !self.is_repeat(stamp, job.id_of(position)) {
+            let is_long = done.is_unfinished || (is_large_read(&done) && !job.attempt.is_exposed());
+            if is_long && !self.is_repeat(stamp, job.id_of(position)) {
                 return Stop::Long(position);
             }
             self.telemetry.counts.add_get(done.keys_read, done.hits);

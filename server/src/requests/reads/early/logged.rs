@@ -9,7 +9,7 @@ use crate::requests::job::Job;
 
 /// Most bytes of replies to reads in the entries that a batch proposes at once. Writing more takes
 /// longer than the further round that the batch needs otherwise.
-const MOST_LOGGED_BYTES: usize = 64 * 1024;
+pub(in crate::requests) const MOST_LOGGED_BYTES: usize = 64 * 1024;
 
 /// The replies to reads in the entries that a batch proposes at once.
 #[derive(Default)]

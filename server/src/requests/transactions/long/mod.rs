@@ -15,6 +15,7 @@ mod read;
 mod task;
 mod write;
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Buf;
@@ -30,8 +31,11 @@ use crate::requests::job::{Job, Jobs};
 use crate::requests::{Driver, Now};
 use write::Write;
 
-pub(super) use task::stored_by;
 pub use task::{Ran, Task};
+pub(super) use task::{is_large_read, stored_by};
+
+/// Numbers the tasks. A server may start anew within its process, and then get an earlier result.
+static TASKS: AtomicU64 = AtomicU64::new(0);
 
 /// The sizes from which on a transaction is long, and its effects are a series.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +63,6 @@ pub(in crate::requests) struct Long {
     waiting_reads: Jobs,
     /// Tasks for the loop to start.
     pub(in crate::requests) tasks: Vec<Task>,
-    last_task: u64,
     /// The tasks whose result has not come yet, also the abandoned ones.
     running: usize,
     /// The interpreter for the next write, with the scripts that it has compiled.
@@ -88,10 +91,10 @@ impl Long {
     }
 
     fn start(&mut self, task: Task) -> u64 {
-        self.last_task += 1;
+        let number = task.number;
         self.running += 1;
-        self.tasks.push(Task { number: self.last_task, ..task });
-        self.last_task
+        self.tasks.push(task);
+        number
     }
 }
 
@@ -159,7 +162,8 @@ impl Driver {
         let Driver { node, keystore, telemetry, clock, .. } = self;
         let whole = Budget::whole(stamp.version, self.script_time());
         Task {
-            number: 0,
+            number: TASKS.fetch_add(1, Ordering::Relaxed),
+            is_exposed: job.attempt.is_exposed(),
             transaction: transaction.clone(),
             protocol: job.batch.protocol,
             keystore: keystore.fork(),

@@ -12,6 +12,8 @@ use script::Scripts;
 use state::command::{Action, Command, Part, Payload, RequestId};
 use state::keystore::{Keystore, Lookahead, View};
 
+use crate::requests::reads::early::logged::MOST_LOGGED_BYTES;
+
 pub(super) const NO_THREAD: Reply = Reply::fixed_error(
     "ERR no thread is free for a long transaction, not executed: see the server's log",
 );
@@ -26,6 +28,8 @@ pub struct Task {
     pub(super) lookahead: Option<Lookahead>,
     pub(super) stamp: Stamp,
     pub(super) id: Option<RequestId>,
+    /// Whether an earlier sending may have executed it.
+    pub(super) is_exposed: bool,
     pub(super) facts: Facts,
     pub(super) scripts: Scripts,
     pub(super) budget: Budget,
@@ -43,6 +47,8 @@ pub struct Ran {
     pub(super) hits: u64,
     /// The entries with the effects of a write: one, or a series. None if it has not run.
     pub(super) entries: VecDeque<Payload>,
+    /// See [`is_large_read`].
+    pub(super) is_reply_unlogged: bool,
     /// By how many bytes they make the keystore grow.
     pub(super) growth: i64,
     /// The number of items that they store.
@@ -60,7 +66,15 @@ impl Task {
         self.scripts.take_time();
         let Done { keys_read, hits, .. } = done;
         let mut ran = Ran { number: self.number, keys_read, hits, ..Ran::default() };
-        if let Some(lookahead) = lookahead {
+        if let Some(lookahead) = lookahead
+            && !self.is_exposed
+            && is_large_read(&done)
+        {
+            let effects = done.effects(Some(lookahead.guard()), Reply::ENCODED_OK);
+            ran.entries =
+                [payload(&Command::new(self.stamp, None, Action::Effects(effects)))].into();
+            ran.is_reply_unlogged = true;
+        } else if let Some(lookahead) = lookahead {
             let mut reply = Vec::new();
             done.reply.encode(&mut reply);
             let effects = done.effects(Some(lookahead.guard()), &reply);
@@ -95,6 +109,13 @@ impl Task {
         };
         (0..).zip(&parts).map(entry).collect()
     }
+}
+
+/// Whether a script or write has only read, and has a reply that should stay out of the log. Its entry
+/// then only proves that its state was current. It has no id, so a repeat runs again.
+#[inline]
+pub(in crate::requests) fn is_large_read(done: &Done) -> bool {
+    !done.has_effects() && done.reply.bytes() > MOST_LOGGED_BYTES
 }
 
 /// The number of items that effects store.

@@ -109,7 +109,7 @@ impl Driver {
         } else {
             Duration::MAX
         };
-        let stage = Stage::Running { number: long.last_task + 1, stalled_at };
+        let stage = Stage::Running { number: task.number, stalled_at };
         let mut write = Write {
             job,
             term: self.node.term(),
@@ -144,7 +144,7 @@ impl Driver {
         if ran.entries.is_empty() {
             write.abort(&NO_THREAD);
         } else if self.admit_growth(now, ran.growth, 0) {
-            if ran.entries.len() > 1 {
+            if ran.entries.len() > 1 || ran.is_reply_unlogged {
                 write.job.encoded_reply = Some(Box::new(ran.reply));
                 self.telemetry.counts.add(Counted::TotalItems, ran.stored as u64);
             }
