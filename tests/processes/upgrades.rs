@@ -94,7 +94,8 @@ fn nodes_are_upgraded_one_by_one_and_back_again_without_an_error() {
     }
     cluster.wait_for_servers(SERVERS.len());
     let pulse = Pulse::start(vec![other]);
-    let now = number(&cluster, &cluster.wait_for_leader(PATIENCE), "format_version").unwrap();
+    let now = model::version::NEWEST.into();
+    wait_for_version(&cluster, now);
     for release in [Release::Next, Release::This] {
         for name in &SERVERS[..2] {
             restart(&mut cluster, name, release);

@@ -27,7 +27,7 @@ fn large_transactions_and_replies_pass_through_every_node() {
         assert!(client.call(&words) == array(&value, 2000));
         let deleted = multi(client, 10_500, |number| format!("DEL k{number}"));
         assert_eq!([":1", ":0"].map(|reply| deleted.matches(reply).count()), [500, 10_000]);
-        client.expect(&[("DBSIZE", ":0")]);
+        client.expect(&[("KEYS k*", "[]")]);
     }
 }
 

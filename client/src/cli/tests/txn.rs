@@ -61,7 +61,7 @@ fn lines_and_arguments_say_the_same() {
 
 #[test]
 fn a_wrong_line_is_named_and_nothing_is_sent() {
-    let endless = "get a b c d e f g h i j\n".repeat(1001);
+    let endless = format!("get{}\n", " a".repeat(1000)).repeat(1001);
     for (lines, why) in [
         ("# nothing\n", "the transaction is empty"),
         ("set a 1\nif exists a", "line 2: conditions come before"),
@@ -80,7 +80,7 @@ fn a_wrong_line_is_named_and_nothing_is_sent() {
         ("redis", "no words"),
         ("redis set a \"b", "not closed"),
         ("redis set a \"b\\\"c\"", "no escapes"),
-        (&endless, "line 1001: the transaction cannot be run: it has more than 10000 operations"),
+        (&endless, "line 1001: the transaction cannot be run: it has more than 1000000 operations"),
     ] {
         let error = sent(&[], lines).unwrap_err();
         assert!(error.contains(why), "{why}: {error}");

@@ -225,7 +225,8 @@ pub(crate) struct ClientPort {
     /// Memory limit for unread replies and half-sent requests, for all clients together
     #[arg(long, default_value = "1g", value_parser = input::size, value_name = "SIZE")]
     client_buffers: u64,
-    /// Answer clients within this time, if need be with an error; 100ms to 10s
+    /// Answer clients within this time, if need be with an error, unless they wait behind long work;
+    /// 100ms to 10s
     #[arg(long, default_value = "2300ms", value_parser = values::answer_within, value_name = "TIME")]
     answer_within: Duration,
     /// Log requests that take longer than this, with their keys; 0: never
