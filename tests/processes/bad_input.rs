@@ -159,9 +159,8 @@ fn a_folder_belongs_to_one_process() {
 
 /// Lines that are wrong, and memcached's answers.
 const WRONG: &[(&str, &str)] = &[
-    ("gut a\r\n", "ERROR"),
-    // As a first line, it would not tell the protocol.
     ("\r\n", "ERROR"),
+    ("gut a\r\n", "ERROR"),
     ("set a\r\n", "CLIENT_ERROR bad command line format"),
     ("set a x 0 1\r\nb\r\n", "CLIENT_ERROR bad command line format"),
     ("set a 0 0 -1\r\n", "CLIENT_ERROR bad command line format"),

@@ -17,6 +17,10 @@ use super::counters::Counters;
 use super::{INITIAL_BYTES, KEEP_BYTES};
 use crate::protocol::Protocol;
 
+/// Redis skips an empty line, and memcached answers it. A client that sends nothing more within this
+/// time waits for that answer.
+const NEXT_LINE_WITHIN: Duration = Duration::from_millis(250);
+
 /// A connection that was closed for an error goes on reading for this time. So its client sees the
 /// reply instead of a reset.
 pub(super) const LINGER: Duration = Duration::from_secs(1);
@@ -67,7 +71,13 @@ impl RequestSide {
             if let Some(protocol) = Protocol::of_client(input) {
                 return Some(protocol);
             }
-            if let Ok(0) | Err(_) = poll_fn(|cx| self.poll_read(cx, input, false, false)).await {
+            let is_empty_line = input.contains(&b'\n') && input.trim_ascii().is_empty();
+            let read = poll_fn(|cx| self.poll_read(cx, input, false, false));
+            if is_empty_line {
+                if !matches!(tokio::time::timeout(NEXT_LINE_WITHIN, read).await, Ok(Ok(1..))) {
+                    return Some(Protocol::Memcached);
+                }
+            } else if let Ok(0) | Err(_) = read.await {
                 return None;
             }
         }
