@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use common::cluster::status::NodeKind;
 use common::protocol::memcached::{PORT_CLOSED, SPEAK_TLS, UNAUTHENTICATED, refusal_of};
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 
 /// The reason why a request failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -18,7 +18,7 @@ const ORDER: &[(&str, &[&str])] = &[
             "response",
             "request",
             "transaction",
-            "refusal",
+            "commands",
             "settings",
             "units",
             "operation",
@@ -63,8 +63,13 @@ const ORDER: &[(&str, &[&str])] = &[
 
 /// Folders whose files import each other in no circle. A file that takes a name from its `mod.rs`
 /// imports that file.
-const WITHOUT_CIRCLES: [&str; 4] =
-    ["client/src/", "common/src/auth/", "common/src/protocol/memcached/", "common/src/quic/"];
+const WITHOUT_CIRCLES: [&str; 5] = [
+    "client/src/",
+    "common/model/src/commands/",
+    "common/src/auth/",
+    "common/src/protocol/memcached/",
+    "common/src/quic/",
+];
 
 /// The module that is imported by this line, or named by its path.
 fn imports(line: &str) -> impl Iterator<Item = &str> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use common::protocol::memcached::refusal_of_line;
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};

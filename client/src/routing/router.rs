@@ -17,7 +17,7 @@ use std::time::Duration;
 use common::cluster::forward::{Ended, Next};
 use common::protocol::memcached::refusal_of;
 use model::limits::REQUEST_DEADLINE;
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 use tokio::time::Instant;
 
 use super::discovery::Discovery;

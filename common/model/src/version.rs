@@ -20,6 +20,9 @@ pub const TRANSACTIONS: u32 = 3;
 /// The first version in which work may take several turns, entries and frames.
 pub const LONG_WORK: u32 = 4;
 
+/// The first version with lists, sets, sorted sets, streams, and hashes of any size.
+pub const COLLECTIONS: u32 = 4;
+
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Versions {

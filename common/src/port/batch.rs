@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use model::limits::{LATE_CHANCE, LIST_DEADLINE, MAX_BATCH_BYTES, REQUEST_DEADLINE};
-use model::refusal::Refusal;
 use model::request::watch::Poll;
 use model::request::{Left, Request, WriteIds};
+use model::response::refusal::Refusal;
 use tokio::sync::oneshot;
 
 use super::slow_log::Waits;

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use model::limits::MAX_POLL_WAIT;
 use model::operation::EventId;
-use model::refusal::Refusal;
 use model::request::Request;
 use model::request::watch::{Poll, Polled};
 use model::response::Response;
+use model::response::refusal::Refusal;
 use model::transaction::{Reply, Transaction};
 use tokio::sync::Semaphore;
 

@@ -3,9 +3,9 @@
 use std::fmt::Display;
 
 use bytes::{Bytes, BytesMut};
-use model::refusal::Refusal;
 use model::request::{List, Request, WriteIds};
 use model::response::Response;
+use model::response::refusal::Refusal;
 use model::transaction::Scope;
 
 use super::replies::Replies;

@@ -43,8 +43,8 @@ use common::port::Wait;
 use common::protocol::Replies;
 use common::quic::{Lane, Link, SendError};
 use model::limits::{MAX_LARGE_BYTES, MAX_ROUTED_BYTES};
-use model::refusal::Refusal;
 use model::request::Left;
+use model::response::refusal::Refusal;
 
 use crate::cluster::registry::LinkId;
 use crate::config::Policy;

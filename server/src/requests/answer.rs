@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use model::operation::{Marks, Operation, Outcome};
-use model::refusal::Refusal;
 use model::request::Request;
 use model::response::Response;
+use model::response::refusal::Refusal;
 use state::keystore::{AsWritten, PREFETCH_KEYS};
 
 use super::items::{answer_read, answer_write};

@@ -2,8 +2,8 @@
 
 use common::port::Responder;
 use model::operation::{Fetch, Operation, Outcome};
-use model::refusal::Refusal;
 use model::request::{Keys, Request};
+use model::response::refusal::Refusal;
 use model::response::{Found, Hit, Items, Lookups, Prefetcher, Response};
 
 /// Most bytes that an answer has in addition to an item's key and value.

@@ -87,7 +87,7 @@ use std::time::Duration;
 use common::cluster::control::{HandOver, Trouble};
 use common::cluster::forward::{Ended, WriteIds};
 use common::port::Batch;
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 use raft::{Envelope, NodeId, Output, Time};
 use state::command::{Action, Payload};
 use state::keystore::{Keystore, Work};

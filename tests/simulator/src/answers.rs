@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use common::protocol::memcached;
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 
 use crate::history::{Action, Outcome, Reply, Seen, Write};
 use crate::transactions;

@@ -5,8 +5,8 @@
 
 use common::protocol::memcached;
 use model::operation::{ItemView, StoreVerb};
-use model::refusal::Refusal;
 use model::request::Request;
+use model::response::refusal::Refusal;
 use model::version::TRANSACTIONS;
 use state::keystore::{ITEM_OVERHEAD_BYTES, Keystore};
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use common::cluster::forward::WriteIds;
 use common::protocol::memcached;
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 
 use crate::clients::Answer;
 use crate::queue::Micros;

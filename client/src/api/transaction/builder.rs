@@ -1,8 +1,8 @@
 //! Collects a transaction, encodes its request, and reads its answer.
 
+use model::commands::Spec;
 use model::limits::{MAX_COMMANDS, MAX_ITEM_BYTES, MAX_TRANSACTION_BYTES, MAX_WORDS};
 use model::operation::DATABASES;
-use model::transaction::commands::Spec;
 use model::transaction::{self, Builder, Reply, ReplyForm, Shape};
 
 use super::condition::Condition;

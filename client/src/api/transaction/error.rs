@@ -1,7 +1,7 @@
 //! The reasons why a transaction fails.
 
 use common::protocol::memcached::refusal_of;
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 use model::transaction::{OUT_OF_MEMORY, Reply};
 
 use crate::connection::protocol::UNKNOWN_COMMAND;

@@ -1,8 +1,8 @@
 //! The reasons why a watch ends.
 
 use common::protocol::memcached::refusal_of;
-use model::refusal::Refusal;
 use model::request::watch::TooOld;
+use model::response::refusal::Refusal;
 use model::transaction::Reply;
 
 use super::event::EventId;

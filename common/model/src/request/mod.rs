@@ -161,7 +161,7 @@ pub enum Confirm {
     /// Typed values for a frame of the binary protocol: the outcome, and the new cas token if there
     /// is one. A touch returns the item.
     Typed,
-    /// [`Refusal::TooLarge`](crate::refusal::Refusal::TooLarge). The write deletes the old
+    /// [`Refusal::TooLarge`](crate::response::refusal::Refusal::TooLarge). The write deletes the old
     /// value, so that clients do not take that for the new one.
     TooLarge,
     /// The answer to a meta command with these flags.

@@ -12,6 +12,7 @@
 //! | any request that fails | `Refused` alone |
 
 mod items;
+pub mod refusal;
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -19,8 +20,8 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 
 use crate::operation::Outcome;
-use crate::refusal::Refusal;
 use crate::transaction::Reply;
+use refusal::Refusal;
 
 pub use items::{Found, Items, Lookups, Missing, PREFETCH_KEYS, Prefetcher};
 

@@ -8,7 +8,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::condition::Condition;
-use super::packing::{put_bytes, put_number, take_bytes, take_length, take_u8};
+use crate::commands::draft::packing::{put_bytes, put_number, take_bytes, take_length, take_u8};
 use crate::operation::DATABASES;
 
 /// How the replies of the commands become that of their transaction.

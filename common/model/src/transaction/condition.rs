@@ -7,8 +7,8 @@
 
 use bytes::BufMut;
 
-use super::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
-use super::source::Source;
+use crate::commands::draft::Source;
+use crate::commands::draft::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
 use crate::operation::{DATABASES, ItemType};
 
 /// A condition on one key.

@@ -19,38 +19,26 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `body`, `condition` | what a client asks for |
-//! | `commands/` | the meaning of each command |
-//! | `source`, `draft`, `run` | the state that is read; the changes so far; the whole run |
-//! | `budget` | how much a run may do |
-//! | `effects`, `reply`, `hash` | the results, in the forms that the log and the keystore hold |
+//! | `run` | the whole run, of which each of its [`commands`] is a step |
 
 mod body;
-mod budget;
-pub mod commands;
 mod condition;
-mod draft;
-mod effects;
-pub mod hash;
-mod packing;
-mod reply;
 mod run;
-mod source;
 #[cfg(test)]
 mod tests;
 
 use bytes::Bytes;
 
+use crate::commands::{self, Access, Spec};
 use crate::limits::{MAX_COMMANDS, MAX_TRANSACTION_BYTES, MAX_WORDS};
-use commands::{Access, Spec};
 
+pub use crate::commands::draft::{
+    Aborted, BYTES_PER_ITEM, Budget, Call, Draft, Edit, Effect, Effects, Facts, HistorySummary,
+    Interpreter, Item, Put, REPLY_TOO_LARGE, Reply, Scope, Script, Size, Source, Stored, hash,
+};
 pub use body::{Builder, Commands, Parts, Shape, Words, put_single};
-pub use budget::{BYTES_PER_ITEM, Budget};
 pub use condition::{Condition, Test};
-pub use draft::{Draft, Item};
-pub use effects::{Edit, Effect, Effects, Put};
-pub use reply::Reply;
-pub use run::{Done, OUT_OF_MEMORY, REPLY_TOO_LARGE};
-pub use source::{Aborted, Call, Facts, HistorySummary, Interpreter, Script, Size, Source, Stored};
+pub use run::{Done, OUT_OF_MEMORY};
 
 /// See [`Transaction::is_large`].
 const LARGE_BYTES: usize = 32 * 1024;
@@ -77,23 +65,6 @@ pub enum ReplyForm {
     Resp2,
     /// RESP3.
     Resp3,
-}
-
-/// What a client may do. The default is everything.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Scope {
-    /// The prefix of all keys that it may use, in any database.
-    pub prefix: Bytes,
-    /// Whether it may only read.
-    pub is_read_only: bool,
-}
-
-impl Scope {
-    /// The prefix of those keys with `prefix` that the client may use. `None` if there are none.
-    pub fn narrow<'a>(&'a self, prefix: &'a [u8]) -> Option<&'a [u8]> {
-        let own = &self.prefix[..];
-        if own.starts_with(prefix) { Some(own) } else { prefix.starts_with(own).then_some(prefix) }
-    }
 }
 
 /// What the commands of a transaction need.

@@ -4,20 +4,14 @@ use bytes::Bytes;
 
 use super::Transaction;
 use super::body::{Parts, Shape};
-use super::budget::{BYTES_PER_ITEM, Budget};
-use super::commands;
-use super::draft::Draft;
-use super::effects::Effects;
-use super::reply::Reply;
-use super::source::{Aborted, Interpreter, Source};
+use crate::commands;
+use crate::commands::draft::{
+    Aborted, BYTES_PER_ITEM, Budget, Draft, Effects, Interpreter, REPLY_TOO_LARGE, Reply, Source,
+};
 
 /// The reply to a transaction for whose effects the memory limit has no room.
 pub const OUT_OF_MEMORY: Reply =
     Reply::fixed_error("OOM command not allowed when used memory > 'maxmemory'.");
-
-/// The reply to a transaction whose own would be too large.
-pub const REPLY_TOO_LARGE: Reply =
-    Reply::fixed_error("ERR the reply is too large, not executed: ask for less at once");
 
 const TOO_MANY_CHANGES: Reply = Reply::fixed_error(
     "ERR the changes and the reply of the transaction are too large, not executed: split it",

@@ -21,7 +21,7 @@
 //!   the same answer.
 //! - *Unknown*: answer the writes with `outcome unknown`.
 
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 
 use super::session::Ticket;
 use super::{Rejection, WriteIds};
@@ -212,7 +212,7 @@ mod tests {
 
     use super::super::Session;
     use super::*;
-    use model::refusal::Refusal;
+    use model::response::refusal::Refusal;
 
     const ALL: [Ended; 6] = [
         Ended::NotExecuted,

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use model::refusal::Refusal;
 use model::request::Request;
+use model::response::refusal::Refusal;
 use model::transaction::Transaction;
 
 use super::{Connection, Ending, Step, needs_data};

@@ -1,7 +1,7 @@
 //! Answers in parts, and errors in place of items.
 
-use model::refusal::Refusal;
 use model::request::Left;
+use model::response::refusal::Refusal;
 
 use super::*;
 use crate::cluster::forward::Failure;

@@ -1,7 +1,7 @@
 //! Clients that write a whole pipeline before they read.
 
 use model::limits::MAX_BATCH_REQUESTS;
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 use model::transaction::Reply;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! What a port does for clients that speak RESP.
 
-use model::refusal::Refusal;
 use model::request::Left;
+use model::response::refusal::Refusal;
 use model::transaction::Reply;
 
 use super::*;

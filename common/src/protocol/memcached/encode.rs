@@ -2,8 +2,8 @@
 
 use bytes::{BufMut, BytesMut};
 use model::operation::{Fetch, MAX_DIGITS, Operation, Outcome, put_fields};
-use model::refusal::Refusal;
 use model::request::{Confirm, Form, Request};
+use model::response::refusal::Refusal;
 use model::response::{Hit, Response, Statistics};
 use model::transaction::Reply;
 

@@ -6,7 +6,7 @@
 //! Only a receiver of encoded replies reads these lines: a client, or the node that a client has
 //! asked.
 
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 use model::transaction::Reply;
 
 /// The beginning of the lines with these errors.

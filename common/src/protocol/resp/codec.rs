@@ -3,10 +3,10 @@
 use std::fmt::Display;
 
 use bytes::{Buf, Bytes, BytesMut};
+use model::commands::NO_PERMISSION;
 use model::limits::MAX_TRANSACTION_BYTES;
 use model::request::{List, Request, WriteIds};
 use model::response::Response;
-use model::transaction::commands::NO_PERMISSION;
 use model::transaction::{Reply, ReplyForm, Scope};
 
 use super::dispatch::{Resp, State};

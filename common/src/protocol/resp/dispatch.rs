@@ -1,9 +1,9 @@
 //! Converts each command of a connection to one request.
 
 use bytes::{Bytes, BytesMut};
+use model::commands::{NO_PERMISSION, Spec, wrong_arity};
 use model::limits::{MAX_COMMANDS, MAX_TRANSACTION_BYTES, MAX_WORDS};
 use model::request::Request;
-use model::transaction::commands::{NO_PERMISSION, Spec, wrong_arity};
 use model::transaction::{Reply, Scope, Transaction, put_single};
 
 use super::encode::replied;

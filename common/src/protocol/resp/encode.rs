@@ -1,9 +1,9 @@
 //! Converts replies to bytes, in RESP2 or RESP3.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use model::refusal::Refusal;
 use model::request::Request;
 use model::response::Response;
+use model::response::refusal::Refusal;
 use model::transaction::{OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, ReplyForm};
 
 use crate::protocol::memcached;

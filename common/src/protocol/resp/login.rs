@@ -1,7 +1,7 @@
 //! `AUTH` and `HELLO`. The port checks the password, and only then do they take effect.
 
 use bytes::Bytes;
-use model::transaction::commands::{REDIS_VERSION, SYNTAX_ERROR, integer};
+use model::commands::{REDIS_VERSION, SYNTAX_ERROR, integer};
 use model::transaction::{Reply, ReplyForm};
 
 use super::profile::{DEFAULT_USER, Profile, client_name};

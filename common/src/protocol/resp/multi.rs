@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes};
+use model::commands::integer;
 use model::limits::{MAX_COMMANDS, MAX_WORDS};
-use model::transaction::commands::integer;
 use model::transaction::{Builder, Condition, Shape, Test};
 
 use super::encode::OK;

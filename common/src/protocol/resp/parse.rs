@@ -12,9 +12,9 @@
 use std::ops::Range;
 
 use bytes::{Buf, BytesMut};
+use model::commands::integer;
 use model::limits::{MAX_LOGIN_BYTES, MAX_WORDS};
 use model::transaction::Reply;
-use model::transaction::commands::integer;
 
 use super::detect::ARRAY;
 use super::inline;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use model::transaction::commands::database;
+use model::commands::database;
 use model::transaction::{Reply, ReplyForm};
 
 use super::table::{Verb, quoting};

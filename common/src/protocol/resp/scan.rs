@@ -1,8 +1,8 @@
 //! Finds the replies among encoded bytes, which may come from another node.
 
 use bytes::{Buf, BufMut, BytesMut};
+use model::commands::integer;
 use model::request::Request;
-use model::transaction::commands::integer;
 
 use crate::protocol::replies::Replies;
 

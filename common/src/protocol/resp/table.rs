@@ -1,7 +1,7 @@
 //! The commands that a connection handles itself, and `COMMAND`, which tells of all commands.
 
+use model::commands::{self, Access, SYNTAX_ERROR, Spec, wrong_arity};
 use model::transaction::Reply;
-use model::transaction::commands::{self, Access, SYNTAX_ERROR, Spec, wrong_arity};
 
 use super::parse::Command;
 
@@ -177,11 +177,11 @@ fn info(name: &[u8]) -> Reply {
 fn info_of_spec(spec: &Spec) -> Reply {
     let flags = [
         ("write", spec.access == Access::Write),
-        ("readonly", spec.access == Access::Read && spec.first_key > 0),
+        ("readonly", spec.access == Access::Read && !spec.keys.is_empty()),
         ("noscript", !spec.is_for_scripts()),
         ("movablekeys", spec.has_movable_keys()),
     ];
-    let keys = [spec.first_key, spec.last_key, spec.key_step];
+    let keys = spec.key_range();
     entry((spec.name, spec.arity), &flags, keys, spec.subcommands().map(info_of_spec).collect())
 }
 
@@ -189,7 +189,7 @@ fn info_of_spec(spec: &Spec) -> Reply {
 fn entry(
     (name, arity): (&str, i32),
     flags: &[(&'static str, bool)],
-    keys: [i32; 3],
+    keys: [isize; 3],
     subcommands: Vec<Reply>,
 ) -> Reply {
     let flags = flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| Reply::status(flag));
@@ -202,7 +202,7 @@ fn entry(
 /// The reply to `COMMAND GETKEYS`.
 fn keys(words: &[&[u8]]) -> Reply {
     let (arity, keys): (_, Vec<_>) = match (public(words[0]), own(words[0])) {
-        (Some(spec), _) if spec.first_key > 0 || spec.has_movable_keys() => {
+        (Some(spec), _) if !spec.keys.is_empty() => {
             (spec.arity, spec.keys_of(words.iter().copied()).map(Reply::bulk).collect())
         }
         (_, Some(((_, arity), Verb::Watch))) => {

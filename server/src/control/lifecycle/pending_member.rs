@@ -12,8 +12,8 @@ use common::cluster::forward::{self, ForwardFrame, Rejection};
 use common::cluster::ids::ClusterId;
 use common::cluster::status::json_statistics;
 use common::port::Batch;
-use model::refusal::Refusal;
 use model::request::Request;
+use model::response::refusal::Refusal;
 use model::response::{Response, Statistics};
 
 use crate::control::membership::Place;

@@ -13,8 +13,8 @@
 
 use bytes::Bytes;
 use model::operation::{OpenSession, Operation};
-use model::refusal::Refusal;
 use model::response::Prefetcher;
+use model::response::refusal::Refusal;
 use state::keystore::sessions::Sessions;
 use state::keystore::{ITEM_OVERHEAD_BYTES, Keystore, KeystoreLimits, Share};
 

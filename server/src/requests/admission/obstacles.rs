@@ -7,7 +7,7 @@
 //! | it is cut off from the others | what would wait for a leader: see `cut_off.rs` |
 
 use common::cluster::control::Trouble;
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 
 use super::cut_off::CutOff;
 

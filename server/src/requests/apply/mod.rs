@@ -6,7 +6,7 @@ pub(super) mod replace_state;
 pub(super) mod series;
 
 use common::cluster::forward::{Ended, Rejection};
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 use model::transaction::Effects;
 use raft::{Entry, Index};
 use state::command::{Action, Command, Payload};

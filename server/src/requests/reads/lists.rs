@@ -7,10 +7,10 @@
 use std::collections::VecDeque;
 
 use common::port::Batch;
-use model::refusal::Refusal;
 use model::request::watch::ListItems;
 use model::request::{List, Request};
 use model::response::Response;
+use model::response::refusal::Refusal;
 use model::transaction::Reply;
 use raft::Time;
 use state::keystore::{ItemListing, Keystore, Listing, Page, Share, common_prefix, index_key};

@@ -2,9 +2,9 @@
 
 use common::telemetry::counts::Counted;
 use model::operation::Outcome;
-use model::refusal::Refusal;
 use model::request::{Left, Request};
 use model::response::Response;
+use model::response::refusal::Refusal;
 use model::transaction::{Effects, REPLY_TOO_LARGE};
 use raft::Index;
 use state::command::Command;

@@ -10,7 +10,7 @@ use common::cluster::forward::Ended;
 use common::telemetry::counts::Counted;
 use model::limits::REPLY_PART_BYTES;
 use model::operation::Stamp;
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 use model::transaction::{Done, Facts, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE};
 use model::version::TRANSACTIONS;
 use state::command::{Action, Command, RequestId};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use common::port::Batch;
 use model::operation::Operation;
-use model::refusal::Refusal;
 use model::request::{Kind, Left, Request};
 use model::response::Response;
+use model::response::refusal::Refusal;
 
 use crate::oracle::Violation;
 use crate::rng::Rng;

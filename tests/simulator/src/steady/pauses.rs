@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use model::limits::REQUEST_DEADLINE;
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 use model::version::LONG_WORK;
 
 use crate::answers::is_refusal;

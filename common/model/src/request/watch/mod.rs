@@ -18,9 +18,9 @@ mod tests;
 
 use bytes::{Bytes, BytesMut};
 
+use crate::commands::NO_PERMISSION;
 use crate::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_LONG_KEY_BYTES};
 use crate::operation::{EventId, Events};
-use crate::transaction::commands::NO_PERMISSION;
 use crate::transaction::{Reply, ReplyForm, Scope, Transaction, put_single};
 
 pub use list::{ListItems, Page};

@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{MALFORMED, events_of, id_of, id_reply, narrow, transaction};
+use crate::commands::integer;
 use crate::limits::{MAX_POLL_WAIT, MAX_WATCHED_BYTES, MAX_WATCHED_PREFIXES};
 use crate::operation::{Event, EventId, Events};
-use crate::transaction::commands::integer;
 use crate::transaction::{Reply, Transaction};
 
 /// Asks for the events of some prefixes.

@@ -1,7 +1,7 @@
 use bytes::BytesMut;
 use model::operation::strategies::operation;
 use model::operation::{Store, StoreVerb};
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 use proptest::prelude::*;
 
 use super::*;

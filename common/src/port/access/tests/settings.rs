@@ -1,6 +1,6 @@
 //! Ports that follow the cluster's settings.
 
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 use model::settings::{Change, PasswordHash, Source, StoredUser};
 
 use super::*;

@@ -8,7 +8,7 @@
 
 use bytes::{Buf, BufMut, BytesMut};
 use model::operation::{ItemView, Outcome, StoreVerb};
-use model::refusal::Refusal;
+use model::response::refusal::Refusal;
 
 use super::header::{Asked, Command, HEADER_BYTES};
 use crate::protocol::memcached::refusals::{SERVER_ERROR, line_of, refusal_of};

@@ -271,7 +271,7 @@ fn items_are_framed_whatever_they_hold() {
     assert_eq!(get(0x00, &miss), answer(0x00, 1, 0, [b"", b"", b"Not found"]));
     assert_eq!(get(0x0c, &miss), answer(0x0c, 1, 0, [b"", key, b""]));
     assert_eq!(get(0x09, &miss), b"");
-    let error = format!("{}\r\n", line_of(model::refusal::Refusal::ReplyTooLarge));
+    let error = format!("{}\r\n", line_of(model::response::refusal::Refusal::ReplyTooLarge));
     assert_eq!(get(0x0d, error.as_bytes())[6..8], [0, 0x84], "errors are never kept quiet");
     // The answer to a touch has flags and token; that to a `gat` also has the value.
     let touch = |opcode| reply(opcode, [&[0; 4], key, b""], &hit);

@@ -11,12 +11,10 @@ mod listing;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use model::commands::{NOT_AN_INTEGER, SYNTAX_ERROR, entry_fields, integer, stream_prefix};
 use model::limits::{MAX_REPLY_BYTES, MAX_WATCHED_PREFIXES};
 use model::operation::{Event, EventId, Events};
 use model::request::watch::{ListItems, Poll, Polled, narrow};
-use model::transaction::commands::{
-    NOT_AN_INTEGER, SYNTAX_ERROR, entry_fields, integer, stream_prefix,
-};
 use model::transaction::{REPLY_TOO_LARGE, Reply, ReplyForm, Transaction};
 
 use super::encode::put_number;

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::Scope;
-pub(super) use super::budget::BYTES_PER_ITEM;
-use super::budget::Budget;
+use super::budget::{BYTES_PER_ITEM, Budget};
 use super::effects::{Edit, Effect, Put};
 use super::reply::Reply;
+use super::scope::Scope;
 use super::source::{Aborted, Facts, HistorySummary, Size, Source, Stored};
 use crate::limits::MAX_LONG_KEY_BYTES;
 use crate::operation::{ItemType, ItemView, Marks, Stamp};
@@ -69,7 +68,7 @@ pub struct Draft<'a> {
     /// Whether the effects may depend on the source.
     has_read: bool,
     /// The keys that were [read](Draft::read), and those of them with an item.
-    pub(super) reads: (u64, u64),
+    pub(crate) reads: (u64, u64),
 }
 
 impl<'a> Draft<'a> {
@@ -316,7 +315,7 @@ impl<'a> Draft<'a> {
 
     /// Appends the changes, as [`Effects`](super::Effects) have them. Returns the flushes.
     /// `has_state`: the source is the very state that they will be applied to.
-    pub(super) fn encode(&self, has_state: bool, out: &mut Vec<u8>) -> u32 {
+    pub(crate) fn encode(&self, has_state: bool, out: &mut Vec<u8>) -> u32 {
         debug_assert!(has_state || !self.has_read, "a command that counts as blind has read");
         for ((db, key), changed) in &self.changed {
             let edit = match changed {

@@ -2,11 +2,23 @@
 
 use bytes::Bytes;
 
-use super::Answer;
-use super::arguments::{is, number};
-use super::errors::quoting;
-use crate::transaction::draft::Draft;
-use crate::transaction::reply::Reply;
+use crate::commands::arguments::{is, number};
+use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::errors::quoting;
+use crate::commands::keys::ONE_KEY;
+use crate::commands::spec::{FAST, FORMAT_3, Spec};
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("expire", -3, ONE_KEY, expire).with(FAST | FORMAT_3),
+    Spec::write("pexpire", -3, ONE_KEY, pexpire).with(FAST | FORMAT_3),
+    Spec::write("expireat", -3, ONE_KEY, expireat).with(FAST | FORMAT_3),
+    Spec::write("pexpireat", -3, ONE_KEY, pexpireat).with(FAST | FORMAT_3),
+    Spec::write("persist", 2, ONE_KEY, persist).with(FAST | FORMAT_3),
+    Spec::read("ttl", 2, ONE_KEY, ttl).with(FAST | FORMAT_3),
+    Spec::read("pttl", 2, ONE_KEY, pttl).with(FAST | FORMAT_3),
+    Spec::read("expiretime", 2, ONE_KEY, expiretime).with(FAST | FORMAT_3),
+    Spec::read("pexpiretime", 2, ONE_KEY, pexpiretime).with(FAST | FORMAT_3),
+];
 
 /// How a client states a time: from now on, or as Unix time.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -68,19 +80,19 @@ pub(super) fn set(draft: &mut Draft<'_>, key: &Bytes, expires_ms: i64) {
     }
 }
 
-pub(super) fn expire(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn expire(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     change(draft, words, Unit::Seconds, "expire")
 }
 
-pub(super) fn pexpire(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn pexpire(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     change(draft, words, Unit::Milliseconds, "pexpire")
 }
 
-pub(super) fn expireat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn expireat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     change(draft, words, Unit::UnixSeconds, "expireat")
 }
 
-pub(super) fn pexpireat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn pexpireat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     change(draft, words, Unit::UnixMilliseconds, "pexpireat")
 }
 
@@ -113,24 +125,24 @@ fn conditions(options: &[Bytes]) -> Result<[bool; 4], Reply> {
     Err(Reply::error(format!("ERR {clash} options at the same time are not compatible")))
 }
 
-pub(super) fn persist(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn persist(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let expires = draft.get(&words[1]).is_some_and(|item| item.expires_ms.is_some());
     Ok(Reply::count(expires && draft.set_expiry(&words[1], None)))
 }
 
-pub(super) fn ttl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn ttl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(tell(draft, &words[1], Unit::Seconds))
 }
 
-pub(super) fn pttl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn pttl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(tell(draft, &words[1], Unit::Milliseconds))
 }
 
-pub(super) fn expiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn expiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(tell(draft, &words[1], Unit::UnixSeconds))
 }
 
-pub(super) fn pexpiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn pexpiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(tell(draft, &words[1], Unit::UnixMilliseconds))
 }
 

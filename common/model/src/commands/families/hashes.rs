@@ -5,13 +5,27 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::Answer;
-use super::errors::{within_limits, wrong_arity};
 use super::strings::{changed, of_type, value_of};
+use crate::commands::draft::{Answer, Draft, Item, Reply, hash};
+use crate::commands::errors::{within_limits, wrong_arity};
+use crate::commands::keys::ONE_KEY;
+use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, Spec};
 use crate::operation::ItemType;
-use crate::transaction::draft::{Draft, Item};
-use crate::transaction::hash;
-use crate::transaction::reply::Reply;
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("hset", -4, ONE_KEY, hset).with(DENY_OOM | FAST | FORMAT_3),
+    Spec::write("hsetnx", 4, ONE_KEY, hsetnx).with(DENY_OOM | FAST | FORMAT_3),
+    Spec::write("hmset", -4, ONE_KEY, hmset).with(DENY_OOM | FAST | FORMAT_3),
+    Spec::write("hdel", -3, ONE_KEY, hdel).with(FAST | FORMAT_3),
+    Spec::read("hget", 3, ONE_KEY, hget).with(FAST | FORMAT_3),
+    Spec::read("hmget", -3, ONE_KEY, hmget).with(FAST | FORMAT_3),
+    Spec::read("hgetall", 2, ONE_KEY, hgetall).with(FORMAT_3),
+    Spec::read("hkeys", 2, ONE_KEY, hkeys).with(FORMAT_3),
+    Spec::read("hvals", 2, ONE_KEY, hvals).with(FORMAT_3),
+    Spec::read("hexists", 3, ONE_KEY, hexists).with(FAST | FORMAT_3),
+    Spec::read("hlen", 2, ONE_KEY, hlen).with(FAST | FORMAT_3),
+    Spec::read("hstrlen", 3, ONE_KEY, hstrlen).with(FAST | FORMAT_3),
+];
 
 /// Passing a field, or comparing it with another, takes about as long as copying this many bytes.
 const BYTES_PER_STEP: usize = 16;
@@ -108,11 +122,11 @@ pub(super) fn lookup_bytes(field: &[u8], among: usize) -> usize {
     (BYTES_PER_STEP + field.len() / 4) * (1 + among.max(1).ilog2() as usize)
 }
 
-pub(super) fn hset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     set_fields(draft, words, "hset").map(Reply::count)
 }
 
-pub(super) fn hmset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hmset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     set_fields(draft, words, "hmset").map(|_| Reply::OK)
 }
 
@@ -122,7 +136,7 @@ fn set_fields(draft: &mut Draft<'_>, words: &[Bytes], name: &str) -> Result<usiz
     Hash::of(draft.get(&words[1]))?.edit(draft, &words[1], &edits)
 }
 
-pub(super) fn hsetnx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hsetnx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let hash = Hash::of(draft.get(&words[1]))?;
     if hash.value(draft, &words[2]).is_some() {
         return Ok(Reply::Integer(0));
@@ -130,25 +144,25 @@ pub(super) fn hsetnx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     hash.set(draft, &words[1], &words[2], &words[3]).map(|()| Reply::Integer(1))
 }
 
-pub(super) fn hdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let edits: Vec<_> = words[2..].iter().map(|field| (&field[..], None)).collect();
     Hash::of(draft.get(&words[1]))?.edit(draft, &words[1], &edits).map(Reply::count)
 }
 
-pub(super) fn hget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Hash::of(draft.read(&words[1]))?.value(draft, &words[2]).map_or(Reply::Nil, Reply::Bulk))
 }
 
-pub(super) fn hexists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hexists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::count(Hash::of(draft.get(&words[1]))?.value(draft, &words[2]).is_some()))
 }
 
-pub(super) fn hstrlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hstrlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let value = Hash::of(draft.get(&words[1]))?.value(draft, &words[2]);
     Ok(Reply::count(value.map_or(0, |value| value.len())))
 }
 
-pub(super) fn hmget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hmget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (hash, wanted) = (Hash::of(draft.read(&words[1]))?, &words[2..]);
     draft.charge(2 * wanted.iter().map(|field| lookup_bytes(field, wanted.len())).sum::<usize>());
     within_limits(draft)?;
@@ -163,24 +177,24 @@ pub(super) fn hmget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Array(wanted.iter().map(|field| values[&field[..]].clone()).collect()))
 }
 
-pub(super) fn hlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let count = Hash::of(draft.get(&words[1]))?.fields().count();
     draft.charge(count * BYTES_PER_STEP);
     Ok(Reply::count(count))
 }
 
-pub(super) fn hgetall(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hgetall(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     list(draft, words, |hash, draft, field, value| {
         (hash.bulk(draft, field), hash.bulk(draft, value))
     })
     .map(Reply::Map)
 }
 
-pub(super) fn hkeys(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hkeys(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     list(draft, words, |hash, draft, field, _| hash.bulk(draft, field)).map(Reply::Array)
 }
 
-pub(super) fn hvals(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hvals(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     list(draft, words, |hash, draft, _, value| hash.bulk(draft, value)).map(Reply::Array)
 }
 

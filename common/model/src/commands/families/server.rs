@@ -3,13 +3,24 @@
 
 use bytes::Bytes;
 
-use super::Answer;
-use super::arguments::{database, integer, number};
-use super::errors::wrong_arity;
-use crate::transaction::draft::Draft;
-use crate::transaction::reply::Reply;
+use crate::commands::arguments::{database, integer, number};
+use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::errors::wrong_arity;
+use crate::commands::keys::NO_KEY;
+use crate::commands::spec::{ANY_KEY, BLIND, FAST, FORMAT_3, NO_SCRIPT, Spec};
 
-pub(super) fn ping(_: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::read("ping", -1, NO_KEY, ping).with(BLIND | FAST | FORMAT_3),
+    Spec::read("echo", 2, NO_KEY, echo).with(BLIND | FAST | FORMAT_3),
+    Spec::read("select", 2, NO_KEY, select).with(ANY_KEY | FAST | FORMAT_3),
+    Spec::read("time", 1, NO_KEY, time).with(FAST | FORMAT_3),
+    Spec::read("dbsize", 1, NO_KEY, dbsize).with(ANY_KEY | FAST | FORMAT_3),
+    Spec::read("role", 1, NO_KEY, role).with(NO_SCRIPT | FAST | FORMAT_3),
+    Spec::read("wait", 3, NO_KEY, wait).with(FORMAT_3),
+    Spec::read("waitaof", 4, NO_KEY, waitaof).with(NO_SCRIPT | FORMAT_3),
+];
+
+fn ping(_: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     match words {
         [_] => Ok(Reply::status("PONG")),
         [_, text] => Ok(Reply::Bulk(text.clone())),
@@ -17,38 +28,38 @@ pub(super) fn ping(_: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     }
 }
 
-pub(super) fn echo(_: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn echo(_: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Bulk(words[1].clone()))
 }
 
-pub(super) fn select(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn select(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.select(database(&words[1])?);
     Ok(Reply::OK)
 }
 
 /// Seconds and microseconds, by the clock that decides about expiry. It counts milliseconds.
-pub(super) fn time(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn time(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     let parts = [draft.now_ms() / 1000, draft.now_ms() % 1000 * 1000];
     Ok(Reply::Array(parts.map(|part| Reply::bulk(itoa::Buffer::new().format(part))).into()))
 }
 
-pub(super) fn dbsize(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn dbsize(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::count(draft.size(draft.db()).items))
 }
 
 /// It lists no replicas: a client has no need to find them.
-pub(super) fn role(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn role(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     let offset = Reply::count(draft.revision());
     Ok(Reply::Array(vec![Reply::bulk("master"), offset, Reply::Array(Vec::new())]))
 }
 
-pub(super) fn wait(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn wait(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     number(&words[1])?;
     check_timeout(draft, &words[2])?;
     Ok(further_copies(draft))
 }
 
-pub(super) fn waitaof(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn waitaof(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if !(0..=1).contains(&number(&words[1])?) {
         return Err(Reply::fixed_error("ERR value is out of range, value must between 0 and 1"));
     }

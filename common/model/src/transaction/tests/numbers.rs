@@ -1,7 +1,7 @@
 //! The syntax and the arithmetic of numbers. The sums are those of Redis on x86-64.
 
-use super::super::integer;
 use super::*;
+use crate::commands::integer;
 
 #[test]
 fn an_integer_has_one_spelling() {

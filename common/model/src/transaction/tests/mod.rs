@@ -1,6 +1,7 @@
 //! What the comparison with Redis (tests/processes/redis_differential) cannot show: newer commands,
 //! the flow of time, limits, scopes, and what the table promises about each command.
 
+mod forms;
 mod limits;
 mod numbers;
 mod properties;

@@ -2,13 +2,10 @@
 
 use bytes::Bytes;
 
-use super::Answer;
-use super::arguments::{integer, is};
-use super::table;
-use crate::transaction::Scope;
-use crate::transaction::draft::Draft;
-use crate::transaction::reply::Reply;
-use crate::transaction::source::{Aborted, Interpreter};
+use super::arguments::is;
+use super::draft::{Aborted, Answer, Draft, Interpreter, Reply, Scope};
+use super::keys::{Keys, NO_KEY};
+use crate::version::{COLLECTIONS, TRANSACTIONS};
 
 /// What a command does to the items.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,22 +31,33 @@ pub(super) enum Rule {
     Family(&'static [Spec]),
 }
 
+/// The properties of a command, a bit for each.
+type Flags = u64;
+
 /// Its rule never reads the draft.
-pub(super) const BLIND: u8 = 1;
+pub(super) const BLIND: Flags = 1;
 /// It has the options of `SET`. With some of them, it is not blind.
-pub(super) const SET_OPTIONS: u8 = 1 << 1;
+pub(super) const SET_OPTIONS: Flags = 1 << 1;
 /// See [`Spec::reaches_any_key`].
-pub(super) const ANY_KEY: u8 = 1 << 2;
+pub(super) const ANY_KEY: Flags = 1 << 2;
 /// It affects all users, so a user with a prefix may not run it.
-pub(super) const FULL_RIGHTS: u8 = 1 << 3;
+pub(super) const FULL_RIGHTS: Flags = 1 << 3;
 /// See [`Spec::is_for_scripts`].
-pub(super) const NO_SCRIPT: u8 = 1 << 4;
+pub(super) const NO_SCRIPT: Flags = 1 << 4;
 /// See [`Spec::is_internal`].
-pub(super) const INTERNAL: u8 = 1 << 5;
-/// See [`Spec::has_movable_keys`].
-pub(super) const COUNTED_KEYS: u8 = 1 << 6;
+pub(super) const INTERNAL: Flags = 1 << 5;
+/// Programs of format 3 have it: see [`Spec::since`].
+pub(super) const FORMAT_3: Flags = 1 << 6;
 /// See [`Spec::is_watch`].
-pub(super) const WATCH: u8 = 1 << 7;
+pub(super) const WATCH: Flags = 1 << 7;
+/// Redis's `denyoom`: it may need more memory.
+pub(super) const DENY_OOM: Flags = 1 << 8;
+/// It takes an element from a queue. So it runs at the memory limit, even with [`DENY_OOM`].
+pub(super) const DRAINS: Flags = 1 << 9;
+/// Redis's `fast`.
+pub(super) const FAST: Flags = 1 << 10;
+/// Redis's `blocking`.
+pub(super) const BLOCKING: Flags = 1 << 11;
 
 /// A line in the table of commands.
 #[derive(Debug)]
@@ -60,36 +68,64 @@ pub struct Spec {
     pub arity: i32,
     /// What it does to the items.
     pub access: Access,
-    /// The place of its first key among its words. 0 if no key has a fixed place.
-    pub first_key: i32,
-    /// The place of its last key. -1 is the last word.
-    pub last_key: i32,
-    /// The distance from one key to the next.
-    pub key_step: i32,
-    pub(super) flags: u8,
+    /// Which of its words are keys.
+    pub keys: &'static [Keys],
+    flags: Flags,
     pub(super) rule: Rule,
 }
 
+/// The lines of the table: name, arity, keys and rule.
 impl Spec {
-    /// The commands that Redis clients can name, without subcommands.
-    pub fn all() -> impl Iterator<Item = &'static Spec> {
-        table::COMMANDS.iter().filter(|spec| !spec.is_internal())
+    pub(super) const fn read(
+        name: &'static str,
+        arity: i32,
+        keys: &'static [Keys],
+        rule: PlainRule,
+    ) -> Spec {
+        Spec { name, arity, access: Access::Read, keys, flags: 0, rule: Rule::Plain(rule) }
     }
 
-    /// The command with this name, in any case.
-    #[inline]
-    pub fn named(name: &[u8]) -> Option<&'static Spec> {
-        table::find(name)
+    pub(super) const fn write(
+        name: &'static str,
+        arity: i32,
+        keys: &'static [Keys],
+        rule: PlainRule,
+    ) -> Spec {
+        Spec { access: Access::Write, ..Spec::read(name, arity, keys, rule) }
     }
 
-    /// The command of these words, or its subcommand if they name one.
+    pub(super) const fn script(
+        name: &'static str,
+        arity: i32,
+        keys: &'static [Keys],
+        rule: ScriptRule,
+    ) -> Spec {
+        let flags = NO_SCRIPT | ANY_KEY;
+        Spec { name, arity, access: Access::Script, keys, flags, rule: Rule::Script(rule) }
+    }
+
+    pub(super) const fn family(name: &'static str, members: &'static [Spec]) -> Spec {
+        Spec {
+            name,
+            arity: -2,
+            access: Access::Read,
+            keys: NO_KEY,
+            flags: 0,
+            rule: Rule::Family(members),
+        }
+    }
+
+    pub(super) const fn with(mut self, flags: Flags) -> Spec {
+        self.flags |= flags;
+        self
+    }
+}
+
+impl Spec {
+    /// The first format whose programs have it.
     #[inline]
-    pub fn of<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Option<&'static Spec> {
-        let spec = Spec::named(words.next()?)?;
-        let Rule::Family(members) = spec.rule else { return Some(spec) };
-        let second = words.next().unwrap_or_default();
-        let member = members.iter().find(|member| is(second, &member.name[spec.name.len() + 1..]));
-        Some(member.unwrap_or(spec))
+    pub fn since(&self) -> u32 {
+        if self.has(FORMAT_3) { TRANSACTIONS } else { COLLECTIONS }
     }
 
     /// Its subcommands.
@@ -113,27 +149,28 @@ impl Spec {
         self.has(WATCH)
     }
 
-    /// Whether its third word says how many keys follow.
+    /// Whether the places of some keys depend on its words.
     pub fn has_movable_keys(&self) -> bool {
-        self.has(COUNTED_KEYS)
+        self.keys.iter().any(|keys| !matches!(keys, Keys::Range { .. }))
+    }
+
+    /// The first place, the last place and the step of the keys with fixed places; else zeros.
+    pub fn key_range(&self) -> [isize; 3] {
+        match self.keys.first() {
+            Some(&Keys::Range { first, last, step }) => {
+                [first.cast_signed(), last, step.cast_signed()]
+            }
+            _ => [0; 3],
+        }
     }
 
     /// The words that are keys. There may be any number of words.
     #[inline]
     pub fn keys_of<'a, W>(&self, words: W) -> impl Iterator<Item = &'a [u8]> + use<'a, W>
     where
-        W: Iterator<Item = &'a [u8]> + Clone,
+        W: ExactSizeIterator<Item = &'a [u8]> + Clone,
     {
-        let (first, end) = match (self.first_key as usize, self.last_key) {
-            _ if self.has_movable_keys() => {
-                let count = words.clone().nth(2).and_then(integer).and_then(|n| n.try_into().ok());
-                (3, count.unwrap_or(0_usize).saturating_add(3))
-            }
-            (0, _) => (0, 0),
-            (first, ..0) => (first, usize::MAX),
-            (first, last) => (first, last as usize + 1),
-        };
-        words.take(end).skip(first).step_by(self.key_step.max(1) as usize)
+        self.keys.iter().flat_map(move |keys| keys.among(words.clone()))
     }
 
     /// Whether its effects and its reply are the same in any state.
@@ -154,7 +191,7 @@ impl Spec {
     /// Whether a client with this scope may run it.
     pub fn is_allowed<'a, W>(&self, words: W, scope: &Scope) -> bool
     where
-        W: Iterator<Item = &'a [u8]> + Clone,
+        W: ExactSizeIterator<Item = &'a [u8]> + Clone,
     {
         let Scope { prefix, is_read_only } = scope;
         if *is_read_only && self.access == Access::Write {
@@ -172,7 +209,7 @@ impl Spec {
     }
 
     #[inline]
-    fn has(&self, flags: u8) -> bool {
+    pub(super) fn has(&self, flags: Flags) -> bool {
         self.flags & flags != 0
     }
 }

@@ -2,14 +2,20 @@
 
 use bytes::Bytes;
 
-use super::arguments::{is, number};
-use super::errors::{SYNTAX_ERROR, within_limits};
 use super::hashes::Hash;
-use super::{Answer, glob};
+use crate::commands::arguments::{is, number};
+use crate::commands::draft::{Answer, Draft, REPLY_TOO_LARGE, Reply};
+use crate::commands::errors::{SYNTAX_ERROR, within_limits};
+use crate::commands::glob;
+use crate::commands::keys::{NO_KEY, ONE_KEY};
+use crate::commands::spec::{ANY_KEY, FORMAT_3, Spec};
 use crate::limits::{MAX_READ_REPLY_BYTES, REPLY_PART_BYTES};
-use crate::transaction::REPLY_TOO_LARGE;
-use crate::transaction::draft::Draft;
-use crate::transaction::reply::Reply;
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::read("scan", -2, NO_KEY, scan).with(ANY_KEY | FORMAT_3),
+    Spec::read("keys", 2, NO_KEY, keys).with(ANY_KEY | FORMAT_3),
+    Spec::read("hscan", -3, ONE_KEY, hscan).with(FORMAT_3),
+];
 
 /// A `SCAN` that finds too few keys examines ten items for each that is wanted, within these
 /// bounds. With fewer, a rare pattern would take many round trips. With more, others would wait.
@@ -88,7 +94,7 @@ impl Found {
     }
 }
 
-pub(super) fn scan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn scan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (mut cursor, options) = (cursor(&words[1])?, Options::parse(&words[2..], false)?);
     let most_examined = options.count.saturating_mul(10).clamp(LEAST_EXAMINED, MOST_EXAMINED);
     let most_work_bytes = draft.work_bytes() + MAX_SCAN_WORK_BYTES;
@@ -103,7 +109,7 @@ pub(super) fn scan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     }
 }
 
-pub(super) fn keys(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn keys(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     glob::check(&words[1])?;
     let options = Options { pattern: &words[1], ..Options::DEFAULT };
     let (mut cursor, mut found) = (0, Found::default());
@@ -118,7 +124,7 @@ pub(super) fn keys(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 /// Returns all fields at once, whatever the cursor and `COUNT` are, as Redis does for small hashes.
-pub(super) fn hscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     cursor(&words[2])?;
     let hash = Hash::of(draft.read(&words[1]))?;
     if !hash.exists() {

@@ -10,7 +10,7 @@
 //! A match takes at most the length of the pattern times that of the text. Only the last `*` is
 //! ever tried again: whatever an earlier one could take more, the last one can take instead.
 
-use crate::transaction::reply::Reply;
+use super::draft::Reply;
 
 /// Longest pattern, in bytes. A match with the longest key then takes some milliseconds at worst.
 pub const MAX_PATTERN_BYTES: usize = 1024;

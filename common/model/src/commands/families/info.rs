@@ -5,13 +5,21 @@ use std::fmt::{Display, Write};
 
 use bytes::Bytes;
 
-use super::arguments::is;
-use super::errors::within_limits;
-use super::{Answer, glob};
+use crate::commands::arguments::is;
+use crate::commands::draft::{Answer, Draft, Facts, Reply};
+use crate::commands::errors::within_limits;
+use crate::commands::glob;
+use crate::commands::keys::NO_KEY;
+use crate::commands::spec::{ANY_KEY, FORMAT_3, NO_SCRIPT, Spec};
 use crate::operation::{DATABASES, SCRIPTS_DB};
-use crate::transaction::draft::Draft;
-use crate::transaction::reply::Reply;
-use crate::transaction::source::Facts;
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::read("info", -1, NO_KEY, info).with(ANY_KEY | FORMAT_3),
+    Spec::family("config", CONFIG).with(FORMAT_3),
+];
+
+const CONFIG: &[Spec] =
+    &[Spec::read("config|get", -3, NO_KEY, config_get).with(NO_SCRIPT | FORMAT_3)];
 
 /// The version of Redis whose behaviour the commands follow. Clients choose their commands by it.
 pub const REDIS_VERSION: &str = "7.2.4";
@@ -33,7 +41,7 @@ const SECTIONS: [(&str, Section); 9] = [
     ("Keyspace", keyspace),
 ];
 
-pub(super) fn info(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn info(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.charge(WORK_BYTES);
     let is_named = |name| words[1..].iter().any(|word| is(word, name));
     let wants_all = words.len() == 1 || ["default", "all", "everything"].into_iter().any(is_named);
@@ -141,7 +149,7 @@ fn for_people(bytes: u64) -> String {
     }
 }
 
-pub(super) fn config_get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn config_get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.charge(WORK_BYTES);
     let facts = draft.facts();
     let mut left = vec![

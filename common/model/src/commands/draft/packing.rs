@@ -11,7 +11,7 @@ use bytes::BufMut;
 const MAX_NUMBER_BYTES: usize = 10;
 
 #[inline]
-pub(super) fn put_number(mut number: u64, out: &mut impl BufMut) {
+pub(crate) fn put_number(mut number: u64, out: &mut impl BufMut) {
     while number >= 0x80 {
         out.put_u8(number as u8 | 0x80);
         number >>= 7;
@@ -20,18 +20,18 @@ pub(super) fn put_number(mut number: u64, out: &mut impl BufMut) {
 }
 
 #[inline]
-pub(super) fn put_bytes(bytes: &[u8], out: &mut impl BufMut) {
+pub(crate) fn put_bytes(bytes: &[u8], out: &mut impl BufMut) {
     put_number(bytes.len() as u64, out);
     out.put_slice(bytes);
 }
 
 #[inline]
-pub(super) fn take_u8(input: &mut &[u8]) -> Option<u8> {
+pub(crate) fn take_u8(input: &mut &[u8]) -> Option<u8> {
     input.split_off_first().copied()
 }
 
 #[inline]
-pub(super) fn take_number(input: &mut &[u8]) -> Option<u64> {
+pub(crate) fn take_number(input: &mut &[u8]) -> Option<u64> {
     if let [short @ ..0x80, ref rest @ ..] = **input {
         *input = rest;
         return Some(short.into());
@@ -48,12 +48,12 @@ pub(super) fn take_number(input: &mut &[u8]) -> Option<u64> {
 }
 
 #[inline]
-pub(super) fn take_length(input: &mut &[u8]) -> Option<usize> {
+pub(crate) fn take_length(input: &mut &[u8]) -> Option<usize> {
     take_number(input)?.try_into().ok()
 }
 
 #[inline]
-pub(super) fn take_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+pub(crate) fn take_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = take_length(input)?;
     input.split_off(..length)
 }

@@ -5,12 +5,21 @@
 
 use bytes::Bytes;
 
-use super::Answer;
-use super::errors::NO_PERMISSION;
+use crate::commands::draft::{Answer, Draft, Reply, hash};
+use crate::commands::errors::NO_PERMISSION;
+use crate::commands::keys::NO_KEY;
+use crate::commands::spec::{FORMAT_3, INTERNAL, NO_SCRIPT, Spec, WATCH};
 use crate::operation::{Event, EventKind, Events, ItemType};
-use crate::transaction::draft::Draft;
-use crate::transaction::hash;
-use crate::transaction::reply::Reply;
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::read("xread", -4, NO_KEY, not_alone).with(WATCH | NO_SCRIPT | FORMAT_3),
+    Spec::family("xinfo", XINFO).with(FORMAT_3),
+    Spec::read("changes.poll", -4, NO_KEY, not_alone).with(WATCH | INTERNAL | FORMAT_3),
+    Spec::read("changes.list", -2, NO_KEY, not_alone).with(WATCH | INTERNAL | FORMAT_3),
+];
+
+const XINFO: &[Spec] =
+    &[Spec::read("xinfo|stream", 3, NO_KEY, xinfo_stream).with(NO_SCRIPT | FORMAT_3)];
 
 /// The prefix of the items that a stream with this name tells of.
 ///
@@ -44,12 +53,12 @@ pub fn entry_fields(event: &Event<'_>, mut visit: impl FnMut([&[u8]; 2], &[u8]))
 }
 
 /// The rule of the commands of watches, if they are not alone in their transaction.
-pub(super) fn not_alone(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn not_alone(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Err(Reply::fixed_error("ERR XREAD cannot be a part of a transaction: send it by itself"))
 }
 
 /// `XINFO STREAM key`. The ids are those of the whole history, the entries those of the prefix.
-pub(super) fn xinfo_stream(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn xinfo_stream(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let prefix = draft.scope().narrow(stream_prefix(&words[2])?).ok_or(NO_PERMISSION)?;
     let (db, summary) = (draft.db(), draft.history(prefix));
     let id = |id: &dyn ToString| Reply::bulk(id.to_string());

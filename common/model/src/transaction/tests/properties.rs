@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 
-use super::super::table::COMMANDS;
-use super::super::{Access, Spec};
 use super::*;
+use crate::commands::{Access, Spec};
 use crate::limits::MAX_LONG_KEY_BYTES;
 
 const KEYS: &[&str] = &["string", "hash", "missing"];
@@ -57,7 +56,7 @@ fn every_command_keeps_the_promises_of_its_line() {
     let long_key = "k".repeat(MAX_LONG_KEY_BYTES + 1).leak();
     let mut rng = TestRng::from_seed(RngAlgorithm::XorShift, &[35; 16]);
     let mut never_succeeded = BTreeSet::new();
-    for spec in COMMANDS.iter().flat_map(|spec| spec.subcommands().chain([spec])) {
+    for spec in Spec::with_internal().flat_map(|spec| spec.subcommands().chain([spec])) {
         never_succeeded.insert(spec.name);
         for _ in 0..600 {
             let (mut store, words) = (filled.clone(), random_words(spec, long_key, &mut rng));
@@ -90,7 +89,7 @@ fn every_command_keeps_the_promises_of_its_line() {
 
 #[test]
 fn every_command_is_found_by_its_name() {
-    for spec in COMMANDS {
+    for spec in Spec::with_internal() {
         let found = Spec::named(spec.name.to_uppercase().as_bytes());
         assert!(found.is_some_and(|found| std::ptr::eq(found, spec)), "{}", spec.name);
     }

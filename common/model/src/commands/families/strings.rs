@@ -3,21 +3,39 @@
 
 use bytes::Bytes;
 
-use super::Answer;
-use super::arguments::{is, number};
-use super::errors::{SYNTAX_ERROR, WRONG_TYPE, within_limits, wrong_arity};
 use super::expiry::{self, Unit};
+use crate::commands::arguments::{is, number};
+use crate::commands::draft::{Answer, Draft, Item, REPLY_TOO_LARGE, Reply};
+use crate::commands::errors::{SYNTAX_ERROR, WRONG_TYPE, within_limits, wrong_arity};
+use crate::commands::keys::{ALL_KEYS, ONE_KEY, PAIRS};
+use crate::commands::spec::{BLIND, DENY_OOM, FAST, FORMAT_3, SET_OPTIONS, Spec};
 use crate::limits::MAX_READ_REPLY_BYTES;
 use crate::operation::ItemType;
-use crate::transaction::REPLY_TOO_LARGE;
-use crate::transaction::draft::{Draft, Item};
-use crate::transaction::reply::Reply;
 
-pub(super) fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::read("get", 2, ONE_KEY, get).with(FAST | FORMAT_3),
+    Spec::write("set", -3, ONE_KEY, set).with(BLIND | SET_OPTIONS | DENY_OOM | FORMAT_3),
+    Spec::write("setnx", 3, ONE_KEY, msetnx).with(DENY_OOM | FAST | FORMAT_3),
+    Spec::write("setex", 4, ONE_KEY, setex).with(BLIND | DENY_OOM | FORMAT_3),
+    Spec::write("psetex", 4, ONE_KEY, psetex).with(BLIND | DENY_OOM | FORMAT_3),
+    Spec::write("getset", 3, ONE_KEY, getset).with(DENY_OOM | FAST | FORMAT_3),
+    Spec::write("getdel", 2, ONE_KEY, getdel).with(FAST | FORMAT_3),
+    Spec::write("getex", -2, ONE_KEY, getex).with(FAST | FORMAT_3),
+    Spec::read("mget", -2, ALL_KEYS, mget).with(FAST | FORMAT_3),
+    Spec::write("mset", -3, PAIRS, mset).with(BLIND | DENY_OOM | FORMAT_3),
+    Spec::write("msetnx", -3, PAIRS, msetnx).with(DENY_OOM | FORMAT_3),
+    Spec::write("append", 3, ONE_KEY, append).with(DENY_OOM | FAST | FORMAT_3),
+    Spec::read("strlen", 2, ONE_KEY, strlen).with(FAST | FORMAT_3),
+    Spec::read("getrange", 4, ONE_KEY, getrange).with(FORMAT_3),
+    Spec::write("setrange", 4, ONE_KEY, setrange).with(DENY_OOM | FORMAT_3),
+    Spec::write("delifeq", 3, ONE_KEY, delifeq).with(FAST | FORMAT_3),
+];
+
+fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     string(draft.read(&words[1])).map(value_or_nil)
 }
 
-pub(super) fn mget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn mget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (mut values, mut bytes) = (Vec::with_capacity(words.len() - 1), 0);
     for key in &words[1..] {
         let value = value_or_nil(draft.read(key).filter(|it| it.item_type == ItemType::String));
@@ -31,11 +49,11 @@ pub(super) fn mget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Array(values))
 }
 
-pub(super) fn strlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn strlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::count(value_of(&string(draft.get(&words[1]))?).len()))
 }
 
-pub(super) fn getrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn getrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (first, last) = (number(&words[2])?, number(&words[3])?);
     let value = string(draft.read(&words[1]))?.map(|item| item.value).unwrap_or_default();
     let length = value.len() as i64;
@@ -98,7 +116,7 @@ impl<'a> Options<'a> {
     }
 }
 
-pub(super) fn set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (key, value) = (&words[1], &words[2]);
     let Options { when, returns_old, lifetime } = Options::parse(&words[3..], "keepttl")?;
     let mut expires_ms = match lifetime {
@@ -130,34 +148,34 @@ pub(super) fn set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     })
 }
 
-pub(super) fn setex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn setex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let expires_ms = Unit::Seconds.positive(draft, &words[2], "setex")?;
     store(draft, &words[1], &words[3], Some(expires_ms)).map(|()| Reply::OK)
 }
 
-pub(super) fn psetex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn psetex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let expires_ms = Unit::Milliseconds.positive(draft, &words[2], "psetex")?;
     store(draft, &words[1], &words[3], Some(expires_ms)).map(|()| Reply::OK)
 }
 
-pub(super) fn getset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn getset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let old = get(draft, words)?;
     store(draft, &words[1], &words[2], None).map(|()| old)
 }
 
-pub(super) fn getdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn getdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let old = get(draft, words)?;
     draft.remove(&words[1]);
     Ok(old)
 }
 
-pub(super) fn delifeq(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn delifeq(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let old = string(draft.get(&words[1]))?;
     let is_equal = has_value(draft, old.as_ref(), &words[2]);
     Ok(Reply::count(is_equal && draft.remove(&words[1])))
 }
 
-pub(super) fn getex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn getex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (key, options) = (&words[1], Options::parse(&words[2..], "persist")?);
     let Options { when: None, returns_old: false, lifetime } = options else {
         return Err(SYNTAX_ERROR);
@@ -174,12 +192,12 @@ pub(super) fn getex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Bulk(item.value))
 }
 
-pub(super) fn mset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn mset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (pairs, []) = words[1..].as_chunks() else { return Err(wrong_arity("mset")) };
     store_all(draft, pairs).map(|()| Reply::OK)
 }
 
-pub(super) fn msetnx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn msetnx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (pairs, []) = words[1..].as_chunks() else { return Err(wrong_arity("msetnx")) };
     if pairs.iter().any(|[key, _]| draft.get(key).is_some()) {
         return Ok(Reply::Integer(0));
@@ -187,7 +205,7 @@ pub(super) fn msetnx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     store_all(draft, pairs).map(|()| Reply::Integer(1))
 }
 
-pub(super) fn append(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn append(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (key, more) = (&words[1], &words[2][..]);
     let old = string(draft.get(key))?;
     let length = value_of(&old).len() + more.len();
@@ -196,7 +214,7 @@ pub(super) fn append(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.put(key, changed(old, ItemType::String, value)).map(|()| Reply::count(length))
 }
 
-pub(super) fn setrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn setrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (key, offset, part) = (&words[1], number(&words[2])?, &words[3]);
     if offset < 0 {
         return Err(Reply::fixed_error("ERR offset is out of range"));

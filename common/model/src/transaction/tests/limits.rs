@@ -1,7 +1,7 @@
 //! Sizes, work and scopes.
 
-use super::super::glob;
 use super::*;
+use crate::commands::glob;
 use crate::limits::MAX_LONG_KEY_BYTES;
 
 const TOO_MUCH_WORK: &str = "ERR the transaction or script reads or writes too much";

@@ -13,20 +13,26 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::Answer;
-use super::arguments::{is, number};
-use super::errors::{NOT_AN_INTEGER, quoting, within_limits};
 use super::hashes::lookup_bytes;
+use crate::commands::arguments::{is, number};
+use crate::commands::draft::{Answer, Draft, Item, Reply, hash};
+use crate::commands::errors::{NOT_AN_INTEGER, quoting, within_limits};
+use crate::commands::keys::{ALL_KEYS, NO_KEY, ONE_KEY};
+use crate::commands::spec::{BLIND, DENY_OOM, FORMAT_3, INTERNAL, Spec};
 use crate::limits::MAX_REPLY_DEPTH;
 use crate::operation::ItemType;
-use crate::transaction::draft::{Draft, Item};
-use crate::transaction::hash;
-use crate::transaction::reply::Reply;
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::read("item.get", 2, ONE_KEY, get).with(INTERNAL | FORMAT_3),
+    Spec::write("item.put", 6, ONE_KEY, put).with(INTERNAL | DENY_OOM | FORMAT_3),
+    Spec::read("item.watch", -2, ALL_KEYS, watch).with(INTERNAL | FORMAT_3),
+    Spec::read("item.echo", 2, NO_KEY, echo).with(INTERNAL | BLIND | FORMAT_3),
+];
 
 /// Longest argument of `item.echo`. Each of its bytes may become a whole [`Reply`].
 const MAX_ECHO_BYTES: usize = 256 * 1024;
 
-pub(super) fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let Some((item, cas)) = draft.with_token(&words[1]) else { return Ok(Reply::Nil) };
     Ok(Reply::Array(vec![
         Reply::bulk(item.item_type.name()),
@@ -37,7 +43,7 @@ pub(super) fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     ]))
 }
 
-pub(super) fn put(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn put(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (key, type_name, value) = (&words[1], &words[2], words[3].clone());
     let mut types = (0..).map_while(ItemType::of_code);
     let item_type = types.find(|known| is(type_name, known.name()));
@@ -72,13 +78,13 @@ fn check_hash(draft: &mut Draft<'_>, packed: &[u8]) -> Result<(), Reply> {
     Ok(())
 }
 
-pub(super) fn watch(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn watch(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let mut parts = vec![Reply::count(draft.revision())];
     parts.extend(words[1..].iter().map(|key| Reply::count(draft.peek(key).is_some())));
     Ok(Reply::Array(parts))
 }
 
-pub(super) fn echo(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn echo(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let packed = Some(&words[1]).filter(|packed| packed.len() <= MAX_ECHO_BYTES);
     draft.charge(packed.map_or(0, |packed| packed.len() * 2 * size_of::<Reply>()));
     let reply = packed.and_then(|packed| Reply::decode(packed));

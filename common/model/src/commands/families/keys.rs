@@ -2,33 +2,46 @@
 
 use bytes::Bytes;
 
-use super::Answer;
-use super::arguments::{database, is, is_flush_mode};
-use super::errors::SYNTAX_ERROR;
+use crate::commands::arguments::{database, is, is_flush_mode};
+use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::errors::SYNTAX_ERROR;
+use crate::commands::keys::{ALL_KEYS, NO_KEY, ONE_KEY, TWO_KEYS};
+use crate::commands::spec::{ANY_KEY, BLIND, DENY_OOM, FAST, FORMAT_3, FULL_RIGHTS, Spec};
 use crate::operation::DATABASES;
-use crate::transaction::draft::Draft;
-use crate::transaction::reply::Reply;
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("del", -2, ALL_KEYS, del).with(FORMAT_3),
+    Spec::write("unlink", -2, ALL_KEYS, del).with(FAST | FORMAT_3),
+    Spec::read("exists", -2, ALL_KEYS, exists).with(FAST | FORMAT_3),
+    Spec::read("touch", -2, ALL_KEYS, touch).with(FAST | FORMAT_3),
+    Spec::read("type", 2, ONE_KEY, type_of).with(FAST | FORMAT_3),
+    Spec::write("rename", 3, TWO_KEYS, rename).with(FORMAT_3),
+    Spec::write("renamenx", 3, TWO_KEYS, renamenx).with(FAST | FORMAT_3),
+    Spec::write("copy", -3, TWO_KEYS, copy).with(ANY_KEY | DENY_OOM | FORMAT_3),
+    Spec::write("flushdb", -1, NO_KEY, flushdb).with(BLIND | FULL_RIGHTS | FORMAT_3),
+    Spec::write("flushall", -1, NO_KEY, flushall).with(BLIND | FULL_RIGHTS | FORMAT_3),
+];
 
 const NO_SUCH_KEY: Reply = Reply::fixed_error("ERR no such key");
 
-pub(super) fn del(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn del(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::count(words[1..].iter().filter(|key| draft.remove(key)).count()))
 }
 
-pub(super) fn exists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn exists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::count(words[1..].iter().filter(|key| draft.peek(key).is_some()).count()))
 }
 
 /// Like `EXISTS`, but it counts as a use of the items.
-pub(super) fn touch(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn touch(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::count(words[1..].iter().filter(|key| draft.get(key).is_some()).count()))
 }
 
-pub(super) fn type_of(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn type_of(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::status(draft.peek(&words[1]).map_or("none", |item| item.item_type.name())))
 }
 
-pub(super) fn rename(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn rename(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (from, to) = (&words[1], &words[2]);
     let item = draft.get(from).ok_or(NO_SUCH_KEY)?;
     if from != to {
@@ -38,7 +51,7 @@ pub(super) fn rename(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::OK)
 }
 
-pub(super) fn renamenx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn renamenx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.get(&words[1]).ok_or(NO_SUCH_KEY)?;
     if draft.get(&words[2]).is_some() {
         return Ok(Reply::Integer(0));
@@ -46,7 +59,7 @@ pub(super) fn renamenx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     rename(draft, words).map(|_| Reply::Integer(1))
 }
 
-pub(super) fn copy(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn copy(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (from, to, mut options) = (&words[1], &words[2], words[3..].iter());
     let (mut db, mut replaces) = (draft.db(), false);
     while let Some(option) = options.next() {
@@ -67,12 +80,12 @@ pub(super) fn copy(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     result.map(|()| Reply::count(copies))
 }
 
-pub(super) fn flushdb(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn flushdb(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     flush(draft, words, draft.db()..draft.db() + 1)
 }
 
 /// Loaded scripts stay.
-pub(super) fn flushall(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn flushall(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     flush(draft, words, 0..DATABASES)
 }
 

@@ -1,9 +1,7 @@
 //! The errors that several commands have in common.
 
+use super::draft::{Aborted, Draft, Reply};
 use super::spec::Spec;
-use crate::transaction::draft::Draft;
-use crate::transaction::reply::Reply;
-use crate::transaction::source::Aborted;
 
 /// The error for a command or a key that is outside of the client's
 /// [`Scope`](crate::transaction::Scope).

@@ -15,6 +15,9 @@ use bytes::{BufMut, Bytes};
 use super::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
 use crate::limits::MAX_REPLY_DEPTH;
 
+/// The reply of a command, or its error.
+pub type Answer = Result<Reply, Reply>;
+
 /// The reply to a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
@@ -32,7 +35,7 @@ pub enum Reply {
     NilArray,
     /// True or false. Only scripts return it.
     Boolean(bool),
-    /// A floating-point number, as text. Only scripts return it.
+    /// A floating-point number, as text.
     Double(Bytes),
     /// Lines for people.
     Text(Bytes),
@@ -43,6 +46,10 @@ pub enum Reply {
     /// Names with their values.
     Map(Vec<(Reply, Reply)>),
 }
+
+/// The reply to a transaction whose own would be too large.
+pub const REPLY_TOO_LARGE: Reply =
+    Reply::fixed_error("ERR the reply is too large, not executed: ask for less at once");
 
 /// What a protocol adds to each part of a reply, at most.
 const PART_BYTES: usize = 24;

@@ -1,49 +1,36 @@
-//! The commands of transactions. Each family has a file with its rules. Names, arguments, replies,
-//! errors and the order of checks are those of Redis 7.2; docs/redis.md lists the differences.
+//! Redis's commands. Names, arguments, replies, errors and the order of checks are those of Redis
+//! 7.2; docs/redis.md lists the differences.
 //!
-//! To add a command, write its rule and its line in `table.rs`. No format changes, because the log
-//! holds only effects. Every rule keeps to this:
+//! Each file in `families/` has the rules of some commands, and their lines in the table. To add a
+//! command, write both. No format changes, because the log holds only effects. Every rule keeps to
+//! this:
 //!
 //! - If it fails, it has changed nothing. Only scripts are exempt, as in Redis.
 //! - It checks the size of a value before it allocates one that is larger than its request.
-//! - It [charges](Draft::charge) work that grows with a value, and leaves a long loop once the
+//! - It [charges](draft::Draft::charge) work that grows with a value, and leaves a long loop once the
 //!   transaction has exceeded its limits.
 
 mod arguments;
-mod counters;
+pub mod draft;
 mod errors;
-mod expiry;
+mod families;
 mod float;
 pub mod glob;
-mod hashes;
-mod info;
-mod items;
 mod keys;
-mod scan;
-mod scripts;
-mod server;
 mod spec;
-mod streams;
-mod strings;
 mod table;
-#[cfg(test)]
-mod tests;
 
 use bytes::Bytes;
 
-use super::draft::Draft;
-use super::reply::Reply;
-use super::source::{Aborted, Interpreter};
+use draft::{Aborted, Draft, Interpreter, Reply};
 use spec::Rule;
 
 pub use arguments::{database, integer};
 pub use errors::{NO_PERMISSION, NOT_AN_INTEGER, SYNTAX_ERROR, unknown_command, wrong_arity};
-pub use info::REDIS_VERSION;
+pub use families::changes::{entry_fields, stream_prefix};
+pub use families::info::REDIS_VERSION;
+pub use keys::Keys;
 pub use spec::{Access, Spec};
-pub use streams::{entry_fields, stream_prefix};
-
-/// The reply of a command, or its error.
-type Answer = Result<Reply, Reply>;
 
 /// The command of these words from a Redis client.
 ///
@@ -66,7 +53,7 @@ where
 }
 
 /// Runs one command.
-pub(super) fn execute(
+pub(crate) fn execute(
     draft: &mut Draft<'_>,
     interpreter: &mut dyn Interpreter,
     words: &[Bytes],

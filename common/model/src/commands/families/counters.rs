@@ -2,31 +2,41 @@
 
 use bytes::Bytes;
 
-use super::Answer;
-use super::arguments::{integer, number};
-use super::errors::NOT_AN_INTEGER;
-use super::float::Float;
 use super::hashes::Hash;
 use super::strings::{changed, string};
+use crate::commands::arguments::{integer, number};
+use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::errors::NOT_AN_INTEGER;
+use crate::commands::float::Float;
+use crate::commands::keys::ONE_KEY;
+use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, Spec};
 use crate::operation::ItemType;
-use crate::transaction::draft::Draft;
-use crate::transaction::reply::Reply;
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("incr", 2, ONE_KEY, incr).with(DENY_OOM | FAST | FORMAT_3),
+    Spec::write("incrby", 3, ONE_KEY, incrby).with(DENY_OOM | FAST | FORMAT_3),
+    Spec::write("decr", 2, ONE_KEY, decr).with(DENY_OOM | FAST | FORMAT_3),
+    Spec::write("decrby", 3, ONE_KEY, decrby).with(DENY_OOM | FAST | FORMAT_3),
+    Spec::write("incrbyfloat", 3, ONE_KEY, incrbyfloat).with(DENY_OOM | FAST | FORMAT_3),
+    Spec::write("hincrby", 4, ONE_KEY, hincrby).with(DENY_OOM | FAST | FORMAT_3),
+    Spec::write("hincrbyfloat", 4, ONE_KEY, hincrbyfloat).with(DENY_OOM | FAST | FORMAT_3),
+];
 
 const NOT_A_FLOAT: Reply = Reply::fixed_error("ERR value is not a valid float");
 
-pub(super) fn incr(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn incr(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     add(draft, &words[1], 1)
 }
 
-pub(super) fn decr(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn decr(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     add(draft, &words[1], -1)
 }
 
-pub(super) fn incrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn incrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     add(draft, &words[1], number(&words[2])?)
 }
 
-pub(super) fn decrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn decrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let step = number(&words[2])?.checked_neg();
     add(draft, &words[1], step.ok_or(Reply::fixed_error("ERR decrement would overflow"))?)
 }
@@ -38,14 +48,14 @@ fn add(draft: &mut Draft<'_>, key: &Bytes, step: i64) -> Answer {
     draft.put(key, changed(old, ItemType::String, digits)).map(|()| Reply::Integer(sum))
 }
 
-pub(super) fn incrbyfloat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn incrbyfloat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let old = string(draft.get(&words[1]))?;
     let step = float(draft, &words[2]).ok_or(NOT_A_FLOAT)?;
     let sum = float_sum(draft, old.as_ref().map(|old| &old.value), step, NOT_A_FLOAT)?;
     draft.put(&words[1], changed(old, ItemType::String, sum.clone())).map(|()| Reply::Bulk(sum))
 }
 
-pub(super) fn hincrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hincrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     const INVALID: Reply = Reply::fixed_error("ERR hash value is not an integer");
     let (key, field, step) = (&words[1], &words[2], number(&words[3])?);
     let hash = Hash::of(draft.get(key))?;
@@ -54,7 +64,7 @@ pub(super) fn hincrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Integer(sum))
 }
 
-pub(super) fn hincrbyfloat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hincrbyfloat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     const INVALID: Reply = Reply::fixed_error("ERR hash value is not a float");
     let (key, field, step) = (&words[1], &words[2], float(draft, &words[3]).ok_or(NOT_A_FLOAT)?);
     if !step.is_finite() {

@@ -3,9 +3,9 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use super::*;
 use crate::limits::DEFAULT_MAX_VALUE_BYTES;
 use crate::operation::ItemType;
+use crate::transaction::*;
 
 fn transaction(body: Bytes) -> Result<Transaction, TransactionError> {
     Transaction::new(body, ReplyForm::Packed, DEFAULT_MAX_VALUE_BYTES)

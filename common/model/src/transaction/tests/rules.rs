@@ -1,7 +1,7 @@
 //! Single commands.
 
-use super::super::{check, glob};
 use super::*;
+use crate::commands::{check, glob};
 
 #[test]
 fn ifeq_and_delifeq_compare_the_whole_value() {

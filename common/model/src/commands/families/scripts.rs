@@ -8,19 +8,33 @@
 use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-use super::Answer;
-use super::arguments::{is, is_flush_mode, number};
-use super::errors::quoting;
-use super::spec::{Access, Rule, Spec};
+use crate::commands::arguments::{is, is_flush_mode, number};
+use crate::commands::draft::{
+    Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Item, Reply, Script,
+};
+use crate::commands::errors::quoting;
+use crate::commands::keys::{Keys, NO_KEY};
+use crate::commands::spec::{ANY_KEY, Access, BLIND, FORMAT_3, FULL_RIGHTS, NO_SCRIPT, Rule, Spec};
 use crate::limits::MAX_SCRIPTS_BYTES;
 use crate::operation::{CACHED_SCRIPT, ItemType, SCRIPTS_DB};
-use crate::transaction::draft::{BYTES_PER_ITEM, Draft, Item};
-use crate::transaction::reply::Reply;
-use crate::transaction::source::{Aborted, Interpreter, Script};
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::script("eval", -3, &[Keys::Counted(2)], eval).with(FORMAT_3),
+    Spec::script("evalsha", -3, &[Keys::Counted(2)], evalsha).with(FORMAT_3),
+    Spec::script("eval_ro", -3, &[Keys::Counted(2)], eval_ro).with(FORMAT_3),
+    Spec::script("evalsha_ro", -3, &[Keys::Counted(2)], evalsha_ro).with(FORMAT_3),
+    Spec::family("script", SCRIPT).with(FORMAT_3),
+];
+
+const SCRIPT: &[Spec] = &[
+    Spec::script("script|load", 3, NO_KEY, load).with(FORMAT_3),
+    Spec::read("script|exists", -3, NO_KEY, exists).with(NO_SCRIPT | ANY_KEY | FORMAT_3),
+    Spec::write("script|flush", -2, NO_KEY, flush).with(NO_SCRIPT | BLIND | FULL_RIGHTS | FORMAT_3),
+];
 
 const SHA_DIGITS: usize = 40;
 
-const NO_SCRIPT: Reply = Reply::fixed_error("NOSCRIPT No matching script. Please use EVAL.");
+const NOT_LOADED: Reply = Reply::fixed_error("NOSCRIPT No matching script. Please use EVAL.");
 
 const NOT_FOR_SCRIPTS: Reply =
     Reply::fixed_error("ERR This Redis command is not allowed from script");
@@ -39,23 +53,19 @@ enum Named {
     BySha,
 }
 
-pub(super) fn eval(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
+fn eval(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
     run(draft, with, words, Named::ByText, Access::Write)
 }
 
-pub(super) fn eval_ro(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
+fn eval_ro(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
     run(draft, with, words, Named::ByText, Access::Read)
 }
 
-pub(super) fn evalsha(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
+fn evalsha(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
     run(draft, with, words, Named::BySha, Access::Write)
 }
 
-pub(super) fn evalsha_ro(
-    draft: &mut Draft<'_>,
-    with: &mut dyn Interpreter,
-    words: &[Bytes],
-) -> Run {
+fn evalsha_ro(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
     run(draft, with, words, Named::BySha, Access::Read)
 }
 
@@ -97,7 +107,7 @@ fn prepare(
     named: Named,
 ) -> Result<(Loaded, usize), Reply> {
     if named == Named::BySha && words[1].len() != SHA_DIGITS {
-        return Err(NO_SCRIPT);
+        return Err(NOT_LOADED);
     }
     let key_count = match number(&words[2])? {
         ..0 => Err("ERR Number of keys can't be negative"),
@@ -106,7 +116,7 @@ fn prepare(
     };
     let key_count = key_count.map_err(Reply::fixed_error)?;
     if named == Named::BySha {
-        let (sha, script) = stored(draft, &words[1]).ok_or(NO_SCRIPT)?;
+        let (sha, script) = stored(draft, &words[1]).ok_or(NOT_LOADED)?;
         return Ok((Loaded::new(sha, &script.value)?, key_count));
     }
     let loaded = Loaded::new(sha_of(draft, &words[1]), &words[1])?;
@@ -147,7 +157,7 @@ fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool) -> Answer {
     }))
 }
 
-pub(super) fn load(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
+fn load(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
     Ok(load_text(draft, with, &words[2]).unwrap_or_else(|error| error))
 }
 
@@ -166,12 +176,12 @@ fn load_text(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, text: &By
     Ok(Reply::Bulk(loaded.sha))
 }
 
-pub(super) fn exists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn exists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let found = words[2..].iter().map(|sha| Reply::count(stored(draft, sha).is_some()));
     Ok(Reply::Array(found.collect()))
 }
 
-pub(super) fn flush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn flush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if !is_flush_mode(&words[2..]) {
         return Err(Reply::fixed_error("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
     }

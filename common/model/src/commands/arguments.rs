@@ -1,8 +1,8 @@
 //! Reads the arguments of commands: numbers, databases, the names of options.
 
+use super::draft::Reply;
 use super::errors::NOT_AN_INTEGER;
 use crate::operation::DATABASES;
-use crate::transaction::reply::Reply;
 
 /// The number that is written in exactly this way: no `+`, no blank, no leading zero, no `-0`.
 #[inline]

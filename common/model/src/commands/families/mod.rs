@@ -1,0 +1,13 @@
+//! The rules of the commands, by what they work on.
+
+pub(super) mod changes;
+pub(super) mod counters;
+pub(super) mod expiry;
+pub(super) mod hashes;
+pub(super) mod info;
+pub(super) mod items;
+pub(super) mod keys;
+pub(super) mod scan;
+pub(super) mod scripts;
+pub(super) mod server;
+pub(super) mod strings;
