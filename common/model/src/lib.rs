@@ -13,3 +13,5 @@ pub mod settings;
 pub mod transaction;
 pub mod units;
 pub mod version;
+
+pub use collections;

@@ -1,7 +1,6 @@
 //! The errors that several commands have in common.
 
-use super::draft::{Aborted, Draft, Reply};
-use super::spec::Spec;
+use super::draft::Reply;
 
 /// The error for a command or a key that is outside of the client's
 /// [`Scope`](crate::transaction::Scope).
@@ -14,9 +13,6 @@ pub const SYNTAX_ERROR: Reply = Reply::fixed_error("ERR syntax error");
 
 /// The error for a word that [`integer`](super::integer) refuses.
 pub const NOT_AN_INTEGER: Reply = Reply::fixed_error("ERR value is not an integer or out of range");
-
-pub(super) const WRONG_TYPE: Reply =
-    Reply::fixed_error("WRONGTYPE Operation against a key holding the wrong kind of value");
 
 /// An error quotes at most this many bytes of a client's word.
 const QUOTED_BYTES: usize = 128;
@@ -41,11 +37,11 @@ pub fn unknown_command<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Reply {
 }
 
 pub(super) fn unknown_subcommand<'a>(
-    family: &Spec,
+    known: impl Iterator<Item = &'static str>,
     mut words: impl Iterator<Item = &'a [u8]>,
 ) -> Reply {
     let name = words.nth(1).unwrap_or_default();
-    let known = family.subcommands().map(|spec| spec.name.replace('|', " ").to_uppercase());
+    let known = known.map(|name| name.replace('|', " ").to_uppercase());
     let known = known.collect::<Vec<_>>().join(", ");
     quoting("ERR unknown subcommand '", name, &format!("'. This store lacks it: it has {known}."))
 }
@@ -59,7 +55,10 @@ fn quoted(word: &[u8]) -> &[u8] {
     &word[..word.len().min(QUOTED_BYTES)]
 }
 
-/// Ends a rule whose transaction has exceeded its limits. The caller of the rule then aborts it.
-pub(super) fn within_limits(draft: &Draft<'_>) -> Result<(), Reply> {
-    draft.within_limits().map_err(|Aborted(error)| error)
+/// The error for a command that needs a newer format than its cluster writes.
+#[cold]
+pub(super) fn not_upgraded(name: &str) -> Reply {
+    Reply::error(format!(
+        "ERR '{name}' needs the new release on all servers, not executed: finish the upgrade"
+    ))
 }

@@ -7,6 +7,7 @@
 //!
 //! - If it fails, it has changed nothing. Only scripts are exempt, as in Redis.
 //! - It checks the size of a value before it allocates one that is larger than its request.
+//! - It makes each part of a long reply with [`bulk`](draft::Draft::bulk).
 //! - It [charges](draft::Draft::charge) work that grows with a value, and leaves a long loop once the
 //!   transaction has exceeded its limits.
 
@@ -47,7 +48,9 @@ where
     };
     match spec.rule {
         _ if !spec.takes(words.len()) => Err(wrong_arity(spec.name)),
-        Rule::Family(_) => Err(errors::unknown_subcommand(spec, words)),
+        Rule::Family(_) => {
+            Err(errors::unknown_subcommand(spec.subcommands().map(|it| it.name), words))
+        }
         Rule::Plain(_) | Rule::Script(_) => Ok(spec),
     }
 }
@@ -62,8 +65,13 @@ pub(crate) fn execute(
     let Some(spec) = Spec::of(slices()) else { return Ok(unknown_command(slices())) };
     Ok(match spec.rule {
         _ if !spec.takes(words.len()) => wrong_arity(spec.name),
-        Rule::Plain(rule) => rule(draft, words).unwrap_or_else(|error| error),
+        Rule::Plain(rule) => {
+            draft.needs_room |= spec.needs_room();
+            spec.run(rule, draft, words).unwrap_or_else(|error| error)
+        }
         Rule::Script(rule) => rule(draft, interpreter, words)?,
-        Rule::Family(_) => errors::unknown_subcommand(spec, slices()),
+        Rule::Family(_) => {
+            errors::unknown_subcommand(spec.subcommands().map(|it| it.name), slices())
+        }
     })
 }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::arguments::is;
 use super::draft::{Aborted, Answer, Draft, Interpreter, Reply, Scope};
+use super::errors::not_upgraded;
 use super::keys::{Keys, NO_KEY};
 use crate::version::{COLLECTIONS, TRANSACTIONS};
 
@@ -199,6 +200,22 @@ impl Spec {
         }
         prefix.is_empty()
             || !self.has(FULL_RIGHTS) && self.keys_of(words).all(|key| key.starts_with(prefix))
+    }
+
+    /// Whether the memory limit may refuse it.
+    #[inline]
+    pub(super) fn needs_room(&self) -> bool {
+        self.has(DENY_OOM) && !self.has(DRAINS)
+    }
+
+    /// Runs its rule, unless a server might be unable to read the effects.
+    #[inline]
+    pub(super) fn run(&self, rule: PlainRule, draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+        if !self.has(FORMAT_3) && draft.is_logged && draft.version() < self.since() {
+            return Err(not_upgraded(self.name));
+        }
+        draft.reply_bytes = 0;
+        rule(draft, words)
     }
 
     /// Whether so many words fit its arity.

@@ -1,5 +1,7 @@
 //! An item, and its change by a write.
 
+use collections::{Collection, Tree};
+
 use crate::limits::MAX_KEY_BYTES;
 
 /// The number of databases that clients can select. memcached's clients use database 0.
@@ -14,36 +16,60 @@ pub const CACHED_SCRIPT: u32 = 1;
 /// The number of databases with that of the scripts.
 pub const ALL_DATABASES: usize = SCRIPTS_DB as usize + 1;
 
-/// How the value of an item is to be read.
+/// How the value of an item is to be read. All but strings are [`collections`].
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum ItemType {
     /// Any bytes.
     #[default]
     String,
-    /// Fields with values: see [`hash`](crate::transaction::hash).
+    /// Fields with values.
     Hash,
+    /// Elements in the order in which they were pushed.
+    List,
+    /// Distinct members.
+    Set,
+    /// Distinct members with scores.
+    SortedSet,
+    /// Entries with rising ids, and their consumer groups.
+    Stream,
 }
 
 impl ItemType {
+    /// All types, by their codes.
+    pub const ALL: [ItemType; 6] = [
+        ItemType::String,
+        ItemType::Hash,
+        ItemType::List,
+        ItemType::Set,
+        ItemType::SortedSet,
+        ItemType::Stream,
+    ];
+
     /// Its name for clients and people.
     pub fn name(self) -> &'static str {
         match self {
             ItemType::String => "string",
             ItemType::Hash => "hash",
+            ItemType::List => "list",
+            ItemType::Set => "set",
+            ItemType::SortedSet => "zset",
+            ItemType::Stream => "stream",
         }
     }
 
     /// Its code on disks.
     pub fn code(self) -> u8 {
-        match self {
-            ItemType::String => 0,
-            ItemType::Hash => 1,
-        }
+        self as u8
     }
 
     /// The type with this code.
     pub fn of_code(code: u8) -> Option<Self> {
-        [ItemType::String, ItemType::Hash].into_iter().find(|known| known.code() == code)
+        ItemType::ALL.get(usize::from(code)).copied()
+    }
+
+    /// Whether programs of format 3 know it.
+    pub fn is_in_format_3(self) -> bool {
+        matches!(self, ItemType::String | ItemType::Hash)
     }
 }
 
@@ -64,15 +90,22 @@ pub struct ItemView<'a> {
     pub deadline_ms: u64,
     /// The marks for clients that renew cached values.
     pub marks: Marks,
-    /// Its value.
+    /// Its value. That of a collection is its packed entries, or the totals of its tree.
     pub value: &'a [u8],
+    /// The entries of a large collection.
+    pub tree: Option<&'a Tree>,
 }
 
 impl ItemView<'_> {
     /// The same fields, with an empty key and an empty value.
     pub fn without_bytes(self) -> ItemView<'static> {
         let ItemView { db, item_type, flags, cas, deadline_ms, marks, .. } = self;
-        ItemView { db, key: b"", item_type, flags, cas, deadline_ms, marks, value: b"" }
+        ItemView { db, key: b"", item_type, flags, cas, deadline_ms, marks, value: b"", tree: None }
+    }
+
+    /// The entries of an item that is no string.
+    pub fn collection(&self) -> Collection {
+        Collection::of_item(self.value, self.tree)
     }
 
     /// Whether memcached's clients see it: a string in database 0, under a key that they can name.

@@ -8,8 +8,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::condition::Condition;
-use crate::commands::draft::packing::{put_bytes, put_number, take_bytes, take_length, take_u8};
 use crate::operation::DATABASES;
+use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_u8};
 
 /// How the replies of the commands become that of their transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -8,8 +8,8 @@
 use bytes::BufMut;
 
 use crate::commands::draft::Source;
-use crate::commands::draft::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
 use crate::operation::{DATABASES, ItemType};
+use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
 
 /// A condition on one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

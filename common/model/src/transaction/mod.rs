@@ -33,8 +33,9 @@ use crate::commands::{self, Access, Spec};
 use crate::limits::{MAX_COMMANDS, MAX_TRANSACTION_BYTES, MAX_WORDS};
 
 pub use crate::commands::draft::{
-    Aborted, BYTES_PER_ITEM, Budget, Call, Draft, Edit, Effect, Effects, Facts, HistorySummary,
-    Interpreter, Item, Put, REPLY_TOO_LARGE, Reply, Scope, Script, Size, Source, Stored, hash,
+    Aborted, BYTES_PER_ITEM, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
+    HistorySummary, Interpreter, Item, Put, REPLY_TOO_LARGE, Reply, Scope, Script, Size, Source,
+    Spliced, Stored,
 };
 pub use body::{Builder, Commands, Parts, Shape, Words, put_single};
 pub use condition::{Condition, Test};

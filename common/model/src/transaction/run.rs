@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::Transaction;
 use super::body::{Parts, Shape};
+use super::{ReplyForm, Transaction};
 use crate::commands;
 use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Budget, Draft, Effects, Interpreter, REPLY_TOO_LARGE, Reply, Source,
@@ -30,6 +30,9 @@ pub struct Done {
     pub work_bytes: usize,
     /// Whether it has exceeded its budget. The reply then says so, and it has no effects.
     pub is_unfinished: bool,
+    /// Whether the memory limit may refuse its effects. As in Redis, it never refuses a command that
+    /// takes elements away, or a script whose first write is one.
+    pub needs_room: bool,
     flushes: u32,
     changes: Vec<u8>,
 }
@@ -62,13 +65,24 @@ impl Transaction {
         let parts = self.parts();
         let mut draft = Draft::new(source, &self.scope, self.max_value_bytes, budget);
         draft.select(parts.db);
+        draft.is_resp3 = self.form == ReplyForm::Resp3;
+        draft.is_logged = self.needs.entry;
         let result = self.run_commands(&parts, source, &mut draft, interpreter);
         let ((keys_read, hits), work_bytes) = (draft.reads, draft.work_bytes());
-        let (flushes, changes) = (0, Vec::new());
+        let (flushes, changes, needs_room) = (0, Vec::new(), draft.needs_room);
         let is_unfinished = result.is_err();
         let reply = result.unwrap_or_else(|Aborted(error)| error);
         let is_undone = is_unfinished || (parts.shape == Shape::Branch && reply.is_error());
-        let mut done = Done { reply, keys_read, hits, work_bytes, is_unfinished, flushes, changes };
+        let mut done = Done {
+            reply,
+            keys_read,
+            hits,
+            work_bytes,
+            is_unfinished,
+            needs_room,
+            flushes,
+            changes,
+        };
         if self.needs.entry && !is_undone {
             done.flushes = draft.encode(self.needs.state, &mut done.changes);
             if done.changes.len() + done.reply.bytes() > budget.effects_bytes {

@@ -90,7 +90,8 @@ pub(crate) fn call(native: &Native<'_>, state: &RunState, call: &mut Call<'_>) -
         Some(words) if words.is_empty() => {
             Reply::fixed_error("ERR Please specify at least one argument for this redis lib call")
         }
-        Some(words) => call(&words).map_err(|aborted| native.meter.abort(aborted))?,
+        Some(words) => call(&words, state.is_resp3.load(Relaxed))
+            .map_err(|aborted| native.meter.abort(aborted))?,
     };
     match reply {
         Reply::Error(text) if !is_protected => Err(coded(text)),

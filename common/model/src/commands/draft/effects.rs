@@ -6,16 +6,24 @@
 //!          1 db:u8 key:bytes deadline_ms:number                       only its deadline changes
 //!          2 db:u8 key:bytes deadline_ms:number type:u8 flags:number token:number
 //!            front:number back:number middle:bytes                    it gets a new value
+//!          3 db:u8 key:bytes                                          its tree is held
+//!          4 db:u8 key:bytes deadline_ms:number type:u8 flags:number token:number
+//!            base:number is_last:u8 tree_bytes:number splices:bytes   it gets a new tree
+//! base     0 the empty tree; 1 the item's own; 2 + n the tree that was held n-th
 //! ```
 //!
 //! The flushes come first: bit n stands for database n. Then each key has one change. A new value
 //! keeps `front` and `back` bytes of the old one, so a small change of a large item is a small entry.
+//!
+//! Format 4 adds trees. The holds precede all other changes, so `RENAME` moves a tree of any size by
+//! its name. Many splices of one tree take several changes in a row, each of which is quick to apply.
 
 use bytes::BufMut;
+use collections::Splices;
 
-use super::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
 use crate::limits::MAX_LONG_KEY_BYTES;
 use crate::operation::{ALL_DATABASES, ItemType};
+use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
 
 /// The effects of a transaction, and its reply.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -51,6 +59,42 @@ pub enum Edit<'a> {
     Deadline(u64),
     /// It gets a new value.
     Put(Put<'a>),
+    /// It stays, and its tree is the next [`Base::Held`].
+    Hold,
+    /// It gets a new tree.
+    Splice(Spliced<'a>),
+}
+
+/// The new content of a large collection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Spliced<'a> {
+    /// Its deadline.
+    pub deadline_ms: u64,
+    /// Its type.
+    pub item_type: ItemType,
+    /// The flags of memcached's clients.
+    pub flags: u32,
+    /// As [`Put::token`].
+    pub token: u32,
+    /// The tree that the splices change.
+    pub base: Base,
+    /// Whether no further change of this item follows.
+    pub is_last: bool,
+    /// The length of its packed entries after the last change.
+    pub tree_bytes: usize,
+    /// The splices.
+    pub splices: Splices<'a>,
+}
+
+/// The tree from which a new one is made.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Base {
+    /// One without entries.
+    Empty,
+    /// That of the item itself.
+    Own,
+    /// That of an [`Edit::Hold`] of the same effects. They count from 0.
+    Held(usize),
 }
 
 /// The new content of an item.
@@ -145,11 +189,14 @@ impl<'a> Effect<'a> {
             Edit::Remove => 0,
             Edit::Deadline(_) => 1,
             Edit::Put(_) => 2,
+            Edit::Hold => 3,
+            Edit::Splice(_) => 4,
         });
         out.put_u8(self.db);
         put_bytes(self.key, out);
         match self.edit {
-            Edit::Remove => {}
+            Edit::Remove | Edit::Hold => {}
+            Edit::Splice(spliced) => spliced.encode(out),
             Edit::Deadline(deadline_ms) => put_number(deadline_ms, out),
             Edit::Put(Put { deadline_ms, item_type, flags, token, front, back, middle }) => {
                 put_number(deadline_ms, out);
@@ -178,8 +225,46 @@ impl<'a> Effect<'a> {
                 back: take_length(input)?,
                 middle: take_bytes(input)?,
             }),
+            3 => Edit::Hold,
+            4 => Edit::Splice(Spliced::take(input)?),
             _ => return None,
         };
         Some(Effect { db, key, edit })
+    }
+}
+
+impl<'a> Spliced<'a> {
+    fn encode(&self, out: &mut impl BufMut) {
+        let base = match self.base {
+            Base::Empty => 0,
+            Base::Own => 1,
+            Base::Held(number) => 2 + number as u64,
+        };
+        put_number(self.deadline_ms, out);
+        out.put_u8(self.item_type.code());
+        for number in [self.flags.into(), self.token.into(), base] {
+            put_number(number, out);
+        }
+        out.put_u8(self.is_last.into());
+        put_number(self.tree_bytes as u64, out);
+        put_bytes(self.splices.0, out);
+    }
+
+    #[inline(never)]
+    fn take(input: &mut &'a [u8]) -> Option<Self> {
+        Some(Spliced {
+            deadline_ms: take_number(input)?,
+            item_type: ItemType::of_code(take_u8(input)?).filter(|it| *it != ItemType::String)?,
+            flags: take_number(input)?.try_into().ok()?,
+            token: take_number(input)?.try_into().ok().filter(|token| *token > 0)?,
+            base: match take_length(input)? {
+                0 => Base::Empty,
+                1 => Base::Own,
+                number => Base::Held(number - 2),
+            },
+            is_last: take_u8(input).filter(|flag| *flag <= 1)? == 1,
+            tree_bytes: take_length(input)?,
+            splices: Splices(take_bytes(input)?),
+        })
     }
 }

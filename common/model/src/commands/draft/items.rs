@@ -1,54 +1,26 @@
 //! The state as the commands of one transaction see it: the source, with their changes so far.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use collections::Journaled;
 
 use super::budget::{BYTES_PER_ITEM, Budget};
-use super::effects::{Edit, Effect, Put};
-use super::reply::Reply;
+use super::changes::{Changed, Changes, Encoder, Item};
+use super::reply::{REPLY_TOO_LARGE, Reply};
 use super::scope::Scope;
 use super::source::{Aborted, Facts, HistorySummary, Size, Source, Stored};
 use crate::limits::MAX_LONG_KEY_BYTES;
-use crate::operation::{ItemType, ItemView, Marks, Stamp};
-
-/// Values from this length on are logged as a change of the old one.
-const SPLICED_FROM: usize = 256;
+use crate::operation::{ItemType, ItemView, Stamp};
+use crate::version::COLLECTIONS;
 
 /// The memory of a change besides its key and its value.
 const CHANGE_BYTES: usize = 192;
 
+/// Making one part of a reply takes about as long as copying this many bytes.
+const BYTES_PER_PART: usize = 128;
+
 const TOO_MUCH_WORK: Reply = Reply::fixed_error(
     "ERR the transaction or script reads or writes too much, not executed: split it",
 );
-
-/// An item, as commands read and write it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Item {
-    /// How its value is to be read.
-    pub item_type: ItemType,
-    /// Its value.
-    pub value: Bytes,
-    /// The flags of memcached's clients.
-    pub flags: u32,
-    /// The last millisecond in which it lives, as Unix time. `None`: it does not expire.
-    pub expires_ms: Option<i64>,
-}
-
-impl Item {
-    /// An item without flags that does not expire.
-    pub fn new(item_type: ItemType, value: impl Into<Bytes>) -> Item {
-        Item { item_type, value: value.into(), flags: 0, expires_ms: None }
-    }
-}
-
-/// An item that the transaction has changed.
-#[derive(Clone)]
-struct Changed {
-    item: Item,
-    /// See [`Put::token`]. 0 if only its deadline has changed.
-    token: u32,
-}
 
 /// See the top of this file. Keys are those of the [selected](Draft::select) database.
 pub struct Draft<'a> {
@@ -58,8 +30,7 @@ pub struct Draft<'a> {
     max_value_bytes: usize,
     budget: Budget,
     db: u8,
-    /// `None` for a removed item.
-    changed: BTreeMap<(u8, Bytes), Option<Changed>>,
+    changed: Changes,
     /// The memory of `changed`.
     changed_bytes: usize,
     flushes: u32,
@@ -69,6 +40,14 @@ pub struct Draft<'a> {
     has_read: bool,
     /// The keys that were [read](Draft::read), and those of them with an item.
     pub(crate) reads: (u64, u64),
+    /// The size of the current command's reply so far.
+    pub(crate) reply_bytes: usize,
+    /// Whether that reply is for RESP3.
+    pub(crate) is_resp3: bool,
+    /// Whether the transaction gets an entry of the log.
+    pub(crate) is_logged: bool,
+    /// Whether it has run a command that the memory limit may refuse.
+    pub(crate) needs_room: bool,
 }
 
 impl<'a> Draft<'a> {
@@ -86,19 +65,38 @@ impl<'a> Draft<'a> {
             max_value_bytes,
             budget,
             db: 0,
-            changed: BTreeMap::new(),
+            changed: Changes::new(),
             changed_bytes: 0,
             flushes: 0,
             tokens: 0,
             work_bytes: 0,
             has_read: false,
             reads: (0, 0),
+            reply_bytes: 0,
+            is_resp3: false,
+            is_logged: false,
+            needs_room: false,
         }
     }
 
     /// The time in Unix milliseconds. It stands still for the whole transaction.
     pub fn now_ms(&self) -> i64 {
         self.now.unix_ms().cast_signed()
+    }
+
+    /// The format that its cluster writes.
+    pub fn version(&self) -> u32 {
+        self.now.version
+    }
+
+    /// Whether the reply is for RESP3. Some commands arrange theirs in another way then.
+    pub fn is_resp3(&self) -> bool {
+        self.is_resp3
+    }
+
+    /// A random number. Only effects and replies depend on it, so replicas need not agree.
+    pub fn random(&self) -> u64 {
+        self.source.random()
     }
 
     /// The index of the last entry before the transaction.
@@ -155,7 +153,7 @@ impl<'a> Draft<'a> {
         self.charge(BYTES_PER_ITEM);
         match self.change_of(self.db, key) {
             Some(changed) => changed.map(|changed| changed.item.clone()),
-            None => self.stored(self.db, key).map(|stored| self.item_of(stored)),
+            None => self.stored(self.db, key).map(|stored| self.item_of(key, stored)),
         }
     }
 
@@ -167,7 +165,7 @@ impl<'a> Draft<'a> {
             let stored =
                 self.source.read(self.db, key).filter(|it| self.stays(self.db, key, it))?;
             let cas = stored.cas;
-            return Some((self.item_of(stored), cas));
+            return Some((self.item_of(key, stored), cas));
         };
         let Changed { item, token } = changed?.clone();
         let cas = match token {
@@ -198,7 +196,8 @@ impl<'a> Draft<'a> {
     /// # Errors
     /// As [`Draft::check`]. Nothing has changed then.
     pub fn put(&mut self, key: &Bytes, item: Item) -> Result<(), Reply> {
-        self.check(key, item.value.len())?;
+        let is_one_value = item.item_type == ItemType::String || self.version() < COLLECTIONS;
+        self.check(key, if is_one_value { item.value.len() } else { 0 })?;
         self.charge(BYTES_PER_ITEM + item.value.len());
         self.tokens += 1;
         self.change(key, Some(Changed { item, token: self.tokens }));
@@ -297,6 +296,52 @@ impl<'a> Draft<'a> {
         self.work_bytes = self.work_bytes.saturating_add(bytes);
     }
 
+    /// Counts a lookup, or another step of a command's loop.
+    ///
+    /// # Errors
+    /// The transaction has exceeded its limits. The command must end.
+    pub fn step(&mut self) -> Result<(), Reply> {
+        self.spend(BYTES_PER_ITEM)
+    }
+
+    /// Like [`Draft::step`], for work that takes about as long as copying so many bytes.
+    ///
+    /// # Errors
+    /// As [`Draft::step`].
+    pub fn spend(&mut self, bytes: usize) -> Result<(), Reply> {
+        self.charge(bytes);
+        self.within_limits().map_err(|Aborted(error)| error)
+    }
+
+    /// A copy of these bytes as a part of the reply. It is counted before it takes memory.
+    ///
+    /// # Errors
+    /// As [`Draft::step`].
+    pub fn bulk(&mut self, bytes: &[u8]) -> Result<Reply, Reply> {
+        self.reply_bytes += Reply::Nil.bytes() + bytes.len();
+        self.spend(BYTES_PER_PART + bytes.len()).map(|()| Reply::bulk(bytes))
+    }
+
+    /// Checks that a reply can have so many parts, before any of them is made.
+    ///
+    /// # Errors
+    /// As [`Draft::step`].
+    pub fn expect_parts(&mut self, count: usize) -> Result<(), Reply> {
+        let bytes = count.saturating_mul(Reply::Nil.bytes());
+        if bytes > self.budget.reply_bytes {
+            self.reply_bytes = bytes;
+        }
+        self.spend(0)
+    }
+
+    /// Checks words that are to become elements of a collection.
+    ///
+    /// # Errors
+    /// One is longer than the item size.
+    pub fn check_elements(&self, words: &[impl AsRef<[u8]>]) -> Result<(), Reply> {
+        self.check(b"", words.iter().map(|word| word.as_ref().len()).max().unwrap_or(0))
+    }
+
     /// The work so far: see [`Draft::charge`].
     pub fn work_bytes(&self) -> usize {
         self.work_bytes
@@ -310,29 +355,25 @@ impl<'a> Draft<'a> {
     pub fn within_limits(&self) -> Result<(), Aborted> {
         let is_within = self.work_bytes <= self.budget.work_bytes
             && self.changed_bytes <= self.budget.draft_bytes;
-        if is_within { Ok(()) } else { Err(Aborted(TOO_MUCH_WORK)) }
+        match is_within {
+            _ if self.reply_bytes > self.budget.reply_bytes => Err(Aborted(REPLY_TOO_LARGE)),
+            true => Ok(()),
+            false => Err(Aborted(TOO_MUCH_WORK)),
+        }
     }
 
     /// Appends the changes, as [`Effects`](super::Effects) have them. Returns the flushes.
     /// `has_state`: the source is the very state that they will be applied to.
     pub(crate) fn encode(&self, has_state: bool, out: &mut Vec<u8>) -> u32 {
         debug_assert!(has_state || !self.has_read, "a command that counts as blind has read");
-        for ((db, key), changed) in &self.changed {
-            let edit = match changed {
-                None => Edit::Remove,
-                Some(Changed { item, token: 0 }) => Edit::Deadline(self.deadline_of(item)),
-                Some(Changed { item, token }) => {
-                    let may_splice = has_state && item.value.len() >= SPLICED_FROM;
-                    let old = may_splice.then(|| self.stored(*db, key)).flatten();
-                    let (front, back) = old.map_or((0, 0), |old| ends(&old.value, &item.value));
-                    let middle = &item.value[front..item.value.len() - back];
-                    let (deadline_ms, token) = (self.deadline_of(item), *token);
-                    let Item { item_type, flags, .. } = *item;
-                    Edit::Put(Put { deadline_ms, item_type, flags, token, front, back, middle })
-                }
-            };
-            Effect { db: *db, key, edit }.encode(out);
-        }
+        let old_value = |db, key: &[u8]| Some(has_state.then(|| self.stored(db, key))??.value);
+        let encoder = Encoder {
+            flushes: self.flushes,
+            offset_ms: self.now.offset_ms,
+            most_bytes: self.budget.effects_bytes,
+            old_value,
+        };
+        encoder.encode(&self.changed, out);
         self.flushes
     }
 
@@ -360,7 +401,7 @@ impl<'a> Draft<'a> {
         let now_ms = self.now_ms();
         let new = new.filter(|new| new.item.expires_ms.is_none_or(|at| at >= now_ms));
         let bytes = |it: &Option<Changed>| {
-            CHANGE_BYTES + key.len() + it.as_ref().map_or(0, |it| it.item.value.len())
+            CHANGE_BYTES + key.len() + it.as_ref().map_or(0, |it| it.item.changed_bytes())
         };
         self.changed_bytes += bytes(&new);
         if let Some(old) = self.changed.insert((self.db, key.clone()), new) {
@@ -369,32 +410,17 @@ impl<'a> Draft<'a> {
     }
 
     /// An item is gone at its deadline, which is the millisecond after its last.
-    fn item_of(&self, Stored { item_type, value, flags, deadline_ms, .. }: Stored) -> Item {
+    #[inline]
+    fn item_of(&self, key: &Bytes, stored: Stored) -> Item {
+        let Stored { item_type, value, tree, flags, deadline_ms, .. } = stored;
+        let tree = tree.map(|tree| Box::new(Journaled::new(*tree, Some((self.db, key.clone())))));
         let last_ms = self.now.deadline_in_unix_ms(deadline_ms).checked_sub(1);
         // A server that reads may be a little ahead of the clock that decides about expiry.
         let expires_ms = last_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX).max(self.now_ms()));
-        Item { item_type, value, flags, expires_ms }
-    }
-
-    fn deadline_of(&self, item: &Item) -> u64 {
-        let deadline =
-            |last_ms: i64| (last_ms.unsigned_abs() + 1).saturating_add(self.now.offset_ms);
-        item.expires_ms.map_or(0, deadline)
+        Item { item_type, value, tree, flags, expires_ms }
     }
 }
 
 fn is_lock((db, key): (u8, &[u8]), item_type: ItemType, value: &[u8], deadline_ms: u64) -> bool {
-    let marks = Marks::default();
-    ItemView { db, key, item_type, flags: 0, cas: 0, deadline_ms, marks, value }.is_lock()
-}
-
-/// How many bytes both values have in common at their fronts, and then at their ends.
-fn ends(old: &[u8], new: &[u8]) -> (usize, usize) {
-    /// Whole pieces are compared much faster than single bytes.
-    const PIECE: usize = 64;
-    let equal = |(old, new): &(&[u8], &[u8])| old == new;
-    let front =
-        PIECE * old.chunks_exact(PIECE).zip(new.chunks_exact(PIECE)).take_while(equal).count();
-    let (old, new) = (old[front..].rchunks_exact(PIECE), new[front..].rchunks_exact(PIECE));
-    (front, PIECE * old.zip(new).take_while(equal).count())
+    ItemView { db, key, item_type, deadline_ms, value, ..ItemView::default() }.is_lock()
 }

@@ -4,20 +4,24 @@
 //! | --- | --- |
 //! | `source`, `scope`, `budget` | the state that is read; what the client and the run may do |
 //! | `items` | the [`Draft`]: that state with the changes so far |
+//! | `open` | a collection of the draft, while a command uses it |
+//! | `changes` | how the changes become effects |
 //! | `effects`, `reply` | the results, in the forms that the log holds |
 
 mod budget;
+mod changes;
 mod effects;
-pub mod hash;
 mod items;
-pub(crate) mod packing;
+mod open;
 mod reply;
 mod scope;
 mod source;
 
 pub use budget::{BYTES_PER_ITEM, Budget};
-pub use effects::{Edit, Effect, Effects, Put};
-pub use items::{Draft, Item};
-pub use reply::{Answer, REPLY_TOO_LARGE, Reply};
+pub use changes::{Item, equal_ends};
+pub use effects::{Base, Edit, Effect, Effects, Put, Spliced};
+pub use items::Draft;
+pub use open::Open;
+pub use reply::{Answer, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 pub use scope::Scope;
 pub use source::{Aborted, Call, Facts, HistorySummary, Interpreter, Script, Size, Source, Stored};

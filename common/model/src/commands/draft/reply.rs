@@ -12,8 +12,8 @@
 
 use bytes::{BufMut, Bytes};
 
-use super::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
 use crate::limits::MAX_REPLY_DEPTH;
+use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
 
 /// The reply of a command, or its error.
 pub type Answer = Result<Reply, Reply>;
@@ -50,6 +50,10 @@ pub enum Reply {
 /// The reply to a transaction whose own would be too large.
 pub const REPLY_TOO_LARGE: Reply =
     Reply::fixed_error("ERR the reply is too large, not executed: ask for less at once");
+
+/// The error for a command whose key has an item of another type.
+pub const WRONG_TYPE: Reply =
+    Reply::fixed_error("WRONGTYPE Operation against a key holding the wrong kind of value");
 
 /// What a protocol adds to each part of a reply, at most.
 const PART_BYTES: usize = 24;

@@ -1,6 +1,7 @@
 //! What a transaction reads: the items, facts about the cluster, and the interpreter of scripts.
 
 use bytes::Bytes;
+use collections::Tree;
 
 use super::reply::Reply;
 use crate::operation::{EventId, ItemType, Stamp};
@@ -11,8 +12,10 @@ use crate::settings::EvictionPolicy;
 pub struct Stored {
     /// How its value is to be read.
     pub item_type: ItemType,
-    /// Its value.
+    /// Its value. That of a collection is its packed entries, or the totals of its tree.
     pub value: Bytes,
+    /// The entries of a large collection.
+    pub tree: Option<Box<Tree>>,
     /// The flags of memcached's clients.
     pub flags: u32,
     /// When it expires, on the replicated clock; 0 for never.
@@ -33,6 +36,9 @@ pub trait Source {
 
     /// The last cas token.
     fn cas_counter(&self) -> u64;
+
+    /// A number that clients cannot foresee, another one at each call.
+    fn random(&self) -> u64;
 
     /// The item under `key`.
     fn get(&self, db: u8, key: &[u8]) -> Option<Stored>;
@@ -144,8 +150,9 @@ pub struct Script<'a> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Aborted(pub Reply);
 
-/// Runs one command for a script: its name, then its arguments.
-pub type Call<'a> = dyn FnMut(&[Bytes]) -> Result<Reply, Aborted> + 'a;
+/// Runs one command for a script: its name, then its arguments. The flag says whether the script has
+/// chosen RESP3.
+pub type Call<'a> = dyn FnMut(&[Bytes], bool) -> Result<Reply, Aborted> + 'a;
 
 /// Runs scripts. All scripts of one transaction share one limit of time.
 pub trait Interpreter {

@@ -4,8 +4,9 @@
 //! [watch](crate::request::watch).
 
 use bytes::Bytes;
+use collections::Entries;
 
-use crate::commands::draft::{Answer, Draft, Reply, hash};
+use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::NO_PERMISSION;
 use crate::commands::keys::NO_KEY;
 use crate::commands::spec::{FORMAT_3, INTERNAL, NO_SCRIPT, Spec, WATCH};
@@ -34,10 +35,10 @@ pub fn stream_prefix(name: &[u8]) -> Result<&[u8], Reply> {
 /// Visits the names and values in the entry of an event. A name is made of two parts.
 #[inline]
 pub fn entry_fields(event: &Event<'_>, mut visit: impl FnMut([&[u8]; 2], &[u8])) {
-    let is_hash = event.item_type == ItemType::Hash;
+    let is_collection = event.item_type != ItemType::String;
     visit([b"event", b""], event.kind.name().as_bytes());
     visit([b"key", b""], event.key);
-    visit([b"value", b""], if is_hash { b"" } else { event.value });
+    visit([b"value", b""], if is_collection { b"" } else { event.value });
     match (event.deadline_ms, event.kind) {
         (0, EventKind::Deadline) => visit([b"deadline", b""], b"-1"),
         (0, _) => {}
@@ -46,9 +47,9 @@ pub fn entry_fields(event: &Event<'_>, mut visit: impl FnMut([&[u8]; 2], &[u8]))
     if event.flags != 0 {
         visit([b"flags", b""], itoa::Buffer::new().format(event.flags).as_bytes());
     }
-    if is_hash {
+    if is_collection {
         visit([b"type", b""], event.item_type.name().as_bytes());
-        hash::fields(event.value).for_each(|(name, value)| visit([b"field:", name], value));
+        Entries(event.value).for_each(|field| visit([b"field:", field.key], field.value));
     }
 }
 

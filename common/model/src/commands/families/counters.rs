@@ -1,8 +1,7 @@
-//! The commands that add to a number in a string, or in a field of a hash. A missing one is 0.
+//! The commands that add to a number in a string. A missing one is 0.
 
 use bytes::Bytes;
 
-use super::hashes::Hash;
 use super::strings::{changed, string};
 use crate::commands::arguments::{integer, number};
 use crate::commands::draft::{Answer, Draft, Reply};
@@ -10,7 +9,6 @@ use crate::commands::errors::NOT_AN_INTEGER;
 use crate::commands::float::Float;
 use crate::commands::keys::ONE_KEY;
 use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, Spec};
-use crate::operation::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("incr", 2, ONE_KEY, incr).with(DENY_OOM | FAST | FORMAT_3),
@@ -18,11 +16,9 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("decr", 2, ONE_KEY, decr).with(DENY_OOM | FAST | FORMAT_3),
     Spec::write("decrby", 3, ONE_KEY, decrby).with(DENY_OOM | FAST | FORMAT_3),
     Spec::write("incrbyfloat", 3, ONE_KEY, incrbyfloat).with(DENY_OOM | FAST | FORMAT_3),
-    Spec::write("hincrby", 4, ONE_KEY, hincrby).with(DENY_OOM | FAST | FORMAT_3),
-    Spec::write("hincrbyfloat", 4, ONE_KEY, hincrbyfloat).with(DENY_OOM | FAST | FORMAT_3),
 ];
 
-const NOT_A_FLOAT: Reply = Reply::fixed_error("ERR value is not a valid float");
+pub(super) const NOT_A_FLOAT: Reply = Reply::fixed_error("ERR value is not a valid float");
 
 fn incr(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     add(draft, &words[1], 1)
@@ -43,49 +39,28 @@ fn decrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 fn add(draft: &mut Draft<'_>, key: &Bytes, step: i64) -> Answer {
     let old = string(draft.get(key))?;
-    let sum = integer_sum(old.as_ref().map(|old| &old.value), step, NOT_AN_INTEGER)?;
+    let sum = integer_sum(old.as_ref().map(|old| &old.value[..]), step, NOT_AN_INTEGER)?;
     let digits = Bytes::copy_from_slice(itoa::Buffer::new().format(sum).as_bytes());
-    draft.put(key, changed(old, ItemType::String, digits)).map(|()| Reply::Integer(sum))
+    draft.put(key, changed(old, digits)).map(|()| Reply::Integer(sum))
 }
 
 fn incrbyfloat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let old = string(draft.get(&words[1]))?;
     let step = float(draft, &words[2]).ok_or(NOT_A_FLOAT)?;
-    let sum = float_sum(draft, old.as_ref().map(|old| &old.value), step, NOT_A_FLOAT)?;
-    draft.put(&words[1], changed(old, ItemType::String, sum.clone())).map(|()| Reply::Bulk(sum))
-}
-
-fn hincrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    const INVALID: Reply = Reply::fixed_error("ERR hash value is not an integer");
-    let (key, field, step) = (&words[1], &words[2], number(&words[3])?);
-    let hash = Hash::of(draft.get(key))?;
-    let sum = integer_sum(hash.value(draft, field).as_ref(), step, INVALID)?;
-    hash.set(draft, key, field, itoa::Buffer::new().format(sum).as_bytes())?;
-    Ok(Reply::Integer(sum))
-}
-
-fn hincrbyfloat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    const INVALID: Reply = Reply::fixed_error("ERR hash value is not a float");
-    let (key, field, step) = (&words[1], &words[2], float(draft, &words[3]).ok_or(NOT_A_FLOAT)?);
-    if !step.is_finite() {
-        return Err(Reply::fixed_error("ERR value is NaN or Infinity"));
-    }
-    let hash = Hash::of(draft.get(key))?;
-    let old = hash.value(draft, field);
-    let sum = float_sum(draft, old.as_ref(), step, INVALID)?;
-    hash.set(draft, key, field, &sum).map(|()| Reply::Bulk(sum))
+    let sum = float_sum(draft, old.as_ref().map(|old| &old.value[..]), step, NOT_A_FLOAT)?;
+    draft.put(&words[1], changed(old, sum.clone())).map(|()| Reply::Bulk(sum))
 }
 
 /// `invalid` is the error for an old value that is no number.
-fn integer_sum(old: Option<&Bytes>, step: i64, invalid: Reply) -> Result<i64, Reply> {
-    let old = old.map_or(Some(0), |old| integer(old)).ok_or(invalid)?;
+pub(super) fn integer_sum(old: Option<&[u8]>, step: i64, invalid: Reply) -> Result<i64, Reply> {
+    let old = old.map_or(Some(0), integer).ok_or(invalid)?;
     old.checked_add(step).ok_or(Reply::fixed_error("ERR increment or decrement would overflow"))
 }
 
 /// Like [`integer_sum`]. Returns the sum as text.
-fn float_sum(
+pub(super) fn float_sum(
     draft: &mut Draft<'_>,
-    old: Option<&Bytes>,
+    old: Option<&[u8]>,
     step: Float,
     invalid: Reply,
 ) -> Result<Bytes, Reply> {
@@ -97,7 +72,7 @@ fn float_sum(
     Ok(text.into())
 }
 
-fn float(draft: &mut Draft<'_>, text: &[u8]) -> Option<Float> {
+pub(super) fn float(draft: &mut Draft<'_>, text: &[u8]) -> Option<Float> {
     let mut work_bytes = 0;
     let float = Float::parse(text, &mut work_bytes);
     draft.charge(work_bytes);

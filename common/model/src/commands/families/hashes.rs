@@ -1,16 +1,16 @@
-//! The commands for hashes. A hash is one value without an index, so a command passes over it once,
-//! however many fields it names. A change writes the value anew.
-
-use std::collections::BTreeMap;
+//! The commands for hashes.
 
 use bytes::Bytes;
+use collections::types::Hash;
 
-use super::strings::{changed, of_type, value_of};
-use crate::commands::draft::{Answer, Draft, Item, Reply, hash};
-use crate::commands::errors::{within_limits, wrong_arity};
+use super::counters::{NOT_A_FLOAT, float, float_sum, integer_sum};
+use super::scan::{self, Scanned};
+use crate::commands::arguments::number;
+use crate::commands::draft::{Answer, Draft, Open, Reply};
+use crate::commands::errors::wrong_arity;
 use crate::commands::keys::ONE_KEY;
 use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, Spec};
-use crate::operation::ItemType;
+use crate::version::COLLECTIONS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("hset", -4, ONE_KEY, hset).with(DENY_OOM | FAST | FORMAT_3),
@@ -25,101 +25,38 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("hexists", 3, ONE_KEY, hexists).with(FAST | FORMAT_3),
     Spec::read("hlen", 2, ONE_KEY, hlen).with(FAST | FORMAT_3),
     Spec::read("hstrlen", 3, ONE_KEY, hstrlen).with(FAST | FORMAT_3),
+    Spec::write("hincrby", 4, ONE_KEY, hincrby).with(DENY_OOM | FAST | FORMAT_3),
+    Spec::write("hincrbyfloat", 4, ONE_KEY, hincrbyfloat).with(DENY_OOM | FAST | FORMAT_3),
+    Spec::read("hscan", -3, ONE_KEY, hscan).with(FORMAT_3),
 ];
 
-/// Passing a field, or comparing it with another, takes about as long as copying this many bytes.
-const BYTES_PER_STEP: usize = 16;
-
-/// So does making one part of a reply.
-const BYTES_PER_PART: usize = 64;
-
-/// A field with its new value, or with none if it is to be removed.
-type Edit<'a> = (&'a [u8], Option<&'a [u8]>);
-
-/// The hash under a key. Without an item, it has no fields.
-pub(super) struct Hash(Option<Item>);
-
-impl Hash {
-    pub(super) fn of(item: Option<Item>) -> Result<Hash, Reply> {
-        of_type(item, ItemType::Hash).map(Hash)
+/// The hash under a key, for a command that changes it.
+fn open(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Hash>, Reply> {
+    let mut hash = draft.open::<Hash>(key)?;
+    if draft.version() < COLLECTIONS {
+        hash.stay_packed();
     }
-
-    pub(super) fn exists(&self) -> bool {
-        self.0.is_some()
-    }
-
-    pub(super) fn fields(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        hash::fields(value_of(&self.0))
-    }
-
-    /// A field or a value of this hash as a reply, without a copy.
-    pub(super) fn bulk(&self, draft: &mut Draft<'_>, part: &[u8]) -> Reply {
-        draft.charge(BYTES_PER_PART);
-        Reply::Bulk(self.share(part))
-    }
-
-    /// The value of a field.
-    pub(super) fn value(&self, draft: &mut Draft<'_>, wanted: &[u8]) -> Option<Bytes> {
-        let mut fields = self.fields().inspect(|(field, _)| draft.charge(lookup_bytes(field, 1)));
-        fields.find(|(field, _)| *field == wanted).map(|(_, value)| self.share(value))
-    }
-
-    /// Stores the hash with this value in a field.
-    pub(super) fn set(
-        self,
-        draft: &mut Draft<'_>,
-        key: &Bytes,
-        field: &[u8],
-        value: &[u8],
-    ) -> Result<(), Reply> {
-        self.edit(draft, key, &[(field, Some(value))]).map(drop)
-    }
-
-    /// Stores the hash with these edits. Of several for one field, the last counts. Returns how
-    /// many fields were added or removed.
-    fn edit(self, draft: &mut Draft<'_>, key: &Bytes, edits: &[Edit<'_>]) -> Result<usize, Reply> {
-        draft.charge(2 * edits.iter().map(|it| lookup_bytes(it.0, edits.len())).sum::<usize>());
-        within_limits(draft)?;
-        let mut left = BTreeMap::new();
-        left.extend(edits.iter().copied());
-        let given = left.iter().filter_map(|(field, value)| Some(field.len() + (*value)?.len()));
-        let (given_bytes, stores) = (given.sum(), edits.iter().any(|(_, value)| value.is_some()));
-        if stores {
-            draft.check(key, given_bytes)?;
-        }
-        let mut new = Vec::with_capacity(value_of(&self.0).len() + given_bytes + 2 * left.len());
-        let mut count = 0;
-        for (field, old) in self.fields() {
-            draft.charge(BYTES_PER_STEP + lookup_bytes(field, left.len()));
-            within_limits(draft)?;
-            match left.remove(field).unwrap_or(Some(old)) {
-                Some(value) => hash::put_field(field, value, &mut new),
-                None => count += 1,
-            }
-        }
-        for (field, _) in edits {
-            if let Some(Some(value)) = left.remove(field) {
-                hash::put_field(field, value, &mut new);
-                count += 1;
-            }
-        }
-        draft.charge(new.len());
-        if new.is_empty() {
-            draft.remove(key);
-        } else if stores || count > 0 {
-            draft.put(key, changed(self.0, ItemType::Hash, new))?;
-        }
-        Ok(count)
-    }
-
-    fn share(&self, part: &[u8]) -> Bytes {
-        self.0.as_ref().map(|item| item.value.slice_ref(part)).unwrap_or_default()
-    }
+    Ok(hash)
 }
 
-/// The work of looking for a field in a tree of so many.
-pub(super) fn lookup_bytes(field: &[u8], among: usize) -> usize {
-    (BYTES_PER_STEP + field.len() / 4) * (1 + among.max(1).ilog2() as usize)
+fn value<'h>(
+    draft: &mut Draft<'_>,
+    hash: &'h Hash,
+    field: &[u8],
+) -> Result<Option<&'h [u8]>, Reply> {
+    draft.spend(hash.lookup_bytes()).map(|()| hash.get(field))
+}
+
+/// Stores the hash with this value in a field.
+fn set(
+    draft: &mut Draft<'_>,
+    mut hash: Open<Hash>,
+    field: &[u8],
+    value: &[u8],
+) -> Result<(), Reply> {
+    draft.check_elements(&[field, value])?;
+    hash.insert(field, value);
+    draft.save(hash)
 }
 
 fn hset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -132,82 +69,117 @@ fn hmset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 fn set_fields(draft: &mut Draft<'_>, words: &[Bytes], name: &str) -> Result<usize, Reply> {
     let (pairs, []) = words[2..].as_chunks() else { return Err(wrong_arity(name)) };
-    let edits: Vec<_> = pairs.iter().map(|[field, value]| (&field[..], Some(&value[..]))).collect();
-    Hash::of(draft.get(&words[1]))?.edit(draft, &words[1], &edits)
+    let mut hash = open(draft, &words[1])?;
+    draft.check_elements(&words[2..])?;
+    let mut added = 0;
+    for [field, value] in pairs {
+        draft.spend(hash.lookup_bytes())?;
+        added += usize::from(hash.insert(field, value));
+    }
+    draft.save(hash).map(|()| added)
 }
 
 fn hsetnx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let hash = Hash::of(draft.get(&words[1]))?;
-    if hash.value(draft, &words[2]).is_some() {
+    let hash = open(draft, &words[1])?;
+    if value(draft, &hash, &words[2])?.is_some() {
         return Ok(Reply::Integer(0));
     }
-    hash.set(draft, &words[1], &words[2], &words[3]).map(|()| Reply::Integer(1))
+    set(draft, hash, &words[2], &words[3]).map(|()| Reply::Integer(1))
 }
 
 fn hdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let edits: Vec<_> = words[2..].iter().map(|field| (&field[..], None)).collect();
-    Hash::of(draft.get(&words[1]))?.edit(draft, &words[1], &edits).map(Reply::count)
+    let mut hash = open(draft, &words[1])?;
+    let mut removed = 0;
+    for field in &words[2..] {
+        draft.spend(hash.lookup_bytes())?;
+        removed += usize::from(hash.remove(field));
+    }
+    draft.save(hash).map(|()| Reply::count(removed))
+}
+
+fn hincrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    const INVALID: Reply = Reply::fixed_error("ERR hash value is not an integer");
+    let step = number(&words[3])?;
+    let hash = open(draft, &words[1])?;
+    let sum = integer_sum(value(draft, &hash, &words[2])?, step, INVALID)?;
+    set(draft, hash, &words[2], itoa::Buffer::new().format(sum).as_bytes())?;
+    Ok(Reply::Integer(sum))
+}
+
+fn hincrbyfloat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    const INVALID: Reply = Reply::fixed_error("ERR hash value is not a float");
+    let step = float(draft, &words[3]).ok_or(NOT_A_FLOAT)?;
+    if !step.is_finite() {
+        return Err(Reply::fixed_error("ERR value is NaN or Infinity"));
+    }
+    let hash = open(draft, &words[1])?;
+    let old = value(draft, &hash, &words[2])?;
+    let sum = float_sum(draft, old, step, INVALID)?;
+    set(draft, hash, &words[2], &sum).map(|()| Reply::Bulk(sum))
 }
 
 fn hget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(Hash::of(draft.read(&words[1]))?.value(draft, &words[2]).map_or(Reply::Nil, Reply::Bulk))
-}
-
-fn hexists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(Reply::count(Hash::of(draft.get(&words[1]))?.value(draft, &words[2]).is_some()))
-}
-
-fn hstrlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let value = Hash::of(draft.get(&words[1]))?.value(draft, &words[2]);
-    Ok(Reply::count(value.map_or(0, |value| value.len())))
+    let hash = draft.open_to_read::<Hash>(&words[1])?;
+    value_or_nil(draft, &hash, &words[2])
 }
 
 fn hmget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (hash, wanted) = (Hash::of(draft.read(&words[1]))?, &words[2..]);
-    draft.charge(2 * wanted.iter().map(|field| lookup_bytes(field, wanted.len())).sum::<usize>());
-    within_limits(draft)?;
-    let mut values: BTreeMap<_, _> = wanted.iter().map(|field| (&field[..], Reply::Nil)).collect();
-    for (field, value) in hash.fields() {
-        draft.charge(lookup_bytes(field, values.len()));
-        within_limits(draft)?;
-        if let Some(reply) = values.get_mut(field) {
-            *reply = hash.bulk(draft, value);
-        }
-    }
-    Ok(Reply::Array(wanted.iter().map(|field| values[&field[..]].clone()).collect()))
+    let hash = draft.open_to_read::<Hash>(&words[1])?;
+    let values = words[2..].iter().map(|field| value_or_nil(draft, &hash, field));
+    values.collect::<Result<_, _>>().map(Reply::Array)
+}
+
+fn value_or_nil(draft: &mut Draft<'_>, hash: &Hash, field: &[u8]) -> Answer {
+    value(draft, hash, field)?.map_or(Ok(Reply::Nil), |value| draft.bulk(value))
+}
+
+fn hexists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let hash = draft.open::<Hash>(&words[1])?;
+    Ok(Reply::count(value(draft, &hash, &words[2])?.is_some()))
+}
+
+fn hstrlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let hash = draft.open::<Hash>(&words[1])?;
+    Ok(Reply::count(value(draft, &hash, &words[2])?.map_or(0, <[u8]>::len)))
 }
 
 fn hlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let count = Hash::of(draft.get(&words[1]))?.fields().count();
-    draft.charge(count * BYTES_PER_STEP);
-    Ok(Reply::count(count))
+    let hash = draft.open::<Hash>(&words[1])?;
+    draft.spend(hash.lookup_bytes()).map(|()| Reply::count(hash.len()))
 }
 
 fn hgetall(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    list(draft, words, |hash, draft, field, value| {
-        (hash.bulk(draft, field), hash.bulk(draft, value))
-    })
-    .map(Reply::Map)
+    let hash = draft.open_to_read::<Hash>(&words[1])?;
+    let pairs = hash.fields().map(|(field, value)| Ok((draft.bulk(field)?, draft.bulk(value)?)));
+    pairs.collect::<Result<_, _>>().map(Reply::Map)
 }
 
 fn hkeys(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    list(draft, words, |hash, draft, field, _| hash.bulk(draft, field)).map(Reply::Array)
+    let hash = draft.open_to_read::<Hash>(&words[1])?;
+    hash.fields().map(|(field, _)| draft.bulk(field)).collect::<Result<_, _>>().map(Reply::Array)
 }
 
 fn hvals(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    list(draft, words, |hash, draft, _, value| hash.bulk(draft, value)).map(Reply::Array)
+    let hash = draft.open_to_read::<Hash>(&words[1])?;
+    hash.fields().map(|(_, value)| draft.bulk(value)).collect::<Result<_, _>>().map(Reply::Array)
 }
 
-/// One part for each field. A hash can be as large as the largest item, so the limits are checked.
-fn list<T>(
-    draft: &mut Draft<'_>,
-    words: &[Bytes],
-    part: impl Fn(&Hash, &mut Draft<'_>, &[u8], &[u8]) -> T,
-) -> Result<Vec<T>, Reply> {
-    let hash = Hash::of(draft.read(&words[1]))?;
-    let parts = hash.fields().map(|(field, value)| {
-        within_limits(draft)?;
-        Ok(part(&hash, draft, field, value))
-    });
-    parts.collect()
+fn hscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let cursor = scan::cursor(&words[2])?;
+    let hash = draft.open_to_read::<Hash>(&words[1])?;
+    if !hash.exists() {
+        return Ok(scan::page(0, Vec::new()));
+    }
+    let options = scan::Options::parse(&words[3..], Scanned::Fields)?;
+    let (fields, next) = hash.page(cursor, options.count);
+    let mut parts = Vec::new();
+    for (field, value) in fields {
+        if options.wants(draft, field)? {
+            parts.push(draft.bulk(field)?);
+            if options.has_values {
+                parts.push(draft.bulk(value)?);
+            }
+        }
+    }
+    Ok(scan::page(next, parts))
 }

@@ -7,7 +7,6 @@ use bytes::Bytes;
 
 use crate::commands::arguments::is;
 use crate::commands::draft::{Answer, Draft, Facts, Reply};
-use crate::commands::errors::within_limits;
 use crate::commands::glob;
 use crate::commands::keys::NO_KEY;
 use crate::commands::spec::{ANY_KEY, FORMAT_3, NO_SCRIPT, Spec};
@@ -176,7 +175,7 @@ fn config_get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
             found.push((name, Reply::Bulk(value.into())));
         }
         draft.charge(work_bytes);
-        within_limits(draft)?;
+        draft.spend(0)?;
     }
     Ok(Reply::Map(found))
 }

@@ -12,11 +12,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use collections::Entries;
 
-use super::hashes::lookup_bytes;
 use crate::commands::arguments::{is, number};
-use crate::commands::draft::{Answer, Draft, Item, Reply, hash};
-use crate::commands::errors::{NOT_AN_INTEGER, quoting, within_limits};
+use crate::commands::draft::{Answer, Draft, Item, Reply};
+use crate::commands::errors::{NOT_AN_INTEGER, quoting};
 use crate::commands::keys::{ALL_KEYS, NO_KEY, ONE_KEY};
 use crate::commands::spec::{BLIND, DENY_OOM, FORMAT_3, INTERNAL, Spec};
 use crate::limits::MAX_REPLY_DEPTH;
@@ -45,7 +45,7 @@ fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 fn put(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (key, type_name, value) = (&words[1], &words[2], words[3].clone());
-    let mut types = (0..).map_while(ItemType::of_code);
+    let mut types = [ItemType::String, ItemType::Hash].into_iter();
     let item_type = types.find(|known| is(type_name, known.name()));
     let item_type = item_type.ok_or_else(|| quoting("ERR unknown type '", type_name, "'"))?;
     let flags = number(&words[4])?.try_into().map_err(|_| NOT_AN_INTEGER)?;
@@ -55,21 +55,19 @@ fn put(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         unix_ms => Some(number(unix_ms)?),
     };
     draft.check(key, value.len())?;
-    match item_type {
-        ItemType::String => {}
-        ItemType::Hash => check_hash(draft, &value)?,
+    if item_type == ItemType::Hash {
+        check_hash(draft, &value)?;
     }
-    draft.put(key, Item { item_type, value, flags, expires_ms })?;
+    draft.put(key, Item { flags, expires_ms, ..Item::new(item_type, value) })?;
     Ok(Reply::Integer(draft.with_token(key).map_or(0, |(_, cas)| cas.cast_signed())))
 }
 
 fn check_hash(draft: &mut Draft<'_>, packed: &[u8]) -> Result<(), Reply> {
     let (mut seen, mut anew) = (BTreeSet::new(), Vec::with_capacity(packed.len()));
-    for (field, value) in hash::fields(packed) {
-        draft.charge(lookup_bytes(field, seen.len()));
-        within_limits(draft)?;
-        if seen.insert(field) {
-            hash::put_field(field, value, &mut anew);
+    for field in Entries(packed) {
+        draft.step()?;
+        if seen.insert(field.key) {
+            field.pack(&mut anew);
         }
     }
     if seen.is_empty() || anew != packed {

@@ -1,20 +1,18 @@
-//! The commands that list keys or fields by a pattern.
+//! The commands that list keys by a pattern, and what `HSCAN` and its like share with them.
 
 use bytes::Bytes;
 
-use super::hashes::Hash;
 use crate::commands::arguments::{is, number};
 use crate::commands::draft::{Answer, Draft, REPLY_TOO_LARGE, Reply};
-use crate::commands::errors::{SYNTAX_ERROR, within_limits};
+use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::glob;
-use crate::commands::keys::{NO_KEY, ONE_KEY};
+use crate::commands::keys::NO_KEY;
 use crate::commands::spec::{ANY_KEY, FORMAT_3, Spec};
 use crate::limits::{MAX_READ_REPLY_BYTES, REPLY_PART_BYTES};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("scan", -2, NO_KEY, scan).with(ANY_KEY | FORMAT_3),
     Spec::read("keys", 2, NO_KEY, keys).with(ANY_KEY | FORMAT_3),
-    Spec::read("hscan", -3, ONE_KEY, hscan).with(FORMAT_3),
 ];
 
 /// A `SCAN` that finds too few keys examines ten items for each that is wanted, within these
@@ -28,20 +26,28 @@ const MAX_SCAN_WORK_BYTES: usize = 16 * 1024 * 1024;
 /// Most steps of matching one field. Nothing can interrupt that.
 const MAX_MATCH_STEPS: usize = 32 * 1024 * 1024;
 
-struct Options<'a> {
+/// What a command scans.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scanned {
+    Keys,
+    Fields,
+    Members,
+}
+
+pub(super) struct Options<'a> {
     pattern: &'a [u8],
-    count: usize,
+    pub(super) count: usize,
     type_name: Option<&'a [u8]>,
-    has_values: bool,
+    pub(super) has_values: bool,
 }
 
 impl<'a> Options<'a> {
     const DEFAULT: Self = Options { pattern: b"*", count: 10, type_name: None, has_values: true };
 
-    fn parse(words: &'a [Bytes], is_of_hash: bool) -> Result<Self, Reply> {
+    pub(super) fn parse(words: &'a [Bytes], of: Scanned) -> Result<Self, Reply> {
         let (mut options, mut words) = (Options::DEFAULT, words.iter());
         while let Some(name) = words.next() {
-            if is_of_hash && is(name, "novalues") {
+            if of == Scanned::Fields && is(name, "novalues") {
                 options.has_values = false;
                 continue;
             }
@@ -51,11 +57,26 @@ impl<'a> Options<'a> {
                     let count = Some(number(count)?).filter(|it| *it > 0).ok_or(SYNTAX_ERROR)?;
                     options.count = count.try_into().unwrap_or(usize::MAX);
                 }
-                Some(word) if is(name, "type") && !is_of_hash => options.type_name = Some(word),
+                Some(word) if is(name, "type") && of == Scanned::Keys => {
+                    options.type_name = Some(word)
+                }
                 _ => return Err(SYNTAX_ERROR),
             }
         }
         glob::check(options.pattern).map(|()| options)
+    }
+
+    /// Whether the pattern matches an element of a collection.
+    pub(super) fn wants(&self, draft: &mut Draft<'_>, element: &[u8]) -> Result<bool, Reply> {
+        // An element can be much longer than a key, so even one match may be too much.
+        if element.len().saturating_mul(self.pattern.len()) > MAX_MATCH_STEPS {
+            return Err(Reply::fixed_error(
+                "ERR the pattern is too long for an element of this key",
+            ));
+        }
+        let mut work_bytes = 16;
+        let is_match = glob::matches_counting(self.pattern, element, &mut work_bytes);
+        draft.spend(work_bytes).map(|()| is_match)
     }
 }
 
@@ -90,12 +111,12 @@ impl Found {
         });
         self.examined += examined;
         draft.charge(work_bytes);
-        within_limits(draft).map(|()| next)
+        draft.spend(0).map(|()| next)
     }
 }
 
 fn scan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (mut cursor, options) = (cursor(&words[1])?, Options::parse(&words[2..], false)?);
+    let (mut cursor, options) = (cursor(&words[1])?, Options::parse(&words[2..], Scanned::Keys)?);
     let most_examined = options.count.saturating_mul(10).clamp(LEAST_EXAMINED, MOST_EXAMINED);
     let most_work_bytes = draft.work_bytes() + MAX_SCAN_WORK_BYTES;
     let mut found = Found::default();
@@ -123,32 +144,8 @@ fn keys(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     }
 }
 
-/// Returns all fields at once, whatever the cursor and `COUNT` are, as Redis does for small hashes.
-fn hscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    cursor(&words[2])?;
-    let hash = Hash::of(draft.read(&words[1]))?;
-    if !hash.exists() {
-        return Ok(page(0, Vec::new()));
-    }
-    let (options, mut parts) = (Options::parse(&words[3..], true)?, Vec::new());
-    for (field, value) in hash.fields() {
-        // A field can be much longer than a key, so even one match may be too much.
-        if field.len().saturating_mul(options.pattern.len()) > MAX_MATCH_STEPS {
-            return Err(Reply::fixed_error("ERR the pattern is too long for a field of this hash"));
-        }
-        let mut work_bytes = 16;
-        if glob::matches_counting(options.pattern, field, &mut work_bytes) {
-            parts.push(hash.bulk(draft, field));
-            parts.extend(options.has_values.then(|| hash.bulk(draft, value)));
-        }
-        draft.charge(work_bytes);
-        within_limits(draft)?;
-    }
-    Ok(page(0, parts))
-}
-
 /// Redis reads a cursor with C's `strtoul`: it may be empty, and a negative one wraps around.
-fn cursor(word: &[u8]) -> Result<u64, Reply> {
+pub(super) fn cursor(word: &[u8]) -> Result<u64, Reply> {
     let parse = |digits| str::from_utf8(digits).ok()?.parse::<u64>().ok();
     let cursor = match word {
         [] => Some(0),
@@ -159,6 +156,6 @@ fn cursor(word: &[u8]) -> Result<u64, Reply> {
     cursor.ok_or(Reply::fixed_error("ERR invalid cursor"))
 }
 
-fn page(cursor: u64, parts: Vec<Reply>) -> Reply {
+pub(super) fn page(cursor: u64, parts: Vec<Reply>) -> Reply {
     Reply::Array(vec![Reply::bulk(itoa::Buffer::new().format(cursor)), Reply::Array(parts)])
 }

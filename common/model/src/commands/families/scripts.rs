@@ -88,14 +88,19 @@ fn run(
     let (keys, arguments) = words[3..].split_at(key_count);
     let script = Script { sha: loaded.sha(), source: &loaded.source, keys, arguments };
     let selected = draft.db();
-    let result = interpreter.run(script, &mut |words| {
-        let reply = call(draft, words, may_write).unwrap_or_else(|error| error);
+    let is_resp3 = draft.is_resp3;
+    let mut is_admitted = loaded.allows_oom;
+    draft.needs_room |= loaded.declares.is_some() && !is_admitted;
+    let result = interpreter.run(script, &mut |words, is_resp3| {
+        draft.is_resp3 = is_resp3;
+        let reply = call(draft, words, may_write, &mut is_admitted).unwrap_or_else(|error| error);
         // The interpreter copies the words and the reply.
         let copied = words.iter().map(|word| word.len() + size_of::<Bytes>()).sum::<usize>();
         draft.charge(BYTES_PER_ITEM + copied + reply.bytes());
         draft.within_limits().map(|()| reply)
     });
     draft.select(selected);
+    draft.is_resp3 = is_resp3;
     result
 }
 
@@ -130,8 +135,9 @@ fn prepare(
     Ok((loaded, key_count))
 }
 
-/// Runs one command for a script.
-fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool) -> Answer {
+/// Runs one command for a script. Its first write decides whether the memory limit may refuse the script;
+/// from then on, it `is_admitted`.
+fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool, is_admitted: &mut bool) -> Answer {
     const UNKNOWN: &str = "ERR Unknown Redis command called from script: this store lacks '";
     let slices = || words.iter().map(|word| &word[..]);
     let name = slices().next().unwrap_or_default();
@@ -153,7 +159,11 @@ fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool) -> Answer {
         Rule::Plain(_) if spec.access == Access::Write && !may_write => {
             "ERR Write commands are not allowed from read-only scripts."
         }
-        Rule::Plain(rule) => return rule(draft, words),
+        Rule::Plain(rule) => {
+            draft.needs_room |= spec.needs_room() && !*is_admitted;
+            *is_admitted |= spec.access == Access::Write;
+            return spec.run(rule, draft, words);
+        }
     }))
 }
 
@@ -197,17 +207,19 @@ struct Loaded {
     source: Bytes,
     /// What its `#!` line says that it does.
     declares: Option<Access>,
+    /// Whether that line lets it run at the memory limit.
+    allows_oom: bool,
 }
 
 impl Loaded {
     fn new(sha: Bytes, text: &Bytes) -> Result<Loaded, Reply> {
         /// These flags are about states in which no script runs here.
-        const WITHOUT_EFFECT: [&[u8]; 4] =
-            [b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys"];
+        const WITHOUT_EFFECT: [&[u8]; 3] =
+            [b"allow-stale", b"no-cluster", b"allow-cross-slot-keys"];
         /// The line is read at each run.
         const MAX_LINE_BYTES: usize = 512;
         if !text.starts_with(b"#!") {
-            return Ok(Loaded { sha, source: text.clone(), declares: None });
+            return Ok(Loaded { sha, source: text.clone(), declares: None, allows_oom: false });
         }
         let end = text.iter().take(MAX_LINE_BYTES).position(|byte| *byte == b'\n');
         let end = end.ok_or(Reply::fixed_error("ERR Invalid script shebang"))?;
@@ -216,18 +228,21 @@ impl Loaded {
             return Err(quoting("ERR Unexpected engine in script shebang: ", engine, ""));
         }
         let mut declares = Access::Write;
+        let mut allows_oom = false;
         for part in parts {
             let unknown = || quoting("ERR Unknown lua shebang option: ", part, "");
             let flags = part.strip_prefix(b"flags=").ok_or_else(unknown)?;
             for flag in flags.split(|byte| *byte == b',').filter(|_| !flags.is_empty()) {
                 if flag == b"no-writes" {
                     declares = Access::Read;
+                } else if flag == b"allow-oom" {
+                    allows_oom = true;
                 } else if !WITHOUT_EFFECT.contains(&flag) {
                     return Err(quoting("ERR Unexpected flag in script shebang: ", flag, ""));
                 }
             }
         }
-        Ok(Loaded { sha, source: text.slice(end..), declares: Some(declares) })
+        Ok(Loaded { sha, source: text.slice(end..), declares: Some(declares), allows_oom })
     }
 
     fn sha(&self) -> &str {

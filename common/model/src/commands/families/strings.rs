@@ -5,8 +5,8 @@ use bytes::Bytes;
 
 use super::expiry::{self, Unit};
 use crate::commands::arguments::{is, number};
-use crate::commands::draft::{Answer, Draft, Item, REPLY_TOO_LARGE, Reply};
-use crate::commands::errors::{SYNTAX_ERROR, WRONG_TYPE, within_limits, wrong_arity};
+use crate::commands::draft::{Answer, Draft, Item, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
+use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
 use crate::commands::keys::{ALL_KEYS, ONE_KEY, PAIRS};
 use crate::commands::spec::{BLIND, DENY_OOM, FAST, FORMAT_3, SET_OPTIONS, Spec};
 use crate::limits::MAX_READ_REPLY_BYTES;
@@ -43,7 +43,7 @@ fn mget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         if bytes > MAX_READ_REPLY_BYTES {
             return Err(REPLY_TOO_LARGE);
         }
-        within_limits(draft)?;
+        draft.spend(0)?;
         values.push(value);
     }
     Ok(Reply::Array(values))
@@ -211,7 +211,7 @@ fn append(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let length = value_of(&old).len() + more.len();
     draft.check(key, length)?;
     let value = [value_of(&old), more].concat();
-    draft.put(key, changed(old, ItemType::String, value)).map(|()| Reply::count(length))
+    draft.put(key, changed(old, value)).map(|()| Reply::count(length))
 }
 
 fn setrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -230,18 +230,13 @@ fn setrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let mut value = vec![0; length];
     value[..old_value.len()].copy_from_slice(old_value);
     value[end - part.len()..end].copy_from_slice(part);
-    draft.put(key, changed(old, ItemType::String, value)).map(|()| Reply::count(length))
+    draft.put(key, changed(old, value)).map(|()| Reply::count(length))
 }
 
 /// The item, unless it has another type than string.
 #[inline]
 pub(super) fn string(item: Option<Item>) -> Result<Option<Item>, Reply> {
-    of_type(item, ItemType::String)
-}
-
-#[inline]
-pub(super) fn of_type(item: Option<Item>, item_type: ItemType) -> Result<Option<Item>, Reply> {
-    if item.as_ref().is_none_or(|it| it.item_type == item_type) {
+    if item.as_ref().is_none_or(|it| it.item_type == ItemType::String) {
         Ok(item)
     } else {
         Err(WRONG_TYPE)
@@ -254,9 +249,9 @@ pub(super) fn value_of(item: &Option<Item>) -> &[u8] {
 }
 
 /// The item with another value, or a new one.
-pub(super) fn changed(old: Option<Item>, item_type: ItemType, value: impl Into<Bytes>) -> Item {
+pub(super) fn changed(old: Option<Item>, value: impl Into<Bytes>) -> Item {
     let (flags, expires_ms) = old.map_or((0, None), |old| (old.flags, old.expires_ms));
-    Item { item_type, value: value.into(), flags, expires_ms }
+    Item { flags, expires_ms, ..Item::new(ItemType::String, value) }
 }
 
 fn value_or_nil(item: Option<Item>) -> Reply {

@@ -8,7 +8,9 @@ const TOO_MUCH_WORK: &str = "ERR the transaction or script reads or writes too m
 
 #[test]
 fn nothing_grows_beyond_the_largest_value_or_key() {
-    let mut store = Store { max_value_bytes: 8, ..Store::new() };
+    // In this format, a whole hash is one value.
+    let mut store =
+        Store { version: crate::version::TRANSACTIONS, max_value_bytes: 8, ..Store::new() };
     let long = "k".repeat(MAX_LONG_KEY_BYTES + 1);
     store.play(&format!(
         "set a 1234567; append a 8; hset h f 12345 -> [OK, 8, 1]
@@ -34,13 +36,13 @@ fn repeated(beginning: &str, count: usize, each: impl Fn(usize) -> String) -> St
 }
 
 #[test]
-fn many_fields_of_a_large_hash_take_one_pass() {
+fn many_fields_of_a_large_hash_take_little_work() {
     let mut store = Store::new();
     let fields = |name| repeated(name, 20_000, |n| format!("f{n}"));
     let pairs = repeated("hset h", 20_000, |n| format!("f{n} {n}"));
     assert_eq!([store.ask(&pairs), store.ask(&pairs)], ["20000", "0"]);
     assert!(store.ask(&fields("hmget h")).ends_with("19998, 19999]"));
-    assert!(store.ask(&["hlen h"; 1000].join("; ")).starts_with(TOO_MUCH_WORK));
+    assert!(!store.ask(&["hlen h"; 1000].join("; ")).starts_with(TOO_MUCH_WORK));
     assert_eq!([store.ask(&fields("hdel h")), store.ask("exists h")], ["20000", "0"]);
 }
 
@@ -84,7 +86,7 @@ fn no_pattern_takes_long() {
          keys {text} -> ERR the pattern is longer than 1024 bytes
          scan 0 match {text} -> ERR the pattern is longer than 1024 bytes
          hset h {} v -> 1
-         hscan h 0 match {worst} -> ERR the pattern is too long for a field of this hash",
+         hscan h 0 match {worst} -> ERR the pattern is too long for an element of this key",
         text.repeat(10)
     ));
 }

@@ -11,10 +11,12 @@ mod scripts;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
+use collections::{Remains, Tree};
+
 use crate::limits::DEFAULT_MAX_VALUE_BYTES;
 use crate::operation::{ItemType, Stamp};
 use crate::transaction::{
-    Aborted, Budget, Builder, Call, Done, Edit, Facts, Interpreter, Reply, ReplyForm, Scope,
+    Aborted, Base, Budget, Builder, Call, Done, Edit, Facts, Interpreter, Reply, ReplyForm, Scope,
     Script, Shape, Size, Source, Stored, Transaction,
 };
 
@@ -33,6 +35,8 @@ const BUDGET: Budget = Budget {
 struct Store {
     items: BTreeMap<(u8, Vec<u8>), Stored>,
     now_ms: u64,
+    version: u32,
+    random: Cell<u64>,
     cas_counter: u64,
     facts: Facts,
     /// How often the items were looked at.
@@ -46,6 +50,8 @@ impl Store {
         Store {
             items: BTreeMap::new(),
             now_ms: NOW_MS,
+            version: crate::version::NEWEST,
+            random: Cell::new(1),
             cas_counter: 0,
             facts: Facts::default(),
             reads: Cell::new(0),
@@ -66,13 +72,37 @@ impl Store {
         let done = transaction.run(self, &mut Lines, BUDGET);
         let (effects, last_token) = (done.effects(None, &[]), self.cas_counter);
         effects.flushed().for_each(|db| self.items.retain(|(of, _), _| *of != db));
+        let mut held = Vec::new();
         for effect in effects.iter() {
             let place = (effect.db, effect.key.to_vec());
             let old = self.items.remove(&place);
             let new = match effect.edit {
                 Edit::Remove => continue,
                 Edit::Deadline(deadline_ms) => Stored { deadline_ms, ..old.unwrap() },
+                Edit::Hold => {
+                    held.push(old.clone().unwrap().tree.unwrap());
+                    old.unwrap()
+                }
+                Edit::Splice(spliced) => {
+                    let mut tree = match spliced.base {
+                        Base::Empty => Box::new(Tree::default()),
+                        Base::Own => old.unwrap().tree.unwrap(),
+                        Base::Held(number) => held[number].clone(),
+                    };
+                    spliced.splices.for_each(|splice| tree.apply(splice, &mut Remains::default()));
+                    assert!(!spliced.is_last || tree.totals().bytes == spliced.tree_bytes);
+                    Stored {
+                        item_type: spliced.item_type,
+                        value: tree.totals().encode().to_vec().into(),
+                        tree: Some(tree),
+                        flags: spliced.flags,
+                        deadline_ms: spliced.deadline_ms,
+                        cas: last_token + u64::from(spliced.token),
+                        revision: 0,
+                    }
+                }
                 Edit::Put(put) => Stored {
+                    tree: None,
                     item_type: put.item_type,
                     value: put.parts(&old.map(|old| old.value).unwrap_or_default()).concat().into(),
                     flags: put.flags,
@@ -125,7 +155,7 @@ impl Store {
 
 impl Source for Store {
     fn now(&self) -> Stamp {
-        Stamp { clock_ms: self.now_ms, offset_ms: 0, version: crate::version::TRANSACTIONS }
+        Stamp { clock_ms: self.now_ms, offset_ms: 0, version: self.version }
     }
 
     fn revision(&self) -> u64 {
@@ -134,6 +164,11 @@ impl Source for Store {
 
     fn cas_counter(&self) -> u64 {
         self.cas_counter
+    }
+
+    fn random(&self) -> u64 {
+        self.random.update(|old| old.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1));
+        self.random.get() ^ self.random.get() >> 32
     }
 
     fn get(&self, db: u8, key: &[u8]) -> Option<Stored> {
@@ -177,7 +212,7 @@ impl Interpreter for Lines {
         let lines = str::from_utf8(script.source).unwrap().lines();
         let replies =
             lines.filter(|line| !line.is_empty() && !line.starts_with("--")).map(|line| {
-                call(&line.split(' ').map(|word| word.to_owned().into()).collect::<Vec<_>>())
+                call(&line.split(' ').map(|word| word.to_owned().into()).collect::<Vec<_>>(), false)
             });
         replies.collect::<Result<_, _>>().map(Reply::Array)
     }
@@ -187,12 +222,14 @@ impl Interpreter for Lines {
 fn show(reply: &Reply) -> String {
     let list = |parts: Vec<String>| format!("[{}]", parts.join(", "));
     match reply {
-        Reply::Status(text) | Reply::Error(text) | Reply::Bulk(text) | Reply::Text(text) => {
-            String::from_utf8_lossy(text).into_owned()
-        }
+        Reply::Double(text)
+        | Reply::Status(text)
+        | Reply::Error(text)
+        | Reply::Bulk(text)
+        | Reply::Text(text) => String::from_utf8_lossy(text).into_owned(),
         Reply::Integer(number) => number.to_string(),
         Reply::Nil => "nil".to_owned(),
-        Reply::Array(parts) => list(parts.iter().map(show).collect()),
+        Reply::Array(parts) | Reply::Set(parts) => list(parts.iter().map(show).collect()),
         Reply::Map(pairs) => {
             list(pairs.iter().map(|(name, it)| format!("{}={}", show(name), show(it))).collect())
         }

@@ -1,4 +1,4 @@
-//! The fields of transactions, replies and effects in their binary forms.
+//! The fields of entries, transactions, replies and effects in their binary forms.
 //!
 //! ```text
 //! number  7 bits in each byte, the lowest first; the highest bit says that another byte follows
@@ -10,8 +10,9 @@ use bytes::BufMut;
 /// Most bytes of a number.
 const MAX_NUMBER_BYTES: usize = 10;
 
+/// Appends a number.
 #[inline]
-pub(crate) fn put_number(mut number: u64, out: &mut impl BufMut) {
+pub fn put_number(mut number: u64, out: &mut impl BufMut) {
     while number >= 0x80 {
         out.put_u8(number as u8 | 0x80);
         number >>= 7;
@@ -19,19 +20,22 @@ pub(crate) fn put_number(mut number: u64, out: &mut impl BufMut) {
     out.put_u8(number as u8);
 }
 
+/// Appends bytes with their length.
 #[inline]
-pub(crate) fn put_bytes(bytes: &[u8], out: &mut impl BufMut) {
+pub fn put_bytes(bytes: &[u8], out: &mut impl BufMut) {
     put_number(bytes.len() as u64, out);
     out.put_slice(bytes);
 }
 
+/// Takes one byte.
 #[inline]
-pub(crate) fn take_u8(input: &mut &[u8]) -> Option<u8> {
+pub fn take_u8(input: &mut &[u8]) -> Option<u8> {
     input.split_off_first().copied()
 }
 
+/// Takes a number.
 #[inline]
-pub(crate) fn take_number(input: &mut &[u8]) -> Option<u64> {
+pub fn take_number(input: &mut &[u8]) -> Option<u64> {
     if let [short @ ..0x80, ref rest @ ..] = **input {
         *input = rest;
         return Some(short.into());
@@ -47,13 +51,15 @@ pub(crate) fn take_number(input: &mut &[u8]) -> Option<u64> {
     None
 }
 
+/// Takes a number that is a length or a count.
 #[inline]
-pub(crate) fn take_length(input: &mut &[u8]) -> Option<usize> {
+pub fn take_length(input: &mut &[u8]) -> Option<usize> {
     take_number(input)?.try_into().ok()
 }
 
+/// Takes bytes with their length.
 #[inline]
-pub(crate) fn take_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+pub fn take_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = take_length(input)?;
     input.split_off(..length)
 }

@@ -1,0 +1,278 @@
+//! A sequence of entries in either of its forms, as a command reads and changes it.
+
+use std::ops::Range as Ranks;
+
+use bytes::Bytes;
+use triomphe::Arc;
+
+use crate::entry::{Entries, Entry};
+use crate::splice::{Splice, Splices};
+use crate::tree::{LEAF_BYTES, Range, Remains, Tree, search_packed};
+
+/// The entries of a list, a set or another type. A clone is cheap, and sees no later change.
+#[derive(Clone, Default, Debug)]
+pub struct Collection {
+    contents: Contents,
+    len: usize,
+    /// See [`Collection::work_bytes`].
+    work_bytes: usize,
+}
+
+/// The two forms of a collection.
+#[derive(Clone, Debug)]
+pub enum Contents {
+    /// All entries in one piece, which each change copies.
+    Packed(Bytes),
+    /// A tree.
+    Tree(Journaled),
+}
+
+impl Default for Contents {
+    fn default() -> Self {
+        Contents::Packed(Bytes::new())
+    }
+}
+
+/// A tree that knows how it came about.
+#[derive(Clone, Debug)]
+pub struct Journaled {
+    /// The entries.
+    pub tree: Tree,
+    /// The database and the key of the stored tree that it began as. `None` if it is new.
+    pub origin: Option<(u8, Bytes)>,
+    /// The last splice since then.
+    journal: Option<Arc<Record>>,
+}
+
+struct Record {
+    splice: Box<[u8]>,
+    /// The length of this splice and the earlier ones.
+    journal_bytes: usize,
+    earlier: Option<Arc<Record>>,
+}
+
+impl Drop for Record {
+    /// A recursion would exhaust the stack.
+    fn drop(&mut self) {
+        while let Some(Ok(mut earlier)) = self.earlier.take().map(Arc::try_unwrap) {
+            self.earlier = earlier.earlier.take();
+        }
+    }
+}
+
+impl std::fmt::Debug for Record {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Record").field("journal_bytes", &self.journal_bytes).finish_non_exhaustive()
+    }
+}
+
+impl Journaled {
+    /// A tree without changes.
+    pub fn new(tree: Tree, origin: Option<(u8, Bytes)>) -> Self {
+        Journaled { tree, origin, journal: None }
+    }
+
+    /// The splices that lead from its origin to it.
+    pub fn splices(&self) -> impl Iterator<Item = Splice<'_>> {
+        let records = std::iter::successors(self.journal.as_deref(), |it| it.earlier.as_deref());
+        let records: Vec<_> = records.collect();
+        records.into_iter().rev().flat_map(|record| Splices(&record.splice))
+    }
+
+    /// The length of those splices, or of all entries if it is new.
+    pub fn changed_bytes(&self) -> usize {
+        match self.origin {
+            Some(_) => self.journal.as_ref().map_or(0, |record| record.journal_bytes),
+            None => self.tree.totals().bytes,
+        }
+    }
+
+    fn apply(&mut self, splice: Splice<'_>) {
+        self.tree.apply(splice, &mut Remains::default());
+        if self.origin.is_some() {
+            let mut encoded = Vec::with_capacity(splice.inserted.len() + 12);
+            splice.encode(&mut encoded);
+            let journal_bytes = self.changed_bytes() + encoded.len();
+            let earlier = self.journal.take();
+            self.journal =
+                Some(Arc::new(Record { splice: encoded.into(), journal_bytes, earlier }));
+        }
+    }
+}
+
+impl From<Contents> for Collection {
+    fn from(contents: Contents) -> Self {
+        let len = match &contents {
+            Contents::Packed(packed) => Entries(packed).count(),
+            Contents::Tree(journaled) => journaled.tree.len(),
+        };
+        Collection { contents, len, work_bytes: 0 }
+    }
+}
+
+impl Collection {
+    /// A stored collection: the tree of its item if that has one, or else the item's value.
+    pub fn of_item(value: &[u8], tree: Option<&Tree>) -> Self {
+        Collection::from(match tree {
+            Some(tree) => Contents::Tree(Journaled::new(tree.clone(), None)),
+            None => Contents::Packed(Bytes::copy_from_slice(value)),
+        })
+    }
+
+    /// Its form.
+    pub fn into_contents(self) -> Contents {
+        self.contents
+    }
+
+    /// The number of entries.
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Whether it has no entry.
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// The length of its packed entries.
+    pub fn bytes(&self) -> usize {
+        match &self.contents {
+            Contents::Packed(packed) => packed.len(),
+            Contents::Tree(journaled) => journaled.tree.totals().bytes,
+        }
+    }
+
+    /// Whether it is not a tree. A tree never becomes packed again.
+    pub fn is_packed(&self) -> bool {
+        matches!(self.contents, Contents::Packed(_))
+    }
+
+    /// Its changes have taken about as long as copying so many bytes. 0 if there were none.
+    pub fn work_bytes(&self) -> usize {
+        self.work_bytes
+    }
+
+    /// The entries of these ranks, as far as there are any.
+    pub fn range(&self, ranks: Ranks<usize>) -> Range<'_> {
+        match &self.contents {
+            Contents::Packed(packed) => {
+                Range::of_packed(packed, ranks.start..ranks.end.min(self.len))
+            }
+            Contents::Tree(journaled) => journaled.tree.range(ranks),
+        }
+    }
+
+    /// All entries.
+    pub fn entries(&self) -> Range<'_> {
+        self.range(0..self.len)
+    }
+
+    /// The entry of this rank.
+    pub fn at(&self, rank: usize) -> Option<Entry<'_>> {
+        self.range(rank..self.len).next()
+    }
+
+    /// Replaces the entries of these ranks by others.
+    pub fn splice<'e>(&mut self, ranks: Ranks<usize>, new: impl IntoIterator<Item = Entry<'e>>) {
+        let ranks = ranks.start.min(self.len)..ranks.end.min(self.len);
+        let mut inserted = Vec::new();
+        let count = new.into_iter().inspect(|entry| entry.pack(&mut inserted)).count();
+        if count == 0 && ranks.is_empty() {
+            return;
+        }
+        self.len = self.len - ranks.len() + count;
+        match &mut self.contents {
+            Contents::Packed(packed) => {
+                let mut back = Entries(packed);
+                let front = back.split_off(ranks.start);
+                back.split_off(ranks.len());
+                *packed = [front, &inserted, back.0].concat().into();
+                self.work_bytes += 64 + packed.len();
+            }
+            Contents::Tree(journaled) => {
+                journaled.apply(Splice {
+                    at: ranks.start,
+                    removed: ranks.len(),
+                    inserted: &inserted,
+                });
+                self.work_bytes += LEAF_BYTES + 2 * inserted.len();
+            }
+        }
+    }
+
+    /// Removes the entries of these ranks.
+    pub fn remove_range(&mut self, ranks: Ranks<usize>) {
+        self.splice(ranks, []);
+    }
+
+    /// Becomes a tree with the same entries, if it is packed and longer than a leaf.
+    pub fn unpack_if_long(&mut self) {
+        if let Contents::Packed(packed) = &self.contents
+            && packed.len() > LEAF_BYTES
+        {
+            self.unpack_as(Tree::of(packed));
+        }
+    }
+
+    /// Becomes a new tree with these entries, sorted by their keys.
+    pub fn unpack_sorted(&mut self, mut entries: Vec<(Vec<u8>, Vec<u8>)>) {
+        entries.sort_unstable();
+        let mut packed = Vec::new();
+        entries.iter().for_each(|(key, value)| Entry::new(key, value).pack(&mut packed));
+        self.work_bytes += 512 * entries.len();
+        self.unpack_as(Tree::of(&packed));
+    }
+
+    fn unpack_as(&mut self, tree: Tree) {
+        self.len = tree.len();
+        self.work_bytes += 64 + 2 * tree.totals().bytes;
+        self.contents = Contents::Tree(Journaled::new(tree, None));
+    }
+}
+
+/// For collections whose entries are sorted by their keys, without any key twice.
+impl Collection {
+    /// The rank of `key` and its value.
+    ///
+    /// # Errors
+    /// The rank that the key would get.
+    pub fn search(&self, key: &[u8]) -> Result<(usize, &[u8]), usize> {
+        match &self.contents {
+            Contents::Packed(packed) => search_packed(packed, key, 0),
+            Contents::Tree(journaled) => journaled.tree.search(key),
+        }
+    }
+
+    /// The value of `key`.
+    pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
+        self.search(key).ok().map(|(_, value)| value)
+    }
+
+    /// The number of keys before `key`.
+    pub fn rank(&self, key: &[u8]) -> usize {
+        self.search(key).map_or_else(|rank| rank, |(rank, _)| rank)
+    }
+
+    /// The ranks of the keys that begin with `prefix`.
+    pub fn section(&self, prefix: &[u8]) -> Ranks<usize> {
+        let end = prefix.iter().rposition(|byte| *byte < u8::MAX).map(|last| {
+            let mut next = prefix[..=last].to_vec();
+            next[last] += 1;
+            self.rank(&next)
+        });
+        self.rank(prefix)..end.unwrap_or(self.len)
+    }
+
+    /// Gives `key` this value. Returns whether the key is new.
+    pub fn insert(&mut self, key: &[u8], value: &[u8]) -> bool {
+        let ranks = self.search(key).map_or_else(|at| at..at, |(at, _)| at..at + 1);
+        self.splice(ranks.clone(), [Entry { key, value }]);
+        ranks.is_empty()
+    }
+
+    /// Removes `key`. Returns whether it was there.
+    pub fn remove(&mut self, key: &[u8]) -> bool {
+        let found = self.search(key).map(|(at, _)| at);
+        found.map(|at| self.remove_range(at..at + 1)).is_ok()
+    }
+}

@@ -1,0 +1,135 @@
+//! An entry of a collection, and entries that are packed into one piece of memory.
+//!
+//! ```text
+//! entries  (key:bytes value:bytes)*
+//! ```
+
+use bytes::BufMut;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::packing::{put_bytes, take_bytes};
+
+/// Two byte strings. Their type says what they mean.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Entry<'a> {
+    /// What a sorted collection is sorted by.
+    pub key: &'a [u8],
+    /// The rest.
+    pub value: &'a [u8],
+}
+
+impl<'a> Entry<'a> {
+    /// An entry of these two.
+    pub fn new(key: &'a [u8], value: &'a [u8]) -> Self {
+        Entry { key, value }
+    }
+
+    /// Appends the packed form.
+    #[inline]
+    pub fn pack(&self, out: &mut impl BufMut) {
+        put_bytes(self.key, out);
+        put_bytes(self.value, out);
+    }
+}
+
+/// Packed entries. The iteration ends early at bytes that are no entry.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Entries<'a>(pub &'a [u8]);
+
+impl<'a> Entries<'a> {
+    /// Takes off the first entries, and returns their bytes.
+    #[inline]
+    pub fn split_off(&mut self, count: usize) -> &'a [u8] {
+        let all = self.0;
+        self.by_ref().take(count).for_each(drop);
+        &all[..all.len() - self.0.len()]
+    }
+
+    /// Takes off as many entries as fit into so many bytes, and at least one.
+    pub fn split_off_bytes(&mut self, most_bytes: usize) -> &'a [u8] {
+        let all = self.0;
+        self.next();
+        let mut ahead = *self;
+        while ahead.next().is_some() && all.len() - ahead.0.len() <= most_bytes {
+            *self = ahead;
+        }
+        &all[..all.len() - self.0.len()]
+    }
+
+    /// Whether all bytes belong to entries.
+    pub fn are_whole(mut self) -> bool {
+        self.split_off(usize::MAX);
+        self.0.is_empty()
+    }
+}
+
+impl<'a> Iterator for Entries<'a> {
+    type Item = Entry<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Entry<'a>> {
+        let mut rest = self.0;
+        let entry = Entry { key: take_bytes(&mut rest)?, value: take_bytes(&mut rest)? };
+        self.0 = rest;
+        Some(entry)
+    }
+}
+
+/// Sums over entries. They depend on the entries alone, not on how a tree has grouped them.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Totals {
+    /// The number of entries.
+    pub len: usize,
+    /// The length of their packed form.
+    pub bytes: usize,
+    /// The wrapping sum of the XXH3-64 of each packed entry.
+    pub hash: u64,
+}
+
+impl Totals {
+    /// The length of the [binary form](Totals::encode).
+    pub const BYTES: usize = 24;
+
+    /// Those of packed entries.
+    pub fn of(packed: &[u8]) -> Totals {
+        let (mut totals, mut entries) = (Totals::default(), Entries(packed));
+        while let one @ [_, ..] = entries.split_off(1) {
+            totals = totals.plus(Totals { len: 1, bytes: one.len(), hash: xxh3_64(one) });
+        }
+        totals
+    }
+
+    /// Those of both.
+    #[inline]
+    #[must_use]
+    pub fn plus(self, other: Totals) -> Totals {
+        let hash = self.hash.wrapping_add(other.hash);
+        Totals { len: self.len + other.len, bytes: self.bytes + other.bytes, hash }
+    }
+
+    #[inline]
+    pub(crate) fn minus(self, part: Totals) -> Totals {
+        let hash = self.hash.wrapping_sub(part.hash);
+        Totals { len: self.len - part.len, bytes: self.bytes - part.bytes, hash }
+    }
+
+    /// The memory of a tree with these entries. An eighth is for its branches and for the allocator's
+    /// rounding. It is equal on all replicas.
+    #[inline]
+    pub fn memory_bytes(self) -> u64 {
+        self.bytes as u64 + self.bytes as u64 / 8
+    }
+
+    /// The three numbers, each in 8 bytes, little-endian.
+    pub fn encode(self) -> [u8; Totals::BYTES] {
+        let numbers = [self.len as u64, self.bytes as u64, self.hash].map(u64::to_le_bytes);
+        std::array::from_fn(|at| numbers[at / 8][at % 8])
+    }
+
+    /// Decodes the binary form.
+    pub fn decode(bytes: &[u8]) -> Option<Totals> {
+        let (&[len, bytes, hash], []) = bytes.as_chunks() else { return None };
+        let size = |bytes| usize::try_from(u64::from_le_bytes(bytes)).ok();
+        Some(Totals { len: size(len)?, bytes: size(bytes)?, hash: u64::from_le_bytes(hash) })
+    }
+}

@@ -1,0 +1,147 @@
+//! A counted B+tree with packed leaves and shared nodes.
+//!
+//! ```text
+//! root            [ 5 entries | 3 entries ]          each child with its totals
+//! leaves       a b c d e        f g h                packed, at most 2 KiB each
+//! ```
+//!
+//! **Invariants.**
+//!
+//! - All leaves have the same depth, and no node is empty. Neighbours merge once they are small.
+//! - A clone shares all nodes. A change copies the shared ones on its path, so no clone sees it.
+//! - The [`Totals`] depend on the entries alone. The shape does not count anywhere: it differs
+//!   between replicas after a restart.
+
+mod edit;
+mod node;
+mod range;
+mod remains;
+#[cfg(test)]
+mod tests;
+
+use crate::entry::{Entries, Totals};
+use crate::splice::Splice;
+use node::{Body, Node};
+
+pub use node::LEAF_BYTES;
+pub(crate) use node::search_packed;
+pub use range::Range;
+pub use remains::Remains;
+
+/// See the top of this file.
+#[derive(Clone, Default)]
+pub struct Tree {
+    root: Option<Node>,
+}
+
+impl Tree {
+    /// A tree with these packed entries.
+    pub fn of(packed: &[u8]) -> Tree {
+        Tree::above(edit::leaves(packed))
+    }
+
+    /// The tree whose lowest branches have these children.
+    fn above(mut nodes: Vec<Node>) -> Tree {
+        while nodes.len() > 1 {
+            nodes = edit::group(nodes);
+        }
+        Tree { root: nodes.pop() }
+    }
+
+    /// The sums over all entries.
+    #[inline]
+    pub fn totals(&self) -> Totals {
+        self.root.as_ref().map_or(Totals::default(), |root| root.totals)
+    }
+
+    /// The number of entries.
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.totals().len
+    }
+
+    /// Whether it has no entry.
+    pub fn is_empty(&self) -> bool {
+        self.root.is_none()
+    }
+
+    /// The entries of these ranks, as far as there are any.
+    pub fn range(&self, ranks: std::ops::Range<usize>) -> Range<'_> {
+        match &self.root {
+            Some(root) => Range::of_node(root, ranks.start..ranks.end.min(root.totals.len)),
+            None => Range::of_packed(&[], 0..0),
+        }
+    }
+
+    /// The rank of `key` and its value. The keys must be sorted.
+    ///
+    /// # Errors
+    /// The rank that the key would get.
+    pub fn search(&self, key: &[u8]) -> Result<(usize, &[u8]), usize> {
+        self.root.as_ref().ok_or(0_usize)?.search(key)
+    }
+
+    /// All entries, packed, in some pieces.
+    pub fn pieces(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rank = 0;
+        std::iter::from_fn(move || {
+            let (packed, ranks) = self.root.as_ref().filter(|_| rank < self.len())?.leaf_at(rank);
+            rank = ranks.end;
+            Some(packed)
+        })
+    }
+
+    /// Applies a splice. Ranks behind the last entry, and bytes that are no entries, do not count.
+    /// Whole subtrees that it removes go to `remains`.
+    pub fn apply(&mut self, splice: Splice<'_>, remains: &mut Remains) {
+        let start = splice.at.min(self.len());
+        let ranks = start..start.saturating_add(splice.removed).min(self.len());
+        let inserted = Entries(splice.inserted).split_off(usize::MAX);
+        match self.root.take() {
+            Some(mut root) if ranks.len() < root.totals.len => {
+                let mut more = edit::splice(&mut root, ranks, inserted, remains);
+                while let Body::Branch(children) = &root.body
+                    && let [only] = &children[..]
+                {
+                    root = only.clone();
+                }
+                if more.is_empty() {
+                    self.root = Some(root);
+                } else {
+                    more.insert(0, root);
+                    *self = Tree::above(more);
+                }
+            }
+            root => {
+                remains.nodes.extend(root);
+                *self = Tree::of(inserted);
+            }
+        }
+    }
+
+    /// Adds packed entries at the end.
+    pub fn append(&mut self, packed: &[u8]) {
+        let splice = Splice { at: self.len(), removed: 0, inserted: packed };
+        self.apply(splice, &mut Remains::default());
+    }
+
+    /// Gives up all entries, so that they can be freed step by step.
+    pub fn into_remains(self) -> Remains {
+        Remains { nodes: self.root.into_iter().collect(), kept_bytes: 0 }
+    }
+}
+
+/// Trees are equal if their entries are.
+impl PartialEq for Tree {
+    fn eq(&self, other: &Tree) -> bool {
+        self.totals() == other.totals() && self.range(0..usize::MAX).eq(other.range(0..usize::MAX))
+    }
+}
+
+impl Eq for Tree {}
+
+impl std::fmt::Debug for Tree {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Tree").field(&self.totals()).finish()
+    }
+}

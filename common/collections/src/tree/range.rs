@@ -1,0 +1,99 @@
+//! Iterates over the entries of some ranks, from both ends.
+
+use super::node::Node;
+use crate::entry::{Entries, Entry};
+
+/// Consecutive entries of a collection. Skipping any number of them takes one search.
+#[derive(Clone)]
+pub struct Range<'a> {
+    leaves: Leaves<'a>,
+    /// The ranks that are left.
+    ranks: std::ops::Range<usize>,
+    /// The entries of a leaf from the first of these on.
+    front: Entries<'a>,
+    /// The entries of a leaf up to the last of these.
+    back: Vec<Entry<'a>>,
+}
+
+#[derive(Clone, Copy)]
+enum Leaves<'a> {
+    One(&'a [u8]),
+    Of(&'a Node),
+}
+
+impl<'a> Range<'a> {
+    /// The entries must have these ranks.
+    pub(crate) fn of_packed(packed: &'a [u8], ranks: std::ops::Range<usize>) -> Self {
+        Range { leaves: Leaves::One(packed), ranks, front: Entries::default(), back: Vec::new() }
+    }
+
+    pub(super) fn of_node(node: &'a Node, ranks: std::ops::Range<usize>) -> Self {
+        Range { leaves: Leaves::Of(node), ..Range::of_packed(&[], ranks) }
+    }
+
+    /// The entries of the leaf that has this rank, and the rank of the first one.
+    fn leaf_at(&self, rank: usize) -> (Entries<'a>, usize) {
+        match self.leaves {
+            Leaves::One(packed) => (Entries(packed), 0),
+            Leaves::Of(node) => {
+                let (packed, ranks) = node.leaf_at(rank);
+                (Entries(packed), ranks.start)
+            }
+        }
+    }
+}
+
+impl<'a> Iterator for Range<'a> {
+    type Item = Entry<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Entry<'a>> {
+        let rank = self.ranks.next()?;
+        self.front.next().or_else(|| {
+            let start;
+            (self.front, start) = self.leaf_at(rank);
+            self.front.nth(rank - start)
+        })
+    }
+
+    fn nth(&mut self, skipped: usize) -> Option<Entry<'a>> {
+        if skipped > 0 {
+            self.ranks.nth(skipped - 1);
+            self.front = Entries::default();
+        }
+        self.next()
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.ranks.size_hint()
+    }
+}
+
+impl<'a> DoubleEndedIterator for Range<'a> {
+    fn next_back(&mut self) -> Option<Entry<'a>> {
+        let rank = self.ranks.next_back()?;
+        if self.back.is_empty() {
+            let (mut entries, start) = self.leaf_at(rank);
+            let skipped = self.ranks.start.saturating_sub(start);
+            entries.split_off(skipped);
+            self.back.extend(entries.take(rank + 1 - start - skipped));
+        }
+        self.back.pop()
+    }
+
+    fn nth_back(&mut self, skipped: usize) -> Option<Entry<'a>> {
+        if skipped > 0 {
+            self.ranks.nth_back(skipped - 1);
+            self.back.clear();
+        }
+        self.next_back()
+    }
+}
+
+impl ExactSizeIterator for Range<'_> {}
+
+impl std::fmt::Debug for Range<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Range").field("ranks", &self.ranks).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,41 @@
+//! What a change has cut out of a tree. Freeing ten million entries at once would stop a server.
+
+use triomphe::Arc;
+
+use super::node::{Body, Node};
+
+/// Subtrees that are no longer needed. Dropping it frees them at once; iterating frees a node at a time.
+#[derive(Default)]
+pub struct Remains {
+    pub(super) nodes: Vec<Node>,
+    /// The bytes of replaced leaves that another version of the tree still has.
+    pub kept_bytes: usize,
+}
+
+impl Remains {
+    /// The bytes of the entries that are left to free.
+    pub fn bytes(&self) -> usize {
+        self.nodes.iter().map(|node| node.totals.bytes).sum()
+    }
+}
+
+impl Iterator for Remains {
+    /// The bytes that were freed.
+    type Item = usize;
+
+    fn next(&mut self) -> Option<usize> {
+        match self.nodes.pop()?.body {
+            Body::Leaf(packed) => Some(packed.len()),
+            Body::Branch(children) => {
+                self.nodes.extend(Arc::try_unwrap(children).unwrap_or_default());
+                Some(0)
+            }
+        }
+    }
+}
+
+impl std::fmt::Debug for Remains {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Remains").field("bytes", &self.bytes()).finish_non_exhaustive()
+    }
+}

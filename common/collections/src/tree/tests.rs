@@ -1,0 +1,154 @@
+//! The tree against a naive twin: a vector.
+
+use proptest::prelude::Rng;
+use proptest::test_runner::{RngAlgorithm, TestRng};
+
+use super::node::MOST_CHILDREN;
+use super::*;
+use crate::entry::Entry;
+
+type Twin = Vec<(Vec<u8>, Vec<u8>)>;
+
+struct Dice(TestRng);
+
+impl Dice {
+    fn new(seed: u8) -> Dice {
+        Dice(TestRng::from_seed(RngAlgorithm::XorShift, &[seed + 1; 16]))
+    }
+
+    fn below(&mut self, bound: usize) -> usize {
+        self.0.next_u32() as usize % bound
+    }
+
+    /// Mostly small, and now and then up to `most`.
+    fn size(&mut self, most: usize) -> usize {
+        let bound = if self.below(25) == 0 { most } else { most.min(2) };
+        self.below(bound + 1)
+    }
+}
+
+fn packed(twin: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
+    let mut out = Vec::new();
+    twin.iter().for_each(|(key, value)| Entry::new(key, value).pack(&mut out));
+    out
+}
+
+fn splice(tree: &mut Tree, at: usize, removed: usize, new: &[(Vec<u8>, Vec<u8>)]) {
+    tree.apply(Splice { at, removed, inserted: &packed(new) }, &mut Remains::default());
+}
+
+/// Checks the invariants. Returns the height and the number of leaves.
+fn check(node: &Node) -> (usize, usize) {
+    let made = match &node.body {
+        Body::Leaf(bytes) => {
+            assert!(node.totals.len == 1 || (1..=LEAF_BYTES).contains(&bytes.len()));
+            (Node::leaf(bytes, Totals::of(bytes)), (0, 1))
+        }
+        Body::Branch(children) => {
+            assert!((1..=MOST_CHILDREN).contains(&children.len()));
+            let below: Vec<_> = children.iter().map(check).collect();
+            assert!(below.iter().all(|it| it.0 == below[0].0), "leaves have the same depth");
+            (Node::branch(children.to_vec()), (below[0].0 + 1, below.iter().map(|it| it.1).sum()))
+        }
+    };
+    assert_eq!((node.totals, node.first), (made.0.totals, made.0.first));
+    made.1
+}
+
+fn assert_same(tree: &Tree, twin: &Twin) {
+    tree.root.as_ref().map(check);
+    assert!(tree.pieces().collect::<Vec<_>>().concat() == packed(twin));
+    assert_eq!(tree.totals(), Tree::of(&packed(twin)).totals(), "the shape does not count");
+}
+
+#[test]
+fn splices_change_a_tree_like_a_vector_and_no_clone() {
+    for seed in 0..12 {
+        let mut dice = Dice::new(seed);
+        let (mut tree, mut twin, mut clones) = (Tree::default(), Twin::new(), Vec::new());
+        for step in 0..600_u32 {
+            let at = [0, twin.len(), dice.below(twin.len() + 1)][dice.below(3)];
+            let removed = dice.size(twin.len() - at);
+            let entry = |dice: &mut Dice| {
+                let bytes = if dice.below(40) == 0 { dice.below(5000) } else { dice.below(300) };
+                (step.to_be_bytes()[..dice.below(5)].to_vec(), vec![step as u8; bytes])
+            };
+            let new: Twin = (0..dice.size(900)).map(|_| entry(&mut dice)).collect();
+            splice(&mut tree, at, removed, &new);
+            twin.splice(at..at + removed, new);
+            assert_eq!(tree.len(), twin.len(), "seed {seed}, step {step}");
+
+            let from = dice.below(twin.len() + 1);
+            let ranks = from..twin.len().min(from + dice.below(60));
+            let expected = twin[ranks.clone()].iter().map(|(key, value)| Entry::new(key, value));
+            let (mut range, mut expected) = (tree.range(ranks), expected);
+            while range.len() > 0 {
+                match (dice.below(2), dice.size(9)) {
+                    (0, skipped) => assert_eq!(range.nth(skipped), expected.nth(skipped)),
+                    (_, skipped) => assert_eq!(range.nth_back(skipped), expected.nth_back(skipped)),
+                }
+            }
+            assert_eq!(expected.len(), 0);
+            if step % 100 == 99 {
+                clones.push((tree.clone(), twin.clone()));
+            }
+        }
+        clones.iter().for_each(|(tree, twin)| assert_same(tree, twin));
+    }
+}
+
+#[test]
+fn keys_are_found_as_by_a_binary_search() {
+    let mut dice = Dice::new(1);
+    let (mut tree, mut twin) = (Tree::default(), Twin::new());
+    for _ in 0..8000 {
+        // Many keys share their first 8 bytes, or differ only by zeros at their ends.
+        let mut key = vec![0; dice.below(3) * 4];
+        key.extend((0..dice.below(7)).map(|_| dice.below(3) as u8));
+        let found = twin.binary_search_by(|(other, _)| other.cmp(&key));
+        assert_eq!(tree.search(&key), found.map(|rank| (rank, &twin[rank].1[..])));
+        let (Ok(at) | Err(at)) = found;
+        let new = Vec::from_iter(found.is_err().then(|| (key, vec![1; dice.below(400)])));
+        splice(&mut tree, at, found.is_ok().into(), &new);
+        twin.splice(at..at + usize::from(found.is_ok()), new);
+    }
+    assert_same(&tree, &twin);
+}
+
+#[test]
+fn leaves_stay_filled_in_any_order_of_changes() {
+    let entry = [(Vec::new(), vec![7; 98])];
+    let places: [fn(usize) -> usize; 5] =
+        [|_| 0, |len| len, |len| len / 2, |len| len.min(20), |len| len.saturating_sub(20)];
+    for place in places {
+        let mut tree = Tree::default();
+        (0..4000).for_each(|len| splice(&mut tree, place(len), 0, &entry));
+        for _ in 0..2 {
+            let (height, leaves) = check(tree.root.as_ref().unwrap());
+            assert!(height <= 3 && leaves * LEAF_BYTES <= 4 * tree.totals().bytes, "{leaves}");
+            // Nine of ten entries go.
+            (0..tree.len() / 10).for_each(|at| splice(&mut tree, at, 9, &[]));
+        }
+    }
+}
+
+#[test]
+fn a_long_removal_leaves_the_freeing_for_later() {
+    let mut tree = Tree::of(&packed(&vec![(Vec::new(), vec![7; 98]); 50_000]));
+    let (clone, mut remains) = (tree.clone(), Remains::default());
+    tree.apply(Splice { at: 5, removed: 49_990, inserted: b"" }, &mut remains);
+    assert!(remains.nodes.len() <= 6 * MOST_CHILDREN && remains.kept_bytes <= 2 * LEAF_BYTES);
+    assert!(remains.kept_bytes > 0 && tree.len() == 10);
+    drop(clone);
+    let bytes = remains.bytes();
+    assert!(bytes > 4_990_000);
+    assert_eq!(remains.inspect(|freed| assert!(*freed <= LEAF_BYTES)).sum::<usize>(), bytes);
+}
+
+#[test]
+fn no_splice_makes_it_panic() {
+    let mut tree = Tree::of(b"\x01a\x01b");
+    let inserted = b"\x01c\x00\x09cut";
+    tree.apply(Splice { at: usize::MAX, removed: usize::MAX, inserted }, &mut Remains::default());
+    assert_eq!(tree, Tree::of(b"\x01a\x01b\x01c\x00"));
+}

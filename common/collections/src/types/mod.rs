@@ -1,0 +1,21 @@
+//! The types of collections. Each file says what the entries of its type are, in both forms. That is
+//! a part of the format of logs and checkpoints.
+
+mod hash;
+mod hashed;
+
+use crate::collection::Collection;
+
+pub use hash::Hash;
+
+/// A collection whose entries have a meaning. Without entries, it does not exist.
+pub trait Type: Sized {
+    /// Its code on disks.
+    const CODE: u8;
+
+    /// The entries must be those of this type.
+    fn of(collection: Collection) -> Self;
+
+    /// Its entries.
+    fn into_collection(self) -> Collection;
+}

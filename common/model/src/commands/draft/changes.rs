@@ -1,0 +1,202 @@
+//! The items that a transaction has changed, and the effects that they become.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use collections::{Collection, Contents, Entries, Journaled, Splice, Splices};
+
+use super::effects::{Base, Edit, Effect, Put, Spliced};
+use crate::operation::ItemType;
+
+/// Values from this length on are logged as a change of the old one.
+const SPLICED_FROM: usize = 256;
+
+/// One change of a tree ends after so many bytes, or so many splices.
+const CHANGE_BYTES: usize = 32 * 1024;
+const CHANGE_SPLICES: usize = 64;
+
+/// An item, as commands read and write it.
+#[derive(Clone, Debug)]
+pub struct Item {
+    /// How its value is to be read.
+    pub item_type: ItemType,
+    /// Its value, or the entries of a packed collection.
+    pub value: Bytes,
+    /// The entries of a large collection. The value means nothing then.
+    pub tree: Option<Box<Journaled>>,
+    /// The flags of memcached's clients.
+    pub flags: u32,
+    /// The last millisecond in which it lives, as Unix time. `None`: it does not expire.
+    pub expires_ms: Option<i64>,
+}
+
+impl Item {
+    /// An item without flags that does not expire.
+    pub fn new(item_type: ItemType, value: impl Into<Bytes>) -> Item {
+        Item { item_type, value: value.into(), tree: None, flags: 0, expires_ms: None }
+    }
+
+    /// Like [`Item::new`], for a collection.
+    pub fn of_collection(item_type: ItemType, collection: Collection) -> Item {
+        match collection.into_contents() {
+            Contents::Packed(packed) => Item::new(item_type, packed),
+            Contents::Tree(tree) => Item { tree: Some(Box::new(tree)), ..Item::new(item_type, "") },
+        }
+    }
+
+    /// The entries of an item that is no string.
+    pub fn into_collection(self) -> Collection {
+        self.tree.map_or(Contents::Packed(self.value), |tree| Contents::Tree(*tree)).into()
+    }
+
+    /// The memory that a transaction needs for it.
+    pub(super) fn changed_bytes(&self) -> usize {
+        self.tree.as_ref().map_or(self.value.len(), |tree| tree.changed_bytes())
+    }
+}
+
+/// An item that the transaction has changed.
+#[derive(Clone)]
+pub(super) struct Changed {
+    pub(super) item: Item,
+    /// See [`Put::token`]. 0 if only its deadline has changed.
+    pub(super) token: u32,
+}
+
+/// The changes by database and key. `None` for a removed item.
+pub(super) type Changes = BTreeMap<(u8, Bytes), Option<Changed>>;
+
+/// Writes changes as effects.
+pub(super) struct Encoder<F> {
+    pub(super) flushes: u32,
+    /// The replicated clock minus Unix time.
+    pub(super) offset_ms: u64,
+    /// Longer effects are refused, so no further tree is written then.
+    pub(super) most_bytes: usize,
+    /// The value that a key will have when the effects are applied, if that is known.
+    pub(super) old_value: F,
+}
+
+impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
+    pub(super) fn encode(&self, changes: &Changes, out: &mut Vec<u8>) {
+        for (place, changed) in changes {
+            let tree =
+                changed.as_ref().filter(|it| it.token > 0).and_then(|it| it.item.tree.as_ref());
+            if let Some((db, key)) = tree.and_then(|it| self.origin(it)).filter(|it| *it != place) {
+                Effect { db: *db, key, edit: Edit::Hold }.encode(out);
+            }
+        }
+        let mut held = 0;
+        for (place @ (db, key), changed) in changes {
+            let edit = match changed {
+                _ if out.len() > self.most_bytes => return,
+                None => Edit::Remove,
+                Some(Changed { item, token: 0 }) => Edit::Deadline(self.deadline_of(item)),
+                Some(changed @ Changed { item: Item { tree: Some(tree), .. }, .. }) => {
+                    self.encode_tree(place, changed, tree, &mut held, out);
+                    continue;
+                }
+                Some(Changed { item, token }) => {
+                    let old =
+                        (item.value.len() >= SPLICED_FROM).then(|| (self.old_value)(*db, key));
+                    let (front, back) =
+                        old.flatten().map_or((0, 0), |old| equal_ends(&old, &item.value));
+                    let middle = &item.value[front..item.value.len() - back];
+                    let (deadline_ms, token) = (self.deadline_of(item), *token);
+                    let Item { item_type, flags, .. } = *item;
+                    Edit::Put(Put { deadline_ms, item_type, flags, token, front, back, middle })
+                }
+            };
+            Effect { db: *db, key, edit }.encode(out);
+        }
+    }
+
+    /// The stored tree of which this one is logged as a change. Flushes take effect before all changes.
+    fn origin<'t>(&self, tree: &'t Journaled) -> Option<&'t (u8, Bytes)> {
+        let is_shorter = tree.changed_bytes() <= tree.tree.totals().bytes;
+        tree.origin.as_ref().filter(|(db, _)| is_shorter && self.flushes & 1 << db == 0)
+    }
+
+    /// `held` counts the held trees that were used so far.
+    #[inline(never)]
+    fn encode_tree(
+        &self,
+        place @ (db, key): &(u8, Bytes),
+        Changed { item, token }: &Changed,
+        tree: &Journaled,
+        held: &mut usize,
+        out: &mut Vec<u8>,
+    ) {
+        let mut base = match self.origin(tree) {
+            None => Base::Empty,
+            Some(origin) if origin == place => Base::Own,
+            Some(_) => Base::Held(std::mem::replace(held, *held + 1)),
+        };
+        let splices: Vec<_> = match base {
+            Base::Empty => tree
+                .tree
+                .pieces()
+                .map(|inserted| Splice { at: usize::MAX, removed: 0, inserted })
+                .collect(),
+            Base::Own | Base::Held(_) => tree.splices().flat_map(shortened).collect(),
+        };
+        let (mut splices, mut encoded) = (splices.into_iter(), Vec::new());
+        loop {
+            encoded.clear();
+            for splice in splices.by_ref().take(CHANGE_SPLICES) {
+                splice.encode(&mut encoded);
+                if encoded.len() >= CHANGE_BYTES {
+                    break;
+                }
+            }
+            let spliced = Spliced {
+                deadline_ms: self.deadline_of(item),
+                item_type: item.item_type,
+                flags: item.flags,
+                token: *token,
+                base: std::mem::replace(&mut base, Base::Own),
+                is_last: splices.len() == 0,
+                tree_bytes: tree.tree.totals().bytes,
+                splices: Splices(&encoded),
+            };
+            Effect { db: *db, key, edit: Edit::Splice(spliced) }.encode(out);
+            if spliced.is_last || out.len() > self.most_bytes {
+                return;
+            }
+        }
+    }
+
+    fn deadline_of(&self, item: &Item) -> u64 {
+        let deadline = |last_ms: i64| (last_ms.unsigned_abs() + 1).saturating_add(self.offset_ms);
+        item.expires_ms.map_or(0, deadline)
+    }
+}
+
+/// Splices that do the same as this one, and insert little each.
+fn shortened(splice: Splice<'_>) -> impl Iterator<Item = Splice<'_>> {
+    let mut left = Some(splice);
+    std::iter::from_fn(move || {
+        let splice = left.take()?;
+        let mut rest = Entries(splice.inserted);
+        let inserted = rest.split_off_bytes(CHANGE_BYTES);
+        if !rest.0.is_empty() {
+            left = Some(Splice {
+                at: splice.at + Entries(inserted).count(),
+                removed: 0,
+                inserted: rest.0,
+            });
+        }
+        Some(Splice { inserted, ..splice })
+    })
+}
+
+/// How many bytes both values have in common at their fronts, and then at their ends.
+pub fn equal_ends(old: &[u8], new: &[u8]) -> (usize, usize) {
+    /// Whole pieces are compared much faster than single bytes.
+    const PIECE: usize = 64;
+    let equal = |(old, new): &(&[u8], &[u8])| old == new;
+    let front =
+        PIECE * old.chunks_exact(PIECE).zip(new.chunks_exact(PIECE)).take_while(equal).count();
+    let (old, new) = (old[front..].rchunks_exact(PIECE), new[front..].rchunks_exact(PIECE));
+    (front, PIECE * old.zip(new).take_while(equal).count())
+}
