@@ -76,6 +76,11 @@ impl Hash {
         self.entries.entries().map(|entry| self.field(entry))
     }
 
+    /// The field of this rank among [all fields](Hash::fields), with its value.
+    pub fn at(&self, rank: usize) -> Option<(&[u8], &[u8])> {
+        self.entries.at(rank).map(|entry| self.field(entry))
+    }
+
     /// About `count` fields from a cursor on, and the next cursor. A packed hash is one page.
     pub fn page(&self, cursor: u64, count: usize) -> (impl Iterator<Item = (&[u8], &[u8])>, u64) {
         let (ranks, next) = match self.entries.is_packed() {

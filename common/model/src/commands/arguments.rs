@@ -1,7 +1,12 @@
-//! Reads the arguments of commands: numbers, databases, the names of options.
+//! Reads the arguments of commands: numbers, indexes, timeouts, databases, the names of options.
 
-use super::draft::Reply;
-use super::errors::NOT_AN_INTEGER;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::draft::{Draft, Reply};
+use super::errors::{NOT_AN_INTEGER, SYNTAX_ERROR};
+use super::float::Float;
 use crate::operation::DATABASES;
 
 /// The number that is written in exactly this way: no `+`, no blank, no leading zero, no `-0`.
@@ -21,6 +26,87 @@ pub fn integer(word: &[u8]) -> Option<i64> {
 
 pub(super) fn number(word: &[u8]) -> Result<i64, Reply> {
     integer(word).ok_or(NOT_AN_INTEGER)
+}
+
+/// A number that can be negated, because its sign means a direction or a mode.
+pub(super) fn symmetric_number(word: &[u8]) -> Result<i64, Reply> {
+    const TOO_SMALL: Reply = Reply::fixed_error(
+        "ERR value is out of range, value must between -9223372036854775807 and \
+         9223372036854775807",
+    );
+    Some(number(word)?).filter(|number| *number > i64::MIN).ok_or(TOO_SMALL)
+}
+
+/// A count of at least `least`. Any other word gets this error.
+pub(super) fn count_from(least: usize, word: &[u8], error: &'static str) -> Result<usize, Reply> {
+    let count = integer(word).and_then(|count| usize::try_from(count).ok());
+    count.filter(|count| *count >= least).ok_or(Reply::fixed_error(error))
+}
+
+/// The count of `LPOP` and its like.
+pub(super) fn pop_count(word: &[u8]) -> Result<usize, Reply> {
+    count_from(0, word, "ERR value is out of range, must be positive")
+}
+
+/// The number of keys of `LMPOP`, `SINTERCARD` and their like.
+pub(super) fn key_count(word: &[u8]) -> Result<usize, Reply> {
+    count_from(1, word, "ERR numkeys should be greater than 0")
+}
+
+/// The ranks from the index `start` through the index `stop`, among `len` elements. The index -1 is
+/// the last element. Without such ranks, it is `0..0`.
+pub(super) fn index_range(start: i64, stop: i64, len: usize) -> Range<usize> {
+    let from_front = |index: i64| i128::from(index) + if index < 0 { len as i128 } else { 0 };
+    let within = |rank: i128| rank.clamp(0, len as i128) as usize;
+    let ranks = within(from_front(start))..within(from_front(stop) + 1);
+    if ranks.is_empty() { 0..0 } else { ranks }
+}
+
+/// The timeout of a blocking command, which is given in seconds. 0 is no limit.
+pub(super) fn timeout_ms(draft: &mut Draft<'_>, word: &[u8]) -> Result<u64, Reply> {
+    const INVALID: Reply = Reply::fixed_error("ERR timeout is not a float or out of range");
+    // Redis reads a `long double`, so that type decides which words are numbers.
+    let mut work_bytes = 0;
+    let is_valid = Float::parse(word, &mut work_bytes).is_some();
+    draft.charge(work_bytes);
+    let text = str::from_utf8(word).ok().filter(|_| is_valid);
+    let seconds: f64 = text.and_then(|text| text.parse().ok()).ok_or(INVALID)?;
+    match (seconds * 1000.0).ceil() as i64 {
+        ..0 => Err(Reply::fixed_error("ERR timeout is negative")),
+        ms if ms > i64::MAX - draft.now_ms().max(1) => {
+            Err(Reply::fixed_error("ERR timeout is out of range"))
+        }
+        ms => Ok(ms.unsigned_abs()),
+    }
+}
+
+/// The arguments of `LMPOP`, `ZMPOP` and their blocking forms.
+pub(super) struct MultiPop<'a, E> {
+    pub(super) keys: &'a [Bytes],
+    /// The end from which it pops.
+    pub(super) end: E,
+    pub(super) count: usize,
+}
+
+impl<'a, E> MultiPop<'a, E> {
+    /// Reads `numkeys key... end [COUNT count]`. Redis checks these words before a timeout.
+    pub(super) fn parse(
+        words: &'a [Bytes],
+        end: impl FnOnce(&[u8]) -> Result<E, Reply>,
+    ) -> Result<Self, Reply> {
+        let (keys, rest) = words.split_first().ok_or(SYNTAX_ERROR)?;
+        let Some((keys, [name, options @ ..])) = rest.split_at_checked(key_count(keys)?) else {
+            return Err(SYNTAX_ERROR);
+        };
+        let end = end(name)?;
+        let (count, rest) = match options {
+            [name, count, rest @ ..] if is(name, "count") => {
+                (count_from(1, count, "ERR count should be greater than 0")?, rest)
+            }
+            _ => (1, options),
+        };
+        if rest.is_empty() { Ok(MultiPop { keys, end, count }) } else { Err(SYNTAX_ERROR) }
+    }
 }
 
 /// The database with this number.

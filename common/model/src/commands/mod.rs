@@ -18,6 +18,7 @@ mod families;
 mod float;
 pub mod glob;
 mod keys;
+mod random;
 mod spec;
 mod table;
 

@@ -9,6 +9,7 @@ use crate::commands::arguments::number;
 use crate::commands::draft::{Answer, Draft, Open, Reply};
 use crate::commands::errors::wrong_arity;
 use crate::commands::keys::ONE_KEY;
+use crate::commands::random::{self, Sample};
 use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, Spec};
 use crate::version::COLLECTIONS;
 
@@ -28,6 +29,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("hincrby", 4, ONE_KEY, hincrby).with(DENY_OOM | FAST | FORMAT_3),
     Spec::write("hincrbyfloat", 4, ONE_KEY, hincrbyfloat).with(DENY_OOM | FAST | FORMAT_3),
     Spec::read("hscan", -3, ONE_KEY, hscan).with(FORMAT_3),
+    Spec::read("hrandfield", -2, ONE_KEY, hrandfield),
 ];
 
 /// The hash under a key, for a command that changes it.
@@ -182,4 +184,23 @@ fn hscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         }
     }
     Ok(scan::page(next, parts))
+}
+
+fn hrandfield(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let sample = Sample::parse(&words[2..], "withvalues")?;
+    let hash = draft.open_to_read::<Hash>(&words[1])?;
+    let Some(Sample { count, has_values }) = sample else {
+        let chosen = hash.at(random::rank(draft, hash.len()));
+        return chosen.map_or(Ok(Reply::Nil), |(field, _)| draft.bulk(field));
+    };
+    let mut parts = Vec::new();
+    for (field, value) in random::ranks(draft, hash.len(), count)?.filter_map(|at| hash.at(at)) {
+        let field = draft.bulk(field)?;
+        match has_values {
+            false => parts.push(field),
+            true if draft.is_resp3() => parts.push(Reply::Array(vec![field, draft.bulk(value)?])),
+            true => parts.extend([field, draft.bulk(value)?]),
+        }
+    }
+    Ok(Reply::Array(parts))
 }
