@@ -1,92 +1,135 @@
-//! Sends a command to both sides, and compares their replies.
+//! Sends commands to both sides, and compares their replies.
 
-use std::io::Cursor;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use super::differences;
-use super::generator::{CALLING_SCRIPTS, FAR_UNIX_S, TIME_SLACK_S};
-use crate::support::resp::{Redis, command};
+use super::families;
+use super::family::Compared;
+use super::generator::{CALLING_SCRIPTS, KEEPER, Round};
+use super::reply::Reply;
+use super::sides::{Side, Sides, words};
 
-/// A connection to the cluster, and one to Redis.
-pub(super) struct Pair {
-    sides: [Redis; 2],
-    /// The commands since the last `MULTI`.
-    queued: Vec<Vec<String>>,
+/// Plays a round at our address and that of Redis. The error tells of the first difference.
+pub(super) fn play(round: &Round, addresses: [SocketAddr; 2]) -> Result<(), String> {
+    let mut pairs = [(); KEEPER + 1].map(|()| Pair {
+        sides: addresses.map(|address| Side::open(address, round.protocol)),
+        queued: None,
+        is_large: round.is_large,
+    });
+    for (place, (connection, words)) in round.commands.iter().enumerate() {
+        if let Err([ours, redis]) = pairs[*connection].compare(words) {
+            let line = |(connection, words): &(_, _)| format!("{connection}: {words:?}\n");
+            let history: String = round.commands[..=place].iter().map(line).collect();
+            return Err(format!("{history} ours: {ours}\nRedis: {redis}"));
+        }
+    }
+    Ok(())
+}
+
+/// A difference that is gone must leave its list, and the docs.
+pub(super) fn assert_differences_exist(addresses: [SocketAddr; 2]) {
+    let mut sides = addresses.map(|address| Side::open(address, "2"));
+    for known in families::ALL.iter().flat_map(|it| it.other_texts.iter().chain(it.other_outcomes))
+    {
+        let lines = ["flushall"].into_iter().chain(known.example.split("; "));
+        let replies = lines.map(|line| sides.each_mut().map(|side| side.ask(&words(line))));
+        let [ours, redis] = Vec::from_iter(replies).pop().unwrap();
+        assert!(known.explains([&ours, &redis]), "{}: {ours}, {redis}", known.reason);
+    }
+}
+
+/// A connection to each side.
+struct Pair {
+    sides: Sides,
+    /// The commands since `MULTI`.
+    queued: Option<Vec<Vec<String>>>,
+    is_large: bool,
 }
 
 impl Pair {
-    pub(super) fn open(ours: SocketAddr, redis: SocketAddr, protocol: &str) -> Pair {
-        let mut sides = [ours, redis].map(|address| Redis::open(address).unwrap());
-        for side in &mut sides {
-            let hello = side.call(&["hello", protocol]);
-            assert!(hello.contains(&format!("proto, :{protocol}")), "{hello}");
+    fn compare(&mut self, words: &[String]) -> Result<(), [Reply; 2]> {
+        if self.queued.is_some() && matches!(compared(called(words)), Some(Compared::Asking(_))) {
+            return Ok(());
         }
-        Pair { sides, queued: Vec::new() }
+        let [ours, redis] = self.sides.each_mut().map(|side| side.ask(words));
+        let agree = self.agree(words, [&ours, &redis]);
+        match (&*words[0].to_lowercase(), &*redis.line) {
+            (_, "+QUEUED") => self.queued.get_or_insert_default().push(words.to_vec()),
+            ("multi", "+OK") => self.queued = Some(Vec::new()),
+            ("exec", _) | ("discard", "+OK") | ("reset", "+RESET") => self.queued = None,
+            _ => {}
+        }
+        if agree { Ok(()) } else { Err([ours, redis]) }
     }
 
-    /// Our reply, and that of Redis.
-    pub(super) fn ask(&mut self, words: &[String]) -> [String; 2] {
-        self.sides.iter_mut().for_each(|side| side.send(command(words)).unwrap());
-        self.sides.each_mut().map(next_reply)
+    fn agree(&mut self, words: &[String], replies: [&Reply; 2]) -> bool {
+        let ([ours, redis], words) = (replies, called(words));
+        if ours.is_error() || redis.is_error() {
+            let mut known = families::ALL.iter().flat_map(|family| family.other_texts);
+            let are_errors = ours.is_error() && redis.is_error();
+            return ours == redis || are_errors && known.any(|known| known.explains(replies));
+        }
+        let has_parts = !ours.parts.is_empty();
+        let is_unordered =
+            |n| has_parts && ours.line == redis.line && ours.sorted(n) == redis.sorted(n);
+        match compared(words) {
+            Some(Compared::Asking(agree)) => agree(words, replies, &mut self.sides),
+            Some(Compared::Scanned(width)) if !redis.parts.is_empty() => {
+                self.scans_agree(words, replies, width)
+            }
+            _ if ours == redis => true,
+            Some(Compared::Unordered(width)) => is_unordered(width),
+            Some(Compared::UnorderedIfLarge(width)) => self.is_large && is_unordered(width),
+            Some(Compared::By(agree)) => agree(words, replies),
+            None if words[0].eq_ignore_ascii_case("exec") => {
+                let queued = self.queued.clone().unwrap_or_default();
+                let mut all = queued.iter().zip(ours.parts.iter().zip(&redis.parts));
+                [ours.parts.len(), redis.parts.len()] == [queued.len(); 2]
+                    && ours.line == redis.line
+                    && all.all(|(words, (ours, redis))| self.agree(words, [ours, redis]))
+            }
+            Some(Compared::Scanned(_)) | None => false,
+        }
     }
 
-    pub(super) fn compare(&mut self, words: &[String]) -> Result<(), String> {
-        let [ours, redis] = self.ask(words);
-        if redis == "+QUEUED\r\n" {
-            self.queued.push(words.to_vec());
-        } else if redis == "+OK\r\n" && words[0].eq_ignore_ascii_case("multi") {
-            self.queued.clear();
+    /// Only whole scans find the same. Within `MULTI`, a scan cannot go on.
+    fn scans_agree(&mut self, words: &[String], pages: [&Reply; 2], width: usize) -> bool {
+        let place = if words[0].eq_ignore_ascii_case("scan") { 1 } else { 2 };
+        if pages[0].line != pages[1].line {
+            return false;
         }
-        match self.agree(words, &ours, &redis) {
-            true => Ok(()),
-            false => Err(format!(" ours: {ours:?}\nRedis: {redis:?}")),
-        }
-    }
-
-    /// Whether two replies are the same, but for the order of keys and the time that has passed.
-    fn agree(&self, words: &[String], ours: &str, redis: &str) -> bool {
-        if ours == redis {
+        let are_last = pages.iter().all(|page| page.parts[0].content == "0");
+        if words[place] != "0" || self.queued.is_some() && !are_last {
             return true;
         }
-        let calls = words.len() > 3 && CALLING_SCRIPTS.contains(&&*words[1]);
-        let name = words[if calls { 3 } else { 0 }].to_lowercase();
-        match (&*name, parts(ours), parts(redis)) {
-            ("exec", Some(ours), Some(redis)) => {
-                let mut all = self.queued.iter().zip(ours.iter().zip(&redis));
-                [ours.len(), redis.len()] == [self.queued.len(); 2]
-                    && all.all(|(words, (ours, redis))| self.agree(words, ours, redis))
+        let width = if words.iter().any(|word| word == "novalues") { 1 } else { width };
+        let [ours, redis] = [0, 1].map(|side| {
+            let (mut words, mut page) = (words.to_vec(), pages[side].clone());
+            let mut found = BTreeSet::new();
+            loop {
+                found.extend(page.parts[1].parts.chunks(width).map(<[Reply]>::to_vec));
+                words[place].clone_from(&page.parts[0].content);
+                if words[place] == "0" {
+                    return found;
+                }
+                page = self.sides[side].ask(&words);
             }
-            ("keys", Some(mut ours), Some(mut redis)) => {
-                ours.sort();
-                redis.sort();
-                ours == redis
-            }
-            ("scan", Some(ours), Some(redis)) => {
-                ours[0] == redis[0] && self.agree(&["keys".to_owned()], &ours[1], &redis[1])
-            }
-            ("ttl" | "pttl" | "expiretime" | "pexpiretime", ..) => are_close(&name, ours, redis),
-            _ => differences::is_listed(ours, redis),
-        }
+        });
+        ours == redis
     }
 }
 
-fn next_reply(connection: &mut Redis) -> String {
-    String::from_utf8(connection.reply_with_bytes().expect("a reply").1).unwrap()
+/// The command that a script is to call, or else the command itself.
+fn called(words: &[String]) -> &[String] {
+    let calls = words.len() > 3 && CALLING_SCRIPTS.contains(&&*words[1]);
+    &words[if calls { 3 } else { 0 }..]
 }
 
-/// The replies in an array.
-fn parts(reply: &str) -> Option<Vec<String>> {
-    let (count, rest) = reply.strip_prefix('*')?.split_once("\r\n")?;
-    let mut rest = Redis::over(Cursor::new(rest.as_bytes().to_vec()));
-    Some((0..count.parse::<usize>().ok()?).map(|_| next_reply(&mut rest)).collect())
-}
-
-/// Whether two replies of the `TTL` family differ only by the moments at which the two sides have
-/// read their clocks. A Unix time that a client has set must return exactly.
-fn are_close(name: &str, ours: &str, redis: &str) -> bool {
-    let per_second = if name.starts_with('p') { 1000 } else { 1 };
-    let number = |reply: &str| reply.strip_prefix(':')?.trim_end().parse::<u64>().ok();
-    number(ours).zip(number(redis)).is_some_and(|(ours, redis)| {
-        redis < FAR_UNIX_S * per_second && ours.abs_diff(redis) <= TIME_SLACK_S * per_second
-    })
+fn compared(words: &[String]) -> Option<Compared> {
+    let is_named = |name: &str| {
+        let mut words = words.iter();
+        name.split(' ').all(|part| words.next().is_some_and(|it| it.eq_ignore_ascii_case(part)))
+    };
+    let mut all = families::ALL.iter().flat_map(|family| family.compared);
+    all.find(|(name, _)| is_named(name)).map(|(_, compared)| *compared)
 }

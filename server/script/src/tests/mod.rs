@@ -33,7 +33,7 @@ fn sha(source: &[u8]) -> String {
     hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn command(words: &[Bytes]) -> Result<Reply, Aborted> {
+fn command(words: &[Bytes], _: bool) -> Result<Reply, Aborted> {
     Ok(match &*words[0] {
         b"echo" => Reply::Array(words[1..].iter().cloned().map(Reply::Bulk).collect()),
         b"set" => Reply::OK,

@@ -1,0 +1,16 @@
+//! The families of commands. Each has a file, and a line in [`ALL`].
+
+mod hashes;
+pub(super) mod keys;
+pub(super) mod server;
+mod strings;
+
+use super::family::Family;
+
+#[rustfmt::skip]
+pub(super) const ALL: &[&Family] = &[
+    &hashes::FAMILY,
+    &keys::FAMILY,
+    &server::FAMILY,
+    &strings::FAMILY,
+];

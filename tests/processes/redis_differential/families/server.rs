@@ -1,0 +1,110 @@
+//! The commands for the connection, the server and scripts. Every round has a few of them.
+
+use crate::redis_differential::family::{Difference, Family};
+use crate::redis_differential::sides::words;
+use crate::redis_differential::template::Vocabulary;
+
+pub(crate) const FAMILY: Family = Family {
+    name: "server",
+    vocabulary: Vocabulary {
+        keys: &["a", "b"],
+        choices: &[
+            ("NAME", &["a", "ab", "", "7"]),
+            ("COUNT", &["0", "1", "1", "2", "-1"]),
+            ("SHA", SHAS),
+        ],
+        computed: |filler, word| (word == "SCRIPT").then(|| filler.dice.pick(SCRIPTS).to_owned()),
+    },
+    filling: &["set a 10"],
+    commands: &[
+        "select DB",
+        "select DB",
+        "ping |VALUE |VALUE",
+        "echo VALUE",
+        "flushdb |sync |async",
+        "flushall |sync |async",
+        "config get databases",
+        "client setname NAME",
+        "client getname",
+        "nothing |VALUE",
+        "script load SCRIPT",
+        "script exists SHA |SHA",
+        "script flush |async",
+        "eval SCRIPT COUNT KEY |VALUE",
+        "eval_ro SCRIPT COUNT KEY |VALUE",
+        "evalsha SHA COUNT KEY |VALUE",
+        "evalsha_ro SHA COUNT KEY |VALUE",
+    ],
+    contents: &["get KEY"],
+    other_texts: &[
+        Difference {
+            reason: "an unknown command may be one of Redis that this store lacks",
+            example: "nothing a",
+            ours: "(this store lacks the command)",
+            redis: "-ERR unknown command '",
+        },
+        Difference {
+            reason: "the same in a script",
+            example: "eval return(redis.pcall('nothing')) 0",
+            ours: "-ERR Unknown Redis command called from script: this store lacks",
+            redis: "-ERR Unknown Redis command called from script",
+        },
+        Difference {
+            reason: "there is no HELP to point to, so the error lists the subcommands",
+            example: "script nothing",
+            ours: "'. This store lacks it",
+            redis: "-ERR unknown subcommand '",
+        },
+    ],
+    other_outcomes: &[
+        Difference {
+            reason: "there are no functions",
+            example: "function flush",
+            ours: "(this store lacks the command)",
+            redis: "+OK",
+        },
+        Difference {
+            reason: "the only streams are those of changes",
+            example: "xread streams orders 0",
+            ours: "name one as changes:PREFIX",
+            redis: "*-1",
+        },
+        Difference {
+            reason: "the stream of any prefix exists",
+            example: "xinfo stream changes:a",
+            ours: "last-generated-id",
+            redis: "-ERR no such key",
+        },
+        Difference {
+            reason: "settings are changed with `store config set`",
+            example: "config set maxmemory 0",
+            ours: "-ERR unknown subcommand 'set'",
+            redis: "+OK",
+        },
+    ],
+    ..Family::EMPTY
+};
+
+const SCRIPTS: &[&str] = &[
+    "return {KEYS, ARGV}",
+    "redis.call('set', 'b', 'was here') return redis.pcall('incr', 'b')",
+    "redis.call('select', 1) return redis.call('append', 'a', 'x')",
+    "return {1.9, true, false, 'a', {ok = 'fine'}, {err = 'MY error'}, nil, 7}",
+    "#!lua\nreturn redis.call('del', 'a')",
+    "#!lua flags=wrong\nreturn 1",
+    "#!perl\nreturn 1",
+    "return (",
+];
+
+/// Those of the first scripts.
+const SHAS: &[&str] = &[
+    "25798f6e367278f6dedc9713a90c526c253106f3",
+    "FDA40075EB85C733DFA144682D3561756E45C8FE",
+    "d28c56b76212bf07427a01e38bcacd41b0dfd369",
+];
+
+/// The first commands of a round. Without them, most calls of a script by its SHA-1 would fail.
+pub(crate) fn opening() -> impl Iterator<Item = Vec<String>> {
+    let loads = SCRIPTS[..SHAS.len()].iter().map(|it| ["script", "load", it].map(str::to_owned));
+    ["flushall", "script flush"].map(words).into_iter().chain(loads.map(Vec::from))
+}
