@@ -3,10 +3,14 @@
 
 mod hash;
 mod hashed;
+mod list;
+mod set;
 
 use crate::collection::Collection;
 
 pub use hash::Hash;
+pub use list::{End, List};
+pub use set::Set;
 
 /// A collection whose entries have a meaning. Without entries, it does not exist.
 pub trait Type: Sized {

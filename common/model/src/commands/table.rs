@@ -11,6 +11,8 @@ static FAMILIES: &[&[Spec]] = &[
     families::keys::COMMANDS,
     families::expiry::COMMANDS,
     families::hashes::COMMANDS,
+    families::lists::COMMANDS,
+    families::sets::COMMANDS,
     families::scan::COMMANDS,
     families::scripts::COMMANDS,
     families::server::COMMANDS,

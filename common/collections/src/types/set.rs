@@ -1,0 +1,176 @@
+//! A set: distinct members.
+//!
+//! | form | key | value | order |
+//! | --- | --- | --- | --- |
+//! | packed | the member | empty | integers rise until another member comes; then as added |
+//! | tree | `M`, then the member as in `hashed` | empty | by key |
+//!
+//! Redis promises no order. But its small sets have this one, and programs have come to expect it.
+
+use std::ops::Range;
+
+use super::{Type, hashed};
+use crate::collection::Collection;
+use crate::entry::Entry;
+use crate::tree::LEAF_BYTES;
+
+const MEMBERS: u8 = b'M';
+
+/// Redis keeps the order of a set with so many integers, or with so many short members.
+const MOST_PACKED_INTEGERS: usize = 512;
+const MOST_PACKED_MEMBERS: usize = 128;
+const SHORT_BYTES: usize = 64;
+
+/// See the top of this file.
+#[derive(Clone, Default, Debug)]
+pub struct Set {
+    entries: Collection,
+}
+
+impl Type for Set {
+    const CODE: u8 = 3;
+
+    fn of(entries: Collection) -> Self {
+        Set { entries }
+    }
+
+    fn into_collection(self) -> Collection {
+        self.entries
+    }
+}
+
+impl Set {
+    /// The set of these members, which must be distinct. It is faster than inserting each.
+    pub fn of_distinct(mut members: Vec<&[u8]>) -> Set {
+        let mut entries = Collection::default();
+        if fit_packed(members.iter().copied(), members.len()) {
+            Set::arrange(&mut members);
+            entries.splice(0..0, members.into_iter().map(|member| Entry::new(member, b"")));
+        } else {
+            entries.unpack_sorted(members.into_iter().map(tree_entry).collect());
+        }
+        Set { entries }
+    }
+
+    /// Gives a few distinct members the order of a packed set to which they were added in turn.
+    pub fn arrange(members: &mut [&[u8]]) {
+        if members.len() <= MOST_PACKED_INTEGERS {
+            let integers = members.iter().map_while(|member| integer(member)).count();
+            members[..integers].sort_by_cached_key(|member| integer(member));
+        }
+    }
+
+    /// The number of members.
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Whether it has no member.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// A lookup takes about as long as copying so many bytes.
+    pub fn lookup_bytes(&self) -> usize {
+        if self.entries.is_packed() { 16 * (1 + self.len()) } else { LEAF_BYTES }
+    }
+
+    /// All members.
+    pub fn members(&self) -> impl DoubleEndedIterator<Item = &[u8]> + ExactSizeIterator + Clone {
+        self.range(0..self.len())
+    }
+
+    /// The members of these ranks among [all members](Set::members), as far as there are any.
+    pub fn range(
+        &self,
+        ranks: Range<usize>,
+    ) -> impl DoubleEndedIterator<Item = &[u8]> + ExactSizeIterator + Clone {
+        let is_packed = self.entries.is_packed();
+        let entries = self.entries.range(ranks);
+        entries.map(move |entry| if is_packed { entry.key } else { hashed::member(entry.key) })
+    }
+
+    /// The member of this rank.
+    pub fn at(&self, rank: usize) -> Option<&[u8]> {
+        self.range(rank..self.len()).next()
+    }
+
+    /// About `count` members from a cursor on, and the next cursor. A packed set is one page.
+    pub fn page(&self, cursor: u64, count: usize) -> (impl Iterator<Item = &[u8]>, u64) {
+        let (ranks, next) = match self.entries.is_packed() {
+            true => (0..self.len(), 0),
+            false => hashed::page(&self.entries, MEMBERS, cursor, count),
+        };
+        (self.range(ranks), next)
+    }
+
+    /// Whether it has this member.
+    pub fn contains(&self, member: &[u8]) -> bool {
+        self.rank(member).is_some()
+    }
+
+    /// Adds a member. Returns whether it is new.
+    pub fn insert(&mut self, member: &[u8]) -> bool {
+        if !self.entries.is_packed() {
+            let key = hashed::key(MEMBERS, member);
+            let Err(at) = self.entries.search(&key) else { return false };
+            self.entries.splice(at..at, [Entry::new(&key, b"")]);
+        } else if self.contains(member) {
+            return false;
+        } else if fit_packed(self.members().chain([member]), self.len() + 1) {
+            let at = self.rank_among_integers(member).unwrap_or(self.len());
+            self.entries.splice(at..at, [Entry::new(member, b"")]);
+        } else {
+            let entries = self.members().chain([member]).map(tree_entry).collect();
+            self.entries.unpack_sorted(entries);
+        }
+        true
+    }
+
+    /// Removes a member. Returns whether it was there.
+    pub fn remove(&mut self, member: &[u8]) -> bool {
+        self.rank(member).map(|at| self.remove_range(at..at + 1)).is_some()
+    }
+
+    /// Removes the members of these ranks.
+    pub fn remove_range(&mut self, ranks: Range<usize>) {
+        self.entries.remove_range(ranks);
+    }
+
+    fn rank(&self, member: &[u8]) -> Option<usize> {
+        match self.entries.is_packed() {
+            true => self.members().position(|other| other == member),
+            false => self.entries.search(&hashed::key(MEMBERS, member)).ok().map(|(at, _)| at),
+        }
+    }
+
+    /// The rank that a new integer gets, if all members are integers that rise.
+    fn rank_among_integers(&self, member: &[u8]) -> Option<usize> {
+        let new = integer(member)?;
+        let (rank, _) = self.members().try_fold((0, i64::MIN), |(rank, last), other| {
+            let other = integer(other).filter(|other| *other >= last)?;
+            Some((rank + usize::from(other < new), other))
+        })?;
+        Some(rank)
+    }
+}
+
+/// Whether a set with these `len` members is packed.
+fn fit_packed<'a>(mut members: impl Iterator<Item = &'a [u8]> + Clone, len: usize) -> bool {
+    if len > MOST_PACKED_MEMBERS {
+        return len <= MOST_PACKED_INTEGERS && members.all(|member| integer(member).is_some());
+    }
+    members.clone().all(|member| member.len() <= SHORT_BYTES)
+        || members.map(<[u8]>::len).sum::<usize>() <= LEAF_BYTES
+}
+
+fn tree_entry(member: &[u8]) -> (Vec<u8>, Vec<u8>) {
+    (hashed::key(MEMBERS, member), Vec::new())
+}
+
+/// The number that is written in exactly this way: no `+`, no leading zero, no `-0`.
+fn integer(member: &[u8]) -> Option<i64> {
+    let is_plain = matches!(member, b"0" | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    let is_short = member.len() <= "-9223372036854775808".len();
+    (is_plain && is_short).then(|| str::from_utf8(member).ok()?.parse().ok())?
+}

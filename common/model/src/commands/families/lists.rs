@@ -1,0 +1,353 @@
+//! The commands for lists. The blocking ones answer at once, as Redis's do within `MULTI`.
+
+use bytes::Bytes;
+use collections::types::{End, List};
+
+use crate::commands::arguments::{
+    MultiPop, count_from, index_range, is, number, pop_count, symmetric_number, timeout_ms,
+};
+use crate::commands::draft::{Answer, Draft, Open, Reply};
+use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
+use crate::commands::keys::{Keys, ONE_KEY, TWO_KEYS};
+use crate::commands::spec::{BLOCKING, DENY_OOM, DRAINS, FAST, Spec};
+
+const KEYS_BEFORE_TIMEOUT: &[Keys] = &[Keys::Range { first: 1, last: -2, step: 1 }];
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("lpush", -3, ONE_KEY, lpush).with(DENY_OOM | FAST),
+    Spec::write("rpush", -3, ONE_KEY, rpush).with(DENY_OOM | FAST),
+    Spec::write("lpushx", -3, ONE_KEY, lpushx).with(DENY_OOM | FAST),
+    Spec::write("rpushx", -3, ONE_KEY, rpushx).with(DENY_OOM | FAST),
+    Spec::write("lpop", -2, ONE_KEY, lpop).with(FAST),
+    Spec::write("rpop", -2, ONE_KEY, rpop).with(FAST),
+    Spec::write("blpop", -3, KEYS_BEFORE_TIMEOUT, blpop).with(BLOCKING),
+    Spec::write("brpop", -3, KEYS_BEFORE_TIMEOUT, brpop).with(BLOCKING),
+    Spec::write("lmpop", -4, &[Keys::Counted(1)], lmpop),
+    Spec::write("blmpop", -5, &[Keys::Counted(2)], blmpop).with(BLOCKING),
+    Spec::write("lmove", 5, TWO_KEYS, lmove).with(DENY_OOM | DRAINS),
+    Spec::write("blmove", 6, TWO_KEYS, blmove).with(DENY_OOM | DRAINS | BLOCKING),
+    Spec::write("rpoplpush", 3, TWO_KEYS, rpoplpush).with(DENY_OOM | DRAINS),
+    Spec::write("brpoplpush", 4, TWO_KEYS, brpoplpush).with(DENY_OOM | DRAINS | BLOCKING),
+    Spec::write("lset", 4, ONE_KEY, lset).with(DENY_OOM),
+    Spec::write("linsert", 5, ONE_KEY, linsert).with(DENY_OOM),
+    Spec::write("lrem", 4, ONE_KEY, lrem),
+    Spec::write("ltrim", 4, ONE_KEY, ltrim),
+    Spec::read("llen", 2, ONE_KEY, llen).with(FAST),
+    Spec::read("lindex", 3, ONE_KEY, lindex),
+    Spec::read("lrange", 4, ONE_KEY, lrange),
+    Spec::read("lpos", -3, ONE_KEY, lpos),
+];
+
+/// Going on to the next element takes about as long as copying so many bytes.
+const BYTES_PER_ELEMENT: usize = 32;
+
+fn end(word: &[u8]) -> Result<End, Reply> {
+    match word {
+        _ if is(word, "left") => Ok(End::Left),
+        _ if is(word, "right") => Ok(End::Right),
+        _ => Err(SYNTAX_ERROR),
+    }
+}
+
+/// The end from which a signed count looks, and its amount.
+fn directed(count: i64) -> (End, usize) {
+    let amount = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
+    (if count < 0 { End::Right } else { End::Left }, amount)
+}
+
+/// For the counts in which 0 means all.
+fn unless_zero(count: usize) -> usize {
+    if count == 0 { usize::MAX } else { count }
+}
+
+/// The rank of the element with this index. -1 is the last one.
+fn rank(list: &List, index: &[u8]) -> Result<Option<usize>, Reply> {
+    number(index).map(|index| index_range(index, index, list.len()).next())
+}
+
+fn open_to_read(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<List>, Reply> {
+    let list = draft.open_to_read::<List>(key)?;
+    draft.spend(list.lookup_bytes()).map(|()| list)
+}
+
+/// The ranks of the first `count` of these elements that are equal to `wanted`.
+fn find<'a>(
+    draft: &mut Draft<'_>,
+    elements: impl Iterator<Item = (usize, &'a [u8])>,
+    wanted: &[u8],
+    count: usize,
+) -> Result<Vec<usize>, Reply> {
+    let mut ranks = Vec::new();
+    for (rank, element) in elements {
+        let compared_bytes = if element.len() == wanted.len() { wanted.len() } else { 0 };
+        draft.spend(BYTES_PER_ELEMENT + compared_bytes)?;
+        if element == wanted {
+            ranks.push(rank);
+            if ranks.len() == count {
+                break;
+            }
+        }
+    }
+    Ok(ranks)
+}
+
+fn lpush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let list = draft.open(&words[1])?;
+    push(draft, list, End::Left, &words[2..])
+}
+
+fn rpush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let list = draft.open(&words[1])?;
+    push(draft, list, End::Right, &words[2..])
+}
+
+fn lpushx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    push_if_exists(draft, words, End::Left)
+}
+
+fn rpushx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    push_if_exists(draft, words, End::Right)
+}
+
+fn push_if_exists(draft: &mut Draft<'_>, words: &[Bytes], end: End) -> Answer {
+    let list = draft.open::<List>(&words[1])?;
+    if list.exists() { push(draft, list, end, &words[2..]) } else { Ok(Reply::Integer(0)) }
+}
+
+fn push(draft: &mut Draft<'_>, mut list: Open<List>, end: End, elements: &[Bytes]) -> Answer {
+    draft.check_elements(elements)?;
+    draft.spend(elements.iter().map(|element| BYTES_PER_ELEMENT + element.len()).sum())?;
+    list.push(end, elements);
+    let len = list.len();
+    draft.save(list).map(|()| Reply::count(len))
+}
+
+fn lpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    pop(draft, words, End::Left, "lpop")
+}
+
+fn rpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    pop(draft, words, End::Right, "rpop")
+}
+
+fn pop(draft: &mut Draft<'_>, words: &[Bytes], end: End, name: &str) -> Answer {
+    let count = match &words[2..] {
+        [] => None,
+        [count] => Some(pop_count(count)?),
+        _ => return Err(wrong_arity(name)),
+    };
+    let list = draft.open(&words[1])?;
+    match count {
+        None => take_one(draft, list, end),
+        Some(count) if list.exists() => take(draft, list, end, count).map(Reply::Array),
+        Some(_) => Ok(Reply::NilArray),
+    }
+}
+
+/// Removes up to `count` elements at one end, and returns them.
+fn take(
+    draft: &mut Draft<'_>,
+    mut list: Open<List>,
+    end: End,
+    count: usize,
+) -> Result<Vec<Reply>, Reply> {
+    let taken = list.walk(end, count).map(|(_, element)| draft.bulk(element));
+    let taken = taken.collect::<Result<_, _>>()?;
+    list.remove_at(end, count);
+    draft.save(list).map(|()| taken)
+}
+
+fn take_one(draft: &mut Draft<'_>, list: Open<List>, end: End) -> Answer {
+    take(draft, list, end, 1).map(|mut taken| taken.pop().unwrap_or(Reply::Nil))
+}
+
+/// Takes from the first of these keys that has a list. The reply names that key.
+fn take_from_first(
+    draft: &mut Draft<'_>,
+    keys: &[Bytes],
+    take: impl FnOnce(&mut Draft<'_>, Open<List>) -> Answer,
+) -> Answer {
+    for key in keys {
+        draft.step()?;
+        let list = draft.open::<List>(key)?;
+        if list.exists() {
+            return Ok(Reply::Array(vec![draft.bulk(key)?, take(draft, list)?]));
+        }
+    }
+    Ok(Reply::NilArray)
+}
+
+fn blpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    blocking_pop(draft, words, End::Left)
+}
+
+fn brpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    blocking_pop(draft, words, End::Right)
+}
+
+fn blocking_pop(draft: &mut Draft<'_>, words: &[Bytes], end: End) -> Answer {
+    let last = words.len() - 1;
+    timeout_ms(draft, &words[last])?;
+    take_from_first(draft, &words[1..last], |draft, list| take_one(draft, list, end))
+}
+
+fn lmpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    multi_pop(draft, &MultiPop::parse(&words[1..], end)?)
+}
+
+fn blmpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let pop = MultiPop::parse(&words[2..], end)?;
+    timeout_ms(draft, &words[1])?;
+    multi_pop(draft, &pop)
+}
+
+fn multi_pop(draft: &mut Draft<'_>, pop: &MultiPop<'_, End>) -> Answer {
+    take_from_first(draft, pop.keys, |draft, list| {
+        take(draft, list, pop.end, pop.count).map(Reply::Array)
+    })
+}
+
+fn lmove(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    move_element(draft, words, end(&words[3])?, end(&words[4])?)
+}
+
+fn blmove(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let from = end(&words[3])?;
+    let to = end(&words[4])?;
+    timeout_ms(draft, &words[5])?;
+    move_element(draft, words, from, to)
+}
+
+fn rpoplpush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    move_element(draft, words, End::Right, End::Left)
+}
+
+fn brpoplpush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    timeout_ms(draft, &words[3])?;
+    rpoplpush(draft, words)
+}
+
+fn move_element(draft: &mut Draft<'_>, words: &[Bytes], from: End, to: End) -> Answer {
+    let mut source = draft.open::<List>(&words[1])?;
+    let first = source.walk(from, 1).next().map(|(_, element)| Bytes::copy_from_slice(element));
+    let Some(element) = first else { return Ok(Reply::Nil) };
+    source.remove_at(from, 1);
+    if words[1] == words[2] {
+        source.push(to, &[&element]);
+    } else {
+        // The destination comes first, because only it can be refused.
+        let mut destination = draft.open::<List>(&words[2])?;
+        destination.push(to, &[&element]);
+        draft.save(destination)?;
+    }
+    draft.save(source).map(|()| Reply::Bulk(element))
+}
+
+fn lset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut list = draft.open::<List>(&words[1])?;
+    if !list.exists() {
+        return Err(Reply::fixed_error("ERR no such key"));
+    }
+    let at = rank(&list, &words[2])?.ok_or(Reply::fixed_error("ERR index out of range"))?;
+    draft.check_elements(&words[3..])?;
+    list.splice(at..at + 1, [&words[3][..]]);
+    draft.save(list).map(|()| Reply::OK)
+}
+
+fn linsert(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let is_after = is(&words[2], "after");
+    if !is_after && !is(&words[2], "before") {
+        return Err(SYNTAX_ERROR);
+    }
+    let mut list = draft.open::<List>(&words[1])?;
+    let Some(pivot) = find(draft, list.walk(End::Left, usize::MAX), &words[3], 1)?.pop() else {
+        return Ok(Reply::Integer(if list.exists() { -1 } else { 0 }));
+    };
+    draft.check_elements(&words[4..])?;
+    let at = pivot + usize::from(is_after);
+    list.splice(at..at, [&words[4][..]]);
+    let len = list.len();
+    draft.save(list).map(|()| Reply::count(len))
+}
+
+fn lrem(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let (from, count) = directed(number(&words[2])?);
+    let mut list = draft.open::<List>(&words[1])?;
+    let mut ranks = find(draft, list.walk(from, usize::MAX), &words[3], unless_zero(count))?;
+    if from == End::Right {
+        ranks.reverse();
+    }
+    // From the back, so that the other ranks stay valid.
+    for run in ranks.chunk_by(|rank, next| rank + 1 == *next).rev() {
+        draft.spend(list.lookup_bytes())?;
+        list.remove_range(run[0]..run[0] + run.len());
+    }
+    draft.save(list).map(|()| Reply::count(ranks.len()))
+}
+
+fn ltrim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let start = number(&words[2])?;
+    let stop = number(&words[3])?;
+    let mut list = draft.open::<List>(&words[1])?;
+    let kept = index_range(start, stop, list.len());
+    list.remove_range(kept.end..usize::MAX);
+    list.remove_range(0..kept.start);
+    draft.save(list).map(|()| Reply::OK)
+}
+
+fn llen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    open_to_read(draft, &words[1]).map(|list| Reply::count(list.len()))
+}
+
+fn lindex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let list = open_to_read(draft, &words[1])?;
+    if !list.exists() {
+        return Ok(Reply::Nil);
+    }
+    let element = rank(&list, &words[2])?.and_then(|rank| list.at(rank));
+    element.map_or(Ok(Reply::Nil), |element| draft.bulk(element))
+}
+
+fn lrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let start = number(&words[2])?;
+    let stop = number(&words[3])?;
+    let list = open_to_read(draft, &words[1])?;
+    let elements = list.range(index_range(start, stop, list.len()));
+    draft.expect_parts(elements.len())?;
+    elements.map(|element| draft.bulk(element)).collect::<Result<_, _>>().map(Reply::Array)
+}
+
+fn lpos(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    const ZERO_RANK: Reply = Reply::fixed_error(
+        "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use \
+         negative to start from the end of the list",
+    );
+    let mut first_match = 1;
+    let mut count = None;
+    let mut most_compared = 0;
+    for option in words[3..].chunks(2) {
+        match option {
+            [name, word] if is(name, "rank") => {
+                first_match = Some(symmetric_number(word)?).filter(|it| *it != 0).ok_or(ZERO_RANK)?;
+            }
+            [name, word] if is(name, "count") => {
+                count = Some(count_from(0, word, "ERR COUNT can't be negative")?);
+            }
+            [name, word] if is(name, "maxlen") => {
+                most_compared = count_from(0, word, "ERR MAXLEN can't be negative")?;
+            }
+            _ => return Err(SYNTAX_ERROR),
+        }
+    }
+    let list = open_to_read(draft, &words[1])?;
+    let (from, first_match) = directed(first_match);
+    let skipped = first_match - 1;
+    let matches = count.map_or(1, unless_zero).saturating_add(skipped);
+    let ranks = find(draft, list.walk(from, unless_zero(most_compared)), &words[2], matches)?;
+    let mut ranks = ranks.into_iter().skip(skipped).map(Reply::count);
+    draft.expect_parts(ranks.len())?;
+    Ok(match count {
+        Some(_) => Reply::Array(ranks.collect()),
+        None => ranks.next().unwrap_or(Reply::Nil),
+    })
+}

@@ -1,0 +1,319 @@
+//! The commands for sets.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use collections::types::Set;
+
+use super::scan::{self, Scanned};
+use crate::commands::arguments::{count_from, is, key_count, pop_count, symmetric_number};
+use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Open, Reply};
+use crate::commands::errors::SYNTAX_ERROR;
+use crate::commands::keys::{ALL_KEYS, Keys, ONE_KEY, TWO_KEYS};
+use crate::commands::random;
+use crate::commands::spec::{DENY_OOM, FAST, Spec};
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("sadd", -3, ONE_KEY, sadd).with(DENY_OOM | FAST),
+    Spec::write("srem", -3, ONE_KEY, srem).with(FAST),
+    Spec::write("smove", 4, TWO_KEYS, smove).with(FAST),
+    Spec::write("spop", -2, ONE_KEY, spop).with(FAST),
+    Spec::read("srandmember", -2, ONE_KEY, srandmember),
+    Spec::read("sismember", 3, ONE_KEY, sismember).with(FAST),
+    Spec::read("smismember", -3, ONE_KEY, smismember).with(FAST),
+    Spec::read("scard", 2, ONE_KEY, scard).with(FAST),
+    Spec::read("smembers", 2, ONE_KEY, smembers),
+    Spec::read("sscan", -3, ONE_KEY, sscan),
+    Spec::read("sinter", -2, ALL_KEYS, sinter),
+    Spec::read("sintercard", -3, &[Keys::Counted(1)], sintercard),
+    Spec::read("sunion", -2, ALL_KEYS, sunion),
+    Spec::read("sdiff", -2, ALL_KEYS, sdiff),
+    Spec::write("sinterstore", -3, ALL_KEYS, sinterstore).with(DENY_OOM),
+    Spec::write("sunionstore", -3, ALL_KEYS, sunionstore).with(DENY_OOM),
+    Spec::write("sdiffstore", -3, ALL_KEYS, sdiffstore).with(DENY_OOM),
+];
+
+/// Distinct members, which belong to some open sets.
+type Members<'s> = Vec<&'s [u8]>;
+
+fn contains(draft: &mut Draft<'_>, set: &Set, member: &[u8]) -> Result<bool, Reply> {
+    draft.spend(set.lookup_bytes() + member.len()).map(|()| set.contains(member))
+}
+
+fn parts<'a>(
+    draft: &mut Draft<'_>,
+    members: impl IntoIterator<Item = &'a [u8]>,
+) -> Result<Vec<Reply>, Reply> {
+    let members = members.into_iter();
+    draft.expect_parts(members.size_hint().0)?;
+    members.map(|member| draft.bulk(member)).collect()
+}
+
+fn sadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let set = draft.open(&words[1])?;
+    draft.check_elements(&words[2..])?;
+    change_each(draft, set, &words[2..], Set::insert)
+}
+
+fn srem(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let set = draft.open(&words[1])?;
+    change_each(draft, set, &words[2..], Set::remove)
+}
+
+/// The reply counts the members for which the set has changed.
+fn change_each(
+    draft: &mut Draft<'_>,
+    mut set: Open<Set>,
+    members: &[Bytes],
+    change: fn(&mut Set, &[u8]) -> bool,
+) -> Answer {
+    let mut changes = 0;
+    for member in members {
+        draft.spend(set.lookup_bytes() + member.len())?;
+        changes += usize::from(change(&mut set, member));
+    }
+    draft.save(set).map(|()| Reply::count(changes))
+}
+
+fn smove(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut source = draft.open::<Set>(&words[1])?;
+    if !source.exists() {
+        return Ok(Reply::Integer(0));
+    }
+    let mut destination = draft.open::<Set>(&words[2])?;
+    let is_member = contains(draft, &source, &words[3])?;
+    if is_member && words[1] != words[2] {
+        source.remove(&words[3]);
+        destination.insert(&words[3]);
+        // The destination comes first, because only it can be refused.
+        draft.save(destination)?;
+        draft.save(source)?;
+    }
+    Ok(Reply::count(is_member))
+}
+
+/// The count of `SPOP` or `SRANDMEMBER`, if there is one.
+fn optional_count<T>(
+    words: &[Bytes],
+    parse: fn(&[u8]) -> Result<T, Reply>,
+) -> Result<Option<T>, Reply> {
+    match &words[2..] {
+        [] => Ok(None),
+        [count] => parse(count).map(Some),
+        _ => Err(SYNTAX_ERROR),
+    }
+}
+
+fn spop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let count = optional_count(words, pop_count)?;
+    let mut set = draft.open::<Set>(&words[1])?;
+    let wanted = count.unwrap_or(1).try_into().unwrap_or(i64::MAX);
+    let ranks = random::ranks(draft, set.len(), wanted)?;
+    let runs = ranks.as_slice().chunk_by(|rank, next| rank + 1 == *next);
+    let runs = runs.map(|run| run[0]..run[0] + run.len());
+    let mut popped = parts(draft, runs.clone().flat_map(|run| set.range(run)))?;
+    // From the back, so that the other ranks stay valid.
+    for run in runs.rev() {
+        draft.spend(set.lookup_bytes())?;
+        set.remove_range(run);
+    }
+    draft.save(set)?;
+    Ok(if count.is_some() { Reply::Set(popped) } else { popped.pop().unwrap_or(Reply::Nil) })
+}
+
+fn srandmember(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let count = optional_count(words, symmetric_number)?;
+    let set = draft.open_to_read::<Set>(&words[1])?;
+    let ranks = random::ranks(draft, set.len(), count.unwrap_or(1))?;
+    let mut chosen = parts(draft, ranks.filter_map(|rank| set.at(rank)))?;
+    Ok(if count.is_some() { Reply::Array(chosen) } else { chosen.pop().unwrap_or(Reply::Nil) })
+}
+
+fn sismember(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let set = draft.open_to_read::<Set>(&words[1])?;
+    contains(draft, &set, &words[2]).map(Reply::count)
+}
+
+fn smismember(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let set = draft.open_to_read::<Set>(&words[1])?;
+    let answers = words[2..].iter().map(|member| contains(draft, &set, member).map(Reply::count));
+    answers.collect::<Result<_, _>>().map(Reply::Array)
+}
+
+fn scard(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let set = draft.open_to_read::<Set>(&words[1])?;
+    draft.spend(set.lookup_bytes()).map(|()| Reply::count(set.len()))
+}
+
+fn smembers(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let set = draft.open_to_read::<Set>(&words[1])?;
+    parts(draft, set.members()).map(Reply::Set)
+}
+
+fn sscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let cursor = scan::cursor(&words[2])?;
+    let set = draft.open_to_read::<Set>(&words[1])?;
+    if !set.exists() {
+        return Ok(scan::page(0, Vec::new()));
+    }
+    let options = scan::Options::parse(&words[3..], Scanned::Members)?;
+    let (members, next) = set.page(cursor, options.count);
+    let mut parts = Vec::new();
+    for member in members {
+        if options.wants(draft, member)? {
+            parts.push(draft.bulk(member)?);
+        }
+    }
+    Ok(scan::page(next, parts))
+}
+
+/// The operands of an operation. A missing key is an empty set.
+fn open_all(draft: &mut Draft<'_>, keys: &[Bytes]) -> Result<Vec<Open<Set>>, Reply> {
+    // An open set may be a copy, so a key that is named again must not take memory again.
+    let mut seen = BTreeSet::new();
+    let mut sets = Vec::new();
+    for key in keys.iter().filter(|key| seen.insert(*key)) {
+        let set = draft.open_to_read::<Set>(key)?;
+        draft.spend(set.lookup_bytes())?;
+        sets.push(set);
+    }
+    Ok(sets)
+}
+
+/// Visits the members that all sets have, until `visit` returns false. The work depends on the
+/// size of the smallest set alone.
+fn visit_common<'s>(
+    draft: &mut Draft<'_>,
+    sets: &'s [Open<Set>],
+    mut visit: impl FnMut(&'s [u8]) -> bool,
+) -> Result<(), Reply> {
+    let mut sets: Vec<_> = sets.iter().collect();
+    sets.sort_by_key(|set| set.len());
+    let [smallest, others @ ..] = &sets[..] else { return Ok(()) };
+    'members: for member in smallest.members() {
+        draft.spend(BYTES_PER_ITEM + member.len())?;
+        for other in others {
+            if !contains(draft, other, member)? {
+                continue 'members;
+            }
+        }
+        if !visit(member) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn intersection<'s>(draft: &mut Draft<'_>, sets: &'s [Open<Set>]) -> Result<Members<'s>, Reply> {
+    let mut members = Vec::new();
+    visit_common(draft, sets, |member| {
+        members.push(member);
+        true
+    })?;
+    Ok(members)
+}
+
+fn union<'s>(draft: &mut Draft<'_>, sets: &'s [Open<Set>]) -> Result<Members<'s>, Reply> {
+    let mut seen = BTreeSet::new();
+    let mut members = Vec::new();
+    for member in sets.iter().flat_map(|set| set.members()) {
+        draft.spend(BYTES_PER_ITEM + member.len())?;
+        if seen.insert(member) {
+            members.push(member);
+        }
+    }
+    Set::arrange(&mut members);
+    Ok(members)
+}
+
+/// The members of `first` that no other set has. Each other set costs its own size or that of the
+/// first, whichever is less.
+fn difference<'s>(
+    draft: &mut Draft<'_>,
+    first: &'s Set,
+    others: &[Open<Set>],
+) -> Result<Members<'s>, Reply> {
+    let (small, large): (Vec<_>, Vec<_>) = others.iter().partition(|set| set.len() < first.len());
+    let mut excluded = BTreeSet::new();
+    for member in small.iter().flat_map(|set| set.members()) {
+        draft.spend(BYTES_PER_ITEM + member.len())?;
+        excluded.insert(member);
+    }
+    let mut members = Vec::new();
+    'members: for member in first.members() {
+        draft.spend(BYTES_PER_ITEM + member.len())?;
+        for other in &large {
+            if contains(draft, other, member)? {
+                continue 'members;
+            }
+        }
+        if !excluded.contains(member) {
+            members.push(member);
+        }
+    }
+    Set::arrange(&mut members);
+    Ok(members)
+}
+
+fn store(draft: &mut Draft<'_>, key: &Bytes, members: Members<'_>) -> Answer {
+    let len = members.len();
+    draft.replace(key, Set::of_distinct(members)).map(|()| Reply::count(len))
+}
+
+fn sinter(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let sets = open_all(draft, &words[1..])?;
+    let members = intersection(draft, &sets)?;
+    parts(draft, members).map(Reply::Set)
+}
+
+fn sinterstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let sets = open_all(draft, &words[2..])?;
+    let members = intersection(draft, &sets)?;
+    store(draft, &words[1], members)
+}
+
+fn sintercard(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    const TOO_FEW_KEYS: Reply =
+        Reply::fixed_error("ERR Number of keys can't be greater than number of args");
+    let (keys, options) = words[2..].split_at_checked(key_count(&words[1])?).ok_or(TOO_FEW_KEYS)?;
+    let mut limit = 0;
+    for option in options.chunks(2) {
+        limit = match option {
+            [name, word] if is(name, "limit") => count_from(0, word, "ERR LIMIT can't be negative")?,
+            _ => return Err(SYNTAX_ERROR),
+        };
+    }
+    let sets = open_all(draft, keys)?;
+    let mut count = 0;
+    visit_common(draft, &sets, |_| {
+        count += 1;
+        count != limit
+    })?;
+    Ok(Reply::count(count))
+}
+
+fn sunion(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let sets = open_all(draft, &words[1..])?;
+    let members = union(draft, &sets)?;
+    parts(draft, members).map(Reply::Set)
+}
+
+fn sunionstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let sets = open_all(draft, &words[2..])?;
+    let members = union(draft, &sets)?;
+    store(draft, &words[1], members)
+}
+
+fn sdiff(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let first = draft.open_to_read::<Set>(&words[1])?;
+    let others = open_all(draft, &words[2..])?;
+    let members = difference(draft, &first, &others)?;
+    parts(draft, members).map(Reply::Set)
+}
+
+fn sdiffstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let first = draft.open_to_read::<Set>(&words[2])?;
+    let others = open_all(draft, &words[3..])?;
+    let members = difference(draft, &first, &others)?;
+    store(draft, &words[1], members)
+}
