@@ -328,7 +328,8 @@ fn lpos(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     for option in words[3..].chunks(2) {
         match option {
             [name, word] if is(name, "rank") => {
-                first_match = Some(symmetric_number(word)?).filter(|it| *it != 0).ok_or(ZERO_RANK)?;
+                first_match =
+                    Some(symmetric_number(word)?).filter(|it| *it != 0).ok_or(ZERO_RANK)?;
             }
             [name, word] if is(name, "count") => {
                 count = Some(count_from(0, word, "ERR COUNT can't be negative")?);

@@ -279,7 +279,9 @@ fn sintercard(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let mut limit = 0;
     for option in options.chunks(2) {
         limit = match option {
-            [name, word] if is(name, "limit") => count_from(0, word, "ERR LIMIT can't be negative")?,
+            [name, word] if is(name, "limit") => {
+                count_from(0, word, "ERR LIMIT can't be negative")?
+            }
             _ => return Err(SYNTAX_ERROR),
         };
     }

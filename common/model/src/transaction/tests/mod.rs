@@ -3,10 +3,12 @@
 
 mod forms;
 mod limits;
+mod lists;
 mod numbers;
 mod properties;
 mod rules;
 mod scripts;
+mod sets;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -9,7 +9,7 @@ use super::*;
 use crate::commands::{Access, Spec};
 use crate::limits::MAX_LONG_KEY_BYTES;
 
-const KEYS: &[&str] = &["string", "hash", "missing"];
+const KEYS: &[&str] = &["string", "hash", "list", "set", "missing"];
 const NUMBERS: &[&str] = &["0", "1", "1", "7", "-1", "1.5", "9223372036854775807"];
 const OTHERS: &[&str] = &[
     "nx",
@@ -32,6 +32,26 @@ const OTHERS: &[&str] = &[
     "a value that is too long",
 ];
 
+/// Commands whose words random ones would hardly ever fit.
+const EXAMPLES: &[&str] = &[
+    "blmove list missing left right 0",
+    "blmpop 0 2 missing list left",
+    "item.put missing string 7 1 -1",
+    "linsert list before 7 1",
+    "lmove list missing left right",
+    "lmpop 2 missing list right count 7",
+    "lset list 1 7",
+];
+
+/// Random words, or an example of which some words are random.
+fn varied_words(spec: &Spec, long_key: &'static str, rng: &mut TestRng) -> Vec<&'static str> {
+    let random = random_words(spec, long_key, rng);
+    let example = EXAMPLES.iter().find(|line| line.split(' ').next() == Some(spec.name));
+    let Some(example) = example else { return random };
+    let vary = |(at, word)| *random.get(at).filter(|_| rng.next_u32() < 1 << 30).unwrap_or(&word);
+    example.split(' ').enumerate().map(vary).collect()
+}
+
 fn random_words(spec: &Spec, long_key: &'static str, rng: &mut TestRng) -> Vec<&'static str> {
     let mut below = |bound: usize| rng.next_u32() as usize % bound;
     let mut words: Vec<_> = spec.name.split('|').collect();
@@ -53,13 +73,14 @@ fn random_words(spec: &Spec, long_key: &'static str, rng: &mut TestRng) -> Vec<&
 fn every_command_keeps_the_promises_of_its_line() {
     let mut filled = Store { max_value_bytes: 20, ..Store::new() };
     filled.play("set string 1 ex 9; hset hash 1 7 string value -> [OK, 2]");
+    filled.play("rpush list 1 7 0; sadd set 1 7 -> [3, 2]");
     let long_key = "k".repeat(MAX_LONG_KEY_BYTES + 1).leak();
     let mut rng = TestRng::from_seed(RngAlgorithm::XorShift, &[35; 16]);
     let mut never_succeeded = BTreeSet::new();
     for spec in Spec::with_internal().flat_map(|spec| spec.subcommands().chain([spec])) {
         never_succeeded.insert(spec.name);
         for _ in 0..600 {
-            let (mut store, words) = (filled.clone(), random_words(spec, long_key, &mut rng));
+            let (mut store, words) = (filled.clone(), varied_words(spec, long_key, &mut rng));
             let mut transaction = store.transaction(Shape::Single, &[&words]);
             let needs = transaction.needs();
             // Without an entry, the changes of a command that should only read would not show.
