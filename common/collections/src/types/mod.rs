@@ -5,12 +5,14 @@ mod hash;
 mod hashed;
 mod list;
 mod set;
+mod sorted_set;
 
 use crate::collection::Collection;
 
 pub use hash::Hash;
 pub use list::{End, List};
 pub use set::Set;
+pub use sorted_set::{Scored, SortedSet};
 
 /// A collection whose entries have a meaning. Without entries, it does not exist.
 pub trait Type: Sized {

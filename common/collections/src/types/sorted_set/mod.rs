@@ -1,0 +1,316 @@
+//! A sorted set: distinct members, in the order of their scores and then of their bytes.
+//!
+//! | form | key | value | order |
+//! | --- | --- | --- | --- |
+//! | packed | the member | its compact score | by score, then by member |
+//! | tree, by score | `A`, the ordered score, the member | empty | by key |
+//! | tree, by member | `M`, then the name as in `hashed` | the ordered score, a separator | by key |
+//!
+//! **A long member is stored once.** The *name* of a short member is the member, and its separator is
+//! empty. The name of a long one is its SHA-256. Its *separator* is a beginning of the member that
+//! sorts after all earlier members with the same score, so a scan finds the member with one search:
+//!
+//! ```text
+//! score  member              separator
+//! 5      {"job":"mail",…}                   the first of its score
+//! 7      {"job":"mail",…}
+//! 7      {"job":"sync",…}    {"job":"s
+//! ```
+//!
+//! A new member may lengthen the separator of the next one. A removal leaves all separators valid.
+
+mod scores;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+
+use super::{Type, hashed};
+use crate::collection::Collection;
+use crate::entry::Entry;
+use crate::tree::LEAF_BYTES;
+use scores::{ORDERED_BYTES, compact, of_compact, of_ordered, ordered};
+
+/// This section comes first, so its ranks are those of the members.
+const BY_SCORE: u8 = b'A';
+const BY_MEMBER: u8 = b'M';
+
+/// Redis scans a sorted set in one page if it has at most so many members, and none is longer.
+const MOST_PACKED_MEMBERS: usize = 128;
+const SHORT_BYTES: usize = 64;
+
+/// A member with its score, which is never NaN.
+pub type Scored<'a> = (&'a [u8], f64);
+
+/// See the top of this file.
+#[derive(Clone, Default, Debug)]
+pub struct SortedSet {
+    entries: Collection,
+}
+
+impl Type for SortedSet {
+    const CODE: u8 = 4;
+
+    fn of(entries: Collection) -> Self {
+        SortedSet { entries }
+    }
+
+    fn into_collection(self) -> Collection {
+        self.entries
+    }
+}
+
+impl SortedSet {
+    /// A sorted set of these members, which must be distinct.
+    pub fn of_members(mut members: Vec<Scored<'_>>) -> Self {
+        members.sort_unstable_by(SortedSet::order);
+        let mut entries = Collection::default();
+        if fit_packed(members.len(), members.iter().map(|(member, _)| member.len())) {
+            let scores: Vec<_> = members.iter().map(|(_, score)| compact(*score)).collect();
+            let packed = members.iter().zip(&scores).map(|(it, score)| Entry::new(it.0, score));
+            entries.splice(0..0, packed);
+        } else {
+            entries.unpack_sorted(tree_entries(members.into_iter()));
+        }
+        SortedSet { entries }
+    }
+
+    /// For each member, [`SortedSet::of_members`] takes about as long as copying so many bytes.
+    pub fn building_bytes(member: &[u8]) -> usize {
+        LEAF_BYTES + 16 * member.len()
+    }
+
+    /// The order of members.
+    pub fn order(one: &Scored<'_>, other: &Scored<'_>) -> Ordering {
+        one.1.partial_cmp(&other.1).unwrap_or(Ordering::Equal).then_with(|| one.0.cmp(other.0))
+    }
+
+    /// The number of members.
+    pub fn len(&self) -> usize {
+        if self.entries.is_packed() { self.entries.len() } else { self.entries.len() / 2 }
+    }
+
+    /// Whether it has no member.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Looking up this member takes about as long as copying so many bytes.
+    pub fn lookup_bytes(&self, member: &[u8]) -> usize {
+        match self.entries.is_packed() {
+            true => 16 * (1 + self.len()),
+            false => LEAF_BYTES + 4 * member.len(),
+        }
+    }
+
+    /// The members of these ranks, as far as there are any.
+    pub fn range(
+        &self,
+        ranks: Range<usize>,
+    ) -> impl DoubleEndedIterator<Item = Scored<'_>> + ExactSizeIterator + Clone {
+        self.entries.range(ranks.start..ranks.end.min(self.len())).map(|entry| self.scored(entry))
+    }
+
+    /// All members, in their order.
+    pub fn members(
+        &self,
+    ) -> impl DoubleEndedIterator<Item = Scored<'_>> + ExactSizeIterator + Clone {
+        self.range(0..self.len())
+    }
+
+    /// The member of this rank.
+    pub fn at(&self, rank: usize) -> Option<Scored<'_>> {
+        self.range(rank..self.len()).next()
+    }
+
+    /// About `count` members from a cursor on, and the next cursor. A packed set is one page.
+    pub fn page(&self, cursor: u64, count: usize) -> (impl Iterator<Item = Scored<'_>>, u64) {
+        let (ranks, next) = match self.entries.is_packed() {
+            true => (0..self.len(), 0),
+            false => hashed::page(&self.entries, BY_MEMBER, cursor, count),
+        };
+        let members =
+            self.entries.range(ranks).filter_map(|entry| match hashed::member(entry.key) {
+                _ if self.entries.is_packed() => Some(self.scored(entry)),
+                name if is_long(name) => {
+                    self.at(self.entries.rank(&[&[BY_SCORE], entry.value].concat()))
+                }
+                member => Some((member, of_ordered(entry.value))),
+            });
+        (members, next)
+    }
+
+    /// The score of a member.
+    pub fn score(&self, member: &[u8]) -> Option<f64> {
+        match self.entries.is_packed() {
+            true => self.rank(member).map(|(_, score)| score),
+            false => self.entries.get(&member_key(member)).map(of_ordered),
+        }
+    }
+
+    /// The rank of a member, and its score.
+    pub fn rank(&self, member: &[u8]) -> Option<(usize, f64)> {
+        if self.entries.is_packed() {
+            let found = self.entries.entries().enumerate().find(|(_, entry)| entry.key == member);
+            return found.map(|(rank, entry)| (rank, of_compact(entry.value)));
+        }
+        self.score(member).map(|score| (self.count_before((member, score)), score))
+    }
+
+    /// The number of members with a lower score, or also with an equal one.
+    pub fn count_below_score(&self, score: f64, or_equal: bool) -> usize {
+        match or_equal {
+            true if score == f64::INFINITY => self.len(),
+            true => self.count_before((b"", score.next_up())),
+            false => self.count_before((b"", score)),
+        }
+    }
+
+    /// The number of members with lower bytes, or also with equal ones. That presumes that the members
+    /// are in the order of their bytes, as they are if all scores are equal.
+    pub fn count_below_member(&self, member: &[u8], or_equal: bool) -> usize {
+        let is_below = |(other, _): &Scored<'_>| *other < member || or_equal && *other == member;
+        if self.entries.is_packed() {
+            return self.members().take_while(is_below).count();
+        }
+        if let (Some((_, first)), Some((_, last))) = (self.at(0), self.members().next_back())
+            && first == last
+        {
+            let found = self.entries.search(&score_key((member, first)));
+            return found.map_or_else(|rank| rank, |(rank, _)| rank + usize::from(or_equal));
+        }
+        let mut ranks = 0..self.len();
+        while !ranks.is_empty() {
+            let middle = ranks.start.midpoint(ranks.end);
+            match self.at(middle).filter(is_below) {
+                Some(_) => ranks.start = middle + 1,
+                None => ranks.end = middle,
+            }
+        }
+        ranks.start
+    }
+
+    /// Gives a member this score, which must not be NaN. Returns its old score.
+    pub fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
+        let old = self.rank(member);
+        match old {
+            Some((_, old)) if old == score => return Some(old),
+            Some((rank, _)) => self.entries.remove_range(rank..rank + 1),
+            None => self.unpack_for(member),
+        }
+        let rank = self.count_before((member, score));
+        if self.entries.is_packed() {
+            self.entries.splice(rank..rank, [Entry::new(member, &compact(score))]);
+        } else {
+            self.insert_in_tree(rank, (member, score));
+        }
+        old.map(|(_, old)| old)
+    }
+
+    /// Removes a member. Returns whether it was there.
+    pub fn remove(&mut self, member: &[u8]) -> bool {
+        self.rank(member).map(|(rank, _)| self.remove_range(rank..rank + 1)).is_some()
+    }
+
+    /// Removes the members of these ranks. Unless these are all, each one costs a lookup.
+    pub fn remove_range(&mut self, ranks: Range<usize>) {
+        let ranks = ranks.start..ranks.end.min(self.len());
+        if ranks.len() == self.len() {
+            return self.entries.remove_range(0..self.entries.len());
+        }
+        if !self.entries.is_packed() {
+            let keys: Vec<_> = self.range(ranks.clone()).map(|it| member_key(it.0)).collect();
+            for key in keys {
+                self.entries.remove(&key);
+            }
+        }
+        self.entries.remove_range(ranks);
+    }
+
+    /// The member of an entry that is packed, or in the section by score.
+    fn scored<'a>(&self, entry: Entry<'a>) -> Scored<'a> {
+        if self.entries.is_packed() {
+            return (entry.key, of_compact(entry.value));
+        }
+        let (score, member) = entry.key.split_at_checked(1 + ORDERED_BYTES).unwrap_or_default();
+        (member, of_ordered(score.get(1..).unwrap_or_default()))
+    }
+
+    fn count_before(&self, scored: Scored<'_>) -> usize {
+        match self.entries.is_packed() {
+            true => self.members().take_while(|it| SortedSet::order(it, &scored).is_lt()).count(),
+            false => self.entries.rank(&score_key(scored)),
+        }
+    }
+
+    /// The section by score must lack the member. The other may have it, with an old score.
+    fn insert_in_tree(&mut self, rank: usize, new: Scored<'_>) {
+        let neighbour = |rank| self.entries.at(rank).filter(|it| it.key.starts_with(&[BY_SCORE]));
+        let earlier = rank.checked_sub(1).filter(|_| is_long(new.0)).and_then(neighbour);
+        let value = member_value(earlier.map(|entry| self.scored(entry)), new);
+        let next = neighbour(rank).map(|entry| self.scored(entry));
+        if let Some(next) = next.filter(|(member, score)| *score == new.1 && is_long(member)) {
+            let (key, needed) = (member_key(next.0), member_value(Some(new), next));
+            if self.entries.get(&key).is_some_and(|value| value.len() < needed.len()) {
+                self.entries.insert(&key, &needed);
+            }
+        }
+        self.entries.splice(rank..rank, [Entry::new(&score_key(new), b"")]);
+        self.entries.insert(&member_key(new.0), &value);
+    }
+
+    /// Becomes a tree if it would be too large for the packed form with this new member.
+    fn unpack_for(&mut self, member: &[u8]) {
+        if !self.entries.is_packed() {
+            return;
+        }
+        let lengths = self.entries.entries().map(|entry| entry.key.len()).chain([member.len()]);
+        if !fit_packed(self.len() + 1, lengths) {
+            let entries = tree_entries(self.members());
+            self.entries.unpack_sorted(entries);
+        }
+    }
+}
+
+fn fit_packed(count: usize, mut lengths: impl Iterator<Item = usize> + Clone) -> bool {
+    count <= MOST_PACKED_MEMBERS
+        && (lengths.clone().sum::<usize>() <= LEAF_BYTES || lengths.all(|it| it <= SHORT_BYTES))
+}
+
+/// The entries of both sections, for members that come in their order.
+fn tree_entries<'a>(members: impl Iterator<Item = Scored<'a>>) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let mut earlier = None;
+    let both = |scored: Scored<'a>| {
+        let value = member_value(earlier.replace(scored), scored);
+        [(score_key(scored), Vec::new()), (member_key(scored.0), value)]
+    };
+    members.flat_map(both).collect()
+}
+
+/// No short member has the length of a digest, so it cannot pass for the name of a long one.
+fn is_long(member: &[u8]) -> bool {
+    member.len() >= SHA256_OUTPUT_LEN
+}
+
+fn score_key((member, score): Scored<'_>) -> Vec<u8> {
+    [&[BY_SCORE][..], &ordered(score), member].concat()
+}
+
+fn member_key(member: &[u8]) -> Vec<u8> {
+    match is_long(member) {
+        true => hashed::key(BY_MEMBER, digest(&SHA256, member).as_ref()),
+        false => hashed::key(BY_MEMBER, member),
+    }
+}
+
+/// The score of a member and its shortest separator, if it follows `earlier`.
+fn member_value(earlier: Option<Scored<'_>>, (member, score): Scored<'_>) -> Vec<u8> {
+    let tied = earlier.filter(|(_, other)| *other == score && is_long(member));
+    let shared =
+        tied.map(|(other, _)| other.iter().zip(member).take_while(|(a, b)| a == b).count());
+    let separator = shared.and_then(|shared| member.get(..=shared)).unwrap_or_default();
+    [&ordered(score), separator].concat()
+}
