@@ -12,6 +12,7 @@
 //!   transaction has exceeded its limits.
 
 mod arguments;
+mod double;
 pub mod draft;
 mod errors;
 mod families;

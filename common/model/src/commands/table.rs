@@ -13,6 +13,8 @@ static FAMILIES: &[&[Spec]] = &[
     families::hashes::COMMANDS,
     families::lists::COMMANDS,
     families::sets::COMMANDS,
+    families::sorted_sets::COMMANDS,
+    families::geo::COMMANDS,
     families::scan::COMMANDS,
     families::scripts::COMMANDS,
     families::server::COMMANDS,

@@ -322,6 +322,15 @@ impl<'a> Draft<'a> {
         self.spend(BYTES_PER_PART + bytes.len()).map(|()| Reply::bulk(bytes))
     }
 
+    /// Like [`Draft::bulk`], for the text of a floating-point number.
+    ///
+    /// # Errors
+    /// As [`Draft::step`].
+    pub fn double(&mut self, text: String) -> Result<Reply, Reply> {
+        self.reply_bytes += Reply::Nil.bytes() + text.len();
+        self.step().map(|()| Reply::Double(text.into()))
+    }
+
     /// Checks that a reply can have so many parts, before any of them is made.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 pub(super) mod changes;
 pub(super) mod counters;
 pub(super) mod expiry;
+pub(super) mod geo;
 pub(super) mod hashes;
 pub(super) mod info;
 pub(super) mod items;
@@ -12,4 +13,5 @@ pub(super) mod scan;
 pub(super) mod scripts;
 pub(super) mod server;
 pub(super) mod sets;
+pub(super) mod sorted_sets;
 pub(super) mod strings;

@@ -9,6 +9,7 @@ mod properties;
 mod rules;
 mod scripts;
 mod sets;
+mod sorted_sets;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

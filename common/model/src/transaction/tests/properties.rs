@@ -9,7 +9,7 @@ use super::*;
 use crate::commands::{Access, Spec};
 use crate::limits::MAX_LONG_KEY_BYTES;
 
-const KEYS: &[&str] = &["string", "hash", "list", "set", "missing"];
+const KEYS: &[&str] = &["string", "hash", "list", "set", "zset", "missing"];
 const NUMBERS: &[&str] = &["0", "1", "1", "7", "-1", "1.5", "9223372036854775807"];
 const OTHERS: &[&str] = &[
     "nx",
@@ -36,11 +36,24 @@ const OTHERS: &[&str] = &[
 const EXAMPLES: &[&str] = &[
     "blmove list missing left right 0",
     "blmpop 0 2 missing list left",
+    "bzmpop 0 2 missing zset max",
+    "geoadd zset 7 1 0",
+    "georadius zset 1 1 1e9 km store missing",
+    "georadius_ro zset 1 1 1e9 km",
+    "georadiusbymember zset 1 7 km storedist string",
+    "georadiusbymember_ro zset 1 7 km",
+    "geosearch zset frommember 1 bybox 7 7 m",
+    "geosearchstore hash zset frommember 1 byradius 7 m",
     "item.put missing string 7 1 -1",
     "linsert list before 7 1",
     "lmove list missing left right",
     "lmpop 2 missing list right count 7",
     "lset list 1 7",
+    "zlexcount zset - +",
+    "zmpop 2 missing zset min count 7",
+    "zrangebylex zset - [7",
+    "zremrangebylex zset (1 +",
+    "zrevrangebylex zset + -",
 ];
 
 /// Random words, or an example of which some words are random.
@@ -74,6 +87,7 @@ fn every_command_keeps_the_promises_of_its_line() {
     let mut filled = Store { max_value_bytes: 20, ..Store::new() };
     filled.play("set string 1 ex 9; hset hash 1 7 string value -> [OK, 2]");
     filled.play("rpush list 1 7 0; sadd set 1 7 -> [3, 2]");
+    filled.play("zadd zset 1 1 7 7 -> 2");
     let long_key = "k".repeat(MAX_LONG_KEY_BYTES + 1).leak();
     let mut rng = TestRng::from_seed(RngAlgorithm::XorShift, &[35; 16]);
     let mut never_succeeded = BTreeSet::new();

@@ -1,0 +1,178 @@
+//! Scores and other doubles as text, with the digits of Redis 7.2.
+//!
+//! Redis reads them with C's `strtod`. It prints them with Grisu2 (Loitsch, "Printing Floating-Point
+//! Numbers Quickly and Accurately with Integers", 2010). Those digits always give the same number
+//! again, but they are not always the shortest or the closest, which Rust would print.
+
+use std::ops::RangeInclusive;
+
+/// The number in a word. `None` for NaN, and if it overflows or underflows.
+pub(super) fn parse(word: &[u8]) -> Option<f64> {
+    read(word).filter(|(_, is_in_range)| *is_in_range).map(|(number, _)| number)
+}
+
+/// Like [`parse`], for the end of a range. It may be empty, out of range, or begin with blanks.
+pub(super) fn parse_leniently(word: &[u8]) -> Option<f64> {
+    let word = word.split(|byte| *byte == 0).next().unwrap_or_default();
+    let blanks = word.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
+    if word.is_empty() { Some(0.0) } else { read(&word[blanks..]).map(|(number, _)| number) }
+}
+
+/// A number, and whether it is in range.
+fn read(word: &[u8]) -> Option<(f64, bool)> {
+    let text = str::from_utf8(word).ok()?;
+    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let (number, digits) = match unsigned.split_at_checked(2) {
+        Some(("0x" | "0X", rest)) => {
+            let (digits, power) = rest.split_once(['p', 'P']).unwrap_or((rest, "0"));
+            let number = hexadecimal(digits, power)?;
+            (if text.starts_with('-') { -number } else { number }, digits)
+        }
+        _ => (text.parse().ok()?, unsigned.split(['e', 'E']).next()?),
+    };
+    let is_in_range = match number {
+        0.0 => digits.bytes().all(|byte| matches!(byte, b'0' | b'.')),
+        _ => number.is_finite() || unsigned.starts_with(['i', 'I']),
+    };
+    (!number.is_nan()).then_some((number, is_in_range))
+}
+
+/// Hexadecimal digits, perhaps with a point, times a power of two.
+fn hexadecimal(digits: &str, power: &str) -> Option<f64> {
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let unsigned = power.strip_prefix(['+', '-']).unwrap_or(power);
+    let is_decimal = !unsigned.is_empty() && unsigned.bytes().all(|byte| byte.is_ascii_digit());
+    if !is_decimal || whole.len() + fraction.len() == 0 {
+        return None;
+    }
+    let size = i64::from(unsigned.parse().unwrap_or(u32::MAX));
+    let mut exponent =
+        if power.starts_with('-') { -size } else { size } - 4 * fraction.len() as i64;
+    let mut mantissa = 0_u128;
+    for digit in whole.chars().chain(fraction.chars()) {
+        let digit = u128::from(digit.to_digit(16)?);
+        if mantissa >> 64 == 0 {
+            mantissa = mantissa << 4 | digit;
+        } else {
+            // Later digits only break a tie.
+            mantissa |= u128::from(digit != 0);
+            exponent += 4;
+        }
+    }
+    let Some(top) = mantissa.checked_ilog2() else { return Some(0.0) };
+    // The exponent of the last bit that a double can keep.
+    let last = (exponent + i64::from(top) - 52).max(-1074);
+    let kept = match last - exponent {
+        shift @ ..=0 => mantissa << -shift,
+        shift @ 1..100 => (mantissa + (1 << (shift - 1)) - 1 + (mantissa >> shift & 1)) >> shift,
+        _ => 0,
+    };
+    let bits = (u128::from((last + 1074).cast_unsigned()) << 52) + kept;
+    Some(f64::from_bits(bits.min(f64::INFINITY.to_bits().into()) as u64))
+}
+
+/// The text of a number.
+pub(super) fn text(number: f64) -> String {
+    if !number.is_finite() || number == 0.0 {
+        return number.to_string().to_lowercase();
+    }
+    if number.fract() == 0.0 && number.abs() <= (1_u64 << 62) as f64 {
+        return itoa::Buffer::new().format(number as i64).to_owned();
+    }
+    let (digits, power) = grisu2(number.abs());
+    let mut buffer = itoa::Buffer::new();
+    let digits = buffer.format(digits);
+    let sign = if number < 0.0 { "-" } else { "" };
+    let exponent = power + digits.len() as i32 - 1;
+    let places = power.unsigned_abs() as usize;
+    if (0..8).contains(&power) {
+        format!("{sign}{digits}{:0<places$}", "")
+    } else if power < 0 && (power > -7 || exponent.abs() < 4) {
+        let (whole, fraction) = digits.split_at(digits.len().saturating_sub(places));
+        format!("{sign}{whole:0>1}.{fraction:0>places$}")
+    } else {
+        let (first, rest) = digits.split_at(1);
+        let point = if rest.is_empty() { "" } else { "." };
+        format!("{sign}{first}{point}{rest}e{exponent:+}")
+    }
+}
+
+const FIRST_POWER: i32 = -348;
+const POWER_STEP: i32 = 8;
+
+/// Each eighth power of ten from [`FIRST_POWER`] on, as a mantissa of 64 bits and a binary exponent.
+static POWERS: [(u64, i32); 87] = {
+    let mut powers = [(0, 0); 87];
+    let mut at = 0;
+    while at < powers.len() {
+        let mut left = FIRST_POWER + POWER_STEP * at as i32;
+        // With 124 bits, the errors of all steps stay far below the last bit that is kept.
+        let (mut mantissa, mut exponent) = (1_u128 << 123, -123);
+        while left != 0 {
+            mantissa = if left > 0 { mantissa * 10 } else { (mantissa << 4) / 10 };
+            let excess = 4 - mantissa.leading_zeros() as i32;
+            mantissa >>= excess;
+            exponent += excess - if left > 0 { 0 } else { 4 };
+            left -= left.signum();
+        }
+        powers[at] = (((mantissa + (1 << 59)) >> 60) as u64, exponent + 60);
+        at += 1;
+    }
+    powers
+};
+
+/// A power of ten that leaves 32 to 60 bits behind the point of a 64-bit mantissa with this binary
+/// exponent: its mantissa, its decimal exponent, and the number of those bits.
+fn scale(exponent: i32) -> (u64, i32, i32) {
+    const FRACTION_BITS: RangeInclusive<i32> = 32..=60;
+    // Two powers may fit. This estimate leads to the one that Redis takes.
+    let estimate = f64::from(-exponent - 87) * std::f64::consts::LOG10_2;
+    let mut at = (estimate as i32 - FIRST_POWER) / POWER_STEP;
+    loop {
+        let (mantissa, power_exponent) = POWERS[at as usize];
+        let bits = -(exponent + power_exponent + 64);
+        if FRACTION_BITS.contains(&bits) {
+            return (mantissa, FIRST_POWER + POWER_STEP * at, bits);
+        }
+        at += if bits > *FRACTION_BITS.end() { 1 } else { -1 };
+    }
+}
+
+/// A positive, finite number as digits times a power of ten.
+fn grisu2(number: f64) -> (u64, i32) {
+    const HIDDEN_BIT: u64 = 1 << 52;
+    let (mantissa, exponent) = match (number.to_bits() % HIDDEN_BIT, number.to_bits() >> 52) {
+        (fraction, 0) => (fraction, -1074),
+        (fraction, biased) => (fraction | HIDDEN_BIT, biased as i32 - 1075),
+    };
+    // The number and the midpoints to its neighbours, in quarters of its last bit.
+    let quarters = [4 * mantissa - 2 + u64::from(mantissa == HIDDEN_BIT), 4 * mantissa];
+    let shift = (4 * mantissa + 2).leading_zeros();
+    let (factor, power, bits) = scale(exponent - 2 - shift as i32);
+    let scaled = |it: u64| (u128::from(it << shift) * u128::from(factor) + (1 << 63)) >> 64;
+    let [low, exact] = quarters.map(scaled);
+    let high = scaled(4 * mantissa + 2) - 1;
+
+    // Takes digits off `high` until what is left of it is within the interval.
+    let (mut width, mut distance) = (high - (low + 1), high - exact);
+    let (mut digits, mut rest) = (0, high);
+    let (mut unit, mut place) = (1_000_000_000_u128 << bits, 9);
+    loop {
+        digits = digits * 10 + (rest / unit) as u64;
+        rest %= unit;
+        if rest < width || rest == width && place >= 0 {
+            break;
+        } else if place > 0 {
+            unit /= 10;
+        } else {
+            [rest, width, distance] = [rest, width, distance].map(|it| it * 10);
+        }
+        place -= 1;
+    }
+    // Lowers the last digit while that comes closer to the number.
+    while rest + unit <= width && 2 * rest + unit < 2 * distance {
+        digits -= 1;
+        rest += unit;
+    }
+    (digits, place - power)
+}

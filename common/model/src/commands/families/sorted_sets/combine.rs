@@ -1,0 +1,246 @@
+//! Unions, intersections and differences. An input may also be a set, whose scores count as 1.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use collections::types::{Scored, Set, SortedSet};
+
+use super::members::score_of;
+use super::ranges::store;
+use super::replies::Listing;
+use crate::commands::arguments::{count_from, is, number};
+use crate::commands::double;
+use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Open, Reply};
+use crate::commands::errors::SYNTAX_ERROR;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    Union,
+    Intersection,
+    Difference,
+}
+
+/// What becomes of the result.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Output {
+    List,
+    Store,
+    Count,
+}
+
+#[derive(Clone, Copy)]
+enum Aggregate {
+    Sum,
+    Min,
+    Max,
+}
+
+impl Aggregate {
+    fn parse(word: &[u8]) -> Result<Self, Reply> {
+        match word {
+            _ if is(word, "sum") => Ok(Aggregate::Sum),
+            _ if is(word, "min") => Ok(Aggregate::Min),
+            _ if is(word, "max") => Ok(Aggregate::Max),
+            _ => Err(SYNTAX_ERROR),
+        }
+    }
+
+    fn of(self, so_far: f64, next: f64) -> f64 {
+        match self {
+            Aggregate::Sum => zero_if_nan(so_far + next),
+            Aggregate::Min if next < so_far => next,
+            Aggregate::Max if next > so_far => next,
+            Aggregate::Min | Aggregate::Max => so_far,
+        }
+    }
+}
+
+fn zero_if_nan(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}
+
+enum Members {
+    Sorted(Open<SortedSet>),
+    Plain(Open<Set>),
+}
+
+struct Input {
+    members: Members,
+    weight: f64,
+}
+
+impl Input {
+    fn open(draft: &mut Draft<'_>, key: &Bytes) -> Result<Input, Reply> {
+        draft.step()?;
+        let members = match draft.open_to_read(key) {
+            Ok(sorted) => Members::Sorted(sorted),
+            Err(_) => Members::Plain(draft.open(key)?),
+        };
+        Ok(Input { members, weight: 1.0 })
+    }
+
+    fn len(&self) -> usize {
+        match &self.members {
+            Members::Sorted(set) => set.len(),
+            Members::Plain(set) => set.len(),
+        }
+    }
+
+    /// Its members with their weighted scores.
+    fn members(&self) -> Box<dyn Iterator<Item = Scored<'_>> + '_> {
+        let weighted = |score| zero_if_nan(score * self.weight);
+        match &self.members {
+            Members::Sorted(set) => Box::new(set.members().map(move |it| (it.0, weighted(it.1)))),
+            Members::Plain(set) => Box::new(set.members().map(|member| (member, self.weight))),
+        }
+    }
+
+    /// The weighted score of a member, which may be NaN.
+    fn score(&self, draft: &mut Draft<'_>, member: &[u8]) -> Result<Option<f64>, Reply> {
+        match &self.members {
+            Members::Sorted(set) => Ok(score_of(draft, set, member)?.map(|it| it * self.weight)),
+            Members::Plain(set) => {
+                draft.spend(set.lookup_bytes() + member.len())?;
+                Ok(set.contains(member).then_some(self.weight))
+            }
+        }
+    }
+}
+
+/// The arguments of a command, with its inputs opened.
+struct Combination {
+    operation: Operation,
+    inputs: Vec<Input>,
+    aggregate: Aggregate,
+    has_scores: bool,
+    limit: usize,
+}
+
+impl Combination {
+    fn parse(
+        draft: &mut Draft<'_>,
+        words: &[Bytes],
+        operation: Operation,
+        output: Output,
+    ) -> Result<Self, Reply> {
+        let at = if output == Output::Store { 2 } else { 1 };
+        let Ok(count @ 1..) = usize::try_from(number(&words[at])?) else {
+            let name = String::from_utf8_lossy(&words[0]).to_lowercase();
+            let text = format!("ERR at least 1 input key is needed for '{name}' command");
+            return Err(Reply::error(text));
+        };
+        let (keys, options) = words[at + 1..].split_at_checked(count).ok_or(SYNTAX_ERROR)?;
+        let inputs = keys.iter().map(|key| Input::open(draft, key)).collect::<Result<_, _>>()?;
+        let aggregate = Aggregate::Sum;
+        let mut it = Combination { operation, inputs, aggregate, has_scores: false, limit: 0 };
+        it.read_options(options, output)?;
+        if operation != Operation::Difference {
+            // The smallest input bounds an intersection. The order also decides how sums are rounded.
+            it.inputs.sort_by_key(Input::len);
+        }
+        Ok(it)
+    }
+
+    fn read_options(&mut self, mut words: &[Bytes], output: Output) -> Result<(), Reply> {
+        const INVALID_WEIGHT: Reply = Reply::fixed_error("ERR weight value is not a float");
+        let aggregates = self.operation != Operation::Difference && output != Output::Count;
+        while let Some(name) = words.split_off_first() {
+            if is(name, "weights") && aggregates {
+                let weights = words.split_off(..self.inputs.len()).ok_or(SYNTAX_ERROR)?;
+                for (input, weight) in self.inputs.iter_mut().zip(weights) {
+                    input.weight = double::parse(weight).ok_or(INVALID_WEIGHT)?;
+                }
+            } else if is(name, "aggregate") && aggregates {
+                self.aggregate = Aggregate::parse(words.split_off_first().ok_or(SYNTAX_ERROR)?)?;
+            } else if is(name, "withscores") && output == Output::List {
+                self.has_scores = true;
+            } else if is(name, "limit") && output == Output::Count {
+                let limit = words.split_off_first().ok_or(SYNTAX_ERROR)?;
+                self.limit = count_from(0, limit, "ERR LIMIT can't be negative")?;
+            } else {
+                return Err(SYNTAX_ERROR);
+            }
+        }
+        Ok(())
+    }
+
+    /// The result, in any order. Sorting it is paid for.
+    fn members(&self, draft: &mut Draft<'_>) -> Result<Vec<Scored<'_>>, Reply> {
+        let sorting_bytes = |member: &[u8]| 2 * BYTES_PER_ITEM + 8 * member.len();
+        if self.operation == Operation::Union {
+            let mut scores = BTreeMap::new();
+            for (member, score) in self.inputs.iter().flat_map(Input::members) {
+                draft.spend(2 * sorting_bytes(member))?;
+                let aggregate = |so_far: &mut f64| *so_far = self.aggregate.of(*so_far, score);
+                scores.entry(member).and_modify(aggregate).or_insert(score);
+            }
+            return Ok(scores.into_iter().collect());
+        }
+        let mut kept = Vec::new();
+        for (member, score) in self.inputs[0].members() {
+            draft.spend(sorting_bytes(member))?;
+            kept.extend(self.score_if_kept(draft, (member, score))?.map(|score| (member, score)));
+            if self.limit > 0 && kept.len() == self.limit {
+                break;
+            }
+        }
+        Ok(kept)
+    }
+
+    /// The score that a member of the first input has in an intersection or a difference.
+    fn score_if_kept(
+        &self,
+        draft: &mut Draft<'_>,
+        (member, mut score): Scored<'_>,
+    ) -> Result<Option<f64>, Reply> {
+        for input in &self.inputs[1..] {
+            match (self.operation, input.score(draft, member)?) {
+                (Operation::Intersection, Some(next)) => score = self.aggregate.of(score, next),
+                (Operation::Difference, None) => {}
+                _ => return Ok(None),
+            }
+        }
+        Ok(Some(score))
+    }
+}
+
+fn combine(draft: &mut Draft<'_>, words: &[Bytes], operation: Operation, output: Output) -> Answer {
+    let combination = Combination::parse(draft, words, operation, output)?;
+    let mut members = combination.members(draft)?;
+    match output {
+        Output::Count => Ok(Reply::count(members.len())),
+        Output::Store => store(draft, &words[1], members),
+        Output::List => {
+            members.sort_unstable_by(SortedSet::order);
+            Listing::of(draft, combination.has_scores).reply(draft, members)
+        }
+    }
+}
+
+pub(super) fn zunion(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    combine(draft, words, Operation::Union, Output::List)
+}
+
+pub(super) fn zinter(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    combine(draft, words, Operation::Intersection, Output::List)
+}
+
+pub(super) fn zdiff(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    combine(draft, words, Operation::Difference, Output::List)
+}
+
+pub(super) fn zunionstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    combine(draft, words, Operation::Union, Output::Store)
+}
+
+pub(super) fn zinterstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    combine(draft, words, Operation::Intersection, Output::Store)
+}
+
+pub(super) fn zdiffstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    combine(draft, words, Operation::Difference, Output::Store)
+}
+
+pub(super) fn zintercard(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    combine(draft, words, Operation::Intersection, Output::Count)
+}

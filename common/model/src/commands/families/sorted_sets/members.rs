@@ -1,0 +1,205 @@
+//! The commands that add, remove and look up single members.
+
+use bytes::Bytes;
+use collections::types::{Scored, SortedSet};
+
+use super::replies::{self, Listing};
+use crate::commands::arguments::is;
+use crate::commands::double;
+use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
+use crate::commands::families::counters::NOT_A_FLOAT;
+use crate::commands::families::scan::{self, Scanned};
+use crate::commands::random::{self, Sample};
+
+/// The options of `ZADD`.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct AddOptions {
+    pub(crate) only_new: bool,
+    pub(crate) only_old: bool,
+    only_greater: bool,
+    only_less: bool,
+    counts_changes: bool,
+    increments: bool,
+}
+
+impl AddOptions {
+    /// Takes the options off the front of `words`. `GEOADD` has none that is about scores.
+    pub(crate) fn take(words: &mut &[Bytes], has_scores: bool) -> AddOptions {
+        let mut options = AddOptions::default();
+        while let [word, rest @ ..] = *words {
+            let option = match word {
+                _ if is(word, "nx") => &mut options.only_new,
+                _ if is(word, "xx") => &mut options.only_old,
+                _ if is(word, "ch") => &mut options.counts_changes,
+                _ if has_scores && is(word, "gt") => &mut options.only_greater,
+                _ if has_scores && is(word, "lt") => &mut options.only_less,
+                _ if has_scores && is(word, "incr") => &mut options.increments,
+                _ => break,
+            };
+            *option = true;
+            *words = rest;
+        }
+        options
+    }
+
+    fn check(self, pairs: usize) -> Result<(), Reply> {
+        let conditions = [self.only_new, self.only_greater, self.only_less];
+        Err(Reply::fixed_error(if self.only_new && self.only_old {
+            "ERR XX and NX options at the same time are not compatible"
+        } else if conditions.into_iter().filter(|is_set| *is_set).count() > 1 {
+            "ERR GT, LT, and/or NX options at the same time are not compatible"
+        } else if self.increments && pairs > 1 {
+            "ERR INCR option supports a single increment-element pair"
+        } else {
+            return Ok(());
+        }))
+    }
+
+    /// The score that a member gets, unless a condition forbids it.
+    fn new_score(self, old: Option<f64>, given: f64) -> Result<Option<f64>, Reply> {
+        let Some(old) = old else { return Ok((!self.only_old).then_some(given)) };
+        match if self.increments { old + given } else { given } {
+            _ if self.only_new => Ok(None),
+            new if new.is_nan() => {
+                Err(Reply::fixed_error("ERR resulting score is not a number (NaN)"))
+            }
+            new if self.only_greater && new <= old || self.only_less && new >= old => Ok(None),
+            new => Ok(Some(new)),
+        }
+    }
+
+    /// Adds these members to the sorted set under `key`.
+    pub(crate) fn add(self, draft: &mut Draft<'_>, key: &Bytes, members: &[Scored<'_>]) -> Answer {
+        let mut set = draft.open::<SortedSet>(key)?;
+        let (mut count, mut last) = (0, None);
+        for &(member, given) in members {
+            draft.check_elements(&[member])?;
+            draft.spend(2 * set.lookup_bytes(member))?;
+            let old = set.score(member);
+            last = self.new_score(old, given)?;
+            if let Some(new) = last.filter(|new| old != Some(*new)) {
+                set.insert(member, new);
+                count += usize::from(old.is_none() || self.counts_changes);
+            }
+        }
+        let reply = if self.increments { score_or_nil(draft, last)? } else { Reply::count(count) };
+        draft.save(set).map(|()| reply)
+    }
+}
+
+pub(super) fn zadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    add(draft, words, false)
+}
+
+pub(super) fn zincrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    add(draft, words, true)
+}
+
+fn add(draft: &mut Draft<'_>, words: &[Bytes], increments: bool) -> Answer {
+    let mut rest = &words[2..];
+    let mut options = AddOptions::take(&mut rest, true);
+    options.increments |= increments;
+    let (pairs @ [_, ..], []) = rest.as_chunks() else { return Err(SYNTAX_ERROR) };
+    options.check(pairs.len())?;
+    let mut members = Vec::new();
+    for [score, member] in pairs {
+        draft.step()?;
+        members.push((&member[..], double::parse(score).ok_or(NOT_A_FLOAT)?));
+    }
+    options.add(draft, &words[1], &members)
+}
+
+pub(super) fn zrem(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut set = draft.open::<SortedSet>(&words[1])?;
+    let mut removed = 0;
+    for member in &words[2..] {
+        draft.spend(2 * set.lookup_bytes(member))?;
+        removed += usize::from(set.remove(member));
+    }
+    draft.save(set).map(|()| Reply::count(removed))
+}
+
+pub(super) fn zcard(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let set = draft.open_to_read::<SortedSet>(&words[1])?;
+    draft.spend(set.lookup_bytes(b"")).map(|()| Reply::count(set.len()))
+}
+
+/// The score of a member, for the price of a lookup.
+pub(crate) fn score_of(
+    draft: &mut Draft<'_>,
+    set: &SortedSet,
+    member: &[u8],
+) -> Result<Option<f64>, Reply> {
+    draft.spend(set.lookup_bytes(member)).map(|()| set.score(member))
+}
+
+fn score_or_nil(draft: &mut Draft<'_>, score: Option<f64>) -> Answer {
+    score.map_or(Ok(Reply::Nil), |score| replies::score(draft, score))
+}
+
+pub(super) fn zscore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let set = draft.open_to_read::<SortedSet>(&words[1])?;
+    score_of(draft, &set, &words[2]).and_then(|score| score_or_nil(draft, score))
+}
+
+pub(super) fn zmscore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let set = draft.open_to_read::<SortedSet>(&words[1])?;
+    let reply =
+        |member: &Bytes| score_of(draft, &set, member).and_then(|it| score_or_nil(draft, it));
+    words[2..].iter().map(reply).collect::<Result<_, _>>().map(Reply::Array)
+}
+
+pub(super) fn zrank(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    rank(draft, words, false)
+}
+
+pub(super) fn zrevrank(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    rank(draft, words, true)
+}
+
+fn rank(draft: &mut Draft<'_>, words: &[Bytes], is_reversed: bool) -> Answer {
+    let has_score = match &words[3..] {
+        [] => false,
+        [option] if is(option, "withscore") => true,
+        [_] => return Err(SYNTAX_ERROR),
+        _ => return Err(wrong_arity(if is_reversed { "zrevrank" } else { "zrank" })),
+    };
+    let set = draft.open_to_read::<SortedSet>(&words[1])?;
+    draft.spend(2 * set.lookup_bytes(&words[2]))?;
+    let Some((rank, score)) = set.rank(&words[2]) else {
+        return Ok(if has_score { Reply::NilArray } else { Reply::Nil });
+    };
+    let rank = Reply::count(if is_reversed { set.len() - 1 - rank } else { rank });
+    Ok(if has_score { Reply::Array(vec![rank, replies::score(draft, score)?]) } else { rank })
+}
+
+pub(super) fn zscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let cursor = scan::cursor(&words[2])?;
+    let set = draft.open_to_read::<SortedSet>(&words[1])?;
+    if !set.exists() {
+        return Ok(scan::page(0, Vec::new()));
+    }
+    let options = scan::Options::parse(&words[3..], Scanned::Members)?;
+    let (members, next) = set.page(cursor, options.count);
+    let mut parts = Vec::new();
+    for (member, score) in members {
+        draft.step()?;
+        if options.wants(draft, member)? {
+            parts.extend([draft.bulk(member)?, draft.bulk(double::text(score).as_bytes())?]);
+        }
+    }
+    Ok(scan::page(next, parts))
+}
+
+pub(super) fn zrandmember(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let sample = Sample::parse(&words[2..], "withscores")?;
+    let set = draft.open_to_read::<SortedSet>(&words[1])?;
+    let Some(Sample { count, has_values }) = sample else {
+        let chosen = set.at(random::rank(draft, set.len()));
+        return chosen.map_or(Ok(Reply::Nil), |(member, _)| draft.bulk(member));
+    };
+    // Redis lists a whole sorted set from its end.
+    let chosen = random::ranks(draft, set.len(), count)?.rev().filter_map(|rank| set.at(rank));
+    Listing::of(draft, has_values).reply(draft, chosen)
+}

@@ -1,0 +1,110 @@
+//! The commands that take the members with the lowest or the highest scores.
+
+use bytes::Bytes;
+use collections::types::SortedSet;
+
+use super::ranges::save_without;
+use super::replies::Listing;
+use crate::commands::arguments::{MultiPop, is, pop_count, timeout_ms};
+use crate::commands::draft::{Answer, Draft, Open, Reply};
+use crate::commands::errors::SYNTAX_ERROR;
+
+#[derive(Clone, Copy)]
+enum End {
+    Min,
+    Max,
+}
+
+impl End {
+    fn parse(word: &[u8]) -> Result<End, Reply> {
+        match word {
+            _ if is(word, "min") => Ok(End::Min),
+            _ if is(word, "max") => Ok(End::Max),
+            _ => Err(SYNTAX_ERROR),
+        }
+    }
+
+    /// Removes up to `count` members, and returns them as the parts of a reply.
+    fn take(
+        self,
+        draft: &mut Draft<'_>,
+        set: Open<SortedSet>,
+        count: usize,
+        listing: Listing,
+    ) -> Result<Vec<Reply>, Reply> {
+        let count = count.min(set.len());
+        let (ranks, parts) = match self {
+            End::Min => (0..count, listing.parts(draft, set.range(0..count))?),
+            End::Max => {
+                let ranks = set.len() - count..set.len();
+                (ranks.clone(), listing.parts(draft, set.range(ranks).rev())?)
+            }
+        };
+        save_without(draft, set, ranks).map(|()| parts)
+    }
+}
+
+/// The first of these keys that has an item, with its sorted set.
+fn first_filled(
+    draft: &mut Draft<'_>,
+    keys: &[Bytes],
+) -> Result<Option<(Reply, Open<SortedSet>)>, Reply> {
+    for key in keys {
+        draft.step()?;
+        let set = draft.open::<SortedSet>(key)?;
+        if set.exists() {
+            return Ok(Some((draft.bulk(key)?, set)));
+        }
+    }
+    Ok(None)
+}
+
+fn pop(draft: &mut Draft<'_>, words: &[Bytes], end: End) -> Answer {
+    let (count, listing) = match &words[2..] {
+        [] => (1, Listing::Flat),
+        [count] => (pop_count(count)?, Listing::of(draft, true)),
+        _ => return Err(SYNTAX_ERROR),
+    };
+    let set = draft.open::<SortedSet>(&words[1])?;
+    end.take(draft, set, count, listing).map(Reply::Array)
+}
+
+fn blocking_pop(draft: &mut Draft<'_>, words: &[Bytes], end: End) -> Answer {
+    let [_, keys @ .., timeout] = words else { return Err(SYNTAX_ERROR) };
+    timeout_ms(draft, timeout)?;
+    let Some((key, set)) = first_filled(draft, keys)? else { return Ok(Reply::NilArray) };
+    let parts = end.take(draft, set, 1, Listing::Flat)?;
+    Ok(Reply::Array([key].into_iter().chain(parts).collect()))
+}
+
+pub(super) fn zmpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    pop_from_first(draft, &MultiPop::parse(&words[1..], End::parse)?)
+}
+
+pub(super) fn bzmpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let pop = MultiPop::parse(&words[2..], End::parse)?;
+    timeout_ms(draft, &words[1])?;
+    pop_from_first(draft, &pop)
+}
+
+fn pop_from_first(draft: &mut Draft<'_>, pop: &MultiPop<'_, End>) -> Answer {
+    let Some((key, set)) = first_filled(draft, pop.keys)? else { return Ok(Reply::NilArray) };
+    let pairs = pop.end.take(draft, set, pop.count, Listing::Pairs)?;
+    Ok(Reply::Array(vec![key, Reply::Array(pairs)]))
+}
+
+pub(super) fn zpopmin(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    pop(draft, words, End::Min)
+}
+
+pub(super) fn zpopmax(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    pop(draft, words, End::Max)
+}
+
+pub(super) fn bzpopmin(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    blocking_pop(draft, words, End::Min)
+}
+
+pub(super) fn bzpopmax(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    blocking_pop(draft, words, End::Max)
+}
