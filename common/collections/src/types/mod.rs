@@ -6,6 +6,7 @@ mod hashed;
 mod list;
 mod set;
 mod sorted_set;
+mod stream;
 
 use crate::collection::Collection;
 
@@ -13,6 +14,7 @@ pub use hash::Hash;
 pub use list::{End, List};
 pub use set::Set;
 pub use sorted_set::{Scored, SortedSet};
+pub use stream::{Consumer, Group, Pending, Stream, StreamEntry, StreamId};
 
 /// A collection whose entries have a meaning. Without entries, it does not exist.
 pub trait Type: Sized {

@@ -26,6 +26,7 @@ pub enum Keys {
     /// The word after each such keyword, from a place on: `STORE key`.
     After(&'static str, usize),
     /// The first half of the words after the first such keyword, from a place on: `STREAMS a b 0 0`.
+    /// The two names after `GROUP` are no keywords.
     HalfAfter(&'static str, usize),
 }
 
@@ -52,9 +53,14 @@ impl Keys {
             }
             Keys::After(_, from) => (from, words.len(), 1),
             Keys::HalfAfter(keyword, from) => {
-                let found = words.clone().skip(from).position(|word| is(word, keyword));
-                let first = found.map_or(words.len(), |found| from + found + 1);
-                (first, first + (words.len() - first) / 2, 1)
+                let mut rest = words.clone().skip(from);
+                while let Some(word) = rest.next().filter(|word| !is(word, keyword)) {
+                    if is(word, "group") {
+                        rest.nth(1);
+                    }
+                }
+                let first = words.len() - rest.len();
+                (first, first + rest.len() / 2, 1)
             }
         };
         let mut follows_keyword = false;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::arguments::is;
-use super::draft::{Aborted, Answer, Draft, Interpreter, Reply, Scope};
+use super::draft::{Aborted, Answer, CHANGES_PREFIX, Draft, Interpreter, Reply, Scope};
 use super::errors::not_upgraded;
 use super::keys::{Keys, NO_KEY};
 use crate::version::{COLLECTIONS, TRANSACTIONS};
@@ -59,6 +59,8 @@ pub(super) const DRAINS: Flags = 1 << 9;
 pub(super) const FAST: Flags = 1 << 10;
 /// Redis's `blocking`.
 pub(super) const BLOCKING: Flags = 1 << 11;
+/// A key like `changes:PREFIX` names the history. The rights to that are checked where it is read.
+pub(super) const READS_CHANGES: Flags = 1 << 12;
 
 /// A line in the table of commands.
 #[derive(Debug)]
@@ -144,10 +146,19 @@ impl Spec {
         !self.has(NO_SCRIPT | INTERNAL)
     }
 
-    /// Whether it is a step of a [watch](crate::request::watch).
+    /// Whether these words are a step of a [watch](crate::request::watch). A command with keys is
+    /// one only if a key names the history.
     #[inline]
-    pub fn is_watch(&self) -> bool {
+    pub fn is_watch<'a, W>(&self, words: W) -> bool
+    where
+        W: ExactSizeIterator<Item = &'a [u8]> + Clone,
+    {
         self.has(WATCH)
+            && (self.keys.is_empty() || self.keys_of(words).any(|key| self.names_history(key)))
+    }
+
+    fn names_history(&self, key: &[u8]) -> bool {
+        self.has(READS_CHANGES) && key.starts_with(CHANGES_PREFIX)
     }
 
     /// Whether the places of some keys depend on its words.
@@ -198,8 +209,8 @@ impl Spec {
         if *is_read_only && self.access == Access::Write {
             return false;
         }
-        prefix.is_empty()
-            || !self.has(FULL_RIGHTS) && self.keys_of(words).all(|key| key.starts_with(prefix))
+        let may_name = |key: &[u8]| key.starts_with(prefix) || self.names_history(key);
+        prefix.is_empty() || !self.has(FULL_RIGHTS) && self.keys_of(words).all(may_name)
     }
 
     /// Whether the memory limit may refuse it.

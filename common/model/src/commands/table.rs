@@ -15,6 +15,7 @@ static FAMILIES: &[&[Spec]] = &[
     families::sets::COMMANDS,
     families::sorted_sets::COMMANDS,
     families::geo::COMMANDS,
+    families::streams::COMMANDS,
     families::scan::COMMANDS,
     families::scripts::COMMANDS,
     families::server::COMMANDS,

@@ -119,7 +119,7 @@ impl Transaction {
                 needs.interpreter |= spec.access == Access::Script;
                 needs.state |= !spec.is_blind(command);
                 needs.any_key |= spec.reaches_any_key();
-                needs.watch |= spec.is_watch() && parts.shape == Shape::Single;
+                needs.watch |= parts.shape == Shape::Single && spec.is_watch(command);
             }
         });
         let conditions = conditions.ok_or(TransactionError::Malformed)?;

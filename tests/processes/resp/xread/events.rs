@@ -183,8 +183,8 @@ fn bad_arguments(client: &mut Redis, node: SocketAddr) {
     let many = format!("XREAD STREAMS {}{}", "changes:a ".repeat(65), "0 ".repeat(65));
     let long = format!("XREAD STREAMS changes:{} 0", "x".repeat(5000));
     for (line, error) in [
-        ("XREAD STREAMS orders 0", "name one as changes:PREFIX"),
-        ("XINFO STREAM orders", "name one as changes:PREFIX"),
+        ("XREAD STREAMS orders changes:a 0 0", "together with stored streams"),
+        ("XADD changes:a * name value", "choose another name"),
         ("XREAD STREAMS changes:a changes:b list 0", "one stream at a time"),
         ("XREAD STREAMS changes:a changes:b 0", "Unbalanced 'xread' list of streams"),
         ("XREAD STREAMS changes:a >", "Invalid stream ID"),

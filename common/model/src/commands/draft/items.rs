@@ -5,6 +5,7 @@ use collections::Journaled;
 
 use super::budget::{BYTES_PER_ITEM, Budget};
 use super::changes::{Changed, Changes, Encoder, Item};
+use super::names::check_stream_name;
 use super::reply::{REPLY_TOO_LARGE, Reply};
 use super::scope::Scope;
 use super::source::{Aborted, Facts, HistorySummary, Size, Source, Stored};
@@ -194,8 +195,11 @@ impl<'a> Draft<'a> {
     /// Stores an item with a new cas token. One that has expired already removes the old one.
     ///
     /// # Errors
-    /// As [`Draft::check`]. Nothing has changed then.
+    /// As [`Draft::check`] and [`check_stream_name`]. Nothing has changed then.
     pub fn put(&mut self, key: &Bytes, item: Item) -> Result<(), Reply> {
+        if item.item_type == ItemType::Stream {
+            check_stream_name(key)?;
+        }
         let is_one_value = item.item_type == ItemType::String || self.version() < COLLECTIONS;
         self.check(key, if is_one_value { item.value.len() } else { 0 })?;
         self.charge(BYTES_PER_ITEM + item.value.len());

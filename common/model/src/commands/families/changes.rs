@@ -1,35 +1,37 @@
 //! The history as Redis's streams: `changes:PREFIX` has the events of that prefix.
 //!
-//! `XREAD` waits, so it is no part of a transaction. Its connection turns it into the polls of a
+//! An `XREAD` of them is no part of a transaction. Its connection turns it into the polls of a
 //! [watch](crate::request::watch).
 
 use bytes::Bytes;
 use collections::Entries;
 
-use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::draft::{Answer, CHANGES_PREFIX, Draft, Reply};
 use crate::commands::errors::NO_PERMISSION;
 use crate::commands::keys::NO_KEY;
-use crate::commands::spec::{FORMAT_3, INTERNAL, NO_SCRIPT, Spec, WATCH};
+use crate::commands::spec::{FORMAT_3, INTERNAL, Spec, WATCH};
 use crate::operation::{Event, EventKind, Events, ItemType};
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::read("xread", -4, NO_KEY, not_alone).with(WATCH | NO_SCRIPT | FORMAT_3),
-    Spec::family("xinfo", XINFO).with(FORMAT_3),
     Spec::read("changes.poll", -4, NO_KEY, not_alone).with(WATCH | INTERNAL | FORMAT_3),
     Spec::read("changes.list", -2, NO_KEY, not_alone).with(WATCH | INTERNAL | FORMAT_3),
 ];
 
-const XINFO: &[Spec] =
-    &[Spec::read("xinfo|stream", 3, NO_KEY, xinfo_stream).with(NO_SCRIPT | FORMAT_3)];
+pub(super) const NOT_ALONE: Reply = Reply::fixed_error(
+    "ERR XREAD cannot be a part of a transaction or script if it reads changes:PREFIX: send it by \
+     itself",
+);
+
+pub(super) const MIXED_STREAMS: Reply = Reply::fixed_error(
+    "ERR XREAD cannot read changes:PREFIX together with stored streams: send one for each kind",
+);
 
 /// The prefix of the items that a stream with this name tells of.
 ///
 /// # Errors
-/// The reply if there is no such stream.
+/// The reply to an `XREAD` of changes that also names this stored stream.
 pub fn stream_prefix(name: &[u8]) -> Result<&[u8], Reply> {
-    name.strip_prefix(b"changes:").ok_or(Reply::fixed_error(
-        "ERR this store has no streams but those of its changes: name one as changes:PREFIX",
-    ))
+    name.strip_prefix(CHANGES_PREFIX).ok_or(MIXED_STREAMS)
 }
 
 /// Visits the names and values in the entry of an event. A name is made of two parts.
@@ -55,12 +57,12 @@ pub fn entry_fields(event: &Event<'_>, mut visit: impl FnMut([&[u8]; 2], &[u8]))
 
 /// The rule of the commands of watches, if they are not alone in their transaction.
 fn not_alone(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
-    Err(Reply::fixed_error("ERR XREAD cannot be a part of a transaction: send it by itself"))
+    Err(NOT_ALONE)
 }
 
-/// `XINFO STREAM key`. The ids are those of the whole history, the entries those of the prefix.
-fn xinfo_stream(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let prefix = draft.scope().narrow(stream_prefix(&words[2])?).ok_or(NO_PERMISSION)?;
+/// `XINFO STREAM`. The ids are those of the whole history, the entries those of the prefix.
+pub(super) fn describe(draft: &mut Draft<'_>, prefix: &[u8]) -> Answer {
+    let prefix = draft.scope().narrow(prefix).ok_or(NO_PERMISSION)?;
     let (db, summary) = (draft.db(), draft.history(prefix));
     let id = |id: &dyn ToString| Reply::bulk(id.to_string());
     let entry = |encoded: &[u8]| {

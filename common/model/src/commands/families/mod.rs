@@ -14,4 +14,5 @@ pub(super) mod scripts;
 pub(super) mod server;
 pub(super) mod sets;
 pub(super) mod sorted_sets;
+pub(super) mod streams;
 pub(super) mod strings;

@@ -10,6 +10,7 @@ mod rules;
 mod scripts;
 mod sets;
 mod sorted_sets;
+mod streams;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -9,7 +9,7 @@ use super::*;
 use crate::commands::{Access, Spec};
 use crate::limits::MAX_LONG_KEY_BYTES;
 
-const KEYS: &[&str] = &["string", "hash", "list", "set", "zset", "missing"];
+const KEYS: &[&str] = &["string", "hash", "list", "set", "zset", "stream", "missing"];
 const NUMBERS: &[&str] = &["0", "1", "1", "7", "-1", "1.5", "9223372036854775807"];
 const OTHERS: &[&str] = &[
     "nx",
@@ -37,6 +37,7 @@ const EXAMPLES: &[&str] = &[
     "blmove list missing left right 0",
     "blmpop 0 2 missing list left",
     "bzmpop 0 2 missing zset max",
+    "config get *",
     "geoadd zset 7 1 0",
     "georadius zset 1 1 1e9 km store missing",
     "georadius_ro zset 1 1 1e9 km",
@@ -49,6 +50,19 @@ const EXAMPLES: &[&str] = &[
     "lmove list missing left right",
     "lmpop 2 missing list right count 7",
     "lset list 1 7",
+    "xautoclaim stream 1 7 0 0",
+    "xclaim stream 1 7 0 1 7 force",
+    "xgroup create missing 1 0 mkstream",
+    "xgroup createconsumer stream 1 0",
+    "xgroup delconsumer stream 1 1",
+    "xgroup destroy stream 1",
+    "xgroup setid stream 1 0",
+    "xinfo consumers stream 1",
+    "xpending stream 1 0 7 7",
+    "xread streams stream missing 0 0",
+    "xreadgroup group 1 7 streams stream stream > 0",
+    "xsetid stream 7",
+    "xtrim stream maxlen 1",
     "zlexcount zset - +",
     "zmpop 2 missing zset min count 7",
     "zrangebylex zset - [7",
@@ -59,7 +73,8 @@ const EXAMPLES: &[&str] = &[
 /// Random words, or an example of which some words are random.
 fn varied_words(spec: &Spec, long_key: &'static str, rng: &mut TestRng) -> Vec<&'static str> {
     let random = random_words(spec, long_key, rng);
-    let example = EXAMPLES.iter().find(|line| line.split(' ').next() == Some(spec.name));
+    let beginning = spec.name.replace('|', " ") + " ";
+    let example = EXAMPLES.iter().find(|line| line.starts_with(&beginning));
     let Some(example) = example else { return random };
     let vary = |(at, word)| *random.get(at).filter(|_| rng.next_u32() < 1 << 30).unwrap_or(&word);
     example.split(' ').enumerate().map(vary).collect()
@@ -88,6 +103,10 @@ fn every_command_keeps_the_promises_of_its_line() {
     filled.play("set string 1 ex 9; hset hash 1 7 string value -> [OK, 2]");
     filled.play("rpush list 1 7 0; sadd set 1 7 -> [3, 2]");
     filled.play("zadd zset 1 1 7 7 -> 2");
+    filled.play(
+        "xadd stream 1 1 7; xadd stream 7 1 7; xgroup create stream 1 0 -> [1-0, 7-0, OK]
+         xreadgroup group 1 1 count 1 streams stream > -> [[stream, [[1-0, [1, 7]]]]]",
+    );
     let long_key = "k".repeat(MAX_LONG_KEY_BYTES + 1).leak();
     let mut rng = TestRng::from_seed(RngAlgorithm::XorShift, &[35; 16]);
     let mut never_succeeded = BTreeSet::new();
@@ -117,8 +136,8 @@ fn every_command_keeps_the_promises_of_its_line() {
     }
     // No random word is the SHA-1 of a script, or a subcommand of `SCRIPT`.
     let of_scripts = ["evalsha", "evalsha_ro", "script"];
-    // Watches are no part of transactions, and no random word is a stream.
-    let of_watches = ["changes.list", "changes.poll", "xinfo", "xinfo|stream", "xread"];
+    // Watches are no part of transactions.
+    let of_watches = ["changes.list", "changes.poll"];
     assert_eq!(never_succeeded, of_scripts.into_iter().chain(of_watches).collect());
 }
 

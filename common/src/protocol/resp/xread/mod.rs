@@ -1,4 +1,5 @@
-//! `XREAD`: its words become the polls of a watch, and their events become the entries of streams.
+//! `XREAD` of changes: its words become the polls of a watch, and their events become the entries of
+//! streams. An `XREAD` of stored streams is an ordinary command, and does not come here.
 //!
 //! ```text
 //! XREAD [COUNT n] [BLOCK ms] STREAMS changes:PREFIX... ID...

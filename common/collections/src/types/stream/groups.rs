@@ -1,0 +1,267 @@
+//! The consumer groups of a stream, with their consumers and their pending entries.
+//!
+//! Groups and consumers have numbers, so that a pending entry does not repeat their names. A
+//! [`Group`] or [`Consumer`] is a copy: a change counts once it is stored.
+
+use std::ops::RangeInclusive;
+
+use super::id::{StreamId, numbers, ordered, put_ordered};
+use super::log::Stream;
+use crate::entry::Entry;
+
+const GROUPS: u8 = 1;
+const OF_GROUP: u8 = 2;
+
+const CONSUMERS: u8 = b'C';
+const NAMES: u8 = b'N';
+const OWNED: u8 = b'O';
+const PENDING: u8 = b'P';
+
+/// A consumer group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Group {
+    number: u64,
+    /// The entries up to this id are not new to it.
+    pub last_id: StreamId,
+    /// How many entries the stream had got up to that id, if that is known.
+    pub entries_read: Option<u64>,
+}
+
+/// A consumer of a group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Consumer {
+    number: u64,
+    /// When it last asked for entries, in Unix milliseconds.
+    pub seen_ms: u64,
+    /// When it last got a pending entry.
+    pub active_ms: Option<u64>,
+}
+
+/// An entry that was delivered, and not acknowledged yet.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Pending {
+    /// The id of the entry, which may be gone.
+    pub id: StreamId,
+    owner: u64,
+    /// When it was last delivered, in Unix milliseconds.
+    pub delivered_ms: u64,
+    /// How often it was delivered.
+    pub deliveries: u64,
+}
+
+impl Group {
+    fn decode(value: &[u8]) -> Group {
+        let [number, ms, sequence, read] = numbers(value);
+        Group { number, last_id: StreamId { ms, sequence }, entries_read: read.checked_sub(1) }
+    }
+
+    /// What all keys of its consumers and pending entries begin with.
+    fn prefix(&self) -> Vec<u8> {
+        let mut prefix = Vec::with_capacity(32);
+        prefix.push(OF_GROUP);
+        put_ordered(self.number, &mut prefix);
+        prefix
+    }
+
+    fn key(&self, section: u8, rest: &[u8]) -> Vec<u8> {
+        let mut key = self.prefix();
+        key.push(section);
+        key.extend(rest);
+        key
+    }
+
+    fn key_of(&self, section: u8, consumer: u64) -> Vec<u8> {
+        let mut key = self.key(section, &[]);
+        put_ordered(consumer, &mut key);
+        key
+    }
+
+    /// What comes before the ids that are pending for a consumer, or for any.
+    fn pending_prefix(&self, consumer: Option<&Consumer>) -> Vec<u8> {
+        consumer.map_or_else(|| self.key(PENDING, &[]), |it| self.key_of(OWNED, it.number))
+    }
+}
+
+impl Consumer {
+    fn decode(value: &[u8]) -> Consumer {
+        let [number, seen_ms, active] = numbers(value);
+        Consumer { number, seen_ms, active_ms: active.checked_sub(1) }
+    }
+
+    /// An entry that is pending for this consumer.
+    pub fn pending(&self, id: StreamId, delivered_ms: u64, deliveries: u64) -> Pending {
+        Pending { id, owner: self.number, delivered_ms, deliveries }
+    }
+}
+
+impl Pending {
+    fn decode(id: StreamId, value: &[u8]) -> Pending {
+        let [owner, delivered_ms, deliveries] = numbers(value);
+        Pending { id, owner, delivered_ms, deliveries }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        ordered(&[self.owner, self.delivered_ms, self.deliveries])
+    }
+}
+
+fn group_key(name: &[u8]) -> Vec<u8> {
+    [&[GROUPS], name].concat()
+}
+
+fn plus_one(number: Option<u64>) -> u64 {
+    number.map_or(0, |number| number.saturating_add(1))
+}
+
+/// Groups and consumers.
+impl Stream {
+    /// All groups, sorted by their names.
+    pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], Group)> {
+        self.named(vec![GROUPS]).map(|(name, value)| (name, Group::decode(value)))
+    }
+
+    /// The group with this name.
+    pub fn group(&self, name: &[u8]) -> Option<Group> {
+        self.all.get(&group_key(name)).map(Group::decode)
+    }
+
+    /// Adds a group under a name that none has.
+    pub fn add_group(&mut self, name: &[u8], last_id: StreamId, entries_read: Option<u64>) {
+        let group = Group { number: self.next_number(), last_id, entries_read };
+        self.store_group(name, &group);
+    }
+
+    /// Stores the group with this name.
+    pub fn store_group(&mut self, name: &[u8], group: &Group) {
+        let Group { number, last_id, entries_read } = *group;
+        let value = ordered(&[number, last_id.ms, last_id.sequence, plus_one(entries_read)]);
+        self.insert(&group_key(name), &value);
+    }
+
+    /// Removes a group with all that it has. Returns whether it was there.
+    pub fn remove_group(&mut self, name: &[u8]) -> bool {
+        let Some(group) = self.group(name) else { return false };
+        self.all.remove_range(self.all.section(&group.prefix()));
+        self.all.remove(&group_key(name))
+    }
+
+    /// The consumers of a group, sorted by their names.
+    pub fn consumers(&self, group: &Group) -> impl ExactSizeIterator<Item = (&[u8], Consumer)> {
+        self.named(group.key(CONSUMERS, &[])).map(|(name, value)| (name, Consumer::decode(value)))
+    }
+
+    /// The consumer with this name.
+    pub fn consumer(&self, group: &Group, name: &[u8]) -> Option<Consumer> {
+        self.all.get(&group.key(CONSUMERS, name)).map(Consumer::decode)
+    }
+
+    /// The consumer with this name, or a new one, seen at this time. The caller must store it.
+    pub fn see_consumer(&mut self, group: &Group, name: &[u8], seen_ms: u64) -> Consumer {
+        if let Some(consumer) = self.consumer(group, name) {
+            return Consumer { seen_ms, ..consumer };
+        }
+        let number = self.next_number();
+        self.insert(&group.key_of(NAMES, number), name);
+        Consumer { number, seen_ms, active_ms: None }
+    }
+
+    /// Stores the consumer with this name.
+    pub fn store_consumer(&mut self, group: &Group, name: &[u8], consumer: &Consumer) {
+        let value = ordered(&[consumer.number, consumer.seen_ms, plus_one(consumer.active_ms)]);
+        self.insert(&group.key(CONSUMERS, name), &value);
+    }
+
+    /// Removes a consumer. That takes one splice for each of its pending entries.
+    pub fn remove_consumer(&mut self, group: &Group, name: &[u8]) {
+        let Some(Consumer { number, .. }) = self.consumer(group, name) else { return };
+        let owned = group.key_of(OWNED, number);
+        let pending = group.pending_prefix(None);
+        let key = |(id, _): (&[u8], _)| [&pending, id].concat();
+        for key in self.named(owned.clone()).map(key).collect::<Vec<_>>() {
+            self.all.remove(&key);
+        }
+        self.all.remove_range(self.all.section(&owned));
+        self.all.remove(&group.key_of(NAMES, number));
+        self.all.remove(&group.key(CONSUMERS, name));
+    }
+
+    /// The entries whose keys begin with `prefix`: the rest of each key, and the value.
+    fn named(&self, prefix: Vec<u8>) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> {
+        let entries = self.all.range(self.all.section(&prefix));
+        entries.map(move |entry| (entry.key.get(prefix.len()..).unwrap_or_default(), entry.value))
+    }
+}
+
+/// Pending entries.
+impl Stream {
+    /// The pending entries with these ids: those of a consumer, or all of the group.
+    pub fn pending_range(
+        &self,
+        group: &Group,
+        consumer: Option<&Consumer>,
+        ids: RangeInclusive<StreamId>,
+    ) -> impl DoubleEndedIterator<Item = Pending> + ExactSizeIterator + use<'_> {
+        let prefix = group.pending_prefix(consumer);
+        let of_group = consumer.map(|_| group.pending_prefix(None));
+        self.all.range(self.ranks(&prefix, ids)).map(move |entry| {
+            let id = StreamId::decode(entry.key.get(prefix.len()..).unwrap_or_default());
+            let value = match &of_group {
+                Some(prefix) => self.all.get(&id.key(prefix)).unwrap_or_default(),
+                None => entry.value,
+            };
+            Pending::decode(id, value)
+        })
+    }
+
+    /// The number of pending entries of a consumer, or of the whole group.
+    pub fn pending_count(&self, group: &Group, consumer: Option<&Consumer>) -> usize {
+        self.all.section(&group.pending_prefix(consumer)).len()
+    }
+
+    /// The pending entry with this id.
+    pub fn pending(&self, group: &Group, id: StreamId) -> Option<Pending> {
+        let value = self.all.get(&id.key(&group.pending_prefix(None)))?;
+        Some(Pending::decode(id, value))
+    }
+
+    /// The name of the consumer for which an entry is pending.
+    pub fn owner(&self, group: &Group, pending: &Pending) -> &[u8] {
+        self.all.get(&group.key_of(NAMES, pending.owner)).unwrap_or_default()
+    }
+
+    /// Stores a pending entry. Another consumer that had it loses it.
+    pub fn store_pending(&mut self, group: &Group, pending: &Pending) {
+        let Pending { id, owner, .. } = *pending;
+        let old_owner = self.pending(group, id).map(|old| old.owner);
+        if old_owner != Some(owner) {
+            if let Some(old_owner) = old_owner {
+                self.all.remove(&id.key(&group.key_of(OWNED, old_owner)));
+            }
+            self.insert(&id.key(&group.key_of(OWNED, owner)), &[]);
+        }
+        self.insert(&id.key(&group.pending_prefix(None)), &pending.encode());
+    }
+
+    /// Makes entries pending for a consumer, as delivered once, when it was seen. Their ids must
+    /// rise, and be above all that are pending in the group. That takes two splices.
+    pub fn append_pending(&mut self, group: &Group, consumer: &Consumer, ids: &[StreamId]) {
+        let Some(first) = ids.first() else { return };
+        let delivery = consumer.pending(*first, consumer.seen_ms, 1).encode();
+        for (owner, value) in [(None, &delivery[..]), (Some(consumer), &[])] {
+            let prefix = group.pending_prefix(owner);
+            let keys: Vec<_> = ids.iter().map(|id| id.key(&prefix)).collect();
+            let at = self.all.rank(&keys[0]);
+            self.splice(at..at, keys.iter().map(|key| Entry::new(key, value)));
+        }
+    }
+
+    /// Removes a pending entry. Returns whether it was there.
+    pub fn acknowledge(&mut self, group: &Group, id: StreamId) -> bool {
+        let key = id.key(&group.pending_prefix(None));
+        let Ok((rank, value)) = self.all.search(&key) else { return false };
+        let owner = Pending::decode(id, value).owner;
+        self.all.remove_range(rank..rank + 1);
+        self.all.remove(&id.key(&group.key_of(OWNED, owner)));
+        true
+    }
+}

@@ -1,0 +1,222 @@
+//! The entries of a stream, and its header.
+
+use std::ops::{Range, RangeInclusive};
+
+use super::fields::{self, StreamEntry};
+use super::id::{StreamId, numbers, ordered};
+use crate::collection::Collection;
+use crate::entry::Entry;
+use crate::types::Type;
+
+const NAMES: &[u8] = &[3];
+const HEADER: &[u8] = &[4];
+
+/// Entries with rising ids, and their consumer groups.
+#[derive(Clone, Default, Debug)]
+pub struct Stream {
+    pub(super) all: Collection,
+    header: Header,
+    /// The number of entries with ids.
+    len: usize,
+}
+
+/// What the entries do not tell. Adding an entry changes none of it.
+#[derive(Clone, Copy, Default, Debug)]
+struct Header {
+    /// The last id of the stream, unless an entry has a higher one.
+    last_id: StreamId,
+    max_deleted_id: StreamId,
+    /// The entries that were added and are gone.
+    removed: u64,
+    /// The numbers that groups and consumers have got.
+    numbers: u64,
+}
+
+impl Header {
+    fn encode(&self) -> Vec<u8> {
+        let Header { last_id: last, max_deleted_id: deleted, removed, numbers } = *self;
+        ordered(&[last.ms, last.sequence, deleted.ms, deleted.sequence, removed, numbers])
+    }
+
+    fn decode(bytes: &[u8]) -> Header {
+        let [ms, sequence, deleted_ms, deleted_sequence, removed, numbers] = numbers(bytes);
+        let max_deleted_id = StreamId { ms: deleted_ms, sequence: deleted_sequence };
+        Header { last_id: StreamId { ms, sequence }, max_deleted_id, removed, numbers }
+    }
+}
+
+impl Type for Stream {
+    const CODE: u8 = 5;
+
+    fn of(all: Collection) -> Self {
+        let Ok((rank, header)) = all.search(HEADER) else { return Stream::default() };
+        Stream { header: Header::decode(header), len: all.len() - rank - 1, all }
+    }
+
+    fn into_collection(self) -> Collection {
+        self.all
+    }
+}
+
+impl Stream {
+    /// The number of entries.
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Whether it has no entry. It may exist all the same.
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// The id of its first entry, or `0-0`.
+    pub fn first_id(&self) -> StreamId {
+        self.id_at(self.start())
+    }
+
+    /// The id of its last entry, or `0-0`.
+    pub fn top_id(&self) -> StreamId {
+        if self.is_empty() { StreamId::MIN } else { self.id_at(self.all.len() - 1) }
+    }
+
+    /// The id above which the next entry must be.
+    pub fn last_id(&self) -> StreamId {
+        self.header.last_id.max(self.top_id())
+    }
+
+    /// The highest id that was [removed](Stream::remove). Trimming does not count.
+    pub fn max_deleted_id(&self) -> StreamId {
+        self.header.max_deleted_id
+    }
+
+    /// The number of entries that it has ever had.
+    pub fn entries_added(&self) -> u64 {
+        self.header.removed.saturating_add(self.len as u64)
+    }
+
+    /// The entries with these ids.
+    pub fn range(
+        &self,
+        ids: RangeInclusive<StreamId>,
+    ) -> impl DoubleEndedIterator<Item = StreamEntry<'_>> + ExactSizeIterator {
+        let common_names = self.common_names();
+        self.all.range(self.ranks(&[], ids)).map(move |entry| StreamEntry {
+            id: StreamId::decode(entry.key),
+            common_names,
+            encoded: entry.value,
+        })
+    }
+
+    /// The entry with this id.
+    pub fn get(&self, id: StreamId) -> Option<StreamEntry<'_>> {
+        let encoded = self.all.get(&id.key(&[]))?;
+        Some(StreamEntry { id, common_names: self.common_names(), encoded })
+    }
+
+    /// The number of entries with lower ids.
+    pub fn count_below(&self, id: StreamId) -> usize {
+        self.all.rank(&id.key(&[])).saturating_sub(self.start())
+    }
+
+    /// Adds an entry with at least one name and value. Its id must be above the last id.
+    pub fn add(&mut self, id: StreamId, fields: &[[impl AsRef<[u8]>; 2]]) {
+        if self.all.is_empty() {
+            self.store_header(0);
+        }
+        if self.is_empty() {
+            let names = fields::encode_names(fields);
+            if names != self.common_names() {
+                self.insert(NAMES, &names);
+            }
+        }
+        let encoded = fields::encode(fields, self.common_names());
+        let end = self.all.len();
+        self.splice(end..end, [Entry::new(&id.key(&[]), &encoded)]);
+        self.len += 1;
+    }
+
+    /// Removes an entry. Returns whether it was there. It stays pending wherever it is.
+    pub fn remove(&mut self, id: StreamId) -> bool {
+        let Ok((rank, _)) = self.all.search(&id.key(&[])) else { return false };
+        self.header.last_id = self.last_id();
+        self.header.max_deleted_id = self.header.max_deleted_id.max(id);
+        if rank == self.start() {
+            self.trim(1);
+        } else {
+            self.all.remove_range(rank..rank + 1);
+            self.len -= 1;
+            self.header.removed = self.header.removed.saturating_add(1);
+            self.store_header(0);
+        }
+        true
+    }
+
+    /// Removes the first entries.
+    pub fn trim(&mut self, count: usize) {
+        let count = count.min(self.len);
+        if count == 0 {
+            return;
+        }
+        if count == self.len {
+            self.header.last_id = self.last_id();
+        }
+        self.header.removed = self.header.removed.saturating_add(count as u64);
+        self.store_header(count);
+    }
+
+    /// Sets what it tells of its past. The last id and the count must cover its entries.
+    pub fn set_past(&mut self, last_id: StreamId, entries_added: u64, max_deleted_id: StreamId) {
+        let removed = entries_added.saturating_sub(self.len as u64);
+        self.header = Header { last_id, max_deleted_id, removed, ..self.header };
+        self.store_header(0);
+    }
+
+    /// A number for a new group or consumer. The stream exists from then on.
+    pub(super) fn next_number(&mut self) -> u64 {
+        self.header.numbers = self.header.numbers.wrapping_add(1);
+        self.store_header(0);
+        self.header.numbers
+    }
+
+    /// The ranks of the keys that are `prefix` and one of these ids.
+    pub(super) fn ranks(&self, prefix: &[u8], ids: RangeInclusive<StreamId>) -> Range<usize> {
+        let start = self.all.rank(&ids.start().key(prefix));
+        let last = self.all.search(&ids.end().key(prefix));
+        start..last.map_or_else(|rank| rank, |(rank, _)| rank + 1).max(start)
+    }
+
+    pub(super) fn insert(&mut self, key: &[u8], value: &[u8]) {
+        self.all.insert(key, value);
+        self.all.unpack_if_long();
+    }
+
+    pub(super) fn splice<'e>(
+        &mut self,
+        ranks: Range<usize>,
+        new: impl IntoIterator<Item = Entry<'e>>,
+    ) {
+        self.all.splice(ranks, new);
+        self.all.unpack_if_long();
+    }
+
+    /// Stores the header in place of the old one and of the first entries.
+    fn store_header(&mut self, trimmed: usize) {
+        let start = self.start();
+        let header = self.header.encode();
+        self.splice(start.saturating_sub(1)..start + trimmed, [Entry::new(HEADER, &header)]);
+        self.len -= trimmed;
+    }
+
+    /// The rank of the first entry with an id.
+    fn start(&self) -> usize {
+        self.all.len() - self.len
+    }
+
+    fn id_at(&self, rank: usize) -> StreamId {
+        StreamId::decode(self.all.at(rank).unwrap_or_default().key)
+    }
+
+    fn common_names(&self) -> &[u8] {
+        self.all.get(NAMES).unwrap_or_default()
+    }
+}

@@ -1,0 +1,276 @@
+//! The commands that add, remove and list the entries of a stream.
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use collections::types::{Stream, StreamId};
+
+use super::words::{
+    ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, array, entry_reply, id, id_reply, ids, interval, limit,
+    now_ms, open, open_to_read,
+};
+use crate::commands::arguments::{is, number};
+use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
+
+/// With `~`, Redis removes only whole nodes, and a node has at most so many entries and bytes.
+const NODE_ENTRIES: usize = 100;
+const NODE_BYTES: usize = 4096;
+
+/// With `~` and without `LIMIT`, Redis removes at most so many entries.
+const DEFAULT_LIMIT: i64 = 10_000;
+
+/// The options of `XADD` and `XTRIM`.
+#[derive(Default)]
+struct Options {
+    keep: Option<Keep>,
+    is_approximate: bool,
+    limit: Option<i64>,
+    must_exist: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Keep {
+    Last(usize),
+    From(StreamId),
+}
+
+/// The id that `XADD` asks for.
+#[derive(Clone, Copy, PartialEq)]
+enum NewId {
+    Any,
+    Within { ms: u64 },
+    Exactly(StreamId),
+}
+
+impl Options {
+    /// Takes the options off the words, up to one that is none.
+    fn take(words: &mut &[Bytes], is_xadd: bool) -> Result<Options, Reply> {
+        let mut options = Options::default();
+        loop {
+            *words = match *words {
+                [name, rest @ ..] if is_xadd && is(name, "nomkstream") => {
+                    options.must_exist = true;
+                    rest
+                }
+                [name, count, rest @ ..] if is(name, "limit") => {
+                    options.limit = Some(not_negative(count, "LIMIT")?);
+                    rest
+                }
+                [name, first, rest @ ..] if is(name, "maxlen") || is(name, "minid") => {
+                    let (threshold, rest) = match (&first[..], rest) {
+                        (b"~" | b"=", [threshold, rest @ ..]) => (threshold, rest),
+                        _ => (first, rest),
+                    };
+                    options.is_approximate = first == "~";
+                    options.set_threshold(name, threshold)?;
+                    rest
+                }
+                _ => return Ok(options),
+            }
+        }
+    }
+
+    fn set_threshold(&mut self, name: &[u8], threshold: &[u8]) -> Result<(), Reply> {
+        if self.keep.is_some() {
+            return Err(syntax("MAXLEN and MINID options at the same time are not compatible"));
+        }
+        self.keep = Some(match is(name, "minid") {
+            true => Keep::From(id(threshold)?),
+            false => {
+                Keep::Last(not_negative(threshold, "MAXLEN")?.try_into().unwrap_or(usize::MAX))
+            }
+        });
+        Ok(())
+    }
+
+    fn check(&self, is_xadd: bool) -> Result<(), Reply> {
+        Err(syntax(match (self.keep, self.limit) {
+            (None, Some(1..)) => "LIMIT cannot be used without specifying a trimming strategy",
+            (None, _) if !is_xadd => "XTRIM must be called with a trimming strategy",
+            (_, Some(_)) if !self.is_approximate => {
+                "LIMIT cannot be used without the special ~ option"
+            }
+            _ => return Ok(()),
+        }))
+    }
+
+    /// Trims a stream. Returns how many entries it has lost.
+    fn trim(&self, stream: &mut Stream) -> usize {
+        let mut count = match self.keep {
+            None => 0,
+            Some(Keep::Last(len)) => stream.len().saturating_sub(len),
+            Some(Keep::From(id)) => stream.count_below(id),
+        };
+        if self.is_approximate {
+            count = count.min(limit(self.limit.unwrap_or(DEFAULT_LIMIT)));
+            if 0 < count && count < stream.len() {
+                count -= count % node_entries(stream);
+            }
+        }
+        stream.trim(count);
+        count
+    }
+}
+
+/// About how many entries Redis would have in the first node. Trimming in such steps spares most
+/// `XADD`s a second splice.
+fn node_entries(stream: &Stream) -> usize {
+    let bytes = stream.range(ALL_IDS).next().map_or(0, |entry| entry.bytes());
+    (NODE_BYTES / bytes.max(1)).clamp(1, NODE_ENTRIES)
+}
+
+fn syntax(why: &str) -> Reply {
+    Reply::error(format!("ERR syntax error, {why}"))
+}
+
+fn not_negative(word: &[u8], name: &str) -> Result<i64, Reply> {
+    match number(word)? {
+        ..0 => Err(Reply::error(format!("ERR The {name} argument must be >= 0."))),
+        number => Ok(number),
+    }
+}
+
+impl NewId {
+    fn parse(word: &[u8]) -> Result<NewId, Reply> {
+        Ok(match word {
+            b"*" => NewId::Any,
+            [begin @ .., b'-', b'*'] => NewId::Within { ms: id(&[begin, b"-0"].concat())?.ms },
+            _ => NewId::Exactly(id(word)?),
+        })
+    }
+
+    fn after(self, last: StreamId, now_ms: u64) -> Result<StreamId, Reply> {
+        let next = last.next().ok_or(Reply::fixed_error(
+            "ERR The stream has exhausted the last possible ID, unable to add more items",
+        ))?;
+        let id = match self {
+            NewId::Any => next.max(StreamId { ms: now_ms, sequence: 0 }),
+            NewId::Within { ms } if ms == next.ms => next,
+            NewId::Within { ms } => StreamId { ms, sequence: 0 },
+            NewId::Exactly(id) => id,
+        };
+        (id > last).then_some(id).ok_or(Reply::fixed_error(
+            "ERR The ID specified in XADD is equal or smaller than the target stream top item",
+        ))
+    }
+}
+
+/// `XADD key [NOMKSTREAM] [MAXLEN|MINID [=|~] threshold [LIMIT count]] id field value...`
+pub(super) fn xadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut rest = &words[2..];
+    let options = Options::take(&mut rest, true)?;
+    let wanted = rest.split_off_first().map_or(Ok(NewId::Any), |word| NewId::parse(word))?;
+    options.check(true)?;
+    let (fields @ [_, ..], []) = rest.as_chunks() else { return Err(wrong_arity("xadd")) };
+    if wanted == NewId::Exactly(StreamId::MIN) {
+        return Err(Reply::fixed_error("ERR The ID specified in XADD must be greater than 0-0"));
+    }
+    let mut stream = open(draft, &words[1])?;
+    if options.must_exist && !stream.exists() {
+        return Ok(Reply::Nil);
+    }
+    let id = wanted.after(stream.last_id(), now_ms(draft))?;
+    draft.check_elements(rest)?;
+    stream.add(id, fields);
+    options.trim(&mut stream);
+    draft.save(stream)?;
+    id_reply(draft, id)
+}
+
+/// `XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count]`
+pub(super) fn xtrim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut rest = &words[2..];
+    let options = Options::take(&mut rest, false)?;
+    if !rest.is_empty() {
+        return Err(SYNTAX_ERROR);
+    }
+    options.check(false)?;
+    let mut stream = open(draft, &words[1])?;
+    let removed = options.trim(&mut stream);
+    draft.save(stream).map(|()| Reply::count(removed))
+}
+
+pub(super) fn xdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut stream = open(draft, &words[1])?;
+    if !stream.exists() {
+        return Ok(Reply::Integer(0));
+    }
+    let mut removed = 0;
+    for id in ids(&words[2..])? {
+        draft.spend(2 * LOOKUP_BYTES)?;
+        removed += usize::from(stream.remove(id));
+    }
+    draft.save(stream).map(|()| Reply::count(removed))
+}
+
+/// `XSETID key id [ENTRIESADDED count] [MAXDELETEDID id]`
+pub(super) fn xsetid(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    const NEGATIVE: Reply = Reply::fixed_error("ERR entries_added must be positive");
+    let too_small = |what, than| {
+        Err(Reply::error(format!("ERR The {what} specified in XSETID is smaller than {than}")))
+    };
+    let last_id = id(&words[2])?;
+    let mut added = None;
+    let mut deleted = StreamId::MIN;
+    for option in words[3..].chunks(2) {
+        match option {
+            [name, count] if is(name, "entriesadded") => {
+                added = Some(u64::try_from(number(count)?).map_err(|_| NEGATIVE)?);
+            }
+            [name, word] if is(name, "maxdeletedid") => deleted = id(word)?,
+            _ => return Err(SYNTAX_ERROR),
+        }
+        if last_id < deleted {
+            return too_small("ID", "the provided max_deleted_entry_id");
+        }
+    }
+    let mut stream = open(draft, &words[1])?;
+    let added = added.unwrap_or(stream.entries_added());
+    if !stream.exists() {
+        return Err(NO_SUCH_KEY);
+    } else if last_id < stream.max_deleted_id() {
+        return too_small("ID", "current max_deleted_entry_id");
+    } else if last_id < stream.top_id() {
+        return too_small("ID", "the target stream top item");
+    } else if added < stream.len() as u64 {
+        return too_small("entries_added", "the target stream length");
+    }
+    let deleted = if deleted == StreamId::MIN { stream.max_deleted_id() } else { deleted };
+    stream.set_past(last_id, added, deleted);
+    draft.save(stream).map(|()| Reply::OK)
+}
+
+pub(super) fn xlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    Ok(Reply::count(open_to_read(draft, &words[1])?.len()))
+}
+
+pub(super) fn xrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    range(draft, words, interval(&words[2], &words[3])?, false)
+}
+
+pub(super) fn xrevrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    range(draft, words, interval(&words[3], &words[2])?, true)
+}
+
+fn range(
+    draft: &mut Draft<'_>,
+    words: &[Bytes],
+    ids: RangeInclusive<StreamId>,
+    is_reversed: bool,
+) -> Answer {
+    let mut count = i64::MAX;
+    for option in words[4..].chunks(2) {
+        count = match option {
+            [name, count] if is(name, "count") => number(count)?,
+            _ => return Err(SYNTAX_ERROR),
+        };
+    }
+    let stream = open_to_read(draft, &words[1])?;
+    let entries = stream.range(ids);
+    match is_reversed {
+        _ if count <= 0 && stream.exists() => Ok(Reply::NilArray),
+        true => array(draft, entries.rev().take(limit(count)), entry_reply),
+        false => array(draft, entries.take(limit(count)), entry_reply),
+    }
+}

@@ -1,0 +1,135 @@
+//! `XGROUP`: creates, moves and removes groups and their consumers.
+
+use bytes::Bytes;
+use collections::types::Stream;
+
+use super::words::{
+    LOOKUP_BYTES, bound, help, id, now_ms, open, subcommand_group, subcommand_syntax,
+};
+use crate::commands::arguments::{is, number};
+use crate::commands::draft::{Answer, Draft, Open, Reply};
+use crate::commands::keys::{Keys, NO_KEY};
+use crate::commands::spec::{DENY_OOM, Spec};
+
+const KEY: &[Keys] = &[Keys::at(2)];
+
+pub(super) const XGROUP: &[Spec] = &[
+    Spec::write("xgroup|create", -5, KEY, create).with(DENY_OOM),
+    Spec::write("xgroup|setid", -5, KEY, set_id),
+    Spec::write("xgroup|destroy", 4, KEY, destroy),
+    Spec::write("xgroup|createconsumer", 5, KEY, create_consumer).with(DENY_OOM),
+    Spec::write("xgroup|delconsumer", 5, KEY, delete_consumer),
+    Spec::read("xgroup|help", 2, NO_KEY, |_, _| Ok(help(HELP))),
+];
+
+const HELP: &str = "\
+XGROUP <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
+CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <count>]
+    Add a group that reads the entries after the id. MKSTREAM creates a missing stream.
+CREATECONSUMER <key> <group> <consumer>
+    Add a consumer to a group.
+DELCONSUMER <key> <group> <consumer>
+    Remove a consumer with its pending entries.
+DESTROY <key> <group>
+    Remove a group with its consumers and pending entries.
+SETID <key> <group> <id|$> [ENTRIESREAD <count>]
+    Let a group go on with the entries after the id.
+HELP
+    Print this help.";
+
+/// The options of `CREATE` and `SETID`.
+#[derive(Default)]
+struct Options {
+    makes_stream: bool,
+    entries_read: Option<u64>,
+}
+
+impl Options {
+    fn parse(words: &[Bytes], is_create: bool) -> Result<Options, Reply> {
+        const NEGATIVE: Reply =
+            Reply::fixed_error("ERR value for ENTRIESREAD must be positive or -1");
+        let mut options = Options::default();
+        let mut rest = &words[5..];
+        loop {
+            rest = match rest {
+                [] => return Ok(options),
+                [name, rest @ ..] if is_create && is(name, "mkstream") => {
+                    options.makes_stream = true;
+                    rest
+                }
+                [name, count, rest @ ..] if is(name, "entriesread") => {
+                    options.entries_read = match number(count)? {
+                        ..-1 => return Err(NEGATIVE),
+                        count => count.try_into().ok(),
+                    };
+                    rest
+                }
+                _ => return Err(subcommand_syntax(words)),
+            }
+        }
+    }
+}
+
+fn existing(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Stream>, Reply> {
+    Some(open(draft, key)?).filter(Open::exists).ok_or(Reply::fixed_error(
+        "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to \
+         use the MKSTREAM option to create an empty stream automatically.",
+    ))
+}
+
+fn create(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let Options { makes_stream, entries_read } = Options::parse(words, true)?;
+    let mut stream =
+        if makes_stream { open(draft, &words[2]) } else { existing(draft, &words[2]) }?;
+    if words.len() > 8 {
+        return Err(subcommand_syntax(words));
+    }
+    let last_id = if words[4] == "$" { stream.last_id() } else { id(&words[4])? };
+    if stream.group(&words[3]).is_some() {
+        return Err(Reply::fixed_error("BUSYGROUP Consumer Group name already exists"));
+    }
+    draft.check_elements(&words[3..4])?;
+    stream.add_group(&words[3], last_id, entries_read);
+    draft.save(stream).map(|()| Reply::OK)
+}
+
+fn set_id(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let options = Options::parse(words, false)?;
+    let mut stream = existing(draft, &words[2])?;
+    let mut group = subcommand_group(&stream, words)?;
+    if words.len() > 7 {
+        return Err(subcommand_syntax(words));
+    }
+    group.last_id = if words[4] == "$" { stream.last_id() } else { bound(&words[4], 0)? };
+    group.entries_read = options.entries_read;
+    stream.store_group(&words[3], &group);
+    draft.save(stream).map(|()| Reply::OK)
+}
+
+fn destroy(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut stream = existing(draft, &words[2])?;
+    let was_there = stream.remove_group(&words[3]);
+    draft.save(stream).map(|()| Reply::count(was_there))
+}
+
+fn create_consumer(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut stream = existing(draft, &words[2])?;
+    let group = subcommand_group(&stream, words)?;
+    if stream.consumer(&group, &words[4]).is_some() {
+        return Ok(Reply::Integer(0));
+    }
+    draft.check_elements(&words[4..])?;
+    let consumer = stream.see_consumer(&group, &words[4], now_ms(draft));
+    stream.store_consumer(&group, &words[4], &consumer);
+    draft.save(stream).map(|()| Reply::Integer(1))
+}
+
+fn delete_consumer(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut stream = existing(draft, &words[2])?;
+    let group = subcommand_group(&stream, words)?;
+    let consumer = stream.consumer(&group, &words[4]);
+    let pending = consumer.map_or(0, |consumer| stream.pending_count(&group, Some(&consumer)));
+    draft.spend(pending.saturating_mul(LOOKUP_BYTES))?;
+    stream.remove_consumer(&group, &words[4]);
+    draft.save(stream).map(|()| Reply::count(pending))
+}

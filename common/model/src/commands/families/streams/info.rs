@@ -1,0 +1,179 @@
+//! `XINFO`: describes a stream, its groups and their consumers.
+
+use bytes::Bytes;
+use collections::types::{Consumer, Group, Stream};
+
+use super::progress::Progress;
+use super::words::{
+    ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, array, elapsed, entry_reply, help, id_reply, limit, now_ms,
+    open_to_read, subcommand_group, subcommand_syntax,
+};
+use crate::commands::arguments::{is, number};
+use crate::commands::draft::{Answer, CHANGES_PREFIX, Draft, Open, Reply};
+use crate::commands::families::changes;
+use crate::commands::keys::{Keys, NO_KEY};
+use crate::commands::spec::{FORMAT_3, READS_CHANGES, Spec};
+
+const KEY: &[Keys] = &[Keys::at(2)];
+
+pub(super) const XINFO: &[Spec] = &[
+    Spec::read("xinfo|stream", -3, KEY, stream).with(READS_CHANGES | FORMAT_3),
+    Spec::read("xinfo|groups", 3, KEY, groups),
+    Spec::read("xinfo|consumers", 4, KEY, consumers),
+    Spec::read("xinfo|help", 2, NO_KEY, |_, _| Ok(help(HELP))),
+];
+
+const HELP: &str = "\
+XINFO <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
+CONSUMERS <key> <group>
+    List the consumers of a group.
+GROUPS <key>
+    List the groups of a stream.
+STREAM <key> [FULL [COUNT <count>]]
+    Describe a stream. FULL adds its entries, groups, consumers and pending entries.
+HELP
+    Print this help.";
+
+/// `FULL` without a count lists so many entries, and so many of each list of pending entries.
+const DEFAULT_COUNT: usize = 10;
+
+fn existing(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Stream>, Reply> {
+    Some(open_to_read(draft, key)?).filter(Open::exists).ok_or(NO_SUCH_KEY)
+}
+
+fn map(draft: &mut Draft<'_>, pairs: impl IntoIterator<Item = (&'static str, Reply)>) -> Answer {
+    draft.spend(LOOKUP_BYTES)?;
+    let pairs = pairs.into_iter().map(|(name, value)| Ok((draft.bulk(name.as_bytes())?, value)));
+    pairs.collect::<Result<_, _>>().map(Reply::Map)
+}
+
+fn stream(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    if let [_, _, name] = words
+        && let Some(prefix) = name.strip_prefix(CHANGES_PREFIX)
+    {
+        return changes::describe(draft, prefix);
+    }
+    let stream = existing(draft, &words[2])?;
+    let full_count = match &words[3..] {
+        [] => None,
+        [full] if is(full, "full") => Some(DEFAULT_COUNT),
+        [full, name, count] if is(full, "full") && is(name, "count") => match number(count)? {
+            ..0 => Some(DEFAULT_COUNT),
+            count => Some(limit(count)),
+        },
+        _ => return Err(subcommand_syntax(words)),
+    };
+    let mut pairs = vec![
+        ("length", Reply::count(stream.len())),
+        ("radix-tree-keys", Reply::Integer(0)),
+        ("radix-tree-nodes", Reply::Integer(0)),
+        ("last-generated-id", id_reply(draft, stream.last_id())?),
+        ("max-deleted-entry-id", id_reply(draft, stream.max_deleted_id())?),
+        ("entries-added", Reply::Integer(stream.entries_added().cast_signed())),
+        ("recorded-first-entry-id", id_reply(draft, stream.first_id())?),
+    ];
+    let entries = || stream.range(ALL_IDS);
+    if let Some(count) = full_count {
+        pairs.push(("entries", array(draft, entries().take(count), entry_reply)?));
+        let groups = array(draft, stream.groups(), |draft, (name, group)| {
+            full_group(draft, &stream, name, &group, count)
+        });
+        pairs.push(("groups", groups?));
+    } else {
+        pairs.push(("groups", Reply::count(stream.groups().len())));
+        for (name, end) in
+            [("first-entry", entries().next()), ("last-entry", entries().next_back())]
+        {
+            pairs.push((name, end.map_or(Ok(Reply::Nil), |entry| entry_reply(draft, entry))?));
+        }
+    }
+    map(draft, pairs)
+}
+
+/// How far a group has come.
+fn place(
+    draft: &mut Draft<'_>,
+    stream: &Stream,
+    group: &Group,
+) -> Result<[(&'static str, Reply); 3], Reply> {
+    let known = |number: Option<i64>| number.map_or(Reply::Nil, Reply::Integer);
+    Ok([
+        ("last-delivered-id", id_reply(draft, group.last_id)?),
+        ("entries-read", known(group.entries_read.map(u64::cast_signed))),
+        ("lag", known(Progress::of(stream).lag(group))),
+    ])
+}
+
+fn full_group(
+    draft: &mut Draft<'_>,
+    stream: &Stream,
+    name: &[u8],
+    group: &Group,
+    count: usize,
+) -> Answer {
+    let mut pairs = vec![("name", draft.bulk(name)?)];
+    pairs.extend(place(draft, stream, group)?);
+    pairs.extend(full_pending(draft, stream, group, None, count)?);
+    let consumers = array(draft, stream.consumers(group), |draft, (name, consumer)| {
+        let own = [
+            ("name", draft.bulk(name)?),
+            ("seen-time", Reply::count(consumer.seen_ms)),
+            ("active-time", consumer.active_ms.map_or(Reply::Integer(-1), Reply::count)),
+        ];
+        let pending = full_pending(draft, stream, group, Some(&consumer), count)?;
+        map(draft, own.into_iter().chain(pending))
+    });
+    pairs.push(("consumers", consumers?));
+    map(draft, pairs)
+}
+
+/// The pending entries of a consumer, or those of the group with their consumers.
+fn full_pending(
+    draft: &mut Draft<'_>,
+    stream: &Stream,
+    group: &Group,
+    consumer: Option<&Consumer>,
+    count: usize,
+) -> Result<[(&'static str, Reply); 2], Reply> {
+    let pending = stream.pending_range(group, consumer, ALL_IDS);
+    let total = Reply::count(pending.len());
+    let listed = array(draft, pending.take(count), |draft, pending| {
+        draft.step()?;
+        let mut parts = vec![id_reply(draft, pending.id)?];
+        if consumer.is_none() {
+            parts.push(draft.bulk(stream.owner(group, &pending))?);
+        }
+        let numbers = [pending.delivered_ms, pending.deliveries];
+        parts.extend(numbers.map(|number| Reply::Integer(number.cast_signed())));
+        Ok(Reply::Array(parts))
+    });
+    Ok([("pel-count", total), ("pending", listed?)])
+}
+
+fn groups(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let stream = existing(draft, &words[2])?;
+    array(draft, stream.groups(), |draft, (name, group)| {
+        let own = [
+            ("name", draft.bulk(name)?),
+            ("consumers", Reply::count(stream.consumers(&group).len())),
+            ("pending", Reply::count(stream.pending_count(&group, None))),
+        ];
+        let place = place(draft, &stream, &group)?;
+        map(draft, own.into_iter().chain(place))
+    })
+}
+
+fn consumers(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let stream = existing(draft, &words[2])?;
+    let group = subcommand_group(&stream, words)?;
+    let now_ms = now_ms(draft);
+    array(draft, stream.consumers(&group), |draft, (name, consumer)| {
+        let pairs = [
+            ("name", draft.bulk(name)?),
+            ("pending", Reply::count(stream.pending_count(&group, Some(&consumer)))),
+            ("idle", elapsed(consumer.seen_ms, now_ms)),
+            ("inactive", consumer.active_ms.map_or(Reply::Integer(-1), |ms| elapsed(ms, now_ms))),
+        ];
+        map(draft, pairs)
+    })
+}

@@ -1,0 +1,40 @@
+//! The commands for streams. Names like `changes:PREFIX` belong to the [history](super::changes).
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `entries` | adding, trimming and listing entries |
+//! | `read` | `XREAD` and `XREADGROUP` |
+//! | `groups`, `pending` | consumer groups, and the entries that they have not acknowledged |
+//! | `info`, `progress` | `XINFO`, and the lag of a group |
+//! | `words` | keys, ids and the forms of replies |
+
+mod entries;
+mod groups;
+mod info;
+mod pending;
+mod progress;
+mod read;
+mod words;
+
+use crate::commands::keys::{Keys, ONE_KEY};
+use crate::commands::spec::{BLOCKING, DENY_OOM, FAST, FORMAT_3, READS_CHANGES, Spec, WATCH};
+
+const STREAMS: &[Keys] = &[Keys::HalfAfter("streams", 1)];
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("xadd", -5, ONE_KEY, entries::xadd).with(DENY_OOM | FAST),
+    Spec::read("xlen", 2, ONE_KEY, entries::xlen).with(FAST),
+    Spec::read("xrange", -4, ONE_KEY, entries::xrange),
+    Spec::read("xrevrange", -4, ONE_KEY, entries::xrevrange),
+    Spec::write("xdel", -3, ONE_KEY, entries::xdel).with(FAST),
+    Spec::write("xtrim", -4, ONE_KEY, entries::xtrim),
+    Spec::write("xsetid", -3, ONE_KEY, entries::xsetid).with(DENY_OOM | FAST),
+    Spec::read("xread", -4, STREAMS, read::xread).with(BLOCKING | WATCH | READS_CHANGES | FORMAT_3),
+    Spec::write("xreadgroup", -7, STREAMS, read::xreadgroup).with(BLOCKING),
+    Spec::write("xack", -4, ONE_KEY, pending::xack).with(FAST),
+    Spec::read("xpending", -3, ONE_KEY, pending::xpending),
+    Spec::write("xclaim", -6, ONE_KEY, pending::xclaim).with(FAST),
+    Spec::write("xautoclaim", -6, ONE_KEY, pending::xautoclaim).with(FAST),
+    Spec::family("xgroup", groups::XGROUP),
+    Spec::family("xinfo", info::XINFO).with(FORMAT_3),
+];

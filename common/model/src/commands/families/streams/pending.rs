@@ -1,0 +1,241 @@
+//! The commands that list, acknowledge and claim the pending entries of a group.
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use collections::types::{Consumer, Group, Pending, Stream, StreamId};
+
+use super::words::{
+    ALL_IDS, LOOKUP_BYTES, elapsed, entry_reply, group_of, id, id_reply, ids, interval, now_ms,
+    open, open_to_read, start,
+};
+use crate::commands::arguments::{integer, is, number};
+use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::errors::SYNTAX_ERROR;
+
+/// `XAUTOCLAIM` examines at most so many pending entries for each that it may claim.
+const ATTEMPTS_PER_CLAIM: usize = 10;
+
+pub(super) fn xack(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut stream = open(draft, &words[1])?;
+    let Some(group) = stream.group(&words[2]) else { return Ok(Reply::Integer(0)) };
+    let mut acknowledged = 0;
+    for id in ids(&words[3..])? {
+        draft.spend(LOOKUP_BYTES)?;
+        acknowledged += usize::from(stream.acknowledge(&group, id));
+    }
+    draft.save(stream).map(|()| Reply::count(acknowledged))
+}
+
+fn is_idle(pending: &Pending, min_idle_ms: i64, now_ms: u64) -> bool {
+    now_ms.saturating_sub(pending.delivered_ms) >= min_idle_ms.try_into().unwrap_or(0)
+}
+
+/// `XPENDING key group [[IDLE ms] start end count [consumer]]`
+pub(super) fn xpending(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let (min_idle_ms, rest) = match &words[3..] {
+        [] => return summary(draft, words),
+        rest if !(3..=6).contains(&rest.len()) => return Err(SYNTAX_ERROR),
+        [name, ms, rest @ ..] if is(name, "idle") => (number(ms)?, rest),
+        rest => (0, rest),
+    };
+    let [first, last, count, rest @ ..] = rest else { return Err(SYNTAX_ERROR) };
+    let count = usize::try_from(number(count)?).unwrap_or(0);
+    let ids = interval(first, last)?;
+    let stream = open_to_read(draft, &words[1])?;
+    let group = group_of(&stream, words)?;
+    let consumer = rest.first().map(|name| stream.consumer(&group, name));
+    let mut found = Vec::new();
+    for pending in stream.pending_range(&group, consumer.flatten().as_ref(), ids) {
+        if found.len() == count || consumer == Some(None) {
+            break;
+        }
+        draft.step()?;
+        if is_idle(&pending, min_idle_ms, now_ms(draft)) {
+            found.push(Reply::Array(vec![
+                id_reply(draft, pending.id)?,
+                draft.bulk(stream.owner(&group, &pending))?,
+                elapsed(pending.delivered_ms, now_ms(draft)),
+                Reply::Integer(pending.deliveries.cast_signed()),
+            ]));
+        }
+    }
+    Ok(Reply::Array(found))
+}
+
+/// The number of pending entries, their first and last id, and their number for each consumer.
+fn summary(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let stream = open_to_read(draft, &words[1])?;
+    let group = group_of(&stream, words)?;
+    let mut pending = stream.pending_range(&group, None, ALL_IDS);
+    let count = Reply::count(pending.len());
+    let Some(first) = pending.next() else {
+        return Ok(Reply::Array(vec![count, Reply::Nil, Reply::Nil, Reply::NilArray]));
+    };
+    let last = pending.next_back().unwrap_or(first);
+    let mut owners = Vec::new();
+    for (name, consumer) in stream.consumers(&group) {
+        draft.spend(LOOKUP_BYTES)?;
+        if let owned @ 1.. = stream.pending_count(&group, Some(&consumer)) {
+            owners.push(Reply::Array(vec![draft.bulk(name)?, Reply::bulk(owned.to_string())]));
+        }
+    }
+    let [first, last] = [id_reply(draft, first.id)?, id_reply(draft, last.id)?];
+    Ok(Reply::Array(vec![count, first, last, Reply::Array(owners)]))
+}
+
+/// Which pending entries a consumer takes, and what becomes of them.
+#[derive(Default)]
+struct Claim {
+    min_idle_ms: i64,
+    delivered_ms: u64,
+    deliveries: Option<u64>,
+    /// Whether it also takes entries that are not pending.
+    is_forced: bool,
+    is_just_id: bool,
+    /// The group's last id rises to this one.
+    last_id: StreamId,
+}
+
+enum Claimed {
+    Taken(Reply),
+    Left,
+    /// The entry is gone, so it is not pending any more.
+    Gone,
+}
+
+impl Claim {
+    fn new(draft: &Draft<'_>, words: &[Bytes], command: &str) -> Result<Claim, Reply> {
+        let invalid = || Reply::error(format!("ERR Invalid min-idle-time argument for {command}"));
+        let min_idle_ms = integer(&words[4]).ok_or_else(invalid)?;
+        Ok(Claim { min_idle_ms, delivered_ms: now_ms(draft), ..Claim::default() })
+    }
+
+    /// Reads the options of `XCLAIM`.
+    fn set_options(&mut self, mut words: &[Bytes], now_ms: i64) -> Result<(), Reply> {
+        let number = |word: &[u8], name| {
+            let invalid = || Reply::error(format!("ERR Invalid {name} option argument for XCLAIM"));
+            integer(word).ok_or_else(invalid)
+        };
+        let past = |ms| if (0..=now_ms).contains(&ms) { ms } else { now_ms }.cast_unsigned();
+        while let Some(name) = words.split_off_first() {
+            if is(name, "force") || is(name, "justid") {
+                *if is(name, "force") { &mut self.is_forced } else { &mut self.is_just_id } = true;
+                continue;
+            }
+            match words.split_off_first() {
+                Some(ms) if is(name, "idle") => {
+                    self.delivered_ms = past(now_ms.saturating_sub(number(ms, "IDLE")?));
+                }
+                Some(ms) if is(name, "time") => self.delivered_ms = past(number(ms, "TIME")?),
+                Some(count) if is(name, "retrycount") => {
+                    self.deliveries = number(count, "RETRYCOUNT")?.try_into().ok();
+                }
+                Some(word) if is(name, "lastid") => self.last_id = id(word)?,
+                _ => {
+                    let begin = &b"ERR Unrecognized XCLAIM option '"[..];
+                    return Err(Reply::error([begin, name, b"'"].concat()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn take(
+        &self,
+        draft: &mut Draft<'_>,
+        stream: &mut Stream,
+        group: &Group,
+        consumer: &mut Consumer,
+        id: StreamId,
+    ) -> Result<Claimed, Reply> {
+        draft.spend(3 * LOOKUP_BYTES)?;
+        let Some(entry) = stream.get(id) else {
+            stream.acknowledge(group, id);
+            return Ok(Claimed::Gone);
+        };
+        let before = match stream.pending(group, id) {
+            Some(old) if is_idle(&old, self.min_idle_ms, now_ms(draft)) => old.deliveries,
+            None if self.is_forced => 1,
+            _ => return Ok(Claimed::Left),
+        };
+        let reply = if self.is_just_id { id_reply(draft, id) } else { entry_reply(draft, entry) }?;
+        let deliveries = self.deliveries.unwrap_or(before.wrapping_add((!self.is_just_id).into()));
+        stream.store_pending(group, &consumer.pending(id, self.delivered_ms, deliveries));
+        consumer.active_ms = Some(consumer.seen_ms);
+        Ok(Claimed::Taken(reply))
+    }
+}
+
+/// `XCLAIM key group consumer min-idle id... [IDLE ms] [TIME ms] [RETRYCOUNT n] [FORCE] [JUSTID]
+/// [LASTID id]`
+pub(super) fn xclaim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut stream = open(draft, &words[1])?;
+    let mut group = group_of(&stream, words)?;
+    let mut claim = Claim::new(draft, words, "XCLAIM")?;
+    let ids: Vec<_> = words[5..].iter().map_while(|word| id(word).ok()).collect();
+    claim.set_options(&words[5 + ids.len()..], draft.now_ms())?;
+    draft.check_elements(&words[3..4])?;
+    if claim.last_id > group.last_id {
+        group.last_id = claim.last_id;
+        stream.store_group(&words[2], &group);
+    }
+    let mut consumer = stream.see_consumer(&group, &words[3], now_ms(draft));
+    let mut taken = Vec::new();
+    for id in ids {
+        if let Claimed::Taken(reply) = claim.take(draft, &mut stream, &group, &mut consumer, id)? {
+            taken.push(reply);
+        }
+    }
+    stream.store_consumer(&group, &words[3], &consumer);
+    draft.save(stream).map(|()| Reply::Array(taken))
+}
+
+/// Reads the options of `XAUTOCLAIM`. Returns the count.
+fn automatic_options(claim: &mut Claim, mut words: &[Bytes]) -> Result<usize, Reply> {
+    /// Redis's bound.
+    const COUNTS: RangeInclusive<i64> = 1..=i64::MAX / 16;
+    let mut count = 100;
+    loop {
+        words = match words {
+            [] => return Ok(usize::try_from(count).unwrap_or(usize::MAX)),
+            [name, word, rest @ ..] if is(name, "count") => {
+                let valid = integer(word).filter(|count| COUNTS.contains(count));
+                count = valid.ok_or(Reply::fixed_error("ERR COUNT must be > 0"))?;
+                rest
+            }
+            [name, rest @ ..] if is(name, "justid") => {
+                claim.is_just_id = true;
+                rest
+            }
+            _ => return Err(SYNTAX_ERROR),
+        }
+    }
+}
+
+/// `XAUTOCLAIM key group consumer min-idle start [COUNT n] [JUSTID]`
+pub(super) fn xautoclaim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut claim = Claim::new(draft, words, "XAUTOCLAIM")?;
+    let first = start(&words[5])?;
+    let count = automatic_options(&mut claim, &words[6..])?;
+    let mut stream = open(draft, &words[1])?;
+    let group = group_of(&stream, words)?;
+    draft.check_elements(&words[3..4])?;
+    let mut consumer = stream.see_consumer(&group, &words[3], now_ms(draft));
+    let before = stream.clone();
+    let mut ids = before.pending_range(&group, None, first..=StreamId::MAX).map(|it| it.id);
+    let [mut taken, mut gone] = [Vec::new(), Vec::new()];
+    for id in ids.by_ref().take(count.saturating_mul(ATTEMPTS_PER_CLAIM)) {
+        match claim.take(draft, &mut stream, &group, &mut consumer, id)? {
+            Claimed::Taken(reply) => taken.push(reply),
+            Claimed::Gone => gone.push(id_reply(draft, id)?),
+            Claimed::Left => {}
+        }
+        if taken.len() + gone.len() == count {
+            break;
+        }
+    }
+    let next = id_reply(draft, ids.next().unwrap_or_default())?;
+    stream.store_consumer(&group, &words[3], &consumer);
+    draft.save(stream).map(|()| Reply::Array(vec![next, Reply::Array(taken), Reply::Array(gone)]))
+}

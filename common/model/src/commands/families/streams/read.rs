@@ -1,0 +1,215 @@
+//! `XREAD` and `XREADGROUP`. With `BLOCK` they answer at once, as Redis does within `MULTI`.
+
+use bytes::Bytes;
+use collections::types::{Consumer, Group, Stream, StreamId};
+
+use super::progress::Progress;
+use super::words::{
+    ALL_IDS, LOOKUP_BYTES, above, array, entry_reply, id, id_reply, limit, no_key_or_group, now_ms,
+    open, open_to_read,
+};
+use crate::commands::arguments::{integer, is, number};
+use crate::commands::draft::{Answer, CHANGES_PREFIX, Draft, Reply};
+use crate::commands::errors::SYNTAX_ERROR;
+use crate::commands::families::changes::{MIXED_STREAMS, NOT_ALONE};
+
+/// Stands for `>`. As in Redis, a client may also write it out.
+const NEW_ENTRIES: StreamId = StreamId::MAX;
+
+const ONLY_FOR_GROUPS: Reply = Reply::fixed_error(
+    "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> \
+     option.",
+);
+
+const NOT_FOR_GROUPS: Reply = Reply::fixed_error(
+    "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this \
+     consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just \
+     return an empty result set.",
+);
+
+/// `[GROUP group consumer] [COUNT n] [BLOCK ms] [NOACK] STREAMS key... id...`
+struct Read<'w> {
+    count: usize,
+    /// The names of the group and the consumer.
+    reader: Option<[&'w Bytes; 2]>,
+    needs_ack: bool,
+    keys: &'w [Bytes],
+    ids: &'w [Bytes],
+}
+
+impl<'w> Read<'w> {
+    fn parse(draft: &Draft<'_>, words: &'w [Bytes], has_group: bool) -> Result<Self, Reply> {
+        let mut read =
+            Read { count: usize::MAX, reader: None, needs_ack: true, keys: &[], ids: &[] };
+        let check_group = |option| match has_group {
+            true => Ok(()),
+            false => Err(Reply::error(format!(
+                "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
+            ))),
+        };
+        let mut words = &words[1..];
+        loop {
+            words = match words {
+                [name, ms, rest @ ..] if is(name, "block") => {
+                    check_timeout(draft, ms).map(|()| rest)?
+                }
+                [name, count, rest @ ..] if is(name, "count") => {
+                    read.count = limit(number(count)?);
+                    rest
+                }
+                [name, group, consumer, rest @ ..] if is(name, "group") => {
+                    check_group("GROUP")?;
+                    read.reader = Some([group, consumer]);
+                    rest
+                }
+                [name, rest @ ..] if is(name, "noack") => {
+                    check_group("NOACK")?;
+                    read.needs_ack = false;
+                    rest
+                }
+                [name, rest @ ..] if is(name, "streams") && !rest.is_empty() => {
+                    (read.keys, read.ids) = rest.split_at(rest.len() / 2);
+                    return if rest.len() % 2 == 0 { Ok(read) } else { Err(unbalanced(has_group)) };
+                }
+                _ => return Err(SYNTAX_ERROR),
+            }
+        }
+    }
+}
+
+fn unbalanced(has_group: bool) -> Reply {
+    let (name, id) = if has_group { ("xreadgroup", '>') } else { ("xread", '$') };
+    Reply::error(format!(
+        "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{id}' must be \
+         specified."
+    ))
+}
+
+fn check_timeout(draft: &Draft<'_>, word: &[u8]) -> Result<(), Reply> {
+    Err(Reply::fixed_error(match integer(word) {
+        None => "ERR timeout is not an integer or out of range",
+        Some(..0) => "ERR timeout is negative",
+        Some(ms) if ms.checked_add(draft.now_ms()).is_none() => "ERR timeout is out of range",
+        Some(_) => return Ok(()),
+    }))
+}
+
+/// The reply with the entries of some keys.
+fn reply(draft: &Draft<'_>, found: Vec<(Reply, Reply)>) -> Reply {
+    match draft.is_resp3() {
+        _ if found.is_empty() => Reply::NilArray,
+        true => Reply::Map(found),
+        false => Reply::Array(found.into_iter().map(|it| Reply::Array(vec![it.0, it.1])).collect()),
+    }
+}
+
+pub(super) fn xread(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let read = Read::parse(draft, words, false)?;
+    match read.keys.iter().filter(|key| key.starts_with(CHANGES_PREFIX)).count() {
+        0 => {}
+        all if all == read.keys.len() => return Err(NOT_ALONE),
+        _ => return Err(MIXED_STREAMS),
+    }
+    let mut found = Vec::new();
+    for (key, word) in read.keys.iter().zip(read.ids) {
+        let stream = open_to_read(draft, key)?;
+        let entries = stream.range(above(match &word[..] {
+            b"$" => stream.last_id(),
+            b">" => return Err(ONLY_FOR_GROUPS),
+            word => id(word)?,
+        }));
+        if entries.len() > 0 {
+            found.push((draft.bulk(key)?, array(draft, entries.take(read.count), entry_reply)?));
+        }
+    }
+    Ok(reply(draft, found))
+}
+
+pub(super) fn xreadgroup(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let read = Read::parse(draft, words, true)?;
+    let names = read.reader.ok_or(Reply::fixed_error("ERR Missing GROUP option for XREADGROUP"))?;
+    let [group_name, name] = names;
+    let group_in = |stream: &Stream, key| {
+        let missing = || no_key_or_group(key, group_name, " in XREADGROUP with GROUP option");
+        stream.group(group_name).ok_or_else(missing)
+    };
+    // All keys and ids are checked before any stream changes.
+    let mut starts = Vec::new();
+    for (key, word) in read.keys.iter().zip(read.ids) {
+        draft.spend(LOOKUP_BYTES + group_name.len() + name.len())?;
+        group_in(&*open(draft, key)?, key)?;
+        starts.push(match &word[..] {
+            b"$" => return Err(NOT_FOR_GROUPS),
+            b">" => NEW_ENTRIES,
+            word => id(word)?,
+        });
+    }
+    draft.check_elements(&[name])?;
+    let mut found = Vec::new();
+    for (key, start) in read.keys.iter().zip(starts) {
+        draft.step()?;
+        let mut stream = open(draft, key)?;
+        let mut group = group_in(&stream, key)?;
+        let mut consumer = stream.see_consumer(&group, name, now_ms(draft));
+        if start != NEW_ENTRIES {
+            let entries = deliver_again(draft, &mut stream, &group, &consumer, start, read.count)?;
+            found.push((draft.bulk(key)?, entries));
+        } else if stream.top_id() > group.last_id {
+            let entries = deliver(draft, &mut stream, &mut group, &mut consumer, &read)?;
+            found.push((draft.bulk(key)?, entries));
+            stream.store_group(group_name, &group);
+        }
+        stream.store_consumer(&group, name, &consumer);
+        draft.save(stream)?;
+    }
+    Ok(reply(draft, found))
+}
+
+/// Delivers entries that are new to a group.
+fn deliver(
+    draft: &mut Draft<'_>,
+    stream: &mut Stream,
+    group: &mut Group,
+    consumer: &mut Consumer,
+    read: &Read<'_>,
+) -> Answer {
+    let progress = Progress::of(stream);
+    let mut ids = Vec::new();
+    let entries = stream.range(above(group.last_id)).take(read.count);
+    let reply = array(draft, entries.inspect(|entry| ids.push(entry.id)), entry_reply)?;
+    ids.iter().for_each(|id| progress.advance(group, *id));
+    if read.needs_ack {
+        // Only a group that was set back has pending ids among its new ones.
+        let last = stream.pending_range(group, None, ALL_IDS).next_back().map(|it| it.id);
+        let (among, beyond) = ids.split_at(ids.partition_point(|id| Some(*id) <= last));
+        for id in among {
+            draft.spend(3 * LOOKUP_BYTES)?;
+            stream.store_pending(group, &consumer.pending(*id, consumer.seen_ms, 1));
+        }
+        stream.append_pending(group, consumer, beyond);
+        consumer.active_ms = Some(consumer.seen_ms);
+    }
+    Ok(reply)
+}
+
+/// Delivers a consumer's pending entries above an id. One that is gone has no fields.
+fn deliver_again(
+    draft: &mut Draft<'_>,
+    stream: &mut Stream,
+    group: &Group,
+    consumer: &Consumer,
+    after: StreamId,
+    count: usize,
+) -> Answer {
+    let before = stream.clone();
+    let pending = before.pending_range(group, Some(consumer), above(after)).take(count);
+    array(draft, pending, |draft, pending| {
+        draft.spend(2 * LOOKUP_BYTES)?;
+        let Some(entry) = before.get(pending.id) else {
+            return Ok(Reply::Array(vec![id_reply(draft, pending.id)?, Reply::NilArray]));
+        };
+        let deliveries = pending.deliveries.wrapping_add(1);
+        stream.store_pending(group, &consumer.pending(pending.id, consumer.seen_ms, deliveries));
+        entry_reply(draft, entry)
+    })
+}

@@ -1,0 +1,168 @@
+//! What the commands for streams have in common: keys, ids, and the forms of entries.
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use collections::LEAF_BYTES;
+use collections::types::{Group, Stream, StreamEntry, StreamId};
+
+use crate::commands::arguments::integer;
+use crate::commands::draft::{Answer, Draft, Open, Reply, check_stream_name};
+use crate::commands::errors::{NO_PERMISSION, quoting};
+
+pub(super) const ALL_IDS: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
+
+/// Finding or changing an entry takes about as long as copying so many bytes.
+pub(super) const LOOKUP_BYTES: usize = LEAF_BYTES;
+
+pub(super) const NO_SUCH_KEY: Reply = Reply::fixed_error("ERR no such key");
+
+const INVALID_ID: Reply =
+    Reply::fixed_error("ERR Invalid stream ID specified as stream command argument");
+
+/// Redis takes no longer id.
+const MAX_ID_BYTES: usize = 127;
+
+/// The stream under a key, for a command that changes it.
+pub(super) fn open(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Stream>, Reply> {
+    check_stream_name(key)?;
+    draft.open(key)
+}
+
+/// The stream under a key, for a command that only reads. It checks the rights, because a load
+/// balancer of format 3 knows `XREAD` and `XINFO STREAM` as commands without keys.
+pub(super) fn open_to_read(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Stream>, Reply> {
+    check_stream_name(key)?;
+    if !key.starts_with(&draft.scope().prefix) {
+        return Err(NO_PERMISSION);
+    }
+    draft.spend(LOOKUP_BYTES)?;
+    draft.open_to_read(key)
+}
+
+/// The group of a command that begins with a key and a group's name.
+pub(super) fn group_of(stream: &Stream, words: &[Bytes]) -> Result<Group, Reply> {
+    stream.group(&words[2]).ok_or_else(|| no_key_or_group(&words[1], &words[2], ""))
+}
+
+pub(super) fn no_key_or_group(key: &[u8], group: &[u8], end: &str) -> Reply {
+    let begin = b"NOGROUP No such key '";
+    Reply::error([begin, key, b"' or consumer group '", group, b"'", end.as_bytes()].concat())
+}
+
+/// The group of a subcommand that begins with a key and a group's name.
+pub(super) fn subcommand_group(stream: &Stream, words: &[Bytes]) -> Result<Group, Reply> {
+    stream.group(&words[3]).ok_or_else(|| {
+        let begin = &b"NOGROUP No such consumer group '"[..];
+        Reply::error([begin, &words[3], b"' for key name '", &words[2], b"'"].concat())
+    })
+}
+
+/// The error for wrong options of a subcommand.
+pub(super) fn subcommand_syntax(words: &[Bytes]) -> Reply {
+    let end = format!("'. Try {} HELP.", String::from_utf8_lossy(&words[0]).to_uppercase());
+    quoting("ERR unknown subcommand or wrong number of arguments for '", &words[1], &end)
+}
+
+/// The time in Unix milliseconds.
+pub(super) fn now_ms(draft: &Draft<'_>) -> u64 {
+    draft.now_ms().cast_unsigned()
+}
+
+/// The milliseconds from `then_ms` to `now_ms`, or 0 if the clock was set back.
+pub(super) fn elapsed(then_ms: u64, now_ms: u64) -> Reply {
+    Reply::count(now_ms.saturating_sub(then_ms))
+}
+
+/// A count of which 0 and less mean no limit.
+pub(super) fn limit(count: i64) -> usize {
+    usize::try_from(count).ok().filter(|count| *count > 0).unwrap_or(usize::MAX)
+}
+
+/// A half of an id. Like Redis, it takes what `strtoull` takes, except for plain negative numbers.
+fn half(word: &[u8]) -> Option<u64> {
+    if let Some(number) = integer(word) {
+        return number.try_into().ok();
+    }
+    let text =
+        str::from_utf8(word).ok()?.trim_start_matches([' ', '\t', '\n', '\x0b', '\x0c', '\r']);
+    match text.strip_prefix('-') {
+        Some(digits) if !digits.starts_with('+') => digits.parse().ok().map(u64::wrapping_neg),
+        _ => text.parse().ok(),
+    }
+}
+
+/// `MS-SEQUENCE`, or `MS` with this sequence number.
+fn id_or(word: &[u8], sequence: u64) -> Result<StreamId, Reply> {
+    if word.len() > MAX_ID_BYTES {
+        return Err(INVALID_ID);
+    }
+    let mut halves = word.splitn(2, |byte| *byte == b'-').map(half);
+    let ms = halves.next().flatten().ok_or(INVALID_ID)?;
+    Ok(StreamId { ms, sequence: halves.next().unwrap_or(Some(sequence)).ok_or(INVALID_ID)? })
+}
+
+/// `MS-SEQUENCE` or `MS`.
+pub(super) fn id(word: &[u8]) -> Result<StreamId, Reply> {
+    id_or(word, 0)
+}
+
+/// Some [`id`]s.
+pub(super) fn ids(words: &[Bytes]) -> Result<Vec<StreamId>, Reply> {
+    words.iter().map(|word| id(word)).collect()
+}
+
+/// Like [`id_or`], but also `-` and `+`.
+pub(super) fn bound(word: &[u8], sequence: u64) -> Result<StreamId, Reply> {
+    match word {
+        b"-" => Ok(StreamId::MIN),
+        b"+" => Ok(StreamId::MAX),
+        _ => id_or(word, sequence),
+    }
+}
+
+/// The first id of an interval. `(` excludes the id after it.
+pub(super) fn start(word: &[u8]) -> Result<StreamId, Reply> {
+    let Some(excluded) = word.strip_prefix(b"(") else { return bound(word, 0) };
+    id(excluded)?.next().ok_or(Reply::fixed_error("ERR invalid start ID for the interval"))
+}
+
+/// The ids from a [`start`] to an end.
+pub(super) fn interval(first: &[u8], last: &[u8]) -> Result<RangeInclusive<StreamId>, Reply> {
+    const INVALID_END: Reply = Reply::fixed_error("ERR invalid end ID for the interval");
+    let first = start(first)?;
+    Ok(match last.strip_prefix(b"(") {
+        Some(excluded) => first..=id_or(excluded, u64::MAX)?.previous().ok_or(INVALID_END)?,
+        None => first..=bound(last, u64::MAX)?,
+    })
+}
+
+/// The ids above this one.
+pub(super) fn above(id: StreamId) -> RangeInclusive<StreamId> {
+    id.next().map_or(StreamId::MAX..=StreamId::MIN, |next| next..=StreamId::MAX)
+}
+
+pub(super) fn id_reply(draft: &mut Draft<'_>, id: StreamId) -> Answer {
+    draft.bulk(id.to_string().as_bytes())
+}
+
+/// An entry: its id, then its names and values in turn.
+pub(super) fn entry_reply(draft: &mut Draft<'_>, entry: StreamEntry<'_>) -> Answer {
+    let words = entry.fields().flat_map(|(name, value)| [name, value]);
+    let fields = array(draft, words, Draft::bulk)?;
+    Ok(Reply::Array(vec![id_reply(draft, entry.id)?, fields]))
+}
+
+/// An array with a reply for each part. Making one must charge the draft.
+pub(super) fn array<'d, T>(
+    draft: &mut Draft<'d>,
+    parts: impl Iterator<Item = T>,
+    mut reply: impl FnMut(&mut Draft<'d>, T) -> Answer,
+) -> Answer {
+    parts.map(|part| reply(draft, part)).collect::<Result<_, _>>().map(Reply::Array)
+}
+
+/// The reply to `HELP`.
+pub(super) fn help(text: &'static str) -> Reply {
+    Reply::Array(text.lines().map(Reply::status).collect())
+}

@@ -1,0 +1,150 @@
+//! Streams: time, approximate trimming, rights, the names of changes, and the size of effects.
+
+use super::*;
+
+/// A store with the entries `1-0` to `count-0` in the stream `s`.
+fn filled(count: usize, value: &str) -> Store {
+    let mut store = Store::new();
+    let adds: Vec<_> = (1..=count).map(|ms| format!("xadd s {ms} name {value}")).collect();
+    adds.chunks(500).for_each(|adds| drop(store.ask(&adds.join("; "))));
+    store
+}
+
+fn single(store: &Store, line: &str) -> Transaction {
+    store.transaction(Shape::Single, &[&line.split(' ').collect::<Vec<_>>()])
+}
+
+#[test]
+fn ids_follow_the_clock_and_never_fall() {
+    let mut store = Store::new();
+    store.play("xadd s * a 1; xadd s * b 2 -> [1800000000000-0, 1800000000000-1]");
+    store.now_ms -= 5;
+    store.play(
+        "xdel s 1800000000000-1; xadd s * a 3 -> [1, 1800000000000-2]
+         xrange s - + -> [[1800000000000-0, [a, 1]], [1800000000000-2, [a, 3]]]
+         xtrim s maxlen 0; exists s; xadd s * c 4 -> [2, 1, 1800000000000-3]",
+    );
+    store.now_ms += 6;
+    store.play("xadd s * a 5 -> 1800000000001-0");
+}
+
+#[test]
+fn pending_entries_and_consumers_grow_idle() {
+    let mut store = filled(2, "x");
+    store.play(
+        "xgroup create s g 0; xgroup createconsumer s g bob -> [OK, 1]
+         xreadgroup group g ann count 1 streams s > -> [[s, [[1-0, [name, x]]]]]",
+    );
+    store.now_ms += 100;
+    store.play(
+        "xpending s g idle 100 - + 9; xpending s g idle 101 - + 9 -> [[[1-0, ann, 100, 1]], []]
+         xclaim s g bob 101 1; xautoclaim s g bob 101 - -> [[], [0-0, [], []]]
+         xinfo consumers s g -> [[name=ann, pending=1, idle=100, inactive=100], \
+                                 [name=bob, pending=0, idle=0, inactive=-1]]
+         xclaim s g bob 100 1 idle 7 justid; xpending s g - + 9 -> [[1-0], [[1-0, bob, 7, 1]]]
+         xclaim s g bob 0 1 time 1799999999999 justid -> [1-0]
+         xpending s g - + 9 -> [[1-0, bob, 101, 1]]
+         xautoclaim s g ann 101 - -> [0-0, [[1-0, [name, x]]], []]
+         xpending s g - + 9 -> [[1-0, ann, 0, 2]]
+         xread block 0 streams s $; xreadgroup group g ann block 0 streams s 1 -> [NilArray, [[s, []]]]",
+    );
+}
+
+#[test]
+fn approximate_trimming_removes_whole_nodes_of_redis() {
+    filled(1000, "x").play(
+        "xtrim s maxlen ~ 901 -> 0
+         xtrim s maxlen ~ 555 limit 99 -> 0
+         xtrim s maxlen ~ 555 limit 250 -> 200
+         xtrim s maxlen ~ 555 limit 0 -> 200
+         xadd s minid ~ 650 1001 a b; xlen s -> [1001-0, 401]
+         xtrim s maxlen ~ 0 -> 401",
+    );
+    filled(9, &"x".repeat(5000)).play("xtrim s maxlen ~ 2 -> 7");
+    filled(10_200, "x").play("xtrim s maxlen ~ 0 -> 10000");
+}
+
+#[test]
+fn effects_on_a_long_stream_are_a_few_short_splices() {
+    let mut store = filled(3000, "x");
+    store.play("xgroup create s g 0; xgroup createconsumer s g c -> [OK, 1]");
+    for (line, splices, most_bytes) in [
+        ("xadd s * name y", 1, 50),
+        ("xtrim s maxlen 2500", 1, 50),
+        ("xadd s maxlen 2500 * name y", 2, 70),
+        ("xreadgroup group g c count 1000 streams s >", 4, 30_000),
+        ("xack s g 600", 2, 50),
+        ("xgroup destroy s g", 2, 50),
+    ] {
+        let done = store.run(&single(&store, line));
+        let effects = done.effects(None, &[]);
+        let Edit::Splice(spliced) = effects.iter().next().unwrap().edit else { panic!("{line}") };
+        assert_eq!(spliced.splices.count(), splices, "{line}");
+        assert!(effects.changes.len() <= most_bytes, "{line}: {}", effects.changes.len());
+    }
+}
+
+#[test]
+fn no_stored_stream_has_the_name_of_changes() {
+    const RESERVED: &str = "ERR a stream named changes:PREFIX";
+    let mut store = filled(1, "x");
+    for line in [
+        "xadd changes:a * a b",
+        "xgroup create changes:a g $ mkstream",
+        "xrange changes:a - +",
+        "xinfo stream changes:a full",
+        "rename s changes:a",
+        "copy s changes:a",
+    ] {
+        assert!(store.ask(line).starts_with(RESERVED), "{line}");
+    }
+    store.play(
+        "exists s changes:a -> 1
+         set changes:a 1; xinfo stream changes:a -> [OK, [length=0, ...
+         ping; xread streams changes:a 0 -> [PONG, ERR XREAD cannot be a part of a transaction...
+         ping; xread streams s changes:a 0 0 -> [PONG, ERR XREAD cannot read changes:PREFIX tog...",
+    );
+    assert!(single(&store, "xread count 1 streams changes:a 0").is_watch());
+    assert!(!single(&store, "xread streams s changes:a").is_watch());
+    let reply = store.reply(&["eval_ro", "xread streams s 0", "0"]);
+    assert_eq!(show(&reply), "[[[s, [[1-0, [name, x]]]]]]");
+}
+
+#[test]
+fn rights_cover_each_stream_that_a_command_names() {
+    let mut store = filled(1, "x");
+    store.scope.prefix = "stream".into();
+    for (line, is_allowed) in [
+        ("xread streams stream changes:a 0 0", true),
+        ("xread streams stream s 0 0", false),
+        ("xinfo stream changes:", true),
+        ("xinfo stream s", false),
+        ("xgroup destroy s g", false),
+        ("xreadgroup group streams streams streams stream >", true),
+        ("xreadgroup count 1 group g streams streams s >", false),
+    ] {
+        assert_eq!(single(&store, line).is_allowed(), is_allowed, "{line}");
+    }
+    // A load balancer of format 3 lets these pass.
+    store.play(
+        "xread streams s 0 -> NOPERM...
+         xinfo stream s -> NOPERM...
+         xinfo stream changes:other -> NOPERM...",
+    );
+}
+
+#[test]
+fn limits_refuse_a_command_without_a_trace() {
+    let mut store = Store { max_value_bytes: 4, ..filled(1, "x") };
+    store.play(
+        "xadd s * a 12345 -> ERR string exceeds maximum allowed size...
+         xgroup create s 12345 0 -> ERR string exceeds maximum allowed size...
+         xgroup create s g 0 -> OK
+         xreadgroup group g 12345 streams s > -> ERR string exceeds maximum allowed size...
+         xreadgroup group g c streams s missing > > -> NOGROUP No such key 'missing'...
+         xlen s; xinfo consumers s g -> [1, []]
+         xautoclaim s g c 0 - count 576460752303423487 -> [0-0, [], []]",
+    );
+    store.version = crate::version::TRANSACTIONS;
+    store.play("xadd new * a 1 -> ERR 'xadd' needs the new release on all servers...");
+}
