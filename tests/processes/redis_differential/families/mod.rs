@@ -3,6 +3,7 @@
 mod hashes;
 pub(super) mod keys;
 pub(super) mod server;
+mod streams;
 mod strings;
 
 use super::family::Family;
@@ -12,5 +13,6 @@ pub(super) const ALL: &[&Family] = &[
     &hashes::FAMILY,
     &keys::FAMILY,
     &server::FAMILY,
+    &streams::FAMILY,
     &strings::FAMILY,
 ];

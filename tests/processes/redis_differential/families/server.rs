@@ -64,18 +64,6 @@ pub(crate) const FAMILY: Family = Family {
             redis: "+OK",
         },
         Difference {
-            reason: "the only streams are those of changes",
-            example: "xread streams orders 0",
-            ours: "name one as changes:PREFIX",
-            redis: "*-1",
-        },
-        Difference {
-            reason: "the stream of any prefix exists",
-            example: "xinfo stream changes:a",
-            ours: "last-generated-id",
-            redis: "-ERR no such key",
-        },
-        Difference {
             reason: "settings are changed with `store config set`",
             example: "config set maxmemory 0",
             ours: "-ERR unknown subcommand 'set'",
