@@ -12,6 +12,11 @@ pub const MAX_LONG_KEY_BYTES: usize = 4 * 1024;
 /// some room.
 pub const MAX_ITEM_BYTES: usize = 8 * 1024 * 1024;
 
+/// The memory of an item besides its key and value: its header, the counters of its shared
+/// allocation, the allocator's rounding, and its slot in the table. It is a constant, so that it is
+/// equal on all replicas.
+pub const ITEM_OVERHEAD_BYTES: u64 = 64;
+
 /// Most commands in one transaction.
 pub const MAX_COMMANDS: usize = 1_000_000;
 

@@ -14,6 +14,10 @@ pub const SYNTAX_ERROR: Reply = Reply::fixed_error("ERR syntax error");
 /// The error for a word that [`integer`](super::integer) refuses.
 pub const NOT_AN_INTEGER: Reply = Reply::fixed_error("ERR value is not an integer or out of range");
 
+/// The error for copying or moving an item to where it is.
+pub(super) const SAME_OBJECT: Reply =
+    Reply::fixed_error("ERR source and destination objects are the same");
+
 /// An error quotes at most this many bytes of a client's word.
 const QUOTED_BYTES: usize = 128;
 

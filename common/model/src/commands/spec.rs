@@ -61,6 +61,8 @@ pub(super) const FAST: Flags = 1 << 10;
 pub(super) const BLOCKING: Flags = 1 << 11;
 /// A key like `changes:PREFIX` names the history. The rights to that are checked where it is read.
 pub(super) const READS_CHANGES: Flags = 1 << 12;
+/// It only reads here, but writes in Redis. So a read-only script may not call it.
+pub(super) const WRITES_IN_REDIS: Flags = 1 << 13;
 
 /// A line in the table of commands.
 #[derive(Debug)]

@@ -1,7 +1,10 @@
 //! The families of commands. Each has a file, and a line in [`ALL`].
 
+mod bits;
 mod hashes;
+mod hyperloglogs;
 pub(super) mod keys;
+mod objects;
 pub(super) mod server;
 mod streams;
 mod strings;
@@ -10,8 +13,11 @@ use super::family::Family;
 
 #[rustfmt::skip]
 pub(super) const ALL: &[&Family] = &[
+    &bits::FAMILY,
     &hashes::FAMILY,
+    &hyperloglogs::FAMILY,
     &keys::FAMILY,
+    &objects::FAMILY,
     &server::FAMILY,
     &streams::FAMILY,
     &strings::FAMILY,

@@ -285,6 +285,16 @@ impl<'a> Draft<'a> {
         (next, examined)
     }
 
+    /// See [`Source::random_cursor`].
+    pub fn random_cursor(&self) -> u64 {
+        self.source.random_cursor()
+    }
+
+    /// Like [`Source::idle_s`]. An item that this transaction has changed was used just now.
+    pub fn idle_s(&self, key: &Bytes) -> u64 {
+        self.change_of(self.db, key).map_or_else(|| self.source.idle_s(self.db, key), |_| 0)
+    }
+
     /// Like [`Source::history`], in the selected database.
     pub fn history(&mut self, prefix: &[u8]) -> HistorySummary {
         self.has_read = true;

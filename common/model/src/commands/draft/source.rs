@@ -65,6 +65,16 @@ pub trait Source {
     /// A cursor of another server begins anew.
     fn scan(&self, db: u8, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize);
 
+    /// The cursor of a random part, for [`Source::scan`].
+    fn random_cursor(&self) -> u64 {
+        0
+    }
+
+    /// The seconds since the item under `key` was last used on this server.
+    fn idle_s(&self, _db: u8, _key: &[u8]) -> u64 {
+        0
+    }
+
     /// What `INFO` and its like tell.
     fn facts(&self) -> Facts;
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::commands::arguments::{database, is, is_flush_mode};
 use crate::commands::draft::{Answer, Draft, Reply};
-use crate::commands::errors::SYNTAX_ERROR;
+use crate::commands::errors::{SAME_OBJECT, SYNTAX_ERROR};
 use crate::commands::keys::{ALL_KEYS, NO_KEY, ONE_KEY, TWO_KEYS};
 use crate::commands::spec::{ANY_KEY, BLIND, DENY_OOM, FAST, FORMAT_3, FULL_RIGHTS, Spec};
 use crate::operation::DATABASES;
@@ -70,7 +70,7 @@ fn copy(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         }
     }
     if db == draft.db() && from == to {
-        return Err(Reply::fixed_error("ERR source and destination objects are the same"));
+        return Err(SAME_OBJECT);
     }
     let Some(item) = draft.get(from) else { return Ok(Reply::Integer(0)) };
     let selected = draft.select(db);

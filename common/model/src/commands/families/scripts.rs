@@ -14,7 +14,9 @@ use crate::commands::draft::{
 };
 use crate::commands::errors::quoting;
 use crate::commands::keys::{Keys, NO_KEY};
-use crate::commands::spec::{ANY_KEY, Access, BLIND, FORMAT_3, FULL_RIGHTS, NO_SCRIPT, Rule, Spec};
+use crate::commands::spec::{
+    ANY_KEY, Access, BLIND, FORMAT_3, FULL_RIGHTS, NO_SCRIPT, Rule, Spec, WRITES_IN_REDIS,
+};
 use crate::limits::MAX_SCRIPTS_BYTES;
 use crate::operation::{CACHED_SCRIPT, ItemType, SCRIPTS_DB};
 
@@ -156,7 +158,9 @@ fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool, is_admitted: &m
             "ERR ACL failure in script: this user has no permissions to run this command or to \
              access one of its keys"
         }
-        Rule::Plain(_) if spec.access == Access::Write && !may_write => {
+        Rule::Plain(_)
+            if (spec.access == Access::Write || spec.has(WRITES_IN_REDIS)) && !may_write =>
+        {
             "ERR Write commands are not allowed from read-only scripts."
         }
         Rule::Plain(rule) => {

@@ -27,6 +27,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("append", 3, ONE_KEY, append).with(DENY_OOM | FAST | FORMAT_3),
     Spec::read("strlen", 2, ONE_KEY, strlen).with(FAST | FORMAT_3),
     Spec::read("getrange", 4, ONE_KEY, getrange).with(FORMAT_3),
+    Spec::read("substr", 4, ONE_KEY, getrange),
     Spec::write("setrange", 4, ONE_KEY, setrange).with(DENY_OOM | FORMAT_3),
     Spec::write("delifeq", 3, ONE_KEY, delifeq).with(FAST | FORMAT_3),
 ];

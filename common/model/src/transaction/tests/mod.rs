@@ -1,10 +1,12 @@
 //! What the comparison with Redis (tests/processes/redis_differential) cannot show: newer commands,
 //! the flow of time, limits, scopes, and what the table promises about each command.
 
+mod bits;
 mod forms;
 mod limits;
 mod lists;
 mod numbers;
+mod objects;
 mod properties;
 mod rules;
 mod scripts;

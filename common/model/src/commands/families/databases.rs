@@ -1,0 +1,62 @@
+//! The commands that move an item between databases, or pick any key of one.
+
+use bytes::Bytes;
+
+use crate::commands::arguments::database;
+use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::errors::SAME_OBJECT;
+use crate::commands::keys::{NO_KEY, ONE_KEY};
+use crate::commands::spec::{ANY_KEY, FAST, Spec};
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("move", 3, ONE_KEY, move_item).with(ANY_KEY | FAST),
+    Spec::read("randomkey", 1, NO_KEY, randomkey).with(ANY_KEY),
+];
+
+fn move_item(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let (key, db) = (&words[1], database(&words[2])?);
+    if db == draft.db() {
+        return Err(SAME_OBJECT);
+    }
+    let Some(item) = draft.get(key) else { return Ok(Reply::Integer(0)) };
+    let selected = draft.select(db);
+    let is_free = draft.get(key).is_none();
+    let result = if is_free { draft.put(key, item) } else { Ok(()) };
+    draft.select(selected);
+    result.map(|()| Reply::count(is_free && draft.remove(key)))
+}
+
+/// Scans from a random part of the table to the first one with keys that the client may see, and
+/// picks one of these. A scan skips empty parts at no cost.
+fn randomkey(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    // All databases share the table, so it may be huge although this one is empty.
+    if draft.size(draft.db()).items == 0 {
+        return Ok(Reply::Nil);
+    }
+    for mut cursor in [draft.random_cursor(), 0] {
+        loop {
+            let mut count = 0;
+            let (next, _) = draft.scan(cursor, &mut |_, _| count += 1);
+            draft.spend(0)?;
+            if let Some(chosen) = draft.random().checked_rem(count) {
+                return Ok(nth_key(draft, cursor, chosen));
+            }
+            if next == 0 {
+                break;
+            }
+            cursor = next;
+        }
+    }
+    Ok(Reply::Nil)
+}
+
+fn nth_key(draft: &mut Draft<'_>, cursor: u64, chosen: u64) -> Reply {
+    let (mut found, mut passed) = (Reply::Nil, 0);
+    draft.scan(cursor, &mut |key, _| {
+        if passed == chosen {
+            found = Reply::bulk(key);
+        }
+        passed += 1;
+    });
+    found
+}

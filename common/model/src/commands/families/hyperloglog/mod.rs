@@ -1,0 +1,85 @@
+//! The commands for HyperLogLogs: strings that estimate how many distinct elements were added.
+//!
+//! In Redis, `PFCOUNT` writes its result into the string, as a cache. Here it only reads, so any
+//! server answers it without the log. That shows in the eight bytes of the cache, and nowhere else.
+
+mod estimate;
+mod sketch;
+
+use bytes::Bytes;
+
+use super::strings::{changed, string};
+use crate::commands::draft::{Answer, Draft, Item, Reply};
+use crate::commands::keys::{ALL_KEYS, ONE_KEY};
+use crate::commands::spec::{DENY_OOM, FAST, Spec, WRITES_IN_REDIS};
+use estimate::{REGISTERS, Registers};
+use sketch::Sketch;
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("pfadd", -2, ONE_KEY, pfadd).with(DENY_OOM | FAST),
+    Spec::read("pfcount", -2, ALL_KEYS, pfcount).with(WRITES_IN_REDIS),
+    Spec::write("pfmerge", -2, ALL_KEYS, pfmerge).with(DENY_OOM),
+];
+
+/// A pass over all registers takes about as long as copying so many bytes.
+const PASS_BYTES: usize = 4 * REGISTERS;
+
+/// The sketch in an item, or an empty one.
+fn sketch_of(draft: &mut Draft<'_>, item: &Option<Item>) -> Result<Sketch, Reply> {
+    let Some(item) = item else { return Ok(Sketch::default()) };
+    draft.spend(item.value.len())?;
+    Sketch::of(&item.value)
+}
+
+fn pfadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let old = string(draft.get(&words[1]))?;
+    let mut sketch = sketch_of(draft, &old)?;
+    let mut has_changed = old.is_none();
+    for element in &words[2..] {
+        draft.spend(element.len() + sketch.raise_bytes())?;
+        let (register, rank) = estimate::observe(element);
+        has_changed |= sketch.raise(register, rank)?;
+    }
+    if has_changed {
+        draft.put(&words[1], changed(old, sketch.into_changed()))?;
+    }
+    Ok(Reply::count(has_changed))
+}
+
+fn pfcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut union = [0; REGISTERS];
+    for key in &words[1..] {
+        let item = string(draft.read(key))?;
+        let sketch = sketch_of(draft, &item)?;
+        if let Some(count) = sketch.cached_count().filter(|_| words.len() == 2) {
+            return Ok(Reply::Integer(count));
+        }
+        draft.spend(PASS_BYTES)?;
+        sketch.merge_into(&mut union)?;
+    }
+    Ok(Reply::count(estimate::count(&union)))
+}
+
+/// The target is one of the sources. It becomes dense if any of them is.
+fn pfmerge(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let old = string(draft.get(&words[1]))?;
+    let mut target = sketch_of(draft, &old)?;
+    let mut own: Registers = [0; REGISTERS];
+    draft.spend(2 * PASS_BYTES)?;
+    target.merge_into(&mut own)?;
+    let mut union = own;
+    for key in &words[2..] {
+        let item = string(draft.read(key))?;
+        let source = sketch_of(draft, &item)?;
+        draft.spend(PASS_BYTES)?;
+        source.merge_into(&mut union)?;
+        if source.is_dense() {
+            target.make_dense()?;
+        }
+    }
+    for register in (0..REGISTERS).filter(|register| union[*register] > own[*register]) {
+        draft.spend(target.raise_bytes())?;
+        target.raise(register, union[register])?;
+    }
+    draft.put(&words[1], changed(old, target.into_changed())).map(|()| Reply::OK)
+}

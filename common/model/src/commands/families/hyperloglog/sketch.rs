@@ -1,0 +1,222 @@
+//! The registers of a HyperLogLog, in Redis's format. Clients copy such strings between stores.
+//!
+//! ```text
+//! sketch  "HYLL" is_sparse:u8 0 0 0 count:u64 registers    little-endian; its top bit: outdated
+//! dense   6 bits for each register, from the lowest bit of each byte on
+//! sparse  runs of equal registers:
+//!         00llllll             l + 1 empty ones
+//!         01llllll llllllll    l + 1 empty ones
+//!         1rrrrrll             l + 1 with the rank r + 1
+//! ```
+//!
+//! The same registers can be cut into runs in many ways. To get Redis's bytes, a change cuts and
+//! joins runs exactly where Redis does.
+
+use std::ops::Range;
+
+use super::estimate::{REGISTERS, Registers};
+use crate::commands::draft::Reply;
+
+const MAGIC: &[u8] = b"HYLL";
+const IS_SPARSE_AT: usize = 4;
+const HEADER_BYTES: usize = 16;
+const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
+
+/// The default of Redis's `hll-sparse-max-bytes`.
+const MOST_SPARSE_BYTES: usize = 3000;
+const HIGHEST_SPARSE_RANK: u8 = 32;
+
+/// The longest runs that one byte can hold.
+const MOST_EMPTY: usize = 64;
+const MOST_RANKED: usize = 4;
+
+/// After a change, so many attempts are made to join a run with the next one.
+const JOINS: usize = 5;
+
+const NO_SKETCH: Reply =
+    Reply::fixed_error("WRONGTYPE Key is not a valid HyperLogLog string value.");
+const CORRUPT: Reply = Reply::fixed_error("INVALIDOBJ Corrupted HLL object detected");
+
+/// So many registers in a row have this rank.
+#[derive(Clone, Copy)]
+struct Run {
+    rank: u8,
+    length: usize,
+}
+
+impl Run {
+    fn encode(self, out: &mut Vec<u8>) {
+        let Some(more) = self.length.checked_sub(1) else { return };
+        match self.rank {
+            0 if self.length <= MOST_EMPTY => out.push(more as u8),
+            0 => out.extend((0x4000 | more as u16).to_be_bytes()),
+            rank => out.push(0x80 | (rank - 1) << 2 | more as u8),
+        }
+    }
+}
+
+/// See the top of this file. Only its header is known to be valid.
+pub(super) struct Sketch(Vec<u8>);
+
+impl Default for Sketch {
+    fn default() -> Self {
+        let mut bytes = MAGIC.to_vec();
+        bytes.resize(HEADER_BYTES, 0);
+        bytes[IS_SPARSE_AT] = 1;
+        Run { rank: 0, length: REGISTERS }.encode(&mut bytes);
+        Sketch(bytes)
+    }
+}
+
+impl Sketch {
+    pub(super) fn of(value: &[u8]) -> Result<Sketch, Reply> {
+        match (value.get(IS_SPARSE_AT), value.len()) {
+            (Some(0), DENSE_BYTES) | (Some(1), HEADER_BYTES..) if value.starts_with(MAGIC) => {
+                Ok(Sketch(value.to_vec()))
+            }
+            _ => Err(NO_SKETCH),
+        }
+    }
+
+    /// Its bytes, with the cached count marked as outdated.
+    pub(super) fn into_changed(mut self) -> Vec<u8> {
+        self.0[HEADER_BYTES - 1] |= 0x80;
+        self.0
+    }
+
+    pub(super) fn cached_count(&self) -> Option<i64> {
+        let count = i64::from_le_bytes(*self.0[..HEADER_BYTES].last_chunk()?);
+        (count >= 0).then_some(count)
+    }
+
+    pub(super) fn is_dense(&self) -> bool {
+        self.0[IS_SPARSE_AT] == 0
+    }
+
+    /// [`Sketch::raise`] takes about as long as copying so many bytes.
+    pub(super) fn raise_bytes(&self) -> usize {
+        if self.is_dense() { 32 } else { 8 * self.0.len() }
+    }
+
+    /// Gives a register at least this rank. Returns whether its rank was lower.
+    pub(super) fn raise(&mut self, register: usize, rank: u8) -> Result<bool, Reply> {
+        if !self.is_dense() {
+            if let Some(was_lower) = self.raise_sparse(register, rank)? {
+                return Ok(was_lower);
+            }
+            self.make_dense()?;
+        }
+        let was_lower = self.dense_rank(register) < rank;
+        if was_lower {
+            self.set_dense_rank(register, rank);
+        }
+        Ok(was_lower)
+    }
+
+    /// Raises each register of `union` to its own.
+    pub(super) fn merge_into(&self, union: &mut Registers) -> Result<(), Reply> {
+        if self.is_dense() {
+            let raise = |(at, rank): (usize, &mut u8)| *rank = self.dense_rank(at).max(*rank);
+            union.iter_mut().enumerate().for_each(raise);
+            return Ok(());
+        }
+        let (mut at, mut rest) = (HEADER_BYTES, &mut union[..]);
+        while let Some((run, next)) = self.run_at(at) {
+            let covered = rest.split_off_mut(..run.length).ok_or(CORRUPT)?;
+            covered.iter_mut().for_each(|rank| *rank = run.rank.max(*rank));
+            at = next;
+        }
+        if rest.is_empty() { Ok(()) } else { Err(CORRUPT) }
+    }
+
+    pub(super) fn make_dense(&mut self) -> Result<(), Reply> {
+        if !self.is_dense() {
+            let mut registers = [0; REGISTERS];
+            self.merge_into(&mut registers)?;
+            self.0.truncate(HEADER_BYTES);
+            self.0.resize(DENSE_BYTES, 0);
+            self.0[IS_SPARSE_AT] = 0;
+            registers.into_iter().enumerate().for_each(|(at, rank)| self.set_dense_rank(at, rank));
+        }
+        Ok(())
+    }
+
+    /// The three bytes that a dense register shares with three others, as their place and as a
+    /// number, and the register's lowest bit in that.
+    fn group_of(&self, register: usize) -> (Range<usize>, u32, usize) {
+        let at = HEADER_BYTES + register / 4 * 3;
+        let group = u32::from_le_bytes([self.0[at], self.0[at + 1], self.0[at + 2], 0]);
+        (at..at + 3, group, register % 4 * 6)
+    }
+
+    fn dense_rank(&self, register: usize) -> u8 {
+        let (_, group, shift) = self.group_of(register);
+        (group >> shift & 0x3f) as u8
+    }
+
+    fn set_dense_rank(&mut self, register: usize, rank: u8) {
+        let (place, group, shift) = self.group_of(register);
+        let group = group & !(0x3f << shift) | u32::from(rank) << shift;
+        self.0[place].copy_from_slice(&group.to_le_bytes()[..3]);
+    }
+
+    /// The run that begins at this byte, and where the next one does.
+    fn run_at(&self, at: usize) -> Option<(Run, usize)> {
+        let byte = *self.0.get(at)?;
+        let low = usize::from(byte & 0x3f);
+        Some(match byte >> 6 {
+            0 => (Run { rank: 0, length: low + 1 }, at + 1),
+            1 => {
+                let length = (low << 8 | usize::from(*self.0.get(at + 1)?)) + 1;
+                (Run { rank: 0, length }, at + 2)
+            }
+            _ => (Run { rank: (byte >> 2 & 0x1f) + 1, length: (low & 3) + 1 }, at + 1),
+        })
+    }
+
+    /// Like [`Sketch::raise`]. `None` if the sketch must become dense for it.
+    fn raise_sparse(&mut self, register: usize, rank: u8) -> Result<Option<bool>, Reply> {
+        if rank > HIGHEST_SPARSE_RANK {
+            return Ok(None);
+        }
+        let (mut previous, mut at, mut before) = (HEADER_BYTES, HEADER_BYTES, register);
+        let (old, end) = loop {
+            let (run, next) = self.run_at(at).ok_or(CORRUPT)?;
+            if before < run.length {
+                break (run, next);
+            }
+            (previous, at, before) = (at, next, before - run.length);
+        };
+        if old.rank >= rank {
+            return Ok(Some(false));
+        }
+        let mut runs = Vec::new();
+        Run { length: before, ..old }.encode(&mut runs);
+        Run { rank, length: 1 }.encode(&mut runs);
+        Run { length: old.length - before - 1, ..old }.encode(&mut runs);
+        let growth = runs.len().saturating_sub(end - at);
+        if growth > 0 && self.0.len() + growth > MOST_SPARSE_BYTES {
+            return Ok(None);
+        }
+        self.0.splice(at..end, runs);
+        self.join_runs(previous);
+        Ok(Some(true))
+    }
+
+    fn join_runs(&mut self, mut at: usize) {
+        for _ in 0..JOINS {
+            let Some((run, next)) = self.run_at(at) else { return };
+            let fits = |(other, _): &(Run, usize)| {
+                run.rank > 0 && other.rank == run.rank && run.length + other.length <= MOST_RANKED
+            };
+            match self.run_at(next).filter(fits) {
+                Some((other, _)) => {
+                    // The length is in the lowest bits.
+                    self.0[at] += other.length as u8;
+                    self.0.remove(next);
+                }
+                None => at = next,
+            }
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The commands that tell how an item is stored. None of them counts as a use of the item.
+
+use bytes::Bytes;
+use collections::{Entries, Totals};
+
+use crate::commands::arguments::{integer, is, number};
+use crate::commands::draft::{Answer, Draft, Item, Reply};
+use crate::commands::errors::SYNTAX_ERROR;
+use crate::commands::keys::{Keys, NO_KEY};
+use crate::commands::spec::{BLIND, Spec};
+use crate::limits::ITEM_OVERHEAD_BYTES;
+use crate::operation::ItemType;
+
+pub(crate) const COMMANDS: &[Spec] =
+    &[Spec::family("object", OBJECT), Spec::family("memory", MEMORY)];
+
+const OBJECT: &[Spec] = &[
+    Spec::read("object|encoding", 3, KEY, encoding),
+    Spec::read("object|refcount", 3, KEY, refcount),
+    Spec::read("object|idletime", 3, KEY, idletime),
+    Spec::read("object|freq", 3, KEY, freq),
+    Spec::read("object|help", 2, NO_KEY, help).with(BLIND),
+];
+
+const MEMORY: &[Spec] = &[Spec::read("memory|usage", -3, KEY, usage)];
+
+const KEY: &[Keys] = &[Keys::at(2)];
+
+/// Redis calls a string of up to this length `embstr`.
+const EMBEDDED_BYTES: usize = 44;
+
+fn encoding(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let Some(item) = draft.peek(&words[2]) else { return Ok(Reply::Nil) };
+    if item.item_type == ItemType::Set {
+        draft.spend(item.value.len())?;
+    }
+    Ok(Reply::bulk(encoding_of(&item)))
+}
+
+/// Redis's name for the form that is most like that of the item.
+fn encoding_of(Item { item_type, value, tree, .. }: &Item) -> &'static str {
+    let has_only_integers = || Entries(value).all(|member| integer(member.key).is_some());
+    match item_type {
+        ItemType::String if integer(value).is_some() => "int",
+        ItemType::String if value.len() <= EMBEDDED_BYTES => "embstr",
+        ItemType::String => "raw",
+        ItemType::Stream => "stream",
+        ItemType::Set if tree.is_none() && has_only_integers() => "intset",
+        _ if tree.is_none() => "listpack",
+        ItemType::Hash | ItemType::Set => "hashtable",
+        ItemType::List => "quicklist",
+        ItemType::SortedSet => "skiplist",
+    }
+}
+
+fn refcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    Ok(draft.peek(&words[2]).map_or(Reply::Nil, |_| Reply::Integer(1)))
+}
+
+fn idletime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    Ok(draft.peek(&words[2]).map_or(Reply::Nil, |_| Reply::count(draft.idle_s(&words[2]))))
+}
+
+/// No policy of eviction counts uses.
+fn freq(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    const NOT_TRACKED: Reply = Reply::fixed_error(
+        "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note \
+         that when switching between policies at runtime LRU and LFU data will take some time to \
+         adjust.",
+    );
+    draft.peek(&words[2]).map_or(Ok(Reply::Nil), |_| Err(NOT_TRACKED))
+}
+
+fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    let lines = [
+        "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+        "ENCODING <key>",
+        "    Redis's name for the form in which the item is stored.",
+        "FREQ <key>",
+        "    An error, because this store does not count how often an item is used.",
+        "IDLETIME <key>",
+        "    The seconds since the item was last used on the server that answers.",
+        "REFCOUNT <key>",
+        "    Always 1.",
+        "HELP",
+        "    This text.",
+    ];
+    Ok(Reply::Array(lines.map(Reply::status).into()))
+}
+
+/// What the item counts for the memory limit. That is known without samples.
+fn usage(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    for option in words[3..].chunks(2) {
+        if !matches!(option, [name, count] if is(name, "samples") && number(count)? >= 0) {
+            return Err(SYNTAX_ERROR);
+        }
+    }
+    let Some(item) = draft.peek(&words[2]) else { return Ok(Reply::Nil) };
+    let value_bytes = item.tree.map_or(item.value.len() as u64, |it| {
+        Totals::BYTES as u64 + it.tree.totals().memory_bytes()
+    });
+    Ok(Reply::count(ITEM_OVERHEAD_BYTES + words[2].len() as u64 + value_bytes))
+}

@@ -1,0 +1,139 @@
+//! `LCS`: the longest common subsequence of two strings.
+//!
+//! The textbook's table has the length of that subsequence for each pair of prefixes. Along a row,
+//! the length rises by 0 or 1, so a bit for each cell is enough, and one addition computes 64 cells
+//! (Crochemore and others, "A fast and practical bit-vector algorithm for the longest common
+//! subsequence problem", 2001). The largest table that Redis accepts has 512 MiB there, and about
+//! 16 MiB here.
+
+use bytes::Bytes;
+
+use super::strings::{string, value_of};
+use crate::commands::arguments::{is, number};
+use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::errors::SYNTAX_ERROR;
+use crate::commands::keys::TWO_KEYS;
+use crate::commands::spec::Spec;
+
+pub(crate) const COMMANDS: &[Spec] = &[Spec::read("lcs", -3, TWO_KEYS, lcs)];
+
+/// Redis's limit, with the row and the column of the empty prefixes.
+const MOST_CELLS: usize = 128 * 1024 * 1024;
+
+/// Computing 64 cells, or a step back through the table, takes about as long as copying this many
+/// bytes.
+const BYTES_PER_STEP: usize = 32;
+
+#[derive(Default)]
+struct Options {
+    wants_length: bool,
+    wants_matches: bool,
+    with_lengths: bool,
+    least_length: i64,
+}
+
+impl Options {
+    fn parse(words: &[Bytes]) -> Result<Options, Reply> {
+        let (mut options, mut words) = (Options::default(), words.iter());
+        while let Some(word) = words.next() {
+            match word {
+                _ if is(word, "len") => options.wants_length = true,
+                _ if is(word, "idx") => options.wants_matches = true,
+                _ if is(word, "withmatchlen") => options.with_lengths = true,
+                _ if is(word, "minmatchlen") => {
+                    options.least_length = number(words.next().ok_or(SYNTAX_ERROR)?)?;
+                }
+                _ => return Err(SYNTAX_ERROR),
+            }
+        }
+        if options.wants_length && options.wants_matches {
+            let text = "ERR If you want both the length and indexes, please just use IDX.";
+            return Err(Reply::fixed_error(text));
+        }
+        Ok(options)
+    }
+}
+
+/// A piece of the subsequence that has no gap in either string.
+struct Match {
+    starts: [usize; 2],
+    length: usize,
+}
+
+impl Match {
+    fn reply(&self, with_length: bool) -> Reply {
+        let ends = |start| Reply::Array([start, start + self.length - 1].map(Reply::count).into());
+        let length = with_length.then(|| Reply::count(self.length));
+        Reply::Array(self.starts.into_iter().map(ends).chain(length).collect())
+    }
+}
+
+fn lcs(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    const NO_STRING: Reply =
+        Reply::fixed_error("ERR The specified keys must contain string values");
+    const TOO_LONG: Reply = Reply::fixed_error(
+        "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
+    );
+    let first = string(draft.read(&words[1])).or(Err(NO_STRING))?;
+    let second = string(draft.read(&words[2])).or(Err(NO_STRING))?;
+    let (first, second) = (value_of(&first), value_of(&second));
+    let options = Options::parse(&words[3..])?;
+    if (first.len() + 1).saturating_mul(second.len() + 1) > MOST_CELLS {
+        return Err(TOO_LONG);
+    }
+    let steps = first.len() * second.len().div_ceil(64) + first.len() + second.len();
+    draft.spend(steps.saturating_mul(BYTES_PER_STEP))?;
+    let matches = matches(first, second);
+    let length = Reply::count(matches.iter().map(|it| it.length).sum::<usize>());
+    if options.wants_length {
+        return Ok(length);
+    }
+    if !options.wants_matches {
+        let pieces = matches.iter().rev().flat_map(|it| &first[it.starts[0]..][..it.length]);
+        return Ok(Reply::Bulk(pieces.copied().collect()));
+    }
+    let wanted = matches.iter().filter(|it| it.length as i64 >= options.least_length);
+    let wanted = wanted.map(|it| draft.step().map(|()| it.reply(options.with_lengths)));
+    let wanted = Reply::Array(wanted.collect::<Result<_, _>>()?);
+    Ok(Reply::Map(vec![(Reply::bulk("matches"), wanted), (Reply::bulk("len"), length)]))
+}
+
+/// A row for each byte of `first`, with a bit for each byte of `second`: whether the length rises.
+fn table(first: &[u8], second: &[u8]) -> Vec<u8> {
+    let row_bytes = second.len().div_ceil(8);
+    let mut table = vec![0; first.len() * row_bytes];
+    let mut carries = vec![false; first.len()];
+    for (strip, columns) in second.chunks(64).enumerate() {
+        let mut places = [0_u64; 256];
+        columns.iter().enumerate().for_each(|(at, byte)| places[usize::from(*byte)] |= 1 << at);
+        let (mut flat, width) = (u64::MAX, columns.len().div_ceil(8));
+        for ((byte, carry), row) in first.iter().zip(&mut carries).zip(table.chunks_mut(row_bytes))
+        {
+            let equal = places[usize::from(*byte)];
+            let sum = u128::from(flat) + u128::from(flat & equal) + u128::from(*carry);
+            (flat, *carry) = (sum as u64 | flat & !equal, sum >> 64 != 0);
+            row[8 * strip..][..width].copy_from_slice(&(!flat).to_le_bytes()[..width]);
+        }
+    }
+    table
+}
+
+/// The pieces of the subsequence, from the last to the first. Of several subsequences, it is the
+/// one that Redis finds: it drops a byte of `second` whenever that loses nothing.
+fn matches(first: &[u8], second: &[u8]) -> Vec<Match> {
+    let (table, row_bytes) = (table(first, second), second.len().div_ceil(8));
+    let mut matches: Vec<Match> = Vec::new();
+    let mut ends = [first.len(), second.len()];
+    while let [Some(row), Some(column)] = ends.map(|end| end.checked_sub(1)) {
+        if first[row] == second[column] {
+            let joined = matches.pop_if(|last| last.starts == ends).map_or(0, |last| last.length);
+            ends = [row, column];
+            matches.push(Match { starts: ends, length: joined + 1 });
+        } else if table[row * row_bytes + column / 8] >> (column % 8) & 1 == 1 {
+            ends[0] = row;
+        } else {
+            ends[1] = column;
+        }
+    }
+    matches
+}
