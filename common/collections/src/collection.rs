@@ -147,6 +147,15 @@ impl Collection {
         matches!(self.contents, Contents::Packed(_))
     }
 
+    /// Its tree, unless it is packed.
+    #[inline]
+    pub fn tree(&self) -> Option<&Tree> {
+        match &self.contents {
+            Contents::Packed(_) => None,
+            Contents::Tree(journaled) => Some(&journaled.tree),
+        }
+    }
+
     /// Its changes have taken about as long as copying so many bytes. 0 if there were none.
     pub fn work_bytes(&self) -> usize {
         self.work_bytes

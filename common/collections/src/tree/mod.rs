@@ -81,6 +81,11 @@ impl Tree {
         self.root.as_ref().ok_or(0_usize)?.search(key)
     }
 
+    /// The length of the packed entries before this rank.
+    pub fn bytes_before(&self, rank: usize) -> usize {
+        self.root.as_ref().map_or(0, |root| root.bytes_before(rank))
+    }
+
     /// All entries, packed, in some pieces.
     pub fn pieces(&self) -> impl Iterator<Item = &[u8]> {
         let mut rank = 0;

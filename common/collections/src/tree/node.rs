@@ -52,6 +52,17 @@ impl Node {
         }
     }
 
+    /// The length of the entries before this rank.
+    pub(super) fn bytes_before(&self, rank: usize) -> usize {
+        match &self.body {
+            Body::Leaf(packed) => Entries(packed).split_off(rank).len(),
+            Body::Branch(children) => {
+                let (at, before) = child_at(children, rank);
+                summary(&children[..at]).0.bytes + children[at].bytes_before(rank - before)
+            }
+        }
+    }
+
     /// The rank of `key` and its value, or else the rank that it would get. The keys must be sorted.
     pub(super) fn search(&self, key: &[u8]) -> Result<(usize, &[u8]), usize> {
         let wanted = prefix(key);

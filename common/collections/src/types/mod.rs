@@ -10,7 +10,7 @@ mod stream;
 
 use crate::collection::Collection;
 
-pub use hash::Hash;
+pub use hash::{FieldDeadlines, Hash};
 pub use list::{End, List};
 pub use set::Set;
 pub use sorted_set::{Scored, SortedSet};
@@ -23,6 +23,9 @@ pub trait Type: Sized {
 
     /// The entries must be those of this type.
     fn of(collection: Collection) -> Self;
+
+    /// Hides the elements that have expired when the replicated clock shows this time.
+    fn hide_expired(&mut self, _clock_ms: u64) {}
 
     /// Its entries.
     fn into_collection(self) -> Collection;

@@ -31,6 +31,7 @@ use spec::Rule;
 pub use arguments::{database, integer};
 pub use errors::{NO_PERMISSION, NOT_AN_INTEGER, SYNTAX_ERROR, unknown_command, wrong_arity};
 pub use families::changes::{entry_fields, stream_prefix};
+pub use families::field_expiry::REMOVE_EXPIRED_FIELDS;
 pub use families::info::REDIS_VERSION;
 pub use keys::Keys;
 pub use spec::{Access, Spec};

@@ -18,6 +18,7 @@ static FAMILIES: &[&[Spec]] = &[
     families::streams::COMMANDS,
     families::scan::COMMANDS,
     families::scripts::COMMANDS,
+    families::field_expiry::COMMANDS,
     families::bits::COMMANDS,
     families::hyperloglog::COMMANDS,
     families::subsequence::COMMANDS,

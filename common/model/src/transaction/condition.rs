@@ -6,6 +6,7 @@
 //! ```
 
 use bytes::BufMut;
+use collections::types::FieldDeadlines;
 
 use crate::commands::draft::Source;
 use crate::operation::{DATABASES, ItemType};
@@ -51,7 +52,13 @@ impl<'a> Condition<'a> {
             (Test::Value(value), Some(item)) => {
                 item.item_type == ItemType::String && item.value == value
             }
-            (Test::Unchanged { since, existed }, Some(item)) => existed && item.revision <= since,
+            (Test::Unchanged { since, existed }, Some(item)) => {
+                // A field may have expired since, although no entry has removed it yet.
+                let first_ms = item.field_deadlines().and_then(FieldDeadlines::first_ms);
+                existed
+                    && item.revision <= since
+                    && first_ms.is_none_or(|at| at > source.passed_ms())
+            }
             (Test::Unchanged { since, existed }, None) => {
                 !existed && !source.was_stored_after(self.db, self.key, since)
             }

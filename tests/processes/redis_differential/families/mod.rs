@@ -1,6 +1,7 @@
 //! The families of commands. Each has a file, and a line in [`ALL`].
 
 mod bits;
+mod field_expiry;
 mod hashes;
 mod hyperloglogs;
 pub(super) mod keys;
@@ -14,6 +15,7 @@ use super::family::Family;
 #[rustfmt::skip]
 pub(super) const ALL: &[&Family] = &[
     &bits::FAMILY,
+    &field_expiry::FAMILY,
     &hashes::FAMILY,
     &hyperloglogs::FAMILY,
     &keys::FAMILY,

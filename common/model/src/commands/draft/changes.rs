@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use collections::types::{FieldDeadlines, Hash, Type};
 use collections::{Collection, Contents, Entries, Journaled, Splice, Splices};
 
 use super::effects::{Base, Edit, Effect, Put, Spliced};
@@ -47,6 +48,24 @@ impl Item {
     /// The entries of an item that is no string.
     pub fn into_collection(self) -> Collection {
         self.tree.map_or(Contents::Packed(self.value), |tree| Contents::Tree(*tree)).into()
+    }
+
+    /// The deadlines of its fields, if it is a hash that has any.
+    #[inline]
+    pub(super) fn field_deadlines(&self) -> Option<FieldDeadlines<'_>> {
+        FieldDeadlines::of(&self.tree.as_ref().filter(|_| self.item_type == ItemType::Hash)?.tree)
+    }
+
+    /// A hash may be stored with the deadline of its last field. So its own goes into its tree.
+    #[inline]
+    pub(super) fn keeping_own_deadline(self, offset_ms: u64) -> Item {
+        if self.field_deadlines().is_none() {
+            return self;
+        }
+        let Item { item_type, flags, expires_ms, .. } = self;
+        let mut hash = Hash::of(self.into_collection());
+        hash.set_item_deadline(expires_ms.map_or(0, |last_ms| deadline_after(last_ms, offset_ms)));
+        Item { flags, expires_ms, ..Item::of_collection(item_type, hash.into_collection()) }
     }
 
     /// The memory that a transaction needs for it.
@@ -167,9 +186,15 @@ impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
     }
 
     fn deadline_of(&self, item: &Item) -> u64 {
-        let deadline = |last_ms: i64| (last_ms.unsigned_abs() + 1).saturating_add(self.offset_ms);
-        item.expires_ms.map_or(0, deadline)
+        let own_ms = item.expires_ms.map(|last_ms| deadline_after(last_ms, self.offset_ms));
+        let end_ms = item.field_deadlines().and_then(FieldDeadlines::end_ms);
+        own_ms.into_iter().chain(end_ms).min().unwrap_or(0)
     }
+}
+
+/// The deadline, on the replicated clock, of what lives through this millisecond of Unix time.
+pub(super) fn deadline_after(last_ms: i64, offset_ms: u64) -> u64 {
+    (last_ms.unsigned_abs() + 1).saturating_add(offset_ms)
 }
 
 /// Splices that do the same as this one, and insert little each.

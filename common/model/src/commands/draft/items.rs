@@ -1,10 +1,11 @@
 //! The state as the commands of one transaction see it: the source, with their changes so far.
 
 use bytes::Bytes;
-use collections::Journaled;
+use collections::types::FieldDeadlines;
+use collections::{Journaled, LEAF_BYTES};
 
 use super::budget::{BYTES_PER_ITEM, Budget};
-use super::changes::{Changed, Changes, Encoder, Item};
+use super::changes::{Changed, Changes, Encoder, Item, deadline_after};
 use super::names::check_stream_name;
 use super::reply::{REPLY_TOO_LARGE, Reply};
 use super::scope::Scope;
@@ -83,6 +84,24 @@ impl<'a> Draft<'a> {
     /// The time in Unix milliseconds. It stands still for the whole transaction.
     pub fn now_ms(&self) -> i64 {
         self.now.unix_ms().cast_signed()
+    }
+
+    /// See [`Source::passed_ms`].
+    pub fn passed_ms(&self) -> u64 {
+        self.source.passed_ms()
+    }
+
+    /// The deadline, on the replicated clock, of what lives through this millisecond of Unix time.
+    pub fn deadline_after(&self, last_ms: i64) -> u64 {
+        deadline_after(last_ms, self.now.offset_ms)
+    }
+
+    /// The inverse of [`Draft::deadline_after`], for what has not expired. `None` for the deadline 0.
+    #[inline]
+    pub fn last_ms_before(&self, deadline_ms: u64) -> Option<i64> {
+        let last_ms = self.now.deadline_in_unix_ms(deadline_ms).checked_sub(1)?;
+        // A server that reads may be a little ahead of the clock that decides about expiry.
+        Some(i64::try_from(last_ms).unwrap_or(i64::MAX).max(self.now_ms()))
     }
 
     /// The format that its cluster writes.
@@ -203,14 +222,19 @@ impl<'a> Draft<'a> {
         let is_one_value = item.item_type == ItemType::String || self.version() < COLLECTIONS;
         self.check(key, if is_one_value { item.value.len() } else { 0 })?;
         self.charge(BYTES_PER_ITEM + item.value.len());
-        self.tokens += 1;
-        self.change(key, Some(Changed { item, token: self.tokens }));
+        self.change_contents(key, item);
         Ok(())
     }
 
-    /// Changes when an item expires. Its cas token stays. Returns whether there is such an item.
+    /// Changes when an item expires. Its cas token stays, unless it has fields with deadlines.
+    /// Returns whether there is such an item.
     pub fn set_expiry(&mut self, key: &Bytes, expires_ms: Option<i64>) -> bool {
         let Some(item) = self.get(key) else { return false };
+        if item.field_deadlines().is_some() {
+            self.charge(LEAF_BYTES);
+            self.change_contents(key, Item { expires_ms, ..item });
+            return true;
+        }
         // Each server stores the item anew.
         self.charge(item.value.len());
         let token = self.change_of(self.db, key).flatten().map_or(0, |changed| changed.token);
@@ -420,6 +444,13 @@ impl<'a> Draft<'a> {
         self.changed.get(&(db, key.clone())).map(Option::as_ref)
     }
 
+    #[inline]
+    fn change_contents(&mut self, key: &Bytes, item: Item) {
+        let item = item.keeping_own_deadline(self.now.offset_ms);
+        self.tokens += 1;
+        self.change(key, Some(Changed { item, token: self.tokens }));
+    }
+
     fn change(&mut self, key: &Bytes, new: Option<Changed>) {
         let now_ms = self.now_ms();
         let new = new.filter(|new| new.item.expires_ms.is_none_or(|at| at >= now_ms));
@@ -432,15 +463,12 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// An item is gone at its deadline, which is the millisecond after its last.
     #[inline]
     fn item_of(&self, key: &Bytes, stored: Stored) -> Item {
-        let Stored { item_type, value, tree, flags, deadline_ms, .. } = stored;
+        let own_ms = stored.field_deadlines().map_or(stored.deadline_ms, FieldDeadlines::item_ms);
+        let Stored { item_type, value, tree, flags, .. } = stored;
         let tree = tree.map(|tree| Box::new(Journaled::new(*tree, Some((self.db, key.clone())))));
-        let last_ms = self.now.deadline_in_unix_ms(deadline_ms).checked_sub(1);
-        // A server that reads may be a little ahead of the clock that decides about expiry.
-        let expires_ms = last_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX).max(self.now_ms()));
-        Item { item_type, value, tree, flags, expires_ms }
+        Item { item_type, value, tree, flags, expires_ms: self.last_ms_before(own_ms) }
     }
 }
 

@@ -27,12 +27,13 @@ pub struct Open<T> {
 }
 
 impl<T: Type> Open<T> {
-    fn of(key: &Bytes, item: Option<Item>) -> Result<Self, Reply> {
+    fn of(key: &Bytes, item: Option<Item>, passed_ms: u64) -> Result<Self, Reply> {
         if item.as_ref().is_some_and(|item| item.item_type.code() != T::CODE) {
             return Err(WRONG_TYPE);
         }
         let kept = item.as_ref().map(|item| (item.flags, item.expires_ms));
-        let value = T::of(item.map_or_else(Collection::default, Item::into_collection));
+        let mut value = T::of(item.map_or_else(Collection::default, Item::into_collection));
+        value.hide_expired(passed_ms);
         Ok(Open { value, key: key.clone(), kept })
     }
 
@@ -62,7 +63,7 @@ impl Draft<'_> {
     /// # Errors
     /// The item has another type.
     pub fn open<T: Type>(&mut self, key: &Bytes) -> Result<Open<T>, Reply> {
-        Open::of(key, self.get(key))
+        Open::of(key, self.get(key), self.passed_ms())
     }
 
     /// Like [`Draft::open`], for a command that only reads. It counts as a hit or a miss.
@@ -70,7 +71,15 @@ impl Draft<'_> {
     /// # Errors
     /// The item has another type.
     pub fn open_to_read<T: Type>(&mut self, key: &Bytes) -> Result<Open<T>, Reply> {
-        Open::of(key, self.read(key))
+        Open::of(key, self.read(key), self.passed_ms())
+    }
+
+    /// Like [`Draft::open`], but the item does not count as used.
+    ///
+    /// # Errors
+    /// The item has another type.
+    pub fn open_unused<T: Type>(&mut self, key: &Bytes) -> Result<Open<T>, Reply> {
+        Open::of(key, self.peek(key), self.passed_ms())
     }
 
     /// Stores a collection if it has changed, or removes it if it is empty now. Its expiry stays.

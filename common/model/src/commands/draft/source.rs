@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use collections::Tree;
+use collections::types::FieldDeadlines;
 
 use super::reply::Reply;
 use crate::operation::{EventId, ItemType, Stamp};
@@ -26,10 +27,24 @@ pub struct Stored {
     pub revision: u64,
 }
 
+impl Stored {
+    /// The deadlines of its fields, if it is a hash that has any.
+    #[inline]
+    pub fn field_deadlines(&self) -> Option<FieldDeadlines<'_>> {
+        FieldDeadlines::of(self.tree.as_deref().filter(|_| self.item_type == ItemType::Hash)?)
+    }
+}
+
 /// The state that a transaction runs against. It does not change meanwhile.
 pub trait Source {
     /// The time at which the transaction runs.
     fn now(&self) -> Stamp;
+
+    /// The deadlines up to this one have passed. For a read, [`Source::now`] may be later: that is
+    /// one server's estimate, which must not decide what a client sees.
+    fn passed_ms(&self) -> u64 {
+        self.now().clock_ms
+    }
 
     /// The index of the last entry that this state includes.
     fn revision(&self) -> u64;

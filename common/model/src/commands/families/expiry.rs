@@ -50,14 +50,14 @@ impl Unit {
     }
 
     /// A time in this unit as Unix milliseconds. `name` is that of the command.
-    fn unix_ms(self, draft: &Draft<'_>, time: i64, name: &str) -> Result<i64, Reply> {
+    pub(super) fn unix_ms(self, draft: &Draft<'_>, time: i64, name: &str) -> Result<i64, Reply> {
         let (step_ms, zero_ms) = self.scale(draft);
         let unix_ms = time.checked_mul(step_ms).and_then(|ms| ms.checked_add(zero_ms));
         unix_ms.ok_or_else(|| invalid_time(name))
     }
 
     /// The length of the unit, and the Unix time from which it counts.
-    fn scale(self, draft: &Draft<'_>) -> (i64, i64) {
+    pub(super) fn scale(self, draft: &Draft<'_>) -> (i64, i64) {
         match self {
             Unit::Seconds => (1000, draft.now_ms()),
             Unit::Milliseconds => (1, draft.now_ms()),
@@ -67,7 +67,7 @@ impl Unit {
     }
 }
 
-fn invalid_time(name: &str) -> Reply {
+pub(super) fn invalid_time(name: &str) -> Reply {
     Reply::error(format!("ERR invalid expire time in '{name}' command"))
 }
 

@@ -1,9 +1,11 @@
 //! The commands for hashes.
 
 use bytes::Bytes;
+use collections::LEAF_BYTES;
 use collections::types::Hash;
 
 use super::counters::{NOT_A_FLOAT, float, float_sum, integer_sum};
+use super::field_expiry;
 use super::scan::{self, Scanned};
 use crate::commands::arguments::number;
 use crate::commands::draft::{Answer, Draft, Open, Reply};
@@ -38,7 +40,14 @@ fn open(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Hash>, Reply> {
     if draft.version() < COLLECTIONS {
         hash.stay_packed();
     }
-    Ok(hash)
+    draft.spend(hash.unpack_bytes()).map(|()| hash)
+}
+
+/// The hash under a key, for a command that may read all fields. The expired ones are taken out of
+/// this copy, so that passing over them counts as work.
+fn open_whole(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Hash>, Reply> {
+    let mut hash = draft.open_to_read::<Hash>(key)?;
+    field_expiry::remove_expired(draft, &mut hash, usize::MAX).map(|()| hash)
 }
 
 fn value<'h>(
@@ -49,7 +58,7 @@ fn value<'h>(
     draft.spend(hash.lookup_bytes()).map(|()| hash.get(field))
 }
 
-/// Stores the hash with this value in a field.
+/// Stores the hash with this value in a field, which keeps its deadline.
 fn set(
     draft: &mut Draft<'_>,
     mut hash: Open<Hash>,
@@ -57,7 +66,7 @@ fn set(
     value: &[u8],
 ) -> Result<(), Reply> {
     draft.check_elements(&[field, value])?;
-    hash.insert(field, value);
+    hash.update(field, value);
     draft.save(hash)
 }
 
@@ -151,18 +160,18 @@ fn hlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 fn hgetall(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let hash = draft.open_to_read::<Hash>(&words[1])?;
+    let hash = open_whole(draft, &words[1])?;
     let pairs = hash.fields().map(|(field, value)| Ok((draft.bulk(field)?, draft.bulk(value)?)));
     pairs.collect::<Result<_, _>>().map(Reply::Map)
 }
 
 fn hkeys(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let hash = draft.open_to_read::<Hash>(&words[1])?;
+    let hash = open_whole(draft, &words[1])?;
     hash.fields().map(|(field, _)| draft.bulk(field)).collect::<Result<_, _>>().map(Reply::Array)
 }
 
 fn hvals(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let hash = draft.open_to_read::<Hash>(&words[1])?;
+    let hash = open_whole(draft, &words[1])?;
     hash.fields().map(|(_, value)| draft.bulk(value)).collect::<Result<_, _>>().map(Reply::Array)
 }
 
@@ -173,6 +182,10 @@ fn hscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         return Ok(scan::page(0, Vec::new()));
     }
     let options = scan::Options::parse(&words[3..], Scanned::Fields)?;
+    if let expired @ 1.. = hash.expired() {
+        // Each field of the page is looked up, and none may be left for the reply.
+        draft.spend(options.count.min(hash.len() + expired) * LEAF_BYTES)?;
+    }
     let (fields, next) = hash.page(cursor, options.count);
     let mut parts = Vec::new();
     for (field, value) in fields {
@@ -188,7 +201,7 @@ fn hscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 fn hrandfield(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let sample = Sample::parse(&words[2..], "withvalues")?;
-    let hash = draft.open_to_read::<Hash>(&words[1])?;
+    let hash = open_whole(draft, &words[1])?;
     let Some(Sample { count, has_values }) = sample else {
         let chosen = hash.at(random::rank(draft, hash.len()));
         return chosen.map_or(Ok(Reply::Nil), |(field, _)| draft.bulk(field));

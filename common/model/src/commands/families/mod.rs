@@ -5,6 +5,7 @@ pub(super) mod changes;
 pub(super) mod counters;
 pub(super) mod databases;
 pub(super) mod expiry;
+pub(super) mod field_expiry;
 pub(super) mod geo;
 pub(super) mod hashes;
 pub(super) mod hyperloglog;

@@ -1,0 +1,180 @@
+//! The commands of Redis 7.4 that set and tell when the fields of a hash expire.
+//!
+//! A field is hidden from the moment at which the replicated clock reaches its deadline. Later, the
+//! leader removes it with the internal command [`REMOVE_EXPIRED_FIELDS`].
+
+use bytes::Bytes;
+use collections::types::Hash;
+
+use super::expiry::{Unit, invalid_time};
+use crate::commands::arguments::{count_from, is, number};
+use crate::commands::draft::{Answer, Budget, Draft, Reply};
+use crate::commands::keys::ONE_KEY;
+use crate::commands::spec::{DENY_OOM, FAST, INTERNAL, Spec};
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("hexpire", -6, ONE_KEY, hexpire).with(DENY_OOM | FAST),
+    Spec::write("hpexpire", -6, ONE_KEY, hpexpire).with(DENY_OOM | FAST),
+    Spec::write("hexpireat", -6, ONE_KEY, hexpireat).with(DENY_OOM | FAST),
+    Spec::write("hpexpireat", -6, ONE_KEY, hpexpireat).with(DENY_OOM | FAST),
+    Spec::write("hpersist", -5, ONE_KEY, hpersist).with(FAST),
+    Spec::read("httl", -5, ONE_KEY, httl).with(FAST),
+    Spec::read("hpttl", -5, ONE_KEY, hpttl).with(FAST),
+    Spec::read("hexpiretime", -5, ONE_KEY, hexpiretime).with(FAST),
+    Spec::read("hpexpiretime", -5, ONE_KEY, hpexpiretime).with(FAST),
+    Spec::write(REMOVE_EXPIRED_FIELDS, 2, ONE_KEY, prune).with(INTERNAL),
+];
+
+/// The name of the internal command that removes expired fields of the hash under a key. It stops
+/// when its transaction has done the work of a [turn](Budget::TURN).
+pub const REMOVE_EXPIRED_FIELDS: &str = "hash.prune";
+
+/// The latest time that Redis accepts for a field, as Unix time.
+const LATEST_MS: i64 = (1 << 46) - 1;
+
+/// The replies for one field.
+const NO_FIELD: i64 = -2;
+const NO_DEADLINE: i64 = -1;
+const REFUSED: i64 = 0;
+const CHANGED: i64 = 1;
+const REMOVED: i64 = 2;
+
+/// Removes up to so many expired fields.
+pub(super) fn remove_expired(
+    draft: &mut Draft<'_>,
+    hash: &mut Hash,
+    most: usize,
+) -> Result<(), Reply> {
+    for _ in 0..most {
+        let Some(name_bytes) = hash.remove_expired() else { break };
+        draft.spend(hash.lookup_bytes() + 4 * name_bytes)?;
+    }
+    Ok(())
+}
+
+fn prune(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut hash = draft.open_unused::<Hash>(&words[1])?;
+    while hash.expired() > 0 && draft.work_bytes() < Budget::TURN.work_bytes / 2 {
+        remove_expired(draft, &mut hash, 1)?;
+    }
+    draft.save(hash).map(|()| Reply::OK)
+}
+
+/// The fields in `FIELDS count field...`. `invalid` is the error for a bad count.
+fn fields<'w>(words: &'w [Bytes], invalid: &'static str) -> Result<&'w [Bytes], Reply> {
+    Err(Reply::fixed_error(match words {
+        [keyword, count, fields @ ..] if is(keyword, "fields") => {
+            if count_from(1, count, invalid)? == fields.len() {
+                return Ok(fields);
+            }
+            "ERR The `numfields` parameter must match the number of arguments"
+        }
+        _ => "ERR Mandatory argument FIELDS is missing or not at the right position",
+    }))
+}
+
+/// A number for each field: [`NO_FIELD`], or what `rule` makes of the field and its deadline.
+fn for_each(
+    draft: &mut Draft<'_>,
+    hash: &mut Hash,
+    fields: &[Bytes],
+    mut rule: impl FnMut(&Draft<'_>, &mut Hash, &[u8], Option<u64>) -> i64,
+) -> Answer {
+    let mut numbers = Vec::new();
+    for field in fields {
+        draft.spend(hash.lookup_bytes() + 4 * field.len())?;
+        let found = hash.get(field).map(|_| hash.deadline_ms(field));
+        let number = found.map_or(NO_FIELD, |deadline_ms| rule(draft, hash, field, deadline_ms));
+        numbers.push(Reply::Integer(number));
+    }
+    Ok(Reply::Array(numbers))
+}
+
+fn hexpire(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    change(draft, words, Unit::Seconds, "hexpire")
+}
+
+fn hpexpire(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    change(draft, words, Unit::Milliseconds, "hpexpire")
+}
+
+fn hexpireat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    change(draft, words, Unit::UnixSeconds, "hexpireat")
+}
+
+fn hpexpireat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    change(draft, words, Unit::UnixMilliseconds, "hpexpireat")
+}
+
+fn change(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit, name: &str) -> Answer {
+    let mut hash = draft.open::<Hash>(&words[1])?;
+    let last_ms = match number(&words[2])? {
+        ..0 => return Err(Reply::fixed_error("ERR invalid expire time, must be >= 0")),
+        time => unit.unix_ms(draft, time, name)?,
+    };
+    if last_ms > LATEST_MS {
+        return Err(invalid_time(name));
+    }
+    let conditions @ [nx, xx, gt, lt] = ["nx", "xx", "gt", "lt"].map(|name| is(&words[3], name));
+    let rest = &words[3 + usize::from(conditions.contains(&true))..];
+    let fields = fields(rest, "ERR Parameter `numFields` should be greater than 0")?;
+    draft.spend(hash.unpack_bytes())?;
+    let new_ms = draft.deadline_after(last_ms);
+    let reply = for_each(draft, &mut hash, fields, |draft, hash, field, old_ms| {
+        let changes = match old_ms {
+            // For `GT` and `LT`, a field that does not expire has an endless time.
+            None => !xx && !gt,
+            Some(old_ms) => !nx && (!gt || new_ms > old_ms) && (!lt || new_ms < old_ms),
+        };
+        if !changes {
+            REFUSED
+        } else if last_ms > draft.now_ms() {
+            hash.set_deadline(field, Some(new_ms));
+            CHANGED
+        } else {
+            hash.remove(field);
+            REMOVED
+        }
+    })?;
+    // So clients cannot set deadlines faster than expired fields are removed.
+    remove_expired(draft, &mut hash, fields.len())?;
+    draft.save(hash).map(|()| reply)
+}
+
+const NO_COUNT: &str = "ERR Number of fields must be a positive integer";
+
+fn hpersist(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut hash = draft.open::<Hash>(&words[1])?;
+    let fields = fields(&words[2..], NO_COUNT)?;
+    let reply = for_each(draft, &mut hash, fields, |_, hash, field, deadline_ms| {
+        hash.set_deadline(field, None);
+        deadline_ms.map_or(NO_DEADLINE, |_| CHANGED)
+    })?;
+    draft.save(hash).map(|()| reply)
+}
+
+fn httl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    tell(draft, words, Unit::Seconds)
+}
+
+fn hpttl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    tell(draft, words, Unit::Milliseconds)
+}
+
+fn hexpiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    tell(draft, words, Unit::UnixSeconds)
+}
+
+fn hpexpiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    tell(draft, words, Unit::UnixMilliseconds)
+}
+
+/// When fields expire. Unlike the time of a key, that of a field is rounded up.
+fn tell(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit) -> Answer {
+    let mut hash = draft.open_to_read::<Hash>(&words[1])?;
+    let (step_ms, zero_ms) = unit.scale(draft);
+    for_each(draft, &mut hash, fields(&words[2..], NO_COUNT)?, |draft, _, _, deadline_ms| {
+        let last_ms = deadline_ms.and_then(|deadline_ms| draft.last_ms_before(deadline_ms));
+        last_ms.map_or(NO_DEADLINE, |at_ms| (at_ms - zero_ms).saturating_add(step_ms - 1) / step_ms)
+    })
+}
