@@ -5,7 +5,14 @@ use crate::redis_differential::template::Vocabulary;
 
 pub(crate) const FAMILY: Family = Family {
     name: "hashes",
-    vocabulary: Vocabulary { keys: &["h", "h2"], ..Vocabulary::EMPTY },
+    vocabulary: Vocabulary {
+        keys: &["h", "h2"],
+        choices: &[(
+            "COUNT",
+            &["0", "1", "2", "100", "-1", "-7", "x", "4611686018427387904", "-9223372036854775808"],
+        )],
+        ..Vocabulary::EMPTY
+    },
     filling: &["hset h b 1 a x ab 2.5 *1000 ELEMENT VALUE", "hset h2 *150 ELEMENT INTEGER"],
     commands: &[
         "hset KEY ELEMENT VALUE |ELEMENT VALUE |ELEMENT FLOAT",
@@ -20,6 +27,8 @@ pub(crate) const FAMILY: Family = Family {
         "hdel KEY ELEMENT |ELEMENT |ELEMENT",
         "hexists KEY ELEMENT",
         "hlen KEY",
+        "hrandfield KEY",
+        "hrandfield KEY COUNT |withvalues",
         "hstrlen KEY ELEMENT",
         "hincrby KEY ELEMENT INTEGER",
         "hincrbyfloat KEY ELEMENT FLOAT",
@@ -33,6 +42,7 @@ pub(crate) const FAMILY: Family = Family {
         ("hgetall", Compared::UnorderedIfLarge(2)),
         ("hkeys", Compared::UnorderedIfLarge(1)),
         ("hvals", Compared::UnorderedIfLarge(1)),
+        ("hrandfield", Compared::RANDOM),
         ("hscan", Compared::Scanned(2)),
     ],
     ..Family::EMPTY

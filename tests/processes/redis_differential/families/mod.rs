@@ -5,8 +5,10 @@ mod field_expiry;
 mod hashes;
 mod hyperloglogs;
 pub(super) mod keys;
+mod lists;
 mod objects;
 pub(super) mod server;
+mod sets;
 mod streams;
 mod strings;
 
@@ -19,8 +21,10 @@ pub(super) const ALL: &[&Family] = &[
     &hashes::FAMILY,
     &hyperloglogs::FAMILY,
     &keys::FAMILY,
+    &lists::FAMILY,
     &objects::FAMILY,
     &server::FAMILY,
+    &sets::FAMILY,
     &streams::FAMILY,
     &strings::FAMILY,
 ];

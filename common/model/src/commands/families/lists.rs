@@ -271,7 +271,7 @@ fn linsert(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 fn lrem(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (from, count) = directed(number(&words[2])?);
+    let (from, count) = directed(symmetric_number(&words[2])?);
     let mut list = draft.open::<List>(&words[1])?;
     let mut ranks = find(draft, list.walk(from, usize::MAX), &words[3], unless_zero(count))?;
     if from == End::Right {
@@ -290,6 +290,11 @@ fn ltrim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let stop = number(&words[3])?;
     let mut list = draft.open::<List>(&words[1])?;
     let kept = index_range(start, stop, list.len());
+    if kept.len() == list.len() {
+        // For `WATCH`, Redis counts even this as a change.
+        let item = draft.get(&words[1]);
+        return item.map_or(Ok(()), |item| draft.put(&words[1], item)).map(|()| Reply::OK);
+    }
     list.remove_range(kept.end..usize::MAX);
     list.remove_range(0..kept.start);
     draft.save(list).map(|()| Reply::OK)

@@ -1,4 +1,4 @@
-//! Lists: a naive twin, the size of effects, limits and scopes.
+//! Lists: a naive twin, the size of effects, limits, and the blocking commands.
 
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
@@ -91,6 +91,7 @@ fn a_change_of_a_long_list_takes_little_work_and_a_short_entry() {
         "lrem l -1 49990",
         "lmove l m left right",
         "blmpop 0 2 none l right count 3",
+        "ltrim l 0 -1",
         "ltrim l 20000 20009",
     ] {
         let words: Vec<_> = line.split(' ').collect();
