@@ -16,6 +16,7 @@ static FAMILIES: &[&[Spec]] = &[
     families::sorted_sets::COMMANDS,
     families::geo::COMMANDS,
     families::streams::COMMANDS,
+    families::sort::COMMANDS,
     families::scan::COMMANDS,
     families::scripts::COMMANDS,
     families::field_expiry::COMMANDS,

@@ -9,6 +9,7 @@ mod lists;
 mod objects;
 pub(super) mod server;
 mod sets;
+mod sort;
 mod streams;
 mod strings;
 
@@ -25,6 +26,7 @@ pub(super) const ALL: &[&Family] = &[
     &objects::FAMILY,
     &server::FAMILY,
     &sets::FAMILY,
+    &sort::FAMILY,
     &streams::FAMILY,
     &strings::FAMILY,
 ];

@@ -18,6 +18,7 @@ pub(super) mod scan;
 pub(super) mod scripts;
 pub(super) mod server;
 pub(super) mod sets;
+pub(super) mod sort;
 pub(super) mod sorted_sets;
 pub(super) mod streams;
 pub(super) mod strings;

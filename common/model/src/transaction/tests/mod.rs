@@ -12,6 +12,7 @@ mod properties;
 mod rules;
 mod scripts;
 mod sets;
+mod sort;
 mod sorted_sets;
 mod streams;
 

@@ -1,0 +1,291 @@
+//! `SORT` and `SORT_RO`. With patterns, they read keys that their words do not name:
+//!
+//! ```text
+//! SORT ids BY weight:* GET # GET user:*->name      for 7: weight:7, 7, a field of user:7
+//! ```
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use collections::Collection;
+use collections::types::{End, Hash, List, Set, SortedSet, Type};
+
+use crate::commands::arguments::{is, number};
+use crate::commands::double;
+use crate::commands::draft::{Answer, Draft, Item, Reply, Scope, WRONG_TYPE};
+use crate::commands::errors::SYNTAX_ERROR;
+use crate::commands::keys::{Keys, ONE_KEY};
+use crate::commands::spec::{ANY_KEY, DENY_OOM, Spec};
+use crate::operation::ItemType;
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("sort", -2, &[Keys::at(1), Keys::After("store", 2)], sort).with(DENY_OOM | ANY_KEY),
+    Spec::read("sort_ro", -2, ONE_KEY, sort_ro).with(ANY_KEY),
+];
+
+/// Comparing two short elements takes about as long as copying so many bytes.
+const BYTES_PER_COMPARISON: usize = 64;
+
+/// What `BY` or `GET` makes of an element.
+#[derive(Clone, Copy)]
+enum Pattern<'a> {
+    /// `#`: the element itself.
+    Element,
+    /// A word without `*`.
+    Nothing,
+    /// The string, or a field of the hash, under the key that has the element between two parts.
+    Key { before: &'a [u8], after: &'a [u8], field: Option<&'a [u8]> },
+}
+
+impl<'a> Pattern<'a> {
+    /// It is refused unless the client may use each key that it can make.
+    fn parse(word: &'a [u8], option: &str, scope: &Scope) -> Result<Self, Reply> {
+        let Some(star) = word.iter().position(|byte| *byte == b'*') else {
+            return Ok(if word == b"#" { Pattern::Element } else { Pattern::Nothing });
+        };
+        let before = &word[..star];
+        if !before.starts_with(&scope.prefix) {
+            return Err(Reply::error(format!(
+                "ERR {option} option of SORT denied due to insufficient ACL permissions."
+            )));
+        }
+        let rest = &word[star + 1..];
+        let arrow = rest.windows(3).position(|bytes| bytes.starts_with(b"->"));
+        let after = &rest[..arrow.unwrap_or(rest.len())];
+        Ok(Pattern::Key { before, after, field: arrow.map(|arrow| &rest[arrow + 2..]) })
+    }
+
+    /// `None` also for an item of another type.
+    fn value(self, draft: &mut Draft<'_>, element: &[u8]) -> Result<Option<Bytes>, Reply> {
+        let (key, field) = match self {
+            Pattern::Element => return copy(draft, element).map(Some),
+            Pattern::Nothing => return draft.step().map(|()| None),
+            Pattern::Key { before, after, field } => ([before, element, after].concat(), field),
+        };
+        draft.spend(key.len())?;
+        let key = Bytes::from(key);
+        let Some(field) = field else {
+            let string = draft.read(&key).filter(|item| item.item_type == ItemType::String);
+            return string.map(|string| copy(draft, &string.value)).transpose();
+        };
+        let Ok(hash) = draft.open_to_read::<Hash>(&key) else { return Ok(None) };
+        draft.spend(hash.lookup_bytes() + field.len())?;
+        hash.get(field).map(|value| copy(draft, value)).transpose()
+    }
+}
+
+/// Many elements may lead to one long value. So each copy counts towards the limit of a reply, even
+/// if it is only compared or stored.
+fn copy(draft: &mut Draft<'_>, bytes: &[u8]) -> Result<Bytes, Reply> {
+    draft.reply_bytes += Reply::Nil.bytes() + bytes.len();
+    draft.spend(BYTES_PER_COMPARISON + bytes.len()).map(|()| Bytes::copy_from_slice(bytes))
+}
+
+#[derive(Default)]
+struct Options<'a> {
+    by: Option<Pattern<'a>>,
+    /// Whether a `BY` has no `*`, like `BY nosort`.
+    keeps_order: bool,
+    is_alpha: bool,
+    is_descending: bool,
+    offset: usize,
+    count: Option<usize>,
+    gets: Vec<Pattern<'a>>,
+    store: Option<&'a Bytes>,
+}
+
+impl<'a> Options<'a> {
+    fn parse(mut words: &'a [Bytes], may_store: bool, scope: &Scope) -> Result<Self, Reply> {
+        let mut options = Options::default();
+        while let [name, rest @ ..] = words {
+            words = match rest {
+                _ if is(name, "asc") || is(name, "desc") => {
+                    options.is_descending = is(name, "desc");
+                    rest
+                }
+                _ if is(name, "alpha") => {
+                    options.is_alpha = true;
+                    rest
+                }
+                [offset, count, rest @ ..] if is(name, "limit") => {
+                    options.offset = number(offset)?.try_into().unwrap_or(0);
+                    options.count = number(count)?.try_into().ok();
+                    rest
+                }
+                [key, rest @ ..] if is(name, "store") && may_store => {
+                    options.store = Some(key);
+                    rest
+                }
+                [word, rest @ ..] if is(name, "by") => {
+                    options.by = Some(Pattern::parse(word, "BY", scope)?);
+                    options.keeps_order |= !word.contains(&b'*');
+                    rest
+                }
+                [word, rest @ ..] if is(name, "get") => {
+                    options.gets.push(Pattern::parse(word, "GET", scope)?);
+                    rest
+                }
+                _ => return Err(SYNTAX_ERROR),
+            };
+        }
+        if options.gets.is_empty() {
+            options.gets.push(Pattern::Element);
+        }
+        Ok(options)
+    }
+
+    /// The places that `LIMIT` leaves of so many.
+    fn limit(&self, len: usize) -> Range<usize> {
+        let end = self.count.map_or(len, |count| self.offset.saturating_add(count));
+        self.offset.min(len)..end.min(len)
+    }
+}
+
+/// What can be sorted. A missing key is an empty list.
+enum Sortable {
+    List(List),
+    Set(Set),
+    SortedSet(SortedSet),
+}
+
+impl Sortable {
+    fn of(item: Option<Item>) -> Result<Sortable, Reply> {
+        let item_type = item.as_ref().map_or(ItemType::List, |item| item.item_type);
+        let entries = || item.map_or_else(Collection::default, Item::into_collection);
+        match item_type {
+            ItemType::List => Ok(Sortable::List(List::of(entries()))),
+            ItemType::Set => Ok(Sortable::Set(Set::of(entries()))),
+            ItemType::SortedSet => Ok(Sortable::SortedSet(SortedSet::of(entries()))),
+            ItemType::String | ItemType::Hash | ItemType::Stream => Err(WRONG_TYPE),
+        }
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Sortable::List(list) => list.len(),
+            Sortable::Set(set) => set.len(),
+            Sortable::SortedSet(set) => set.len(),
+        }
+    }
+
+    fn range(&self, draft: &mut Draft<'_>, ranks: Range<usize>) -> Result<Vec<&[u8]>, Reply> {
+        draft.spend(ranks.len() * BYTES_PER_COMPARISON)?;
+        Ok(match self {
+            Sortable::List(list) => list.range(ranks).collect(),
+            Sortable::Set(set) => set.range(ranks).collect(),
+            Sortable::SortedSet(set) => set.range(ranks).map(|(member, _)| member).collect(),
+        })
+    }
+
+    /// The elements within the limit, in the order that the options ask for.
+    fn select(&self, draft: &mut Draft<'_>, options: &Options<'_>) -> Result<Vec<&[u8]>, Reply> {
+        let len = self.len();
+        let limit = options.limit(len);
+        if !options.keeps_order {
+            let all = self.range(draft, 0..len)?;
+            let mut sorted = match options.is_alpha {
+                true => sort_by_bytes(draft, all, options)?,
+                false => sort_by_numbers(draft, all, options)?,
+            };
+            sorted.truncate(limit.end);
+            sorted.drain(..limit.start);
+            return Ok(sorted);
+        }
+        // A set has no order that could be reversed.
+        if !options.is_descending || matches!(self, Sortable::Set(_)) {
+            return self.range(draft, limit);
+        }
+        let mut elements = self.range(draft, len - limit.end..len - limit.start)?;
+        elements.reverse();
+        Ok(elements)
+    }
+}
+
+/// Sorts elements by their weights. Those with equal weights keep their order.
+fn sort_by_weights<'e, W: PartialOrd>(
+    draft: &mut Draft<'_>,
+    elements: Vec<&'e [u8]>,
+    options: &Options<'_>,
+    weigh: impl Fn(Option<Bytes>, &'e [u8]) -> Result<W, Reply>,
+) -> Result<Vec<&'e [u8]>, Reply> {
+    let comparisons = 1 + elements.len().max(1).ilog2() as usize;
+    let mut weighed = Vec::new();
+    for element in elements {
+        let value = options.by.map(|by| by.value(draft, element)).transpose()?.flatten();
+        let compared_bytes = element.len() + value.as_ref().map_or(0, Bytes::len);
+        draft.spend(comparisons * (BYTES_PER_COMPARISON + compared_bytes))?;
+        weighed.push((weigh(value, element)?, element));
+    }
+    weighed.sort_by(|(one, _), (other, _)| {
+        let order = one.partial_cmp(other).expect("no weight is NaN");
+        if options.is_descending { order.reverse() } else { order }
+    });
+    Ok(weighed.into_iter().map(|(_, element)| element).collect())
+}
+
+/// An element whose key is missing comes first.
+fn sort_by_bytes<'e>(
+    draft: &mut Draft<'_>,
+    elements: Vec<&'e [u8]>,
+    options: &Options<'_>,
+) -> Result<Vec<&'e [u8]>, Reply> {
+    match options.by {
+        Some(_) => sort_by_weights(draft, elements, options, |value, _| Ok(value)),
+        None => sort_by_weights(draft, elements, options, |_, element| Ok(element)),
+    }
+}
+
+/// A missing key counts as 0. Among equal numbers, the bytes of the elements decide.
+fn sort_by_numbers<'e>(
+    draft: &mut Draft<'_>,
+    elements: Vec<&'e [u8]>,
+    options: &Options<'_>,
+) -> Result<Vec<&'e [u8]>, Reply> {
+    const INVALID: Reply =
+        Reply::fixed_error("ERR One or more scores can't be converted into double");
+    sort_by_weights(draft, elements, options, |value, element| {
+        let text = if options.by.is_some() { value.as_deref() } else { Some(element) };
+        Ok((text.map_or(Some(0.0), score).ok_or(INVALID)?, element))
+    })
+}
+
+/// Redis reads it as a C string, so it may be empty or begin with blanks. It must be within the
+/// range of normal numbers.
+fn score(text: &[u8]) -> Option<f64> {
+    let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
+    let blanks = text.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
+    let score = if text.is_empty() { Some(0.0) } else { double::parse(&text[blanks..]) };
+    score.filter(|score| !score.is_subnormal())
+}
+
+fn sort(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    run(draft, &words[1], Options::parse(&words[2..], true, draft.scope())?)
+}
+
+fn sort_ro(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    run(draft, &words[1], Options::parse(&words[2..], false, draft.scope())?)
+}
+
+fn run(draft: &mut Draft<'_>, key: &Bytes, mut options: Options<'_>) -> Answer {
+    let sortable = Sortable::of(draft.read(key))?;
+    // Redis stores no list in the accidental order of a set.
+    if options.keeps_order && options.store.is_some() && matches!(sortable, Sortable::Set(_)) {
+        options = Options { by: None, keeps_order: false, is_alpha: true, ..options };
+    }
+    let elements = sortable.select(draft, &options)?;
+    draft.expect_parts(elements.len().saturating_mul(options.gets.len()))?;
+    let mut values = Vec::new();
+    for element in elements {
+        for get in &options.gets {
+            values.push(get.value(draft, element)?);
+        }
+    }
+    let values = values.into_iter();
+    let Some(destination) = options.store else {
+        return Ok(Reply::Array(values.map(|it| it.map_or(Reply::Nil, Reply::Bulk)).collect()));
+    };
+    let values: Vec<_> = values.map(Option::unwrap_or_default).collect();
+    let mut list = List::default();
+    list.push(End::Right, &values);
+    draft.replace(destination, list).map(|()| Reply::count(values.len()))
+}
