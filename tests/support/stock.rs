@@ -36,6 +36,8 @@ impl Stock {
     pub(crate) fn start_redis(options: &[&str]) -> Option<Stock> {
         let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
         let mut command = Command::new("redis-server");
+        // The order of `SORT ALPHA` depends on the locale.
+        command.env("LC_ALL", "C");
         command.args(["--bind", "127.0.0.1", "--save", "", "--port", &address.port().to_string()]);
         Stock::spawn(command.args(options).stdout(Stdio::null()), address)
     }

@@ -12,6 +12,8 @@ pub(crate) struct Family {
     pub(crate) filling: &'static [&'static str],
     /// The random commands.
     pub(crate) commands: &'static [&'static str],
+    /// These lines precede each of them.
+    pub(crate) before_each: &'static [&'static str],
     /// These read all that one of its keys holds. `KEY` is their only placeholder.
     pub(crate) contents: &'static [&'static str],
     /// The commands whose replies may differ from those of Redis. A name may have a subcommand, as
@@ -29,6 +31,7 @@ impl Family {
         vocabulary: Vocabulary::EMPTY,
         filling: &[],
         commands: &[],
+        before_each: &[],
         contents: &[],
         compared: &[],
         other_texts: &[],

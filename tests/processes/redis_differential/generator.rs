@@ -130,6 +130,7 @@ impl Generator {
             let eval = dice.pick(&["eval", "eval", "eval", "eval_ro"]);
             commands[0].splice(..0, [eval, dice.pick(CALLING_SCRIPTS), "0"].map(str::to_owned));
         }
+        commands.splice(..0, family.before_each.iter().map(|line| words(line)));
         commands
     }
 

@@ -56,7 +56,7 @@ pub(crate) const FAMILY: Family = Family {
     ..Family::EMPTY
 };
 
-/// After it has waited, Redis answers with the nil for an array. Within `MULTI` it answers as we do.
+/// After it has waited, Redis answers with the nil for an array. Within `MULTI` it does not.
 fn are_nil(_: &[String], [ours, redis]: [&Reply; 2]) -> bool {
     ours.line == "$-1" && redis.line == "*-1"
 }

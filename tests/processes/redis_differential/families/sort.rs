@@ -45,6 +45,8 @@ pub(crate) const FAMILY: Family = Family {
         "rpush KEY NUMBER |NUMBER |FLOAT",
         "set w:3 FLOAT",
     ],
+    // Redis's `SORT` fails if an earlier command has left a range error in `errno`. This clears it.
+    before_each: &["zadd none xx 1 a"],
     contents: &["lrange KEY 0 -1"],
     ..Family::EMPTY
 };
