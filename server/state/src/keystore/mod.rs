@@ -25,41 +25,16 @@
 //! `apply` ignores the memory limit. The leader asks
 //! [`Keystore::has_room`] before it proposes a write.
 
-mod budget;
-mod deadlines;
-mod digest;
-mod effects;
-mod eviction;
-mod expiry;
-pub mod format0;
-mod frozen;
-mod garbage;
-mod hash;
+mod apply;
+mod checkpoint;
+mod cluster;
 mod history;
-mod index;
-mod item;
-mod limits;
-mod listing;
-mod loading;
-mod locks;
-mod lookahead;
-mod lookup;
-mod miss_reasons;
-mod prefetch;
-mod program;
-mod removals;
-mod script_cache;
-mod series;
+mod items;
+mod read;
+mod removal;
 pub mod sessions;
-mod settings;
-mod sums;
-mod table;
 #[cfg(test)]
 mod tests;
-mod time;
-mod tombstones;
-mod view;
-mod write;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -72,43 +47,44 @@ use model::settings::ClusterSettings;
 use model::transaction::Size;
 
 use crate::command::{Action, Command};
-use budget::Budget;
-use deadlines::Deadlines;
-use digest::Digest;
-use eviction::Eviction;
-use expiry::{Expiry, Hidden};
-use garbage::Garbage;
+use checkpoint::digest::Digest;
 use history::Prepared;
-use item::Item;
-use locks::Locks;
-use lookup::found;
-use miss_reasons::MissReasons;
-use removals::Removals;
-use script_cache::ScriptCache;
+use items::item::Item;
+use items::table::Table;
+use read::lookup::found;
+use removal::budget::Budget;
+use removal::deadlines::Deadlines;
+use removal::eviction::Eviction;
+use removal::expiry::{Expiry, Hidden};
+use removal::garbage::Garbage;
+use removal::locks::Locks;
+use removal::miss_reasons::MissReasons;
+use removal::removals::Removals;
+use removal::script_cache::ScriptCache;
+use removal::tombstones::Tombstones;
 use sessions::{Known, Sessions};
-use table::Table;
-use tombstones::Tombstones;
 
-pub use budget::{Share, Work};
-pub use eviction::{Evicted, Victims};
-pub use expiry::{Alive, Reclaimed};
-pub use frozen::{Frozen, Kept};
-pub use hash::KeyHasher;
+pub use apply::format0;
+pub use apply::lookahead::Lookahead;
+pub use checkpoint::frozen::{Frozen, Kept};
+pub use checkpoint::loading::Restorer;
+pub use cluster::program::Program;
+pub use cluster::settings::encode as encode_settings;
 pub use history::{Excerpt, Gap, History};
-pub use index::{common_prefix, index_key};
-pub use item::ITEM_OVERHEAD_BYTES;
-pub use limits::KeystoreLimits;
-pub use listing::{ItemListing, Listing, Page};
-pub use loading::Restorer;
-pub use lookahead::Lookahead;
-pub use lookup::AsWritten;
+pub use items::hash::KeyHasher;
+pub use items::index::{common_prefix, index_key};
+pub use items::item::ITEM_OVERHEAD_BYTES;
+pub use items::sums::Sum;
+pub use items::table::GROUPS;
 pub use model::operation::ItemView;
 pub use model::response::PREFETCH_KEYS;
-pub use program::Program;
-pub use settings::encode as encode_settings;
-pub use sums::Sum;
-pub use table::GROUPS;
-pub use view::View;
+pub use read::listing::{ItemListing, Listing, Page};
+pub use read::lookup::AsWritten;
+pub use read::view::View;
+pub use removal::budget::{Share, Work};
+pub use removal::eviction::{Evicted, Victims};
+pub use removal::expiry::{Alive, Reclaimed};
+pub use removal::limits::KeystoreLimits;
 
 /// The result of [`Keystore::apply`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -173,7 +149,7 @@ pub struct Keystore {
     last_skipped: u64,
     /// A requested digest that is not complete yet.
     digest: Option<Digest>,
-    series: series::Series,
+    series: apply::series::Series,
     sessions: Sessions,
     settings: Arc<ClusterSettings>,
     limits: KeystoreLimits,
@@ -187,7 +163,7 @@ pub struct Keystore {
     is_begun: bool,
     /// See [`Keystore::replaced_bytes`].
     kept: Arc<AtomicU64>,
-    program: program::Part,
+    program: cluster::program::Part,
 }
 
 impl Keystore {
@@ -227,7 +203,7 @@ impl Keystore {
             removals: Removals::default(),
             last_skipped: 0,
             digest: None,
-            series: series::Series::default(),
+            series: apply::series::Series::default(),
             sessions,
             settings: Arc::default(),
             limits,
@@ -237,7 +213,7 @@ impl Keystore {
             may_be_stale,
             is_begun: false,
             kept,
-            program: program::Part::default(),
+            program: cluster::program::Part::default(),
         }
     }
 
@@ -303,7 +279,8 @@ impl Keystore {
             Known::NoSession => Applied::NoSession,
             Known::Forgotten => Applied::Forgotten,
         };
-        self.position.skips = effects::skips_with(self.position.skips, self.applied(), command);
+        self.position.skips =
+            apply::effects::skips_with(self.position.skips, self.applied(), command);
         self.last_skipped = self.applied();
         Some(skipped)
     }

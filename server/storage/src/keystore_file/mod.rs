@@ -23,7 +23,7 @@
 //!           items:u64 seed:u64 id:u64, from version 2 on offset_ms:u64, from version 3 on
 //!           skips:u64, then the membership as of that index, as in a log-file
 //! kind 2    items of one group: group:u32, then each length:u32 and so many
-//!           bytes of the item, as described in `keystore/item.rs`
+//!           bytes of the item, as described in `keystore/items/item.rs`
 //! kind 4    sessions, when there are any; once, right behind the position:
 //!           the table of `keystore/sessions/`, as described there
 //! kind 5    the state of a program that embeds the server, in pieces; none in a store
@@ -32,7 +32,7 @@
 //!           has all events as revision:u64 number:u32, then events as described in
 //!           `common/model/src/operation/event.rs`; none in a backup
 //! kind 8    the effects of one part of an unfinished series, from version 4 on: see
-//!           `keystore/series.rs`
+//!           `keystore/apply/series.rs`
 //! kind 3    footer: blocks before it:u64 items:u64 contents:u64 digest:u64;
 //!           the file ends behind it
 //! ```

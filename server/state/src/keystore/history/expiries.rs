@@ -15,8 +15,8 @@ use model::operation::EventKind;
 
 use super::History;
 use crate::command::Command;
-use crate::keystore::deadlines::Due;
-use crate::keystore::listing::Listed;
+use crate::keystore::read::listing::Listed;
+use crate::keystore::removal::deadlines::Due;
 use crate::keystore::{Keystore, Share};
 
 /// Each expiry takes two steps of this cost: one finds its item, and one records its event.

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use model::limits::DEFAULT_HISTORY_BYTES;
 use model::operation::{Event, EventId, EventKind, Events};
 
-use super::garbage::Garbage;
+use crate::keystore::removal::garbage::Garbage;
 
 pub(super) use expiries::Prepared;
 pub use gaps::Gap;

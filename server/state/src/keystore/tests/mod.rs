@@ -21,9 +21,9 @@ use model::operation::{
 };
 use proptest::prelude::*;
 
-use super::item::Head;
 use super::*;
 use crate::command::RequestId;
+use crate::keystore::items::item::Head;
 use restart::there_and_back;
 
 type Twin = BTreeMap<Vec<u8>, (u32, u64, u64, Vec<u8>)>;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use model::operation::{ItemView, Marks};
 use proptest::prelude::*;
 
-use crate::keystore::hash::KeyHasher;
-use crate::keystore::item::{Head, Item};
-use crate::keystore::table::Shard;
+use crate::keystore::items::hash::KeyHasher;
+use crate::keystore::items::item::{Head, Item};
+use crate::keystore::items::table::Shard;
 
 const HASHER: KeyHasher = KeyHasher::with_seed(5);
 

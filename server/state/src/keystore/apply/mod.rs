@@ -1,0 +1,7 @@
+//! Applies entries, and foresees what they will do.
+
+pub(super) mod effects;
+pub mod format0;
+pub(super) mod lookahead;
+pub(super) mod series;
+pub(super) mod write;

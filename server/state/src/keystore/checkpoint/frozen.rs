@@ -1,0 +1,236 @@
+//! Snapshots of the keystore in memory.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use model::operation::ItemView;
+use model::settings::ClusterSettings;
+
+use crate::keystore::history::History;
+use crate::keystore::items::hash::KeyHasher;
+use crate::keystore::items::item::Item;
+use crate::keystore::items::sums::Sum;
+use crate::keystore::items::table::{Group, SHARDS_PER_GROUP, group_of};
+use crate::keystore::removal::expiry::{Alive, Hidden};
+use crate::keystore::removal::tombstones::Tombstones;
+use crate::keystore::sessions::Sessions;
+use crate::keystore::{Keystore, Position};
+
+/// The keystore at one instant. It is cheap to make, and can move to another thread.
+///
+/// It keeps its items alive, so an item that is overwritten meanwhile takes its memory twice. To
+/// pass over the items only once, consume the groups: each group is freed as soon as it is done.
+#[derive(Clone)]
+pub struct Frozen {
+    /// Those that may have items, with their numbers in the table, ascending.
+    groups: Vec<(usize, Group)>,
+    position: Position,
+    tombstones: Arc<Tombstones>,
+    /// Whether the sums are exactly those of the visible items.
+    is_settled: bool,
+    sessions: Sessions,
+    parts: Vec<Bytes>,
+    history: Option<History>,
+    settings: Arc<ClusterSettings>,
+    hasher: KeyHasher,
+    kept: Kept,
+    /// The state of a program that embeds this server.
+    program: Bytes,
+}
+
+impl Frozen {
+    pub(crate) fn of(keystore: &Keystore) -> Self {
+        assert!(!keystore.is_half_applied(), "half a transaction is never frozen");
+        Frozen {
+            parts: keystore.series.parts.iter().cloned().collect(),
+            groups: keystore
+                .table
+                .occupied_groups()
+                .map(|(number, group)| (number, group.clone()))
+                .collect(),
+            position: keystore.position,
+            tombstones: Arc::clone(&keystore.tombstones),
+            is_settled: keystore.is_settled(),
+            sessions: keystore.sessions.clone(),
+            history: Some(keystore.history.after_gaps()),
+            hasher: keystore.table.hasher(),
+            settings: Arc::clone(&keystore.settings),
+            kept: Kept {
+                before: keystore.kept.load(Ordering::Relaxed),
+                counter: Arc::clone(&keystore.kept),
+            },
+            program: keystore.program.save(),
+        }
+    }
+
+    /// Index of the last applied entry.
+    pub fn applied(&self) -> u64 {
+        self.position.applied
+    }
+
+    /// Corrects the sums if a prefix was deleted lately. That examines all items.
+    pub fn settled(mut self) -> Self {
+        if !self.is_settled {
+            self.is_settled = true;
+            let (alive, tombstones, hasher) = (self.position.alive, &self.tombstones, self.hasher);
+            let items = self.groups.iter().flat_map(|(_, group)| group.items(hasher));
+            items
+                .filter(|item| alive.holds(item) && tombstones.hide(item))
+                .for_each(|item| self.position.sum.subtract(Sum::of(item)));
+        }
+        self
+    }
+
+    /// Whether its sums count only items that are alive.
+    pub fn is_settled(&self) -> bool {
+        self.is_settled
+    }
+
+    /// Number of items, as in [`Keystore::len`], but with the scripts.
+    pub fn len(&self) -> u64 {
+        self.position.sum.items
+    }
+
+    /// Whether there are no items.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The items of all databases, also the scripts, in no particular order, with their deadlines as Unix times.
+    pub fn items(&self) -> impl Iterator<Item = ItemView<'_>> {
+        let stamp = self.position.stamp();
+        self.shown().map(Item::view).map(move |item| ItemView {
+            deadline_ms: stamp.deadline_in_unix_ms(item.deadline_ms),
+            ..item
+        })
+    }
+
+    fn shown(&self) -> impl Iterator<Item = &Item> {
+        let items = self.groups.iter().flat_map(|(_, group)| group.items(self.hasher));
+        items.filter(|item| self.position.alive.shows(item, &self.tombstones))
+    }
+
+    fn group(&self, number: usize) -> Option<&Group> {
+        let found = self.groups.binary_search_by_key(&number, |(number, _)| *number);
+        found.ok().map(|found| &self.groups[found].1)
+    }
+
+    /// The item of any type under `key`.
+    pub(crate) fn get(&self, hash: u64, key: &[u8]) -> Option<&Item> {
+        let item = self.group(group_of(hash))?.get(hash, key)?;
+        self.position.alive.shows(item, &self.tombstones).then_some(item)
+    }
+
+    /// The same keystore with all items that no entry has removed.
+    pub(crate) fn without_hiding(mut self) -> Self {
+        self.position.alive.hidden = Hidden::default();
+        self.without_history()
+    }
+
+    /// The items of one of the table's shards.
+    pub(crate) fn shard(&self, at: usize) -> impl Iterator<Item = &Item> {
+        let (alive, tombstones) = (&self.position.alive, &self.tombstones);
+        let group = self.group(at / SHARDS_PER_GROUP);
+        let (at, hasher) = (at % SHARDS_PER_GROUP, self.hasher);
+        let items = group.into_iter().flat_map(move |group| group.shard(at, hasher));
+        items.filter(move |item| alive.shows(item, tombstones))
+    }
+
+    /// The non-empty groups with their numbers. Dropping a group frees the memory that only it kept
+    /// alive.
+    pub fn into_groups(self) -> impl Iterator<Item = (usize, LivingGroup)> {
+        let (alive, tombstones, hasher) = (self.position.alive, self.tombstones, self.hasher);
+        let groups = self.groups.into_iter().filter(|(_, group)| !group.is_empty());
+        groups.map(move |(number, group)| {
+            (number, LivingGroup { group, hasher, alive, tombstones: Arc::clone(&tombstones) })
+        })
+    }
+
+    /// The encoded effects of an unfinished series.
+    pub fn parts(&self) -> &[Bytes] {
+        &self.parts
+    }
+
+    /// The table of sessions.
+    pub fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    /// The newest events, unless they were left out.
+    pub fn history(&self) -> Option<&History> {
+        self.history.as_ref()
+    }
+
+    /// The same state without its history.
+    #[must_use]
+    pub fn without_history(self) -> Self {
+        Frozen { history: None, ..self }
+    }
+
+    /// The cluster's settings.
+    pub fn settings(&self) -> &ClusterSettings {
+        &self.settings
+    }
+
+    /// The same state as the first one of a new cluster.
+    pub fn for_restore(self) -> Self {
+        let settings = Arc::new(self.settings.for_restore());
+        Frozen { settings, parts: Vec::new(), ..self.without_history() }
+    }
+
+    /// The state of an embedding program's machine.
+    pub fn program(&self) -> &Bytes {
+        &self.program
+    }
+
+    /// The index, the clock and the counters.
+    pub fn position(&self) -> Position {
+        self.position
+    }
+
+    /// The hasher that has placed the keys in their groups.
+    pub fn hasher(&self) -> KeyHasher {
+        self.hasher
+    }
+
+    /// Counts the bytes of items that were overwritten or deleted since, but are kept alive by this
+    /// or another frozen keystore. The count only grows.
+    pub fn kept(&self) -> Kept {
+        self.kept.clone()
+    }
+}
+
+impl std::fmt::Debug for Frozen {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Frozen").field("position", &self.position).finish_non_exhaustive()
+    }
+}
+
+/// The live items of one group of the table.
+pub struct LivingGroup {
+    group: Group,
+    hasher: KeyHasher,
+    alive: Alive,
+    tombstones: Arc<Tombstones>,
+}
+
+impl LivingGroup {
+    pub fn items(&self) -> impl Iterator<Item = &Item> {
+        self.group.items(self.hasher).filter(|item| self.alive.keeps(item, &self.tombstones))
+    }
+}
+
+/// See [`Frozen::kept`].
+#[derive(Clone)]
+pub struct Kept {
+    counter: Arc<AtomicU64>,
+    before: u64,
+}
+
+impl Kept {
+    /// The size of these items.
+    pub fn bytes(&self) -> u64 {
+        self.counter.load(Ordering::Relaxed) - self.before
+    }
+}

@@ -1,0 +1,482 @@
+//! An item in memory: one shared allocation.
+//!
+//! ```text
+//! deadline:u32
+//! layout:u8 klen:u8 index cas [flags:u32 marks:u8] [early_ms:u16 | deadline_ms:u64]
+//! [db:u8 type:u8 klen:u16] key value
+//! ```
+//! Integers are little-endian. The keystore-file has items in the same format.
+//!
+//! - `layout` says how the header continues, so that most items need 12 bytes for it: bits 0 to 2
+//!   are the length of `index` minus one, bits 3 to 5 that of `cas`. Bit 6 is set if there are flags
+//!   or marks, bit 7 if there is an `early_ms` or, where `deadline` is 0, a `deadline_ms`.
+//! - The first `klen` is 0 if the item is not [plain](ItemView::is_plain), which only format 3 has.
+//!   Then the header has the database, the type, and the length of the key.
+//! - `index` is that of the entry that stored the item; a flush removes items with a lower index
+//!   (see `expiry`).
+//! - Bit 0 of the marks is stale, bit 1 claimed.
+//! - `deadline` counts steps of half a second since 2020; 0 is never. The item expires `early_ms`
+//!   before that step, which only format 2 has. `deadline_ms` holds the deadlines that steps cannot
+//!   express, such as those after 2088.
+//!
+//! The last [use](Local::used) of the item on this server is stored beside these bytes. It is not
+//! part of the replicated state.
+//!
+//! Items are shared with frozen keystores, which keep the old bytes when a write replaces them. If
+//! no frozen keystore has the item, and its size does not change, the write happens in place.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use bytes::{BufMut, Bytes};
+use model::limits::{MAX_KEY_BYTES, MAX_LONG_KEY_BYTES};
+use model::operation::{EXPIRY_STEP_MS, ItemType, ItemView, Marks, NewValue, SCRIPTS_DB, step_of};
+use triomphe::{Arc, ThinArc};
+
+use super::hash::contents_of;
+
+/// The beginning of 2020 as Unix time.
+const ORIGIN_S: u64 = 1_577_836_800;
+
+const STALE: u8 = 1;
+const CLAIMED: u8 = 2;
+
+/// Memory of an item besides its key and value: the header above, the counters of the shared
+/// allocation, the allocator's rounding, and the slot in the table. It is a constant, so that it is
+/// equal on all replicas.
+pub const ITEM_OVERHEAD_BYTES: u64 = 64;
+
+/// Scratch buffers above this size are freed.
+const SCRATCH_BYTES: usize = 64 * 1024;
+
+/// The new bytes of a value.
+pub(crate) fn whole<'a>(value: NewValue<'a>, digits: &'a mut itoa::Buffer) -> &'a [u8] {
+    match value {
+        NewValue::Whole(bytes) | NewValue::Appended(bytes) | NewValue::Prepended(bytes) => bytes,
+        NewValue::Number(number) => digits.format(number).as_bytes(),
+    }
+}
+
+/// The first byte of an item, and its `deadline`: where its parts begin.
+#[derive(Clone, Copy)]
+struct Layout(u8, u32);
+
+impl Layout {
+    const FLAGS: u8 = 1 << 6;
+    const DEADLINE: u8 = 1 << 7;
+
+    const INDEX_AT: usize = 2;
+    /// The longest header, and what [`Header::number`] writes behind it.
+    const MAX_HEADER_BYTES: usize = 36;
+    /// The length of the last part of the header, which plain items lack.
+    const EXTENSION_BYTES: usize = 4;
+
+    #[inline]
+    fn index_bytes(self) -> usize {
+        usize::from(self.0 & 7) + 1
+    }
+
+    #[inline]
+    fn cas_bytes(self) -> usize {
+        usize::from(self.0 >> 3 & 7) + 1
+    }
+
+    #[inline]
+    fn cas_at(self) -> usize {
+        Layout::INDEX_AT + self.index_bytes()
+    }
+
+    #[inline]
+    fn flags_at(self) -> usize {
+        self.cas_at() + self.cas_bytes()
+    }
+
+    #[inline]
+    fn deadline_at(self) -> usize {
+        self.flags_at() + if self.0 & Layout::FLAGS == 0 { 0 } else { 5 }
+    }
+
+    #[inline]
+    fn extension_at(self) -> usize {
+        match (self.0 & Layout::DEADLINE, self.1) {
+            (0, _) => self.deadline_at(),
+            (_, 0) => self.deadline_at() + 8,
+            _ => self.deadline_at() + 2,
+        }
+    }
+}
+
+/// The header of a new item, up to its key.
+struct Header {
+    deadline: u32,
+    bytes: [u8; Layout::MAX_HEADER_BYTES],
+    length: usize,
+}
+
+impl Header {
+    fn of(head: &Head<'_>) -> Self {
+        let Head { item, index, .. } = head;
+        let (bytes, length) = ([0; Layout::MAX_HEADER_BYTES], Layout::INDEX_AT);
+        let mut header = Header { deadline: 0, bytes, length };
+        let index_bytes = header.number(*index);
+        let cas_bytes = header.number(item.cas);
+        let mut layout = (index_bytes - 1) | (cas_bytes - 1) << 3;
+        let marks = bits(item.marks);
+        if item.flags != 0 || marks != 0 {
+            layout |= Layout::FLAGS;
+            header.put(&item.flags.to_le_bytes());
+            header.put(&[marks]);
+        }
+        match steps(item.deadline_ms) {
+            Some((deadline, 0)) => header.deadline = deadline,
+            Some((deadline, early_ms)) => {
+                header.deadline = deadline;
+                layout |= Layout::DEADLINE;
+                header.put(&early_ms.to_le_bytes());
+            }
+            None => {
+                layout |= Layout::DEADLINE;
+                header.put(&item.deadline_ms.to_le_bytes());
+            }
+        }
+        header.bytes[0] = layout;
+        if item.is_plain() {
+            header.bytes[1] = item.key.len() as u8;
+        } else {
+            header.put(&[item.db, item.item_type.code()]);
+            header.put(&(item.key.len() as u16).to_le_bytes());
+        }
+        header
+    }
+
+    fn put(&mut self, bytes: &[u8]) {
+        self.bytes[self.length..][..bytes.len()].copy_from_slice(bytes);
+        self.length += bytes.len();
+    }
+
+    /// Adds the bytes that the number needs, at least one, and returns how many.
+    fn number(&mut self, number: u64) -> u8 {
+        let needed = (u64::BITS - (number | 1).leading_zeros()).div_ceil(8) as u8;
+        // Eight bytes are copied faster than some; the next part overwrites the rest.
+        self.bytes[self.length..][..8].copy_from_slice(&number.to_le_bytes());
+        self.length += usize::from(needed);
+        needed
+    }
+
+    fn bytes(&self) -> &[u8] {
+        &self.bytes[..self.length]
+    }
+}
+
+/// The first step since the beginning of 2020 that is not before a deadline, and the milliseconds
+/// between the two. Step 0 is never. `None` if the deadline cannot be expressed.
+fn steps(deadline_ms: u64) -> Option<(u32, u16)> {
+    if deadline_ms == 0 {
+        return Some((0, 0));
+    }
+    let since_ms = deadline_ms.checked_sub(ORIGIN_S * 1000)?;
+    let steps =
+        u32::try_from(since_ms.div_ceil(EXPIRY_STEP_MS)).ok().filter(|steps| *steps != 0)?;
+    Some((steps, (u64::from(steps) * EXPIRY_STEP_MS - since_ms) as u16))
+}
+
+/// What an allocation has before the bytes that the file has, too.
+struct Local {
+    /// The time when the item was last stored or read on this server, in seconds since 2020. The
+    /// lowest bit says whether it was read since it was stored. 0 means not since the server
+    /// started.
+    used: AtomicU32,
+    /// See the top of this file.
+    deadline: u32,
+}
+
+fn used_at(now_ms: u64, is_read: bool) -> u32 {
+    let seconds = (now_ms / 1000).saturating_sub(ORIGIN_S) as u32;
+    seconds << 1 | u32::from(is_read)
+}
+
+#[derive(Clone)]
+pub struct Item(ThinArc<Local, u8>);
+
+impl Item {
+    /// Creates an item whose value is `first` followed by `second`. `scratch` is a reusable buffer.
+    pub(crate) fn build(scratch: &mut Vec<u8>, head: &Head<'_>, second: &[u8]) -> Self {
+        let (header, item) = (Header::of(head), &head.item);
+        scratch.clear();
+        scratch.reserve(header.length + item.key.len() + item.value.len() + second.len());
+        scratch.extend_from_slice(header.bytes());
+        scratch.extend_from_slice(item.key);
+        scratch.extend_from_slice(item.value);
+        scratch.extend_from_slice(second);
+        let item = Item::of(used_at(head.now_ms, false), header.deadline, scratch);
+        if scratch.capacity() > SCRATCH_BYTES {
+            *scratch = Vec::new();
+        }
+        item
+    }
+
+    fn of(used: u32, deadline: u32, bytes: &[u8]) -> Self {
+        let local = Local { used: AtomicU32::new(used), deadline };
+        Item(ThinArc::from_header_and_slice(local, bytes))
+    }
+
+    /// Creates an item from what [`encode`](Self::encode) wrote. `None` if that is invalid.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (deadline, bytes) = bytes.split_first_chunk()?;
+        let deadline = u32::from_le_bytes(*deadline);
+        let (layout, key) = (Layout(*bytes.first()?, deadline), usize::from(*bytes.get(1)?));
+        let whole = match (key, bytes.get(layout.extension_at()..)?) {
+            (0, [db, code, low, high, rest @ ..]) => {
+                let key = usize::from(u16::from_le_bytes([*low, *high]));
+                let is_known = *db <= SCRIPTS_DB && ItemType::of_code(*code).is_some();
+                is_known && key <= MAX_LONG_KEY_BYTES.min(rest.len())
+            }
+            (key, rest) => (1..=MAX_KEY_BYTES.min(rest.len())).contains(&key),
+        };
+        whole.then(|| Item::of(0, deadline, bytes))
+    }
+
+    /// Appends the item in the format at the top of this file.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        out.put_u32_le(self.0.header.header.deadline);
+        out.put_slice(self.bytes());
+    }
+
+    /// Number of bytes that [`encode`](Self::encode) appends.
+    pub fn encoded_bytes(&self) -> usize {
+        size_of::<u32>() + self.bytes().len()
+    }
+
+    /// Its memory, as in [`Keystore::memory_bytes`](crate::keystore::Keystore::memory_bytes).
+    #[inline(always)]
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        ITEM_OVERHEAD_BYTES + (self.bytes().len() - self.key_place().0) as u64
+    }
+
+    /// The part of the item in the hash of the contents.
+    #[inline]
+    pub fn contents(&self) -> u64 {
+        contents_of(self.0.header.header.deadline, self.bytes())
+    }
+
+    /// This item with one flipped bit that clients do not see. It moves the deadline, if there is
+    /// one, by millions of years.
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) fn rotten(&self) -> Self {
+        let item = self.view();
+        let item = ItemView { deadline_ms: item.deadline_ms ^ 1 << 62, ..item };
+        Item::build(&mut Vec::new(), &Head { item, index: self.index(), now_ms: 0 }, b"")
+    }
+
+    /// Overwrites everything but the key. This works only if the size stays the same and nothing
+    /// else shares the item.
+    #[inline]
+    pub(crate) fn overwrite(&mut self, new: &Head<'_>) -> bool {
+        let (header, item) = (Header::of(new), &new.item);
+        if self.bytes().len() != header.length + item.key.len() + item.value.len() {
+            return false;
+        }
+        self.0.with_arc_mut(|old| {
+            let Some(old) = Arc::get_mut(old) else { return false };
+            let local = old.header_mut();
+            *local.used.get_mut() = used_at(new.now_ms, false);
+            local.deadline = header.deadline;
+            // The key may have moved, as the parts of the header may have other lengths now.
+            let (start, rest) = old.slice_mut().split_at_mut(header.length);
+            let (key, value) = rest.split_at_mut(item.key.len());
+            start.copy_from_slice(header.bytes());
+            key.copy_from_slice(item.key);
+            value.copy_from_slice(item.value);
+            true
+        })
+    }
+
+    /// Whether something else, such as a frozen keystore, shares the item.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.0.with_arc(|item| !item.is_unique())
+    }
+
+    /// The bytes from `layout` on.
+    #[inline(always)]
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.0.slice
+    }
+
+    #[inline(always)]
+    fn layout(&self) -> Layout {
+        Layout(self.bytes()[0], self.0.header.header.deadline)
+    }
+
+    /// Where the key begins, and its length.
+    #[inline(always)]
+    fn key_place(&self) -> (usize, usize) {
+        let (bytes, at) = (self.bytes(), self.layout().extension_at());
+        match bytes[1] {
+            0 => (at + Layout::EXTENSION_BYTES, long_key_bytes(&bytes[at..])),
+            length => (at, length.into()),
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn key(&self) -> &[u8] {
+        let (at, length) = self.key_place();
+        &self.bytes()[at..][..length]
+    }
+
+    /// See [`ItemView::is_plain`].
+    #[inline]
+    pub(crate) fn is_plain(&self) -> bool {
+        self.bytes()[1] != 0
+    }
+
+    #[inline(always)]
+    pub(crate) fn db(&self) -> u8 {
+        if self.is_plain() { 0 } else { self.bytes()[self.layout().extension_at()] }
+    }
+
+    #[inline]
+    pub(crate) fn item_type(&self) -> ItemType {
+        if self.is_plain() {
+            return ItemType::String;
+        }
+        ItemType::of_code(self.bytes()[self.layout().extension_at() + 1]).unwrap_or_default()
+    }
+
+    /// Index of the entry that stored it.
+    #[inline(always)]
+    pub(crate) fn index(&self) -> u64 {
+        let bytes = self.bytes();
+        number(bytes, Layout::INDEX_AT, self.layout().index_bytes())
+    }
+
+    /// Its deadline on the replicated clock; 0 for never.
+    #[inline]
+    pub(crate) fn deadline_ms(&self) -> u64 {
+        let layout @ Layout(bits, steps) = self.layout();
+        let step_ms = || ORIGIN_S * 1000 + u64::from(steps) * EXPIRY_STEP_MS;
+        match (bits & Layout::DEADLINE, steps) {
+            (0, 0) => 0,
+            (0, _) => step_ms(),
+            (_, 0) => number(self.bytes(), layout.deadline_at(), 8),
+            _ => step_ms() - number(self.bytes(), layout.deadline_at(), 2),
+        }
+    }
+
+    /// The [step](step_of) of its deadline; 0 for never.
+    #[inline(always)]
+    pub(crate) fn step_ms(&self) -> u64 {
+        match self.layout() {
+            Layout(bits, 0) if bits & Layout::DEADLINE == 0 => 0,
+            Layout(_, 0) => step_of(self.deadline_ms()),
+            Layout(_, steps) => ORIGIN_S * 1000 + u64::from(steps) * EXPIRY_STEP_MS,
+        }
+    }
+
+    /// Whether the item was read on this server since it was stored, and the seconds since its last
+    /// use. `reads` says whether it is read now.
+    #[inline]
+    pub(crate) fn use_at(&self, now_ms: u64, reads: bool) -> (bool, u64) {
+        let (used, now) = (&self.0.header.header.used, used_at(now_ms, true));
+        let before = used.load(Ordering::Relaxed);
+        if reads && before != now {
+            used.store(now, Ordering::Relaxed);
+        }
+        let idle_s = (now >> 1).saturating_sub(before >> 1);
+        (before & 1 != 0, if before == 0 { 0 } else { idle_s.into() })
+    }
+
+    /// Returns the value without a copy. It keeps the whole item alive.
+    pub(crate) fn share_value(&self) -> Bytes {
+        struct Value(Item);
+
+        impl AsRef<[u8]> for Value {
+            fn as_ref(&self) -> &[u8] {
+                let (at, length) = self.0.key_place();
+                &self.0.bytes()[at + length..]
+            }
+        }
+
+        Bytes::from_owner(Value(self.clone()))
+    }
+
+    /// A number that grows with the time of the last use. Within a second, items that were read
+    /// since they were stored have the higher one.
+    #[inline]
+    pub(crate) fn last_use(&self) -> u32 {
+        self.0.header.header.used.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn view(&self) -> ItemView<'_> {
+        let bytes = self.bytes();
+        let layout = self.layout();
+        let (key_at, key_bytes) = self.key_place();
+        let (key, value) = bytes[key_at..].split_at(key_bytes);
+        let (flags, marks) = match layout.0 & Layout::FLAGS {
+            0 => (0, 0),
+            _ => {
+                let at = layout.flags_at();
+                (u32::from_le_bytes(fixed(&bytes[at..at + 4])), bytes[at + 4])
+            }
+        };
+        ItemView {
+            db: self.db(),
+            key,
+            item_type: self.item_type(),
+            flags,
+            cas: number(bytes, layout.cas_at(), layout.cas_bytes()),
+            deadline_ms: self.deadline_ms(),
+            marks: Marks { stale: marks & STALE != 0, claimed: marks & CLAIMED != 0 },
+            value,
+        }
+    }
+}
+
+/// The fields of a new item, with the first part of its value.
+pub(crate) struct Head<'a> {
+    pub(crate) item: ItemView<'a>,
+    /// Index of the entry that stores it.
+    pub(crate) index: u64,
+    /// The time of this server's clock.
+    pub(crate) now_ms: u64,
+}
+
+impl<'a> Head<'a> {
+    /// The same fields with another first part of the value.
+    #[inline(always)]
+    pub(crate) fn with<'b>(&self, value: &'b [u8]) -> Head<'b>
+    where
+        'a: 'b,
+    {
+        let Head { item, index, now_ms } = *self;
+        Head { item: ItemView { value, ..item }, index, now_ms }
+    }
+}
+
+/// The length of the key in the last part of a header.
+#[cold]
+fn long_key_bytes(extension: &[u8]) -> usize {
+    u16::from_le_bytes([extension[2], extension[3]]).into()
+}
+
+fn bits(marks: Marks) -> u8 {
+    (if marks.stale { STALE } else { 0 }) | (if marks.claimed { CLAIMED } else { 0 })
+}
+
+/// The number in `length` bytes, at most 8.
+#[inline]
+fn number(bytes: &[u8], at: usize, length: usize) -> u64 {
+    // Most items have more bytes behind the number, and eight are read faster than some.
+    if let Some(eight) = bytes.get(at..at + 8) {
+        return u64::from_le_bytes(fixed(eight)) & (u64::MAX >> (64 - 8 * length));
+    }
+    let mut eight = [0; 8];
+    eight[..length].copy_from_slice(&bytes[at..at + length]);
+    u64::from_le_bytes(eight)
+}
+
+#[inline]
+fn fixed<const N: usize>(bytes: &[u8]) -> [u8; N] {
+    let mut out = [0; N];
+    out.copy_from_slice(bytes);
+    out
+}

@@ -1,0 +1,52 @@
+//! Reads many items into the processor's cache at once.
+//!
+//! An access to one item waits for about six reads of memory, one after the other: its group, its
+//! shard, the slots, and the item itself. Here each step reads one level for all items, so the
+//! processor waits for many of them at the same time.
+
+use std::hint::black_box;
+
+use model::response::PREFETCH_KEYS;
+
+use crate::command::{Action, Command};
+use crate::keystore::Keystore;
+
+impl Keystore {
+    /// The hash of a key.
+    #[inline]
+    pub fn hash(&self, key: &[u8]) -> u64 {
+        self.table.hash(key)
+    }
+
+    /// The hash of the key whose item a command changes first. Any number if there is no such key.
+    #[inline]
+    pub fn hash_of(&self, command: &Command<'_>) -> u64 {
+        if let Action::Write(operation) | Action::Format0(operation) = &command.action {
+            operation.key().map_or(0, |key| self.hash(key))
+        } else if let Action::Effects(effects) = &command.action {
+            effects.iter().next().map_or(0, |first| self.table.hash_in(first.db, first.key))
+        } else {
+            0
+        }
+    }
+
+    /// Makes the next accesses to items with these hashes faster; [`PREFETCH_KEYS`] at most.
+    pub fn prefetch_hashes(&self, hashes: &[u64]) {
+        // A single one gains nothing.
+        if hashes.len() < 2 {
+            return;
+        }
+        let shard = |hash: u64| self.table.shard_at(hash);
+        black_box(hashes.iter().fold(false, |all, hash| all ^ self.table.is_shared(*hash)));
+        black_box(hashes.iter().fold(0, |all, hash| all ^ shard(*hash).len()));
+        let mut items = [None; PREFETCH_KEYS];
+        for (item, hash) in items.iter_mut().zip(hashes) {
+            *item = shard(*hash).guess(*hash);
+        }
+        let items = || items.iter().flatten().map(|item| item.bytes());
+        black_box(items().fold(0, |all, bytes| all ^ bytes.len()));
+        black_box(
+            items().fold(0, |all, bytes| all ^ bytes[bytes.len() / 2] ^ bytes[bytes.len() - 1]),
+        );
+    }
+}

@@ -1,0 +1,358 @@
+//! The keystore's hash table, with copy-on-write at three levels.
+//!
+//! The table has 1024 groups, each with 32 shards of items. All levels are reference-counted. A
+//! frozen keystore shares the groups. The first write to a shared group copies its 32 references to
+//! shards. In a shared shard, a write copies nothing: the new item gets a place beside the old ones.
+//!
+//! ```text
+//! frozen keystore ----> a=1 b=2 c=3 <---- table      set b 7, while the shard is shared
+//!                                         b=7
+//!                       a=1 b=7 c=3 <---- table      the next write after the frozen one is gone
+//! ```
+//!
+//! Copying the slots instead would take time, mostly because it counts a reference to each item, and
+//! memory: a checkpoint beside many writes would copy half of all slots. Only a removal does that, or
+//! a write to a shard that has two layers and is frozen again.
+//!
+//! All databases share the table. The same key is in another group for each of them ([`in_db`]), so a
+//! shard tells its items apart by their keys alone.
+//!
+//! All empty groups and shards are the same object, so an empty keystore needs little memory.
+
+use std::hint::black_box;
+
+use hashbrown::HashTable;
+use triomphe::Arc;
+
+use super::hash::KeyHasher;
+use super::index::Index;
+use super::item::Item;
+
+const GROUP_BITS: u32 = 10;
+/// The number of groups in the table.
+pub const GROUPS: usize = 1 << GROUP_BITS;
+const SHARD_BITS: u32 = 5;
+pub(crate) const SHARDS_PER_GROUP: usize = 1 << SHARD_BITS;
+pub(crate) const SHARDS: usize = GROUPS * SHARDS_PER_GROUP;
+
+/// The shards of one group.
+type Shards = [Shard; SHARDS_PER_GROUP];
+
+/// A group of the table at one instant.
+#[derive(Clone)]
+pub(crate) struct Group(Arc<Shards>);
+
+impl Group {
+    pub(crate) fn items(&self, hasher: KeyHasher) -> impl Iterator<Item = &Item> {
+        let filled = self.0.iter().filter(|shard| shard.len() > 0);
+        filled.flat_map(move |shard| shard.items(hasher))
+    }
+
+    pub(crate) fn shard(&self, at: usize, hasher: KeyHasher) -> impl Iterator<Item = &Item> {
+        self.0[at].items(hasher)
+    }
+
+    pub(crate) fn get(&self, hash: u64, key: &[u8]) -> Option<&Item> {
+        self.0[shard_of(hash)].get(hash, key)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.iter().all(|shard| shard.len() == 0)
+    }
+}
+
+pub(crate) struct Table {
+    groups: Vec<Group>,
+    /// A bit for each shard that may have items. With it, a sweep of a small keystore skips the
+    /// others.
+    occupied: Vec<u64>,
+    hasher: KeyHasher,
+    /// Whoever inserts an item must add its key.
+    pub(crate) index: Index,
+}
+
+impl Table {
+    pub(crate) fn new(hasher: KeyHasher) -> Self {
+        let shard = Shard::default();
+        let group = Group(Arc::new(std::array::from_fn(|_| shard.clone())));
+        let (groups, occupied) = (vec![group; GROUPS], vec![0; SHARDS / 64]);
+        Table { groups, occupied, hasher, index: Index::default() }
+    }
+
+    /// A copy that shares the groups.
+    pub(crate) fn without_index(&self) -> Self {
+        Table {
+            groups: self.groups.clone(),
+            occupied: self.occupied.clone(),
+            hasher: self.hasher,
+            index: Index::default(),
+        }
+    }
+
+    /// Lets `work` change the index while it reads the items.
+    pub(crate) fn with_index<T>(&mut self, work: impl FnOnce(&Table, &mut Index) -> T) -> T {
+        let mut index = std::mem::take(&mut self.index);
+        let result = work(self, &mut index);
+        self.index = index;
+        result
+    }
+
+    pub(crate) fn hasher(&self) -> KeyHasher {
+        self.hasher
+    }
+
+    /// The groups that may have items, with their numbers. Most keystores of tests have a few.
+    pub(crate) fn occupied_groups(&self) -> impl Iterator<Item = (usize, &Group)> {
+        const GROUPS_PER_WORD: usize = 64 / SHARDS_PER_GROUP;
+        let words = self.occupied.iter().enumerate().filter(|(_, bits)| **bits != 0);
+        let numbers = words.flat_map(|(word, _)| {
+            let first = word * GROUPS_PER_WORD;
+            first..first + GROUPS_PER_WORD
+        });
+        numbers.map(|number| (number, &self.groups[number]))
+    }
+
+    #[inline]
+    pub(crate) fn hash(&self, key: &[u8]) -> u64 {
+        self.hasher.hash(key)
+    }
+
+    /// The hash of a key in any database.
+    #[inline]
+    pub(crate) fn hash_in(&self, db: u8, key: &[u8]) -> u64 {
+        in_db(self.hash(key), db)
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, hash: u64, key: &[u8]) -> Option<&Item> {
+        self.shard_at(hash).get(hash, key)
+    }
+
+    /// The shard for a read.
+    #[inline]
+    pub(crate) fn shard_at(&self, hash: u64) -> &Shard {
+        &self.groups[group_of(hash)].0[shard_of(hash)]
+    }
+
+    /// Whether a frozen keystore shares the group of this hash.
+    #[inline]
+    pub(crate) fn is_shared(&self, hash: u64) -> bool {
+        !self.groups[group_of(hash)].0.is_unique()
+    }
+
+    /// The shard for a write. Its group is copied first if a frozen keystore shares it.
+    #[inline(always)]
+    pub(crate) fn shard_mut(&mut self, hash: u64) -> &mut Shard {
+        self.occupy(group_of(hash) * SHARDS_PER_GROUP + shard_of(hash));
+        &mut Arc::make_mut(&mut self.groups[group_of(hash)].0)[shard_of(hash)]
+    }
+
+    #[inline]
+    fn occupy(&mut self, shard: usize) {
+        self.occupied[shard / 64] |= 1 << (shard % 64);
+    }
+
+    /// The first shard from `at` on that may have items.
+    fn next_occupied(&self, at: usize) -> Option<usize> {
+        let first = self.occupied[at / 64] & (u64::MAX << (at % 64));
+        let rest = self.occupied[at / 64 + 1..].iter().copied();
+        let mut words = std::iter::once(first).chain(rest).enumerate();
+        let (word, bits) = words.find(|(_, bits)| *bits != 0)?;
+        Some((at / 64 + word) * 64 + bits.trailing_zeros() as usize)
+    }
+
+    /// The items of the next shard that may have any, beginning at shard `at`, and the number of
+    /// shards passed. Stops at the end of the table.
+    pub(crate) fn next_items(&self, at: usize) -> (usize, impl Iterator<Item = &Item>) {
+        let found = self.next_occupied(at);
+        let items = found.map(|found| {
+            self.groups[found / SHARDS_PER_GROUP].shard(found % SHARDS_PER_GROUP, self.hasher)
+        });
+        (found.map_or(SHARDS, |found| found + 1) - at, items.into_iter().flatten())
+    }
+
+    /// Removes the items for which `is_gone` is true from the next shard that has any, beginning at
+    /// shard `at`. Stops at the end of the table. A shard without such items is not copied, even if
+    /// it is shared.
+    pub(crate) fn sweep(&mut self, at: usize, is_gone: impl Fn(&Item) -> bool) -> Swept {
+        let at = at % SHARDS;
+        let Some(found) = self.next_occupied(at) else {
+            return Swept { shards: SHARDS - at, looked: 0, gone: Vec::new() };
+        };
+        let (group, number) = (found / SHARDS_PER_GROUP, found % SHARDS_PER_GROUP);
+        let shard = &self.groups[group].0[number];
+        let (shards, looked) = (found + 1 - at, shard.len());
+        let mut gone = Vec::new();
+        if shard.items(self.hasher).any(&is_gone) {
+            let shards = Arc::make_mut(&mut self.groups[group].0);
+            let table = shards[number].whole(self.hasher);
+            gone.extend(table.extract_if(|item| is_gone(item)));
+        }
+        if self.groups[group].0[number].len() == 0 {
+            self.occupied[found / 64] &= !(1 << (found % 64));
+        }
+        Swept { shards, looked, gone }
+    }
+
+    pub(crate) fn put_group(&mut self, number: usize, shards: Vec<Shard>) {
+        debug_assert_eq!(shards.len(), SHARDS_PER_GROUP);
+        for (at, _) in shards.iter().enumerate().filter(|(_, shard)| shard.len() > 0) {
+            self.occupy(number * SHARDS_PER_GROUP + at);
+        }
+        let mut shards = shards.into_iter();
+        let shards = std::array::from_fn(|_| shards.next().unwrap_or_default());
+        self.groups[number] = Group(Arc::new(shards));
+    }
+}
+
+/// The result of a step of a sweep.
+pub(crate) struct Swept {
+    /// Number of shards passed.
+    pub(crate) shards: usize,
+    /// Number of items examined.
+    pub(crate) looked: usize,
+    /// The removed items.
+    pub(crate) gone: Vec<Item>,
+}
+
+/// Some items of a group; see the top of this file.
+#[derive(Clone, Default)]
+pub(crate) struct Shard(Arc<Slots>);
+
+#[derive(Clone, Default)]
+struct Slots {
+    table: HashTable<Item>,
+    /// The slots that a frozen keystore shares. Items in `table` are newer, and hide those with the
+    /// same keys here. There are never more than these two layers.
+    older: Option<Arc<Slots>>,
+}
+
+impl Shard {
+    /// Empty shards for a group, with room for its share of `items` in the whole table.
+    pub(crate) fn group(items: u64) -> Vec<Shard> {
+        let share = items as usize / (GROUPS * SHARDS_PER_GROUP);
+        // By chance, some shards get more than their share.
+        let table = || HashTable::with_capacity(share + share / 4);
+        let shard = || Shard(Arc::new(Slots { table: table(), older: None }));
+        (0..SHARDS_PER_GROUP).map(|_| shard()).collect()
+    }
+
+    /// All items. They are read into the processor's cache together, because whoever passes over
+    /// them would otherwise wait for the memory of one after the other (see `ahead`).
+    pub(crate) fn items(&self, hasher: KeyHasher) -> impl Iterator<Item = &Item> {
+        let table = &self.0.table;
+        let older = || self.0.older.iter().flat_map(|older| older.table.iter());
+        let ends = table.iter().chain(older()).filter_map(|item| item.bytes().last());
+        black_box(ends.fold(0, |all, end| all ^ end));
+        let is_hidden = move |old: &Item| find(table, hasher.hash(old.key()), old.key()).is_some();
+        table.iter().chain(older().filter(move |old| !is_hidden(old)))
+    }
+
+    /// The number of items, including hidden ones.
+    pub(crate) fn len(&self) -> usize {
+        self.0.table.len() + self.0.older.as_ref().map_or(0, |older| older.table.len())
+    }
+
+    /// An item that probably has a key with this hash.
+    #[inline]
+    pub(crate) fn guess(&self, hash: u64) -> Option<&Item> {
+        self.0.table.find(hash, |_| true)
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, hash: u64, key: &[u8]) -> Option<&Item> {
+        let older = || find(&self.0.older.as_ref()?.table, hash, key);
+        find(&self.0.table, hash, key).or_else(older)
+    }
+
+    /// The newest item with this hash that `matches`.
+    pub(crate) fn find(&self, hash: u64, matches: impl Fn(&Item) -> bool) -> Option<&Item> {
+        let older = || self.0.older.as_ref()?.table.find(hash, &matches);
+        self.0.table.find(hash, &matches).or_else(older)
+    }
+
+    /// The place of an item. If a frozen keystore shares the item, it must be replaced.
+    #[inline(always)]
+    pub(crate) fn get_mut(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+        hasher: KeyHasher,
+    ) -> Option<&mut Item> {
+        let Slots { table, older } = self.open(hasher);
+        if let Some(older) = older
+            && find(table, hash, key).is_none()
+        {
+            let item = find(&older.table, hash, key)?.clone();
+            table.insert_unique(hash, item, |item| hasher.hash(item.key()));
+        }
+        table.find_mut(hash, |item| item.key() == key)
+    }
+
+    /// Inserts an item. The key must not exist yet.
+    pub(crate) fn insert(&mut self, hash: u64, item: Item, hasher: KeyHasher) {
+        self.open(hasher).table.insert_unique(hash, item, |item| hasher.hash(item.key()));
+    }
+
+    pub(crate) fn remove(&mut self, hash: u64, key: &[u8], hasher: KeyHasher) -> Option<Item> {
+        let entry = self.whole(hasher).find_entry(hash, |item| item.key() == key).ok()?;
+        Some(entry.remove().0)
+    }
+
+    /// The slots for a new item. If a frozen keystore shares them, they get a new layer.
+    #[inline]
+    fn open(&mut self, hasher: KeyHasher) -> &mut Slots {
+        let is_free = |slots: &Arc<Slots>| slots.is_unique() || slots.table.is_empty();
+        match &self.0.older {
+            None if is_free(&self.0) => {}
+            None => {
+                let older = Some(Arc::clone(&self.0));
+                self.0 = Arc::new(Slots { table: HashTable::new(), older });
+            }
+            Some(older) if self.0.is_unique() && !older.is_unique() => {}
+            Some(_) => {
+                self.whole(hasher);
+            }
+        }
+        Arc::make_mut(&mut self.0)
+    }
+
+    /// The table with all items, in one layer. What a frozen keystore shares is copied.
+    fn whole(&mut self, hasher: KeyHasher) -> &mut HashTable<Item> {
+        let Slots { table, older } = Arc::make_mut(&mut self.0);
+        if let Some(older) = older.take() {
+            let newer = std::mem::replace(table, Arc::unwrap_or_clone(older).table);
+            for item in newer {
+                let hash = hasher.hash(item.key());
+                match table.find_mut(hash, |old| old.key() == item.key()) {
+                    Some(old) => *old = item,
+                    None => drop(table.insert_unique(hash, item, |item| hasher.hash(item.key()))),
+                }
+            }
+        }
+        table
+    }
+}
+
+#[inline]
+fn find<'a>(table: &'a HashTable<Item>, hash: u64, key: &[u8]) -> Option<&'a Item> {
+    table.find(hash, |item| item.key() == key)
+}
+
+/// The hash table within a shard uses the lowest bits of the hash, and the highest seven. So the
+/// numbers of group and shard come from the bits in between.
+#[inline]
+pub(crate) fn group_of(hash: u64) -> usize {
+    (hash >> (57 - GROUP_BITS)) as usize & (GROUPS - 1)
+}
+
+/// The hash of a key in a database. It differs from that in database 0 only in the bits of the group.
+#[inline]
+pub(crate) fn in_db(hash: u64, db: u8) -> u64 {
+    hash ^ u64::from(db) << (57 - GROUP_BITS)
+}
+
+#[inline]
+pub(crate) fn shard_of(hash: u64) -> usize {
+    (hash >> (57 - GROUP_BITS - SHARD_BITS)) as usize & (SHARDS_PER_GROUP - 1)
+}

@@ -1,0 +1,5 @@
+//! The keystore as requests read it.
+
+pub(super) mod listing;
+pub(super) mod lookup;
+pub(super) mod view;

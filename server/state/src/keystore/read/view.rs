@@ -1,0 +1,190 @@
+//! The keystore as a transaction reads it: as it is, or with a leader's [`Lookahead`].
+
+use std::sync::Arc;
+
+use model::operation::{ItemType, ItemView, SCRIPTS_DB, Stamp};
+use model::transaction::{Edit, Effect, Effects, Facts, HistorySummary, Size, Source, Stored};
+
+use crate::keystore::items::item::{ITEM_OVERHEAD_BYTES, Item};
+use crate::keystore::items::table::SHARDS;
+use crate::keystore::removal::expiry::Expiry;
+use crate::keystore::{Keystore, Lookahead, hash};
+
+/// Cursors have at most so many bits, so that JavaScript's numbers can hold them.
+const CURSOR_BITS: u32 = 53;
+
+/// See the top of this file.
+pub struct View<'a> {
+    /// The applied state.
+    pub keystore: &'a Keystore,
+    /// The entries after it.
+    pub lookahead: Option<&'a Lookahead>,
+    /// With a lookahead, the stamp of the next entry. Without one, it has no effect on items.
+    pub now: Stamp,
+    /// Collects the facts, if a command asks for them.
+    pub facts: &'a dyn Fn() -> Facts,
+}
+
+impl Keystore {
+    /// A copy with all that a [`View`] reads, for another thread. Like [`Keystore::freeze`], it takes
+    /// the same short time for any number of items.
+    pub fn fork(&self) -> Keystore {
+        assert!(!self.is_half_applied(), "half a transaction is never read");
+        let expiry = Expiry::restored(self.expiry.sums.sizes_only());
+        Keystore {
+            history: self.history.clone(),
+            tombstones: Arc::clone(&self.tombstones),
+            removals: self.removals.clone(),
+            ..Keystore::with(self.table.without_index(), self.position, expiry, self.limits)
+        }
+    }
+}
+
+impl View<'_> {
+    /// By how many bytes these effects make its items grow, or shrink. Scripts do not count.
+    pub fn growth_by(&self, effects: &Effects<'_>) -> i64 {
+        let flushed = effects.flushed().filter(|db| *db != SCRIPTS_DB);
+        let mut old: u64 = flushed.map(|db| self.size(db).bytes).sum();
+        let mut new = 0;
+        for Effect { db, key, edit } in effects.iter().filter(|effect| effect.db != SCRIPTS_DB) {
+            match edit {
+                Edit::Deadline(_) => continue,
+                Edit::Remove => {}
+                Edit::Put(put) => {
+                    new += ITEM_OVERHEAD_BYTES + (key.len() + put.value_bytes()) as u64;
+                }
+            }
+            if effects.flushes & 1 << db == 0 {
+                old += self.item(db, key).map_or(0, Item::memory_bytes);
+            }
+        }
+        new.cast_signed() - old.cast_signed()
+    }
+
+    #[inline]
+    pub(crate) fn item(&self, db: u8, key: &[u8]) -> Option<&Item> {
+        match self.lookahead {
+            Some(lookahead) => lookahead.get(self.keystore, (db, key), self.now.clock_ms),
+            None => self.keystore.find_item(self.keystore.table.hash_in(db, key), key),
+        }
+    }
+
+    /// The item that the table has under `key`, alive or not.
+    fn in_table(&self, db: u8, key: &[u8]) -> Option<&Item> {
+        self.keystore.table.get(self.keystore.table.hash_in(db, key), key)
+    }
+
+    /// The keys that the lookahead has changed.
+    fn changed(&self, db: u8) -> impl Iterator<Item = &[u8]> {
+        self.lookahead
+            .into_iter()
+            .flat_map(move |it| it.changed[usize::from(db)].keys().map(|key| &**key))
+    }
+
+    /// The cursor of the first shard. The order of a table depends on its seed, so the cursors of
+    /// other tables must differ.
+    fn first_cursor(&self) -> u64 {
+        let name = hash::chained(b"cursor", self.keystore.table.hasher().seed());
+        (name >> (u64::BITS - CURSOR_BITS)) & !(SHARDS as u64 - 1)
+    }
+}
+
+#[inline(always)]
+fn stored(item: &Item) -> Stored {
+    let ItemView { item_type, flags, deadline_ms, cas, .. } = item.view();
+    Stored { item_type, value: item.share_value(), flags, deadline_ms, cas, revision: item.index() }
+}
+
+impl Source for View<'_> {
+    fn now(&self) -> Stamp {
+        self.now
+    }
+
+    fn revision(&self) -> u64 {
+        // A read just before a write of its batch does not see that entry's changes.
+        let applied = self.keystore.applied() - u64::from(self.keystore.is_begun);
+        self.lookahead.map_or(applied, Lookahead::through)
+    }
+
+    fn cas_counter(&self) -> u64 {
+        self.lookahead.map_or(self.keystore.cas_counter(), |lookahead| lookahead.cas_counter)
+    }
+
+    fn get(&self, db: u8, key: &[u8]) -> Option<Stored> {
+        self.item(db, key).map(stored)
+    }
+
+    fn read(&self, db: u8, key: &[u8]) -> Option<Stored> {
+        let item = self.item(db, key)?;
+        item.use_at(self.now.clock_ms, true);
+        if db == SCRIPTS_DB {
+            self.keystore.use_script(key, self.revision() + 1);
+        }
+        Some(stored(item))
+    }
+
+    fn was_stored_after(&self, db: u8, key: &[u8], revision: u64) -> bool {
+        let changed = self.lookahead.and_then(|it| it.changed[usize::from(db)].get(key));
+        changed.is_some_and(|changed| changed.index > revision)
+            || self.in_table(db, key).is_some_and(|item| item.index() > revision)
+            || self.keystore.removals.may_have_had(self.keystore.table.hash_in(db, key), revision)
+    }
+
+    fn size(&self, db: u8) -> Size {
+        let Self { keystore, lookahead, now, .. } = *self;
+        let is_flushed = lookahead.is_some_and(|it| it.flushes(keystore, db, now.clock_ms));
+        let mut size = if is_flushed { Size::default() } else { keystore.size(db) };
+        for key in self.changed(db) {
+            let counts = |item: &&Item| !is_flushed && keystore.position.alive.holds(item);
+            for (item, sign) in
+                [(self.item(db, key), 1), (self.in_table(db, key).filter(counts), -1)]
+            {
+                let Some(item) = item else { continue };
+                let add =
+                    |sum: u64, more: u64| sum.saturating_add_signed(sign * more.cast_signed());
+                size.items = add(size.items, 1);
+                size.expiring = add(size.expiring, u64::from(item.deadline_ms() != 0));
+                size.bytes = add(size.bytes, item.memory_bytes());
+            }
+        }
+        size
+    }
+
+    fn unapplied_keys(&self, db: u8) -> usize {
+        self.lookahead.map_or(0, |lookahead| lookahead.changed[usize::from(db)].len())
+    }
+
+    fn scan(&self, db: u8, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
+        let first = self.first_cursor();
+        let at = cursor.checked_sub(first).filter(|at| *at < SHARDS as u64).unwrap_or(0) as usize;
+        let (passed, items) = self.keystore.table.next_items(at);
+        let (is_last, mut examined) = (at + passed == SHARDS, 0);
+        let Keystore { position, tombstones, .. } = self.keystore;
+        for item in items.inspect(|_| examined += 1).filter(|item| item.db() == db) {
+            let item = match self.lookahead {
+                Some(_) => self.item(db, item.key()),
+                None => Some(item).filter(|item| position.alive.shows(item, tombstones)),
+            };
+            item.into_iter().for_each(|item| visit(item.key(), item.item_type()));
+        }
+        if is_last {
+            examined += self.unapplied_keys(db);
+            let new = self.changed(db).filter(|key| self.in_table(db, key).is_none());
+            new.filter_map(|key| self.item(db, key))
+                .for_each(|item| visit(item.key(), item.item_type()));
+        }
+        (if is_last { 0 } else { first + (at + passed) as u64 }, examined)
+    }
+
+    fn facts(&self) -> Facts {
+        (self.facts)()
+    }
+
+    fn history_bytes(&self) -> usize {
+        self.keystore.history.bytes() as usize
+    }
+
+    fn history(&self, db: u8, prefix: &[u8]) -> HistorySummary {
+        self.keystore.history.summary(db, prefix)
+    }
+}
