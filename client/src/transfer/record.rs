@@ -5,7 +5,6 @@
 use std::time::{Duration, SystemTime};
 
 use model::operation::ItemType;
-use model::transaction::hash;
 
 use super::entry::Entry;
 use crate::api::cluster::Cluster;
@@ -96,7 +95,7 @@ impl Extended {
             Content::String(value) => put(ItemType::String, value),
             Content::Hash(fields) => {
                 let mut packed = Vec::new();
-                fields.iter().for_each(|(name, value)| hash::put_field(name, value, &mut packed));
+                fields.iter().for_each(|(name, value)| model::collections::Entry::new(name, value).pack(&mut packed));
                 put(ItemType::Hash, &packed)
             }
         }

@@ -56,6 +56,11 @@ impl<'a> Entries<'a> {
         &all[..all.len() - self.0.len()]
     }
 
+    /// Each entry as its key and its value.
+    pub fn pairs(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        self.map(|entry| (entry.key, entry.value))
+    }
+
     /// Whether all bytes belong to entries.
     pub fn are_whole(mut self) -> bool {
         self.split_off(usize::MAX);

@@ -1,7 +1,7 @@
 //! The entries that only format 3 has.
 
 use model::operation::{ItemType, OpenSession, Operation, SCRIPTS_DB, pack_any_key};
-use model::transaction::{Edit, Effect, Effects, Put, Reply, hash};
+use model::transaction::{Edit, Effect, Effects, Put, Reply};
 use raft::Body;
 use state::command::{Action, Payload, RequestId};
 
@@ -33,8 +33,8 @@ fn effects(
 
 pub(super) fn entries() -> Vec<Body<Payload>> {
     let (mut fields, mut evicted, long) = (Vec::new(), Vec::new(), [b'k'; 300]);
-    hash::put_field(b"name", b"Ada", &mut fields);
-    hash::put_field(b"\xff", b"", &mut fields);
+    model::collections::Entry::new(b"name", b"Ada").pack(&mut fields);
+    model::collections::Entry::new(b"\xff", b"").pack(&mut fields);
     pack_any_key(2, b"evicted", &mut evicted);
     let made = [
         (0, &b"user"[..], Edit::Put(Put { item_type: ItemType::Hash, ..string(1, &fields) })),

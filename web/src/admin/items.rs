@@ -12,7 +12,8 @@ use bytes::Bytes;
 use common::telemetry::audit;
 use model::operation::{DATABASES, ItemType, is_plain_key};
 use model::request::Request;
-use model::transaction::{Builder, Condition, Reply, ReplyForm, Shape, Test, Transaction, hash};
+use model::transaction::{Builder, Condition, Reply, ReplyForm, Shape, Test, Transaction};
+use model::collections::Entries;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -180,8 +181,8 @@ pub(super) async fn item(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
     if name == ItemType::Hash.name() {
         let cut = |bytes: &[u8]| STANDARD.encode(&bytes[..bytes.len().min(SHOWN_BYTES)]);
         let field = |(name, value): (&[u8], &[u8])| json!({ "name": cut(name), "value": cut(value), "bytes": value.len() });
-        shown["fields"] = hash::fields(value).take(SHOWN_FIELDS).map(field).collect();
-        shown["field_count"] = hash::fields(value).count().into();
+        shown["fields"] = Entries(value).pairs().take(SHOWN_FIELDS).map(field).collect();
+        shown["field_count"] = Entries(value).pairs().count().into();
     } else {
         shown["value"] = STANDARD.encode(value).into();
     }

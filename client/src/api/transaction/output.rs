@@ -3,7 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use model::operation::ItemType;
-use model::transaction::{Reply as Raw, hash};
+use model::transaction::{Reply as Raw};
+use model::collections::Entries;
 
 /// A transaction that has run.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -158,7 +159,7 @@ impl Found {
         let content = if name == ItemType::String.name() {
             Content::String(value.to_vec())
         } else if name == ItemType::Hash.name() {
-            let fields = hash::fields(value).map(|(field, value)| (field.to_vec(), value.to_vec()));
+            let fields = Entries(value).pairs().map(|(field, value)| (field.to_vec(), value.to_vec()));
             Content::Hash(fields.collect())
         } else {
             return None;

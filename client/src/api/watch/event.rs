@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
 use model::operation::{self as raw, ItemType};
-use model::transaction::hash;
+use model::collections::Entries;
 
 use crate::api::transaction::{Content, Found};
 
@@ -140,7 +140,7 @@ fn content(item_type: ItemType, value: &[u8]) -> Content {
     match item_type {
         ItemType::String => Content::String(value.to_vec()),
         ItemType::Hash => {
-            let fields = hash::fields(value).map(|(field, value)| (field.to_vec(), value.to_vec()));
+            let fields = Entries(value).pairs().map(|(field, value)| (field.to_vec(), value.to_vec()));
             Content::Hash(fields.collect())
         }
     }

@@ -3,7 +3,8 @@
 use std::io;
 
 use model::operation::{Description, ItemType, Operation, Stamp, any_packed_keys, deadline_ms};
-use model::transaction::{Edit, Effect, hash};
+use model::transaction::{Edit, Effect};
+use model::collections::Entries;
 use raft::{Body, Entry, Membership, Suffrage};
 use serde::Serialize;
 use serde_json::Value;
@@ -135,7 +136,7 @@ impl<'a> Line<'a> {
         let line = self.of_type(item_type);
         match item_type {
             ItemType::String => line.value(value),
-            ItemType::Hash => Line { fields: hash::fields(value).map(field).collect(), ..line },
+            ItemType::Hash => Line { fields: Entries(value).pairs().map(field).collect(), ..line },
         }
     }
 
@@ -241,6 +242,8 @@ fn change_line(stamp: Stamp, Effect { db, key, edit }: Effect<'_>) -> Line<'_> {
         Edit::Deadline(ms) => {
             return Line { op: Some("expire"), deadline_ms: deadline(ms), ..line };
         }
+        Edit::Hold => return Line { op: Some("hold"), ..line },
+        Edit::Splice(spliced) => return Line { op: Some("edit"), ..line }.of_type(spliced.item_type),
         Edit::Put(put) => put,
     };
     let line = Line { flags: Some(put.flags), deadline_ms: deadline(put.deadline_ms), ..line };

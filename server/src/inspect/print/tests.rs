@@ -5,7 +5,7 @@ use model::operation::{
     Arithmetic, Delete, DeletePrefix, Delta, Fetch, Flush, ItemType, OpenSession, Operation, Plain,
     Refresh, SCRIPTS_DB, Store, StoreVerb, Terms, Touch, pack_key,
 };
-use model::transaction::{Edit, Effect, Put, hash};
+use model::transaction::{Edit, Effect, Put};
 use raft::{Body, Entry, Membership, NodeId};
 use state::command::{Action, Command, Payload};
 use state::keystore::{Keystore, KeystoreLimits};
@@ -206,8 +206,8 @@ fn printed(flushes: u32, effects: &[Effect<'_>], all: bool) -> [String; 2] {
 #[test]
 fn every_effect_has_its_line() {
     let mut fields = Vec::new();
-    hash::put_field(b"a b", b"1", &mut fields);
-    hash::put_field(b"\xff", b"\n", &mut fields);
+    model::collections::Entry::new(b"a b", b"1").pack(&mut fields);
+    model::collections::Entry::new(b"\xff", b"\n").pack(&mut fields);
     let item_type = ItemType::String;
     let put =
         Put { deadline_ms: 0, item_type, flags: 0, token: 1, front: 0, back: 0, middle: b"v" };

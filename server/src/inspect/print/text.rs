@@ -5,7 +5,8 @@ use std::io::{self, Write};
 use model::operation::{
     Description, ItemType, Operation, SCRIPTS_DB, Stamp, any_packed_keys, packed_keys,
 };
-use model::transaction::{Edit, Effect, Effects, hash};
+use model::transaction::{Edit, Effect, Effects};
+use model::collections::Entries;
 use raft::{Body, Entry, Index, Suffrage};
 use state::command::{Action, Command, Payload, change_of};
 use state::keystore::ItemView;
@@ -102,6 +103,8 @@ fn effect_lines(
             Edit::Remove => write!(out, "(delete)")?,
             Edit::Deadline(0) => write!(out, "(persist)")?,
             Edit::Deadline(ms) => write!(out, "(expire {})", stamp.deadline_in_unix_ms(ms))?,
+            Edit::Hold => write!(out, "(hold)")?,
+            Edit::Splice(spliced) => write!(out, "(edit {})", spliced.item_type.name())?,
             Edit::Put(put) if put.front == 0 && put.back == 0 => {
                 put_content(out, put.item_type, put.middle);
             }
@@ -177,7 +180,7 @@ fn put_content(out: &mut Vec<u8>, item_type: ItemType, value: &[u8]) {
         ItemType::String => put_value(out, value),
         ItemType::Hash => {
             out.extend_from_slice(b"(hash");
-            for (name, value) in hash::fields(value) {
+            for (name, value) in Entries(value).pairs() {
                 out.push(b' ');
                 put_key(out, name);
                 out.push(b' ');

@@ -223,18 +223,18 @@ impl Driver {
         let (keystore, lookahead) = (&self.keystore, Some(&self.transactions.lookahead));
         let view = View { keystore, lookahead, now: stamp, facts: &Facts::default };
         let growth = view.growth_by(&done.effects(None, &[]));
-        if self.admit_growth(now, growth, earlier) {
+        if self.admit_growth(now, (growth, done.needs_room), earlier) {
             return growth;
         }
         done.abort(OUT_OF_MEMORY);
         0
     }
 
-    /// Makes room for so many bytes, or counts the refusal.
-    pub(super) fn admit_growth(&mut self, now: Now, growth: i64, earlier: i64) -> bool {
+    /// Makes room for so many bytes, or counts the refusal. Without [`Done::needs_room`], there is none.
+    pub(super) fn admit_growth(&mut self, now: Now, (growth, needs_room): (i64, bool), earlier: i64) -> bool {
         let under_way = self.proposals.cost().growth.cast_signed() + earlier;
         let has_room = self.keystore.limits().memory_bytes.is_none()
-            || self.admission.admit_effects(&mut self.keystore, growth, under_way);
+            || self.admission.admit_effects(&mut self.keystore, growth, under_way) || !needs_room;
         if !has_room {
             self.telemetry.counts.add(Counted::StoreNoMemory, 1);
             self.telemetry.recent.refused(now.mono_us, &self.keystore);

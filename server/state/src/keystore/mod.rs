@@ -8,6 +8,7 @@
 //! - **The table** is copy-on-write in small parts (see `table`). [`Keystore::freeze`] takes
 //!   references to the parts, and thereby a snapshot of everything. A later write copies little
 //!   more than the item that it changes.
+//! - **Large collections** are copy-on-write trees beside their items (see [`collections`]).
 //! - **Hashing** has a random seed, so that clients cannot choose keys that collide.
 //! - **The contents hash** is a sum of the hashes of all items, which every change updates. With
 //!   it, replicas compare their data at any entry ([`Keystore::digest`]), and a checkpoint shows
@@ -39,14 +40,12 @@ mod tests;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use model::operation::{
-    EventId, OpenSession, Operation, Outcome, SCRIPTS_DB, Stamp, Target, packed_keys,
-};
-use model::response::Prefetcher;
+use model::operation::{EventId, OpenSession, Operation, Outcome, SCRIPTS_DB, Stamp};
 use model::settings::ClusterSettings;
 use model::transaction::Size;
 
 use crate::command::{Action, Command};
+use apply::rules::Changing;
 use checkpoint::digest::Digest;
 use history::Prepared;
 use items::item::Item;
@@ -163,6 +162,8 @@ pub struct Keystore {
     is_begun: bool,
     /// See [`Keystore::replaced_bytes`].
     kept: Arc<AtomicU64>,
+    /// The number of random numbers that commands have drawn.
+    draws: AtomicU64,
     program: cluster::program::Part,
 }
 
@@ -213,6 +214,7 @@ impl Keystore {
             may_be_stale,
             is_begun: false,
             kept,
+            draws: AtomicU64::new(0),
             program: cluster::program::Part::default(),
         }
     }
@@ -297,51 +299,15 @@ impl Keystore {
     fn execute(&mut self, own: Stamp, operation: &Operation<&[u8]>, hash: u64) -> Applied {
         let clock_ms = self.clock_ms();
         let stamp = Stamp { clock_ms, ..own };
-        match operation.target() {
-            Target::Item(key) => {
-                let outcome = self.change_by(operation, stamp, hash, key);
-                self.program.executed(self.position.applied, operation);
-                return Applied::Done(outcome);
-            }
-            Target::Items(keys) => {
-                let mut prefetcher = Prefetcher::new(packed_keys(keys));
-                let outcomes = packed_keys(keys).map(|key| {
-                    prefetcher.step(self);
-                    self.change_by(operation, stamp, self.hash(key), key)
-                });
-                let found = outcomes.filter(|outcome| *outcome != Outcome::NotFound).last();
-                return Applied::Done(found.unwrap_or(Outcome::NotFound));
-            }
-            Target::Prefix(prefix) => self.delete_prefix(prefix),
-            Target::All(flush) => match flush.later(stamp) {
-                Some(at) => self.position.flush_at_ms = at,
-                None => self.flush(0),
-            },
-            Target::Session(OpenSession { session }) => {
-                let applied = self.position.applied;
-                if !self.sessions.open(session, own.clock_ms, clock_ms, applied) {
-                    return Applied::NoSession;
-                }
-            }
+        let applied = self.position.applied;
+        if let Operation::OpenSession(OpenSession { session }) = *operation
+            && !self.sessions.open(session, own.clock_ms, clock_ms, applied)
+        {
+            return Applied::NoSession;
         }
-        Applied::Done(operation.apply(None, stamp).1)
-    }
-
-    /// Changes the item under `key` by the rule of `operation`. It first reads the item, and writes
-    /// only if something changes, because a write may copy a frozen part of the table.
-    #[inline]
-    fn change_by(
-        &mut self,
-        operation: &Operation<&[u8]>,
-        stamp: Stamp,
-        hash: u64,
-        key: &[u8],
-    ) -> Outcome {
-        // A `set` skips the lookup.
-        let old = if operation.is_unconditional() { None } else { self.find(hash, key) };
-        let (change, outcome) = operation.apply(old.filter(ItemView::is_plain), stamp);
-        self.change(hash, key, change);
-        outcome
+        let outcome = self.operate(operation, stamp, hash);
+        self.program.executed(applied, operation);
+        Applied::Done(outcome)
     }
 
     /// Skips an entry without a command, such as a no-op or a membership.

@@ -12,7 +12,7 @@ use state::keystore::{Alive, History, KeyHasher, Position, Sum};
 
 use super::{
     BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, HISTORY, KeystoreFileError, MAGIC,
-    PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, digest_of,
+    PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, VERSIONS, digest_of,
 };
 use crate::format0::checkpoint as format0;
 use crate::log_file::{REJOIN, take_membership};
@@ -202,6 +202,10 @@ impl<'a, R: Read> Blocks<'a, R> {
             HISTORY => match self.restore_history(&block.body) {
                 Some(true) => Ok(None),
                 Some(false) | None => Err(self.damaged(&block, "these are no events")),
+            },
+            VERSIONS => match self.history.as_mut().map(|it| it.restore_versions(&block.body)) {
+                Some(true) => Ok(None),
+                Some(false) | None => Err(self.damaged(&block, "these are no versions of hashes")),
             },
             PART => {
                 Effects::decode(&block.body)

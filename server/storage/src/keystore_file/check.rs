@@ -5,7 +5,7 @@ use std::io::{BufReader, Read};
 use std::path::Path;
 
 use super::blocks::Blocks;
-use super::{CheckpointMeta, HISTORY, ITEMS, KeystoreFileError, PART, PROGRAM, SESSIONS, SETTINGS};
+use super::{CheckpointMeta, HISTORY, ITEMS, KeystoreFileError, PART, PROGRAM, SESSIONS, SETTINGS, VERSIONS};
 use crate::files::File;
 
 const READ_BYTES: usize = 64 * 1024;
@@ -106,7 +106,7 @@ pub fn verified_prefix(path: &Path) -> Option<(CheckpointMeta, u64)> {
     let mut whole = blocks.at;
     let mut buffer = Vec::new();
     while let Ok(block) = blocks.next(buffer)
-        && matches!(block.kind, ITEMS | SESSIONS | SETTINGS | PROGRAM | HISTORY | PART)
+        && matches!(block.kind, ITEMS | SESSIONS | SETTINGS | PROGRAM | HISTORY | PART | VERSIONS)
         && block.is_whole()
     {
         whole = blocks.at;

@@ -23,7 +23,9 @@
 //!           items:u64 seed:u64 id:u64, from version 2 on offset_ms:u64, from version 3 on
 //!           skips:u64, then the membership as of that index, as in a log-file
 //! kind 2    items of one group: group:u32, then each length:u32 and so many
-//!           bytes of the item, as described in `keystore/items/item.rs`
+//!           bytes of the item, as described in `keystore/items/item.rs`. From version 4
+//!           on, the packed entries of an item's tree follow it in pieces of the same
+//!           form, over any number of blocks, until they have its totals
 //! kind 4    sessions, when there are any; once, right behind the position:
 //!           the table of `keystore/sessions/`, as described there
 //! kind 5    the state of a program that embeds the server, in pieces; none in a store
@@ -33,6 +35,8 @@
 //!           `common/model/src/operation/event.rs`; none in a backup
 //! kind 8    the effects of one part of an unfinished series, from version 4 on: see
 //!           `keystore/apply/series.rs`
+//! kind 9    earlier versions of hashes, behind the history, from version 4 on: see
+//!           `keystore/history/hashes.rs`
 //! kind 3    footer: blocks before it:u64 items:u64 contents:u64 digest:u64;
 //!           the file ends behind it
 //! ```
@@ -91,6 +95,7 @@ const PROGRAM: u32 = 5;
 const SETTINGS: u32 = 6;
 const HISTORY: u32 = 7;
 const PART: u32 = 8;
+const VERSIONS: u32 = 9;
 
 /// The digest after one more block, given the first bytes of that block.
 fn digest_of(header: &[u8], before: u64) -> u64 {

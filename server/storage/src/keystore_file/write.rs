@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use bytes::BufMut;
 use common::os::files::FileSystem as _;
+use model::collections::{Totals, Tree};
 use state::keystore::{Frozen, History, Kept, encode_settings};
 
 use super::{
     BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, HISTORY, ITEMS, MAGIC, PART,
-    POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, digest_of,
+    POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, VERSIONS, digest_of,
 };
 use crate::files::{DirectWriter, Disk, write_directly};
 use crate::log_file::put_membership;
@@ -224,14 +225,15 @@ fn stream<W: Write>(
     for (number, group) in frozen.without_history().into_groups() {
         let mut begin = out.begin_items(number);
         for item in group.items() {
-            if out.buffer.len() - begin >= BLOCK_BYTES {
-                out.end(begin)?;
-                begin = out.begin_items(number);
-            }
+            out.continue_items(&mut begin, number)?;
             contents = contents.wrapping_add(item.contents());
             items += 1;
             out.buffer.put_u32_le(item.encoded_bytes() as u32);
             item.encode(&mut out.buffer);
+            if let Some(tree) = item.tree() {
+                let found = out.tree(tree, &mut begin, number)?;
+                contents = contents.wrapping_add(u64::from(Some(found) != item.totals()));
+            }
         }
         out.end(begin)?;
     }
@@ -287,11 +289,37 @@ impl<W: Write> Blocks<'_, W> {
         begin
     }
 
+    /// Begins another block for the items of a group if the one at `begin` is full.
+    fn continue_items(&mut self, begin: &mut usize, group: usize) -> io::Result<()> {
+        if self.buffer.len() - *begin >= BLOCK_BYTES {
+            self.end(*begin)?;
+            *begin = self.begin_items(group);
+        }
+        Ok(())
+    }
+
+    /// Returns the totals of what it has written.
+    fn tree(&mut self, tree: &Tree, begin: &mut usize, group: usize) -> io::Result<Totals> {
+        let mut totals = Totals::default();
+        for piece in tree.pieces() {
+            self.continue_items(begin, group)?;
+            self.buffer.put_u32_le(piece.len() as u32);
+            self.buffer.put_slice(piece);
+            totals = totals.plus(Totals::of(piece));
+        }
+        Ok(totals)
+    }
+
     fn history(&mut self, history: &History) -> io::Result<()> {
         for piece in history.pieces() {
             let begin = self.begin(HISTORY);
             self.buffer.put_u64_le(history.oldest().revision);
             self.buffer.put_u32_le(history.oldest().number);
+            self.buffer.put_slice(piece);
+            self.end(begin)?;
+        }
+        for piece in history.version_pieces() {
+            let begin = self.begin(VERSIONS);
             self.buffer.put_slice(piece);
             self.end(begin)?;
         }

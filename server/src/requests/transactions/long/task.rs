@@ -6,7 +6,7 @@ use common::protocol::{Protocol, Replies};
 use model::operation::Stamp;
 use model::request::Request;
 use model::response::Response;
-use model::transaction::{Budget, Done, Edit, Effects, Facts, Reply, Transaction};
+use model::transaction::{Budget, Done, Edit, Effects, Facts, Reply, Spliced, Transaction};
 use model::version::LONG_WORK;
 use script::Scripts;
 use state::command::{Action, Command, Part, Payload, RequestId};
@@ -51,6 +51,8 @@ pub struct Ran {
     pub(super) is_reply_unlogged: bool,
     /// By how many bytes they make the keystore grow.
     pub(super) growth: i64,
+    /// See [`Done::needs_room`].
+    pub(super) needs_room: bool,
     /// The number of items that they store.
     pub(super) stored: usize,
 }
@@ -64,8 +66,8 @@ impl Task {
         let view = View { keystore: &self.keystore, lookahead, now: self.stamp, facts };
         let done = self.transaction.run(&view, &mut self.scripts, self.budget);
         self.scripts.take_time();
-        let Done { keys_read, hits, .. } = done;
-        let mut ran = Ran { number: self.number, keys_read, hits, ..Ran::default() };
+        let Done { keys_read, hits, needs_room, .. } = done;
+        let mut ran = Ran { number: self.number, keys_read, hits, needs_room, ..Ran::default() };
         if let Some(lookahead) = lookahead
             && !self.is_exposed
             && is_large_read(&done)
@@ -121,7 +123,7 @@ pub(in crate::requests) fn is_large_read(done: &Done) -> bool {
 /// The number of items that effects store.
 #[inline]
 pub(in crate::requests) fn stored_by(effects: &Effects<'_>) -> usize {
-    effects.iter().filter(|effect| matches!(effect.edit, Edit::Put(_))).count()
+    effects.iter().filter(|effect| matches!(effect.edit, Edit::Put(_) | Edit::Splice(Spliced { is_last: true, .. }))).count()
 }
 
 pub(super) fn payload(command: &Command<'_>) -> Payload {

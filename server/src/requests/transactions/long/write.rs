@@ -143,7 +143,7 @@ impl Driver {
         let Some(mut write) = long.write.take_if(is_meant) else { return };
         if ran.entries.is_empty() {
             write.abort(&NO_THREAD);
-        } else if self.admit_growth(now, ran.growth, 0) {
+        } else if self.admit_growth(now, (ran.growth, ran.needs_room), 0) {
             if ran.entries.len() > 1 || ran.is_reply_unlogged {
                 write.job.encoded_reply = Some(Box::new(ran.reply));
                 self.telemetry.counts.add(Counted::TotalItems, ran.stored as u64);

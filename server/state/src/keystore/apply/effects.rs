@@ -15,24 +15,19 @@
 //! outdated entry, all that the leader has proposed with the same prediction are outdated, too. So
 //! the requests of a batch keep their order.
 
-use model::operation::{EventKind, ItemView, Marks, NewValue, Outcome};
-use model::transaction::{Edit, Effect, Effects, Put, Reply};
+use model::operation::Outcome;
+use model::transaction::{Edit, Effect, Effects, Reply};
 use model::version::TRANSACTIONS;
 
+use super::rules::{Changing, Transacting};
 use crate::command::{Command, RequestId};
-use crate::keystore::{Applied, Keystore, hash};
+use crate::keystore::items::hash;
+use crate::keystore::{Applied, Keystore};
 
 /// The hash of the skipped entries, after the write of the entry at `index` was skipped, too.
 pub(crate) fn skips_with(skips: u64, index: u64, command: &Command<'_>) -> u64 {
     // The checkpoints of older formats do not have the hash.
     if command.version < TRANSACTIONS { skips } else { hash::chained(&index.to_le_bytes(), skips) }
-}
-
-/// The item that `put` makes, without its value. `cas_counter` is that before its entry.
-pub(crate) fn head_of<'a>(db: u8, key: &'a [u8], put: &Put<'_>, cas_counter: u64) -> ItemView<'a> {
-    let Put { deadline_ms, item_type, flags, token, .. } = *put;
-    let (cas, marks) = (cas_counter + u64::from(token), Marks::default());
-    ItemView { db, key, item_type, flags, cas, deadline_ms, marks, value: b"" }
 }
 
 /// What a change costs a turn's budget.
@@ -52,11 +47,12 @@ impl Keystore {
         if let Some(not_applied) = self.begin_effects(command, effects) {
             return not_applied;
         }
-        let (cas_counter, mut first_hash) = (self.position.cas_counter, Some(hash));
+        let mut transacting = Transacting::after(self.position.cas_counter);
+        let mut first_hash = Some(hash);
         for effect in effects.iter() {
             let hash =
                 first_hash.take().unwrap_or_else(|| self.table.hash_in(effect.db, effect.key));
-            self.apply_effect(effect, hash, cas_counter);
+            self.apply_effect(effect, hash, &mut transacting);
         }
         self.end_effects(command.id, effects.reply)
     }
@@ -90,32 +86,12 @@ impl Keystore {
     }
 
     #[inline(always)]
-    pub(crate) fn apply_effect(
-        &mut self,
-        Effect { db, key, edit }: Effect<'_>,
-        hash: u64,
-        cas_counter: u64,
-    ) {
+    pub(crate) fn apply_effect(&mut self, effect: Effect<'_>, hash: u64, of: &mut Transacting) {
         self.budget.extend(SLOTS_PER_CHANGE);
-        match edit {
-            Edit::Remove => {
-                self.remove(EventKind::Delete, hash, key);
-                // The same transaction may have made the item.
-                self.removals.note(hash, self.applied());
-            }
-            Edit::Deadline(deadline_ms) => {
-                let marks = self.find(hash, key).map(|old| old.marks).unwrap_or_default();
-                self.mark(hash, key, deadline_ms, marks);
-            }
-            Edit::Put(put) => {
-                let head = head_of(db, key, &put, cas_counter);
-                self.position.cas_counter = self.position.cas_counter.max(head.cas);
-                if (put.front, put.back) == (0, 0) {
-                    return self.put(hash, head, NewValue::Whole(put.middle));
-                }
-                let value = put.parts(self.find(hash, key).map_or(b"", |old| old.value)).concat();
-                self.put(hash, head, NewValue::Whole(&value));
-            }
+        self.edit(effect, hash, of);
+        if matches!(effect.edit, Edit::Remove) {
+            // The same transaction may have made the item.
+            self.removals.note(hash, self.applied());
         }
     }
 

@@ -12,25 +12,31 @@
 //!
 //! **Invariant.** The keystore with its lookahead shows the same items as the keystore will after
 //! applying the same entries, or [`Lookahead::guard`] differs from what it will have then (see
-//! `effects`). The lookahead reads the entries themselves, with the same rules, and only when a
+//! `effects`). The lookahead reads the entries themselves, by the same `rules`, and only when a
 //! transaction needs it.
+//!
+//! Its version of a large collection shares all leaves with the keystore's at first. Then both copy the
+//! leaves that they change. So the lookahead of a busy key begins anew now and then, before it becomes
+//! a second copy.
 
 use std::collections::BTreeMap;
 
-use model::operation::{
-    ALL_DATABASES, Change, ItemView, Marks, NewValue, Operation, Stamp, Target, any_packed_keys,
-    packed_keys,
-};
-use model::transaction::{Edit, Effect, Effects};
+use collections::{Remains, Tree};
+use model::operation::{ALL_DATABASES, EventKind, ItemView, NewValue, Stamp, any_packed_keys};
+use model::transaction::Spliced;
 
-use super::effects::{head_of, skips_with};
+use super::effects::skips_with;
+use super::rules::{Changing, Place, Transacting};
 use crate::command::{Action, Command};
 use crate::keystore::Keystore;
-use crate::keystore::items::item::{self, Head, ITEM_OVERHEAD_BYTES, Item};
+use crate::keystore::items::item::{Head, ITEM_OVERHEAD_BYTES, Item};
 use crate::keystore::sessions::Known;
 
 /// What was applied is dropped when the lookahead has doubled, and grown by this many bytes.
 const LEAST_GROWTH: u64 = 16 * 1024;
+
+/// It begins anew when the copied leaves have doubled, and grown by this many bytes.
+const LEAST_COPIED: u64 = 4 * 1024 * 1024;
 
 /// See the top of this file.
 #[derive(Default)]
@@ -49,6 +55,11 @@ pub struct Lookahead {
     /// The approximate memory of all these, now and after what was applied was last dropped.
     bytes: u64,
     pruned_bytes: u64,
+    /// The memory of the leaves that it has copied or added, now and when it had last begun anew.
+    copied_bytes: u64,
+    first_copied_bytes: Option<u64>,
+    /// The last applied entry that it has seen.
+    followed: u64,
     scratch: Vec<u8>,
 }
 
@@ -60,7 +71,7 @@ pub(crate) struct Changed {
 
 impl Changed {
     fn bytes(&self) -> u64 {
-        self.item.as_ref().map_or(ITEM_OVERHEAD_BYTES, Item::memory_bytes)
+        self.item.as_ref().map_or(ITEM_OVERHEAD_BYTES, Item::head_bytes)
     }
 }
 
@@ -84,7 +95,7 @@ impl Lookahead {
 
     /// Its approximate memory.
     pub fn bytes(&self) -> u64 {
-        self.bytes
+        self.bytes + self.copied_bytes
     }
 
     /// Forgets all entries, because they may be lost, or were not applied as expected.
@@ -98,11 +109,20 @@ impl Lookahead {
     /// does so only now and then, unless it has more than `most_bytes`.
     pub fn follow(&mut self, keystore: &Keystore, most_bytes: u64) {
         let applied = keystore.applied();
+        let first_bytes = *self.first_copied_bytes.get_or_insert(self.copied_bytes);
+        let has_drifted = self.copied_bytes > 2 * first_bytes + LEAST_COPIED
+            || (self.copied_bytes > 0 && self.bytes() > most_bytes);
+        // The prediction must stay the same within a batch.
+        if has_drifted && self.followed != applied {
+            self.clear();
+        }
+        self.followed = applied;
         let is_behind = self.through <= applied;
         if is_behind {
             let position = &keystore.position;
             (self.through, self.clock_ms) = (applied, position.alive.clock_ms);
             self.flush_at_ms = position.flush_at_ms;
+            self.copied_bytes = 0;
             (self.cas_counter, self.skips) = (position.cas_counter, position.skips);
         }
         let limit =
@@ -136,15 +156,15 @@ impl Lookahead {
             }
             Action::Write(operation) | Action::Format0(operation) => {
                 self.remember(command);
-                self.execute(
-                    keystore,
-                    operation,
-                    Stamp { clock_ms: self.clock_ms, ..command.stamp() },
-                );
+                let stamp = Stamp { clock_ms: self.clock_ms, ..command.stamp() };
+                Ahead { lookahead: self, keystore }.operate(operation, stamp, 0);
             }
             Action::Effects(effects) if effects.guard.is_none_or(|guard| guard == self.skips) => {
                 self.remember(command);
-                self.take_effects(keystore, effects);
+                effects.flushed().for_each(|db| self.wipe(db, b""));
+                let mut transacting = Transacting::after(self.cas_counter);
+                let mut ahead = Ahead { lookahead: self, keystore };
+                effects.iter().for_each(|effect| ahead.edit(effect, 0, &mut transacting));
             }
             Action::Evict { up_to, keys } => {
                 for (db, key) in any_packed_keys(keys) {
@@ -224,97 +244,6 @@ impl Lookahead {
         }
     }
 
-    fn execute(&mut self, keystore: &Keystore, operation: &Operation<&[u8]>, stamp: Stamp) {
-        match operation.target() {
-            Target::Item(key) => self.change_by(keystore, operation, stamp, key),
-            Target::Items(keys) => {
-                packed_keys(keys).for_each(|key| self.change_by(keystore, operation, stamp, key));
-            }
-            Target::Prefix(prefix) => self.wipe(0, prefix),
-            Target::All(flush) => match flush.later(stamp) {
-                Some(at_ms) => self.flush_at_ms = at_ms,
-                None => self.wipe(0, b""),
-            },
-            Target::Session(_) => {}
-        }
-    }
-
-    fn change_by(
-        &mut self,
-        keystore: &Keystore,
-        operation: &Operation<&[u8]>,
-        stamp: Stamp,
-        key: &[u8],
-    ) {
-        let old = self.current(keystore, 0, key).filter(|item| item.is_plain()).cloned();
-        let old = old.as_ref().map(Item::view);
-        match operation.apply(old, stamp).0 {
-            Change::Keep => {}
-            Change::Remove => self.set(0, key, None),
-            Change::Mark { deadline_ms, marks } => {
-                self.mark(keystore, (0, key), deadline_ms, Some(marks));
-            }
-            Change::Put { flags, deadline_ms, marks, cas, value } => {
-                self.cas_counter += 1;
-                let cas = cas.unwrap_or(self.cas_counter);
-                let head = ItemView { key, flags, cas, deadline_ms, marks, ..ItemView::default() };
-                let (old, mut digits) = (old.map_or(&[][..], |old| old.value), itoa::Buffer::new());
-                match (value, item::whole(value, &mut digits)) {
-                    (NewValue::Appended(_), new) => self.put(head, old, new),
-                    (NewValue::Prepended(_), new) => self.put(head, new, old),
-                    (NewValue::Whole(_) | NewValue::Number(_), new) => self.put(head, new, b""),
-                }
-            }
-        }
-    }
-
-    fn take_effects(&mut self, keystore: &Keystore, effects: &Effects<'_>) {
-        effects.flushed().for_each(|db| self.wipe(db, b""));
-        let cas_counter = self.cas_counter;
-        for Effect { db, key, edit } in effects.iter() {
-            match edit {
-                Edit::Remove => self.set(db, key, None),
-                Edit::Deadline(deadline_ms) => self.mark(keystore, (db, key), deadline_ms, None),
-                Edit::Put(put) => {
-                    let head = head_of(db, key, &put, cas_counter);
-                    self.cas_counter = self.cas_counter.max(head.cas);
-                    if (put.front, put.back) == (0, 0) {
-                        self.put(head, put.middle, b"");
-                    } else {
-                        let old =
-                            self.current(keystore, db, key).map_or(&[][..], |it| it.view().value);
-                        self.put(head, &put.parts(old).concat(), b"");
-                    }
-                }
-            }
-        }
-    }
-
-    fn mark(
-        &mut self,
-        keystore: &Keystore,
-        (db, key): (u8, &[u8]),
-        deadline_ms: u64,
-        marks: Option<Marks>,
-    ) {
-        if let Some(old) = self.current(keystore, db, key).cloned() {
-            let old = old.view();
-            self.put(
-                ItemView { deadline_ms, marks: marks.unwrap_or(old.marks), ..old },
-                old.value,
-                b"",
-            );
-        }
-    }
-
-    /// Stores an item like `head`, whose value is `first` followed by `second`.
-    fn put(&mut self, head: ItemView<'_>, first: &[u8], second: &[u8]) {
-        let item = ItemView { value: first, ..head };
-        let new = Head { item, index: self.through, now_ms: self.clock_ms };
-        let item = Item::build(&mut self.scratch, &new, second);
-        self.set(head.db, head.key, Some(item));
-    }
-
     fn set(&mut self, db: u8, key: &[u8], item: Option<Item>) {
         let (all, new) =
             (&mut self.changed[usize::from(db)], Changed { index: self.through, item });
@@ -323,5 +252,57 @@ impl Lookahead {
             Some(old) => self.bytes -= std::mem::replace(old, new).bytes(),
             None => drop(all.insert(key.into(), new)),
         }
+    }
+}
+
+/// A lookahead while it takes an entry. It finds items by their keys, and needs no hashes.
+struct Ahead<'a> {
+    lookahead: &'a mut Lookahead,
+    keystore: &'a Keystore,
+}
+
+impl Changing for Ahead<'_> {
+    fn keystore(&self) -> &Keystore {
+        self.keystore
+    }
+
+    fn last_token(&mut self) -> &mut u64 {
+        &mut self.lookahead.cas_counter
+    }
+
+    fn item(&self, place: Place<'_>) -> Option<&Item> {
+        self.lookahead.current(self.keystore, place.db, place.key)
+    }
+
+    fn store(&mut self, _: Option<EventKind>, hash: u64, item: ItemView<'_>, value: NewValue<'_>) {
+        let ItemView { db, key, .. } = item;
+        let needs_old = matches!(value, NewValue::Appended(_) | NewValue::Prepended(_));
+        let old = needs_old.then(|| self.item(Place { db, key, hash }).cloned()).flatten();
+        let head = Head { item, index: self.lookahead.through, now_ms: self.lookahead.clock_ms };
+        let new = Item::following(old.as_ref(), &mut self.lookahead.scratch, &head, value);
+        self.lookahead.set(db, key, Some(new));
+    }
+
+    fn delete(&mut self, place: Place<'_>) {
+        self.lookahead.set(place.db, place.key, None);
+    }
+
+    fn wipe(&mut self, prefix: Option<&[u8]>) {
+        self.lookahead.wipe(0, prefix.unwrap_or_default());
+    }
+
+    fn flush_at(&mut self, at_ms: u64) {
+        self.lookahead.flush_at_ms = at_ms;
+    }
+
+    fn take_tree(&mut self, place: Place<'_>, _: &Spliced<'_>) -> Option<Tree> {
+        match self.lookahead.changed[usize::from(place.db)].get_mut(place.key) {
+            Some(changed) => changed.item.as_mut()?.take_tree(),
+            None => self.item(place)?.tree().cloned(),
+        }
+    }
+
+    fn dispose(&mut self, remains: Remains, spliced: &Spliced<'_>) {
+        self.lookahead.copied_bytes += (remains.kept_bytes + spliced.splices.0.len()) as u64;
     }
 }

@@ -3,5 +3,6 @@
 pub(super) mod effects;
 pub mod format0;
 pub(super) mod lookahead;
+pub(super) mod rules;
 pub(super) mod series;
 pub(super) mod write;

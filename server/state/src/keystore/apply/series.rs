@@ -17,8 +17,10 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use model::transaction::{BYTES_PER_ITEM, Edit, Effect, Effects};
+use collections::LEAF_BYTES;
+use model::transaction::{BYTES_PER_ITEM, Edit, Effect, Effects, Spliced};
 
+use super::rules::Transacting;
 use crate::command::{Action, Command, Part, RequestId};
 use crate::keystore::{Applied, Keystore, View};
 
@@ -34,8 +36,7 @@ pub(crate) struct Series {
 
 struct Applying {
     id: Option<RequestId>,
-    /// That before the series.
-    cas_counter: u64,
+    transacting: Transacting,
     reply: Vec<u8>,
 }
 
@@ -65,8 +66,8 @@ impl Keystore {
             self.series.parts.clear();
             return not_applied;
         }
-        let cas_counter = self.position.cas_counter;
-        self.series.applying = Some(Applying { id: command.id, cas_counter, reply: Vec::new() });
+        let transacting = Transacting::after(self.position.cas_counter);
+        self.series.applying = Some(Applying { id: command.id, transacting, reply: Vec::new() });
         Applied::Unfinished
     }
 
@@ -83,7 +84,7 @@ impl Keystore {
         let effects = Effects::decode(&encoded).expect("they were checked");
         for effect in effects.iter() {
             let hash = self.table.hash_in(effect.db, effect.key);
-            self.apply_effect(effect, hash, applying.cas_counter);
+            self.apply_effect(effect, hash, &mut applying.transacting);
         }
         applying.reply.extend_from_slice(effects.reply);
         if self.series.parts.is_empty() {
@@ -126,10 +127,16 @@ impl View<'_> {
     fn work_bytes(&self, Effect { db, key, edit }: Effect<'_>) -> usize {
         let old_bytes = self.item(db, key).map_or(0, |item| item.encoded_bytes());
         let new_bytes = match edit {
-            Edit::Remove => 0,
+            Edit::Remove | Edit::Hold => 0,
+            Edit::Splice(spliced) => splice_work_bytes(&spliced),
             Edit::Deadline(_) => old_bytes,
             Edit::Put(put) => put.value_bytes(),
         };
         BYTES_PER_ITEM + old_bytes / 8 + new_bytes
     }
+}
+
+/// Each splice copies a leaf, and hashes what it inserts.
+pub(super) fn splice_work_bytes(spliced: &Spliced<'_>) -> usize {
+    spliced.splices.map(|splice| LEAF_BYTES + 2 * splice.inserted.len()).sum()
 }

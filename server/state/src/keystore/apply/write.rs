@@ -2,45 +2,67 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use model::operation::{Change, EventKind, ItemView, Marks, NewValue, SCRIPTS_DB};
+use collections::{Remains, Tree};
+use model::operation::{EventKind, ItemView, NewValue, SCRIPTS_DB};
 use model::response::Missing;
+use model::transaction::Spliced;
 
+use super::rules::{Changing, Place};
+use super::series::splice_work_bytes;
 use crate::keystore::Keystore;
 use crate::keystore::items::item::{self, Head, Item};
 use crate::keystore::items::sums::Sum;
+use crate::keystore::removal::expiry::BYTES_PER_SLOT;
 
-impl Keystore {
-    #[inline]
-    pub(crate) fn change(&mut self, hash: u64, key: &[u8], change: Change<'_>) {
-        match change {
-            Change::Keep => {}
-            Change::Remove => self.remove(EventKind::Delete, hash, key),
-            Change::Mark { deadline_ms, marks } => self.mark(hash, key, deadline_ms, marks),
-            Change::Put { flags, deadline_ms, marks, cas, value } => {
-                self.position.cas_counter += 1;
-                let cas = cas.unwrap_or(self.position.cas_counter);
-                let head = ItemView { key, flags, cas, deadline_ms, marks, ..ItemView::default() };
-                self.put(hash, head, value);
-            }
+impl Changing for Keystore {
+    #[inline(always)]
+    fn keystore(&self) -> &Keystore {
+        self
+    }
+
+    #[inline(always)]
+    fn last_token(&mut self) -> &mut u64 {
+        &mut self.position.cas_counter
+    }
+
+    #[inline(always)]
+    fn item(&self, place: Place<'_>) -> Option<&Item> {
+        self.find_item(place.hash, place.key)
+    }
+
+    fn delete(&mut self, place: Place<'_>) {
+        self.remove(EventKind::Delete, place.hash, place.key);
+    }
+
+    fn wipe(&mut self, prefix: Option<&[u8]>) {
+        match prefix {
+            Some(prefix) => self.delete_prefix(prefix),
+            None => self.flush(0),
         }
     }
 
-    /// Gives an item another deadline and other marks, if there is one.
-    pub(crate) fn mark(&mut self, hash: u64, key: &[u8], deadline_ms: u64, marks: Marks) {
-        let Some(old) = self.find(hash, key) else { return };
-        let event = (old.deadline_ms != deadline_ms).then_some(EventKind::Deadline);
-        self.store_again(event, hash, ItemView { key, deadline_ms, marks, ..old.without_bytes() });
+    fn flush_at(&mut self, at_ms: u64) {
+        self.position.flush_at_ms = at_ms;
     }
 
-    /// Stores an item like `item` with the value that it has.
-    pub(crate) fn store_again(&mut self, event: Option<EventKind>, hash: u64, item: ItemView<'_>) {
-        self.store(event, hash, item, NewValue::Appended(b""));
+    fn take_tree(
+        &mut self,
+        Place { key, hash, .. }: Place<'_>,
+        spliced: &Spliced<'_>,
+    ) -> Option<Tree> {
+        let hasher = self.table.hasher();
+        let item = self.table.shard_mut(hash).get_mut(hash, key, hasher)?;
+        if self.history.needs(item) {
+            self.history.versions.expect(spliced);
+            return item.tree().cloned();
+        }
+        item.take_tree()
     }
 
-    /// Stores an item like `item` with this value.
-    #[inline]
-    pub(crate) fn put(&mut self, hash: u64, item: ItemView<'_>, value: NewValue<'_>) {
-        self.store(Some(EventKind::Set), hash, item, value);
+    fn dispose(&mut self, remains: Remains, spliced: &Spliced<'_>) {
+        self.budget.extend(splice_work_bytes(spliced) / BYTES_PER_SLOT);
+        self.kept.fetch_add(remains.kept_bytes as u64, Ordering::Relaxed);
+        self.garbage.add_remains(remains);
     }
 
     fn store(
@@ -80,23 +102,22 @@ impl Keystore {
         if let Some(digest) = &mut self.digest {
             digest.leaves(item, before);
         }
-        let new = match value {
-            NewValue::Appended(value) => {
-                Some(Item::build(&mut self.scratch, &head.with(item.view().value), value))
+        let is_needed = self.history.needs(item);
+        let is_overwritten = !is_needed
+            && matches!(value, NewValue::Whole(_) | NewValue::Number(_))
+            && item.overwrite(&head.with(item::whole(value, &mut digits)));
+        if !is_overwritten {
+            let new = Item::following(Some(item), &mut self.scratch, &head, value);
+            if is_needed {
+                let bytes = self.history.keep_version(
+                    item,
+                    Some(&new).filter(|_| event.is_some()),
+                    head.item.cas,
+                );
+                self.budget.extend(bytes / BYTES_PER_SLOT);
             }
-            NewValue::Prepended(value) => {
-                Some(Item::build(&mut self.scratch, &head.with(value), item.view().value))
-            }
-            NewValue::Whole(_) | NewValue::Number(_) => {
-                let head = head.with(item::whole(value, &mut digits));
-                match item.overwrite(&head) {
-                    true => None,
-                    false => Some(Item::build(&mut self.scratch, &head, b"")),
-                }
-            }
-        };
-        if let Some(new) = new {
             keep(&self.kept, item);
+            self.garbage.add_tree_of(item);
             *item = new;
         }
         self.locks.stored(item);
@@ -112,7 +133,9 @@ impl Keystore {
         self.gone(was_alive, db, old_deadline_ms, before);
         self.born(db, deadline_ms, after);
     }
+}
 
+impl Keystore {
     /// Removes an item. `why` is its event, if clients saw it.
     pub(crate) fn remove(&mut self, why: EventKind, hash: u64, key: &[u8]) {
         self.miss_reasons.note(hash, Missing::Absent);

@@ -9,11 +9,12 @@
 
 use std::sync::Arc;
 
+use crate::keystore::items::hash;
 use crate::keystore::items::item::Item;
 use crate::keystore::items::sums::Sum;
 use crate::keystore::items::table::SHARDS;
 use crate::keystore::removal::tombstones::Tombstones;
-use crate::keystore::{Keystore, Position, hash};
+use crate::keystore::{Keystore, Position};
 
 /// A digest that is not complete yet.
 #[derive(Debug)]

@@ -1,5 +1,6 @@
 //! Builds a keystore from the items of a checkpoint.
 
+use collections::{Entries, Tree};
 use model::operation::SCRIPTS_DB;
 
 use crate::keystore::items::hash::KeyHasher;
@@ -25,6 +26,8 @@ pub struct Restorer {
     locks: Locks,
     deadlines: Deadlines,
     scripts: Vec<Item>,
+    /// An item whose tree is not complete yet.
+    growing: Option<(Item, Tree)>,
 }
 
 impl Restorer {
@@ -33,15 +36,45 @@ impl Restorer {
     pub fn new(hasher: KeyHasher, expected: u64) -> Self {
         let groups = (0..GROUPS).map(|_| None).collect();
         let (sum, sums, has_stale, locks, deadlines, scripts) = Default::default();
-        Restorer { groups, hasher, expected, sum, sums, has_stale, locks, deadlines, scripts }
+        Restorer {
+            groups,
+            hasher,
+            expected,
+            sum,
+            sums,
+            has_stale,
+            locks,
+            deadlines,
+            scripts,
+            growing: None,
+        }
     }
 
-    /// Adds an item with its cas token.
+    /// Adds an item with its cas token, or the next [piece](Tree::pieces) of the last item's tree.
     ///
     /// # Errors
     /// The bytes are invalid, the key exists already, or it does not belong to `group`.
     pub fn put(&mut self, group: Option<usize>, bytes: &[u8]) -> Result<(), &'static str> {
-        let item = Item::decode(bytes).ok_or("these bytes are no item")?;
+        let (item, tree) = match self.growing.take() {
+            None => (Item::decode(bytes).ok_or("these bytes are no item")?, Tree::default()),
+            Some(_) if !Entries(bytes).are_whole() => return Err("these bytes are no entries"),
+            Some((item, mut tree)) => {
+                tree.append(bytes);
+                (item, tree)
+            }
+        };
+        match item.totals() {
+            None => self.insert(group, item),
+            Some(totals) if totals == tree.totals() => self.insert(group, item.with_tree(&tree)),
+            Some(totals) if totals.bytes > tree.totals().bytes => {
+                self.growing = Some((item, tree));
+                Ok(())
+            }
+            Some(_) => Err("the entries of a collection are not those that were written"),
+        }
+    }
+
+    fn insert(&mut self, group: Option<usize>, item: Item) -> Result<(), &'static str> {
         let hash = in_db(self.hasher.hash(item.key()), item.db());
         let number = group_of(hash);
         if group.is_some_and(|group| group != number) {

@@ -112,7 +112,10 @@ impl Keystore {
     #[cold]
     pub(in crate::keystore) fn record_expiries(&mut self, clock_ms: u64) {
         if let Some(prepared) = self.take_prepared(self.applied(), clock_ms) {
-            let Prepared { history, mut expiries } = *prepared;
+            let Prepared { mut history, mut expiries } = *prepared;
+            // The sweep may have added some meanwhile.
+            history.versions = std::mem::take(&mut self.history.versions);
+            history.defers_hashes = self.history.defers_hashes;
             std::mem::replace(&mut self.history, history).discard(&mut self.garbage);
             expiries.record(self, None, usize::MAX);
         } else if self.history.limit_bytes == 0 {

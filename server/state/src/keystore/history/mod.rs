@@ -13,6 +13,7 @@
 
 mod expiries;
 mod gaps;
+mod hashes;
 mod read;
 mod record;
 
@@ -20,13 +21,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::limits::DEFAULT_HISTORY_BYTES;
+use model::limits::{DEFAULT_HISTORY_BYTES, DEFAULT_MAX_VALUE_BYTES};
 use model::operation::{Event, EventId, EventKind, Events};
 
 use crate::keystore::removal::garbage::Garbage;
 
 pub(super) use expiries::Prepared;
 pub use gaps::Gap;
+use hashes::Versions;
+pub(super) use hashes::event_value;
 pub use read::Excerpt;
 
 /// The size of a segment, unless the history is small or an event is large. A read searches the
@@ -59,6 +62,11 @@ pub struct History {
     limit_bytes: u64,
     /// The limit while the cluster has none.
     own_limit_bytes: u64,
+    pub(super) versions: Versions,
+    /// Whether the cluster's format has deferred events.
+    pub(super) defers_hashes: bool,
+    /// The event of a larger tree of fields has no value.
+    pub(super) most_hash_bytes: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -92,6 +100,9 @@ impl History {
             burst_from: EventId::default(),
             limit_bytes: DEFAULT_HISTORY_BYTES,
             own_limit_bytes: DEFAULT_HISTORY_BYTES,
+            versions: Versions::default(),
+            defers_hashes: false,
+            most_hash_bytes: DEFAULT_MAX_VALUE_BYTES,
         }
     }
 
@@ -162,6 +173,7 @@ impl History {
     #[inline]
     pub(super) fn begin(&mut self, index: u64) {
         self.next = EventId { revision: self.revision_of(index), number: 0 };
+        self.versions.added_bytes = 0;
     }
 
     /// The revision of the entry at `index`.
@@ -239,6 +251,7 @@ impl History {
     /// Obeys the cluster's limit, or else its own.
     fn set_limit(&mut self, of_cluster: Option<u64>, garbage: &mut Garbage) {
         self.limit_bytes = of_cluster.unwrap_or(self.own_limit_bytes);
+        garbage.add_remains(self.versions.trim(self.limit_bytes.try_into().unwrap_or(usize::MAX)));
         if self.bytes() > self.limit_bytes {
             self.clone().discard(garbage);
             self.seal();

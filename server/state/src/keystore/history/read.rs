@@ -15,6 +15,9 @@ const ENOUGH_BYTES: usize = 128 * 1024;
 /// It also ends after examining so many events, in a fraction of a millisecond.
 const ENOUGH_EXAMINED: usize = 8 * 1024;
 
+/// Examining an event takes about as long as copying this many bytes.
+const BYTES_PER_EXAMINED: usize = 128;
+
 /// The next events of a watch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Excerpt {
@@ -46,16 +49,19 @@ impl History {
         let gaps = self.gaps_after(self.oldest).filter(|gap| gap.concerns(poll));
         gaps.last().map_or(self.oldest, |gap| gap.last)
     }
+}
 
+impl Keystore {
     /// What `XINFO STREAM` tells. It examines no more than a history of the default size, in some
     /// milliseconds.
-    pub(in crate::keystore) fn summary(&self, db: u8, prefix: &[u8]) -> HistorySummary {
+    pub(in crate::keystore) fn history_summary(&self, db: u8, prefix: &[u8]) -> HistorySummary {
+        let history = &self.history;
         let poll = Poll { db, prefixes: vec![Bytes::copy_from_slice(prefix)], ..Poll::default() };
-        let (oldest, newest) = (self.oldest_for(&poll), self.newest);
+        let (oldest, newest) = (history.oldest_for(&poll), history.newest);
         let mut summary = HistorySummary { oldest, newest, ..HistorySummary::default() };
         let (mut first, mut last) = (None, None);
-        let from = self.place_before(DEFAULT_HISTORY_BYTES).max(oldest);
-        for event in self.pieces_after(from).flat_map(Events) {
+        let from = history.place_before(DEFAULT_HISTORY_BYTES).max(oldest);
+        for event in history.pieces_after(from).flat_map(Events) {
             summary.examined += 1;
             if event.for_prefix(db, prefix).is_some() {
                 summary.events += 1;
@@ -64,14 +70,12 @@ impl History {
         }
         [summary.first, summary.last] = [first, last].map(|event| {
             let mut encoded = Vec::new();
-            event.inspect(|event| event.encode(&mut encoded));
+            event.and_then(|event| self.encode_event(event, &mut encoded));
             Bytes::from(encoded)
         });
         summary
     }
-}
 
-impl Keystore {
     /// The first events after `place` that a poll wants.
     ///
     /// # Errors
@@ -103,10 +107,14 @@ impl Keystore {
             }
             if poll.matches(event) {
                 wanted_revision = event.id.revision;
-                if count > 0 && encoded.len() + event.encoded_bytes() > MAX_PAGE_BYTES {
+                let before = encoded.len();
+                let work_bytes =
+                    self.encode_event(event, encoded).ok_or(TooOld { oldest: event.id })?;
+                if count > 0 && encoded.len() > MAX_PAGE_BYTES {
+                    encoded.truncate(before);
                     return Ok(excerpt);
                 }
-                event.encode(encoded);
+                *examined += work_bytes / BYTES_PER_EXAMINED;
                 count += 1;
             }
             (*through, is_expiry) = (event.id, event.kind == EventKind::Expire);

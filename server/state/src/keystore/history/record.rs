@@ -1,7 +1,11 @@
 //! Turns the changes of the keystore into events.
 
-use model::operation::{Event, EventId, EventKind, ItemView, REVISION_OFFSET, SCRIPTS_DB, Stamp};
-use model::settings::HISTORY_SIZE;
+use model::limits::DEFAULT_MAX_VALUE_BYTES;
+use model::operation::{
+    Event, EventId, EventKind, ItemType, ItemView, REVISION_OFFSET, SCRIPTS_DB, Stamp,
+};
+use model::settings::{HISTORY_SIZE, MAX_ITEM_SIZE};
+use model::version::COLLECTIONS;
 
 use super::History;
 use crate::keystore::Keystore;
@@ -23,10 +27,18 @@ impl History {
             if was_shown {
                 self.removed(EventKind::Expire, db, key);
             }
+        } else if item_type != ItemType::String && kind == EventKind::Set {
+            let value = &self.recorded_value(item);
+            self.push_collection(Event { item_type, flags, cas, value, ..event });
         } else if db != SCRIPTS_DB {
             let is_set = kind == EventKind::Set;
             self.push(if is_set { Event { item_type, flags, cas, value, ..event } } else { event });
         }
+    }
+
+    #[inline(never)]
+    fn push_collection(&mut self, event: Event<'_>) {
+        self.push(event);
     }
 
     /// Records that an item is gone, or those of a prefix.
@@ -46,7 +58,7 @@ impl Keystore {
 
     /// Takes the history of a checkpoint. Restore the settings afterwards.
     pub fn restore_history(&mut self, history: History) {
-        self.history = history;
+        self.history = History { defers_hashes: self.position.version >= COLLECTIONS, ..history };
     }
 
     /// Sets the size of the history for the case that the cluster has no such setting.
@@ -70,6 +82,9 @@ impl Keystore {
             let new = History { offset, own_limit_bytes, ..History::after(oldest) };
             std::mem::replace(&mut self.history, new).discard(&mut self.garbage);
         }
+        self.history.defers_hashes = self.position.version >= COLLECTIONS;
+        self.history.most_hash_bytes =
+            self.settings.get(MAX_ITEM_SIZE).unwrap_or(DEFAULT_MAX_VALUE_BYTES);
         self.history.set_limit(self.settings.get(HISTORY_SIZE), &mut self.garbage);
     }
 

@@ -12,6 +12,8 @@
 //!   or marks, bit 7 if there is an `early_ms` or, where `deadline` is 0, a `deadline_ms`.
 //! - The first `klen` is 0 if the item is not [plain](ItemView::is_plain), which only format 3 has.
 //!   Then the header has the database, the type, and the length of the key.
+//! - The highest bit of `type` says that the item has a [`Tree`], which only format 4 has. Its value is
+//!   then the [`Totals`] of that tree, so the hash of these bytes covers all entries.
 //! - `index` is that of the entry that stored the item; a flush removes items with a lower index
 //!   (see `expiry`).
 //! - Bit 0 of the marks is stale, bit 1 claimed.
@@ -28,17 +30,13 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::{BufMut, Bytes};
+use collections::{Totals, Tree};
 use model::limits::{MAX_KEY_BYTES, MAX_LONG_KEY_BYTES};
 use model::operation::{EXPIRY_STEP_MS, ItemType, ItemView, Marks, NewValue, SCRIPTS_DB, step_of};
 use triomphe::{Arc, ThinArc};
 
 use super::hash::contents_of;
-
-/// The beginning of 2020 as Unix time.
-const ORIGIN_S: u64 = 1_577_836_800;
-
-const STALE: u8 = 1;
-const CLAIMED: u8 = 2;
+use super::header::{CLAIMED, Header, Layout, ORIGIN_S, STALE, TREE};
 
 /// Memory of an item besides its key and value: the header above, the counters of the shared
 /// allocation, the allocator's rounding, and the slot in the table. It is a constant, so that it is
@@ -56,129 +54,6 @@ pub(crate) fn whole<'a>(value: NewValue<'a>, digits: &'a mut itoa::Buffer) -> &'
     }
 }
 
-/// The first byte of an item, and its `deadline`: where its parts begin.
-#[derive(Clone, Copy)]
-struct Layout(u8, u32);
-
-impl Layout {
-    const FLAGS: u8 = 1 << 6;
-    const DEADLINE: u8 = 1 << 7;
-
-    const INDEX_AT: usize = 2;
-    /// The longest header, and what [`Header::number`] writes behind it.
-    const MAX_HEADER_BYTES: usize = 36;
-    /// The length of the last part of the header, which plain items lack.
-    const EXTENSION_BYTES: usize = 4;
-
-    #[inline]
-    fn index_bytes(self) -> usize {
-        usize::from(self.0 & 7) + 1
-    }
-
-    #[inline]
-    fn cas_bytes(self) -> usize {
-        usize::from(self.0 >> 3 & 7) + 1
-    }
-
-    #[inline]
-    fn cas_at(self) -> usize {
-        Layout::INDEX_AT + self.index_bytes()
-    }
-
-    #[inline]
-    fn flags_at(self) -> usize {
-        self.cas_at() + self.cas_bytes()
-    }
-
-    #[inline]
-    fn deadline_at(self) -> usize {
-        self.flags_at() + if self.0 & Layout::FLAGS == 0 { 0 } else { 5 }
-    }
-
-    #[inline]
-    fn extension_at(self) -> usize {
-        match (self.0 & Layout::DEADLINE, self.1) {
-            (0, _) => self.deadline_at(),
-            (_, 0) => self.deadline_at() + 8,
-            _ => self.deadline_at() + 2,
-        }
-    }
-}
-
-/// The header of a new item, up to its key.
-struct Header {
-    deadline: u32,
-    bytes: [u8; Layout::MAX_HEADER_BYTES],
-    length: usize,
-}
-
-impl Header {
-    fn of(head: &Head<'_>) -> Self {
-        let Head { item, index, .. } = head;
-        let (bytes, length) = ([0; Layout::MAX_HEADER_BYTES], Layout::INDEX_AT);
-        let mut header = Header { deadline: 0, bytes, length };
-        let index_bytes = header.number(*index);
-        let cas_bytes = header.number(item.cas);
-        let mut layout = (index_bytes - 1) | (cas_bytes - 1) << 3;
-        let marks = bits(item.marks);
-        if item.flags != 0 || marks != 0 {
-            layout |= Layout::FLAGS;
-            header.put(&item.flags.to_le_bytes());
-            header.put(&[marks]);
-        }
-        match steps(item.deadline_ms) {
-            Some((deadline, 0)) => header.deadline = deadline,
-            Some((deadline, early_ms)) => {
-                header.deadline = deadline;
-                layout |= Layout::DEADLINE;
-                header.put(&early_ms.to_le_bytes());
-            }
-            None => {
-                layout |= Layout::DEADLINE;
-                header.put(&item.deadline_ms.to_le_bytes());
-            }
-        }
-        header.bytes[0] = layout;
-        if item.is_plain() {
-            header.bytes[1] = item.key.len() as u8;
-        } else {
-            header.put(&[item.db, item.item_type.code()]);
-            header.put(&(item.key.len() as u16).to_le_bytes());
-        }
-        header
-    }
-
-    fn put(&mut self, bytes: &[u8]) {
-        self.bytes[self.length..][..bytes.len()].copy_from_slice(bytes);
-        self.length += bytes.len();
-    }
-
-    /// Adds the bytes that the number needs, at least one, and returns how many.
-    fn number(&mut self, number: u64) -> u8 {
-        let needed = (u64::BITS - (number | 1).leading_zeros()).div_ceil(8) as u8;
-        // Eight bytes are copied faster than some; the next part overwrites the rest.
-        self.bytes[self.length..][..8].copy_from_slice(&number.to_le_bytes());
-        self.length += usize::from(needed);
-        needed
-    }
-
-    fn bytes(&self) -> &[u8] {
-        &self.bytes[..self.length]
-    }
-}
-
-/// The first step since the beginning of 2020 that is not before a deadline, and the milliseconds
-/// between the two. Step 0 is never. `None` if the deadline cannot be expressed.
-fn steps(deadline_ms: u64) -> Option<(u32, u16)> {
-    if deadline_ms == 0 {
-        return Some((0, 0));
-    }
-    let since_ms = deadline_ms.checked_sub(ORIGIN_S * 1000)?;
-    let steps =
-        u32::try_from(since_ms.div_ceil(EXPIRY_STEP_MS)).ok().filter(|steps| *steps != 0)?;
-    Some((steps, (u64::from(steps) * EXPIRY_STEP_MS - since_ms) as u16))
-}
-
 /// What an allocation has before the bytes that the file has, too.
 struct Local {
     /// The time when the item was last stored or read on this server, in seconds since 2020. The
@@ -187,6 +62,7 @@ struct Local {
     used: AtomicU32,
     /// See the top of this file.
     deadline: u32,
+    tree: Option<Box<Tree>>,
 }
 
 fn used_at(now_ms: u64, is_read: bool) -> u32 {
@@ -200,26 +76,49 @@ pub struct Item(ThinArc<Local, u8>);
 impl Item {
     /// Creates an item whose value is `first` followed by `second`. `scratch` is a reusable buffer.
     pub(crate) fn build(scratch: &mut Vec<u8>, head: &Head<'_>, second: &[u8]) -> Self {
-        let (header, item) = (Header::of(head), &head.item);
+        let (header, item) = (Header::of(&head.item, head.index), &head.item);
         scratch.clear();
         scratch.reserve(header.length + item.key.len() + item.value.len() + second.len());
         scratch.extend_from_slice(header.bytes());
         scratch.extend_from_slice(item.key);
         scratch.extend_from_slice(item.value);
         scratch.extend_from_slice(second);
-        let item = Item::of(used_at(head.now_ms, false), header.deadline, scratch);
+        let item = Item::of(used_at(head.now_ms, false), header.deadline, item.tree, scratch);
         if scratch.capacity() > SCRATCH_BYTES {
             *scratch = Vec::new();
         }
         item
     }
 
-    fn of(used: u32, deadline: u32, bytes: &[u8]) -> Self {
-        let local = Local { used: AtomicU32::new(used), deadline };
+    /// Creates the item that takes the place of `old`. One that keeps its value keeps its tree.
+    #[inline]
+    pub(crate) fn following(
+        old: Option<&Item>,
+        scratch: &mut Vec<u8>,
+        head: &Head<'_>,
+        value: NewValue<'_>,
+    ) -> Self {
+        match (value, old) {
+            (NewValue::Appended(more), Some(old)) => {
+                let item = ItemView { value: old.view().value, tree: old.tree(), ..head.item };
+                Item::build(scratch, &Head { item, ..*head }, more)
+            }
+            (NewValue::Prepended(more), Some(old)) => {
+                Item::build(scratch, &head.with(more), old.view().value)
+            }
+            _ => Item::build(scratch, &head.with(whole(value, &mut itoa::Buffer::new())), b""),
+        }
+    }
+
+    #[inline]
+    fn of(used: u32, deadline: u32, tree: Option<&Tree>, bytes: &[u8]) -> Self {
+        let tree = tree.map(|tree| Box::new(tree.clone()));
+        let local = Local { used: AtomicU32::new(used), deadline, tree };
         Item(ThinArc::from_header_and_slice(local, bytes))
     }
 
-    /// Creates an item from what [`encode`](Self::encode) wrote. `None` if that is invalid.
+    /// Creates an item from what [`encode`](Self::encode) wrote, without its tree. `None` if that is
+    /// invalid.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (deadline, bytes) = bytes.split_first_chunk()?;
         let deadline = u32::from_le_bytes(*deadline);
@@ -227,12 +126,41 @@ impl Item {
         let whole = match (key, bytes.get(layout.extension_at()..)?) {
             (0, [db, code, low, high, rest @ ..]) => {
                 let key = usize::from(u16::from_le_bytes([*low, *high]));
-                let is_known = *db <= SCRIPTS_DB && ItemType::of_code(*code).is_some();
-                is_known && key <= MAX_LONG_KEY_BYTES.min(rest.len())
+                let is_known = *db <= SCRIPTS_DB && ItemType::of_code(code & !TREE).is_some();
+                let has_totals = *code != TREE && rest.len() == key + Totals::BYTES;
+                is_known
+                    && key <= MAX_LONG_KEY_BYTES.min(rest.len())
+                    && (code & TREE == 0 || has_totals)
             }
             (key, rest) => (1..=MAX_KEY_BYTES.min(rest.len())).contains(&key),
         };
-        whole.then(|| Item::of(0, deadline, bytes))
+        whole.then(|| Item::of(0, deadline, None, bytes))
+    }
+
+    /// The same item with this tree, which must have its [totals](Item::totals).
+    pub(crate) fn with_tree(&self, tree: &Tree) -> Self {
+        Item::of(0, self.0.header.header.deadline, Some(tree), self.bytes())
+    }
+
+    /// The entries of a large collection.
+    #[inline(always)]
+    pub fn tree(&self) -> Option<&Tree> {
+        self.0.header.header.tree.as_deref()
+    }
+
+    /// Takes its tree away, or a clone if the item is shared. The item must be replaced next.
+    pub(crate) fn take_tree(&mut self) -> Option<Tree> {
+        let taken = self.0.with_arc_mut(|item| Arc::get_mut(item)?.header_mut().tree.take());
+        taken.map(|tree| *tree).or_else(|| self.tree().cloned())
+    }
+
+    /// What its bytes say about its tree, if it has one.
+    #[inline(always)]
+    pub fn totals(&self) -> Option<Totals> {
+        if self.is_plain() || self.bytes()[self.layout().extension_at() + 1] & TREE == 0 {
+            return None;
+        }
+        Totals::decode(self.bytes().last_chunk::<{ Totals::BYTES }>()?)
     }
 
     /// Appends the item in the format at the top of this file.
@@ -249,6 +177,12 @@ impl Item {
     /// Its memory, as in [`Keystore::memory_bytes`](crate::keystore::Keystore::memory_bytes).
     #[inline(always)]
     pub(crate) fn memory_bytes(&self) -> u64 {
+        self.head_bytes() + self.totals().map_or(0, Totals::memory_bytes)
+    }
+
+    /// The same without its tree.
+    #[inline(always)]
+    pub(crate) fn head_bytes(&self) -> u64 {
         ITEM_OVERHEAD_BYTES + (self.bytes().len() - self.key_place().0) as u64
     }
 
@@ -267,12 +201,14 @@ impl Item {
         Item::build(&mut Vec::new(), &Head { item, index: self.index(), now_ms: 0 }, b"")
     }
 
-    /// Overwrites everything but the key. This works only if the size stays the same and nothing
-    /// else shares the item.
+    /// Overwrites everything but the key. This works only if the size stays the same, nothing
+    /// else shares the item, and there is no tree.
     #[inline]
     pub(crate) fn overwrite(&mut self, new: &Head<'_>) -> bool {
-        let (header, item) = (Header::of(new), &new.item);
-        if self.bytes().len() != header.length + item.key.len() + item.value.len() {
+        let (header, item) = (Header::of(&new.item, new.index), &new.item);
+        if self.bytes().len() != header.length + item.key.len() + item.value.len()
+            || item.tree.or(self.tree()).is_some()
+        {
             return false;
         }
         self.0.with_arc_mut(|old| {
@@ -338,7 +274,8 @@ impl Item {
         if self.is_plain() {
             return ItemType::String;
         }
-        ItemType::of_code(self.bytes()[self.layout().extension_at() + 1]).unwrap_or_default()
+        ItemType::of_code(self.bytes()[self.layout().extension_at() + 1] & !TREE)
+            .unwrap_or_default()
     }
 
     /// Index of the entry that stored it.
@@ -427,6 +364,7 @@ impl Item {
             deadline_ms: self.deadline_ms(),
             marks: Marks { stale: marks & STALE != 0, claimed: marks & CLAIMED != 0 },
             value,
+            tree: self.tree(),
         }
     }
 }
@@ -456,10 +394,6 @@ impl<'a> Head<'a> {
 #[cold]
 fn long_key_bytes(extension: &[u8]) -> usize {
     u16::from_le_bytes([extension[2], extension[3]]).into()
-}
-
-fn bits(marks: Marks) -> u8 {
-    (if marks.stale { STALE } else { 0 }) | (if marks.claimed { CLAIMED } else { 0 })
 }
 
 /// The number in `length` bytes, at most 8.

@@ -1,6 +1,7 @@
 //! Items in memory, and the table that finds them.
 
 pub(super) mod hash;
+mod header;
 pub(super) mod index;
 pub(super) mod item;
 pub(super) mod prefetch;

@@ -1,17 +1,25 @@
 //! The keystore as a transaction reads it: as it is, or with a leader's [`Lookahead`].
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use collections::Totals;
 use model::operation::{ItemType, ItemView, SCRIPTS_DB, Stamp};
-use model::transaction::{Edit, Effect, Effects, Facts, HistorySummary, Size, Source, Stored};
+use model::transaction::{
+    Edit, Effect, Effects, Facts, HistorySummary, Size, Source, Spliced, Stored,
+};
 
+use crate::keystore::items::hash;
 use crate::keystore::items::item::{ITEM_OVERHEAD_BYTES, Item};
 use crate::keystore::items::table::SHARDS;
 use crate::keystore::removal::expiry::Expiry;
-use crate::keystore::{Keystore, Lookahead, hash};
+use crate::keystore::{Keystore, Lookahead};
 
 /// Cursors have at most so many bits, so that JavaScript's numbers can hold them.
 const CURSOR_BITS: u32 = 53;
+
+/// No transaction draws more random numbers.
+const DRAWS_PER_FORK: u64 = 1 << 32;
 
 /// See the top of this file.
 pub struct View<'a> {
@@ -35,6 +43,7 @@ impl Keystore {
             history: self.history.clone(),
             tombstones: Arc::clone(&self.tombstones),
             removals: self.removals.clone(),
+            draws: AtomicU64::new(self.draws.fetch_add(DRAWS_PER_FORK, Ordering::Relaxed)),
             ..Keystore::with(self.table.without_index(), self.position, expiry, self.limits)
         }
     }
@@ -48,7 +57,13 @@ impl View<'_> {
         let mut new = 0;
         for Effect { db, key, edit } in effects.iter().filter(|effect| effect.db != SCRIPTS_DB) {
             match edit {
-                Edit::Deadline(_) => continue,
+                Edit::Deadline(_) | Edit::Hold | Edit::Splice(Spliced { is_last: false, .. }) => {
+                    continue;
+                }
+                Edit::Splice(Spliced { tree_bytes: bytes, .. }) => {
+                    new += ITEM_OVERHEAD_BYTES + (key.len() + Totals::BYTES) as u64;
+                    new += Totals { bytes, ..Totals::default() }.memory_bytes();
+                }
                 Edit::Remove => {}
                 Edit::Put(put) => {
                     new += ITEM_OVERHEAD_BYTES + (key.len() + put.value_bytes()) as u64;
@@ -92,7 +107,16 @@ impl View<'_> {
 #[inline(always)]
 fn stored(item: &Item) -> Stored {
     let ItemView { item_type, flags, deadline_ms, cas, .. } = item.view();
-    Stored { item_type, value: item.share_value(), flags, deadline_ms, cas, revision: item.index() }
+    let tree = item.tree().map(|tree| Box::new(tree.clone()));
+    Stored {
+        item_type,
+        value: item.share_value(),
+        tree,
+        flags,
+        deadline_ms,
+        cas,
+        revision: item.index(),
+    }
 }
 
 impl Source for View<'_> {
@@ -108,6 +132,14 @@ impl Source for View<'_> {
 
     fn cas_counter(&self) -> u64 {
         self.lookahead.map_or(self.keystore.cas_counter(), |lookahead| lookahead.cas_counter)
+    }
+
+    fn random(&self) -> u64 {
+        let numbers = [self.keystore.draws.fetch_add(1, Ordering::Relaxed), self.now.clock_ms];
+        hash::chained(
+            numbers.map(u64::to_le_bytes).as_flattened(),
+            self.keystore.table.hasher().seed(),
+        )
     }
 
     fn get(&self, db: u8, key: &[u8]) -> Option<Stored> {
@@ -185,6 +217,6 @@ impl Source for View<'_> {
     }
 
     fn history(&self, db: u8, prefix: &[u8]) -> HistorySummary {
-        self.keystore.history.summary(db, prefix)
+        self.keystore.history_summary(db, prefix)
     }
 }

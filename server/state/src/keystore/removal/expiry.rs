@@ -23,8 +23,10 @@ use std::sync::Arc;
 
 use model::operation::{ALL_DATABASES, EXPIRY_STEP_MS, EventKind, SCRIPTS_DB, Stamp, step_of};
 use model::response::Missing;
+use model::version::COLLECTIONS;
 
 use super::tombstones::Tombstones;
+use crate::keystore::apply::rules::{Changing, Place};
 use crate::keystore::apply::write::keep;
 use crate::keystore::checkpoint::digest::Digest;
 use crate::keystore::items::item::Item;
@@ -156,6 +158,7 @@ impl Keystore {
     #[inline]
     pub(crate) fn take_stamp(&mut self, stamp: Stamp) {
         self.position.version = self.position.version.max(stamp.version);
+        self.history.defers_hashes = self.position.version >= COLLECTIONS;
         self.position.offset_ms = stamp.offset_ms;
         self.advance_clock(stamp.clock_ms);
     }
@@ -223,7 +226,7 @@ impl Keystore {
         for (db, key) in keys {
             let hash = self.table.hash_in(db, &key);
             let Some(item) = self.find(hash, &key) else { continue };
-            self.mark(hash, &key, item.deadline_ms.saturating_add(by_ms), item.marks);
+            self.mark(Place { db, key: &key, hash }, item.deadline_ms.saturating_add(by_ms), None);
         }
         if self.position.flush_at_ms != 0 {
             self.position.flush_at_ms = self.position.flush_at_ms.saturating_add(by_ms);
@@ -307,6 +310,10 @@ impl Keystore {
     pub(crate) fn leave(&mut self, hash: u64, item: &Item) {
         self.removals.note(hash, item.index());
         keep(&self.kept, item);
+        self.garbage.add_tree_of(item);
+        if self.history.needs(item) {
+            self.budget.extend(self.history.keep_version(item, None, 0) / BYTES_PER_SLOT);
+        }
         self.locks.left(item);
         if item.db() == SCRIPTS_DB {
             self.script_cache.left(item);

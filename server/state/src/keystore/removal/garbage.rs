@@ -1,5 +1,12 @@
 //! Large structures that are no longer needed. The sweep frees them part by part.
 
+use collections::{LEAF_BYTES, Remains};
+
+use crate::keystore::items::item::Item;
+
+/// A tree of so many leaves is freed at once instead.
+const FEW_LEAVES: usize = 4;
+
 /// So many parts are freed at once instead.
 const FEW_PARTS: usize = 256;
 
@@ -15,6 +22,20 @@ impl Garbage {
     ) {
         if parts.len() > FEW_PARTS {
             self.0.push(Box::new(parts.map(move |_| slots_per_part)));
+        }
+    }
+
+    pub(crate) fn add_remains(&mut self, remains: Remains) {
+        if remains.bytes() > FEW_LEAVES * LEAF_BYTES {
+            self.0.push(Box::new(remains.map(|bytes| 1 + bytes / (8 * LEAF_BYTES))));
+        }
+    }
+
+    /// Takes over the tree of an item that is about to be dropped, if it has one.
+    #[inline]
+    pub(crate) fn add_tree_of(&mut self, item: &Item) {
+        if let Some(tree) = item.tree() {
+            self.add_remains(tree.clone().into_remains());
         }
     }
 

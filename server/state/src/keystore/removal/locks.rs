@@ -11,9 +11,10 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
 
-use model::operation::{EventKind, ItemView, LOCK_SUFFIX};
+use model::operation::{EventKind, ItemView, LOCK_SUFFIX, NewValue};
 
 use crate::keystore::Keystore;
+use crate::keystore::apply::rules::Changing;
 use crate::keystore::items::item::Item;
 use crate::keystore::items::sums::Sum;
 
@@ -80,7 +81,7 @@ impl Keystore {
             let hash = self.table.hash(&key);
             let Some(lock) = self.find(hash, &key).filter(|item| item.is_lock()) else { continue };
             let lock = ItemView { key: &key, ..lock.without_bytes() };
-            self.store_again(Some(EventKind::Set), hash, lock);
+            self.store(Some(EventKind::Set), hash, lock, NewValue::Appended(b""));
             kept.extend(self.find_item(hash, &key).map(|item| (lock.deadline_ms, Sum::of(item))));
         }
         kept

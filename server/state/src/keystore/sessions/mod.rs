@@ -44,7 +44,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use model::operation::Outcome;
 
-use super::hash;
+use super::items::hash;
 use crate::command::RequestId;
 
 /// A session expires after this time without use, in milliseconds of the replicated clock.

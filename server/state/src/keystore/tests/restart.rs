@@ -11,12 +11,18 @@ pub(super) fn there_and_back(frozen: &Frozen) -> Keystore {
     frozen.sessions().encode(&mut sessions);
     let mut history = History::after(frozen.history().unwrap().oldest());
     assert!(frozen.history().unwrap().pieces().all(|piece| history.restore(piece)));
+    assert!(
+        frozen.history().unwrap().version_pieces().all(|piece| history.restore_versions(piece))
+    );
     let mut restorer = Restorer::new(hasher, position.sum.items);
     for (number, group) in frozen.into_groups() {
         for item in group.items() {
             let mut bytes = Vec::new();
             item.encode(&mut bytes);
             restorer.put(Some(number), &bytes).unwrap();
+            for piece in item.tree().into_iter().flat_map(|tree| tree.pieces()) {
+                restorer.put(Some(number), piece).unwrap();
+            }
         }
     }
     let mut keystore = Restorer::finish(hasher, position, [restorer]);

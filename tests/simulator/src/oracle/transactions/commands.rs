@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use model::operation::{CACHED_SCRIPT, ItemType, Marks};
-use model::transaction::{Shape, hash};
+use model::transaction::{Shape};
+use model::collections::Entries;
 use raft::Index;
 
 use crate::history::{Key, db_of, key_name};
@@ -214,12 +215,12 @@ impl Store {
     fn fields(&self, key: Key) -> Reply<Fields> {
         let packed = self.value(key, ItemType::Hash)?.unwrap_or_default();
         let owned = |(field, value)| (packed.slice_ref(field), packed.slice_ref(value));
-        Ok(hash::fields(&packed).map(owned).collect())
+        Ok(Entries(&packed).pairs().map(owned).collect())
     }
 
     fn put_fields(&mut self, key: Key, fields: &Fields) {
         let mut packed = Vec::new();
-        fields.iter().for_each(|(field, value)| hash::put_field(field, value, &mut packed));
+        fields.iter().for_each(|(field, value)| model::collections::Entry::new(field, value).pack(&mut packed));
         match fields.is_empty() {
             true => drop(self.items.remove(&key)),
             false => self.change(key, ItemType::Hash, packed.into()),

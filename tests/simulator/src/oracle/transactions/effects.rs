@@ -69,6 +69,7 @@ impl Entry {
             let (old, deadline) = (items.remove(&key), |ms: u64| (ms > 0).then_some(ms));
             let new = match effect.edit {
                 Edit::Remove => None,
+                Edit::Hold | Edit::Splice(_) => return None,
                 Edit::Deadline(ms) => {
                     old.map(|old| Item { deadline_ms: deadline(ms), index, ..old })
                 }

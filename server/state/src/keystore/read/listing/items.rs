@@ -5,6 +5,7 @@ use model::operation::{Event, EventId, EventKind, ItemView};
 use model::request::watch::{ListItems, Page};
 
 use super::SLOTS_PER_PAGE;
+use crate::keystore::history::event_value;
 use crate::keystore::items::table::Table;
 use crate::keystore::{Frozen, Keystore, index_key};
 
@@ -19,6 +20,8 @@ pub struct ItemListing {
     list: ListItems,
     frozen: Frozen,
     revision: u64,
+    /// See [`event_value`].
+    most_hash_bytes: usize,
     /// The first key of the index that is not examined yet.
     from: Box<[u8]>,
     encoded: Vec<u8>,
@@ -36,7 +39,16 @@ impl ItemListing {
         let from = index_key(list.db, next.as_slice().max(&list.prefix)).into();
         let frozen = keystore.freeze().without_hiding();
         let revision = keystore.history_end().revision;
-        ItemListing { list, frozen, revision, from, encoded: Vec::new(), has_more: None }
+        let most_hash_bytes = keystore.history.most_hash_bytes;
+        ItemListing {
+            list,
+            frozen,
+            revision,
+            most_hash_bytes,
+            from,
+            encoded: Vec::new(),
+            has_more: None,
+        }
     }
 
     /// Continues for about as long as examining this many `slots` of the table takes. Returns the page
@@ -70,14 +82,16 @@ impl ItemListing {
         *cost += SLOTS_PER_KEY;
         let hash = table.hash_in(db, key);
         let Some(item) = self.frozen.get(hash, key) else { return table.get(hash, key).is_some() };
-        let ItemView { item_type, flags, cas, deadline_ms, value, .. } = item.view();
+        let ItemView { item_type, flags, cas, deadline_ms, .. } = item.view();
+        let value = &event_value(item.view(), self.most_hash_bytes);
         let deadline_ms = self.frozen.position().stamp().deadline_in_unix_ms(deadline_ms);
         let (id, kind) = (EventId::end_of(self.revision), EventKind::Set);
         let event = Event { id, kind, db, key, item_type, flags, cas, deadline_ms, value };
         if self.encoded.len() + event.encoded_bytes() > MAX_PAGE_BYTES && !self.encoded.is_empty() {
             self.has_more = Some(true);
         } else {
-            *cost += event.encoded_bytes() / BYTES_PER_SLOT;
+            *cost +=
+                event.encoded_bytes() / BYTES_PER_SLOT * if item.tree().is_some() { 4 } else { 1 };
             event.encode(&mut self.encoded);
         }
         true

@@ -1,0 +1,263 @@
+//! The event of a hash has all its fields, but costs the history only what has changed.
+//!
+//! The history records the event of a longer hash without its fields, as *deferred*. They are found
+//! when a watcher asks, by the event's cas token:
+//!
+//! ```text
+//! events     set h, token 7      set h, token 9       set h, token 12
+//! versions   7: undo from 9      9: undo from 12      the table has token 12
+//! ```
+//!
+//! When such a hash changes, its old *version* is kept as the undoing of that change. It is kept whole
+//! when the hash goes, and now and then, so that no chain gets long. Versions have as much room as the
+//! events. A watcher that needs a lost one is too old.
+
+use std::borrow::Cow;
+
+use collections::packing::{put_number, take_length, take_number};
+use collections::types::{Hash, Type};
+use collections::{Collection, Entries, Entry, LEAF_BYTES, Remains, Splice, Splices, Tree};
+use model::commands::draft::equal_ends;
+use model::operation::{Event, ItemType, ItemView};
+use model::transaction::Spliced;
+
+use super::History;
+use crate::keystore::Keystore;
+use crate::keystore::items::hash;
+use crate::keystore::items::item::Item;
+
+/// The value of a deferred event. It is no packed hash.
+const DEFERRED: &[u8] = &[0xff];
+
+/// The event of a hash up to this size has its fields.
+const SHORT_BYTES: usize = LEAF_BYTES;
+
+/// Whole versions cost about so many bytes for each change.
+const WHOLE_BYTES_PER_CHANGE: usize = 128;
+
+/// The first byte of a version. An undo goes on with the token of the next version.
+const PACKED: u8 = 0;
+const TREE: u8 = 1;
+/// Then `front:number back:number`, and the bytes between these ends of the next version.
+const PACKED_UNDO: u8 = 2;
+/// Then splices.
+const TREE_UNDO: u8 = 3;
+
+/// Earlier versions of hashes.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Versions {
+    /// By their tokens, big-endian. So the oldest come first.
+    by_token: Tree,
+    /// The splices of the change that is being applied.
+    expected: Vec<u8>,
+    /// The bytes that were added since the last entry began.
+    pub(super) added_bytes: usize,
+}
+
+impl Versions {
+    /// Notes the change that the next version is replaced by.
+    pub(crate) fn expect(&mut self, spliced: &Spliced<'_>) {
+        self.expected = spliced.splices.0.to_vec();
+    }
+
+    /// Drops the oldest versions if there are more bytes than these.
+    pub(super) fn trim(&mut self, most_bytes: usize) -> Remains {
+        let mut remains = Remains::default();
+        while self.by_token.totals().bytes > most_bytes {
+            let first = self.by_token.pieces().next().unwrap_or_default();
+            let share = self.by_token.len() / (self.by_token.totals().bytes / most_bytes.max(1));
+            let removed = Entries(first).count().max(self.by_token.len() - share);
+            self.by_token.apply(Splice { at: 0, removed, inserted: b"" }, &mut remains);
+        }
+        remains
+    }
+
+    fn insert(&mut self, token: u64, version: &[u8]) {
+        let (key, mut inserted) = (token.to_be_bytes(), Vec::new());
+        Entry::new(&key, version).pack(&mut inserted);
+        if let Err(at) = self.by_token.search(&key) {
+            self.by_token
+                .apply(Splice { at, removed: 0, inserted: &inserted }, &mut Remains::default());
+        }
+    }
+}
+
+/// The value that watchers get for an item: that of a string, the packed fields of a hash that was
+/// within `most_hash_bytes` or is packed, and else nothing.
+pub(crate) fn event_value(item: ItemView<'_>, most_hash_bytes: usize) -> Cow<'_, [u8]> {
+    match (item.item_type, item.tree) {
+        (ItemType::String | ItemType::Hash, None) => item.value.into(),
+        _ if hash_bytes(item, most_hash_bytes).is_some() => {
+            Hash::of(item.collection()).to_packed().into()
+        }
+        _ => Cow::default(),
+    }
+}
+
+/// The size of a hash whose fields watchers get.
+fn hash_bytes(item: ItemView<'_>, most_bytes: usize) -> Option<usize> {
+    match (item.item_type, item.tree) {
+        (ItemType::Hash, None) => Some(item.value.len()),
+        (ItemType::Hash, Some(_)) => {
+            Some(Hash::of(item.collection()).packed_bytes()).filter(|bytes| *bytes <= most_bytes)
+        }
+        _ => None,
+    }
+}
+
+impl History {
+    /// The value that it records for a collection.
+    #[inline(never)]
+    pub(super) fn recorded_value<'a>(&self, item: ItemView<'a>) -> Cow<'a, [u8]> {
+        if self.defers(item) { DEFERRED.into() } else { event_value(item, self.most_hash_bytes) }
+    }
+
+    fn defers(&self, item: ItemView<'_>) -> bool {
+        self.defers_hashes
+            && hash_bytes(item, self.most_hash_bytes).is_some_and(|bytes| bytes > SHORT_BYTES)
+    }
+
+    /// Whether it may have a deferred event of this item. Then it must [keep](History::keep_version)
+    /// the item's version.
+    #[inline(always)]
+    pub(crate) fn needs(&self, item: &Item) -> bool {
+        !item.is_plain() && self.needs_other(item)
+    }
+
+    #[inline(never)]
+    fn needs_other(&self, item: &Item) -> bool {
+        item.item_type() == ItemType::Hash
+            && self.limit_bytes > 0
+            && self.revision_of(item.index()) >= self.oldest.revision
+            && self.defers(item.view())
+    }
+
+    /// Keeps the version of an item that leaves the table. `token` is that of the item in its place, and
+    /// `next` is that item if it is complete. Returns the work, as bytes.
+    #[cold]
+    pub(crate) fn keep_version(&mut self, old: &Item, next: Option<&Item>, token: u64) -> usize {
+        let (old, splices) = (old.view(), std::mem::take(&mut self.versions.expected));
+        let most_bytes = usize::try_from(self.limit_bytes).unwrap_or(usize::MAX);
+        // Further versions would only push out those of the same entry.
+        if old.cas == token || self.versions.added_bytes > most_bytes {
+            return 0;
+        }
+        let bytes = old.tree.map_or(old.value.len(), |tree| tree.totals().bytes);
+        let chain = (bytes / WHOLE_BYTES_PER_CHANGE) as u64;
+        let ends_chain = hash::chained(&old.cas.to_le_bytes(), 0).is_multiple_of(chain);
+        let next = next.map(Item::view).filter(|next| !ends_chain && self.defers(*next));
+        let version =
+            next.and_then(|next| undo(old, next, Splices(&splices))).unwrap_or_else(|| {
+                match old.tree {
+                    Some(tree) => {
+                        [&[TREE][..]].into_iter().chain(tree.pieces()).collect::<Vec<_>>().concat()
+                    }
+                    None => [&[PACKED], old.value].concat(),
+                }
+            });
+        self.versions.insert(old.cas, &version);
+        self.versions.added_bytes += version.len();
+        self.versions.trim(most_bytes);
+        LEAF_BYTES + 2 * version.len()
+    }
+
+    /// The versions of hashes, encoded, in some pieces.
+    pub fn version_pieces(&self) -> impl Iterator<Item = &[u8]> {
+        self.versions.by_token.pieces()
+    }
+
+    /// Appends one of those pieces from a checkpoint. Returns false if these bytes are none.
+    #[must_use]
+    pub fn restore_versions(&mut self, piece: &[u8]) -> bool {
+        self.versions.by_token.append(piece);
+        Entries(piece).are_whole()
+    }
+}
+
+/// The version that leads from `next` back to `old`. `splices` have led there, if both are trees.
+fn undo(old: ItemView<'_>, next: ItemView<'_>, splices: Splices<'_>) -> Option<Vec<u8>> {
+    let mut version = vec![if old.tree.is_some() { TREE_UNDO } else { PACKED_UNDO }];
+    put_number(next.cas, &mut version);
+    match (old.tree, next.tree) {
+        (None, None) => {
+            let (front, back) = equal_ends(old.value, next.value);
+            [front, back].into_iter().for_each(|bytes| put_number(bytes as u64, &mut version));
+            version.extend_from_slice(&old.value[front..old.value.len() - back]);
+        }
+        (Some(tree), Some(_)) if !splices.0.is_empty() => {
+            let (mut tree, mut undoings) = (tree.clone(), Vec::new());
+            let mut splices = splices.peekable();
+            while let Some(splice @ Splice { at, removed, inserted }) = splices.next() {
+                let mut lost = Vec::new();
+                tree.range(at..at.saturating_add(removed)).for_each(|entry| entry.pack(&mut lost));
+                undoings.push((at, Entries(inserted).count(), lost));
+                if splices.peek().is_some() {
+                    tree.apply(splice, &mut Remains::default());
+                }
+            }
+            for (at, removed, lost) in undoings.into_iter().rev() {
+                Splice { at, removed, inserted: &lost }.encode(&mut version);
+            }
+        }
+        _ => return None,
+    }
+    Some(version)
+}
+
+impl Keystore {
+    /// Appends an event of the history as watchers get it. Returns the work as bytes, or `None` if its
+    /// fields are no longer known.
+    pub fn encode_event(&self, event: Event<'_>, out: &mut Vec<u8>) -> Option<usize> {
+        if event.item_type != ItemType::Hash || event.value != DEFERRED {
+            event.encode(out);
+            return Some(0);
+        }
+        let (value, undone) = self.fields_of(event)?;
+        Event { value: &value, ..event }.encode(out);
+        Some(4 * value.len() + undone * LEAF_BYTES)
+    }
+
+    /// The packed fields of a deferred event, and the number of changes that were undone for them.
+    fn fields_of(
+        &self,
+        Event { db, key, cas: mut token, .. }: Event<'_>,
+    ) -> Option<(Vec<u8>, usize)> {
+        // It may be flushed or expired, but it has left no version before it is swept.
+        let stored = self.table.get(self.table.hash_in(db, key), key).map(Item::view);
+        let mut undos = Vec::new();
+        let (mut packed, mut tree) = loop {
+            if let Some(item) =
+                stored.filter(|it| it.cas == token && it.item_type == ItemType::Hash)
+            {
+                break (item.value.to_vec(), item.tree.cloned());
+            }
+            match self
+                .history
+                .versions
+                .by_token
+                .search(&token.to_be_bytes())
+                .ok()?
+                .1
+                .split_first()?
+            {
+                (&PACKED, whole) => break (whole.to_vec(), None),
+                (&TREE, whole) => break (Vec::new(), Some(Tree::of(whole))),
+                (_, mut undo) => {
+                    token = take_number(&mut undo).filter(|next| *next > token)?;
+                    undos.push(undo);
+                }
+            }
+        };
+        for mut undo in undos.iter().rev().copied() {
+            if let Some(tree) = &mut tree {
+                Splices(undo).for_each(|splice| tree.apply(splice, &mut Remains::default()));
+            } else {
+                let (front, back) = (take_length(&mut undo)?, take_length(&mut undo)?);
+                let end = packed.len().checked_sub(back).filter(|end| front <= *end)?;
+                packed.splice(front..end, undo.iter().copied());
+            }
+        }
+        let of_tree = |tree: Tree| Hash::of(Collection::of_item(b"", Some(&tree))).to_packed();
+        Some((tree.map_or(packed, of_tree), undos.len()))
+    }
+}

@@ -1,0 +1,141 @@
+//! The header of an item: where its parts begin, and how it is written. `item` has the format.
+
+use model::operation::{EXPIRY_STEP_MS, ItemView, Marks};
+
+/// The beginning of 2020 as Unix time.
+pub(super) const ORIGIN_S: u64 = 1_577_836_800;
+
+pub(super) const STALE: u8 = 1;
+pub(super) const CLAIMED: u8 = 2;
+
+/// The bit in the type of an item that has a tree.
+pub(super) const TREE: u8 = 0x80;
+
+/// The first byte of an item, and its `deadline`: where its parts begin.
+#[derive(Clone, Copy)]
+pub(super) struct Layout(pub(super) u8, pub(super) u32);
+
+impl Layout {
+    pub(super) const FLAGS: u8 = 1 << 6;
+    pub(super) const DEADLINE: u8 = 1 << 7;
+
+    pub(super) const INDEX_AT: usize = 2;
+    /// The longest header, and what [`Header::number`] writes behind it.
+    const MAX_HEADER_BYTES: usize = 36;
+    /// The length of the last part of the header, which plain items lack.
+    pub(super) const EXTENSION_BYTES: usize = 4;
+
+    #[inline]
+    pub(super) fn index_bytes(self) -> usize {
+        usize::from(self.0 & 7) + 1
+    }
+
+    #[inline]
+    pub(super) fn cas_bytes(self) -> usize {
+        usize::from(self.0 >> 3 & 7) + 1
+    }
+
+    #[inline]
+    pub(super) fn cas_at(self) -> usize {
+        Layout::INDEX_AT + self.index_bytes()
+    }
+
+    #[inline]
+    pub(super) fn flags_at(self) -> usize {
+        self.cas_at() + self.cas_bytes()
+    }
+
+    #[inline]
+    pub(super) fn deadline_at(self) -> usize {
+        self.flags_at() + if self.0 & Layout::FLAGS == 0 { 0 } else { 5 }
+    }
+
+    #[inline]
+    pub(super) fn extension_at(self) -> usize {
+        match (self.0 & Layout::DEADLINE, self.1) {
+            (0, _) => self.deadline_at(),
+            (_, 0) => self.deadline_at() + 8,
+            _ => self.deadline_at() + 2,
+        }
+    }
+}
+
+/// The header of a new item, up to its key.
+pub(super) struct Header {
+    pub(super) deadline: u32,
+    bytes: [u8; Layout::MAX_HEADER_BYTES],
+    pub(super) length: usize,
+}
+
+impl Header {
+    pub(super) fn of(item: &ItemView<'_>, index: u64) -> Self {
+        let (bytes, length) = ([0; Layout::MAX_HEADER_BYTES], Layout::INDEX_AT);
+        let mut header = Header { deadline: 0, bytes, length };
+        let index_bytes = header.number(index);
+        let cas_bytes = header.number(item.cas);
+        let mut layout = (index_bytes - 1) | (cas_bytes - 1) << 3;
+        let marks = bits(item.marks);
+        if item.flags != 0 || marks != 0 {
+            layout |= Layout::FLAGS;
+            header.put(&item.flags.to_le_bytes());
+            header.put(&[marks]);
+        }
+        match steps(item.deadline_ms) {
+            Some((deadline, 0)) => header.deadline = deadline,
+            Some((deadline, early_ms)) => {
+                header.deadline = deadline;
+                layout |= Layout::DEADLINE;
+                header.put(&early_ms.to_le_bytes());
+            }
+            None => {
+                layout |= Layout::DEADLINE;
+                header.put(&item.deadline_ms.to_le_bytes());
+            }
+        }
+        header.bytes[0] = layout;
+        if item.is_plain() {
+            header.bytes[1] = item.key.len() as u8;
+        } else {
+            header.put(&[
+                item.db,
+                item.item_type.code() | if item.tree.is_some() { TREE } else { 0 },
+            ]);
+            header.put(&(item.key.len() as u16).to_le_bytes());
+        }
+        header
+    }
+
+    fn put(&mut self, bytes: &[u8]) {
+        self.bytes[self.length..][..bytes.len()].copy_from_slice(bytes);
+        self.length += bytes.len();
+    }
+
+    /// Adds the bytes that the number needs, at least one, and returns how many.
+    fn number(&mut self, number: u64) -> u8 {
+        let needed = (u64::BITS - (number | 1).leading_zeros()).div_ceil(8) as u8;
+        // Eight bytes are copied faster than some; the next part overwrites the rest.
+        self.bytes[self.length..][..8].copy_from_slice(&number.to_le_bytes());
+        self.length += usize::from(needed);
+        needed
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes[..self.length]
+    }
+}
+
+/// The first step since the beginning of 2020 that is not before a deadline, and the milliseconds
+/// between the two. Step 0 is never. `None` if the deadline cannot be expressed.
+fn steps(deadline_ms: u64) -> Option<(u32, u16)> {
+    if deadline_ms == 0 {
+        return Some((0, 0));
+    }
+    let since_ms = deadline_ms.checked_sub(ORIGIN_S * 1000)?;
+    let steps =
+        u32::try_from(since_ms.div_ceil(EXPIRY_STEP_MS)).ok().filter(|steps| *steps != 0)?;
+    Some((steps, (u64::from(steps) * EXPIRY_STEP_MS - since_ms) as u16))
+}
+
+fn bits(marks: Marks) -> u8 {
+    (if marks.stale { STALE } else { 0 }) | (if marks.claimed { CLAIMED } else { 0 })
+}
