@@ -208,7 +208,8 @@ impl Health {
             let is_well = pace.stalled_us < HEALTHY_STALLS_US && sync < SLOW_SYNC / 2;
             let has_processor = !needs_processor || pace.queued_us < CROWDED_US;
             let has_network = match trouble == Trouble::SlowNetwork {
-                true => self.pings.prefer(now, peer),
+                // Where delays vary on all links, a few pings are fast by chance.
+                true => self.pings.prefer(now, peer) && pace.majority_us < SLOW_NETWORK_US / 2,
                 false => pace.majority_us <= self.majority_us.max(SLOW_NETWORK_US / 2),
             };
             is_recent && is_well && has_processor && has_network

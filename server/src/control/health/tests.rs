@@ -205,6 +205,18 @@ fn a_slow_network_counts_if_that_of_another_server_is_better() {
 }
 
 #[test]
+fn fast_pings_do_not_speak_for_a_server_whose_own_links_are_slow() {
+    let (mut health, at) = (health(), START + 200 * MS);
+    health.pings.compare(START, NodeId(2), 80 * MS, 15 * MS);
+    health.pings.compare(at, NodeId(2), 80 * MS, 15 * MS);
+    for (majority_us, is_well) in [(MS, true), (30 * MS, false)] {
+        let pace = Pace { majority_us, ..Pace::default() };
+        health.reported(Now { mono_us: at, wall_ms: 0 }, NodeId(2), pace);
+        assert_eq!(health.is_well(at, NodeId(2), Trouble::SlowNetwork), is_well);
+    }
+}
+
+#[test]
 fn leadership_does_not_go_back_and_forth() {
     let mut health = health();
     let hang = |health: &mut Health, at| {
