@@ -22,15 +22,31 @@ use support::{bound, eventually};
 /// Clients that write to the leader when it is cut off.
 const CLIENTS: usize = 8;
 
+/// The server that leads, and its term.
+fn leadership(addresses: &[SocketAddr; SERVERS]) -> (usize, u64) {
+    eventually("a leader", PATIENCE, || {
+        let leads = |server: usize| {
+            let stats = Connection::open(addresses[server]).ok()?.stats().ok()?;
+            let term = stats.get("raft_term")?.parse().ok()?;
+            (stats.get("raft_role")? == "leader").then_some((server, term))
+        };
+        let leaders = (0..SERVERS).filter_map(leads);
+        leaders.max_by_key(|(_, term)| *term).ok_or_else(|| "nobody leads".to_owned())
+    })
+}
+
 /// The server that leads.
 fn leader(addresses: &[SocketAddr; SERVERS]) -> usize {
-    eventually("a leader", PATIENCE, || {
-        let leads = |address: &SocketAddr| {
-            let stats = Connection::open(*address).and_then(|mut server| server.stats());
-            stats.is_ok_and(|stats| stats.get("raft_role").is_some_and(|role| role == "leader"))
-        };
-        addresses.iter().position(leads).ok_or_else(|| "nobody leads".to_owned())
-    })
+    leadership(addresses).0
+}
+
+/// Sets a value at the server that leads now. Through a follower, it would cross one link in both
+/// directions, which is too slow on these paths: see "Network" in `docs/sizing.md`.
+fn set_at_leader(addresses: &[SocketAddr; SERVERS], key: &str, value: &str) -> Result<(), String> {
+    match Connection::open(addresses[leader(addresses)]).and_then(|mut it| it.set(key, value)) {
+        Ok(answer) if answer == "STORED" => Ok(()),
+        other => Err(format!("{other:?}")),
+    }
 }
 
 #[test]
@@ -41,22 +57,18 @@ fn large_values_cross_a_network_in_which_packets_overtake_each_other() {
     let switch = network.connect(path).expect("a switch");
     let trio = Trio::start_in(&network, [0, 1, 2].map(|host| switch.address(host)));
     let addresses = trio.addresses();
-    let mut client = Connection::open(addresses[leader(&addresses)]).unwrap();
     let value = "v".repeat(100_000);
     let mut took = Vec::new();
     for number in 0..10 {
         let begin = Instant::now();
-        let answer = client.set(&format!("key-{number}"), &value).unwrap();
+        let answer = set_at_leader(&addresses, &format!("key-{number}"), &value);
         took.push((answer, begin.elapsed()));
     }
     println!("100 kB at 5 to 50 ms: {took:?}");
-    let stored = took.iter().filter(|(answer, _)| answer == "STORED").count();
+    let stored = took.iter().filter(|(answer, _)| answer.is_ok()).count();
     assert!(stored >= 8, "{stored} of 10 within their deadline");
     let value = "v".repeat(1024 * 1024);
-    eventually("1 MiB is stored", PATIENCE, || match client.set("large", &value) {
-        Ok(answer) if answer == "STORED" => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
+    eventually("1 MiB is stored", PATIENCE, || set_at_leader(&addresses, "large", &value));
 }
 
 #[test]
@@ -71,14 +83,10 @@ fn a_snapshot_crosses_a_network_in_which_packets_overtake_each_other() {
     let addresses = trio.addresses();
     let away = (leader(&addresses) + 1) % SERVERS;
     trio.kill9(&[away]);
-    let mut client = Connection::open(addresses[leader(&addresses)]).unwrap();
     let value = "v".repeat(100_000);
     for number in 0..60 {
         eventually("a value is stored", PATIENCE, || {
-            match client.set(&format!("key-{number}"), &value) {
-                Ok(answer) if answer == "STORED" => Ok(()),
-                other => Err(format!("{other:?}")),
-            }
+            set_at_leader(&addresses, &format!("key-{number}"), &value)
         });
     }
     let began = Instant::now();
@@ -115,12 +123,10 @@ fn writes_go_on_when_a_path_begins_to_drop_only_datagrams() {
 #[test]
 fn a_cluster_that_cannot_commit_says_so() {
     let mut cluster = TestCluster::start_with(2, "--election-timeout 100s..200s");
-    let leader = cluster.wait_for_leader(PATIENCE);
-    let other = cluster.running().into_iter().find(|name| *name != leader).unwrap();
-    let other = cluster.server(&other).pid();
+    let (leader, followers) = cluster.freeze_followers();
     let mut client = cluster.connect(&leader);
     for (sent, is_stalled) in [(Signal::SIGSTOP, true), (Signal::SIGCONT, false)] {
-        signal(other, sent);
+        signal(followers[0], sent);
         eventually("the finding comes and goes", PATIENCE, || {
             let answer = client.set("key", "x");
             let status = cluster.store("status --json").out;
@@ -159,8 +165,9 @@ fn clients_of_a_leader_that_is_cut_off_find_the_next_one_soon() {
     let trio = Trio::start_in(&network, ips);
     let addresses = trio.addresses();
     let mut pauses = Vec::new();
-    for _ in 0..3 {
-        let led = leader(&addresses);
+    let mut moves = 0;
+    while pauses.len() < 3 * CLIENTS {
+        let (led, term) = leadership(&addresses);
         let clients = (0..CLIENTS).map(|number| {
             let key = format!("key-{number}");
             // A new thread is where the one is that starts it.
@@ -171,12 +178,18 @@ fn clients_of_a_leader_that_is_cut_off_find_the_next_one_soon() {
         let others = ips.iter().filter(|ip| **ip != ips[led]);
         let pairs = others.flat_map(|other| [(ips[led], *other), (*other, ips[led])]);
         network.cut(&pairs.collect::<Vec<_>>());
-        for client in clients {
-            let (said, pause) = client.join().unwrap();
-            assert_eq!(said, "SERVER_ERROR timeout, outcome unknown");
-            pauses.push(pause);
-        }
+        let ended: Vec<_> = clients.into_iter().map(|client| client.join().unwrap()).collect();
         let mut alone = Connection::open(addresses[led]).unwrap();
+        // Alone, it keeps its term. With another one, it has lost its place before the cut.
+        if alone.stats().unwrap()["raft_term"] == term.to_string() {
+            for (said, pause) in ended {
+                assert_eq!(said, "SERVER_ERROR timeout, outcome unknown");
+                pauses.push(pause);
+            }
+        } else {
+            moves += 1;
+            assert!(moves < 10, "leadership keeps moving before the cut");
+        }
         // On a busy machine, it waits longer for the others before it gives up.
         eventually("it refuses at once", PATIENCE, || {
             match alone.set("k", "v").unwrap().as_str() {

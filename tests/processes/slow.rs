@@ -20,7 +20,7 @@ use support::cluster::{PATIENCE, TestCluster};
 use support::errors::{Call, Errors, Fault};
 use support::memcached::Connection;
 use support::ports::free_port;
-use support::process::{is_stopped, signal};
+use support::process::signal;
 use support::pulse::Pulse;
 use support::trio::{SERVERS, Trio};
 use support::{eventually, onset};
@@ -192,17 +192,12 @@ fn what_takes_long_is_logged_with_what_it_waited_for() {
         let options = format!("{ports} --election-timeout 100s..200s {OPTIONS}");
         cluster.start_server_with(&format!("srv-{number}"), &options);
     }
-    let leader = cluster.wait_for_servers(3);
-    let others = cluster.running().into_iter().filter(|name| *name != leader);
-    let others: Vec<_> = others.map(|name| cluster.server(&name).pid()).collect();
+    cluster.wait_for_servers(3);
     // A first write waits at the load balancer, for the cluster's settings and for a session.
     let mut writer = Connection::open(cluster.lb_client()).unwrap();
     writer.send("delete held\r\n").unwrap();
     assert_eq!(writer.line().unwrap(), "NOT_FOUND");
-    others.iter().for_each(|pid| signal(*pid, Signal::SIGSTOP));
-    eventually("the followers stand still", PATIENCE, || {
-        others.iter().all(|pid| is_stopped(*pid)).then_some(()).ok_or_else(String::new)
-    });
+    let (leader, others) = cluster.freeze_followers();
     writer.send("set held 0 0 5\r\nvalue\r\n").unwrap();
     let mut reader = Connection::open(cluster.lb_client()).unwrap();
     reader.send("get held\r\n").unwrap();

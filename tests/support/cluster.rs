@@ -4,13 +4,14 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use super::memcached::Connection;
 use super::places::{Places, alone, several, undisturbed};
 use super::ports::free_port;
-use super::process::{CLIENT, Finished, Process, STORE, run};
+use super::process::{CLIENT, Finished, Process, STORE, is_stopped, run, signal};
 use super::{deadline, elections, eventually, settled};
 
 /// How long anything about a cluster may take. A debug build shares the machine with other tests.
@@ -279,6 +280,25 @@ impl TestCluster {
                 "STORED" => Ok(leader),
                 other => Err(format!("{leader}: {other}")),
             }
+        })
+    }
+
+    /// Stops all servers but the leader by `SIGSTOP`, also if leadership moves meanwhile. Returns
+    /// the leader, and the processes that stand still. It needs long election timeouts.
+    pub(crate) fn freeze_followers(&mut self) -> (String, Vec<u32>) {
+        eventually("only the leader runs", PATIENCE, || {
+            let leader = self.leader()?;
+            let others = self.servers.iter().filter(|server| server.name != leader);
+            let others: Vec<_> = others.map(Process::pid).collect();
+            others.iter().for_each(|pid| signal(*pid, Signal::SIGSTOP));
+            eventually("the followers stand still", PATIENCE, || {
+                others.iter().all(|pid| is_stopped(*pid)).then_some(()).ok_or_else(String::new)
+            });
+            if self.connect(&leader).stats().unwrap()["raft_role"] == "leader" {
+                return Ok((leader, others));
+            }
+            others.iter().for_each(|pid| signal(*pid, Signal::SIGCONT));
+            Err(format!("{leader} leads no more"))
         })
     }
 

@@ -31,6 +31,8 @@ fn more_than_a_frame_passes_a_follower_and_a_load_balancer() {
 #[test]
 fn forwarders_wait_for_a_script_that_outlasts_their_deadline() {
     let cluster = TestCluster::start(3);
+    // This is processor time. On a busy machine, two scripts of 5 s could outlast the test's patience.
+    cluster.store("config set script-time 3s").expect(0);
     let [_, follower, lb] = nodes(&cluster);
     std::thread::scope(|scope| {
         for node in [follower, lb] {

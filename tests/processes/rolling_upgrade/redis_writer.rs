@@ -6,6 +6,8 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use crate::support::cluster::PATIENCE;
+use crate::support::eventually;
 use crate::support::resp::Redis;
 
 const SCRIPT: &str = "return redis.call('HINCRBY', KEYS[1], 'field', 1)";
@@ -28,7 +30,11 @@ fn ask(client: &mut Redis, line: &str) -> Option<String> {
 
 impl RedisWriter {
     pub(super) fn new(address: SocketAddr) -> RedisWriter {
-        let sha = Redis::open(address).unwrap().call(&["SCRIPT", "LOAD", SCRIPT]);
+        // A new cluster refuses scripts until its leader has met all members.
+        let sha = eventually("the script is loaded", PATIENCE, || {
+            let reply = Redis::open(address).unwrap().call(&["SCRIPT", "LOAD", SCRIPT]);
+            if reply.starts_with('-') { Err(reply) } else { Ok(reply) }
+        });
         RedisWriter { address, sha, event: "0".to_owned(), acknowledged: Vec::new() }
     }
 
