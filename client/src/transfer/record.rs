@@ -95,7 +95,9 @@ impl Extended {
             Content::String(value) => put(ItemType::String, value),
             Content::Hash(fields) => {
                 let mut packed = Vec::new();
-                fields.iter().for_each(|(name, value)| model::collections::Entry::new(name, value).pack(&mut packed));
+                fields.iter().for_each(|(name, value)| {
+                    model::collections::Entry::new(name, value).pack(&mut packed)
+                });
                 put(ItemType::Hash, &packed)
             }
         }

@@ -10,10 +10,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use common::telemetry::audit;
+use model::collections::Entries;
 use model::operation::{DATABASES, ItemType, is_plain_key};
 use model::request::Request;
 use model::transaction::{Builder, Condition, Reply, ReplyForm, Shape, Test, Transaction};
-use model::collections::Entries;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use model::operation::ItemType;
-use model::transaction::{Reply as Raw};
 use model::collections::Entries;
+use model::operation::ItemType;
+use model::transaction::Reply as Raw;
 
 /// A transaction that has run.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -159,7 +159,8 @@ impl Found {
         let content = if name == ItemType::String.name() {
             Content::String(value.to_vec())
         } else if name == ItemType::Hash.name() {
-            let fields = Entries(value).pairs().map(|(field, value)| (field.to_vec(), value.to_vec()));
+            let fields =
+                Entries(value).pairs().map(|(field, value)| (field.to_vec(), value.to_vec()));
             Content::Hash(fields.collect())
         } else {
             return None;

@@ -4,8 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
-use model::operation::{self as raw, ItemType};
 use model::collections::Entries;
+use model::operation::{self as raw, ItemType};
 
 use crate::api::transaction::{Content, Found};
 
@@ -139,8 +139,9 @@ impl Event {
 fn content(item_type: ItemType, value: &[u8]) -> Content {
     match item_type {
         ItemType::String => Content::String(value.to_vec()),
-        ItemType::Hash => {
-            let fields = Entries(value).pairs().map(|(field, value)| (field.to_vec(), value.to_vec()));
+        _ => {
+            let fields =
+                Entries(value).pairs().map(|(field, value)| (field.to_vec(), value.to_vec()));
             Content::Hash(fields.collect())
         }
     }

@@ -2,9 +2,9 @@
 
 use std::io;
 
+use model::collections::Entries;
 use model::operation::{Description, ItemType, Operation, Stamp, any_packed_keys, deadline_ms};
 use model::transaction::{Edit, Effect};
-use model::collections::Entries;
 use raft::{Body, Entry, Membership, Suffrage};
 use serde::Serialize;
 use serde_json::Value;
@@ -136,6 +136,7 @@ impl<'a> Line<'a> {
         let line = self.of_type(item_type);
         match item_type {
             ItemType::String => line.value(value),
+            ItemType::List | ItemType::Set | ItemType::SortedSet | ItemType::Stream => line,
             ItemType::Hash => Line { fields: Entries(value).pairs().map(field).collect(), ..line },
         }
     }
@@ -243,7 +244,9 @@ fn change_line(stamp: Stamp, Effect { db, key, edit }: Effect<'_>) -> Line<'_> {
             return Line { op: Some("expire"), deadline_ms: deadline(ms), ..line };
         }
         Edit::Hold => return Line { op: Some("hold"), ..line },
-        Edit::Splice(spliced) => return Line { op: Some("edit"), ..line }.of_type(spliced.item_type),
+        Edit::Splice(spliced) => {
+            return Line { op: Some("edit"), ..line }.of_type(spliced.item_type);
+        }
         Edit::Put(put) => put,
     };
     let line = Line { flags: Some(put.flags), deadline_ms: deadline(put.deadline_ms), ..line };

@@ -2,11 +2,11 @@
 
 use std::io::{self, Write};
 
+use model::collections::Entries;
 use model::operation::{
     Description, ItemType, Operation, SCRIPTS_DB, Stamp, any_packed_keys, packed_keys,
 };
 use model::transaction::{Edit, Effect, Effects};
-use model::collections::Entries;
 use raft::{Body, Entry, Index, Suffrage};
 use state::command::{Action, Command, Payload, change_of};
 use state::keystore::ItemView;
@@ -178,6 +178,9 @@ fn put_place(out: &mut Vec<u8>, db: u8, key: &[u8]) {
 fn put_content(out: &mut Vec<u8>, item_type: ItemType, value: &[u8]) {
     match item_type {
         ItemType::String => put_value(out, value),
+        ItemType::List | ItemType::Set | ItemType::SortedSet | ItemType::Stream => {
+            out.extend_from_slice(format!("({})", item_type.name()).as_bytes())
+        }
         ItemType::Hash => {
             out.extend_from_slice(b"(hash");
             for (name, value) in Entries(value).pairs() {

@@ -5,7 +5,9 @@ use std::io::{BufReader, Read};
 use std::path::Path;
 
 use super::blocks::Blocks;
-use super::{CheckpointMeta, HISTORY, ITEMS, KeystoreFileError, PART, PROGRAM, SESSIONS, SETTINGS, VERSIONS};
+use super::{
+    CheckpointMeta, HISTORY, ITEMS, KeystoreFileError, PART, PROGRAM, SESSIONS, SETTINGS, VERSIONS,
+};
 use crate::files::File;
 
 const READ_BYTES: usize = 64 * 1024;

@@ -1,6 +1,5 @@
 //! Deadlines that are moved, and what is known of items after they have gone.
 
-use model::operation::Change;
 use model::response::{Items, Missing};
 
 use super::prefixes::{delete_prefix, flush};
@@ -44,8 +43,7 @@ fn a_miss_has_the_same_reason_before_and_after_the_sweep() {
         set(&mut keystore, key.as_bytes(), b"v");
     }
     for key in [&b"expired"[..], b"replaced"] {
-        let change = Change::Mark { deadline_ms: 1000, marks: Marks::default() };
-        keystore.change(keystore.table.hash(key), key, change);
+        keystore.mark(keystore.place(0, key), 1000, None);
     }
     assert!(keystore.look(b"expired", true).is_ok());
     keystore.advance_clock(1000);

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use model::operation::{CACHED_SCRIPT, ItemType, Marks};
-use model::transaction::{Shape};
 use model::collections::Entries;
+use model::operation::{CACHED_SCRIPT, ItemType, Marks};
+use model::transaction::Shape;
 use raft::Index;
 
 use crate::history::{Key, db_of, key_name};
@@ -220,7 +220,9 @@ impl Store {
 
     fn put_fields(&mut self, key: Key, fields: &Fields) {
         let mut packed = Vec::new();
-        fields.iter().for_each(|(field, value)| model::collections::Entry::new(field, value).pack(&mut packed));
+        fields.iter().for_each(|(field, value)| {
+            model::collections::Entry::new(field, value).pack(&mut packed)
+        });
         match fields.is_empty() {
             true => drop(self.items.remove(&key)),
             false => self.change(key, ItemType::Hash, packed.into()),
