@@ -16,6 +16,8 @@ pub(crate) struct Family {
     pub(crate) before_each: &'static [&'static str],
     /// These read all that one of its keys holds. `KEY` is their only placeholder.
     pub(crate) contents: &'static [&'static str],
+    /// Whether `WATCH` notices the same changes as in Redis. If not, its rounds have no `WATCH`.
+    pub(crate) is_watched: bool,
     /// The commands whose replies may differ from those of Redis. A name may have a subcommand, as
     /// in `object encoding`.
     pub(crate) compared: &'static [(&'static str, Compared)],
@@ -33,6 +35,7 @@ impl Family {
         commands: &[],
         before_each: &[],
         contents: &[],
+        is_watched: true,
         compared: &[],
         other_texts: &[],
         other_outcomes: &[],

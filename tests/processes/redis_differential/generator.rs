@@ -97,7 +97,8 @@ impl Generator {
             None if self.filler.one_in(40) => self.command(OF_TRANSACTIONS, &Family::EMPTY),
             None => self.data(),
         };
-        for mut words in commands {
+        let is_watched = self.focus.iter().all(|family| family.is_watched);
+        for mut words in commands.into_iter().filter(|words| is_watched || words[0] != "watch") {
             if self.filler.one_in(8) {
                 words[0].make_ascii_uppercase();
             }

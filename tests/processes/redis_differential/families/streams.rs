@@ -80,6 +80,8 @@ pub(crate) const FAMILY: Family = Family {
         "xinfo consumers KEY GROUP",
     ],
     contents: &["xinfo stream KEY full count 0"],
+    // Redis does not count a change of a group as one of its stream.
+    is_watched: false,
     compared: &[
         ("xinfo stream", TIMES),
         ("xinfo consumers", TIMES),

@@ -30,26 +30,31 @@ impl Progress {
 
     /// Moves a group on to the next entry, which has this id.
     pub(super) fn advance(&self, group: &mut Group, id: StreamId) {
-        let counted = self.counter(group, id).map(|read| read.saturating_add(1));
+        let counted = self.counter(group).map(|read| read.saturating_add(1));
         group.entries_read = counted.or_else(|| self.added_through(id));
         group.last_id = id;
     }
 
     /// The number of entries that are still new to a group, if that is known.
     pub(super) fn lag(&self, group: &Group) -> Option<i64> {
-        let counted = self.counter(group, group.last_id).filter(|_| self.added > 0);
-        let read = counted.or_else(|| self.added_through(group.last_id))?;
+        if self.len == 0 || (group.last_id < self.first_id && self.gap.is_none()) {
+            return Some(self.len.cast_signed());
+        }
+        let read = self.counter(group).or_else(|| self.added_through(group.last_id))?;
         Some(self.added.wrapping_sub(read).cast_signed())
     }
 
-    /// The group's counter, unless an entry from this id on was deleted.
-    fn counter(&self, group: &Group, from: StreamId) -> Option<u64> {
-        group.entries_read.filter(|_| self.gap.is_none_or(|gap| gap < from))
+    /// The group's counter, unless entries may be gone that it has not counted.
+    fn counter(&self, group: &Group) -> Option<u64> {
+        let last_id = group.last_id;
+        let is_whole = last_id >= self.first_id && self.gap.is_none_or(|gap| gap < last_id);
+        group.entries_read.filter(|_| is_whole)
     }
 
-    /// The number of entries that were added up to this id. It is known at both ends.
+    /// The number of entries that were added up to this id. It is known at both ends of a stream
+    /// that has entries.
     fn added_through(&self, id: StreamId) -> Option<u64> {
-        if self.added == 0 || id == self.last_id || (self.len == 0 && id < self.last_id) {
+        if id == self.last_id {
             return Some(self.added);
         }
         let is_known = id <= self.first_id && self.gap.is_none();
