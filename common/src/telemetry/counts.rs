@@ -50,6 +50,11 @@ counted! {
     ExpiredUnfetched "expired_unfetched"
 }
 
+const _: () = assert!(
+    COUNTED.len() == 28,
+    "releases read `Counts` as an array of this length: give a new counter a field of its own"
+);
+
 /// How many requests were answered since the process started. Each request is counted by the server
 /// that executed it, so the counts of several servers can be added.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]

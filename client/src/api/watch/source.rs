@@ -48,7 +48,14 @@ impl Source {
         count: u32,
         wait: Duration,
     ) -> Result<Polled, WatchError> {
-        let poll = Poll { db: self.db, prefixes: self.prefixes.clone(), after, count, wait };
+        let poll = Poll {
+            db: self.db,
+            prefixes: self.prefixes.clone(),
+            after,
+            count,
+            wait,
+            is_of_format_3: false,
+        };
         let polled = self.ask(poll.transaction(), wait, Polled::of).await?;
         let mut ids = polled.events().map(|event| event.id);
         let last = ids.try_fold(after, |before, id| (id > before).then_some(id));
@@ -60,7 +67,12 @@ impl Source {
 
     /// Asks for the items after a key.
     pub(super) async fn page(&self, after: Option<Bytes>) -> Result<Page, WatchError> {
-        let list = ListItems { db: self.db, prefix: self.prefixes[0].clone(), after };
+        let list = ListItems {
+            db: self.db,
+            prefix: self.prefixes[0].clone(),
+            after,
+            is_of_format_3: false,
+        };
         let page = self.ask(list.transaction(), LIST_DEADLINE, Page::of).await?;
         let last = page.items().last().map(|item| item.key);
         match !page.has_more || last > list.after.as_deref() {

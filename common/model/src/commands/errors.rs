@@ -66,3 +66,11 @@ pub(super) fn not_upgraded(name: &str) -> Reply {
         "ERR '{name}' needs the new release on all servers, not executed: finish the upgrade"
     ))
 }
+
+/// The error for a command that has come through a node which does not know it.
+#[cold]
+pub(super) fn through_older_node(name: &str) -> Reply {
+    Reply::error(format!(
+        "ERR '{name}' has come through a node of an earlier release, not executed: upgrade that node"
+    ))
+}

@@ -58,15 +58,17 @@ where
     }
 }
 
-/// Runs one command.
+/// Runs one command, which a node of the format `origin` has let in.
 pub(crate) fn execute(
     draft: &mut Draft<'_>,
     interpreter: &mut dyn Interpreter,
     words: &[Bytes],
+    origin: u32,
 ) -> Result<Reply, Aborted> {
     let slices = || words.iter().map(|word| &word[..]);
     let Some(spec) = Spec::of(slices()) else { return Ok(unknown_command(slices())) };
     Ok(match spec.rule {
+        _ if spec.since() > origin => errors::through_older_node(spec.name),
         _ if !spec.takes(words.len()) => wrong_arity(spec.name),
         Rule::Plain(rule) => {
             draft.needs_room |= spec.needs_room();

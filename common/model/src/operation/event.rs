@@ -126,7 +126,7 @@ pub struct Event<'a> {
     pub cas: u64,
     /// Of `Set` and `Deadline`: when the item expires, in Unix milliseconds; 0 for never.
     pub deadline_ms: u64,
-    /// The whole new value.
+    /// The whole new value of a string, or the packed fields of a hash within the item size. Else empty.
     pub value: &'a [u8],
 }
 
@@ -148,6 +148,16 @@ impl<'a> Event<'a> {
             () if self.key.starts_with(prefix) => Some(self),
             () => (self.kind.is_of_prefix() && prefix.starts_with(self.key))
                 .then_some(Event { key: prefix, ..self }),
+        }
+    }
+
+    /// The event for a watcher of format 3. A key that has an item which it cannot know is deleted for it.
+    #[must_use]
+    pub fn in_format_3(self) -> Self {
+        let has_no_fields = self.item_type == ItemType::Hash && self.value.is_empty();
+        match self.item_type.is_in_format_3() && !has_no_fields {
+            true => self,
+            false => Event { id: self.id, ..Event::new(EventKind::Delete, self.db, self.key) },
         }
     }
 

@@ -31,6 +31,7 @@ use bytes::Bytes;
 
 use crate::commands::{self, Access, Spec};
 use crate::limits::{MAX_COMMANDS, MAX_TRANSACTION_BYTES, MAX_WORDS};
+use crate::version::NEWEST;
 
 pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
@@ -49,6 +50,7 @@ const LARGE_BYTES: usize = 32 * 1024;
 pub struct Transaction {
     body: Bytes,
     needs: Needs,
+    origin: u32,
     /// The form of the answer.
     pub form: ReplyForm,
     /// The longest value that it may leave, in bytes. The port that receives it says so.
@@ -110,11 +112,27 @@ impl Transaction {
         form: ReplyForm,
         max_value_bytes: usize,
     ) -> Result<Self, TransactionError> {
+        Transaction::of_origin(NEWEST, body, form, max_value_bytes)
+    }
+
+    /// Like [`Transaction::new`], for a body that a node of this format has taken from its client.
+    /// Such a node takes a newer command for a read that anybody may send. So that is refused.
+    ///
+    /// # Errors
+    /// [`TransactionError`].
+    #[inline]
+    pub fn of_origin(
+        origin: u32,
+        body: Bytes,
+        form: ReplyForm,
+        max_value_bytes: usize,
+    ) -> Result<Self, TransactionError> {
         let parts = Parts::of(&body).ok_or(TransactionError::Malformed)?;
         let (mut needs, mut commands, mut words) = (Needs::default(), 0, 0);
         let conditions = parts.check(|command| {
             (commands, words) = (commands + 1, words + command.len());
-            if let Some(spec) = Spec::of(command) {
+            // Both sides must agree on which transactions are writes, because those are numbered.
+            if let Some(spec) = Spec::of(command).filter(|spec| spec.since() <= origin) {
                 needs.entry |= spec.access != Access::Read;
                 needs.interpreter |= spec.access == Access::Script;
                 needs.state |= !spec.is_blind(command);
@@ -129,7 +147,7 @@ impl Transaction {
         if commands > MAX_COMMANDS || words > MAX_WORDS || body.len() > most_bytes {
             return Err(TransactionError::TooLarge(most_bytes));
         }
-        Ok(Transaction { body, needs, form, max_value_bytes, scope: Scope::default() })
+        Ok(Transaction { body, needs, origin, form, max_value_bytes, scope: Scope::default() })
     }
 
     /// Takes a body whose `needs` another node has found with [`Transaction::new`]. To check a million
@@ -144,7 +162,20 @@ impl Transaction {
         max_value_bytes: usize,
     ) -> Result<Self, TransactionError> {
         Parts::of(&body).ok_or(TransactionError::Malformed)?;
-        Ok(Transaction { body, needs, form, max_value_bytes, scope: Scope::default() })
+        Ok(Transaction {
+            body,
+            needs,
+            origin: NEWEST,
+            form,
+            max_value_bytes,
+            scope: Scope::default(),
+        })
+    }
+
+    /// The newest format of the node that has taken it from its client.
+    #[inline]
+    pub fn origin(&self) -> u32 {
+        self.origin
     }
 
     /// Its binary form.

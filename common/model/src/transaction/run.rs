@@ -122,7 +122,7 @@ impl Transaction {
         for command in if holds { parts.then } else { parts.otherwise } {
             words.clear();
             words.extend(command.map(|word| self.body.slice_ref(word)));
-            let reply = commands::execute(draft, interpreter, &words)?;
+            let reply = commands::execute(draft, interpreter, &words, self.origin)?;
             draft.within_limits()?;
             bytes += reply.bytes();
             match shape {

@@ -244,8 +244,14 @@ impl World {
         if self.watchers.sentinel_polls > MOST_SENTINEL_POLLS {
             return self.fail("nothing is repeated at full speed", "the polls of a calm cluster");
         }
-        let poll =
-            Poll { db: 0, prefixes: vec![Bytes::new()], after, count: 0, wait: SENTINEL_WAIT };
+        let poll = Poll {
+            db: 0,
+            prefixes: vec![Bytes::new()],
+            after,
+            count: 0,
+            wait: SENTINEL_WAIT,
+            is_of_format_3: false,
+        };
         self.send_question(SENTINEL, Question::Poll(poll), &Vec::from_iter(self.members()));
     }
 }

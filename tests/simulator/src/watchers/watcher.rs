@@ -87,7 +87,14 @@ impl Watcher {
         let wait_ms = if self.rng.chance(20) { LONG_WAIT_MS } else { *self.rng.pick(&WAITS_MS) };
         let wait = Duration::from_millis(wait_ms);
         let (count, wait) = if is_in_hurry { (0, Duration::ZERO) } else { (count, wait) };
-        Question::Poll(Poll { db: self.db, prefixes: self.prefixes.clone(), after, count, wait })
+        Question::Poll(Poll {
+            db: self.db,
+            prefixes: self.prefixes.clone(),
+            after,
+            count,
+            wait,
+            is_of_format_3: false,
+        })
     }
 
     /// Begins a watch of other prefixes. Returns its place, or the request that tells it.
@@ -101,7 +108,12 @@ impl Watcher {
             0..3 => {
                 self.prefixes.truncate(1);
                 let after = rng.chance(200).then(|| key_name(rng.below(6) as Key));
-                Err(Question::List(ListItems { db, prefix: self.prefixes[0].clone(), after }))
+                Err(Question::List(ListItems {
+                    db,
+                    prefix: self.prefixes[0].clone(),
+                    after,
+                    is_of_format_3: false,
+                }))
             }
             3..5 => Err(Question::Poll(Poll { db, ..Poll::default() })),
             5..7 => Ok(EventId::end_of(committed + rng.between(1, 12))),

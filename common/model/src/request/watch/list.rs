@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use super::{MALFORMED, events_of, narrow, transaction};
+use super::{MALFORMED, events_of, is_of_format_3, narrow, transaction};
 use crate::operation::Events;
 use crate::transaction::{Reply, Transaction};
 
@@ -19,16 +19,25 @@ pub struct ListItems {
     pub prefix: Bytes,
     /// The last key of the page before.
     pub after: Option<Bytes>,
+    /// Whether the watcher knows only the types of format 3.
+    pub is_of_format_3: bool,
 }
 
 impl ListItems {
     /// The listing that a transaction asks for, within its scope. `None` if it is none.
     pub fn of(transaction: &Transaction) -> Option<Result<ListItems, Reply>> {
-        let mut words = transaction.watch("changes.list")?.skip(1);
+        let words = transaction.watch("changes.list")?;
+        let is_of_format_3 = is_of_format_3(words);
+        let mut words = words.skip(1);
         let (prefix, after) = (words.next(), words.next().map(Bytes::copy_from_slice));
         let prefix = prefix.filter(|_| words.next().is_none()).ok_or(MALFORMED);
         let prefix = prefix.and_then(|prefix| narrow(prefix, &transaction.scope));
-        Some(prefix.map(|prefix| ListItems { db: transaction.parts().db, prefix, after }))
+        Some(prefix.map(|prefix| ListItems {
+            db: transaction.parts().db,
+            prefix,
+            after,
+            is_of_format_3,
+        }))
     }
 
     /// The transaction that asks for it.
@@ -36,7 +45,8 @@ impl ListItems {
     /// # Errors
     /// The reply if the prefix is far beyond its limit.
     pub fn transaction(&self) -> Result<Transaction, Reply> {
-        let mut words = vec![&b"changes.list"[..], &self.prefix];
+        let name = if self.is_of_format_3 { b"changes.list" } else { b"CHANGES.LIST" };
+        let mut words = vec![&name[..], &self.prefix];
         words.extend(self.after.as_deref());
         transaction(self.db, &words)
     }

@@ -10,6 +10,10 @@
 //! first page to them. Once it is past the last page's revision, it has the items of one revision.
 //!
 //! Both requests are transactions of one internal command, which a server answers in steps.
+//!
+//! One event of an unknown type spoils a whole reply for a watcher of format 3. So later watchers write
+//! the command's name in upper case, which servers of any format accept. Those that do not get only
+//! [what they know](crate::operation::Event::in_format_3).
 
 mod list;
 mod poll;
@@ -21,7 +25,7 @@ use bytes::{Bytes, BytesMut};
 use crate::commands::NO_PERMISSION;
 use crate::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_LONG_KEY_BYTES};
 use crate::operation::{EventId, Events};
-use crate::transaction::{Reply, ReplyForm, Scope, Transaction, put_single};
+use crate::transaction::{Reply, ReplyForm, Scope, Transaction, Words, put_single};
 
 pub use list::{ListItems, Page};
 pub use poll::{Poll, Polled, TooOld};
@@ -39,6 +43,11 @@ pub fn narrow(prefix: &[u8], scope: &Scope) -> Result<Bytes, Reply> {
         )));
     }
     scope.narrow(prefix).map(Bytes::copy_from_slice).ok_or(NO_PERMISSION)
+}
+
+/// Whether a watcher of format 3 has sent these words.
+fn is_of_format_3(mut words: Words<'_>) -> bool {
+    words.next().is_some_and(|name| name.starts_with(b"c"))
 }
 
 /// # Errors

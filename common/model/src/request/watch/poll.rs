@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{MALFORMED, events_of, id_of, id_reply, narrow, transaction};
+use super::{MALFORMED, events_of, id_of, id_reply, is_of_format_3, narrow, transaction};
 use crate::commands::integer;
 use crate::limits::{MAX_POLL_WAIT, MAX_WATCHED_BYTES, MAX_WATCHED_PREFIXES};
 use crate::operation::{Event, EventId, Events};
@@ -27,12 +27,16 @@ pub struct Poll {
     pub count: u32,
     /// How long the server may wait for an event, up to [`MAX_POLL_WAIT`]. It may answer earlier.
     pub wait: Duration,
+    /// Whether the watcher knows only the types of format 3.
+    pub is_of_format_3: bool,
 }
 
 impl Poll {
     /// The poll that a transaction asks for, within its scope. `None` if it is none.
     pub fn of(transaction: &Transaction) -> Option<Result<Poll, Reply>> {
-        let mut words = transaction.watch("changes.poll")?.skip(1);
+        let words = transaction.watch("changes.poll")?;
+        let is_of_format_3 = is_of_format_3(words);
+        let mut words = words.skip(1);
         let mut read = || {
             let after = words.next().and_then(EventId::parse).ok_or(MALFORMED)?;
             let mut number = || u32::try_from(integer(words.next()?)?).ok();
@@ -48,7 +52,7 @@ impl Poll {
                 return Err(Reply::error(text));
             }
             let wait = Duration::from_millis(wait_ms.into()).min(MAX_POLL_WAIT);
-            Ok(Poll { db: transaction.parts().db, prefixes, after, count, wait })
+            Ok(Poll { db: transaction.parts().db, prefixes, after, count, wait, is_of_format_3 })
         };
         Some(read())
     }
@@ -60,7 +64,8 @@ impl Poll {
     pub fn transaction(&self) -> Result<Transaction, Reply> {
         let wait_ms = self.wait.min(MAX_POLL_WAIT).as_millis();
         let numbers = [self.after.to_string(), self.count.to_string(), wait_ms.to_string()];
-        let mut words = vec![&b"changes.poll"[..]];
+        let mut words =
+            vec![if self.is_of_format_3 { &b"changes.poll"[..] } else { b"CHANGES.POLL" }];
         words.extend(numbers.iter().map(String::as_bytes));
         words.extend(self.prefixes.iter().map(|prefix| &prefix[..]));
         transaction(self.db, &words)

@@ -6,6 +6,7 @@ use crate::operation::{Event, EventKind};
 
 fn poll(prefixes: &[&'static str]) -> Poll {
     Poll {
+        is_of_format_3: true,
         db: 3,
         prefixes: prefixes.iter().map(|prefix| Bytes::from(*prefix)).collect(),
         after: EventId::end_of(u64::MAX),
@@ -22,7 +23,7 @@ fn requests_and_answers_survive() {
         assert_eq!(Poll::of(&transaction), Some(Ok(poll)));
     }
     for after in [None, Some(Bytes::new()), Some("a/b".into())] {
-        let list = ListItems { db: 2, prefix: "a/".into(), after };
+        let list = ListItems { db: 2, prefix: "a/".into(), after, is_of_format_3: false };
         assert_eq!(ListItems::of(&list.transaction().unwrap()), Some(Ok(list)));
     }
     let mut encoded = Vec::new();

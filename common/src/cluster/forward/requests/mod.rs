@@ -15,6 +15,7 @@
 //!              Bit 0: it is read-only; bit 1: it gets an entry. Since version 3
 //!              Bit 2: it is too large for version 3, and is not checked again. Then bits 3 to 6
 //!              say whether it needs the state, the interpreter, any key, a watch
+//!              Bit 7: a node of version 4 or later has taken it from its client
 //! replied    the bytes as a value. Since version 3
 //! stats      what as a value
 //! answered   close:u8, reply as a value
@@ -29,6 +30,7 @@ use model::limits::MAX_BATCH_REQUESTS;
 use model::operation::{Operation, OperationError, check_packed, pack_key};
 use model::request::{Confirm, Form, Keys, List, ListForm, Request};
 use model::transaction::{Needs, ReplyForm, Scope, Transaction, TransactionError};
+use model::version::{COLLECTIONS, NEWEST, TRANSACTIONS};
 
 use crate::protocol::{Replies, memcached};
 
@@ -217,6 +219,7 @@ fn put_transaction_head(transaction: &Transaction, out: &mut impl BufMut) {
     let Transaction { form, max_value_bytes, scope, .. } = transaction;
     let Needs { entry, long_work, state, interpreter, any_key, watch } = transaction.needs();
     let mut bits = u8::from(scope.is_read_only) | u8::from(entry) << 1;
+    bits |= u8::from(transaction.origin() >= COLLECTIONS) << 7;
     if long_work {
         for (bit, is_set) in (2..).zip([long_work, state, interpreter, any_key, watch]) {
             bits |= u8::from(is_set) << bit;
@@ -329,7 +332,8 @@ impl Decoder<'_> {
         let form = REPLY_FORMS.get(usize::from(form)).ok_or(TransactionError::Malformed);
         let transaction = form.and_then(|form| {
             if bits & 4 == 0 {
-                return Transaction::new(body, *form, max_value_bytes);
+                let origin = if bits >> 7 == 0 { TRANSACTIONS } else { NEWEST };
+                return Transaction::of_origin(origin, body, *form, max_value_bytes);
             }
             let [entry, long_work, state, interpreter, any_key, watch] =
                 [1, 2, 3, 4, 5, 6].map(|bit| bits >> bit & 1 != 0);

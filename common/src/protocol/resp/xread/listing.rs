@@ -82,7 +82,7 @@ impl Listing {
 
     /// Adds the events up to a revision that concern the keys so far.
     fn add_events(&mut self, polled: &Polled, revision: u64) -> Result<(), Reply> {
-        let ListItems { db, prefix, after } = self.list.clone();
+        let ListItems { db, prefix, after, .. } = self.list.clone();
         let events = polled.events().filter_map(|event| event.for_prefix(db, &prefix));
         self.place = polled.through;
         self.add(events.filter(|it| it.id.revision <= revision && Some(it.key) <= after.as_deref()))

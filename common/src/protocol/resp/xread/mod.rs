@@ -113,7 +113,12 @@ impl Xread {
     /// The steps of its listing, if that is what it does.
     pub(crate) fn listing(&self) -> Option<Listing> {
         let stream = self.streams.first().filter(|stream| stream.start == Start::List)?;
-        let list = ListItems { db: self.db, prefix: stream.prefix.clone(), after: None };
+        let list = ListItems {
+            db: self.db,
+            prefix: stream.prefix.clone(),
+            after: None,
+            is_of_format_3: false,
+        };
         Some(Listing::new(self.clone(), list))
     }
 
@@ -136,6 +141,7 @@ impl Xread {
     /// Its first poll, which does not wait.
     pub(crate) fn poll(&self) -> Poll {
         Poll {
+            is_of_format_3: false,
             db: self.db,
             prefixes: self.streams.iter().map(|stream| stream.prefix.clone()).collect(),
             after: self.streams.iter().map(Stream::after).min().unwrap_or_default(),

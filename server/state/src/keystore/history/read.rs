@@ -107,6 +107,7 @@ impl Keystore {
             }
             if poll.matches(event) {
                 wanted_revision = event.id.revision;
+                let event = if poll.is_of_format_3 { event.in_format_3() } else { event };
                 let before = encoded.len();
                 let work_bytes =
                     self.encode_event(event, encoded).ok_or(TooOld { oldest: event.id })?;

@@ -278,7 +278,12 @@ fn a_large_prefix_is_listed_in_pages() {
     for (after, keys, has_more) in
         [(None, &["a/1", "a/2"][..], true), (Some("a/2"), &["a/3"], false)]
     {
-        let list = ListItems { db: 0, prefix: "a/".into(), after: after.map(Into::into) };
+        let list = ListItems {
+            db: 0,
+            prefix: "a/".into(),
+            after: after.map(Into::into),
+            is_of_format_3: false,
+        };
         let page = page(&mut keystore, list);
         assert!(page.items().map(|item| item.key).eq(keys.iter().map(|key| key.as_bytes())));
         assert_eq!(page.has_more, has_more);

@@ -13,6 +13,7 @@ mod marks;
 mod prefixes;
 mod restart;
 mod table;
+mod trees;
 
 use std::collections::BTreeMap;
 

@@ -87,6 +87,9 @@ impl ItemListing {
         let deadline_ms = self.frozen.position().stamp().deadline_in_unix_ms(deadline_ms);
         let (id, kind) = (EventId::end_of(self.revision), EventKind::Set);
         let event = Event { id, kind, db, key, item_type, flags, cas, deadline_ms, value };
+        if self.list.is_of_format_3 && event.in_format_3().kind != kind {
+            return true;
+        }
         if self.encoded.len() + event.encoded_bytes() > MAX_PAGE_BYTES && !self.encoded.is_empty() {
             self.has_more = Some(true);
         } else {

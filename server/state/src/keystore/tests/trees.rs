@@ -1,0 +1,243 @@
+//! Commands on collections, through their effects: the keystore, its lookahead, its history and its
+//! checkpoints against each other.
+
+use std::collections::VecDeque;
+
+use collections::Entries;
+use model::operation::{Event, EventKind, Events, ItemType};
+use model::request::watch::Poll;
+use model::transaction::{
+    Aborted, Budget, Builder, Call, Done, Facts, Interpreter, Reply, ReplyForm, Script, Shape,
+    Source, Transaction,
+};
+
+use super::restart::there_and_back;
+use super::*;
+
+const NOW: Stamp = Stamp { clock_ms: 1_800_000_000_000, offset_ms: 0, version: 4 };
+
+struct NoScripts;
+
+impl Interpreter for NoScripts {
+    fn compile(&mut self, _: &str, _: &[u8]) -> Result<(), Reply> {
+        unreachable!("no test has a script")
+    }
+
+    fn run(&mut self, _: Script<'_>, _: &mut Call<'_>) -> Result<Reply, Aborted> {
+        unreachable!("no test has a script")
+    }
+}
+
+fn view<'a>(keystore: &'a Keystore, lookahead: Option<&'a Lookahead>) -> View<'a> {
+    View { keystore, lookahead, now: NOW, facts: &Facts::default }
+}
+
+/// Runs commands with `; ` between them as in a `MULTI`.
+fn run(view: &View<'_>, line: &str) -> Done {
+    let mut builder = Builder::default();
+    line.split("; ").for_each(|it| builder.then(&Vec::from_iter(it.split(' '))));
+    let transaction = Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Resp2, 1 << 20);
+    let budget = Budget::whole(NOW.version, std::time::Duration::ZERO);
+    let done = transaction.unwrap().run(view, &mut NoScripts, budget);
+    assert!(!done.is_unfinished, "{:?}", done.reply);
+    done
+}
+
+fn command(done: &Done) -> Command<'_> {
+    Command::new(NOW, None, Action::Effects(done.effects(None, Reply::ENCODED_OK)))
+}
+
+/// Returns the length of the effects.
+fn apply(keystore: &mut Keystore, line: &str) -> usize {
+    let done = run(&view(keystore, None), line);
+    keystore.apply(keystore.applied() + 1, &command(&done));
+    done.effects(None, &[]).changes.len()
+}
+
+fn repeated(beginning: &str, count: usize, each: impl Fn(usize) -> String) -> String {
+    (0..count).fold(beginning.to_owned(), |line, number| line + " " + &each(number))
+}
+
+fn keystore() -> Keystore {
+    Keystore::seeded(KeystoreLimits::default(), 43)
+}
+
+fn random_line(number: u64) -> String {
+    let draw = |salt: u64, bound: u64| items::hash::chained(&number.to_le_bytes(), salt) % bound;
+    let (key, element) = (draw(1, 2), format!("{:0>90}", draw(2, 80)));
+    match draw(3, 40) {
+        0 => format!("rename h{key} t; rename h{} h{key}; rename t h{}", 1 - key, 1 - key),
+        1 if draw(4, 8) == 0 => format!("del h{key} l{key}"),
+        2 => format!("copy l{key} l{} replace; rpush l{key} x", 1 - key),
+        3 => format!("expire h{key} 1000; expire z{key} 1000"),
+        4 => repeated(&format!("hset h{key}"), 70, |n| format!("{n} {number}")),
+        5 => format!("ltrim l{key} 3 -4; spop s{key} 2; zpopmin z{key}"),
+        6..10 => format!("hdel h{key} {element}; lpop l{key}"),
+        10..20 => format!("hset h{key} {element} {number}; hincrby h{key} count 1"),
+        20..26 => format!("rpush l{key} {element} {element}"),
+        26..32 => format!("sadd s{key} {element}; xadd x{key} maxlen 60 * f {element}"),
+        _ => format!("zadd z{key} {} {element}", draw(4, 9)),
+    }
+}
+
+fn events(keystore: &Keystore, poll: &Poll) -> Vec<u8> {
+    let (mut place, mut encoded) = (poll.after, Vec::new());
+    loop {
+        let excerpt = keystore.excerpt(poll, place).unwrap();
+        encoded.extend(excerpt.encoded);
+        place = excerpt.through;
+        if excerpt.is_last {
+            return encoded;
+        }
+    }
+}
+
+fn watching(prefix: &'static str) -> Poll {
+    Poll { prefixes: vec![prefix.into()], ..Poll::default() }
+}
+
+#[test]
+fn replicas_and_the_lookahead_agree_through_restarts() {
+    let (mut leader, mut twin, mut lookahead) = (keystore(), keystore(), Lookahead::default());
+    let (mut proposed, mut frozen) = (VecDeque::new(), Vec::new());
+    for number in 0..1500 {
+        lookahead.follow(&leader, u64::MAX);
+        let done = run(&view(&leader, Some(&lookahead)), &random_line(number));
+        lookahead.push(&leader, Some(&command(&done)));
+        twin.apply(number + 1, &command(&done));
+        for item in twin.freeze().items() {
+            let foreseen = view(&leader, Some(&lookahead)).get(0, item.key);
+            assert_eq!(foreseen, view(&twin, None).get(0, item.key), "{number}");
+        }
+        proposed.push_back(done);
+        for done in proposed.drain(..proposed.len().saturating_sub(number as usize % 7)) {
+            leader.apply(leader.applied() + 1, &command(&done));
+        }
+        if number % 70 == 0 {
+            assert_eq!(leader.digest(), twin.digest(), "{number}");
+            frozen.push((leader.freeze(), leader.digest()));
+            twin = there_and_back(&twin.freeze());
+        }
+    }
+    assert!(leader.freeze().items().filter(|item| item.tree.is_some()).count() >= 8);
+    for (frozen, digest) in frozen {
+        assert_eq!(there_and_back(&frozen).digest(), digest, "a checkpoint sees no later change");
+    }
+}
+
+#[test]
+fn each_event_of_a_hash_has_its_fields_of_that_time() {
+    let mut keystore = keystore();
+    let mut expected = Vec::new();
+    let short = repeated("hset h-packed", 300, |n| format!("field-{n} 0"));
+    for number in 0..900 {
+        let line = match number {
+            0 => short.clone(),
+            700 => "flushdb".to_owned(),
+            _ if number % 9 == 0 => format!("hincrby h-packed field-{} 7", number % 300),
+            _ => random_line(number),
+        };
+        let before = keystore.history_end();
+        apply(&mut keystore, &line);
+        let new = events(&keystore, &Poll { after: before, ..watching("h") });
+        for event in Events(&new).filter(|event| event.kind == EventKind::Set) {
+            let all = format!("hgetall {}", str::from_utf8(event.key).unwrap());
+            let pair = |(name, value)| (Reply::bulk(name), Reply::bulk(value));
+            let fields = Reply::Map(Entries(event.value).pairs().map(pair).collect());
+            assert_eq!(run(&view(&keystore, None), &all).reply, Reply::Array(vec![fields]));
+        }
+        expected.extend(new);
+        keystore.sweep(usize::MAX);
+        if number % 200 == 199 {
+            keystore = there_and_back(&keystore.freeze());
+        }
+    }
+    assert!(expected.len() as u64 > 5 * keystore.history().bytes(), "few events were deferred");
+    assert!(events(&keystore, &watching("h")) == expected);
+}
+
+#[test]
+fn changes_of_a_long_hash_cost_the_history_little() {
+    for (fields, bytes) in [(500, 100), (450, 60)] {
+        let mut keystore = keystore();
+        keystore.limit_history(1 << 20);
+        apply(&mut keystore, "set other 1");
+        apply(&mut keystore, &repeated("hset h", fields, |n| format!("f{n} {n:0>bytes$}")));
+        (0..1000).for_each(|_| _ = apply(&mut keystore, "hincrby h count 1"));
+        assert_eq!(Events(&events(&keystore, &watching("other"))).count(), 1);
+        let first = keystore.excerpt(&watching("h"), EventId::default()).unwrap().encoded;
+        assert_eq!(Entries(Events(&first).next().unwrap().value).count(), fields);
+    }
+}
+
+#[test]
+fn a_watcher_whose_version_is_lost_is_too_old_and_no_other() {
+    let mut keystore = keystore();
+    keystore.limit_history(64 << 10);
+    apply(&mut keystore, "set other 1");
+    for _ in 0..9 {
+        apply(&mut keystore, &format!("del h; hset h f {}", "v".repeat(20_000)));
+    }
+    let oldest = keystore.excerpt(&watching("h"), EventId::default()).unwrap_err().oldest;
+    assert_eq!(oldest.revision, 2);
+    assert_eq!(Events(&events(&keystore, &watching("other"))).count(), 1);
+}
+
+#[test]
+fn other_collections_have_no_value_and_are_deleted_for_watchers_of_format_3() {
+    let mut keystore = keystore();
+    let long = "v".repeat(600_000);
+    apply(&mut keystore, &format!("rpush a 1; hset b f {long} g {long}; hset c f 1"));
+    let seen = |is_of_format_3| {
+        let encoded = events(&keystore, &Poll { is_of_format_3, ..watching("") });
+        let told = |it: Event<'_>| (it.kind, it.item_type, it.value.len());
+        Vec::from_iter(Events(&encoded).map(told))
+    };
+    let set = |item_type, bytes| (EventKind::Set, item_type, bytes);
+    let (small, deleted) = (set(ItemType::Hash, 4), (EventKind::Delete, ItemType::String, 0));
+    assert_eq!(seen(false), [set(ItemType::List, 0), set(ItemType::Hash, 0), small]);
+    assert_eq!(seen(true), [deleted, deleted, small]);
+}
+
+#[test]
+fn a_large_collection_is_changed_moved_and_freed_in_small_steps() {
+    let fill = repeated("rpush l", 4000, |n| format!("{n:0>1000}"));
+    let lines =
+        ["del l", "set l 1", "ltrim l 5 9", "flushall", "pexpireat l 1", "rename l m; del m"];
+    for line in lines {
+        let mut keystore = keystore();
+        apply(&mut keystore, &fill);
+        assert!(keystore.memory_bytes() > 4_000_000);
+        for line in ["lset l 2000 x", "rename l m", "expire m 9", "copy m l", "del m", line] {
+            keystore.sweep(usize::MAX);
+            keystore.end_turn();
+            assert!(apply(&mut keystore, line) < 100, "{line}");
+            assert!(keystore.end_turn().spent < 100, "{line}");
+        }
+        assert!(keystore.memory_bytes() < 10_000, "{line}");
+        keystore.limit_work(100);
+        let turns = std::iter::from_fn(|| {
+            keystore.is_to_be_swept().then(|| (keystore.sweep(usize::MAX), keystore.end_turn()).1)
+        });
+        assert!(turns.inspect(|work| assert!(work.spent <= 100)).count() > 20, "{line}");
+    }
+}
+
+#[test]
+fn the_lookahead_of_a_busy_key_does_not_become_a_second_copy() {
+    let (mut keystore, mut lookahead) = (keystore(), Lookahead::default());
+    apply(&mut keystore, &repeated("rpush l", 20_000, |n| format!("{n:0>1000}")));
+    let mut proposed = VecDeque::new();
+    for number in 0..10_000 {
+        lookahead.follow(&keystore, u64::MAX);
+        for done in proposed.iter().skip((lookahead.through() - keystore.applied()) as usize) {
+            lookahead.push(&keystore, Some(&command(done)));
+        }
+        let line = format!("lset l {} x", 2 * number);
+        proposed.push_back(run(&view(&keystore, Some(&lookahead)), &line));
+        if proposed.len() > 3 {
+            keystore.apply(keystore.applied() + 1, &command(&proposed.pop_front().unwrap()));
+        }
+        assert!(lookahead.bytes() < 5 << 20, "{number}");
+    }
+}
