@@ -2,6 +2,7 @@
 //! under load. It goes back once, while one server still runs the release. No write is lost or
 //! applied twice, and old and new servers agree on their data.
 
+mod collections;
 mod redis_writer;
 
 use std::io;
@@ -188,10 +189,10 @@ impl Upgrade<'_> {
         wait_for_log(&self.cluster.home().join("srv-3"), &["continuing with the snapshot"]);
     }
 
-    /// If the release has no transactions, asserts that a new server refuses them, and says why.
+    /// Asserts that a new server refuses the transactions that the release lacks, and says why.
     fn refuses_transactions(&self, server: &str) {
         if self.from.format >= TRANSACTIONS {
-            return;
+            return collections::are_refused(self.cluster.client_address(server));
         }
         let mut client = Redis::open(self.cluster.client_address(server)).unwrap();
         eventually("a transaction is refused", PATIENCE, || match client.ask("HSET early a 1") {
@@ -219,6 +220,10 @@ impl Upgrade<'_> {
         self.agree_in(self.from.format);
         self.restart("srv-2", NEW);
         self.restart("srv-1", NEW);
+        if self.from.format >= TRANSACTIONS {
+            let server = self.cluster.client_address("srv-1");
+            collections::pass_no_old_load_balancer(self.cluster.lb_client(), server);
+        }
         self.cluster.stop_lb();
         self.cluster.start_lb();
         self.writes_go_on();

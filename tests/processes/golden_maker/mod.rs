@@ -2,6 +2,7 @@
 //! that the formats of this version know. Ids and salts are random, so each
 //! run gives other bytes of the same meaning.
 
+mod collections;
 mod transactions;
 
 use std::fs;
@@ -134,6 +135,10 @@ struct History {
 impl History {
     fn write(&mut self, log: &mut LogFile, state: &mut State) -> anyhow::Result<()> {
         self.commit(log, state, vec![Body::Noop])?;
+        for line in collections::MADE {
+            let body = collections::effects(0, line, &state.keystore);
+            self.commit(log, state, vec![body])?;
+        }
         for number in 1..=120 {
             self.commit(log, state, vec![numbered(number)])?;
         }
@@ -141,6 +146,10 @@ impl History {
             self.commit(log, state, vec![body])?;
         }
         for body in transactions::entries() {
+            self.commit(log, state, vec![body])?;
+        }
+        for line in collections::CHANGED {
+            let body = collections::effects(139, line, &state.keystore);
             self.commit(log, state, vec![body])?;
         }
         let change = br#"{"source":{"operator":{"who":"alice","order":7}},"values":{"keep":"3"}}"#;

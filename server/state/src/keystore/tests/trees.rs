@@ -63,7 +63,9 @@ fn keystore() -> Keystore {
 }
 
 fn random_line(number: u64) -> String {
-    let draw = |salt: u64, bound: u64| items::hash::chained(&number.to_le_bytes(), salt) % bound;
+    let draw = |salt: u64, bound: u64| {
+        crate::keystore::items::hash::chained(&number.to_le_bytes(), salt) % bound
+    };
     let (key, element) = (draw(1, 2), format!("{:0>90}", draw(2, 80)));
     match draw(3, 40) {
         0 => format!("rename h{key} t; rename h{} h{key}; rename t h{}", 1 - key, 1 - key),
