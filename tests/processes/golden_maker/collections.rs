@@ -8,10 +8,10 @@ use raft::Body;
 use state::command::{Action, Payload};
 use state::keystore::{Keystore, View};
 
-use super::{BEGIN_MS, entry};
+use super::entry;
 
-/// Before the checkpoint. `LONG` makes a tree.
-pub(super) const MADE: &[&str] = &[
+/// `LONG` makes a tree.
+pub(super) const COMMANDS: &[&str] = &[
     "rpush list a b; rpush long-list a LONG b",
     "sadd set 2 1; sadd words b a; sadd long-set a LONG",
     "zadd zset 1 a -2.5 b; zadd long-zset 1 a 1 LONG",
@@ -19,10 +19,6 @@ pub(super) const MADE: &[&str] = &[
     "hincrby long-hash a 1",
     "xadd stream 1 a 1; xadd stream 2-1 b 2; xadd long-stream 1 a LONG",
     "xgroup create stream workers 0; xreadgroup group workers ada count 1 streams stream >",
-];
-
-/// Behind it.
-pub(super) const CHANGED: &[&str] = &[
     "rpush long-list c; lpop long-list; rename long-list moved",
     "sadd long-set b; zincrby long-zset 2 a; hdel long-hash a; xadd long-stream 2 a b",
 ];
@@ -44,9 +40,7 @@ pub(super) fn effects(second: u64, line: &str, keystore: &Keystore) -> Body<Payl
     let (line, mut builder) = (line.replace("LONG", &"x".repeat(2100)), Builder::default());
     line.split("; ").for_each(|command| builder.then(&Vec::from_iter(command.split(' '))));
     let transaction = Transaction::new(builder.body(Shape::Branch, 3), ReplyForm::Packed, 1 << 20);
-    let mut now = keystore.stamp();
-    (now.clock_ms, now.version) = (BEGIN_MS + 1000 * second, model::version::NEWEST);
-    let view = View { keystore, lookahead: None, now, facts: &Facts::default };
+    let view = View { keystore, lookahead: None, now: keystore.stamp(), facts: &Facts::default };
     let done = transaction.unwrap().run(&view, &mut NoScripts, Budget::TURN);
     assert!(done.has_effects(), "{:?}", done.reply);
     entry(second, Action::Effects(done.effects(None, Reply::ENCODED_OK)))

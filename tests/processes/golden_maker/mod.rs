@@ -135,10 +135,6 @@ struct History {
 impl History {
     fn write(&mut self, log: &mut LogFile, state: &mut State) -> anyhow::Result<()> {
         self.commit(log, state, vec![Body::Noop])?;
-        for line in collections::MADE {
-            let body = collections::effects(0, line, &state.keystore);
-            self.commit(log, state, vec![body])?;
-        }
         for number in 1..=120 {
             self.commit(log, state, vec![numbered(number)])?;
         }
@@ -148,12 +144,12 @@ impl History {
         for body in transactions::entries() {
             self.commit(log, state, vec![body])?;
         }
-        for line in collections::CHANGED {
-            let body = collections::effects(139, line, &state.keystore);
-            self.commit(log, state, vec![body])?;
-        }
         let change = br#"{"source":{"operator":{"who":"alice","order":7}},"values":{"keep":"3"}}"#;
         self.commit(log, state, vec![entry(140, Action::Configure { change })])?;
+        for line in collections::COMMANDS {
+            let body = collections::effects(140, line, &state.keystore);
+            self.commit(log, state, vec![body])?;
+        }
         self.commit(log, state, vec![entry(140, Action::Check { algorithm: 1 })])?;
         state.keystore.settle();
         let (index, digest) = (state.meta.index, state.keystore.digest());
