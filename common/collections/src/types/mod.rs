@@ -14,7 +14,7 @@ pub use hash::{FieldDeadlines, Hash};
 pub use list::{End, List};
 pub use set::Set;
 pub use sorted_set::{Scored, SortedSet};
-pub use stream::{Consumer, Group, Pending, Stream, StreamEntry, StreamId};
+pub use stream::{Consumer, Group, Pending, Stream, StreamEntry, StreamId, StreamPart};
 
 /// A collection whose entries have a meaning. Without entries, it does not exist.
 pub trait Type: Sized {

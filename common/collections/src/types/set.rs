@@ -60,6 +60,11 @@ impl Set {
         }
     }
 
+    /// The member in an entry of a tree.
+    pub fn member_in(entry: Entry<'_>) -> &[u8] {
+        hashed::member(entry.key)
+    }
+
     /// The number of members.
     pub fn len(&self) -> usize {
         self.entries.len()

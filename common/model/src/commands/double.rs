@@ -72,7 +72,7 @@ fn hexadecimal(digits: &str, power: &str) -> Option<f64> {
 }
 
 /// The text of a number.
-pub(super) fn text(number: f64) -> String {
+pub fn text(number: f64) -> String {
     if !number.is_finite() || number == 0.0 {
         return number.to_string().to_lowercase();
     }

@@ -29,6 +29,7 @@ use draft::{Aborted, Draft, Interpreter, Reply};
 use spec::Rule;
 
 pub use arguments::{database, integer};
+pub use double::text as double_text;
 pub use errors::{NO_PERMISSION, NOT_AN_INTEGER, SYNTAX_ERROR, unknown_command, wrong_arity};
 pub use families::changes::{entry_fields, stream_prefix};
 pub use families::field_expiry::REMOVE_EXPIRED_FIELDS;

@@ -29,6 +29,7 @@ static FAMILIES: &[&[Spec]] = &[
     families::info::COMMANDS,
     families::changes::COMMANDS,
     families::items::COMMANDS,
+    families::pages::COMMANDS,
 ];
 
 /// A name of up to this length fits into one number, together with its length.

@@ -66,6 +66,13 @@ impl<'a> FieldDeadlines<'a> {
         Some(FieldDeadlines { tree, head: Head { shift_ms, item_time } })
     }
 
+    /// The field in an entry of a tree, with its deadline, if the entry is one. The deadline is too
+    /// early by as much as the tree was [postponed](FieldDeadlines::postponed).
+    pub fn deadline_in(entry: Entry<'_>) -> Option<(&[u8], u64)> {
+        let time = entry.key.starts_with(&[BY_FIELD]).then_some(entry.value)?;
+        Some((hashed::member(entry.key), Head::default().deadline_of(time)?))
+    }
+
     /// The deadline that clients have given the item; 0 for none.
     pub fn item_ms(self) -> u64 {
         match self.head.item_time {

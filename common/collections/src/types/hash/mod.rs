@@ -58,6 +58,11 @@ impl Hash {
         self.stays_packed = true;
     }
 
+    /// The field in an entry of a tree, with its value, if the entry is a field.
+    pub fn field_in(entry: Entry<'_>) -> Option<(&[u8], &[u8])> {
+        entry.key.starts_with(&[FIELDS]).then(|| (hashed::member(entry.key), entry.value))
+    }
+
     /// The number of fields.
     pub fn len(&self) -> usize {
         self.ranks().len() - self.expired()

@@ -88,6 +88,13 @@ impl SortedSet {
         one.1.partial_cmp(&other.1).unwrap_or(Ordering::Equal).then_with(|| one.0.cmp(other.0))
     }
 
+    /// The member in an entry of a tree, if that is in the section by score.
+    pub fn member_in(entry: Entry<'_>) -> Option<Scored<'_>> {
+        let (score, member) =
+            entry.key.strip_prefix(&[BY_SCORE])?.split_at_checked(ORDERED_BYTES)?;
+        Some((member, of_ordered(score)))
+    }
+
     /// The number of members.
     pub fn len(&self) -> usize {
         if self.entries.is_packed() { self.entries.len() } else { self.entries.len() / 2 }

@@ -34,6 +34,12 @@ impl<'a> StreamEntry<'a> {
         })
     }
 
+    /// Its values as they are stored, if it has the common names and these are not known. Only the
+    /// number of the names tells where the last value begins.
+    pub fn values_without_names(&self) -> Option<&'a [u8]> {
+        self.encoded.strip_prefix(&[0]).filter(|_| self.common_names.is_empty())
+    }
+
     /// The length of its stored fields.
     pub fn bytes(&self) -> usize {
         self.encoded.len()

@@ -9,13 +9,13 @@ use super::id::{StreamId, numbers, ordered, put_ordered};
 use super::log::Stream;
 use crate::entry::Entry;
 
-const GROUPS: u8 = 1;
-const OF_GROUP: u8 = 2;
+pub(super) const GROUPS: u8 = 1;
+pub(super) const OF_GROUP: u8 = 2;
 
-const CONSUMERS: u8 = b'C';
+pub(super) const CONSUMERS: u8 = b'C';
 const NAMES: u8 = b'N';
 const OWNED: u8 = b'O';
-const PENDING: u8 = b'P';
+pub(super) const PENDING: u8 = b'P';
 
 /// A consumer group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,7 +50,7 @@ pub struct Pending {
 }
 
 impl Group {
-    fn decode(value: &[u8]) -> Group {
+    pub(super) fn decode(value: &[u8]) -> Group {
         let [number, ms, sequence, read] = numbers(value);
         Group { number, last_id: StreamId { ms, sequence }, entries_read: read.checked_sub(1) }
     }
@@ -83,7 +83,7 @@ impl Group {
 }
 
 impl Consumer {
-    fn decode(value: &[u8]) -> Consumer {
+    pub(super) fn decode(value: &[u8]) -> Consumer {
         let [number, seen_ms, active] = numbers(value);
         Consumer { number, seen_ms, active_ms: active.checked_sub(1) }
     }
@@ -95,7 +95,7 @@ impl Consumer {
 }
 
 impl Pending {
-    fn decode(id: StreamId, value: &[u8]) -> Pending {
+    pub(super) fn decode(id: StreamId, value: &[u8]) -> Pending {
         let [owner, delivered_ms, deliveries] = numbers(value);
         Pending { id, owner, delivered_ms, deliveries }
     }

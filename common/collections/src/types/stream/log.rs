@@ -8,8 +8,8 @@ use crate::collection::Collection;
 use crate::entry::Entry;
 use crate::types::Type;
 
-const NAMES: &[u8] = &[3];
-const HEADER: &[u8] = &[4];
+pub(super) const NAMES: &[u8] = &[3];
+pub(super) const HEADER: &[u8] = &[4];
 
 /// Entries with rising ids, and their consumer groups.
 #[derive(Clone, Default, Debug)]

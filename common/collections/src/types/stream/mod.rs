@@ -21,6 +21,7 @@ mod fields;
 mod groups;
 mod id;
 mod log;
+mod parts;
 #[cfg(test)]
 mod tests;
 
@@ -28,3 +29,4 @@ pub use fields::StreamEntry;
 pub use groups::{Consumer, Group, Pending};
 pub use id::StreamId;
 pub use log::Stream;
+pub use parts::StreamPart;

@@ -2,17 +2,25 @@
 //!
 //! | command | reply |
 //! | --- | --- |
-//! | `item.get KEY` | nil, or type, raw value, flags, cas token, expiry as Unix ms or -1 |
+//! | `item.get KEY` | nil, or type, value, flags, cas token, expiry as Unix ms or -1 |
 //! | `item.put KEY TYPE VALUE FLAGS EXPIRES` | the new cas token; 0 if it has expired already |
 //! | `item.watch KEY...` | the revision, then for each key whether it has an item, as 1 or 0 |
 //! | `item.echo BYTES` | the reply that has this binary form |
 //!
-//! `EXPIRES` is -1 for never, `+N` for in N milliseconds, or else Unix milliseconds.
+//! `EXPIRES` is -1 for never, `+N` for in N milliseconds, or else Unix milliseconds. `TYPE` is a string
+//! or a hash.
+//!
+//! The value of a string is its bytes, and that of a hash its packed fields. **In place of a value,
+//! `item.get` has the number of elements, as an integer,** for a list, a set, a sorted set or a stream,
+//! and for a hash that exceeds the item size or has fields with deadlines. Clients of format 3 take
+//! that for an error, so they cannot copy a part of an item for the whole. [`item.page`](super::pages)
+//! reads the elements.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use collections::Entries;
+use collections::types::{FieldDeadlines, Hash, List, Set, SortedSet, Stream, Type};
 
 use crate::commands::arguments::{is, number};
 use crate::commands::draft::{Answer, Draft, Item, Reply};
@@ -21,6 +29,7 @@ use crate::commands::keys::{ALL_KEYS, NO_KEY, ONE_KEY};
 use crate::commands::spec::{BLIND, DENY_OOM, FORMAT_3, INTERNAL, Spec};
 use crate::limits::MAX_REPLY_DEPTH;
 use crate::operation::ItemType;
+use crate::version::COLLECTIONS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("item.get", 2, ONE_KEY, get).with(INTERNAL | FORMAT_3),
@@ -32,15 +41,39 @@ pub(crate) const COMMANDS: &[Spec] = &[
 /// Longest argument of `item.echo`. Each of its bytes may become a whole [`Reply`].
 const MAX_ECHO_BYTES: usize = 256 * 1024;
 
+/// Packing a field takes about as long as copying so many bytes.
+const FIELD_BYTES: usize = 16;
+
 fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let Some((item, cas)) = draft.with_token(&words[1]) else { return Ok(Reply::Nil) };
+    let Item { item_type, flags, expires_ms, .. } = item;
     Ok(Reply::Array(vec![
-        Reply::bulk(item.item_type.name()),
-        Reply::Bulk(item.value),
-        Reply::Integer(item.flags.into()),
+        Reply::bulk(item_type.name()),
+        value_or_count(draft, item)?,
+        Reply::Integer(flags.into()),
         Reply::Integer(cas.cast_signed()),
-        Reply::Integer(item.expires_ms.unwrap_or(-1)),
+        Reply::Integer(expires_ms.unwrap_or(-1)),
     ]))
+}
+
+fn value_or_count(draft: &mut Draft<'_>, item: Item) -> Answer {
+    Ok(Reply::count(match (item.item_type, &item.tree) {
+        (ItemType::String, _) | (ItemType::Hash, None) => return Ok(Reply::Bulk(item.value)),
+        (ItemType::Hash, Some(journaled)) => {
+            let has_deadlines = FieldDeadlines::of(&journaled.tree).is_some();
+            let mut hash = Hash::of(item.into_collection());
+            hash.hide_expired(draft.passed_ms());
+            if !has_deadlines && hash.packed_bytes() <= draft.max_value_bytes() {
+                draft.spend(hash.packed_bytes() + FIELD_BYTES * hash.len())?;
+                return Ok(Reply::Bulk(hash.to_packed().into()));
+            }
+            hash.len()
+        }
+        (ItemType::List, _) => List::of(item.into_collection()).len(),
+        (ItemType::Set, _) => Set::of(item.into_collection()).len(),
+        (ItemType::SortedSet, _) => SortedSet::of(item.into_collection()).len(),
+        (ItemType::Stream, _) => Stream::of(item.into_collection()).len(),
+    }))
 }
 
 fn put(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -54,18 +87,33 @@ fn put(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         [b'+', ms @ ..] => Some(number(ms)?.saturating_add(draft.now_ms())),
         unix_ms => Some(number(unix_ms)?),
     };
-    draft.check(key, value.len())?;
-    if item_type == ItemType::Hash {
-        check_hash(draft, &value)?;
-    }
-    draft.put(key, Item { flags, expires_ms, ..Item::new(item_type, value) })?;
+    let item = match item_type {
+        ItemType::Hash => hash_of(draft, value)?,
+        _ => Item::new(item_type, value),
+    };
+    draft.put(key, Item { flags, expires_ms, ..item })?;
     Ok(Reply::Integer(draft.with_token(key).map_or(0, |(_, cas)| cas.cast_signed())))
+}
+
+/// A hash of these fields, in the form that `HSET` would leave it in.
+fn hash_of(draft: &mut Draft<'_>, packed: Bytes) -> Result<Item, Reply> {
+    check_hash(draft, &packed)?;
+    let item = Item::new(ItemType::Hash, packed.clone());
+    let Some(first) = Entries(&packed).next().filter(|_| draft.version() >= COLLECTIONS) else {
+        return Ok(item);
+    };
+    let mut hash = Hash::of(item.into_collection());
+    draft.spend(hash.unpack_bytes() + packed.len())?;
+    // Any change makes a large hash a tree.
+    hash.update(first.key, first.value);
+    Ok(Item::of_collection(ItemType::Hash, hash.into_collection()))
 }
 
 fn check_hash(draft: &mut Draft<'_>, packed: &[u8]) -> Result<(), Reply> {
     let (mut seen, mut anew) = (BTreeSet::new(), Vec::with_capacity(packed.len()));
     for field in Entries(packed) {
         draft.step()?;
+        draft.check_elements(&[field.key, field.value])?;
         if seen.insert(field.key) {
             field.pack(&mut anew);
         }

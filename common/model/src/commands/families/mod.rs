@@ -14,6 +14,7 @@ pub(super) mod items;
 pub(super) mod keys;
 pub(super) mod lists;
 pub(super) mod objects;
+pub(super) mod pages;
 pub(super) mod scan;
 pub(super) mod scripts;
 pub(super) mod server;

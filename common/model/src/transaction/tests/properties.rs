@@ -62,6 +62,8 @@ const EXAMPLES: &[&str] = &[
     "lset list 1 7",
     "memory usage hash",
     "object encoding set",
+    "stream.consumer stream 1 7 1 -1",
+    "stream.pending stream 1 7 7 1 1",
     "xautoclaim stream 1 7 0 0",
     "xclaim stream 1 7 0 1 7 force",
     "xgroup create missing 1 0 mkstream",

@@ -6,6 +6,7 @@
 //! | `read` | `XREAD` and `XREADGROUP` |
 //! | `groups`, `pending` | consumer groups, and the entries that they have not acknowledged |
 //! | `info`, `progress` | `XINFO`, and the lag of a group |
+//! | `restore` | what only a copy of a stream needs |
 //! | `words` | keys, ids and the forms of replies |
 
 mod entries;
@@ -14,10 +15,13 @@ mod info;
 mod pending;
 mod progress;
 mod read;
+mod restore;
 mod words;
 
 use crate::commands::keys::{Keys, ONE_KEY};
-use crate::commands::spec::{BLOCKING, DENY_OOM, FAST, FORMAT_3, READS_CHANGES, Spec, WATCH};
+use crate::commands::spec::{
+    BLOCKING, DENY_OOM, FAST, FORMAT_3, INTERNAL, READS_CHANGES, Spec, WATCH,
+};
 
 const STREAMS: &[Keys] = &[Keys::HalfAfter("streams", 1)];
 
@@ -37,4 +41,6 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("xautoclaim", -6, ONE_KEY, pending::xautoclaim).with(FAST),
     Spec::family("xgroup", groups::XGROUP),
     Spec::family("xinfo", info::XINFO).with(FORMAT_3),
+    Spec::write("stream.consumer", 6, ONE_KEY, restore::consumer).with(INTERNAL | DENY_OOM),
+    Spec::write("stream.pending", 7, ONE_KEY, restore::pending).with(INTERNAL | DENY_OOM),
 ];

@@ -1,0 +1,44 @@
+//! The internal commands with which a copy of a stream gets what no command of Redis can set: the
+//! times of a consumer, and a pending entry whose entry is gone.
+
+use bytes::Bytes;
+
+use super::words::{LOOKUP_BYTES, group_of, id, now_ms, open};
+use crate::commands::arguments::number;
+use crate::commands::draft::{Answer, Draft, Reply};
+
+/// A Unix time in milliseconds, but none in the future. `None` if it is negative.
+fn past_ms(draft: &Draft<'_>, word: &[u8]) -> Result<Option<u64>, Reply> {
+    Ok(u64::try_from(number(word)?).ok().map(|ms| ms.min(now_ms(draft))))
+}
+
+/// `stream.consumer key group name seen active`. A negative time means now, and never.
+pub(super) fn consumer(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let seen_ms = past_ms(draft, &words[4])?.unwrap_or(now_ms(draft));
+    let mut stream = open(draft, &words[1])?;
+    let group = group_of(&stream, words)?;
+    draft.check_elements(&words[3..4])?;
+    let mut consumer = stream.see_consumer(&group, &words[3], seen_ms);
+    consumer.active_ms = past_ms(draft, &words[5])?;
+    stream.store_consumer(&group, &words[3], &consumer);
+    draft.save(stream).map(|()| Reply::OK)
+}
+
+/// `stream.pending key group consumer id delivered deliveries`. A negative time means now. A missing
+/// consumer is added.
+pub(super) fn pending(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let id = id(&words[4])?;
+    let delivered_ms = past_ms(draft, &words[5])?.unwrap_or(now_ms(draft));
+    let deliveries = number(&words[6])?.cast_unsigned();
+    let mut stream = open(draft, &words[1])?;
+    let group = group_of(&stream, words)?;
+    draft.check_elements(&words[3..4])?;
+    draft.spend(3 * LOOKUP_BYTES)?;
+    let consumer = stream.consumer(&group, &words[3]).unwrap_or_else(|| {
+        let consumer = stream.see_consumer(&group, &words[3], delivered_ms);
+        stream.store_consumer(&group, &words[3], &consumer);
+        consumer
+    });
+    stream.store_pending(&group, &consumer.pending(id, delivered_ms, deliveries));
+    draft.save(stream).map(|()| Reply::OK)
+}
