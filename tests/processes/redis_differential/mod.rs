@@ -6,6 +6,7 @@
 //! `STORE_DIFFERENTIAL_SECONDS=600` goes on with further seeds for ten minutes.
 
 mod comparison;
+mod descriptions;
 mod families;
 mod family;
 mod generator;
@@ -39,6 +40,8 @@ fn random_commands_are_answered_as_by_redis() {
     let cluster = TestCluster::start(1);
     let leader = cluster.client_address(&cluster.wait_for_leader(PATIENCE));
     comparison::assert_differences_exist([leader, redis.address]);
+    descriptions::assert_alike([leader, redis.address]);
+    descriptions::assert_keys_are_found([leader, redis.address]);
 
     let seconds = std::env::var("STORE_DIFFERENTIAL_SECONDS");
     let seconds = seconds.map_or(0, |seconds| seconds.parse().expect("a number of seconds"));

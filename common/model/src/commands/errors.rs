@@ -8,6 +8,10 @@ pub const NO_PERMISSION: Reply = Reply::fixed_error(
     "NOPERM this user has no permissions to run this command or to access one of its keys",
 );
 
+/// The error for a command that concerns the connection, in a transaction.
+pub const NOT_IN_A_TRANSACTION: Reply =
+    Reply::fixed_error("ERR Command not allowed inside a transaction");
+
 /// The error for an unknown option, or for options that exclude each other.
 pub const SYNTAX_ERROR: Reply = Reply::fixed_error("ERR syntax error");
 
@@ -40,18 +44,23 @@ pub fn unknown_command<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Reply {
     Reply::error([begin, name, middle, &arguments, b"(this store lacks the command)"].concat())
 }
 
+/// It points to `HELP` as Redis does, or else lists the subcommands.
 pub(super) fn unknown_subcommand<'a>(
     known: impl Iterator<Item = &'static str>,
     mut words: impl Iterator<Item = &'a [u8]>,
 ) -> Reply {
     let name = words.nth(1).unwrap_or_default();
     let known = known.map(|name| name.replace('|', " ").to_uppercase());
-    let known = known.collect::<Vec<_>>().join(", ");
-    quoting("ERR unknown subcommand '", name, &format!("'. This store lacks it: it has {known}."))
+    let known: Vec<_> = known.collect();
+    let hint = match known.iter().find(|known| known.ends_with(" HELP")) {
+        Some(help) => format!("'. Try {help}."),
+        None => format!("'. This store lacks it: it has {}.", known.join(", ")),
+    };
+    quoting("ERR unknown subcommand '", name, &hint)
 }
 
 /// An error with a client's word in it.
-pub(super) fn quoting(before: &str, word: &[u8], after: &str) -> Reply {
+pub fn quoting(before: &str, word: &[u8], after: &str) -> Reply {
     Reply::error([before.as_bytes(), quoted(word), after.as_bytes()].concat())
 }
 

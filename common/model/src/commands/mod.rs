@@ -12,6 +12,7 @@
 //!   transaction has exceeded its limits.
 
 mod arguments;
+mod description;
 mod double;
 pub mod draft;
 mod errors;
@@ -22,6 +23,7 @@ mod keys;
 mod random;
 mod spec;
 mod table;
+mod verb;
 
 use bytes::Bytes;
 
@@ -29,12 +31,17 @@ use draft::{Aborted, Draft, Interpreter, Reply};
 use spec::Rule;
 
 pub use arguments::{database, integer};
-pub use errors::{NO_PERMISSION, NOT_AN_INTEGER, SYNTAX_ERROR, unknown_command, wrong_arity};
+pub use description::{describe, help};
+pub use errors::{
+    NO_PERMISSION, NOT_AN_INTEGER, NOT_IN_A_TRANSACTION, SYNTAX_ERROR, quoting, unknown_command,
+    wrong_arity,
+};
 pub use families::changes::{entry_fields, stream_prefix};
 pub use families::field_expiry::REMOVE_EXPIRED_FIELDS;
 pub use families::info::REDIS_VERSION;
 pub use keys::Keys;
 pub use spec::{Access, Spec};
+pub use verb::Verb;
 
 /// The command of these words from a Redis client.
 ///
@@ -51,10 +58,10 @@ where
     };
     match spec.rule {
         _ if !spec.takes(words.len()) => Err(wrong_arity(spec.name)),
-        Rule::Family(_) => {
+        Rule::Family(_) if words.len() > 1 => {
             Err(errors::unknown_subcommand(spec.subcommands().map(|it| it.name), words))
         }
-        Rule::Plain(_) | Rule::Script(_) => Ok(spec),
+        Rule::Plain(_) | Rule::Script(_) | Rule::Family(_) | Rule::Connection => Ok(spec),
     }
 }
 
@@ -73,8 +80,9 @@ pub(crate) fn execute(
             spec.run(rule, draft, words).unwrap_or_else(|error| error)
         }
         Rule::Script(rule) => rule(draft, interpreter, words)?,
-        Rule::Family(_) => {
+        Rule::Family(_) if words.len() > 1 => {
             errors::unknown_subcommand(spec.subcommands().map(|it| it.name), slices())
         }
+        Rule::Family(_) | Rule::Connection => NOT_IN_A_TRANSACTION,
     })
 }

@@ -6,6 +6,7 @@ use super::arguments::is;
 use super::draft::{Aborted, Answer, CHANGES_PREFIX, Draft, Interpreter, Reply, Scope};
 use super::errors::not_upgraded;
 use super::keys::{Keys, NO_KEY};
+use super::verb::Verb;
 use crate::version::{COLLECTIONS, TRANSACTIONS};
 
 /// What a command does to the items.
@@ -30,6 +31,8 @@ pub(super) enum Rule {
     Script(ScriptRule),
     /// The second word names a subcommand.
     Family(&'static [Spec]),
+    /// Only a connection can answer it.
+    Connection,
 }
 
 /// The properties of a command, a bit for each.
@@ -63,6 +66,10 @@ pub(super) const BLOCKING: Flags = 1 << 11;
 pub(super) const READS_CHANGES: Flags = 1 << 12;
 /// It only reads here, but writes in Redis. So a read-only script may not call it.
 pub(super) const WRITES_IN_REDIS: Flags = 1 << 13;
+/// See [`Spec::needs_no_login`].
+pub(super) const NO_AUTH: Flags = 1 << 14;
+/// Redis's `readonly`, for a script or a command without keys. A read of keys has it anyway.
+pub(super) const READ_ONLY: Flags = 1 << 15;
 
 /// A line in the table of commands.
 #[derive(Debug)]
@@ -75,19 +82,25 @@ pub struct Spec {
     pub access: Access,
     /// Which of its words are keys.
     pub keys: &'static [Keys],
+    /// What a connection does with it. `None` if it goes to a server.
+    pub verb: Option<Verb>,
     flags: Flags,
     pub(super) rule: Rule,
 }
 
 /// The lines of the table: name, arity, keys and rule.
 impl Spec {
+    const fn new(name: &'static str, arity: i32, keys: &'static [Keys], rule: Rule) -> Spec {
+        Spec { name, arity, access: Access::Read, keys, verb: None, flags: 0, rule }
+    }
+
     pub(super) const fn read(
         name: &'static str,
         arity: i32,
         keys: &'static [Keys],
         rule: PlainRule,
     ) -> Spec {
-        Spec { name, arity, access: Access::Read, keys, flags: 0, rule: Rule::Plain(rule) }
+        Spec::new(name, arity, keys, Rule::Plain(rule))
     }
 
     pub(super) const fn write(
@@ -105,19 +118,32 @@ impl Spec {
         keys: &'static [Keys],
         rule: ScriptRule,
     ) -> Spec {
-        let flags = NO_SCRIPT | ANY_KEY;
-        Spec { name, arity, access: Access::Script, keys, flags, rule: Rule::Script(rule) }
+        let spec = Spec::new(name, arity, keys, Rule::Script(rule));
+        Spec { access: Access::Script, ..spec }.with(NO_SCRIPT | ANY_KEY)
+    }
+
+    /// No server runs it, so it needs no newer format.
+    pub(super) const fn connection(
+        name: &'static str,
+        arity: i32,
+        keys: &'static [Keys],
+        verb: Verb,
+    ) -> Spec {
+        Spec::new(name, arity, keys, Rule::Connection).with(NO_SCRIPT | BLIND | FORMAT_3).by(verb)
     }
 
     pub(super) const fn family(name: &'static str, members: &'static [Spec]) -> Spec {
-        Spec {
-            name,
-            arity: -2,
-            access: Access::Read,
-            keys: NO_KEY,
-            flags: 0,
-            rule: Rule::Family(members),
-        }
+        Spec::new(name, -2, NO_KEY, Rule::Family(members))
+    }
+
+    /// A connection answers it, outside of `MULTI` and scripts.
+    pub(super) const fn by(self, verb: Verb) -> Spec {
+        Spec { verb: Some(verb), ..self }
+    }
+
+    /// A connection answers this family without a subcommand, too.
+    pub(super) const fn also_alone(self, verb: Verb) -> Spec {
+        Spec { arity: -1, ..self.by(verb) }
     }
 
     pub(super) const fn with(mut self, flags: Flags) -> Spec {
@@ -148,6 +174,11 @@ impl Spec {
         !self.has(NO_SCRIPT | INTERNAL)
     }
 
+    /// Whether a client may send it before it has logged in.
+    pub fn needs_no_login(&self) -> bool {
+        self.has(NO_AUTH)
+    }
+
     /// Whether these words are a step of a [watch](crate::request::watch). A command with keys is
     /// one only if a key names the history.
     #[inline]
@@ -161,21 +192,6 @@ impl Spec {
 
     fn names_history(&self, key: &[u8]) -> bool {
         self.has(READS_CHANGES) && key.starts_with(CHANGES_PREFIX)
-    }
-
-    /// Whether the places of some keys depend on its words.
-    pub fn has_movable_keys(&self) -> bool {
-        self.keys.iter().any(|keys| !matches!(keys, Keys::Range { .. }))
-    }
-
-    /// The first place, the last place and the step of the keys with fixed places; else zeros.
-    pub fn key_range(&self) -> [isize; 3] {
-        match self.keys.first() {
-            Some(&Keys::Range { first, last, step }) => {
-                [first.cast_signed(), last, step.cast_signed()]
-            }
-            _ => [0; 3],
-        }
     }
 
     /// The words that are keys. There may be any number of words.

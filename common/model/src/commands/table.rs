@@ -4,31 +4,34 @@ use super::arguments::is;
 use super::families;
 use super::spec::{Rule, Spec};
 
-/// The most frequent commands come first: they get the slots that are tried first.
-static FAMILIES: &[&[Spec]] = &[
-    families::strings::COMMANDS,
-    families::counters::COMMANDS,
-    families::keys::COMMANDS,
-    families::expiry::COMMANDS,
-    families::hashes::COMMANDS,
-    families::lists::COMMANDS,
-    families::sets::COMMANDS,
-    families::sorted_sets::COMMANDS,
-    families::geo::COMMANDS,
-    families::streams::COMMANDS,
-    families::sort::COMMANDS,
-    families::scan::COMMANDS,
-    families::scripts::COMMANDS,
-    families::field_expiry::COMMANDS,
-    families::bits::COMMANDS,
-    families::hyperloglog::COMMANDS,
-    families::subsequence::COMMANDS,
-    families::databases::COMMANDS,
-    families::objects::COMMANDS,
-    families::server::COMMANDS,
-    families::info::COMMANDS,
-    families::changes::COMMANDS,
-    families::items::COMMANDS,
+/// Each with its row in the manual's table. The most frequent commands come first: they get the
+/// slots that are tried first.
+static FAMILIES: &[(&str, &[Spec])] = &[
+    ("strings", families::strings::COMMANDS),
+    ("numbers", families::counters::COMMANDS),
+    ("keys", families::keys::COMMANDS),
+    ("expiry", families::expiry::COMMANDS),
+    ("hashes", families::hashes::COMMANDS),
+    ("lists", families::lists::COMMANDS),
+    ("sets", families::sets::COMMANDS),
+    ("sorted sets", families::sorted_sets::COMMANDS),
+    ("geo", families::geo::COMMANDS),
+    ("streams", families::streams::COMMANDS),
+    ("keys", families::sort::COMMANDS),
+    ("keys", families::scan::COMMANDS),
+    ("hashes", families::field_expiry::COMMANDS),
+    ("bits", families::bits::COMMANDS),
+    ("HyperLogLog", families::hyperloglog::COMMANDS),
+    ("strings", families::subsequence::COMMANDS),
+    ("keys", families::databases::COMMANDS),
+    ("keys", families::objects::COMMANDS),
+    ("transactions", families::connection::TRANSACTIONS),
+    ("scripts", families::scripts::COMMANDS),
+    ("the connection", families::connection::COMMANDS),
+    ("the server", families::server::COMMANDS),
+    ("the server", families::info::COMMANDS),
+    ("streams", families::changes::COMMANDS),
+    ("keys", families::items::COMMANDS),
 ];
 
 /// A name of up to this length fits into one number, together with its length.
@@ -43,7 +46,7 @@ const SLOT_BITS: u32 = 10;
 static SLOTS: [Option<(u128, &Spec)>; 1 << SLOT_BITS] = {
     let mut slots = [None; 1 << SLOT_BITS];
     let (mut families, mut count) = (FAMILIES, 0);
-    while let [family, later @ ..] = families {
+    while let [(_, family), later @ ..] = families {
         let mut specs = *family;
         while let [spec, rest @ ..] = specs {
             count += 1;
@@ -85,7 +88,7 @@ impl Spec {
 
     /// The same, with the internal ones.
     pub(crate) fn with_internal() -> impl Iterator<Item = &'static Spec> {
-        FAMILIES.iter().copied().flatten()
+        FAMILIES.iter().flat_map(|(_, family)| *family)
     }
 
     /// The command with this name, in any case. Each `GET` and `SET` comes here several times.
@@ -113,5 +116,66 @@ impl Spec {
         let second = words.next().unwrap_or_default();
         let member = members.iter().find(|member| is(second, &member.name[spec.name.len() + 1..]));
         Some(member.unwrap_or(spec))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    const HEAD: &str = "| for | commands |\n| --- | --- |\n";
+
+    /// What the manual has in place of a title or a name.
+    const NOTES: &[(&str, &str)] = &[
+        ("| transactions |", "| [transactions](#transactions) |"),
+        ("| scripts |", "| [scripts](#scripts) |"),
+        ("| streams |", "| streams, also those of [watches](watches.md) |"),
+        ("`SET`", "`SET` (also with Valkey's `IFEQ`)"),
+    ];
+
+    /// Like "`GET`", "`CONFIG GET`" or "`SCRIPT` (`LOAD`, `FLUSH`)".
+    fn entry(spec: &Spec) -> String {
+        let code = |name: &str| format!("`{}`", name.replace('|', " ").to_uppercase());
+        // `COMMAND DOCS` only says that the store lacks it.
+        let members = spec.subcommands().filter(|member| member.name != "command|docs");
+        match &Vec::from_iter(members)[..] {
+            [] => code(spec.name),
+            [only] => code(only.name),
+            members => {
+                let names = members.iter().map(|member| code(&member.name[spec.name.len() + 1..]));
+                format!("{} ({})", code(spec.name), Vec::from_iter(names).join(", "))
+            }
+        }
+    }
+
+    fn rows() -> String {
+        let mut rows = String::new();
+        for (place, (title, _)) in FAMILIES.iter().enumerate() {
+            if FAMILIES[..place].iter().all(|(earlier, _)| earlier != title) {
+                let specs = FAMILIES.iter().filter(|(it, _)| it == title).flat_map(|(_, it)| *it);
+                let entries: Vec<_> = specs.filter(|spec| !spec.is_internal()).map(entry).collect();
+                rows += &format!("| {title} | {} |\n", entries.join(" "));
+            }
+        }
+        NOTES.iter().fold(rows, |rows, (plain, noted)| rows.replace(plain, noted))
+    }
+
+    #[test]
+    fn the_manual_has_todays_commands() {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/redis.md");
+        let written = std::fs::read_to_string(&path).unwrap();
+        let (before, table) = written.split_once(HEAD).expect("the head of the table");
+        let (_, after) = table.split_once("\n\n").expect("an empty line after the table");
+        let page = format!("{before}{HEAD}{}\n{after}", rows());
+        if std::env::var_os("UPDATE_GOLDEN").is_some() {
+            return std::fs::write(&path, page).unwrap();
+        }
+        assert!(
+            written == page,
+            "the table of commands in docs/redis.md is stale: UPDATE_GOLDEN=1 cargo test -p \
+             store-model the_manual"
+        );
     }
 }

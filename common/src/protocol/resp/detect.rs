@@ -8,9 +8,10 @@
 //! | empty lines, then any command of Redis | RESP |
 //! | `get k`, `set k 0 0 1`, `incr k 1`, `GET / HTTP/1.1`, all others | memcached's |
 
+use model::commands::Spec;
 use model::limits::MAX_LOGIN_BYTES;
 
-use super::{inline, table};
+use super::inline;
 
 /// The first byte of a command that is an array.
 pub(crate) const ARRAY: u8 = b'*';
@@ -44,7 +45,8 @@ pub(crate) fn is_resp(input: &[u8]) -> Option<bool> {
     let arguments: Vec<_> = words.into_iter().skip(1).map(|word| &line[word]).collect();
     let is_http = arguments.last().is_some_and(|word| word.starts_with(b"HTTP/"));
     let follows_empty_line = head[..head.len() - text.len()].contains(&b'\n');
-    Some(table::has(name) && !is_http && (follows_empty_line || is_only_redis(name, &arguments)))
+    let is_known = Spec::named(name).is_some_and(|spec| !spec.is_internal());
+    Some(is_known && !is_http && (follows_empty_line || is_only_redis(name, &arguments)))
 }
 
 /// Decides for a command of Redis. A few of memcached's have the same names, in lower case.

@@ -1,7 +1,7 @@
 //! Converts each command of a connection to one request.
 
 use bytes::{Bytes, BytesMut};
-use model::commands::{NO_PERMISSION, Spec, wrong_arity};
+use model::commands::{self, NO_PERMISSION, NOT_IN_A_TRANSACTION, Spec, Verb, wrong_arity};
 use model::limits::{MAX_COMMANDS, MAX_TRANSACTION_BYTES, MAX_WORDS};
 use model::request::Request;
 use model::transaction::{Reply, Scope, Transaction, put_single};
@@ -11,7 +11,6 @@ use super::login::{self, Greeting, HELLO_NEEDS_AUTH, NO_AUTH};
 use super::multi::{Awaited, Queue, WATCH_BYTES, Watches};
 use super::parse::{Command, Parser};
 use super::profile::{DEFAULT_USER, Profile};
-use super::table::{self, Verb};
 use crate::protocol::codec::{Login, Parsed};
 
 /// The size of the buffer that the bodies of small transactions share.
@@ -91,19 +90,22 @@ impl State {
     /// The request for a command.
     #[inline]
     pub(super) fn handle(&mut self, command: Command<'_>) -> Parsed {
-        let request = match table::check(command) {
+        let request = match commands::check(command.words()) {
             Err(_) if is_http(command.name()) => return Parsed::Broken,
             Err(error) => Err(error),
-            Ok(verb) if self.max_value_bytes.is_none() && !verb.needs_no_login() => Err(NO_AUTH),
-            Ok(Verb::Data) if self.queue.is_none() => {
-                self.single(command.words(), command.bytes()).map(Request::Transaction)
-            }
-            Ok(verb @ (Verb::Auth | Verb::Hello)) => match self.log_in(verb, command) {
-                Ok(parsed) => return parsed,
-                Err(error) => Err(error),
+            Ok(spec) if self.max_value_bytes.is_none() && !spec.needs_no_login() => Err(NO_AUTH),
+            Ok(spec) => match spec.verb {
+                None if self.queue.is_none() => {
+                    self.single(command.words(), command.bytes()).map(Request::Transaction)
+                }
+                None => self.enqueue(None, command),
+                Some(verb @ (Verb::Auth | Verb::Hello)) => match self.log_in(verb, command) {
+                    Ok(parsed) => return parsed,
+                    Err(error) => Err(error),
+                },
+                Some(Verb::Reset) => return self.reset(),
+                Some(verb) => self.run(verb, command),
             },
-            Ok(Verb::Reset) => return self.reset(),
-            Ok(verb) => self.run(verb, command),
         };
         Parsed::Request(request.unwrap_or_else(|error| self.refuse(command, &error)))
     }
@@ -113,7 +115,7 @@ impl State {
         if self.max_value_bytes.is_none() {
             return self.reply(&NO_AUTH);
         }
-        if Verb::of(command.name()) == Verb::Watch {
+        if verb_of(command) == Some(Verb::Watch) {
             self.watches.fail();
         }
         self.refuse(command, &self.too_large())
@@ -129,7 +131,7 @@ impl State {
         if let Some(queue) = &mut self.queue {
             queue.abort();
         }
-        let (Verb::Exec, Reply::Error(why)) = (Verb::of(command.name()), error) else {
+        let (Some(Verb::Exec), Reply::Error(why)) = (verb_of(command), error) else {
             return self.reply(error);
         };
         self.discard();
@@ -161,7 +163,7 @@ impl State {
             }
             (Verb::Watch, true) => Reply::fixed_error("ERR WATCH inside MULTI is not allowed"),
             (_, false) => answer(verb, command, &mut self.profile),
-            (_, true) => return self.enqueue(verb, command),
+            (_, true) => return self.enqueue(Some(verb), command),
         };
         Ok(self.reply(&reply))
     }
@@ -200,7 +202,7 @@ impl State {
         ))
     }
 
-    fn enqueue(&mut self, verb: Verb, command: Command<'_>) -> Result<Request, Reply> {
+    fn enqueue(&mut self, verb: Option<Verb>, command: Command<'_>) -> Result<Request, Reply> {
         if let Some(scope) = &self.scope
             && Spec::of(command.words()).is_some_and(|it| !it.is_allowed(command.words(), scope))
         {
@@ -210,11 +212,11 @@ impl State {
         let queue = self.queue.as_mut().expect("only commands within MULTI are queued");
         let mut constant = Vec::new();
         let words = match verb {
-            Verb::Client | Verb::Command | Verb::Unwatch => {
+            Some(verb @ (Verb::Client | Verb::Command | Verb::Unwatch)) => {
                 answer(verb, command, &mut queue.profile).encode(&mut constant);
                 vec![&b"item.echo"[..], &constant]
             }
-            Verb::Select => {
+            Some(verb @ Verb::Select) => {
                 // The server gives the same reply, and selects for the commands after it.
                 answer(verb, command, &mut queue.profile);
                 command.words().collect()
@@ -262,7 +264,7 @@ impl State {
     /// the middle of a transaction.
     fn log_in(&mut self, verb: Verb, command: Command<'_>) -> Result<Parsed, Reply> {
         if self.queue.is_some() {
-            return Err(Reply::fixed_error("ERR Command not allowed inside a transaction"));
+            return Err(NOT_IN_A_TRANSACTION);
         }
         let (arguments, awaits_login) = (command.arguments(), self.max_value_bytes.is_none());
         let has_users = awaits_login || self.scope.is_some();
@@ -296,6 +298,10 @@ impl State {
     }
 }
 
+fn verb_of(command: Command<'_>) -> Option<Verb> {
+    Spec::named(command.name())?.verb
+}
+
 /// The reply to a command that needs only the connection.
 fn answer(verb: Verb, command: Command<'_>, profile: &mut Profile) -> Reply {
     let arguments = command.arguments();
@@ -305,7 +311,7 @@ fn answer(verb: Verb, command: Command<'_>, profile: &mut Profile) -> Reply {
         (Verb::Ping, _) => Err(wrong_arity("ping")),
         (Verb::Select, [db]) => profile.select(db),
         (Verb::Client, _) => profile.client(&arguments),
-        (Verb::Command, _) => Ok(table::describe(&arguments)),
+        (Verb::Command, _) => Ok(commands::describe(&arguments)),
         // `UNWATCH` within `MULTI` comes too late to change anything.
         _ => Ok(Reply::OK),
     };

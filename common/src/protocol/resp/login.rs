@@ -1,11 +1,10 @@
 //! `AUTH` and `HELLO`. The port checks the password, and only then do they take effect.
 
 use bytes::Bytes;
-use model::commands::{REDIS_VERSION, SYNTAX_ERROR, integer};
+use model::commands::{REDIS_VERSION, SYNTAX_ERROR, integer, quoting};
 use model::transaction::{Reply, ReplyForm};
 
 use super::profile::{DEFAULT_USER, Profile, client_name};
-use super::table::quoting;
 
 pub(super) const NO_AUTH: Reply = Reply::fixed_error("NOAUTH Authentication required.");
 
@@ -72,7 +71,7 @@ pub(super) fn hello<'a>(
                 (credentials, arguments) = (Some((*user, *password)), rest);
             }
             (b"setname", [new, rest @ ..]) => (name, arguments) = (Some(client_name(new)?), rest),
-            _ => return Err(quoting("ERR Syntax error in HELLO option ", option, "")),
+            _ => return Err(quoting("ERR Syntax error in HELLO option '", option, "'")),
         }
     }
     Ok((Greeting::Hello { form, name }, credentials))

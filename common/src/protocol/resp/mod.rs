@@ -15,7 +15,6 @@
 //! | --- | --- |
 //! | `detect` | whether a client speaks RESP |
 //! | `parse`, `inline` | bytes to words |
-//! | `table` | the commands of a connection, and `COMMAND` |
 //! | `codec`, `dispatch` | words to requests |
 //! | `profile`, `login`, `multi` | what a connection keeps |
 //! | `xread` | the streams of watches |
@@ -33,7 +32,6 @@ mod multi;
 mod parse;
 mod profile;
 mod scan;
-mod table;
 mod xread;
 
 #[cfg(test)]

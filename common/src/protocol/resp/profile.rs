@@ -3,10 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use model::commands::database;
+use model::commands::{database, help, quoting};
 use model::transaction::{Reply, ReplyForm};
-
-use super::table::{Verb, quoting};
 
 /// The longest name of a client or of its library, in bytes.
 const MAX_NAME_BYTES: usize = 1024;
@@ -67,11 +65,11 @@ impl Profile {
                 let field = match &what.to_ascii_lowercase()[..] {
                     b"lib-name" => &mut self.library,
                     b"lib-ver" => &mut self.library_version,
-                    _ => return Err(quoting("ERR Unrecognized option ", what, "")),
+                    _ => return Err(quoting("ERR Unrecognized option '", what, "'")),
                 };
                 *field = valid_name(value, &String::from_utf8_lossy(what))?;
             }
-            _ => return Ok(Verb::Client.help()),
+            _ => return Ok(help("client")),
         }
         Ok(Reply::OK)
     }

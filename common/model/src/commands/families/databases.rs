@@ -6,11 +6,11 @@ use crate::commands::arguments::database;
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::SAME_OBJECT;
 use crate::commands::keys::{NO_KEY, ONE_KEY};
-use crate::commands::spec::{ANY_KEY, FAST, Spec};
+use crate::commands::spec::{ANY_KEY, FAST, READ_ONLY, Spec};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("move", 3, ONE_KEY, move_item).with(ANY_KEY | FAST),
-    Spec::read("randomkey", 1, NO_KEY, randomkey).with(ANY_KEY),
+    Spec::read("randomkey", 1, NO_KEY, randomkey).with(READ_ONLY | ANY_KEY),
 ];
 
 fn move_item(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -8,14 +8,15 @@
 use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-use crate::commands::arguments::{is, is_flush_mode, number};
+use crate::commands::arguments::{is_flush_mode, number};
 use crate::commands::draft::{
     Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Item, Reply, Script,
 };
 use crate::commands::errors::quoting;
 use crate::commands::keys::{Keys, NO_KEY};
 use crate::commands::spec::{
-    ANY_KEY, Access, BLIND, FORMAT_3, FULL_RIGHTS, NO_SCRIPT, Rule, Spec, WRITES_IN_REDIS,
+    ANY_KEY, Access, BLIND, FORMAT_3, FULL_RIGHTS, NO_SCRIPT, READ_ONLY, Rule, Spec,
+    WRITES_IN_REDIS,
 };
 use crate::limits::MAX_SCRIPTS_BYTES;
 use crate::operation::{CACHED_SCRIPT, ItemType, SCRIPTS_DB};
@@ -23,8 +24,8 @@ use crate::operation::{CACHED_SCRIPT, ItemType, SCRIPTS_DB};
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::script("eval", -3, &[Keys::Counted(2)], eval).with(FORMAT_3),
     Spec::script("evalsha", -3, &[Keys::Counted(2)], evalsha).with(FORMAT_3),
-    Spec::script("eval_ro", -3, &[Keys::Counted(2)], eval_ro).with(FORMAT_3),
-    Spec::script("evalsha_ro", -3, &[Keys::Counted(2)], evalsha_ro).with(FORMAT_3),
+    Spec::script("eval_ro", -3, &[Keys::Counted(2)], eval_ro).with(READ_ONLY | FORMAT_3),
+    Spec::script("evalsha_ro", -3, &[Keys::Counted(2)], evalsha_ro).with(READ_ONLY | FORMAT_3),
     Spec::family("script", SCRIPT).with(FORMAT_3),
 ];
 
@@ -40,10 +41,6 @@ const NOT_LOADED: Reply = Reply::fixed_error("NOSCRIPT No matching script. Pleas
 
 const NOT_FOR_SCRIPTS: Reply =
     Reply::fixed_error("ERR This Redis command is not allowed from script");
-
-/// The commands that a connection answers by itself, and that are not in the table.
-const OF_CONNECTIONS: [&str; 10] =
-    ["auth", "client", "discard", "exec", "hello", "multi", "quit", "reset", "unwatch", "watch"];
 
 /// The result of a rule that uses the interpreter.
 type Run = Result<Reply, Aborted>;
@@ -144,15 +141,16 @@ fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool, is_admitted: &m
     let slices = || words.iter().map(|word| &word[..]);
     let name = slices().next().unwrap_or_default();
     let Some(spec) = Spec::of(slices()).filter(|spec| !spec.is_internal()) else {
-        let is_known = OF_CONNECTIONS.iter().any(|known| is(name, known));
-        return Err(if is_known { NOT_FOR_SCRIPTS } else { quoting(UNKNOWN, name, "'") });
+        return Err(quoting(UNKNOWN, name, "'"));
     };
     Err(Reply::fixed_error(match spec.rule {
         _ if !spec.takes(words.len()) => {
             "ERR Wrong number of args calling Redis command from script"
         }
-        Rule::Family(_) => return Err(quoting(UNKNOWN, &words[..2].join(&b' '), "'")),
-        Rule::Script(_) => return Err(NOT_FOR_SCRIPTS),
+        Rule::Family(_) if words.len() > 1 => {
+            return Err(quoting(UNKNOWN, &words[..2].join(&b' '), "'"));
+        }
+        Rule::Family(_) | Rule::Script(_) | Rule::Connection => return Err(NOT_FOR_SCRIPTS),
         Rule::Plain(_) if !spec.is_for_scripts() => return Err(NOT_FOR_SCRIPTS),
         Rule::Plain(_) if !spec.is_allowed(slices(), draft.scope()) => {
             "ERR ACL failure in script: this user has no permissions to run this command or to \

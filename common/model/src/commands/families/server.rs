@@ -1,41 +1,19 @@
-//! The commands about the connection and the server. To a Redis client, the whole cluster is one
-//! master.
+//! The commands about the server. To a Redis client, the whole cluster is one master.
 
 use bytes::Bytes;
 
-use crate::commands::arguments::{database, integer, number};
+use crate::commands::arguments::{integer, number};
 use crate::commands::draft::{Answer, Draft, Reply};
-use crate::commands::errors::wrong_arity;
 use crate::commands::keys::NO_KEY;
-use crate::commands::spec::{ANY_KEY, BLIND, FAST, FORMAT_3, NO_SCRIPT, Spec};
+use crate::commands::spec::{ANY_KEY, FAST, FORMAT_3, NO_SCRIPT, READ_ONLY, Spec};
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::read("ping", -1, NO_KEY, ping).with(BLIND | FAST | FORMAT_3),
-    Spec::read("echo", 2, NO_KEY, echo).with(BLIND | FAST | FORMAT_3),
-    Spec::read("select", 2, NO_KEY, select).with(ANY_KEY | FAST | FORMAT_3),
     Spec::read("time", 1, NO_KEY, time).with(FAST | FORMAT_3),
-    Spec::read("dbsize", 1, NO_KEY, dbsize).with(ANY_KEY | FAST | FORMAT_3),
+    Spec::read("dbsize", 1, NO_KEY, dbsize).with(ANY_KEY | READ_ONLY | FAST | FORMAT_3),
     Spec::read("role", 1, NO_KEY, role).with(NO_SCRIPT | FAST | FORMAT_3),
     Spec::read("wait", 3, NO_KEY, wait).with(FORMAT_3),
     Spec::read("waitaof", 4, NO_KEY, waitaof).with(NO_SCRIPT | FORMAT_3),
 ];
-
-fn ping(_: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    match words {
-        [_] => Ok(Reply::status("PONG")),
-        [_, text] => Ok(Reply::Bulk(text.clone())),
-        _ => Err(wrong_arity("ping")),
-    }
-}
-
-fn echo(_: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(Reply::Bulk(words[1].clone()))
-}
-
-fn select(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    draft.select(database(&words[1])?);
-    Ok(Reply::OK)
-}
 
 /// Seconds and microseconds, by the clock that decides about expiry. It counts milliseconds.
 fn time(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {

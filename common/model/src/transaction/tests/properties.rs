@@ -123,7 +123,10 @@ fn every_command_keeps_the_promises_of_its_line() {
     let mut rng = TestRng::from_seed(RngAlgorithm::XorShift, &[35; 16]);
     let mut never_succeeded = BTreeSet::new();
     for spec in Spec::with_internal().flat_map(|spec| spec.subcommands().chain([spec])) {
-        never_succeeded.insert(spec.name);
+        let is_of_connection = |spec: &Spec| spec.verb.is_some() && !spec.is_for_scripts();
+        if !is_of_connection(spec) && !spec.subcommands().any(is_of_connection) {
+            never_succeeded.insert(spec.name);
+        }
         for _ in 0..600 {
             let (mut store, words) = (filled.clone(), varied_words(spec, long_key, &mut rng));
             let mut transaction = store.transaction(Shape::Single, &[&words]);

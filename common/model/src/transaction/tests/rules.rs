@@ -145,7 +145,7 @@ fn check_refuses_what_redis_does_not_queue() {
         check("config set a b"),
         "ERR unknown subcommand 'set'. This store lacks it: it has CONFIG GET."
     );
-    for name in ["lpush", "item.get", "\0get", "get\0", "", "script|load", "xxxxxxxxxxxxxxxxxget"] {
+    for name in ["fcall", "item.get", "\0get", "get\0", "", "script|load", "xxxxxxxxxxxxxxxxxget"] {
         assert_eq!(check(&format!("{name} a")), unknown(name));
     }
     assert_eq!(check("a\r\nb a"), unknown("a  b"));

@@ -61,8 +61,8 @@ fn a_script_calls_only_what_it_may() {
     store.scope.prefix = "my/".into();
     for (script, beginning) in [
         (
-            "lpush my/a 1",
-            "[ERR Unknown Redis command called from script: this store lacks 'lpush']",
+            "fcall my/a 1",
+            "[ERR Unknown Redis command called from script: this store lacks 'fcall']",
         ),
         ("item.get my/a", "[ERR Unknown Redis command"),
         ("script kill", "[ERR Unknown Redis command"),

@@ -85,8 +85,12 @@ fn client_tells_of_the_connection() {
 fn command_tells_of_all_commands_that_clients_can_send() {
     let mut connection = Connection::open();
     connection.expect(&[
-        ("COMMAND INFO MSET item.get", "*2 *10 $4 mset :-3 *1 +write :1 :-1 :2 *0 *0 *0 *0 $-1"),
-        ("COMMAND INFO watch", "*1 *10 $5 watch :-2 *1 +noscript :1 :-1 :1 *0 *0 *0 *0"),
+        ("COMMAND INFO item.get get|x client|x", "*3 $-1 $-1 $-1"),
+        ("COMMAND INFO MSET", "*1 *10 $4 mset :-3 *2 +write +denyoom :1 :-1 :2 *0 *0 *1 ..."),
+        ("COMMAND INFO watch", "*1 *10 $5 watch :-2 *2 +noscript +fast :1 :-1 :1 *0 *0 *1 ..."),
+        ("COMMAND INFO CLIENT|id", "*1 *10 $9 client|id :2 *1 +noscript :0 :0 :0 *0 *0 *0 *0"),
+        ("COMMAND GETKEYSANDFLAGS get a", "*1 *2 $1 a *2 +RO +access"),
+        ("COMMAND GETKEYSANDFLAGS incr a", "*1 *2 $1 a *3 +RW +access +update"),
         ("COMMAND GETKEYS mset a 1 b 2", "*2 $1 a $1 b"),
         ("COMMAND GETKEYS eval x 1 a b", "*1 $1 a"),
         ("COMMAND GETKEYS get a b", "-ERR Invalid number of arguments specified for command"),
@@ -98,8 +102,8 @@ fn command_tells_of_all_commands_that_clients_can_send() {
     let count = connection.send("COMMAND COUNT\n").concat().replace(':', "*");
     assert!(connection.send("COMMAND\n")[0].starts_with(&format!("{count} *10 ")));
     let list = connection.send("COMMAND LIST\n").concat();
-    assert!(list.starts_with(&count) && !list.contains("item."), "{list}");
-    for name in [" ping ", " multi ", " hget "] {
+    assert!(!list.contains("item."), "{list}");
+    for name in [" ping ", " multi ", " hget ", " script|load "] {
         assert_eq!(format!("{list} ").matches(name).count(), 1, "{name}");
     }
 }
@@ -118,7 +122,7 @@ fn only_a_refused_command_aborts_a_multi() {
         ("MULTI\r\nEXEC now", "+OK | -EXECABORT Transaction discarded because of: wrong ..."),
         ("EXEC", "-ERR EXEC without MULTI"),
     ]);
-    for refused in ["GET", "LPUSH k v", "item.get k", "WATCH", "CLIENT KILL", "HELLO 3", "AUTH a b"]
+    for refused in ["GET", "FCALL f 0", "item.get k", "WATCH", "CLIENT KILL", "HELLO 3", "AUTH a b"]
     {
         let mut connection = Connection::open();
         connection.expect(&[("MULTI", "+OK"), (refused, "-ERR ..."), ("GET k", "+QUEUED")]);

@@ -1,3 +1,4 @@
+mod detection;
 mod meta;
 mod random;
 mod times;

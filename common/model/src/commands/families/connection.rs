@@ -1,0 +1,66 @@
+//! The commands that a connection answers itself. A few also have a rule, for `MULTI` and scripts.
+
+use bytes::Bytes;
+
+use crate::commands::arguments::database;
+use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::errors::wrong_arity;
+use crate::commands::keys::{ALL_KEYS, NO_KEY};
+use crate::commands::spec::{ANY_KEY, BLIND, FAST, FORMAT_3, NO_AUTH, Spec};
+use crate::commands::verb::Verb;
+
+pub(crate) const TRANSACTIONS: &[Spec] = &[
+    Spec::connection("multi", 1, NO_KEY, Verb::Multi).with(FAST),
+    Spec::connection("exec", 1, NO_KEY, Verb::Exec),
+    Spec::connection("discard", 1, NO_KEY, Verb::Discard).with(FAST),
+    Spec::connection("watch", -2, ALL_KEYS, Verb::Watch).with(FAST),
+    Spec::connection("unwatch", 1, NO_KEY, Verb::Unwatch).with(FAST),
+];
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::connection("hello", -1, NO_KEY, Verb::Hello).with(NO_AUTH | FAST),
+    Spec::connection("auth", -2, NO_KEY, Verb::Auth).with(NO_AUTH | FAST),
+    Spec::read("ping", -1, NO_KEY, ping).with(BLIND | FAST | FORMAT_3).by(Verb::Ping),
+    Spec::read("echo", 2, NO_KEY, echo).with(BLIND | FAST | FORMAT_3).by(Verb::Echo),
+    Spec::read("select", 2, NO_KEY, select).with(ANY_KEY | FAST | FORMAT_3).by(Verb::Select),
+    Spec::connection("quit", -1, NO_KEY, Verb::Quit).with(NO_AUTH | FAST),
+    Spec::connection("reset", 1, NO_KEY, Verb::Reset).with(NO_AUTH | FAST),
+    Spec::family("client", CLIENT).with(FORMAT_3),
+    Spec::family("command", COMMAND).with(FORMAT_3).also_alone(Verb::Command),
+];
+
+const CLIENT: &[Spec] = &[
+    Spec::connection("client|getname", 2, NO_KEY, Verb::Client),
+    Spec::connection("client|help", 2, NO_KEY, Verb::Client),
+    Spec::connection("client|id", 2, NO_KEY, Verb::Client),
+    Spec::connection("client|info", 2, NO_KEY, Verb::Client),
+    Spec::connection("client|setinfo", 4, NO_KEY, Verb::Client),
+    Spec::connection("client|setname", 3, NO_KEY, Verb::Client),
+];
+
+const COMMAND: &[Spec] = &[
+    Spec::connection("command|count", 2, NO_KEY, Verb::Command),
+    Spec::connection("command|docs", -2, NO_KEY, Verb::Command),
+    Spec::connection("command|getkeys", -3, NO_KEY, Verb::Command),
+    Spec::connection("command|getkeysandflags", -3, NO_KEY, Verb::Command),
+    Spec::connection("command|help", 2, NO_KEY, Verb::Command),
+    Spec::connection("command|info", -2, NO_KEY, Verb::Command),
+    Spec::connection("command|list", -2, NO_KEY, Verb::Command),
+];
+
+fn ping(_: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    match words {
+        [_] => Ok(Reply::status("PONG")),
+        [_, text] => Ok(Reply::Bulk(text.clone())),
+        _ => Err(wrong_arity("ping")),
+    }
+}
+
+fn echo(_: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    Ok(Reply::Bulk(words[1].clone()))
+}
+
+fn select(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    draft.select(database(&words[1])?);
+    Ok(Reply::OK)
+}

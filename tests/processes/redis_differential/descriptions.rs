@@ -1,0 +1,109 @@
+//! Compares what `COMMAND` says of each of our commands with what Redis says of it.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use super::families;
+use super::generator::Round;
+use super::reply::Reply;
+use super::sides::{Side, words};
+
+/// These flags are about what the store lacks: states of a server, `MONITOR` and `SLOWLOG`.
+const LACKED_FLAGS: &[&str] =
+    &["+admin", "+loading", "+stale", "+allow_busy", "+skip_monitor", "+skip_slowlog"];
+
+/// Commands, the facts that only one side tells of them, and the reason.
+const DIFFERENCES: &[(&str, &str, &str)] = &[
+    ("delifeq", "missing", "it is from Valkey"),
+    ("script|flush", "+write", "read-only users may not run it"),
+    ("wait", "+blocking", "it answers at once"),
+    ("waitaof", "+blocking, +noscript", "it answers at once, and scripts lack it as in Redis 7.2"),
+    ("sort", "keyword STORE 2 range 0 1 0, unknown unknown", PATTERNS),
+    ("sort_ro", "+movablekeys, unknown unknown", PATTERNS),
+    (
+        "xreadgroup",
+        "keyword STREAMS 1 range -1 1 2, keyword STREAMS 4 range -1 1 2",
+        "options come in any order, so the search must see `GROUP` to skip its names",
+    ),
+    (
+        "client|help command|count command|docs command|getkeys command|getkeysandflags \
+         command|help command|info command|list",
+        "+noscript",
+        "only a connection answers it",
+    ),
+];
+
+const PATTERNS: &str = "the rights to the keys of `BY` and `GET` are checked when it runs";
+
+/// Also fails if a listed difference is gone.
+pub(super) fn assert_alike(addresses: [SocketAddr; 2]) {
+    let mut sides = addresses.map(|address| Side::open(address, "3"));
+    let mut found = BTreeSet::new();
+    for name in sides[0].ask(&["command", "list"]).parts.iter().map(|name| &name.content) {
+        let infos = sides.each_mut().map(|side| side.ask(&["command", "info", name]));
+        let differing = match infos.each_ref().map(|info| &info.parts[0].parts[..]) {
+            [_, []] => "missing".to_owned(),
+            [ours, redis] => {
+                let (ours, redis) = (facts(ours), facts(redis));
+                Vec::from_iter(ours.symmetric_difference(&redis).cloned()).join(", ")
+            }
+        };
+        found.extend((!differing.is_empty()).then(|| format!("{name}: {differing}")));
+    }
+    let listed = DIFFERENCES
+        .iter()
+        .flat_map(|(names, facts, _)| names.split(' ').map(move |name| format!("{name}: {facts}")));
+    let listed: BTreeSet<_> = listed.collect();
+    let [new, gone] = [&found - &listed, &listed - &found];
+    assert!(found == listed, "differences that are not listed: {new:#?}\nthat are gone: {gone:#?}");
+}
+
+/// Rights depend on the keys of a command, so we must find each one that Redis finds.
+pub(super) fn assert_keys_are_found(addresses: [SocketAddr; 2]) {
+    let mut sides = addresses.map(|address| Side::open(address, "2"));
+    for (_, command) in families::ALL.iter().flat_map(|family| Round::new(family, 0).commands) {
+        let words = [words("command getkeys"), command].concat();
+        let [ours, redis] = sides.each_mut().map(|side| side.ask(&words));
+        let are_found = redis.parts.iter().all(|key| ours.parts.contains(key));
+        assert!(are_found, "{words:?}\n ours: {ours}\nRedis: {redis}");
+    }
+}
+
+/// The facts in an entry of `COMMAND INFO`.
+fn facts(info: &[Reply]) -> BTreeSet<String> {
+    let flags = info[2].parts.iter().map(|flag| flag.line.clone());
+    let mut facts: BTreeSet<_> = flags.filter(|flag| !LACKED_FLAGS.contains(&&**flag)).collect();
+    facts.insert(format!("arity {}", info[1]));
+    facts.insert(format!("keys {} {} {}", info[3], info[4], info[5]));
+    facts.extend(info[8].parts.iter().flat_map(places));
+    facts
+}
+
+/// Where a key specification finds keys. Redis splits a range if its keys have different flags, so
+/// a range is told as its places in a command of some length.
+fn places(specification: &Reply) -> Vec<String> {
+    const WORDS: i64 = 12;
+    let field = |map: &Reply, name: &str| {
+        let mut pairs = map.parts.chunks(2);
+        pairs.find(|pair| pair[0].content == name).map(|pair| pair[1].clone())
+    };
+    let steps = ["begin_search", "find_keys"].map(|name| field(specification, name).unwrap());
+    let [begin, find] = steps.each_ref().map(|step| field(step, "spec").unwrap());
+    let number = |map, name| field(map, name)?.integer();
+    match [number(&begin, "index"), number(&find, "lastkey"), number(&find, "keystep")] {
+        [Some(first), Some(last), Some(step)] => {
+            let last = last + if last < 0 { WORDS } else { first };
+            (first..=last).step_by(step as usize).map(|place| format!("key {place}")).collect()
+        }
+        _ => vec![steps.each_ref().map(values).concat().join(" ")],
+    }
+}
+
+/// The values of a map and of the maps in it, like `keyword STORE 6`.
+fn values(reply: &Reply) -> Vec<String> {
+    match reply.integer() {
+        Some(number) => vec![number.to_string()],
+        None if !reply.content.is_empty() => vec![reply.content.clone()],
+        None => reply.parts.iter().skip(1).step_by(2).flat_map(values).collect(),
+    }
+}
