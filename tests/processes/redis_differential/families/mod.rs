@@ -2,6 +2,7 @@
 
 mod bits;
 mod field_expiry;
+mod geo;
 mod hashes;
 mod hyperloglogs;
 pub(super) mod keys;
@@ -10,6 +11,7 @@ mod objects;
 pub(super) mod server;
 mod sets;
 mod sort;
+mod sorted_sets;
 mod streams;
 mod strings;
 
@@ -19,6 +21,7 @@ use super::family::Family;
 pub(super) const ALL: &[&Family] = &[
     &bits::FAMILY,
     &field_expiry::FAMILY,
+    &geo::FAMILY,
     &hashes::FAMILY,
     &hyperloglogs::FAMILY,
     &keys::FAMILY,
@@ -27,6 +30,7 @@ pub(super) const ALL: &[&Family] = &[
     &server::FAMILY,
     &sets::FAMILY,
     &sort::FAMILY,
+    &sorted_sets::FAMILY,
     &streams::FAMILY,
     &strings::FAMILY,
 ];
