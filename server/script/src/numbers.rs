@@ -1,21 +1,8 @@
 //! Lua's numbers as text.
 
-/// As Redis prints the argument of a command: the shortest text that gives the same number.
-pub(crate) fn shortest(number: f64) -> String {
-    if !number.is_finite() {
-        return number.to_string().to_lowercase();
-    }
-    if number.fract() == 0.0 && number.abs() <= (1_u64 << 62) as f64 {
-        return (number as i64).to_string();
-    }
-    let scientific = format!("{number:e}");
-    let (mantissa, exponent) = split(&scientific);
-    let digits = mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
-    let is_plain = match digits - 1 - exponent {
-        ..=0 => exponent < digits + 7,
-        decimals => decimals < 7 || exponent.abs() < 4,
-    };
-    if is_plain { number.to_string() } else { format!("{mantissa}e{exponent:+}") }
+/// As Redis prints the argument of a command: like a score, but a zero has no sign.
+pub(crate) fn argument(number: f64) -> String {
+    model::commands::double_text(number + 0.0)
 }
 
 /// A finite number with 14 significant digits, as C's `%.14g` prints it.

@@ -139,7 +139,7 @@ fn scalar(table: &Table) -> Result<Option<Reply>> {
         return Ok(Some(Reply::Status(text.as_bytes().iter().map(blank).collect())));
     }
     if let Some(number) = as_number(&table.raw_get("double")?) {
-        return Ok(Some(Reply::Double(numbers::shortest(number).into())));
+        return Ok(Some(Reply::Double(model::commands::double_text(number).into())));
     }
     if let Value::String(digits) = table.raw_get("big_number")? {
         return Ok(Some(Reply::bulk(digits.as_bytes())));

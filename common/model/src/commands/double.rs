@@ -71,8 +71,8 @@ fn hexadecimal(digits: &str, power: &str) -> Option<f64> {
     Some(f64::from_bits(bits.min(f64::INFINITY.to_bits().into()) as u64))
 }
 
-/// The text of a number.
-pub(super) fn text(number: f64) -> String {
+/// The text of a floating-point number in a reply.
+pub fn text(number: f64) -> String {
     if !number.is_finite() || number == 0.0 {
         return number.to_string().to_lowercase();
     }

@@ -32,6 +32,7 @@ use spec::Rule;
 
 pub use arguments::{database, integer};
 pub use description::{describe, help};
+pub use double::text as double_text;
 pub use errors::{
     NO_PERMISSION, NOT_AN_INTEGER, NOT_IN_A_TRANSACTION, SYNTAX_ERROR, quoting, unknown_command,
     wrong_arity,

@@ -105,7 +105,7 @@ fn words(native: &Native<'_>, skipped: usize) -> Result<Option<Vec<Bytes>>> {
     for argument in native.arguments.iter().skip(skipped) {
         let word = match (argument, as_number(argument)) {
             (Value::String(string), _) => Bytes::copy_from_slice(&string.as_bytes()),
-            (_, Some(number)) => numbers::shortest(number).into(),
+            (_, Some(number)) => numbers::argument(number).into(),
             _ => return Ok(None),
         };
         bytes += word.len();

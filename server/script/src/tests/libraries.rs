@@ -179,7 +179,7 @@ fn numbers_are_printed_as_in_c_and_without_loss() {
     ];
     proptest!(seeded(), |(number in numbers)| {
         prop_assert_eq!(crate::numbers::rounded(number), tostring.call::<String>(number).unwrap());
-        prop_assert_eq!(crate::numbers::shortest(number).parse(), Ok(number));
+        prop_assert_eq!(crate::numbers::argument(number).parse(), Ok(number));
     });
 }
 
