@@ -1,8 +1,9 @@
 //! Scores and other doubles as text, with the digits of Redis 7.2.
 //!
-//! Redis reads them with C's `strtod`. It prints them with Grisu2 (Loitsch, "Printing Floating-Point
-//! Numbers Quickly and Accurately with Integers", 2010). Those digits always give the same number
-//! again, but they are not always the shortest or the closest, which Rust would print.
+//! Redis reads them with C's `strtod`. It prints them with Grisu2 (Loitsch, "Printing
+//! Floating-Point Numbers Quickly and Accurately with Integers", 2010). Those digits always give
+//! the same number again, but they are not always the shortest or the closest, which Rust would
+//! print.
 
 use std::ops::RangeInclusive;
 
@@ -100,7 +101,7 @@ pub fn text(number: f64) -> String {
 const FIRST_POWER: i32 = -348;
 const POWER_STEP: i32 = 8;
 
-/// Each eighth power of ten from [`FIRST_POWER`] on, as a mantissa of 64 bits and a binary exponent.
+/// Each eighth power of ten from [`FIRST_POWER`] on: a 64-bit mantissa and a binary exponent.
 static POWERS: [(u64, i32); 87] = {
     let mut powers = [(0, 0); 87];
     let mut at = 0;

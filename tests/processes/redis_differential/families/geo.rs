@@ -1,5 +1,5 @@
-//! Places. They lie in a few regions, so that searches of all sizes find some. No two are at the same
-//! distance from a center, because Redis leaves the order of those open.
+//! Places. They lie in a few regions, so that searches of all sizes find some. No two are at the
+//! same distance from a center, because Redis leaves the order of those open.
 
 use crate::redis_differential::family::Family;
 use crate::redis_differential::template::{Filler, Vocabulary};

@@ -1,5 +1,6 @@
-//! Sorted sets. Three keys are for special purposes: all scores in `lex` are equal, as ranges of members
-//! need; those in `whole` are integers, which `ZSCAN` prints alike at any size; and `plain` is a set.
+//! Sorted sets. Three keys are for special purposes: all scores in `lex` are equal, as ranges of
+//! members need; those in `whole` are integers, which `ZSCAN` prints alike at any size; and `plain`
+//! is a set.
 
 use crate::redis_differential::family::{Compared, Family};
 use crate::redis_differential::template::{Filler, Vocabulary};
@@ -11,8 +12,8 @@ const CHOICES: &[(&str, &[&str])] = &[
     ("TIED", &["0", "1", "1", "2", "-3", "1.5", "0.1", "7372800000004097", "inf", "-inf"]),
     ("ODD", &[
         "", "nan", " 1", "1 ", "1e", "1e400", "1e-400", "0e999", "5e-324", "+Infinity", ".5", "2.",
-        "0x1.8p1", "-0X.F", "0x", "0x1p-1075", "0x1.fffffffffffff8p3", "1e23", "4611686018427387904",
-        "9223372036854775807", "1\0", "+-1", "1_0", "ZERO",
+        "0x1.8p1", "-0X.F", "0x", "0x1p-1075", "0x1.fffffffffffff8p3", "1e23",
+        "4611686018427387904", "9223372036854775807", "1\0", "+-1", "1_0", "ZERO",
     ]),
     ("MIN", &["-inf", "-inf", "SCORE", "SCORE", "(0", "(1", "(-inf", "(", "((1"]),
     ("MAX", &["+inf", "+inf", "SCORE", "SCORE", "(2", "(1", "(inf", "(1e400"]),
@@ -20,7 +21,7 @@ const CHOICES: &[(&str, &[&str])] = &[
     ("LAST", &["+", "+", "-", "[", "[a", "(b", "[b", "[a7", "(a701", ""]),
     ("LIMIT", &["limit 0 2", "limit 1 -1", "limit 2 1", "limit INDEX INDEX"]),
     ("INPUT", &["KEY", "KEY", "KEY", "plain", "lex"]),
-    ("INPUTS", &["1 INPUT", "2 INPUT INPUT", "2 INPUT INPUT", "3 INPUT INPUT INPUT", "INTEGER KEY"]),
+    ("INPUTS", &["1 INPUT", "2 INPUT INPUT", "2 KEY KEY", "3 INPUT INPUT INPUT", "INTEGER KEY"]),
     ("AGGREGATE", &["aggregate min", "aggregate max", "aggregate sum", "aggregate x"]),
     ("WEIGHT", &["0.1", "2", "3", "inf", "x"]),
     ("END", &["min", "max"]),

@@ -4,11 +4,12 @@
 //! | --- | --- | --- | --- |
 //! | packed | the member | its compact score | by score, then by member |
 //! | tree, by score | `A`, the ordered score, the member | empty | by key |
-//! | tree, by member | `M`, then the name as in `hashed` | the ordered score, a separator | by key |
+//! | tree, by member | `M`, then the name as in `hashed` | ordered score, separator | by key |
 //!
-//! **A long member is stored once.** The *name* of a short member is the member, and its separator is
-//! empty. The name of a long one is its SHA-256. Its *separator* is a beginning of the member that
-//! sorts after all earlier members with the same score, so a scan finds the member with one search:
+//! **A long member is stored once.** The *name* of a short member is the member, and its separator
+//! is empty. The name of a long one is its SHA-256. Its *separator* is a beginning of the member
+//! that sorts after all earlier members with the same score, so a scan finds the member with one
+//! search:
 //!
 //! ```text
 //! score  member              separator
@@ -169,8 +170,8 @@ impl SortedSet {
         }
     }
 
-    /// The number of members with lower bytes, or also with equal ones. That presumes that the members
-    /// are in the order of their bytes, as they are if all scores are equal.
+    /// The number of members with lower bytes, or also with equal ones. That presumes that the
+    /// members are in the order of their bytes, as they are if all scores are equal.
     pub fn count_below_member(&self, member: &[u8], or_equal: bool) -> usize {
         let is_below = |(other, _): &Scored<'_>| *other < member || or_equal && *other == member;
         if self.entries.is_packed() {

@@ -18,8 +18,8 @@ pub(super) fn of_ordered(bytes: &[u8]) -> f64 {
     f64::from_bits(if bits & SIGN == 0 { !bits } else { bits ^ SIGN })
 }
 
-/// An integer in at most 7 bytes: the lowest first, with the sign in the lowest bit. Any other score
-/// has its [`ordered`] form.
+/// An integer in at most 7 bytes: the lowest first, with the sign in the lowest bit. Any other
+/// score has its [`ordered`] form.
 pub(super) fn compact(score: f64) -> Vec<u8> {
     let integer = score as i64;
     let folded = (integer << 1 ^ integer >> 63).cast_unsigned();

@@ -1,6 +1,6 @@
-//! Geohashes. A grid of level `n` has `2^n` columns and rows. The hash of a cell interleaves the bits
-//! of its column and its row, and a member's score is the hash of its cell at level 26. So the members
-//! of any larger cell are one range of scores.
+//! Geohashes. A grid of level `n` has `2^n` columns and rows. The hash of a cell interleaves the
+//! bits of its column and its row, and a member's score is the hash of its cell at level 26. So the
+//! members of any larger cell are one range of scores.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Points and areas on a sphere. The order of operations is Redis's, because it decides the last digits.
+//! Points and areas on a sphere. The order of operations decides the last digits, so it is Redis's.
 
 const RADIUS_METERS: f64 = 6_372_797.560_856;
 const RADIANS_PER_DEGREE: f64 = std::f64::consts::PI / 180.0;

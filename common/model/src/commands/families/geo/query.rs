@@ -127,7 +127,8 @@ impl<'a> Query<'a> {
         Ok(Some(words))
     }
 
-    /// Reads a center or a shape, which may replace one of the same kind. Returns the words after it.
+    /// Reads a center or a shape, which may replace one of the same kind. Returns the words after
+    /// it.
     fn read_area(
         &mut self,
         draft: &mut Draft<'_>,

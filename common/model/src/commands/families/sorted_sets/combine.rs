@@ -135,7 +135,8 @@ impl Combination {
         let mut it = Combination { operation, inputs, aggregate, has_scores: false, limit: 0 };
         it.read_options(options, output)?;
         if operation != Operation::Difference {
-            // The smallest input bounds an intersection. The order also decides how sums are rounded.
+            // The smallest input bounds an intersection. The order also decides how sums are
+            // rounded.
             it.inputs.sort_by_key(Input::len);
         }
         Ok(it)

@@ -154,7 +154,8 @@ impl<'a> Query<'a> {
     }
 }
 
-/// Runs `ZRANGE`, or an older command whose name fixes the kind of range and whether it is reversed.
+/// Runs `ZRANGE`, or an older command whose name fixes the kind of range and whether it is
+/// reversed.
 fn list(draft: &mut Draft<'_>, words: &[Bytes], fixed: Option<(By, bool)>) -> Answer {
     let query = Query::parse(&words[2..], fixed, false)?;
     let set = draft.open_to_read::<SortedSet>(&words[1])?;
