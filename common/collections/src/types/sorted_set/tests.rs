@@ -68,7 +68,7 @@ fn it_agrees_with_a_sorted_vector() {
                     twin.drain(start..twin.len().min(start + 9));
                 }
                 1..10 => {
-                    assert_eq!(set.remove(member), found.map(|it| twin.remove(it.0)).is_some())
+                    assert_eq!(set.remove(member), found.map(|it| twin.remove(it.0)).is_some());
                 }
                 _ => {
                     assert_eq!(set.insert(member, score), found.map(|it| twin.remove(it.0).1));
