@@ -17,10 +17,10 @@ pub(super) fn play(round: &Round, addresses: [SocketAddr; 2]) -> Result<(), Stri
         is_large: round.is_large,
     });
     for (place, (connection, words)) in round.commands.iter().enumerate() {
-        if let Err([ours, redis]) = pairs[*connection].compare(words) {
+        if let Err(replies) = pairs[*connection].compare(words) {
             let line = |(connection, words): &(_, _)| format!("{connection}: {words:?}\n");
             let history: String = round.commands[..=place].iter().map(line).collect();
-            return Err(format!("{history} ours: {ours}\nRedis: {redis}"));
+            return Err(history + &replies);
         }
     }
     Ok(())
@@ -47,7 +47,7 @@ struct Pair {
 }
 
 impl Pair {
-    fn compare(&mut self, words: &[String]) -> Result<(), [Reply; 2]> {
+    fn compare(&mut self, words: &[String]) -> Result<(), String> {
         if self.queued.is_some() && matches!(compared(called(words)), Some(Compared::Asking(_))) {
             return Ok(());
         }
@@ -59,7 +59,7 @@ impl Pair {
             ("exec", _) | ("discard", "+OK") | ("reset", "+RESET") => self.queued = None,
             _ => {}
         }
-        if agree { Ok(()) } else { Err([ours, redis]) }
+        if agree { Ok(()) } else { Err(format!(" ours: {ours}\nRedis: {redis}")) }
     }
 
     fn agree(&mut self, words: &[String], replies: [&Reply; 2]) -> bool {

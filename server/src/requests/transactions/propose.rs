@@ -231,10 +231,16 @@ impl Driver {
     }
 
     /// Makes room for so many bytes, or counts the refusal. Without [`Done::needs_room`], there is none.
-    pub(super) fn admit_growth(&mut self, now: Now, (growth, needs_room): (i64, bool), earlier: i64) -> bool {
+    pub(super) fn admit_growth(
+        &mut self,
+        now: Now,
+        (growth, needs_room): (i64, bool),
+        earlier: i64,
+    ) -> bool {
         let under_way = self.proposals.cost().growth.cast_signed() + earlier;
         let has_room = self.keystore.limits().memory_bytes.is_none()
-            || self.admission.admit_effects(&mut self.keystore, growth, under_way) || !needs_room;
+            || self.admission.admit_effects(&mut self.keystore, growth, under_way)
+            || !needs_room;
         if !has_room {
             self.telemetry.counts.add(Counted::StoreNoMemory, 1);
             self.telemetry.recent.refused(now.mono_us, &self.keystore);

@@ -153,6 +153,13 @@ fn check_refuses_what_redis_does_not_queue() {
 }
 
 #[test]
+fn a_server_refuses_what_only_a_connection_can_answer() {
+    for line in ["multi", "watch a", "hello 3", "client id", "command"] {
+        assert_eq!(Store::new().ask(line), "ERR Command not allowed inside a transaction");
+    }
+}
+
+#[test]
 fn patterns_are_those_of_redis() {
     for (pattern, matching, others) in [
         ("*", &["", "a"][..], &[][..]),

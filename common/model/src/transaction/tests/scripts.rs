@@ -70,6 +70,8 @@ fn a_script_calls_only_what_it_may() {
         ("eval ping 0", "[ERR This Redis command is not allowed"),
         ("script flush", "[ERR This Redis command is not allowed"),
         ("multi", "[ERR This Redis command is not allowed"),
+        ("client id", "[ERR This Redis command is not allowed"),
+        ("command", "[ERR This Redis command is not allowed"),
         ("get other", "[ERR ACL failure in script"),
         ("copy my/a other", "[ERR ACL failure in script"),
         ("flushall", "[ERR ACL failure in script"),

@@ -123,7 +123,12 @@ pub(in crate::requests) fn is_large_read(done: &Done) -> bool {
 /// The number of items that effects store.
 #[inline]
 pub(in crate::requests) fn stored_by(effects: &Effects<'_>) -> usize {
-    effects.iter().filter(|effect| matches!(effect.edit, Edit::Put(_) | Edit::Splice(Spliced { is_last: true, .. }))).count()
+    effects
+        .iter()
+        .filter(|effect| {
+            matches!(effect.edit, Edit::Put(_) | Edit::Splice(Spliced { is_last: true, .. }))
+        })
+        .count()
 }
 
 pub(super) fn payload(command: &Command<'_>) -> Payload {
