@@ -23,7 +23,8 @@ pub(crate) const FAMILY: Family = Family {
         "get KEY",
         "getset KEY VALUE",
         "getdel KEY",
-        "getex KEY |persist |ex SECONDS |px MILLIS |exat UNIX |pxat UNIX_MILLIS |exat 1 |keepttl |nx",
+        "getex KEY |persist |ex SECONDS |px MILLIS \
+         |exat UNIX |pxat UNIX_MILLIS |exat 1 |keepttl |nx",
         "mget KEY KEY |KEY",
         "mset KEY VALUE |KEY VALUE |KEY INTEGER",
         "msetnx KEY VALUE |KEY VALUE",
