@@ -145,11 +145,18 @@ fn check_refuses_what_redis_does_not_queue() {
         check("config set a b"),
         "ERR unknown subcommand 'set'. This store lacks it: it has CONFIG GET."
     );
-    for name in ["lpush", "item.get", "\0get", "get\0", "", "script|load", "xxxxxxxxxxxxxxxxxget"] {
+    for name in ["fcall", "item.get", "\0get", "get\0", "", "script|load", "xxxxxxxxxxxxxxxxxget"] {
         assert_eq!(check(&format!("{name} a")), unknown(name));
     }
     assert_eq!(check("a\r\nb a"), unknown("a  b"));
     assert!(check(&format!("{0} {0} {0}", "x".repeat(9000))).len() < 400);
+}
+
+#[test]
+fn a_server_refuses_what_only_a_connection_can_answer() {
+    for line in ["multi", "watch a", "hello 3", "client id", "command"] {
+        assert_eq!(Store::new().ask(line), "ERR Command not allowed inside a transaction");
+    }
 }
 
 #[test]

@@ -61,8 +61,8 @@ fn a_script_calls_only_what_it_may() {
     store.scope.prefix = "my/".into();
     for (script, beginning) in [
         (
-            "lpush my/a 1",
-            "[ERR Unknown Redis command called from script: this store lacks 'lpush']",
+            "fcall my/a 1",
+            "[ERR Unknown Redis command called from script: this store lacks 'fcall']",
         ),
         ("item.get my/a", "[ERR Unknown Redis command"),
         ("script kill", "[ERR Unknown Redis command"),
@@ -70,6 +70,8 @@ fn a_script_calls_only_what_it_may() {
         ("eval ping 0", "[ERR This Redis command is not allowed"),
         ("script flush", "[ERR This Redis command is not allowed"),
         ("multi", "[ERR This Redis command is not allowed"),
+        ("client id", "[ERR This Redis command is not allowed"),
+        ("command", "[ERR This Redis command is not allowed"),
         ("get other", "[ERR ACL failure in script"),
         ("copy my/a other", "[ERR ACL failure in script"),
         ("flushall", "[ERR ACL failure in script"),
