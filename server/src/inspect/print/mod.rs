@@ -8,16 +8,20 @@
 //! docs/files.md describes the lines of text and of JSON. They are an interface: fields may be
 //! added, and none may change.
 
+mod elements;
+mod escapes;
 mod json;
 mod series;
 #[cfg(test)]
 mod tests;
 mod text;
 
-use std::io::{self, Write};
+use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use model::collections::types::FieldDeadlines;
+use model::operation::{ItemType, ItemView, Stamp};
 use model::transaction::Effects;
 use raft::Index;
 use storage::keystore_file::KeystoreFileError;
@@ -177,25 +181,27 @@ pub fn print_keystore_file(
     };
     let mut items: Vec<_> = frozen.items().filter(|item| wanted(item.key)).collect();
     items.sort_unstable_by_key(|item| (item.db, item.key));
+    let stamp = frozen.position().stamp();
+    let mut out = BufWriter::new(out);
     let mut line = Vec::new();
     for item in items {
-        line.clear();
         match options.json {
-            true => json::item_line(&mut line, item)?,
-            false => text::item_line(&mut line, item),
+            true => json::item_line(&mut out, with_own_deadline(item, stamp), stamp)?,
+            false => text::item_line(&mut out, &mut line, item, stamp)?,
         }
-        out.write_all(&line)?;
     }
     Ok(out.flush()?)
+}
+
+/// A hash whose fields all expire is stored with the last of their deadlines. Clients see its own.
+fn with_own_deadline(item: ItemView<'_>, stamp: Stamp) -> ItemView<'_> {
+    let deadlines =
+        item.tree.filter(|_| item.item_type == ItemType::Hash).and_then(FieldDeadlines::of);
+    let own_ms = deadlines.map(|deadlines| stamp.deadline_in_unix_ms(deadlines.item_ms()));
+    ItemView { deadline_ms: own_ms.unwrap_or(item.deadline_ms), ..item }
 }
 
 /// Such a transaction has an entry only for its reply.
 fn changes_nothing(effects: &Effects<'_>) -> bool {
     effects.flushes == 0 && effects.changes.is_empty()
-}
-
-/// A byte as two hexadecimal digits.
-fn hex(byte: u8) -> [u8; 2] {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]
 }

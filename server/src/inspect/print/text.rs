@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use model::collections::Entries;
+use model::commands::double_text;
 use model::operation::{
     Description, ItemType, Operation, SCRIPTS_DB, Stamp, any_packed_keys, packed_keys,
 };
@@ -12,7 +12,12 @@ use state::command::{Action, Command, Payload, change_of};
 use state::keystore::ItemView;
 use storage::replay::command;
 
-use super::{PrintError, changes_nothing, hex};
+use super::elements::{Element, Elements, ShownSplice, TreeEdit, TreeEdits};
+use super::escapes::{put_key, put_quoted, put_value};
+use super::{PrintError, changes_nothing};
+
+/// The line of an item is written in pieces of about this length.
+const PIECE_BYTES: usize = 64 * 1024;
 
 /// The lines of an entry; nothing for one that stores nothing, unless `all`.
 pub(super) fn log_line(
@@ -96,17 +101,28 @@ fn effect_lines(
         put_database(out, db);
         out.extend_from_slice(b"(flush)\n");
     }
+    let mut trees = TreeEdits::default();
     for Effect { db, key, edit } in effects.iter() {
+        let start = out.len();
         write!(out, "{index} ")?;
         put_place(out, db, key);
         match edit {
             Edit::Remove => write!(out, "(delete)")?,
             Edit::Deadline(0) => write!(out, "(persist)")?,
             Edit::Deadline(ms) => write!(out, "(expire {})", stamp.deadline_in_unix_ms(ms))?,
-            Edit::Hold => write!(out, "(hold)")?,
-            Edit::Splice(spliced) => write!(out, "(edit {})", spliced.item_type.name())?,
+            Edit::Hold => {
+                // The line of the item that gets the tree names this one.
+                trees.hold(db, key);
+                out.truncate(start);
+                continue;
+            }
+            Edit::Splice(spliced) => {
+                put_tree_edit(out, spliced.item_type, trees.read(spliced, stamp))?;
+            }
             Edit::Put(put) if put.front == 0 && put.back == 0 => {
-                put_content(out, put.item_type, put.middle);
+                let item =
+                    ItemView { item_type: put.item_type, value: put.middle, ..ItemView::default() };
+                put_content(out, item, stamp, |_| Ok(()))?;
             }
             Edit::Put(put) => {
                 write!(out, "(splice {} {} ", put.item_type.name(), put.front)?;
@@ -152,11 +168,18 @@ fn operation_line(out: &mut Vec<u8>, index: Index, operation: &Operation<&[u8]>)
     Ok(())
 }
 
-/// One line for an item.
-pub(super) fn item_line(out: &mut Vec<u8>, item: ItemView<'_>) {
-    put_place(out, item.db, item.key);
-    put_content(out, item.item_type, item.value);
-    out.push(b'\n');
+/// One line for an item. `line` is an empty buffer, and is left so.
+pub(super) fn item_line(
+    out: &mut impl Write,
+    line: &mut Vec<u8>,
+    item: ItemView<'_>,
+    stamp: Stamp,
+) -> io::Result<()> {
+    let mut pass_on = |line: &mut Vec<u8>| out.write_all(line.drain(..).as_slice());
+    put_place(line, item.db, item.key);
+    put_content(line, item, stamp, &mut pass_on)?;
+    line.push(b'\n');
+    pass_on(line)
 }
 
 /// Nothing for database 0. It cannot be taken for a key: one that begins with `(` is quoted.
@@ -175,23 +198,113 @@ fn put_place(out: &mut Vec<u8>, db: u8, key: &[u8]) {
     out.push(b' ');
 }
 
-fn put_content(out: &mut Vec<u8>, item_type: ItemType, value: &[u8]) {
-    match item_type {
-        ItemType::String => put_value(out, value),
-        ItemType::List | ItemType::Set | ItemType::SortedSet | ItemType::Stream => {
-            out.extend_from_slice(format!("({})", item_type.name()).as_bytes())
+/// `pass_on` may empty `out` whenever that has become long.
+fn put_content(
+    out: &mut Vec<u8>,
+    item: ItemView<'_>,
+    stamp: Stamp,
+    mut pass_on: impl FnMut(&mut Vec<u8>) -> io::Result<()>,
+) -> io::Result<()> {
+    if item.item_type == ItemType::String {
+        put_value(out, item.value);
+        return Ok(());
+    }
+    write!(out, "({}", item.item_type.name())?;
+    Elements::of(item.item_type, item.collection(), stamp).each(|element| {
+        put_element(out, &element)?;
+        if out.len() < PIECE_BYTES { Ok(()) } else { pass_on(out) }
+    })?;
+    write!(out, ")")
+}
+
+fn put_tree_edit(out: &mut Vec<u8>, item_type: ItemType, edit: TreeEdit<'_>) -> io::Result<()> {
+    write!(out, "(edit {}{}", item_type.name(), if edit.is_new { " new" } else { "" })?;
+    if let Some((db, key)) = edit.from {
+        write!(out, " from ")?;
+        put_database(out, db);
+        put_key(out, key);
+    }
+    for ShownSplice { at, removed, inserted, elements } in edit.splices {
+        match at {
+            Some(at) => write!(out, " (at {at}")?,
+            None => write!(out, " (at end")?,
         }
-        ItemType::Hash => {
-            out.extend_from_slice(b"(hash");
-            for (name, value) in Entries(value).pairs() {
-                out.push(b' ');
-                put_key(out, name);
-                out.push(b' ');
-                put_quoted(out, value);
+        if removed > 0 {
+            write!(out, " remove {removed}")?;
+        }
+        if inserted > 0 {
+            write!(out, " insert {inserted}")?;
+        }
+        elements.each(|element| put_element(out, &element))?;
+        out.push(b')');
+    }
+    write!(out, ")")
+}
+
+/// A blank and an element.
+fn put_element(out: &mut Vec<u8>, element: &Element<'_>) -> io::Result<()> {
+    match *element {
+        Element::Value(value) => put_text(out, value),
+        Element::Member { member, score } => {
+            put_text(out, member);
+            score.map_or(Ok(()), |score| write!(out, " {}", double_text(score)))?;
+        }
+        Element::Field { name, value, deadline_ms } => {
+            put_field(out, (name, value));
+            deadline_ms.map_or(Ok(()), |ms| write!(out, " (expire {ms})"))?;
+        }
+        Element::Deadline { name, deadline_ms } => {
+            put_name(out, " (expire", name);
+            write!(out, " {deadline_ms})")?;
+        }
+        Element::Entry(entry) => {
+            write!(out, " (entry {}", entry.id)?;
+            if let Some(values) = entry.values_without_names() {
+                write!(out, " (packed")?;
+                put_text(out, values);
+                out.push(b')');
             }
+            entry.fields().for_each(|field| put_field(out, field));
             out.push(b')');
         }
+        Element::LastId(id) => write!(out, " (last-id {id})")?,
+        Element::Group { name, group } => {
+            put_name(out, " (group", name);
+            write!(out, " last-id {}", group.last_id)?;
+            group.entries_read.map_or(Ok(()), |read| write!(out, " read {read}"))?;
+            out.push(b')');
+        }
+        Element::Consumer { name, group: _, consumer } => {
+            put_name(out, " (consumer", name);
+            write!(out, " seen {})", consumer.seen_ms)?;
+        }
+        Element::Pending { owner, pending } => {
+            write!(out, " (pending {}", pending.id)?;
+            if let Some((_, consumer)) = owner {
+                put_name(out, " for", consumer);
+            }
+            write!(out, " delivered {} times {})", pending.delivered_ms, pending.deliveries)?;
+        }
     }
+    Ok(())
+}
+
+fn put_field(out: &mut Vec<u8>, (name, value): (&[u8], &[u8])) {
+    put_name(out, "", name);
+    put_text(out, value);
+}
+
+/// What comes before a name, a blank, and the name.
+fn put_name(out: &mut Vec<u8>, before: &str, name: &[u8]) {
+    out.extend_from_slice(before.as_bytes());
+    out.push(b' ');
+    put_key(out, name);
+}
+
+/// A blank and a value in quotes.
+fn put_text(out: &mut Vec<u8>, value: &[u8]) {
+    out.push(b' ');
+    put_quoted(out, value);
 }
 
 /// The end of a parenthesis that lists keys.
@@ -201,61 +314,4 @@ fn put_keys<'a>(out: &mut Vec<u8>, keys: impl Iterator<Item = &'a [u8]>) {
         put_key(out, key);
     }
     out.push(b')');
-}
-
-pub(super) fn put_key(out: &mut Vec<u8>, key: &[u8]) {
-    if is_plain(key) && !key.contains(&b' ') {
-        out.extend_from_slice(key);
-    } else {
-        put_quoted(out, key);
-    }
-}
-
-pub(super) fn put_value(out: &mut Vec<u8>, value: &[u8]) {
-    if is_plain(value) {
-        out.extend_from_slice(value);
-    } else {
-        put_quoted(out, value);
-    }
-}
-
-fn is_plain(bytes: &[u8]) -> bool {
-    let Ok(text) = std::str::from_utf8(bytes) else { return false };
-    !text.is_empty()
-        && text.trim() == text
-        && !text.starts_with(['"', '('])
-        && !text.chars().any(breaks_lines)
-}
-
-/// Control characters, and what some programs take for the end of a line.
-fn breaks_lines(character: char) -> bool {
-    character.is_control() || matches!(character, '\u{2028}' | '\u{2029}')
-}
-
-fn put_quoted(out: &mut Vec<u8>, bytes: &[u8]) {
-    out.push(b'"');
-    for chunk in bytes.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            let mut encoded = [0; 4];
-            let encoded = character.encode_utf8(&mut encoded).as_bytes();
-            match character {
-                '"' => out.extend_from_slice(b"\\\""),
-                '\\' => out.extend_from_slice(b"\\\\"),
-                '\n' => out.extend_from_slice(b"\\n"),
-                '\r' => out.extend_from_slice(b"\\r"),
-                '\t' => out.extend_from_slice(b"\\t"),
-                _ if breaks_lines(character) => put_hex(out, encoded),
-                _ => out.extend_from_slice(encoded),
-            }
-        }
-        put_hex(out, chunk.invalid());
-    }
-    out.push(b'"');
-}
-
-fn put_hex(out: &mut Vec<u8>, bytes: &[u8]) {
-    for byte in bytes {
-        let [high, low] = hex(*byte);
-        out.extend_from_slice(&[b'\\', b'x', high, low]);
-    }
 }

@@ -1,9 +1,11 @@
 //! The printed lines.
 
+mod collections;
+
 use bytes::Bytes;
 use model::operation::{
-    Arithmetic, Delete, DeletePrefix, Delta, Fetch, Flush, ItemType, OpenSession, Operation, Plain,
-    Refresh, SCRIPTS_DB, Store, StoreVerb, Terms, Touch, pack_key,
+    Arithmetic, Delete, DeletePrefix, Delta, Fetch, Flush, OpenSession, Operation, Plain, Refresh,
+    SCRIPTS_DB, Store, StoreVerb, Terms, Touch, pack_key,
 };
 use model::transaction::{Edit, Effect, Put};
 use raft::{Body, Entry, Membership, NodeId};
@@ -13,7 +15,7 @@ use storage::keystore_file::{self, CheckpointMeta};
 use storage::log_file::{LogFile, LogOptions};
 use storage::replay::command;
 
-use super::text::{put_key, put_value};
+use super::escapes::{put_key, put_value};
 use super::*;
 
 fn store(verb: StoreVerb, key: &'static [u8], value: &'static [u8]) -> Operation<&'static [u8]> {

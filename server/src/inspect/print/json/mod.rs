@@ -1,10 +1,11 @@
 //! Lines of JSON, as docs/files.md describes them.
 
-use std::io;
+mod elements;
 
-use model::collections::Entries;
+use std::io::{self, Write};
+
 use model::operation::{Description, ItemType, Operation, Stamp, any_packed_keys, deadline_ms};
-use model::transaction::{Edit, Effect};
+use model::transaction::{Edit, Effect, Effects, Put};
 use raft::{Body, Entry, Membership, Suffrage};
 use serde::Serialize;
 use serde_json::Value;
@@ -12,7 +13,9 @@ use state::command::{Action, Command, Payload, change_of};
 use state::keystore::ItemView;
 use storage::replay::command;
 
-use super::{PrintError, changes_nothing, hex};
+use super::elements::{Elements, ShownSplice, TreeEdits};
+use super::escapes::hex_text;
+use super::{PrintError, changes_nothing};
 
 /// A line. Fields that an entry does not have are left out.
 #[derive(Serialize, Default)]
@@ -47,8 +50,11 @@ struct Line<'a> {
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     item_type: Option<&'static str>,
     /// Those of a hash, in the place of its value.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    fields: Vec<Field<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fields: Option<Elements<'a>>,
+    /// Those of another collection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    elements: Option<Elements<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -83,18 +89,14 @@ struct Line<'a> {
     front: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     back: Option<usize>,
-}
-
-#[derive(Serialize)]
-struct Field<'a> {
+    /// Whether an edit begins without entries.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    new: bool,
+    /// The other item with whose entries an edit begins.
     #[serde(skip_serializing_if = "Option::is_none")]
-    name: Option<&'a str>,
+    from: Option<Box<Line<'a>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    name_hex: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_hex: Option<String>,
+    splices: Option<Vec<ShownSplice<'a>>>,
 }
 
 #[derive(Serialize)]
@@ -128,23 +130,21 @@ impl<'a> Line<'a> {
         Line { item_type: (item_type != ItemType::String).then(|| item_type.name()), ..self }
     }
 
-    fn content(self, item_type: ItemType, value: &'a [u8]) -> Self {
-        let field = |(name, value)| {
-            let ((name, name_hex), (value, value_hex)) = (text_or_hex(name), text_or_hex(value));
-            Field { name, name_hex, value, value_hex }
-        };
-        let line = self.of_type(item_type);
-        match item_type {
-            ItemType::String => line.value(value),
-            ItemType::List | ItemType::Set | ItemType::SortedSet | ItemType::Stream => line,
-            ItemType::Hash => Line { fields: Entries(value).pairs().map(field).collect(), ..line },
+    fn content(self, item: ItemView<'a>, stamp: Stamp) -> Self {
+        let elements = || Some(Elements::of(item.item_type, item.collection(), stamp));
+        let line = self.of_type(item.item_type);
+        match item.item_type {
+            ItemType::String => line.value(item.value),
+            ItemType::Hash => Line { fields: elements(), ..line },
+            ItemType::List | ItemType::Set | ItemType::SortedSet | ItemType::Stream => {
+                Line { elements: elements(), ..line }
+            }
         }
     }
 
-    fn put(&self, out: &mut Vec<u8>) -> io::Result<()> {
+    fn put(&self, out: &mut impl Write) -> io::Result<()> {
         serde_json::to_writer(&mut *out, self)?;
-        out.push(b'\n');
-        Ok(())
+        out.write_all(b"\n")
     }
 }
 
@@ -209,7 +209,7 @@ fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
         Action::Effects(effects) => Line {
             op: Some("transaction"),
             flushed: Some(effects.flushed().collect()),
-            changes: Some(effects.iter().map(|it| change_line(command.stamp(), it)).collect()),
+            changes: Some(change_lines(command.stamp(), effects)),
             ..line
         },
         Action::Part(_) => Line { op: Some("part"), ..line },
@@ -235,26 +235,48 @@ fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
     }
 }
 
-fn change_line(stamp: Stamp, Effect { db, key, edit }: Effect<'_>) -> Line<'_> {
+fn change_lines<'a>(stamp: Stamp, effects: &Effects<'a>) -> Vec<Line<'a>> {
+    let mut trees = TreeEdits::default();
+    effects.iter().filter_map(|effect| change_line(stamp, effect, &mut trees)).collect()
+}
+
+/// `None` for a hold: the line of the item that gets the tree names the held one.
+fn change_line<'a>(
+    stamp: Stamp,
+    Effect { db, key, edit }: Effect<'a>,
+    trees: &mut TreeEdits<'a>,
+) -> Option<Line<'a>> {
     let line = Line::default().key(db, key);
     let deadline = |ms| Some(stamp.deadline_in_unix_ms(ms));
-    let put = match edit {
-        Edit::Remove => return Line { op: Some("delete"), ..line },
-        Edit::Deadline(ms) => {
-            return Line { op: Some("expire"), deadline_ms: deadline(ms), ..line };
+    Some(match edit {
+        Edit::Remove => Line { op: Some("delete"), ..line },
+        Edit::Deadline(ms) => Line { op: Some("expire"), deadline_ms: deadline(ms), ..line },
+        Edit::Hold => {
+            trees.hold(db, key);
+            return None;
         }
-        Edit::Hold => return Line { op: Some("hold"), ..line },
         Edit::Splice(spliced) => {
-            return Line { op: Some("edit"), ..line }.of_type(spliced.item_type);
+            let edit = trees.read(spliced, stamp);
+            Line {
+                op: Some("edit"),
+                flags: Some(spliced.flags),
+                deadline_ms: deadline(spliced.deadline_ms),
+                new: edit.is_new,
+                from: edit.from.map(|(db, key)| Box::new(Line::default().key(db, key))),
+                splices: Some(edit.splices),
+                ..line.of_type(spliced.item_type)
+            }
         }
-        Edit::Put(put) => put,
-    };
-    let line = Line { flags: Some(put.flags), deadline_ms: deadline(put.deadline_ms), ..line };
-    if put.front == 0 && put.back == 0 {
-        return Line { op: Some("set"), ..line }.content(put.item_type, put.middle);
-    }
-    let line = Line { op: Some("splice"), front: Some(put.front), back: Some(put.back), ..line };
-    line.of_type(put.item_type).value(put.middle)
+        Edit::Put(Put { deadline_ms, item_type, flags, token: _, front, back, middle }) => {
+            let line = Line { flags: Some(flags), deadline_ms: deadline(deadline_ms), ..line };
+            if front == 0 && back == 0 {
+                let item = ItemView { item_type, value: middle, ..ItemView::default() };
+                return Some(Line { op: Some("set"), ..line }.content(item, stamp));
+            }
+            let line = Line { op: Some("splice"), front: Some(front), back: Some(back), ..line };
+            line.of_type(item_type).value(middle)
+        }
+    })
 }
 
 fn texts(packed: &[u8]) -> Vec<String> {
@@ -269,10 +291,6 @@ fn hex_if_binary(packed: &[u8]) -> Vec<String> {
 fn databases(packed: &[u8]) -> Vec<u8> {
     let has_others = any_packed_keys(packed).any(|(db, _)| db != 0);
     any_packed_keys(packed).filter(|_| has_others).map(|(db, _)| db).collect()
-}
-
-fn hex_text(bytes: &[u8]) -> String {
-    bytes.iter().flat_map(|byte| hex(*byte)).map(char::from).collect()
 }
 
 fn operation_line<'a>(
@@ -327,12 +345,12 @@ fn dismissed(membership: &Membership) -> Vec<Dismissed> {
 }
 
 /// Writes a line for an item.
-pub(super) fn item_line(out: &mut Vec<u8>, item: ItemView<'_>) -> io::Result<()> {
+pub(super) fn item_line(out: &mut impl Write, item: ItemView<'_>, stamp: Stamp) -> io::Result<()> {
     let line = Line {
         flags: Some(item.flags),
         cas: Some(item.cas),
         deadline_ms: Some(item.deadline_ms),
         ..Line::default()
     };
-    line.key(item.db, item.key).content(item.item_type, item.value).put(out)
+    line.key(item.db, item.key).content(item, stamp).put(out)
 }
