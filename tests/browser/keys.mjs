@@ -32,7 +32,7 @@ export function userOf(page) {
     value: page.locator("#item-value"),
     says: (text) => page.locator("#item-outcome", { hasText: text }).waitFor(),
     async search(prefix, outcome) {
-      await page.getByLabel("Keys that begin with").fill(prefix);
+      await page.getByRole("searchbox").fill(prefix);
       await click("Show");
       await page.locator("#keys-outcome").getByText(outcome, { exact: true }).waitFor();
     },
@@ -116,14 +116,14 @@ async function checkHashes(opened, user, ip) {
   const longest = `redis/${"x".repeat(4000)}`;
   await redis(ip, `HSET redis/hash ${MARKUP} \xff\n long ${"y".repeat(2000)}`, "SET redis/plain 1", `SET ${longest} 2`);
   await user.search("redis/", "3 keys");
-  assert.deepEqual(await page.locator("#key-rows td:first-of-type").allTextContents(), ["hash", "1 B", "1 B"]);
+  assert.deepEqual(await page.locator("#key-rows td:first-of-type").allTextContents(), ["hash", "string", "string"]);
   await user.open(longest);
   assert.equal(await user.value.inputValue(), "2");
   await checkFit(opened);
   await user.create("redis/hash", "mine");
   await user.says("There is an item with this key already.");
   await user.open("redis/hash");
-  const cells = await page.locator("#field-rows tr > *").allTextContents();
+  const cells = await page.locator("#element-rows tr > *").allTextContents();
   assert.deepEqual(cells.slice(0, 3), [MARKUP, "\\xff\\x0a", "long"]);
   assert.match(cells[3], /^y{1024}…/);
   assert.match(await page.locator("#item-facts").textContent(), /^A hash .* It has 2 fields\.$/);

@@ -5,10 +5,10 @@ import assert from "node:assert/strict";
 import { MARKUP, redis, send, set, userOf } from "./keys.mjs";
 import { checkLook } from "./page.mjs";
 
-/// Waits until the table has these keys, each with its size.
-const shows = (page, ...rows) => page.waitForFunction((wanted) =>
+/// Waits until the table has these keys, each with its type and length.
+export const shows = (page, ...rows) => page.waitForFunction((wanted) =>
   [...document.querySelectorAll("#key-rows tr")]
-    .map(({ cells }) => `${cells[0].textContent} ${cells[1].textContent}`).join() === wanted, rows.join());
+    .map(({ cells }) => `${cells[0].textContent} ${cells[1].textContent} ${cells[2].textContent}`).join() === wanted, rows.join());
 
 const hasValue = (page, value) =>
   page.waitForFunction((wanted) => document.getElementById("item-value").value === wanted, value);
@@ -17,14 +17,14 @@ const says = (page, id, text) => page.locator(id, { hasText: text }).waitFor();
 
 async function checkRows(page, ip) {
   await redis(ip, "SET live/b 1", `HSET live/${MARKUP} f v`, "SET other 1", "SELECT 1", "SET live/c 1");
-  await shows(page, "live/b 1 B", `live/${MARKUP} hash`);
+  await shows(page, "live/b string 1 B", `live/${MARKUP} hash 1`);
   await page.getByRole("button", { name: "live/b", exact: true }).focus();
   await redis(ip, "SET live/a 1", "SET live/b 123", `PEXPIRE live/${MARKUP} 50`, "EXPIRE live/b 86400");
-  await shows(page, "live/a 1 B", "live/b 3 B");
+  await shows(page, "live/a string 1 B", "live/b string 3 B");
   await says(page, "#key-rows tr:last-child td:last-child", /^in /);
   assert.equal(await page.locator(":focus").textContent(), "live/b");
   await send(ip, `mx live/\r\n${set("live/a", "1")}`);
-  await shows(page, "live/a 1 B");
+  await shows(page, "live/a string 1 B");
 }
 
 async function checkItem(page, user, ip) {
@@ -57,7 +57,7 @@ async function checkFloods(page, ip, asked) {
   asked.length = 0;
   const began = performance.now();
   await send(ip, Array.from({ length: 2000 }, (_, number) => set("live/hot", "x".repeat(number === 1999 ? 7 : 1))).join(""));
-  await shows(page, "live/hot 7 B");
+  await shows(page, "live/hot string 7 B");
   assert.ok(asked.length <= 3 + (performance.now() - began) / 250, `${asked.length} requests`);
   await send(ip, Array.from({ length: 3000 }, (_, number) => set(`live/n${number}`, "x")).join(""));
   await says(page, "#keys-outcome", "The first");
@@ -73,7 +73,7 @@ async function checkWithoutHistory(opened, user, store, ip) {
   await checkLook(opened);
   await redis(ip, "SET off/b 1");
   store("config", "unset", "history-size");
-  await shows(page, "off/a 1 B", "off/b 1 B");
+  await shows(page, "off/a string 1 B", "off/b string 1 B");
   await page.locator("#not-live:empty").waitFor({ state: "attached" });
 }
 

@@ -12,6 +12,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 
 import { root, withBrowser } from "./browser.mjs";
+import { checkCollections } from "./collections.mjs";
 import { checkKeys } from "./keys.mjs";
 import { checkLiveKeys } from "./live.mjs";
 import { DESK, PHONE, checkLook, choose, open, rowOf } from "./page.mjs";
@@ -150,6 +151,8 @@ await withCluster(({ store, client, ip, url }) => withBrowser(async (browser) =>
   await checkLogin(opened);
   await checkKeys(opened, client, ip);
   console.log("keys: good");
+  await checkCollections(opened, ip);
+  console.log("collections: good");
   await checkLiveKeys(opened, store, ip);
   console.log("live keys: good");
   await checkOrders(opened, store);

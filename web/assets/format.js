@@ -6,6 +6,9 @@ const compact = new Intl.NumberFormat("en", { notation: "compact", maximumFracti
 export const count = (value) => compact.format(value < 10 ? value : Math.round(value));
 
 /** @param {number} value */
+export const exact = (value) => value.toLocaleString("en");
+
+/** @param {number} value */
 export const percent = (value) => `${Number((value * 100).toFixed(1))} %`;
 
 /** @param {number} us */

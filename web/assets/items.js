@@ -12,7 +12,21 @@ import { ask } from "./session.js";
  * @property {string} key
  * @property {string} type
  * @property {number | null} size of a string, in bytes
+ * @property {number | null} length of a collection, in elements
  * @property {number} seconds until it expires
+ */
+
+/**
+ * @typedef {object} Search which keys are listed
+ * @property {number} db
+ * @property {string} prefix
+ * @property {string | null} pattern as for SCAN; the prefix is empty then
+ */
+
+/**
+ * An element of a collection. It has the fields that web/src/admin/collections.rs names for its type.
+ * @typedef {{ name: string, value: string, bytes: number, rank: number, score: string, id: string,
+ *   fields: Piece[], field_count: number }} Piece
  */
 
 /**
@@ -22,8 +36,10 @@ import { ask } from "./session.js";
  * @property {string} type
  * @property {number} size in bytes
  * @property {Uint8Array} value of a string
- * @property {{ name: string, value: string, size: number }[]} fields the first of a hash, cut short
- * @property {number} fieldCount
+ * @property {number} length of a collection
+ * @property {Piece[]} elements a page of them
+ * @property {string[]} cursors of all pages from the second to this one
+ * @property {string | null} next the cursor of the next page
  * @property {string} flags
  * @property {string} cas
  * @property {number} expires as a time of `performance.now()`; Infinity for never
@@ -39,7 +55,7 @@ export const DATABASES = 16;
 /** @type {Cursors} */
 export const BEGINNING = { plain: "", other: "0" };
 
-const KEYS_ON_PAGE = 100;
+const [KEYS_ON_PAGE, ELEMENTS_ON_PAGE] = [100, 100];
 const [MAX_KEY_BYTES, MAX_LONG_KEY_BYTES] = [250, 4096];
 /** With its line, such a value fits into a request to /api/write. */
 export const MAX_VALUE_BYTES = 63 * 1024;
@@ -138,32 +154,32 @@ const NO_PAGE = { rows: [], cursor: null };
 /**
  * A page of keys, and where the next one begins. If only the plain items can be listed, as during
  * an upgrade, `trouble` says why.
- * @param {number} db
- * @param {string} prefix
+ * @param {Search} search
  * @param {Cursors} from
  */
-export async function list(db, prefix, from) {
-  const plain = db === 0 && from.plain !== null ? await listPlain(prefix, from.plain) : NO_PAGE;
+export async function list(search, from) {
+  const { db, prefix, pattern } = search;
+  const plain = db === 0 && pattern === null && from.plain !== null ? await listPlain(prefix, from.plain) : NO_PAGE;
   let trouble = "";
-  const other = from.other === null ? NO_PAGE : await listOthers(db, prefix, from.other).catch((error) => {
+  const other = from.other === null ? NO_PAGE : await scan(search, from.other).catch((error) => {
     if (plain === NO_PAGE) throw error;
-    trouble = `Hashes and long keys are missing. ${error.message}`;
+    trouble = `Collections and long keys are missing. ${error.message}`;
     return NO_PAGE;
   });
   return { rows: [...plain.rows, ...other.rows], cursors: { plain: plain.cursor, other: other.cursor }, trouble };
 }
 
 /**
- * @param {number} db
- * @param {string} prefix
+ * All keys that match a pattern, or those with a prefix that are not plain.
+ * @param {Search} search
  * @param {string} cursor
  * @returns {Promise<typeof NO_PAGE>}
  */
-async function listOthers(db, prefix, cursor) {
-  /** @type {{ keys: { key: string, type: string, bytes: number | null, ttl_ms: number }[], cursor: string | null }} */
-  const page = JSON.parse(await post("/api/keys", db, prefix, { cursor }));
-  const rows = page.keys.map(({ key, type, bytes, ttl_ms }) =>
-    ({ db, key: atob(key), type, size: bytes, seconds: secondsOfMs(ttl_ms) }));
+async function scan({ db, prefix, pattern }, cursor) {
+  /** @type {{ keys: { key: string, type: string, bytes: number | null, length?: number, ttl_ms: number }[], cursor: string | null }} */
+  const page = JSON.parse(await post("/api/keys", db, prefix, { cursor, pattern: pattern && btoa(pattern) }));
+  const rows = page.keys.map(({ key, type, bytes, length = null, ttl_ms }) =>
+    ({ db, key: atob(key), type, size: bytes, length, seconds: secondsOfMs(ttl_ms) }));
   return { rows, cursor: page.cursor };
 }
 
@@ -183,13 +199,13 @@ async function listPlain(prefix, cursor) {
     if (kind === "EN") return { rows: rows.filter((row) => row.key.startsWith(prefix)), cursor: key || null };
     if (kind !== "KY") throw refusal(line);
     const flags = flagsOf(rest);
-    rows.push({ db: 0, key: "b" in flags ? atob(key) : key, type: "string", size: Number(flags.s), seconds: secondsOf(flags.t) });
+    rows.push({ db: 0, key: "b" in flags ? atob(key) : key, type: "string", size: Number(flags.s), length: null, seconds: secondsOf(flags.t) });
   }
   throw new Error("The list of keys has no end.");
 }
 
 /**
- * @param {{ db: number, key: string, type: string }} listed
+ * @param {{ db: number, key: string, type: string, cursors?: string[] }} listed
  * @returns {Promise<Item>}
  */
 export async function read(listed) {
@@ -200,20 +216,20 @@ export async function read(listed) {
 }
 
 /**
- * The item with this key, of whatever type.
- * @param {{ db: number, key: string }} place
+ * The item with this key, of whatever type. Of a collection, it has the page of the last cursor.
+ * @param {{ db: number, key: string, cursors?: string[] }} place
  * @returns {Promise<Item | null>}
  */
-export async function find({ db, key }) {
-  const item = JSON.parse(await post("/api/item", db, key));
+export async function find({ db, key, cursors = [] }) {
+  const item = JSON.parse(await post("/api/item", db, key, { cursor: cursors.at(-1), count: ELEMENTS_ON_PAGE }));
   if (!item) return null;
-  /** @type {{ name: string, value: string, bytes: number }[]} */
-  const fields = item.fields ?? [];
   return {
     db, key, type: item.type, size: item.bytes, flags: String(item.flags), cas: item.cas,
     value: toBytes(atob(item.value ?? "")),
-    fields: fields.map(({ name, value, bytes }) => ({ name: atob(name), value: atob(value), size: bytes })),
-    fieldCount: item.field_count ?? 0,
+    length: item.length ?? 0,
+    elements: item.elements ?? item.fields ?? [],
+    cursors: item.is_first === false ? cursors : [],
+    next: item.cursor ?? null,
     expires: performance.now() + secondsOfMs(item.ttl_ms) * 1000,
   };
 }
@@ -231,7 +247,7 @@ async function readPlain(key) {
   const { f, c, t } = flagsOf(rest);
   const expires = performance.now() + secondsOf(t) * 1000;
   const value = answer.subarray(end, end + Number(size));
-  return { db: 0, key, type: "string", size: value.length, value, fields: [], fieldCount: 0, flags: f, cas: c, expires };
+  return { db: 0, key, type: "string", size: value.length, value, length: 0, elements: [], cursors: [], next: null, flags: f, cas: c, expires };
 }
 
 /** @param {BlobPart[]} request */
@@ -284,7 +300,7 @@ export async function create(db, name, text, seconds) {
     return key;
   }
   if (/[^!-~\x80-\xff]/.test(key)) throw new Error("A key has no blanks or control characters: most clients could not read it.");
-  // A meta command would replace a hash. Servers of a release without hashes refuse the question.
+  // A meta command would replace a collection. Servers of a release without hashes refuse the question.
   if ((await post("/api/item", db, key).catch(() => "null")) !== "null") throw new Error("There is an item with this key already.");
   await store(key, text, seconds, "ME");
   return key;

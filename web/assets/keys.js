@@ -1,9 +1,10 @@
-// The key browser: a list by database and prefix, and beside it the item that is open, or a new one.
-// A watch keeps both current.
+// The key browser: a list by database and by prefix or pattern, and beside it the item that is open,
+// or a new one. A watch keeps both current.
 
 /** @import { Item, Row } from "./items.js" */
 import { element, field, part, patch } from "./dom.js";
-import { bytes, hex, period } from "./format.js";
+import { aboutElements, showElements } from "./elements.js";
+import { bytes, count, hex, period } from "./format.js";
 import * as items from "./items.js";
 import { Listing } from "./listing.js";
 import { onSubmit, session, tell } from "./session.js";
@@ -33,13 +34,20 @@ let readings = 0;
 const expiry = (seconds) => (seconds === Infinity ? "never" : `in ${period(seconds)}`);
 
 /** @param {Row} row */
+function lengthOf({ size, length }) {
+  if (size !== null) return bytes(size);
+  return length === null ? "" : count(length);
+}
+
+/** @param {Row} row */
 function cellsOf(row) {
   const name = items.nameOf(row.key);
   const button = element("button", { type: "button", class: "key", title: name, "data-key": btoa(row.key) }, name);
   if (row.key === shown?.key) button.ariaCurrent = "true";
   return [
     element("th", { scope: "row" }, button),
-    element("td", { class: "number" }, row.size === null ? row.type : bytes(row.size)),
+    element("td", {}, row.type),
+    element("td", { class: "number" }, lengthOf(row)),
     element("td", { class: "number" }, expiry(row.seconds)),
   ];
 }
@@ -70,9 +78,10 @@ function draw() {
 }
 
 function summary() {
-  const { db, prefix, hasMore, rows: { size } } = listing;
+  const { db, prefix, pattern, hasMore, rows: { size } } = listing;
   if (size) return `${hasMore ? "The first " : ""}${size} key${size === 1 ? "" : "s"}`;
   if (hasMore) return "No key was found so far.";
+  if (pattern !== null) return "No key matches this.";
   return prefix ? "No key begins like this." : `Database ${db} has no items yet.`;
 }
 
@@ -88,7 +97,7 @@ const list = (asked) => reading(async () => {
   return asked === listing ? draw() : part("keys-outcome").textContent ?? "";
 });
 
-const listAgain = () => tell("keys-outcome", () => list(new Listing(listing.db, listing.prefix)));
+const listAgain = () => tell("keys-outcome", () => list(listing.anew()));
 
 const isSeen = () => "loggedIn" in document.body.dataset && location.hash === "#keys";
 
@@ -196,39 +205,36 @@ function view(value) {
   return [text, text.includes("\r") ? "It cannot be changed here: a browser would change its line ends." : ""];
 }
 
-/** @param {Item["fields"][number]} shownField */
-const fieldRow = ({ name, value, size }) => element("tr", {},
-  element("th", { scope: "row" }, items.nameOf(name)),
-  element("td", {}, items.textOfChars(value), size > value.length ? `… (${bytes(size)})` : ""));
-
-/** @param {Item} hash */
-function aboutFields({ fields, fieldCount }) {
-  const count = `It has ${fieldCount} field${fieldCount === 1 ? "" : "s"}`;
-  return fields.length < fieldCount ? `${count}. These are the first ${fields.length}.` : `${count}.`;
-}
-
-/** @param {{ db: number, key: string, type: string }} listed */
+/** @param {Parameters<typeof items.read>[0]} listed */
 const open = (listed) => reading(async () => {
   const turn = ++opened;
   const item = await items.read(listed);
   if (turn !== opened) return;
   fill(item);
   show("item", item);
+  part("elements").scrollTop = 0;
 });
+
+/** @param {(item: Item) => string[]} cursorsOf those of the page to show */
+const turnPage = (cursorsOf) => tell("item-outcome", async () => {
+  if (shown) await open({ ...shown, cursors: cursorsOf(shown) });
+});
+part("earlier").addEventListener("click", () => turnPage(({ cursors }) => cursors.slice(0, -1)));
+part("later").addEventListener("click", () => turnPage(({ cursors, next }) => (next === null ? cursors : [...cursors, next])));
 
 /**
  * Puts an item into its form.
  * @param {Item} item
  */
 function fill(item, keepsValue = false) {
-  const isHash = item.type === "hash";
-  const [text, why] = isHash ? ["", aboutFields(item)] : view(item.value);
+  const isString = item.type === "string";
+  const [text, why] = isString ? view(item.value) : ["", aboutElements(item)];
   const left = (item.expires - performance.now()) / 1000;
   const expires = left === Infinity ? "never expires" : `expires ${expiry(left)}`;
   part("item-title").textContent = items.nameOf(item.key);
-  part("item-facts").textContent = `A ${item.type} of ${bytes(item.size)}, flags ${item.flags}, ${expires}. ${why}`;
-  [part("string-value").hidden, part("hash-value").hidden] = [isHash, !isHash];
-  patch(part("field-rows"), ...item.fields.map(fieldRow));
+  part("item-facts").textContent = `A ${item.type === "zset" ? "sorted set" : item.type} of ${bytes(item.size)}, flags ${item.flags}, ${expires}. ${why}`;
+  [part("string-value").hidden, part("collection").hidden] = [!isString, isString];
+  showElements(item);
   field("item-value").readOnly = part("save").hidden = why !== "";
   if (keepsValue) return;
   field("item-value").value = text;
@@ -273,7 +279,7 @@ part("delete").addEventListener("click", () => tell("item-outcome", async () => 
 }));
 
 part("new").addEventListener("click", () => {
-  field("new-key").value = field("prefix").value;
+  field("new-key").value = field("search-kind").value === "prefix" ? field("prefix").value : "";
   field("new-value").value = field("new-expiry").value = part("item-outcome").textContent = "";
   show("new-item");
   part("new-key").focus();
@@ -288,7 +294,7 @@ onSubmit("new-item", "item-outcome", async () => {
   const [{ db }, amount] = [listing, field("new-expiry").value];
   const seconds = amount ? Number(amount) * Number(field("new-unit").value) : Infinity;
   const key = await items.create(db, field("new-key").value, field("new-value").value, seconds);
-  if (!key.startsWith(listing.prefix)) listing = new Listing(listing.db, (field("prefix").value = ""));
+  if (listing.pattern !== null || !key.startsWith(listing.prefix)) listing = new Listing(listing.db, (field("prefix").value = ""));
   if (db === listing.db) await open({ db, key, type: "string" });
   await listAgain();
   return "The item is created.";
@@ -296,13 +302,23 @@ onSubmit("new-item", "item-outcome", async () => {
 
 part("search").addEventListener("submit", (event) => {
   event.preventDefault();
-  tell("keys-outcome", () => list(new Listing(listing.db, items.keyOf(field("prefix").value))));
+  tell("keys-outcome", () => {
+    const typed = items.keyOf(field("prefix").value);
+    const isPattern = typed !== "" && field("search-kind").value === "pattern";
+    return list(isPattern ? new Listing(listing.db, "", typed) : new Listing(listing.db, typed));
+  });
 });
+
+function labelSearch() {
+  const label = field("search-kind").value === "pattern" ? "Keys that match" : "Keys that begin with";
+  field("prefix").placeholder = part("prefix").ariaLabel = label;
+}
+part("search-kind").addEventListener("change", labelSearch);
 part("more").addEventListener("click", () => tell("keys-outcome", () => list(listing)));
 
 part("database").append(...Array.from({ length: items.DATABASES }, (_, db) => element("option", { value: db }, `DB ${db}`)));
 part("database").addEventListener("change", () => {
-  listing = new Listing(Number(field("database").value), listing.prefix);
+  listing = listing.anew(Number(field("database").value));
   part("item-outcome").textContent = "";
   draw();
   show("no-item");
@@ -323,6 +339,6 @@ session.addEventListener("logout", () => {
   draw();
   field("database").value = "0";
   show("no-item");
-  for (const id of ["not-live", "field-rows", "item-title", "item-facts", "item-outcome"]) part(id).replaceChildren();
+  for (const id of ["not-live", "element-rows", "item-title", "item-facts", "item-outcome"]) part(id).replaceChildren();
   for (const id of ["prefix", "item-value", "new-key", "new-value"]) field(id).value = "";
 });

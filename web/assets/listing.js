@@ -1,4 +1,4 @@
-// The keys of a prefix, as far as they are loaded: pages add to them, and a watch changes them.
+// The keys of a search, as far as they are loaded: pages add to them, and a watch changes them.
 
 /** @import { Cursors, Row } from "./items.js" */
 /** @import { News } from "./watch.js" */
@@ -28,10 +28,17 @@ export class Listing {
   /**
    * @param {number} db
    * @param {string} prefix
+   * @param {string | null} pattern
    */
-  constructor(db, prefix) {
+  constructor(db, prefix, pattern = null) {
     this.db = db;
     this.prefix = prefix;
+    this.pattern = pattern;
+  }
+
+  /** The same search, without rows. */
+  anew(db = this.db) {
+    return new Listing(db, this.prefix, this.pattern);
   }
 
   get hasMore() {
@@ -42,7 +49,7 @@ export class Listing {
   async addPage() {
     if (this.pages === 0) this.place = (await newsOf(this)).place;
     const from = this.#cursors;
-    const { rows, cursors, trouble } = await items.list(this.db, this.prefix, from);
+    const { rows, cursors, trouble } = await items.list(this, from);
     // The same page was asked for twice.
     if (from !== this.#cursors) return;
     [this.#cursors, this.trouble] = [cursors, trouble];
@@ -57,7 +64,7 @@ export class Listing {
 
   /** A new listing with as many pages. */
   async renewed() {
-    const fresh = new Listing(this.db, this.prefix);
+    const fresh = this.anew();
     while (fresh.pages < this.pages && fresh.hasMore) await fresh.addPage();
     return fresh;
   }

@@ -1,6 +1,6 @@
 // One step of the watch that keeps the key browser current. web/src/admin/watch.rs answers it.
 
-/** @import { Row } from "./items.js" */
+/** @import { Row, Search } from "./items.js" */
 import { secondsOfMs } from "./items.js";
 import { ask } from "./session.js";
 
@@ -15,21 +15,21 @@ import { ask } from "./session.js";
  * @property {boolean} itemChanged
  */
 
-/** @param {{ type?: string, bytes?: number | null, ttl_ms: number }} told */
-function rowOf({ type, bytes, ttl_ms }) {
+/** @param {{ type?: string, bytes?: number | null, length?: number, ttl_ms: number }} told */
+function rowOf({ type, bytes, length, ttl_ms }) {
   const seconds = secondsOfMs(ttl_ms);
-  return type ? { type, size: bytes, seconds } : { seconds };
+  return type ? { type, size: bytes, length: length ?? null, seconds } : { seconds };
 }
 
 /**
  * Waits for changes after `place`. Without one, it only asks for the place of the present.
- * @param {{ db: number, prefix: string, place: string | null }} listing
+ * @param {Search & { place: string | null }} listing
  * @param {string} [item] the key of the open item
  * @param {AbortSignal} [signal]
  * @returns {Promise<News>}
  */
-export async function newsOf({ db, prefix, place }, item, signal) {
-  const asked = { db, prefix: btoa(prefix), item: item === undefined ? null : btoa(item), place };
+export async function newsOf({ db, prefix, pattern, place }, item, signal) {
+  const asked = { db, prefix: btoa(prefix), pattern: pattern && btoa(pattern), item: item === undefined ? null : btoa(item), place };
   const told = await ask("/api/watch", JSON.stringify(asked), signal)
     .then((bytes) => JSON.parse(new TextDecoder().decode(bytes)))
     .catch(() => ({ trouble: "The load balancer does not answer." }));

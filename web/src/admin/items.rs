@@ -1,5 +1,5 @@
-//! The key browser's way to the items that memcached's commands do not see: hashes, other databases,
-//! long keys. Requests and answers are JSON, with keys and values in base64.
+//! The key browser's way to the items that memcached's commands do not see: collections, other
+//! databases, long keys. Requests and answers are JSON, with keys and values in base64.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,14 +10,15 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use common::telemetry::audit;
-use model::collections::Entries;
-use model::operation::{DATABASES, ItemType, is_plain_key};
-use model::request::Request;
-use model::transaction::{Builder, Condition, Reply, ReplyForm, Shape, Test, Transaction};
+use model::commands::glob::MAX_PATTERN_BYTES;
+use model::operation::{ItemType, is_plain_key};
+use model::transaction::{Builder, Condition, Reply, Test};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Answer, MAX_ITEM_BYTES};
+use super::Answer;
+use super::calls::{Failure, call, check_database, invalid, refused, run, unexpected};
+use super::collections::{self, Browsed};
 use crate::node::Node;
 
 /// Most bytes of a request: a value and a key in base64.
@@ -27,12 +28,6 @@ pub(super) const MAX_REQUEST_BYTES: usize = 96 * 1024;
 const PAGE_KEYS: usize = 100;
 const PAGE_SCANS: usize = 50;
 
-/// Of a hash, so many fields are shown, and so many bytes of each name and value.
-const SHOWN_FIELDS: usize = 1000;
-const SHOWN_BYTES: usize = 1024;
-
-pub(super) type Failure = (StatusCode, String);
-
 /// A request to any of the three paths.
 #[derive(Deserialize, Default)]
 #[serde(default, deny_unknown_fields)]
@@ -40,7 +35,12 @@ struct Asked {
     db: u8,
     /// For a listing, the prefix.
     key: String,
+    /// For a listing: what the keys must match, instead of a prefix.
+    pattern: Option<String>,
+    /// Where a listing or a collection goes on.
     cursor: Option<String>,
+    /// About so many elements of a collection are wanted.
+    count: Option<usize>,
     /// The cas token that the item must have. Without one, there must be no item.
     cas: Option<String>,
     /// The new value. Without one, the item is deleted.
@@ -59,63 +59,29 @@ impl Asked {
     }
 }
 
-pub(super) fn check_database(db: u8) -> Result<(), Failure> {
-    let unknown = || invalid(format!("the databases are 0 to {}", DATABASES - 1));
-    (db < DATABASES).then_some(()).ok_or_else(unknown)
+/// A pattern in base64.
+pub(super) fn pattern_of(text: &str) -> Result<Vec<u8>, Failure> {
+    let pattern = STANDARD.decode(text).map_err(invalid)?;
+    let too_long = || invalid(format!("a pattern has at most {MAX_PATTERN_BYTES} bytes"));
+    (pattern.len() <= MAX_PATTERN_BYTES).then_some(pattern).ok_or_else(too_long)
 }
 
-pub(super) fn invalid(why: impl std::fmt::Display) -> Failure {
-    (StatusCode::BAD_REQUEST, format!("The request is invalid: {why}.\n"))
-}
-
-pub(super) fn refused(text: &[u8]) -> Failure {
-    let text = String::from_utf8_lossy(text.trim_ascii_end());
-    let text = text.trim_start_matches("SERVER_ERROR ").trim_start_matches("ERR ");
-    (StatusCode::SERVICE_UNAVAILABLE, format!("The store says: {text}.\n"))
-}
-
-pub(super) fn unexpected() -> Failure {
-    (StatusCode::BAD_GATEWAY, "The store's answer cannot be read.\n".to_owned())
-}
-
-/// Runs commands in one transaction. Returns their replies, or `None` if a condition is not met.
-async fn run(node: &Node, db: u8, commands: &Builder) -> Result<Option<Vec<Reply>>, Failure> {
-    let body = commands.body(Shape::Exec, db);
-    let transaction = Transaction::new(body, ReplyForm::Packed, MAX_ITEM_BYTES).map_err(invalid)?;
-    match send(node, transaction).await? {
-        Reply::Array(replies) => Ok(Some(replies)),
-        Reply::NilArray => Ok(None),
-        Reply::Error(text) => Err(refused(&text)),
-        _ => Err(unexpected()),
-    }
-}
-
-/// Sends a transaction, and returns its reply.
-pub(super) async fn send(node: &Node, transaction: Transaction) -> Result<Reply, Failure> {
-    let answer = node.call(Request::Transaction(transaction)).await;
-    let answer =
-        answer.ok_or((StatusCode::SERVICE_UNAVAILABLE, "There is no answer.\n".to_owned()))?;
-    let block = answer.strip_prefix(b"TXN ").ok_or_else(|| refused(&answer))?;
-    let packed = block.splitn(2, |byte| *byte == b'\n').nth(1);
-    packed.and_then(|packed| Reply::decode(packed.strip_suffix(b"\r\n")?)).ok_or_else(unexpected)
-}
-
-/// A page of the keys with a prefix that `ml` does not list, in no order. The last page has no
-/// cursor.
+/// A page of keys, in no order: all that match a pattern, or those with a prefix that `ml` does not
+/// list. The last page has no cursor.
 pub(super) async fn keys(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
-    let (Asked { db, cursor, .. }, prefix) = Asked::parse(&body)?;
-    let pattern = Vec::from_iter(prefix.iter().flat_map(|byte| [b'\\', *byte]).chain([b'*']));
+    let (Asked { db, pattern, cursor, .. }, prefix) = Asked::parse(&body)?;
+    let with_plain = pattern.is_some();
+    let pattern = match pattern {
+        Some(pattern) => pattern_of(&pattern)?,
+        None => prefix.iter().flat_map(|byte| [b'\\', *byte]).chain([b'*']).collect(),
+    };
     let (mut cursor, mut rows) = (Bytes::from(cursor.unwrap_or("0".to_owned())), Vec::new());
     for _ in 0..PAGE_SCANS {
-        let mut scan = Builder::default();
-        scan.then(&[b"scan", &*cursor, b"match", &pattern, b"count", b"1000"]);
-        let page = match run(&node, db, &scan).await?.and_then(|mut replies| replies.pop()) {
-            Some(Reply::Array(page)) => page,
-            Some(Reply::Error(text)) => return Err(refused(&text)),
-            _ => return Err(unexpected()),
-        };
+        let page =
+            call(&node, db, &[b"scan", &cursor, b"match", &pattern, b"count", b"1000"]).await?;
+        let Reply::Array(page) = page else { return Err(unexpected()) };
         let [Reply::Bulk(next), Reply::Array(keys)] = &page[..] else { return Err(unexpected()) };
-        rows.extend(describe(&node, db, keys).await?);
+        rows.extend(describe(&node, db, keys, with_plain).await?);
         cursor = next.clone();
         if cursor == "0" || rows.len() >= PAGE_KEYS {
             break;
@@ -125,8 +91,14 @@ pub(super) async fn keys(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
     Ok(json!({ "keys": rows, "cursor": cursor }).to_string())
 }
 
-/// Leaves out the items that memcached's commands see, and those that are gone by now.
-async fn describe(node: &Node, db: u8, keys: &[Reply]) -> Result<Vec<Value>, Failure> {
+/// Leaves out the items that are gone by now, and unless `with_plain` those that memcached's
+/// commands see.
+async fn describe(
+    node: &Node,
+    db: u8,
+    keys: &[Reply],
+    with_plain: bool,
+) -> Result<Vec<Value>, Failure> {
     let keys = Vec::from_iter(keys.iter().filter_map(|key| match key {
         Reply::Bulk(key) => Some(&**key),
         _ => None,
@@ -147,15 +119,19 @@ async fn describe(node: &Node, db: u8, keys: &[Reply]) -> Result<Vec<Value>, Fai
         };
         let bytes = if let Reply::Integer(bytes) = length { Some(bytes) } else { None };
         let is_plain = name == ItemType::String.name() && is_plain_key(db, key);
-        let (key, name) = (STANDARD.encode(key), String::from_utf8_lossy(name));
-        (!is_plain).then(|| json!({ "key": key, "type": name, "bytes": bytes, "ttl_ms": ttl_ms }))
+        let (encoded, name) = (STANDARD.encode(key), String::from_utf8_lossy(name));
+        let row = || json!({ "key": encoded, "type": name, "bytes": bytes, "ttl_ms": ttl_ms });
+        (with_plain || !is_plain).then(|| (*key, row()))
     });
-    Ok(rows.collect())
+    let mut rows = Vec::from_iter(rows);
+    let places = rows.iter_mut().map(|(key, row)| (*key, row)).collect();
+    collections::add_lengths(node, db, places).await?;
+    Ok(rows.into_iter().map(|(_, row)| row).collect())
 }
 
-/// An item, or `null`.
+/// An item, or `null`. A collection comes with a page of its elements.
 pub(super) async fn item(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
-    let (Asked { db, .. }, key) = Asked::parse(&body)?;
+    let (Asked { db, cursor, count, .. }, key) = Asked::parse(&body)?;
     let mut questions = Builder::default();
     questions.then(&[&b"item.get"[..], &key]);
     questions.then(&[&b"pttl"[..], &key]);
@@ -166,26 +142,22 @@ pub(super) async fn item(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
         [Reply::Error(text), _] => return Err(refused(text)),
         _ => return Err(unexpected()),
     };
-    let [Reply::Bulk(name), Reply::Bulk(value), Reply::Integer(flags), Reply::Integer(cas), _] =
-        &item[..]
+    let [Reply::Bulk(name), value, Reply::Integer(flags), Reply::Integer(cas), ..] = &item[..]
     else {
         return Err(unexpected());
     };
-    let mut shown = json!({
-        "type": String::from_utf8_lossy(name),
-        "bytes": value.len(),
-        "flags": flags,
-        "cas": cas.cast_unsigned().to_string(),
-        "ttl_ms": ttl_ms,
-    });
-    if name == ItemType::Hash.name() {
-        let cut = |bytes: &[u8]| STANDARD.encode(&bytes[..bytes.len().min(SHOWN_BYTES)]);
-        let field = |(name, value): (&[u8], &[u8])| json!({ "name": cut(name), "value": cut(value), "bytes": value.len() });
-        shown["fields"] = Entries(value).pairs().take(SHOWN_FIELDS).map(field).collect();
-        shown["field_count"] = Entries(value).pairs().count().into();
-    } else {
-        shown["value"] = STANDARD.encode(value).into();
-    }
+    let value = if let Reply::Bulk(value) = value { &value[..] } else { &[] };
+    let mut shown = match collections::type_of(name) {
+        None => json!({ "bytes": value.len(), "value": STANDARD.encode(value) }),
+        Some(item_type) => {
+            let browsed = Browsed { node: &node, db, key: &key, item_type };
+            browsed.show(value, cursor.as_deref(), count).await?
+        }
+    };
+    shown["type"] = String::from_utf8_lossy(name).into();
+    shown["flags"] = (*flags).into();
+    shown["cas"] = cas.cast_unsigned().to_string().into();
+    shown["ttl_ms"] = (*ttl_ms).into();
     Ok(shown.to_string())
 }
 

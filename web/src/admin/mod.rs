@@ -15,6 +15,8 @@
 //!
 //! Load balancers have all of them; servers, which take no orders, lack transfer, remove and backup.
 
+mod calls;
+mod collections;
 mod items;
 mod watch;
 

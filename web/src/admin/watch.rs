@@ -7,7 +7,8 @@
 //!                                        {"trouble": "..."}    there is no watch at the moment
 //! ```
 //!
-//! Keys are in base64. Without a place, the answer comes at once and has that of the present.
+//! Keys are in base64. A `pattern` may stand in for the prefix. Without a place, the answer comes
+//! at once and has that of the present.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use common::os::time::unix_ms;
+use model::commands::glob;
 use model::limits::MAX_POLL_WAIT;
 use model::operation::{Event, EventId, EventKind, ItemType};
 use model::request::watch::{Poll, Polled, TooOld};
@@ -26,7 +28,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Answer;
-use super::items::{Failure, check_database, invalid, refused, send, unexpected};
+use super::calls::{Failure, check_database, invalid, refused, send, unexpected};
+use super::collections::add_lengths;
+use super::items::pattern_of;
 use crate::node::Node;
 
 /// A page that is behind by more polls, bytes of events or keys than this lists its keys again.
@@ -40,6 +44,7 @@ const MAX_KEYS: usize = 2000;
 struct Asked {
     db: u8,
     prefix: String,
+    pattern: Option<String>,
     /// The key of the open item. It need not have the prefix.
     item: Option<String>,
     /// That of the last answer: `ID@CLUSTER`.
@@ -48,22 +53,30 @@ struct Asked {
 
 /// Waits for changes, and answers with all that there are.
 pub(super) async fn step(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
-    let Asked { db, prefix, item, place } = serde_json::from_slice(&body).map_err(invalid)?;
+    let Asked { db, prefix, pattern, item, place } =
+        serde_json::from_slice(&body).map_err(invalid)?;
     check_database(db)?;
     let decode = |text: String| STANDARD.decode(text).map(Bytes::from).map_err(invalid);
-    let (prefix, item) = (decode(prefix)?, item.map(decode).transpose()?);
+    let pattern = pattern.as_deref().map(pattern_of).transpose()?;
+    let prefix = pattern.as_deref().map_or_else(|| decode(prefix), |it| Ok(prefix_of(it)))?;
+    let item = item.map(decode).transpose()?;
     let place = place.as_deref().map(|place| {
         let parts = place.split_once('@');
         let read = parts.and_then(|(id, cluster)| Some((EventId::parse(id.as_bytes())?, cluster)));
         read.ok_or_else(|| invalid("the place is none of an earlier answer"))
     });
-    let changes = Changes { db, prefix, item, ..Changes::default() };
+    let changes = Changes { db, prefix, pattern, item, ..Changes::default() };
     let answer = match follow(&node, changes, place.transpose()?).await {
         Ok(Some(news)) => news,
         Ok(None) => json!({ "is_stale": true }),
         Err((_, why)) => json!({ "trouble": why.trim_end() }),
     };
     Ok(answer.to_string())
+}
+
+/// What all keys that match a pattern begin with.
+fn prefix_of(pattern: &[u8]) -> Bytes {
+    pattern.iter().copied().take_while(|byte| !b"*?[\\".contains(byte)).collect()
 }
 
 /// The changes after a place. `None` if they are lost, or too many.
@@ -99,6 +112,9 @@ async fn follow(
             break;
         }
         if polled.is_current {
+            // Events do not tell lengths. A newer length does no harm: its own event follows.
+            let rows = changes.keys.iter_mut().map(|(key, row)| (&key[..], row)).collect();
+            add_lengths(node, changes.db, rows).await?;
             let mut news = changes.into_json();
             news["place"] = format!("{}@{cluster}", polled.through).into();
             news["is_crowded"] = room.is_err().into();
@@ -130,6 +146,7 @@ async fn ask(node: &Node, poll: &Poll) -> Result<Option<Polled>, Failure> {
 struct Changes {
     db: u8,
     prefix: Bytes,
+    pattern: Option<Vec<u8>>,
     item: Option<Bytes>,
     item_changed: bool,
     /// All keys with these prefixes were removed, before the changes in `keys`.
@@ -145,6 +162,10 @@ impl Changes {
             item == event.key || (event.kind.is_of_prefix() && item.starts_with(event.key))
         });
         let Some(event) = event.for_prefix(self.db, &self.prefix) else { return true };
+        let is_other = |pattern: &[u8]| !glob::matches(pattern, event.key);
+        if !event.kind.is_of_prefix() && self.pattern.as_deref().is_some_and(is_other) {
+            return true;
+        }
         let ttl_ms = match event.deadline_ms {
             0 => json!(-1),
             deadline_ms => json!(deadline_ms.saturating_sub(unix_ms())),
@@ -219,6 +240,22 @@ mod tests {
                 json!({ "cleared": [], "keys": [], "item_changed": true })
             );
         }
+    }
+
+    #[test]
+    fn a_pattern_chooses_among_the_keys_of_its_prefix() {
+        let pattern = b"a?[12]".to_vec();
+        let mut changes =
+            Changes { prefix: prefix_of(&pattern), pattern: Some(pattern), ..changes() };
+        changes.add(Event::new(EventKind::Flush, 0, b""));
+        for key in ["ax1", "ax3", "bx1"] {
+            let event = Event::new(EventKind::Set, 0, key.as_bytes());
+            changes.add(Event { item_type: ItemType::List, ..event });
+        }
+        let keys =
+            json!([[STANDARD.encode("ax1"), { "type": "list", "bytes": null, "ttl_ms": -1 }]]);
+        let told = json!({ "cleared": ["YQ=="], "keys": keys, "item_changed": true });
+        assert_eq!(changes.into_json(), told);
     }
 
     #[test]

@@ -49,6 +49,7 @@ const FILES: &[(&str, &str, &str)] = &[
     asset!("cluster.js", SCRIPT),
     asset!("dashboard.js", SCRIPT),
     asset!("dom.js", SCRIPT),
+    asset!("elements.js", SCRIPT),
     asset!("events.js", SCRIPT),
     asset!("findings.js", SCRIPT),
     asset!("format.js", SCRIPT),

@@ -1,6 +1,8 @@
 //! Administration at the HTTP port: what the token opens, and who is refused, such as wrong
 //! tokens, other sites and tokens that are easy to guess. Also behind a proxy with TLS.
 
+mod collections;
+
 use crate::support;
 
 use std::fs;

@@ -1,0 +1,66 @@
+//! Sends the key browser's commands to the store, and words its failures for people.
+
+use axum::http::StatusCode;
+use model::operation::DATABASES;
+use model::request::Request;
+use model::transaction::{Builder, Reply, ReplyForm, Shape, Transaction};
+
+use super::MAX_ITEM_BYTES;
+use crate::node::Node;
+
+pub(super) type Failure = (StatusCode, String);
+
+pub(super) fn check_database(db: u8) -> Result<(), Failure> {
+    let unknown = || invalid(format!("the databases are 0 to {}", DATABASES - 1));
+    (db < DATABASES).then_some(()).ok_or_else(unknown)
+}
+
+pub(super) fn invalid(why: impl std::fmt::Display) -> Failure {
+    (StatusCode::BAD_REQUEST, format!("The request is invalid: {why}.\n"))
+}
+
+pub(super) fn refused(text: &[u8]) -> Failure {
+    let text = String::from_utf8_lossy(text.trim_ascii_end());
+    let text = text.trim_start_matches("SERVER_ERROR ").trim_start_matches("ERR ");
+    (StatusCode::SERVICE_UNAVAILABLE, format!("The store says: {text}.\n"))
+}
+
+pub(super) fn unexpected() -> Failure {
+    (StatusCode::BAD_GATEWAY, "The store's answer cannot be read.\n".to_owned())
+}
+
+/// Runs commands in one transaction. Returns their replies, or `None` if a condition is not met.
+pub(super) async fn run(
+    node: &Node,
+    db: u8,
+    commands: &Builder,
+) -> Result<Option<Vec<Reply>>, Failure> {
+    let body = commands.body(Shape::Exec, db);
+    let transaction = Transaction::new(body, ReplyForm::Packed, MAX_ITEM_BYTES).map_err(invalid)?;
+    match send(node, transaction).await? {
+        Reply::Array(replies) => Ok(Some(replies)),
+        Reply::NilArray => Ok(None),
+        Reply::Error(text) => Err(refused(&text)),
+        _ => Err(unexpected()),
+    }
+}
+
+/// Sends a transaction, and returns its reply.
+pub(super) async fn send(node: &Node, transaction: Transaction) -> Result<Reply, Failure> {
+    let answer = node.call(Request::Transaction(transaction)).await;
+    let answer =
+        answer.ok_or((StatusCode::SERVICE_UNAVAILABLE, "There is no answer.\n".to_owned()))?;
+    let block = answer.strip_prefix(b"TXN ").ok_or_else(|| refused(&answer))?;
+    let packed = block.splitn(2, |byte| *byte == b'\n').nth(1);
+    packed.and_then(|packed| Reply::decode(packed.strip_suffix(b"\r\n")?)).ok_or_else(unexpected)
+}
+
+/// Runs one command. An error is a failure.
+pub(super) async fn call(node: &Node, db: u8, words: &[&[u8]]) -> Result<Reply, Failure> {
+    let mut command = Builder::default();
+    command.then(words);
+    match run(node, db, &command).await?.and_then(|mut replies| replies.pop()) {
+        Some(Reply::Error(text)) => Err(refused(&text)),
+        reply => reply.ok_or_else(unexpected),
+    }
+}

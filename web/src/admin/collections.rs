@@ -1,0 +1,295 @@
+//! Pages through collections of any size, with the commands that clients use.
+//!
+//! | type | cursor | an element |
+//! | --- | --- | --- |
+//! | list | `list:RANK` | `rank`, `value`, `bytes` |
+//! | sorted set | `zset:RANK` | `rank`, `value`, `bytes`, `score` |
+//! | set | `set:SCAN_CURSOR` | `value`, `bytes` |
+//! | hash | `hash:SCAN_CURSOR` | `name`, `value`, `bytes` |
+//! | stream | `stream:ID` | `id`, `fields` like those of a hash, `field_count` |
+//!
+//! Names and values are in base64, and cut short: `bytes` is the length of the whole value. A scan
+//! gives a packed collection at once, so its cursor may end with `+N`, the elements to skip.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use model::operation::ItemType;
+use model::transaction::{Builder, Reply};
+use serde_json::{Value, json};
+
+use super::calls::{Failure, call, invalid, run, unexpected};
+use crate::node::Node;
+
+/// Most elements of a page.
+const MAX_ELEMENTS: usize = 1000;
+
+/// A page has fewer elements if they would come to more than this, at their average length.
+const PAGE_BYTES: usize = 2 * 1024 * 1024;
+
+/// So many bytes are shown of each name and value, and so many fields of a stream's entry.
+const SHOWN_BYTES: usize = 1024;
+const SHOWN_FIELDS: usize = 50;
+
+/// The type with this name, unless it is that of strings.
+pub(super) fn type_of(name: &[u8]) -> Option<ItemType> {
+    ItemType::ALL.into_iter().find(|it| *it != ItemType::String && it.name().as_bytes() == name)
+}
+
+fn length_command(item_type: ItemType) -> &'static [u8] {
+    match item_type {
+        ItemType::String => b"strlen",
+        ItemType::Hash => b"hlen",
+        ItemType::List => b"llen",
+        ItemType::Set => b"scard",
+        ItemType::SortedSet => b"zcard",
+        ItemType::Stream => b"xlen",
+    }
+}
+
+/// Gives each row whose `type` is that of a collection its `length`, unless it has another type by
+/// now.
+pub(super) async fn add_lengths(
+    node: &Node,
+    db: u8,
+    rows: Vec<(&[u8], &mut Value)>,
+) -> Result<(), Failure> {
+    let mut questions = Builder::default();
+    let mut asked = Vec::new();
+    for (key, row) in rows {
+        if let Some(item_type) = row["type"].as_str().and_then(|name| type_of(name.as_bytes())) {
+            questions.then(&[length_command(item_type), key]);
+            asked.push(row);
+        }
+    }
+    if asked.is_empty() {
+        return Ok(());
+    }
+    let replies = run(node, db, &questions).await?.ok_or_else(unexpected)?;
+    for (row, reply) in asked.into_iter().zip(replies) {
+        if let Reply::Integer(length) = reply {
+            row["length"] = length.into();
+        }
+    }
+    Ok(())
+}
+
+/// Where a page begins.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Place<'a> {
+    /// A rank, the cursor of a scan, or an id.
+    at: &'a str,
+    skip: usize,
+}
+
+impl<'a> Place<'a> {
+    const FIRST: Place<'static> = Place { at: "0", skip: 0 };
+
+    /// The place of a cursor. That of another type begins anew, as the item was replaced.
+    fn of(item_type: ItemType, cursor: &'a str) -> Result<Self, Failure> {
+        let malformed = || invalid("the cursor is none of an earlier answer");
+        let (name, rest) = cursor.split_once(':').ok_or_else(malformed)?;
+        if name != item_type.name() {
+            return Ok(Place::FIRST);
+        }
+        let (at, skip) = rest.split_once('+').unwrap_or((rest, "0"));
+        let is_valid = match at.split_once('-').filter(|_| item_type == ItemType::Stream) {
+            Some((ms, sequence)) => ms.parse::<u64>().and(sequence.parse::<u64>()).is_ok(),
+            None => at.parse::<i64>().is_ok_and(|at| at >= 0),
+        };
+        let skip = skip.parse().ok().filter(|_| is_valid).ok_or_else(malformed)?;
+        Ok(Place { at, skip })
+    }
+
+    fn rank(self) -> usize {
+        self.at.parse().unwrap_or(0)
+    }
+}
+
+/// Some elements, and the place of the next ones as a cursor has it.
+#[derive(Default, Debug)]
+struct Page {
+    elements: Vec<Value>,
+    next: Option<String>,
+}
+
+/// A collection that is looked at.
+pub(super) struct Browsed<'a> {
+    pub(super) node: &'a Node,
+    pub(super) db: u8,
+    pub(super) key: &'a [u8],
+    pub(super) item_type: ItemType,
+}
+
+impl Browsed<'_> {
+    /// Its sizes, and a page. `packed` is its value, if the store has told that. A cursor after the
+    /// last element gives the first page.
+    pub(super) async fn show(
+        &self,
+        packed: &[u8],
+        cursor: Option<&str>,
+        count: Option<usize>,
+    ) -> Result<Value, Failure> {
+        let mut place = cursor.map_or(Ok(Place::FIRST), |it| Place::of(self.item_type, it))?;
+        let length = self.number(&[length_command(self.item_type), self.key]).await?;
+        let bytes = match packed.len() {
+            0 => self.number(&[b"memory", b"usage", self.key]).await?,
+            bytes => bytes,
+        };
+        let fitting = PAGE_BYTES.saturating_mul(length) / bytes.max(1);
+        let count = count.unwrap_or(MAX_ELEMENTS);
+        let count = if bytes > PAGE_BYTES { count.min(fitting) } else { count };
+        let count = count.clamp(1, MAX_ELEMENTS);
+        let mut page = self.page(place, count).await?;
+        if page.elements.is_empty() && page.next.is_none() && place != Place::FIRST {
+            place = Place::FIRST;
+            page = self.page(place, count).await?;
+        }
+        let mut shown = json!({
+            "bytes": bytes,
+            "length": length,
+            "is_first": place == Place::FIRST,
+            "cursor": page.next.map(|next| format!("{}:{next}", self.item_type.name())),
+        });
+        if self.item_type == ItemType::Hash {
+            shown["fields"] = page.elements.into();
+            shown["field_count"] = length.into();
+        } else {
+            shown["elements"] = page.elements.into();
+        }
+        Ok(shown)
+    }
+
+    /// 0 if the item is gone.
+    async fn number(&self, words: &[&[u8]]) -> Result<usize, Failure> {
+        match call(self.node, self.db, words).await? {
+            Reply::Integer(number) => number.try_into().map_err(|_| unexpected()),
+            _ => Ok(0),
+        }
+    }
+
+    /// Some elements may be far above the average length, and too long for one reply together.
+    async fn page(&self, place: Place<'_>, count: usize) -> Result<Page, Failure> {
+        match self.fetch(place, count).await {
+            Err(_) if count > 1 => self.fetch(place, 1).await,
+            page => page,
+        }
+    }
+
+    /// A range has one more element than the page, which tells whether another page follows.
+    async fn fetch(&self, place: Place<'_>, count: usize) -> Result<Page, Failure> {
+        let last = place.rank().saturating_add(count).min(isize::MAX.cast_unsigned());
+        let numbers = [count, count + 1, last].map(|number| number.to_string());
+        let [scanned, ranged, last] = numbers.each_ref().map(String::as_bytes);
+        let (key, at) = (self.key, place.at.as_bytes());
+        let words: &[&[u8]] = match self.item_type {
+            ItemType::String => return Ok(Page::default()),
+            ItemType::List => &[b"lrange", key, at, last],
+            ItemType::SortedSet => &[b"zrange", key, at, last, b"withscores"],
+            ItemType::Set => &[b"sscan", key, at, b"count", scanned],
+            ItemType::Hash => &[b"hscan", key, at, b"count", scanned],
+            ItemType::Stream => &[b"xrange", key, at, b"+", b"count", ranged],
+        };
+        let reply = call(self.node, self.db, words).await?;
+        page_of(self.item_type, &reply, place, count).ok_or_else(unexpected)
+    }
+}
+
+fn page_of(item_type: ItemType, reply: &Reply, place: Place<'_>, count: usize) -> Option<Page> {
+    let parts = parts_of(reply)?;
+    let width = 1 + usize::from(matches!(item_type, ItemType::Hash | ItemType::SortedSet));
+    match item_type {
+        ItemType::String => None,
+        ItemType::List | ItemType::SortedSet => {
+            let ranked = |(rank, parts): (usize, &[Reply])| {
+                let mut element = value(&parts[0])?;
+                element["rank"] = rank.into();
+                if let Some(score) = parts.get(1) {
+                    element["score"] = text_of(score)?.into();
+                }
+                Some(element)
+            };
+            let elements = (place.rank()..).zip(parts.chunks(width)).take(count).map(ranked);
+            let next = (parts.len() > count * width).then(|| (place.rank() + count).to_string());
+            Some(Page { elements: elements.collect::<Option<_>>()?, next })
+        }
+        ItemType::Set | ItemType::Hash => {
+            let [cursor, found] = parts else { return None };
+            let found = parts_of(found)?.chunks(width).skip(place.skip);
+            let next = match found.len() > count {
+                true => Some(format!("{}+{}", place.at, place.skip + count)),
+                false => Some(text_of(cursor)?.to_owned()).filter(|cursor| cursor != "0"),
+            };
+            let element =
+                |parts: &[Reply]| if width == 1 { value(&parts[0]) } else { field(parts) };
+            Some(Page { elements: found.take(count).map(element).collect::<Option<_>>()?, next })
+        }
+        ItemType::Stream => {
+            let mut elements = parts.iter().map(entry).collect::<Option<Vec<_>>>()?;
+            let next =
+                elements.get(count).and_then(|entry| entry["id"].as_str()).map(str::to_owned);
+            elements.truncate(count);
+            Some(Page { elements, next })
+        }
+    }
+}
+
+fn entry(reply: &Reply) -> Option<Value> {
+    let [id, fields] = parts_of(reply)? else { return None };
+    let fields = parts_of(fields)?.chunks(2);
+    let shown = fields.clone().take(SHOWN_FIELDS).map(field).collect::<Option<Vec<_>>>()?;
+    Some(json!({ "id": text_of(id)?, "fields": shown, "field_count": fields.len() }))
+}
+
+fn field(pair: &[Reply]) -> Option<Value> {
+    let [name, whole] = pair else { return None };
+    let mut field = value(whole)?;
+    field["name"] = cut(bytes_of(name)?).into();
+    Some(field)
+}
+
+fn value(reply: &Reply) -> Option<Value> {
+    bytes_of(reply).map(|bytes| json!({ "value": cut(bytes), "bytes": bytes.len() }))
+}
+
+fn cut(bytes: &[u8]) -> String {
+    STANDARD.encode(&bytes[..bytes.len().min(SHOWN_BYTES)])
+}
+
+fn parts_of(reply: &Reply) -> Option<&[Reply]> {
+    if let Reply::Array(parts) = reply { Some(parts) } else { None }
+}
+
+fn bytes_of(reply: &Reply) -> Option<&[u8]> {
+    if let Reply::Bulk(bytes) | Reply::Double(bytes) = reply { Some(bytes) } else { None }
+}
+
+fn text_of(reply: &Reply) -> Option<&str> {
+    str::from_utf8(bytes_of(reply)?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cursors_are_checked() {
+        let stream = Place::of(ItemType::Stream, "stream:5-1");
+        assert_eq!(stream, Ok(Place { at: "5-1", skip: 0 }));
+        assert_eq!(Place::of(ItemType::Set, "list:7"), Ok(Place::FIRST));
+        for cursor in
+            ["", "7", "list:", "list:-1", "list:5-1", "list:1+x", "list:9223372036854775808"]
+        {
+            assert!(Place::of(ItemType::List, cursor).is_err(), "{cursor}");
+        }
+    }
+
+    #[test]
+    fn a_scan_that_gives_too_much_is_cut_into_pages() {
+        let members = Reply::Array(["a", "b", "c"].map(Reply::bulk).into());
+        let reply = Reply::Array(vec![Reply::bulk("0"), members]);
+        let page = |skip| page_of(ItemType::Set, &reply, Place { at: "0", skip }, 2).unwrap();
+        assert_eq!((page(0).elements.len(), page(0).next), (2, Some("0+2".to_owned())));
+        assert_eq!(page(2).elements, [json!({ "value": "Yw==", "bytes": 1 })]);
+        assert_eq!((page(2).next, page(usize::MAX).elements.len()), (None, 0));
+    }
+}
