@@ -5,6 +5,7 @@
 //!   a server without ids, such as another memcached, a write is repeated only if it was certainly
 //!   not executed.
 //! - [`transaction`] reads and changes several keys in one step, in any database.
+//!   [`Cluster::command`] runs any Redis command.
 //! - [`watch`] follows the changes of a prefix, or keeps a local copy of it.
 //! - [`Lock`] is held by one client at a time.
 //! - [`status`] asks a load balancer or a server for the state of its cluster.

@@ -32,8 +32,8 @@ pub(crate) fn is_unknown(error: &Error) -> bool {
 }
 
 impl Cluster {
-    /// Lists the keys that begin with `prefix`, or all keys if it is empty. `next` is from the
-    /// previous page, or `None` for the first one.
+    /// Lists the strings of database 0 whose keys begin with `prefix`, which may be empty. `next`
+    /// is from the previous page, or `None` for the first one.
     ///
     /// A server sorts its keys for its first page, which takes seconds for millions of them. The
     /// deadline does not run while it reports that it does so.
@@ -105,7 +105,7 @@ impl Cluster {
         }
     }
 
-    /// Deletes all keys that begin with `prefix` in one step.
+    /// Deletes all keys of database 0 that begin with `prefix`, of any type, in one step.
     ///
     /// # Errors
     /// Those of a `delete`. `ClientError` from a memcached, which does not have this command.

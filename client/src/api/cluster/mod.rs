@@ -37,6 +37,10 @@ pub enum Outcome {
 /// The first write opens a session, which costs as much as a write. From then on, if the server of
 /// a write is lost, the client repeats the write at the next server until the deadline, and the
 /// write takes effect once.
+///
+/// The methods with the names of memcached's commands see what its clients see: the strings of
+/// database 0. For them, a collection is a missing key. [`command`](Self::command) and
+/// [`transact`](Self::transact) see all types and databases.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     pool: Arc<Pool>,
@@ -241,7 +245,7 @@ impl Cluster {
         }
     }
 
-    /// Deletes everything, now or after this many seconds.
+    /// Deletes all items of database 0, now or after this many seconds.
     pub async fn flush_all(&self, delay_s: u32) -> Result<(), Error> {
         let line = format!("flush_all {delay_s}\r\n").into_bytes();
         match self.run(Call::without_ids(line, Expect::Ok)).await? {

@@ -113,10 +113,7 @@ impl Transaction {
     pub(super) fn done(&self, answer: Result<Answer, Error>) -> Result<Done, TransactionError> {
         match answer.map_err(|error| TransactionError::of_request(error, self.body.bytes()))? {
             Answer::Transaction(Reply::Error(text)) => Err(TransactionError::of_reply(&text)),
-            Answer::Transaction(reply) => self.results(reply).ok_or_else(|| {
-                let cause = "the reply does not fit the transaction".to_owned();
-                Error::OutcomeUnknown { cause }.into()
-            }),
+            Answer::Transaction(reply) => self.results(reply).ok_or_else(TransactionError::misfit),
             other => Err(misfit(&other).into()),
         }
     }

@@ -51,6 +51,11 @@ impl TransactionError {
         }
     }
 
+    /// The error for a reply that breaks the protocol.
+    pub(crate) fn misfit() -> Self {
+        Error::OutcomeUnknown { cause: "the reply does not fit the transaction".into() }.into()
+    }
+
     /// The error for a transaction of `bytes` that has no reply.
     pub(super) fn of_request(error: Error, bytes: usize) -> Self {
         match &error {

@@ -45,6 +45,7 @@ pub use builder::Transaction;
 pub use condition::Condition;
 pub use error::TransactionError;
 pub(crate) use error::printable;
+pub(crate) use operation::flaw_of_key;
 pub use operation::{Expiry, Op};
 pub use output::{Content, Done, Found, Output, Reply};
 
@@ -59,6 +60,46 @@ impl Cluster {
     pub async fn transact(&self, transaction: &Transaction) -> Result<Done, TransactionError> {
         let call = transaction.call()?;
         transaction.done(self.run(call).await)
+    }
+
+    /// Runs one Redis command in database 0. It is a transaction, so it takes effect once, even if
+    /// it must be sent again.
+    ///
+    /// ```no_run
+    /// # use store_client::transaction::{Reply, TransactionError};
+    /// # async fn example(store: store_client::Cluster) -> Result<(), TransactionError> {
+    /// store.command(["RPUSH", "jobs", "resize"]).await?;
+    /// if let Reply::Bytes(job) = store.command(["LPOP", "jobs"]).await? {
+    ///     println!("{}", job.escape_ascii());
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Those of [`transact`](Self::transact). [`TransactionError::Failed`] has Redis's error. The
+    /// commands of a connection, such as `MULTI` and `AUTH`, are unknown here.
+    pub async fn command(
+        &self,
+        words: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Reply, TransactionError> {
+        self.command_in_database(0, words).await
+    }
+
+    /// As [`command`](Self::command), in one of the databases 0 to 15.
+    ///
+    /// # Errors
+    /// Those of [`command`](Self::command).
+    pub async fn command_in_database(
+        &self,
+        db: u8,
+        words: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Reply, TransactionError> {
+        let transaction = Transaction::in_database(db).then([Op::command(words)]);
+        match self.transact(&transaction).await?.results.pop() {
+            Some(Output::Reply(reply)) => Ok(reply),
+            _ => Err(TransactionError::misfit()),
+        }
     }
 }
 

@@ -29,7 +29,8 @@ pub struct Op {
 }
 
 impl Op {
-    /// Reads an item of any type, with its token, flags and expiry: `Item`.
+    /// Reads an item of any type, with its token, flags and expiry: `Item`. Of most collections, it
+    /// reads only the type: see [`Content`](super::Content).
     pub fn get(key: impl AsRef<[u8]>) -> Self {
         Op::of(Form::Item, &[b"item.get", key.as_ref()])
     }
@@ -139,7 +140,7 @@ impl Op {
 }
 
 /// Why no item can have this key.
-pub(super) fn flaw_of_key(key: &[u8]) -> Option<String> {
+pub(crate) fn flaw_of_key(key: &[u8]) -> Option<String> {
     let bytes = key.len();
     (bytes > MAX_LONG_KEY_BYTES)
         .then(|| format!("a key has {bytes} bytes, and the limit is {MAX_LONG_KEY_BYTES}"))

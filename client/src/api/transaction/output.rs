@@ -51,14 +51,25 @@ pub struct Found {
     pub expires: Option<SystemTime>,
 }
 
-/// The value of an item, by its type.
+/// The value of an item, by its type. A collection may have millions of elements, so only a hash
+/// within the item size comes with them. Read the others with [`Op::command`](super::Op::command).
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Content {
     /// Any bytes.
     String(Vec<u8>),
-    /// Fields with their values, in the order in which they were added.
+    /// Fields with their values. Those of a small hash are in the order in which they were added.
     Hash(Vec<(Vec<u8>, Vec<u8>)>),
+    /// A hash above the item size. In a transaction, also one with fields that expire.
+    LargeHash,
+    /// A list.
+    List,
+    /// A set.
+    Set,
+    /// A sorted set.
+    SortedSet,
+    /// A stream.
+    Stream,
 }
 
 /// The reply to a Redis command. Booleans and doubles of scripts have the forms of RESP2.
@@ -133,6 +144,41 @@ impl Output {
     }
 }
 
+impl Content {
+    /// The type, as Redis's `TYPE` names it: `string`, `hash`, `list`, `set`, `zset` or `stream`.
+    pub fn type_name(&self) -> &'static str {
+        self.item_type().name()
+    }
+
+    pub(crate) fn item_type(&self) -> ItemType {
+        match self {
+            Content::String(_) => ItemType::String,
+            Content::Hash(_) | Content::LargeHash => ItemType::Hash,
+            Content::List => ItemType::List,
+            Content::Set => ItemType::Set,
+            Content::SortedSet => ItemType::SortedSet,
+            Content::Stream => ItemType::Stream,
+        }
+    }
+
+    /// Reads the value in an event, or in the reply to `item.get`.
+    pub(crate) fn of(item_type: ItemType, value: &[u8]) -> Self {
+        match item_type {
+            ItemType::String => Content::String(value.to_vec()),
+            // No hash is empty, so its fields were left out.
+            ItemType::Hash if value.is_empty() => Content::LargeHash,
+            ItemType::Hash => {
+                let fields = Entries(value).pairs();
+                Content::Hash(fields.map(|(name, it)| (name.to_vec(), it.to_vec())).collect())
+            }
+            ItemType::List => Content::List,
+            ItemType::Set => Content::Set,
+            ItemType::SortedSet => Content::SortedSet,
+            ItemType::Stream => Content::Stream,
+        }
+    }
+}
+
 impl Found {
     /// The value, if the item is a string.
     pub fn value(&self) -> Option<&[u8]> {
@@ -148,7 +194,7 @@ impl Found {
     fn of(parts: &[Raw]) -> Option<Self> {
         let [
             Raw::Status(name) | Raw::Bulk(name),
-            Raw::Bulk(value),
+            value,
             Raw::Integer(flags),
             Raw::Integer(token),
             Raw::Integer(expires_ms),
@@ -156,14 +202,12 @@ impl Found {
         else {
             return None;
         };
-        let content = if name == ItemType::String.name() {
-            Content::String(value.to_vec())
-        } else if name == ItemType::Hash.name() {
-            let fields =
-                Entries(value).pairs().map(|(field, value)| (field.to_vec(), value.to_vec()));
-            Content::Hash(fields.collect())
-        } else {
-            return None;
+        let item_type = ItemType::ALL.into_iter().find(|known| name == known.name())?;
+        let content = match value {
+            Raw::Bulk(value) => Content::of(item_type, value),
+            // The number of elements stands in place of the value.
+            Raw::Integer(_) if item_type != ItemType::String => Content::of(item_type, b""),
+            _ => return None,
         };
         let expires = match u64::try_from(*expires_ms) {
             Ok(ms) => Some(SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms))?),

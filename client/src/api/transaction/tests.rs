@@ -145,3 +145,17 @@ async fn what_exceeds_a_limit_is_not_sent() {
     }
     assert!(server.log().is_empty());
 }
+
+#[tokio::test]
+async fn a_command_that_writes_is_repeated_under_its_id() {
+    let acts = [Act::Close, met([Raw::bulk("job")]), met([Raw::Integer(0)]), met([Raw::OK])];
+    let server = scripted(acts.into_iter().chain([packed(&Raw::error("WRONGTYPE no"))]));
+    let store = patient(&server);
+    assert_eq!(store.command(["LPOP", "jobs"]).await, Ok(Reply::Bytes("job".into())));
+    assert_eq!(store.command_in_database(3, ["LLEN", "jobs"]).await, Ok(Reply::Integer(0)));
+    // A command of a later release may write.
+    assert_eq!(store.command(["UNHEARD", "jobs"]).await, Ok(Reply::Status("OK".into())));
+    assert_eq!(ids(&server), ["1.1", "1.1!", "none", "2.2"]);
+    let failed = TransactionError::Failed("WRONGTYPE no".into());
+    assert_eq!(store.command(["GET", "jobs"]).await, Err(failed));
+}

@@ -4,8 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
-use model::collections::Entries;
-use model::operation::{self as raw, ItemType};
+use model::operation as raw;
 
 use crate::api::transaction::{Content, Found};
 
@@ -61,7 +60,7 @@ impl FromStr for EventId {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum EventKind {
-    /// The key has [`Event::item`] now, whatever command has stored it.
+    /// The key has [`Event::item`] now, whatever command has stored or changed it.
     Set,
     /// The item has another deadline, [`Event::expires`], and keeps its value.
     Deadline,
@@ -102,7 +101,7 @@ pub struct Event {
     pub kind: EventKind,
     /// The key. Of `Flush` and `DeletePrefix`: the part of the watched prefix that is gone.
     pub key: Vec<u8>,
-    /// Of `Set`: the whole new item, a string or a hash.
+    /// Of `Set`: the new item. Of most collections, it has only the type: see [`Content`].
     pub item: Option<Found>,
     /// Of `Set` and `Deadline`: when the item expires, by the cluster's clock; `None` for never.
     pub expires: Option<SystemTime>,
@@ -127,22 +126,11 @@ impl Event {
         let deadline = Some(Duration::from_millis(event.deadline_ms)).filter(|at| !at.is_zero());
         let expires = deadline.and_then(|at| SystemTime::UNIX_EPOCH.checked_add(at));
         let item = (kind == EventKind::Set).then(|| Found {
-            content: content(event.item_type, event.value),
+            content: Content::of(event.item_type, event.value),
             flags: event.flags,
             token: event.cas,
             expires,
         });
         Event { id: EventId(event.id), kind, key: event.key.to_vec(), item, expires }
-    }
-}
-
-fn content(item_type: ItemType, value: &[u8]) -> Content {
-    match item_type {
-        ItemType::String => Content::String(value.to_vec()),
-        _ => {
-            let fields =
-                Entries(value).pairs().map(|(field, value)| (field.to_vec(), value.to_vec()));
-            Content::Hash(fields.collect())
-        }
     }
 }

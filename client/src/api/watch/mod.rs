@@ -56,7 +56,11 @@ pub use snapshot::Snapshot;
 pub use stream::Watch;
 pub use update::{Bookmark, Update};
 
+use bytes::Bytes;
+use model::request::watch::Page;
+
 use super::cluster::Cluster;
+use source::Source;
 
 impl Cluster {
     /// Begins to watch the keys with a prefix, which may be empty. The watch has a connection of its
@@ -92,6 +96,16 @@ impl Cluster {
         prefix: impl AsRef<[u8]>,
     ) -> Result<Mirror, WatchError> {
         Mirror::begin(self, db, prefix.as_ref()).await
+    }
+
+    /// A page of the items of all types that have a prefix and follow a key, in byte order.
+    pub(crate) async fn items_after(
+        &self,
+        db: u8,
+        prefix: &[u8],
+        after: Option<Bytes>,
+    ) -> Result<Page, WatchError> {
+        Source::new(self.clone(), db, prefix)?.page(after).await
     }
 }
 
