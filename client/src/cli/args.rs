@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, value_parser};
 use common::input;
+use model::operation::DATABASES;
 
 use super::exit::Stop;
 use super::lbs::{self, LbNames};
@@ -37,7 +38,8 @@ Examples:
   client ttl session
   client incr visits 5
   client list user/                       the keys that begin with user/
-  client delete --prefix user/7/          deletes them all at once
+  client list --db 3 --types              the keys of database 3, with their types
+  client delete --prefix user/7/          deletes those keys at once
   client watch user/                      prints their changes
   client --server 127.0.0.1:7001 stats    asks one server, without a load balancer
   client bench --op mix --duration 10s
@@ -56,6 +58,10 @@ pub(crate) struct Arguments {
     /// Print results as JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
+    /// The database, 0 to 15 [default: 0]
+    #[arg(long, global = true, value_name = "N")]
+    #[arg(value_parser = value_parser!(u8).range(..i64::from(DATABASES)))]
+    pub(crate) db: Option<u8>,
     /// The file of `bench --json FILE`: see `aliases.rs`.
     #[arg(skip)]
     pub(crate) json_file: Option<PathBuf>,
@@ -153,7 +159,7 @@ pub(crate) enum Command {
     /// Started by `supervise-locked`: becomes the command
     #[command(hide = true)]
     RunLocked(RunLockedArgs),
-    /// Read commands from a prompt or from standard input, one per line
+    /// Read these commands and those of Redis from a prompt or from standard input, one per line
     Shell,
     /// Measure operations per second and latency
     Bench {
@@ -193,8 +199,10 @@ Each line is an item: {\"key\":\"a\",\"value\":\"hello\",\"flags\":7,\"expires\"
 seconds since 1970, and absent if the item never expires. Flags of 0 are left out. Keys and values
 that are not UTF-8 are in base64, as key_base64 and value_base64.
 
-Items of Redis's clients may also have `db`, `hash` in place of `value`, and `expires_ms` in place of
-`expires`: {\"db\":3,\"key\":\"user:7\",\"hash\":{\"name\":\"Ada\"},\"expires_ms\":1767225600250}.
+Items of Redis's clients may also have `db`, `expires_ms` in place of `expires`, and `hash`, `list`,
+`set`, `zset` or `stream` in place of `value`:
+{\"db\":3,\"key\":\"user:7\",\"hash\":{\"name\":\"Ada\"},\"expires_ms\":1767225600250}. A large collection takes
+several lines, numbered by `part` and `parts`, which must stay in their order.
 
 Items may change while the dump runs. For a consistent snapshot, use `store backup`.")]
 pub(crate) struct DumpArgs {

@@ -6,21 +6,24 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 
 use common::input::expiry::Expiry;
-use model::operation::StoreVerb;
+use model::operation::{Delta, StoreVerb};
 use serde_json::{Map, Value as Json};
 use tokio::time::sleep;
 
+use super::collection::Printer;
 use super::console::Console;
+use super::database::{Database, Hit, missing, no_string};
 use super::exit::{DONE, SAID_NO, Stop};
 use super::request::{Request, StatsArgs, StoreArgs, Style, ValueArgs, bytes};
-use crate::api::cluster::{Cluster, Outcome};
-use crate::connection::Value;
+use super::text::{ItemLine, is_plain_text, shown};
+use crate::api::cluster::Outcome;
+use crate::connection::protocol::check_key;
 use crate::error::Error;
-use crate::transfer::{Entry, lines};
+use crate::transfer::lines;
 
 /// Runs requests and prints their results.
 pub(super) struct Executor<'a, 'b> {
-    pub(super) cluster: Cluster,
+    pub(super) database: Database,
     pub(super) console: &'a mut Console<'b>,
     /// Print results as JSON objects, one per line.
     pub(super) json: bool,
@@ -30,23 +33,20 @@ pub(super) struct Executor<'a, 'b> {
 
 impl Executor<'_, '_> {
     pub(super) async fn run(&mut self, request: &Request) -> Result<u8, Stop> {
-        let cluster = self.cluster.clone();
+        let cluster = self.database.cluster.clone();
         match request {
-            Request::Get(args) => {
-                let keys = args.keys();
-                let hits = cluster.get(&keys).await?;
-                self.print_hits(&keys, &hits, args.style)
-            }
-            Request::Gets(args) => {
-                let keys = args.keys();
-                let hits = cluster.gets(&keys).await?;
-                self.print_hits(&keys, &hits, args.style)
+            Request::Get(args) | Request::Gets(args) => {
+                let (keys, with_tokens) = (args.keys(), matches!(request, Request::Gets(_)));
+                self.check_style(&keys, args.style)?;
+                let hits = self.database.get(&keys, with_tokens).await?;
+                self.print_hits(&keys, &hits, args.style, with_tokens).await
             }
             Request::Gat(args) => {
                 let keys: Vec<_> = args.keys.iter().map(bytes).collect();
-                let mut hits = cluster.gat(self.exptime(args.exptime)?, &keys).await?;
-                hits.iter_mut().for_each(|hit| hit.cas = None);
-                self.print_hits(&keys, &hits, args.style)
+                self.check_style(&keys, args.style)?;
+                let exptime = self.exptime(args.exptime)?;
+                let hits = self.database.gat(&keys, exptime).await?;
+                self.print_hits(&keys, &hits, args.style, false).await
             }
             Request::Set(args) => self.store(StoreVerb::Set, args).await,
             Request::Add(args) => self.store(StoreVerb::Add, args).await,
@@ -64,23 +64,24 @@ impl Executor<'_, '_> {
             Request::Flush(args) => self.flush(args).await,
             Request::Delete(args) => {
                 let key = args.key();
-                let was_there = cluster.delete(&key).await?;
+                let was_there = self.database.delete(&key).await?;
                 self.say_found(&key, was_there, "deleted", "Deleted")
             }
             Request::Touch(args) => {
                 let key = bytes(&args.key);
-                let was_there = cluster.touch(&key, self.exptime(args.exptime)?).await?;
+                let exptime = self.exptime(args.exptime)?;
+                let was_there = self.database.touch(&key, exptime).await?;
                 self.say_found(&key, was_there, "touched", "Touched")
             }
             Request::Ttl { key } => self.ttl(&bytes(key)).await,
             Request::Incr(args) => {
                 let key = bytes(&args.key);
-                let number = cluster.incr(&key, args.delta).await?;
+                let number = self.database.count(&key, Delta::Incr(args.delta)).await?;
                 self.print_number(&key, number)
             }
             Request::Decr(args) => {
                 let key = bytes(&args.key);
-                let number = cluster.decr(&key, args.delta).await?;
+                let number = self.database.count(&key, Delta::Decr(args.delta)).await?;
                 self.print_number(&key, number)
             }
             Request::Stats(args) => self.stats(args).await,
@@ -107,7 +108,7 @@ impl Executor<'_, '_> {
     }
 
     async fn ttl(&mut self, key: &[u8]) -> Result<u8, Stop> {
-        let Some(ttl) = self.cluster.ttl(key).await? else {
+        let Some(ttl) = self.database.ttl(key).await? else {
             return self.say_found(key, false, "", "");
         };
         // As an expiry time, 0 would be never.
@@ -128,13 +129,13 @@ impl Executor<'_, '_> {
         with: &ValueArgs,
     ) -> Result<u8, Stop> {
         let Some(value) = self.read_value(typed, with)? else {
-            let limit = self.cluster.options().max_value_bytes;
+            let limit = self.database.cluster.options().max_value_bytes;
             let why = format!("it has more than {limit} bytes; store it in parts");
             writeln!(self.console.stderr, "Error: the value is too large: {why}")?;
             return Ok(SAID_NO);
         };
         let exptime = self.exptime(with.exptime)?;
-        let outcome = self.cluster.store(verb, key, with.flags, exptime, &value).await?;
+        let outcome = self.database.store(verb, key, with.flags, exptime, &value).await?;
         let name = key.escape_ascii();
         match (outcome, verb) {
             (Outcome::Stored, _) => self.say(key, "stored", DONE, "Success"),
@@ -161,7 +162,7 @@ impl Executor<'_, '_> {
         typed: Option<&OsString>,
         with: &ValueArgs,
     ) -> Result<Option<Vec<u8>>, Stop> {
-        let (limit, mut value) = (self.cluster.options().max_value_bytes, Vec::new());
+        let (limit, mut value) = (self.database.cluster.options().max_value_bytes, Vec::new());
         let mut read = |input: &mut dyn Read| input.take(limit as u64 + 1).read_to_end(&mut value);
         match (&with.file, typed) {
             (Some(path), _) => {
@@ -238,35 +239,48 @@ impl Executor<'_, '_> {
         }
     }
 
-    fn print_hits(&mut self, keys: &[Vec<u8>], hits: &[Value], style: Style) -> Result<u8, Stop> {
+    fn check_style(&self, keys: &[Vec<u8>], style: Style) -> Result<(), Stop> {
         if style.value_only && (keys.len() != 1 || self.json) {
             let why = "--value-only takes exactly one key, and no --json";
             return Err(Stop::Usage(why.into()));
         }
-        for hit in hits {
-            match self.json {
-                true => lines::print(&Entry::from(hit), hit.cas, &mut self.console.stdout)?,
-                false => print_hit(hit, style, self.console.stdout)?,
+        Ok(())
+    }
+
+    async fn print_hits(
+        &mut self,
+        keys: &[Vec<u8>],
+        hits: &[Hit],
+        style: Style,
+        with_tokens: bool,
+    ) -> Result<u8, Stop> {
+        for (key, found) in hits {
+            let (out, token) = (&mut *self.console.stdout, with_tokens.then_some(found.token));
+            match found.value() {
+                Some(_) if self.json => ItemLine::of(key, found, token).write(out)?,
+                Some(value) => print_string(key, token, value, style, out)?,
+                None if style.value_only => return Err(no_string(key, &found.content)),
+                None => {
+                    let printer = Printer { json: self.json, with_tokens, console: self.console };
+                    printer.collection(&self.database, key, found).await?;
+                }
             }
         }
-        let mut code = DONE;
-        for key in keys {
-            if !hits.iter().any(|hit| hit.key == *key) {
-                writeln!(self.console.stderr, "not found: {}", key.escape_ascii())?;
-                code = SAID_NO;
-            }
+        let missing = missing(keys, hits);
+        for key in &missing {
+            writeln!(self.console.stderr, "not found: {}", key.escape_ascii())?;
         }
-        Ok(code)
+        Ok(if missing.is_empty() { DONE } else { SAID_NO })
     }
 
     async fn stats(&mut self, args: &StatsArgs) -> Result<u8, Stop> {
         let what = args.what.join(" ");
-        let mut last = self.cluster.stats(&what).await?;
+        let mut last = self.database.cluster.stats(&what).await?;
         self.print_stats(&last)?;
         while let Some(every) = args.watch {
             self.console.stdout.flush()?;
             sleep(every).await;
-            let all = self.cluster.stats(&what).await?;
+            let all = self.database.cluster.stats(&what).await?;
             let changed: Vec<_> = all.iter().filter(|stat| !last.contains(stat)).cloned().collect();
             if !self.json {
                 writeln!(self.console.stdout)?;
@@ -288,31 +302,27 @@ impl Executor<'_, '_> {
     }
 }
 
-fn print_hit(hit: &Value, style: Style, out: &mut dyn Write) -> io::Result<()> {
+fn print_string(
+    key: &[u8],
+    token: Option<u64>,
+    value: &[u8],
+    style: Style,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     if style.value_only {
-        return out.write_all(&hit.value);
+        return out.write_all(value);
     }
-    out.write_all(&hit.key)?;
+    match check_key(key).is_ok() || style.raw {
+        true => out.write_all(key)?,
+        false => out.write_all(shown(key).as_bytes())?,
+    }
     out.write_all(b" ")?;
-    if let Some(token) = hit.cas {
+    if let Some(token) = token {
         write!(out, "{token} ")?;
     }
-    match is_plain_text(&hit.value) || style.raw {
-        true => out.write_all(&hit.value)?,
-        false => write!(out, "{}", hit.value.escape_ascii())?,
+    match is_plain_text(value) || style.raw {
+        true => out.write_all(value)?,
+        false => write!(out, "{}", value.escape_ascii())?,
     }
     out.write_all(b"\n")
-}
-
-/// Whether a terminal can show the value on one line as it is.
-pub(super) fn is_plain_text(value: &[u8]) -> bool {
-    std::str::from_utf8(value).is_ok_and(|text| !text.chars().any(char::is_control))
-}
-
-/// The bytes as text on one line.
-pub(super) fn shown(bytes: &[u8]) -> String {
-    match is_plain_text(bytes) {
-        true => String::from_utf8_lossy(bytes).into_owned(),
-        false => bytes.escape_ascii().to_string(),
-    }
 }

@@ -5,6 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
 use super::console::Console;
+use crate::api::transaction::TransactionError;
 use crate::error::Error;
 
 /// Done.
@@ -33,6 +34,12 @@ pub(crate) enum Stop {
 impl From<Error> for Stop {
     fn from(error: Error) -> Self {
         Stop::Store(error)
+    }
+}
+
+impl From<TransactionError> for Stop {
+    fn from(error: TransactionError) -> Self {
+        Stop::Store(error.into())
     }
 }
 

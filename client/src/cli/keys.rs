@@ -1,49 +1,107 @@
 //! Requests for many keys: `list`, `delete --prefix` and `flush`.
 
-use super::commands::{Executor, shown};
+use bytes::Bytes;
+use model::operation::ItemType;
+
+use super::commands::Executor;
+use super::database::Database;
 use super::exit::{DONE, SAID_NO, Stop};
 use super::request::{FlushArgs, ListArgs, bytes};
+use super::text::shown;
 use crate::api::keys::SHORT_PAGE_KEYS;
+use crate::api::transaction::Op;
+use crate::error::Error;
 use crate::transfer::lines;
+
+/// Most keys that one transaction deletes. So many of the longest keys fit into it in any release.
+const DELETED_AT_ONCE: usize = 500;
+
+/// The keys with a prefix, page by page, in byte order.
+struct Keys<'a> {
+    prefix: &'a [u8],
+    /// Whether the store has only what memcached's commands see.
+    is_plain: bool,
+    /// The cursor of `ml`, or else the last key.
+    after: Option<Vec<u8>>,
+    has_ended: bool,
+}
+
+impl<'a> Keys<'a> {
+    async fn begin(database: &Database, prefix: &'a [u8]) -> Result<Self, Stop> {
+        let is_plain = database.number() == 0 && !database.has_transactions().await?;
+        Ok(Keys { prefix, is_plain, after: None, has_ended: false })
+    }
+
+    async fn page(&mut self, database: &Database) -> Result<Vec<(Vec<u8>, ItemType)>, Error> {
+        let (cluster, after) = (&database.cluster, self.after.take());
+        if self.is_plain {
+            let page = cluster.list_up_to(SHORT_PAGE_KEYS, self.prefix, after.as_deref()).await?;
+            (self.has_ended, self.after) = (page.next.is_none(), page.next);
+            return Ok(page.keys.into_iter().map(|key| (key, ItemType::String)).collect());
+        }
+        let after = after.map(Bytes::from);
+        let page = cluster.items_after(database.number(), self.prefix, after).await?;
+        let keys: Vec<_> = page.items().map(|item| (item.key.to_vec(), item.item_type)).collect();
+        (self.has_ended, self.after) = (!page.has_more, keys.last().map(|(key, _)| key.clone()));
+        Ok(keys)
+    }
+}
 
 impl Executor<'_, '_> {
     /// Prints the keys in byte order, one per line.
     pub(super) async fn list(&mut self, args: &ListArgs) -> Result<u8, Stop> {
-        let (prefix, mut next) = (args.prefix.as_ref().map(bytes).unwrap_or_default(), None);
-        let mut count = 0;
-        loop {
-            let page = self.cluster.list_up_to(SHORT_PAGE_KEYS, &prefix, next.as_deref()).await?;
-            count += page.keys.len();
-            for key in page.keys {
-                self.print(shown(&key), || [lines::name(&key)])?;
-            }
-            match page.next {
-                Some(more) => next = Some(more),
-                None if count == 0 => {
-                    let why = match prefix.is_empty() {
-                        true => "there are no keys".to_owned(),
-                        false => format!("no key begins with `{}`", prefix.escape_ascii()),
-                    };
-                    writeln!(self.console.stderr, "{why}")?;
-                    return Ok(SAID_NO);
+        let prefix = args.prefix.as_ref().map(bytes).unwrap_or_default();
+        let mut keys = Keys::begin(&self.database, &prefix).await?;
+        let mut is_empty = true;
+        while !keys.has_ended {
+            for (key, item_type) in keys.page(&self.database).await? {
+                is_empty = false;
+                let (name, type_name) = (shown(&key), item_type.name());
+                if args.types || self.json && item_type != ItemType::String {
+                    let members = || [lines::name(&key), ("type", type_name.into())];
+                    self.print(format_args!("{type_name} {name}"), members)?;
+                } else {
+                    self.print(name, || [lines::name(&key)])?;
                 }
-                None => return Ok(DONE),
             }
         }
+        if !is_empty {
+            return Ok(DONE);
+        }
+        let why = match prefix.is_empty() {
+            true => "there are no keys".to_owned(),
+            false => format!("no key begins with `{}`", prefix.escape_ascii()),
+        };
+        writeln!(self.console.stderr, "{why} in database {}", self.database.number())?;
+        Ok(SAID_NO)
     }
 
-    /// Deletes all keys that begin with `prefix`.
+    /// Deletes all keys that begin with `prefix`. Only `mx` does that in one step.
     pub(super) async fn delete_prefix(&mut self, prefix: &[u8]) -> Result<u8, Stop> {
-        self.cluster.delete_prefix(prefix).await?;
+        let database = &self.database;
+        if prefix.is_empty() {
+            return Err(Stop::Usage("the prefix is empty; `flush` deletes all keys".into()));
+        } else if database.is_plain(&[prefix]).await? {
+            database.cluster.delete_prefix(prefix).await?;
+        } else {
+            let mut keys = Keys::begin(database, prefix).await?;
+            while !keys.has_ended {
+                for part in keys.page(database).await?.chunks(DELETED_AT_ONCE) {
+                    let part = part.iter().map(|(key, _)| &key[..]);
+                    database.one(Op::command([&b"del"[..]].into_iter().chain(part))).await?;
+                }
+            }
+        }
         self.print("Deleted", || [("outcome", "deleted".into())])
     }
 
-    /// Deletes everything. Asks for confirmation at a terminal.
+    /// Deletes all keys of the database. Asks for confirmation at a terminal.
     pub(super) async fn flush(&mut self, args: &FlushArgs) -> Result<u8, Stop> {
+        let db = self.database.number();
         if self.console.interactive && !args.yes {
             let stdout = &mut self.console.stdout;
-            if write!(stdout, "Delete all keys? Type yes: ").and_then(|()| stdout.flush()).is_err()
-            {
+            let asked = write!(stdout, "Delete all keys of database {db}? Type yes: ");
+            if asked.and_then(|()| stdout.flush()).is_err() {
                 let why = "cannot ask for confirmation, so nothing is deleted: use --yes";
                 return Err(Stop::Usage(why.into()));
             }
@@ -54,7 +112,10 @@ impl Executor<'_, '_> {
                 return Ok(SAID_NO);
             }
         }
-        self.cluster.flush_all(0).await?;
+        match db {
+            0 => self.database.cluster.flush_all(0).await?,
+            _ => drop(self.database.one(Op::command(["flushdb"])).await?),
+        }
         self.print("Deleted", || [("outcome", "deleted".into())])
     }
 }

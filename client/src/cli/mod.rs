@@ -5,8 +5,10 @@ mod aliases;
 mod args;
 mod bench;
 pub mod closed_pipe;
+mod collection;
 mod commands;
 mod console;
+mod database;
 mod exit;
 mod interrupt;
 mod keys;
@@ -14,6 +16,7 @@ pub mod lbs;
 mod lock;
 mod request;
 mod shell;
+mod text;
 mod transfer;
 mod txn;
 pub mod values;
@@ -29,6 +32,7 @@ use tokio::runtime::Runtime;
 use args::{Arguments, Command};
 use commands::Executor;
 use console::Messages;
+use database::Database;
 use exit::{DONE, Stop, USAGE, exit_code, explain};
 use values::double_dashes;
 
@@ -81,28 +85,33 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<
 }
 
 fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop> {
-    let Arguments { target, json, json_file, command } = arguments;
+    let Arguments { target, json, db, json_file, command } = arguments;
+    let database = || target.cluster().map(|cluster| Database::new(cluster, *db));
     if console.is_process && command.ends_with_reader(console.interactive) {
         closed_pipe::end_with_reader();
     }
     match command {
         Command::Request(request) => {
             let mut executor =
-                Executor { cluster: target.cluster()?, console, json: *json, is_shell: false };
+                Executor { database: database()?, console, json: *json, is_shell: false };
             runtime()?.block_on(executor.run(request))
         }
-        Command::Shell => shell::run(&runtime()?, target.cluster()?, *json, console),
-        Command::Txn(args) => txn::run(args, &runtime()?, &target.cluster()?, *json, console),
+        Command::Shell => shell::run(&runtime()?, database()?, *json, console),
+        Command::Txn(args) => txn::run(args, &runtime()?, database()?, *json, console),
+        Command::Dump(_) | Command::Load(_) if db.is_some() => {
+            Err(Stop::Usage("a dump has the items of all databases: leave out --db".into()))
+        }
         Command::Dump(args) => transfer::dump(args, &runtime()?, &target.cluster()?, console),
         Command::Load(args) => {
             transfer::load(args, &runtime()?, &target.cluster()?, *json, console)
         }
-        Command::Watch(args) => {
-            runtime()?.block_on(watch::run(args, &target.cluster()?, *json, console))
-        }
-        Command::Lock(args) => runtime()?.block_on(lock::run(args, &target.cluster()?, console)),
+        Command::Watch(args) => runtime()?.block_on(watch::run(args, &database()?, *json, console)),
+        Command::Lock(args) => runtime()?.block_on(lock::run(args, &database()?, console)),
         Command::SuperviseLocked(args) => lock::supervise(args),
         Command::RunLocked(args) => lock::become_command(args, console),
+        Command::Bench { plan, redis, .. } if redis.db != 0 && !plan.redis => {
+            Err(Stop::Usage("--db needs --redis".into()))
+        }
         Command::Bench { plan, shape, redis } => {
             bench::run(plan, redis, shape, target, *json, json_file.as_deref(), console)
         }

@@ -10,7 +10,7 @@ use common::input::expiry::{self, Expiry};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Request {
-    /// Print `key value` for each key that exists
+    /// Print `key value` for each key that exists; of a collection, its type, size and elements
     Get(GetArgs),
     /// Print `key token value` for each key that exists; `cas` takes the token
     Gets(GetArgs),
@@ -30,9 +30,9 @@ pub(crate) enum Request {
     Cas(CasArgs),
     /// Delete a key, or all keys with a prefix
     Delete(DeleteArgs),
-    /// Print all keys, or those with a prefix
+    /// Print the keys of one database, of all types, or those with a prefix
     List(ListArgs),
-    /// Delete everything
+    /// Delete all keys of one database; the other databases stay
     Flush(FlushArgs),
     /// Change when a key expires
     Touch(TouchArgs),
@@ -140,7 +140,7 @@ pub(crate) struct ValueArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct StoreArgs {
-    /// Key: 1 to 250 bytes without blanks
+    /// Key: 1 to 250 bytes without blanks. With --db, any bytes up to 4 KiB
     #[arg(required_unless_present = "key_option", conflicts_with = "key_option")]
     key: Option<OsString>,
     /// Value; `-` reads it from standard input, with the newline that `echo` adds
@@ -191,7 +191,7 @@ pub(crate) struct DeleteArgs {
     /// The same as KEY
     #[arg(long = "key", id = "key_option", value_name = "KEY", conflicts_with = "prefix")]
     key_option: Option<OsString>,
-    /// Delete all keys that begin with TEXT, in one step
+    /// Delete all keys that begin with TEXT. In database 0, it is one step if TEXT has no blanks
     #[arg(long, value_name = "TEXT")]
     prefix: Option<OsString>,
 }
@@ -238,6 +238,9 @@ pub(crate) struct StatsArgs {
 pub(crate) struct ListArgs {
     /// Print only keys that begin with PREFIX
     pub(super) prefix: Option<OsString>,
+    /// Print the type before each key
+    #[arg(long)]
+    pub(super) types: bool,
 }
 
 #[derive(Args, Debug)]

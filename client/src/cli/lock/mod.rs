@@ -26,6 +26,7 @@ use std::pin::pin;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use model::operation::LOCK_SUFFIX;
 use nix::sys::signal::Signal;
 use nix::unistd::dup;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
@@ -34,9 +35,10 @@ use tokio::process::Child;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::console::Console;
+use super::database::{Database, refusal};
 use super::exit::{NOT_RUN, Stop, UNREACHABLE, by_signal, code_of_command};
-use crate::api::cluster::Cluster;
 use crate::api::lock::{Lock, LockOptions};
+use crate::connection::protocol::check_key;
 use command::this_program;
 use messages::{Order, Report};
 use signals::{Listener, Received};
@@ -55,9 +57,11 @@ const RELEASE_WITHIN: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(
     args: &LockArgs,
-    cluster: &Cluster,
+    database: &Database,
     console: &mut Console<'_>,
 ) -> Result<u8, Stop> {
+    check_place(&args.name, database).await?;
+    let cluster = &database.cluster;
     let tree = Tree::adopt()?;
     let listener = Listener::new()?;
     let host = nix::unistd::gethostname().unwrap_or_default();
@@ -89,6 +93,19 @@ pub(super) async fn run(
         let _ = nix::sys::signal::raise(Signal::SIGINT);
     }
     Ok(code)
+}
+
+/// A lock is made by memcached's `add`, which works in database 0, and would replace a collection.
+async fn check_place(name: &str, database: &Database) -> Result<(), Stop> {
+    if database.number() != 0 {
+        return Err(Stop::Usage("locks are in database 0: leave out --db".into()));
+    }
+    let key = format!("{name}{LOCK_SUFFIX}");
+    check_key(key.as_bytes())?;
+    match database.has_collection(&[&key]).await? {
+        true => Err(refusal(format!("`{key}` is a collection, not a lock"))),
+        false => Ok(()),
+    }
 }
 
 /// The client's side of a supervisor.

@@ -1,7 +1,9 @@
-//! `client shell`: each line is a request, or a comment that begins with `#`.
+//! `client shell`: each line is a request, a Redis command, or a comment that begins with `#`.
 
 pub(super) mod line;
 mod prompt;
+mod quotes;
+mod redis;
 pub(crate) mod split;
 
 use std::io::{self, BufRead, ErrorKind};
@@ -13,11 +15,11 @@ use tokio::runtime::Runtime;
 use super::aliases;
 use super::commands::Executor;
 use super::console::Console;
+use super::database::Database;
 use super::exit::{DONE, Stop, USAGE, exit_code, explain};
-use super::request::Request;
-use crate::api::cluster::Cluster;
 use line::Line;
 use prompt::Prompt;
+use redis::Session;
 use split::{with_lower_case_command, words};
 
 /// Longest line. It has room for a value of 1 MiB and more.
@@ -27,35 +29,36 @@ const MAX_LINE_BYTES: usize = 2 * 1024 * 1024;
 /// the largest code of its lines.
 pub(super) fn run(
     runtime: &Runtime,
-    cluster: Cluster,
+    database: Database,
     json: bool,
     console: &mut Console<'_>,
 ) -> Result<u8, Stop> {
     if console.interactive {
         writeln!(console.stdout, "`help` lists the commands, `quit` ends.")?;
         let mut prompt = Prompt::new()?;
-        let executor = &mut Executor { cluster, console, json, is_shell: true };
-        return run_lines(runtime, executor, || Ok(prompt.line()?)).map(|_| DONE);
+        let executor = &mut Executor { database, console, json, is_shell: true };
+        return run_lines(runtime, executor, |text| Ok(prompt.line(text)?)).map(|_| DONE);
     }
     let Console { stdin, stdout, stderr, interactive, is_process } = console;
     let mut script = Lines::new(&mut **stdin as &mut dyn BufRead, MAX_LINE_BYTES);
     // The script has standard input, so its commands get none.
     let (stdin, interactive, is_process) = (&mut io::empty(), *interactive, *is_process);
     let console = &mut Console { stdin, stdout, stderr, interactive, is_process };
-    let executor = &mut Executor { cluster, console, json, is_shell: true };
-    run_lines(runtime, executor, || script_line(&mut script))
+    let executor = &mut Executor { database, console, json, is_shell: true };
+    run_lines(runtime, executor, |_| script_line(&mut script))
 }
 
-/// Returns the largest exit code of the lines.
+/// Returns the largest exit code of the lines. `next_line` gets the text for a prompt.
 fn run_lines(
     runtime: &Runtime,
     executor: &mut Executor<'_, '_>,
-    mut next_line: impl FnMut() -> Result<Option<Vec<u8>>, Stop>,
+    mut next_line: impl FnMut(&str) -> Result<Option<Vec<u8>>, Stop>,
 ) -> Result<u8, Stop> {
     let (mut worst, mut is_unread) = (DONE, false);
+    let mut session = Session::new();
     loop {
         is_unread |= unless_closed(executor.console.stdout.flush().map_err(Stop::Io))?.is_none();
-        let Some(line) = next_line()? else { break };
+        let Some(line) = next_line(&prompt_text(&executor.database, &session))? else { break };
         let line = &with_lower_case_command(line.trim_ascii())[..];
         match line {
             [] | [b'#', ..] => continue,
@@ -66,18 +69,35 @@ fn run_lines(
             }
             _ => {}
         }
-        let reworded = aliases::shell_line(line);
-        let line = reworded.as_deref().unwrap_or(line);
-        worst = worst.max(match Line::try_parse_from(words(line)) {
-            Ok(line) => {
-                let code = unless_closed(run_line(runtime, executor, &line.request))?;
-                is_unread |= code.is_none();
-                code.unwrap_or(DONE)
+        let result = if let Some(command) = session.command_in(line) {
+            runtime.block_on(session.run(command, executor))
+        } else {
+            let reworded = aliases::shell_line(line);
+            match Line::try_parse_from(words(reworded.as_deref().unwrap_or(line))) {
+                Ok(line) => runtime.block_on(executor.run(&line.request)),
+                Err(error) => Ok(explain(&error, executor.console)),
             }
-            Err(error) => explain(&error, executor.console),
-        });
+        };
+        let code = unless_closed(code_of_line(result, executor.console))?;
+        is_unread |= code.is_none();
+        worst = worst.max(code.unwrap_or(DONE));
+    }
+    if session.is_in_multi() {
+        writeln!(
+            executor.console.stderr,
+            "Error: no EXEC follows MULTI, so nothing of it has run"
+        )?;
+        return Ok(worst.max(USAGE));
     }
     Ok(worst)
+}
+
+fn prompt_text(database: &Database, session: &Session) -> String {
+    let db = match database.number() {
+        0 => String::new(),
+        number => format!("[{number}]"),
+    };
+    format!("store{db}{}> ", if session.is_in_multi() { "(TX)" } else { "" })
 }
 
 /// `None` if the reader of standard output has closed it.
@@ -88,18 +108,14 @@ fn unless_closed<T>(result: Result<T, Stop>) -> Result<Option<T>, Stop> {
     }
 }
 
-/// Runs one line. Only errors of standard input or output end the shell.
-fn run_line(
-    runtime: &Runtime,
-    executor: &mut Executor<'_, '_>,
-    request: &Request,
-) -> Result<u8, Stop> {
-    let (text, code) = match runtime.block_on(executor.run(request)) {
+/// Prints the error of a line. Only errors of standard input or output end the shell.
+fn code_of_line(result: Result<u8, Stop>, console: &mut Console<'_>) -> Result<u8, Stop> {
+    let (text, code) = match result {
         Err(Stop::Usage(text)) => (text, USAGE),
         Err(Stop::Store(error)) => (error.to_string(), exit_code(&error)),
         ended @ (Ok(_) | Err(Stop::Io(_))) => return ended,
     };
-    writeln!(executor.console.stderr, "Error: {text}")?;
+    writeln!(console.stderr, "Error: {text}")?;
     Ok(code)
 }
 

@@ -16,6 +16,7 @@ use rustyline::validate::Validator;
 use rustyline::{Context, Editor, Helper};
 
 use super::line::Line;
+use super::redis;
 
 const HISTORY: &str = ".store_history";
 
@@ -40,9 +41,9 @@ impl Prompt {
     }
 
     /// Reads the next line. `None` after Ctrl-D.
-    pub(super) fn line(&mut self) -> io::Result<Option<Vec<u8>>> {
+    pub(super) fn line(&mut self, prompt: &str) -> io::Result<Option<Vec<u8>>> {
         if self.pasted.is_empty() {
-            match self.editor.readline("store> ") {
+            match self.editor.readline(prompt) {
                 Ok(text) => self.pasted.extend(text.split(['\r', '\n']).map(str::to_owned)),
                 // Ctrl-C discards the line.
                 Err(ReadlineError::Interrupted) => {}
@@ -93,7 +94,15 @@ impl Completions {
             Some((_, options)) => options.iter().filter(|_| word.starts_with('-')).collect(),
         };
         let fitting = names.into_iter().filter(|name| name.starts_with(word));
-        (begin, fitting.map(|name| format!("{name} ")).collect())
+        let mut fitting: Vec<_> = fitting.map(|name| format!("{name} ")).collect();
+        // Redis's many commands would make the beginnings of the own verbs ambiguous.
+        if fitting.is_empty() && matches!(before.trim(), "" | "redis") {
+            let is_upper = word.starts_with(char::is_uppercase);
+            let names = redis::names().filter(|name| name.starts_with(&word.to_ascii_lowercase()));
+            let names = names.map(|name| format!("{name} "));
+            fitting.extend(names.map(|name| if is_upper { name.to_uppercase() } else { name }));
+        }
+        (begin, fitting)
     }
 }
 
@@ -130,6 +139,8 @@ mod tests {
         assert_eq!(names.find("inc"), (0, vec!["incr ".to_owned()]));
         assert_eq!(names.find("get"), (0, vec!["get ".to_owned(), "gets ".to_owned()]));
         assert_eq!(names.find("set --ex"), (4, vec!["--exptime ".to_owned()]));
+        assert_eq!(names.find("zrevrank"), (0, vec!["zrevrank ".to_owned()]));
+        assert_eq!(names.find("redis HGETA"), (6, vec!["HGETALL ".to_owned()]));
         for nothing in ["set gr", "huh --", "nothing", "get größe --x"] {
             assert_eq!(names.find(nothing).1, [""; 0], "{nothing}");
         }

@@ -70,7 +70,7 @@ fn the_forms_of_the_first_version() {
     assert_eq!(client(&double, b"").0, DONE);
     let lb = format!("{}", lb.address);
     assert_eq!(client(&["get", "abc", "--lb", &lb], b"").0, DONE);
-    assert_eq!(store.log().len(), 4);
+    assert_eq!(store.log(), ["set abc 0 0 1", "get abc b", "txn 4", "get abc", "get abc"]);
 }
 
 #[test]
@@ -206,6 +206,10 @@ fn usage() {
         &["get", "a", "--lb", "nowhere"],
         &["get", "a", "--server", "127.0.0.1:99999"],
         &["set", "a b", "1"],
+        &["get", "a", "--db", "16"],
+        &["--db", "1", "lock", "a", "--", "true"],
+        &["--db", "1", "bench"],
+        &["--db", "1", "delete", "--prefix", ""],
         &["bench", "--connections", "0"],
         &["bench", "--ratio", "2"],
         &["bench", "--requests", "0"],
@@ -287,6 +291,7 @@ fn with_prefixes() -> Store {
         "ml dS8= b N2000 e CdS8x" => reply("KY dS/DvA== b\r\nEN\r\n"),
         "mx u/" => reply("HD\r\n"),
         "flush_all 0" => reply("OK\r\n"),
+        "txn 4" => reply("ERROR\r\n"),
         _ => reply("EN\r\n"),
     });
     let server = format!("--server={}", store.address);
@@ -297,11 +302,11 @@ fn with_prefixes() -> Store {
 fn keys_are_listed_and_deleted_by_what_they_begin_with() {
     let store = with_prefixes();
     assert_eq!(store.out(&["list", "u/"]), "u/1\nu/\u{fc}\n");
-    let none = (SAID_NO, String::new(), "no key begins with `x`\n".to_owned());
+    let none = (SAID_NO, String::new(), "no key begins with `x` in database 0\n".to_owned());
     assert_eq!(store.run(&["list", "x"]), none);
     assert_eq!(store.out(&["delete", "--prefix", "u/"]), "Deleted\n");
     assert_eq!(store.out(&["flush"]), "Deleted\n");
-    let none = (SAID_NO, String::new(), "there are no keys\n".to_owned());
+    let none = (SAID_NO, String::new(), "there are no keys in database 0\n".to_owned());
     assert_eq!(store.run(&["list"]), none);
     assert_eq!(store.code(&["delete", "u/1", "--prefix", "u/"]), USAGE);
     assert_eq!(store.code(&["delete", "--prefix", ""]), USAGE);
@@ -370,6 +375,7 @@ fn ttl_prints_what_an_expiry_time_takes() {
         "me old" => reply("ME old exp=-59 la=1\r\n"),
         "me last" => reply("ME last exp=0 la=1\r\n"),
         "me stays" => reply("ME stays exp=-1 la=1\r\n"),
+        "txn 4" => reply("ERROR\r\n"),
         _ => reply("EN\r\n"),
     });
     let store = Store { server: format!("--server={}", store.address), store };
@@ -390,4 +396,27 @@ fn a_file_that_is_too_large_is_named_with_its_size() {
     let (code, _, stderr) = store.run(&["set", "a", "--file", "/dev/zero"]);
     assert!(code == SAID_NO && stderr.contains("it has more than 134217728 bytes"), "{stderr}");
     assert!(store.store.log().is_empty());
+}
+
+#[test]
+fn a_store_without_transactions_has_only_plain_items() {
+    let store = Store::new();
+    let (code, stdout, _) = client(&[&store.server, "shell"], b"get a\nget b\nadd a 1\ndelete b");
+    assert_eq!((code, &stdout[..]), (SAID_NO, &b"Success\n"[..]));
+    // It is asked once.
+    assert_eq!(store.store.log(), ["get a", "txn 4", "get b", "add a 0 0 1", "delete b"]);
+    assert_eq!(store.code(&["get", "a b"]), USAGE);
+    for words in [&["get", "a"][..], &["set", "a", "2"], &["delete", "a"], &["flush"], &["list"]] {
+        let (code, _, stderr) = store.run(&[words, &["--db=1"]].concat());
+        assert!(code == SAID_NO && stderr.contains("it is a memcached"), "{words:?}: {stderr}");
+    }
+    assert_eq!(store.out(&["get", "a", "--db=0"]), "a 1\n");
+}
+
+#[test]
+fn a_miss_stands_at_a_proxy_that_hangs_up_on_other_commands() {
+    let proxy = Fake::start(|line, _| if line == "get a" { reply("END\r\n") } else { Act::Close });
+    let server = format!("--server={}", proxy.address);
+    let (code, _, stderr) = client(&[&server, "get", "a"], b"");
+    assert_eq!((code, stderr.as_str()), (SAID_NO, "not found: a\n"));
 }

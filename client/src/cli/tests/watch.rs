@@ -89,10 +89,10 @@ $STORE_WATCH_KEY_BASE64,$STORE_WATCH_TYPE,$STORE_WATCH_FLAGS,$STORE_WATCH_EXPIRE
     let (code, _, err) = watch(&["", "--list", "--", "/no/such/command"], all_kinds());
     assert!(code == 127 && err.contains("cannot run") && err.ends_with("use --list\n"), "{err}");
 
-    let hash = Event { item_type: ItemType::Hash, ..set("11-0", "h", "") };
+    let hash = Event { item_type: ItemType::Hash, value: b"\x01f\x01v", ..set("11-0", "h", "") };
     let words = ["", "--", "sh", "-c", r#"cat > "$0""#, log.to_str().unwrap()];
     watch(&words, [polled(&[hash], "11")]);
-    let json = r#"{"id":"11-0","event":"set","key":"h","hash":{},"cas":0}"#;
+    let json = r#"{"id":"11-0","event":"set","key":"h","hash":{"f":"v"},"cas":0}"#;
     assert_eq!(std::fs::read_to_string(&log).unwrap().trim_end(), json);
 }
 
@@ -106,4 +106,24 @@ fn what_cannot_work_is_said() {
     assert!(code == SAID_NO && err.contains("the server has no watches"), "{err}");
     let nobody = format!("--server={}", refusing_address());
     assert_eq!(client(&[&nobody, "watch", "k"], b"").0, UNREACHABLE);
+}
+
+#[test]
+fn a_collection_without_its_elements_is_named_by_its_type() {
+    let answers = || {
+        let of =
+            |(place, item_type)| Event { item_type, cas: 3, ..event(place, EventKind::Set, b"k") };
+        let places = ["11-0", "11-1", "11-2", "11-3", "11-4"];
+        let events: Vec<_> =
+            places.into_iter().zip(ItemType::ALL[1..].iter().copied()).map(of).collect();
+        [polled(&events, "11")]
+    };
+    let types = ["hash", "list", "set", "zset", "stream"].into_iter().enumerate();
+    let text: String =
+        types.clone().map(|(at, name)| format!("11-{at} set k ({name})\n")).collect();
+    assert_eq!(watch(&["k"], answers()).1, text);
+    let json = types.map(|(at, name)| {
+        format!(r#"{{"id":"11-{at}","event":"set","key":"k","type":"{name}","cas":3}}"#) + "\n"
+    });
+    assert_eq!(watch(&["k", "--json"], answers()).1, json.collect::<String>());
 }

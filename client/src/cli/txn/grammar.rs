@@ -9,14 +9,12 @@
 //! else get alice           an operation may follow `then` and `else` in their lines
 //! ```
 
-use std::time::{Duration, SystemTime};
-
 use clap::{CommandFactory, FromArgMatches};
-use common::input::expiry::LONGEST_RELATIVE_S;
 
 use super::print::{Label, Verb};
-use crate::api::transaction::{Condition, Expiry, Op, Transaction};
+use crate::api::transaction::{Condition, Op, Transaction};
 use crate::cli::commands::Executor;
+use crate::cli::database::expiry;
 use crate::cli::exit::Stop;
 use crate::cli::request::{GetArgs, NumberArgs, Request, StoreArgs, bytes};
 use crate::cli::shell::line::Line;
@@ -198,17 +196,6 @@ fn set(args: &StoreArgs, executor: &mut Executor<'_, '_>) -> Result<Op, String> 
 fn count(args: &NumberArgs, sign: i64) -> Result<Op, String> {
     let delta = i64::try_from(args.delta).map_err(|_| format!("N is at most {}", i64::MAX))?;
     Ok(Op::incr(bytes(&args.key), sign * delta))
-}
-
-/// What an expiry time of the text protocol means.
-fn expiry(exptime: i64) -> Expiry {
-    let seconds = Duration::from_secs(exptime.unsigned_abs());
-    match exptime {
-        ..0 => Expiry::At(SystemTime::UNIX_EPOCH),
-        0 => Expiry::Never,
-        1..=LONGEST_RELATIVE_S => Expiry::In(seconds),
-        _ => SystemTime::UNIX_EPOCH.checked_add(seconds).map_or(Expiry::Never, Expiry::At),
-    }
 }
 
 /// The words of a Redis command. One in single or double quotes may have blanks, or be empty.

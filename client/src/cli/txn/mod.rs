@@ -6,16 +6,15 @@ mod print;
 use std::ffi::OsString;
 use std::io::BufRead;
 
-use clap::{Args, value_parser};
+use clap::Args;
 use common::input::text_file::Lines;
 use model::limits::MAX_ITEM_BYTES;
-use model::operation::DATABASES;
 use tokio::runtime::Runtime;
 
 use super::commands::Executor;
 use super::console::Console;
+use super::database::Database;
 use super::exit::{DONE, SAID_NO, Stop};
-use crate::api::cluster::Cluster;
 use crate::api::transaction::TransactionError;
 use grammar::{Branch, Parser};
 
@@ -49,25 +48,22 @@ pub(crate) struct TxnArgs {
     /// An operation that runs if a condition is not met
     #[arg(long = "else", value_name = "OPERATION", requires = "conditions")]
     otherwise: Vec<OsString>,
-    /// The database, 0 to 15
-    #[arg(long, default_value_t = 0, value_name = "N")]
-    #[arg(value_parser = value_parser!(u8).range(..i64::from(DATABASES)))]
-    db: u8,
 }
 
 pub(super) fn run(
     args: &TxnArgs,
     runtime: &Runtime,
-    cluster: &Cluster,
+    database: Database,
     json: bool,
     console: &mut Console<'_>,
 ) -> Result<u8, Stop> {
-    let mut parser = Parser::new(args.db);
+    let mut parser = Parser::new(database.number());
+    let cluster = database.cluster.clone();
     let Console { stdin, stdout, stderr, interactive, is_process } = console;
     // Standard input may have the transaction, so its operations get none.
     let (none, interactive, is_process) = (&mut std::io::empty(), *interactive, *is_process);
     let console = &mut Console { stdin: none, stdout, stderr, interactive, is_process };
-    let executor = &mut Executor { cluster: cluster.clone(), console, json, is_shell: true };
+    let executor = &mut Executor { database, console, json, is_shell: true };
     if args.conditions.is_empty() && args.then.is_empty() {
         if interactive {
             writeln!(executor.console.stderr, "Type the transaction. Ctrl-D runs it.")?;

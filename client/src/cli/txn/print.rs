@@ -4,14 +4,12 @@
 use std::io::{self, Write};
 use std::time::SystemTime;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 
-use crate::api::transaction::{Content, Done, Found, Output, Reply};
-use crate::cli::commands::shown;
-use crate::transfer::lines::{self, Line};
+use crate::api::transaction::{Done, Found, Output, Reply};
+use crate::cli::text::{ItemLine, bytes_json, content_text, reply_json, shown};
+use crate::transfer::lines;
 
 /// The commands whose results are printed in different ways.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,7 +45,7 @@ struct All<'a> {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum One<'a> {
-    Item(Box<Line<'a>>),
+    Item(Box<ItemLine<'a>>),
     Other(Json),
 }
 
@@ -82,7 +80,7 @@ fn describe<'a>(Label { verb, key }: &'a Label, output: &'a Output) -> (String, 
         }
         (_, Output::Item(Some(found))) => {
             let token = (*verb == Verb::Gets).then_some(found.token);
-            let line = Line::of_content(key, &found.content, found.flags, token);
+            let line = ItemLine::of(key, found, token);
             (item_text(key, found, token), One::Item(Box::new(line)))
         }
         (_, Output::Item(None) | Output::Existed(false) | Output::Value(None)) => {
@@ -116,31 +114,6 @@ fn seconds_until(at: SystemTime) -> u64 {
 fn item_text(key: &[u8], found: &Found, token: Option<u64>) -> String {
     let mut words = vec![shown(key)];
     words.extend(token.map(|token| token.to_string()));
-    match &found.content {
-        Content::String(value) => words.push(shown(value)),
-        Content::Hash(fields) => {
-            let field = |(name, value): &(Vec<u8>, Vec<u8>)| [shown(name), shown(value)].join("=");
-            words.extend(fields.iter().map(field));
-        }
-    }
+    words.push(content_text(&found.content));
     words.join(" ")
-}
-
-fn bytes_json(bytes: &[u8]) -> Json {
-    str::from_utf8(bytes).map_or_else(|_| json!({ "base64": STANDARD.encode(bytes) }), Json::from)
-}
-
-/// A map becomes an array of names and values, as in RESP2, because its names may be any bytes.
-fn reply_json(reply: &Reply) -> Json {
-    match reply {
-        Reply::Nil => Json::Null,
-        Reply::Status(word) => word.as_str().into(),
-        Reply::Error(why) => json!({ "error": why }),
-        Reply::Integer(number) => (*number).into(),
-        Reply::Bytes(value) => bytes_json(value),
-        Reply::Array(parts) => parts.iter().map(reply_json).collect(),
-        Reply::Map(pairs) => {
-            pairs.iter().flat_map(|(name, it)| [name, it]).map(reply_json).collect()
-        }
-    }
 }

@@ -2,8 +2,7 @@
 
 use std::ffi::OsString;
 
-use clap::{Args, value_parser};
-use model::operation::DATABASES;
+use clap::Args;
 
 use crate::api::watch::EventId;
 
@@ -20,7 +19,7 @@ deadline, delete, expire, evict, flush and delete-prefix. Listed items have no i
 event, but an id to resume after. The watch goes on when servers fail, and misses or repeats nothing.
 
 COMMAND runs once for each event, one after the other, and nothing else is printed. Its standard
-input is the value; for a hash, or with --json, the event as JSON. It has these variables:
+input is the value; for a collection, or with --json, the event as JSON. It has these variables:
   STORE_WATCH_EVENT   STORE_WATCH_ID     STORE_WATCH_KEY     STORE_WATCH_KEY_BASE64
   STORE_WATCH_TYPE    STORE_WATCH_FLAGS  STORE_WATCH_EXPIRES_MS
 
@@ -35,10 +34,6 @@ pub(crate) struct WatchArgs {
     /// Begin with the items as they are, each as a `set`
     #[arg(long, conflicts_with = "from")]
     pub(crate) list: bool,
-    /// The database, 0 to 15
-    #[arg(long, default_value_t = 0, value_name = "N")]
-    #[arg(value_parser = value_parser!(u8).range(..i64::from(DATABASES)))]
-    pub(crate) db: u8,
     /// A command to run for each event, with its arguments
     #[arg(last = true)]
     pub(crate) command: Vec<OsString>,

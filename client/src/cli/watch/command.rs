@@ -63,10 +63,7 @@ fn input(record: &Record<'_>, json: bool) -> io::Result<File> {
 }
 
 fn variables(record: &Record<'_>) -> [(&'static str, Option<OsString>); 7] {
-    let item_type = record.item.map(|item| match item.content {
-        Content::String(_) => "string",
-        Content::Hash(_) => "hash",
-    });
+    let item_type = record.item.map(|item| item.content.type_name());
     // No variable can hold a zero byte.
     let key = Some(record.key).filter(|key| !key.contains(&0));
     [

@@ -7,8 +7,8 @@ mod record;
 use std::io;
 
 use super::console::Console;
+use super::database::Database;
 use super::exit::{DONE, SAID_NO, Stop};
-use crate::api::cluster::Cluster;
 use crate::api::watch::{EventId, Update, WatchError, WatchOptions};
 use command::Failed;
 use record::{Record, word};
@@ -25,12 +25,12 @@ enum End {
 
 pub(super) async fn run(
     args: &WatchArgs,
-    cluster: &Cluster,
+    database: &Database,
     json: bool,
     console: &mut Console<'_>,
 ) -> Result<u8, Stop> {
     let mut watcher = Watcher { args, json, console, printed: None, handled: None };
-    let Err(end) = watcher.follow(cluster).await else { return Ok(DONE) };
+    let Err(end) = watcher.follow(database).await else { return Ok(DONE) };
     let (code, text) = match end {
         End::Output(error) => return Err(error.into()),
         End::Watch(WatchError::Store(error)) => return Err(error.into()),
@@ -62,16 +62,16 @@ struct Watcher<'a, 'c> {
 }
 
 impl Watcher<'_, '_> {
-    async fn follow(&mut self, cluster: &Cluster) -> Result<(), End> {
-        let WatchArgs { prefix, from, list, db, .. } = self.args;
+    async fn follow(&mut self, database: &Database) -> Result<(), End> {
+        let WatchArgs { prefix, from, list, .. } = self.args;
         let prefix = prefix.as_encoded_bytes();
         let options = match from {
             Some(id) => WatchOptions::after(*id),
             None if *list => WatchOptions::list(),
             None => WatchOptions::now(),
         };
-        let mut watch =
-            cluster.watch(prefix, options.in_database(*db)).await.map_err(End::Watch)?;
+        let options = options.in_database(database.number());
+        let mut watch = database.cluster.watch(prefix, options).await.map_err(End::Watch)?;
         let now = watch.began_at();
         match from {
             Some(id) if *id > now => self.say(&format!(

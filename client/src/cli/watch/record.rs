@@ -5,10 +5,9 @@ use std::time::SystemTime;
 
 use serde::Serialize;
 
-use crate::api::transaction::{Content, Found};
+use crate::api::transaction::Found;
 use crate::api::watch::{Event, EventId, EventKind};
-use crate::cli::commands::shown;
-use crate::transfer::lines::Line;
+use crate::cli::text::{ItemLine, content_text, shown};
 
 /// What one line says.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +27,7 @@ struct Members<'a> {
     id: Option<String>,
     event: String,
     #[serde(flatten)]
-    line: Line<'a>,
+    line: ItemLine<'a>,
 }
 
 impl<'a> Record<'a> {
@@ -66,10 +65,7 @@ impl<'a> Record<'a> {
         let id = self.id.map_or_else(|| "-".to_owned(), |id| id.to_string());
         let mut words = vec![id, self.name(), word(self.key)];
         match self.item.map(|item| &item.content) {
-            Some(Content::String(value)) => words.push(shown(value)),
-            Some(Content::Hash(fields)) => {
-                words.extend(fields.iter().map(|(name, it)| [shown(name), shown(it)].join("=")));
-            }
+            Some(content) => words.push(content_text(content)),
             None if self.kind == Some(EventKind::Deadline) => {
                 words.push(self.expires_ms().map_or_else(|| "never".into(), |ms| ms.to_string()));
             }
@@ -81,8 +77,8 @@ impl<'a> Record<'a> {
     /// The line for programs, with its end. The item is as in a dump.
     pub(super) fn json(&self) -> io::Result<Vec<u8>> {
         let line = match self.item {
-            Some(item) => Line::of_content(self.key, &item.content, item.flags, Some(item.token)),
-            None => Line::of_key(self.key),
+            Some(item) => ItemLine::of(self.key, item, Some(item.token)),
+            None => ItemLine::of_key(self.key),
         };
         let (id, line) = (self.id.map(|id| id.to_string()), line.expiring(self.expires_ms()));
         let mut json = serde_json::to_vec(&Members { id, event: self.name(), line })?;

@@ -1,0 +1,329 @@
+//! The verbs of `client` for items of any type, database and key.
+//!
+//! memcached's commands work at every server, but see only the strings of database 0 whose keys fit
+//! into a line. So a verb tries its memcached command first, if that can name the key. After a
+//! miss, it asks whether the key has a collection. All other items are reached by transactions.
+
+use std::cell::Cell;
+use std::collections::HashSet;
+use std::time::{Duration, SystemTime};
+
+use common::input::expiry::LONGEST_RELATIVE_S;
+use model::operation::{Delta, StoreVerb, unsigned};
+use tokio::time::Instant;
+
+use super::exit::Stop;
+use super::text::shown;
+use crate::api::cluster::{Cluster, Outcome};
+use crate::api::transaction::{
+    Condition, Content, Done, Expiry, Found, Op, Output, Reply, Transaction, TransactionError,
+    flaw_of_key,
+};
+use crate::connection::Value;
+use crate::connection::protocol::check_key;
+use crate::error::{Error, Tried};
+
+/// After this time, a store without transactions is asked again. It may have been upgraded.
+const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+/// A key with its item.
+pub(super) type Hit = (Vec<u8>, Found);
+
+/// The database that the verbs work in.
+pub(super) struct Database {
+    pub(super) cluster: Cluster,
+    /// `None` unless the user has chosen one.
+    pub(super) chosen: Option<u8>,
+    /// Whether the store has transactions, and when it said so.
+    has_transactions: Cell<Option<(bool, Instant)>>,
+}
+
+impl Database {
+    pub(super) fn new(cluster: Cluster, chosen: Option<u8>) -> Self {
+        Database { cluster, chosen, has_transactions: Cell::new(None) }
+    }
+
+    pub(super) fn number(&self) -> u8 {
+        self.chosen.unwrap_or(0)
+    }
+
+    /// Reads the items that exist, as one snapshot.
+    pub(super) async fn get(&self, keys: &[Vec<u8>], with_tokens: bool) -> Result<Vec<Hit>, Stop> {
+        if self.is_plain(keys).await? {
+            let hits = hits_of(match with_tokens {
+                true => self.cluster.gets(keys).await?,
+                false => self.cluster.get(keys).await?,
+            });
+            if !self.has_collection(&missing(keys, &hits)).await? {
+                return Ok(hits);
+            }
+        }
+        let done = self.run(self.begin().then(keys.iter().map(Op::get))).await?;
+        Ok(found(keys, done.results))
+    }
+
+    /// Reads the items that exist, and sets when they expire.
+    pub(super) async fn gat(&self, keys: &[Vec<u8>], exptime: i64) -> Result<Vec<Hit>, Stop> {
+        let mut hits = Vec::new();
+        if self.is_plain(keys).await? {
+            hits = hits_of(self.cluster.gat(exptime, keys).await?);
+            if !self.has_collection(&missing(keys, &hits)).await? {
+                return Ok(hits);
+            }
+        }
+        let others = missing(keys, &hits);
+        let touches = others.iter().map(|key| Op::touch(key, expiry(exptime)));
+        let done = self.run(self.begin().then(others.iter().map(Op::get)).then(touches)).await?;
+        hits.extend(found(&others, done.results));
+        hits.sort_by_cached_key(|(key, _)| keys.iter().position(|asked| asked == key));
+        Ok(hits)
+    }
+
+    /// Runs a storage command. `set`, `replace` and `cas` replace an item of any type.
+    pub(super) async fn store(
+        &self,
+        verb: StoreVerb,
+        key: &[u8],
+        flags: u32,
+        exptime: i64,
+        value: &[u8],
+    ) -> Result<Outcome, Stop> {
+        if self.chosen.is_none() && matches!(verb, StoreVerb::Set | StoreVerb::Add) {
+            // Such a key is mostly a mistake, and memcached's clients could not read its item.
+            check_key(key).map_err(|error| {
+                Stop::Usage(format!("{error}. With --db 0, or after `select 0`, any key is taken"))
+            })?;
+        }
+        // memcached's `add` would take a collection for a missing item, and replace it.
+        if self.is_plain(&[key]).await?
+            && !(verb == StoreVerb::Add && self.has_transactions().await?)
+        {
+            let outcome = self.cluster.store(verb, key, flags, exptime, value).await?;
+            let is_miss = matches!(outcome, Outcome::NotStored | Outcome::NotFound);
+            if !is_miss || !self.has_collection(&[key]).await? {
+                return Ok(outcome);
+            }
+        }
+        self.cluster.check_size(value)?;
+        let joined = |changed: Option<_>| changed.map_or(Outcome::NotStored, |_| Outcome::Stored);
+        let condition = match verb {
+            StoreVerb::Set => None,
+            StoreVerb::Add => Some(Condition::missing(key)),
+            StoreVerb::Replace => Some(Condition::exists(key)),
+            StoreVerb::Cas(token) => Some(Condition::token(key, token)),
+            StoreVerb::Append(_) => {
+                return self.rewrite(key, |old| Ok([old, value].concat())).await.map(joined);
+            }
+            StoreVerb::Prepend(_) => {
+                return self.rewrite(key, |old| Ok([value, old].concat())).await.map(joined);
+            }
+        };
+        let set = Op::set_with(key, value, flags, expiry(exptime));
+        let exists = Op::command([b"exists", key]);
+        let done = self.run(self.begin().when(condition).then([set]).otherwise([exists])).await?;
+        Ok(match verb {
+            _ if done.is_met => Outcome::Stored,
+            StoreVerb::Cas(_) if done.results[0].number() == Some(0) => Outcome::NotFound,
+            StoreVerb::Cas(_) => Outcome::Exists,
+            _ => Outcome::NotStored,
+        })
+    }
+
+    /// Counts as memcached does. `None` if the key is missing.
+    pub(super) async fn count(&self, key: &[u8], delta: Delta) -> Result<Option<u64>, Stop> {
+        if self.is_plain(&[key]).await? {
+            let number = match delta {
+                Delta::Incr(by) => self.cluster.incr(key, by).await?,
+                Delta::Decr(by) => self.cluster.decr(key, by).await?,
+            };
+            if number.is_some() || !self.has_collection(&[key]).await? {
+                return Ok(number);
+            }
+        }
+        let count = |old: &[u8]| {
+            let old = unsigned(old)
+                .ok_or_else(|| refusal("cannot increment or decrement non-numeric value"))?;
+            let new = match delta {
+                Delta::Incr(by) => old.wrapping_add(by),
+                Delta::Decr(by) => old.saturating_sub(by),
+            };
+            Ok(new.to_string().into_bytes())
+        };
+        Ok(self.rewrite(key, count).await?.and_then(|new| unsigned(&new)))
+    }
+
+    /// Returns whether the key existed.
+    pub(super) async fn delete(&self, key: &[u8]) -> Result<bool, Stop> {
+        if self.is_plain(&[key]).await? {
+            let existed = self.cluster.delete(key).await?;
+            if existed || !self.has_collection(&[key]).await? {
+                return Ok(existed);
+            }
+        }
+        Ok(self.one(Op::delete(key)).await? == Output::Existed(true))
+    }
+
+    /// Returns whether the key exists.
+    pub(super) async fn touch(&self, key: &[u8], exptime: i64) -> Result<bool, Stop> {
+        if self.is_plain(&[key]).await? {
+            let exists = self.cluster.touch(key, exptime).await?;
+            if exists || !self.has_collection(&[key]).await? {
+                return Ok(exists);
+            }
+        }
+        Ok(self.one(Op::touch(key, expiry(exptime))).await? == Output::Existed(true))
+    }
+
+    /// As [`Cluster::ttl`].
+    pub(super) async fn ttl(&self, key: &[u8]) -> Result<Option<Option<Duration>>, Stop> {
+        if self.is_plain(&[key]).await? {
+            let ttl = self.cluster.ttl(key).await?;
+            if ttl.is_some() || !self.has_collection(&[key]).await? {
+                return Ok(ttl);
+            }
+        }
+        // -2 stands for a missing key, and -1 for never.
+        let ms = self.one(Op::command([b"pttl", key])).await?.number().filter(|ms| *ms != -2);
+        Ok(ms.map(|ms| ms.try_into().ok().map(Duration::from_millis)))
+    }
+
+    /// Whether one of the keys has an item that is no string.
+    pub(super) async fn has_collection(&self, keys: &[impl AsRef<[u8]>]) -> Result<bool, Stop> {
+        if keys.is_empty() || !self.has_transactions().await? {
+            return Ok(false);
+        }
+        let types = keys.iter().map(|key| Op::command([b"type", key.as_ref()]));
+        let is_collection = |output: &Output| match output {
+            Output::Reply(Reply::Status(name)) => name != "none" && name != "string",
+            _ => false,
+        };
+        Ok(self.run(self.begin().then(types)).await?.results.iter().any(is_collection))
+    }
+
+    /// Whether memcached's commands are to be tried for these keys. Where there is nothing else,
+    /// they also refuse the keys that they cannot name.
+    pub(super) async fn is_plain(&self, keys: &[impl AsRef<[u8]>]) -> Result<bool, Stop> {
+        if let Some(why) = keys.iter().find_map(|key| flaw_of_key(key.as_ref())) {
+            return Err(Stop::Usage(why));
+        }
+        let fit = keys.iter().all(|key| check_key(key.as_ref()).is_ok());
+        Ok(self.number() == 0 && (fit || !self.has_transactions().await?))
+    }
+
+    /// Without them, a store has only the items that memcached's commands see.
+    pub(super) async fn has_transactions(&self) -> Result<bool, Stop> {
+        let known = self.has_transactions.get();
+        if let Some((has, _)) = known.filter(|(has, at)| *has || at.elapsed() < ASK_AGAIN_AFTER) {
+            return Ok(has);
+        }
+        let has = match self.cluster.transact(&Transaction::new()).await {
+            Ok(_) => true,
+            Err(
+                TransactionError::Unsupported
+                | TransactionError::NotUpgraded
+                | TransactionError::Store(Error::ClientError(_)),
+            ) => false,
+            Err(TransactionError::Store(Error::Unreachable { tried, .. }))
+                if !tried.is_empty() && tried.iter().all(has_hung_up) =>
+            {
+                false
+            }
+            Err(error) => return Err(error.into()),
+        };
+        self.has_transactions.set(Some((has, Instant::now())));
+        Ok(has)
+    }
+
+    /// An empty transaction in this database.
+    pub(super) fn begin(&self) -> Transaction {
+        Transaction::in_database(self.number())
+    }
+
+    pub(super) async fn run(&self, transaction: Transaction) -> Result<Done, Stop> {
+        Ok(self.cluster.transact(&transaction).await?)
+    }
+
+    pub(super) async fn one(&self, operation: Op) -> Result<Output, Stop> {
+        let output = self.run(self.begin().then([operation])).await?.results.pop();
+        Ok(output.ok_or_else(TransactionError::misfit)?)
+    }
+
+    /// Gives a string the value that `change` makes of it. Its flags and expiry stay. Returns the
+    /// new value, or `None` if the key is missing.
+    async fn rewrite(
+        &self,
+        key: &[u8],
+        change: impl Fn(&[u8]) -> Result<Vec<u8>, Stop>,
+    ) -> Result<Option<Vec<u8>>, Stop> {
+        let until = Instant::now() + self.cluster.options().deadline;
+        let mut read = self.one(Op::get(key)).await?;
+        while let Some(old) = read.item() {
+            let value = change(old.value().ok_or_else(|| no_string(key, &old.content))?)?;
+            let write = match old.flags {
+                // A `touch` since the read has kept the token. Only this form sees its expiry.
+                0 => Op::command([b"set", key, &value, b"keepttl"]),
+                flags => {
+                    Op::set_with(key, &value, flags, old.expires.map_or(Expiry::Never, Expiry::At))
+                }
+            };
+            let unchanged = self.begin().when([Condition::token(key, old.token)]);
+            let mut done = self.run(unchanged.then([write]).otherwise([Op::get(key)])).await?;
+            if done.is_met {
+                return Ok(Some(value));
+            }
+            if Instant::now() >= until {
+                return Err(refusal("other clients have changed the item first, again and again"));
+            }
+            read = done.results.swap_remove(0);
+        }
+        Ok(None)
+    }
+}
+
+/// What an expiry time of the text protocol means.
+pub(super) fn expiry(exptime: i64) -> Expiry {
+    let seconds = Duration::from_secs(exptime.unsigned_abs());
+    match exptime {
+        ..0 => Expiry::At(SystemTime::UNIX_EPOCH),
+        0 => Expiry::Never,
+        1..=LONGEST_RELATIVE_S => Expiry::In(seconds),
+        _ => SystemTime::UNIX_EPOCH.checked_add(seconds).map_or(Expiry::Never, Expiry::At),
+    }
+}
+
+/// The error for a collection where only a string will do.
+pub(super) fn no_string(key: &[u8], content: &Content) -> Stop {
+    refusal(format!("`{}` is a {}, not a string", shown(key), content.type_name()))
+}
+
+pub(super) fn refusal(why: impl Into<String>) -> Stop {
+    Error::ClientError(why.into()).into()
+}
+
+/// The keys without a hit.
+pub(super) fn missing<'k>(keys: &'k [Vec<u8>], hits: &[Hit]) -> Vec<&'k [u8]> {
+    let found: HashSet<_> = hits.iter().map(|(key, _)| key).collect();
+    keys.iter().filter(|key| !found.contains(key)).map(Vec::as_slice).collect()
+}
+
+/// A proxy such as twemproxy closes the connection at a command that it does not know.
+fn has_hung_up(tried: &Tried) -> bool {
+    tried.said.contains("closed the connection") || tried.said.contains("connection lost")
+}
+
+fn hits_of(values: Vec<Value>) -> Vec<Hit> {
+    let hit = |Value { key, flags, cas, value }| {
+        let (content, token) = (Content::String(value), cas.unwrap_or_default());
+        (key, Found { content, flags, token, expires: None })
+    };
+    values.into_iter().map(hit).collect()
+}
+
+/// The hits among the results of a `get` for each key.
+fn found(keys: &[impl AsRef<[u8]>], results: Vec<Output>) -> Vec<Hit> {
+    let hits = keys.iter().zip(results).filter_map(|(key, output)| match output {
+        Output::Item(item) => Some((key.as_ref().to_vec(), item?)),
+        _ => None,
+    });
+    hits.collect()
+}

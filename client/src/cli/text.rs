@@ -1,0 +1,103 @@
+//! Keys, values and replies, as text and as JSON.
+
+use std::io::{self, Write};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
+use serde_json::{Value as Json, json};
+
+use crate::api::transaction::{Content, Found, Reply};
+use crate::transfer::lines::Line;
+
+/// Whether a terminal can show the value on one line as it is.
+pub(super) fn is_plain_text(value: &[u8]) -> bool {
+    std::str::from_utf8(value).is_ok_and(|text| !text.chars().any(char::is_control))
+}
+
+/// The bytes as text on one line.
+pub(super) fn shown(bytes: &[u8]) -> String {
+    match is_plain_text(bytes) {
+        true => String::from_utf8_lossy(bytes).into_owned(),
+        false => bytes.escape_ascii().to_string(),
+    }
+}
+
+/// A value on one line, or else its type.
+pub(super) fn content_text(content: &Content) -> String {
+    match content {
+        Content::String(value) => shown(value),
+        Content::Hash(fields) => {
+            let fields = fields.iter().map(|(name, value)| [shown(name), shown(value)].join("="));
+            fields.collect::<Vec<_>>().join(" ")
+        }
+        Content::LargeHash
+        | Content::List
+        | Content::Set
+        | Content::SortedSet
+        | Content::Stream => {
+            format!("({})", content.type_name())
+        }
+    }
+}
+
+/// An item as in a dump. One that came without its elements has its type in their place.
+#[derive(Serialize)]
+pub(super) struct ItemLine<'a> {
+    #[serde(flatten)]
+    line: Line<'a>,
+    #[serde(flatten)]
+    summary: Option<Summary>,
+}
+
+#[derive(Serialize)]
+struct Summary {
+    r#type: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cas: Option<u64>,
+}
+
+impl<'a> ItemLine<'a> {
+    pub(super) fn of(key: &'a [u8], found: &'a Found, cas: Option<u64>) -> Self {
+        if matches!(found.content, Content::String(_) | Content::Hash(_)) {
+            let line = Line::of_content(key, &found.content, found.flags, cas);
+            return ItemLine { line, summary: None };
+        }
+        let summary = Summary { r#type: found.content.type_name(), cas };
+        ItemLine { line: Line::of_key(key), summary: Some(summary) }
+    }
+
+    /// A key without an item.
+    pub(super) fn of_key(key: &'a [u8]) -> Self {
+        ItemLine { line: Line::of_key(key), summary: None }
+    }
+
+    /// The same line with this deadline, in milliseconds since 1970.
+    pub(super) fn expiring(self, expires_ms: Option<u64>) -> Self {
+        ItemLine { line: self.line.expiring(expires_ms), ..self }
+    }
+
+    pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        serde_json::to_writer(&mut *out, self)?;
+        out.write_all(b"\n")
+    }
+}
+
+pub(super) fn bytes_json(bytes: &[u8]) -> Json {
+    str::from_utf8(bytes).map_or_else(|_| json!({ "base64": STANDARD.encode(bytes) }), Json::from)
+}
+
+/// A map becomes an array of names and values, as in RESP2, because its names may be any bytes.
+pub(super) fn reply_json(reply: &Reply) -> Json {
+    match reply {
+        Reply::Nil => Json::Null,
+        Reply::Status(word) => word.as_str().into(),
+        Reply::Error(why) => json!({ "error": why }),
+        Reply::Integer(number) => (*number).into(),
+        Reply::Bytes(value) => bytes_json(value),
+        Reply::Array(parts) => parts.iter().map(reply_json).collect(),
+        Reply::Map(pairs) => {
+            pairs.iter().flat_map(|(name, it)| [name, it]).map(reply_json).collect()
+        }
+    }
+}
