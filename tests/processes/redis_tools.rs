@@ -1,7 +1,7 @@
 //! Databases and hashes in the tools: `client dump`, `load` and `bench`, and `store migrate` from a
 //! real Redis.
 
-use crate::support;
+use crate::{copied_collections, support};
 
 use std::fs;
 use std::net::SocketAddr;
@@ -184,7 +184,6 @@ impl Original {
             format!("HSET large-hash f {large}"),
             format!("SET {long} v"),
             "RPUSH list a".to_owned(),
-            "RPUSH list-2 a".to_owned(),
             "ZADD sorted 1 a".to_owned(),
             "SELECT 17".to_owned(),
             "SET high v".to_owned(),
@@ -197,6 +196,8 @@ impl Original {
             "{{\"db\":3,\"key\":\"user\",\"hash\":{{\"name\":\"Ada\",\"born\":\"1815\"}},\
              \"expires_ms\":{LATER_MS}}}\n"
         );
+        lines +=
+            "{\"key\":\"list\",\"list\":[\"a\"]}\n{\"key\":\"sorted\",\"zset\":{\"a\":\"1\"}}\n";
         for n in 0..1200 {
             commands.push(format!("SET {n} v{n}"));
             lines += &format!("{{\"key\":\"{n}\",\"value\":\"v{n}\"}}\n");
@@ -245,26 +246,20 @@ fn a_redis_comes_over_and_what_is_left_is_counted() {
         "1 items stored.\n"
     );
 
-    let all = migrate(&format!("{url} --keep")).expect(1).complains("7 items were not copied");
-    all.says("1200 items stored, 1 were there already.\n")
-        .says("Left: 2 of type list: the store has only strings and hashes")
-        .says("Left: 1 of type zset")
+    let all = migrate(&format!("{url} --keep")).expect(1).complains("4 items were not copied");
+    all.says("1202 items stored, 1 were there already.\n")
         .says("Left: 1 of type hash: larger than")
         .says("Left: 1 of type string: larger than")
         .says("Left: 1 of type string: the key has more than 4096 bytes")
         .says("Left: 1 in databases above 15");
     assert_same(&client(&cluster, "dump").expect(0).out, &items, 60_000);
 
-    // It is read in pieces.
+    // Large collections are read in pages, also by a user who may only read.
     let mut redis = Redis::open(at).unwrap();
-    let fields: String = (0..3000).map(|n| format!(" f{n} {n}")).collect();
-    for command in ["AUTH s3/cret", "SELECT 5", &format!("HSET wide{fields}")] {
-        redis.ask(command);
-    }
-    migrate(&format!("{url}/5")).expect(0);
+    redis.expect(&[("AUTH s3/cret", "+OK"), ("SELECT 5", "+OK")]);
+    copied_collections::fill(&mut redis);
+    migrate(&format!("redis://{at}/5 --from-login login")).expect(0);
     let mut copy = Redis::open(lb).unwrap();
     copy.ask("SELECT 5");
-    for command in ["HLEN wide", "HMGET wide f0 f1500 f2999"] {
-        assert_eq!(copy.ask(command), redis.ask(command));
-    }
+    copied_collections::assert_copied(&mut redis, &mut copy);
 }

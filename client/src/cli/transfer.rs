@@ -46,7 +46,7 @@ pub(super) fn dump(
                 lines::print_record(record, &mut text)?;
             }
             console.stdout.write_all(&text)?;
-            items += batch.len() as u64;
+            items += batch.iter().filter(|record| record.ends_item()).count() as u64;
             if is_drawn {
                 progress.show(items, items);
             }

@@ -80,7 +80,7 @@ impl Copied {
 
     /// Notes that the store has this item now.
     pub(super) fn note_extended(&self, item: &Extended) {
-        self.note_in(item.db, &item.key, item.bytes(), item.expires_ms.map(|ms| ms / 1000));
+        self.note_in(item.db, &item.key, item.bytes(), item.end_ms().map(|ms| ms / 1000));
     }
 
     fn note_in(&self, db: u8, key: &[u8], bytes: usize, expires: Option<u64>) {

@@ -8,7 +8,7 @@ use super::entry::{Entry, now};
 use super::evictions::Copied;
 use super::fetch::get_valid;
 use super::read::{Which, list};
-use super::write::Written;
+use super::written::Written;
 use crate::api::cluster::Cluster;
 use crate::api::meta::{self, MetaDelete, MetaSet};
 use crate::connection::protocol::Listed;

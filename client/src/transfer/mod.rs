@@ -12,12 +12,17 @@
 //!
 //! These functions carry plain items: strings in database 0, under keys that meta commands can name.
 //! `dump` and `load` also carry all others, by transactions, and so do [`redis`] and
-//! [`rebalance`].
+//! [`rebalance`]. A large collection travels in parts:
+//!
+//! ```text
+//! pages -> whole (a spool, until all pages are read) -> parts -> staging (a temporary key)
+//! ```
 //!
 //! The items are not a snapshot: each one is as it was when it was read. Those that clients have
 //! invalidated count as absent.
 
 mod batch;
+mod element;
 mod entry;
 mod evictions;
 mod fetch;
@@ -25,6 +30,8 @@ pub mod lines;
 mod listing;
 mod metadump;
 mod mirror;
+mod pages;
+mod parts;
 mod progress;
 mod read;
 pub mod rebalance;
@@ -32,8 +39,12 @@ mod record;
 pub mod redis;
 mod scan;
 mod spool;
+mod staging;
 mod support;
+mod text;
+mod whole;
 mod write;
+mod written;
 
 pub(crate) use batch::{Batch, WAITING};
 pub use batch::{Batches, channel};
@@ -46,7 +57,8 @@ pub(crate) use read::read_records;
 pub use read::{Which, count, read};
 pub(crate) use record::Record;
 pub(crate) use write::write_records;
-pub use write::{Refused, Written, write, write_and_check};
+pub use write::{write, write_and_check};
+pub use written::{Refused, Written};
 
 #[cfg(test)]
 mod tests;

@@ -12,7 +12,7 @@ use super::listing::Listing;
 use super::record::Record;
 use super::scan::read_extended;
 use super::support::has_transactions;
-use super::write::Written;
+use super::written::Written;
 use crate::api::cluster::Cluster;
 use crate::api::meta;
 use crate::connection::protocol::Listed;

@@ -6,11 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use model::operation::ItemType;
 
+use super::element::{self, Element};
 use super::entry::Entry;
 use crate::api::cluster::Cluster;
-use crate::api::transaction::{
-    Condition, Content, Expiry, Found, Op, Transaction, TransactionError,
-};
+use crate::api::transaction::{Condition, Expiry, Op, Transaction, TransactionError};
 use crate::error::Error;
 
 /// Most keys in one transaction. So many of the longest ones fit into it.
@@ -25,17 +24,32 @@ pub(crate) enum Record {
     Extended(Extended),
 }
 
-/// An item that may be a hash, be in another database, or have any key.
+/// An item that may be a collection, be in another database, or have any key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Extended {
     pub(crate) db: u8,
     pub(crate) key: Vec<u8>,
-    pub(crate) content: Content,
+    pub(crate) contents: Contents,
+    /// Which part of a collection the contents are. `None` if they are all.
+    pub(crate) part: Option<Part>,
     pub(crate) flags: u32,
     /// Expiry in milliseconds since 1970; `None` for never.
     pub(crate) expires_ms: Option<u64>,
     /// The line in its file; 0 if it is not from a file.
     pub(crate) line: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Contents {
+    String(Vec<u8>),
+    Collection(ItemType, Vec<Element>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Part {
+    /// From 1 to `parts`.
+    pub(crate) number: u64,
+    pub(crate) parts: u64,
 }
 
 impl From<Entry> for Record {
@@ -62,46 +76,81 @@ impl Record {
     pub(super) fn has_expired(&self, now_ms: u64) -> bool {
         match self {
             Record::Plain(entry) => entry.expires.is_some_and(|at| at <= now_ms / 1000),
-            Record::Extended(item) => item.expires_ms.is_some_and(|at| at <= now_ms),
+            Record::Extended(item) => item.has_expired(now_ms),
         }
+    }
+
+    /// Whether no further part of its item follows.
+    pub(crate) fn ends_item(&self) -> bool {
+        let Record::Extended(Extended { part: Some(part), .. }) = self else { return true };
+        part.number == part.parts
     }
 }
 
 impl Extended {
-    pub(super) fn of(db: u8, key: Vec<u8>, found: Found) -> Self {
-        let since_1970 =
-            found.expires.and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
-        let expires_ms = since_1970.map(|time| time.as_millis() as u64);
-        Extended { db, key, content: found.content, flags: found.flags, expires_ms, line: 0 }
+    /// An empty string without flags that does not expire.
+    pub(super) fn new(db: u8, key: Vec<u8>) -> Self {
+        let contents = Contents::String(Vec::new());
+        Extended { db, key, contents, part: None, flags: 0, expires_ms: None, line: 0 }
     }
 
-    /// The size of its value, or of its fields with their values.
+    /// About the size of its contents.
     pub(super) fn bytes(&self) -> usize {
-        match &self.content {
-            Content::String(value) => value.len(),
-            Content::Hash(fields) => {
-                fields.iter().map(|(name, value)| name.len() + value.len()).sum()
-            }
+        match &self.contents {
+            Contents::String(value) => value.len(),
+            Contents::Collection(_, elements) => elements.iter().map(Element::bytes).sum(),
         }
     }
 
-    /// The operation that stores it in the selected database.
-    pub(super) fn put(&self) -> Op {
-        let at = |ms| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms));
-        let expiry = self.expires_ms.and_then(at).map_or(Expiry::Never, Expiry::At);
-        let put =
-            |item_type, value: &[u8]| Op::put(&self.key, item_type, value, self.flags, expiry);
-        match &self.content {
-            Content::String(value) => put(ItemType::String, value),
-            Content::Hash(fields) => {
+    pub(super) fn has_expired(&self, now_ms: u64) -> bool {
+        self.expires_ms.is_some_and(|at| at <= now_ms)
+    }
+
+    /// When it is gone: also with its last field, if they all expire.
+    pub(super) fn end_ms(&self) -> Option<u64> {
+        let Contents::Collection(ItemType::Hash, fields) = &self.contents else {
+            return self.expires_ms;
+        };
+        let last_ms = fields.iter().try_fold(0, |last_ms, field| match field {
+            Element::Field(.., at_ms) => Some(last_ms.max((*at_ms)?)),
+            _ => None,
+        });
+        self.expires_ms.into_iter().chain(last_ms).min()
+    }
+
+    pub(super) fn expiry(&self) -> Expiry {
+        expiry_at(self.expires_ms)
+    }
+
+    /// The operations that store it in the selected database. That is one `item.put` for whatever
+    /// format 3 has.
+    pub(super) fn put(&self) -> Vec<Op> {
+        let (key, expiry) = (&self.key, self.expiry());
+        let put = |item_type, value: &[u8]| Op::put(key, item_type, value, self.flags, expiry);
+        match &self.contents {
+            Contents::String(value) => vec![put(ItemType::String, value)],
+            Contents::Collection(ItemType::Hash, fields) => {
                 let mut packed = Vec::new();
-                fields.iter().for_each(|(name, value)| {
-                    model::collections::Entry::new(name, value).pack(&mut packed)
-                });
-                put(ItemType::Hash, &packed)
+                for text in fields.iter().flat_map(Element::texts) {
+                    model::collections::packing::put_bytes(text, &mut packed);
+                }
+                let expiries = fields.iter().filter_map(|field| field.own_command(key));
+                [put(ItemType::Hash, &packed)].into_iter().chain(expiries).collect()
+            }
+            Contents::Collection(item_type, elements) => {
+                let mut operations = element::begin(key, *item_type);
+                operations.extend(element::add(key, *item_type, elements));
+                operations.extend(self.expires_ms.map(|_| Op::touch(key, expiry)));
+                operations
             }
         }
     }
+}
+
+/// The expiry at these milliseconds since 1970.
+pub(super) fn expiry_at(unix_ms: Option<u64>) -> Expiry {
+    let at = |ms| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms));
+    unix_ms.and_then(at).map_or(Expiry::Never, Expiry::At)
 }
 
 /// Stores items of one database, all or none. With `keep`, it stores none if a key has an item.
@@ -114,7 +163,7 @@ pub(super) async fn put_all(
     let conditions = items.iter().filter(|_| keep).map(|item| Condition::missing(&item.key));
     let transaction = Transaction::in_database(items.first().map_or(0, |item| item.db))
         .when(conditions)
-        .then(items.iter().map(Extended::put));
+        .then(items.iter().flat_map(Extended::put));
     Ok(store.transact(&transaction).await?.is_met)
 }
 

@@ -1,14 +1,16 @@
-//! Reads the items of a cluster that meta commands cannot read: hashes, items in the databases from
-//! 1 on, and strings whose keys are empty or too long for a line.
+//! Reads the items of a cluster that meta commands cannot read: collections, items in the databases
+//! from 1 on, and strings whose keys are empty or too long for a line.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 
-use model::operation::DATABASES;
+use model::operation::{DATABASES, ItemType};
 use tokio::sync::mpsc;
 
-use super::record::{Extended, MOST_KEYS, Record, select};
-use super::write::Written;
+use super::pages::{KEEPS_CHANGING, Seen, read_large, read_small};
+use super::record::{MOST_KEYS, Record, select};
+use super::staging::is_staging;
+use super::written::Written;
 use crate::api::cluster::Cluster;
 use crate::api::meta::{ENCODED_KEY_BYTES, check_any_key};
 use crate::api::transaction::{Op, Output, Reply, Transaction};
@@ -24,7 +26,7 @@ const REPLY_BYTES: usize = 512 * 1024;
 #[derive(Clone, Copy)]
 enum Pass {
     All,
-    Hashes,
+    Collections(ItemType),
     /// The strings that no meta command can name.
     LongStrings,
 }
@@ -55,8 +57,11 @@ pub(super) async fn read_extended(
     let mut scanner = Scanner { from, prefix, out, seen, hashers, keys_at_once: 1, unread };
     for db in databases_in_use(from).await? {
         scanner.seen.clear();
-        let passes = if db == 0 { &[Pass::Hashes, Pass::LongStrings][..] } else { &[Pass::All] };
-        for pass in passes {
+        let by_type = ItemType::ALL.map(|item_type| match item_type {
+            ItemType::String => Pass::LongStrings,
+            _ => Pass::Collections(item_type),
+        });
+        for pass in if db == 0 { &by_type[..] } else { &[Pass::All] } {
             scanner.scan(db, *pass).await?;
         }
         if db == 0 && prefix.is_empty() {
@@ -83,7 +88,7 @@ impl Scanner<'_> {
     async fn scan(&mut self, db: u8, pass: Pass) -> Result<(), Error> {
         let (least_bytes, filter): (_, &[&[u8]]) = match pass {
             Pass::All => (0, &[]),
-            Pass::Hashes => (0, &[b"type", b"hash"]),
+            Pass::Collections(item_type) => (0, &[b"type", item_type.name().as_bytes()]),
             Pass::LongStrings => (ENCODED_KEY_BYTES + 1, &[b"type", b"string"]),
         };
         let (pattern, mut cursor) = (pattern(self.prefix, least_bytes), b"0".to_vec());
@@ -107,9 +112,8 @@ impl Scanner<'_> {
         let mut rest = &keys[..];
         while !rest.is_empty() && !self.out.is_closed() {
             let keys = &rest[..rest.len().min(self.keys_at_once)];
-            let read = Transaction::in_database(db).then(keys.iter().map(Op::get));
-            match self.from.transact(&read).await.map_err(Error::from) {
-                Ok(done) => self.send(db, keys, done.results).await,
+            match read_small(self.from, db, keys).await.map_err(Error::from) {
+                Ok(all) => self.send(db, keys, all).await?,
                 // The reply may be too large for the server, or for the network.
                 Err(_) if keys.len() > 1 => {
                     self.keys_at_once = 1;
@@ -124,22 +128,37 @@ impl Scanner<'_> {
     }
 
     /// Sends the items that were found, and takes their sizes for those of the next ones.
-    async fn send(&mut self, db: u8, keys: &[Vec<u8>], results: Vec<Output>) {
+    async fn send(&mut self, db: u8, keys: &[Vec<u8>], all: Vec<Seen>) -> Result<(), Error> {
         let (mut items, mut bytes) = (Vec::with_capacity(keys.len()), 0);
-        for (key, result) in keys.iter().zip(results) {
-            if let Output::Item(Some(found)) = result {
-                let item = Extended::of(db, key.clone(), found);
-                bytes += item.bytes();
-                items.push(Record::Extended(item));
+        for (key, seen) in keys.iter().zip(all) {
+            let is_large = matches!(seen, Seen::Unfinished);
+            let read = if is_large { read_large(self.from, db, key).await } else { Ok(seen) };
+            match read.map_err(Error::from) {
+                Ok(Seen::Missing) => {}
+                Ok(Seen::Item(whole, _)) => {
+                    bytes += whole.bytes;
+                    match is_large || whole.last.part.is_some() {
+                        true => whole.send(self.out).await?,
+                        false => items.push(Record::Extended(whole.last)),
+                    }
+                }
+                Ok(Seen::Unfinished) => {
+                    let why = format!("{KEEPS_CHANGING}, or take a backup");
+                    self.unread.refuse_key(key, 0, Error::ClientError(why));
+                }
+                Err(error) if error.is_refusal() => self.unread.refuse_key(key, 0, error),
+                Err(error) => return Err(error),
             }
         }
         self.keys_at_once = keys_at_once(self.keys_at_once, keys.len(), bytes);
         // If the receiver is gone, it reports the reason.
         let _ = self.out.send(items).await;
+        Ok(())
     }
 }
 
-/// Sends one `SCAN`. Returns the next cursor, which is `0` at the end, and the keys.
+/// Sends one `SCAN`. Returns the next cursor, which is `0` at the end, and the keys. Collections
+/// that are being loaded are left out.
 pub(super) async fn scan_page(
     from: &Cluster,
     db: u8,
@@ -173,7 +192,9 @@ fn page(output: Output) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
         return None;
     };
     let key = |key| if let Reply::Bytes(key) = key { Some(key) } else { None };
-    Some((cursor, keys.into_iter().map(key).collect::<Option<_>>()?))
+    let mut keys: Vec<_> = keys.into_iter().map(key).collect::<Option<_>>()?;
+    keys.retain(|key| !is_staging(key));
+    Some((cursor, keys))
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Any number of keys, put aside to be read once. Beyond a mebibyte they are in a temporary file,
-//! which has no name, and so ends with the process.
+//! Any number of keys, or parts of a collection, put aside to be read once. Beyond a mebibyte they
+//! are in a temporary file, which has no name, and so ends with the process.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Cursor, Read, Seek, Write};
@@ -12,7 +12,7 @@ use crate::error::Error;
 /// Most bytes in memory.
 const MEMORY_BYTES: usize = 1024 * 1024;
 
-/// Each key follows three numbers of eight bytes: its length, the size and the expiry of its item.
+/// Each key follows three numbers of eight bytes: its item's size and expiry, and its length.
 #[derive(Debug)]
 pub(super) struct Spool {
     folder: PathBuf,
@@ -29,17 +29,22 @@ impl Spool {
 
     /// Adds a key. An error says what to do.
     pub(super) fn push(&mut self, listed: &Listed) -> io::Result<()> {
-        for number in [listed.key.len() as u64, listed.bytes as u64, listed.expires.unwrap_or(0)] {
+        for number in [listed.bytes as u64, listed.expires.unwrap_or(0)] {
             self.buffer.extend_from_slice(&number.to_le_bytes());
         }
-        self.buffer.extend_from_slice(&listed.key);
+        self.push_bytes(&listed.key)
+    }
+
+    /// As [`Spool::push`], for a spool that has only bytes.
+    pub(super) fn push_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.buffer.extend_from_slice(&(bytes.len() as u64).to_le_bytes());
+        self.buffer.extend_from_slice(bytes);
         if self.buffer.len() < MEMORY_BYTES {
             return Ok(());
         }
         self.write_out().map_err(|error| {
             io::Error::other(format!(
-                "cannot keep the keys in a temporary file in {}: {error}; set TMPDIR to a folder \
-                 with room",
+                "cannot write a temporary file in {}: {error}; set TMPDIR to a folder with room",
                 self.folder.display()
             ))
         })
@@ -83,12 +88,22 @@ impl Spooled {
         if self.0.fill_buf()?.is_empty() {
             return Ok(None);
         }
-        let mut numbers = [[0; 8]; 3];
-        self.0.read_exact(numbers.as_flattened_mut())?;
-        let [length, bytes, expires] = numbers.map(u64::from_le_bytes);
-        let mut key = vec![0; length as usize];
-        self.0.read_exact(&mut key)?;
-        Ok(Some(Listed { key, bytes: bytes as usize, expires: (expires != 0).then_some(expires) }))
+        let (bytes, expires) = (self.number()? as usize, self.number()?);
+        let key = self.next_bytes()?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        Ok(Some(Listed { key, bytes, expires: (expires != 0).then_some(expires) }))
+    }
+
+    pub(super) fn next_bytes(&mut self) -> io::Result<Option<Vec<u8>>> {
+        if self.0.fill_buf()?.is_empty() {
+            return Ok(None);
+        }
+        let mut bytes = vec![0; self.number()? as usize];
+        self.0.read_exact(&mut bytes).map(|()| Some(bytes))
+    }
+
+    fn number(&mut self) -> io::Result<u64> {
+        let mut bytes = [0; 8];
+        self.0.read_exact(&mut bytes).map(|()| u64::from_le_bytes(bytes))
     }
 }
 

@@ -1,108 +1,24 @@
 //! Writes items into a store.
 
 use std::collections::HashSet;
-use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 
 use common::os::time::unix_ms;
 use model::operation::StoreVerb;
-use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::batch::LANES;
 use super::entry::Entry;
 use super::evictions::Copied;
+use super::parts::Unfinished;
 use super::record::{Extended, MOST_KEYS, Record, exist, put_all};
 use super::support::has_transactions;
+use super::written::Written;
 use crate::api::cluster::{Cluster, Outcome};
 use crate::api::meta::{self, MetaSet};
 use crate::api::transaction::TransactionError;
 use crate::error::Error;
-
-/// Most refused items that are reported with their reason.
-const REFUSED_SHOWN: usize = 10;
-
-/// The result of a transfer.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize)]
-pub struct Written {
-    /// Number of stored items.
-    pub stored: u64,
-    /// Items that were not stored because the key exists, and existing items are to be kept.
-    pub kept: u64,
-    /// Items that had expired.
-    pub expired: u64,
-    /// Items that the store refused.
-    pub refused: u64,
-    /// The first refused items.
-    #[serde(skip)]
-    pub first_refused: Vec<Refused>,
-}
-
-/// A refused item.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Refused {
-    /// Its line; 0 if it is not from a file.
-    pub line: u64,
-    /// Its key.
-    pub key: Vec<u8>,
-    /// The reason from the store, or from the client itself.
-    pub error: Error,
-}
-
-impl Written {
-    /// The number of all items.
-    pub fn all(&self) -> u64 {
-        self.stored + self.kept + self.expired + self.refused
-    }
-
-    /// Adds the result of another part.
-    pub fn add(&mut self, other: Written) {
-        self.stored += other.stored;
-        self.kept += other.kept;
-        self.expired += other.expired;
-        self.refused += other.refused;
-        self.first_refused.extend(other.first_refused);
-        self.first_refused.sort_by_key(|refused| refused.line);
-        self.first_refused.truncate(REFUSED_SHOWN);
-    }
-
-    pub(super) fn refuse(&mut self, entry: &Entry, error: Error) {
-        self.refuse_key(&entry.key, entry.line, error);
-    }
-
-    pub(super) fn refuse_key(&mut self, key: &[u8], line: u64, error: Error) {
-        self.refused += 1;
-        if self.first_refused.len() < REFUSED_SHOWN {
-            self.first_refused.push(Refused { line, key: key.to_vec(), error });
-        }
-    }
-}
-
-impl fmt::Display for Written {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} items stored", self.stored)?;
-        for (count, what) in [
-            (self.kept, "were there already"),
-            (self.expired, "had expired"),
-            (self.refused, "were refused"),
-        ] {
-            if count > 0 {
-                write!(f, ", {count} {what}")?;
-            }
-        }
-        Ok(())
-    }
-}
-
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.line > 0 {
-            write!(f, "line {}: ", self.line)?;
-        }
-        write!(f, "`{}`: {}", self.key.escape_ascii(), self.error)
-    }
-}
 
 /// Stores the items from the channel until it ends. Of several items with the same key, the last
 /// one counts. With `keep`, existing items stay. Calls `progress` with the number of further items
@@ -161,16 +77,28 @@ async fn write_all(
     let mut tasks = JoinSet::new();
     let mut lanes = Vec::new();
     for _ in 0..LANES {
-        let (lane, mut batches) = mpsc::channel(1);
+        let (lane, mut batches) = mpsc::channel::<Vec<Record>>(1);
         lanes.push(lane);
         let (cluster, copied, progress) = (to.clone(), copied.clone(), progress.clone());
         tasks.spawn(async move {
             let mut written = Written::default();
+            let mut unfinished = Unfinished::new(&cluster, existing != Existing::Replace, &copied);
             while let Some(batch) = batches.recv().await {
-                let before = written.all();
-                store(&cluster, batch, existing, &copied, &mut written).await?;
+                let (before, mut whole) = (written.all(), Vec::new());
+                for record in batch {
+                    match record {
+                        Record::Extended(item @ Extended { part: Some(part), .. }) => {
+                            let earlier = std::mem::take(&mut whole);
+                            store(&cluster, earlier, existing, &copied, &mut written).await?;
+                            unfinished.add(&item, part, &mut written).await?;
+                        }
+                        record => whole.push(record),
+                    }
+                }
+                store(&cluster, whole, existing, &copied, &mut written).await?;
                 progress(written.all() - before);
             }
+            unfinished.end(&mut written).await?;
             Ok::<_, Error>(written)
         });
     }
@@ -201,7 +129,7 @@ async fn write_all(
 enum Existing {
     Replace,
     Keep,
-    /// The same in a store that may have hashes. To memcached's `add`, a hash is no item.
+    /// The same in a store that may have collections. To memcached's `add`, those are no items.
     KeepAnyType,
 }
 

@@ -8,6 +8,7 @@ use rcgen::generate_simple_self_signed;
 
 use super::twemproxy::{Twemproxy, config};
 use super::{clusters, direct, json, rebalance, size};
+use crate::copied_collections;
 use crate::support::cluster::{PATIENCE, TestCluster};
 use crate::support::eventually;
 use crate::support::process::{STORE, run};
@@ -105,7 +106,9 @@ fn growing_from_two_to_three_moves_only_the_keys_that_change_owner() {
 #[test]
 fn owners_conflicts_limits_and_logins() {
     let Some(clusters) = clusters(1) else { return };
-    for check in [owners_are_those_of_the_proxy, conflicts_need_a_choice, nothing_is_lost] {
+    let checks =
+        [owners_are_those_of_the_proxy, conflicts_need_a_choice, collections_move, nothing_is_lost];
+    for check in checks {
         check(&clusters);
         for cluster in &clusters {
             assert_eq!(direct(cluster).ask("FLUSHALL"), "+OK");
@@ -153,6 +156,29 @@ fn conflicts_need_a_choice(clusters: &[TestCluster; 3]) {
     drain("--prefer misplaced").expect(0);
     a.expect(&[("HGET both f", "v")]);
     b.expect(&[("DBSIZE", ":0")]);
+}
+
+fn collections_move(clusters: &[TestCluster; 3]) {
+    let (only_a, [mut a, mut b, mut c]) = (config(&clusters[..1]), clusters.each_ref().map(direct));
+    let drain = |more: &str| {
+        rebalance(&clusters[0], &only_a, &format!("--drain {} {more}", clusters[1].lb_client()))
+    };
+    let all = format!("{} of", copied_collections::FILLED);
+    copied_collections::fill(&mut c);
+    // The second time, the owner has equal items, as after an interrupted run.
+    for _ in 0..2 {
+        copied_collections::fill(&mut b);
+        drain("").expect(0).says(&all);
+        b.expect(&[("DBSIZE", ":0")]);
+    }
+    copied_collections::assert_copied(&mut c, &mut a);
+
+    copied_collections::fill(&mut b);
+    b.expect(&[("LSET long-list 599 new", "+OK")]);
+    drain("").expect(1).complains("`long-list` in database 0").complains("1 keys have two");
+    drain("--prefer misplaced").expect(0);
+    a.expect(&[("LINDEX long-list 599", "new")]);
+    assert_eq!(size(&clusters[0]), copied_collections::FILLED as u64);
 }
 
 fn nothing_is_lost(clusters: &[TestCluster; 3]) {

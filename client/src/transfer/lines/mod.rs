@@ -17,23 +17,30 @@
 //! ```text
 //! {"db":3,"key":"user:7","hash":{"name":"Ada"},"expires_ms":1767225600250}
 //! {"key":"","hash_base64":{"/w==":"AA=="}}
+//! {"key":"scores","zset":{"Ada":"1.5"}}
+//! {"key":"jobs","part":1,"parts":2,"list":["a","b"]}
+//! {"key":"jobs","part":2,"parts":2,"list":["c"]}
 //! ```
+//!
+//! `docs/commands.md` has all members.
 
-mod fields;
+mod collections;
 
 use std::borrow::Cow;
 use std::io::{self, Write};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use model::operation::DATABASES;
+use model::operation::{DATABASES, ItemType};
 use serde::{Deserialize, Serialize};
 
+use super::element::Element;
 use super::entry::Entry;
-use super::record::{Extended, Record};
+use super::record::{Contents, Extended, Part, Record};
+use super::text::{Pairs, Text};
 use crate::api::meta::check_any_key;
 use crate::api::transaction::Content;
-use fields::Fields;
+use collections::{Score, Sorted, Stream};
 
 /// The members of a line.
 #[derive(Serialize, Deserialize, Default)]
@@ -46,13 +53,35 @@ pub(crate) struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    part: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    parts: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    hash: Option<Fields>,
+    hash: Option<Pairs<Text>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    hash_base64: Option<Fields>,
+    hash_base64: Option<Pairs<Text>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    field_expires_ms: Option<Pairs<u64>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    list: Option<Vec<Text>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    list_base64: Option<Vec<Text>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    set: Option<Vec<Text>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    set_base64: Option<Vec<Text>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zset: Option<Pairs<Score>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zset_base64: Option<Pairs<Score>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stream: Option<Stream>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stream_base64: Option<Stream>,
     #[serde(default, skip_serializing_if = "is_zero")]
     flags: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -73,11 +102,108 @@ impl<'a> Line<'a> {
     ) -> Self {
         let (key, key_base64) = texts(key);
         let mut line = Line { key, key_base64, flags, cas, ..Line::default() };
-        match content {
-            Content::String(value) => (line.value, line.value_base64) = texts(value),
-            Content::Hash(fields) => (line.hash, line.hash_base64) = Fields::of(fields),
+        if let Content::String(value) = content {
+            (line.value, line.value_base64) = texts(value);
+        } else if let Content::Hash(fields) = content {
+            let fields = fields.iter().cloned();
+            let fields = fields.map(|(name, value)| Element::Field(Text(name), Text(value), None));
+            line.set_elements(ItemType::Hash, fields.collect());
         }
         line
+    }
+
+    fn of_contents(contents: &'a Contents) -> Self {
+        let mut line = Line::default();
+        match contents {
+            Contents::String(value) => (line.value, line.value_base64) = texts(value),
+            Contents::Collection(item_type, all) => line.set_elements(*item_type, all.clone()),
+        }
+        line
+    }
+
+    fn set_elements(&mut self, item_type: ItemType, elements: Vec<Element>) {
+        fn either<T>(is_base64: bool, member: T) -> (Option<T>, Option<T>) {
+            if is_base64 { (None, Some(member)) } else { (Some(member), None) }
+        }
+        let Sorted { is_base64, members, scores, fields, expiries, stream } = Sorted::of(elements);
+        self.field_expires_ms = (!expiries.is_empty()).then_some(Pairs(expiries));
+        match item_type {
+            ItemType::String => {}
+            ItemType::Hash => (self.hash, self.hash_base64) = either(is_base64, Pairs(fields)),
+            ItemType::List => (self.list, self.list_base64) = either(is_base64, members),
+            ItemType::Set => (self.set, self.set_base64) = either(is_base64, members),
+            ItemType::SortedSet => (self.zset, self.zset_base64) = either(is_base64, Pairs(scores)),
+            ItemType::Stream => (self.stream, self.stream_base64) = either(is_base64, stream),
+        }
+    }
+
+    /// The names of its members that hold the contents. A valid line has one.
+    fn holders(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let members = [
+            ("value", self.value.is_some()),
+            ("value_base64", self.value_base64.is_some()),
+            ("hash", self.hash.is_some()),
+            ("hash_base64", self.hash_base64.is_some()),
+            ("list", self.list.is_some()),
+            ("list_base64", self.list_base64.is_some()),
+            ("set", self.set.is_some()),
+            ("set_base64", self.set_base64.is_some()),
+            ("zset", self.zset.is_some()),
+            ("zset_base64", self.zset_base64.is_some()),
+            ("stream", self.stream.is_some()),
+            ("stream_base64", self.stream_base64.is_some()),
+        ];
+        members.into_iter().filter_map(|(name, is_there)| is_there.then_some(name))
+    }
+
+    fn into_contents(self) -> Result<Contents, String> {
+        let mut holders = self.holders();
+        let holder = holders.next().unwrap_or_default();
+        if let Some(other) = holders.next() {
+            return Err(format!("there are both `{holder}` and `{other}`"));
+        }
+        let (item_type, mut elements) = if let Some(fields) = self.hash.or(self.hash_base64) {
+            (ItemType::Hash, collections::of_fields(fields, self.field_expires_ms)?)
+        } else if self.field_expires_ms.is_some() {
+            return Err("only a hash has `field_expires_ms`".into());
+        } else if let Some(members) = self.list.or(self.list_base64) {
+            (ItemType::List, collections::of_members(members))
+        } else if let Some(members) = self.set.or(self.set_base64) {
+            (ItemType::Set, collections::of_members(members))
+        } else if let Some(scores) = self.zset.or(self.zset_base64) {
+            (ItemType::SortedSet, collections::of_scores(scores))
+        } else if let Some(stream) = self.stream.or(self.stream_base64) {
+            (ItemType::Stream, collections::of_stream(stream)?)
+        } else {
+            return bytes(self.value, self.value_base64, "value").map(Contents::String);
+        };
+        if holder.ends_with("_base64") {
+            collections::decode(&mut elements).map_err(|error| format!("{holder}: {error}"))?;
+        }
+        match item_type {
+            ItemType::Hash if elements.is_empty() => Err("a hash needs a field".into()),
+            ItemType::Hash => Ok(Contents::Collection(item_type, elements)),
+            _ if self.flags != 0 => Err("only strings and hashes have `flags`".into()),
+            _ if elements.is_empty() && item_type != ItemType::Stream => {
+                Err(format!("a {} needs an element", item_type.name()))
+            }
+            _ => Ok(Contents::Collection(item_type, elements)),
+        }
+    }
+
+    fn part(&self) -> Result<Option<Part>, String> {
+        match (self.part, self.parts) {
+            (None, None) => Ok(None),
+            _ if self.is_string() => Err("only a collection has `part` and `parts`".into()),
+            (Some(number), Some(parts)) if (1..=parts).contains(&number) => {
+                Ok(Some(Part { number, parts }))
+            }
+            _ => Err("`part` must be a number from 1 to `parts`".into()),
+        }
+    }
+
+    fn is_string(&self) -> bool {
+        self.holders().all(|name| name.starts_with("value"))
     }
 
     /// A key without an item.
@@ -106,8 +232,9 @@ impl<'a> Line<'a> {
 
     /// Whether an [`Entry`] can hold it.
     fn is_entry(&self) -> bool {
-        let is_string = self.hash.is_none() && self.hash_base64.is_none();
-        is_string && self.db.unwrap_or(0) == 0 && self.expires_ms.is_none()
+        let has_more = self.expires_ms.or(self.part).or(self.parts).is_some()
+            || self.field_expires_ms.is_some();
+        self.is_string() && self.db.unwrap_or(0) == 0 && !has_more
     }
 }
 
@@ -162,11 +289,24 @@ pub fn print(entry: &Entry, cas: Option<u64>, out: impl Write) -> io::Result<()>
 pub(crate) fn print_record(record: &Record, out: impl Write) -> io::Result<()> {
     match record {
         Record::Plain(entry) => print(entry, None, out),
-        Record::Extended(Extended { db, key, content, flags, expires_ms, .. }) => {
-            let (db, expires_ms) = (Some(*db).filter(|db| *db > 0), *expires_ms);
-            Line { db, expires_ms, ..Line::of_content(key, content, *flags, None) }.write(out)
+        Record::Extended(item) => {
+            let mut line = Line::of_contents(&item.contents);
+            line.db = Some(item.db).filter(|db| *db > 0);
+            (line.key, line.key_base64) = texts(&item.key);
+            (line.part, line.parts) = item.part.map(|it| (it.number, it.parts)).unzip();
+            Line { flags: item.flags, expires_ms: item.expires_ms, ..line }.write(out)
         }
     }
+}
+
+/// A line with nothing but these contents.
+pub(super) fn print_contents(contents: &Contents) -> io::Result<Vec<u8>> {
+    Ok(serde_json::to_vec(&Line::of_contents(contents))?)
+}
+
+/// The inverse of [`print_contents`].
+pub(super) fn parse_contents(line: &[u8]) -> Result<Contents, String> {
+    Line::read(line)?.into_contents()
 }
 
 /// Parses a line, with or without its line end.
@@ -176,7 +316,7 @@ pub(crate) fn print_record(record: &Record, out: impl Write) -> io::Result<()> {
 pub fn parse(line: &[u8]) -> Result<Entry, String> {
     let line = Line::read(line)?;
     if !line.is_entry() {
-        return Err("only `client load` reads `db`, `hash` and `expires_ms`".into());
+        return Err("only `client load` reads collections, `db` and `expires_ms`".into());
     }
     Ok(Entry {
         key: bytes(line.key, line.key_base64, "key")?,
@@ -189,18 +329,11 @@ pub fn parse(line: &[u8]) -> Result<Entry, String> {
 
 /// As [`parse`], for an item of any type and database. It is in line `number` of its file.
 pub(crate) fn parse_record(line: &[u8], number: u64) -> Result<Record, String> {
-    let line = Line::read(line)?;
-    let is_entry = line.is_entry();
+    let mut line = Line::read(line)?;
+    let (is_entry, part) = (line.is_entry(), line.part()?);
     let Line { db, flags, expires, expires_ms, .. } = line;
-    let key = bytes(line.key, line.key_base64, "key")?;
-    let has_value = line.value.is_some() || line.value_base64.is_some();
-    let content = match (line.hash, line.hash_base64) {
-        (None, None) => Content::String(bytes(line.value, line.value_base64, "value")?),
-        (Some(_), Some(_)) => return Err("there are both `hash` and `hash_base64`".into()),
-        _ if has_value => return Err("there are both `value` and `hash`".into()),
-        (Some(fields), None) => Content::Hash(fields.decode(false)?),
-        (None, Some(fields)) => Content::Hash(fields.decode(true)?),
-    };
+    let key = bytes(line.key.take(), line.key_base64.take(), "key")?;
+    let contents = line.into_contents()?;
     if expires.is_some() && expires_ms.is_some() {
         return Err("there are both `expires` and `expires_ms`".into());
     }
@@ -208,88 +341,16 @@ pub(crate) fn parse_record(line: &[u8], number: u64) -> Result<Record, String> {
     if db >= DATABASES {
         return Err(format!("`db` is {db}, but the databases are 0 to {}", DATABASES - 1));
     }
-    Ok(match content {
-        Content::String(value) if is_entry && check_any_key(&key).is_ok() => {
+    Ok(match contents {
+        Contents::String(value) if is_entry && check_any_key(&key).is_ok() => {
             Record::Plain(Entry { key, value, flags, expires, line: number })
         }
-        content => {
+        contents => {
             let expires_ms = expires_ms.or(expires.map(|at| at.saturating_mul(1000)));
-            Record::Extended(Extended { db, key, content, flags, expires_ms, line: number })
+            Record::Extended(Extended { db, key, contents, part, flags, expires_ms, line: number })
         }
     })
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_is_written_is_read() {
-        let text = |key: &[u8], value: &[u8], flags, expires| {
-            let (key, value) = (key.to_vec(), value.to_vec());
-            let entry = Entry { key, value, flags, expires, line: 0 };
-            let mut line = Vec::new();
-            print(&entry, Some(5), &mut line).unwrap();
-            assert_eq!(parse(&line).unwrap(), entry);
-            line.clear();
-            print(&entry, None, &mut line).unwrap();
-            assert_eq!(parse(&line).unwrap(), entry);
-            String::from_utf8(line).unwrap()
-        };
-        assert_eq!(text(b"a", b"x\n\"", 0, None), "{\"key\":\"a\",\"value\":\"x\\n\\\"\"}\n");
-        let line = text(b"\xff", b"\x00\xfe", 7, Some(9));
-        assert_eq!(
-            line,
-            "{\"key_base64\":\"/w==\",\"value_base64\":\"AP4=\",\"flags\":7,\"expires\":9}\n"
-        );
-        text("größe".as_bytes(), b"", u32::MAX, Some(u64::MAX));
-    }
-
-    #[test]
-    fn items_of_all_types_and_databases_keep_their_lines() {
-        for (line, is_plain) in [
-            (r#"{"key":"a b","value":"x","flags":7,"expires":9}"#, true),
-            (r#"{"key":"","value":"x"}"#, false),
-            (r#"{"db":15,"key":"a","value":"x","expires_ms":9001}"#, false),
-            (r#"{"key":"a","hash":{"z":"1","":""}}"#, false),
-            (r#"{"key_base64":"/w==","hash_base64":{"/w==":"AA==","YQ==":""}}"#, false),
-        ] {
-            let (record, mut again) = (parse_record(line.as_bytes(), 1).unwrap(), Vec::new());
-            assert_eq!(matches!(record, Record::Plain(_)), is_plain, "{line}");
-            print_record(&record, &mut again).unwrap();
-            assert_eq!(String::from_utf8(again).unwrap(), format!("{line}\n"));
-        }
-        assert!(parse(br#"{"db":1,"key":"a","value":"x"}"#).is_err());
-        for (members, why) in [
-            (r#""db":16,"value":"""#, "0 to 15"),
-            (r#""hash":{}"#, "needs a field"),
-            (r#""hash":{"a":"1","a":"2"}"#, "`a` twice"),
-            (r#""hash":{"a":1}"#, "expected a string"),
-            (r#""hash":["a"]"#, "an object of fields"),
-            (r#""hash_base64":{"?":""}"#, "hash_base64: Invalid"),
-            (r#""hash":{"a":""},"value":"""#, "both `value` and `hash`"),
-            (r#""value":"","expires":1,"expires_ms":1"#, "both `expires` and"),
-        ] {
-            let said =
-                parse_record(format!(r#"{{"key":"k",{members}}}"#).as_bytes(), 1).unwrap_err();
-            assert!(said.contains(why), "{members}: {said}");
-        }
-    }
-
-    #[test]
-    fn what_is_wrong_is_said() {
-        for (line, why) in [
-            ("", "EOF while parsing a value (column 0)"),
-            ("{\"key\":\"a\"}", "there is no `value`"),
-            ("{\"value\":\"a\"}", "there is no `key`"),
-            ("{\"key\":\"a\",\"key_base64\":\"AA==\",\"value\":\"\"}", "there are both `key`"),
-            ("{\"key\":\"a\",\"value_base64\":\"?\"}", "value_base64: Invalid"),
-            ("{\"key\":\"a\",\"value\":\"\",\"flag\":1}", "unknown field `flag`"),
-            ("{\"key\":\"a\",\"value\":\"\",\"flags\":-1}", "invalid value"),
-            ("{\"key\":\"a\",\"value\":\"b\"} x", "trailing characters"),
-        ] {
-            let said = parse(line.as_bytes()).unwrap_err();
-            assert!(said.starts_with(why), "{line}: {said}");
-        }
-    }
-}
+mod tests;

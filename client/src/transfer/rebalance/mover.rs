@@ -9,26 +9,43 @@
 //! So an item is always in one of the two, and no write of a client is overwritten unseen. If a
 //! condition fails, each half of the keys begins anew. An interruption after step 2 leaves two equal
 //! items, and the next run deletes the original.
+//!
+//! A large collection moves alone. Its parts are staged before step 2, which renames them.
 
 use std::collections::HashMap;
-use std::time::{Duration, SystemTime};
+
+use common::os::time::unix_ms;
 
 use super::plan::{Plan, Prefer, RebalanceError, Report};
-use crate::api::transaction::{
-    Condition, Done, Expiry, Found, Op, Output, Transaction, TransactionError,
-};
+use crate::api::transaction::{Condition, Done, Op, Output, Transaction, TransactionError};
+use crate::error::Error;
 use crate::transfer::evictions::Copied;
-use crate::transfer::record::Extended;
+use crate::transfer::pages::{KEEPS_CHANGING, Seen, ask_token, read_large, read_small, token_in};
+use crate::transfer::record::expiry_at;
 use crate::transfer::scan::keys_at_once;
+use crate::transfer::staging::{Staging, VANISHED};
+use crate::transfer::whole::Whole;
 
 /// How often a single item is tried while clients change it.
 const ATTEMPTS: usize = 8;
 
 /// The clocks of two clusters and of this machine may differ by this much.
-const CLOCK_SKEW: Duration = Duration::from_secs(2);
+const CLOCK_SKEW_MS: u64 = 2000;
 
 /// The error of a transaction, with the index of its cluster.
 type Failed = (usize, TransactionError);
+
+/// An item with its cas token.
+type Found = (Box<Whole>, u64);
+
+/// A key whose original is to be deleted.
+struct Moving {
+    original: Box<Whole>,
+    token: u64,
+    /// The token of the owner's item.
+    owned: Option<u64>,
+    step: Step,
+}
 
 /// What to do about a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,7 +122,7 @@ impl<'a> Mover<'a> {
                     parts.push((part, attempts + 1));
                     continue;
                 }
-                Ok(false) => "clients keep changing it; stop them".to_owned(),
+                Ok(false) => KEEPS_CHANGING.to_owned(),
                 Err((at, error)) => format!("cluster {}: {error}", self.name(at)),
             };
             report.failed += 1;
@@ -114,75 +131,144 @@ impl<'a> Mover<'a> {
         Ok(())
     }
 
-    /// Takes the three steps. Returns `false`, and counts nothing, if an item has changed meanwhile.
+    /// Takes the three steps. Returns `false`, and counts nothing, if an item has changed
+    /// meanwhile, or a large collection is not alone.
     async fn attempt(&mut self, keys: &[Vec<u8>], report: &mut Report) -> Result<bool, Failed> {
-        let read = self.begin().then(keys.iter().map(Op::get));
-        let originals = self.send(self.from, &read).await?.results;
-        let owned = self.send(self.to, &read).await?.results;
-        let (mut copy, mut delete, mut bytes) = (self.begin(), self.begin(), 0);
-        let (mut steps, mut stored, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
-        for ((key, original), owned) in keys.iter().zip(&originals).zip(&owned) {
-            let step = self.step(key, original.item(), owned.item());
-            steps.push(step);
-            let Some(original) = original.item() else { continue };
-            let item = Extended::of(self.db, key.clone(), original.clone());
-            bytes += item.bytes();
-            if step == Step::Conflict {
-                continue;
-            }
-            let token = owned.item().map(|owned| owned.token);
-            copy =
-                copy.when([token.map_or(Condition::missing(key), |it| Condition::token(key, it))]);
-            if matches!(step, Step::Move | Step::Replace) {
-                copy = copy.then([item.put()]);
-                stored.push(item);
-            }
-            delete = delete
-                .when([Condition::token(key, original.token)])
-                .then([Op::command([b"pexpiretime", &key[..]]), Op::delete(key)]);
-            deleted.push((key, original.expires, token, step));
-        }
+        let Some(originals) = self.read(self.from, keys).await? else { return Ok(false) };
+        let Some(owned) = self.read(self.to, keys).await? else { return Ok(false) };
+        let bytes = originals.iter().flatten().map(|(whole, _)| whole.bytes).sum();
         self.keys_at_once = keys_at_once(self.keys_at_once, keys.len(), bytes);
-        if !self.plan.is_dry_run && !deleted.is_empty() {
-            let copied = self.send(self.to, &copy).await?;
-            if !copied.is_met {
-                return Ok(false);
+        let (mut steps, mut moving) = (Vec::new(), Vec::new());
+        for ((key, original), owned) in keys.iter().zip(originals).zip(owned) {
+            let step = self.step(key, original.as_ref(), owned.as_ref());
+            steps.push(step);
+            if let Some((original, token)) = original.filter(|_| step != Step::Conflict) {
+                moving.push(Moving { original, token, owned: owned.map(|it| it.1), step });
             }
-            for (item, result) in stored.iter().zip(copied.results) {
-                if let Output::Stored { token } = result {
-                    self.copies.insert(item.key.clone(), token);
-                    self.copied.note_extended(item);
-                }
-            }
-            let done = self.send(self.from, &delete).await?;
-            if !done.is_met {
-                return Ok(false);
-            }
-            // A new expiry keeps the token, so the condition has not noticed it.
-            for ((key, read, token, step), last) in deleted.into_iter().zip(done.results.chunks(2))
-            {
-                let ms = last[0].number().and_then(|ms| u64::try_from(ms).ok());
-                let last = ms.map(|ms| SystemTime::UNIX_EPOCH + Duration::from_millis(ms));
-                let token = self.copies.get(key).copied().or(token);
-                if let Some(token) = token.filter(|_| last != read && step != Step::Discard) {
-                    let touch = Op::touch(key, last.map_or(Expiry::Never, Expiry::At));
-                    let touch = self.begin().when([Condition::token(key, token)]).then([touch]);
-                    self.send(self.to, &touch).await?;
-                }
-            }
+        }
+        let has_work = !self.plan.is_dry_run && !moving.is_empty();
+        if has_work && !(self.copy(&mut moving).await? && self.delete(&moving).await?) {
+            return Ok(false);
         }
         keys.iter().zip(steps).for_each(|(key, step)| self.count(key, step, report));
         Ok(true)
     }
 
+    /// Step 1 in one cluster. `None` if a large collection is not alone, or keeps changing.
+    async fn read(
+        &self,
+        at: usize,
+        keys: &[Vec<u8>],
+    ) -> Result<Option<Vec<Option<Found>>>, Failed> {
+        let store = &self.plan.clusters[at].1;
+        let mut all = read_small(store, self.db, keys).await.map_err(|error| (at, error))?;
+        if let ([key], [seen @ Seen::Unfinished]) = (keys, &mut all[..]) {
+            *seen = read_large(store, self.db, key).await.map_err(|error| (at, error))?;
+        }
+        let found = |seen| match seen {
+            Seen::Missing => Some(None),
+            Seen::Item(whole, _) if whole.last.part.is_some() && keys.len() > 1 => None,
+            Seen::Item(whole, token) => Some(Some((whole, token))),
+            Seen::Unfinished => None,
+        };
+        Ok(all.into_iter().map(found).collect())
+    }
+
+    /// Step 2. Returns whether its conditions were met.
+    async fn copy(&mut self, moving: &mut [Moving]) -> Result<bool, Failed> {
+        let conditions = moving.iter().map(|Moving { original, owned, .. }| {
+            let key = &original.last.key;
+            owned.map_or(Condition::missing(key), |token| Condition::token(key, token))
+        });
+        let mut copy = self.begin().when(conditions);
+        let wanted = moving.iter_mut().filter(|it| matches!(it.step, Step::Move | Step::Replace));
+        let mut wanted: Vec<_> = wanted.map(|it| &mut *it.original).collect();
+        if let [large] = &mut wanted[..]
+            && large.last.part.is_some()
+        {
+            return self.copy_large(copy, large).await;
+        }
+        // For each item, the index of the result that has its token.
+        let (mut count, mut tokens_at) = (0, Vec::new());
+        for Whole { last: item, .. } in &wanted {
+            let mut operations = item.put();
+            if operations.len() > 1 {
+                operations.push(ask_token(&item.key));
+            }
+            count += operations.len();
+            tokens_at.push(count - 1);
+            copy = copy.then(operations);
+        }
+        let copied = self.send(self.to, &copy).await?;
+        for (whole, at) in wanted.into_iter().zip(tokens_at) {
+            self.note_copy(whole, copied.results.get(at));
+        }
+        Ok(copied.is_met)
+    }
+
+    async fn copy_large(&mut self, copy: Transaction, large: &mut Whole) -> Result<bool, Failed> {
+        let store = &self.plan.clusters[self.to].1;
+        let mut staging = Staging::new(&large.last);
+        let copied = async {
+            let mut is_there = true;
+            while is_there && let Some(part) = large.next_earlier()? {
+                is_there = staging.add(store, &part).await?;
+            }
+            if !(is_there && staging.add(store, &large.last).await?) {
+                return Err(Error::ClientError(VANISHED.into()).into());
+            }
+            let finish = staging.finish(copy, &large.last).then([ask_token(&large.last.key)]);
+            store.transact(&finish).await
+        };
+        let copied = copied.await;
+        match &copied {
+            Ok(done) if done.is_met => self.note_copy(large, done.results.last()),
+            Err(TransactionError::Store(error)) if !error.is_refusal() => {}
+            _ => staging.discard(store).await.map_err(|error| (self.to, error))?,
+        }
+        copied.map(|done| done.is_met).map_err(|error| (self.to, error))
+    }
+
+    fn note_copy(&mut self, whole: &Whole, result: Option<&Output>) {
+        if let Some(token) = result.cloned().and_then(token_in) {
+            self.copies.insert(whole.last.key.clone(), token);
+            self.copied.note_extended(&whole.last);
+        }
+    }
+
+    /// Step 3. Returns whether its conditions were met.
+    async fn delete(&self, moving: &[Moving]) -> Result<bool, Failed> {
+        let mut delete = self.begin();
+        for Moving { original, token, .. } in moving {
+            let key = &original.last.key;
+            delete = delete
+                .when([Condition::token(key, *token)])
+                .then([Op::command([b"pexpiretime", &key[..]]), Op::delete(key)]);
+        }
+        let done = self.send(self.from, &delete).await?;
+        // A new expiry keeps the token, so the condition has not noticed it.
+        for (moved, results) in moving.iter().zip(done.results.chunks(2)) {
+            let item = &moved.original.last;
+            let last_ms = results[0].number().and_then(|ms| u64::try_from(ms).ok());
+            let has_changed = last_ms != item.expires_ms && moved.step != Step::Discard;
+            let token = self.copies.get(&item.key).copied().or(moved.owned);
+            if let Some(token) = token.filter(|_| has_changed) {
+                let touch = Op::touch(&item.key, expiry_at(last_ms));
+                let touch = self.begin().when([Condition::token(&item.key, token)]).then([touch]);
+                self.send(self.to, &touch).await?;
+            }
+        }
+        Ok(done.is_met)
+    }
+
     fn step(&self, key: &[u8], original: Option<&Found>, owned: Option<&Found>) -> Step {
-        let is_copy = |owned: &Found| self.copies.get(key) == Some(&owned.token);
-        let lasts = |it: &Found| it.expires.is_none_or(|at| at > SystemTime::now() + CLOCK_SKEW);
+        let is_copy = |owned: &Found| self.copies.get(key) == Some(&owned.1);
+        let lasts = |it: &Found| it.0.last.end_ms().is_none_or(|at| at > unix_ms() + CLOCK_SKEW_MS);
         match (original, owned) {
             (None, Some(owned)) if is_copy(owned) && lasts(owned) => Step::Orphaned,
             (None, _) => Step::Nothing,
             (Some(_), None) => Step::Move,
-            (Some(original), Some(owned)) if are_equal(original, owned) => Step::Finish,
+            (Some(original), Some(owned)) if are_equal(&original.0, &owned.0) => Step::Finish,
             (Some(_), Some(owned)) if is_copy(owned) => Step::Move,
             (Some(_), Some(_)) => match self.plan.prefer {
                 Prefer::Neither => Step::Conflict,
@@ -231,8 +317,9 @@ impl<'a> Mover<'a> {
     }
 }
 
-fn are_equal(one: &Found, other: &Found) -> bool {
-    (&one.content, one.flags, one.expires) == (&other.content, other.flags, other.expires)
+fn are_equal(one: &Whole, other: &Whole) -> bool {
+    let [one, other] = [one, other].map(|it| (it.digest, it.last.flags, it.last.expires_ms));
+    one == other
 }
 
 /// Whether other keys would fare no better than these.

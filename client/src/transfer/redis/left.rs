@@ -6,6 +6,8 @@ use common::input::size_text;
 use model::limits::MAX_LONG_KEY_BYTES;
 use model::operation::DATABASES;
 
+use crate::transfer::pages::KEEPS_CHANGING;
+
 /// Most types that are counted apart. Modules of Redis add types.
 const MAX_TYPES: usize = 64;
 
@@ -16,11 +18,12 @@ const SHOWN_BYTES: usize = 60;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Reason {
     OtherType,
-    /// It is larger than this limit.
+    /// It, or one of its elements, is larger than this limit.
     TooLarge(usize),
     LongKey,
-    FieldsExpire,
+    OldRedis,
     Changed,
+    KeepsChanging,
 }
 
 /// The keys that are left, by type and reason.
@@ -42,12 +45,13 @@ impl Left {
         let mut lines = Vec::new();
         for ((reason, item_type), (count, first)) in &self.kinds {
             let why = match reason {
-                Reason::OtherType => "the store has only strings and hashes".to_owned(),
+                Reason::OtherType => "the store lacks this type".to_owned(),
                 Reason::TooLarge(limit) => {
                     format!("larger than the cluster's max-item-size, {}", size_text(*limit as u64))
                 }
                 Reason::LongKey => format!("the key has more than {MAX_LONG_KEY_BYTES} bytes"),
-                Reason::FieldsExpire => "fields have expiry times of their own".to_owned(),
+                Reason::OldRedis => "copying a stream needs Redis 6 or later".to_owned(),
+                Reason::KeepsChanging => KEEPS_CHANGING.to_owned(),
                 Reason::Changed => "its type has changed meanwhile".to_owned(),
             };
             lines.push(format!("{count} of type {item_type}: {why}; for example {first}"));

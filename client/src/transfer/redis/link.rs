@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::url::Url;
 use crate::connection::access::{Access, Stream};
 use crate::connection::protocol::{MAX_REPLY_LINE_BYTES, put_redis_command};
+use crate::error::Error;
 
 /// Longest wait for a connection, with its TLS handshake.
 const CONNECT_WAIT: Duration = Duration::from_secs(5);
@@ -18,10 +19,10 @@ const CONNECT_WAIT: Duration = Duration::from_secs(5);
 /// Longest wait for a reply, or for requests to be taken.
 const REPLY_WAIT: Duration = Duration::from_secs(60);
 
-/// Most arrays within each other. The reply to `SCAN` has two.
-const MAX_DEPTH: usize = 2;
+/// Most arrays within each other. The reply to `XINFO STREAM FULL` has so many.
+const MAX_DEPTH: usize = 7;
 
-/// What each part of a reply counts for beside its bytes. A hash in the store needs no less.
+/// What each part of a reply counts for beside its bytes.
 const PART_BYTES: usize = 1;
 
 /// The reason why a Redis cannot be read. It never has the password.
@@ -37,6 +38,15 @@ pub enum SourceError {
     /// The Redis has refused the login or a command.
     #[error("{0}")]
     Refused(String),
+    /// A large collection cannot be put aside in a temporary file.
+    #[error("{0}")]
+    Spool(String),
+}
+
+impl From<Error> for SourceError {
+    fn from(error: Error) -> Self {
+        SourceError::Spool(error.to_string())
+    }
 }
 
 impl From<io::Error> for SourceError {

@@ -1,22 +1,27 @@
-//! Copies the strings and hashes of a running Redis or Valkey into a cluster, for `store migrate`.
+//! Copies the items of a running Redis or Valkey into a cluster, for `store migrate`.
 //!
 //! | file | contents |
 //! | --- | --- |
 //! | `url` | where the Redis is |
 //! | `link` | the connection to it |
 //! | `reader` | lists its keys, and reads their items |
+//! | `pages` | reads a large collection |
+//! | `replies` | turns its replies into elements |
 //! | `left` | counts what is not copied |
 
 mod left;
 mod link;
+mod pages;
 mod reader;
+mod replies;
 mod url;
 
 use model::limits::MAX_ITEM_BYTES;
 use tokio::sync::mpsc;
 
 use super::batch::WAITING;
-use super::write::{Written, write_records};
+use super::write::write_records;
+use super::written::Written;
 use crate::api::cluster::Cluster;
 use crate::api::transaction::{Transaction, TransactionError};
 use crate::connection::access::Access;

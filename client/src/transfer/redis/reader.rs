@@ -4,35 +4,29 @@
 //! never requests a string that is too large, and neither side holds many values at once. All
 //! commands only read, and none takes long.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 
 use common::os::time::unix_ms;
 use model::limits::MAX_LONG_KEY_BYTES;
-use model::operation::DATABASES;
+use model::operation::{DATABASES, ItemType};
 use tokio::sync::mpsc;
 
 use super::left::{Left, Reason};
 use super::link::{Link, Reply, SourceError};
-use crate::api::transaction::Content;
+use super::pages::{PAGE_ELEMENTS, Pages, Stop};
+use super::replies::{MAX_PAGE_BYTES, elements, fit, page, values};
 use crate::transfer::batch::Batch;
-use crate::transfer::record::{Extended, Record};
+use crate::transfer::record::{Contents, Extended, Record};
+use crate::transfer::whole::{Gathered, Whole};
 
 /// The number of keys that one `SCAN` asks for.
 const SCAN_COUNT: &[u8] = b"500";
 
-/// Most bytes of a page of keys, or of the reply to `INFO`.
-const MAX_PAGE_BYTES: usize = 64 * 1024 * 1024;
-
-/// A hash with more fields is read in pieces, so that a huge one does not stop the Redis.
-const WHOLE_FIELDS: usize = 512;
-
-/// The assumed size of a field with its value.
-const FIELD_BYTES: usize = 1024;
+/// The assumed size of an element.
+const ELEMENT_BYTES: usize = 1024;
 
 /// The fields of `INFO keyspace` that count hashes with expiring fields: Redis's, and Valkey's.
 const EXPIRING_FIELDS: [&str; 2] = ["subexpiry", "keys_with_volatile_items"];
-
-type Fields = Vec<(Vec<u8>, Vec<u8>)>;
 
 #[derive(Debug)]
 pub(super) struct Reader {
@@ -44,25 +38,41 @@ pub(super) struct Reader {
     left: Left,
     /// The current database.
     db: u8,
-    /// The size of the largest item that the cluster takes.
+    /// The size of the largest string or element that the cluster takes.
     limit: usize,
 }
 
 /// A key whose item is to be read.
 struct Wanted {
     key: Vec<u8>,
-    is_hash: bool,
-    /// The bytes of a string, or the fields of a hash.
+    item_type: ItemType,
+    /// The bytes of a string, or the elements of a collection.
     length: usize,
 }
 
 impl Wanted {
-    fn is_in_pieces(&self) -> bool {
-        self.is_hash && self.length > WHOLE_FIELDS
+    fn length_command(&self) -> &'static str {
+        match self.item_type {
+            ItemType::String => "STRLEN",
+            ItemType::Hash => "HLEN",
+            ItemType::List => "LLEN",
+            ItemType::Set => "SCARD",
+            ItemType::SortedSet => "ZCARD",
+            ItemType::Stream => "XLEN",
+        }
     }
 
-    fn item_type(&self) -> &'static [u8] {
-        if self.is_hash { b"hash" } else { b"string" }
+    /// The command that reads all of it, and the words after the key. `None` if it needs pages.
+    fn command(&self, fields_expire: bool) -> Option<(&'static str, &'static [&'static [u8]])> {
+        match self.item_type {
+            ItemType::String => Some(("GET", &[])),
+            _ if self.length > PAGE_ELEMENTS => None,
+            ItemType::Hash if !fields_expire => Some(("HGETALL", &[])),
+            ItemType::List => Some(("LRANGE", &[b"0", b"-1"])),
+            ItemType::Set => Some(("SMEMBERS", &[])),
+            ItemType::SortedSet => Some(("ZRANGE", &[b"0", b"-1", b"WITHSCORES"])),
+            ItemType::Hash | ItemType::Stream => None,
+        }
     }
 }
 
@@ -103,7 +113,8 @@ impl Reader {
         Ok(Reader { link, databases, keys, is_cluster_node, left, db: 0, limit: 0 })
     }
 
-    /// Sends the items of at most `limit` bytes to `out`, until all are read or the receiver is gone.
+    /// Sends the items to `out`, until all are read or the receiver is gone. `limit` is the item
+    /// size.
     pub(super) async fn read(
         mut self,
         limit: usize,
@@ -145,7 +156,8 @@ impl Reader {
         let wanted = self.with_types(keys).await?;
         let (mut group, mut groups) = (Batch::new(), Vec::new());
         for wanted in self.with_lengths(wanted).await? {
-            let bytes = wanted.length.saturating_mul(if wanted.is_hash { FIELD_BYTES } else { 1 });
+            let each = if wanted.item_type == ItemType::String { 1 } else { ELEMENT_BYTES };
+            let bytes = wanted.length.saturating_mul(each);
             groups.extend(group.push(wanted, bytes.min(self.limit)));
         }
         groups.push(group.take());
@@ -155,7 +167,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The keys of strings and hashes.
+    /// The keys of the types that the store has.
     async fn with_types(&mut self, keys: Vec<Vec<u8>>) -> Result<Vec<Wanted>, SourceError> {
         keys.iter().for_each(|key| self.link.push(&[b"TYPE", key]));
         self.link.send().await?;
@@ -165,33 +177,32 @@ impl Reader {
                 Reply::Bytes(item_type) => item_type,
                 other => return Err(other.unexpected("TYPE")),
             };
-            match &item_type[..] {
-                b"none" => {}
-                b"string" | b"hash" if key.len() > MAX_LONG_KEY_BYTES => {
+            match ItemType::ALL.into_iter().find(|known| known.name().as_bytes() == item_type) {
+                None if item_type == b"none" => {}
+                None => self.left.note(Reason::OtherType, &item_type, self.db, &key),
+                Some(_) if key.len() > MAX_LONG_KEY_BYTES => {
                     self.left.note(Reason::LongKey, &item_type, self.db, &key);
                 }
-                b"string" | b"hash" => {
-                    wanted.push(Wanted { key, is_hash: item_type == b"hash", length: 0 });
-                }
-                _ => self.left.note(Reason::OtherType, &item_type, self.db, &key),
+                Some(item_type) => wanted.push(Wanted { key, item_type, length: 0 }),
             }
         }
         Ok(wanted)
     }
 
-    /// Adds the lengths, and leaves what is certainly too large.
+    /// Adds the lengths, and leaves the strings that are too large.
     async fn with_lengths(&mut self, all: Vec<Wanted>) -> Result<Vec<Wanted>, SourceError> {
-        let command = |wanted: &Wanted| if wanted.is_hash { "HLEN" } else { "STRLEN" };
-        all.iter().for_each(|wanted| self.link.push(&[command(wanted).as_bytes(), &wanted.key]));
+        all.iter().for_each(|it| self.link.push(&[it.length_command().as_bytes(), &it.key]));
         self.link.send().await?;
         let mut fitting = Vec::with_capacity(all.len());
         for wanted in all {
             match self.link.receive(0).await? {
                 Reply::Integer(length) => match usize::try_from(length) {
-                    Ok(length) if length <= self.limit => fitting.push(Wanted { length, ..wanted }),
+                    Ok(length) if length <= self.limit || wanted.item_type != ItemType::String => {
+                        fitting.push(Wanted { length, ..wanted });
+                    }
                     _ => self.leave(Reason::TooLarge(self.limit), &wanted),
                 },
-                other => self.skip(&other, command(&wanted), &wanted)?,
+                other => self.skip(&other, wanted.length_command(), &wanted)?,
             }
         }
         Ok(fitting)
@@ -202,97 +213,79 @@ impl Reader {
         group: Vec<Wanted>,
         out: &mpsc::Sender<Vec<Record>>,
     ) -> Result<(), SourceError> {
-        // While replies are pending, nothing else can be asked. So these come one by one.
-        let fields_expire = self.databases[&self.db];
-        let is_single = |it: &Wanted| it.is_in_pieces() || it.is_hash && fields_expire;
-        let (singles, group): (Vec<_>, Vec<_>) = group.into_iter().partition(is_single);
-        let command = |wanted: &Wanted| if wanted.is_hash { "HGETALL" } else { "GET" };
-        for wanted in &group {
-            self.link.push(&[command(wanted).as_bytes(), &wanted.key]);
+        let (mut asked, mut paged) = (Vec::new(), Vec::new());
+        for wanted in group {
+            let Some((name, rest)) = wanted.command(self.databases[&self.db]) else {
+                paged.push(wanted);
+                continue;
+            };
+            self.link.push(&[&[name.as_bytes(), &wanted.key], rest].concat());
             self.link.push(&[b"PTTL", &wanted.key]);
+            asked.push((wanted, name));
         }
         // Counted from here, an item never lives longer than in the Redis.
         let (asked_ms, mut batch) = (unix_ms(), Batch::new());
         self.link.send().await?;
-        for wanted in group {
-            let content = match self.link.receive(self.limit).await? {
-                Reply::Bytes(value) if !wanted.is_hash => Some(Content::String(value)),
-                Reply::Array(parts) if wanted.is_hash => {
-                    Some(Content::Hash(pairs(values(parts, "HGETALL")?)))
-                }
-                other => self.skip(&other, command(&wanted), &wanted).map(|()| None)?,
-            };
+        for (wanted, name) in asked {
+            let is_string = wanted.item_type == ItemType::String;
+            let most_bytes = if is_string { self.limit } else { MAX_PAGE_BYTES };
+            let reply = self.link.receive(most_bytes).await?;
             let ttl = self.link.receive(0).await?;
-            put(self.item(wanted, content, &ttl, asked_ms)?, &mut batch, out).await;
+            let Some(head) = self.head(&wanted, &ttl, asked_ms)? else { continue };
+            match reply {
+                Reply::Bytes(value) if is_string => {
+                    let item = Extended { contents: Contents::String(value), ..head };
+                    put(Whole::of(item), &mut batch, out).await?;
+                }
+                Reply::Array(parts) if !is_string => {
+                    let all = elements(wanted.item_type, values(parts, name)?);
+                    if !fit(&all, self.limit) {
+                        self.leave(Reason::TooLarge(self.limit), &wanted);
+                    } else if !all.is_empty() {
+                        let mut gathered = Gathered::new(wanted.item_type);
+                        gathered.extend(all)?;
+                        put(gathered.finish(head)?, &mut batch, out).await?;
+                    }
+                }
+                Reply::TooLarge if !is_string => paged.push(wanted),
+                other => self.skip(&other, name, &wanted)?,
+            }
         }
-        for wanted in singles {
-            let content = self.hash_in_pieces(&wanted, fields_expire).await?.map(Content::Hash);
-            let asked_ms = unix_ms();
-            let ttl = self.link.ask(&[b"PTTL", &wanted.key], 0).await?;
-            put(self.item(wanted, content, &ttl, asked_ms)?, &mut batch, out).await;
+        // While replies are pending, nothing else can be asked. So these come one by one.
+        for wanted in paged {
+            if let Some(whole) = self.read_pages(&wanted).await? {
+                put(whole, &mut batch, out).await?;
+            }
         }
         // If the receiver is gone, it has failed, and reports the reason.
         let _ = out.send(batch.take()).await;
         Ok(())
     }
 
-    /// Reads a hash by `HSCAN`. `None` if it is left.
-    async fn hash_in_pieces(
-        &mut self,
-        wanted: &Wanted,
-        fields_expire: bool,
-    ) -> Result<Option<Fields>, SourceError> {
-        let (mut fields, mut names, mut bytes) = (Vec::new(), HashSet::new(), 0);
-        let (mut cursor, count) = (b"0".to_vec(), WHOLE_FIELDS.to_string());
-        loop {
-            let words: [&[u8]; 5] = [b"HSCAN", &wanted.key, &cursor, b"COUNT", count.as_bytes()];
-            // The cursor has up to 20 digits.
-            let reply = self.link.ask(&words, self.limit + 32).await?;
-            if !matches!(reply, Reply::Array(_)) {
-                return self.skip(&reply, "HSCAN", wanted).map(|()| None);
+    /// A collection of any size, unless it is left or gone.
+    async fn read_pages(&mut self, wanted: &Wanted) -> Result<Option<Whole>, SourceError> {
+        let Wanted { ref key, item_type, .. } = *wanted;
+        let (fields_expire, limit) = (self.databases[&self.db], self.limit);
+        let pages = Pages { link: &mut self.link, key, item_type, fields_expire, limit };
+        match pages.read().await {
+            Ok(gathered) if !gathered.is_empty() => {
+                let asked_ms = unix_ms();
+                let ttl = self.link.ask(&[b"PTTL", key], 0).await?;
+                let head = self.head(wanted, &ttl, asked_ms)?;
+                return Ok(head.map(|head| gathered.finish(head)).transpose()?);
             }
-            let (next, piece) = page(reply, "HSCAN")?;
-            let mut piece = pairs(piece);
-            piece.retain(|(name, _)| names.insert(name.clone()));
-            bytes += piece.iter().map(|(name, value)| name.len() + value.len() + 2).sum::<usize>();
-            let reason = match bytes > self.limit {
-                true => Some(Reason::TooLarge(self.limit)),
-                false if fields_expire && self.any_expires(wanted, &piece).await? => {
-                    Some(Reason::FieldsExpire)
-                }
-                false => None,
-            };
-            if let Some(reason) = reason {
-                self.leave(reason, wanted);
-                return Ok(None);
-            }
-            fields.extend(piece);
-            if next == b"0" {
-                return Ok(Some(fields));
-            }
-            cursor = next;
+            Ok(_) | Err(Stop::Gone) => {}
+            Err(Stop::Left(reason)) => self.leave(reason, wanted),
+            Err(Stop::PageTooLarge) => self.leave(Reason::TooLarge(limit), wanted),
+            Err(Stop::Failed(error)) => return Err(error),
         }
+        Ok(None)
     }
 
-    /// Whether one of these fields has an expiry time. In a copy, it would stay for ever.
-    async fn any_expires(&mut self, wanted: &Wanted, fields: &Fields) -> Result<bool, SourceError> {
-        if fields.is_empty() {
-            return Ok(false);
-        }
-        let count = fields.len().to_string();
-        let mut words: Vec<&[u8]> = vec![b"HPTTL", &wanted.key, b"FIELDS", count.as_bytes()];
-        words.extend(fields.iter().map(|(name, _)| &name[..]));
-        match self.link.ask(&words, MAX_PAGE_BYTES).await? {
-            Reply::Array(times) => Ok(times.iter().any(|time| matches!(time, Reply::Integer(0..)))),
-            other => Err(other.unexpected("HPTTL")),
-        }
-    }
-
-    /// The item, unless it is left or gone. `ttl` is the reply to `PTTL`.
-    fn item(
+    /// The item without its contents, unless it is gone. `ttl` is the reply to `PTTL`.
+    fn head(
         &self,
-        Wanted { key, .. }: Wanted,
-        content: Option<Content>,
+        wanted: &Wanted,
         ttl: &Reply,
         asked_ms: u64,
     ) -> Result<Option<Extended>, SourceError> {
@@ -302,10 +295,7 @@ impl Reader {
             Reply::Integer(ms) => Some(asked_ms.saturating_add(ms.unsigned_abs())),
             other => return Err(other.unexpected("PTTL")),
         };
-        let content =
-            content.filter(|it| !matches!(it, Content::Hash(fields) if fields.is_empty()));
-        let item = |content| Extended { db: self.db, key, content, flags: 0, expires_ms, line: 0 };
-        Ok(content.map(item))
+        Ok(Some(Extended { expires_ms, ..Extended::new(self.db, wanted.key.clone()) }))
     }
 
     /// Handles a reply that has no value. An item may be gone, or have changed since it was listed.
@@ -322,37 +312,21 @@ impl Reader {
     }
 
     fn leave(&mut self, reason: Reason, wanted: &Wanted) {
-        self.left.note(reason, wanted.item_type(), self.db, &wanted.key);
+        self.left.note(reason, wanted.item_type.name().as_bytes(), self.db, &wanted.key);
     }
 }
 
-/// Adds an item to the batch, and sends that when it is full.
-async fn put(item: Option<Extended>, batch: &mut Batch<Record>, out: &mpsc::Sender<Vec<Record>>) {
-    let Some(item) = item else { return };
-    let bytes = item.key.len() + item.bytes();
-    if let Some(full) = batch.push(Record::Extended(item), bytes) {
+/// Adds an item to the batch, and sends that when it is full. Parts are sent at once.
+async fn put(
+    item: Whole,
+    batch: &mut Batch<Record>,
+    out: &mpsc::Sender<Vec<Record>>,
+) -> Result<(), SourceError> {
+    let bytes = item.last.key.len() + item.bytes;
+    if item.last.part.is_some() {
+        item.send(out).await?;
+    } else if let Some(full) = batch.push(Record::Extended(item.last), bytes) {
         let _ = out.send(full).await;
     }
-}
-
-/// The next cursor and the values in a reply to `SCAN` or `HSCAN`.
-fn page(reply: Reply, command: &str) -> Result<(Vec<u8>, Vec<Vec<u8>>), SourceError> {
-    let Reply::Array(parts) = reply else { return Err(reply.unexpected(command)) };
-    match <[_; 2]>::try_from(parts) {
-        Ok([Reply::Bytes(cursor), Reply::Array(parts)]) => Ok((cursor, values(parts, command)?)),
-        _ => Err(Reply::Nil.unexpected(command)),
-    }
-}
-
-fn values(parts: Vec<Reply>, command: &str) -> Result<Vec<Vec<u8>>, SourceError> {
-    let value = |part| match part {
-        Reply::Bytes(value) => Ok(value),
-        other => Err(other.unexpected(command)),
-    };
-    parts.into_iter().map(value).collect()
-}
-
-fn pairs(values: Vec<Vec<u8>>) -> Fields {
-    let mut values = values.into_iter();
-    std::iter::from_fn(|| Some((values.next()?, values.next()?))).collect()
+    Ok(())
 }

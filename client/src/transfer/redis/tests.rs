@@ -2,8 +2,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
 use super::*;
-use crate::api::transaction::Content;
-use crate::transfer::record::Record;
+use crate::transfer::lines::print_record;
 
 /// A Redis for one connection. `answer` gets each command, with blanks between its words.
 fn fake(mut answer: impl FnMut(&str) -> String + Send + 'static) -> String {
@@ -68,6 +67,7 @@ fn urls_are_read_and_never_show_their_login() {
 async fn items_that_change_meanwhile_or_cannot_be_copied_are_counted() {
     let info = "db0:keys=6,subexpiry=0\r\ndb2:keys=2,subexpiry=1\r\ndb16:keys=5\r\ndb300:keys=1";
     let mut db = 0;
+    let mut pushed = 0;
     let address = fake(move |command| match command {
         "PING" => "+PONG".into(),
         "INFO" => bulk(info),
@@ -75,21 +75,33 @@ async fn items_that_change_meanwhile_or_cannot_be_copied_are_counted() {
             db = 2;
             "+OK".into()
         }
-        "SCAN 0 COUNT 500" if db == 2 => page("0", "hash-timed hash-long"),
+        "SCAN 0 COUNT 500" if db == 2 => page("0", "hash-timed hash-long list-busy"),
         "SCAN 0 COUNT 500" => page("9", "fits grown gone"),
         "SCAN 9 COUNT 500" => page("0", "retyped expired hash-wide"),
         _ if command.starts_with("TYPE hash") => "+hash".into(),
+        "TYPE list-busy" => "+list".into(),
+        "LLEN list-busy" => ":999999".into(),
+        // Each first page is full, and the second one differs each time.
+        _ if command.starts_with("LRANGE list-busy 0 ") => {
+            let last: usize = command.rsplit(' ').next().unwrap().parse().unwrap();
+            array(&vec!["x"; last + 1].join(" "))
+        }
+        _ if command.starts_with("LRANGE") => {
+            pushed += 1;
+            array(&pushed.to_string())
+        }
         _ if command.starts_with("TYPE") => "+string".into(),
         "GET fits" | "GET expired" => bulk("0123456789"),
         "GET grown" => bulk("0123456789a"),
         "GET gone" => "$-1".into(),
         "GET retyped" => "-WRONGTYPE no".into(),
-        "HGETALL hash-wide" => array("a 01234 b 56789"),
+        "HGETALL hash-wide" => array("a 0123456789a"),
         "HSCAN hash-long 0 COUNT 512" => page("4", "a 1"),
         "HSCAN hash-long 4 COUNT 512" => page("0", "a 1 b 2"),
         "HSCAN hash-timed 0 COUNT 512" => page("0", "a 1"),
-        "HPTTL hash-timed FIELDS 1 a" => "*1\r\n:5000".into(),
-        _ if command.starts_with("HPTTL") => "*1\r\n:-1".into(),
+        "HPEXPIRETIME hash-timed FIELDS 1 a" => "*1\r\n:5000".into(),
+        "HPEXPIRETIME hash-long FIELDS 1 a" => "*1\r\n:-1".into(),
+        "HPEXPIRETIME hash-long FIELDS 2 a b" => "*2\r\n:-1\r\n:-1".into(),
         "PTTL expired" | "PTTL gone" => ":-2".into(),
         _ if command.starts_with("PTTL") => ":-1".into(),
         _ => ":2".into(),
@@ -98,17 +110,19 @@ async fn items_that_change_meanwhile_or_cannot_be_copied_are_counted() {
     assert_eq!(source.keys(), Some(8));
     let (out, mut batches) = mpsc::channel(99);
     let left = source.reader.read(10, out).await.unwrap();
-    let read =
-        std::iter::from_fn(|| batches.try_recv().ok()).flatten().map(|record| match record {
-            Record::Extended(item) => (item.db, item.content),
-            Record::Plain(entry) => panic!("{entry:?}"),
-        });
-    let fields = [("a", "1"), ("b", "2")].map(|(name, value)| (name.into(), value.into()));
-    let wanted = [(0, Content::String("0123456789".into())), (2, Content::Hash(fields.into()))];
-    assert_eq!(read.collect::<Vec<_>>(), wanted);
+    let mut read = Vec::new();
+    for record in std::iter::from_fn(|| batches.try_recv().ok()).flatten() {
+        print_record(&record, &mut read).unwrap();
+    }
+    let wanted = [
+        r#"{"key":"fits","value":"0123456789"}"#,
+        r#"{"db":2,"key":"hash-timed","hash":{"a":"1"},"field_expires_ms":{"a":5000}}"#,
+        r#"{"db":2,"key":"hash-long","hash":{"a":"1","b":"2"}}"#,
+    ];
+    assert_eq!(String::from_utf8(read).unwrap().lines().collect::<Vec<_>>(), wanted);
     let lines = left.lines();
     assert_eq!((left.all(), lines.len()), (10, 5), "{lines:?}");
-    let parts = ["`hash-wide`", "`grown`", "`hash-timed` in database 2", "`retyped`", "6 in data"];
+    let parts = ["`hash-wide`", "`grown`", "`retyped`", "`list-busy` in database 2", "6 in data"];
     assert!(lines.iter().zip(parts).all(|(line, part)| line.contains(part)), "{lines:?}");
 }
 

@@ -7,14 +7,14 @@
 //! | `item.watch KEY...` | the revision, then for each key whether it has an item, as 1 or 0 |
 //! | `item.echo BYTES` | the reply that has this binary form |
 //!
-//! `EXPIRES` is -1 for never, `+N` for in N milliseconds, or else Unix milliseconds. `TYPE` is a string
-//! or a hash.
+//! `EXPIRES` is -1 for never, `+N` for in N milliseconds, or else Unix milliseconds. `TYPE` is
+//! `string` or `hash`.
 //!
 //! The value of a string is its bytes, and that of a hash its packed fields. **In place of a value,
-//! `item.get` has the number of elements, as an integer,** for a list, a set, a sorted set or a stream,
-//! and for a hash that exceeds the item size or has fields with deadlines. Clients of format 3 take
-//! that for an error, so they cannot copy a part of an item for the whole. [`item.page`](super::pages)
-//! reads the elements.
+//! `item.get` has the number of elements, as an integer,** for a list, a set, a sorted set or a
+//! stream, and for a hash that exceeds the item size or has fields with deadlines. Clients of
+//! format 3 take that for an error, so they cannot copy a part of an item for the whole.
+//! [`item.page`](super::pages) reads the elements.
 
 use std::collections::BTreeSet;
 
@@ -88,7 +88,7 @@ fn put(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         unix_ms => Some(number(unix_ms)?),
     };
     let item = match item_type {
-        ItemType::Hash => hash_of(draft, value)?,
+        ItemType::Hash => hash_of(draft, &value)?,
         _ => Item::new(item_type, value),
     };
     draft.put(key, Item { flags, expires_ms, ..item })?;
@@ -96,10 +96,10 @@ fn put(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 /// A hash of these fields, in the form that `HSET` would leave it in.
-fn hash_of(draft: &mut Draft<'_>, packed: Bytes) -> Result<Item, Reply> {
-    check_hash(draft, &packed)?;
+fn hash_of(draft: &mut Draft<'_>, packed: &Bytes) -> Result<Item, Reply> {
+    check_hash(draft, packed)?;
     let item = Item::new(ItemType::Hash, packed.clone());
-    let Some(first) = Entries(&packed).next().filter(|_| draft.version() >= COLLECTIONS) else {
+    let Some(first) = Entries(packed).next().filter(|_| draft.version() >= COLLECTIONS) else {
         return Ok(item);
     };
     let mut hash = Hash::of(item.into_collection());

@@ -1,8 +1,8 @@
 //! `item.page KEY BYTES [CURSOR]`: reads a collection in pages, for the tools that copy it.
 //!
 //! The reply is nil, or type, elements, flags, cas token, expiry as Unix ms or -1, and the next
-//! cursor or nil. A page ends once its elements have `BYTES`. Pages fit together only if their tokens
-//! are equal. Each element is an array:
+//! cursor or nil. A page ends once its elements have `BYTES`. Pages fit together only if their
+//! tokens are equal. Each element is an array:
 //!
 //! | type | element |
 //! | --- | --- |

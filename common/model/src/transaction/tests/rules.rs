@@ -72,6 +72,22 @@ fn a_change_keeps_flags_and_expiry_and_a_replacement_resets_them() {
 }
 
 #[test]
+fn a_collection_shows_its_count_unless_it_is_a_plain_hash() {
+    let mut store = Store { max_value_bytes: 5000, ..Store::new() };
+    store.play(
+        "rpush l a b; item.get l -> [2, [list, 2, 0, 1, -1]]
+         item.page l 99 -> [list, [[a], [b]], 0, 1, -1, nil]
+         item.page l 99 x -> ERR invalid cursor
+         hset h f v -> 1
+         hpexpire h 5 fields 1 f; item.get h -> [[1], [hash, 1, 0, 3, -1]]
+         hpersist h fields 1 f; item.get h -> [[1], [hash, \x01f\x01v, 0, 4, -1]]",
+    );
+    let packed: String = (1000..2000).map(|name| format!("\x04{name}\x01v")).collect();
+    assert!(!store.reply(&["item.put", "h", "hash", &packed, "0", "-1"]).is_error());
+    store.play("item.get h; object encoding h -> [[hash, 1000, 0, 5, -1], hashtable]");
+}
+
+#[test]
 fn internal_commands_move_whole_items() {
     let mut store = Store::new();
     store.play(

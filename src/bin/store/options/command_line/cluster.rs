@@ -111,7 +111,7 @@ pub(crate) struct TransferArgs {
     This also moves the clients, without losing a write. Give them the address 10.0.0.9:11211.\n\
     They use the memcached until you press Enter, and the cluster from then on.\n\n\
     store migrate --from redis://10.0.0.5\n\n\
-    This copies the strings and hashes of a Redis with their remaining times, and counts what it\n\
+    This copies the items of a Redis with their remaining times, and counts what it\n\
     leaves. The whole form is redis://[[user]:password@]host[:port][/db]. Without /db, it copies all\n\
     databases. For TLS, write rediss:// and give --from-tls-ca.")]
 pub(crate) struct MigrateArgs {

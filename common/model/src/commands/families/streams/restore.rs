@@ -24,8 +24,8 @@ pub(super) fn consumer(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.save(stream).map(|()| Reply::OK)
 }
 
-/// `stream.pending key group consumer id delivered deliveries`. A negative time means now. A missing
-/// consumer is added.
+/// `stream.pending key group consumer id delivered deliveries`. A negative time means now. A
+/// missing consumer is added.
 pub(super) fn pending(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let id = id(&words[4])?;
     let delivered_ms = past_ms(draft, &words[5])?.unwrap_or(now_ms(draft));

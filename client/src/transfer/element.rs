@@ -1,0 +1,178 @@
+//! The elements of a collection outside of a store, and the commands that add them to one.
+//!
+//! Scores and ids stay the texts that their store has given, and the next store checks them.
+
+use model::operation::ItemType;
+use serde::{Deserialize, Serialize};
+
+use super::text::{Pairs, Text};
+use crate::api::transaction::Op;
+
+/// What an element counts for besides its texts.
+const ELEMENT_BYTES: usize = 16;
+
+/// A piece of a collection. Those of a stream come in this order, or group by group.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Element {
+    /// Of a list or a set.
+    Member(Text),
+    /// A member of a sorted set with its score.
+    Scored(Text, String),
+    /// A field of a hash with its value, and its expiry in milliseconds since 1970.
+    Field(Text, Text, Option<u64>),
+    Entry(StreamEntry),
+    Group(Group),
+    Consumer(Consumer),
+    Pending(Pending),
+    Past(Past),
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct StreamEntry {
+    pub(super) id: String,
+    pub(super) fields: Pairs<Text>,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Group {
+    pub(super) name: Text,
+    pub(super) last_id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) entries_read: Option<u64>,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Consumer {
+    pub(super) group: Text,
+    pub(super) name: Text,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) seen_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) active_ms: Option<u64>,
+}
+
+/// An entry that a consumer has not acknowledged.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Pending {
+    pub(super) group: Text,
+    pub(super) id: String,
+    pub(super) consumer: Text,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) delivered_ms: Option<u64>,
+    pub(super) deliveries: u64,
+}
+
+/// What a stream knows about the entries that are gone.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Past {
+    pub(super) last_id: String,
+    pub(super) entries_added: Option<u64>,
+    pub(super) max_deleted_id: Option<String>,
+}
+
+impl Element {
+    /// About its size in a request.
+    pub(super) fn bytes(&self) -> usize {
+        ELEMENT_BYTES + self.texts().iter().map(|text| text.len()).sum::<usize>()
+    }
+
+    /// Its names and values.
+    pub(super) fn texts(&self) -> Vec<&Text> {
+        match self {
+            Element::Member(one) | Element::Scored(one, _) => vec![one],
+            Element::Field(name, value, _) => vec![name, value],
+            Element::Entry(entry) => entry.fields.0.iter().flat_map(|(a, b)| [a, b]).collect(),
+            Element::Group(group) => vec![&group.name],
+            Element::Consumer(consumer) => vec![&consumer.group, &consumer.name],
+            Element::Pending(pending) => vec![&pending.group, &pending.consumer],
+            Element::Past(_) => Vec::new(),
+        }
+    }
+
+    /// As [`Element::texts`].
+    pub(super) fn texts_mut(&mut self) -> Vec<&mut Text> {
+        match self {
+            Element::Member(one) | Element::Scored(one, _) => vec![one],
+            Element::Field(name, value, _) => vec![name, value],
+            Element::Entry(entry) => entry.fields.0.iter_mut().flat_map(|(a, b)| [a, b]).collect(),
+            Element::Group(group) => vec![&mut group.name],
+            Element::Consumer(consumer) => vec![&mut consumer.group, &mut consumer.name],
+            Element::Pending(pending) => vec![&mut pending.group, &mut pending.consumer],
+            Element::Past(_) => Vec::new(),
+        }
+    }
+
+    /// The command that it needs for itself: all of a stream's, and a field's expiry.
+    pub(super) fn own_command(&self, key: &[u8]) -> Option<Op> {
+        let digits = |it: Option<u64>| it.map_or("-1".into(), |it| it.to_string()).into_bytes();
+        let command = |words: &[&[u8]]| Some(Op::command(words));
+        match self {
+            Element::Member(_) | Element::Scored(..) | Element::Field(.., None) => None,
+            Element::Field(name, _, at_ms) => {
+                command(&[b"hpexpireat", key, &digits(*at_ms), b"fields", b"1", name])
+            }
+            Element::Entry(entry) => {
+                let mut words = vec![b"xadd", key, entry.id.as_bytes()];
+                words.extend(self.texts().into_iter().map(|text| &text[..]));
+                command(&words)
+            }
+            Element::Group(Group { name, last_id, entries_read }) => {
+                let (id, read) = (last_id.as_bytes(), digits(*entries_read));
+                command(&[b"xgroup", b"create", key, name, id, b"entriesread", &read])
+            }
+            Element::Consumer(Consumer { group, name, seen_ms, active_ms }) => {
+                let [seen, active] = [*seen_ms, *active_ms].map(digits);
+                command(&[b"stream.consumer", key, group, name, &seen, &active])
+            }
+            Element::Pending(Pending { group, id, consumer, delivered_ms, deliveries }) => {
+                let [time, count] = [*delivered_ms, Some(*deliveries)].map(digits);
+                command(&[b"stream.pending", key, group, consumer, id.as_bytes(), &time, &count])
+            }
+            Element::Past(Past { last_id, entries_added, max_deleted_id }) => {
+                let mut words = vec![b"xsetid", key, last_id.as_bytes()];
+                let added = entries_added.map(|count| count.to_string());
+                for (name, word) in [("entriesadded", &added), ("maxdeletedid", max_deleted_id)] {
+                    words.extend(word.iter().flat_map(|word| [name.as_bytes(), word.as_bytes()]));
+                }
+                command(&words)
+            }
+        }
+    }
+}
+
+/// The operations after which [`add`] begins a new collection under `key`.
+pub(super) fn begin(key: &[u8], item_type: ItemType) -> Vec<Op> {
+    let mut operations = vec![Op::delete(key)];
+    // A stream may be empty. Only `XGROUP` creates one without using up an id.
+    if item_type == ItemType::Stream {
+        operations.push(Op::command([b"xgroup", &b"create"[..], key, b"", b"0", b"mkstream"]));
+        operations.push(Op::command([b"xgroup", &b"destroy"[..], key, b""]));
+    }
+    operations
+}
+
+/// The operations that add elements to the collection under `key`.
+pub(super) fn add(key: &[u8], item_type: ItemType, elements: &[Element]) -> Vec<Op> {
+    let name = match item_type {
+        ItemType::Hash => Some("hset"),
+        ItemType::List => Some("rpush"),
+        ItemType::Set => Some("sadd"),
+        ItemType::SortedSet => Some("zadd"),
+        ItemType::String | ItemType::Stream => None,
+    };
+    let for_all = name.map(|name| {
+        let mut words = vec![name.as_bytes(), key];
+        for element in elements {
+            if let Element::Scored(_, score) = element {
+                words.push(score.as_bytes());
+            }
+            words.extend(element.texts().into_iter().map(|text| &text[..]));
+        }
+        Op::command(words)
+    });
+    for_all.into_iter().chain(elements.iter().filter_map(|it| it.own_command(key))).collect()
+}

@@ -1,0 +1,147 @@
+//! Turns the replies of a Redis into keys and elements.
+
+use model::operation::ItemType;
+
+use super::link::{Reply, SourceError};
+use crate::transfer::element::{Consumer, Element, Group, Past, Pending, StreamEntry};
+use crate::transfer::text::{Pairs, Text};
+
+/// Most bytes of a page of keys or elements, or of the reply to `INFO`.
+pub(super) const MAX_PAGE_BYTES: usize = 64 * 1024 * 1024;
+
+/// The next cursor and the values in a reply to `SCAN` or its like.
+pub(super) fn page(reply: Reply, command: &str) -> Result<(Vec<u8>, Vec<Vec<u8>>), SourceError> {
+    let Reply::Array(parts) = reply else { return Err(reply.unexpected(command)) };
+    match <[_; 2]>::try_from(parts) {
+        Ok([Reply::Bytes(cursor), Reply::Array(parts)]) => Ok((cursor, values(parts, command)?)),
+        _ => Err(Reply::Nil.unexpected(command)),
+    }
+}
+
+pub(super) fn values(parts: Vec<Reply>, command: &str) -> Result<Vec<Vec<u8>>, SourceError> {
+    let value = |part| match part {
+        Reply::Bytes(value) => Ok(value),
+        other => Err(other.unexpected(command)),
+    };
+    parts.into_iter().map(value).collect()
+}
+
+/// The elements of a collection that is no stream, from the values of a reply.
+pub(super) fn elements(item_type: ItemType, values: Vec<Vec<u8>>) -> Vec<Element> {
+    let texts = values.into_iter().map(Text);
+    let pair = |(first, second): (Text, Text)| match item_type {
+        ItemType::Hash => Element::Field(first, second, None),
+        _ => Element::Scored(first, String::from_utf8_lossy(&second).into_owned()),
+    };
+    match item_type {
+        ItemType::Hash | ItemType::SortedSet => Pairs::of(texts).0.into_iter().map(pair).collect(),
+        _ => texts.map(Element::Member).collect(),
+    }
+}
+
+/// Whether no name or value is longer than `limit`.
+pub(super) fn fit(elements: &[Element], limit: usize) -> bool {
+    elements.iter().flat_map(Element::texts).all(|text| text.len() <= limit)
+}
+
+/// The reply to `XINFO STREAM FULL`.
+pub(super) struct StreamInfo {
+    /// The first ones.
+    pub(super) entries: Vec<Element>,
+    pub(super) groups: Vec<GroupInfo>,
+    pub(super) past: Element,
+}
+
+pub(super) struct GroupInfo {
+    pub(super) name: Text,
+    /// The group itself, then its consumers.
+    pub(super) with_consumers: Vec<Element>,
+    /// The first ones.
+    pub(super) pending: Vec<Element>,
+}
+
+/// `None`, here and below, if the reply has another form. Before Redis 7, the counters are missing.
+pub(super) fn stream(info: &[Reply]) -> Option<StreamInfo> {
+    let past = Past {
+        last_id: word(named(info, "last-generated-id")?)?,
+        entries_added: named(info, "entries-added").and_then(number),
+        max_deleted_id: named(info, "max-deleted-entry-id").and_then(word),
+    };
+    Some(StreamInfo {
+        entries: entries(parts(named(info, "entries")?)?)?,
+        groups: parts(named(info, "groups")?)?.iter().map(group).collect::<Option<_>>()?,
+        past: Element::Past(past),
+    })
+}
+
+fn group(info: &Reply) -> Option<GroupInfo> {
+    let info = parts(info)?;
+    let name = text(named(info, "name")?)?;
+    let mut with_consumers = vec![Element::Group(Group {
+        name: name.clone(),
+        last_id: word(named(info, "last-delivered-id")?)?,
+        entries_read: named(info, "entries-read").and_then(number),
+    })];
+    for consumer in parts(named(info, "consumers")?)? {
+        let consumer = parts(consumer)?;
+        with_consumers.push(Element::Consumer(Consumer {
+            group: name.clone(),
+            name: text(named(consumer, "name")?)?,
+            seen_ms: named(consumer, "seen-time").and_then(number),
+            active_ms: named(consumer, "active-time").and_then(number),
+        }));
+    }
+    let pending = pending(&name, parts(named(info, "pending")?)?, |unix_ms| unix_ms)?;
+    Some(GroupInfo { name, with_consumers, pending })
+}
+
+pub(super) fn entries(all: &[Reply]) -> Option<Vec<Element>> {
+    let entry = |entry| {
+        let [id, fields] = parts(entry)? else { return None };
+        let fields = Pairs::of(parts(fields)?.iter().map(text).collect::<Option<Vec<_>>>()?);
+        Some(Element::Entry(StreamEntry { id: word(id)?, fields }))
+    };
+    all.iter().map(entry).collect()
+}
+
+/// The pending entries of a group. `unix_ms` turns the time of each into that of its delivery.
+pub(super) fn pending(
+    group: &Text,
+    all: &[Reply],
+    unix_ms: impl Fn(u64) -> u64,
+) -> Option<Vec<Element>> {
+    let pending = |pending| {
+        let [id, consumer, time, deliveries] = parts(pending)? else { return None };
+        Some(Element::Pending(Pending {
+            group: group.clone(),
+            id: word(id)?,
+            consumer: text(consumer)?,
+            delivered_ms: number(time).map(&unix_ms),
+            deliveries: number(deliveries)?,
+        }))
+    };
+    all.iter().map(pending).collect()
+}
+
+/// The value after this name, among names and values in turn.
+fn named<'r>(pairs: &'r [Reply], wanted: &str) -> Option<&'r Reply> {
+    let is_wanted = |name: &Reply| matches!(name, Reply::Bytes(name) if name == wanted.as_bytes());
+    pairs.as_chunks().0.iter().find(|[name, _]| is_wanted(name)).map(|[_, value]| value)
+}
+
+fn parts(reply: &Reply) -> Option<&[Reply]> {
+    if let Reply::Array(parts) = reply { Some(parts) } else { None }
+}
+
+fn text(reply: &Reply) -> Option<Text> {
+    if let Reply::Bytes(bytes) = reply { Some(Text(bytes.clone())) } else { None }
+}
+
+fn word(reply: &Reply) -> Option<String> {
+    String::from_utf8(text(reply)?.0).ok()
+}
+
+/// `None` also for a negative number.
+fn number(reply: &Reply) -> Option<u64> {
+    if let Reply::Integer(number) = reply { (*number).try_into().ok() } else { None }
+}

@@ -1,0 +1,219 @@
+//! Collections of all types in `client dump` and `load`, and in backups. The large ones just exceed
+//! a page.
+
+use std::fs;
+use std::io::Write;
+use std::process::Stdio;
+
+use crate::support::cluster::{PATIENCE, TestCluster};
+use crate::support::eventually;
+use crate::support::process::{CLIENT, Finished, command};
+use crate::support::resp::Redis;
+
+/// In the year 2100, in milliseconds.
+const LATER_MS: u64 = 4_102_444_800_250;
+
+/// The number of items that [`fill`] stores.
+pub(crate) const FILLED: usize = 11;
+
+/// Stores small and large collections in the selected database, of a cluster or of a Redis.
+pub(crate) fn fill(redis: &mut Redis) {
+    let long = "x".repeat(1000);
+    let many = |count, each: &dyn Fn(usize) -> String| (0..count).map(each).collect::<String>();
+    let mut lines = vec![
+        "RPUSH list b a b".to_owned(),
+        "SADD set 1 2".to_owned(),
+        "ZADD zset 1.5 a -inf b".to_owned(),
+        "XGROUP CREATE empty g $ MKSTREAM".to_owned(),
+        format!("PEXPIREAT list {LATER_MS}"),
+        format!("RPUSH long-list{}", many(600, &|n| format!(" {}{long}", n % 7))),
+        format!("SADD long-set{}", many(600, &|n| format!(" {n}{long}"))),
+        format!("ZADD long-zset{}", many(600, &|n| format!(" {} {n}{long}", n % 9))),
+        format!("HSET long-hash{}", many(1100, &|n| format!(" {n} {long}"))),
+        format!("PEXPIREAT long-set {LATER_MS}"),
+        "MULTI".to_owned(),
+    ];
+    for (key, entries) in [("stream", 3), ("long-stream", 600)] {
+        lines.extend((1..=entries).map(|n| format!("XADD {key} {n}-1 f {n}{long} f again")));
+        lines.extend([
+            format!("XGROUP CREATE {key} all 0"),
+            format!("XGROUP CREATE {key} none $"),
+            format!("XGROUP CREATECONSUMER {key} all idle"),
+            format!("XREADGROUP GROUP all {long} STREAMS {key} >"),
+            format!("XCLAIM {key} all other 0 3-1 RETRYCOUNT 7"),
+            format!("XACK {key} all 1-1"),
+            // It stays pending.
+            format!("XDEL {key} 2-1"),
+            format!("XSETID {key} 900-9"),
+        ]);
+    }
+    lines.push("EXEC".to_owned());
+    for line in lines {
+        let reply = redis.ask(&line);
+        assert!(!reply.starts_with('-'), "{reply}");
+    }
+    assert_eq!(redis.call(&[&b"RPUSH"[..], b"\xff\n", b"\xfe", b""]), ":2");
+}
+
+/// Asserts that both have what [`fill`] stores, as far as Redis's commands show it.
+#[track_caller]
+pub(crate) fn assert_copied(original: &mut Redis, copy: &mut Redis) {
+    let mut lines = vec!["DBSIZE".to_owned(), "XINFO GROUPS empty".to_owned()];
+    for size in ["", "long-"] {
+        lines.extend([
+            format!("LRANGE {size}list 0 -1"),
+            format!("SORT {size}set ALPHA"),
+            format!("ZRANGE {size}zset 0 -1 WITHSCORES"),
+            format!("XRANGE {size}stream - +"),
+            format!("XPENDING {size}stream all"),
+            format!("XINFO GROUPS {size}stream"),
+            format!("XADD {size}stream 900-9 f v"),
+        ]);
+    }
+    lines.extend(["HLEN long-hash".to_owned(), "HMGET long-hash 0 1099".to_owned()]);
+    for line in lines {
+        assert!(original.ask(&line) == copy.ask(&line), "{line}");
+    }
+    for key in ["list", "long-list", "long-set"] {
+        let [wanted, found] = [&mut *original, &mut *copy]
+            .map(|redis| redis.ask(&format!("PEXPIRETIME {key}"))[1..].parse::<i64>().unwrap());
+        assert!(wanted.abs_diff(found) < 60_000, "{key}: {found}");
+    }
+    assert_eq!(copy.call(&[&b"LLEN"[..], b"\xff\n"]), ":2");
+}
+
+fn client(cluster: &TestCluster, line: &str) -> Finished {
+    cluster.client(&format!("--timeout 60s {line}"))
+}
+
+fn load(cluster: &TestCluster, lines: &str, options: &str) -> Finished {
+    fs::write(cluster.cwd().join("items"), lines).unwrap();
+    client(cluster, &format!("load items {options}"))
+}
+
+/// A connection to an empty store.
+fn emptied(cluster: &TestCluster) -> Redis {
+    let mut redis = Redis::open(cluster.lb_client()).unwrap();
+    redis.expect(&[("FLUSHALL", "+OK")]);
+    redis
+}
+
+#[test]
+fn dumps_and_backups_have_collections_of_any_size() {
+    let cluster = TestCluster::start(1);
+    let mut original = emptied(&cluster);
+    fill(&mut original);
+    let expiries = ["long-hash", "timed"].map(|key| {
+        original.ask(&format!("HSET {key} 5 v 6 v"));
+        original.ask(&format!("HPEXPIREAT {key} {LATER_MS} FIELDS 1 5"));
+        format!("HPEXPIRETIME {key} FIELDS 2 5 6")
+    });
+    let dumped = client(&cluster, "dump").expect(0).out;
+    for line in [
+        &format!(r#"{{"key":"list","list":["b","a","b"],"expires_ms":{LATER_MS}}}"#),
+        r#"{"key":"zset","zset":{"b":"-inf","a":"1.5"}}"#,
+        r#"{"key_base64":"/wo=","list_base64":["/g==",""]}"#,
+        r#"{"key":"long-list","part":3,"parts":3,"list":["#,
+    ] {
+        assert!(dumped.lines().any(|it| it.starts_with(line)), "{line}");
+    }
+    assert!(dumped.lines().all(|line| line.len() < 400_000));
+
+    let in_db_9: String =
+        dumped.lines().map(|line| format!("{{\"db\":9,{}\n", &line[1..])).collect();
+    let all = FILLED + 1;
+    for (options, said) in
+        [("", "items stored\n"), ("", "items stored\n"), ("--keep", "were there")]
+    {
+        load(&cluster, &in_db_9, options).expect(0).says(&format!("{all} {said}"));
+    }
+    let mut copy = Redis::open(cluster.lb_client()).unwrap();
+    copy.expect(&[("SELECT 9", "+OK")]);
+    assert_copied(&mut original, &mut copy);
+    let streams = ["stream", "long-stream"].map(|key| format!("XINFO STREAM {key} FULL COUNT 0"));
+    for line in streams.iter().chain(&expiries) {
+        assert!(original.ask(line) == copy.ask(line), "{line}");
+    }
+
+    let (lb, counted) = (cluster.lb_client(), format!(" {} items", 2 * all));
+    cluster.store(&format!("backup a.backup --lb {lb}")).expect(0).complains(&counted);
+    cluster.store("verify a.backup").expect(0).says(&counted);
+    cluster.store("restore a.backup --dir restored").expect(0).says(&counted);
+}
+
+fn part(key: &str, number: u32, parts: u32, member: &str) -> String {
+    format!("{{\"key\":\"{key}\",\"part\":{number},\"parts\":{parts},{member}}}\n")
+}
+
+#[test]
+fn a_collection_is_loaded_whole_or_not_at_all() {
+    let cluster = TestCluster::start_with(1, "-I 64k");
+    let mut redis = emptied(&cluster);
+    redis.expect(&[("SET k old", "+OK")]);
+    let list = |number| part("k", number, 3, r#""list":["a"]"#);
+    let large = part("k", 2, 3, &format!(r#""list":["{}"]"#, "x".repeat(70_000)));
+    for (lines, code, why) in [
+        (list(1) + &list(2), 1, "part 3 of 3 is missing"),
+        (list(1) + &list(3), 1, "part 2 of 3 is missing"),
+        (list(2) + &list(3), 1, "part 1 of 3 is missing"),
+        (list(1) + &list(2) + &list(3)[..20], 2, "line 3: EOF"),
+        (list(1) + &large + &list(3), 1, "max-item-size"),
+        (list(1) + &part("k", 2, 3, r#""set":["a"]"#) + &list(3), 1, "WRONGTYPE"),
+        (r#"{"key":"k","zset":{"a":"high"}}"#.to_owned(), 1, "not a valid float"),
+    ] {
+        load(&cluster, &lines, "").expect(code).says("0 items stored, 1 were ref").complains(why);
+        redis.expect(&[("GET k", "old"), ("DBSIZE", ":1")]);
+    }
+
+    // As a person writes them, for a user with a prefix, and under the longest key.
+    let key = "k".repeat(4096);
+    let lines = [
+        part(&key, 1, 2, r#""hash":{"a":"1"},"field_expires_ms":{"a":1}"#),
+        part(&key, 2, 2, r#""hash":{"b":"2"}"#),
+        r#"{"key":"kz","zset":{"a":2,"b":0.5}}
+        {"key":"ks","stream":{"entries":[{"id":"*","fields":{"f":"v"}}]}}"#
+            .to_owned(),
+    ];
+    fs::write(cluster.cwd().join("password"), "secret").unwrap();
+    fs::write(cluster.cwd().join("login"), "shop:secret").unwrap();
+    let lb = cluster.lb_client();
+    cluster
+        .store(&format!("user add shop --prefix k --password-file password --lb {lb}"))
+        .expect(0);
+    load(&cluster, &lines.concat(), "--login login").expect(0).says("3 items stored");
+    let mut redis = Redis::open(lb).unwrap();
+    redis.expect(&[
+        ("AUTH shop secret", "+OK"),
+        (&format!("HGETALL {key}"), "[b, 2]"),
+        (&format!("TTL {key}"), ":-1"),
+        ("ZRANGE kz 0 -1 WITHSCORES", "[b, 0.5, a, 2]"),
+        ("XLEN ks", ":1"),
+    ]);
+}
+
+#[test]
+fn a_half_loaded_collection_is_hidden_and_survives_a_failover() {
+    let mut cluster = TestCluster::start(3);
+    let mut redis = emptied(&cluster);
+    // Each line fills a batch, so it is sent at once.
+    let members = format!(r#""list":["{0}","{0}"]"#, "x".repeat(600_000));
+    let lb = format!("--lbport={}", cluster.lb_client().port());
+    let mut load = command(CLIENT, cluster.cwd(), &[&lb, "--timeout=60s", "load", "-"]);
+    let mut load = load.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut input = load.stdin.take().unwrap();
+    input.write_all(part("k", 1, 2, &members).as_bytes()).unwrap();
+    eventually("the first part is stored", PATIENCE, || match &*redis.ask("DBSIZE") {
+        ":1" => Ok(()),
+        size => Err(size.to_owned()),
+    });
+    redis.expect(&[("EXISTS k", ":0")]);
+    assert_eq!(client(&cluster, "dump").expect(0).out, "");
+
+    let leader = cluster.wait_for_leader(PATIENCE);
+    cluster.kill9(&leader);
+    input.write_all(part("k", 2, 2, &members).as_bytes()).unwrap();
+    drop(input);
+    let ended = load.wait_with_output().unwrap();
+    assert!(ended.status.success() && ended.stdout == b"1 items stored\n", "{ended:?}");
+    redis.expect(&[("LLEN k", ":4"), ("TTL k", ":-1"), ("KEYS k*", "[k]")]);
+}
