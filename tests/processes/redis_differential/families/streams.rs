@@ -115,8 +115,8 @@ fn computed(filler: &mut Filler, placeholder: &str) -> Option<String> {
     Some(format!("{prefix}5-{}", filler.dice.below(bound)))
 }
 
-/// Whether two replies are equal, but for times and for the nodes of Redis. `name` is the part before
-/// them. With `has_idle`, the third part of each array may be an idle time.
+/// Whether two replies are equal, but for times and for the nodes of Redis. `name` is the part
+/// before them. With `has_idle`, the third part of each array may be an idle time.
 fn agree([ours, redis]: [&Reply; 2], has_idle: bool, name: &str) -> bool {
     /// A number above this one is a Unix time.
     const MOST_COUNTED: i64 = 1 << 40;

@@ -46,7 +46,8 @@ fn pending_entries_and_consumers_grow_idle() {
          xpending s g - + 9 -> [[1-0, bob, 101, 1]]
          xautoclaim s g ann 101 - -> [0-0, [[1-0, [name, x]]], []]
          xpending s g - + 9 -> [[1-0, ann, 0, 2]]
-         xread block 0 streams s $; xreadgroup group g ann block 0 streams s 1 -> [NilArray, [[s, []]]]",
+         xread block 0 streams s $ -> NilArray
+         xreadgroup group g ann block 0 streams s 1 -> [[s, []]]",
     );
 }
 

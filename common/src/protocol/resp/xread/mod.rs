@@ -1,5 +1,5 @@
-//! `XREAD` of changes: its words become the polls of a watch, and their events become the entries of
-//! streams. An `XREAD` of stored streams is an ordinary command, and does not come here.
+//! `XREAD` of changes: its words become the polls of a watch, and their events become the entries
+//! of streams. An `XREAD` of stored streams is an ordinary command, and does not come here.
 //!
 //! ```text
 //! XREAD [COUNT n] [BLOCK ms] STREAMS changes:PREFIX... ID...

@@ -1,7 +1,7 @@
 //! How far a group has come: its `entries-read` and its `lag`, as Redis counts them.
 //!
-//! Ranks would tell the exact lag. But programs expect Redis's numbers, which come from counters, and
-//! are unknown while a deleted entry lies ahead of the group.
+//! Ranks would tell the exact lag. But programs expect Redis's numbers, which come from counters,
+//! and are unknown while a deleted entry lies ahead of the group.
 
 use collections::types::{Group, Stream, StreamId};
 

@@ -22,9 +22,9 @@ const ONLY_FOR_GROUPS: Reply = Reply::fixed_error(
 );
 
 const NOT_FOR_GROUPS: Reply = Reply::fixed_error(
-    "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this \
-     consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just \
-     return an empty result set.",
+    "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of \
+     this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would \
+     just return an empty result set.",
 );
 
 /// `[GROUP group consumer] [COUNT n] [BLOCK ms] [NOACK] STREAMS key... id...`
