@@ -90,6 +90,7 @@ impl Driver {
             self.answer_confirmed(now, jobs);
         }
         self.serve_watches(now);
+        self.prune_hashes(now);
         self.report_expiries(now);
         self.telemetry.process.counters.set_replaced_bytes(self.keystore.replaced_bytes());
     }

@@ -1,4 +1,4 @@
-//! Reads of items whose deadline has come, although the replicated clock has not reached it yet.
+//! Reads of items or fields whose deadline has come, but not yet by the replicated clock.
 //!
 //! Such a read must miss. It must also stay a miss for every later read at every server, whoever
 //! leads next. So the log decides, and only these reads pay for that:
@@ -49,7 +49,7 @@ impl Driver {
         now: Now,
         mut job: Box<Job>,
     ) -> Option<Box<Job>> {
-        if self.keystore.next_deadline_ms().is_none() {
+        if !self.keystore.has_deadlines() {
             return Some(job);
         }
         let (clock, context) = self.clock();
@@ -79,10 +79,11 @@ impl Driver {
         None
     }
 
-    /// Whether the batch reads an item that ends after `after_ms`, and up to `until_ms`.
+    /// Whether the batch reads an item or a field that ends after `after_ms`, and up to `until_ms`.
     fn reads_what_ends(&self, job: &Job, after_ms: u64, until_ms: u64) -> bool {
         let ends = |(db, key)| {
             self.keystore.end_of(db, key).is_some_and(|at| at > after_ms && at <= until_ms)
+                || self.keystore.next_field_end(db, key, after_ms).is_some_and(|at| at <= until_ms)
         };
         self.keystore.may_expire_by(until_ms)
             && after_ms < until_ms
@@ -105,7 +106,8 @@ impl Driver {
     fn without_the_log(&mut self, job: Box<Job>, time_ms: u64) -> Option<Box<Job>> {
         let promised_ms = self.clock.promised_ms();
         let matters = |db: u8, key: &[u8]| {
-            self.keystore.end_of(db, key).is_some_and(|at| at <= promised_ms)
+            let ends = [self.keystore.end_of(db, key), self.keystore.next_field_end(db, key, 0)];
+            ends.into_iter().flatten().any(|at| at <= promised_ms)
                 && (job.reads_any_key() || job.named_keys().any(|read| read == (db, key)))
         };
         let may_prolong = |command: Command<'_>| match &command.action {

@@ -8,6 +8,7 @@ mod cut_off;
 mod deadlines;
 mod early_reads;
 mod expiry;
+mod fields;
 mod forwarding;
 mod full;
 mod integrity;

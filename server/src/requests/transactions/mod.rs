@@ -6,12 +6,14 @@
 //! | `propose.rs` | the leader runs a transaction on its lookahead, and proposes the effects |
 //! | `answer.rs` | the reply, once the effects are applied; transactions that only read |
 //! | `long/` | those that need more than a turn run on a thread |
+//! | `prune.rs` | the leader removes expired fields of hashes, by a transaction of its own |
 //! | `pacing.rs` | transactions and scripts take turns with all other work |
 
 mod answer;
 mod long;
 mod pacing;
 mod propose;
+mod prune;
 
 use common::telemetry::counts::Counted;
 use model::operation::Stamp;
@@ -24,6 +26,7 @@ use super::status::stats::Telemetry;
 use super::{Driver, Node};
 use long::Long;
 use pacing::Pacing;
+use prune::Pruning;
 
 pub use long::{Ran, Task, Thresholds};
 
@@ -37,6 +40,7 @@ pub(super) struct Transactions {
     mispredicted: Index,
     scripts: Scripts,
     pacing: Pacing,
+    pruning: Pruning,
     pub(super) long: Long,
     /// When the keystore was last told the time for reads.
     timed_at: Time,
@@ -48,9 +52,9 @@ pub(super) struct Transactions {
 }
 
 impl Transactions {
-    /// When a batch that has to wait may go on, if there is one.
+    /// When a batch that has to wait may go on, or hashes are to be pruned.
     pub(super) fn next(&self) -> Option<Time> {
-        self.pacing.next()
+        self.pacing.next().into_iter().chain(self.pruning.next()).min()
     }
 
     /// Frees the lookahead once all its entries are applied.

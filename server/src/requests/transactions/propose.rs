@@ -190,7 +190,7 @@ impl Driver {
 
     /// Brings the lookahead to the end of the log. Returns false if that has to wait until more is
     /// applied.
-    fn look_ahead(&mut self) -> bool {
+    pub(super) fn look_ahead(&mut self) -> bool {
         let Driver { transactions, node, keystore, committed, .. } = self;
         let lookahead = &mut transactions.lookahead;
         if std::mem::replace(&mut transactions.term, node.term()) != node.term() {

@@ -55,6 +55,7 @@ use removal::budget::Budget;
 use removal::deadlines::Deadlines;
 use removal::eviction::Eviction;
 use removal::expiry::{Expiry, Hidden};
+use removal::fields::ExpiringFields;
 use removal::garbage::Garbage;
 use removal::locks::Locks;
 use removal::miss_reasons::MissReasons;
@@ -72,9 +73,9 @@ pub use cluster::settings::encode as encode_settings;
 pub use history::{Excerpt, Gap, History};
 pub use items::hash::KeyHasher;
 pub use items::index::{common_prefix, index_key};
-pub use items::item::ITEM_OVERHEAD_BYTES;
 pub use items::sums::Sum;
 pub use items::table::GROUPS;
+pub use model::limits::ITEM_OVERHEAD_BYTES;
 pub use model::operation::ItemView;
 pub use model::response::PREFETCH_KEYS;
 pub use read::listing::{ItemListing, Listing, Page};
@@ -133,6 +134,7 @@ pub struct Keystore {
     position: Position,
     expiry: Expiry,
     deadlines: Deadlines,
+    expiring_fields: ExpiringFields,
     history: History,
     /// The expiries of the next entry, if they take several turns.
     prepared: Option<Box<Prepared>>,
@@ -193,6 +195,7 @@ impl Keystore {
             position,
             expiry,
             deadlines: Deadlines::default(),
+            expiring_fields: ExpiringFields::default(),
             history: History::after(EventId::end_of(position.applied)),
             prepared: None,
             budget: Budget::default(),

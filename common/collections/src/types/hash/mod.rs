@@ -82,8 +82,8 @@ impl Hash {
         }
     }
 
-    /// A change may make it a tree first. That takes about as long as copying so many bytes, where it
-    /// is worth counting: format 3 has packed hashes of any size.
+    /// A change may make it a tree first. That takes about as long as copying so many bytes, where
+    /// it is worth counting: format 3 has packed hashes of any size.
     pub fn unpack_bytes(&self) -> usize {
         let is_long = self.entries.is_packed() && self.entries.len() > MOST_PACKED_FIELDS;
         if is_long && !self.stays_packed { 512 * self.entries.len() } else { 0 }

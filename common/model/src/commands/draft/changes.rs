@@ -101,7 +101,9 @@ impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
         for (place, changed) in changes {
             let tree =
                 changed.as_ref().filter(|it| it.token > 0).and_then(|it| it.item.tree.as_ref());
-            if let Some((db, key)) = tree.and_then(|it| self.origin(it)).filter(|it| *it != place) {
+            if let Some((db, key)) =
+                tree.and_then(|it| origin(it)).filter(|it| self.is_held(it, place))
+            {
                 Effect { db: *db, key, edit: Edit::Hold }.encode(out);
             }
         }
@@ -130,10 +132,9 @@ impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
         }
     }
 
-    /// The stored tree of which this one is logged as a change. Flushes take effect before all changes.
-    fn origin<'t>(&self, tree: &'t Journaled) -> Option<&'t (u8, Bytes)> {
-        let is_shorter = tree.changed_bytes() <= tree.tree.totals().bytes;
-        tree.origin.as_ref().filter(|(db, _)| is_shorter && self.flushes & 1 << db == 0)
+    /// Whether a tree needs a hold to get from its origin to this place.
+    fn is_held(&self, origin @ (db, _): &(u8, Bytes), place: &(u8, Bytes)) -> bool {
+        origin != place || self.flushes & 1 << db != 0
     }
 
     /// `held` counts the held trees that were used so far.
@@ -146,9 +147,9 @@ impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
         held: &mut usize,
         out: &mut Vec<u8>,
     ) {
-        let mut base = match self.origin(tree) {
+        let mut base = match origin(tree) {
             None => Base::Empty,
-            Some(origin) if origin == place => Base::Own,
+            Some(origin) if !self.is_held(origin, place) => Base::Own,
             Some(_) => Base::Held(std::mem::replace(held, *held + 1)),
         };
         let splices: Vec<_> = match base {
@@ -195,6 +196,11 @@ impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
 /// The deadline, on the replicated clock, of what lives through this millisecond of Unix time.
 pub(super) fn deadline_after(last_ms: i64, offset_ms: u64) -> u64 {
     (last_ms.unsigned_abs() + 1).saturating_add(offset_ms)
+}
+
+/// The stored tree of which this one is logged as a change.
+fn origin(tree: &Journaled) -> Option<&(u8, Bytes)> {
+    tree.origin.as_ref().filter(|_| tree.changed_bytes() <= tree.tree.totals().bytes)
 }
 
 /// Splices that do the same as this one, and insert little each.

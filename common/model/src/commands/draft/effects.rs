@@ -16,7 +16,8 @@
 //! keeps `front` and `back` bytes of the old one, so a small change of a large item is a small entry.
 //!
 //! Format 4 adds trees. The holds precede all other changes, so `RENAME` moves a tree of any size by
-//! its name. Many splices of one tree take several changes in a row, each of which is quick to apply.
+//! its name. A hold gets the tree even if these effects flush its database. Many splices of one
+//! tree take several changes in a row, each of which is quick to apply.
 
 use bytes::BufMut;
 use collections::Splices;

@@ -96,7 +96,7 @@ impl<'a> Draft<'a> {
         deadline_after(last_ms, self.now.offset_ms)
     }
 
-    /// The inverse of [`Draft::deadline_after`], for what has not expired. `None` for the deadline 0.
+    /// The inverse of [`Draft::deadline_after`], for what has not expired. 0 gives `None`.
     #[inline]
     pub fn last_ms_before(&self, deadline_ms: u64) -> Option<i64> {
         let last_ms = self.now.deadline_in_unix_ms(deadline_ms).checked_sub(1)?;

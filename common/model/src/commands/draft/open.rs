@@ -74,14 +74,6 @@ impl Draft<'_> {
         Open::of(key, self.read(key), self.passed_ms())
     }
 
-    /// Like [`Draft::open`], but the item does not count as used.
-    ///
-    /// # Errors
-    /// The item has another type.
-    pub fn open_unused<T: Type>(&mut self, key: &Bytes) -> Result<Open<T>, Reply> {
-        Open::of(key, self.peek(key), self.passed_ms())
-    }
-
     /// Stores a collection if it has changed, or removes it if it is empty now. Its expiry stays.
     ///
     /// # Errors

@@ -53,7 +53,7 @@ pub(super) fn remove_expired(
 }
 
 fn prune(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut hash = draft.open_unused::<Hash>(&words[1])?;
+    let mut hash = draft.open::<Hash>(&words[1])?;
     while hash.expired() > 0 && draft.work_bytes() < Budget::TURN.work_bytes / 2 {
         remove_expired(draft, &mut hash, 1)?;
     }

@@ -79,23 +79,21 @@ impl Store {
     fn run(&mut self, transaction: &Transaction) -> Done {
         let done = transaction.run(self, &mut Lines, BUDGET);
         let (effects, last_token) = (done.effects(None, &[]), self.cas_counter);
+        let holds = effects.iter().filter(|effect| effect.edit == Edit::Hold);
+        let held: Vec<_> =
+            holds.map(|it| self.items[&(it.db, it.key.to_vec())].tree.clone()).collect();
         effects.flushed().for_each(|db| self.items.retain(|(of, _), _| *of != db));
-        let mut held = Vec::new();
-        for effect in effects.iter() {
+        for effect in effects.iter().filter(|effect| effect.edit != Edit::Hold) {
             let place = (effect.db, effect.key.to_vec());
             let old = self.items.remove(&place);
             let new = match effect.edit {
-                Edit::Remove => continue,
+                Edit::Remove | Edit::Hold => continue,
                 Edit::Deadline(deadline_ms) => Stored { deadline_ms, ..old.unwrap() },
-                Edit::Hold => {
-                    held.push(old.clone().unwrap().tree.unwrap());
-                    old.unwrap()
-                }
                 Edit::Splice(spliced) => {
                     let mut tree = match spliced.base {
                         Base::Empty => Box::new(Tree::default()),
                         Base::Own => old.unwrap().tree.unwrap(),
-                        Base::Held(number) => held[number].clone(),
+                        Base::Held(number) => held[number].clone().unwrap(),
                     };
                     spliced.splices.for_each(|splice| tree.apply(splice, &mut Remains::default()));
                     assert!(!spliced.is_last || tree.totals().bytes == spliced.tree_bytes);

@@ -34,6 +34,8 @@ fn a_tree_changes_its_place_by_a_hold() {
         ("rename a c; rename b a; rename c b", 2, "hlen a; hlen b; exists c -> [800, 700, 0]"),
         ("rename a c; rename c a", 0, "hlen a; exists c -> [700, 0]"),
         ("select 1; flushdb; select 0; move a 1", 1, "select 1; hlen a -> [OK, 700]"),
+        ("move a 1; flushdb", 1, "dbsize; select 1; hlen a -> [0, OK, 700]"),
+        ("move a 1; flushdb; select 1; move a 0", 1, "dbsize; hlen a -> [1, 700]"),
         ("rename a c; flushdb", 0, "dbsize -> 0"),
     ] {
         let mut store = with_trees();

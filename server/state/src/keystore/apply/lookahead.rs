@@ -22,6 +22,7 @@
 use std::collections::BTreeMap;
 
 use collections::{Remains, Tree};
+use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::{ALL_DATABASES, EventKind, ItemView, NewValue, Stamp, any_packed_keys};
 use model::transaction::Spliced;
 
@@ -29,7 +30,7 @@ use super::effects::skips_with;
 use super::rules::{Changing, Place, Transacting};
 use crate::command::{Action, Command};
 use crate::keystore::Keystore;
-use crate::keystore::items::item::{Head, ITEM_OVERHEAD_BYTES, Item};
+use crate::keystore::items::item::{Head, Item};
 use crate::keystore::sessions::Known;
 
 /// What was applied is dropped when the lookahead has doubled, and grown by this many bytes.
@@ -272,6 +273,13 @@ impl Changing for Ahead<'_> {
 
     fn item(&self, place: Place<'_>) -> Option<&Item> {
         self.lookahead.current(self.keystore, place.db, place.key)
+    }
+
+    fn last_stored(&self, Place { db, key, .. }: Place<'_>) -> Option<&Item> {
+        match self.lookahead.changed[usize::from(db)].get(key) {
+            Some(changed) => changed.item.as_ref(),
+            None => self.keystore.table.get(self.keystore.table.hash_in(db, key), key),
+        }
     }
 
     fn store(&mut self, _: Option<EventKind>, hash: u64, item: ItemView<'_>, value: NewValue<'_>) {

@@ -44,6 +44,9 @@ pub(crate) trait Changing {
     /// The living item at a place.
     fn item(&self, place: Place<'_>) -> Option<&Item>;
 
+    /// The item that was last stored at a place, even if the current entry has flushed it.
+    fn last_stored(&self, place: Place<'_>) -> Option<&Item>;
+
     /// Stores an item like `head` with this value.
     fn store(
         &mut self,
@@ -157,9 +160,9 @@ pub(crate) trait Changing {
                     put.parts(self.item(place).map_or(b"", |old| old.view().value)).concat();
                 self.store(Some(EventKind::Set), hash, head, NewValue::Whole(&value));
             }
-            Edit::Hold => {
-                of.held.push(self.item(place).and_then(Item::tree).cloned().unwrap_or_default())
-            }
+            Edit::Hold => of
+                .held
+                .push(self.last_stored(place).and_then(Item::tree).cloned().unwrap_or_default()),
             Edit::Splice(spliced) => self.splice(place, &spliced, of),
         }
     }

@@ -45,6 +45,10 @@ impl Changing for Keystore {
         self.position.flush_at_ms = at_ms;
     }
 
+    fn last_stored(&self, place: Place<'_>) -> Option<&Item> {
+        self.table.get(place.hash, place.key)
+    }
+
     fn take_tree(
         &mut self,
         Place { key, hash, .. }: Place<'_>,
@@ -85,6 +89,9 @@ impl Changing for Keystore {
             let sum = Sum::of(&item);
             self.locks.stored(&item);
             self.deadlines.change(hash, 0, deadline_ms);
+            if item.tree().is_some() {
+                self.expiring_fields.stored(hash, &item);
+            }
             if let Some(kind) = event {
                 self.history.stored((kind, head.with(value).item), stamp, false);
             }
@@ -97,6 +104,7 @@ impl Changing for Keystore {
         };
         let (was_alive, old_deadline_ms) = (self.position.alive.holds(item), item.deadline_ms());
         let before = Sum::of(item);
+        let had_tree = item.totals().is_some();
         // This matters only if the new item has expired already.
         let was_shown = deadline_ms != 0 && self.position.alive.shows(item, &self.tombstones);
         if let Some(digest) = &mut self.digest {
@@ -125,6 +133,9 @@ impl Changing for Keystore {
             self.script_cache.stored(item);
         }
         self.deadlines.change(hash, old_deadline_ms, deadline_ms);
+        if had_tree || item.tree().is_some() {
+            self.expiring_fields.stored(hash, item);
+        }
         if let Some(kind) = event {
             let value = if let NewValue::Whole(value) = value { value } else { item.view().value };
             self.history.stored((kind, head.with(value).item), stamp, was_shown);

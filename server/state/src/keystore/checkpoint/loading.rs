@@ -9,6 +9,7 @@ use crate::keystore::items::sums::{Sum, Sums};
 use crate::keystore::items::table::{GROUPS, Shard, Table, group_of, in_db, shard_of};
 use crate::keystore::removal::deadlines::Deadlines;
 use crate::keystore::removal::expiry::Expiry;
+use crate::keystore::removal::fields::ExpiringFields;
 use crate::keystore::removal::locks::Locks;
 use crate::keystore::removal::removals::Removals;
 use crate::keystore::removal::script_cache::ScriptCache;
@@ -25,6 +26,7 @@ pub struct Restorer {
     has_stale: bool,
     locks: Locks,
     deadlines: Deadlines,
+    expiring_fields: ExpiringFields,
     scripts: Vec<Item>,
     /// An item whose tree is not complete yet.
     growing: Option<(Item, Tree)>,
@@ -45,6 +47,7 @@ impl Restorer {
             has_stale,
             locks,
             deadlines,
+            expiring_fields: ExpiringFields::default(),
             scripts,
             growing: None,
         }
@@ -90,6 +93,9 @@ impl Restorer {
         self.has_stale |= item.view().marks.stale;
         self.locks.stored(&item);
         self.deadlines.change(hash, 0, item.deadline_ms());
+        if item.tree().is_some() {
+            self.expiring_fields.stored(hash, &item);
+        }
         if item.db() == SCRIPTS_DB {
             self.scripts.push(item.clone());
         }
@@ -110,6 +116,7 @@ impl Restorer {
         let (mut locks, mut deadlines) = (Locks::default(), Deadlines::default());
         let (mut sum, mut sums, mut may_be_stale) = (Sum::default(), Sums::default(), false);
         let mut script_cache = ScriptCache::default();
+        let mut expiring_fields = ExpiringFields::default();
         for part in parts {
             part.scripts.iter().for_each(|script| script_cache.stored(script));
             sum.add(part.sum);
@@ -117,6 +124,7 @@ impl Restorer {
             may_be_stale |= part.has_stale;
             locks.extend(part.locks);
             deadlines.merge(part.deadlines);
+            expiring_fields.merge(part.expiring_fields);
             let groups = part.groups.into_iter().enumerate();
             for (number, shards) in groups.filter_map(|(number, group)| Some((number, group?))) {
                 table.put_group(number, shards);
@@ -129,6 +137,7 @@ impl Restorer {
         Keystore {
             locks,
             deadlines,
+            expiring_fields,
             removals,
             script_cache,
             may_be_stale,

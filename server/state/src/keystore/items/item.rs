@@ -30,18 +30,14 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::{BufMut, Bytes};
+use collections::types::FieldDeadlines;
 use collections::{Totals, Tree};
-use model::limits::{MAX_KEY_BYTES, MAX_LONG_KEY_BYTES};
+use model::limits::{ITEM_OVERHEAD_BYTES, MAX_KEY_BYTES, MAX_LONG_KEY_BYTES};
 use model::operation::{EXPIRY_STEP_MS, ItemType, ItemView, Marks, NewValue, SCRIPTS_DB, step_of};
 use triomphe::{Arc, ThinArc};
 
 use super::hash::contents_of;
 use super::header::{CLAIMED, Header, Layout, ORIGIN_S, STALE, TREE};
-
-/// Memory of an item besides its key and value: the header above, the counters of the shared
-/// allocation, the allocator's rounding, and the slot in the table. It is a constant, so that it is
-/// equal on all replicas.
-pub const ITEM_OVERHEAD_BYTES: u64 = 64;
 
 /// Scratch buffers above this size are freed.
 const SCRATCH_BYTES: usize = 64 * 1024;
@@ -146,6 +142,11 @@ impl Item {
     #[inline(always)]
     pub fn tree(&self) -> Option<&Tree> {
         self.0.header.header.tree.as_deref()
+    }
+
+    /// The deadlines of its fields, if it is a hash that has any.
+    pub(crate) fn field_deadlines(&self) -> Option<FieldDeadlines<'_>> {
+        FieldDeadlines::of(self.tree().filter(|_| self.item_type() == ItemType::Hash)?)
     }
 
     /// Takes its tree away, or a clone if the item is shared. The item must be replaced next.

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use collections::Totals;
+use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::{ItemType, ItemView, SCRIPTS_DB, Stamp};
 use model::transaction::{
     Edit, Effect, Effects, Facts, HistorySummary, Size, Source, Spliced, Stored,
 };
 
 use crate::keystore::items::hash;
-use crate::keystore::items::item::{ITEM_OVERHEAD_BYTES, Item};
+use crate::keystore::items::item::Item;
 use crate::keystore::items::table::SHARDS;
 use crate::keystore::removal::expiry::Expiry;
 use crate::keystore::{Keystore, Lookahead};
@@ -124,6 +125,10 @@ impl Source for View<'_> {
         self.now
     }
 
+    fn passed_ms(&self) -> u64 {
+        self.lookahead.map_or(self.keystore.position.alive.passed_ms(), |_| self.now.clock_ms)
+    }
+
     fn revision(&self) -> u64 {
         // A read just before a write of its batch does not see that entry's changes.
         let applied = self.keystore.applied() - u64::from(self.keystore.is_begun);
@@ -206,6 +211,14 @@ impl Source for View<'_> {
                 .for_each(|item| visit(item.key(), item.item_type()));
         }
         (if is_last { 0 } else { first + (at + passed) as u64 }, examined)
+    }
+
+    fn random_cursor(&self) -> u64 {
+        self.first_cursor() + self.random() % SHARDS as u64
+    }
+
+    fn idle_s(&self, db: u8, key: &[u8]) -> u64 {
+        self.item(db, key).map_or(0, |item| item.use_at(self.now.clock_ms, false).1)
     }
 
     fn facts(&self) -> Facts {

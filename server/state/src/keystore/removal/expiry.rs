@@ -85,9 +85,15 @@ impl Alive {
 
     #[inline]
     fn has_expired(&self, item: &Item) -> bool {
-        let Hidden { until_ms, is_flushed, keeps_locks } = self.hidden;
+        let Hidden { is_flushed, keeps_locks, .. } = self.hidden;
         (is_flushed && item.db() == 0 && !(keeps_locks && item.view().is_lock()))
-            || (1..=self.clock_ms.max(until_ms)).contains(&item.deadline_ms())
+            || (1..=self.passed_ms()).contains(&item.deadline_ms())
+    }
+
+    /// For clients, the deadlines up to this one have passed.
+    #[inline]
+    pub(crate) fn passed_ms(&self) -> u64 {
+        self.clock_ms.max(self.hidden.until_ms)
     }
 
     /// Why clients cannot see an item that is still in the table.
@@ -213,20 +219,24 @@ impl Keystore {
         self.budget.extend(cost);
     }
 
-    /// Moves the deadlines of all items by `by_ms`, and a later flush as well. Use it only where no
-    /// other replica exists.
+    /// Moves the deadlines of all items and fields by `by_ms`, and a later flush as well. Use it
+    /// only where no other replica exists.
     pub fn postpone(&mut self, by_ms: u64) {
         // Format 1 has only whole steps.
         let by_ms = by_ms.next_multiple_of(EXPIRY_STEP_MS);
         let hasher = self.table.hasher();
         let groups = self.table.occupied_groups().flat_map(|(_, group)| group.items(hasher));
-        let mortal = groups.filter(|item| item.deadline_ms() != 0);
+        let mortal =
+            groups.filter(|item| item.deadline_ms() != 0 || item.field_deadlines().is_some());
         let keys: Vec<(u8, Box<[u8]>)> =
             mortal.map(|item| (item.db(), item.key().into())).collect();
         for (db, key) in keys {
             let hash = self.table.hash_in(db, &key);
-            let Some(item) = self.find(hash, &key) else { continue };
-            self.mark(Place { db, key: &key, hash }, item.deadline_ms.saturating_add(by_ms), None);
+            let place = Place { db, key: &key, hash };
+            self.postpone_fields(place, by_ms);
+            if let Some(item) = self.find(hash, &key).filter(|item| item.deadline_ms != 0) {
+                self.mark(place, item.deadline_ms.saturating_add(by_ms), None);
+            }
         }
         if self.position.flush_at_ms != 0 {
             self.position.flush_at_ms = self.position.flush_at_ms.saturating_add(by_ms);
@@ -239,12 +249,19 @@ impl Keystore {
         flush.into_iter().chain(self.expiry.sums.first_step_ms()).min()
     }
 
-    /// Whether any item may expire after the replicated clock, and up to `until_ms`.
+    /// Whether any item or field has a deadline, or a later flush is due.
+    #[inline]
+    pub fn has_deadlines(&self) -> bool {
+        self.next_deadline_ms().is_some() || self.first_field_deadline_ms().is_some()
+    }
+
+    /// Whether any item or field may expire after the replicated clock, and up to `until_ms`.
     #[inline]
     pub fn may_expire_by(&self, until_ms: u64) -> bool {
         let soonest_ms = |step_ms: u64| step_ms.saturating_sub(EXPIRY_STEP_MS);
         until_ms > self.clock_ms()
-            && self.next_deadline_ms().is_some_and(|step_ms| soonest_ms(step_ms) < until_ms)
+            && (self.next_deadline_ms().is_some_and(|step_ms| soonest_ms(step_ms) < until_ms)
+                || self.first_field_deadline_ms().is_some_and(|first_ms| first_ms <= until_ms))
     }
 
     /// When the item under `key` expires or is flushed, if it is alive by the replicated clock.
@@ -269,7 +286,8 @@ impl Keystore {
     /// this many `slots` of the table, or as the turn has left.
     pub fn sweep(&mut self, slots: usize) {
         let mut left = slots.min(self.slots_left(Share::Background));
-        while left > 0 && self.is_to_be_swept() {
+        // A later part of a series may still hold the tree of an item that the series has flushed.
+        while left > 0 && self.is_to_be_swept() && !self.is_half_applied() {
             let cost = self.garbage.free().unwrap_or_else(|| self.sweep_shard());
             self.budget.spend(cost);
             left = left.saturating_sub(cost);
@@ -319,6 +337,7 @@ impl Keystore {
             self.script_cache.left(item);
         }
         self.deadlines.change(hash, item.deadline_ms(), 0);
+        self.expiring_fields.left(hash, item);
         if let Some(digest) = &mut self.digest {
             digest.leaves(item, Sum::of(item));
         }

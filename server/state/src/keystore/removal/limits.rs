@@ -1,10 +1,11 @@
 //! The memory limit. A leader checks it before it proposes, so applying an entry ignores it.
 
+use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::SCRIPTS_DB;
 use model::settings::EvictionPolicy;
 
 use crate::keystore::Keystore;
-use crate::keystore::items::item::{ITEM_OVERHEAD_BYTES, Item};
+use crate::keystore::items::item::Item;
 
 /// The limits of this server's keystore.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

@@ -4,6 +4,7 @@ pub(super) mod budget;
 pub(super) mod deadlines;
 pub(super) mod eviction;
 pub(super) mod expiry;
+pub(super) mod fields;
 pub(super) mod garbage;
 pub(super) mod limits;
 pub(super) mod locks;

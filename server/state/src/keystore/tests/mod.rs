@@ -4,6 +4,7 @@ mod bursts;
 mod databases;
 mod eviction;
 mod expiry;
+mod fields;
 mod history;
 mod items;
 mod listing;

@@ -1,0 +1,94 @@
+//! The leader removes the expired fields of hashes, so that their memory comes back and watchers
+//! learn of them. No reply depends on this, because commands hide such fields.
+//!
+//! Each step is a transaction without a client, which stops after the work of one turn. The next
+//! step follows when it is applied.
+
+use model::commands::REMOVE_EXPIRED_FIELDS;
+use model::limits::{DEFAULT_SCRIPT_TIME, MAX_ITEM_BYTES};
+use model::operation::Stamp;
+use model::transaction::{Budget, Builder, Facts, Reply, ReplyForm, Shape, Transaction};
+use raft::{Index, Term, Time};
+use state::command::Action;
+use state::keystore::View;
+
+use super::Transactions;
+use crate::requests::{Driver, Now};
+
+/// A step waits until a field has been expired for so long. Then it takes all that have expired
+/// since, and they share one sync.
+const DELAY_MS: u64 = 25;
+
+/// Most hashes of one step.
+const MOST_HASHES: usize = 256;
+
+#[derive(Default)]
+pub(super) struct Pruning {
+    /// The entry of the last step.
+    proposed: (Term, Index),
+    /// When the next step is due. `None` while it waits for something else than time.
+    due_at: Option<Time>,
+}
+
+impl Pruning {
+    pub(super) fn next(&self) -> Option<Time> {
+        self.due_at
+    }
+}
+
+impl Driver {
+    /// As a leader, proposes the next step if it is due.
+    #[inline]
+    pub(in crate::requests) fn prune_hashes(&mut self, now: Now) {
+        let Pruning { proposed: (term, index), due_at } = &mut self.transactions.pruning;
+        *due_at = None;
+        if let Some(first_ms) = self.keystore.first_field_deadline_ms()
+            && self.node.is_leader()
+            && (*term != self.node.term() || *index <= self.keystore.applied())
+            && self.obstacles.to_writes().or(self.obstacles.to_all()).is_none()
+            && !self.holds_writes()
+            && let Some(stamp) = self.stamp(now)
+        {
+            let wait_ms = match first_ms.saturating_add(DELAY_MS).saturating_sub(stamp.clock_ms) {
+                0 => self.prune_step(now, stamp),
+                left_ms => Some(left_ms),
+            };
+            let at = |wait_ms: u64| now.mono_us.saturating_add(wait_ms.saturating_mul(1000));
+            self.transactions.pruning.due_at = wait_ms.map(at);
+        }
+    }
+
+    /// Returns after how many milliseconds to try again, unless it has proposed an entry.
+    #[cold]
+    fn prune_step(&mut self, now: Now, stamp: Stamp) -> Option<u64> {
+        let hashes = self.keystore.hashes_to_prune(stamp.clock_ms, MOST_HASHES);
+        if hashes.is_empty() {
+            return Some(1);
+        }
+        if !self.look_ahead() {
+            return Some(DELAY_MS);
+        }
+        let mut builder = Builder::default();
+        for (db, key) in &hashes {
+            builder.then(&["select", &db.to_string()]);
+            builder.then(&[REMOVE_EXPIRED_FIELDS.as_bytes(), key]);
+        }
+        let transaction =
+            Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Packed, MAX_ITEM_BYTES)
+                .expect("it is small and well-formed");
+        let Transactions { lookahead, scripts, .. } = &mut self.transactions;
+        let guard = Some(lookahead.guard());
+        let (keystore, lookahead) = (&self.keystore, Some(&*lookahead));
+        let view = View { keystore, lookahead, now: stamp, facts: &Facts::default };
+        // The command limits its own work. A turn's budget would refuse a field with a huge name.
+        let done =
+            transaction.run(&view, scripts, Budget::whole(stamp.version, DEFAULT_SCRIPT_TIME));
+        // Even without effects, the entry brings the clock to the end of hashes that have expired.
+        let effects = Action::Effects(done.effects(guard, Reply::ENCODED_OK));
+        if !self.propose_stamped(now, stamp, effects) {
+            return Some(DELAY_MS);
+        }
+        self.transactions.pruning.proposed = (self.node.term(), self.node.last_index());
+        None
+    }
+}
