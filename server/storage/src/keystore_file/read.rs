@@ -176,7 +176,7 @@ fn restore(restorer: &mut Restorer, block: &Block) -> Result<(), Flaw> {
 /// The threads that check blocks and fill the tables. Each thread has its own groups, so they never
 /// wait for each other.
 enum Crew<'scope> {
-    Here { restorer: Restorer, flaw: Option<Flaw>, spare: Vec<u8> },
+    Here { restorer: Box<Restorer>, flaw: Option<Flaw>, spare: Vec<u8> },
     Threads { threads: Vec<Worker<'scope>>, spare: Receiver<Vec<u8>> },
 }
 
@@ -192,7 +192,7 @@ impl<'scope> Crew<'scope> {
         restorer: impl Fn() -> Restorer,
     ) -> Self {
         if threads < 2 {
-            return Crew::Here { restorer: restorer(), flaw: None, spare: Vec::new() };
+            return Crew::Here { restorer: Box::new(restorer()), flaw: None, spare: Vec::new() };
         }
         let (give_back, spare) = channel();
         let start = |_| {
@@ -233,7 +233,7 @@ impl<'scope> Crew<'scope> {
     fn finish(self) -> Result<Vec<Restorer>, Flaw> {
         let results = match self {
             Crew::Here { flaw: Some(flaw), .. } => vec![Err(flaw)],
-            Crew::Here { restorer, .. } => vec![Ok(restorer)],
+            Crew::Here { restorer, .. } => vec![Ok(*restorer)],
             Crew::Threads { threads, .. } => {
                 let end = |worker: Worker<'scope>| {
                     drop(worker.blocks);

@@ -131,11 +131,14 @@ fn find(
     Ok(None)
 }
 
+/// Adds one source to the result so far, which is at least as long.
+type Combine = fn(&mut [u8], &[u8]);
+
 fn bitop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     const ONE_SOURCE: Reply =
         Reply::fixed_error("ERR BITOP NOT must be called with a single source key.");
     let (target, keys) = (&words[2], &words[3..]);
-    let (initial, combine): (u8, fn(&mut [u8], &[u8])) = match &words[1] {
+    let (initial, combine): (u8, Combine) = match &words[1] {
         name if is(name, "and") => (0xff, |all, one| {
             all.iter_mut().zip(one).for_each(|(all, one)| *all &= one);
             all[one.len()..].fill(0);
