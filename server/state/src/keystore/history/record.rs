@@ -27,7 +27,7 @@ impl History {
             if was_shown {
                 self.removed(EventKind::Expire, db, key);
             }
-        } else if item_type != ItemType::String && kind == EventKind::Set {
+        } else if item_type != ItemType::String && kind == EventKind::Set && db != SCRIPTS_DB {
             let value = &self.recorded_value(item);
             self.push_collection(Event { item_type, flags, cas, value, ..event });
         } else if db != SCRIPTS_DB {

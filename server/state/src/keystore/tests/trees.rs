@@ -121,7 +121,7 @@ fn replicas_and_the_lookahead_agree_through_restarts() {
             twin = there_and_back(&twin.freeze());
         }
     }
-    assert!(leader.freeze().items().filter(|item| item.tree.is_some()).count() >= 8);
+    assert!(leader.freeze().items().filter(|item| item.tree.is_some()).count() >= 7);
     for (frozen, digest) in frozen {
         assert_eq!(there_and_back(&frozen).digest(), digest, "a checkpoint sees no later change");
     }
