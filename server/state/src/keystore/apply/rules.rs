@@ -6,6 +6,7 @@ use model::operation::{
 };
 use model::response::Prefetcher;
 use model::transaction::{Base, Edit, Effect, Put, Spliced};
+use model::version::COLLECTIONS;
 
 use crate::keystore::Keystore;
 use crate::keystore::items::item::Item;
@@ -107,8 +108,18 @@ pub(crate) trait Changing {
         let old = if operation.is_unconditional() { None } else { self.item(place) };
         let (change, outcome) =
             operation.apply(old.filter(|it| it.is_plain()).map(Item::view), stamp);
+        let has_collection = old.is_some_and(|it| !it.is_plain());
         match change {
             Change::Keep => {}
+            Change::Put { .. }
+                if has_collection && stamp.version >= COLLECTIONS && !operation.is_set() =>
+            {
+                return if outcome == Outcome::Stored {
+                    Outcome::NotStored
+                } else {
+                    Outcome::NotFound
+                };
+            }
             Change::Remove => self.delete(place),
             Change::Mark { deadline_ms, marks } => self.mark(place, deadline_ms, Some(marks)),
             Change::Put { flags, deadline_ms, marks, cas, value } => {

@@ -1,27 +1,13 @@
 //! The deadlines of the fields of hashes, through a checkpoint and a restore.
 
-use model::transaction::{
-    Aborted, Budget, Builder, Call, Facts, Interpreter, Reply, ReplyForm, Script, Shape,
-    Transaction,
-};
+use model::transaction::{Budget, Builder, Facts, Reply, ReplyForm, Shape, Transaction};
 
 use super::restart::there_and_back;
+use super::trees::NoScripts;
 use super::*;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 const HOUR_MS: u64 = 3_600_000;
-
-struct NoScripts;
-
-impl Interpreter for NoScripts {
-    fn compile(&mut self, _: &str, _: &[u8]) -> Result<(), Reply> {
-        unreachable!()
-    }
-
-    fn run(&mut self, _: Script<'_>, _: &mut Call<'_>) -> Result<Reply, Aborted> {
-        unreachable!()
-    }
-}
 
 /// Runs and applies commands with `; ` between them. Returns the reply of the last one.
 fn run(keystore: &mut Keystore, line: &str) -> Reply {

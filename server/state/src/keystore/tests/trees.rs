@@ -16,7 +16,7 @@ use super::*;
 
 const NOW: Stamp = Stamp { clock_ms: 1_800_000_000_000, offset_ms: 0, version: 4 };
 
-struct NoScripts;
+pub(super) struct NoScripts;
 
 impl Interpreter for NoScripts {
     fn compile(&mut self, _: &str, _: &[u8]) -> Result<(), Reply> {
@@ -242,4 +242,19 @@ fn the_lookahead_of_a_busy_key_does_not_become_a_second_copy() {
         }
         assert!(lookahead.bytes() < 5 << 20, "{number}");
     }
+}
+
+#[test]
+fn only_a_set_of_memcached_replaces_a_collection() {
+    let mut keystore = keystore();
+    let mut store = |version, verb| {
+        apply(&mut keystore, "del h; hset h f 1");
+        let store = Store { verb, key: &b"h"[..], flags: 0, exptime: 0, value: &b"v"[..] };
+        let command = Command::write(Stamp { version, ..NOW }, None, Operation::Store(store));
+        (keystore.apply(keystore.applied() + 1, &command), keystore.get(b"h").is_some())
+    };
+    let replaced = (Applied::Done(Outcome::Stored), true);
+    assert_eq!(store(4, StoreVerb::Add), (Applied::Done(Outcome::NotStored), false));
+    assert_eq!(store(4, StoreVerb::Set), replaced);
+    assert_eq!(store(3, StoreVerb::Add), replaced, "an older entry keeps its meaning");
 }
