@@ -40,7 +40,7 @@ impl<'a> Keys<'a> {
             return Ok(page.keys.into_iter().map(|key| (key, ItemType::String)).collect());
         }
         let after = after.map(Bytes::from);
-        let page = cluster.items_after(database.number(), self.prefix, after).await?;
+        let page = cluster.keys_after(database.number(), self.prefix, after).await?;
         let keys: Vec<_> = page.items().map(|item| (item.key.to_vec(), item.item_type)).collect();
         (self.has_ended, self.after) = (!page.has_more, keys.last().map(|(key, _)| key.clone()));
         Ok(keys)

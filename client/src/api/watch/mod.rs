@@ -57,7 +57,7 @@ pub use stream::Watch;
 pub use update::{Bookmark, Update};
 
 use bytes::Bytes;
-use model::request::watch::Page;
+use model::request::watch::{ListItems, Page};
 
 use super::cluster::Cluster;
 use source::Source;
@@ -98,14 +98,15 @@ impl Cluster {
         Mirror::begin(self, db, prefix.as_ref()).await
     }
 
-    /// A page of the items of all types that have a prefix and follow a key, in byte order.
-    pub(crate) async fn items_after(
+    /// A page of the keys of all types that have a prefix and follow a key, in byte order.
+    pub(crate) async fn keys_after(
         &self,
         db: u8,
         prefix: &[u8],
         after: Option<Bytes>,
     ) -> Result<Page, WatchError> {
-        Source::new(self.clone(), db, prefix)?.page(after).await
+        let list = ListItems { after, skips_values: true, ..ListItems::default() };
+        Source::new(self.clone(), db, prefix)?.list(list).await
     }
 }
 

@@ -67,12 +67,12 @@ impl Source {
 
     /// Asks for the items after a key.
     pub(super) async fn page(&self, after: Option<Bytes>) -> Result<Page, WatchError> {
-        let list = ListItems {
-            db: self.db,
-            prefix: self.prefixes[0].clone(),
-            after,
-            is_of_format_3: false,
-        };
+        self.list(ListItems { after, ..ListItems::default() }).await
+    }
+
+    /// Asks for such a page of its own prefix.
+    pub(super) async fn list(&self, like: ListItems) -> Result<Page, WatchError> {
+        let list = ListItems { db: self.db, prefix: self.prefixes[0].clone(), ..like };
         let page = self.ask(list.transaction(), LIST_DEADLINE, Page::of).await?;
         let last = page.items().last().map(|item| item.key);
         match !page.has_more || last > list.after.as_deref() {

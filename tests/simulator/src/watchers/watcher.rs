@@ -112,7 +112,7 @@ impl Watcher {
                     db,
                     prefix: self.prefixes[0].clone(),
                     after,
-                    is_of_format_3: false,
+                    ..ListItems::default()
                 }))
             }
             3..5 => Err(Question::Poll(Poll { db, ..Poll::default() })),

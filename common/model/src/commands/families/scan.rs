@@ -58,7 +58,7 @@ impl<'a> Options<'a> {
                     options.count = count.try_into().unwrap_or(usize::MAX);
                 }
                 Some(word) if is(name, "type") && of == Scanned::Keys => {
-                    options.type_name = Some(word)
+                    options.type_name = Some(word);
                 }
                 _ => return Err(SYNTAX_ERROR),
             }

@@ -3,12 +3,16 @@
 //! ```text
 //! changes.list PREFIX [AFTER]
 //! ```
+//!
+//! The name `CHANGES.list` asks to leave out the values.
 
 use bytes::Bytes;
 
 use super::{MALFORMED, events_of, is_of_format_3, narrow, transaction};
 use crate::operation::Events;
 use crate::transaction::{Reply, Transaction};
+
+const WITHOUT_VALUES: &[u8] = b"CHANGES.list";
 
 /// Asks for a page of the items of a prefix, of all types.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -21,6 +25,8 @@ pub struct ListItems {
     pub after: Option<Bytes>,
     /// Whether the watcher knows only the types of format 3.
     pub is_of_format_3: bool,
+    /// Whether only keys and types are wanted. A server of format 3 sends the values all the same.
+    pub skips_values: bool,
 }
 
 impl ListItems {
@@ -28,6 +34,7 @@ impl ListItems {
     pub fn of(transaction: &Transaction) -> Option<Result<ListItems, Reply>> {
         let words = transaction.watch("changes.list")?;
         let is_of_format_3 = is_of_format_3(words);
+        let skips_values = { words }.next() == Some(WITHOUT_VALUES);
         let mut words = words.skip(1);
         let (prefix, after) = (words.next(), words.next().map(Bytes::copy_from_slice));
         let prefix = prefix.filter(|_| words.next().is_none()).ok_or(MALFORMED);
@@ -37,6 +44,7 @@ impl ListItems {
             prefix,
             after,
             is_of_format_3,
+            skips_values,
         }))
     }
 
@@ -45,8 +53,12 @@ impl ListItems {
     /// # Errors
     /// The reply if the prefix is far beyond its limit.
     pub fn transaction(&self) -> Result<Transaction, Reply> {
-        let name = if self.is_of_format_3 { b"changes.list" } else { b"CHANGES.LIST" };
-        let mut words = vec![&name[..], &self.prefix];
+        let name = match self {
+            ListItems { is_of_format_3: true, .. } => b"changes.list",
+            ListItems { skips_values: true, .. } => WITHOUT_VALUES,
+            ListItems { .. } => b"CHANGES.LIST",
+        };
+        let mut words = vec![name, &self.prefix];
         words.extend(self.after.as_deref());
         transaction(self.db, &words)
     }

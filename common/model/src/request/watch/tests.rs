@@ -23,7 +23,13 @@ fn requests_and_answers_survive() {
         assert_eq!(Poll::of(&transaction), Some(Ok(poll)));
     }
     for after in [None, Some(Bytes::new()), Some("a/b".into())] {
-        let list = ListItems { db: 2, prefix: "a/".into(), after, is_of_format_3: false };
+        let list = ListItems {
+            db: 2,
+            prefix: "a/".into(),
+            after,
+            skips_values: true,
+            ..ListItems::default()
+        };
         assert_eq!(ListItems::of(&list.transaction().unwrap()), Some(Ok(list)));
     }
     let mut encoded = Vec::new();

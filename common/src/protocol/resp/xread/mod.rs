@@ -117,7 +117,7 @@ impl Xread {
             db: self.db,
             prefix: stream.prefix.clone(),
             after: None,
-            is_of_format_3: false,
+            ..ListItems::default()
         };
         Some(Listing::new(self.clone(), list))
     }

@@ -282,7 +282,7 @@ fn a_large_prefix_is_listed_in_pages() {
             db: 0,
             prefix: "a/".into(),
             after: after.map(Into::into),
-            is_of_format_3: false,
+            ..ListItems::default()
         };
         let page = page(&mut keystore, list);
         assert!(page.items().map(|item| item.key).eq(keys.iter().map(|key| key.as_bytes())));

@@ -83,7 +83,9 @@ impl ItemListing {
         let hash = table.hash_in(db, key);
         let Some(item) = self.frozen.get(hash, key) else { return table.get(hash, key).is_some() };
         let ItemView { item_type, flags, cas, deadline_ms, .. } = item.view();
-        let value = &event_value(item.view(), self.most_hash_bytes);
+        let value =
+            (!self.list.skips_values).then(|| event_value(item.view(), self.most_hash_bytes));
+        let value = value.as_deref().unwrap_or_default();
         let deadline_ms = self.frozen.position().stamp().deadline_in_unix_ms(deadline_ms);
         let (id, kind) = (EventId::end_of(self.revision), EventKind::Set);
         let event = Event { id, kind, db, key, item_type, flags, cas, deadline_ms, value };
