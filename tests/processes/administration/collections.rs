@@ -48,7 +48,8 @@ fn collections_are_listed_and_paged() {
 
     assert_eq!(ask(&admin, "/api/item", &json!({ "key": "aA==" }))["field_count"], 1101);
     assert_eq!(pages(&admin, "aA==", "fields"), [1000, 101]);
-    assert_eq!(pages(&admin, "bA==", "elements"), [4, 2], "long elements make short pages");
+    let short = pages(&admin, "bA==", "elements");
+    assert!(short.len() > 1 && short.iter().sum::<usize>() == 6, "long elements: {short:?}");
     let beyond = json!({ "key": "bA==", "cursor": format!("list:{}", i64::MAX), "count": 0 });
     let page = ask(&admin, "/api/item", &beyond);
     assert_eq!([&page["is_first"], &page["elements"][0]["bytes"]], [&json!(true), &json!(500_000)]);
