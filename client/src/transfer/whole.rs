@@ -32,7 +32,7 @@ impl Digest {
         match element {
             Element::Consumer(it) => self.add_value((&it.group, &it.name)),
             Element::Pending(it) => {
-                self.add_value((&it.group, &it.id, &it.consumer, it.deliveries))
+                self.add_value((&it.group, &it.id, &it.consumer, it.deliveries));
             }
             _ if item_type == ItemType::List => self.add_value((self.elements, element)),
             _ => self.add_value((item_type.code(), element)),

@@ -148,16 +148,18 @@ impl<'a> Operation<&'a [u8]> {
     pub fn is_unconditional(&self) -> bool {
         matches!(self, Operation::Store(Store { verb: StoreVerb::Set, .. }))
     }
-
-    /// Whether it is a `set` in any form. From format 4 on, no other write replaces a collection.
-    pub fn is_set(&self) -> bool {
-        let is_set = |store: &Store<B>| store.verb == StoreVerb::Set;
-        self.is_unconditional()
-            || matches!(self, Operation::Meta(Meta { write: Plain::Store(store), .. }) if is_set(store))
-    }
 }
 
 impl<B: AsRef<[u8]>> Operation<B> {
+    /// Whether it is a `set` in any form. From format 4 on, no other write replaces a collection.
+    pub fn is_set(&self) -> bool {
+        matches!(
+            self,
+            Operation::Store(store) | Operation::Meta(Meta { write: Plain::Store(store), .. })
+                if matches!(store.verb, StoreVerb::Set)
+        )
+    }
+
     /// What it changes.
     #[inline]
     pub fn target(&self) -> Target<'_> {

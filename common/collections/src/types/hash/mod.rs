@@ -32,6 +32,8 @@ const SHORT_BYTES: usize = 64;
 pub struct Hash {
     entries: Collection,
     stays_packed: bool,
+    /// Whether all fields and values are known to be short.
+    is_short: bool,
     /// Fields with deadlines up to this time have expired.
     clock_ms: u64,
 }
@@ -40,7 +42,7 @@ impl Type for Hash {
     const CODE: u8 = 1;
 
     fn of(entries: Collection) -> Self {
-        Hash { entries, stays_packed: false, clock_ms: 0 }
+        Hash { entries, ..Hash::default() }
     }
 
     fn hide_expired(&mut self, clock_ms: u64) {
@@ -204,9 +206,10 @@ impl Hash {
             return;
         }
         let is_short = |(field, value): (&[u8], &[u8])| field.len().max(value.len()) <= SHORT_BYTES;
-        let is_small = self.entries.bytes() + new_bytes <= LEAF_BYTES
-            || (new_bytes <= SHORT_BYTES && self.fields().all(is_short));
-        if !is_small || self.len() > MOST_PACKED_FIELDS {
+        let fits_a_leaf = self.entries.bytes() + new_bytes <= LEAF_BYTES;
+        self.is_short = new_bytes <= SHORT_BYTES
+            && (self.is_short || (!fits_a_leaf && self.fields().all(is_short)));
+        if !(fits_a_leaf || self.is_short) || self.len() > MOST_PACKED_FIELDS {
             self.unpack();
         }
     }

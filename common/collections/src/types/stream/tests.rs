@@ -81,7 +81,7 @@ fn change_groups(stream: &mut Stream, twin: &mut Twin, random: &mut Random) {
     stream.store_consumer(&group, &name, &consumer);
     match random.below(40) {
         0 => {
-            assert_eq!(stream.remove_group(&group_name), twin.groups.remove(&group_name).is_some())
+            assert_eq!(stream.remove_group(&group_name), twin.groups.remove(&group_name).is_some());
         }
         1 => {
             stream.remove_consumer(&group, &name);

@@ -221,7 +221,7 @@ impl Store {
     fn put_fields(&mut self, key: Key, fields: &Fields) {
         let mut packed = Vec::new();
         fields.iter().for_each(|(field, value)| {
-            model::collections::Entry::new(field, value).pack(&mut packed)
+            model::collections::Entry::new(field, value).pack(&mut packed);
         });
         match fields.is_empty() {
             true => drop(self.items.remove(&key)),
