@@ -60,16 +60,18 @@ fn a_large_sorted_set_outlasts_a_killed_leader_a_snapshot_and_a_backup() {
     cluster.wait_until_level();
     assert_whole(cluster.lb_client(), members);
 
-    // What the snapshot has brought is all that the new cluster has.
-    let restored = Background::new();
-    let backup = restored.cwd().join("z.backup");
-    cluster.store(&format!("backup {} --from store-data/{killed}", backup.display())).expect(0);
-    restored.store("restore z.backup").expect(0);
-    restored.up(1);
-    assert_whole(restored.lb, members);
-
+    // What the snapshot has brought is all that the new cluster gets.
+    let folder = tempfile::tempdir().unwrap();
+    let backup = folder.path().join("z.backup").display().to_string();
+    cluster.store(&format!("backup {backup} --from store-data/{killed}")).expect(0);
     let replies = ask_all(client, "RENAME z y; COPY y z; ZREMRANGEBYRANK y 1 -2; DEL z; ZCARD y");
     assert_eq!(replies, format!("+OK; :1; :{}; :1; :2", members - 2));
+    drop(cluster);
+
+    let restored = Background::new();
+    restored.store(&format!("restore {backup}")).expect(0);
+    restored.up(1);
+    assert_whole(restored.lb, members);
 }
 
 #[test]
