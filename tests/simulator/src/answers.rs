@@ -10,7 +10,7 @@ use crate::transactions;
 /// Parses the answer to `action` at the front of `text`.
 pub(crate) fn parse(action: &Action, text: &mut &[u8]) -> Option<Outcome> {
     if let Action::Transaction(transaction) = action {
-        return transactions::parse(transaction.form, text);
+        return transactions::parse(transaction, text);
     }
     let Action::Get { keys, .. } = action else {
         let line = take_line(text)?;

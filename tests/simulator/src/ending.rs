@@ -427,7 +427,10 @@ impl World {
         for (key, item) in &model.items {
             let held = keystore.get_in(db_of(*key), &key_name(*key));
             let same = held.is_some_and(|held| {
-                (held.value, held.flags, held.cas) == (&item.value[..], item.flags, item.cas)
+                let entries = held.tree.map(|tree| Vec::from_iter(tree.pieces()).concat());
+                entries.as_deref().unwrap_or(held.value) == item.bytes()
+                    && (entries.is_some(), held.flags, held.cas)
+                        == (item.is_tree(), item.flags, item.cas)
                     && (held.marks, held.item_type) == (item.marks, item.item_type)
             });
             if !same {

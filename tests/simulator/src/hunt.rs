@@ -41,6 +41,8 @@ pub struct Tally {
     pub requests: u64,
     /// What the transactions have met with.
     pub transactions: Counts,
+    /// Number of runs with changes of collections, of trees, and of trees in a series.
+    pub collection_runs: [u64; 3],
     /// What the watchers have met with.
     pub watches: WatchCounts,
     /// Failed runs, by seed.
@@ -106,6 +108,11 @@ impl Tally {
         self.events += report.events;
         self.requests += report.requests as u64;
         self.transactions += report.transactions;
+        let Counts { collections, trees, tree_series, .. } = report.transactions;
+        for (runs, count) in self.collection_runs.iter_mut().zip([collections, trees, tree_series])
+        {
+            *runs += u64::from(count > 0);
+        }
         self.watches += report.watches;
         self.cpu_time += took;
         if report.violation.is_some() {

@@ -46,6 +46,7 @@
 //!   replicas apply the same entries.
 //! - Which servers campaign and vote (see `votes`), and why they write checkpoints.
 //! - Logs and folders stay bounded (see `bounds`).
+//! - Digests and checkpoints are wrong only after a flipped bit (see `integrity`).
 //! - The cluster's settings are equal everywhere (see `settings`).
 //! - The number of messages (see `silence`): they must lead to something, and nothing is repeated
 //!   without a pause. No leader holds entries back (see `busy`).
@@ -99,6 +100,7 @@ mod history;
 mod host;
 mod hunt;
 mod incarnations;
+mod integrity;
 mod late_minority;
 mod life;
 mod links;

@@ -252,17 +252,35 @@ fn print_tally(tally: &Tally) {
         aborted,
         series,
         dropped_series,
+        collections,
+        trees,
+        moved_trees,
+        continued,
+        tree_series,
     } = tally.transactions;
     println!(
         "transactions: {applied} applied, {repeated} repeated ({repeated_after_failover} after a \
          failover), {outdated} outdated, {aborted} aborted by WATCH; \
          {partial_changes} partial changes; {series} series, {dropped_series} dropped"
     );
-    let WatchCounts { events, listings, too_old, from_edge, from_future, timed_expiries } =
-        tally.watches;
+    let [runs, tree_runs, series_runs] = tally.collection_runs;
     println!(
-        "watches: {events} events, {listings} listings, {too_old} too old, {from_edge} from the \
-         edge, {from_future} from the future, {timed_expiries} timed expiries"
+        "collections: {collections} changes in {runs} runs, {trees} of trees in {tree_runs} runs, \
+         {tree_series} series in {series_runs} runs; {moved_trees} moved, {continued} continued"
+    );
+    let WatchCounts {
+        events,
+        long_hashes,
+        listings,
+        too_old,
+        from_edge,
+        from_future,
+        timed_expiries,
+    } = tally.watches;
+    println!(
+        "watches: {events} events ({long_hashes} of long hashes), {listings} listings, {too_old} \
+         too old, {from_edge} from the edge, {from_future} from the future, {timed_expiries} timed \
+         expiries"
     );
 }
 

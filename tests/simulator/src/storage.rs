@@ -168,7 +168,8 @@ impl World {
             disk.put_checkpoint(meta, bytes);
             index
         });
-        if result.is_err() {
+        if let Err(error) = &result {
+            self.check_write_error(host, error);
             self.has_reason(host);
         }
         self.give(host, Input::Checkpointed(result));

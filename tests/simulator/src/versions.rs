@@ -6,9 +6,9 @@
 //! that join after that get the later program.
 //!
 //! In runs with transactions, only the later program has them. Until all have it, clients are
-//! refused.
+//! refused. The same goes for the commands of lists and the like, in runs with collections.
 
-use model::version::{OLDEST, TRANSACTIONS};
+use model::version::{COLLECTIONS, OLDEST, TRANSACTIONS};
 use raft::NodeId;
 
 use crate::faults::Fault;
@@ -23,7 +23,11 @@ const KEEPS: usize = 0;
 impl Plan {
     /// The newest version of the older program. That of the later one is the next.
     pub(crate) fn older_version(&self) -> u32 {
-        if self.has_transactions() { TRANSACTIONS - 1 } else { OLDEST }
+        match (self.has_transactions(), self.has_collections()) {
+            (_, true) => COLLECTIONS - 1,
+            (true, false) => TRANSACTIONS - 1,
+            (false, false) => OLDEST,
+        }
     }
 }
 

@@ -384,6 +384,7 @@ impl World {
         self.check_parked(host);
         self.check_bounds(host);
         self.check_history(host);
+        self.check_digest(host);
         self.check_work(host);
         self.settle_with_lbs(host);
         if let Some(ending) = self.out.ended.take() {

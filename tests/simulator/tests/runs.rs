@@ -27,9 +27,19 @@ fn a_few_dozen_seeds_break_no_rule() {
         tally.transactions;
     let reached = [applied, repeated, outdated, partial_changes, aborted, series];
     assert!(!reached.contains(&0), "the runs miss a case: {:?}", tally.transactions);
-    let WatchCounts { events, listings, too_old, from_edge, from_future, timed_expiries } =
-        tally.watches;
-    let reached = [events, listings, too_old, from_edge, from_future, timed_expiries];
+    let Counts { trees, moved_trees, continued, tree_series, .. } = tally.transactions;
+    let reached = [trees, moved_trees, continued, tree_series];
+    assert!(!reached.contains(&0), "the runs miss a case: {:?}", tally.transactions);
+    let WatchCounts {
+        events,
+        long_hashes,
+        listings,
+        too_old,
+        from_edge,
+        from_future,
+        timed_expiries,
+    } = tally.watches;
+    let reached = [events, long_hashes, listings, too_old, from_edge, from_future, timed_expiries];
     assert!(!reached.contains(&0), "the runs miss a case: {:?}", tally.watches);
 }
 

@@ -59,19 +59,30 @@ pub(super) fn describe(number: OpId, op: &Op) -> String {
 
 fn describe_transaction(transaction: &Transaction) -> String {
     let Transaction { shape, conditions, then, otherwise, form, .. } = transaction;
+    let (then, otherwise) = (describe_commands(then), describe_commands(otherwise));
+    match conditions.is_empty() {
+        true => format!("{form:?} {shape:?} {then}"),
+        false => format!("{form:?} {shape:?} if {conditions:?} then [{then}] else [{otherwise}]"),
+    }
+}
+
+fn describe_commands(commands: &[Command]) -> String {
     let command = |command: &Command| match command {
         Command::Set { key, value, only_new, lasts_ms } => {
             format!("Set({key}, {}, only new: {only_new}, ms: {lasts_ms:?})", short(value))
         }
         Command::HashSet(key, fields) => format!("HashSet({key}, {} fields)", fields.len()),
+        Command::Collection(..) => {
+            let words = command.words();
+            let first = Vec::from_iter(words.iter().take(6).map(short)).join(" ");
+            if words.len() > 6 { format!("{first} .. ({} words)", words.len()) } else { first }
+        }
+        Command::EvalEach { by_sha, commands, .. } => {
+            format!("EvalEach(by sha: {by_sha}, {})", describe_commands(commands))
+        }
         _ => format!("{command:?}"),
     };
-    let [then, otherwise] =
-        [then, otherwise].map(|commands| Vec::from_iter(commands.iter().map(command)).join(", "));
-    match conditions.is_empty() {
-        true => format!("{form:?} {shape:?} {then}"),
-        false => format!("{form:?} {shape:?} if {conditions:?} then [{then}] else [{otherwise}]"),
-    }
+    Vec::from_iter(commands.iter().map(command)).join(", ")
 }
 
 fn short(value: &Bytes) -> String {

@@ -2,6 +2,7 @@
 //! items only. The leader must evict no item that was stored since it chose, and not many more than a
 //! new item needs.
 
+use model::collections::Totals;
 use state::keystore::ITEM_OVERHEAD_BYTES;
 
 use super::model::Item;
@@ -35,7 +36,7 @@ impl EvictionBound {
             _ => None,
         });
         let items = history.ops.iter().map(|op| match &op.action {
-            Action::Transaction(transaction) => transaction.then.len() as u64,
+            Action::Transaction(transaction) => transaction.then.iter().map(items_of).sum(),
             Action::Get { .. } | Action::Write { .. } => 1,
         });
         let largest_value = values.fold(DIGITS, usize::max) as u64;
@@ -61,6 +62,12 @@ impl EvictionBound {
     }
 }
 
+fn items_of(command: &Command) -> u64 {
+    if let Command::EvalEach { commands, .. } = command { commands.len() as u64 } else { 1 }
+}
+
 fn memory_bytes(key: Key, item: &Item) -> u64 {
-    ITEM_OVERHEAD_BYTES + (key_name(key).len() + item.value.len()) as u64
+    let bytes = item.bytes().len();
+    let of_tree = if item.is_tree() { Totals::BYTES + bytes / 8 } else { 0 };
+    ITEM_OVERHEAD_BYTES + (key_name(key).len() + bytes + of_tree) as u64
 }

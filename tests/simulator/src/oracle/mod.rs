@@ -16,6 +16,7 @@ mod eviction;
 mod model;
 pub(crate) mod search;
 mod sessions;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod transactions;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use model::operation::{ItemType, Marks, SCRIPTS_DB, Stamp, StoreVerb};
 use raft::Index;
 
+use super::stored::Stored;
 use crate::history::{
     Arithmetic, FLUSH_AFTER_S, HOLDER, Key, OpId, Reply, Write, can_be_lock, db_of, delta_of,
     exptime,
@@ -15,7 +16,10 @@ use crate::history::{
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Item {
     pub(crate) item_type: ItemType,
+    /// That of a collection has its [elements](super::stored::value_of).
     pub(crate) value: Bytes,
+    /// The entries of a collection, once they are in the log.
+    pub(crate) stored: Option<Stored>,
     pub(crate) flags: u32,
     pub(crate) cas: u64,
     /// The expiry time by the replicated clock; `None` for never.
@@ -32,6 +36,15 @@ impl Item {
         let is_plain = db_of(key) == 0 && self.is_string();
         let has_holder = self.value.ends_with(HOLDER.as_bytes());
         is_plain && can_be_lock(key) && self.deadline_ms.is_some() && has_holder
+    }
+
+    /// Its value as servers hold it, or the entries of its tree.
+    pub(crate) fn bytes(&self) -> &Bytes {
+        self.stored.as_ref().map_or(&self.value, |stored| &stored.packed)
+    }
+
+    pub(crate) fn is_tree(&self) -> bool {
+        self.stored.as_ref().is_some_and(|stored| stored.is_tree)
     }
 
     pub(crate) fn is_string(&self) -> bool {
@@ -235,9 +248,8 @@ impl Model {
                 self.lingering.remove(&key);
                 self.cas += 1;
                 let (cas, index) = (self.cas, self.applied);
-                let item_type = ItemType::String;
-                self.items
-                    .insert(key, Item { item_type, value, flags, cas, deadline_ms, marks, index });
+                let item = Item { value, flags, cas, deadline_ms, marks, index, ..Item::default() };
+                self.items.insert(key, item);
             }
             Effect::Expire => {
                 let is_touch = matches!(write, Write::Touch { .. });

@@ -13,10 +13,11 @@ impl Plan {
         if !self.has_transactions() || rng.chance(400) {
             return Thresholds::default();
         }
-        let work_bytes = *rng.pick(&[1100, 2100, 4000]);
-        Thresholds {
-            turn: Budget { work_bytes, ..Budget::TURN },
-            part_bytes: *rng.pick(&[24, 24, 100, 1000]),
-        }
+        // One splice costs more than 2,000 bytes of work, and replies with elements are long.
+        let (work_bytes, part_bytes) = match self.has_collections() {
+            true => (*rng.pick(&[4000, 20_000]), *rng.pick(&[300, 1000])),
+            false => (*rng.pick(&[1100, 2100, 4000]), *rng.pick(&[24, 24, 100, 1000])),
+        };
+        Thresholds { turn: Budget { work_bytes, ..Budget::TURN }, part_bytes }
     }
 }

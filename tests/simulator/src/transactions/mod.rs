@@ -3,17 +3,20 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `workload` | which transactions the clients send |
-//! | `request`, `scripts` | their words for the product |
+//! | `collections` | those for collections, in some of the runs |
+//! | `request`, `verbs`, `scripts` | their words for the product |
 //! | `value` | their replies, and how those are parsed |
 //!
 //! The log holds only the effects and the reply of a transaction. So one that changes anything puts
-//! the number of its operation there: by an `ECHO`, in the reply of its script, or in the value or
-//! the increment of its only command.
+//! the number of its operation there: by an `ECHO`, in the reply of its script, or in the value,
+//! the new elements or the increment of its only command.
 
+mod collections;
 mod long;
 mod request;
 mod scripts;
 mod value;
+mod verbs;
 mod workload;
 
 use bytes::Bytes;
@@ -23,6 +26,7 @@ use crate::history::{Key, OpId, db_of};
 
 pub(crate) use scripts::{OVERDRAFT, Script};
 pub(crate) use value::{Value, parse, take_packed};
+pub(crate) use verbs::{FIELD, Span, Verb, word};
 pub(crate) use workload::{Workload, is_audit};
 
 /// Conditions, then commands, else others.
@@ -51,7 +55,7 @@ pub(crate) enum Test {
     },
 }
 
-/// A command. All its keys are in the selected database.
+/// A command. All its keys are in the selected database, except where `COPY` leads.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Command {
     /// Returns the [`tag`] of an operation.
@@ -74,6 +78,9 @@ pub(crate) enum Command {
     /// Lets an item expire in so many milliseconds.
     Expire(Key, u64),
     Rename(Key, Key),
+    /// It replaces any item.
+    Copy(Key, Key),
+    Collection(Key, Verb),
     HashSet(Key, Vec<(Bytes, Bytes)>),
     HashIncrement(Key, Bytes, i64),
     HashDelete(Key, Bytes),
@@ -86,6 +93,12 @@ pub(crate) enum Command {
         number: OpId,
         keys: [Key; 2],
         amount: i64,
+    },
+    /// The same for [`Script::Each`]. Its commands have one database.
+    EvalEach {
+        by_sha: bool,
+        number: OpId,
+        commands: Vec<Command>,
     },
 }
 
@@ -116,7 +129,9 @@ impl Command {
         match self {
             Command::Echo(_) | Command::Select(_) | Command::Flush(_) => Vec::new(),
             Command::MultiGet(keys) | Command::Watch(keys) => keys.clone(),
-            Command::Rename(from, to) => vec![*from, *to],
+            Command::Rename(from, to) | Command::Copy(from, to) => vec![*from, *to],
+            Command::Collection(key, verb) => [*key].into_iter().chain(verb.second_key()).collect(),
+            Command::EvalEach { commands, .. } => commands.iter().flat_map(Command::keys).collect(),
             Command::Eval { keys, .. } => keys.to_vec(),
             Command::Get(key)
             | Command::Item(key)
@@ -148,6 +163,7 @@ impl Command {
             | Command::Item(_)
             | Command::Watch(_)
             | Command::HashGetAll(_) => false,
+            Command::Collection(_, verb) if verb.only_reads() => false,
             Command::Flush(db) => *db == db_of(key),
             _ => self.keys().contains(&key),
         }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use model::request::Request;
 use model::transaction::{self as product, Builder, Condition};
 
-use super::{Command, Script, Test, Transaction, tag};
+use super::{Command, Script, Test, Transaction, tag, word};
 use crate::history::{db_of, key_name};
 
 /// The default limit of a value. No run comes near it.
@@ -57,6 +57,10 @@ impl Command {
             Command::Delete(_) => ("DEL", vec![]),
             Command::Expire(_, ms) => ("PEXPIRE", vec![word(ms)]),
             Command::Rename(..) => ("RENAME", vec![]),
+            Command::Copy(_, to) => {
+                ("COPY", vec![word(&"DB"), word(&db_of(*to)), word(&"REPLACE")])
+            }
+            Command::Collection(key, verb) => return verb.words(*key),
             Command::HashSet(_, fields) => {
                 ("HSET", fields.iter().cloned().flat_map(<[Bytes; 2]>::from).collect())
             }
@@ -65,14 +69,20 @@ impl Command {
             Command::HashGetAll(_) => ("HGETALL", vec![]),
             Command::Flush(_) => ("FLUSHDB", vec![]),
             Command::Eval { script, by_sha, number, keys, amount } => {
-                let mut words = match by_sha {
-                    true => vec![word(&"EVALSHA"), word(&script.sha())],
-                    false => vec![word(&"EVAL"), word(&script.source())],
-                };
+                let mut words = call_of(*script, *by_sha);
                 let declared = if *script == Script::Transfer { &keys[..] } else { &keys[..1] };
                 words.push(word(&declared.len()));
                 words.extend(declared.iter().map(|key| key_name(*key)));
                 words.extend([tag(*number), word(amount), key_name(keys[1])]);
+                return words;
+            }
+            Command::EvalEach { by_sha, number, commands } => {
+                let mut words = call_of(Script::Each, *by_sha);
+                words.extend([word(&1), key_name(self.keys()[0]), tag(*number)]);
+                for command in commands.iter().map(Command::words) {
+                    words.push(word(&command.len()));
+                    words.extend(command);
+                }
                 return words;
             }
         };
@@ -81,6 +91,9 @@ impl Command {
     }
 }
 
-fn word(text: &impl ToString) -> Bytes {
-    text.to_string().into()
+fn call_of(script: Script, by_sha: bool) -> Vec<Bytes> {
+    match by_sha {
+        true => vec![word(&"EVALSHA"), word(&script.sha())],
+        false => vec![word(&"EVAL"), word(&script.source())],
+    }
 }

@@ -1,6 +1,6 @@
 //! The Lua scripts of the simulated clients.
 //!
-//! Each gets two keys of one database. `ARGV` is the tag of the operation, an amount, and the
+//! Most get two keys of one database. `ARGV` is the tag of the operation, an amount, and the
 //! second key again. A script that can fail does so before it writes.
 
 use model::operation::SCRIPTS_DB;
@@ -26,6 +26,15 @@ local keys = redis.call('KEYS', '*')
 table.sort(keys)
 return {ARGV[1], keys}";
 
+const EACH: &str = "
+local replies, at = {ARGV[1]}, 2
+while ARGV[at] do
+  local last = at + tonumber(ARGV[at])
+  replies[#replies + 1] = redis.pcall(unpack(ARGV, at + 1, last))
+  at = last + 1
+end
+return replies";
+
 /// A script.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Script {
@@ -35,16 +44,20 @@ pub(crate) enum Script {
     Copy,
     /// Lists the keys of the database.
     List,
+    /// Runs the commands that follow the tag in `ARGV`, each after its number of words.
+    Each,
 }
 
 impl Script {
-    pub(crate) const ALL: [Script; 3] = [Script::Transfer, Script::Copy, Script::List];
+    pub(crate) const ALL: [Script; 4] =
+        [Script::Transfer, Script::Copy, Script::List, Script::Each];
 
     pub(crate) fn source(self) -> &'static str {
         match self {
             Script::Transfer => TRANSFER,
             Script::Copy => COPY,
             Script::List => LIST,
+            Script::Each => EACH,
         }
     }
 
@@ -54,6 +67,7 @@ impl Script {
             Script::Transfer => "1716a68a547834836283999d9257fb1e4703da3d",
             Script::Copy => "accb1b595b613bba5fa5a57c7eb68fac32bcfe4d",
             Script::List => "f561d51be92c31462f989f130867feb96b0fdf61",
+            Script::Each => "6889c793df12bfe0d5fde004eab7ffba5a6acb3e",
         }
     }
 

@@ -5,11 +5,12 @@ use std::fmt;
 use bytes::Bytes;
 use model::transaction::{Reply, ReplyForm};
 
+use super::{Command, Transaction, Verb};
 use crate::answers::{failed, take_line};
 use crate::history::Outcome;
 
-/// A reply. A map is the array of its names and values, as in RESP2.
-#[derive(Clone, PartialEq, Eq)]
+/// A reply. Maps, sets and doubles are as in RESP2.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Value {
     Ok,
     /// The first word of an error.
@@ -38,9 +39,9 @@ impl Value {
             Reply::Status(word) if word == "OK" => Value::Ok,
             Reply::Error(text) => Value::error(text),
             Reply::Integer(number) => Value::Integer(number),
-            Reply::Bulk(bytes) => Value::Bulk(bytes),
+            Reply::Bulk(bytes) | Reply::Double(bytes) => Value::Bulk(bytes),
             Reply::Nil | Reply::NilArray => Value::Nil,
-            Reply::Array(parts) => Value::Array(array(parts)?),
+            Reply::Array(parts) | Reply::Set(parts) => Value::Array(array(parts)?),
             Reply::Map(pairs) => {
                 Value::Array(array(pairs.into_iter().flat_map(<[Reply; 2]>::from).collect())?)
             }
@@ -77,14 +78,20 @@ impl fmt::Debug for Value {
 }
 
 /// Parses the answer to a transaction at the front of `text`.
-pub(crate) fn parse(form: ReplyForm, text: &mut &[u8]) -> Option<Outcome> {
+pub(crate) fn parse(transaction: &Transaction, text: &mut &[u8]) -> Option<Outcome> {
     if let Some(outcome) = failed(take_line(&mut &**text)?) {
         return take_line(text).and(Some(outcome));
     }
-    let value = match form {
+    let mut value = match transaction.form {
         ReplyForm::Packed => Value::of(take_packed(text)?)?,
-        ReplyForm::Resp2 | ReplyForm::Resp3 => take_resp(form, text)?,
+        ReplyForm::Resp2 | ReplyForm::Resp3 => take_resp(transaction.form, text)?,
     };
+    // The order of hashes and sets depends on their form.
+    match (&transaction.then[..], &mut value) {
+        ([Command::HashGetAll(_)], Value::Array(words)) => words.as_chunks_mut::<2>().0.sort(),
+        ([Command::Collection(_, Verb::Members)], Value::Array(members)) => members.sort(),
+        _ => {}
+    }
     Some(if value == Value::error("OOM") { Outcome::NotExecuted } else { Outcome::Returned(value) })
 }
 
@@ -103,6 +110,8 @@ fn take_resp(form: ReplyForm, text: &mut &[u8]) -> Option<Value> {
         (b':', ..) => Value::Integer(integer(rest)?),
         (b'$' | b'*', b"-1", ReplyForm::Resp2) | (b'_', b"", ReplyForm::Resp3) => Value::Nil,
         (b'*', [b'0'..=b'9', ..], _) => Value::Array(array(integer(rest)?)?),
+        (b'~', _, ReplyForm::Resp3) => Value::Array(array(integer(rest)?)?),
+        (b',', _, ReplyForm::Resp3) => Value::Bulk(Bytes::copy_from_slice(rest)),
         (b'%', _, ReplyForm::Resp3) => Value::Array(array(2 * integer(rest)?)?),
         (b'$', ..) => Value::Bulk(Bytes::copy_from_slice(take_block(text, integer(rest)?)?)),
         _ => return None,

@@ -6,10 +6,12 @@
 //! | those of memcached's requests, and the same names in another database | any command |
 //! | a hash in database 0, and one in the other | changes of single fields, among many |
 //! | two keys that are mostly missing | they are watched, made, and deleted or left to expire |
+//! | large collections | see `collections` |
 
 use bytes::Bytes;
 use model::transaction::{ReplyForm, Shape};
 
+use super::collections::Collections;
 use super::{Command, Script, Test, Transaction, Value, value_of};
 use crate::faults::Fault;
 use crate::history::{HOLDER, Key, OpId, db_of, delta_of, key_in};
@@ -65,6 +67,7 @@ struct Mix {
 /// The transactions of a run.
 pub(crate) struct Workload {
     mix: Mix,
+    collections: Option<Collections>,
     clients: Vec<Client>,
 }
 
@@ -86,9 +89,10 @@ impl Plan {
         }
         let rng = &mut Rng::new(self.seed, 62);
         self.work.memory_bytes = self.work.memory_bytes.map(|bytes| bytes + SCRIPTS_BYTES);
-        if rng.chance(200) && self.work.value_bytes <= 100 {
+        if rng.chance(200) && self.work.value_bytes <= 100 && !self.has_collections() {
             self.sessions.reply_bytes = FEW_REPLY_BYTES;
         }
+        self = self.with_collections();
         let is_ordinary = self.work.think > 10 * MS && !self.faults.has(Fault::LongAbsence);
         if rng.chance(300) && is_ordinary { self.crowded() } else { self }
     }
@@ -133,7 +137,8 @@ impl Workload {
         };
         let client = |number| Client { rng: Rng::new(plan.seed, 400 + number), intent: None };
         let clients = (0..work.clients as u64).map(client).collect();
-        plan.has_transactions().then_some(Workload { mix, clients })
+        let collections = Collections::new(plan, other_db, &mix.shared, mix.read_permille);
+        plan.has_transactions().then_some(Workload { mix, collections, clients })
     }
 
     /// The next batch of `client`, if that consists of transactions. `first` is the number of its
@@ -156,9 +161,12 @@ impl Workload {
         while batch.len() < count {
             let mut inventor =
                 Inventor { mix: &self.mix, rng, number: first + batch.len() as OpId };
-            match intent.take() {
-                Some(intent) => batch.push(inventor.carry_out(intent)),
-                None => batch.extend(inventor.invent()),
+            match (intent.take(), &self.collections) {
+                (Some(intent), _) => batch.push(inventor.carry_out(intent)),
+                (None, Some(collections)) if inventor.rng.chance(600) => {
+                    batch.push(collections.invent(inventor.rng, inventor.number));
+                }
+                (None, _) => batch.extend(inventor.invent()),
             }
         }
         if is_alone {

@@ -18,6 +18,8 @@ impl Plan {
     pub(crate) fn history_bytes(&self) -> u64 {
         let sizes: &[u64] = match (self.has_watchers(), self.tight) {
             (false, _) => &[0, 0, 300],
+            // The old versions of hashes have as much room as the events.
+            (true, _) if self.has_collections() => &[2_500, 10_000, 15_000],
             (true, true) => &[200, 600, 2_500],
             (true, false) => &[200, 600, 2_500, 10_000],
         };
@@ -28,8 +30,11 @@ impl Plan {
 impl Held {
     pub(crate) fn of(host: usize, keystore: &Keystore) -> Self {
         let history = keystore.history();
-        let events = history.pieces().collect::<Vec<_>>().concat().into();
-        Held { host, oldest: history.oldest(), applied: keystore.applied(), events }
+        let (mut events, all) = (Vec::new(), history.pieces().flat_map(Events));
+        let lost = all.filter(|event| keystore.encode_event(*event, &mut events).is_none());
+        let lost = lost.map(|event| event.id).collect();
+        let (oldest, applied) = (history.oldest(), keystore.applied());
+        Held { host, oldest, applied, events: events.into(), lost }
     }
 }
 

@@ -18,7 +18,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::operation::{EventId, EventKind, StoreVerb};
+use model::collections::LEAF_BYTES;
+use model::operation::{EventId, EventKind, ItemType, StoreVerb};
 use model::request::watch::Poll;
 use model::transaction::Reply;
 
@@ -119,6 +120,9 @@ impl Watchers {
                 let expiries = polled.events().filter(|event| event.kind == EventKind::Expire);
                 let is_at_edge = self.all.get(step.watcher).is_some_and(|it| it.is_at_edge);
                 counts.events += polled.events().count() as u64;
+                let hashes = polled.events().filter(|event| event.item_type == ItemType::Hash);
+                counts.long_hashes +=
+                    hashes.filter(|it| it.value.len() > LEAF_BYTES).count() as u64;
                 counts.from_edge += u64::from(is_at_edge && !poll.prefixes.is_empty());
                 counts.from_future += u64::from(poll.after.revision > step.call.applied);
                 counts.timed_expiries += step.calm_since.map_or(0, |_| expiries.count() as u64);

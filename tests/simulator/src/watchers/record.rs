@@ -45,7 +45,10 @@ pub(crate) struct Held {
     pub(crate) host: usize,
     pub(crate) oldest: EventId,
     pub(crate) applied: Index,
+    /// As watchers would get them.
     pub(crate) events: Bytes,
+    /// The events of hashes that are left out of those, because their fields are no longer known.
+    pub(crate) lost: Vec<EventId>,
 }
 
 /// What the watchers of some runs have met with.
@@ -53,6 +56,8 @@ pub(crate) struct Held {
 pub struct WatchCounts {
     /// Events that they got.
     pub events: u64,
+    /// Those of them with a hash that is longer than a leaf.
+    pub long_hashes: u64,
     /// Pages of items.
     pub listings: u64,
     /// Polls that were too old.
@@ -68,6 +73,7 @@ pub struct WatchCounts {
 impl std::ops::AddAssign for WatchCounts {
     fn add_assign(&mut self, other: WatchCounts) {
         self.events += other.events;
+        self.long_hashes += other.long_hashes;
         self.listings += other.listings;
         self.too_old += other.too_old;
         self.from_edge += other.from_edge;

@@ -4,21 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use model::collections::Entries;
 use model::operation::{CACHED_SCRIPT, ItemType, Marks};
 use model::transaction::Shape;
 use raft::Index;
 
-use crate::history::{Key, db_of, key_name};
+use super::collections::{self, set as set_field};
+use crate::history::{Key, OpId, db_of, key_name};
 use crate::oracle::model::Item;
-use crate::transactions::{Command, OVERDRAFT, Script, Transaction, Value, tag};
+use crate::oracle::stored::{Element, unpack, value_of};
+use crate::transactions::{Command, OVERDRAFT, Script, Transaction, Value, Verb, tag};
 
 /// The cas token of an item that has got a new value. The entry says which token it gets.
 pub(super) const NEW: u64 = 0;
 
 const WRONG_TYPE: &str = "WRONGTYPE";
-
-type Fields = Vec<(Bytes, Bytes)>;
 
 /// The reply to a command, or the code of its error.
 type Reply<T = Value> = Result<T, &'static str>;
@@ -31,6 +30,8 @@ pub(super) struct Store {
     pub(super) stored: BTreeSet<Key>,
     /// The databases that it has emptied.
     pub(super) flushed: BTreeSet<u8>,
+    /// Whether its cluster writes a format without lists and the like.
+    pub(super) is_older: bool,
     /// The keys whose items had no deadline before it.
     lasting: BTreeSet<Key>,
     /// The last entry before it.
@@ -46,6 +47,7 @@ impl Store {
             items,
             stored: BTreeSet::new(),
             flushed: BTreeSet::new(),
+            is_older: false,
             lasting,
             revision,
             clock_ms,
@@ -56,8 +58,7 @@ impl Store {
     pub(super) fn run(&mut self, transaction: &Transaction, holds: bool) -> Value {
         let before = self.clone();
         let commands = if holds { &transaction.then } else { &transaction.otherwise };
-        let mut replies: Vec<Value> =
-            commands.iter().map(|it| self.execute(it).unwrap_or_else(Value::error)).collect();
+        let mut replies = self.execute_all(commands);
         let error = replies.iter().find(|reply| matches!(reply, Value::Error(_))).cloned();
         match (transaction.shape, error) {
             (Shape::Single, _) => replies.remove(0),
@@ -116,43 +117,83 @@ impl Store {
                 self.put(*to, item);
                 Value::Ok
             }
-            Command::HashSet(key, new) => {
-                let mut fields = self.fields(*key)?;
-                let before = fields.len();
-                new.iter().for_each(|(field, value)| set_field(&mut fields, field, value.clone()));
-                self.put_fields(*key, &fields);
-                Value::Integer((fields.len() - before) as i64)
+            Command::Copy(from, to) => {
+                let copied = self.items.get(from).cloned().map(|item| self.put(*to, item));
+                Value::Integer(copied.is_some().into())
             }
-            Command::HashIncrement(key, field, by) => {
-                let mut fields = self.fields(*key)?;
+            Command::Collection(key, verb) => self.collection(*key, verb)?,
+            Command::HashSet(key, new) => self.change_hash(*key, |fields| {
+                let before = fields.len();
+                new.iter().for_each(|(field, value)| set_field(fields, field, value.clone()));
+                Ok(((fields.len() - before) as i64, true))
+            })?,
+            Command::HashIncrement(key, field, by) => self.change_hash(*key, |fields| {
                 let old = fields.iter().find(|(name, _)| name == field);
                 let sum = add(old.map(|(_, value)| value), *by)?;
-                set_field(&mut fields, field, sum.to_string().into());
-                self.put_fields(*key, &fields);
-                Value::Integer(sum)
-            }
-            Command::HashDelete(key, field) => {
-                let mut fields = self.fields(*key)?;
+                set_field(fields, field, sum.to_string().into());
+                Ok((sum, true))
+            })?,
+            Command::HashDelete(key, field) => self.change_hash(*key, |fields| {
                 let removed = fields.extract_if(.., |(name, _)| name == field).count();
-                if removed > 0 {
-                    self.put_fields(*key, &fields);
-                }
-                Value::Integer(removed as i64)
-            }
+                Ok((removed as i64, removed > 0))
+            })?,
             Command::HashGetAll(key) => {
-                let words = self.fields(*key)?.into_iter().flat_map(<[Bytes; 2]>::from);
-                Value::Array(words.map(Value::Bulk).collect())
+                let fields = self.elements(*key, ItemType::Hash)?.into_iter();
+                Value::Array(fields.flat_map(<[Bytes; 2]>::from).map(Value::Bulk).collect())
             }
             Command::Flush(db) => self.flush(*db),
             Command::Eval { script, by_sha, number, keys, amount } => {
-                if !by_sha {
-                    self.load(*script);
-                }
-                self.items.get(&script.key()).ok_or("NOSCRIPT")?;
-                let replies = self.script(*script, *keys, *amount)?;
-                Value::Array([Value::Bulk(tag(*number))].into_iter().chain(replies).collect())
+                self.find(*script, *by_sha)?;
+                tagged(*number, self.script(*script, *keys, *amount)?)
+            }
+            Command::EvalEach { by_sha, number, commands } => {
+                self.find(Script::Each, *by_sha)?;
+                tagged(*number, self.execute_all(commands))
             }
         })
+    }
+
+    fn execute_all(&mut self, commands: &[Command]) -> Vec<Value> {
+        commands.iter().map(|it| self.execute(it).unwrap_or_else(Value::error)).collect()
+    }
+
+    fn collection(&mut self, key: Key, verb: &Verb) -> Reply {
+        let (item_type, second) = (verb.item_type(), verb.second_key());
+        if self.is_older && item_type != ItemType::Hash {
+            return Err("ERR");
+        }
+        let mut before = [self.elements(key, item_type)?, Vec::new()];
+        let has_no_source = matches!(verb, Verb::Move(_)) && before[0].is_empty();
+        if let Some(second) = second.filter(|_| !has_no_source) {
+            before[1] = self.elements(second, item_type)?;
+        }
+        let mut after = before.clone();
+        let reply = collections::execute(verb, &mut after).ok_or("ERR")?;
+        // These two store an item even if it has the same elements as before.
+        let are_written = [matches!(verb, Verb::SetAt(..)), matches!(verb, Verb::Unite(_))];
+        if let Verb::Unite(to) = verb {
+            self.items.remove(to);
+        }
+        for (at, (key, elements)) in [key].into_iter().chain(second).zip(after).enumerate() {
+            if are_written[at] || elements != before[at] {
+                self.put_elements(key, item_type, elements);
+            }
+        }
+        Ok(reply)
+    }
+
+    /// `change` returns the number for the reply, and whether it has written.
+    fn change_hash(
+        &mut self,
+        key: Key,
+        change: impl FnOnce(&mut Vec<Element>) -> Reply<(i64, bool)>,
+    ) -> Reply {
+        let mut fields = self.elements(key, ItemType::Hash)?;
+        let (number, has_written) = change(&mut fields)?;
+        if has_written {
+            self.put_elements(key, ItemType::Hash, fields);
+        }
+        Ok(Value::Integer(number))
     }
 
     fn flush(&mut self, db: u8) -> Value {
@@ -167,11 +208,17 @@ impl Store {
         Value::Ok
     }
 
-    fn load(&mut self, script: Script) {
-        if !self.items.contains_key(&script.key()) {
-            self.set(script.key(), script.source().into(), None);
-            self.items.entry(script.key()).and_modify(|item| item.flags = CACHED_SCRIPT);
+    /// Loads a script, unless it is called by its SHA-1.
+    fn find(&mut self, script: Script, by_sha: bool) -> Reply<()> {
+        match (self.items.contains_key(&script.key()), by_sha) {
+            (true, _) => {}
+            (false, true) => return Err("NOSCRIPT"),
+            (false, false) => {
+                self.set(script.key(), script.source().into(), None);
+                self.items.entry(script.key()).and_modify(|item| item.flags = CACHED_SCRIPT);
+            }
         }
+        Ok(())
     }
 
     /// What a script returns after its tag.
@@ -193,6 +240,7 @@ impl Store {
                 }
                 vec![Value::Integer(value.map_or(-1, |value| value.len() as i64))]
             }
+            Script::Each => unreachable!("it has other arguments"),
             Script::List => {
                 let keys = self.items.keys().filter(|key| db_of(**key) == db_of(from));
                 let names: BTreeSet<Bytes> = keys.map(|key| key_name(*key)).collect();
@@ -212,20 +260,14 @@ impl Store {
         self.value(key, ItemType::String)
     }
 
-    fn fields(&self, key: Key) -> Reply<Fields> {
-        let packed = self.value(key, ItemType::Hash)?.unwrap_or_default();
-        let owned = |(field, value)| (packed.slice_ref(field), packed.slice_ref(value));
-        Ok(Entries(&packed).pairs().map(owned).collect())
+    fn elements(&self, key: Key, item_type: ItemType) -> Reply<Vec<Element>> {
+        Ok(unpack(&self.value(key, item_type)?.unwrap_or_default()))
     }
 
-    fn put_fields(&mut self, key: Key, fields: &Fields) {
-        let mut packed = Vec::new();
-        fields.iter().for_each(|(field, value)| {
-            model::collections::Entry::new(field, value).pack(&mut packed);
-        });
-        match fields.is_empty() {
+    fn put_elements(&mut self, key: Key, item_type: ItemType, elements: Vec<Element>) {
+        match elements.is_empty() {
             true => drop(self.items.remove(&key)),
-            false => self.change(key, ItemType::Hash, packed.into()),
+            false => self.change(key, item_type, value_of(item_type, elements)),
         }
     }
 
@@ -253,16 +295,14 @@ impl Store {
 
     fn put(&mut self, key: Key, item: Item) {
         let (index, marks) = (self.revision + 1, Marks::default());
-        self.items.insert(key, Item { cas: NEW, index, marks, ..item });
+        self.items.insert(key, Item { cas: NEW, stored: None, index, marks, ..item });
         self.stored.insert(key);
     }
 }
 
-fn set_field(fields: &mut Fields, field: &Bytes, value: Bytes) {
-    match fields.iter_mut().find(|(name, _)| name == field) {
-        Some((_, old)) => *old = value,
-        None => fields.push((field.clone(), value)),
-    }
+/// The reply of a script.
+fn tagged(number: OpId, replies: Vec<Value>) -> Value {
+    Value::Array([Value::Bulk(tag(number))].into_iter().chain(replies).collect())
 }
 
 /// Adds to a number. No value counts as 0.

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::operation::{EventKind, Marks, SCRIPTS_DB};
-use model::transaction::{Edit, Effect, Effects, Shape};
+use bytes::Bytes;
+use model::operation::{EventKind, ItemType, SCRIPTS_DB};
+use model::transaction::{Base, Edit, Effect, Effects, Put, Shape, Spliced};
 use raft::Index;
 
 use super::commands::{NEW, Store, add};
@@ -11,6 +12,7 @@ use super::watches::Holds;
 use super::{Case, number_in_reply};
 use crate::history::{Key, OpId, Outcome, db_of, key_in, key_of};
 use crate::oracle::model::Item;
+use crate::oracle::stored::{Stored, unpack, value_of};
 use crate::oracle::watchers::Changes;
 use crate::oracle::{Model, Violation};
 use crate::transactions::{Script, Value, number_in_value};
@@ -41,15 +43,57 @@ fn key_of_effect(effect: &Effect<'_>) -> Option<Key> {
 /// The number of the operation that an entry is from, if it shows that.
 pub(in crate::oracle) fn number_of(entry: &Entry, model: &Model) -> Option<OpId> {
     let key = entry.changed.first();
-    let value = |items: &BTreeMap<Key, Item>| Some(items.get(key?)?.value.clone());
-    match &entry.reply {
-        Value::Ok => number_in_value(&value(&entry.items)?),
-        Value::Integer(sum) => {
-            let old = add(value(&model.items).as_ref(), 0).ok()?;
-            (sum - old - 1).try_into().ok()
+    let [old, new] = [&model.items, &entry.items].map(|items| items.get(key?));
+    match (&entry.reply, new) {
+        (Value::Array(_), _) | (_, None) => number_in_reply(&entry.reply),
+        (_, Some(new)) if !new.is_string() => {
+            let old = old.map(|old| unpack(&old.value)).unwrap_or_default();
+            let added = unpack(&new.value).into_iter().filter(|element| !old.contains(element));
+            added.flat_map(<[Bytes; 2]>::from).find_map(|word| number_in_value(&word))
         }
-        reply => number_in_reply(reply),
+        (Value::Ok, Some(new)) => number_in_value(&new.value),
+        (Value::Integer(sum), _) => {
+            (sum - add(old.map(|old| &old.value), 0).ok()? - 1).try_into().ok()
+        }
+        _ => None,
     }
+}
+
+/// Whether no further change of its item follows.
+fn is_final(effect: &Effect<'_>) -> bool {
+    !matches!(effect.edit, Edit::Hold | Edit::Splice(Spliced { is_last: false, .. }))
+}
+
+/// An item with this value, or with these entries.
+fn item_of(item_type: ItemType, stored: Stored) -> Option<Item> {
+    if item_type == ItemType::String {
+        return Some(Item { value: stored.packed, ..Item::default() });
+    }
+    let value = value_of(item_type, stored.elements(item_type)?);
+    Some(Item { item_type, value, stored: Some(stored), ..Item::default() })
+}
+
+/// The item after an edit, without what its entry gives it. `None` if it cannot be applied.
+fn put(old: Option<Item>, put: &Put<'_>) -> Option<Item> {
+    let old = old.filter(|old| !old.is_tree()).map(|old| old.bytes().clone()).unwrap_or_default();
+    let back = &old[old.len().checked_sub(put.back)?..];
+    let packed = [old.get(..put.front)?, put.middle, back].concat().into();
+    Some(Item { flags: put.flags, ..item_of(put.item_type, Stored { packed, is_tree: false })? })
+}
+
+/// Like [`put`]. Each of the `held` trees may be used once.
+fn splice(old: Option<Item>, spliced: &Spliced<'_>, held: &mut [Option<Stored>]) -> Option<Item> {
+    let base = match spliced.base {
+        Base::Empty => Stored::default(),
+        Base::Own => old.filter(Item::is_tree)?.stored?,
+        Base::Held(number) => held.get_mut(number)?.take()?,
+    };
+    let stored = base.spliced(spliced.splices);
+    if !spliced.is_last {
+        return Some(Item { stored: Some(stored), ..Item::default() });
+    }
+    let has_size = stored.packed.len() == spliced.tree_bytes;
+    Some(Item { flags: spliced.flags, ..item_of(spliced.item_type, stored).filter(|_| has_size)? })
 }
 
 impl Entry {
@@ -62,28 +106,28 @@ impl Entry {
         let (index, mut items) = (model.applied, model.items.clone());
         let flushed: BTreeSet<u8> = effects.flushed().collect();
         items.retain(|key, item| !flushed.contains(&db_of(*key)) || item.is_lock(*key));
-        let (mut changed, mut tokens) = (BTreeSet::new(), Vec::new());
+        let (mut changed, mut tokens, mut held) = (BTreeSet::new(), Vec::new(), Vec::new());
         for effect in effects.iter() {
             let key = key_of_effect(&effect)?;
-            changed.insert(key);
             let (old, deadline) = (items.remove(&key), |ms: u64| (ms > 0).then_some(ms));
+            let mut stamped = |item: Item, token: u32, ms: u64| {
+                let cas = model.cas + u64::from(token);
+                tokens.extend(is_final(&effect).then_some(cas));
+                Some(Item { cas, deadline_ms: deadline(ms), index, ..item })
+            };
             let new = match effect.edit {
                 Edit::Remove => None,
-                Edit::Hold | Edit::Splice(_) => return None,
                 Edit::Deadline(ms) => {
                     old.map(|old| Item { deadline_ms: deadline(ms), index, ..old })
                 }
-                Edit::Put(put) => {
-                    let old = old.unwrap_or_default().value;
-                    let back = &old[old.len().checked_sub(put.back)?..];
-                    let value = [old.get(..put.front)?, put.middle, back].concat().into();
-                    let (item_type, flags, marks) = (put.item_type, put.flags, Marks::default());
-                    let (cas, deadline_ms) =
-                        (model.cas + u64::from(put.token), deadline(put.deadline_ms));
-                    tokens.push(cas);
-                    Some(Item { item_type, value, flags, cas, deadline_ms, marks, index })
+                Edit::Put(it) => stamped(put(old, &it)?, it.token, it.deadline_ms),
+                Edit::Hold => {
+                    held.push(old.clone().filter(Item::is_tree)?.stored);
+                    old
                 }
+                Edit::Splice(it) => stamped(splice(old, &it, &mut held)?, it.token, it.deadline_ms),
             };
+            changed.extend(is_final(&effect).then_some(key));
             items.extend(new.map(|item| (key, item)));
         }
         let reply = Value::decode(effects.reply)?;
@@ -110,6 +154,7 @@ impl Entry {
             return fail("a WATCH misses no change", String::new());
         }
         let mut store = Store::new(model.items.clone(), self.index - 1, self.clock_ms);
+        store.is_older = self.index < case.collections_from;
         let reply = store.run(case.transaction, holds);
         if reply != self.reply {
             let what = format!(" has the reply {:?}, the log leads to {reply:?}", self.reply);
@@ -117,12 +162,15 @@ impl Entry {
         }
         let logged = |key: &Key| {
             let item = self.items.get(key)?.clone();
-            Some(Item { cas: if item.cas > model.cas { NEW } else { item.cas }, ..item })
+            Some(if item.cas > model.cas { Item { cas: NEW, stored: None, ..item } } else { item })
         };
         let mut keys = store.items.keys().chain(self.items.keys());
         if let Some(key) = keys.find(|key| logged(key).as_ref() != store.items.get(key)) {
             let (logged, meant) = (logged(key), store.items.get(key));
             return fail(WHOLE, format!(" leaves {logged:?} under k{key}, not {meant:?}"));
+        }
+        if store.is_older && self.items.values().any(Item::is_tree) {
+            return fail("every member can read what the leader writes", " has a tree".to_owned());
         }
         if store.flushed != self.flushed {
             return fail(WHOLE, format!(" empties the databases {:?}", self.flushed));
@@ -146,7 +194,7 @@ impl Entry {
         changes: &mut Changes,
     ) {
         self.flushed.iter().for_each(|db| changes.flushed(*db, &model.items));
-        for key in effects.iter().filter_map(|effect| key_of_effect(&effect)) {
+        for key in effects.iter().filter(is_final).filter_map(|effect| key_of_effect(&effect)) {
             let has_stayed = |old: &&Item| !self.flushed.contains(&db_of(key)) || old.is_lock(key);
             let old = model.items.get(&key).filter(has_stayed);
             changes.changed(key, old, self.items.get(&key), EventKind::Delete);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use model::collections::LEAF_BYTES;
 use model::transaction::{Edit, Effects};
 use model::version::TRANSACTIONS;
 use raft::{Index, Term};
@@ -55,12 +56,27 @@ impl Entries {
         (command, effects): (&Command<'_>, &Effects<'_>),
         op: Option<OpId>,
     ) {
-        let is_partial = |edit| matches!(edit, Edit::Put(put) if put.front + put.back > 0);
-        self.counts.partial_changes +=
-            effects.iter().filter(|it| is_partial(it.edit)).count() as u64;
+        effects.iter().for_each(|effect| self.count(effect.edit));
         self.counts.applied += 1;
         if let Some(id) = command.id {
             self.firsts.insert((id.session, id.sequence), First { term, op, repeats: 0 });
+        }
+    }
+
+    fn count(&mut self, edit: Edit<'_>) {
+        let counts = &mut self.counts;
+        match edit {
+            Edit::Remove | Edit::Deadline(_) => {}
+            Edit::Put(put) => {
+                counts.partial_changes += u64::from(put.front + put.back > 0);
+                counts.collections += u64::from(!put.item_type.is_in_format_3());
+            }
+            Edit::Hold => counts.moved_trees += 1,
+            Edit::Splice(spliced) if !spliced.is_last => counts.continued += 1,
+            Edit::Splice(spliced) => {
+                counts.collections += 1;
+                counts.trees += u64::from(spliced.tree_bytes > LEAF_BYTES);
+            }
         }
     }
 

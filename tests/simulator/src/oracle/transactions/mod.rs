@@ -9,6 +9,7 @@
 //! strictly serializable, among themselves and with memcached's requests.
 
 pub(crate) mod audits;
+mod collections;
 mod commands;
 mod effects;
 mod entries;
@@ -20,13 +21,14 @@ mod watches;
 use std::collections::BTreeMap;
 
 use model::operation::SCRIPTS_DB;
+use raft::Index;
 
 use super::Violation;
 use super::describe::describe;
 use super::model::Item;
 use super::versions::{Place, Reader, Versions};
 use crate::history::{History, Key, Op, OpId, db_of};
-use crate::transactions::{Command, Transaction, Value, number_in_tag};
+use crate::transactions::{Command, Script, Transaction, Value, number_in_tag};
 use commands::Store;
 use watches::Holds;
 
@@ -53,6 +55,16 @@ pub struct Counts {
     pub series: u64,
     /// Series that never got their last entry.
     pub dropped_series: u64,
+    /// Changes of lists, sets, sorted sets and streams, and of hashes that are trees.
+    pub collections: u64,
+    /// Those that leave a tree of more than one leaf.
+    pub trees: u64,
+    /// Trees that `RENAME` or `COPY` have passed on without their entries.
+    pub moved_trees: u64,
+    /// Changes of a tree that another one continues.
+    pub continued: u64,
+    /// Series that change a tree.
+    pub tree_series: u64,
 }
 
 impl std::ops::AddAssign for Counts {
@@ -65,6 +77,11 @@ impl std::ops::AddAssign for Counts {
         self.aborted += other.aborted;
         self.series += other.series;
         self.dropped_series += other.dropped_series;
+        self.collections += other.collections;
+        self.trees += other.trees;
+        self.moved_trees += other.moved_trees;
+        self.continued += other.continued;
+        self.tree_series += other.tree_series;
     }
 }
 
@@ -73,6 +90,8 @@ impl std::ops::AddAssign for Counts {
 pub(super) struct Case<'a> {
     pub(super) history: &'a History,
     pub(super) watches: &'a Watches,
+    /// The first entry in a format with lists and the like.
+    pub(super) collections_from: Index,
     pub(super) number: OpId,
     pub(super) transaction: &'a Transaction,
 }
@@ -122,6 +141,7 @@ impl Case<'_> {
     ) -> Option<Place> {
         let scripts = self.transaction.commands().filter_map(|command| match command {
             Command::Eval { script, .. } => Some(script.key()),
+            Command::EvalEach { .. } => Some(Script::Each.key()),
             _ => None,
         });
         let keys: Vec<Key> = self.transaction.keys().chain(scripts).collect();
@@ -145,14 +165,18 @@ impl Case<'_> {
     fn explains(&self, told: &Value, items: BTreeMap<Key, Item>, revision: u64) -> bool {
         let holds = self.holds(&items, revision);
         let store = Store::new(items, revision, 0);
-        let gives = |holds| {
+        let gives = |holds, is_older| {
             let mut after = store.clone();
+            after.is_older = is_older;
             let reply = after.run(self.transaction, holds);
             // An `EVAL` loads its script even if that fails.
             let is_data = |(key, _): &(&Key, &Item)| db_of(**key) != SCRIPTS_DB;
             reply == *told
                 && after.items.iter().filter(is_data).eq(store.items.iter().filter(is_data))
         };
+        // An older format refuses only those commands of collections that get an entry.
+        let may_be_older = revision < self.collections_from;
+        let gives = |holds| gives(holds, false) || (may_be_older && gives(holds, true));
         (holds != Holds::No && gives(true)) || (holds != Holds::Yes && gives(false))
     }
 }

@@ -1,6 +1,6 @@
 //! Joins the parts of a series, so that the model sees one entry with all effects.
 
-use model::transaction::Effects;
+use model::transaction::{Edit, Effects};
 use state::command::{Action, Command};
 
 use super::Counts;
@@ -37,8 +37,10 @@ impl Series {
             return Ok(Command { action: Action::Clock, ..command });
         }
         self.parts = 0;
-        counts.series += 1;
         let effects = Effects { changes: &self.changes, reply: &self.reply, ..part.effects() };
+        counts.series += 1;
+        counts.tree_series +=
+            u64::from(effects.iter().any(|it| matches!(it.edit, Edit::Splice(_))));
         Ok(Command { action: Action::Effects(effects), ..command })
     }
 }

@@ -4,12 +4,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use model::operation::{Event, EventId, EventKind, SCRIPTS_DB, Stamp};
-use model::version::TRANSACTIONS;
+use model::collections::{Entries, LEAF_BYTES};
+use model::operation::{Event, EventId, EventKind, ItemType, SCRIPTS_DB, Stamp};
+use model::version::{COLLECTIONS, TRANSACTIONS};
 use raft::Index;
 
 use crate::history::{Key, Write, db_of, key_name, prefix_of};
 use crate::oracle::model::Item;
+use crate::oracle::stored::pack;
 
 type Items = BTreeMap<Key, Item>;
 
@@ -22,6 +24,8 @@ pub(super) struct Change {
     /// The item's deadline on the replicated clock, if the clock has caused this event. Then it
     /// belongs to no transaction.
     pub(super) due_ms: Option<u64>,
+    /// Whether a history may have it without its fields, and find those when it is asked.
+    may_be_deferred: bool,
 }
 
 impl Change {
@@ -31,7 +35,22 @@ impl Change {
         let deadline_ms = item.deadline_ms.map_or(0, |ms| ms.saturating_sub(offset_ms).max(1));
         let (kind, db) = (EventKind::Set, db_of(key));
         let head = Event { id, kind, db, item_type, flags, cas, deadline_ms, ..Event::default() };
-        Change { head, key: key_name(key), value: item.value.clone(), due_ms: None }
+        let value = match (item_type, &item.stored) {
+            (ItemType::Hash, Some(stored)) => pack(&stored.elements(item_type).unwrap_or_default()),
+            (_, Some(_)) => Bytes::new(),
+            (_, None) => item.value.clone(),
+        };
+        Change { head, key: key_name(key), value, due_ms: None, may_be_deferred: false }
+    }
+
+    /// The most bytes that it takes in a history. A server may take a hash for a byte shorter for
+    /// each field.
+    pub(super) fn recorded_bytes(&self) -> usize {
+        let least_bytes = || self.value.len() - Entries(&self.value).count();
+        match self.may_be_deferred && least_bytes() > LEAF_BYTES {
+            true => Event { value: &[0], ..self.event() }.encoded_bytes(),
+            false => self.event().encoded_bytes(),
+        }
     }
 
     pub(super) fn id(&self) -> EventId {
@@ -59,6 +78,8 @@ pub(in crate::oracle) struct Changes {
     offsets: Vec<(Index, u64)>,
     /// The first entry in a format whose checkpoints have the history.
     kept_from: Option<Index>,
+    /// Whether the format of the current entry has deferred events.
+    defers: bool,
     /// The last entry that has stored each lock again, because it has outlasted other items.
     spared: BTreeMap<Key, Index>,
 }
@@ -70,6 +91,7 @@ impl Changes {
         if stamp.offset_ms != self.offset_at(index) {
             self.offsets.push((index, stamp.offset_ms));
         }
+        self.defers = stamp.version >= COLLECTIONS;
         if stamp.version >= TRANSACTIONS {
             self.kept_from.get_or_insert(index);
         }
@@ -155,6 +177,9 @@ impl Changes {
     fn push(&mut self, mut change: Change) {
         if change.head.db != SCRIPTS_DB {
             change.head.id = self.next;
+            let is_long_hash =
+                change.head.item_type == ItemType::Hash && change.value.len() > LEAF_BYTES;
+            change.may_be_deferred = self.defers && is_long_hash;
             self.next.number += 1;
             self.all.push(change);
         }
@@ -170,6 +195,17 @@ impl Changes {
         self.kept_from.is_some_and(|from| from <= index)
     }
 
+    /// The event with this id, if a server that has applied so many entries may have lost its
+    /// fields. It cannot while the hash is still the same.
+    pub(super) fn maybe_lost(&self, id: EventId, applied: Index) -> Option<&Change> {
+        let change = &self.all[self.all.binary_search_by_key(&id, Change::id).ok()?];
+        let mut later = self.between(id, EventId::end_of(applied)).iter();
+        let ends_it = |it: &Change| {
+            it.head.kind != EventKind::Deadline && it.concerns(change.head.db, &change.key)
+        };
+        (change.may_be_deferred && later.any(ends_it)).then_some(change)
+    }
+
     /// The events after one place, and up to another.
     pub(super) fn between(&self, after: EventId, through: EventId) -> &[Change] {
         let up_to = |place| self.all.partition_point(|change| change.id() <= place);
@@ -179,5 +215,6 @@ impl Changes {
 
 /// An event without an item.
 fn removal(kind: EventKind, db: u8, key: Bytes) -> Change {
-    Change { head: Event::new(kind, db, b""), key, value: Bytes::new(), due_ms: None }
+    let (head, value) = (Event::new(kind, db, b""), Bytes::new());
+    Change { head, key, value, due_ms: None, may_be_deferred: false }
 }

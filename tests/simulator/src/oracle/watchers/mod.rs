@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | with events | it has exactly the wanted ones between the poll's place and the bookmark, and splits no transaction |
 //! | that is current, and a page | it includes what any client had been told before the request |
-//! | too old | the oldest place is after the poll's, and a full history has come since |
+//! | too old | the oldest place is after the poll's, and a full history has come since. Or that place is the event of a long hash that has changed since |
 //! | a page | it has the items of its revision |
 //!
 //! The history that a server has loaded, or has at the end, is held to the same rules.
@@ -112,6 +112,10 @@ impl Judge<'_> {
             Told::TooOld(poll, too_old) => {
                 let oldest = too_old.oldest;
                 require(oldest > poll.after, TOO_OLD, || format!("the oldest place is {oldest}"))?;
+                let lost = self.changes.maybe_lost(oldest, step.ret.applied);
+                if lost.is_some_and(|change| is_wanted(poll, change)) {
+                    return Ok(());
+                }
                 return self.oldest(oldest, step.ret.applied, TOO_OLD);
             }
             Told::Page(list, page) => {
@@ -138,9 +142,8 @@ impl Judge<'_> {
             require(id > place, rule, || format!("{id} comes after {place}"))?;
             place = id;
         }
-        let is_wanted =
-            |change: &&Change| poll.prefixes.iter().any(|prefix| change.concerns(poll.db, prefix));
-        let wanted = self.changes.between(poll.after, through).iter().filter(is_wanted);
+        let changes = self.changes.between(poll.after, through).iter();
+        let wanted = changes.filter(|change| is_wanted(poll, change));
         self.compare(polled.events(), wanted, "a bookmark passes no undelivered event")
     }
 
@@ -211,7 +214,12 @@ impl Judge<'_> {
         const RULE: &str = "a server keeps its history";
         self.oldest(held.oldest, held.applied, RULE)?;
         let changes = self.changes.between(held.oldest, EventId::end_of(held.applied));
-        self.compare(Events(&held.events), changes.iter(), "a history has no gap")
+        for id in &held.lost {
+            let may_be_lost = self.changes.maybe_lost(*id, held.applied).is_some();
+            require(may_be_lost, RULE, || format!("it has lost the fields of {id}"))?;
+        }
+        let changes = changes.iter().filter(|change| !held.lost.contains(&change.id()));
+        self.compare(Events(&held.events), changes, "a history has no gap")
     }
 
     /// Checks that a server which has applied so many entries may have lost the events up to `oldest`.
@@ -224,7 +232,7 @@ impl Judge<'_> {
         }
         let lost = self.changes.between(EventId::default(), oldest).last();
         let kept = self.changes.between(oldest, EventId::end_of(applied));
-        let bytes: usize = lost.into_iter().chain(kept).map(|it| it.event().encoded_bytes()).sum();
+        let bytes: usize = lost.into_iter().chain(kept).map(Change::recorded_bytes).sum();
         let how = || format!("it begins after {oldest}, with {bytes} bytes and room for {least}");
         require(bytes as u64 + largest / SEGMENTS > least, rule, how)
     }
@@ -252,6 +260,10 @@ impl Judge<'_> {
             return Err((rule, format!("{}, where the log has {}", words(told), words(meant))));
         }
     }
+}
+
+fn is_wanted(poll: &Poll, change: &Change) -> bool {
+    poll.prefixes.iter().any(|prefix| change.concerns(poll.db, prefix))
 }
 
 const TOO_OLD: &str = "a watcher is too old only if it is";

@@ -12,6 +12,7 @@ mod transactions;
 use std::collections::BTreeMap;
 
 use model::operation::{Delta, EventKind, Operation, any_packed_keys};
+use model::version::COLLECTIONS;
 use raft::{Body, Index};
 use state::command::{self, Command, Payload};
 use state::keystore::sessions::Limits;
@@ -58,6 +59,7 @@ pub(crate) fn check(
         sessions: Sessions::new(limits),
         eviction: EvictionBound::new(history, memory_bytes),
         clock_ms: 0,
+        collections_from: Index::MAX,
         watches: Watches::default(),
         entries: Entries::default(),
         changes: Changes::default(),
@@ -88,6 +90,8 @@ struct Replay<'a> {
     eviction: EvictionBound,
     /// The clock of the last command.
     clock_ms: u64,
+    /// The first entry in a format with lists and the like.
+    collections_from: Index,
     watches: Watches,
     entries: Entries,
     changes: Changes,
@@ -189,6 +193,9 @@ impl Replay<'_> {
         }
         self.clock_ms = command.clock_ms;
         self.model.applied = index;
+        if command.version >= COLLECTIONS {
+            self.collections_from = self.collections_from.min(index);
+        }
         if command.version >= 2 && !std::mem::replace(&mut self.model.keeps_locks, true) {
             // A flush that is still to come no longer ends the locks.
             let keys: Vec<Key> = self.model.items.keys().copied().collect();

@@ -16,7 +16,8 @@ use crate::transactions::{Transaction, Value};
 
 impl Replay<'_> {
     pub(super) fn case<'a>(&'a self, number: OpId, transaction: &'a Transaction) -> Case<'a> {
-        Case { history: self.history, watches: &self.watches, number, transaction }
+        let Replay { history, ref watches, collections_from, .. } = *self;
+        Case { history, watches, collections_from, number, transaction }
     }
 
     /// Checks and applies the entry of a transaction that takes effect.
