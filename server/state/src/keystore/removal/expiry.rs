@@ -285,12 +285,16 @@ impl Keystore {
     /// Frees the memory of removed items, if there are any. It takes about as long as examining
     /// this many `slots` of the table, or as the turn has left.
     pub fn sweep(&mut self, slots: usize) {
-        let mut left = slots.min(self.slots_left(Share::Background));
+        // Not only its cost counts for a step, but also the versions of hashes that it keeps.
+        let end = self.slots_left(Share::Background).saturating_sub(slots);
         // A later part of a series may still hold the tree of an item that the series has flushed.
-        while left > 0 && self.is_to_be_swept() && !self.is_half_applied() {
+        while self.slots_left(Share::Background) > end
+            && self.is_to_be_swept()
+            && !self.is_half_applied()
+        {
+            self.budget.spend(1);
             let cost = self.garbage.free().unwrap_or_else(|| self.sweep_shard());
-            self.budget.spend(cost);
-            left = left.saturating_sub(cost);
+            self.budget.extend(cost.saturating_sub(1));
         }
     }
 

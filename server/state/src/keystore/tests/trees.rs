@@ -226,6 +226,20 @@ fn a_large_collection_is_changed_moved_and_freed_in_small_steps() {
 }
 
 #[test]
+fn the_sweep_counts_the_versions_that_it_keeps() {
+    let mut keystore = keystore();
+    for key in 0..20 {
+        apply(&mut keystore, &format!("hset h{key} f {}", "v".repeat(100_000)));
+    }
+    apply(&mut keystore, "flushdb");
+    keystore.limit_work(100);
+    while keystore.is_to_be_swept() {
+        keystore.sweep(usize::MAX);
+        assert_eq!(keystore.end_turn().overdraft, 0);
+    }
+}
+
+#[test]
 fn the_lookahead_of_a_busy_key_does_not_become_a_second_copy() {
     let (mut keystore, mut lookahead) = (keystore(), Lookahead::default());
     apply(&mut keystore, &repeated("rpush l", 20_000, |n| format!("{n:0>1000}")));
