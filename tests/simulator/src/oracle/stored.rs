@@ -102,7 +102,7 @@ fn stream(entries: impl Iterator<Item = Element>) -> Option<Vec<Element>> {
 fn sequence_number(id: &[u8]) -> Option<u64> {
     match id {
         [16, short @ 16..144, ..] => Some(u64::from(short - 16)),
-        [16, first @ 144.., rest @ ..] => {
+        [16, first @ 144..=255, rest @ ..] => {
             let further = rest.get(..=usize::from((first - 144) / 8))?;
             Some(further.iter().fold(u64::from(first % 8), |sum, it| sum << 8 | u64::from(*it)))
         }

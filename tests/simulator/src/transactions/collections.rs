@@ -181,7 +181,7 @@ impl Inventor<'_> {
             (ItemType::SortedSet, _) => Verb::RemoveRanks(self.span()),
             (ItemType::Stream, 0..5) => Verb::Erase(1 + rank),
             (ItemType::Stream, _) => return self.add(key),
-            (_, 0..5) => return Command::HashDelete(key, field(rank)),
+            _ if kind < 5 => return Command::HashDelete(key, field(rank)),
             _ => return Command::HashIncrement(key, "count".into(), 1 + self.score().abs()),
         };
         Command::Collection(key, verb)

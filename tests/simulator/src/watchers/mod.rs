@@ -78,7 +78,8 @@ pub(crate) struct Watchers {
 impl Plan {
     /// Whether this run has watchers. They have their own random streams.
     pub(crate) fn has_watchers(&self) -> bool {
-        self.slow.is_none() && self.work.clients > 0 && Rng::new(self.seed, 70).chance(400)
+        let permille = if self.has_collections() { 700 } else { 400 };
+        self.slow.is_none() && self.work.clients > 0 && Rng::new(self.seed, 70).chance(permille)
     }
 }
 

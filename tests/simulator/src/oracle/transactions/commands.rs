@@ -169,8 +169,9 @@ impl Store {
         }
         let mut after = before.clone();
         let reply = collections::execute(verb, &mut after).ok_or("ERR")?;
-        // These two store an item even if it has the same elements as before.
-        let are_written = [matches!(verb, Verb::SetAt(..)), matches!(verb, Verb::Unite(_))];
+        // As in Redis, these store an item even if it has the same elements as before.
+        let are_written =
+            [matches!(verb, Verb::SetAt(..) | Verb::Trim(_)), matches!(verb, Verb::Unite(_))];
         if let Verb::Unite(to) = verb {
             self.items.remove(to);
         }
