@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use model::operation::{ItemType, Marks, SCRIPTS_DB, Stamp, StoreVerb};
+use model::version::COLLECTIONS;
 use raft::Index;
 
 use super::stored::Stored;
@@ -241,7 +242,14 @@ impl Model {
             | Write::Flush { .. } => marks,
         };
         let old = old.map(|item| (&item.value, item.flags));
-        let (reply, effect) = step(old, op, write, cas_matches);
+        // In older formats, an `add` takes a collection for a missing item.
+        let is_taken = stamp.version >= COLLECTIONS && self.items.contains_key(&key);
+        let (reply, effect) = match write {
+            Write::Store { verb: StoreVerb::Add, .. } if is_taken => {
+                (Reply::NotStored, Effect::Nothing)
+            }
+            _ => step(old, op, write, cas_matches),
+        };
         match effect {
             Effect::Nothing => {}
             Effect::Put { value, flags } => {

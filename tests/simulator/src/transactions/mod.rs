@@ -155,17 +155,25 @@ impl Command {
         }
     }
 
-    /// Whether it may change the item under `key`.
-    fn may_change(&self, key: Key) -> bool {
+    pub(crate) fn only_reads(&self) -> bool {
         match self {
-            Command::Get(_)
+            Command::Echo(_)
+            | Command::Select(_)
+            | Command::Get(_)
             | Command::MultiGet(_)
             | Command::Item(_)
             | Command::Watch(_)
-            | Command::HashGetAll(_) => false,
-            Command::Collection(_, verb) if verb.only_reads() => false,
+            | Command::HashGetAll(_) => true,
+            Command::Collection(_, verb) => verb.only_reads(),
+            _ => false,
+        }
+    }
+
+    /// Whether it may change the item under `key`.
+    fn may_change(&self, key: Key) -> bool {
+        match self {
             Command::Flush(db) => *db == db_of(key),
-            _ => self.keys().contains(&key),
+            _ => !self.only_reads() && self.keys().contains(&key),
         }
     }
 }

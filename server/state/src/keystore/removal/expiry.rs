@@ -285,7 +285,7 @@ impl Keystore {
     /// Frees the memory of removed items, if there are any. It takes about as long as examining
     /// this many `slots` of the table, or as the turn has left.
     pub fn sweep(&mut self, slots: usize) {
-        // Not only its cost counts for a step, but also the versions of hashes that it keeps.
+        // The budget decides, because a step also counts the versions of hashes that it keeps.
         let end = self.slots_left(Share::Background).saturating_sub(slots);
         // A later part of a series may still hold the tree of an item that the series has flushed.
         while self.slots_left(Share::Background) > end

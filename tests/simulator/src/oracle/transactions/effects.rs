@@ -15,7 +15,7 @@ use crate::oracle::model::Item;
 use crate::oracle::stored::{Stored, unpack, value_of};
 use crate::oracle::watchers::Changes;
 use crate::oracle::{Model, Violation};
-use crate::transactions::{Script, Value, number_in_value};
+use crate::transactions::{Command, Script, Value, number_in_value};
 
 /// The entry of a transaction, applied to the model's items.
 pub(in crate::oracle) struct Entry {
@@ -154,7 +154,10 @@ impl Entry {
             return fail("a WATCH misses no change", String::new());
         }
         let mut store = Store::new(model.items.clone(), self.index - 1, self.clock_ms);
-        store.is_older = self.index < case.collections_from;
+        // What only reads may get an entry for its place in a pipeline, and need not be refused.
+        let may_run = case.transaction.commands().all(Command::only_reads)
+            && !self.reply.parts().contains(&Value::error("ERR"));
+        store.is_older = self.index < case.collections_from && !may_run;
         let reply = store.run(case.transaction, holds);
         if reply != self.reply {
             let what = format!(" has the reply {:?}, the log leads to {reply:?}", self.reply);
