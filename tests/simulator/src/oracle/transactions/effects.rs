@@ -122,7 +122,8 @@ impl Entry {
                 }
                 Edit::Put(it) => stamped(put(old, &it)?, it.token, it.deadline_ms),
                 Edit::Hold => {
-                    held.push(old.clone().filter(Item::is_tree)?.stored);
+                    // It also gets the tree of an item that this entry has flushed.
+                    held.push(model.items.get(&key).filter(|it| it.is_tree())?.stored.clone());
                     old
                 }
                 Edit::Splice(it) => stamped(splice(old, &it, &mut held)?, it.token, it.deadline_ms),
