@@ -18,7 +18,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::operation::{EventId, EventKind, StoreVerb};
+use model::collections::LEAF_BYTES;
+use model::operation::{EventId, EventKind, ItemType, StoreVerb};
 use model::request::watch::Poll;
 use model::transaction::Reply;
 
@@ -77,7 +78,8 @@ pub(crate) struct Watchers {
 impl Plan {
     /// Whether this run has watchers. They have their own random streams.
     pub(crate) fn has_watchers(&self) -> bool {
-        self.slow.is_none() && self.work.clients > 0 && Rng::new(self.seed, 70).chance(400)
+        let permille = if self.has_collections() { 700 } else { 400 };
+        self.slow.is_none() && self.work.clients > 0 && Rng::new(self.seed, 70).chance(permille)
     }
 }
 
@@ -119,6 +121,9 @@ impl Watchers {
                 let expiries = polled.events().filter(|event| event.kind == EventKind::Expire);
                 let is_at_edge = self.all.get(step.watcher).is_some_and(|it| it.is_at_edge);
                 counts.events += polled.events().count() as u64;
+                let hashes = polled.events().filter(|event| event.item_type == ItemType::Hash);
+                counts.long_hashes +=
+                    hashes.filter(|it| it.value.len() > LEAF_BYTES).count() as u64;
                 counts.from_edge += u64::from(is_at_edge && !poll.prefixes.is_empty());
                 counts.from_future += u64::from(poll.after.revision > step.call.applied);
                 counts.timed_expiries += step.calm_since.map_or(0, |_| expiries.count() as u64);
