@@ -136,3 +136,13 @@ pub(super) fn is_flush_mode(arguments: &[impl AsRef<[u8]>]) -> bool {
         _ => false,
     }
 }
+
+/// Checks a timeout in milliseconds.
+pub(super) fn check_timeout(draft: &Draft<'_>, word: &[u8]) -> Result<(), Reply> {
+    Err(Reply::fixed_error(match integer(word) {
+        None => "ERR timeout is not an integer or out of range",
+        Some(..0) => "ERR timeout is negative",
+        Some(ms) if ms.checked_add(draft.now_ms()).is_none() => "ERR timeout is out of range",
+        Some(_) => return Ok(()),
+    }))
+}

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::commands::arguments::{integer, number};
+use crate::commands::arguments::{check_timeout, integer, number};
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::keys::NO_KEY;
 use crate::commands::spec::{ANY_KEY, FAST, FORMAT_3, NO_SCRIPT, READ_ONLY, Spec};
@@ -52,13 +52,4 @@ fn waitaof(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 /// One of those copies counts as the master's.
 fn further_copies(draft: &Draft<'_>) -> Reply {
     Reply::count(draft.facts().voters / 2)
-}
-
-fn check_timeout(draft: &Draft<'_>, word: &[u8]) -> Result<(), Reply> {
-    Err(Reply::fixed_error(match integer(word) {
-        None => "ERR timeout is not an integer or out of range",
-        Some(..0) => "ERR timeout is negative",
-        Some(ms) if ms.checked_add(draft.now_ms()).is_none() => "ERR timeout is out of range",
-        Some(_) => return Ok(()),
-    }))
 }

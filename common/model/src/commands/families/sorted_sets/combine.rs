@@ -14,7 +14,7 @@ use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Open, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Operation {
+enum Operator {
     Union,
     Intersection,
     Difference,
@@ -109,7 +109,7 @@ impl Input {
 
 /// The arguments of a command, with its inputs opened.
 struct Combination {
-    operation: Operation,
+    operation: Operator,
     inputs: Vec<Input>,
     aggregate: Aggregate,
     has_scores: bool,
@@ -120,7 +120,7 @@ impl Combination {
     fn parse(
         draft: &mut Draft<'_>,
         words: &[Bytes],
-        operation: Operation,
+        operation: Operator,
         output: Output,
     ) -> Result<Self, Reply> {
         let at = if output == Output::Store { 2 } else { 1 };
@@ -134,7 +134,7 @@ impl Combination {
         let aggregate = Aggregate::Sum;
         let mut it = Combination { operation, inputs, aggregate, has_scores: false, limit: 0 };
         it.read_options(options, output)?;
-        if operation != Operation::Difference {
+        if operation != Operator::Difference {
             // The smallest input bounds an intersection. The order also decides how sums are
             // rounded.
             it.inputs.sort_by_key(Input::len);
@@ -144,7 +144,7 @@ impl Combination {
 
     fn read_options(&mut self, mut words: &[Bytes], output: Output) -> Result<(), Reply> {
         const INVALID_WEIGHT: Reply = Reply::fixed_error("ERR weight value is not a float");
-        let aggregates = self.operation != Operation::Difference && output != Output::Count;
+        let aggregates = self.operation != Operator::Difference && output != Output::Count;
         while let Some(name) = words.split_off_first() {
             if is(name, "weights") && aggregates {
                 let weights = words.split_off(..self.inputs.len()).ok_or(SYNTAX_ERROR)?;
@@ -168,7 +168,7 @@ impl Combination {
     /// The result, in any order. Sorting it is paid for.
     fn members(&self, draft: &mut Draft<'_>) -> Result<Vec<Scored<'_>>, Reply> {
         let sorting_bytes = |member: &[u8]| 2 * BYTES_PER_ITEM + 8 * member.len();
-        if self.operation == Operation::Union {
+        if self.operation == Operator::Union {
             let mut scores = BTreeMap::new();
             for (member, score) in self.inputs.iter().flat_map(Input::members) {
                 draft.spend(2 * sorting_bytes(member))?;
@@ -196,8 +196,8 @@ impl Combination {
     ) -> Result<Option<f64>, Reply> {
         for input in &self.inputs[1..] {
             match (self.operation, input.score(draft, member)?) {
-                (Operation::Intersection, Some(next)) => score = self.aggregate.of(score, next),
-                (Operation::Difference, None) => {}
+                (Operator::Intersection, Some(next)) => score = self.aggregate.of(score, next),
+                (Operator::Difference, None) => {}
                 _ => return Ok(None),
             }
         }
@@ -205,7 +205,7 @@ impl Combination {
     }
 }
 
-fn combine(draft: &mut Draft<'_>, words: &[Bytes], operation: Operation, output: Output) -> Answer {
+fn combine(draft: &mut Draft<'_>, words: &[Bytes], operation: Operator, output: Output) -> Answer {
     let combination = Combination::parse(draft, words, operation, output)?;
     let mut members = combination.members(draft)?;
     match output {
@@ -219,29 +219,29 @@ fn combine(draft: &mut Draft<'_>, words: &[Bytes], operation: Operation, output:
 }
 
 pub(super) fn zunion(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    combine(draft, words, Operation::Union, Output::List)
+    combine(draft, words, Operator::Union, Output::List)
 }
 
 pub(super) fn zinter(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    combine(draft, words, Operation::Intersection, Output::List)
+    combine(draft, words, Operator::Intersection, Output::List)
 }
 
 pub(super) fn zdiff(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    combine(draft, words, Operation::Difference, Output::List)
+    combine(draft, words, Operator::Difference, Output::List)
 }
 
 pub(super) fn zunionstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    combine(draft, words, Operation::Union, Output::Store)
+    combine(draft, words, Operator::Union, Output::Store)
 }
 
 pub(super) fn zinterstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    combine(draft, words, Operation::Intersection, Output::Store)
+    combine(draft, words, Operator::Intersection, Output::Store)
 }
 
 pub(super) fn zdiffstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    combine(draft, words, Operation::Difference, Output::Store)
+    combine(draft, words, Operator::Difference, Output::Store)
 }
 
 pub(super) fn zintercard(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    combine(draft, words, Operation::Intersection, Output::Count)
+    combine(draft, words, Operator::Intersection, Output::Count)
 }

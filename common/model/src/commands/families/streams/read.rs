@@ -8,7 +8,7 @@ use super::words::{
     ALL_IDS, LOOKUP_BYTES, above, array, entry_reply, id, id_reply, limit, no_key_or_group, now_ms,
     open, open_to_read,
 };
-use crate::commands::arguments::{integer, is, number};
+use crate::commands::arguments::{check_timeout, is, number};
 use crate::commands::draft::{Answer, CHANGES_PREFIX, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::families::changes::{MIXED_STREAMS, NOT_ALONE};
@@ -83,15 +83,6 @@ fn unbalanced(has_group: bool) -> Reply {
         "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{id}' must be \
          specified."
     ))
-}
-
-fn check_timeout(draft: &Draft<'_>, word: &[u8]) -> Result<(), Reply> {
-    Err(Reply::fixed_error(match integer(word) {
-        None => "ERR timeout is not an integer or out of range",
-        Some(..0) => "ERR timeout is negative",
-        Some(ms) if ms.checked_add(draft.now_ms()).is_none() => "ERR timeout is out of range",
-        Some(_) => return Ok(()),
-    }))
 }
 
 /// The reply with the entries of some keys.
