@@ -45,6 +45,7 @@ pub use builder::Transaction;
 pub use condition::Condition;
 pub use error::TransactionError;
 pub(crate) use error::printable;
+#[cfg(feature = "cli")]
 pub(crate) use operation::flaw_of_key;
 pub use operation::{Expiry, Op};
 pub use output::{Content, Done, Found, Output, Reply};
