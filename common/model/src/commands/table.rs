@@ -30,6 +30,7 @@ static FAMILIES: &[(&str, &[Spec])] = &[
     ("the connection", families::connection::COMMANDS),
     ("the server", families::server::COMMANDS),
     ("the server", families::info::COMMANDS),
+    ("the server", families::config::COMMANDS),
     ("streams", families::changes::COMMANDS),
     ("keys", families::items::COMMANDS),
     ("keys", families::pages::COMMANDS),

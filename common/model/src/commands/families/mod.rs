@@ -2,6 +2,7 @@
 
 pub(super) mod bits;
 pub(super) mod changes;
+pub(super) mod config;
 pub(super) mod connection;
 pub(super) mod counters;
 pub(super) mod databases;
