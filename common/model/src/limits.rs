@@ -114,6 +114,12 @@ pub const MAX_POLLS: usize = 131_072;
 /// Most bytes of these polls, which are mostly their prefixes.
 pub const MAX_POLLS_BYTES: usize = 64 * 1024 * 1024;
 
+/// Most keys of a blocking command. The leader examines them in one go.
+pub const MAX_AWAITED_KEYS: usize = MAX_KEYS;
+
+/// Most bytes of those keys together.
+pub const MAX_AWAITED_BYTES: usize = 1024 * 1024;
+
 /// Default for the client connections on one listener (memcached's `-c` is 1024).
 pub const DEFAULT_MAX_CONNECTIONS: usize = 4096;
 

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::demand::FAR_FUTURE_MS;
 use super::draft::{Draft, Reply};
 use super::errors::{NOT_AN_INTEGER, SYNTAX_ERROR};
 use super::float::Float;
@@ -64,16 +65,26 @@ pub(super) fn index_range(start: i64, stop: i64, len: usize) -> Range<usize> {
 
 /// The timeout of a blocking command, which is given in seconds. 0 is no limit.
 pub(super) fn timeout_ms(draft: &mut Draft<'_>, word: &[u8]) -> Result<u64, Reply> {
+    let mut work_bytes = 0;
+    let timeout = seconds_as_ms(word, draft.now_ms(), &mut work_bytes);
+    draft.charge(work_bytes);
+    timeout
+}
+
+/// The same at a connection, which has no draft.
+pub(super) fn valid_timeout_ms(word: &[u8]) -> Option<u64> {
+    seconds_as_ms(word, FAR_FUTURE_MS, &mut 0).ok()
+}
+
+fn seconds_as_ms(word: &[u8], now_ms: i64, work_bytes: &mut usize) -> Result<u64, Reply> {
     const INVALID: Reply = Reply::fixed_error("ERR timeout is not a float or out of range");
     // Redis reads a `long double`, so that type decides which words are numbers.
-    let mut work_bytes = 0;
-    let is_valid = Float::parse(word, &mut work_bytes).is_some();
-    draft.charge(work_bytes);
+    let is_valid = integer(word).is_some() || Float::parse(word, work_bytes).is_some();
     let text = str::from_utf8(word).ok().filter(|_| is_valid);
     let seconds: f64 = text.and_then(|text| text.parse().ok()).ok_or(INVALID)?;
     match (seconds * 1000.0).ceil() as i64 {
         ..0 => Err(Reply::fixed_error("ERR timeout is negative")),
-        ms if ms > i64::MAX - draft.now_ms().max(1) => {
+        ms if ms > i64::MAX - now_ms.max(1) => {
             Err(Reply::fixed_error("ERR timeout is out of range"))
         }
         ms => Ok(ms.unsigned_abs()),
@@ -139,10 +150,15 @@ pub(super) fn is_flush_mode(arguments: &[impl AsRef<[u8]>]) -> bool {
 
 /// Checks a timeout in milliseconds.
 pub(super) fn check_timeout(draft: &Draft<'_>, word: &[u8]) -> Result<(), Reply> {
+    milliseconds(word, draft.now_ms()).map(drop)
+}
+
+/// A timeout in milliseconds, from this Unix time on.
+pub(super) fn milliseconds(word: &[u8], now_ms: i64) -> Result<u64, Reply> {
     Err(Reply::fixed_error(match integer(word) {
         None => "ERR timeout is not an integer or out of range",
         Some(..0) => "ERR timeout is negative",
-        Some(ms) if ms.checked_add(draft.now_ms()).is_none() => "ERR timeout is out of range",
-        Some(_) => return Ok(()),
+        Some(ms) if ms.checked_add(now_ms).is_none() => "ERR timeout is out of range",
+        Some(ms) => return Ok(ms.unsigned_abs()),
     }))
 }

@@ -12,6 +12,7 @@
 //!   transaction has exceeded its limits.
 
 mod arguments;
+mod demand;
 mod description;
 mod double;
 pub mod draft;
@@ -31,6 +32,7 @@ use draft::{Aborted, Draft, Interpreter, Reply};
 use spec::Rule;
 
 pub use arguments::{database, integer};
+pub use demand::{Demand, Want};
 pub use description::{describe, help};
 pub use double::text as double_text;
 pub use errors::{

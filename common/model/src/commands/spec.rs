@@ -190,6 +190,12 @@ impl Spec {
             && (self.keys.is_empty() || self.keys_of(words).any(|key| self.names_history(key)))
     }
 
+    /// Whether these words may wait for an element. Commands for streams do so only by an option.
+    #[inline]
+    pub fn may_block<'a>(&self, mut words: impl Iterator<Item = &'a [u8]>) -> bool {
+        self.has(BLOCKING) && (self.name.starts_with('b') || words.any(|word| is(word, "block")))
+    }
+
     fn names_history(&self, key: &[u8]) -> bool {
         self.has(READS_CHANGES) && key.starts_with(CHANGES_PREFIX)
     }

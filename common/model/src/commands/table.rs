@@ -32,6 +32,7 @@ static FAMILIES: &[(&str, &[Spec])] = &[
     ("the server", families::info::COMMANDS),
     ("the server", families::config::COMMANDS),
     ("streams", families::changes::COMMANDS),
+    ("lists", families::blocking::COMMANDS),
     ("keys", families::items::COMMANDS),
     ("keys", families::pages::COMMANDS),
 ];

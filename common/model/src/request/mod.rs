@@ -5,6 +5,8 @@
 
 mod ids;
 mod list;
+mod polls;
+pub mod waiter;
 pub mod watch;
 
 use bytes::{Bytes, BytesMut};
@@ -243,6 +245,7 @@ impl Request {
                 transaction.form == ReplyForm::Packed
                     || transaction.lists_keys()
                     || transaction.is_watch()
+                    || transaction.may_block()
             }
             Request::Get { keys: Keys::One(_), .. }
             | Request::MetaGet { .. }

@@ -51,6 +51,7 @@ pub struct Transaction {
     body: Bytes,
     needs: Needs,
     origin: u32,
+    may_block: bool,
     /// The form of the answer.
     pub form: ReplyForm,
     /// The longest value that it may leave, in bytes. The port that receives it says so.
@@ -129,6 +130,7 @@ impl Transaction {
     ) -> Result<Self, TransactionError> {
         let parts = Parts::of(&body).ok_or(TransactionError::Malformed)?;
         let (mut needs, mut commands, mut words) = (Needs::default(), 0, 0);
+        let mut may_block = false;
         let conditions = parts.check(|command| {
             (commands, words) = (commands + 1, words + command.len());
             // Both sides must agree on which transactions are writes, because those are numbered.
@@ -138,6 +140,9 @@ impl Transaction {
                 needs.state |= !spec.is_blind(command);
                 needs.any_key |= spec.reaches_any_key();
                 needs.watch |= parts.shape == Shape::Single && spec.is_watch(command);
+                may_block = spec.may_block(command)
+                    && parts.shape == Shape::Single
+                    && form != ReplyForm::Packed;
             }
         });
         let conditions = conditions.ok_or(TransactionError::Malformed)?;
@@ -147,7 +152,15 @@ impl Transaction {
         if commands > MAX_COMMANDS || words > MAX_WORDS || body.len() > most_bytes {
             return Err(TransactionError::TooLarge(most_bytes));
         }
-        Ok(Transaction { body, needs, origin, form, max_value_bytes, scope: Scope::default() })
+        Ok(Transaction {
+            body,
+            needs,
+            origin,
+            may_block,
+            form,
+            max_value_bytes,
+            scope: Scope::default(),
+        })
     }
 
     /// Takes a body whose `needs` another node has found with [`Transaction::new`]. To check a million
@@ -166,6 +179,7 @@ impl Transaction {
             body,
             needs,
             origin: NEWEST,
+            may_block: false,
             form,
             max_value_bytes,
             scope: Scope::default(),
@@ -248,6 +262,13 @@ impl Transaction {
     #[inline]
     pub fn watch(&self, name: &str) -> Option<Words<'_>> {
         self.is_watch().then(|| self.single(name))?
+    }
+
+    /// Whether it is a single command of a Redis client that may [wait](crate::request::waiter). It
+    /// then has a batch of its own.
+    #[inline]
+    pub fn may_block(&self) -> bool {
+        self.may_block
     }
 
     /// Whether it must run at the leader although it only reads. The cursor of a `SCAN` is valid at

@@ -1,11 +1,13 @@
-//! The commands for lists. The blocking ones answer at once, as Redis's do within `MULTI`.
+//! The commands for lists.
 
 use bytes::Bytes;
 use collections::types::{End, List};
 
 use crate::commands::arguments::{
     MultiPop, count_from, index_range, is, number, pop_count, symmetric_number, timeout_ms,
+    valid_timeout_ms,
 };
+use crate::commands::demand::{Demand, Want};
 use crate::commands::draft::{Answer, Draft, Open, Reply};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
 use crate::commands::keys::{Keys, ONE_KEY, TWO_KEYS};
@@ -175,6 +177,22 @@ fn take_from_first(
         }
     }
     Ok(Reply::NilArray)
+}
+
+/// See [`Spec::demand`].
+pub(super) fn demand(name: &str, words: &[Bytes]) -> Option<Demand> {
+    let (keys, count, timeout) = match (name, words) {
+        ("blpop" | "brpop", [_, keys @ .., timeout]) => (keys, 1, timeout),
+        ("brpoplpush", [_, source @ .., _, timeout]) => (source, 1, timeout),
+        ("blmove", [_, source @ .., _, from, to, timeout]) if end(from).and(end(to)).is_ok() => {
+            (source, 1, timeout)
+        }
+        ("blmpop", [_, timeout, rest @ ..]) => {
+            MultiPop::parse(rest, end).map(|pop| (pop.keys, pop.count, timeout)).ok()?
+        }
+        _ => return None,
+    };
+    Some(Demand::new(keys, &Want::List, count, valid_timeout_ms(timeout)?))
 }
 
 fn blpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

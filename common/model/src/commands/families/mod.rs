@@ -1,6 +1,7 @@
 //! The rules of the commands, by what they work on.
 
 pub(super) mod bits;
+pub(super) mod blocking;
 pub(super) mod changes;
 pub(super) mod config;
 pub(super) mod connection;

@@ -154,7 +154,7 @@ fn every_command_keeps_the_promises_of_its_line() {
     // No random word is the SHA-1 of a script, or a subcommand of `SCRIPT`.
     let of_scripts = ["evalsha", "evalsha_ro", "script"];
     // Watches are no part of transactions.
-    let of_watches = ["changes.list", "changes.poll"];
+    let of_watches = ["changes.list", "changes.poll", "waiters.poll"];
     assert_eq!(never_succeeded, of_scripts.into_iter().chain(of_watches).collect());
 }
 

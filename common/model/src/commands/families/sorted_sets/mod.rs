@@ -9,6 +9,8 @@ mod replies;
 use crate::commands::keys::{Keys, ONE_KEY, TWO_KEYS};
 use crate::commands::spec::{BLOCKING, DENY_OOM, FAST, Spec};
 
+pub(super) use pops::demand;
+
 pub(super) use members::{AddOptions, score_of};
 pub(super) use ranges::store;
 

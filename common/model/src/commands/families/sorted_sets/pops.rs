@@ -5,7 +5,8 @@ use collections::types::SortedSet;
 
 use super::ranges::save_without;
 use super::replies::Listing;
-use crate::commands::arguments::{MultiPop, is, pop_count, timeout_ms};
+use crate::commands::arguments::{MultiPop, is, pop_count, timeout_ms, valid_timeout_ms};
+use crate::commands::demand::{Demand, Want};
 use crate::commands::draft::{Answer, Draft, Open, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 
@@ -67,6 +68,18 @@ fn pop(draft: &mut Draft<'_>, words: &[Bytes], end: End) -> Answer {
     };
     let set = draft.open::<SortedSet>(&words[1])?;
     end.take(draft, set, count, listing).map(Reply::Array)
+}
+
+/// See [`Spec::demand`](crate::commands::Spec::demand).
+pub(crate) fn demand(name: &str, words: &[Bytes]) -> Option<Demand> {
+    let (keys, count, timeout) = match (name, words) {
+        ("bzpopmin" | "bzpopmax", [_, keys @ .., timeout]) => (keys, 1, timeout),
+        ("bzmpop", [_, timeout, rest @ ..]) => {
+            MultiPop::parse(rest, End::parse).map(|pop| (pop.keys, pop.count, timeout)).ok()?
+        }
+        _ => return None,
+    };
+    Some(Demand::new(keys, &Want::SortedSet, count, valid_timeout_ms(timeout)?))
 }
 
 fn blocking_pop(draft: &mut Draft<'_>, words: &[Bytes], end: End) -> Answer {

@@ -23,6 +23,8 @@ use crate::commands::spec::{
     BLOCKING, DENY_OOM, FAST, FORMAT_3, INTERNAL, READS_CHANGES, Spec, WATCH,
 };
 
+pub(super) use read::demand;
+
 const STREAMS: &[Keys] = &[Keys::HalfAfter("streams", 1)];
 
 pub(crate) const COMMANDS: &[Spec] = &[

@@ -1,4 +1,4 @@
-//! `XREAD` and `XREADGROUP`. With `BLOCK` they answer at once, as Redis does within `MULTI`.
+//! `XREAD` and `XREADGROUP`.
 
 use bytes::Bytes;
 use collections::types::{Consumer, Group, Stream, StreamId};
@@ -8,7 +8,8 @@ use super::words::{
     ALL_IDS, LOOKUP_BYTES, above, array, entry_reply, id, id_reply, limit, no_key_or_group, now_ms,
     open, open_to_read,
 };
-use crate::commands::arguments::{check_timeout, is, number};
+use crate::commands::arguments::{is, milliseconds, number};
+use crate::commands::demand::{Demand, FAR_FUTURE_MS, Want};
 use crate::commands::draft::{Answer, CHANGES_PREFIX, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::families::changes::{MIXED_STREAMS, NOT_ALONE};
@@ -30,6 +31,7 @@ const NOT_FOR_GROUPS: Reply = Reply::fixed_error(
 /// `[GROUP group consumer] [COUNT n] [BLOCK ms] [NOACK] STREAMS key... id...`
 struct Read<'w> {
     count: usize,
+    block_ms: Option<u64>,
     /// The names of the group and the consumer.
     reader: Option<[&'w Bytes; 2]>,
     needs_ack: bool,
@@ -38,9 +40,15 @@ struct Read<'w> {
 }
 
 impl<'w> Read<'w> {
-    fn parse(draft: &Draft<'_>, words: &'w [Bytes], has_group: bool) -> Result<Self, Reply> {
-        let mut read =
-            Read { count: usize::MAX, reader: None, needs_ack: true, keys: &[], ids: &[] };
+    fn parse(now_ms: i64, words: &'w [Bytes], has_group: bool) -> Result<Self, Reply> {
+        let mut read = Read {
+            count: usize::MAX,
+            block_ms: None,
+            reader: None,
+            needs_ack: true,
+            keys: &[],
+            ids: &[],
+        };
         let check_group = |option| match has_group {
             true => Ok(()),
             false => Err(Reply::error(format!(
@@ -51,7 +59,8 @@ impl<'w> Read<'w> {
         loop {
             words = match words {
                 [name, ms, rest @ ..] if is(name, "block") => {
-                    check_timeout(draft, ms).map(|()| rest)?
+                    read.block_ms = Some(milliseconds(ms, now_ms)?);
+                    rest
                 }
                 [name, count, rest @ ..] if is(name, "count") => {
                     read.count = limit(number(count)?);
@@ -77,6 +86,28 @@ impl<'w> Read<'w> {
     }
 }
 
+/// See [`Spec::demand`](crate::commands::Spec::demand). Pending entries are read without waiting.
+pub(crate) fn demand(name: &str, words: &[Bytes]) -> Option<Demand> {
+    let has_group = name == "xreadgroup";
+    let read = (has_group || name == "xread")
+        .then(|| Read::parse(FAR_FUTURE_MS, words, has_group))?
+        .ok()?;
+    let mut demand = Demand::new(read.keys, &Want::Above(None), read.count, read.block_ms?);
+    demand.consumer = read.reader.map(|[_, consumer]| consumer.clone());
+    for ((key, want), word) in demand.wants.iter_mut().zip(read.ids) {
+        *want = match &word[..] {
+            _ if key.starts_with(CHANGES_PREFIX) => return None,
+            b"$" if !has_group => Want::Above(None),
+            word if !has_group => Want::Above(Some(id(word).ok()?)),
+            word if word == b">" || id(word) == Ok(NEW_ENTRIES) => {
+                Want::Group(read.reader?[0].clone())
+            }
+            _ => return None,
+        };
+    }
+    Some(demand)
+}
+
 fn unbalanced(has_group: bool) -> Reply {
     let (name, id) = if has_group { ("xreadgroup", '>') } else { ("xread", '$') };
     Reply::error(format!(
@@ -95,7 +126,7 @@ fn reply(draft: &Draft<'_>, found: Vec<(Reply, Reply)>) -> Reply {
 }
 
 pub(super) fn xread(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let read = Read::parse(draft, words, false)?;
+    let read = Read::parse(draft.now_ms(), words, false)?;
     match read.keys.iter().filter(|key| key.starts_with(CHANGES_PREFIX)).count() {
         0 => {}
         all if all == read.keys.len() => return Err(NOT_ALONE),
@@ -117,7 +148,7 @@ pub(super) fn xread(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 pub(super) fn xreadgroup(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let read = Read::parse(draft, words, true)?;
+    let read = Read::parse(draft.now_ms(), words, true)?;
     let names = read.reader.ok_or(Reply::fixed_error("ERR Missing GROUP option for XREADGROUP"))?;
     let [group_name, name] = names;
     let group_in = |stream: &Stream, key| {

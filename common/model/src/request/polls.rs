@@ -1,0 +1,30 @@
+//! What forwarders know of polls: the requests that wait at a server on purpose.
+
+use std::time::Duration;
+
+use super::waiter::{self, WaiterPoll};
+use super::watch::Poll;
+use crate::transaction::Transaction;
+
+/// The commands that are polls.
+const POLLS: &[&str] = &["changes.poll", waiter::NAME];
+
+impl Transaction {
+    /// Whether it is a poll.
+    #[inline]
+    pub fn is_poll(&self) -> bool {
+        self.is_watch() && POLLS.iter().any(|name| self.single(name).is_some())
+    }
+
+    /// Whether it is the poll of a waiter, which only the leader answers.
+    #[inline]
+    pub fn is_waiter_poll(&self) -> bool {
+        self.watch(waiter::NAME).is_some()
+    }
+
+    /// How long a server may keep it, if it is a poll.
+    pub fn poll_wait(&self) -> Option<Duration> {
+        let of_watch = Poll::of(self).map(|poll| poll.map_or(Duration::ZERO, |poll| poll.wait));
+        of_watch.or_else(|| Some(WaiterPoll::head_of(self)?.1))
+    }
+}
