@@ -1,11 +1,10 @@
 //! Batches: requests on their way to a service, and the replies on their way back.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use model::limits::{LATE_CHANCE, LIST_DEADLINE, MAX_BATCH_BYTES, REQUEST_DEADLINE};
-use model::request::watch::Poll;
 use model::request::{Left, Request, WriteIds};
 use model::response::refusal::Refusal;
 use tokio::sync::oneshot;
@@ -48,6 +47,8 @@ pub struct Batch {
     pub(super) rest: Rest,
     /// Whether the connection must close if the first reply is an error.
     breaks_on_error: bool,
+    /// Set for the request of a waiter. It lives as long as that wants the request to be sent.
+    pub(super) interest: Option<Weak<()>>,
     origin: Option<Arc<dyn Finish>>,
 }
 
@@ -147,6 +148,7 @@ impl Batch {
             answer_within: REQUEST_DEADLINE,
             rest: Rest::default(),
             breaks_on_error: false,
+            interest: None,
             origin: Some(origin),
         }
     }
@@ -189,15 +191,29 @@ impl Batch {
     pub fn time_left(&self) -> Duration {
         let alone = self.requests.first().filter(|_| self.requests.len() == 1);
         let deadline = match alone.and_then(Request::transaction) {
-            Some(only) if only.is_watch() => match Poll::of(only) {
-                Some(poll) => self.answer_within + poll.map_or(Duration::ZERO, |poll| poll.wait),
-                None => LIST_DEADLINE,
-            },
+            Some(only) if only.is_watch() => {
+                only.poll_wait().map_or(LIST_DEADLINE, |wait| self.answer_within + wait)
+            }
             Some(only) if only.lists_keys() => LIST_DEADLINE,
             None if matches!(alone, Some(Request::List(_))) => LIST_DEADLINE,
             Some(_) | None => self.answer_within,
         };
         deadline.saturating_sub(self.waited)
+    }
+
+    /// Whether it is the request of a waiter that has left. It must not be sent any more.
+    #[inline]
+    pub fn is_abandoned(&self) -> bool {
+        self.interest.as_ref().is_some_and(|interest| interest.strong_count() == 0)
+    }
+
+    /// Whether it is the pop of a waiter that is still there. Once that may have been executed, it
+    /// has no deadline: an unknown outcome would be a lost element.
+    #[inline]
+    pub fn needs_outcome(&self) -> bool {
+        self.interest.is_some()
+            && !self.is_abandoned()
+            && self.requests.iter().any(Request::is_write)
     }
 
     /// The time that the batch may wait without any progress.

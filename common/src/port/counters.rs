@@ -50,6 +50,8 @@ macro_rules! counters {
 counters! {
     /// How many connections are open now.
     current_connections
+    /// How many clients wait in a blocking command now.
+    waiters
     /// How many connections were served, including the open ones.
     total_connections
     /// How many connections were turned away above the limit.
@@ -110,6 +112,14 @@ impl Counters {
     pub(super) fn logged_in(&self, succeeded: bool) {
         self.logins.fetch_add(1, Ordering::Relaxed);
         self.failed_logins.fetch_add(u64::from(!succeeded), Ordering::Relaxed);
+    }
+
+    /// Counts a client that `begins` to wait, or ceases to.
+    pub(super) fn count_waiter(&self, begins: bool) {
+        match begins {
+            true => self.waiters.fetch_add(1, Ordering::Relaxed),
+            false => self.waiters.fetch_sub(1, Ordering::Relaxed),
+        };
     }
 
     /// Microseconds from the reading of a request to its answer, as a moving average.

@@ -61,6 +61,7 @@ pub mod stats;
 mod task;
 mod unix_socket;
 pub mod usage;
+mod waiter;
 mod watch;
 mod workers;
 
@@ -97,6 +98,7 @@ pub use proxy::{Proxies, ProxyPlace};
 pub use responder::Responder;
 pub use slow_log::{Sender, SlowLog, Wait, Waits};
 pub use unix_socket::{UnixSocket, UnixSocketFile};
+pub use waiter::{Call, Waiter, WaiterStep};
 
 /// The initial size of buffers.
 const INITIAL_BYTES: usize = 4 * 1024;

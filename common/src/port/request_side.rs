@@ -83,6 +83,17 @@ impl RequestSide {
         }
     }
 
+    /// Lets the system notice within 50 seconds that the client's host has vanished. Until then, a
+    /// waiter may take an element that nobody gets.
+    pub(super) fn probe_often(&self) {
+        let probes = socket2::TcpKeepalive::new()
+            .with_time(Duration::from_secs(20))
+            .with_interval(Duration::from_secs(5))
+            .with_retries(6);
+        // It fails for a Unix socket, which needs none.
+        let _ = socket2::SockRef::from(self.socket.as_ref()).set_tcp_keepalive(&probes);
+    }
+
     /// Whether there is something to read, or the client has left.
     #[inline]
     pub(super) fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -149,8 +149,7 @@ impl SlowLog {
     /// Logs a batch that [is slow](Self::is_slow).
     pub fn batch(&self, sender: Sender, requests: &[Request], waits: &Waits, took: Duration) {
         // A poll waits on purpose.
-        if matches!(requests, [Request::Transaction(only)] if only.watch("changes.poll").is_some())
-        {
+        if matches!(requests, [Request::Transaction(only)] if only.is_poll()) {
             return;
         }
         // Writes take the longest, and the rest of the batch waits for them.

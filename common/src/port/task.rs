@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use model::limits::SMALL_BYTES;
 use model::transaction::Transaction;
+use tokio::sync::oneshot;
 use tokio::time::Sleep;
 use tokio_util::sync::CancellationToken;
 
+use super::batch::{Finished, way_back};
 use super::connection::{Connection, Ending, Step};
 use super::large_requests::{LargeRequests, Place};
 use super::reply_side::ReplySide;
@@ -74,6 +76,9 @@ pub(super) struct Task<C> {
     /// Its request. The connection may have refused that meanwhile, or given it other rights.
     watched: Option<Transaction>,
     looked_at: LookedAt,
+    /// The answer to the last call of a waiter.
+    answer: Option<oneshot::Receiver<Finished>>,
+    has_blocked: bool,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -102,6 +107,8 @@ impl<C: Codec> Task<C> {
             watch: Awaited(None),
             watched: None,
             looked_at: None,
+            answer: None,
+            has_blocked: false,
             timer: None,
         }
     }
@@ -172,6 +179,7 @@ impl<C: Codec> Task<C> {
                 Step::Wait => Poll::Pending,
                 Step::Call(bytes) => self.call(cx, now, connection, bytes),
                 Step::Watch => self.watch(cx, now, connection),
+                Step::Ask => self.ask(connection),
                 Step::Hash => self.hash(cx, connection),
                 Step::Decode => return Poll::Ready(Break::Decode),
                 Step::Close(ending) => return Poll::Ready(Break::Close(ending)),
@@ -182,7 +190,10 @@ impl<C: Codec> Task<C> {
                 Poll::Pending if done.is_ready() => continue,
                 Poll::Pending => {}
             }
-            if self.read(cx, now, connection).is_pending() {
+            // In this order, so that no pop begins for a client whose close has arrived.
+            if self.read(cx, now, connection).is_pending()
+                && self.hear(cx, now, connection).is_pending()
+            {
                 let Some(at) = connection.timeout() else { return Poll::Pending };
                 ready!(self.sleep_until(cx, at));
                 break;
@@ -271,6 +282,34 @@ impl<C: Codec> Task<C> {
         }));
         self.looked_at = looked_at;
         connection.handle_watched(now, out);
+        Poll::Ready(())
+    }
+
+    fn ask(&mut self, connection: &mut Connection<C>) -> Poll<()> {
+        if !std::mem::replace(&mut self.has_blocked, true) {
+            self.client.probe_often();
+        }
+        self.read_place = None;
+        let call = connection.take_call().expect("the step says so");
+        let (origin, answer) = way_back();
+        if call.is_heard() {
+            self.answer = Some(answer);
+        }
+        self.service.call(call.into_batch(origin));
+        Poll::Ready(())
+    }
+
+    #[inline]
+    fn hear(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Duration,
+        connection: &mut Connection<C>,
+    ) -> Poll<()> {
+        let Some(answer) = &mut self.answer else { return Poll::Pending };
+        let finished = ready!(Pin::new(answer).poll(cx)).expect("even a dropped batch returns");
+        self.answer = None;
+        connection.handle_answer(now, finished);
         Poll::Ready(())
     }
 

@@ -128,9 +128,25 @@ impl Job {
         self.slice().iter().filter_map(Request::transaction).any(|it| it.needs().long_work)
     }
 
-    /// Whether the slice is a poll of a watch, which waits at its server on purpose.
+    /// Whether the slice is a poll, which waits at its server on purpose.
     pub(super) fn is_poll(&self) -> bool {
-        matches!(self.slice(), [Request::Transaction(only)] if only.watch("changes.poll").is_some())
+        matches!(self.slice(), [Request::Transaction(only)] if only.is_poll())
+    }
+
+    /// Whether only the leader can answer the slice.
+    pub(super) fn needs_leader(&self) -> bool {
+        self.is_write
+            || matches!(self.slice(), [Request::Transaction(only)] if only.is_waiter_poll())
+    }
+
+    /// See [`Batch::is_abandoned`].
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.batch.is_abandoned()
+    }
+
+    /// See [`Batch::needs_outcome`].
+    pub(super) fn needs_outcome(&self) -> bool {
+        self.batch.needs_outcome()
     }
 
     pub(super) fn is_write(&self) -> bool {

@@ -17,6 +17,7 @@
 //!   from a [`Session`] of this process.
 //! - **If there is no way to a server**, requests are parked, within bounds and until their
 //!   deadline.
+//! - **The pop of a waiter** is repeated until its outcome is known, or its client has left.
 //! - **While a server reports progress** of long work, the deadlines of its requests begin anew.
 //!
 //! [`Router`] does no IO except queueing frames, and the caller tells it the time. Its inputs are
@@ -274,7 +275,8 @@ impl<W: Wire> Router<W> {
         self.renew_deadlines();
         for (over, job) in self.sent.take_overdue(now) {
             self.count_back(over, &job);
-            self.ended(now, job, Ended::Overdue, None);
+            let how = if job.needs_outcome() { Ended::Lost } else { Ended::Overdue };
+            self.ended(now, job, how, None);
         }
         self.open_session(now);
         self.unpark(now);
@@ -296,7 +298,7 @@ impl<W: Wire> Router<W> {
     /// Sends a job to a suitable server, or parks it.
     fn place(&mut self, now: Duration, mut job: Job) {
         job.lacks_room = false;
-        let reader = match job.is_write() {
+        let reader = match job.needs_leader() {
             true => None,
             false => self.chooser.choose(&self.routes.servers),
         };
@@ -307,10 +309,16 @@ impl<W: Wire> Router<W> {
     }
 
     fn send(&mut self, now: Duration, over: LinkId, mut job: Job) {
+        if job.is_abandoned() {
+            return self.give_up(job, Refusal::NoLeader);
+        }
         if (self.routes.lacks_transactions && job.has_transactions())
             || (self.routes.lacks_long_work && job.needs_long_work())
         {
             return self.give_up(job, Refusal::NotUpgraded);
+        }
+        if self.persists(&job) {
+            job.renew(now);
         }
         let mut ids = job.attempt.ids();
         if job.is_write() {
@@ -388,7 +396,7 @@ impl<W: Wire> Router<W> {
     /// Parks a job until there is a leader, and room, within bounds.
     fn park(&mut self, now: Duration, mut job: Job) {
         job.waits.begin(Wait::Leader, now);
-        if job.deadline() <= now {
+        if self.is_overdue(now, &job) {
             self.expire(job);
         } else if self.stops_by.is_some() && !job.attempt.is_exposed() {
             self.give_up(job, Refusal::ShuttingDown);
@@ -400,11 +408,20 @@ impl<W: Wire> Router<W> {
     /// Tries again with the parked jobs, in order of arrival. Overdue ones are answered.
     fn unpark(&mut self, now: Duration) {
         for job in self.parked.take_all() {
-            match job.deadline() <= now {
+            match self.is_overdue(now, &job) {
                 true => self.expire(job),
                 false => self.place(now, job),
             }
         }
+    }
+
+    /// Whether a job waits for a leader however long that takes.
+    fn persists(&self, job: &Job) -> bool {
+        job.attempt.is_exposed() && job.needs_outcome() && self.stops_by.is_none()
+    }
+
+    fn is_overdue(&self, now: Duration, job: &Job) -> bool {
+        job.is_abandoned() || (job.deadline() <= now && !self.persists(job))
     }
 
     /// Answers a job whose time is up with what it has waited for.

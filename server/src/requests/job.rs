@@ -13,7 +13,7 @@ use model::operation::Operation;
 use model::request::{Keys, Kind, Left, Request};
 use model::response::refusal::Refusal;
 use model::response::{Items, Response};
-use model::transaction::Transaction;
+use model::transaction::{Reply, Transaction};
 use state::command::RequestId;
 
 use super::ForwardId;
@@ -309,6 +309,17 @@ impl Job {
     /// Sends the replies to the client, or to the forwarder.
     pub(super) fn finish(self: Box<Self>) {
         self.batch.finish_after(self.waits);
+    }
+
+    /// Answers its only request.
+    pub(super) fn finish_with(mut self: Box<Self>, reply: &Reply) {
+        self.batch.responder(0).send(Response::Replied(reply));
+        self.finish();
+    }
+
+    /// Whether it waits for a leader however long that takes: see [`Batch::needs_outcome`].
+    pub(super) fn persists(&self) -> bool {
+        self.attempt.is_exposed() && self.batch.needs_outcome()
     }
 
     /// Refuses the request at the cursor and moves on to the next one.

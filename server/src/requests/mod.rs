@@ -8,7 +8,7 @@
 //! | `admission/` | limits and obstacles that refuse a request |
 //! | `proposals.rs`, `reads/`, `forwarding.rs` | batches that wait: for the log, a read index, the leader |
 //! | `transactions/` | the leader runs commands and scripts, and proposes their effects |
-//! | `watches/` | polls that wait for events |
+//! | `watches/`, `waiters/` | polls that wait for events; those of blocking commands |
 //! | `apply/`, `answer.rs` | committed entries and snapshots reach the state; replies |
 //! | `time/` | the cluster's time, and expiry |
 //! | `cluster/` | the leader, the members, their versions, the settings |
@@ -80,6 +80,7 @@ mod status;
 mod tests;
 mod time;
 mod transactions;
+mod waiters;
 mod watches;
 
 use std::time::Duration;
@@ -105,6 +106,7 @@ use status::stats::Telemetry;
 use time::Clock;
 use time::expiry::Expiry;
 use transactions::Transactions;
+use waiters::Waiters;
 use watches::Watches;
 
 pub use actions::Actions;
@@ -162,6 +164,7 @@ pub struct Driver {
     transactions: Transactions,
     /// Polls that wait for events.
     watches: Watches,
+    waiters: Waiters,
     obstacles: Obstacles,
     admission: Admission,
     versions: Versions,
@@ -190,6 +193,7 @@ impl Driver {
             forwarding: Forwarding::new(&process),
             transactions: Transactions::default(),
             watches: Watches::default(),
+            waiters: Waiters::default(),
             obstacles: Obstacles::default(),
             admission: Admission::default(),
             versions: Versions::new(process.newest),
@@ -246,6 +250,7 @@ impl Driver {
             let _ = self.transfer(now, None, HandOver::Stop);
         }
         self.give_back_watches(now);
+        self.give_back_waiters(now);
         for job in self.forwarding.parked.take_all() {
             job.give_up(Refusal::ShuttingDown);
         }
@@ -268,7 +273,12 @@ impl Driver {
         if self.has_more_to_apply() {
             return 0;
         }
-        let waits = [self.transactions.next(), self.watches.next(), self.expiry.next_report()];
+        let waits = [
+            self.transactions.next(),
+            self.watches.next(),
+            self.next_for_waiters(),
+            self.expiry.next_report(),
+        ];
         let waits_until = waits.into_iter().flatten().min().unwrap_or(Time::MAX);
         self.node.next_deadline().min(self.next_piece()).min(waits_until)
     }
@@ -350,6 +360,7 @@ impl Driver {
             let _ = self.transfer(now, None, HandOver::Trouble(Trouble::DataDiffer));
         }
         self.unpark(now);
+        self.serve_waiters(now);
         self.evict(now);
         self.reads.ask(now, &mut self.node);
         // While the disk cannot take a batch, the core holds back what must not overtake it.

@@ -44,6 +44,8 @@ impl Driver {
                 self.answer_until_log(&mut job);
                 job.finish();
             }
+            Some(_) if job.batch.is_abandoned() => job.give_up(Refusal::NoLeader),
+            Some(Kind::Read) if job.waiter_poll().is_some() => self.route_waiter(now, job),
             Some(Kind::Read) => match self.node.leader() {
                 Some(leader)
                     if leader != self.node.id()
@@ -79,6 +81,15 @@ impl Driver {
         match job.forwarded {
             Some(_) => self.ended(now, job, Ended::NotExecuted),
             None => job.give_up(why),
+        }
+    }
+
+    /// Ends a batch that has waited for its turn in vain. If it is a pop that may have been executed,
+    /// it is sent again instead.
+    pub(super) fn refuse_busy(&mut self, now: Now, job: Box<Job>) {
+        match job.attempt.is_exposed() && job.transactions().any(Transaction::may_block) {
+            true => self.ended(now, job, Ended::NotExecuted),
+            false => job.give_up(Refusal::Busy),
         }
     }
 
@@ -147,9 +158,9 @@ impl Driver {
             return;
         }
         for job in self.forwarding.parked.take_all() {
-            job.give_up(Refusal::NoLeader);
+            self.park_or_refuse(now, job, Refusal::NoLeader);
         }
-        for job in self.proposals.take_if(|_, _| true) {
+        for job in self.proposals.take_if(|_, job| !job.batch.needs_outcome()) {
             self.ended(now, job, Ended::Unanswered);
         }
     }
@@ -168,7 +179,8 @@ impl Driver {
         self.forwarding.progress.tick(now, &self.node);
         self.reads.recalled.tick(now.mono());
         let progress = self.forwarding.progress;
-        let is_overdue = |job: &Job| progress.deadline_of(job) <= now.mono();
+        let is_overdue =
+            |job: &Job| progress.deadline_of(job) <= now.mono() && !job.batch.needs_outcome();
         let mut overdue = self.proposals.take_if(|_, job| is_overdue(job));
         let sent = self.forwarding.sent.take_if(|_, job| is_overdue(job));
         overdue.extend(sent.into_iter().map(|(_, job)| job));
@@ -177,15 +189,19 @@ impl Driver {
             self.ended(now, job, Ended::Overdue);
         }
         for job in self.transactions.long.take_if(is_overdue) {
-            job.give_up(Refusal::Busy);
+            self.refuse_busy(now, job);
         }
         let why = if self.node.is_leader() { Refusal::Busy } else { Refusal::NoLeader };
         for job in self.forwarding.parked.jobs_mut() {
             job.deadline = progress.deadline_of(job);
         }
         for job in self.forwarding.parked.take_overdue(now.mono()) {
-            job.give_up(why);
+            self.park_or_refuse(now, job, why);
         }
+    }
+
+    fn park_or_refuse(&mut self, now: Now, job: Box<Job>, why: Refusal) {
+        if job.persists() { self.park(now, job) } else { job.give_up(why) }
     }
 
     /// Sends a batch to the leader, unless a peer has sent it here.
@@ -259,10 +275,11 @@ impl Driver {
     /// Parks a batch of this server's clients until there is a leader.
     fn park(&mut self, now: Now, mut job: Box<Job>) {
         job.waits.begin(Wait::Leader, now.mono());
+        let is_hopeless = self.forwarding.progress.deadline_of(&job) <= now.mono()
+            || self.obstacles.cut_off.is_certain(now, &self.node);
         let why = match () {
             () if self.obstacles.stopping => Refusal::ShuttingDown,
-            () if self.forwarding.progress.deadline_of(&job) <= now.mono() => Refusal::NoLeader,
-            () if self.obstacles.cut_off.is_certain(now, &self.node) => Refusal::NoLeader,
+            () if is_hopeless && !job.persists() => Refusal::NoLeader,
             () => match self.forwarding.parked.park(job) {
                 Ok(()) => return,
                 Err(job) => return job.give_up(Refusal::Busy),
@@ -356,6 +373,7 @@ impl Driver {
             self.ended(now, job, Ended::NotExecuted);
         }
         self.give_back_watches(now);
+        self.give_back_waiters(now);
         std::mem::take(&mut self.forwarding.refused)
     }
 }

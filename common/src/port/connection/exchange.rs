@@ -156,7 +156,7 @@ impl<C: Codec> Connection<C> {
         only.transaction().filter(|it| it.is_watch())
     }
 
-    /// The answer to a [`Step::Watch`].
+    /// The answer to a [`Step::Watch`], or the reply to a blocking command.
     pub fn handle_watched(&mut self, now: Duration, out: Replies) {
         let refusals = C::count_refusals_among(&out, 1);
         self.config.counters.failed(refusals);

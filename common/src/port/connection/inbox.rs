@@ -44,7 +44,9 @@ impl Inbox {
             return &mut self.input;
         }
         if self.backlog.back().is_none_or(|last| last.len() + INITIAL_BYTES > KEEP_BYTES) {
-            self.backlog.push_back(BytesMut::with_capacity(KEEP_BYTES));
+            // A client that waits mostly sends nothing, so the first chunk begins small.
+            let bytes = if self.backlog.is_empty() { INITIAL_BYTES } else { KEEP_BYTES };
+            self.backlog.push_back(BytesMut::with_capacity(bytes));
         }
         self.backlog.back_mut().expect("there is a chunk")
     }

@@ -18,6 +18,7 @@
 //! - A batch leaves only with the rights that its user has at that moment.
 //! - No reply invites a client to repeat what may have been executed (`pipeline.rs`).
 
+mod blocked;
 mod decoder;
 mod exchange;
 mod flow;
@@ -34,6 +35,7 @@ use model::request::{Kind, Request};
 use super::access::{Gate, PasswordCheck, Review};
 use super::{ClientAddress, PortConfig};
 use crate::protocol::{Codec, Login, Protocol};
+use blocked::Blocked;
 use decoder::Decoder;
 use exchange::Exchange;
 use inbox::Inbox;
@@ -64,6 +66,8 @@ pub enum Step {
     Call(usize),
     /// Answer a step of a watch.
     Watch,
+    /// [Take](Connection::take_call) the request of a waiter to the service.
+    Ask,
     /// Run the [check of a password](Connection::password_check).
     Hash,
     /// Call [`Connection::decode`], on a thread that has time for it.
@@ -99,7 +103,11 @@ pub struct Connection<C: Codec> {
     held: Held,
     /// The cluster's settings are known to admit this client.
     is_confirmed: bool,
+    /// A watch or a blocking command waits, and the connection reads on.
     is_watching: bool,
+    blocked: Option<Box<Blocked>>,
+    /// The last blocking command did not have to wait, so the next probably need not either.
+    is_eager: bool,
     /// The socket has bytes that were not read yet.
     is_readable: bool,
     /// The client will send no more.
@@ -147,6 +155,8 @@ impl<C: Codec> Connection<C> {
             config,
             is_confirmed: false,
             is_watching: false,
+            blocked: None,
+            is_eager: false,
             is_readable: false,
             has_input_ended: false,
             place_is_wanted: None,
@@ -208,6 +218,9 @@ impl<C: Codec> Connection<C> {
     /// Makes one transition while the service has no batch. `None` if another may follow.
     #[inline]
     fn advance(&mut self, now: Duration) -> Option<Step> {
+        if self.blocked.is_some() {
+            return self.advance_waiter(now);
+        }
         if let Some(ending) = self.ending {
             return Some(self.close(now, ending));
         }
@@ -268,6 +281,9 @@ impl<C: Codec> Connection<C> {
         }
         if self.is_confirmed && !is_refused && self.watch().is_some() {
             return self.offer_watch(now);
+        }
+        if self.is_confirmed && !is_refused && self.blocking().is_some() && self.block(now) {
+            return None;
         }
         Some(Step::Call(if is_refused { 0 } else { self.decoder.bytes }))
     }

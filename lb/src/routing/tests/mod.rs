@@ -21,6 +21,7 @@ use super::*;
 mod bounds;
 mod parts;
 mod polls;
+mod pops;
 mod progress;
 mod stop;
 mod unseen;

@@ -89,6 +89,7 @@ impl Driver {
         while let Some(jobs) = self.reads.take_confirmed(self.keystore.applied()) {
             self.answer_confirmed(now, jobs);
         }
+        self.serve_waiters(now);
         self.serve_watches(now);
         self.prune_hashes(now);
         self.report_expiries(now);
@@ -116,6 +117,10 @@ impl Driver {
             let Some(job) = jobs.pop_front() else { return };
             prefetched = prefetched.saturating_sub(job.keys_to_read().count());
             let Some(job) = self.mind_deadlines(now, job) else { continue };
+            if job.waiter_poll().is_some() {
+                self.take_waiter(now, job);
+                continue;
+            }
             let Some(job) = self.watches.take(now, job) else { continue };
             let Some(job) = self.reads.lists.take(job) else { continue };
             let Some(mut job) = self.pace_reads(now, job) else { continue };
@@ -213,6 +218,7 @@ impl Driver {
         (applied, cas): (Applied, Option<u64>),
         job: Option<Box<Job>>,
     ) {
+        self.waiters.note(&command.action);
         self.admission.activity.note_applied(now, &self.node, &self.keystore);
         let verdict = self.integrity.applied(&self.node, &mut self.keystore, &command.action);
         if let Some(verdict) = verdict {

@@ -29,6 +29,7 @@ mod statistics;
 mod stopping;
 mod time;
 mod transactions;
+mod waiters;
 mod watches;
 
 use std::sync::{Arc, Mutex, PoisonError};

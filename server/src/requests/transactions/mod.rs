@@ -33,7 +33,7 @@ pub use long::{Ran, Task, Thresholds};
 /// What a server needs to run transactions.
 #[derive(Default)]
 pub(super) struct Transactions {
-    lookahead: Lookahead,
+    pub(super) lookahead: Lookahead,
     /// The term of the entries in the lookahead.
     term: Term,
     /// The end of the log when the lookahead last turned out to be wrong.

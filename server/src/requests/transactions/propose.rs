@@ -145,6 +145,7 @@ impl Driver {
             done.reply.encode(reply);
             let effects = done.effects(guard, reply);
             let command = Command::new(stamp, job.id_of(position), Action::Effects(effects));
+            self.waiters.note(&command.action);
             let encode = |out: &mut BytesMut| command.encode(out);
             let payload = self.proposals.payload(effects.encoded_bytes(), encode);
             reply.shrink_to(REPLY_PART_BYTES);
@@ -172,7 +173,7 @@ impl Driver {
         let last_moment = LAST_MOMENT.min(job.batch.time_limit() / 4);
         match now.mono() + last_moment < self.forwarding.progress.deadline_of(&job) {
             true => self.reads.await_time(job),
-            false => job.give_up(Refusal::Busy),
+            false => self.refuse_busy(now, job),
         }
     }
 
@@ -190,7 +191,7 @@ impl Driver {
 
     /// Brings the lookahead to the end of the log. Returns false if that has to wait until more is
     /// applied.
-    pub(super) fn look_ahead(&mut self) -> bool {
+    pub(in crate::requests) fn look_ahead(&mut self) -> bool {
         let Driver { transactions, node, keystore, committed, .. } = self;
         let lookahead = &mut transactions.lookahead;
         if std::mem::replace(&mut transactions.term, node.term()) != node.term() {

@@ -25,7 +25,6 @@ use model::limits::{MAX_POLLS, MAX_POLLS_BYTES};
 use model::operation::EventId;
 use model::request::Request;
 use model::request::watch::{Poll, Polled};
-use model::response::Response;
 use model::response::refusal::Refusal;
 use model::transaction::Reply;
 use raft::{NodeId, Time};
@@ -102,7 +101,7 @@ impl Watches {
         let [Request::Transaction(transaction)] = &job.batch.requests[..] else { return Some(job) };
         match Poll::of(transaction) {
             None => return Some(job),
-            Some(Err(error)) => answer(job, &error),
+            Some(Err(error)) => job.finish_with(&error),
             Some(Ok(_)) if self.len() >= MAX_POLLS || self.bytes > MAX_POLLS_BYTES => {
                 job.give_up(Refusal::Busy);
             }
@@ -184,14 +183,9 @@ impl Watches {
             }
         };
         self.bytes -= watch.job.batch.bytes;
-        answer(watch.job, &reply);
+        watch.job.finish_with(&reply);
         work + ANSWER_BYTES
     }
-}
-
-fn answer(mut job: Box<Job>, reply: &Reply) {
-    job.batch.responder(0).send(Response::Replied(reply));
-    job.finish();
 }
 
 impl Driver {

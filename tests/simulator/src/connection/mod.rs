@@ -182,7 +182,7 @@ impl<C: Codec> Scene<C> {
                 }
                 Step::Hash => drop(self.connection.password_check().map(|check| check.run())),
                 Step::Decode => self.connection.decode(),
-                Step::Watch => unreachable!("this client has no watches"),
+                Step::Watch | Step::Ask => unreachable!("this client never waits"),
                 Step::Wait if self.write() || self.read() => {}
                 Step::Wait => return Ok(None),
             }

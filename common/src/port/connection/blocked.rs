@@ -1,0 +1,136 @@
+//! A connection whose next request is a blocking command. It reads on meanwhile, to notice that its
+//! client leaves.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::request::waiter::Blocking;
+use model::response::refusal::Refusal;
+use model::transaction::Transaction;
+
+use super::{Connection, Ending, Step};
+use crate::port::waiter::{Call, Waiter, WaiterStep};
+use crate::port::{Counters, Finished, watch};
+use crate::protocol::Codec;
+
+/// The waiter of a connection.
+pub(super) struct Blocked {
+    waiter: Waiter,
+    /// What [`Step::Ask`] is about.
+    call: Option<Call>,
+    /// Set once it counts as a waiter there.
+    counters: Option<Arc<Counters>>,
+}
+
+impl Drop for Blocked {
+    fn drop(&mut self) {
+        if let Some(counters) = &self.counters {
+            counters.count_waiter(false);
+        }
+    }
+}
+
+impl<C: Codec> Connection<C> {
+    /// The request for the service, right after [`Step::Ask`].
+    pub fn take_call(&mut self) -> Option<Call> {
+        self.blocked.as_mut()?.call.take()
+    }
+
+    /// The answer to the last call that [is heard](Call::is_heard).
+    pub fn handle_answer(&mut self, now: Duration, finished: Finished) {
+        if let Some(blocked) = &mut self.blocked {
+            blocked.waiter.handle_answer(now, finished);
+        }
+    }
+
+    /// Whether a blocking command waits for an element.
+    pub fn is_waiting(&self) -> bool {
+        self.blocked.as_ref().is_some_and(|blocked| blocked.counters.is_some())
+    }
+
+    /// See [`Waiter::unblock`].
+    pub fn unblock(&mut self, as_error: bool) {
+        if let Some(blocked) = &mut self.blocked {
+            blocked.waiter.unblock(as_error);
+        }
+    }
+
+    /// The next batch, if that is a command which may block.
+    #[inline]
+    pub(super) fn blocking(&self) -> Option<&Transaction> {
+        let [only] = &self.decoder.requests[..] else { return None };
+        only.transaction().filter(|it| it.may_block())
+    }
+
+    /// Begins that command. Returns false if it is an ordinary batch after all.
+    pub(super) fn block(&mut self, now: Duration) -> bool {
+        let Some(transaction) = self.blocking() else { return false };
+        match Blocking::of(transaction) {
+            None => return false,
+            Some(Err(error)) => self.handle_watched(now, watch::encode(transaction, &Ok(error))),
+            Some(Ok(command)) => {
+                let waiter = Waiter::new(now, command, self.is_eager, self.config.answer_within);
+                self.blocked = Some(Box::new(Blocked { waiter, call: None, counters: None }));
+            }
+        }
+        true
+    }
+
+    /// Makes one transition while there is a waiter. `None` if another may follow.
+    pub(super) fn advance_waiter(&mut self, now: Duration) -> Option<Step> {
+        let has_left = self.has_input_ended || self.ending.is_some();
+        let may_read = self.may_read_ahead();
+        let Blocked { waiter, call, counters } = &mut **self.blocked.as_mut()?;
+        self.is_watching = true;
+        if call.is_some() {
+            return Some(Step::Ask);
+        }
+        if has_left {
+            waiter.handle_close();
+        } else if self.stops_at.is_some() {
+            waiter.interrupt(None);
+        } else if !may_read {
+            waiter.interrupt(Some(&Err(Refusal::Busy)));
+        } else if self.decoder.gate.is_outdated() && !waiter.has_run() {
+            return self.review_waiter();
+        }
+        match waiter.poll(now) {
+            WaiterStep::Call(next) => {
+                *call = Some(next);
+                Some(Step::Ask)
+            }
+            WaiterStep::Wait(until) => {
+                if waiter.is_queued() && counters.is_none() {
+                    counters.insert(self.config.counters.clone()).count_waiter(true);
+                }
+                until.into_iter().for_each(|at| self.wake_at(at));
+                Some(Step::Wait)
+            }
+            WaiterStep::Done(reply) => {
+                self.is_eager = !waiter.has_waited();
+                self.is_watching = false;
+                self.blocked = None;
+                match reply {
+                    _ if self.ending.is_some() => {}
+                    Some(reply) => self.handle_watched(now, reply),
+                    None if has_left || self.stops_at.is_some() => {
+                        return self.end(Ending::Orderly);
+                    }
+                    None => {}
+                }
+                None
+            }
+        }
+    }
+
+    /// Applies new rules. If they change the command's rights, it begins anew, or is refused.
+    #[cold]
+    fn review_waiter(&mut self) -> Option<Step> {
+        let before = self.blocking().cloned();
+        let step = self.review();
+        if self.blocking() != before.as_ref() {
+            self.blocked.as_mut()?.waiter.interrupt(None);
+        }
+        step
+    }
+}

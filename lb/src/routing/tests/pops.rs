@@ -1,0 +1,51 @@
+//! The pop of a waiter has no deadline once it is sent.
+
+use common::port::{Waiter, WaiterStep};
+use model::request::waiter::Blocking;
+use model::transaction::{Builder, ReplyForm, Shape, Transaction};
+
+use super::*;
+
+/// Sends a pop to the first server, which is then lost, and no other leads for a minute.
+fn stranded(world: &mut World) -> (Waiter, Client, Seen) {
+    let mut builder = Builder::default();
+    builder.then(&["brpoplpush", "a", "b", "1"]);
+    let pop = Transaction::new(builder.body(Shape::Single, 0), ReplyForm::Resp2, 100).unwrap();
+    let mut waiter =
+        Waiter::new(world.now, Blocking::of(&pop).unwrap().unwrap(), true, REQUEST_DEADLINE);
+    let WaiterStep::Call(call) = waiter.poll(world.now) else { panic!("it is eager") };
+    let client = Client::default();
+    let batch = call.into_batch(Arc::new(client.clone()));
+    world.proceed(Some(Job::new(batch, world.now + REQUEST_DEADLINE)));
+    let sent = world.only(0);
+    world.nobody_leads();
+    (0..60).for_each(|_| world.pass(Duration::from_secs(1)));
+    world.lose(0);
+    assert_eq!(client.answer(), None);
+    (waiter, client, sent)
+}
+
+#[test]
+fn it_is_repeated_under_its_id_however_late_a_leader_comes() {
+    let mut world = World::new(Policy::Leader);
+    let (_waiter, client, first) = stranded(&mut world);
+    world.leads(1);
+    world.pass(REQUEST_DEADLINE / 2);
+    let second = world.only(1);
+    assert_eq!(second.ids, WriteIds { again: true, ..first.ids });
+    world.reply(1, second.number, done("$3\r\njob\r\n"));
+    assert_eq!(client.answer().unwrap(), "$3\r\njob\r\n");
+    world.assert_empty();
+}
+
+#[test]
+fn it_is_not_repeated_for_a_client_that_has_left() {
+    let mut world = World::new(Policy::Leader);
+    let (mut waiter, client, _) = stranded(&mut world);
+    waiter.handle_close();
+    world.leads(1);
+    world.pass(Duration::ZERO);
+    assert!(world.links[1].frames.borrow().is_empty());
+    assert!(client.answer().unwrap().starts_with("-UNKNOWN"));
+    world.assert_empty();
+}

@@ -1,0 +1,218 @@
+//! Blocking commands, with the waiters of real connections.
+
+use std::time::Duration;
+
+use common::port::{Waiter, WaiterStep};
+use model::request::waiter::Blocking;
+
+use super::transactions::batch;
+use super::*;
+
+/// A client with one blocking command.
+struct Client {
+    server: u64,
+    waiter: Waiter,
+    answer: Answer,
+    /// The values in its reply, with blanks between them.
+    reply: Option<String>,
+}
+
+/// A cluster of three with such clients.
+struct World {
+    cluster: Cluster,
+    clients: Vec<Client>,
+}
+
+impl World {
+    fn new() -> Self {
+        World { cluster: Cluster::led(3), clients: Vec::new() }
+    }
+
+    fn block(&mut self, server: u64, line: &str) {
+        let command = Blocking::of(batch(line)[0].transaction().unwrap()).unwrap().unwrap();
+        let now = self.cluster.now_at(server).mono();
+        let waiter = Waiter::new(now, command, false, REQUEST_DEADLINE);
+        self.clients.push(Client { server, waiter, answer: Answer::default(), reply: None });
+        self.run();
+    }
+
+    fn command(&mut self, server: u64, text: &str) -> Answer {
+        let answer = self.cluster.command(server, text);
+        self.run();
+        answer
+    }
+
+    /// Lets each client take a step. Returns whether one has sent something.
+    fn step(&mut self) -> bool {
+        let mut has_sent = false;
+        for client in self.clients.iter_mut().filter(|client| client.reply.is_none()) {
+            let now = self.cluster.now_at(client.server);
+            if let Some(finished) = client.answer.0.lock().unwrap().pop() {
+                client.waiter.handle_answer(now.mono(), finished);
+            }
+            match client.waiter.poll(now.mono()) {
+                WaiterStep::Wait(_) => {}
+                WaiterStep::Call(call) => {
+                    let answer = Answer::default();
+                    if call.is_heard() {
+                        client.answer = answer.clone();
+                    }
+                    let batch = call.into_batch(Arc::new(answer));
+                    self.cluster.driver(client.server).handle_client(now, batch);
+                    has_sent = true;
+                }
+                WaiterStep::Done(reply) => {
+                    let text = reply.unwrap_or_default().into_text();
+                    let text = String::from_utf8_lossy(&text).replace("*-1", "nil");
+                    let values = text.lines().filter(|line| !line.starts_with(['*', '$']));
+                    client.reply = Some(values.collect::<Vec<_>>().join(" "));
+                }
+            }
+        }
+        has_sent
+    }
+
+    fn run(&mut self) {
+        while self.step() {
+            self.cluster.run();
+        }
+    }
+
+    fn pass(&mut self, time: Duration) {
+        for _ in 0..time.as_millis() / 50 {
+            self.cluster.advance_ms(50);
+            self.run();
+        }
+    }
+
+    #[track_caller]
+    fn expect(&self, replies: &[&str]) {
+        let all = self.clients.iter().map(|client| client.reply.as_deref().unwrap_or("waits"));
+        assert_eq!(all.collect::<Vec<_>>(), replies);
+    }
+}
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[test]
+fn an_element_wakes_only_the_longest_waiting() {
+    let mut world = World::new();
+    for line in ["blpop x q 0", "blmpop 0 1 q left count 2", "brpop q q 0", "bzpopmin q 0"] {
+        world.block(1, line);
+    }
+    let before = world.cluster.last_index(1);
+    world.command(1, "rpush q a b c");
+    world.expect(&["q a", "q b c", "waits", "waits"]);
+    assert_eq!(world.cluster.last_index(1), before + 3);
+    world.command(1, "zadd q 1 m");
+    world.expect(&["q a", "q b c", "waits", "q m 1"]);
+}
+
+#[test]
+fn idle_waiters_write_nothing_and_keep_their_timeouts() {
+    let mut world = World::new();
+    world.command(1, "xgroup create s g $ mkstream, xgroup createconsumer s g c");
+    let before = world.cluster.last_index(1);
+    world.block(1, "blmove q r left left 0.002");
+    world.block(2, "xreadgroup group g c block 5 streams s >");
+    world.command(1, "llen q");
+    for expected in [["waits"; 2], ["nil", "waits"], ["nil", "waits"], ["nil", "waits"], ["nil"; 2]]
+    {
+        world.cluster.pass_ms(1);
+        world.run();
+        world.expect(&expected);
+    }
+    assert_eq!(world.cluster.last_index(1), before);
+}
+
+#[test]
+fn every_way_to_fill_a_key_wakes_its_waiter() {
+    let fills = ["rename r q", "copy r q", "lmove r q left left", "sort r alpha store q"];
+    for fill in fills.into_iter().chain(["flushall; lpush q a", "select 1; lpush q a; move q 0"]) {
+        let mut world = World::new();
+        world.block(2, "blpop q 0");
+        world.command(1, "rpush r a, rpush q gone; del q, set q string, del q");
+        world.expect(&["waits"]);
+        world.command(1, fill);
+        world.expect(&["q a"]);
+    }
+}
+
+#[test]
+fn all_readers_of_a_stream_get_an_entry_and_one_consumer_of_each_group() {
+    let mut world = World::new();
+    world.command(1, "xadd s 1 f old, xgroup create s g $, xgroup create s h $");
+    for reader in ["g a", "g b", "h a"] {
+        world.block(2, &format!("xreadgroup group {reader} block 0 streams s >"));
+    }
+    for ids in ["$ $", "0 1", "0 2"] {
+        world.block(3, &format!("xread block 0 streams none s {ids}"));
+    }
+    world.command(1, "xadd s 2 f new");
+    let new = "s 2-0 f new";
+    world.expect(&[new, "waits", new, new, new, "waits"]);
+    world.command(1, "del s");
+    let gone = "-NOGROUP No such key 's' or consumer group 'g' in XREADGROUP with GROUP option";
+    world.expect(&[new, gone, new, new, new, "waits"]);
+}
+
+#[test]
+fn waiters_that_have_left_or_died_hold_up_no_element() {
+    let mut world = World::new();
+    (0..50).for_each(|_| world.block(1, "blpop q 0"));
+    world.clients[0].waiter.handle_close();
+    world.run();
+    world.clients.drain(2..48);
+    world.command(1, "rpush q a b");
+    world.expect(&["", "q a", "waits", "waits"]);
+    world.pass(SECOND / 2);
+    world.expect(&["", "q a", "q b", "waits"]);
+}
+
+#[test]
+fn waiters_keep_their_order_under_the_next_leader() {
+    let mut world = World::new();
+    [3, 2, 3].into_iter().for_each(|server| world.block(server, "blpop q 0"));
+    world.pass(25 * SECOND);
+    world.cluster.isolate(1);
+    world.cluster.elect(2);
+    world.block(2, "blpop q 0");
+    for element in ["a", "b", "c"] {
+        world.command(2, &format!("rpush q {element}"));
+    }
+    world.expect(&["q a", "q b", "q c", "waits"]);
+}
+
+#[test]
+fn a_pop_gets_its_reply_long_after_the_deadline_of_other_writes() {
+    for server in [1, 2] {
+        let mut world = World::new();
+        world.block(server, "blpop q 1");
+        world.cluster.command(2, "rpush q a b");
+        world.step();
+        world.cluster.turn(server);
+        (1..=3).for_each(|id| world.cluster.isolate(id));
+        world.pass(10 * SECOND);
+        world.expect(&["waits"]);
+        world.cluster.heal();
+        world.cluster.break_link(1, 2);
+        world.cluster.elect(1);
+        world.pass(SECOND);
+        world.expect(&["q a"]);
+        world.command(1, "llen q").is(":1");
+    }
+}
+
+#[test]
+fn a_pop_that_waits_for_a_leader_is_dropped_when_its_client_leaves() {
+    let mut world = World::new();
+    world.block(2, "blpop q 0");
+    world.cluster.command(2, "rpush q a");
+    world.cluster.set_no_link(2, true);
+    world.run();
+    world.clients[0].waiter.handle_close();
+    world.cluster.set_no_link(2, false);
+    world.pass(SECOND);
+    world.expect(&[""]);
+    world.command(1, "llen q").is(":1");
+}
