@@ -1,0 +1,105 @@
+"""Starts and stops what is measured. All ports are free, as the network is the bench's own."""
+
+import contextlib
+import ctypes
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from .connection import Address, Connection, Failed
+
+ROOT = Path(__file__).resolve().parents[2]
+STORE = os.environ.get("STORE", f"{ROOT}/target/release/store")
+CLIENT = os.environ.get("CLIENT", f"{ROOT}/target/release/client")
+VALKEY = os.environ.get("REDIS_SERVER", f"{ROOT}/target/valkey/bin/valkey-server")
+BALANCER = ("127.0.0.1", 5002)
+SINGLE_VALKEY = ("127.0.0.1", 6379)
+CONNECTIONS = 16384
+CLONE_NEWNET = 0x40000000
+
+
+def run(*words: object) -> str:
+    command = [str(word) for word in words]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+    if done.returncode:
+        raise Failed(f"{' '.join(command)}:\n{done.stdout[-2000:]}{done.stderr[-2000:]}")
+    return done.stdout
+
+
+@contextlib.contextmanager
+def background(*words: object) -> Iterator[subprocess.Popen[bytes]]:
+    with subprocess.Popen([str(word) for word in words], stdout=subprocess.DEVNULL) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def wait_for(what: str, condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 120
+    while time.monotonic() < deadline:
+        with contextlib.suppress(OSError, Failed):
+            if condition():
+                return
+        time.sleep(0.05)
+    raise Failed(f"waited in vain for {what}")
+
+
+def enter_own_network() -> None:
+    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET):
+        sys.exit(f"no network namespace: {os.strerror(ctypes.get_errno())}. Run this as root.")
+    run("ip", "link", "set", "lo", "up")
+
+
+class Leader(NamedTuple):
+    number: int
+    pid: int
+    term: int
+
+
+class Store(NamedTuple):
+    folder: str
+
+    def command(self, *words: object) -> str:
+        return run(STORE, *words, "--dir", self.folder)
+
+    def leader(self) -> Leader:
+        status = json.loads(self.command("status", "--json"))
+        if not (name := status["leader"]):
+            raise Failed("the store has no leader")
+        server = status["servers"][name]
+        return Leader(int(name.removeprefix("srv-")), server["pid"], server["term"])
+
+
+@contextlib.contextmanager
+def store() -> Iterator[Store]:
+    with tempfile.TemporaryDirectory(prefix="bench.") as folder:
+        cluster = Store(folder)
+        try:
+            cluster.command("up", "-c", CONNECTIONS)
+            wait_for("the store", lambda: Connection(BALANCER).ask("DEL", "ready") == 0)
+            yield cluster
+        finally:
+            cluster.command("down")
+
+
+@contextlib.contextmanager
+def valkey(address: Address, *settings: str, is_sentinel: bool = False) -> Iterator[int]:
+    """Yields the id of its process."""
+    host, port = address
+    with tempfile.TemporaryDirectory(prefix="bench.") as folder:
+        lines = [f"bind {host}", f"bind-source-addr {host}", f"port {port}", f'dir "{folder}"']
+        lines += ["protected-mode no", f"maxclients {CONNECTIONS}", *settings]
+        if not is_sentinel:
+            lines += ['save ""', "appendonly yes", "appendfsync always"]
+        file = Path(folder, "valkey.conf")
+        file.write_text("\n".join(lines))
+        with background(VALKEY, file, *["--sentinel"] * is_sentinel) as process:
+            wait_for("Valkey", lambda: Connection(address).ask("PING"))
+            yield process.pid
