@@ -138,6 +138,21 @@ class Cluster:
             time.sleep(0.01)
         return status
 
+    def leader_after(self, term, seconds):
+        """The name and the status of a leader of a later term."""
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:
+            status = self.status()
+            if (name := status["leader"]) and (status["servers"][name]["term"] or 0) > term:
+                return name, status["servers"][name]
+            time.sleep(0.01)
+        raise TimeoutError(f"there is no leader after that of term {term}")
+
+    def absent(self):
+        """The servers that have not reported the newest term."""
+        terms = {name: server["term"] or 0 for name, server in self.status()["servers"].items()}
+        return [name for name, term in terms.items() if term < max(terms.values())]
+
     def kill_leader(self):
         """Kills the leader with `kill -9`, and returns its term once it votes again."""
         status = self.status_with_leader()

@@ -11,7 +11,7 @@ use crate::missing::has;
 use crate::{ROOT, Repository, outcome};
 
 /// The programs that the gate calls.
-const STEPS: [&str; 14] = [
+const STEPS: [&str; 15] = [
     ".ci/install",
     ".ci/lint",
     "benches/instructions",
@@ -24,6 +24,7 @@ const STEPS: [&str; 14] = [
     "tests/clients/install",
     "tests/clients/memcached_tests",
     "tests/clients/run",
+    "tests/clients/run_queues",
     "tests/clients/run_redis",
     "tests/clients/run_watch",
 ];
