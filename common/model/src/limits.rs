@@ -120,6 +120,24 @@ pub const MAX_AWAITED_KEYS: usize = MAX_KEYS;
 /// Most bytes of those keys together.
 pub const MAX_AWAITED_BYTES: usize = 1024 * 1024;
 
+/// Longest name of a channel, in bytes. A keyspace notification about the longest key fits.
+pub const MAX_CHANNEL_BYTES: usize = MAX_LONG_KEY_BYTES + 32;
+
+/// Each server keeps so many bytes of the newest messages, for ports that are behind.
+pub const MESSAGE_RING_BYTES: usize = 32 * 1024 * 1024;
+
+/// A subscriber with more unread bytes is disconnected, as by Redis.
+pub const MAX_UNREAD_MESSAGE_BYTES: usize = 32 * 1024 * 1024;
+
+/// What a subscription counts besides its name, in bytes.
+pub const SUBSCRIPTION_OVERHEAD_BYTES: usize = 256;
+
+/// Most bytes of the subscriptions of one connection: about 200,000 of Celery's.
+pub const MAX_SUBSCRIBED_BYTES: usize = 64 * 1024 * 1024;
+
+/// Most bytes of the subscriptions of all connections of a port.
+pub const MAX_PORT_SUBSCRIBED_BYTES: usize = 4 * MAX_SUBSCRIBED_BYTES;
+
 /// Default for the client connections on one listener (memcached's `-c` is 1024).
 pub const DEFAULT_MAX_CONNECTIONS: usize = 4096;
 

@@ -235,8 +235,8 @@ impl<R: Read> Opened<R> {
         let Opened { about, rest, head_bytes, size } = self;
         let read = keystore_file::read_from(path, rest, size - head_bytes);
         let (keystore, meta) = read.map_err(|error| shifted(error, head_bytes))?;
-        // The head counts the loaded scripts, too.
-        let items = keystore.len() + keystore.size(model::operation::SCRIPTS_DB).items;
+        // The head counts scripts and subscriptions, too.
+        let items = keystore.position().sum.items;
         if (about.index, about.term, about.items) != (meta.index, meta.term, items) {
             return Err(damaged(path, 0, "its head describes other contents"));
         }

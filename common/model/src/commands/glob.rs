@@ -63,6 +63,11 @@ pub fn matches_counting(mut pattern: &[u8], mut text: &[u8], work_bytes: &mut us
     }
 }
 
+/// Like [`matches_counting`], for a channel. As in Redis, not even `*` matches an empty name.
+pub fn matches_channel(pattern: &[u8], name: &[u8], work_bytes: &mut usize) -> bool {
+    if name.is_empty() { pattern.is_empty() } else { matches_counting(pattern, name, work_bytes) }
+}
+
 /// Whether the first element of a pattern matches this byte, and the rest of the pattern.
 fn match_one(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     match pattern {

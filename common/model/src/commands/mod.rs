@@ -40,6 +40,8 @@ pub use errors::{
     wrong_arity,
 };
 pub use families::changes::{entry_fields, stream_prefix};
+pub use families::channels::check_channel;
+pub use families::channels::registry::PORTS;
 pub use families::field_expiry::REMOVE_EXPIRED_FIELDS;
 pub use families::info::REDIS_VERSION;
 pub use keys::Keys;

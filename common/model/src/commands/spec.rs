@@ -70,6 +70,8 @@ pub(super) const WRITES_IN_REDIS: Flags = 1 << 13;
 pub(super) const NO_AUTH: Flags = 1 << 14;
 /// Redis's `readonly`, for a script or a command without keys. A read of keys has it anyway.
 pub(super) const READ_ONLY: Flags = 1 << 15;
+/// It sends a message to the channel in its first argument. Redis does not call that a write.
+pub(super) const PUBLISHES: Flags = 1 << 24;
 
 /// A line in the table of commands.
 #[derive(Debug)]
@@ -232,6 +234,9 @@ impl Spec {
         let Scope { prefix, is_read_only } = scope;
         if *is_read_only && self.access == Access::Write {
             return false;
+        }
+        if self.has(PUBLISHES) {
+            return words.clone().nth(1).is_none_or(|channel| channel.starts_with(prefix));
         }
         let may_name = |key: &[u8]| key.starts_with(prefix) || self.names_history(key);
         prefix.is_empty() || !self.has(FULL_RIGHTS) && self.keys_of(words).all(may_name)

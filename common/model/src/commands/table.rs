@@ -25,6 +25,7 @@ static FAMILIES: &[(&str, &[Spec])] = &[
     ("strings", families::subsequence::COMMANDS),
     ("keys", families::databases::COMMANDS),
     ("keys", families::objects::COMMANDS),
+    ("channels", families::channels::COMMANDS),
     ("transactions", families::connection::TRANSACTIONS),
     ("scripts", families::scripts::COMMANDS),
     ("the connection", families::connection::COMMANDS),
@@ -133,6 +134,7 @@ mod tests {
     /// What the manual has in place of a title or a name.
     const NOTES: &[(&str, &str)] = &[
         ("| transactions |", "| [transactions](#transactions) |"),
+        ("| channels |", "| [channels](channels.md) |"),
         ("| scripts |", "| [scripts](#scripts) |"),
         ("| streams |", "| streams, also those of [watches](watches.md) |"),
         ("`SET`", "`SET` (also with Valkey's `IFEQ`)"),

@@ -1,5 +1,7 @@
 //! The commands that a connection answers itself, as it keeps their state.
 
+use crate::operation::TopicKind;
+
 /// What a connection does with a command, instead of sending it to a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "each has the name of its command")]
@@ -16,6 +18,8 @@ pub enum Verb {
     Quit,
     Reset,
     Select,
+    Subscribe(TopicKind),
+    Unsubscribe(TopicKind),
     Unwatch,
     Watch,
 }

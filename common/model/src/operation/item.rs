@@ -13,8 +13,11 @@ pub const SCRIPTS_DB: u8 = DATABASES;
 /// The flags of a script that only `EVAL` has stored. Such a script may be evicted.
 pub const CACHED_SCRIPT: u32 = 1;
 
-/// The number of databases with that of the scripts.
-pub const ALL_DATABASES: usize = SCRIPTS_DB as usize + 1;
+/// The database of the subscriptions to channels, from format 4 on.
+pub const CHANNELS_DB: u8 = SCRIPTS_DB + 1;
+
+/// The number of databases with those of the scripts and the subscriptions.
+pub const ALL_DATABASES: usize = CHANNELS_DB as usize + 1;
 
 /// How the value of an item is to be read. All but strings are [`collections`].
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

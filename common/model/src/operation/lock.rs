@@ -16,7 +16,7 @@
 //!
 //! This is a rule of applying entries: a change needs a new format version.
 
-use super::item::{ItemView, SCRIPTS_DB};
+use super::item::{DATABASES, ItemView};
 
 /// The end of a lock's key.
 pub const LOCK_SUFFIX: &str = ".lock";
@@ -55,13 +55,13 @@ impl ItemView<'_> {
             && lock_holder(self.value).is_some()
     }
 
-    /// Whether the item may be evicted: it is no lock, no [`migration_mark`] and no script.
+    /// Whether the item may be evicted: it is a client's, and no lock or [`migration_mark`].
     #[inline]
     pub fn is_evictable(&self) -> bool {
         let is_mark = self.value.is_empty()
             && self.key.starts_with(MIGRATED.as_bytes())
             && self.key.ends_with(LOCK_SUFFIX.as_bytes());
-        !is_mark && !self.is_lock() && self.db != SCRIPTS_DB
+        !is_mark && !self.is_lock() && self.db < DATABASES
     }
 }
 

@@ -48,6 +48,7 @@ mod expiry;
 mod flush;
 mod item;
 mod lock;
+mod message;
 mod meta;
 mod outcome;
 mod refresh;
@@ -71,9 +72,12 @@ pub use description::Description;
 pub use event::{Event, EventId, EventKind, Events, REVISION_OFFSET};
 pub use expiry::{EXPIRY_STEP_MS, Stamp, deadline_ms, step_of};
 pub use flush::Flush;
-pub use item::{ALL_DATABASES, CACHED_SCRIPT, DATABASES, ItemType, SCRIPTS_DB, is_plain_key};
+pub use item::{
+    ALL_DATABASES, CACHED_SCRIPT, CHANNELS_DB, DATABASES, ItemType, SCRIPTS_DB, is_plain_key,
+};
 pub use item::{Change, ItemView, Marks, NewValue};
 pub use lock::{LOCK_SUFFIX, lock_holder, lock_value, migration_mark};
+pub use message::{Audience, Message, Messages, TopicKind};
 pub use meta::{Meta, Plain, Terms};
 pub use outcome::Outcome;
 pub use refresh::Refresh;

@@ -3,6 +3,7 @@
 //! A request says what is to be done, and in which form its client wants the answer ([`Form`],
 //! [`Confirm`], [`ListForm`], flags). Only a protocol's codec reads the form.
 
+pub mod channels;
 mod ids;
 mod list;
 mod polls;

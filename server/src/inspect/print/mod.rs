@@ -21,6 +21,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use model::collections::types::FieldDeadlines;
+use model::operation::CHANNELS_DB;
 use model::operation::{ItemType, ItemView, Stamp};
 use model::transaction::Effects;
 use raft::Index;
@@ -179,7 +180,8 @@ pub fn print_keystore_file(
         options.from.as_deref().is_none_or(|from| key >= from)
             && options.to.as_deref().is_none_or(|to| key <= to)
     };
-    let mut items: Vec<_> = frozen.items().filter(|item| wanted(item.key)).collect();
+    let mut items: Vec<_> =
+        frozen.items().filter(|item| item.db != CHANNELS_DB && wanted(item.key)).collect();
     items.sort_unstable_by_key(|item| (item.db, item.key));
     let stamp = frozen.position().stamp();
     let mut out = BufWriter::new(out);

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use model::commands::double_text;
 use model::operation::{
-    Description, ItemType, Operation, SCRIPTS_DB, Stamp, any_packed_keys, packed_keys,
+    CHANNELS_DB, Description, ItemType, Operation, SCRIPTS_DB, Stamp, any_packed_keys, packed_keys,
 };
 use model::transaction::{Edit, Effect, Effects};
 use raft::{Body, Entry, Index, Suffrage};
@@ -110,6 +110,11 @@ fn effect_lines(
             Edit::Remove => write!(out, "(delete)")?,
             Edit::Deadline(0) => write!(out, "(persist)")?,
             Edit::Deadline(ms) => write!(out, "(expire {})", stamp.deadline_in_unix_ms(ms))?,
+            Edit::Publish(audience, payload) => {
+                write!(out, "({} ", audience.verb())?;
+                put_quoted(out, payload);
+                out.push(b')');
+            }
             Edit::Hold => {
                 // The line of the item that gets the tree names this one.
                 trees.hold(db, key);
@@ -186,6 +191,7 @@ pub(super) fn item_line(
 fn put_database(out: &mut Vec<u8>, db: u8) {
     match db {
         0 => {}
+        CHANNELS_DB => out.extend_from_slice(b"(channels) "),
         SCRIPTS_DB => out.extend_from_slice(b"(script) "),
         _ => out.extend_from_slice(format!("(db {db}) ").as_bytes()),
     }

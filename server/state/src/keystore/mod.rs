@@ -18,6 +18,7 @@
 //! - **Expiry, flushes and deletes of a prefix** take the same short time for any number of items
 //!   (see `expiry` and `tombstones`). Only locks outlast the last two (see `locks`).
 //! - **Each change is an event** in the [`History`], which watches read.
+//! - **Messages** of channels go into the [`Ring`].
 //! - **Work for many items** comes in steps, within one budget per turn (see `budget`).
 //!
 //! The rules for writes are in [`model::operation`]. A transaction runs at the leader, on a [`View`]
@@ -33,6 +34,7 @@ mod history;
 mod items;
 mod read;
 mod removal;
+mod ring;
 pub mod sessions;
 #[cfg(test)]
 mod tests;
@@ -40,7 +42,7 @@ mod tests;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use model::operation::{EventId, OpenSession, Operation, Outcome, SCRIPTS_DB, Stamp};
+use model::operation::{CHANNELS_DB, EventId, OpenSession, Operation, Outcome, SCRIPTS_DB, Stamp};
 use model::settings::ClusterSettings;
 use model::transaction::Size;
 
@@ -85,6 +87,7 @@ pub use removal::budget::{Share, Work};
 pub use removal::eviction::{Evicted, Victims};
 pub use removal::expiry::{Alive, Reclaimed};
 pub use removal::limits::KeystoreLimits;
+pub use ring::Ring;
 
 /// The result of [`Keystore::apply`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -136,6 +139,7 @@ pub struct Keystore {
     deadlines: Deadlines,
     expiring_fields: ExpiringFields,
     history: History,
+    ring: Ring,
     /// The expiries of the next entry, if they take several turns.
     prepared: Option<Box<Prepared>>,
     budget: Budget,
@@ -197,6 +201,7 @@ impl Keystore {
             deadlines: Deadlines::default(),
             expiring_fields: ExpiringFields::default(),
             history: History::after(EventId::end_of(position.applied)),
+            ring: Ring::after(EventId::end_of(position.applied)),
             prepared: None,
             budget: Budget::default(),
             garbage: Garbage::default(),
@@ -345,10 +350,13 @@ impl Keystore {
         self.position.alive.shows(item, &self.tombstones).then_some(item)
     }
 
-    /// Number of items, without scripts. Expired ones count for up to half a second more, and those
+    /// Number of the clients' items. Expired ones count for up to half a second more, and those
     /// with a deleted prefix until they are swept: see [`Keystore::is_settled`].
     pub fn len(&self) -> u64 {
-        self.position.sum.items.wrapping_sub(self.size(SCRIPTS_DB).items)
+        self.position
+            .sum
+            .items
+            .wrapping_sub(self.size(SCRIPTS_DB).items + self.size(CHANNELS_DB).items)
     }
 
     /// The size of a database. Items count as in [`Keystore::len`].

@@ -8,11 +8,11 @@ use model::operation::EventId;
 use model::settings::ClusterSettings;
 use model::transaction::Effects;
 use state::keystore::sessions::Sessions;
-use state::keystore::{Alive, History, KeyHasher, Position, Sum};
+use state::keystore::{Alive, History, KeyHasher, Position, Ring, Sum};
 
 use super::{
     BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, HISTORY, KeystoreFileError, MAGIC,
-    PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, VERSIONS, digest_of,
+    MESSAGES, PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, VERSIONS, digest_of,
 };
 use crate::format0::checkpoint as format0;
 use crate::log_file::{REJOIN, take_membership};
@@ -58,6 +58,10 @@ fn take_start(mut body: Bytes, version: u32) -> Option<Start> {
     body.is_empty().then_some(Start { position, hasher, meta })
 }
 
+fn take_place(body: &mut &[u8]) -> Option<EventId> {
+    Some(EventId { revision: body.try_get_u64_le().ok()?, number: body.try_get_u32_le().ok()? })
+}
+
 fn take_footer(mut body: &[u8]) -> Option<[u64; 4]> {
     let mut numbers = [0; 4];
     for number in &mut numbers {
@@ -99,6 +103,7 @@ pub(super) struct Blocks<'a, R> {
     pub(super) settings: ClusterSettings,
     /// The pieces so far of the history.
     pub(super) history: Option<History>,
+    pub(super) ring: Option<Ring>,
     pub(super) parts: Vec<Bytes>,
     /// The pieces so far of a program's state.
     pub(super) program: BytesMut,
@@ -119,6 +124,7 @@ impl<'a, R: Read> Blocks<'a, R> {
             sessions,
             settings,
             history,
+            ring: None,
             parts: Vec::new(),
             program,
             format0,
@@ -155,9 +161,14 @@ impl<'a, R: Read> Blocks<'a, R> {
 
     /// Takes a piece of the history, and returns whether it is valid.
     fn restore_history(&mut self, mut body: &[u8]) -> Option<bool> {
-        let (revision, number) = (body.try_get_u64_le().ok()?, body.try_get_u32_le().ok()?);
-        let oldest = EventId { revision, number };
+        let oldest = take_place(&mut body)?;
         Some(self.history.get_or_insert_with(|| History::after(oldest)).restore(body))
+    }
+
+    /// The same for a piece of the ring.
+    fn restore_ring(&mut self, mut body: &[u8]) -> Option<bool> {
+        let oldest = take_place(&mut body)?;
+        Some(self.ring.get_or_insert_with(|| Ring::after(oldest)).restore(body))
     }
 
     /// Handles a block without items. `number` and `digest` are of the blocks before it. Returns
@@ -206,6 +217,10 @@ impl<'a, R: Read> Blocks<'a, R> {
             VERSIONS => match self.history.as_mut().map(|it| it.restore_versions(&block.body)) {
                 Some(true) => Ok(None),
                 Some(false) | None => Err(self.damaged(&block, "these are no versions of hashes")),
+            },
+            MESSAGES => match self.restore_ring(&block.body) {
+                Some(true) => Ok(None),
+                Some(false) | None => Err(self.damaged(&block, "these are no messages")),
             },
             PART => {
                 Effects::decode(&block.body)

@@ -37,6 +37,8 @@
 //!           `keystore/apply/series.rs`
 //! kind 9    earlier versions of hashes, behind the history, from version 4 on: see
 //!           `keystore/history/hashes.rs`
+//! kind 10   a piece of the ring, from version 4 on: a place as in kind 7, then messages
+//!           as in `common/model/src/operation/message.rs`; none in a backup
 //! kind 3    footer: blocks before it:u64 items:u64 contents:u64 digest:u64;
 //!           the file ends behind it
 //! ```
@@ -96,6 +98,7 @@ const SETTINGS: u32 = 6;
 const HISTORY: u32 = 7;
 const PART: u32 = 8;
 const VERSIONS: u32 = 9;
+const MESSAGES: u32 = 10;
 
 /// The digest after one more block, given the first bytes of that block.
 fn digest_of(header: &[u8], before: u64) -> u64 {

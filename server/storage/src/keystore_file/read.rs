@@ -98,6 +98,9 @@ pub fn read_from<R: Read>(
         if let Some(history) = blocks.history.take() {
             keystore.restore_history(history);
         }
+        if let Some(ring) = blocks.ring.take() {
+            keystore.restore_ring(ring);
+        }
         keystore.restore_parts(std::mem::take(&mut blocks.parts));
         keystore.restore_settings(std::mem::take(&mut blocks.settings));
         keystore.restore_program(std::mem::take(&mut blocks.program).freeze());

@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 use bytes::BufMut;
 use common::os::files::FileSystem as _;
 use model::collections::{Totals, Tree};
+use model::operation::EventId;
 use state::keystore::{Frozen, History, Kept, encode_settings};
 
 use super::{
-    BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, HISTORY, ITEMS, MAGIC, PART,
-    POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, VERSIONS, digest_of,
+    BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, HISTORY, ITEMS, MAGIC, MESSAGES,
+    PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, VERSIONS, digest_of,
 };
 use crate::files::{DirectWriter, Disk, write_directly};
 use crate::log_file::put_membership;
@@ -221,6 +222,9 @@ fn stream<W: Write>(
     if let Some(history) = frozen.history().filter(|_| version >= 3) {
         out.history(history)?;
     }
+    for piece in frozen.ring().pieces() {
+        out.piece(MESSAGES, frozen.ring().oldest(), piece)?;
+    }
     let (mut items, mut contents) = (0, 0u64);
     for (number, group) in frozen.without_history().into_groups() {
         let mut begin = out.begin_items(number);
@@ -310,13 +314,18 @@ impl<W: Write> Blocks<'_, W> {
         Ok(totals)
     }
 
+    /// A piece of the history or of the ring.
+    fn piece(&mut self, kind: u32, oldest: EventId, piece: &[u8]) -> io::Result<()> {
+        let begin = self.begin(kind);
+        self.buffer.put_u64_le(oldest.revision);
+        self.buffer.put_u32_le(oldest.number);
+        self.buffer.put_slice(piece);
+        self.end(begin)
+    }
+
     fn history(&mut self, history: &History) -> io::Result<()> {
         for piece in history.pieces() {
-            let begin = self.begin(HISTORY);
-            self.buffer.put_u64_le(history.oldest().revision);
-            self.buffer.put_u32_le(history.oldest().number);
-            self.buffer.put_slice(piece);
-            self.end(begin)?;
+            self.piece(HISTORY, history.oldest(), piece)?;
         }
         for piece in history.version_pieces() {
             let begin = self.begin(VERSIONS);

@@ -9,6 +9,7 @@
 //!          3 db:u8 key:bytes                                          its tree is held
 //!          4 db:u8 key:bytes deadline_ms:number type:u8 flags:number token:number
 //!            base:number is_last:u8 tree_bytes:number splices:bytes   it gets a new tree
+//!          5 17 channel:bytes audience:u8 payload:bytes               a message is published
 //! base     0 the empty tree; 1 the item's own; 2 + n the tree that was held n-th
 //! ```
 //!
@@ -17,13 +18,14 @@
 //!
 //! Format 4 adds trees. The holds precede all other changes, so `RENAME` moves a tree of any size by
 //! its name. A hold gets the tree even if these effects flush its database. Many splices of one
-//! tree take several changes in a row, each of which is quick to apply.
+//! tree take several changes in a row, each of which is quick to apply. Format 4 also adds
+//! messages, which follow all other changes.
 
 use bytes::BufMut;
 use collections::Splices;
 
-use crate::limits::MAX_LONG_KEY_BYTES;
-use crate::operation::{ALL_DATABASES, ItemType};
+use crate::limits::{MAX_CHANNEL_BYTES, MAX_LONG_KEY_BYTES};
+use crate::operation::{ALL_DATABASES, Audience, ItemType};
 use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
 
 /// The effects of a transaction, and its reply.
@@ -64,6 +66,8 @@ pub enum Edit<'a> {
     Hold,
     /// It gets a new tree.
     Splice(Spliced<'a>),
+    /// No item changes. The key is a channel, which gets this message.
+    Publish(Audience, &'a [u8]),
 }
 
 /// The new content of a large collection.
@@ -192,12 +196,17 @@ impl<'a> Effect<'a> {
             Edit::Put(_) => 2,
             Edit::Hold => 3,
             Edit::Splice(_) => 4,
+            Edit::Publish(..) => 5,
         });
         out.put_u8(self.db);
         put_bytes(self.key, out);
         match self.edit {
             Edit::Remove | Edit::Hold => {}
             Edit::Splice(spliced) => spliced.encode(out),
+            Edit::Publish(audience, payload) => {
+                out.put_u8(audience as u8);
+                put_bytes(payload, out);
+            }
             Edit::Deadline(deadline_ms) => put_number(deadline_ms, out),
             Edit::Put(Put { deadline_ms, item_type, flags, token, front, back, middle }) => {
                 put_number(deadline_ms, out);
@@ -213,7 +222,9 @@ impl<'a> Effect<'a> {
     fn take(input: &mut &'a [u8]) -> Option<Self> {
         let code = take_u8(input)?;
         let db = take_u8(input).filter(|db| usize::from(*db) < ALL_DATABASES)?;
-        let key = take_bytes(input).filter(|key| key.len() <= MAX_LONG_KEY_BYTES)?;
+        let key = take_bytes(input).filter(|key| {
+            key.len() <= MAX_LONG_KEY_BYTES || (code == 5 && key.len() <= MAX_CHANNEL_BYTES)
+        })?;
         let edit = match code {
             0 => Edit::Remove,
             1 => Edit::Deadline(take_number(input)?),
@@ -228,6 +239,7 @@ impl<'a> Effect<'a> {
             }),
             3 => Edit::Hold,
             4 => Edit::Splice(Spliced::take(input)?),
+            5 => Edit::Publish(Audience::of_code(take_u8(input)?)?, take_bytes(input)?),
             _ => return None,
         };
         Some(Effect { db, key, edit })

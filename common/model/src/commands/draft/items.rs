@@ -36,6 +36,8 @@ pub struct Draft<'a> {
     /// The memory of `changed`.
     changed_bytes: usize,
     flushes: u32,
+    /// What it has published, as effects.
+    pub(super) messages: Vec<u8>,
     tokens: u32,
     work_bytes: usize,
     /// Whether the effects may depend on the source.
@@ -70,6 +72,7 @@ impl<'a> Draft<'a> {
             changed: Changes::new(),
             changed_bytes: 0,
             flushes: 0,
+            messages: Vec::new(),
             tokens: 0,
             work_bytes: 0,
             has_read: false,
@@ -421,6 +424,9 @@ impl<'a> Draft<'a> {
             old_value,
         };
         encoder.encode(&self.changed, out);
+        if !self.messages.is_empty() {
+            out.extend_from_slice(&self.messages);
+        }
         self.flushes
     }
 

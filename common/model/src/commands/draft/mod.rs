@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `source`, `scope`, `budget` | the state that is read; what the client and the run may do |
 //! | `items` | the [`Draft`]: that state with the changes so far |
+//! | `messages` | what it publishes |
 //! | `names` | the keys that no stream may have |
 //! | `open` | a collection of the draft, while a command uses it |
 //! | `changes` | how the changes become effects |
@@ -13,6 +14,7 @@ mod budget;
 mod changes;
 mod effects;
 mod items;
+mod messages;
 mod names;
 mod open;
 mod reply;
@@ -23,6 +25,7 @@ pub use budget::{BYTES_PER_ITEM, Budget};
 pub use changes::{Item, equal_ends};
 pub use effects::{Base, Edit, Effect, Effects, Put, Spliced};
 pub use items::Draft;
+pub use messages::{may_hear, may_subscribe, subject};
 pub use names::{CHANGES_PREFIX, check_stream_name};
 pub use open::Open;
 pub use reply::{Answer, REPLY_TOO_LARGE, Reply, WRONG_TYPE};

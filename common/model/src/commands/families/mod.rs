@@ -3,6 +3,7 @@
 pub(super) mod bits;
 pub(super) mod blocking;
 pub(super) mod changes;
+pub(super) mod channels;
 pub(super) mod config;
 pub(super) mod connection;
 pub(super) mod counters;

@@ -15,7 +15,7 @@ use crate::commands::draft::{
 use crate::commands::errors::quoting;
 use crate::commands::keys::{Keys, NO_KEY};
 use crate::commands::spec::{
-    ANY_KEY, Access, BLIND, FORMAT_3, FULL_RIGHTS, NO_SCRIPT, READ_ONLY, Rule, Spec,
+    ANY_KEY, Access, BLIND, FORMAT_3, FULL_RIGHTS, NO_SCRIPT, PUBLISHES, READ_ONLY, Rule, Spec,
     WRITES_IN_REDIS,
 };
 use crate::limits::MAX_SCRIPTS_BYTES;
@@ -163,7 +163,7 @@ fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool, is_admitted: &m
         }
         Rule::Plain(rule) => {
             draft.needs_room |= spec.needs_room() && !*is_admitted;
-            *is_admitted |= spec.access == Access::Write;
+            *is_admitted |= spec.access == Access::Write && !spec.has(PUBLISHES);
             return spec.run(rule, draft, words);
         }
     }))

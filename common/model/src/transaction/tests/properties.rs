@@ -38,6 +38,7 @@ const EXAMPLES: &[&str] = &[
     "blmove list missing left right 0",
     "blmpop 0 2 missing list left",
     "bzmpop 0 2 missing zset max",
+    "channels.register 1 7 all channels string 1",
     "config get *",
     "geoadd zset 7 1 0",
     "georadius zset 1 1 1e9 km store missing",
@@ -139,7 +140,10 @@ fn every_command_keeps_the_promises_of_its_line() {
             let done = store.run(&transaction);
             let effects = done.effects(None, &[]);
             let is_unchanged = effects.flushes == 0 && effects.changes.is_empty();
-            let is_named = |db, key| transaction.keys().any(|named| named == (db, key));
+            let is_named = |db, key| {
+                db == crate::operation::CHANNELS_DB
+                    || transaction.keys().any(|named| named == (db, key))
+            };
 
             assert!(needs.state || store.reads.get() == 0, "{words:?} is not blind");
             assert!(needs.entry || is_unchanged, "{words:?} writes");
@@ -151,6 +155,7 @@ fn every_command_keeps_the_promises_of_its_line() {
             }
         }
     }
+    assert!(never_succeeded.remove("channels.poll") && never_succeeded.remove("pubsub"));
     // No random word is the SHA-1 of a script, or a subcommand of `SCRIPT`.
     let of_scripts = ["evalsha", "evalsha_ro", "script"];
     // Watches are no part of transactions.

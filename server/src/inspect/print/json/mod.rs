@@ -251,6 +251,9 @@ fn change_line<'a>(
     Some(match edit {
         Edit::Remove => Line { op: Some("delete"), ..line },
         Edit::Deadline(ms) => Line { op: Some("expire"), deadline_ms: deadline(ms), ..line },
+        Edit::Publish(audience, payload) => {
+            Line { op: Some(audience.verb()), ..line }.value(payload)
+        }
         Edit::Hold => {
             trees.hold(db, key);
             return None;

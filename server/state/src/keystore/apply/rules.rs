@@ -2,7 +2,8 @@
 
 use collections::{Remains, Tree};
 use model::operation::{
-    Change, EventKind, ItemView, Marks, NewValue, Operation, Outcome, Stamp, Target, packed_keys,
+    Audience, Change, EventKind, ItemView, Marks, NewValue, Operation, Outcome, Stamp, Target,
+    packed_keys,
 };
 use model::response::Prefetcher;
 use model::transaction::{Base, Edit, Effect, Put, Spliced};
@@ -63,6 +64,9 @@ pub(crate) trait Changing {
     fn wipe(&mut self, prefix: Option<&[u8]>);
 
     fn flush_at(&mut self, at_ms: u64);
+
+    /// Takes a message. It changes no item.
+    fn keep_message(&mut self, _: Audience, _channel: &[u8], _payload: &[u8]) {}
 
     /// The tree of the item that `spliced` is about to change. If possible, the item gives it up, so
     /// that it can change in place.
@@ -175,6 +179,7 @@ pub(crate) trait Changing {
                 .held
                 .push(self.last_stored(place).and_then(Item::tree).cloned().unwrap_or_default()),
             Edit::Splice(spliced) => self.splice(place, &spliced, of),
+            Edit::Publish(audience, payload) => self.keep_message(audience, key, payload),
         }
     }
 

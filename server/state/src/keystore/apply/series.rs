@@ -131,6 +131,7 @@ impl View<'_> {
             Edit::Splice(spliced) => splice_work_bytes(&spliced),
             Edit::Deadline(_) => old_bytes,
             Edit::Put(put) => put.value_bytes(),
+            Edit::Publish(_, payload) => payload.len(),
         };
         BYTES_PER_ITEM + old_bytes / 8 + new_bytes
     }

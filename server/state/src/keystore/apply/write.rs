@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use collections::{Remains, Tree};
-use model::operation::{EventKind, ItemView, NewValue, SCRIPTS_DB};
+use model::operation::{Audience, EventKind, ItemView, NewValue, SCRIPTS_DB};
 use model::response::Missing;
 use model::transaction::Spliced;
 
@@ -43,6 +43,10 @@ impl Changing for Keystore {
 
     fn flush_at(&mut self, at_ms: u64) {
         self.position.flush_at_ms = at_ms;
+    }
+
+    fn keep_message(&mut self, audience: Audience, channel: &[u8], payload: &[u8]) {
+        self.ring.add(self.position.applied, audience, channel, payload);
     }
 
     fn last_stored(&self, place: Place<'_>) -> Option<&Item> {

@@ -15,7 +15,7 @@ use crate::keystore::items::table::{Group, SHARDS_PER_GROUP, group_of};
 use crate::keystore::removal::expiry::{Alive, Hidden};
 use crate::keystore::removal::tombstones::Tombstones;
 use crate::keystore::sessions::Sessions;
-use crate::keystore::{Keystore, Position};
+use crate::keystore::{Keystore, Position, Ring};
 
 /// The keystore at one instant. It is cheap to make, and can move to another thread.
 ///
@@ -32,6 +32,7 @@ pub struct Frozen {
     sessions: Sessions,
     parts: Vec<Bytes>,
     history: Option<History>,
+    ring: Ring,
     settings: Arc<ClusterSettings>,
     hasher: KeyHasher,
     kept: Kept,
@@ -54,6 +55,7 @@ impl Frozen {
             is_settled: keystore.is_settled(),
             sessions: keystore.sessions.clone(),
             history: Some(keystore.history.after_gaps()),
+            ring: keystore.ring.clone(),
             hasher: keystore.table.hasher(),
             settings: Arc::clone(&keystore.settings),
             kept: Kept {
@@ -87,7 +89,7 @@ impl Frozen {
         self.is_settled
     }
 
-    /// Number of items, as in [`Keystore::len`], but with the scripts.
+    /// Number of items, as in [`Keystore::len`], but with scripts and subscriptions.
     pub fn len(&self) -> u64 {
         self.position.sum.items
     }
@@ -162,10 +164,15 @@ impl Frozen {
         self.history.as_ref()
     }
 
-    /// The same state without its history.
+    /// The newest messages.
+    pub fn ring(&self) -> &Ring {
+        &self.ring
+    }
+
+    /// The same state without its history and its messages.
     #[must_use]
     pub fn without_history(self) -> Self {
-        Frozen { history: None, ..self }
+        Frozen { history: None, ring: Ring::default(), ..self }
     }
 
     /// The cluster's settings.

@@ -18,7 +18,7 @@ use collections::packing::{put_number, take_length, take_number};
 use collections::types::{Hash, Type};
 use collections::{Collection, Entries, Entry, LEAF_BYTES, Remains, Splice, Splices, Tree};
 use model::commands::draft::equal_ends;
-use model::operation::{Event, ItemType, ItemView};
+use model::operation::{DATABASES, Event, ItemType, ItemView};
 use model::transaction::Spliced;
 
 use super::History;
@@ -127,6 +127,7 @@ impl History {
     #[inline(never)]
     fn needs_other(&self, item: &Item) -> bool {
         item.item_type() == ItemType::Hash
+            && item.db() < DATABASES
             && self.limit_bytes > 0
             && self.revision_of(item.index()) >= self.oldest.revision
             && self.defers(item.view())

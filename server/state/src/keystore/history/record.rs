@@ -2,7 +2,7 @@
 
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use model::operation::{
-    Event, EventId, EventKind, ItemType, ItemView, REVISION_OFFSET, SCRIPTS_DB, Stamp,
+    DATABASES, Event, EventId, EventKind, ItemType, ItemView, REVISION_OFFSET, Stamp,
 };
 use model::settings::{HISTORY_SIZE, MAX_ITEM_SIZE};
 use model::version::COLLECTIONS;
@@ -27,10 +27,10 @@ impl History {
             if was_shown {
                 self.removed(EventKind::Expire, db, key);
             }
-        } else if item_type != ItemType::String && kind == EventKind::Set && db != SCRIPTS_DB {
+        } else if item_type != ItemType::String && kind == EventKind::Set && db < DATABASES {
             let value = &self.recorded_value(item);
             self.push_collection(Event { item_type, flags, cas, value, ..event });
-        } else if db != SCRIPTS_DB {
+        } else if db < DATABASES {
             let is_set = kind == EventKind::Set;
             self.push(if is_set { Event { item_type, flags, cas, value, ..event } } else { event });
         }
@@ -43,7 +43,7 @@ impl History {
 
     /// Records that an item is gone, or those of a prefix.
     pub(in crate::keystore) fn removed(&mut self, kind: EventKind, db: u8, key: &[u8]) {
-        if db != SCRIPTS_DB {
+        if db < DATABASES {
             self.push(Event::new(kind, db, key));
         }
     }

@@ -33,7 +33,7 @@ use bytes::{BufMut, Bytes};
 use collections::types::FieldDeadlines;
 use collections::{Totals, Tree};
 use model::limits::{ITEM_OVERHEAD_BYTES, MAX_KEY_BYTES, MAX_LONG_KEY_BYTES};
-use model::operation::{EXPIRY_STEP_MS, ItemType, ItemView, Marks, NewValue, SCRIPTS_DB, step_of};
+use model::operation::{CHANNELS_DB, EXPIRY_STEP_MS, ItemType, ItemView, Marks, NewValue, step_of};
 use triomphe::{Arc, ThinArc};
 
 use super::hash::contents_of;
@@ -122,7 +122,7 @@ impl Item {
         let whole = match (key, bytes.get(layout.extension_at()..)?) {
             (0, [db, code, low, high, rest @ ..]) => {
                 let key = usize::from(u16::from_le_bytes([*low, *high]));
-                let is_known = *db <= SCRIPTS_DB && ItemType::of_code(code & !TREE).is_some();
+                let is_known = *db <= CHANNELS_DB && ItemType::of_code(code & !TREE).is_some();
                 let has_totals = *code != TREE && rest.len() == key + Totals::BYTES;
                 is_known
                     && key <= MAX_LONG_KEY_BYTES.min(rest.len())

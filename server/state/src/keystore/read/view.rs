@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use collections::Totals;
 use model::limits::ITEM_OVERHEAD_BYTES;
-use model::operation::{ItemType, ItemView, SCRIPTS_DB, Stamp};
+use model::operation::{DATABASES, ItemType, ItemView, SCRIPTS_DB, Stamp};
 use model::transaction::{
     Edit, Effect, Effects, Facts, HistorySummary, Size, Source, Spliced, Stored,
 };
@@ -51,14 +51,17 @@ impl Keystore {
 }
 
 impl View<'_> {
-    /// By how many bytes these effects make its items grow, or shrink. Scripts do not count.
+    /// By how many bytes these effects make its items grow, or shrink. Only those of clients count.
     pub fn growth_by(&self, effects: &Effects<'_>) -> i64 {
-        let flushed = effects.flushed().filter(|db| *db != SCRIPTS_DB);
+        let flushed = effects.flushed().filter(|db| *db < DATABASES);
         let mut old: u64 = flushed.map(|db| self.size(db).bytes).sum();
         let mut new = 0;
-        for Effect { db, key, edit } in effects.iter().filter(|effect| effect.db != SCRIPTS_DB) {
+        for Effect { db, key, edit } in effects.iter().filter(|effect| effect.db < DATABASES) {
             match edit {
-                Edit::Deadline(_) | Edit::Hold | Edit::Splice(Spliced { is_last: false, .. }) => {
+                Edit::Deadline(_)
+                | Edit::Hold
+                | Edit::Publish(..)
+                | Edit::Splice(Spliced { is_last: false, .. }) => {
                     continue;
                 }
                 Edit::Splice(Spliced { tree_bytes: bytes, .. }) => {

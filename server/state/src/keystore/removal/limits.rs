@@ -1,7 +1,7 @@
 //! The memory limit. A leader checks it before it proposes, so applying an entry ignores it.
 
 use model::limits::ITEM_OVERHEAD_BYTES;
-use model::operation::SCRIPTS_DB;
+use model::operation::{CHANNELS_DB, SCRIPTS_DB};
 use model::settings::EvictionPolicy;
 
 use crate::keystore::Keystore;
@@ -53,7 +53,8 @@ impl Keystore {
     #[inline]
     pub fn excess_after(&self, change: i64) -> u64 {
         let Some(limit) = self.limits.memory_bytes else { return 0 };
-        let exempt = self.eviction.chosen_bytes + self.size(SCRIPTS_DB).bytes;
+        let exempt =
+            self.eviction.chosen_bytes + self.size(SCRIPTS_DB).bytes + self.size(CHANNELS_DB).bytes;
         let used = self.memory_bytes().saturating_sub(exempt);
         used.saturating_add_signed(change).saturating_sub(limit)
     }

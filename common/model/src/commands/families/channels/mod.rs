@@ -1,0 +1,157 @@
+//! Channels. A message is an effect of its transaction, and the counts come from the `registry`.
+//! Connections answer the commands that subscribe: see [`crate::request::channels`].
+
+pub(crate) mod registry;
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use collections::packing::take_bytes;
+use collections::types::Hash;
+
+use crate::commands::arguments::integer;
+use crate::commands::draft::{Answer, Draft, Open, Reply, may_hear, may_subscribe};
+use crate::commands::errors::{NOT_IN_A_TRANSACTION, quoting};
+use crate::commands::glob;
+use crate::commands::keys::{ALL_KEYS, NO_KEY, ONE_KEY};
+use crate::commands::spec::{FAST, FULL_RIGHTS, INTERNAL, PUBLISHES, Spec, WATCH};
+use crate::commands::verb::Verb;
+use crate::limits::MAX_CHANNEL_BYTES;
+use crate::operation::Audience;
+use crate::operation::TopicKind::{self, Channel, Pattern, Shard};
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("publish", 3, NO_KEY, publish).with(PUBLISHES | FAST),
+    Spec::write("spublish", 3, ONE_KEY, spublish).with(PUBLISHES | FAST),
+    Spec::connection("subscribe", -2, NO_KEY, Verb::Subscribe(Channel)),
+    Spec::connection("psubscribe", -2, NO_KEY, Verb::Subscribe(Pattern)),
+    Spec::connection("ssubscribe", -2, ALL_KEYS, Verb::Subscribe(Shard)),
+    Spec::connection("unsubscribe", -1, NO_KEY, Verb::Unsubscribe(Channel)),
+    Spec::connection("punsubscribe", -1, NO_KEY, Verb::Unsubscribe(Pattern)),
+    Spec::connection("sunsubscribe", -1, ALL_KEYS, Verb::Unsubscribe(Shard)),
+    Spec::family("pubsub", PUBSUB),
+    Spec::write("channels.register", -4, NO_KEY, registry::register).with(INTERNAL | FULL_RIGHTS),
+    Spec::write("channels.drop", 3, NO_KEY, registry::drop_port).with(INTERNAL | FULL_RIGHTS),
+    Spec::read("channels.poll", 3, NO_KEY, |_, _| Err(NOT_IN_A_TRANSACTION))
+        .with(WATCH | INTERNAL | FULL_RIGHTS),
+];
+
+const PUBSUB: &[Spec] = &[
+    Spec::read("pubsub|channels", -2, NO_KEY, |draft, words| list(draft, words, Channel)),
+    Spec::read("pubsub|help", 2, NO_KEY, help),
+    Spec::read("pubsub|numpat", 2, NO_KEY, numpat),
+    Spec::read("pubsub|numsub", -2, NO_KEY, |draft, words| numsub(draft, words, Channel)),
+    Spec::read("pubsub|shardchannels", -2, NO_KEY, |draft, words| list(draft, words, Shard)),
+    Spec::read("pubsub|shardnumsub", -2, NO_KEY, |draft, words| numsub(draft, words, Shard)),
+];
+
+/// Checks the name of a channel.
+///
+/// # Errors
+/// It is too long.
+pub fn check_channel(name: &[u8]) -> Result<(), Reply> {
+    if name.len() > MAX_CHANNEL_BYTES {
+        let text = format!("ERR the channel's name is longer than {MAX_CHANNEL_BYTES} bytes");
+        return Err(Reply::error(text));
+    }
+    Ok(())
+}
+
+fn publish(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut count = send(draft, words, Audience::Channel, Channel)?;
+    for table in registry::tables(draft, Pattern)? {
+        for (mut pattern, subscribers) in table.fields() {
+            let prefix = take_bytes(&mut pattern).unwrap_or_default();
+            if matches(draft, pattern, &words[1])? && may_hear(prefix, &words[1], &words[2]) {
+                count = count.saturating_add(integer(subscribers).unwrap_or(0));
+            }
+        }
+    }
+    Ok(Reply::Integer(count))
+}
+
+fn spublish(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    send(draft, words, Audience::Shard, Shard).map(Reply::Integer)
+}
+
+/// Publishes, and counts those who have subscribed to the channel by its name.
+fn send(
+    draft: &mut Draft<'_>,
+    words: &[Bytes],
+    audience: Audience,
+    kind: TopicKind,
+) -> Result<i64, Reply> {
+    check_channel(&words[1])?;
+    draft.check_elements(&words[2..])?;
+    let tables = registry::tables(draft, kind)?;
+    draft.publish_to(audience, &words[1], &words[2]);
+    subscribers(draft, &tables, &words[1])
+}
+
+fn subscribers(draft: &mut Draft<'_>, tables: &[Open<Hash>], channel: &[u8]) -> Result<i64, Reply> {
+    draft.spend(tables.iter().map(|table| table.lookup_bytes() + channel.len()).sum())?;
+    Ok(tables.iter().filter_map(|table| integer(table.get(channel)?)).fold(0, i64::saturating_add))
+}
+
+fn matches(draft: &mut Draft<'_>, pattern: &[u8], channel: &[u8]) -> Result<bool, Reply> {
+    let mut work_bytes = 64;
+    let is_match = glob::matches_channel(pattern, channel, &mut work_bytes);
+    draft.spend(work_bytes).map(|()| is_match)
+}
+
+fn numsub(draft: &mut Draft<'_>, words: &[Bytes], kind: TopicKind) -> Answer {
+    let tables = registry::tables(draft, kind)?;
+    let mut parts = Vec::new();
+    for channel in &words[2..] {
+        let is_visible = may_subscribe(&draft.scope().prefix, channel);
+        let count = if is_visible { subscribers(draft, &tables, channel)? } else { 0 };
+        parts.extend([draft.bulk(channel)?, Reply::Integer(count)]);
+    }
+    Ok(Reply::Array(parts))
+}
+
+fn list(draft: &mut Draft<'_>, words: &[Bytes], kind: TopicKind) -> Answer {
+    if words.len() > 3 {
+        let start = "ERR unknown subcommand or wrong number of arguments for '";
+        return Err(quoting(start, &words[1], "'. Try PUBSUB HELP."));
+    }
+    let pattern = words.get(2);
+    pattern.map_or(Ok(()), |pattern| glob::check(pattern))?;
+    let tables = registry::tables(draft, kind)?;
+    let mut channels = BTreeSet::new();
+    for (channel, _) in tables.iter().flat_map(|table| table.fields()) {
+        draft.step()?;
+        if may_subscribe(&draft.scope().prefix, channel)
+            && pattern.map_or(Ok(true), |pattern| matches(draft, pattern, channel))?
+        {
+            channels.insert(channel);
+        }
+    }
+    channels.into_iter().map(|it| draft.bulk(it)).collect::<Result<_, _>>().map(Reply::Array)
+}
+
+fn numpat(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    let tables = registry::tables(draft, Pattern)?;
+    let mut patterns = BTreeSet::new();
+    for (mut pattern, _) in tables.iter().flat_map(|table| table.fields()) {
+        draft.step()?;
+        let prefix = take_bytes(&mut pattern).unwrap_or_default();
+        if [prefix, pattern].iter().any(|it| it.starts_with(&draft.scope().prefix)) {
+            patterns.insert(pattern);
+        }
+    }
+    Ok(Reply::count(patterns.len()))
+}
+
+fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    let lines = [
+        "PUBSUB counts the subscribers of the whole cluster. Subcommands are:",
+        "CHANNELS [<pattern>]",
+        "HELP",
+        "NUMPAT",
+        "NUMSUB [<channel> ...]",
+        "SHARDCHANNELS [<pattern>]",
+        "SHARDNUMSUB [<channel> ...]",
+    ];
+    Ok(Reply::Array(lines.map(Reply::status).into()))
+}

@@ -1,0 +1,154 @@
+//! The ring: the newest messages of all channels, which the ports follow.
+//!
+//! **Invariant.** It has every message after `oldest`, under the same id on all servers. Checkpoints
+//! include it. So a port can go on at any new leader, also at one that has just started.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use model::limits::MESSAGE_RING_BYTES;
+use model::operation::{Audience, EventId, Message, Messages};
+
+use crate::keystore::Keystore;
+
+/// A chunk is complete with so many bytes. A read searches one chunk for its place.
+const CHUNK_BYTES: usize = 8 * 1024;
+
+/// See the top of this file. A clone shares the complete chunks.
+#[derive(Clone, Default, Debug)]
+pub struct Ring {
+    /// Encoded messages, with the id of the last one.
+    chunks: VecDeque<(EventId, Bytes)>,
+    chunk_bytes: usize,
+    /// The messages behind the chunks.
+    tail: Vec<u8>,
+    oldest: EventId,
+    newest: EventId,
+}
+
+impl Ring {
+    /// An empty ring that will have all messages after this place.
+    pub fn after(oldest: EventId) -> Ring {
+        Ring { oldest, newest: oldest, ..Ring::default() }
+    }
+
+    /// The place after which it has all messages.
+    pub fn oldest(&self) -> EventId {
+        self.oldest
+    }
+
+    /// No message is after this place.
+    #[inline]
+    pub fn newest(&self) -> EventId {
+        self.newest
+    }
+
+    /// All encoded messages, in pieces.
+    pub fn pieces(&self) -> impl Iterator<Item = &[u8]> {
+        self.pieces_from(0)
+    }
+
+    /// Appends one of the [pieces](Ring::pieces) of a checkpoint. Returns whether it is valid.
+    pub fn restore(&mut self, piece: &[u8]) -> bool {
+        let mut messages = Messages(piece);
+        while let Some(message) = messages.next_if(|message| message.id > self.newest) {
+            self.push(message);
+        }
+        messages.0.is_empty()
+    }
+
+    /// The next messages after a place, until they have `enough_bytes`. `None` if some are gone.
+    pub fn read(&self, after: EventId, enough_bytes: usize) -> Option<Vec<u8>> {
+        if after < self.oldest {
+            return None;
+        }
+        let mut encoded = Vec::new();
+        for piece in self.pieces_from(self.chunks.partition_point(|(last, _)| *last <= after)) {
+            let mut messages = Messages(piece);
+            while messages.next_if(|message| message.id <= after).is_some() {}
+            encoded.extend_from_slice(messages.0);
+            if encoded.len() >= enough_bytes {
+                break;
+            }
+        }
+        Some(encoded)
+    }
+
+    fn pieces_from(&self, first: usize) -> impl Iterator<Item = &[u8]> {
+        let chunks = self.chunks.range(first..).map(|(_, chunk)| &chunk[..]);
+        chunks.chain(Some(&self.tail[..]).filter(|tail| !tail.is_empty()))
+    }
+
+    /// Adds a message of the entry at `index`.
+    #[inline(never)]
+    pub(crate) fn add(&mut self, index: u64, audience: Audience, channel: &[u8], payload: &[u8]) {
+        let number = if self.newest.revision == index { self.newest.number + 1 } else { 0 };
+        self.push(Message { id: EventId { revision: index, number }, audience, channel, payload });
+    }
+
+    fn push(&mut self, message: Message<'_>) {
+        message.encode(&mut self.tail);
+        self.newest = message.id;
+        if self.tail.len() >= CHUNK_BYTES {
+            self.chunk_bytes += self.tail.len();
+            let chunk = std::mem::take(&mut self.tail).into_boxed_slice();
+            self.chunks.push_back((message.id, chunk.into()));
+        }
+        while self.chunk_bytes > MESSAGE_RING_BYTES
+            && let Some((last, chunk)) = self.chunks.pop_front()
+        {
+            self.chunk_bytes -= chunk.len();
+            self.oldest = last;
+        }
+    }
+}
+
+impl Keystore {
+    /// The newest messages.
+    #[inline]
+    pub fn ring(&self) -> &Ring {
+        &self.ring
+    }
+
+    /// Takes the ring of a checkpoint.
+    pub fn restore_ring(&mut self, ring: Ring) {
+        self.ring = ring;
+    }
+
+    /// Publishes a message as a part of the current entry. All servers must do the same.
+    pub fn publish(&mut self, channel: &[u8], payload: &[u8]) {
+        self.ring.add(self.position.applied, Audience::Channel, channel, payload);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ids_after(ring: &Ring, after: EventId) -> Option<Vec<EventId>> {
+        Some(Messages(&ring.read(after, usize::MAX)?).map(|message| message.id).collect())
+    }
+
+    #[test]
+    fn a_read_goes_on_after_any_message_also_in_a_restored_ring() {
+        let mut ring = Ring::default();
+        (0..100).for_each(|n| ring.add(1 + n / 7, Audience::Channel, b"news", &[0; 500]));
+        let mut restored = Ring::after(ring.oldest());
+        assert!(ring.pieces().all(|piece| restored.restore(piece)));
+        assert!(!restored.restore(ring.pieces().next().unwrap()), "ids only rise");
+        let all = ids_after(&ring, EventId::default()).unwrap();
+        assert_eq!(all.len(), 100);
+        for (place, id) in all.iter().enumerate() {
+            assert_eq!(ids_after(&restored, *id).unwrap(), all[place + 1..]);
+        }
+    }
+
+    #[test]
+    fn a_full_ring_refuses_a_place_whose_next_message_is_gone() {
+        let mut ring = Ring::default();
+        let payload = vec![0; MESSAGE_RING_BYTES / 4];
+        (1..=5).for_each(|index| ring.add(index, Audience::Channel, b"news", &payload));
+        assert_eq!(ids_after(&ring, EventId::end_of(1)), None);
+        assert_eq!(ids_after(&ring, EventId { revision: 2, number: 0 }).unwrap().len(), 3);
+    }
+}
