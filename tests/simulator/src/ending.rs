@@ -14,6 +14,7 @@ use crate::clients::Answer;
 use crate::event::Event;
 use crate::history::{Action, Key, OpId, Outcome, Reply, Write, db_of, key_name};
 use crate::oracle::{Counts, Model, Violation, audits, search, witness};
+use crate::plan::MAX_HOSTS;
 use crate::queue::Micros;
 use crate::world::World;
 
@@ -44,6 +45,9 @@ pub(crate) struct Ending {
     pub(crate) stage: Stage,
     /// The hosts that return only when the others serve.
     pub(crate) away: Vec<usize>,
+    /// Meanwhile, the most bytes that each host has had of a snapshot, and when that has last grown.
+    pub(crate) received: [usize; MAX_HOSTS],
+    pub(crate) received_at: Micros,
     /// The reads between two rounds.
     census: Vec<OpId>,
 }

@@ -10,7 +10,8 @@ use crate::queue::Micros;
 use crate::rng::Rng;
 use crate::world::World;
 
-/// The majority must serve within this time.
+/// The majority must serve within this time, not counting a snapshot that makes progress: in some
+/// runs, a round trip carries only 100 bytes.
 const SERVES_WITHIN: Micros = 5_000_000;
 
 impl World {
@@ -34,6 +35,7 @@ impl World {
         if !allowed {
             return;
         }
+        self.ending.received.fill(0);
         let rng = &mut Rng::new(self.plan.seed, 22);
         for _ in 0..(voters.len() - 1) / 2 {
             let host = voters.swap_remove(rng.below(voters.len() as u64) as usize);
@@ -45,7 +47,15 @@ impl World {
 
     /// Waits until the majority serves. Then the others return.
     pub(crate) fn look_at_majority(&mut self) {
-        if self.now > self.ending.healed_at + SERVES_WITHIN {
+        for host in &self.hosts {
+            let received = host.disk.arriving.as_ref().map_or(0, |(_, bytes)| bytes.len());
+            let most = &mut self.ending.received[host.number];
+            if received > *most {
+                *most = received;
+                self.ending.received_at = self.now;
+            }
+        }
+        if self.now > self.ending.healed_at.max(self.ending.received_at) + SERVES_WITHIN {
             let away = &self.ending.away;
             let what = format!("5 s after healing, without the hosts {away:?}");
             return self.fail("a majority serves without the others", what);

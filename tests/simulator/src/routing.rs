@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use common::cluster::forward::{self, ForwardFrame};
+use common::cluster::forward::{self, ForwardFrame, Rejection};
 use common::port::Finished;
 use lb::cluster::registry::LinkId;
 use lb::config::Policy;
@@ -306,6 +306,9 @@ impl World {
         self.note_frame(lb, number, &frame, "hears from");
         match forward::decode_forward(&frame) {
             Ok(ForwardFrame::Reply { number: answers, reply }) => {
+                if matches!(reply, forward::ForwardReply::Refused(Rejection::SessionUnknown)) {
+                    self.steady.pauses.session_ended_at[lb] = self.now;
+                }
                 self.with_router(lb, |now, router| {
                     router.handle_reply(now, number, answers, reply);
                 });

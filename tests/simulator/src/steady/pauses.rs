@@ -7,10 +7,12 @@
 use std::collections::BTreeMap;
 
 use model::limits::REQUEST_DEADLINE;
+use model::request::Request;
 use model::response::refusal::Refusal;
 use model::version::LONG_WORK;
 
 use crate::answers::is_refusal;
+use crate::plan::MAX_LBS;
 use crate::queue::Micros;
 use crate::world::World;
 
@@ -21,6 +23,8 @@ pub(crate) struct Pauses {
     arrived: BTreeMap<u64, Micros>,
     /// When a server has last taken its state from a file.
     pub(crate) loaded_at: Micros,
+    /// When each load balancer was last told that a session has ended.
+    pub(crate) session_ended_at: [Micros; MAX_LBS],
 }
 
 impl World {
@@ -40,9 +44,12 @@ impl World {
         let lines = || answer.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
         let says = |why| lines().any(|line| is_refusal(line, why));
         let took = self.now - arrived;
+        // A write without a reply cannot say that its outcome is unknown.
+        let is_silent = self.requests.get(&batch).is_some_and(|it| it.iter().any(Request::noreply));
         let is_excused = took >= REQUEST_DEADLINE.as_micros() as Micros
             || self.steady.pauses.loaded_at >= arrived
             || self.lbs[lb].port.as_ref().is_none_or(|port| port.stops.is_some())
+            || (is_silent && self.steady.pauses.session_ended_at[lb] == self.now)
             || says(Refusal::OutcomeUnknown);
         if !is_excused && says(Refusal::NoLeader) {
             let what = format!("lb-{} says \"no leader\" of batch {batch} after {took} µs", lb + 1);
