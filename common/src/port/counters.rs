@@ -52,6 +52,8 @@ counters! {
     current_connections
     /// How many clients wait in a blocking command now.
     waiters
+    /// How many clients have subscriptions to channels now.
+    subscribers
     /// How many connections were served, including the open ones.
     total_connections
     /// How many connections were turned away above the limit.
@@ -119,6 +121,14 @@ impl Counters {
         match begins {
             true => self.waiters.fetch_add(1, Ordering::Relaxed),
             false => self.waiters.fetch_sub(1, Ordering::Relaxed),
+        };
+    }
+
+    /// Counts a client that `begins` to have subscriptions, or ceases to.
+    pub(super) fn count_subscriber(&self, begins: bool) {
+        match begins {
+            true => self.subscribers.fetch_add(1, Ordering::Relaxed),
+            false => self.subscribers.fetch_sub(1, Ordering::Relaxed),
         };
     }
 

@@ -45,6 +45,7 @@
 
 mod access;
 mod batch;
+pub mod channels;
 mod client_address;
 pub mod connection;
 mod counters;
@@ -84,6 +85,8 @@ use tokio_util::sync::CancellationToken;
 use crate::auth::cluster_key::ClusterKey;
 use crate::auth::unauthenticated::UnauthenticatedTasks;
 use crate::os::reload;
+use channels::Channels;
+use channels::runner::Runner;
 use entry::serve_one;
 use large_requests::LargeRequests;
 use over_limit::OverLimit;
@@ -201,6 +204,8 @@ pub struct PortConfig {
     pub max_pipeline_bytes: usize,
     /// The counters. Keep a clone to show them.
     pub counters: Arc<Counters>,
+    /// The hub of its subscribers.
+    pub channels: Channels,
 }
 
 impl PortConfig {
@@ -230,6 +235,7 @@ impl PortConfig {
             max_value_bytes,
             max_pipeline_bytes: MAX_PIPELINE_BYTES,
             counters: Arc::default(),
+            channels: Channels::default(),
         })
     }
 
@@ -261,6 +267,7 @@ impl Default for PortConfig {
             allow_shutdown: false,
             max_pipeline_bytes: MAX_PIPELINE_BYTES,
             counters: Arc::default(),
+            channels: Channels::default(),
         }
     }
 }
@@ -300,6 +307,7 @@ impl Listener {
         let _ = socket2::SockRef::from(&listener).listen(BACKLOG);
         let unix = config.unix_socket.take();
         let large = Arc::new(LargeRequests::new(config.max_buffer_bytes));
+        let hub = Runner::start(&config, service.clone());
         let workers = Workers::start(config.threads);
         let (mut connections, mut over_limit) = (JoinSet::new(), OverLimit::default());
         let mut unauthenticated = UnauthenticatedTasks::default();
@@ -341,6 +349,7 @@ impl Listener {
         if tokio::time::timeout(DRAIN, drained).await.is_err() {
             tracing::warn!("closed connections whose requests were not answered in time");
         }
+        hub.stop().await;
     }
 }
 

@@ -78,7 +78,7 @@ pub(super) struct Task<C> {
     looked_at: LookedAt,
     /// The answer to the last call of a waiter.
     answer: Option<oneshot::Receiver<Finished>>,
-    has_blocked: bool,
+    probes_often: bool,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -108,7 +108,7 @@ impl<C: Codec> Task<C> {
             watched: None,
             looked_at: None,
             answer: None,
-            has_blocked: false,
+            probes_often: false,
             timer: None,
         }
     }
@@ -121,6 +121,7 @@ impl<C: Codec> Task<C> {
         shutdown: CancellationToken,
     ) -> bool {
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        connection.set_waker(waker.clone());
         let _subscription = self.config.access.subscribe(waker);
         let mut stopped = pin!(shutdown.cancelled());
         let ending = loop {
@@ -175,6 +176,10 @@ impl<C: Codec> Task<C> {
             }
             let step = connection.poll(now);
             self.cancel_all_but(step);
+            if (step == Step::Ask || connection.is_subscribed()) && !self.probes_often {
+                self.probes_often = true;
+                self.client.probe_often();
+            }
             let done = match step {
                 Step::Wait => Poll::Pending,
                 Step::Call(bytes) => self.call(cx, now, connection, bytes),
@@ -286,9 +291,6 @@ impl<C: Codec> Task<C> {
     }
 
     fn ask(&mut self, connection: &mut Connection<C>) -> Poll<()> {
-        if !std::mem::replace(&mut self.has_blocked, true) {
-            self.client.probe_often();
-        }
         self.read_place = None;
         let call = connection.take_call().expect("the step says so");
         let (origin, answer) = way_back();
@@ -388,6 +390,9 @@ impl<C: Codec> Task<C> {
             Ending::Orderly | Ending::Lingering => {}
             Ending::Revoked => {
                 tracing::info!(%client, "closed a connection that is no longer admitted");
+            }
+            Ending::Dismissed(why) => {
+                tracing::warn!(%client, "closed the connection of a subscriber, because {why}");
             }
             Ending::OverItsBound => tracing::warn!(
                 %client,

@@ -9,6 +9,7 @@ use model::response::refusal::Refusal;
 use model::transaction::Scope;
 
 use super::replies::Replies;
+use super::subscription::Change;
 
 /// A protocol: bytes to [`Request`]s, and [`Response`]s to bytes.
 ///
@@ -49,6 +50,21 @@ pub trait Codec: Send + Sync + 'static {
     fn ends_batch(&self) -> Option<BatchEnd> {
         None
     }
+
+    /// Whether the client has subscriptions, or has asked to change them.
+    #[inline]
+    fn has_subscriptions(&self) -> bool {
+        false
+    }
+
+    /// What the last requests change in the client's subscriptions. They must be answered.
+    #[inline]
+    fn take_change(&mut self) -> Option<Change> {
+        None
+    }
+
+    /// Notes that the client has lost its subscriptions.
+    fn forget_subscriptions(&mut self) {}
 
     /// The ids of the last request, if it is a write that has any.
     fn ids(&self) -> Option<WriteIds>;

@@ -8,6 +8,7 @@ mod codec;
 pub mod memcached;
 mod replies;
 pub mod resp;
+mod subscription;
 
 use bytes::Bytes;
 use model::request::{List, Request};
@@ -19,6 +20,7 @@ use resp::Resp;
 
 pub use codec::{BatchEnd, Codec, Login, Notice, Parsed, Unauthenticated};
 pub use replies::{Mark, Replies};
+pub use subscription::{Change, Topic};
 
 /// The protocol of a batch. With it, code that is not generic reaches the batch's [`Codec`].
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

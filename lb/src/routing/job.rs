@@ -136,7 +136,7 @@ impl Job {
     /// Whether only the leader can answer the slice.
     pub(super) fn needs_leader(&self) -> bool {
         self.is_write
-            || matches!(self.slice(), [Request::Transaction(only)] if only.is_waiter_poll())
+            || matches!(self.slice(), [Request::Transaction(only)] if only.is_waiter_poll() || only.is_channel_poll())
     }
 
     /// See [`Batch::is_abandoned`].

@@ -9,6 +9,7 @@
 //! | `proposals.rs`, `reads/`, `forwarding.rs` | batches that wait: for the log, a read index, the leader |
 //! | `transactions/` | the leader runs commands and scripts, and proposes their effects |
 //! | `watches/`, `waiters/` | polls that wait for events; those of blocking commands |
+//! | `channels.rs` | polls that wait for messages, and the leases of their ports |
 //! | `apply/`, `answer.rs` | committed entries and snapshots reach the state; replies |
 //! | `time/` | the cluster's time, and expiry |
 //! | `cluster/` | the leader, the members, their versions, the settings |
@@ -66,6 +67,7 @@ mod actions;
 mod admission;
 mod answer;
 mod apply;
+mod channels;
 mod cluster;
 mod forwarding;
 mod items;
@@ -97,6 +99,7 @@ use admission::memory::Admission;
 use admission::obstacles::Obstacles;
 use apply::committed::Committed;
 use apply::integrity::Integrity;
+use channels::Channels;
 use cluster::versions::Versions;
 use forwarding::Forwarding;
 use job::Job;
@@ -164,6 +167,7 @@ pub struct Driver {
     transactions: Transactions,
     /// Polls that wait for events.
     watches: Watches,
+    channels: Channels,
     waiters: Waiters,
     obstacles: Obstacles,
     admission: Admission,
@@ -193,6 +197,7 @@ impl Driver {
             forwarding: Forwarding::new(&process),
             transactions: Transactions::default(),
             watches: Watches::default(),
+            channels: Channels::default(),
             waiters: Waiters::default(),
             obstacles: Obstacles::default(),
             admission: Admission::default(),
@@ -250,6 +255,7 @@ impl Driver {
             let _ = self.transfer(now, None, HandOver::Stop);
         }
         self.give_back_watches(now);
+        self.give_back_ports(now);
         self.give_back_waiters(now);
         for job in self.forwarding.parked.take_all() {
             job.give_up(Refusal::ShuttingDown);
@@ -276,6 +282,7 @@ impl Driver {
         let waits = [
             self.transactions.next(),
             self.watches.next(),
+            self.channels.next(),
             self.next_for_waiters(),
             self.expiry.next_report(),
         ];

@@ -50,7 +50,9 @@ impl Driver {
                 Some(leader)
                     if leader != self.node.id()
                         && (!self.can_read()
-                            || job.transactions().any(Transaction::has_cursor))
+                            || job
+                                .transactions()
+                                .any(|it| it.has_cursor() || it.is_channel_poll()))
                         && !job.is_about_this_server() =>
                 {
                     self.hand_on(now, leader, job);
@@ -373,6 +375,7 @@ impl Driver {
             self.ended(now, job, Ended::NotExecuted);
         }
         self.give_back_watches(now);
+        self.give_back_ports(now);
         self.give_back_waiters(now);
         std::mem::take(&mut self.forwarding.refused)
     }

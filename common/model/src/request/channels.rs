@@ -16,6 +16,8 @@ use crate::limits::DEFAULT_MAX_VALUE_BYTES;
 use crate::operation::{EventId, Messages, TopicKind};
 use crate::transaction::{Reply, ReplyForm, Transaction, put_single};
 
+pub(super) const POLL: &str = "channels.poll";
+
 /// The leader keeps a poll for this long if there is no message.
 pub const POLL_WAIT: Duration = Duration::from_secs(1);
 
@@ -72,7 +74,7 @@ impl Poll {
     /// The poll that a transaction asks for, if it is one.
     #[inline]
     pub fn of(transaction: &Transaction) -> Option<Poll> {
-        let mut words = transaction.watch("channels.poll")?.skip(1);
+        let mut words = transaction.watch(POLL)?.skip(1);
         let port = transaction.body().slice_ref(words.next()?);
         let after = EventId::parse(words.next()?)?;
         // A port of an earlier release lets anybody send this command.
@@ -81,7 +83,7 @@ impl Poll {
 
     /// The transaction that asks for it.
     pub fn transaction(&self) -> Transaction {
-        transaction(&[b"channels.poll", &self.port[..], self.after.to_string().as_bytes()])
+        transaction(&[POLL.as_bytes(), &self.port[..], self.after.to_string().as_bytes()])
     }
 }
 

@@ -113,6 +113,7 @@ impl<C: Codec> Connection<C> {
     pub(in crate::port) fn awaits_batch(&self) -> bool {
         !self.inbox.is_starved()
             || self.is_readable
+            || self.decoder.codec.has_subscriptions()
             || self.has_input_ended
             || self.undecoded_bytes() > INITIAL_BYTES
             || self.stops_at.is_some()
@@ -215,7 +216,7 @@ impl<C: Codec> Connection<C> {
         }
     }
 
-    fn queue(&mut self, now: Duration, out: Replies) {
+    pub(super) fn queue(&mut self, now: Duration, out: Replies) {
         // The requests of a batch count once, with its last part.
         let requests = if self.exchange.is_rest { 0 } else { self.decoder.bytes };
         self.outbox.push(now, out, requests, self.exchange.replaced);

@@ -192,7 +192,7 @@ impl<C: Codec> Connection<C> {
     }
 
     /// Ends the connection without its remaining replies.
-    fn abort(&mut self, ending: Ending) {
+    pub(super) fn abort(&mut self, ending: Ending) {
         self.inbox = Inbox::new(BytesMut::new());
         self.outbox = Outbox::default();
         self.pipeline = Pipeline::default();

@@ -26,13 +26,16 @@ mod inbox;
 mod outbox;
 mod pipeline;
 mod slow_clients;
+mod subscribed;
 
+use std::task::Waker;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use model::request::{Kind, Request};
 
 use super::access::{Gate, PasswordCheck, Review};
+use super::channels::Dismissal;
 use super::{ClientAddress, PortConfig};
 use crate::protocol::{Codec, Login, Protocol};
 use blocked::Blocked;
@@ -42,6 +45,7 @@ use inbox::Inbox;
 use outbox::Outbox;
 use pipeline::Pipeline;
 use slow_clients::Held;
+use subscribed::Subscribed;
 
 pub use exchange::Delivery;
 pub use outbox::Written;
@@ -89,6 +93,8 @@ pub enum Ending {
     OverItsBound,
     /// The client is slow, and all slow ones together have reached the bound for the port.
     OverPortsBound,
+    /// The client has subscriptions, and would miss a message.
+    Dismissed(Dismissal),
 }
 
 /// A connection whose codec is `C`. Times count from any fixed moment.
@@ -101,6 +107,8 @@ pub struct Connection<C: Codec> {
     pipeline: Pipeline,
     outbox: Outbox,
     held: Held,
+    subscribed: Option<Box<Subscribed>>,
+    waker: Waker,
     /// The cluster's settings are known to admit this client.
     is_confirmed: bool,
     /// A watch or a blocking command waits, and the connection reads on.
@@ -153,6 +161,8 @@ impl<C: Codec> Connection<C> {
             outbox: Outbox::default(),
             held: Held::new(config.counters.clone()),
             config,
+            subscribed: None,
+            waker: Waker::noop().clone(),
             is_confirmed: false,
             is_watching: false,
             blocked: None,
@@ -218,6 +228,9 @@ impl<C: Codec> Connection<C> {
     /// Makes one transition while the service has no batch. `None` if another may follow.
     #[inline]
     fn advance(&mut self, now: Duration) -> Option<Step> {
+        if self.is_subscribed() {
+            self.take_mail(now);
+        }
         if self.blocked.is_some() {
             return self.advance_waiter(now);
         }
@@ -231,6 +244,15 @@ impl<C: Codec> Connection<C> {
         }
         if self.stops_at.is_some_and(|at| !self.has_more() || self.is_due(now, at)) {
             return self.end(Ending::Orderly);
+        }
+        if self.decoder.codec.has_subscriptions()
+            && !self.decoder.has_requests()
+            && let Some(change) = self.decoder.codec.take_change()
+        {
+            self.change_subscriptions(now, change);
+        }
+        if self.is_changing_subscriptions() {
+            return self.await_change(now);
         }
         if !self.may_run() {
             return Some(Step::Wait);
@@ -260,7 +282,8 @@ impl<C: Codec> Connection<C> {
 
     #[inline]
     fn await_input(&mut self, now: Duration) -> Option<Step> {
-        let idle = self.config.idle_timeout.filter(|_| self.outbox.is_empty());
+        let idle =
+            self.config.idle_timeout.filter(|_| self.outbox.is_empty() && !self.is_subscribed());
         let is_idle =
             idle.is_some_and(|idle| self.is_due(now, self.active_at.saturating_add(idle)));
         if self.has_input_ended || is_idle { self.end(Ending::Orderly) } else { Some(Step::Wait) }

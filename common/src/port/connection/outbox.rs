@@ -5,8 +5,13 @@ use std::time::Duration;
 
 use bytes::BufMut;
 
+use crate::port::channels::Mail;
+use crate::port::reply_side::QUANTUM_BYTES;
 use crate::port::{INITIAL_BYTES, KEEP_BYTES};
 use crate::protocol::Replies;
+
+/// Shorter pieces of mail are copied.
+const SHARED_FROM: usize = 1024;
 
 /// How a turn of writing has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,6 +89,36 @@ impl Outbox {
             }
             None => self.chunks.push_back(Chunk { replies, size, replaced }),
         }
+    }
+
+    /// Adds messages. They join the last chunk, so that one write takes many. They count as their own
+    /// requests, because no flood of them may keep a client from unsubscribing.
+    pub(super) fn push_mail(&mut self, now: Duration, mail: Mail, replaced: u64) {
+        for piece in mail.pieces {
+            if self.chunks.back().is_none_or(|last| last.size.replies >= QUANTUM_BYTES) {
+                self.push(now, Replies::default(), 0, replaced);
+            }
+            let Some(last) = self.chunks.back_mut() else { continue };
+            let bytes = piece.len();
+            let before = last.replies.own_bytes();
+            match bytes < SHARED_FROM {
+                true => last.replies.text.put_slice(&piece),
+                false => last.replies.share(piece),
+            }
+            let size =
+                Size { replies: bytes, own: last.replies.own_bytes() - before, requests: bytes };
+            last.size.add(size);
+            self.total.add(size);
+        }
+        if let Some(last) = self.chunks.back_mut() {
+            last.size.own += mail.share_bytes;
+            self.total.own += mail.share_bytes;
+        }
+    }
+
+    /// The length of all replies.
+    pub(super) fn bytes(&self) -> usize {
+        self.total.replies
     }
 
     #[inline]

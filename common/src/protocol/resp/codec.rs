@@ -14,6 +14,7 @@ use super::login::{NO_AUTH, NO_PASSWORD, WRONG_PASSWORD};
 use super::multi::Awaited;
 use super::parse::{Limits, Parser, Step};
 use super::{encode, scan};
+use crate::protocol::Change;
 use crate::protocol::codec::{BatchEnd, Codec, Notice, Parsed, Unauthenticated};
 use crate::protocol::replies::Replies;
 
@@ -57,16 +58,24 @@ impl Codec for Resp {
         let limits = state
             .max_value_bytes
             .map_or(Limits::BEFORE_LOGIN, |_| Limits::after_login(MAX_TRANSACTION_BYTES));
-        let parsed = match parser.next(limits, input) {
+        let mut parsed = match parser.next(limits, input) {
             Ok(Step::Incomplete) => return Parsed::Incomplete,
             Ok(Step::Command) => state.handle(parser.command(input)),
             Ok(Step::TooLarge) => Parsed::Request(state.refuse_large(parser.command(input))),
             Err(error) => {
                 state.is_closed = true;
-                return Parsed::Request(state.reply(&error));
+                let mut request = state.reply(&error);
+                state.defer(&mut request);
+                return Parsed::Request(request);
             }
         };
         parser.remove(input);
+        if let (Some(subscriptions), Parsed::Request(request)) =
+            (&mut state.subscriptions, &mut parsed)
+        {
+            subscriptions.peek(input);
+            state.defer(request);
+        }
         parsed
     }
 
@@ -74,8 +83,25 @@ impl Codec for Resp {
     fn ends_batch(&self) -> Option<BatchEnd> {
         match self.state.is_closed {
             true => Some(BatchEnd::Closes),
+            false if self.state.subscriptions.as_ref().is_some_and(|it| it.ends_batch()) => {
+                Some(BatchEnd::AwaitsReply)
+            }
             false => self.state.pending.as_ref().map(|_| BatchEnd::AwaitsReply),
         }
+    }
+
+    #[inline]
+    fn has_subscriptions(&self) -> bool {
+        self.state.subscriptions.is_some()
+    }
+
+    #[inline]
+    fn take_change(&mut self) -> Option<Change> {
+        self.state.take_change()
+    }
+
+    fn forget_subscriptions(&mut self) {
+        self.state.subscriptions = None;
     }
 
     #[inline]
@@ -111,7 +137,11 @@ impl Codec for Resp {
             Notice::NotPermitted | Notice::NoShutdown | Notice::BadShutdown => NO_PERMISSION,
             Notice::Refused(why) => encode::refusal(why),
         };
-        state.reply(&reply)
+        let mut request = state.reply(&reply);
+        if let Notice::LoggedIn | Notice::LoggedOut = notice {
+            state.defer(&mut request);
+        }
+        request
     }
 
     #[inline]

@@ -3,6 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use model::commands::{self, NO_PERMISSION, NOT_IN_A_TRANSACTION, Spec, Verb, wrong_arity};
 use model::limits::{MAX_COMMANDS, MAX_TRANSACTION_BYTES, MAX_WORDS};
+use model::operation::TopicKind;
 use model::request::Request;
 use model::transaction::{Reply, Scope, Transaction, put_single};
 
@@ -11,6 +12,7 @@ use super::login::{self, Greeting, HELLO_NEEDS_AUTH, NO_AUTH};
 use super::multi::{Awaited, Queue, WATCH_BYTES, Watches};
 use super::parse::{Command, Parser};
 use super::profile::{DEFAULT_USER, Profile};
+use super::subscriptions::{Subscribing, Subscriptions};
 use crate::protocol::codec::{Login, Parsed};
 
 /// The size of the buffer that the bodies of small transactions share.
@@ -39,7 +41,9 @@ pub(super) struct State {
     pub(super) pending: Option<(Awaited, Pending)>,
     /// Whether the last request ends the connection.
     pub(super) is_closed: bool,
-    queue: Option<Queue>,
+    /// `None` while there are none.
+    pub(super) subscriptions: Option<Box<Subscriptions>>,
+    pub(super) queue: Option<Queue>,
     watches: Watches,
     bodies: BytesMut,
 }
@@ -48,7 +52,7 @@ pub(super) struct State {
 #[derive(Debug)]
 pub(super) enum Pending {
     Watch(Vec<Box<[u8]>>),
-    Exec(Profile),
+    Exec(Profile, Vec<(usize, Subscribing)>),
 }
 
 impl State {
@@ -60,6 +64,7 @@ impl State {
             greeting: Greeting::Auth,
             pending: None,
             is_closed: false,
+            subscriptions: None,
             queue: None,
             watches: Watches::default(),
             bodies: BytesMut::new(),
@@ -82,14 +87,24 @@ impl State {
         match (pending, awaited.array()) {
             (Pending::Watch(keys), Some(reply)) => self.watches.add(self.profile.db, keys, reply),
             (Pending::Watch(_), None) => self.watches.fail(),
-            (Pending::Exec(profile), Some(_)) => self.profile = profile,
-            (Pending::Exec(_), None) => {}
+            (Pending::Exec(profile, subscribing), Some(_)) => {
+                self.profile = profile;
+                if let Some(reply) = awaited.withheld() {
+                    self.subscribe_after_exec(subscribing, reply);
+                }
+            }
+            (Pending::Exec(..), None) => {}
         }
     }
 
     /// The request for a command.
     #[inline]
     pub(super) fn handle(&mut self, command: Command<'_>) -> Parsed {
+        if self.subscriptions.is_some()
+            && let Some(reply) = self.subscribers_reply(command)
+        {
+            return Parsed::Request(self.refuse(command, &reply));
+        }
         let request = match commands::check(command.words()) {
             Err(_) if is_http(command.name()) => return Parsed::Broken,
             Err(error) => Err(error),
@@ -162,6 +177,20 @@ impl State {
                 return self.watch(command).inspect_err(|_| self.watches.fail());
             }
             (Verb::Watch, true) => Reply::fixed_error("ERR WATCH inside MULTI is not allowed"),
+            (Verb::Subscribe(kind) | Verb::Unsubscribe(kind), is_queued) => {
+                let subscribing =
+                    self.subscribing((kind, verb == Verb::Subscribe(kind)), command)?;
+                if !is_queued {
+                    self.subscribe(subscribing);
+                    return Ok(Request::Replied(Bytes::new()));
+                }
+                if let Some(queue) = &mut self.queue
+                    && verb != Verb::Subscribe(TopicKind::Shard)
+                {
+                    queue.push_subscribing(subscribing);
+                }
+                return self.enqueue(Some(verb), command);
+            }
             (_, false) => answer(verb, command, &mut self.profile),
             (_, true) => return self.enqueue(Some(verb), command),
         };
@@ -212,7 +241,13 @@ impl State {
         let queue = self.queue.as_mut().expect("only commands within MULTI are queued");
         let mut constant = Vec::new();
         let words = match verb {
-            Some(verb @ (Verb::Client | Verb::Command | Verb::Unwatch)) => {
+            Some(
+                verb @ (Verb::Client
+                | Verb::Command
+                | Verb::Unwatch
+                | Verb::Subscribe(_)
+                | Verb::Unsubscribe(_)),
+            ) => {
                 answer(verb, command, &mut queue.profile).encode(&mut constant);
                 vec![&b"item.echo"[..], &constant]
             }
@@ -242,8 +277,12 @@ impl State {
             return Ok(self.reply(&Reply::NilArray));
         }
         let transaction = self.transaction(queue.body(&watches, self.profile.db))?;
-        if queue.profile != self.profile {
-            self.pending = Some((Awaited::new(false), Pending::Exec(queue.profile)));
+        if !queue.subscribing.is_empty() {
+            self.subscriptions.get_or_insert_default();
+            self.pending =
+                Some((Awaited::withholding(), Pending::Exec(queue.profile, queue.subscribing)));
+        } else if queue.profile != self.profile {
+            self.pending = Some((Awaited::new(false), Pending::Exec(queue.profile, Vec::new())));
         }
         Ok(Request::Transaction(transaction))
     }
@@ -290,6 +329,7 @@ impl State {
 
     fn reset(&mut self) -> Parsed {
         self.discard();
+        self.unsubscribe_all();
         self.profile.reset();
         if self.scope.is_some() {
             self.max_value_bytes = None;
@@ -312,6 +352,9 @@ fn answer(verb: Verb, command: Command<'_>, profile: &mut Profile) -> Reply {
         (Verb::Select, [db]) => profile.select(db),
         (Verb::Client, _) => profile.client(&arguments),
         (Verb::Command, _) => Ok(commands::describe(&arguments)),
+        (Verb::Subscribe(TopicKind::Shard), _) => {
+            Err(Reply::fixed_error("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"))
+        }
         // `UNWATCH` within `MULTI` comes too late to change anything.
         _ => Ok(Reply::OK),
     };

@@ -16,7 +16,7 @@
 //! | `detect` | whether a client speaks RESP |
 //! | `parse`, `inline` | bytes to words |
 //! | `codec`, `dispatch` | words to requests |
-//! | `profile`, `login`, `multi` | what a connection keeps |
+//! | `profile`, `login`, `multi`, `subscriptions` | what a connection keeps |
 //! | `xread` | the streams of watches |
 //! | `encode`, `scan` | replies to bytes, and what the connection reads in these |
 //!
@@ -32,6 +32,7 @@ mod multi;
 mod parse;
 mod profile;
 mod scan;
+mod subscriptions;
 mod xread;
 
 #[cfg(test)]
@@ -40,6 +41,7 @@ mod tests;
 pub(crate) use detect::{ARRAY, is_resp};
 pub use dispatch::Resp;
 pub(crate) use scan::{are_writes_refused, has_failure, without_try_again};
+pub(crate) use subscriptions::put_message;
 pub(crate) use xread::Xread;
 
 /// The answer to a connection above the limit. Clients know this text, and connect again.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use bytes::{BufMut, Bytes};
+use bytes::{BufMut, Bytes, BytesMut};
 use model::commands::integer;
 use model::limits::{MAX_COMMANDS, MAX_WORDS};
 use model::transaction::{Builder, Condition, Shape, Test};
@@ -14,6 +14,7 @@ use model::transaction::{Builder, Condition, Shape, Test};
 use super::encode::OK;
 use super::profile::Profile;
 use super::scan;
+use super::subscriptions::Subscribing;
 use crate::protocol::replies::Replies;
 
 /// The memory for a watched key, besides its bytes.
@@ -29,11 +30,22 @@ pub(super) struct Queue {
     is_aborted: bool,
     /// The profile as these commands leave it.
     pub(super) profile: Profile,
+    /// The commands that subscribe or unsubscribe, each with its place. They run after the others.
+    pub(super) subscribing: Vec<(usize, Subscribing)>,
+    pub(super) subscribing_bytes: usize,
 }
 
 impl Queue {
     pub(super) fn new(profile: Profile) -> Self {
-        Queue { builder: Builder::default(), commands: 0, words: 0, is_aborted: false, profile }
+        Queue {
+            builder: Builder::default(),
+            commands: 0,
+            words: 0,
+            is_aborted: false,
+            profile,
+            subscribing: Vec::new(),
+            subscribing_bytes: 0,
+        }
     }
 
     /// Adds a command. Returns false if the transaction then exceeds a limit.
@@ -48,6 +60,12 @@ impl Queue {
             && self.builder.bytes() + watches.bytes <= most_bytes
     }
 
+    /// Notes that the next command is only a placeholder for this one.
+    pub(super) fn push_subscribing(&mut self, subscribing: Subscribing) {
+        self.subscribing_bytes += size_of::<Subscribing>() + subscribing.bytes;
+        self.subscribing.push((self.commands, subscribing));
+    }
+
     /// Makes `EXEC` fail. No command is kept from now on.
     pub(super) fn abort(&mut self) {
         (self.builder, self.is_aborted) = (Builder::default(), true);
@@ -58,7 +76,7 @@ impl Queue {
     }
 
     pub(super) fn held_bytes(&self) -> usize {
-        self.builder.bytes()
+        self.builder.bytes() + self.subscribing_bytes
     }
 
     /// The body of the transaction, whose commands begin in the database `db`.
@@ -123,16 +141,31 @@ pub struct Awaited {
     is_watch: bool,
     /// Set if the reply is an array. For `WATCH`, it has the array's numbers.
     array: Arc<OnceLock<Vec<i64>>>,
+    /// The place for an array that its client gets later, in another form.
+    withheld: Option<Arc<OnceLock<BytesMut>>>,
 }
 
 impl Awaited {
     pub(super) fn new(is_watch: bool) -> Self {
-        Awaited { is_watch, array: Arc::default() }
+        Awaited { is_watch, array: Arc::default(), withheld: None }
+    }
+
+    /// For an `EXEC` whose array must not leave.
+    pub(super) fn withholding() -> Self {
+        Awaited { withheld: Some(Arc::default()), ..Awaited::new(false) }
+    }
+
+    /// That array.
+    pub(super) fn withheld(&self) -> Option<&BytesMut> {
+        self.withheld.as_ref()?.get()
     }
 
     /// Reads the last of these replies. The client of a `WATCH` gets `OK` in its place.
     pub(super) fn read(&self, replies: &mut Replies) {
         let Some(at) = scan::last_array(replies) else { return };
+        if let Some(withheld) = &self.withheld {
+            withheld.get_or_init(|| scan::split_off(replies, at));
+        }
         self.array.get_or_init(|| {
             if !self.is_watch {
                 return Vec::new();

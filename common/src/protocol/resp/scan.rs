@@ -77,6 +77,15 @@ pub(super) fn last_array(replies: &Replies) -> Option<usize> {
     last
 }
 
+/// The first line of an array, and its parts.
+pub(super) fn parts_of(array: &[u8]) -> (&[u8], Vec<&[u8]>) {
+    let (head, body) = array.split_at(memchr::memchr(b'\n', array).map_or(0, |at| at + 1));
+    let mut starts = Vec::new();
+    visit_replies(&BytesMut::from(body).into(), |at, _| starts.push(at));
+    starts.push(body.len());
+    (head, starts.windows(2).map(|ends| &body[ends[0]..ends[1]]).collect())
+}
+
 /// Removes and returns the bytes from position `at` on. Large values before it are not copied.
 pub(super) fn split_off(replies: &mut Replies, at: usize) -> BytesMut {
     let mut before = replies.successor();

@@ -91,6 +91,7 @@ impl Driver {
         }
         self.serve_waiters(now);
         self.serve_watches(now);
+        self.serve_channels(now);
         self.prune_hashes(now);
         self.report_expiries(now);
         self.telemetry.process.counters.set_replaced_bytes(self.keystore.replaced_bytes());
@@ -121,6 +122,7 @@ impl Driver {
                 self.take_waiter(now, job);
                 continue;
             }
+            let Some(job) = self.channels.take(now, job) else { continue };
             let Some(job) = self.watches.take(now, job) else { continue };
             let Some(job) = self.reads.lists.take(job) else { continue };
             let Some(mut job) = self.pace_reads(now, job) else { continue };

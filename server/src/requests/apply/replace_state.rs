@@ -23,6 +23,7 @@ impl Driver {
         }
         self.abandon_unfinished(now);
         self.give_back_watches(now);
+        self.give_back_ports(now);
         let mut empty = Keystore::new(self.keystore.limits());
         // A program keeps its own state until it gets that of the snapshot.
         empty.succeed(&mut self.keystore).ok()?;

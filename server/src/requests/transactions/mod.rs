@@ -11,6 +11,7 @@
 
 mod answer;
 mod long;
+mod own;
 mod pacing;
 mod propose;
 mod prune;

@@ -5,14 +5,11 @@
 //! step follows when it is applied.
 
 use model::commands::REMOVE_EXPIRED_FIELDS;
-use model::limits::{DEFAULT_SCRIPT_TIME, MAX_ITEM_BYTES};
+use model::limits::MAX_ITEM_BYTES;
 use model::operation::Stamp;
-use model::transaction::{Budget, Builder, Facts, Reply, ReplyForm, Shape, Transaction};
+use model::transaction::{Builder, ReplyForm, Shape, Transaction};
 use raft::{Index, Term, Time};
-use state::command::Action;
-use state::keystore::View;
 
-use super::Transactions;
 use crate::requests::{Driver, Now};
 
 /// A step waits until a field has been expired for so long. Then it takes all that have expired
@@ -45,9 +42,7 @@ impl Driver {
         if let Some(first_ms) = self.keystore.first_field_deadline_ms()
             && self.node.is_leader()
             && (*term != self.node.term() || *index <= self.keystore.applied())
-            && self.obstacles.to_writes().or(self.obstacles.to_all()).is_none()
-            && !self.holds_writes()
-            && let Some(stamp) = self.stamp(now)
+            && let Some(stamp) = self.stamp_for_own_transaction(now)
         {
             let wait_ms = match first_ms.saturating_add(DELAY_MS).saturating_sub(stamp.clock_ms) {
                 0 => self.prune_step(now, stamp),
@@ -65,9 +60,6 @@ impl Driver {
         if hashes.is_empty() {
             return Some(1);
         }
-        if !self.look_ahead() {
-            return Some(DELAY_MS);
-        }
         let mut builder = Builder::default();
         for (db, key) in &hashes {
             builder.then(&["select", &db.to_string()]);
@@ -76,16 +68,8 @@ impl Driver {
         let transaction =
             Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Packed, MAX_ITEM_BYTES)
                 .expect("it is small and well-formed");
-        let Transactions { lookahead, scripts, .. } = &mut self.transactions;
-        let guard = Some(lookahead.guard());
-        let (keystore, lookahead) = (&self.keystore, Some(&*lookahead));
-        let view = View { keystore, lookahead, now: stamp, facts: &Facts::default };
-        // The command limits its own work. A turn's budget would refuse a field with a huge name.
-        let done =
-            transaction.run(&view, scripts, Budget::whole(stamp.version, DEFAULT_SCRIPT_TIME));
         // Even without effects, the entry brings the clock to the end of hashes that have expired.
-        let effects = Action::Effects(done.effects(guard, Reply::ENCODED_OK));
-        if !self.propose_stamped(now, stamp, effects) {
+        if !self.propose_own_transaction(now, stamp, &transaction) {
             return Some(DELAY_MS);
         }
         self.transactions.pruning.proposed = (self.node.term(), self.node.last_index());

@@ -224,7 +224,9 @@ impl<C: Codec> Scene<C> {
             Ending::OverItsBound => {
                 4 * self.client.pipeline_bytes() > self.config.max_pipeline_bytes
             }
-            Ending::Orderly | Ending::Lingering | Ending::OverPortsBound => false,
+            Ending::Orderly | Ending::Lingering | Ending::OverPortsBound | Ending::Dismissed(_) => {
+                false
+            }
         };
         let rule = "a connection is closed only for a reason";
         if is_right { Ok(Some(ending)) } else { Err(Violation::new(rule, format!("{ending:?}"))) }

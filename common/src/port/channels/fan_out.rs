@@ -1,0 +1,76 @@
+//! Turns messages into mail. Consecutive messages of one channel are a *run*. That is encoded once for
+//! each protocol, and all of its subscribers share the bytes.
+
+use bytes::{Bytes, BytesMut};
+use model::commands::draft::subject;
+use model::commands::glob;
+use model::operation::{Audience, Message, Messages};
+
+use super::subscribers::Subscribers;
+use crate::protocol::resp::put_message;
+
+/// A run ends after so many bytes.
+const RUN_BYTES: usize = 128 * 1024;
+
+/// A lookup, or a piece for one client, takes about as long as copying so many bytes.
+const PIECE_BYTES: usize = 64;
+
+/// The most that the protocol adds to a message.
+const FRAMING_BYTES: usize = 48;
+
+impl Subscribers {
+    /// Delivers a message, and those of `later` that belong to its run. Returns the work in bytes.
+    pub(super) fn fan_out<'a>(&mut self, first: Message<'a>, later: &mut Messages<'a>) -> usize {
+        let [channels, patterns, shards] = &self.routes;
+        let is_shard = first.audience == Audience::Shard;
+        let mut work_bytes = PIECE_BYTES * (1 + patterns.len());
+        let named = if is_shard { shards } else { channels }.get(first.channel);
+        let mut routes = Vec::from_iter(named.map(|ids| (None, ids)));
+        for (pattern, ids) in patterns.iter().take_while(|_| !is_shard) {
+            if glob::matches_channel(pattern, first.channel, &mut work_bytes) {
+                routes.push((Some(&pattern[..]), ids));
+            }
+        }
+        // A client on several routes gets all copies of one message before the next.
+        let run = match routes.len() {
+            0 => return work_bytes,
+            1 => take_run(first, later),
+            _ => vec![first],
+        };
+        let subject = subject(first.channel, first.payload);
+        for (pattern, ids) in routes {
+            let mut pieces: [Option<Bytes>; 2] = [None, None];
+            for id in ids {
+                let client = &mut self.clients[*id];
+                if subject.starts_with(&client.prefix) {
+                    let piece = pieces[usize::from(client.is_resp3)]
+                        .get_or_insert_with(|| encode(&run, pattern, client.is_resp3));
+                    client.post(piece.clone(), piece.len() / ids.len());
+                }
+            }
+            work_bytes += PIECE_BYTES * ids.len();
+            work_bytes += pieces.iter().flatten().map(Bytes::len).sum::<usize>();
+        }
+        work_bytes
+    }
+}
+
+fn take_run<'a>(first: Message<'a>, later: &mut Messages<'a>) -> Vec<Message<'a>> {
+    let address = |it: &Message<'a>| (it.audience, it.channel, subject(it.channel, it.payload));
+    let end = later.0.len().saturating_sub(RUN_BYTES);
+    let mut run = vec![first];
+    while later.0.len() > end
+        && let Some(next) = later.next_if(|next| address(next) == address(&first))
+    {
+        run.push(next);
+    }
+    run
+}
+
+fn encode(run: &[Message<'_>], pattern: Option<&[u8]>, is_resp3: bool) -> Bytes {
+    let added = FRAMING_BYTES + pattern.map_or(0, <[u8]>::len);
+    let bytes = run.iter().map(|it| added + it.channel.len() + it.payload.len()).sum();
+    let mut out = BytesMut::with_capacity(bytes);
+    run.iter().for_each(|message| put_message(message, pattern, is_resp3, &mut out));
+    out.freeze()
+}
