@@ -4,7 +4,10 @@ use std::ops::Range;
 
 use triomphe::Arc;
 
-use super::node::{Body, LEAF_BYTES, MOST_CHILDREN, Node, child_at, summary};
+use super::leaf::{self, FULL_BYTES};
+use super::node::{
+    Below, Body, Branch, MOST_CHILDREN, Node, child_at, first_prefix, prefetch_counts,
+};
 use super::remains::Remains;
 use crate::entry::{Entries, Totals};
 
@@ -16,26 +19,59 @@ pub(super) fn splice(
     inserted: &[u8],
     remains: &mut Remains,
 ) -> Vec<Node> {
-    let children = match &mut node.body {
-        Body::Leaf(packed) => {
-            let (packed, is_shared) = (packed.clone(), Arc::count(packed) > 2);
-            remains.kept_bytes += if is_shared { packed.len() } else { 0 };
-            return splice_leaf(node, &packed, ranks, inserted);
-        }
-        Body::Branch(children) => Arc::make_mut(children),
+    let Body::Branch(branch) = &mut node.body else {
+        remains.kept_bytes += if node.is_shared() { node.totals.bytes } else { 0 };
+        return splice_leaf(node, ranks, inserted);
     };
-    splice_children(children, ranks, inserted, remains);
-    if children.len() > MOST_CHILDREN {
-        let mut parts = group(std::mem::take(children));
-        *node = parts.remove(0);
-        return parts;
+    let (at, before) = child_at(&branch.slice, ranks.start);
+    let old = branch.slice[at].totals;
+    if ranks.end - before > old.len || (ranks.len() == old.len && inserted.is_empty()) {
+        return regroup(node, |children| splice_children(children, ranks, inserted, remains));
     }
-    (node.totals, node.first) = summary(children);
+    let (more, has_shrunk) = change_child(branch, at, |child| {
+        let old_width = width(child);
+        let more = splice(child, ranks.start - before..ranks.end - before, inserted, remains);
+        (more, width(child) < old_width)
+    });
+    let children = &branch.slice;
+    let may_merge = || can_merge(children, at) || (at > 0 && can_merge(children, at - 1));
+    if !more.is_empty() || (has_shrunk && may_merge()) {
+        return regroup(node, |children| insert_and_merge(children, at, more));
+    }
+    node.totals = node.totals.minus(old).plus(children[at].totals);
+    node.first = children[0].first;
     Vec::new()
 }
 
-/// Like [`splice`], for a row of nodes. Any number of them may be left.
-pub(super) fn splice_children(
+/// Changes a child of a branch, or of its copy if the branch is shared.
+#[inline]
+fn change_child<T>(branch: &mut Branch, at: usize, change: impl FnOnce(&mut Node) -> T) -> T {
+    if !branch.with_arc(Arc::is_unique) {
+        prefetch_counts(&branch.slice);
+        *branch = Branch::from_header_and_iter((), branch.slice.iter().cloned());
+    }
+    branch.with_arc_mut(|branch| {
+        change(&mut Arc::get_mut(branch).expect("it is not shared").slice_mut()[at])
+    })
+}
+
+/// Changes the number of a branch's children. Returns the nodes that it has split off.
+#[inline(never)]
+fn regroup(node: &mut Node, change: impl FnOnce(&mut Vec<Node>)) -> Vec<Node> {
+    let Below::Children(old) = node.below() else { unreachable!("it is a branch") };
+    prefetch_counts(old);
+    let mut children = Vec::with_capacity(old.len() + 1);
+    children.extend_from_slice(old);
+    // While the old branch lives, its children count as shared.
+    *node = Node::branch(std::iter::empty());
+    change(&mut children);
+    let mut parts = group(children);
+    *node = parts.remove(0);
+    parts
+}
+
+/// Like [`splice`], for a row of nodes.
+fn splice_children(
     children: &mut Vec<Node>,
     ranks: Range<usize>,
     inserted: &[u8],
@@ -57,34 +93,46 @@ pub(super) fn splice_children(
         remains.nodes.extend(children.drain(first + 1..next));
         end = first_len;
     }
-    let mut last = first;
+    let mut more = Vec::new();
     if end - start == first_len && inserted.is_empty() {
         remains.nodes.push(children.remove(first));
     } else {
-        let more = splice(&mut children[first], start..end, inserted, remains);
-        if !more.is_empty() {
-            last += more.len();
-            children.reserve_exact(more.len());
-            children.splice(first + 1..first + 1, more);
-        }
+        more = splice(&mut children[first], start..end, inserted, remains);
     }
-    for left in [last + 1, last].into_iter().chain(first.checked_sub(1)) {
-        merge(children, left);
+    insert_and_merge(children, first, more);
+}
+
+/// Inserts nodes after a child that has changed, and joins the small ones around them.
+fn insert_and_merge(children: &mut Vec<Node>, changed: usize, more: Vec<Node>) {
+    let last = changed + more.len();
+    if !more.is_empty() {
+        children.splice(changed + 1..changed + 1, more);
+    }
+    for left in [last + 1, last].into_iter().chain(changed.checked_sub(1)) {
+        if can_merge(children, left) {
+            let next = children.remove(left + 1);
+            children[left] = merged(&children[left], &next);
+        }
     }
 }
 
-fn splice_leaf(node: &mut Node, old: &[u8], ranks: Range<usize>, inserted: &[u8]) -> Vec<Node> {
-    let mut back = Entries(old);
-    let front = match ranks.start == node.totals.len {
-        true => std::mem::take(&mut back.0),
-        false => back.split_off(ranks.start),
+fn splice_leaf(node: &mut Node, ranks: Range<usize>, inserted: &[u8]) -> Vec<Node> {
+    let Body::Leaf(leaf) = &mut node.body else { unreachable!("it is a leaf") };
+    let used = node.totals.bytes;
+    let mut back = Entries(&leaf[..used]);
+    let front = if ranks.start == node.totals.len {
+        std::mem::take(&mut back.0)
+    } else {
+        leaf::prefetch(back.0);
+        back.split_off(ranks.start)
     };
     let removed = back.split_off(ranks.len());
-    let bytes = old.len() - removed.len() + inserted.len();
     let mut parts = match (front, removed, back.0) {
-        _ if bytes <= LEAF_BYTES => {
-            let totals = node.totals.minus(Totals::of(removed)).plus(Totals::of(inserted));
-            *node = Node::leaf(&[front, inserted, back.0].concat(), totals);
+        _ if used - removed.len() + inserted.len() <= FULL_BYTES => {
+            node.totals = node.totals.minus(Totals::of(removed)).plus(Totals::of(inserted));
+            let old = front.len()..front.len() + removed.len();
+            leaf::replace(leaf, used, old, inserted);
+            node.first = first_prefix(leaf);
             return Vec::new();
         }
         // Lists and streams grow at an end. Their leaves stay full.
@@ -100,9 +148,9 @@ fn splice_leaf(node: &mut Node, old: &[u8], ranks: Range<usize>, inserted: &[u8]
 pub(super) fn leaves(packed: &[u8]) -> Vec<Node> {
     let mut rest = Entries(packed);
     let next = || {
-        let even_bytes = rest.0.len() / rest.0.len().div_ceil(LEAF_BYTES).max(1);
-        let part = rest.split_off_bytes(LEAF_BYTES.min(even_bytes + even_bytes / 8));
-        (!part.is_empty()).then(|| Node::leaf(part, Totals::of(part)))
+        let even_bytes = rest.0.len() / rest.0.len().div_ceil(FULL_BYTES).max(1);
+        let part = rest.split_off_bytes(FULL_BYTES.min(even_bytes + even_bytes / 8));
+        (!part.is_empty()).then(|| Node::leaf(&[part], Totals::of(part)))
     };
     std::iter::from_fn(next).collect()
 }
@@ -113,26 +161,34 @@ pub(super) fn group(nodes: Vec<Node>) -> Vec<Node> {
     let mut nodes = nodes.into_iter();
     let branch = |left: usize| {
         let size = nodes.len() / left;
-        Node::branch(nodes.by_ref().take(size).collect())
+        Node::branch(nodes.by_ref().take(size))
     };
     (1..=count).rev().map(branch).collect()
 }
 
-/// Joins the child at `left` with the next one, if the result is at most three quarters full. So it
-/// does not split again at once.
-fn merge(children: &mut Vec<Node>, left: usize) {
-    let Some([one, other]) = children.get(left..left + 2) else { return };
+/// The bytes of a leaf, or the children of a branch.
+fn width(node: &Node) -> usize {
+    match node.below() {
+        Below::Entries(packed) => packed.len(),
+        Below::Children(children) => children.len(),
+    }
+}
+
+/// Whether the child at `left` and the next one together are at most three quarters full. So they
+/// would not split again at once.
+fn can_merge(children: &[Node], left: usize) -> bool {
+    let Some([one, other]) = children.get(left..left + 2) else { return false };
+    let full = if matches!(one.body, Body::Leaf(_)) { FULL_BYTES } else { MOST_CHILDREN };
+    width(one) + width(other) <= full / 4 * 3
+}
+
+fn merged(one: &Node, other: &Node) -> Node {
     let totals = one.totals.plus(other.totals);
-    children[left] = match (&one.body, &other.body) {
-        (Body::Leaf(one), Body::Leaf(other)) if totals.bytes <= LEAF_BYTES / 4 * 3 => {
-            Node::leaf(&[&one[..], other].concat(), totals)
+    match (one.below(), other.below()) {
+        (Below::Entries(one), Below::Entries(other)) => Node::leaf(&[one, other], totals),
+        (Below::Children(one), Below::Children(other)) => {
+            Node::branch([one, other].concat().into_iter())
         }
-        (Body::Branch(one), Body::Branch(other))
-            if one.len() + other.len() <= MOST_CHILDREN / 4 * 3 =>
-        {
-            Node::branch([&one[..], other].concat())
-        }
-        _ => return,
-    };
-    children.remove(left + 1);
+        _ => unreachable!("all leaves have the same depth"),
+    }
 }

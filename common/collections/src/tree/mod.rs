@@ -13,6 +13,7 @@
 //!   between replicas after a restart.
 
 mod edit;
+mod leaf;
 mod node;
 mod range;
 mod remains;
@@ -21,9 +22,9 @@ mod tests;
 
 use crate::entry::{Entries, Totals};
 use crate::splice::Splice;
-use node::{Body, Node};
+use node::{Below, Node};
 
-pub use node::LEAF_BYTES;
+pub use leaf::LEAF_BYTES;
 pub(crate) use node::search_packed;
 pub use range::Range;
 pub use remains::Remains;
@@ -81,6 +82,12 @@ impl Tree {
         self.root.as_ref().ok_or(0_usize)?.search(key)
     }
 
+    /// The first byte of the first key, or 0 if there is none. It needs no search.
+    #[inline]
+    pub(crate) fn first_byte(&self) -> u8 {
+        self.root.as_ref().map_or(0, |root| root.first.to_be_bytes()[0])
+    }
+
     /// The length of the packed entries before this rank.
     pub fn bytes_before(&self, rank: usize) -> usize {
         self.root.as_ref().map_or(0, |root| root.bytes_before(rank))
@@ -105,9 +112,7 @@ impl Tree {
         match self.root.take() {
             Some(mut root) if ranks.len() < root.totals.len => {
                 let mut more = edit::splice(&mut root, ranks, inserted, remains);
-                while let Body::Branch(children) = &root.body
-                    && let [only] = &children[..]
-                {
+                while let Below::Children([only]) = root.below() {
                     root = only.clone();
                 }
                 if more.is_empty() {

@@ -1,11 +1,11 @@
 //! The nodes of a tree, and the searches in them.
 
-use triomphe::Arc;
+use std::hint::black_box;
 
+use triomphe::{Arc, ThinArc};
+
+use super::leaf;
 use crate::entry::{Entries, Totals};
-
-/// A leaf has at most so many bytes, unless it has only one entry. Each change copies one leaf.
-pub const LEAF_BYTES: usize = 2048;
 
 /// Most children of a branch. A change of a shared branch counts a reference to each.
 pub(super) const MOST_CHILDREN: usize = 16;
@@ -19,32 +19,60 @@ pub(super) struct Node {
     pub(super) body: Body,
 }
 
+/// It changes in place unless it is shared.
 #[derive(Clone)]
 pub(super) enum Body {
-    /// Packed entries, in an allocation of exactly their size. It never changes.
+    /// Packed entries of the length that the totals tell, then spare bytes.
     Leaf(Arc<[u8]>),
-    /// Subtrees of equal height. It changes in place unless it is shared.
-    Branch(Arc<Vec<Node>>),
+    /// Subtrees of equal height.
+    Branch(Branch),
+}
+
+pub(super) type Branch = ThinArc<(), Node>;
+
+/// What a node holds.
+pub(super) enum Below<'a> {
+    Entries(&'a [u8]),
+    Children(&'a [Node]),
 }
 
 impl Node {
-    pub(super) fn leaf(packed: &[u8], totals: Totals) -> Node {
-        let first = prefix(Entries(packed).next().unwrap_or_default().key);
-        Node { totals, first, body: Body::Leaf(packed.into()) }
+    /// A leaf with the entries of these parts.
+    pub(super) fn leaf(parts: &[&[u8]], totals: Totals) -> Node {
+        let leaf = leaf::of_parts(parts);
+        Node { totals, first: first_prefix(&leaf), body: Body::Leaf(leaf) }
     }
 
-    pub(super) fn branch(children: Vec<Node>) -> Node {
-        let (totals, first) = summary(&children);
-        Node { totals, first, body: Body::Branch(Arc::new(children)) }
+    pub(super) fn branch(children: impl ExactSizeIterator<Item = Node>) -> Node {
+        let branch = Branch::from_header_and_iter((), children);
+        let first = branch.slice.first().map_or(0, |child| child.first);
+        Node { totals: totals_of(&branch.slice), first, body: Body::Branch(branch) }
+    }
+
+    #[inline]
+    pub(super) fn below(&self) -> Below<'_> {
+        match &self.body {
+            Body::Leaf(leaf) => Below::Entries(&leaf[..self.totals.bytes]),
+            Body::Branch(branch) => Below::Children(&branch.slice),
+        }
+    }
+
+    /// Whether another version of the tree refers to this very node.
+    #[inline]
+    pub(super) fn is_shared(&self) -> bool {
+        match &self.body {
+            Body::Leaf(leaf) => !leaf.is_unique(),
+            Body::Branch(branch) => !branch.with_arc(Arc::is_unique),
+        }
     }
 
     /// The leaf with the entry of this rank, and the ranks of the leaf's entries.
     pub(super) fn leaf_at(&self, rank: usize) -> (&[u8], std::ops::Range<usize>) {
         let (mut node, mut start) = (self, 0);
         loop {
-            match &node.body {
-                Body::Leaf(packed) => return (packed, start..start + node.totals.len),
-                Body::Branch(children) => {
+            match node.below() {
+                Below::Entries(packed) => return (packed, start..start + node.totals.len),
+                Below::Children(children) => {
                     let (at, before) = child_at(children, rank - start);
                     (node, start) = (&children[at], start + before);
                 }
@@ -54,11 +82,11 @@ impl Node {
 
     /// The length of the entries before this rank.
     pub(super) fn bytes_before(&self, rank: usize) -> usize {
-        match &self.body {
-            Body::Leaf(packed) => Entries(packed).split_off(rank).len(),
-            Body::Branch(children) => {
+        match self.below() {
+            Below::Entries(packed) => Entries(packed).split_off(rank).len(),
+            Below::Children(children) => {
                 let (at, before) = child_at(children, rank);
-                summary(&children[..at]).0.bytes + children[at].bytes_before(rank - before)
+                totals_of(&children[..at]).bytes + children[at].bytes_before(rank - before)
             }
         }
     }
@@ -66,16 +94,23 @@ impl Node {
     /// The rank of `key` and its value, or else the rank that it would get. The keys must be sorted.
     pub(super) fn search(&self, key: &[u8]) -> Result<(usize, &[u8]), usize> {
         let wanted = prefix(key);
-        let begins_in_time = |child: &Node| match child.first == wanted {
-            true => Entries(child.leaf_at(0).0).next().unwrap_or_default().key <= key,
-            false => child.first < wanted,
+        let begins_in_time = |child: &Node| {
+            child.first == wanted
+                && Entries(child.leaf_at(0).0).next().unwrap_or_default().key <= key
         };
         let (mut node, mut start) = (self, 0);
         loop {
-            match &node.body {
-                Body::Leaf(packed) => return search_packed(packed, key, start),
-                Body::Branch(children) => {
-                    let at = children[1..].partition_point(begins_in_time);
+            match node.below() {
+                Below::Entries(packed) => {
+                    leaf::prefetch(packed);
+                    return search_packed(packed, key, start);
+                }
+                Below::Children(children) => {
+                    // Unlike those of a binary search, these reads do not wait for each other.
+                    let mut at = children[1..].iter().filter(|child| child.first < wanted).count();
+                    if children.get(at + 1).is_some_and(|child| child.first == wanted) {
+                        at += children[at + 1..].partition_point(begins_in_time);
+                    }
                     start += children[..at].iter().map(|child| child.totals.len).sum::<usize>();
                     node = &children[at];
                 }
@@ -101,10 +136,19 @@ pub(crate) fn search_packed<'a>(
     Err(rank)
 }
 
-/// The totals of some nodes, and the prefix of their first key.
-pub(super) fn summary(children: &[Node]) -> (Totals, u64) {
-    let totals = children.iter().fold(Totals::default(), |sum, child| sum.plus(child.totals));
-    (totals, children.first().map_or(0, |child| child.first))
+fn totals_of(children: &[Node]) -> Totals {
+    children.iter().fold(Totals::default(), |sum, child| sum.plus(child.totals))
+}
+
+/// Reads the reference counts of these nodes into the processor's cache at once. Changing them
+/// would wait for one after the other.
+pub(super) fn prefetch_counts(children: &[Node]) {
+    black_box(children.iter().fold(false, |all, child| all ^ child.is_shared()));
+}
+
+/// The [`prefix`] of the first key of packed entries.
+pub(super) fn first_prefix(packed: &[u8]) -> u64 {
+    prefix(Entries(packed).next().unwrap_or_default().key)
 }
 
 /// The place of the child with the entry of this rank, and the number of entries before that child.

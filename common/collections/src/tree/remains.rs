@@ -1,8 +1,6 @@
 //! What a change has cut out of a tree. Freeing ten million entries at once would stop a server.
 
-use triomphe::Arc;
-
-use super::node::{Body, Node};
+use super::node::{Below, Node};
 
 /// Subtrees that are no longer needed. Dropping it frees them at once; iterating frees a node at a time.
 #[derive(Default)]
@@ -24,10 +22,12 @@ impl Iterator for Remains {
     type Item = usize;
 
     fn next(&mut self) -> Option<usize> {
-        match self.nodes.pop()?.body {
-            Body::Leaf(packed) => Some(packed.len()),
-            Body::Branch(children) => {
-                self.nodes.extend(Arc::try_unwrap(children).unwrap_or_default());
+        let node = self.nodes.pop()?;
+        match node.below() {
+            Below::Entries(packed) => Some(packed.len()),
+            Below::Children(_) if node.is_shared() => Some(0),
+            Below::Children(children) => {
+                self.nodes.extend_from_slice(children);
                 Some(0)
             }
         }

@@ -39,16 +39,19 @@ fn splice(tree: &mut Tree, at: usize, removed: usize, new: &[(Vec<u8>, Vec<u8>)]
 
 /// Checks the invariants. Returns the height and the number of leaves.
 fn check(node: &Node) -> (usize, usize) {
-    let made = match &node.body {
-        Body::Leaf(bytes) => {
-            assert!(node.totals.len == 1 || (1..=LEAF_BYTES).contains(&bytes.len()));
-            (Node::leaf(bytes, Totals::of(bytes)), (0, 1))
+    let made = match node.below() {
+        Below::Entries(bytes) => {
+            assert!(node.totals.len == 1 || (1..=leaf::FULL_BYTES).contains(&bytes.len()));
+            (Node::leaf(&[bytes], Totals::of(bytes)), (0, 1))
         }
-        Body::Branch(children) => {
+        Below::Children(children) => {
             assert!((1..=MOST_CHILDREN).contains(&children.len()));
             let below: Vec<_> = children.iter().map(check).collect();
             assert!(below.iter().all(|it| it.0 == below[0].0), "leaves have the same depth");
-            (Node::branch(children.to_vec()), (below[0].0 + 1, below.iter().map(|it| it.1).sum()))
+            (
+                Node::branch(children.iter().cloned()),
+                (below[0].0 + 1, below.iter().map(|it| it.1).sum()),
+            )
         }
     };
     assert_eq!((node.totals, node.first), (made.0.totals, made.0.first));
@@ -130,6 +133,23 @@ fn leaves_stay_filled_in_any_order_of_changes() {
             (0..tree.len() / 10).for_each(|at| splice(&mut tree, at, 9, &[]));
         }
     }
+}
+
+#[test]
+fn a_leaf_changes_in_place_unless_it_is_shared() {
+    let entry = |byte| (Vec::new(), vec![byte; 18]);
+    let address = |tree: &Tree| tree.pieces().next().unwrap().as_ptr();
+    let mut twin = vec![entry(1); 5000];
+    let mut tree = Tree::of(&packed(&twin));
+    let before = address(&tree);
+    splice(&mut tree, 3, 2, &[entry(2)]);
+    twin.splice(3..5, [entry(2)]);
+    assert_eq!(address(&tree), before);
+
+    let clone = tree.clone();
+    splice(&mut tree, 3, 1, &[entry(3)]);
+    assert_ne!(address(&tree), before);
+    assert_same(&clone, &twin);
 }
 
 #[test]

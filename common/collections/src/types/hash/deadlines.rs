@@ -60,6 +60,9 @@ impl<'a> FieldDeadlines<'a> {
     /// Those in the tree of a hash. `None` if no field has a deadline.
     #[inline]
     pub fn of(tree: &'a Tree) -> Option<Self> {
+        if tree.first_byte() != HEAD[0] {
+            return None;
+        }
         let first = Entries(tree.pieces().next()?).next().filter(|first| first.key == HEAD)?;
         let (&[shift_ms, item_time], _) = first.value.as_chunks() else { return None };
         let [shift_ms, item_time] = [shift_ms, item_time].map(u64::from_be_bytes);

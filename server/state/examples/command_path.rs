@@ -1,0 +1,169 @@
+//! The way of a command through a leader's draft and lookahead and three keystores, without log and
+//! network. It is small enough for a profiler. It needs Linux.
+//!
+//! ```text
+//! cargo build --release -p store-state --example command_path
+//! command_path 1000000 'zadd z # ele:#' 100000 'zadd z ? ele:?'
+//! valgrind --tool=callgrind --toggle-collect='*measure*' command_path ...
+//! ```
+//!
+//! The first command fills the keystores, and the second one is measured. `#` counts up, `%` is a
+//! tenth of that, and `?` is a random number below the first count. `; ` joins commands as in a
+//! `MULTI`.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use model::operation::Stamp;
+use model::transaction::{
+    Aborted, Budget, Builder, Call, Done, Facts, Interpreter, Reply, ReplyForm, Script, Shape,
+    Transaction,
+};
+use model::version::COLLECTIONS;
+use store_state::command::{Action, Command};
+use store_state::keystore::{Keystore, KeystoreLimits, Lookahead, View};
+use xxhash_rust::xxh3::xxh3_64;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Servers apply so many entries at a time, while as many more are under way.
+const BATCH: usize = 25;
+
+/// So many commands fill the keystores in one transaction.
+const FILL_COMMANDS: u64 = 1000;
+
+struct NoScripts;
+
+impl Interpreter for NoScripts {
+    fn compile(&mut self, _: &str, _: &[u8]) -> Result<(), Reply> {
+        Err(Reply::fixed_error("ERR this program runs no scripts"))
+    }
+
+    fn run(&mut self, _: Script<'_>, _: &mut Call<'_>) -> Result<Reply, Aborted> {
+        self.compile("", b"").map(|()| Reply::Nil).map_err(Aborted)
+    }
+}
+
+struct Servers {
+    /// The first is the leader's.
+    keystores: [Keystore; 3],
+    lookahead: Lookahead,
+    unapplied: VecDeque<(Stamp, Done)>,
+    now: Stamp,
+}
+
+fn command((stamp, done): &(Stamp, Done)) -> Command<'_> {
+    Command::new(*stamp, None, Action::Effects(done.effects(None, Reply::ENCODED_OK)))
+}
+
+impl Servers {
+    #[inline(never)]
+    fn look_ahead(&mut self) {
+        let keystore = &self.keystores[0];
+        self.lookahead.follow(keystore, u64::MAX);
+        let known = (self.lookahead.through() - keystore.applied()) as usize;
+        for entry in self.unapplied.range(known..) {
+            self.lookahead.push(keystore, Some(&command(entry)));
+        }
+    }
+
+    #[inline(never)]
+    fn propose(&mut self, transaction: &Transaction) {
+        let lookahead = transaction.needs().state.then_some(&self.lookahead);
+        let view =
+            View { keystore: &self.keystores[0], lookahead, now: self.now, facts: &Facts::default };
+        let budget = Budget::whole(COLLECTIONS, Duration::ZERO);
+        let done = transaction.run(&view, &mut NoScripts, budget);
+        let has_run = matches!(&done.reply, Reply::Array(all) if !all.iter().any(Reply::is_error));
+        assert!(has_run, "a command has failed: {:?}", done.reply);
+        self.unapplied.push_back((self.now, done));
+    }
+
+    #[inline(never)]
+    fn apply(&mut self, count: usize) {
+        for keystore in &mut self.keystores {
+            for entry in self.unapplied.range(..count) {
+                keystore.apply(keystore.applied() + 1, &command(entry));
+            }
+            keystore.sweep(usize::MAX);
+        }
+        self.unapplied.drain(..count);
+        self.now.clock_ms += 1;
+    }
+
+    fn fill(&mut self, template: &str, numbers: std::ops::Range<u64>) {
+        for first in numbers.clone().step_by(FILL_COMMANDS as usize) {
+            let part = first..numbers.end.min(first + FILL_COMMANDS);
+            self.look_ahead();
+            self.propose(&transaction(template, part, numbers.end));
+            self.apply(1);
+        }
+    }
+
+    #[inline(never)]
+    fn measure(&mut self, transactions: &[Transaction]) {
+        for transaction in transactions {
+            if transaction.needs().state {
+                self.look_ahead();
+            }
+            self.propose(transaction);
+            if self.unapplied.len() == 2 * BATCH {
+                self.apply(BATCH);
+            }
+        }
+    }
+}
+
+fn transaction(template: &str, numbers: std::ops::Range<u64>, bound: u64) -> Transaction {
+    let mut builder = Builder::default();
+    for number in numbers {
+        let mut random = number;
+        let expand = |piece: &str| {
+            random = xxh3_64(&random.to_le_bytes());
+            match piece.split_at_checked(piece.len() - 1) {
+                Some((text, "#")) => format!("{text}{number:012}"),
+                Some((text, "%")) => format!("{text}{}", number / 10),
+                Some((text, "?")) => format!("{text}{:012}", random % bound),
+                _ => piece.to_owned(),
+            }
+        };
+        let line: String = template.split_inclusive(['#', '%', '?']).map(expand).collect();
+        line.split("; ").for_each(|words| builder.then(&Vec::from_iter(words.split(' '))));
+    }
+    Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Resp2, 1 << 20)
+        .expect("the commands are valid")
+}
+
+/// The number after `label` in a file about this process.
+fn read_number(file: &str, label: &str) -> f64 {
+    let text = std::fs::read_to_string(format!("/proc/self/{file}")).expect("this is Linux");
+    let word = text.split_once(label).and_then(|(_, rest)| rest.split_whitespace().next());
+    word.and_then(|word| word.parse().ok()).expect("the file has that number")
+}
+
+fn main() {
+    const USAGE: &str = "usage: command_path COUNT COMMAND COUNT COMMAND";
+    let arguments: Vec<_> = std::env::args().skip(1).collect();
+    let [elements, filling, requests, measured] = arguments.try_into().expect(USAGE);
+    let [elements, requests] = [elements, requests].map(|it| it.parse::<u64>().expect(USAGE));
+    let mut servers = Servers {
+        keystores: std::array::from_fn(|_| Keystore::new(KeystoreLimits::default())),
+        lookahead: Lookahead::default(),
+        unapplied: VecDeque::new(),
+        now: Stamp { clock_ms: 1_800_000_000_000, offset_ms: 0, version: COLLECTIONS },
+    };
+
+    // The first third also takes the memory that does not grow with the data.
+    servers.fill(&filling, 0..elements / 3);
+    let kib = read_number("status", "VmRSS:");
+    servers.fill(&filling, elements / 3..elements);
+    let bytes = (read_number("status", "VmRSS:") - kib) * 1024.0 / (2 * elements) as f64;
+
+    let one = |number| transaction(&measured, number..number + 1, elements);
+    let transactions: Vec<_> = (elements..elements + requests).map(one).collect();
+    let begun_ns = read_number("schedstat", "");
+    servers.measure(&transactions);
+    let ns = (read_number("schedstat", "") - begun_ns) / requests as f64;
+    println!("{bytes:.1} resident bytes per element, {ns:.0} ns of the processor per request");
+}
