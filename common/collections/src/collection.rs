@@ -147,6 +147,15 @@ impl Collection {
         matches!(self.contents, Contents::Packed(_))
     }
 
+    /// All entries if it is packed, and else none. They are faster to scan than a [`Range`].
+    #[inline]
+    pub(crate) fn packed(&self) -> Entries<'_> {
+        match &self.contents {
+            Contents::Packed(packed) => Entries(packed),
+            Contents::Tree(_) => Entries::default(),
+        }
+    }
+
     /// Its tree, unless it is packed.
     #[inline]
     pub fn tree(&self) -> Option<&Tree> {
@@ -185,7 +194,12 @@ impl Collection {
     pub fn splice<'e>(&mut self, ranks: Ranks<usize>, new: impl IntoIterator<Item = Entry<'e>>) {
         let ranks = ranks.start.min(self.len)..ranks.end.min(self.len);
         let mut inserted = Vec::new();
-        let count = new.into_iter().inspect(|entry| entry.pack(&mut inserted)).count();
+        let mut count = 0;
+        for entry in new {
+            inserted.reserve(entry.key.len() + entry.value.len() + 4);
+            entry.pack(&mut inserted);
+            count += 1;
+        }
         if count == 0 && ranks.is_empty() {
             return;
         }

@@ -41,8 +41,13 @@ impl<'a> Entries<'a> {
     #[inline]
     pub fn split_off(&mut self, count: usize) -> &'a [u8] {
         let all = self.0;
-        self.by_ref().take(count).for_each(drop);
-        &all[..all.len() - self.0.len()]
+        let mut at = 0;
+        for _ in 0..count {
+            let Some(end) = end_of_entry(all, at) else { break };
+            at = end;
+        }
+        self.0 = &all[at..];
+        &all[..at]
     }
 
     /// Takes off as many entries as fit into so many bytes, and at least one.
@@ -54,6 +59,13 @@ impl<'a> Entries<'a> {
             *self = ahead;
         }
         &all[..all.len() - self.0.len()]
+    }
+
+    /// The rank of the first entry with this key, and its value.
+    pub(crate) fn find_key(self, key: &[u8]) -> Option<(usize, &'a [u8])> {
+        // Keys often have the same length and beginning. The last byte spares most comparisons.
+        let is_meant = |other: &[u8]| other.last() == key.last() && other == key;
+        self.enumerate().find(|(_, it)| is_meant(it.key)).map(|(rank, it)| (rank, it.value))
     }
 
     /// Each entry as its key and its value.
@@ -78,6 +90,42 @@ impl<'a> Iterator for Entries<'a> {
         self.0 = rest;
         Some(entry)
     }
+
+    #[inline]
+    fn nth(&mut self, skipped: usize) -> Option<Entry<'a>> {
+        self.split_off(skipped);
+        self.next()
+    }
+
+    fn count(self) -> usize {
+        let mut at = 0;
+        std::iter::from_fn(|| end_of_entry(self.0, at).map(|end| at = end)).count()
+    }
+}
+
+/// Where the entry ends that begins at this offset, if it is whole.
+#[inline(always)]
+fn end_of_entry(packed: &[u8], at: usize) -> Option<usize> {
+    end_of_bytes(packed, end_of_bytes(packed, at)?).filter(|end| *end <= packed.len())
+}
+
+/// Where the key or value ends that begins at this offset. That may be behind `packed`.
+#[inline(always)]
+fn end_of_bytes(packed: &[u8], at: usize) -> Option<usize> {
+    let low = usize::from(*packed.get(at)?);
+    if low < 0x80 {
+        return Some(at + 1 + low);
+    }
+    match usize::from(*packed.get(at + 1)?) {
+        high @ ..0x80 => Some(at + 2 + (high << 7) + (low - 0x80)),
+        _ => end_of_long_bytes(packed, at),
+    }
+}
+
+#[cold]
+fn end_of_long_bytes(packed: &[u8], at: usize) -> Option<usize> {
+    let mut rest = &packed[at..];
+    take_bytes(&mut rest).map(|_| packed.len() - rest.len())
 }
 
 /// Sums over entries. They depend on the entries alone, not on how a tree has grouped them.
@@ -136,5 +184,24 @@ impl Totals {
         let (&[len, bytes, hash], []) = bytes.as_chunks() else { return None };
         let size = |bytes| usize::try_from(u64::from_le_bytes(bytes)).ok();
         Some(Totals { len: size(len)?, bytes: size(bytes)?, hash: u64::from_le_bytes(hash) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skipping_ends_where_reading_does() {
+        let mut packed = Vec::new();
+        for (key, value) in [(0, 0), (127, 128), (128, 1), (16_383, 16_384), (16_384, 0)] {
+            Entry::new(&vec![0x80; key], &vec![0xff; value]).pack(&mut packed);
+        }
+        for end in 0..=packed.len() {
+            let [mut read, mut skipped] = [Entries(&packed[..end]); 2];
+            assert_eq!(skipped.count(), std::iter::from_fn(|| read.next()).count(), "{end}");
+            skipped.split_off(usize::MAX);
+            assert_eq!(skipped.0.len(), read.0.len(), "{end}");
+        }
     }
 }

@@ -128,7 +128,7 @@ impl Hash {
     /// The value of a field.
     pub fn get(&self, field: &[u8]) -> Option<&[u8]> {
         match self.entries.is_packed() {
-            true => self.fields().find(|(other, _)| *other == field).map(|(_, value)| value),
+            true => self.entries.packed().find_key(field).map(|(_, value)| value),
             false if self.has_expired(field) => None,
             false => self.entries.get(&hashed::key(FIELDS, field)),
         }
@@ -193,7 +193,7 @@ impl Hash {
     }
 
     fn packed_rank(&self, field: &[u8]) -> Option<usize> {
-        self.entries.entries().position(|entry| entry.key == field)
+        self.entries.packed().find_key(field).map(|(rank, _)| rank)
     }
 
     fn field<'a>(&self, entry: Entry<'a>) -> (&'a [u8], &'a [u8]) {
@@ -208,7 +208,7 @@ impl Hash {
         let is_short = |(field, value): (&[u8], &[u8])| field.len().max(value.len()) <= SHORT_BYTES;
         let fits_a_leaf = self.entries.bytes() + new_bytes <= LEAF_BYTES;
         self.is_short = new_bytes <= SHORT_BYTES
-            && (self.is_short || (!fits_a_leaf && self.fields().all(is_short)));
+            && (self.is_short || (!fits_a_leaf && self.entries.packed().pairs().all(is_short)));
         if !(fits_a_leaf || self.is_short) || self.len() > MOST_PACKED_FIELDS {
             self.unpack();
         }

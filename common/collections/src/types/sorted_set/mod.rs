@@ -52,6 +52,16 @@ pub struct SortedSet {
     entries: Collection,
 }
 
+/// What the lookup of a member has found.
+struct Found {
+    /// Its key in the section by member. Empty in the packed form.
+    key: Vec<u8>,
+    /// The rank that this key has or would get, or that of its packed entry.
+    at: usize,
+    /// `None` if it is not there.
+    score: Option<f64>,
+}
+
 impl Type for SortedSet {
     const CODE: u8 = 4;
 
@@ -162,8 +172,8 @@ impl SortedSet {
     /// The rank of a member, and its score.
     pub fn rank(&self, member: &[u8]) -> Option<(usize, f64)> {
         if self.entries.is_packed() {
-            let found = self.entries.entries().enumerate().find(|(_, entry)| entry.key == member);
-            return found.map(|(rank, entry)| (rank, of_compact(entry.value)));
+            let found = self.entries.packed().find_key(member);
+            return found.map(|(rank, score)| (rank, of_compact(score)));
         }
         self.score(member).map(|score| (self.count_before((member, score)), score))
     }
@@ -203,24 +213,29 @@ impl SortedSet {
 
     /// Gives a member this score, which must not be NaN. Returns its old score.
     pub fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
-        let old = self.rank(member);
-        match old {
-            Some((_, old)) if old == score => return Some(old),
-            Some((rank, _)) => self.entries.remove_range(rank..rank + 1),
-            None => self.unpack_for(member),
+        self.update(member, |_| Some(score))
+    }
+
+    /// Gives a member the score that `choose` makes of its old one, if it makes any. That must not
+    /// be NaN. Returns the old score.
+    pub fn update(
+        &mut self,
+        member: &[u8],
+        choose: impl FnOnce(Option<f64>) -> Option<f64>,
+    ) -> Option<f64> {
+        let found = self.find(member);
+        if let Some(score) = choose(found.score).filter(|new| found.score != Some(*new)) {
+            self.put(&found, (member, score));
         }
-        let rank = self.count_before((member, score));
-        if self.entries.is_packed() {
-            self.entries.splice(rank..rank, [Entry::new(member, &compact(score))]);
-        } else {
-            self.insert_in_tree(rank, (member, score));
-        }
-        old.map(|(_, old)| old)
+        found.score
     }
 
     /// Removes a member. Returns whether it was there.
     pub fn remove(&mut self, member: &[u8]) -> bool {
-        self.rank(member).map(|(rank, _)| self.remove_range(rank..rank + 1)).is_some()
+        let Found { at, score: Some(score), .. } = self.find(member) else { return false };
+        let rank = (!self.entries.is_packed()).then(|| self.count_before((member, score)));
+        [at].into_iter().chain(rank).for_each(|at| self.entries.remove_range(at..at + 1));
+        true
     }
 
     /// Removes the members of these ranks. Unless these are all, each one costs a lookup.
@@ -247,39 +262,88 @@ impl SortedSet {
         (member, of_ordered(score.get(1..).unwrap_or_default()))
     }
 
-    fn count_before(&self, scored: Scored<'_>) -> usize {
+    fn count_before(&self, scored @ (member, score): Scored<'_>) -> usize {
+        let is_before = |entry: &Entry<'_>| {
+            let other = of_compact(entry.value);
+            other < score || other == score && entry.key < member
+        };
         match self.entries.is_packed() {
-            true => self.members().take_while(|it| SortedSet::order(it, &scored).is_lt()).count(),
+            true => self.entries.packed().take_while(is_before).count(),
             false => self.entries.rank(&score_key(scored)),
         }
     }
 
-    /// The section by score must lack the member. The other may have it, with an old score.
-    fn insert_in_tree(&mut self, rank: usize, new: Scored<'_>) {
-        let neighbour = |rank| self.entries.at(rank).filter(|it| it.key.starts_with(&[BY_SCORE]));
-        let earlier = rank.checked_sub(1).filter(|_| is_long(new.0)).and_then(neighbour);
-        let value = member_value(earlier.map(|entry| self.scored(entry)), new);
-        let next = neighbour(rank).map(|entry| self.scored(entry));
-        if let Some(next) = next.filter(|(member, score)| *score == new.1 && is_long(member)) {
+    fn find(&self, member: &[u8]) -> Found {
+        if self.entries.is_packed() {
+            let (at, score) = self.rank(member).unzip();
+            return Found { key: Vec::new(), at: at.unwrap_or_default(), score };
+        }
+        let key = member_key(member);
+        match self.entries.search(&key) {
+            Ok((at, value)) => Found { key, at, score: Some(of_ordered(value)) },
+            Err(at) => Found { key, at, score: None },
+        }
+    }
+
+    /// Adds a member, or gives it another score.
+    fn put(&mut self, found: &Found, new @ (member, score): Scored<'_>) {
+        if !self.entries.is_packed() {
+            return self.put_in_tree(found, new);
+        }
+        if found.score.is_none() && self.unpack_for(member) {
+            return self.put_in_tree(&self.find(member), new);
+        }
+        let old_rank = found.score.map(|_| found.at);
+        self.move_entry(old_rank, self.count_before(new), Entry::new(member, &compact(score)));
+    }
+
+    fn put_in_tree(&mut self, found: &Found, new @ (member, _): Scored<'_>) {
+        let old_rank = found.score.map(|old| self.count_before((member, old)));
+        let by_score = score_key(new);
+        let rank = self.entries.rank(&by_score);
+        // A neighbour may be the member's old entry. Then none on that side has the new score.
+        let neighbour = |rank| self.entries.at(rank).and_then(SortedSet::member_in);
+        let earlier = rank.checked_sub(1).filter(|_| is_long(member)).and_then(neighbour);
+        let value = member_value(earlier, new);
+        if let Some(next) =
+            neighbour(rank).filter(|(other, score)| *score == new.1 && is_long(other))
+        {
             let (key, needed) = (member_key(next.0), member_value(Some(new), next));
             if self.entries.get(&key).is_some_and(|value| value.len() < needed.len()) {
                 self.entries.insert(&key, &needed);
             }
         }
-        self.entries.splice(rank..rank, [Entry::new(&score_key(new), b"")]);
-        self.entries.insert(&member_key(new.0), &value);
+        let replaced = found.at..found.at + usize::from(old_rank.is_some());
+        self.entries.splice(replaced, [Entry::new(&found.key, &value)]);
+        self.move_entry(old_rank, rank, Entry::new(&by_score, b""));
+    }
+
+    /// Inserts an entry, and removes the old one if there is any. Both ranks are those before the
+    /// change, so the higher one comes first.
+    fn move_entry(&mut self, old_rank: Option<usize>, rank: usize, entry: Entry<'_>) {
+        match old_rank {
+            None => self.entries.splice(rank..rank, [entry]),
+            Some(old) if old > rank => {
+                self.entries.remove_range(old..old + 1);
+                self.entries.splice(rank..rank, [entry]);
+            }
+            Some(old) if old + 1 < rank => {
+                self.entries.splice(rank..rank, [entry]);
+                self.entries.remove_range(old..old + 1);
+            }
+            Some(old) => self.entries.splice(old..old + 1, [entry]),
+        }
     }
 
     /// Becomes a tree if it would be too large for the packed form with this new member.
-    fn unpack_for(&mut self, member: &[u8]) {
-        if !self.entries.is_packed() {
-            return;
-        }
-        let lengths = self.entries.entries().map(|entry| entry.key.len()).chain([member.len()]);
+    /// Returns whether it has.
+    fn unpack_for(&mut self, member: &[u8]) -> bool {
+        let lengths = self.entries.packed().map(|entry| entry.key.len()).chain([member.len()]);
         if !fit_packed(self.len() + 1, lengths) {
             let entries = tree_entries(self.members());
             self.entries.unpack_sorted(entries);
         }
+        !self.entries.is_packed()
     }
 }
 

@@ -76,10 +76,13 @@ impl AddOptions {
         for &(member, given) in members {
             draft.check_elements(&[member])?;
             draft.spend(2 * set.lookup_bytes(member))?;
-            let old = set.score(member);
-            last = self.new_score(old, given)?;
-            if let Some(new) = last.filter(|new| old != Some(*new)) {
-                set.insert(member, new);
+            let mut chosen = Ok(None);
+            let old = set.update(member, |old| {
+                chosen = self.new_score(old, given);
+                *chosen.as_ref().ok()?
+            });
+            last = chosen?;
+            if last.is_some_and(|new| old != Some(new)) {
                 count += usize::from(old.is_none() || self.counts_changes);
             }
         }
