@@ -3,11 +3,11 @@
 use std::ops::Range as Ranks;
 
 use bytes::Bytes;
-use triomphe::Arc;
 
 use crate::entry::{Entries, Entry};
-use crate::splice::{Splice, Splices};
-use crate::tree::{LEAF_BYTES, Range, Remains, Tree, search_packed};
+use crate::journal::Journaled;
+use crate::splice::Splice;
+use crate::tree::{LEAF_BYTES, Range, Tree, search_packed};
 
 /// The entries of a list, a set or another type. A clone is cheap, and sees no later change.
 #[derive(Clone, Default, Debug)]
@@ -33,78 +33,11 @@ impl Default for Contents {
     }
 }
 
-/// A tree that knows how it came about.
-#[derive(Clone, Debug)]
-pub struct Journaled {
-    /// The entries.
-    pub tree: Tree,
-    /// The database and the key of the stored tree that it began as. `None` if it is new.
-    pub origin: Option<(u8, Bytes)>,
-    /// The last splice since then.
-    journal: Option<Arc<Record>>,
-}
-
-struct Record {
-    splice: Box<[u8]>,
-    /// The length of this splice and the earlier ones.
-    journal_bytes: usize,
-    earlier: Option<Arc<Record>>,
-}
-
-impl Drop for Record {
-    /// A recursion would exhaust the stack.
-    fn drop(&mut self) {
-        while let Some(Ok(mut earlier)) = self.earlier.take().map(Arc::try_unwrap) {
-            self.earlier = earlier.earlier.take();
-        }
-    }
-}
-
-impl std::fmt::Debug for Record {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Record").field("journal_bytes", &self.journal_bytes).finish_non_exhaustive()
-    }
-}
-
-impl Journaled {
-    /// A tree without changes.
-    pub fn new(tree: Tree, origin: Option<(u8, Bytes)>) -> Self {
-        Journaled { tree, origin, journal: None }
-    }
-
-    /// The splices that lead from its origin to it.
-    pub fn splices(&self) -> impl Iterator<Item = Splice<'_>> {
-        let records = std::iter::successors(self.journal.as_deref(), |it| it.earlier.as_deref());
-        let records: Vec<_> = records.collect();
-        records.into_iter().rev().flat_map(|record| Splices(&record.splice))
-    }
-
-    /// The length of those splices, or of all entries if it is new.
-    pub fn changed_bytes(&self) -> usize {
-        match self.origin {
-            Some(_) => self.journal.as_ref().map_or(0, |record| record.journal_bytes),
-            None => self.tree.totals().bytes,
-        }
-    }
-
-    fn apply(&mut self, splice: Splice<'_>) {
-        self.tree.apply(splice, &mut Remains::default());
-        if self.origin.is_some() {
-            let mut encoded = Vec::with_capacity(splice.inserted.len() + 12);
-            splice.encode(&mut encoded);
-            let journal_bytes = self.changed_bytes() + encoded.len();
-            let earlier = self.journal.take();
-            self.journal =
-                Some(Arc::new(Record { splice: encoded.into(), journal_bytes, earlier }));
-        }
-    }
-}
-
 impl From<Contents> for Collection {
     fn from(contents: Contents) -> Self {
         let len = match &contents {
             Contents::Packed(packed) => Entries(packed).count(),
-            Contents::Tree(journaled) => journaled.tree.len(),
+            Contents::Tree(journaled) => journaled.len(),
         };
         Collection { contents, len, work_bytes: 0 }
     }
@@ -138,7 +71,7 @@ impl Collection {
     pub fn bytes(&self) -> usize {
         match &self.contents {
             Contents::Packed(packed) => packed.len(),
-            Contents::Tree(journaled) => journaled.tree.totals().bytes,
+            Contents::Tree(journaled) => journaled.bytes(),
         }
     }
 
@@ -159,9 +92,14 @@ impl Collection {
     /// Its tree, unless it is packed.
     #[inline]
     pub fn tree(&self) -> Option<&Tree> {
+        self.journaled().map(Journaled::tree)
+    }
+
+    #[inline]
+    pub(crate) fn journaled(&self) -> Option<&Journaled> {
         match &self.contents {
             Contents::Packed(_) => None,
-            Contents::Tree(journaled) => Some(&journaled.tree),
+            Contents::Tree(journaled) => Some(journaled),
         }
     }
 
@@ -176,7 +114,7 @@ impl Collection {
             Contents::Packed(packed) => {
                 Range::of_packed(packed, ranks.start..ranks.end.min(self.len))
             }
-            Contents::Tree(journaled) => journaled.tree.range(ranks),
+            Contents::Tree(journaled) => journaled.tree().range(ranks),
         }
     }
 
@@ -262,7 +200,7 @@ impl Collection {
     pub fn search(&self, key: &[u8]) -> Result<(usize, &[u8]), usize> {
         match &self.contents {
             Contents::Packed(packed) => search_packed(packed, key, 0),
-            Contents::Tree(journaled) => journaled.tree.search(key),
+            Contents::Tree(journaled) => journaled.tree().search(key),
         }
     }
 

@@ -13,12 +13,14 @@
 
 mod collection;
 mod entry;
+mod journal;
 pub mod packing;
 mod splice;
 mod tree;
 pub mod types;
 
-pub use collection::{Collection, Contents, Journaled};
+pub use collection::{Collection, Contents};
 pub use entry::{Entries, Entry, Totals};
+pub use journal::Journaled;
 pub use splice::{Splice, Splices};
 pub use tree::{LEAF_BYTES, Range, Remains, Tree};

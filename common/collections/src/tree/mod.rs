@@ -93,6 +93,23 @@ impl Tree {
         self.root.as_ref().map_or(0, |root| root.bytes_before(rank))
     }
 
+    /// The length of the packed entries of these ranks.
+    pub(crate) fn bytes_of(&self, ranks: std::ops::Range<usize>) -> usize {
+        let Some(root) = self.root.as_ref().filter(|_| !ranks.is_empty()) else { return 0 };
+        let (packed, leaf) = root.leaf_at(ranks.start);
+        if ranks.end > leaf.end {
+            return root.bytes_before(ranks.end) - root.bytes_before(ranks.start);
+        }
+        let mut entries = Entries(packed);
+        entries.split_off(ranks.start - leaf.start);
+        entries.split_off(ranks.len()).len()
+    }
+
+    /// Whether a change would copy its whole path.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.root.as_ref().is_some_and(Node::is_shared)
+    }
+
     /// All entries, packed, in some pieces.
     pub fn pieces(&self) -> impl Iterator<Item = &[u8]> {
         let mut rank = 0;

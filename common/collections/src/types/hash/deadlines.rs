@@ -14,6 +14,7 @@
 
 use crate::collection::Collection;
 use crate::entry::{Entries, Entry};
+use crate::journal::Journaled;
 use crate::splice::Splice;
 use crate::tree::{Remains, Tree};
 use crate::types::hashed;
@@ -67,6 +68,12 @@ impl<'a> FieldDeadlines<'a> {
         let (&[shift_ms, item_time], _) = first.value.as_chunks() else { return None };
         let [shift_ms, item_time] = [shift_ms, item_time].map(u64::from_be_bytes);
         Some(FieldDeadlines { tree, head: Head { shift_ms, item_time } })
+    }
+
+    /// Like [`FieldDeadlines::of`]. If there are none, it mostly leaves the splices deferred.
+    #[inline]
+    pub fn of_journaled(journaled: &'a Journaled) -> Option<Self> {
+        (journaled.first_byte() == HEAD[0]).then(|| FieldDeadlines::of(journaled.tree()))?
     }
 
     /// The field in an entry of a tree, with its deadline, if the entry is one. The deadline is too
@@ -145,7 +152,7 @@ impl<'a> FieldDeadlines<'a> {
 }
 
 pub(super) fn of(entries: &Collection) -> Option<FieldDeadlines<'_>> {
-    FieldDeadlines::of(entries.tree()?)
+    FieldDeadlines::of_journaled(entries.journaled()?)
 }
 
 /// Gives a field of a tree this deadline.

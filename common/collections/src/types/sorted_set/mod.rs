@@ -319,7 +319,7 @@ impl SortedSet {
     }
 
     /// Inserts an entry, and removes the old one if there is any. Both ranks are those before the
-    /// change, so the higher one comes first.
+    /// change, so the higher one comes first. In that order, a tree can defer both splices.
     fn move_entry(&mut self, old_rank: Option<usize>, rank: usize, entry: Entry<'_>) {
         match old_rank {
             None => self.entries.splice(rank..rank, [entry]),

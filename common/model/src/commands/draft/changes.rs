@@ -53,7 +53,9 @@ impl Item {
     /// The deadlines of its fields, if it is a hash that has any.
     #[inline]
     pub(super) fn field_deadlines(&self) -> Option<FieldDeadlines<'_>> {
-        FieldDeadlines::of(&self.tree.as_ref().filter(|_| self.item_type == ItemType::Hash)?.tree)
+        FieldDeadlines::of_journaled(
+            self.tree.as_ref().filter(|_| self.item_type == ItemType::Hash)?,
+        )
     }
 
     /// A hash may be stored with the deadline of its last field. So its own goes into its tree.
@@ -154,7 +156,7 @@ impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
         };
         let splices: Vec<_> = match base {
             Base::Empty => tree
-                .tree
+                .tree()
                 .pieces()
                 .map(|inserted| Splice { at: usize::MAX, removed: 0, inserted })
                 .collect(),
@@ -176,7 +178,7 @@ impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
                 token: *token,
                 base: std::mem::replace(&mut base, Base::Own),
                 is_last: splices.len() == 0,
-                tree_bytes: tree.tree.totals().bytes,
+                tree_bytes: tree.bytes(),
                 splices: Splices(&encoded),
             };
             Effect { db: *db, key, edit: Edit::Splice(spliced) }.encode(out);
@@ -200,7 +202,7 @@ pub(super) fn deadline_after(last_ms: i64, offset_ms: u64) -> u64 {
 
 /// The stored tree of which this one is logged as a change.
 fn origin(tree: &Journaled) -> Option<&(u8, Bytes)> {
-    tree.origin.as_ref().filter(|_| tree.changed_bytes() <= tree.tree.totals().bytes)
+    tree.origin.as_ref().filter(|_| tree.changed_bytes() <= tree.bytes())
 }
 
 /// Splices that do the same as this one, and insert little each.

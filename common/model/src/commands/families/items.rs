@@ -60,7 +60,7 @@ fn value_or_count(draft: &mut Draft<'_>, item: Item) -> Answer {
     Ok(Reply::count(match (item.item_type, &item.tree) {
         (ItemType::String, _) | (ItemType::Hash, None) => return Ok(Reply::Bulk(item.value)),
         (ItemType::Hash, Some(journaled)) => {
-            let has_deadlines = FieldDeadlines::of(&journaled.tree).is_some();
+            let has_deadlines = FieldDeadlines::of(journaled.tree()).is_some();
             let mut hash = Hash::of(item.into_collection());
             hash.hide_expired(draft.passed_ms());
             if !has_deadlines && hash.packed_bytes() <= draft.max_value_bytes() {

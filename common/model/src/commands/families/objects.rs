@@ -97,7 +97,7 @@ fn usage(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     }
     let Some(item) = draft.peek(&words[2]) else { return Ok(Reply::Nil) };
     let value_bytes = item.tree.map_or(item.value.len() as u64, |it| {
-        Totals::BYTES as u64 + it.tree.totals().memory_bytes()
+        Totals::BYTES as u64 + it.tree().totals().memory_bytes()
     });
     Ok(Reply::count(ITEM_OVERHEAD_BYTES + words[2].len() as u64 + value_bytes))
 }

@@ -20,7 +20,7 @@ fn item(item_type: ItemType, collection: impl Type) -> (String, Value) {
     let item = ItemView { key: b"k", item_type, ..ItemView::default() };
     let item = match &contents {
         Contents::Packed(value) => ItemView { value, ..item },
-        Contents::Tree(it) => ItemView { tree: Some(&it.tree), ..item },
+        Contents::Tree(it) => ItemView { tree: Some(it.tree()), ..item },
     };
     let mut lines = [Vec::new(), Vec::new()];
     text::item_line(&mut lines[0], &mut Vec::new(), item, STAMP).unwrap();
@@ -103,8 +103,8 @@ fn sets_and_sorted_sets_show_their_members() {
     set.insert(long().as_bytes(), -2.0);
     assert_eq!(item(ItemType::SortedSet, set.clone()).0, r#"(zset "…" -2 "a" 1.5 "b" inf)"#);
     let (text, json) = edited(ItemType::SortedSet, set, |set| _ = set.insert(b"c", 3.0));
-    assert!(text.starts_with(r#"(edit zset (at 2 insert 1 "c" 3) (at "#), "{text}");
-    assert_eq!([&json[1]["inserted"], &json[1]["elements"]], [&json!(1), &json!([])], "the index");
+    assert!(text.ends_with(r#") (at 2 insert 1 "c" 3))"#), "{text}");
+    assert_eq!([&json[0]["inserted"], &json[0]["elements"]], [&json!(1), &json!([])], "the index");
 }
 
 #[test]
