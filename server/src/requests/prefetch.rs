@@ -32,6 +32,9 @@ pub(super) fn of_writes(keystore: &Keystore, commands: &[Decoded<'_>]) -> [u64; 
         }
     }
     keystore.prefetch_hashes(&hashes[..commands.len()]);
+    let all = commands.iter().zip(&hashes);
+    keystore
+        .prefetch_trees(all.filter_map(|(it, hash)| Some((it.as_ref()?.as_ref().ok()?, *hash))));
     hashes
 }
 

@@ -82,9 +82,13 @@ impl Servers {
 
     #[inline(never)]
     fn apply(&mut self, count: usize) {
+        let commands: Vec<_> = self.unapplied.range(..count).map(command).collect();
         for keystore in &mut self.keystores {
-            for entry in self.unapplied.range(..count) {
-                keystore.apply(keystore.applied() + 1, &command(entry));
+            let hashes: Vec<_> = commands.iter().map(|command| keystore.hash_of(command)).collect();
+            keystore.prefetch_trees(commands.iter().zip(hashes.iter().copied()));
+            for (command, hash) in commands.iter().zip(hashes) {
+                keystore.begin(keystore.applied() + 1, command);
+                keystore.apply_begun(command, hash);
             }
             keystore.sweep(usize::MAX);
         }

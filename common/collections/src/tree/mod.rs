@@ -15,6 +15,7 @@
 mod edit;
 mod leaf;
 mod node;
+mod prefetch;
 mod range;
 mod remains;
 #[cfg(test)]

@@ -6,10 +6,16 @@
 
 use std::hint::black_box;
 
+use collections::{Splices, Tree};
+use model::operation::ItemType;
 use model::response::PREFETCH_KEYS;
+use model::transaction::Edit;
 
 use crate::command::{Action, Command};
 use crate::keystore::Keystore;
+
+/// A busy tree of fewer bytes stays in the cache.
+const COLD_TREE_BYTES: usize = 1024 * 1024;
 
 impl Keystore {
     /// The hash of a key.
@@ -48,5 +54,25 @@ impl Keystore {
         black_box(
             items().fold(0, |all, bytes| all ^ bytes[bytes.len() / 2] ^ bytes[bytes.len() - 1]),
         );
+    }
+
+    /// Makes these commands faster if they begin with a change of a large tree. Each comes with
+    /// [its hash](Keystore::hash_of). The earlier ones move the ranks, but seldom to another leaf.
+    pub fn prefetch_trees<'a>(&self, commands: impl Iterator<Item = (&'a Command<'a>, u64)>) {
+        let changes = commands.filter_map(|(command, hash)| self.cold_change(command, hash));
+        Tree::prefetch(changes.flat_map(|(tree, splices)| splices.map(move |it| (tree, it.at))));
+    }
+
+    #[inline]
+    fn cold_change<'a>(&self, command: &Command<'a>, hash: u64) -> Option<(&Tree, Splices<'a>)> {
+        let Action::Effects(effects) = &command.action else { return None };
+        let item = self.table.shard_at(hash).guess(hash)?;
+        let tree = item.tree().filter(|tree| tree.totals().bytes >= COLD_TREE_BYTES)?;
+        // These change at their ends, which stay in the cache.
+        if matches!(item.item_type(), ItemType::List | ItemType::Stream) {
+            return None;
+        }
+        let Edit::Splice(spliced) = effects.iter().next()?.edit else { return None };
+        Some((tree, spliced.splices))
     }
 }
