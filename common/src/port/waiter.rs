@@ -33,8 +33,15 @@ const OVERDUE_AFTER: Duration = Duration::from_millis(50);
 /// The pause after a refusal.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// The refusals that a failover may cause. Nothing was executed.
-const TRANSIENT: [Refusal; 3] = [Refusal::NoLeader, Refusal::Busy, Refusal::ShuttingDown];
+/// The refusals that a failover may cause, or that lead to one. Nothing was executed.
+const TRANSIENT: [Refusal; 6] = [
+    Refusal::NoLeader,
+    Refusal::Busy,
+    Refusal::ShuttingDown,
+    Refusal::DiskFull,
+    Refusal::NotLogged,
+    Refusal::DataDiffer,
+];
 
 /// Neither nil nor a refusal is longer.
 const SHORT_REPLY_BYTES: usize = 64;

@@ -113,7 +113,11 @@ impl Driver {
             job.refuse_writes(why);
         }
         if job.proposes_transactions() {
-            job.forget_own_ids();
+            if !job.batch.needs_outcome() {
+                job.forget_own_ids();
+            } else if !self.name_own_pop(now, &mut job) {
+                return self.ended(now, job, Ended::NotExecuted);
+            }
             return self.propose_transactions(now, stamp, job);
         }
         let Driver { admission, node, keystore, proposals, .. } = self;

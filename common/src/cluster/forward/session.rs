@@ -126,6 +126,11 @@ impl<L: Copy + PartialEq> Session<L> {
         matches!(self.state, State::Opening { over, number, .. } if (over, number) == (by, answer))
     }
 
+    /// Whether `by` was asked to open this session, and has not answered yet.
+    pub fn has_asked_for(&self, by: L, session: u64) -> bool {
+        self.id == session && matches!(self.state, State::Opening { over, .. } if over == by)
+    }
+
     /// Handles the answer to the open: `is_open` says whether the session is open now.
     pub fn opened(&mut self, now: Duration, is_open: bool) {
         self.state = if is_open { State::Open } else { State::Closed };
@@ -172,6 +177,19 @@ impl<L: Copy + PartialEq> Session<L> {
             false => attempt.ids.done_below,
         };
         Ok(WriteIds { done_below, ..attempt.ids })
+    }
+
+    /// Like [`Session::name`], for one write that is not sent: the attempt itself gets all of its ids.
+    ///
+    /// # Errors
+    /// The reason why no ids can be assigned now.
+    pub fn name_for_own_log(
+        &mut self,
+        now: Duration,
+        attempt: &mut Attempt,
+    ) -> Result<(), Unnamed> {
+        attempt.ids = self.name(now, attempt, 1)?;
+        Ok(())
     }
 
     /// Returns ids for a batch that only reads. It is in no session.

@@ -6,6 +6,7 @@ pub(super) mod replace_state;
 pub(super) mod series;
 
 use common::cluster::forward::{Ended, Rejection};
+use model::operation::Operation;
 use model::response::refusal::Refusal;
 use model::transaction::Effects;
 use raft::{Entry, Index};
@@ -235,7 +236,12 @@ impl Driver {
         if applied == Applied::Outdated {
             return self.run_again(now, index, job);
         }
-        let Some(mut job) = job else { return };
+        let Some(mut job) = job else {
+            if let Action::Write(Operation::OpenSession(open)) = &command.action {
+                self.note_session(now, open.session);
+            }
+            return;
+        };
         match applied {
             Applied::Done(outcome) => match &command.action {
                 Action::Effects(effects) => {
@@ -251,6 +257,10 @@ impl Driver {
             Applied::NoSession if job.has_outlived_its_session() => {
                 self.proposals.abandon(index);
                 return job.leave_rest();
+            }
+            Applied::NoSession if job.batch.needs_outcome() => {
+                self.proposals.abandon(index);
+                return self.ended(now, job, Ended::SessionUnknown);
             }
             Applied::NoSession => job.answer_without_session(),
             Applied::Noted

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use common::cluster::control::Trouble;
 use common::port::{Waiter, WaiterStep};
 use model::request::waiter::Blocking;
 
@@ -103,7 +104,7 @@ fn an_element_wakes_only_the_longest_waiting() {
     let before = world.cluster.last_index(1);
     world.command(1, "rpush q a b c");
     world.expect(&["q a", "q b c", "waits", "waits"]);
-    assert_eq!(world.cluster.last_index(1), before + 3);
+    assert_eq!(world.cluster.last_index(1), before + 4, "a push, a session and two pops");
     world.command(1, "zadd q 1 m");
     world.expect(&["q a", "q b c", "waits", "q m 1"]);
 }
@@ -201,6 +202,32 @@ fn a_pop_gets_its_reply_long_after_the_deadline_of_other_writes() {
         world.expect(&["q a"]);
         world.command(1, "llen q").is(":1");
     }
+}
+
+#[test]
+fn a_pop_of_the_leaders_own_client_has_ids_for_the_next_leader() {
+    let mut world = World::new();
+    for _ in 0..3 {
+        world.block(1, "blpop q 0");
+        world.command(1, "rpush q a");
+    }
+    world.expect(&["q a"; 3]);
+    let last = world.cluster.last_index(1);
+    let entry = world.cluster.driver(1).node().entry(last).unwrap();
+    let id = crate::requests::prefetch::decode(entry).unwrap().unwrap().id.unwrap();
+    assert_eq!((id.sequence, id.done_below), (3, 3));
+}
+
+#[test]
+fn a_waiter_outlasts_a_leader_that_cannot_write() {
+    let mut world = World::new();
+    world.command(1, "rpush q a");
+    world.cluster.driver(1).set_trouble(Some(Trouble::DiskFull));
+    world.block(1, "blpop q 0");
+    world.expect(&["waits"]);
+    world.cluster.driver(1).set_trouble(None);
+    world.pass(SECOND);
+    world.expect(&["q a"]);
 }
 
 #[test]

@@ -9,6 +9,7 @@
 //! send them to the next one.
 
 mod queues;
+mod session;
 
 use common::cluster::forward::Ended;
 use model::commands::Demand;
@@ -18,7 +19,7 @@ use model::request::waiter::{Ticket, Turn, WaiterPoll};
 use model::response::refusal::Refusal;
 use model::transaction::{Budget, Draft, Facts, Reply, Scope, Transaction};
 use model::version::COLLECTIONS;
-use raft::Time;
+use raft::{Index, Term, Time};
 use state::command::Action;
 use state::keystore::{Keystore, Lookahead, View};
 
@@ -32,6 +33,8 @@ pub(super) struct Waiters {
     queues: Queues,
     /// The number of the last ticket.
     issued: u64,
+    /// The last entry by which this server has opened a session for itself.
+    opening: (Term, Index),
 }
 
 impl Waiters {
@@ -136,6 +139,7 @@ impl Driver {
     fn may_wake(&self) -> bool {
         self.waiters.queues.has_changes()
             && !self.holds_writes()
+            && !self.opens_session()
             && !self.keystore.is_half_applied()
     }
 
