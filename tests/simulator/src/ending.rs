@@ -135,6 +135,7 @@ impl World {
             let why = self.what_is_missing().or(unsettled).unwrap_or("requests still fail");
             return self.fail("the cluster recovers", format!("30 s after healing: {why}"));
         }
+        self.finish_jobs();
         match &self.ending.stage {
             Stage::Settling if self.what_is_missing().is_none() && self.settings_have_spread() => {
                 let batches = self.probe();
@@ -260,6 +261,9 @@ impl World {
     fn what_is_missing(&self) -> Option<&'static str> {
         if self.clients.waiting() > 0 {
             return Some("requests wait for their answers");
+        }
+        if let Some(what) = self.what_jobs_lack().filter(|_| self.leader().is_some()) {
+            return Some(what);
         }
         if !self.lbs.is_empty() && !self.routers_are_idle() {
             return Some("a load balancer has something left to answer, or is away");
@@ -387,6 +391,7 @@ impl World {
 
     /// Checks the whole history.
     fn judge(&mut self) {
+        self.end_jobs();
         self.note_histories();
         match self.verdict() {
             Ok(counts) => self.counts = counts,

@@ -8,6 +8,7 @@ use state::keystore::Frozen;
 
 use crate::clients::Answer;
 use crate::dials::Dial;
+use crate::jobs::Due;
 use crate::network::{Cut, Lane};
 use crate::queue::Micros;
 use crate::routing::Way;
@@ -121,6 +122,8 @@ pub(crate) enum Event {
     },
     /// The next request of a watcher.
     Watcher(usize),
+    /// An event of queues and channels, with its round.
+    Jobs(Due, u32),
     Request {
         host: usize,
         batch: u64,

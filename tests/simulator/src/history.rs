@@ -206,6 +206,7 @@ pub(crate) struct History {
     /// When servers have loaded a checkpoint or a snapshot, and its last entry.
     pub(crate) loads: Vec<(Moment, Index)>,
     pub(crate) watched: Record,
+    pub(crate) jobs: crate::jobs::Record,
 }
 
 impl History {

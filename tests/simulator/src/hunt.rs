@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use nix::time::{ClockId, clock_gettime};
 
 use crate::bugs::Bug;
+use crate::jobs::JobCounts;
 use crate::oracle::Counts;
 use crate::run::{Options, RUNNER, Report, run};
 use crate::watchers::WatchCounts;
@@ -45,6 +46,8 @@ pub struct Tally {
     pub collection_runs: [u64; 3],
     /// What the watchers have met with.
     pub watches: WatchCounts,
+    /// What the clients of queues and channels have met with.
+    pub jobs: JobCounts,
     /// Failed runs, by seed.
     pub failures: Vec<(Options, Report)>,
 }
@@ -114,6 +117,7 @@ impl Tally {
             *runs += u64::from(count > 0);
         }
         self.watches += report.watches;
+        self.jobs += report.jobs;
         self.cpu_time += took;
         if report.violation.is_some() {
             self.failures.push((options, report));

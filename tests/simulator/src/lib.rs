@@ -27,6 +27,7 @@
 //! | `clients`, `answers`, `nameless`, `traffic` | memcached clients with pipelines, cas tokens, noreply |
 //! | `transactions` | their transactions, `WATCH` and scripts, in the forms of the library and of Redis |
 //! | `watchers` | clients that list items and follow changes, at any server or load balancer |
+//! | `jobs` | producers, workers and subscribers, and the sockets of their real connections |
 //! | `balancers`, `control` | the load balancers' disks and clocks, and their links to the hosts |
 //! | `client_port`, `routing` | the connections of their clients, and the way of requests to the servers and back |
 //! | `connection` | the socket, client and service around one real connection, apart from the cluster |
@@ -61,6 +62,7 @@
 //! - Each transaction has the effects and the reply that a naive model gives at its place in that
 //!   order, and a `WATCH` misses no change.
 //! - Watchers get exactly the events that the naive model gives, and catch up at the end.
+//! - An element reaches one waiter, and a message each subscriber, once (see `oracle/jobs`).
 //! - All keystores equal a naive model, including cas tokens and flags.
 //!
 //! # Planted bugs
@@ -101,6 +103,7 @@ mod host;
 mod hunt;
 mod incarnations;
 mod integrity;
+mod jobs;
 mod late_minority;
 mod life;
 mod links;
@@ -141,6 +144,7 @@ mod world;
 pub use bugs::{BUGS, Bug};
 pub use faults::{ALL_FAULTS, Fault, FaultSet};
 pub use hunt::{CATCH_WITHIN, Catch, Hunt, Tally, catch, on_a_runner, shrink};
+pub use jobs::JobCounts;
 pub use oracle::{Counts, Violation};
 pub use run::{Options, Report, run};
 pub use slow::{SLOW, Slow};

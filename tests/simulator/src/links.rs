@@ -16,6 +16,7 @@ use server::control::network::dialling::dials_after;
 use crate::bugs::Bug;
 use crate::control::micros;
 use crate::event::Event;
+use crate::jobs::Due;
 use crate::network::Lane;
 use crate::plan::MAX_HOSTS;
 use crate::queue::Micros;
@@ -26,6 +27,8 @@ use crate::world::World;
 pub(crate) struct Links {
     /// By the smaller host, then the other one.
     pairs: [[Pair; MAX_HOSTS]; MAX_HOSTS],
+    /// Whether a request or an answer from one host to another was dropped, and neither knows.
+    has_dropped: [[bool; MAX_HOSTS]; MAX_HOSTS],
 }
 
 #[derive(Clone, Copy, Default)]
@@ -57,7 +60,9 @@ impl World {
         let mut frames = std::mem::take(&mut self.out.frames);
         for (to, lane, frame, chain) in frames.drain(..) {
             let Some(&home) = self.homes.get(&to) else { continue };
-            if !self.carries((host, home)) {
+            let is_up = self.carries((host, home));
+            self.mind_drops([(host, id), (home, to)], lane, is_up);
+            if !is_up {
                 continue;
             }
             let (from, to) = ((host, id), (home, to));
@@ -76,6 +81,19 @@ impl World {
         }
         // The next turn uses its memory again.
         self.out.frames = frames;
+    }
+
+    /// A real link delivers a request and its answer, or breaks. Waiters rely on that, as their polls
+    /// last long. So in their runs, both ends learn of a drop when frames get through again.
+    fn mind_drops(&mut self, [from, to]: [(usize, NodeId); 2], lane: Lane, is_up: bool) {
+        let has_dropped = &mut self.links.has_dropped[from.0][to.0];
+        if !is_up || self.network.is_cut(from.0, to.0) {
+            *has_dropped |= lane == Lane::Request && self.clients.history.jobs.is_kept;
+        } else if std::mem::take(has_dropped) {
+            for due in [Due::LinkLost(from.0, to.1), Due::LinkLost(to.0, from.1)] {
+                self.queue.push(self.now, Event::Jobs(due, self.round));
+            }
+        }
     }
 
     /// Whether there is a link between two hosts, or one can be opened now.

@@ -9,7 +9,8 @@ use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use simulator::mutants::{self, Mutant, Workshop};
 use simulator::{
-    BUGS, Bug, CATCH_WITHIN, Counts, FaultSet, Hunt, Options, Report, Slow, Tally, WatchCounts,
+    BUGS, Bug, CATCH_WITHIN, Counts, FaultSet, Hunt, JobCounts, Options, Report, Slow, Tally,
+    WatchCounts,
 };
 
 #[global_allocator]
@@ -281,6 +282,11 @@ fn print_tally(tally: &Tally) {
         "watches: {events} events ({long_hashes} of long hashes), {listings} listings, {too_old} \
          too old, {from_edge} from the edge, {from_future} from the future, {timed_expiries} timed \
          expiries"
+    );
+    let JobCounts { runs, elements, failovers, timeouts, messages, aborted } = tally.jobs;
+    println!(
+        "queues and channels: {elements} elements and {messages} messages in {runs} runs; \
+         {failovers} waits through a failover, {timeouts} timeouts, {aborted} aborted"
     );
 }
 

@@ -226,7 +226,7 @@ impl Plan {
             slow: None,
         };
         let plan = relays.shape(plan).with_slowness().with_busy_leaders();
-        plan.with_restarts().with_damage().with_absence().with_transactions()
+        plan.with_restarts().with_damage().with_absence().with_transactions().with_jobs()
     }
 
     /// Makes this a long run of `length`, in which servers join, leave, die and return.

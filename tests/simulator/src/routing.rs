@@ -102,7 +102,7 @@ impl World {
         }
     }
 
-    fn lb_time(&self, lb: usize) -> Duration {
+    pub(crate) fn lb_time(&self, lb: usize) -> Duration {
         Duration::from_micros(self.now - self.lbs[lb].started_at)
     }
 

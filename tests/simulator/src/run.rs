@@ -6,6 +6,7 @@ use std::sync::Once;
 
 use crate::bugs::Bug;
 use crate::faults::FaultSet;
+use crate::jobs::JobCounts;
 use crate::logs;
 use crate::oracle::{Counts, Violation};
 use crate::plan::Plan;
@@ -80,6 +81,8 @@ pub struct Report {
     pub transactions: Counts,
     /// What the watchers have met with.
     pub watches: WatchCounts,
+    /// What the clients of queues and channels have met with.
+    pub jobs: JobCounts,
     /// Equal for identical runs.
     pub fingerprint: u64,
     /// The timeline, if it was recorded.
@@ -127,6 +130,7 @@ pub fn run(options: Options) -> Report {
         committed: world.out.watch.log.len(),
         transactions: world.counts,
         watches: world.watchers.counts,
+        jobs: world.clients.history.jobs.counts,
         fingerprint: world.fingerprint,
         trace: world.out.watch.trace.take(),
     }

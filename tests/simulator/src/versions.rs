@@ -6,7 +6,7 @@
 //! that join after that get the later program.
 //!
 //! In runs with transactions, only the later program has them. Until all have it, clients are
-//! refused. The same goes for the commands of lists and the like, in runs with collections.
+//! refused. The same goes for the commands of lists and the like, in runs with collections or queues.
 
 use model::version::{COLLECTIONS, OLDEST, TRANSACTIONS};
 use raft::NodeId;
@@ -23,7 +23,7 @@ const KEEPS: usize = 0;
 impl Plan {
     /// The newest version of the older program. That of the later one is the next.
     pub(crate) fn older_version(&self) -> u32 {
-        match (self.has_transactions(), self.has_collections()) {
+        match (self.has_transactions(), self.has_collections() || self.has_jobs()) {
             (_, true) => COLLECTIONS - 1,
             (true, false) => TRANSACTIONS - 1,
             (false, false) => OLDEST,

@@ -20,6 +20,7 @@ use crate::ending::Ending;
 use crate::event::Event;
 use crate::faults::{Fault, FaultSet};
 use crate::host::{DiskMode, Host, Outgoing};
+use crate::jobs::Jobs;
 use crate::links::Links;
 use crate::network::{Lane, Network};
 use crate::operator::Operators;
@@ -58,6 +59,7 @@ pub(crate) struct World {
     pub(crate) out: Outgoing,
     pub(crate) clients: Clients,
     pub(crate) watchers: Watchers,
+    pub(crate) jobs: Jobs,
     /// The requests of each pending batch.
     pub(crate) requests: BTreeMap<u64, Vec<Request>>,
     pub(crate) lbs: Vec<Lb>,
@@ -136,6 +138,7 @@ impl World {
             out,
             clients,
             watchers: Watchers::new(&plan, other_db),
+            jobs: Jobs::new(&plan),
             requests: BTreeMap::new(),
             lbs: Vec::new(),
             control: Control::default(),
@@ -201,6 +204,7 @@ impl World {
             self.client_thinks(client);
         }
         self.wake_watchers();
+        self.wake_jobs();
     }
 
     pub(crate) fn client_thinks(&mut self, client: usize) {
@@ -215,6 +219,7 @@ impl World {
             self.out.watch.trace.now = at;
             self.events += 1;
             self.handle(event);
+            self.run_ports();
             if self.out.watch.violation.is_some() || self.ending.is_over() {
                 return;
             }
@@ -294,6 +299,7 @@ impl World {
             Event::DiskFine { host } => self.hosts[host].disk_mode = DiskMode::Fine,
             Event::Client { client, round } if round == self.round => self.client(client),
             Event::Watcher(watcher) => self.watcher(watcher),
+            Event::Jobs(due, round) => self.handle_due(due, round),
             Event::Request { host, batch } => self.request(host, batch),
             Event::Answer { batch, answer } => self.answer(batch, &answer),
             Event::Fault => self.fault(),

@@ -1,6 +1,6 @@
 //! A few dozen seeds with every `cargo test`; many more with `cargo simulate`.
 
-use simulator::{Bug, Counts, Hunt, Options, Tally, WatchCounts, catch, on_a_runner};
+use simulator::{Bug, Counts, Hunt, JobCounts, Options, Tally, WatchCounts, catch, on_a_runner};
 
 fn hunt(options: Options, runs: u64) -> Tally {
     let hunt = Hunt { options, runs, within: None, jobs: 2, first_only: false };
@@ -41,6 +41,9 @@ fn a_few_dozen_seeds_break_no_rule() {
     } = tally.watches;
     let reached = [events, long_hashes, listings, too_old, from_edge, from_future, timed_expiries];
     assert!(!reached.contains(&0), "the runs miss a case: {:?}", tally.watches);
+    let JobCounts { runs, elements, failovers, timeouts, messages, aborted } = tally.jobs;
+    let reached = [runs, elements, failovers, timeouts, messages, aborted];
+    assert!(!reached.contains(&0), "the runs miss a case: {:?}", tally.jobs);
 }
 
 #[test]

@@ -9,10 +9,12 @@
 //!   checked alone. It leaves out the keys that transactions change. For their accounts, [`audits`]
 //!   checks the sums.
 //!
-//! The witness also has the answers to watchers compared with the log: see `watchers`.
+//! The witness also has the answers to watchers compared with the log: see `watchers`. For queues
+//! and channels, see `jobs`.
 
 mod describe;
 mod eviction;
+mod jobs;
 mod model;
 pub(crate) mod search;
 mod sessions;

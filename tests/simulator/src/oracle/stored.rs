@@ -84,8 +84,8 @@ fn stream(entries: impl Iterator<Item = Element>) -> Option<Vec<Element>> {
     let (mut elements, mut last) = (Vec::new(), 0);
     for (key, value) in entries {
         match &key[..] {
-            // The common names of fields, then the header.
-            [3] => {}
+            // Consumer groups and the common names of fields, then the header.
+            [1 | 2, ..] | [3] => {}
             [4] => last = sequence_number(&value)?,
             id => {
                 let number = sequence_number(id)?;

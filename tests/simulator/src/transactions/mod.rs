@@ -25,7 +25,7 @@ use model::transaction::{ReplyForm, Shape};
 use crate::history::{Key, OpId, db_of};
 
 pub(crate) use scripts::{OVERDRAFT, Script};
-pub(crate) use value::{Value, parse, take_packed};
+pub(crate) use value::{Value, parse, take_packed, take_resp};
 pub(crate) use verbs::{FIELD, Span, Verb, word};
 pub(crate) use workload::{Workload, is_audit};
 

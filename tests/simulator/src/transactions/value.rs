@@ -101,16 +101,17 @@ pub(crate) fn take_packed(text: &mut &[u8]) -> Option<Reply> {
     Reply::decode(take_block(text, integer(length)?)?)
 }
 
-fn take_resp(form: ReplyForm, text: &mut &[u8]) -> Option<Value> {
+/// Takes a reply or a message in RESP.
+pub(crate) fn take_resp(form: ReplyForm, text: &mut &[u8]) -> Option<Value> {
     let (kind, rest) = take_line(text)?.split_first()?;
     let mut array = |count: i64| (0..count).map(|_| take_resp(form, text)).collect::<Option<_>>();
     Some(match (kind, rest, form) {
-        (b'+', b"OK", _) => Value::Ok,
+        (b'+', b"OK" | b"QUEUED", _) => Value::Ok,
         (b'-', ..) => Value::error(rest),
         (b':', ..) => Value::Integer(integer(rest)?),
         (b'$' | b'*', b"-1", ReplyForm::Resp2) | (b'_', b"", ReplyForm::Resp3) => Value::Nil,
         (b'*', [b'0'..=b'9', ..], _) => Value::Array(array(integer(rest)?)?),
-        (b'~', _, ReplyForm::Resp3) => Value::Array(array(integer(rest)?)?),
+        (b'~' | b'>', _, ReplyForm::Resp3) => Value::Array(array(integer(rest)?)?),
         (b',', _, ReplyForm::Resp3) => Value::Bulk(Bytes::copy_from_slice(rest)),
         (b'%', _, ReplyForm::Resp3) => Value::Array(array(2 * integer(rest)?)?),
         (b'$', ..) => Value::Bulk(Bytes::copy_from_slice(take_block(text, integer(rest)?)?)),

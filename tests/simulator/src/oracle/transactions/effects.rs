@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use model::operation::{EventKind, ItemType, SCRIPTS_DB};
+use model::operation::{CHANNELS_DB, EventKind, ItemType, SCRIPTS_DB};
 use model::transaction::{Base, Edit, Effect, Effects, Put, Shape, Spliced};
 use raft::Index;
 
@@ -21,9 +21,9 @@ use crate::transactions::{Command, Script, Value, number_in_value};
 pub(in crate::oracle) struct Entry {
     index: Index,
     clock_ms: u64,
-    reply: Value,
+    pub(in crate::oracle) reply: Value,
     /// The items after it.
-    items: BTreeMap<Key, Item>,
+    pub(in crate::oracle) items: BTreeMap<Key, Item>,
     /// The keys of its changes.
     pub(in crate::oracle) changed: BTreeSet<Key>,
     pub(in crate::oracle) flushed: BTreeSet<u8>,
@@ -108,6 +108,15 @@ impl Entry {
         items.retain(|key, item| !flushed.contains(&db_of(*key)) || item.is_lock(*key));
         let (mut changed, mut tokens, mut held) = (BTreeSet::new(), Vec::new(), Vec::new());
         for effect in effects.iter() {
+            // The model has no messages, and no counts of subscribers. Those use up tokens, though.
+            if effect.db == CHANNELS_DB {
+                if let Edit::Put(Put { token, .. }) | Edit::Splice(Spliced { token, .. }) =
+                    effect.edit
+                {
+                    tokens.push(model.cas + u64::from(token));
+                }
+                continue;
+            }
             let key = key_of_effect(&effect)?;
             let (old, deadline) = (items.remove(&key), |ms: u64| (ms > 0).then_some(ms));
             let mut stamped = |item: Item, token: u32, ms: u64| {

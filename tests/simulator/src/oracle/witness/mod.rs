@@ -20,6 +20,7 @@ use state::keystore::sessions::Limits;
 use super::Violation;
 use super::describe::describe;
 use super::eviction::EvictionBound;
+use super::jobs::Ledger;
 use super::model::Model;
 use super::sessions::Sessions;
 use super::transactions::series::Series;
@@ -63,6 +64,7 @@ pub(crate) fn check(
         watches: Watches::default(),
         entries: Entries::default(),
         changes: Changes::default(),
+        ledger: Ledger::default(),
     };
     let mut first = replay(None);
     first.play(log, limits).or_else(|violation| {
@@ -95,6 +97,7 @@ struct Replay<'a> {
     watches: Watches,
     entries: Entries,
     changes: Changes,
+    ledger: Ledger,
 }
 
 /// No later operation can have a place before this.
@@ -169,6 +172,7 @@ impl Replay<'_> {
             }
         }
         self.nothing_lost()?;
+        self.ledger.check(&self.history.jobs)?;
         self.no_reply_lost(limits)?;
         let acknowledged = self.real_time()?;
         watchers::check(self.history, &self.changes, &self.versions, &acknowledged)?;

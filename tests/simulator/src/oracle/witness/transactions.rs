@@ -33,6 +33,12 @@ impl Replay<'_> {
             Violation::new("an entry that nobody asked for", what)
         };
         let entry = Entry::new(effects, &self.model, self.clock_ms).ok_or_else(phantom)?;
+        if self.history.jobs.is_kept {
+            self.ledger.note(&self.history.jobs, (&entry, effects), &self.model)?;
+            entry.note_changes(effects, &self.model, &mut self.changes);
+            entry.apply(&mut self.model);
+            return Ok(());
+        }
         let number = number_of(&entry, &self.model);
         if let Some(number) = number {
             let op = self.history.ops.get(number as usize).filter(|op| op.call < applied.moment);

@@ -1,0 +1,224 @@
+//! What producers, workers and subscribers have in common. Each has one request under way at a time,
+//! on a connection to any node. While there are faults, it hangs up now and then.
+
+use bytes::Bytes;
+use model::response::refusal::Refusal;
+use model::transaction::ReplyForm;
+
+use super::finish::Phase;
+use super::nodes::{Due, Node};
+use super::{Context, DB, MS, Producer, Queue, Subscriber, Worker, numbers_in};
+use crate::answers::{is_refusal, take_line};
+use crate::event::Event;
+use crate::faults::Fault;
+use crate::history::key_name;
+use crate::oracle::Violation;
+use crate::queue::Micros;
+use crate::rng::Rng;
+use crate::transactions::{Value, take_resp, word};
+use crate::world::World;
+
+/// A command.
+pub(super) type Words = Vec<Bytes>;
+
+pub(super) fn words(line: &str) -> Words {
+    line.split(' ').map(|it| word(&it)).collect()
+}
+
+pub(super) fn name_of(queue: Queue) -> String {
+    key_name(queue.key()).escape_ascii().to_string()
+}
+
+/// A request of a client.
+#[derive(Debug)]
+pub(super) enum Sending {
+    /// A pipeline.
+    Commands(Vec<Words>),
+    /// A transaction of the client library, which an error undoes.
+    Library(Vec<Words>),
+}
+
+impl Sending {
+    pub(super) fn line(line: &str) -> Sending {
+        Sending::Commands(vec![words(line)])
+    }
+}
+
+pub(super) enum Role {
+    Producer(Producer),
+    Worker(Worker),
+    Subscriber(Subscriber),
+}
+
+pub(super) struct Client {
+    rng: Rng,
+    pub(super) role: Role,
+    /// The mean time between two of its turns.
+    think: Micros,
+    form: ReplyForm,
+    /// Where it is connected.
+    pub(super) node: Option<Node>,
+    /// Whether it has chosen its protocol and its database there.
+    has_greeted: bool,
+    /// The number of replies that are still to come.
+    pub(super) awaited: usize,
+    /// The phase in which it has sent its last request.
+    phase: Phase,
+    /// Whether it has got something of the last request of a producer.
+    pub(super) is_done: bool,
+}
+
+impl Client {
+    pub(super) fn new(mut rng: Rng, role: Role, think: Micros) -> Self {
+        Client {
+            form: *rng.pick(&[ReplyForm::Resp2, ReplyForm::Resp3]),
+            think: if let Role::Worker(_) = role { think / rng.between(1, 4) } else { think },
+            rng,
+            role,
+            node: None,
+            has_greeted: false,
+            awaited: 0,
+            phase: Phase::Working,
+            is_done: false,
+        }
+    }
+
+    fn next(&mut self, context: &mut Context<'_>) -> Option<Sending> {
+        let sending = match &mut self.role {
+            _ if self.awaited > 0 || self.is_done => return None,
+            _ if !self.has_greeted => {
+                let hello = if self.form == ReplyForm::Resp3 { "HELLO 3" } else { "HELLO 2" };
+                Sending::Commands(vec![words(hello), words(&format!("SELECT {DB}"))])
+            }
+            Role::Producer(producer) => producer.next(&mut self.rng, context)?,
+            Role::Worker(worker) => worker.next(&mut self.rng, context),
+            Role::Subscriber(subscriber) => subscriber.next(&mut self.rng, context)?,
+        };
+        self.awaited = if let Sending::Commands(all) = &sending { all.len() } else { 1 };
+        self.phase = context.phase;
+        Some(sending)
+    }
+}
+
+impl World {
+    /// Lets a client connect, send its next request, or hang up.
+    pub(super) fn act(&mut self, number: usize) {
+        let phase = self.jobs.finish.phase;
+        let nodes = self.listening_nodes();
+        let client = &mut self.jobs.clients[number];
+        let pause = match (phase, &client.role) {
+            (Phase::Working, _) => client.rng.around(client.think).clamp(100, 2_000 * MS),
+            (_, Role::Worker(_)) => 5 * MS,
+            (_, Role::Producer(_) | Role::Subscriber(_)) => 100 * MS,
+        };
+        self.queue.push(self.now + pause, Event::Jobs(Due::Client(number), self.round));
+        if phase == Phase::Working && client.rng.chance(10) {
+            return self.hang_up(number);
+        }
+        if client.node.is_none() && !nodes.is_empty() {
+            let node = *client.node.insert(*client.rng.pick(&nodes));
+            self.connect(number, node);
+        }
+        let mut context =
+            Context { when: self.when(), phase, record: &mut self.clients.history.jobs };
+        let client = &mut self.jobs.clients[number];
+        if let Some(node) = client.node
+            && let Some(port) = self.jobs.ports.get_mut(&node)
+            && let Some(sending) = client.next(&mut context)
+        {
+            self.out.watch.trace.note(|| format!("j{number} to {node}: {sending:?}"));
+            port.send(number, sending, client.form);
+        }
+    }
+
+    /// Ends the connection of a client, if it has one.
+    pub(super) fn hang_up(&mut self, number: usize) {
+        let client = &mut self.jobs.clients[number];
+        let Some(node) = client.node.take() else { return };
+        self.out.watch.trace.note(|| format!("j{number} is no longer at {node}"));
+        let may_have_run = self.jobs.ports.get_mut(&node).is_some_and(|it| it.hang_up(number));
+        client.has_greeted = false;
+        client.awaited = 0;
+        match &mut client.role {
+            Role::Producer(_) => {}
+            Role::Worker(worker) => worker.break_off(may_have_run, &mut self.clients.history.jobs),
+            Role::Subscriber(subscriber) => *subscriber = Subscriber::default(),
+        }
+        self.jobs.finish.begin_again(self.now);
+    }
+
+    /// Gives a client what its connection has written.
+    pub(super) fn receive(&mut self, number: usize, mut text: &[u8]) -> Result<(), Violation> {
+        while let all @ [_, ..] = text {
+            let impossible = || {
+                let what = format!("j{number} gets {}", all.escape_ascii());
+                Violation::new("an answer that cannot be", what)
+            };
+            let client = &mut self.jobs.clients[number];
+            let reply = take_resp(client.form, &mut text).ok_or_else(impossible)?;
+            if client.has_greeted {
+                self.out.watch.trace.note(|| format!("j{number} gets {reply:?}"));
+            }
+            if let Role::Subscriber(subscriber) = &mut client.role
+                && let [message] = numbers_in(&reply)[..]
+            {
+                subscriber.hear(message, &mut self.clients.history.jobs)?;
+                client.is_done |= self.jobs.finish.is_last(message);
+                continue;
+            }
+            client.awaited = client.awaited.checked_sub(1).ok_or_else(impossible)?;
+            if client.awaited == 0 && std::mem::replace(&mut client.has_greeted, true) {
+                if let Some(error @ [b'-', ..]) = take_line(&mut &*all) {
+                    self.check_error(number, error)?;
+                }
+                self.learn(number, &reply)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn learn(&mut self, number: usize, reply: &Value) -> Result<(), Violation> {
+        let phase = self.jobs.finish.phase;
+        let mut context =
+            Context { when: self.when(), phase, record: &mut self.clients.history.jobs };
+        let client = &mut self.jobs.clients[number];
+        match &mut client.role {
+            Role::Producer(producer) => {
+                if producer.learn(reply, context.record) && client.phase == phase {
+                    self.produced(reply);
+                }
+            }
+            Role::Worker(worker) => {
+                let log = &self.out.watch.log;
+                let before = worker.wait.and_then(|wait| log[..wait.after as usize].last());
+                let has_new_leader = before.zip(log.last()).is_some_and(|(a, b)| a.term < b.term);
+                if worker.learn(reply, &mut context)? {
+                    context.record.counts.failovers += u64::from(has_new_leader);
+                    client.is_done = phase >= Phase::Filling;
+                    self.jobs.finish.moved_at = self.now;
+                }
+            }
+            Role::Subscriber(subscriber) => subscriber.learn(reply, &mut context),
+        }
+        Ok(())
+    }
+
+    /// A failover is no reason for an error to a waiter or a subscriber.
+    fn check_error(&self, number: usize, error: &[u8]) -> Result<(), Violation> {
+        let client = &self.jobs.clients[number];
+        let rule = match &client.role {
+            Role::Worker(worker) if worker.wait.is_some() => "a waiter gets no error",
+            Role::Subscriber(_) => "a subscriber gets no error",
+            Role::Producer(_) | Role::Worker(_) => return Ok(()),
+        };
+        let may_have = |fault| self.allowed.has(fault) || self.round > 0;
+        let text = error.escape_ascii().to_string();
+        let is_excused = if is_refusal(error, Refusal::OutcomeUnknown) {
+            let sessions_end = self.plan.sessions.spare.is_some() || may_have(Fault::WallJump);
+            sessions_end || client.node.is_some_and(|node| !self.takes_clients(node))
+        } else {
+            self.upgrades() && text.contains("upgrade")
+        };
+        if is_excused { Ok(()) } else { Err(Violation::new(rule, format!("j{number}: {text}"))) }
+    }
+}

@@ -1,0 +1,139 @@
+//! Clients of job queues and channels. They speak RESP to the product's own connections, at servers
+//! and load balancers. `oracle/jobs` compares what they were told with the log.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `producer`, `worker`, `subscriber` | what each kind of client sends, and makes of the replies |
+//! | `client` | what they have in common: connecting, pausing, hanging up |
+//! | `port` | the connections and the hub of one node |
+//! | `nodes` | where the ports run, and when they end |
+//! | `finish` | the progress that is due after the last fault |
+//! | `record` | what the oracle gets |
+//!
+//! Each element and each message has a number of its own.
+
+mod client;
+mod finish;
+mod nodes;
+mod port;
+mod producer;
+mod record;
+mod subscriber;
+mod worker;
+
+use std::collections::BTreeMap;
+
+use crate::clients::When;
+use crate::faults::Fault;
+use crate::history::{Key, key_in};
+use crate::plan::Plan;
+use crate::queue::Micros;
+use crate::rng::Rng;
+use client::{Client, Role};
+use finish::{Finish, Phase};
+use nodes::Node;
+use port::Port;
+use producer::Producer;
+use subscriber::Subscriber;
+use worker::Worker;
+
+pub(crate) use nodes::Due;
+pub use record::JobCounts;
+pub(crate) use record::{Fate, Number, Record, Subscription, Target, numbers_in};
+
+const MS: Micros = 1_000;
+
+/// No other client of these runs uses this database.
+const DB: u8 = 9;
+
+const CHANNELS: [&str; 3] = ["news.a", "news.b", "other"];
+
+/// A key that workers wait for.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Queue {
+    List,
+    OtherList,
+    SortedSet,
+    /// A stream with a consumer group.
+    Group,
+    /// A short stream that is only read.
+    Feed,
+}
+
+impl Queue {
+    pub(crate) const ALL: [Queue; 5] =
+        [Queue::List, Queue::OtherList, Queue::SortedSet, Queue::Group, Queue::Feed];
+
+    pub(crate) fn key(self) -> Key {
+        key_in(DB, 1 + 2 * self as Key)
+    }
+
+    /// Whether an element stays in it when a worker gets that.
+    pub(crate) fn is_stream(self) -> bool {
+        matches!(self, Queue::Group | Queue::Feed)
+    }
+}
+
+impl Plan {
+    /// Whether this run has queues and channels. Then they send the only transactions.
+    pub(crate) fn has_jobs(&self) -> bool {
+        self.slow.is_none()
+            && self.work.clients > 0
+            && self.work.memory_bytes.is_none()
+            && !self.has_transactions()
+            && !self.has_watchers()
+            && Rng::new(self.seed, 90).chance(750)
+    }
+
+    /// The end of a session excuses a lost reply, so most of these runs have room for all sessions.
+    pub(crate) fn with_jobs(mut self) -> Self {
+        if self.has_jobs() && Rng::new(self.seed, 91).chance(750) {
+            self.sessions.spare = None;
+        }
+        self
+    }
+}
+
+/// What a client knows and notes when it acts.
+struct Context<'a> {
+    when: When,
+    phase: Phase,
+    record: &'a mut Record,
+}
+
+/// All of these clients, and the ports that they have used.
+#[derive(Default)]
+pub(crate) struct Jobs {
+    clients: Vec<Client>,
+    ports: BTreeMap<Node, Port>,
+    /// The number of ports so far.
+    opened: u64,
+    /// Those that have a worker.
+    queues: Vec<Queue>,
+    finish: Finish,
+}
+
+impl Jobs {
+    pub(crate) fn new(plan: &Plan) -> Self {
+        if !plan.has_jobs() {
+            return Jobs::default();
+        }
+        let rng = &mut Rng::new(plan.seed, 92);
+        let kinds = [*rng.pick(&[Queue::List, Queue::SortedSet]), *rng.pick(&Queue::ALL)];
+        let workers =
+            Vec::from_iter((0..rng.between(2, 5)).map(|_| Worker::new(*rng.pick(&kinds))));
+        let is_awaited = |queue: &Queue| workers.iter().any(|it| it.queues().contains(queue));
+        let queues = Vec::from_iter(Queue::ALL.into_iter().filter(is_awaited));
+        let value_bytes = *rng.pick(&[0, 0, 400]);
+        let producer = |_| Role::Producer(Producer::new(queues.clone(), value_bytes));
+        let mut roles = Vec::from_iter((0..rng.between(1, 2)).map(producer));
+        roles.extend(workers.into_iter().map(Role::Worker));
+        roles.extend((0..rng.between(1, 3)).map(|_| Role::Subscriber(Subscriber::default())));
+        let think = match plan.faults.has(Fault::LongAbsence) || plan.churn_until > 0 {
+            true => 10 * plan.work.think,
+            false => *rng.pick(&[40 * MS, 100 * MS, 300 * MS]),
+        };
+        let client = |(stream, role)| Client::new(Rng::new(plan.seed, stream), role, think);
+        Jobs { clients: (450..).zip(roles).map(client).collect(), queues, ..Jobs::default() }
+    }
+}

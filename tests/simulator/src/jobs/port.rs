@@ -1,0 +1,325 @@
+//! The connections of one node and their hub of channels, all the product's own. This file does the
+//! work of their tasks. Its sockets have no delay, and always have room.
+//!
+//! As in the product, only an event or its own timeout wakes a connection.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Wake;
+use std::time::Duration;
+
+use bytes::{BufMut, BytesMut};
+use common::port::channels::{Channels, Ticket};
+use common::port::connection::{Connection, Delivery, Ending, Step, Written};
+use common::port::{Batch, ClientAddress, Finish, Finished, PortConfig};
+use common::protocol::resp::Resp;
+use common::protocol::{Codec, Protocol, memcached};
+use model::limits::DEFAULT_MAX_VALUE_BYTES;
+use model::request::Request;
+use model::response::refusal::Refusal;
+use model::transaction::{Builder, ReplyForm, Shape, Transaction};
+
+use super::DB;
+use super::client::Sending;
+use crate::oracle::Violation;
+use crate::queue::Micros;
+
+/// Says that a task has something to do.
+#[derive(Default)]
+struct Signal(AtomicBool);
+
+impl Signal {
+    fn take(&self) -> bool {
+        self.0.load(Ordering::Relaxed) && self.0.swap(false, Ordering::Relaxed)
+    }
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The place to which one batch returns.
+struct Origin {
+    finished: Mutex<Option<Finished>>,
+    signal: Arc<Signal>,
+}
+
+impl Origin {
+    fn new(signal: &Arc<Signal>) -> Arc<Origin> {
+        Arc::new(Origin { finished: Mutex::default(), signal: Arc::clone(signal) })
+    }
+
+    fn take(&self) -> Option<Finished> {
+        self.finished.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+impl Finish for Origin {
+    fn finish(&self, finished: Finished) {
+        *self.finished.lock().unwrap_or_else(PoisonError::into_inner) = Some(finished);
+        self.signal.wake_by_ref();
+    }
+}
+
+/// What a turn of a port leads to.
+pub(super) enum Output {
+    Call(Box<Batch>),
+    /// Bytes for this client.
+    Written(usize, BytesMut),
+    /// The connection of this client has ended.
+    Closed(usize, Ending),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Batch,
+    /// A request of a waiter that only reads.
+    Poll,
+    Pop,
+    Library,
+}
+
+struct Socket {
+    /// `None` once it has hung up.
+    client: Option<usize>,
+    connection: Connection<Resp>,
+    signal: Arc<Signal>,
+    input: BytesMut,
+    /// A transaction that goes straight to the service.
+    transaction: Option<Transaction>,
+    /// The batch whose answer counts.
+    out: Option<(Purpose, Arc<Origin>)>,
+    is_closed: bool,
+}
+
+pub(super) struct Port {
+    /// That of its node.
+    pub(super) life: u32,
+    /// The time of the earliest event that is queued for its timeouts.
+    pub(super) queued_at: Micros,
+    config: PortConfig,
+    sockets: Vec<Socket>,
+    hub_signal: Arc<Signal>,
+    hub_requests: Vec<(Ticket, Arc<Origin>)>,
+    hub_timeout: Option<Duration>,
+    is_stopping: bool,
+}
+
+impl Port {
+    pub(super) fn new(id: u64, life: u32) -> Self {
+        Port {
+            life,
+            queued_at: Micros::MAX,
+            config: PortConfig { channels: Channels::new(id), ..PortConfig::default() },
+            sockets: Vec::new(),
+            hub_signal: Arc::default(),
+            hub_requests: Vec::new(),
+            hub_timeout: None,
+            is_stopping: false,
+        }
+    }
+
+    pub(super) fn accept(&mut self, client: usize) {
+        let address = ClientAddress::Unix { uid: None, pid: None };
+        let mut connection = Connection::new(Protocol::Resp, address, self.config.clone());
+        let signal = Arc::<Signal>::default();
+        connection.set_waker(Arc::clone(&signal).into());
+        self.sockets.push(Socket {
+            client: Some(client),
+            connection,
+            signal,
+            input: BytesMut::new(),
+            transaction: None,
+            out: None,
+            is_closed: false,
+        });
+    }
+
+    pub(super) fn clients(&self) -> impl Iterator<Item = usize> {
+        self.sockets.iter().filter_map(|socket| socket.client)
+    }
+
+    /// Whether the blocking command of this client waits for an element.
+    pub(super) fn waits(&self, client: usize) -> bool {
+        self.sockets.iter().any(|it| it.client == Some(client) && it.connection.is_waiting())
+    }
+
+    pub(super) fn send(&mut self, client: usize, sending: Sending, form: ReplyForm) {
+        let Some(socket) = self.wake(client) else { return };
+        match sending {
+            Sending::Commands(commands) => {
+                for words in commands {
+                    socket.input.put(format!("*{}\r\n", words.len()).as_bytes());
+                    for word in words {
+                        socket.input.put(format!("${}\r\n", word.len()).as_bytes());
+                        socket.input.put(word);
+                        socket.input.put_slice(b"\r\n");
+                    }
+                }
+            }
+            Sending::Library(commands) => {
+                let mut builder = Builder::default();
+                commands.iter().for_each(|words| builder.then(words));
+                let body = builder.body(Shape::Branch, DB);
+                let transaction = Transaction::new(body, form, DEFAULT_MAX_VALUE_BYTES);
+                socket.transaction = Some(transaction.expect("it keeps to the limits"));
+            }
+        }
+    }
+
+    /// Closes a client's end. Returns whether a pop is under way.
+    pub(super) fn hang_up(&mut self, client: usize) -> bool {
+        let Some(socket) = self.wake(client) else { return false };
+        socket.client = None;
+        socket.input.clear();
+        matches!(socket.out, Some((Purpose::Pop, _)))
+    }
+
+    pub(super) fn stop(&mut self, now: Duration) {
+        if !std::mem::replace(&mut self.is_stopping, true) {
+            for socket in &mut self.sockets {
+                socket.connection.handle_stop(now);
+                socket.signal.wake_by_ref();
+            }
+        }
+    }
+
+    pub(super) fn timeout(&self) -> Option<Duration> {
+        self.sockets.iter().filter_map(|it| it.connection.timeout()).chain(self.hub_timeout).min()
+    }
+
+    /// Runs the tasks that are woken or due. Returns whether there were any.
+    pub(super) fn turn(&mut self, now: Duration, out: &mut Vec<Output>) -> Result<bool, Violation> {
+        let is_due = |timeout: Option<Duration>| timeout.is_some_and(|at| at <= now);
+        let mut has_work = self.hub_signal.take() || is_due(self.hub_timeout);
+        for socket in &mut self.sockets {
+            if socket.signal.take() || is_due(socket.connection.timeout()) {
+                socket.run(now, out)?;
+                has_work = true;
+            }
+        }
+        if has_work {
+            self.sockets.retain(|socket| !socket.is_closed || socket.client.is_some());
+            self.run_hub(now, out);
+        }
+        Ok(has_work)
+    }
+
+    fn wake(&mut self, client: usize) -> Option<&mut Socket> {
+        let socket = self.sockets.iter_mut().find(|socket| socket.client == Some(client))?;
+        socket.signal.wake_by_ref();
+        Some(socket)
+    }
+
+    fn run_hub(&mut self, now: Duration, out: &mut Vec<Output>) {
+        let hub = &self.config.channels;
+        self.hub_requests.retain(|(ticket, origin)| {
+            let Some(finished) = origin.take() else { return true };
+            let answer = match finished.complete {
+                true => memcached::result_of_transaction(&finished.out.into_text()),
+                false => Err(Refusal::NoLeader),
+            };
+            hub.handle_answer(now, *ticket, answer);
+            false
+        });
+        while let Some((ticket, transaction)) = hub.poll(now) {
+            let origin = Origin::new(&self.hub_signal);
+            self.hub_requests.push((ticket, Arc::clone(&origin)));
+            out.push(call_of(transaction, origin));
+        }
+        self.hub_timeout = hub.timeout();
+    }
+}
+
+impl Socket {
+    fn run(&mut self, now: Duration, out: &mut Vec<Output>) -> Result<(), Violation> {
+        if let Some(transaction) = self.transaction.take() {
+            out.push(call_of(transaction, self.origin_for(Purpose::Library)));
+        }
+        // A close that has arrived comes before a timeout.
+        self.read(now);
+        while !self.is_closed {
+            match self.connection.poll(now) {
+                Step::Call(_) => {
+                    let origin = self.origin_for(Purpose::Batch);
+                    out.push(Output::Call(self.connection.take_batch(now, origin).into()));
+                }
+                Step::Ask => out.push(self.ask()?),
+                Step::Close(ending) => self.close(ending, out),
+                Step::Wait if self.write(now, out) || self.read(now) || self.hear(now, out) => {}
+                Step::Wait => break,
+                step => unreachable!("these clients do not lead to {step:?}"),
+            }
+        }
+        Ok(())
+    }
+
+    fn origin_for(&mut self, purpose: Purpose) -> Arc<Origin> {
+        Arc::clone(&self.out.insert((purpose, Origin::new(&self.signal))).1)
+    }
+
+    fn close(&mut self, ending: Ending, out: &mut Vec<Output>) {
+        self.is_closed = true;
+        out.extend(self.client.map(|client| Output::Closed(client, ending)));
+    }
+
+    fn ask(&mut self) -> Result<Output, Violation> {
+        let call = self.connection.take_call().expect("the step says so");
+        let is_heard = call.is_heard();
+        let origin = Origin::new(&self.signal);
+        let batch = call.into_batch(origin.clone());
+        let pops = batch.requests.iter().any(Request::is_write);
+        if pops && self.client.is_none() {
+            return Err(Violation::new("no pop begins after a close", format!("{batch:?}")));
+        }
+        if is_heard {
+            self.out = Some((if pops { Purpose::Pop } else { Purpose::Poll }, origin));
+        }
+        Ok(Output::Call(batch.into()))
+    }
+
+    fn write(&mut self, now: Duration, out: &mut Vec<Output>) -> bool {
+        let Some(replies) = self.connection.output() else { return false };
+        let mut text = BytesMut::new();
+        text.put(replies);
+        out.extend(self.client.map(|client| Output::Written(client, text)));
+        self.connection.handle_written(now, Written::All);
+        true
+    }
+
+    fn read(&mut self, now: Duration) -> bool {
+        let bytes = self.input.len();
+        let reads = (bytes > 0 || self.client.is_none()) && self.connection.wants_input();
+        if reads {
+            self.connection.input_buffer().put(self.input.split());
+            self.connection.handle_input(now, bytes);
+        }
+        reads
+    }
+
+    fn hear(&mut self, now: Duration, out: &mut Vec<Output>) -> bool {
+        let Some((purpose, origin)) = &self.out else { return false };
+        let Some(finished) = origin.take() else { return false };
+        match purpose {
+            Purpose::Poll | Purpose::Pop => self.connection.handle_answer(now, finished),
+            Purpose::Batch if Resp::count_refusals(&finished.out) > 0 => {
+                self.connection.handle_finished(now, finished, Delivery::HasRefusals);
+            }
+            Purpose::Batch => self.connection.handle_finished(now, finished, Delivery::Pending),
+            Purpose::Library if finished.complete => {
+                out.extend(self.client.map(|it| Output::Written(it, finished.out.into_text())));
+            }
+            Purpose::Library => self.close(Ending::Orderly, out),
+        }
+        self.out = None;
+        true
+    }
+}
+
+fn call_of(transaction: Transaction, origin: Arc<Origin>) -> Output {
+    let bytes = transaction.body().len();
+    let requests = vec![Request::Transaction(transaction)];
+    Output::Call(Batch::new(requests, BytesMut::new(), bytes, origin).into())
+}
