@@ -9,6 +9,9 @@ use model::operation::{Audience, Message, Messages};
 use super::subscribers::Subscribers;
 use crate::protocol::resp::put_message;
 
+/// The work of one step of delivery, as bytes that could be copied in that time.
+pub(super) const STEP_BYTES: usize = 4 * 1024 * 1024;
+
 /// A run ends after so many bytes.
 const RUN_BYTES: usize = 128 * 1024;
 
@@ -20,21 +23,36 @@ const FRAMING_BYTES: usize = 48;
 
 impl Subscribers {
     /// Delivers a message, and those of `later` that belong to its run. Returns the work in bytes.
-    pub(super) fn fan_out<'a>(&mut self, first: Message<'a>, later: &mut Messages<'a>) -> usize {
+    /// If the patterns take more than a step, `next_pattern` says where to go on with the same message.
+    pub(super) fn fan_out<'a>(
+        &mut self,
+        first: Message<'a>,
+        later: &mut Messages<'a>,
+        next_pattern: &mut Option<Bytes>,
+    ) -> usize {
         let [channels, patterns, shards] = &self.routes;
         let is_shard = first.audience == Audience::Shard;
-        let mut work_bytes = PIECE_BYTES * (1 + patterns.len());
+        let mut work_bytes = PIECE_BYTES;
+        let from = next_pattern.take();
         let named = if is_shard { shards } else { channels }.get(first.channel);
-        let mut routes = Vec::from_iter(named.map(|ids| (None, ids)));
-        for (pattern, ids) in patterns.iter().take_while(|_| !is_shard) {
+        let mut routes = Vec::from_iter(named.filter(|_| from.is_none()).map(|ids| (None, ids)));
+        for (pattern, ids) in
+            patterns.range(from.clone().unwrap_or_default()..).take_while(|_| !is_shard)
+        {
+            if work_bytes >= STEP_BYTES {
+                *next_pattern = Some(pattern.clone());
+                break;
+            }
+            work_bytes += PIECE_BYTES;
             if glob::matches_channel(pattern, first.channel, &mut work_bytes) {
                 routes.push((Some(&pattern[..]), ids));
+                work_bytes += first.channel.len() + first.payload.len();
             }
         }
         // A client on several routes gets all copies of one message before the next.
         let run = match routes.len() {
             0 => return work_bytes,
-            1 => take_run(first, later),
+            1 if from.is_none() && next_pattern.is_none() => take_run(first, later),
             _ => vec![first],
         };
         let subject = subject(first.channel, first.payload);
@@ -42,7 +60,7 @@ impl Subscribers {
             let mut pieces: [Option<Bytes>; 2] = [None, None];
             for id in ids {
                 let client = &mut self.clients[*id];
-                if subject.starts_with(&client.prefix) {
+                if client.dismissal.is_none() && subject.starts_with(&client.prefix) {
                     let piece = pieces[usize::from(client.is_resp3)]
                         .get_or_insert_with(|| encode(&run, pattern, client.is_resp3));
                     client.post(piece.clone(), piece.len() / ids.len());

@@ -10,13 +10,11 @@ use model::request::channels::{MISSED, Poll, Polled, Registration};
 use model::response::refusal::Refusal;
 use model::transaction::{Reply, Transaction};
 
+use super::fan_out::STEP_BYTES;
 use super::subscribers::{Dismissal, Subscribers};
 
 /// The pause before a request that has failed is sent again.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-
-/// The work of one step of delivery, as bytes that could be copied in that time.
-const STEP_BYTES: usize = 4 * 1024 * 1024;
 
 /// Names a request of a hub.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,6 +57,8 @@ struct Cursor {
     after: EventId,
     /// The received messages that are not delivered yet.
     undelivered: Bytes,
+    /// The first of them is delivered to all before this pattern.
+    next_pattern: Option<Bytes>,
     cluster: Option<Bytes>,
     sending: Sending,
 }
@@ -146,6 +146,7 @@ impl Hub {
                     self.cursor.get_or_insert(Cursor {
                         after: EventId::end_of(index.unsigned_abs()),
                         undelivered: Bytes::new(),
+                        next_pattern: None,
                         cluster: None,
                         sending: Sending::NOW,
                     });
@@ -173,20 +174,27 @@ impl Hub {
     }
 
     fn deliver(&mut self) {
-        let Some(encoded) = self.cursor.as_ref().map(|it| it.undelivered.clone()) else { return };
+        let Some(cursor) = &mut self.cursor else { return };
+        let encoded = cursor.undelivered.clone();
+        let mut next_pattern = cursor.next_pattern.take();
         let mut messages = Messages(&encoded);
         let mut work_bytes = 0;
         while work_bytes < STEP_BYTES
+            && let before = messages
             && let Some(message) = messages.next()
         {
             if message.audience != Audience::Port {
-                work_bytes += self.subscribers.fan_out(message, &mut messages);
+                work_bytes += self.subscribers.fan_out(message, &mut messages, &mut next_pattern);
+                if next_pattern.is_some() {
+                    messages = before;
+                }
             } else if message.channel == self.port {
                 self.take_receipt(message.payload);
             }
         }
         if let Some(cursor) = &mut self.cursor {
             cursor.undelivered = encoded.slice_ref(messages.0);
+            cursor.next_pattern = next_pattern;
         }
     }
 

@@ -56,7 +56,7 @@ pub(super) struct Client {
     topics: BTreeSet<Topic>,
     mail: Mail,
     unread_bytes: usize,
-    dismissal: Option<Dismissal>,
+    pub(super) dismissal: Option<Dismissal>,
     waker: Option<Waker>,
 }
 
