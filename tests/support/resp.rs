@@ -7,7 +7,7 @@
 //! | status, error, integer, boolean, double | its line: `+OK`, `-ERR ...`, `:1`, `#t`, `,1.5` |
 //! | bulk or verbatim string | its content |
 //! | any nil | `nil` |
-//! | array, set, map | `[a, b]`, `~[a, b]`, `%[name, value]` |
+//! | array, set, map, push | `[a, b]`, `~[a, b]`, `%[name, value]`, `>[a, b]` |
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -107,7 +107,7 @@ impl Redis {
                     bytes[start..].strip_suffix(b"\r\n").ok_or(io::ErrorKind::InvalidData)?;
                 Ok(String::from_utf8_lossy(value).into_owned())
             }
-            ("*" | "~" | "%", Ok(count)) => {
+            ("*" | "~" | "%" | ">", Ok(count)) => {
                 let count = if kind == "%" { 2 * count } else { count };
                 let parts: Vec<_> =
                     (0..count).map(|_| self.read(bytes)).collect::<Result<_, _>>()?;

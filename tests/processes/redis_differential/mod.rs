@@ -5,6 +5,7 @@
 //! of a family, and says what may differ.
 //! `STORE_DIFFERENTIAL_SECONDS=600` goes on with further seeds for ten minutes.
 
+mod channels;
 mod comparison;
 mod descriptions;
 mod families;
@@ -32,6 +33,16 @@ fn start_redis() -> Option<Stock> {
         return None;
     }
     Some(redis)
+}
+
+#[test]
+fn channels_are_answered_as_by_redis() {
+    let Some(redis) = start_redis() else { return };
+    let cluster = TestCluster::start(1);
+    let leader = cluster.client_address(&cluster.wait_for_leader(PATIENCE));
+    for ours in [leader, cluster.lb_client()] {
+        channels::assert_alike([ours, redis.address]);
+    }
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::support::{Stop, eventually};
 const CLIENTS: u64 = 4;
 
 /// Kills the leader, waits for the next one, and starts the server again.
-fn fail_over(cluster: &mut TestCluster) {
+pub(super) fn fail_over(cluster: &mut TestCluster) {
     let leader = cluster.wait_for_leader(PATIENCE);
     cluster.kill9(&leader);
     cluster.wait_for_leader(PATIENCE);

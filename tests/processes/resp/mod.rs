@@ -1,6 +1,7 @@
 //! Redis's protocol at real nodes. What each command means is tested with the model.
 
 mod access;
+mod channels;
 mod collections;
 mod failover;
 mod limits;

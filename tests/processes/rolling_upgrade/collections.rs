@@ -1,4 +1,4 @@
-//! Collections stay away from the nodes of format 3.
+//! Collections and channels stay away from the nodes of format 3.
 
 use std::net::SocketAddr;
 
@@ -20,6 +20,10 @@ fn answer(node: SocketAddr, words: &[&str]) -> String {
 /// At a new server, while a server of format 3 is left. That one may lead.
 pub(super) fn are_refused(server: SocketAddr) {
     for words in [&["LPUSH", "early", "a"][..], &["EVAL", "redis.call('SADD', 'early', 1)", "0"]] {
+        let reply = answer(server, words);
+        assert!(reply.contains("finish the upgrade") || reply.contains("lacks"), "{reply}");
+    }
+    for words in [&["SUBSCRIBE", "news"][..], &["PUBLISH", "news", "early"]] {
         let reply = answer(server, words);
         assert!(reply.contains("finish the upgrade") || reply.contains("lacks"), "{reply}");
     }

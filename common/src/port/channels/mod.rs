@@ -24,6 +24,8 @@ mod fan_out;
 mod hub;
 pub(super) mod runner;
 mod subscribers;
+#[cfg(test)]
+mod tests;
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

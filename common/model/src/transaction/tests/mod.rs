@@ -2,6 +2,7 @@
 //! the flow of time, limits, scopes, and what the table promises about each command.
 
 mod bits;
+mod channels;
 mod field_expiry;
 mod forms;
 mod limits;
