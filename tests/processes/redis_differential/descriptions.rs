@@ -8,26 +8,33 @@ use super::generator::Round;
 use super::reply::Reply;
 use super::sides::{Side, words};
 
-/// These flags are about what the store lacks: states of a server, `MONITOR` and `SLOWLOG`.
-const LACKED_FLAGS: &[&str] =
-    &["+admin", "+loading", "+stale", "+allow_busy", "+skip_monitor", "+skip_slowlog"];
-
 /// Commands, the facts that only one side tells of them, and the reason.
 const DIFFERENCES: &[(&str, &str, &str)] = &[
     ("delifeq", "missing", "it is from Valkey"),
-    ("script|flush", "+write", "read-only users may not run it"),
-    ("wait", "+blocking", "it answers at once"),
-    ("waitaof", "+blocking, +noscript", "it answers at once, and scripts lack it as in Redis 7.2"),
-    ("sort", "keyword STORE 2 range 0 1 0, unknown unknown", PATTERNS),
-    ("sort_ro", "+movablekeys, unknown unknown", PATTERNS),
+    ("script|flush", "+@write, +write", "read-only users may not run it"),
+    ("exec", "+skip_slowlog", "the slow log has the transaction, not its commands"),
+    ("wait", "+@blocking, +blocking", "it answers at once"),
+    (
+        "waitaof",
+        "+@blocking, +blocking, +noscript",
+        "it answers at once, and scripts lack it as in Redis 7.2",
+    ),
+    (
+        "sort",
+        "keyword STORE 2 range 0 1 0+OW+update, unknown unknown+OW+update, \
+         unknown unknown+RO+access",
+        PATTERNS,
+    ),
+    ("sort_ro", "+movablekeys, unknown unknown+RO+access", PATTERNS),
     (
         "xreadgroup",
-        "keyword STREAMS 1 range -1 1 2, keyword STREAMS 4 range -1 1 2",
+        "keyword STREAMS 1 range -1 1 2+RO+access, keyword STREAMS 4 range -1 1 2+RO+access",
         "options come in any order, so the search must see `GROUP` to skip its names",
     ),
     (
         "client|help command|count command|docs command|getkeys command|getkeysandflags \
-         command|help command|info command|list",
+         command|help command|info command|list latency|help slowlog|get slowlog|help \
+         slowlog|len slowlog|reset",
         "+noscript",
         "only a connection answers it",
     ),
@@ -58,6 +65,22 @@ pub(super) fn assert_alike(addresses: [SocketAddr; 2]) {
     assert!(found == listed, "differences that are not listed: {new:#?}\nthat are gone: {gone:#?}");
 }
 
+/// Of the commands that both describe alike, each filter must find the same.
+pub(super) fn assert_filters_are_alike(addresses: [SocketAddr; 2]) {
+    let mut sides = addresses.map(|address| Side::open(address, "2"));
+    let names = |reply: Reply| BTreeSet::from_iter(reply.parts.into_iter().map(|it| it.content));
+    let mut alike = names(sides[0].ask(&["command", "list"]));
+    alike.retain(|name| !DIFFERENCES.iter().any(|it| it.0.split(' ').any(|other| other == name)));
+    let categories = names(sides[1].ask(&["acl", "cat"]));
+    let others = ["aclcat HASH", "aclcat none", "pattern Z*", "pattern *|h?lp", "module json"];
+    let filters = categories.iter().map(|name| format!("aclcat {name}"));
+    for filter in filters.chain(others.map(str::to_owned)) {
+        let command = words(&format!("command list filterby {filter}"));
+        let [ours, redis] = sides.each_mut().map(|side| &names(side.ask(&command)) & &alike);
+        assert_eq!(ours, redis, "{filter}");
+    }
+}
+
 /// Rights depend on the keys of a command, so we must find each one that Redis finds.
 pub(super) fn assert_keys_are_found(addresses: [SocketAddr; 2]) {
     let mut sides = addresses.map(|address| Side::open(address, "2"));
@@ -71,8 +94,8 @@ pub(super) fn assert_keys_are_found(addresses: [SocketAddr; 2]) {
 
 /// The facts in an entry of `COMMAND INFO`.
 fn facts(info: &[Reply]) -> BTreeSet<String> {
-    let flags = info[2].parts.iter().map(|flag| flag.line.clone());
-    let mut facts: BTreeSet<_> = flags.filter(|flag| !LACKED_FLAGS.contains(&&**flag)).collect();
+    let labels = info[2].parts.iter().chain(&info[6].parts);
+    let mut facts: BTreeSet<_> = labels.map(|label| label.line.clone()).collect();
     facts.insert(format!("arity {}", info[1]));
     facts.insert(format!("keys {} {} {}", info[3], info[4], info[5]));
     facts.extend(info[8].parts.iter().flat_map(places));
@@ -90,12 +113,18 @@ fn places(specification: &Reply) -> Vec<String> {
     let steps = ["begin_search", "find_keys"].map(|name| field(specification, name).unwrap());
     let [begin, find] = steps.each_ref().map(|step| field(step, "spec").unwrap());
     let number = |map, name| field(map, name)?.integer();
+    // `GETKEYSANDFLAGS` says the most that a command does here, whatever its options are.
+    let flags = field(specification, "flags").unwrap().parts.into_iter().map(|flag| flag.line);
+    let flags: String = flags.filter(|flag| flag != "+variable_flags").collect();
     match [number(&begin, "index"), number(&find, "lastkey"), number(&find, "keystep")] {
         [Some(first), Some(last), Some(step)] => {
             let last = last + if last < 0 { WORDS } else { first };
-            (first..=last).step_by(step as usize).map(|place| format!("key {place}")).collect()
+            (first..=last)
+                .step_by(step as usize)
+                .map(|place| format!("key {place}{flags}"))
+                .collect()
         }
-        _ => vec![steps.each_ref().map(values).concat().join(" ")],
+        _ => vec![steps.each_ref().map(values).concat().join(" ") + &flags],
     }
 }
 

@@ -52,6 +52,7 @@ fn random_commands_are_answered_as_by_redis() {
     let leader = cluster.client_address(&cluster.wait_for_leader(PATIENCE));
     comparison::assert_differences_exist([leader, redis.address]);
     descriptions::assert_alike([leader, redis.address]);
+    descriptions::assert_filters_are_alike([leader, redis.address]);
     descriptions::assert_keys_are_found([leader, redis.address]);
 
     let seconds = std::env::var("STORE_DIFFERENTIAL_SECONDS");

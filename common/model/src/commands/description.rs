@@ -1,29 +1,35 @@
 //! `COMMAND`, which tells clients what the table says. A connection answers it.
 
-use super::draft::Reply;
+use std::sync::LazyLock;
+
+use super::arguments::is;
+use super::draft::{Answer, Reply};
 use super::errors::SYNTAX_ERROR;
 use super::keys::Keys;
-use super::spec::{Access, BLOCKING, DENY_OOM, FAST, NO_AUTH, NO_SCRIPT, READ_ONLY, Rule, Spec};
+use super::spec::{Access, Rule, Spec};
+use super::{glob, labels};
 
 /// Most names after `COMMAND INFO`. It is more than Redis has commands, and bounds the reply.
 const MAX_NAMES: usize = 1024;
+
+/// Some libraries ask for this at each new connection.
+static ALL: LazyLock<Reply> = LazyLock::new(|| Reply::Array(Spec::all().map(info).collect()));
 
 /// The reply to a `COMMAND` with these arguments, which [`check`](super::check) has accepted.
 pub fn describe(arguments: &[&[u8]]) -> Reply {
     let Some((subcommand, rest)) = arguments.split_first() else { return describe(&[b"info"]) };
     match (&subcommand.to_ascii_lowercase()[..], rest.len()) {
         (b"count", _) => Reply::count(Spec::all().count()),
-        (b"info", 0) => Reply::Array(Spec::all().map(info).collect()),
+        (b"info", 0) => ALL.clone(),
         (b"info", 1..=MAX_NAMES) => {
             Reply::Array(rest.iter().map(|name| named(name).map_or(Reply::Nil, info)).collect())
         }
         (b"info", _) => Reply::error(format!("ERR ask for at most {MAX_NAMES} commands at once")),
-        (b"list", 0) => {
-            let all = Spec::all().flat_map(|spec| [spec].into_iter().chain(spec.subcommands()));
-            Reply::Array(all.map(|spec| Reply::bulk(spec.name)).collect())
+        (b"list", _) => list(rest).unwrap_or_else(|error| error),
+        (b"getkeys", _) => keys(rest, |key, _| key),
+        (b"getkeysandflags", _) => {
+            keys(rest, |key, flags| Reply::Array(vec![key, set_of(flags.split(' '))]))
         }
-        (b"getkeys", _) => keys(rest, |_, key| key),
-        (b"getkeysandflags", _) => keys(rest, |spec, key| Reply::Array(vec![key, key_flags(spec)])),
         // After an error, redis-cli shows its own hints. After an empty reply, it shows none.
         (b"docs", _) => Reply::fixed_error("ERR this store lacks COMMAND DOCS: use COMMAND INFO"),
         (b"help", _) => help("command"),
@@ -39,22 +45,45 @@ pub fn help(name: &str) -> Reply {
     Reply::Array(lines.map(|line| Reply::Status(line.into())).collect())
 }
 
+/// `COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]`
+fn list(options: &[&[u8]]) -> Answer {
+    let names = |is_wanted: &dyn Fn(&Spec) -> bool| {
+        let all = Spec::all().flat_map(|spec| [spec].into_iter().chain(spec.subcommands()));
+        Ok(Reply::Array(all.filter(|it| is_wanted(it)).map(|it| Reply::bulk(it.name)).collect()))
+    };
+    match options {
+        [] => names(&|_| true),
+        [option, ..] if !is(option, "filterby") => Err(SYNTAX_ERROR),
+        [_, filter, _] if is(filter, "module") => names(&|_| false),
+        [_, filter, category] if is(filter, "aclcat") => {
+            names(&|spec| labels::categories(spec).any(|it| is(category, &it[1..])))
+        }
+        [_, filter, pattern] if is(filter, "pattern") => {
+            glob::check(pattern)?;
+            let pattern = pattern.to_ascii_lowercase();
+            names(&|spec| glob::matches(&pattern, spec.name.as_bytes()))
+        }
+        _ => Err(SYNTAX_ERROR),
+    }
+}
+
 /// The command with a name like `get` or `client|id`.
 fn named(name: &[u8]) -> Option<&'static Spec> {
     let spec = Spec::of(name.split(|byte| *byte == b'|'))?;
     (!spec.is_internal() && spec.name.len() == name.len()).then_some(spec)
 }
 
-/// An entry of `COMMAND INFO`. It has no categories or tips.
+/// An entry of `COMMAND INFO`. It has no tips.
 fn info(spec: &Spec) -> Reply {
-    let mut parts = vec![Reply::bulk(spec.name), Reply::Integer(spec.arity.into()), flags(spec)];
+    let flags = set_of(labels::flags(spec));
+    let mut parts = vec![Reply::bulk(spec.name), Reply::Integer(spec.arity.into()), flags];
     let range = match spec.keys.first() {
         Some(&Keys::Range { first, last, step }) => [first.cast_signed(), last, step.cast_signed()],
         _ => [0; 3],
     };
     parts.extend(range.map(Reply::count));
-    let keys = spec.keys.iter().map(|keys| key_specification(spec, *keys)).collect();
-    parts.extend([Vec::new(), Vec::new(), keys].map(Reply::Set));
+    parts.push(set_of(labels::categories(spec)));
+    parts.extend([Vec::new(), key_specifications(spec)].map(Reply::Set));
     parts.push(match Vec::from_iter(spec.subcommands().map(info)) {
         none if none.is_empty() => Reply::Set(none),
         members => Reply::Array(members),
@@ -62,37 +91,23 @@ fn info(spec: &Spec) -> Reply {
     Reply::Array(parts)
 }
 
-/// Redis's flags, in its order. Those about its states, such as `loading`, have no meaning here.
-fn flags(spec: &Spec) -> Reply {
-    let flags = [
-        ("write", spec.access == Access::Write),
-        ("readonly", is_read_only(spec)),
-        ("denyoom", spec.has(DENY_OOM)),
-        ("noscript", spec.has(NO_SCRIPT)),
-        ("blocking", spec.has(BLOCKING)),
-        ("fast", spec.has(FAST)),
-        ("no_auth", spec.has(NO_AUTH)),
-        ("no_mandatory_keys", spec.access == Access::Script && !spec.keys.is_empty()),
-        ("movablekeys", spec.keys.iter().any(|keys| !matches!(keys, Keys::Range { .. }))),
-    ];
-    Reply::Set(flags.into_iter().filter(|flag| flag.1).map(|flag| Reply::status(flag.0)).collect())
+fn set_of(labels: impl Iterator<Item = &'static str>) -> Reply {
+    Reply::Set(labels.map(Reply::status).collect())
 }
 
-fn is_read_only(spec: &Spec) -> bool {
-    let reads_keys = spec.access == Access::Read && !spec.keys.is_empty();
-    spec.has(READ_ONLY) || reads_keys && spec.verb.is_none()
-}
-
-/// The most that a command does to any of its keys, as Redis says it of a script.
-fn key_flags(spec: &Spec) -> Reply {
-    let flags: &[_] = match spec.access == Access::Read || spec.has(READ_ONLY) {
-        true => &["RO", "access"],
-        false => &["RW", "access", "update"],
+/// A range is split if its first key has other flags than the rest.
+fn key_specifications(spec: &Spec) -> Vec<Reply> {
+    let flags = labels::key_flags(spec);
+    let keys = match *spec.keys {
+        [Keys::Range { first, last, step }] if flags[0] != flags[1] => {
+            &[Keys::at(first), Keys::Range { first: first + step, last, step }]
+        }
+        _ => spec.keys,
     };
-    Reply::Set(flags.iter().copied().map(Reply::status).collect())
+    keys.iter().enumerate().map(|(at, keys)| key_specification(*keys, flags[at.min(1)])).collect()
 }
 
-fn key_specification(spec: &Spec, keys: Keys) -> Reply {
+fn key_specification(keys: Keys, flags: &'static str) -> Reply {
     let map = |pairs: Vec<(&str, Reply)>| {
         Reply::Map(pairs.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect())
     };
@@ -117,11 +132,11 @@ fn key_specification(spec: &Spec, keys: Keys) -> Reply {
         Keys::After(word, from) => (keyword(word, from), range([0, 1, 0])),
         Keys::HalfAfter(word, from) => (keyword(word, from), range([-1, 1, 2])),
     };
-    map(vec![("flags", key_flags(spec)), ("begin_search", begin), ("find_keys", find)])
+    map(vec![("flags", set_of(flags.split(' '))), ("begin_search", begin), ("find_keys", find)])
 }
 
 /// An array with a part for each key in the words of a command.
-fn keys(words: &[&[u8]], part: impl Fn(&Spec, Reply) -> Reply) -> Reply {
+fn keys(words: &[&[u8]], part: impl Fn(Reply, &'static str) -> Reply) -> Reply {
     let is_known = |spec: &&Spec| {
         !spec.is_internal() && (words.len() == 1 || !matches!(spec.rule, Rule::Family(_)))
     };
@@ -132,8 +147,9 @@ fn keys(words: &[&[u8]], part: impl Fn(&Spec, Reply) -> Reply) -> Reply {
             "ERR Invalid number of arguments specified for command"
         }
         Some(spec) => {
-            let keys = spec.keys_of(words.iter().copied()).map(|key| part(spec, Reply::bulk(key)));
-            let keys: Vec<_> = keys.collect();
+            let keys = spec.keys_of(words.iter().copied()).map(Reply::bulk).enumerate();
+            let flags = labels::key_flags(spec);
+            let keys: Vec<_> = keys.map(|(at, key)| part(key, flags[at.min(1)])).collect();
             if !keys.is_empty() || spec.access == Access::Script {
                 return Reply::Array(keys);
             }

@@ -21,6 +21,7 @@ mod families;
 mod float;
 pub mod glob;
 mod keys;
+mod labels;
 mod random;
 mod spec;
 mod table;

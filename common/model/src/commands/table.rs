@@ -95,6 +95,18 @@ impl Spec {
         FAMILIES.iter().flat_map(|(_, family)| *family)
     }
 
+    /// Its row in the manual's table.
+    pub(super) fn title(&self) -> &'static str {
+        let name = self.first_word();
+        let row = FAMILIES.iter().find(|(_, family)| family.iter().any(|spec| spec.name == name));
+        row.map_or("", |(title, _)| title)
+    }
+
+    /// Its name without a subcommand.
+    pub fn first_word(&self) -> &'static str {
+        self.name.split_once('|').map_or(self.name, |(first, _)| first)
+    }
+
     /// The command with this name, in any case. Each `GET` and `SET` comes here several times.
     #[inline]
     pub fn named(name: &[u8]) -> Option<&'static Spec> {

@@ -86,9 +86,13 @@ fn command_tells_of_all_commands_that_clients_can_send() {
     let mut connection = Connection::open();
     connection.expect(&[
         ("COMMAND INFO item.get get|x client|x", "*3 $-1 $-1 $-1"),
-        ("COMMAND INFO MSET", "*1 *10 $4 mset :-3 *2 +write +denyoom :1 :-1 :2 *0 *0 *1 ..."),
-        ("COMMAND INFO watch", "*1 *10 $5 watch :-2 *2 +noscript +fast :1 :-1 :1 *0 *0 *1 ..."),
-        ("COMMAND INFO CLIENT|id", "*1 *10 $9 client|id :2 *1 +noscript :0 :0 :0 *0 *0 *0 *0"),
+        ("COMMAND INFO MSET", "*1 *10 $4 mset :-3 *2 +write +denyoom :1 :-1 :2 *3 +@write ..."),
+        ("COMMAND INFO watch", "*1 *10 $5 watch :-2 *5 +noscript +loading +stale +fast ..."),
+        ("COMMAND INFO CLIENT|id", "*1 *10 $9 client|id :2 *3 +noscript +loading +stale :0 ..."),
+        ("COMMAND LIST FILTERBY PATTERN MSET*", "*2 $4 mset $6 msetnx"),
+        ("COMMAND LIST FILTERBY ACLCAT hyperloglog", "*3 $5 pfadd $7 pfcount $7 pfmerge"),
+        ("COMMAND LIST FILTERBY color red", "-ERR syntax error"),
+        ("COMMAND GETKEYSANDFLAGS copy a b", "*2 *2 $1 a *2 +RO +access *2 $1 b *2 +OW +update"),
         ("COMMAND GETKEYSANDFLAGS get a", "*1 *2 $1 a *2 +RO +access"),
         ("COMMAND GETKEYSANDFLAGS incr a", "*1 *2 $1 a *3 +RW +access +update"),
         ("COMMAND GETKEYS mset a 1 b 2", "*2 $1 a $1 b"),
