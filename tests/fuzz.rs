@@ -112,6 +112,7 @@ fn what_redis_clients_send() {
                         assert_eq!(decode_requests(frame.into()), Ok(requests), "it is forwarded");
                     }
                     Parsed::Login(_) | Parsed::Shutdown { .. } => {}
+                    Parsed::Incomplete if codec.is_paused() => continue,
                     Parsed::Incomplete => break,
                     Parsed::Broken => return,
                 }

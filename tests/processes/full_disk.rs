@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use support::cluster::PATIENCE;
 use support::eventually;
 use support::memcached::Connection;
+use support::resp::Redis;
 use support::trio::{SERVERS, Trio};
 
 /// All three servers share it; segments of the log double up to 16 MiB, and the
@@ -77,6 +78,8 @@ fn a_full_disk_refuses_writes_serves_reads_and_heals() {
             assert!(answer.starts_with("SERVER_ERROR") && answer.contains("disk"), "{answer}");
         }
         assert_all_there(addresses, &acknowledged);
+        let infos = addresses.map(|address| Redis::open(address).unwrap().ask("INFO persistence"));
+        assert!(infos.concat().contains("aof_last_write_status:err"), "{infos:?}");
 
         trio.disk().free();
         let freed = Instant::now();

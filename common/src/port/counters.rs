@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use super::slow_log::SlowLog;
+use super::tools::Tools;
 use super::{Access, ClientAddress, PortConfig};
 use crate::cluster::control::WrittenToDisk;
 use crate::os::time::unix_ms;
@@ -26,6 +27,7 @@ macro_rules! counters {
             sync_times: Histogram,
             user_us: AtomicU64,
             system_us: AtomicU64,
+            is_checkpointing: AtomicBool,
             needs_login: AtomicBool,
             allows_shutdown: AtomicBool,
             open_to_all: AtomicBool,
@@ -35,6 +37,7 @@ macro_rules! counters {
             access: Mutex<Weak<Access>>,
             disk_free_bytes: Mutex<Option<u64>>,
             slow: SlowLog,
+            tools: Tools,
             clients: Mutex<BTreeMap<ClientAddress, usize>>,
             at_reset: Mutex<[u64; 6]>,
         }
@@ -167,6 +170,16 @@ impl Counters {
         self.log_segments.store(segments, Ordering::Relaxed);
     }
 
+    /// Whether a checkpoint is being written.
+    pub fn is_checkpointing(&self) -> bool {
+        self.is_checkpointing.load(Ordering::Relaxed)
+    }
+
+    /// Records that the writing of a checkpoint begins or ends.
+    pub fn set_checkpointing(&self, is_checkpointing: bool) {
+        self.is_checkpointing.store(is_checkpointing, Ordering::Relaxed);
+    }
+
     /// Records a checkpoint of so many bytes that has just become complete.
     pub fn checkpointed(&self, bytes: u64, took: Duration) {
         self.checkpoints.fetch_add(1, Ordering::Relaxed);
@@ -284,6 +297,11 @@ impl Counters {
     /// The log of slow requests.
     pub fn slow(&self) -> &SlowLog {
         &self.slow
+    }
+
+    #[inline]
+    pub(super) fn tools(&self) -> &Tools {
+        &self.tools
     }
 
     /// Records the settings of the port.

@@ -17,6 +17,7 @@ use super::large_requests::LargeRequests;
 use super::reply_side::ReplySide;
 use super::request_side::RequestSide;
 use super::task::Task;
+use super::tools::Registration;
 use super::{ClientAddress, Counters, INITIAL_BYTES, PortConfig, Service};
 use crate::auth::unauthenticated::PendingAuth;
 use crate::protocol::memcached::Memcached;
@@ -32,7 +33,7 @@ const ASK_AFTER: Duration = Duration::from_secs(300);
 /// A client whose protocol is known.
 struct Entered {
     protocol: Protocol,
-    client: ClientAddress,
+    registration: Arc<Registration>,
     read: RequestSide,
     write: OwnedWriteHalf,
     session: Option<Arc<TlsSession>>,
@@ -48,9 +49,16 @@ impl Entered {
         service: Arc<dyn Service>,
         shutdown: CancellationToken,
     ) -> impl Future<Output = bool> {
-        let Entered { protocol, client, read, write, session, gate, input } = self;
-        let link = ReplySide::<C>::new(write, client, session, config.counters.clone());
-        let connection = Connection::admitted(protocol, client, gate, input, config.clone());
+        let Entered { protocol, registration, read, write, session, gate, input } = self;
+        let client = registration.client.origin();
+        let link = ReplySide::<C>::new(
+            write,
+            registration.client.clone(),
+            session,
+            config.counters.clone(),
+        );
+        let mut connection = Connection::admitted(protocol, client, gate, input, config.clone());
+        connection.register(registration);
         Task::new(read, link, config, large, service).serve(Box::new(connection), shutdown)
     }
 }
@@ -89,6 +97,7 @@ pub(super) async fn serve_one(
     let named = config.proxies.client(client, &mut socket, &mut input);
     let Some(Some(client)) = shutdown.run_until_cancelled(named).await else { return };
     config.counters.renamed(std::mem::replace(&mut open.1, client), client);
+    let registration = Registration::new(&socket, client, shutdown.clone(), &config);
     let entered = tokio::select! {
         biased;
         () = shutdown.cancelled() => return,
@@ -111,7 +120,7 @@ pub(super) async fn serve_one(
                 shutdown.cancel();
             }
             let protocol = protocol.unwrap_or_default();
-            let entered = Entered { protocol, client, read, write, session, gate, input };
+            let entered = Entered { protocol, registration, read, write, session, gate, input };
             let ends_process = match protocol {
                 Protocol::Memcached => {
                     entered.serve::<Memcached>(config, large, service, shutdown).await

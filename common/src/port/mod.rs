@@ -60,6 +60,7 @@ mod responder;
 mod slow_log;
 pub mod stats;
 mod task;
+mod tools;
 mod unix_socket;
 pub mod usage;
 mod waiter;
@@ -300,6 +301,7 @@ impl Listener {
         shutdown: CancellationToken,
     ) {
         config.counters.set_limits(&config);
+        config.counters.tools().process.set_port(listener.local_addr().map_or(0, |at| at.port()));
         let is_reached = listener.local_addr().is_ok_and(|at| !at.ip().is_loopback());
         let mut changes = config.access.changes();
         show_rules(&config, is_reached);

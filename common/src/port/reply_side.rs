@@ -17,8 +17,10 @@ use super::connection::{Delivery, Written};
 use super::counters::Counters;
 use super::request_side::LINGER;
 use super::slow_log::Sender;
-use super::{ClientAddress, INITIAL_BYTES, KEEP_BYTES};
+use super::tools::{Active, Client};
+use super::{INITIAL_BYTES, KEEP_BYTES};
 use crate::protocol::{Codec, Replies};
+use crate::telemetry::commands::Tally;
 
 /// The most that is written to one client before it is the others' turn. It takes a fraction of a
 /// millisecond.
@@ -38,7 +40,7 @@ const PIECES: usize = 32;
 /// the task had nothing left to write when it began.
 pub(super) struct ReplySide<C> {
     socket: OwnedWriteHalf,
-    client: ClientAddress,
+    client: Arc<Client>,
     /// Encrypts the replies, if the port speaks TLS.
     tls: Option<Tls>,
     counters: Arc<Counters>,
@@ -63,14 +65,18 @@ struct Slot {
     /// Whether the task waits for the batch itself, and not only for more bytes.
     wanted: bool,
     waker: Option<Waker>,
-    /// The number of requests in the current batch, and when the service was given it.
-    began: Option<(usize, Duration)>,
+    /// The number of requests in the current batch.
+    requests: usize,
+    /// Its commands.
+    tally: Tally,
+    /// When the last request began.
+    began: Duration,
 }
 
 impl<C> ReplySide<C> {
     pub(super) fn new(
         socket: OwnedWriteHalf,
-        client: ClientAddress,
+        client: Arc<Client>,
         tls: Option<Arc<TlsSession>>,
         counters: Arc<Counters>,
     ) -> Self {
@@ -86,9 +92,8 @@ impl<C> ReplySide<C> {
         }
     }
 
-    /// Where the client is.
-    pub(super) fn client(&self) -> ClientAddress {
-        self.client
+    pub(super) fn client(&self) -> &Client {
+        &self.client
     }
 
     /// Tells a TLS client that the connection ends on purpose. If it does not read for a while, or
@@ -124,10 +129,28 @@ impl<C> ReplySide<C> {
     }
 
     /// Starts timing a batch that the service is given now. `may_write`: no other replies wait.
-    pub(super) fn begins(&self, requests: usize, now: Duration, may_write: bool) {
+    #[inline]
+    pub(super) fn begins(
+        &self,
+        requests: usize,
+        tally: Option<&mut Tally>,
+        now: Duration,
+        may_write: bool,
+    ) {
         let mut slot = self.slot();
-        slot.began = Some((requests, now));
+        slot.requests = requests;
+        slot.began = now;
         slot.may_write = may_write;
+        if let Some(tally) = tally {
+            tally.move_to(&mut slot.tally);
+        }
+    }
+
+    /// Counts a command that waits on purpose, and so has no duration.
+    pub(super) fn begins_waiting(&self, tally: Option<&mut Tally>, now: Duration) {
+        let Some(tally) = tally.filter(|tally| !tally.is_empty()) else { return };
+        self.counters.tools().commands.add(tally, Duration::ZERO);
+        self.begins(0, Some(tally), now, false);
     }
 
     /// Returns the batch once it is back, with the replies that could not be written yet.
@@ -209,14 +232,23 @@ impl<C> ReplySide<C> {
         written.inspect(|bytes| out.advance(*bytes))
     }
 
+    #[cold]
     fn log_slow(&self, finished: &Finished, took: Duration) {
-        let client = Sender::Client(self.client());
+        self.counters.tools().slow.add(&self.client, &finished.requests, took);
+        let client = Sender::Client(self.client.origin());
         self.counters.slow().batch(client, &finished.requests, &finished.waits, took);
     }
 
     fn slot(&self) -> MutexGuard<'_, Slot> {
         // No panic within a critical section can leave the slot half changed.
         self.slot.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<C: Codec> Active for ReplySide<C> {
+    fn activity(&self) -> (Duration, Option<&'static str>) {
+        let slot = self.slot();
+        (self.now().saturating_sub(slot.began), slot.tally.last())
     }
 }
 
@@ -247,12 +279,15 @@ impl<C: Codec> Finish for ReplySide<C> {
         }
         let unanswered = finished.rest.requests.len();
         let left = delivery != Delivery::Written || unanswered > 0;
-        if let Some((requests, began)) = slot.began.take() {
-            let took = self.now().saturating_sub(began);
-            self.counters.answered(requests.saturating_sub(unanswered), took);
-            if self.counters.slow().is_slow(took) {
-                self.log_slow(&finished, took);
-            }
+        let took = self.now().saturating_sub(slot.began);
+        let answered = slot.requests.saturating_sub(unanswered);
+        self.counters.answered(answered, took);
+        match slot.tally.last() {
+            Some(_) => self.counters.tools().commands.add(&mut slot.tally, took),
+            None => self.counters.tools().process.count_other(answered),
+        }
+        if self.counters.slow().is_slow(took) {
+            self.log_slow(&finished, took);
         }
         // The requests are slices of the read buffer, which can only be used again without them.
         if refusals == 0 {

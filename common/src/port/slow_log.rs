@@ -209,7 +209,7 @@ fn shortened(key: &[u8]) -> String {
 }
 
 /// The name of a request, its first key, and the size of its value.
-fn describe(request: &Request) -> (&'static str, Option<&[u8]>, Option<usize>) {
+pub(super) fn describe(request: &Request) -> (&'static str, Option<&[u8]>, Option<usize>) {
     match request {
         Request::Get { keys, .. } => ("get", keys.iter().next(), None),
         Request::MetaGet { key, debug, .. } => (if *debug { "me" } else { "mg" }, Some(key), None),

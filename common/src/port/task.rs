@@ -18,6 +18,7 @@ use super::connection::{Connection, Ending, Step};
 use super::large_requests::{LargeRequests, Place};
 use super::reply_side::ReplySide;
 use super::request_side::RequestSide;
+use super::tools::Load;
 use super::watch::{LookedAt, Watcher};
 use super::{KEEP_BYTES, PortConfig, Service, workers};
 use crate::protocol::{Codec, Replies};
@@ -79,6 +80,8 @@ pub(super) struct Task<C> {
     /// The answer to the last call of a waiter.
     answer: Option<oneshot::Receiver<Finished>>,
     probes_often: bool,
+    /// What the list of clients shows, unless that is the default.
+    load: Option<Load>,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -109,6 +112,7 @@ impl<C: Codec> Task<C> {
             looked_at: None,
             answer: None,
             probes_often: false,
+            load: None,
             timer: None,
         }
     }
@@ -122,13 +126,17 @@ impl<C: Codec> Task<C> {
     ) -> bool {
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
         connection.set_waker(waker.clone());
+        self.link.client().set_task(Arc::<ReplySide<C>>::downgrade(&self.link), waker.clone());
         let _subscription = self.config.access.subscribe(waker);
         let mut stopped = pin!(shutdown.cancelled());
         let ending = loop {
             let turn = poll_fn(|cx| {
                 let now = self.link.now();
                 if stopped.as_mut().poll(cx).is_ready() {
-                    connection.handle_stop(now);
+                    match self.link.client().is_killed() {
+                        true => connection.handle_kill(now),
+                        false => connection.handle_stop(now),
+                    }
                 }
                 self.turn(cx, now, &mut connection)
             });
@@ -175,6 +183,9 @@ impl<C: Codec> Task<C> {
                 connection.handle_place(self.large.are_waiting());
             }
             let step = connection.poll(now);
+            if (connection.has_load() || self.load.is_some()) && self.show_load(now, connection) {
+                continue;
+            }
             self.cancel_all_but(step);
             if (step == Step::Ask || connection.is_subscribed()) && !self.probes_often {
                 self.probes_often = true;
@@ -184,7 +195,7 @@ impl<C: Codec> Task<C> {
                 Step::Wait => Poll::Pending,
                 Step::Call(bytes) => self.call(cx, now, connection, bytes),
                 Step::Watch => self.watch(cx, now, connection),
-                Step::Ask => self.ask(connection),
+                Step::Ask => self.ask(now, connection),
                 Step::Hash => self.hash(cx, connection),
                 Step::Decode => return Poll::Ready(Break::Decode),
                 Step::Close(ending) => return Poll::Ready(Break::Close(ending)),
@@ -207,6 +218,22 @@ impl<C: Codec> Task<C> {
         Poll::Ready(Break::Yield(None))
     }
 
+    /// Updates the list of clients. Returns true if another client has unblocked this one.
+    #[inline(never)]
+    fn show_load(&mut self, now: Duration, connection: &mut Connection<C>) -> bool {
+        let load = connection.load();
+        if load != self.load.unwrap_or_default() {
+            self.link.client().set_load(load);
+            self.load = Some(load).filter(|load| *load != Load::default());
+        }
+        let order = if load.is_blocked { self.link.client().take_unblock() } else { None };
+        let Some(as_error) = order else { return false };
+        self.watch.0 = None;
+        self.load = Some(Load { is_blocked: false, ..load });
+        connection.handle_unblock(now, as_error);
+        true
+    }
+
     /// Leaves the queues for other steps. Nobody would poll them, so they would hold up other clients.
     #[inline]
     fn cancel_all_but(&mut self, step: Step) {
@@ -227,11 +254,9 @@ impl<C: Codec> Task<C> {
         }
         self.watch.0 = None;
         let batch = connection.take_batch(now, self.link.clone());
-        self.link.begins(
-            batch.requests.len() + batch.rest.requests.len(),
-            now,
-            connection.may_write_at_once(),
-        );
+        let requests = batch.requests.len() + batch.rest.requests.len();
+        let may_write = connection.may_write_at_once();
+        self.link.begins(requests, connection.tally(), now, may_write);
         if self.is_on_worker {
             let service = Arc::clone(&self.service);
             self.batch.0 = Some(Box::pin(batch.finish_here(move |batch| service.call(batch))));
@@ -257,6 +282,10 @@ impl<C: Codec> Task<C> {
             self.call_place = None;
             self.read_place = None;
             connection.handle_finished(now, finished, delivery);
+            // That very batch may have done it.
+            if self.link.client().is_killed() {
+                connection.handle_kill(now);
+            }
         }
     }
 
@@ -267,6 +296,7 @@ impl<C: Codec> Task<C> {
         now: Duration,
         connection: &mut Connection<C>,
     ) -> Poll<()> {
+        self.link.begins_waiting(connection.tally(), now);
         let transaction = connection.watch().expect("the step says so");
         if let Some(last) = self.watched.replace(transaction.clone()) {
             let has_other_keys = last.scope.prefix != transaction.scope.prefix;
@@ -290,7 +320,8 @@ impl<C: Codec> Task<C> {
         Poll::Ready(())
     }
 
-    fn ask(&mut self, connection: &mut Connection<C>) -> Poll<()> {
+    fn ask(&mut self, now: Duration, connection: &mut Connection<C>) -> Poll<()> {
+        self.link.begins_waiting(connection.tally(), now);
         self.read_place = None;
         let call = connection.take_call().expect("the step says so");
         let (origin, answer) = way_back();
@@ -385,7 +416,7 @@ impl<C: Codec> Task<C> {
     }
 
     fn log(&self, ending: Ending, held_bytes: usize) {
-        let client = self.link.client();
+        let client = self.link.client().origin();
         match ending {
             Ending::Orderly | Ending::Lingering => {}
             Ending::Revoked => {

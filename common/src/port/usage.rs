@@ -24,6 +24,7 @@ pub fn watch(paths: Vec<PathBuf>, counters: &Arc<Counters>) {
             counters.set_cgroup(cgroup::memory().map(|it| (it.used_bytes, it.limit_bytes)));
             let (user, system) = processor_times();
             counters.set_processor_times(user, system);
+            counters.tools().sample(INTERVAL);
             drop(counters);
             thread::sleep(INTERVAL);
         }

@@ -48,6 +48,11 @@ const SHORT_REPLY_BYTES: usize = 64;
 
 const UNBLOCKED: Reply = Reply::fixed_error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
 
+/// The reply to a command that `CLIENT UNBLOCK` ends.
+pub(super) fn unblocked(as_error: bool) -> Reply {
+    if as_error { UNBLOCKED } else { Reply::NilArray }
+}
+
 /// What a [`Waiter`] needs next.
 #[derive(Debug)]
 pub enum WaiterStep {
@@ -197,7 +202,7 @@ impl Waiter {
 
     /// `CLIENT UNBLOCK`: it ends as if its time were up, or with an error.
     pub fn unblock(&mut self, as_error: bool) {
-        self.interrupt(Some(&Ok(if as_error { UNBLOCKED } else { Reply::NilArray })));
+        self.interrupt(Some(&Ok(unblocked(as_error))));
     }
 
     /// It ends with this answer, or with none, unless an attempt under way gets an element.

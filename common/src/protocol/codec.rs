@@ -1,6 +1,6 @@
 //! What a protocol must provide.
 
-use std::fmt::Display;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use model::request::{List, Request, WriteIds};
@@ -8,8 +8,10 @@ use model::response::Response;
 use model::response::refusal::Refusal;
 use model::transaction::Scope;
 
+use super::node::Node;
 use super::replies::Replies;
 use super::subscription::Change;
+use crate::telemetry::commands::Tally;
 
 /// A protocol: bytes to [`Request`]s, and [`Response`]s to bytes.
 ///
@@ -26,11 +28,21 @@ pub trait Codec: Send + Sync + 'static {
     /// The codec of a new connection. It accepts only what a login needs, until [`Codec::admit`].
     fn before_login() -> Self;
 
-    /// Notes where the client is.
-    fn set_address(&mut self, _address: &dyn Display) {}
+    /// Notes which node the connection belongs to.
+    fn set_node(&mut self, _node: Arc<dyn Node>) {}
 
-    /// Notes who has logged in. The port checks the rights of each request all the same.
-    fn set_user(&mut self, _name: &[u8], _scope: Scope) {}
+    /// Tells that node what the last requests have changed in the connection.
+    #[inline]
+    fn show_changes(&mut self) {}
+
+    /// The commands that were decoded, if this protocol's are counted by name.
+    #[inline]
+    fn tally(&mut self) -> Option<&mut Tally> {
+        None
+    }
+
+    /// Notes the rights of who has logged in. The port checks each request all the same.
+    fn set_user(&mut self, _scope: Scope) {}
 
     /// Notes that the port needs no login any more.
     fn clear_user(&mut self) {}
@@ -44,6 +56,21 @@ pub trait Codec: Send + Sync + 'static {
     /// Takes the next request from the front of `input`. Call it with the same `input`, with new
     /// bytes appended to the rest.
     fn decode(&mut self, input: &mut BytesMut) -> Parsed;
+
+    /// Whether [`Parsed::Incomplete`] only meant that the next request must begin a batch.
+    #[inline]
+    fn is_paused(&self) -> bool {
+        false
+    }
+
+    /// Whether the client wants no replies to this batch.
+    #[inline]
+    fn is_muted(&self) -> bool {
+        false
+    }
+
+    /// Notes that such a batch is answered.
+    fn end_muted_batch(&mut self) {}
 
     /// Why nothing may be decoded until the last request is answered, if that is so.
     #[inline]

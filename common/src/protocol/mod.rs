@@ -6,6 +6,7 @@
 
 mod codec;
 pub mod memcached;
+mod node;
 mod replies;
 pub mod resp;
 mod subscription;
@@ -19,6 +20,7 @@ use memcached::Memcached;
 use resp::Resp;
 
 pub use codec::{BatchEnd, Codec, Login, Notice, Parsed, Unauthenticated};
+pub use node::{ClientState, Node};
 pub use replies::{Mark, Replies};
 pub use subscription::{Change, Topic};
 

@@ -1,6 +1,7 @@
 //! What a node counts, measures and logs.
 
 pub mod audit;
+pub mod commands;
 pub mod counts;
 pub mod histogram;
 pub(crate) mod limited_log;

@@ -153,7 +153,7 @@ fn is_for_channels(spec: &Spec) -> bool {
 fn needs_no_data(spec: &Spec) -> bool {
     is_help(spec)
         || is_for_channels(spec)
-        || is_among(spec, "config info role time")
+        || is_among(spec, "config role time")
         || spec.verb.is_some() && spec.name != "ping"
 }
 

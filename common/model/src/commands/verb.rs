@@ -13,9 +13,15 @@ pub enum Verb {
     Echo,
     Exec,
     Hello,
+    /// A server answers it, and the connection adds the fields of its own node.
+    Info,
     Multi,
+    /// A command about the node or its clients, such as `SLOWLOG GET`.
+    Node,
     Ping,
     Quit,
+    /// `CLIENT REPLY`.
+    Reply,
     Reset,
     Select,
     Subscribe(TopicKind),

@@ -1,11 +1,14 @@
 //! Collects the next batch: decodes requests, and lets them pass the gate.
 
+use std::sync::Arc;
+
 use model::limits::{MAX_BATCH_BYTES, MAX_BATCH_REQUESTS};
 use model::request::{Kind, Request, WriteIds};
 
 use super::Ending;
 use super::inbox::Inbox;
 use crate::port::access::Gate;
+use crate::port::tools::Registration;
 use crate::port::{ClientAddress, PortConfig};
 use crate::protocol::{BatchEnd, Codec, Login, Notice, Parsed};
 use crate::telemetry::{audit, log_levels};
@@ -15,6 +18,7 @@ pub(super) struct Decoder<C> {
     pub(super) codec: C,
     pub(super) gate: Gate,
     pub(super) client: ClientAddress,
+    pub(super) registration: Option<Arc<Registration>>,
     pub(super) requests: Vec<Request>,
     /// Their size.
     pub(super) bytes: usize,
@@ -40,7 +44,6 @@ struct Held {
 impl<C: Codec> Decoder<C> {
     pub(super) fn new(client: ClientAddress, gate: Gate, config: &PortConfig) -> Self {
         let mut codec = C::before_login();
-        codec.set_address(&client);
         if gate.is_open() {
             codec.admit(config.value_limit());
         }
@@ -48,6 +51,7 @@ impl<C: Codec> Decoder<C> {
             codec,
             gate,
             client,
+            registration: None,
             requests: Vec::new(),
             bytes: 0,
             ids: WriteIds::default(),
@@ -80,7 +84,7 @@ impl<C: Codec> Decoder<C> {
             let before = inbox.input.len();
             let passed = match self.codec.decode(&mut inbox.input) {
                 Parsed::Incomplete => {
-                    inbox.is_exhausted = true;
+                    inbox.is_exhausted = !self.codec.is_paused();
                     return;
                 }
                 Parsed::Broken => {
@@ -144,8 +148,11 @@ impl<C: Codec> Decoder<C> {
     }
 
     fn tell_codec(&mut self, config: &PortConfig) {
+        if let Some(registration) = &self.registration {
+            registration.client.set_user(self.gate.user());
+        }
         match self.gate.user() {
-            Some((name, scope)) => self.codec.set_user(name, scope),
+            Some((_, scope)) => self.codec.set_user(scope),
             None if self.gate.is_open() => self.codec.clear_user(),
             None => return,
         }

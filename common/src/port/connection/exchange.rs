@@ -204,6 +204,8 @@ impl<C: Codec> Connection<C> {
         match delivery {
             Delivery::Written if out.text.capacity() <= KEEP_BYTES => self.exchange.out = out.text,
             Delivery::Written => {}
+            _ if self.decoder.codec.is_muted() && self.exchange.is_rest => {}
+            _ if self.decoder.codec.is_muted() => self.decoder.codec.end_muted_batch(),
             Delivery::HasRefusals if self.protocol == Protocol::Resp => {
                 let since = self.exchange.began.min(self.read_at);
                 let is_late = now - since >= self.config.answer_within / 2;

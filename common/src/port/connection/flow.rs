@@ -92,10 +92,13 @@ impl<C: Codec> Connection<C> {
         self.outbox.is_blocked
     }
 
-    /// Whether no replies wait, so that those of the next batch may go straight to the socket.
+    /// Whether the replies of the next batch may go straight to the socket: they are wanted, and no
+    /// others wait.
     #[inline]
     pub fn may_write_at_once(&self) -> bool {
-        self.outbox.is_empty() && self.pipeline.withheld_until.is_none()
+        self.outbox.is_empty()
+            && self.pipeline.withheld_until.is_none()
+            && !self.decoder.codec.is_muted()
     }
 
     /// The memory that counted for this client at the last poll.

@@ -23,6 +23,7 @@ mod decoder;
 mod exchange;
 mod flow;
 mod inbox;
+mod listed;
 mod outbox;
 mod pipeline;
 mod slow_clients;
@@ -130,6 +131,7 @@ pub struct Connection<C: Codec> {
     login_at: Option<Duration>,
     paused_until: Option<Duration>,
     stops_at: Option<Duration>,
+    killed_at: Option<Duration>,
     /// Set once no more requests run.
     ending: Option<Ending>,
     timeout: Option<Duration>,
@@ -175,6 +177,7 @@ impl<C: Codec> Connection<C> {
             login_at: None,
             paused_until: None,
             stops_at: None,
+            killed_at: None,
             ending: None,
             timeout: None,
         }
@@ -213,6 +216,7 @@ impl<C: Codec> Connection<C> {
     #[inline]
     pub fn decode(&mut self) {
         self.decoder.decode(&mut self.inbox, &self.config);
+        self.decoder.codec.show_changes();
     }
 
     /// What [`Step::Hash`] waits for. `None` if another connection has done it meanwhile.
@@ -352,10 +356,11 @@ impl<C: Codec> Connection<C> {
         None
     }
 
-    /// Waits until the last replies have left. A client without rights has only a moment for them.
+    /// Waits until the last replies have left. A killed or revoked client has only a moment for them.
     #[cold]
     fn close(&mut self, now: Duration, ending: Ending) -> Step {
         let is_done = (self.outbox.is_empty() && self.pipeline.withheld_until.is_none())
+            || self.killed_at.is_some_and(|at| self.is_due(now, at + slow_clients::PATIENCE))
             || (ending == Ending::Revoked
                 && self.is_due(now, self.outbox.since + slow_clients::PATIENCE));
         if is_done { Step::Close(ending) } else { Step::Wait }

@@ -116,6 +116,10 @@ impl Outbox {
         }
     }
 
+    pub(super) fn chunks(&self) -> usize {
+        self.chunks.len()
+    }
+
     /// The length of all replies.
     pub(super) fn bytes(&self) -> usize {
         self.total.replies

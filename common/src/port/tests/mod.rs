@@ -19,6 +19,7 @@ mod parts;
 mod pipelines;
 mod resp;
 mod slow;
+mod tools;
 mod workers;
 
 use model::operation::{Operation, Outcome};

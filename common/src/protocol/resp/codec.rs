@@ -1,6 +1,6 @@
 //! RESP as a [`Codec`].
 
-use std::fmt::Display;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use model::commands::NO_PERMISSION;
@@ -13,10 +13,13 @@ use super::dispatch::{Resp, State};
 use super::login::{NO_AUTH, NO_PASSWORD, WRONG_PASSWORD};
 use super::multi::Awaited;
 use super::parse::{Limits, Parser, Step};
+use super::tools::Replying;
 use super::{encode, scan};
 use crate::protocol::Change;
 use crate::protocol::codec::{BatchEnd, Codec, Notice, Parsed, Unauthenticated};
+use crate::protocol::node::Node;
 use crate::protocol::replies::Replies;
+use crate::telemetry::commands::Tally;
 
 impl Codec for Resp {
     type Framing = Awaited;
@@ -27,12 +30,25 @@ impl Codec for Resp {
         Resp { parser: Parser::default(), state: State::new() }
     }
 
-    fn set_address(&mut self, address: &dyn Display) {
-        self.state.profile.address = address.to_string().into();
+    fn set_node(&mut self, node: Arc<dyn Node>) {
+        self.state.profile.id = node.client_id();
+        self.state.tools.node = Some(node);
+        self.state.show();
     }
 
-    fn set_user(&mut self, name: &[u8], scope: Scope) {
-        self.state.profile.user = Bytes::copy_from_slice(name);
+    #[inline]
+    fn show_changes(&mut self) {
+        if self.state.tools.has_changed {
+            self.state.show();
+        }
+    }
+
+    #[inline]
+    fn tally(&mut self) -> Option<&mut Tally> {
+        Some(&mut self.state.tools.tally)
+    }
+
+    fn set_user(&mut self, scope: Scope) {
         self.state.scope = Some(scope);
     }
 
@@ -58,7 +74,9 @@ impl Codec for Resp {
         let limits = state
             .max_value_bytes
             .map_or(Limits::BEFORE_LOGIN, |_| Limits::after_login(MAX_TRANSACTION_BYTES));
-        let mut parsed = match parser.next(limits, input) {
+        let step =
+            if state.tools.is_paused { Ok(Step::Command) } else { parser.next(limits, input) };
+        let mut parsed = match step {
             Ok(Step::Incomplete) => return Parsed::Incomplete,
             Ok(Step::Command) => state.handle(parser.command(input)),
             Ok(Step::TooLarge) => Parsed::Request(state.refuse_large(parser.command(input))),
@@ -69,6 +87,10 @@ impl Codec for Resp {
                 return Parsed::Request(request);
             }
         };
+        state.tools.is_paused = matches!(parsed, Parsed::Incomplete);
+        if state.tools.is_paused {
+            return parsed;
+        }
         parser.remove(input);
         if let (Some(subscriptions), Parsed::Request(request)) =
             (&mut state.subscriptions, &mut parsed)
@@ -80,12 +102,27 @@ impl Codec for Resp {
     }
 
     #[inline]
+    fn is_paused(&self) -> bool {
+        self.state.tools.is_paused
+    }
+
+    #[inline]
+    fn is_muted(&self) -> bool {
+        self.state.tools.replying != Replying::On
+    }
+
+    fn end_muted_batch(&mut self) {
+        self.state.tools.replying = self.state.tools.replying.next();
+    }
+
+    #[inline]
     fn ends_batch(&self) -> Option<BatchEnd> {
         match self.state.is_closed {
             true => Some(BatchEnd::Closes),
             false if self.state.subscriptions.as_ref().is_some_and(|it| it.ends_batch()) => {
                 Some(BatchEnd::AwaitsReply)
             }
+            false if self.state.tools.replying.skips() => Some(BatchEnd::AwaitsReply),
             false => self.state.pending.as_ref().map(|_| BatchEnd::AwaitsReply),
         }
     }
@@ -102,6 +139,7 @@ impl Codec for Resp {
 
     fn forget_subscriptions(&mut self) {
         self.state.subscriptions = None;
+        self.state.show();
     }
 
     #[inline]
@@ -140,6 +178,7 @@ impl Codec for Resp {
         let mut request = state.reply(&reply);
         if let Notice::LoggedIn | Notice::LoggedOut = notice {
             state.defer(&mut request);
+            state.show();
         }
         request
     }

@@ -13,6 +13,7 @@ use super::multi::{Awaited, Queue, WATCH_BYTES, Watches};
 use super::parse::{Command, Parser};
 use super::profile::{DEFAULT_USER, Profile};
 use super::subscriptions::{Subscribing, Subscriptions};
+use super::tools::{Replying, Tools};
 use crate::protocol::codec::{Login, Parsed};
 
 /// The size of the buffer that the bodies of small transactions share.
@@ -44,6 +45,7 @@ pub(super) struct State {
     /// `None` while there are none.
     pub(super) subscriptions: Option<Box<Subscriptions>>,
     pub(super) queue: Option<Queue>,
+    pub(super) tools: Tools,
     watches: Watches,
     bodies: BytesMut,
 }
@@ -51,6 +53,7 @@ pub(super) struct State {
 /// What a request changes in its connection if it succeeds.
 #[derive(Debug)]
 pub(super) enum Pending {
+    Nothing,
     Watch(Vec<Box<[u8]>>),
     Exec(Profile, Vec<(usize, Subscribing)>),
 }
@@ -66,6 +69,7 @@ impl State {
             is_closed: false,
             subscriptions: None,
             queue: None,
+            tools: Tools::default(),
             watches: Watches::default(),
             bodies: BytesMut::new(),
         }
@@ -93,8 +97,9 @@ impl State {
                     self.subscribe_after_exec(subscribing, reply);
                 }
             }
-            (Pending::Exec(..), None) => {}
+            (Pending::Exec(..), None) | (Pending::Nothing, _) => {}
         }
+        self.show();
     }
 
     /// The request for a command.
@@ -109,7 +114,10 @@ impl State {
             Err(_) if is_http(command.name()) => return Parsed::Broken,
             Err(error) => Err(error),
             Ok(spec) if self.max_value_bytes.is_none() && !spec.needs_no_login() => Err(NO_AUTH),
-            Ok(spec) => match spec.verb {
+            Ok(Spec { verb: Some(verb), .. }) if self.must_pause(*verb) => {
+                return Parsed::Incomplete;
+            }
+            Ok(spec) => match self.count(spec) {
                 None if self.queue.is_none() => {
                     self.single(command.words(), command.bytes()).map(Request::Transaction)
                 }
@@ -123,6 +131,16 @@ impl State {
             },
         };
         Parsed::Request(request.unwrap_or_else(|error| self.refuse(command, &error)))
+    }
+
+    /// Counts a command that is let in, and returns its verb.
+    #[inline]
+    fn count(&mut self, spec: &'static Spec) -> Option<Verb> {
+        self.tools.tally.count(spec);
+        if spec.verb.is_some() || self.queue.is_some() {
+            self.tools.has_changed = true;
+        }
+        spec.verb
     }
 
     /// The request for the start of a command that is over a limit.
@@ -191,6 +209,8 @@ impl State {
                 }
                 return self.enqueue(Some(verb), command);
             }
+            (Verb::Info | Verb::Node, _) => return self.ask_node(verb, command),
+            (Verb::Reply, _) => self.set_replying(command)?,
             (_, false) => answer(verb, command, &mut self.profile),
             (_, true) => return self.enqueue(Some(verb), command),
         };
@@ -203,7 +223,7 @@ impl State {
 
     /// The transaction of one command, whose words were sent in `bytes`.
     #[inline]
-    fn single<'a>(
+    pub(super) fn single<'a>(
         &mut self,
         words: impl ExactSizeIterator<Item = &'a [u8]>,
         bytes: usize,
@@ -231,7 +251,11 @@ impl State {
         ))
     }
 
-    fn enqueue(&mut self, verb: Option<Verb>, command: Command<'_>) -> Result<Request, Reply> {
+    pub(super) fn enqueue(
+        &mut self,
+        verb: Option<Verb>,
+        command: Command<'_>,
+    ) -> Result<Request, Reply> {
         if let Some(scope) = &self.scope
             && Spec::of(command.words()).is_some_and(|it| !it.is_allowed(command.words(), scope))
         {
@@ -244,6 +268,7 @@ impl State {
             Some(
                 verb @ (Verb::Client
                 | Verb::Command
+                | Verb::Node
                 | Verb::Unwatch
                 | Verb::Subscribe(_)
                 | Verb::Unsubscribe(_)),
@@ -279,10 +304,15 @@ impl State {
         let transaction = self.transaction(queue.body(&watches, self.profile.db))?;
         if !queue.subscribing.is_empty() {
             self.subscriptions.get_or_insert_default();
-            self.pending =
-                Some((Awaited::withholding(), Pending::Exec(queue.profile, queue.subscribing)));
-        } else if queue.profile != self.profile {
-            self.pending = Some((Awaited::new(false), Pending::Exec(queue.profile, Vec::new())));
+            self.pending = Some((
+                Awaited::withholding().asking(queue.questions),
+                Pending::Exec(queue.profile, queue.subscribing),
+            ));
+        } else if queue.profile != self.profile || !queue.questions.is_empty() {
+            self.pending = Some((
+                Awaited::new(false).asking(queue.questions),
+                Pending::Exec(queue.profile, Vec::new()),
+            ));
         }
         Ok(Request::Transaction(transaction))
     }
@@ -331,6 +361,7 @@ impl State {
         self.discard();
         self.unsubscribe_all();
         self.profile.reset();
+        self.tools.replying = Replying::On;
         if self.scope.is_some() {
             self.max_value_bytes = None;
         }
@@ -355,7 +386,7 @@ fn answer(verb: Verb, command: Command<'_>, profile: &mut Profile) -> Reply {
         (Verb::Subscribe(TopicKind::Shard), _) => {
             Err(Reply::fixed_error("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"))
         }
-        // `UNWATCH` within `MULTI` comes too late to change anything.
+        // `UNWATCH` within `MULTI` comes too late to change anything. The others get a placeholder.
         _ => Ok(Reply::OK),
     };
     result.unwrap_or_else(|error| error)

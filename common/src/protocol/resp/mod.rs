@@ -17,6 +17,7 @@
 //! | `parse`, `inline` | bytes to words |
 //! | `codec`, `dispatch` | words to requests |
 //! | `profile`, `login`, `multi`, `subscriptions` | what a connection keeps |
+//! | `tools`, `questions` | the commands about the node and its clients |
 //! | `xread` | the streams of watches |
 //! | `encode`, `scan` | replies to bytes, and what the connection reads in these |
 //!
@@ -31,8 +32,10 @@ mod login;
 mod multi;
 mod parse;
 mod profile;
+mod questions;
 mod scan;
 mod subscriptions;
+mod tools;
 mod xread;
 
 #[cfg(test)]

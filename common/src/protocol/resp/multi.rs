@@ -13,6 +13,7 @@ use model::transaction::{Builder, Condition, Shape, Test};
 
 use super::encode::OK;
 use super::profile::Profile;
+use super::questions::Questions;
 use super::scan;
 use super::subscriptions::Subscribing;
 use crate::protocol::replies::Replies;
@@ -30,6 +31,7 @@ pub(super) struct Queue {
     is_aborted: bool,
     /// The profile as these commands leave it.
     pub(super) profile: Profile,
+    pub(super) questions: Questions,
     /// The commands that subscribe or unsubscribe, each with its place. They run after the others.
     pub(super) subscribing: Vec<(usize, Subscribing)>,
     pub(super) subscribing_bytes: usize,
@@ -43,6 +45,7 @@ impl Queue {
             words: 0,
             is_aborted: false,
             profile,
+            questions: Questions::default(),
             subscribing: Vec::new(),
             subscribing_bytes: 0,
         }
@@ -71,12 +74,16 @@ impl Queue {
         (self.builder, self.is_aborted) = (Builder::default(), true);
     }
 
+    pub(super) fn commands(&self) -> usize {
+        self.commands
+    }
+
     pub(super) fn is_aborted(&self) -> bool {
         self.is_aborted
     }
 
     pub(super) fn held_bytes(&self) -> usize {
-        self.builder.bytes() + self.subscribing_bytes
+        self.builder.bytes() + self.subscribing_bytes + self.questions.held_bytes()
     }
 
     /// The body of the transaction, whose commands begin in the database `db`.
@@ -139,6 +146,7 @@ impl Watches {
 #[derive(Clone, Debug)]
 pub struct Awaited {
     is_watch: bool,
+    questions: Questions,
     /// Set if the reply is an array. For `WATCH`, it has the array's numbers.
     array: Arc<OnceLock<Vec<i64>>>,
     /// The place for an array that its client gets later, in another form.
@@ -147,7 +155,7 @@ pub struct Awaited {
 
 impl Awaited {
     pub(super) fn new(is_watch: bool) -> Self {
-        Awaited { is_watch, array: Arc::default(), withheld: None }
+        Awaited { is_watch, questions: Questions::default(), array: Arc::default(), withheld: None }
     }
 
     /// For an `EXEC` whose array must not leave.
@@ -160,8 +168,14 @@ impl Awaited {
         self.withheld.as_ref()?.get()
     }
 
+    /// The same, for a request with commands that the node answers.
+    pub(super) fn asking(self, questions: Questions) -> Self {
+        Awaited { questions, ..self }
+    }
+
     /// Reads the last of these replies. The client of a `WATCH` gets `OK` in its place.
     pub(super) fn read(&self, replies: &mut Replies) {
+        self.questions.answer(replies);
         let Some(at) = scan::last_array(replies) else { return };
         if let Some(withheld) = &self.withheld {
             withheld.get_or_init(|| scan::split_off(replies, at));

@@ -1,10 +1,10 @@
 //! What a client has chosen for its connection, and `CLIENT`, which tells of it.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use bytes::Bytes;
 use model::commands::{database, help, quoting};
 use model::transaction::{Reply, ReplyForm};
+
+use crate::protocol::node::ClientState;
 
 /// The longest name of a client or of its library, in bytes.
 const MAX_NAME_BYTES: usize = 1024;
@@ -15,10 +15,8 @@ pub(super) const DEFAULT_USER: &[u8] = b"default";
 /// The state of a connection, apart from `MULTI` and `WATCH`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Profile {
-    /// It is unique within this process.
+    /// The node assigns it.
     pub(super) id: u64,
-    pub(super) address: Bytes,
-    pub(super) user: Bytes,
     pub(super) form: ReplyForm,
     pub(super) db: u8,
     pub(super) name: Bytes,
@@ -29,11 +27,8 @@ pub(super) struct Profile {
 impl Profile {
     /// The profile of a new connection.
     pub(super) fn new() -> Self {
-        static NEXT_ID: AtomicU64 = AtomicU64::new(1);
         Profile {
-            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
-            address: Bytes::new(),
-            user: Bytes::from_static(DEFAULT_USER),
+            id: 0,
             form: ReplyForm::Resp2,
             db: 0,
             name: Bytes::new(),
@@ -57,7 +52,6 @@ impl Profile {
     pub(super) fn client(&mut self, arguments: &[&[u8]]) -> Result<Reply, Reply> {
         match (&arguments[0].to_ascii_lowercase()[..], &arguments[1..]) {
             (b"id", _) => return Ok(Reply::count(self.id)),
-            (b"info", _) => return Ok(self.info()),
             (b"getname", _) if self.name.is_empty() => return Ok(Reply::Nil),
             (b"getname", _) => return Ok(Reply::Bulk(self.name.clone())),
             (b"setname", [name]) => self.name = client_name(name)?,
@@ -79,20 +73,10 @@ impl Profile {
         if self.form == ReplyForm::Resp3 { 3 } else { 2 }
     }
 
-    /// Times and buffers are not measured. Their fields are 0, because libraries need them.
-    fn info(&self) -> Reply {
-        let Profile { id, db, .. } = self;
-        let [address, name, user, library, library_version] =
-            [&self.address, &self.name, &self.user, &self.library, &self.library_version]
-                .map(|text| String::from_utf8_lossy(text).replace(' ', "_"));
-        let line = format!(
-            "id={id} addr={address} name={name} age=0 idle=0 flags=N db={db} sub=0 psub=0 ssub=0 \
-             multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 obl=0 oll=0 omem=0 tot-mem=0 \
-             cmd=client|info user={user} redir=-1 resp={} lib-name={library} \
-             lib-ver={library_version}\n",
-            self.version()
-        );
-        Reply::Text(line.into())
+    /// A `state` with the fields of this profile.
+    pub(super) fn shown(&self, state: ClientState) -> ClientState {
+        let Profile { name, library, library_version, db, .. } = self.clone();
+        ClientState { name, library, library_version, db, resp: self.version(), ..state }
     }
 }
 

@@ -93,7 +93,24 @@ pub(super) fn split_off(replies: &mut Replies, at: usize) -> BytesMut {
     std::mem::replace(replies, before).into_text()
 }
 
-fn pass_on(mut bytes: usize, from: &mut Replies, to: &mut Replies) {
+/// If `reply` is an array, passes on its first line, so that its parts are left.
+pub(super) fn pass_on_array_head(reply: &mut Replies, to: &mut Replies) -> bool {
+    let mut head = None;
+    visit_first(reply, 1, |_, line| {
+        head = (line.starts_with(b"*") && line != b"*-1").then_some(line.len() + 2);
+    });
+    head.map(|bytes| pass_on(bytes, reply, to)).is_some()
+}
+
+/// The length of each reply.
+pub(super) fn lengths(replies: &Replies) -> Vec<usize> {
+    let mut starts = Vec::new();
+    visit_replies(replies, |at, _| starts.push(at));
+    starts.push(replies.len());
+    starts.windows(2).map(|ends| ends[1] - ends[0]).collect()
+}
+
+pub(super) fn pass_on(mut bytes: usize, from: &mut Replies, to: &mut Replies) {
     while bytes > 0 {
         let piece = from.chunk().len().min(bytes);
         from.pass_on(piece, to);

@@ -136,6 +136,7 @@ impl State {
         }
         match spec.verb {
             Some(Verb::Ping) if command.words().len() <= 2 => {
+                self.tools.tally.count(spec);
                 let text = command.words().nth(1).unwrap_or_default();
                 Some(Reply::Array(vec![Reply::bulk("pong"), Reply::bulk(text)]))
             }

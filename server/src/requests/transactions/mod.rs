@@ -16,6 +16,7 @@ mod pacing;
 mod propose;
 mod prune;
 
+use common::cluster::control::Trouble;
 use common::telemetry::counts::Counted;
 use model::operation::Stamp;
 use model::transaction::{Done, Facts, Transaction};
@@ -23,6 +24,7 @@ use raft::{Index, Term, Time};
 use script::Scripts;
 use state::keystore::{Keystore, Lookahead, View};
 
+use super::admission::obstacles::Obstacles;
 use super::status::stats::Telemetry;
 use super::{Driver, Node};
 use long::Long;
@@ -70,9 +72,9 @@ impl Driver {
     /// Runs a transaction at the time `now`, within a turn's budget.
     /// With `looks_ahead`, it sees the proposed entries.
     fn run(&mut self, transaction: &Transaction, now: Stamp, looks_ahead: bool) -> Done {
-        let Driver { transactions, keystore, telemetry, node, clock, .. } = self;
+        let Driver { transactions, keystore, telemetry, node, clock, obstacles, .. } = self;
         let Transactions { lookahead, scripts, pacing, long, .. } = transactions;
-        let facts = &|| facts(node, keystore, telemetry, clock.wall_ms());
+        let facts = &|| facts(node, keystore, telemetry, obstacles, clock.wall_ms());
         let view = View { keystore, lookahead: looks_ahead.then_some(lookahead), now, facts };
         let done = transaction.run(&view, scripts, long.thresholds.turn);
         let script_time = transaction.needs().interpreter.then(|| scripts.take_time());
@@ -95,7 +97,13 @@ impl Driver {
     }
 }
 
-fn facts(node: &Node, keystore: &Keystore, telemetry: &Telemetry, wall_ms: u64) -> Facts {
+fn facts(
+    node: &Node,
+    keystore: &Keystore,
+    telemetry: &Telemetry,
+    obstacles: &Obstacles,
+    wall_ms: u64,
+) -> Facts {
     let Telemetry { process, counts, .. } = telemetry;
     Facts {
         server_name: process.info.name.clone(),
@@ -105,6 +113,7 @@ fn facts(node: &Node, keystore: &Keystore, telemetry: &Telemetry, wall_ms: u64) 
         uptime_s: wall_ms.saturating_sub(process.started_ms) / 1000,
         voters: node.membership().voters().count(),
         connections: process.counters.current_connections(),
+        waiters: process.counters.waiters(),
         memory_bytes: keystore.memory_bytes(),
         resident_bytes: process.counters.resident_bytes(),
         memory_limit_bytes: keystore.limits().memory_bytes.unwrap_or(0),
@@ -114,6 +123,11 @@ fn facts(node: &Node, keystore: &Keystore, telemetry: &Telemetry, wall_ms: u64) 
         misses: counts.of(Counted::GetMisses),
         writes: counts.writes(),
         evictions: counts.of(Counted::Evictions),
-        expirations: counts.of(Counted::Reclaimed),
+        expirations: keystore.expired(),
+        mean_deadlines_ms: std::array::from_fn(|db| keystore.mean_deadline_ms(db)),
+        is_log_failing: obstacles.to_writes().is_some(),
+        is_checkpoint_failing: obstacles.trouble == Some(Trouble::NoCheckpoint),
+        is_checkpointing: process.counters.is_checkpointing(),
+        log_bytes: process.counters.log_bytes(),
     }
 }

@@ -55,7 +55,9 @@ impl CheckpointWriter {
             };
             // While it is open, the old checkpoint keeps its room.
             let (began, old) = (Instant::now(), File::open_rw(&path));
+            counters.set_checkpointing(true);
             let result = keystore_file::write_paced(&path, state, &meta, &mut pace);
+            counters.set_checkpointing(false);
             let result = result.map(|written| {
                 // The checkpoint itself has the members, too, and its log can go.
                 if let Err(error) = keystore_file::write_members(&path, &meta.membership) {

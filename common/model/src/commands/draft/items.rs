@@ -279,7 +279,12 @@ impl<'a> Draft<'a> {
         self.charge((self.changed.len() + self.source.unapplied_keys(db)) * BYTES_PER_ITEM);
         let mut size = if self.is_flushed(db) { Size::default() } else { self.source.size(db) };
         for ((_, key), changed) in self.changed.iter().filter(|((of, _), _)| *of == db) {
-            let had = !self.is_flushed(db) && self.source.get(db, key).is_some();
+            let old = self.source.get(db, key).filter(|_| !self.is_flushed(db));
+            let had = old.is_some();
+            let had_deadline = old.is_some_and(|old| old.deadline_ms != 0);
+            let expires = changed.as_ref().is_some_and(|new| new.item.expires_ms.is_some());
+            size.expiring =
+                (size.expiring + u64::from(expires)).saturating_sub(had_deadline.into());
             size.items = (size.items + u64::from(changed.is_some())).saturating_sub(had.into());
         }
         size

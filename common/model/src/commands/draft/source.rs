@@ -5,7 +5,7 @@ use collections::Tree;
 use collections::types::FieldDeadlines;
 
 use super::reply::Reply;
-use crate::operation::{EventId, ItemType, Stamp};
+use crate::operation::{DATABASES, EventId, ItemType, Stamp};
 use crate::settings::EvictionPolicy;
 
 /// An item of the keystore.
@@ -143,6 +143,7 @@ pub struct Facts {
     pub uptime_s: u64,
     pub voters: usize,
     pub connections: u64,
+    pub waiters: u64,
     pub memory_bytes: u64,
     pub resident_bytes: u64,
     /// 0 for none.
@@ -155,6 +156,12 @@ pub struct Facts {
     pub writes: u64,
     pub evictions: u64,
     pub expirations: u64,
+    /// For each database; 0 if none of its items expires.
+    pub mean_deadlines_ms: [u64; DATABASES as usize],
+    pub is_log_failing: bool,
+    pub is_checkpoint_failing: bool,
+    pub is_checkpointing: bool,
+    pub log_bytes: u64,
 }
 
 /// A script with its arguments.

@@ -33,9 +33,13 @@ const CLIENT: &[Spec] = &[
     Spec::connection("client|getname", 2, NO_KEY, Verb::Client),
     Spec::connection("client|help", 2, NO_KEY, Verb::Client),
     Spec::connection("client|id", 2, NO_KEY, Verb::Client),
-    Spec::connection("client|info", 2, NO_KEY, Verb::Client),
+    Spec::connection("client|info", 2, NO_KEY, Verb::Node),
+    Spec::connection("client|kill", -3, NO_KEY, Verb::Node),
+    Spec::connection("client|list", -2, NO_KEY, Verb::Node),
+    Spec::connection("client|reply", 3, NO_KEY, Verb::Reply),
     Spec::connection("client|setinfo", 4, NO_KEY, Verb::Client),
     Spec::connection("client|setname", 3, NO_KEY, Verb::Client),
+    Spec::connection("client|unblock", -3, NO_KEY, Verb::Node),
 ];
 
 const COMMAND: &[Spec] = &[

@@ -1,18 +1,21 @@
-//! `INFO`: the fields that clients and exporters read, where this store has a true
-//! value for them. Counters are those of the server that answers.
+//! `INFO`: the fields that clients and exporters read, where this store has a true value for them.
+//! A server tells of the data and of itself. The client's node then puts in what concerns its own
+//! process and clients.
 
 use std::fmt::{Display, Write};
 
 use bytes::Bytes;
 
+use super::channels::count_topics;
 use crate::commands::arguments::is;
 use crate::commands::draft::{Answer, Draft, Facts, Reply};
 use crate::commands::keys::NO_KEY;
 use crate::commands::spec::{ANY_KEY, FORMAT_3, Spec};
-use crate::operation::{DATABASES, SCRIPTS_DB};
+use crate::commands::verb::Verb;
+use crate::operation::{DATABASES, SCRIPTS_DB, TopicKind};
 
 pub(crate) const COMMANDS: &[Spec] =
-    &[Spec::read("info", -1, NO_KEY, info).with(ANY_KEY | FORMAT_3)];
+    &[Spec::read("info", -1, NO_KEY, info).with(ANY_KEY | FORMAT_3).by(Verb::Info)];
 
 /// The version of Redis whose behaviour the commands follow. Clients choose their commands by it.
 pub const REDIS_VERSION: &str = "7.2.4";
@@ -62,7 +65,7 @@ fn server(draft: &mut Draft<'_>, facts: &Facts) -> String {
 }
 
 fn clients(_: &mut Draft<'_>, facts: &Facts) -> String {
-    lines(&[("connected_clients", &facts.connections), ("blocked_clients", &0)])
+    lines(&[("connected_clients", &facts.connections), ("blocked_clients", &facts.waiters)])
 }
 
 fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
@@ -80,19 +83,25 @@ fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
     ])
 }
 
-/// The log is what Redis calls an append-only file. A server that cannot write to it ends.
-fn persistence(_: &mut Draft<'_>, _: &Facts) -> String {
+/// The log is what Redis calls an append-only file. A checkpoint rewrites it.
+fn persistence(_: &mut Draft<'_>, facts: &Facts) -> String {
+    let status = |is_failing| if is_failing { "err" } else { "ok" };
     lines(&[
         ("loading", &0),
         ("async_loading", &0),
         ("rdb_bgsave_in_progress", &0),
         ("aof_enabled", &1),
-        ("aof_rewrite_in_progress", &0),
-        ("aof_last_write_status", &"ok"),
+        ("aof_rewrite_in_progress", &u8::from(facts.is_checkpointing)),
+        ("aof_last_bgrewrite_status", &status(facts.is_checkpoint_failing)),
+        ("aof_last_write_status", &status(facts.is_log_failing)),
+        ("aof_current_size", &facts.log_bytes),
     ])
 }
 
-fn stats(_: &mut Draft<'_>, facts: &Facts) -> String {
+fn stats(draft: &mut Draft<'_>, facts: &Facts) -> String {
+    // A count fails only past the limit of work, which then ends the whole transaction.
+    let [channels, patterns, shards] =
+        TopicKind::ALL.map(|kind| count_topics(draft, kind).unwrap_or(0));
     lines(&[
         // A read of several keys counts once for each.
         ("total_commands_processed", &(facts.hits + facts.misses + facts.writes)),
@@ -100,8 +109,9 @@ fn stats(_: &mut Draft<'_>, facts: &Facts) -> String {
         ("evicted_keys", &facts.evictions),
         ("keyspace_hits", &facts.hits),
         ("keyspace_misses", &facts.misses),
-        ("pubsub_channels", &0),
-        ("pubsub_patterns", &0),
+        ("pubsub_channels", &channels),
+        ("pubsub_patterns", &patterns),
+        ("pubsubshard_channels", &shards),
     ])
 }
 
@@ -115,10 +125,12 @@ fn replication(draft: &mut Draft<'_>, facts: &Facts) -> String {
     ])
 }
 
-fn keyspace(draft: &mut Draft<'_>, _: &Facts) -> String {
-    let sizes = (0..DATABASES).map(|db| (db, draft.size(db))).filter(|(_, size)| size.items > 0);
-    let lines = sizes.map(|(db, size)| {
-        format!("db{db}:keys={},expires={},avg_ttl=0\r\n", size.items, size.expiring)
+fn keyspace(draft: &mut Draft<'_>, facts: &Facts) -> String {
+    let lines = (0..DATABASES).filter_map(|db| {
+        let size = Some(draft.size(db)).filter(|size| size.items > 0)?;
+        let mean_ms = draft.last_ms_before(facts.mean_deadlines_ms[usize::from(db)]);
+        let ttl_ms = mean_ms.map_or(0, |mean_ms| mean_ms - draft.now_ms());
+        Some(format!("db{db}:keys={},expires={},avg_ttl={ttl_ms}\r\n", size.items, size.expiring))
     });
     lines.collect()
 }

@@ -28,3 +28,4 @@ pub(super) mod sorted_sets;
 pub(super) mod streams;
 pub(super) mod strings;
 pub(super) mod subsequence;
+pub(super) mod tools;

@@ -41,6 +41,7 @@ impl Connection {
         let mut shown = Vec::new();
         while !self.is_closed {
             let request = match self.codec.decode(&mut self.input) {
+                Parsed::Incomplete if self.codec.is_paused() => continue,
                 Parsed::Incomplete => break,
                 Parsed::Request(request) => request,
                 Parsed::Login(login) => self.log_in(&login),
@@ -62,7 +63,7 @@ impl Connection {
             _ if !self.has_users => self.codec.answer(Notice::NoLogins, false),
             Login::Password { name, password } if name == "shop" && password == "pw" => {
                 let request = self.codec.answer(Notice::LoggedIn, false);
-                self.codec.set_user(name, Scope { prefix: "shop/".into(), is_read_only: false });
+                self.codec.set_user(Scope { prefix: "shop/".into(), is_read_only: false });
                 self.codec.admit(DEFAULT_MAX_VALUE_BYTES);
                 request
             }

@@ -170,7 +170,7 @@ impl Driver {
             lookahead: None,
             stamp,
             id: job.id_of(position),
-            facts: super::facts(node, keystore, telemetry, clock.wall_ms()),
+            facts: super::facts(node, keystore, telemetry, &self.obstacles, clock.wall_ms()),
             scripts: Scripts::default(),
             budget: Budget { reply_bytes: whole.reply_bytes.min(job.reply_room()), ..whole },
             part_bytes: self.transactions.long.thresholds.part_bytes,

@@ -50,6 +50,8 @@ pub(crate) struct Sums {
     databases: [(Sum, u64); ALL_DATABASES],
     /// For each database: the items that expire, by their step.
     steps: [BTreeMap<u64, Sum>; ALL_DATABASES],
+    /// For each database: the sum of the steps of its items, in milliseconds.
+    step_totals: [u128; ALL_DATABASES],
     /// The first of all steps, and its database.
     first: Option<(u64, u8)>,
 }
@@ -61,6 +63,7 @@ impl Sums {
         all.add(sum);
         if step_ms != 0 {
             *expiring += sum.items;
+            self.step_totals[usize::from(db)] += u128::from(step_ms) * u128::from(sum.items);
             self.steps[usize::from(db)].entry(step_ms).or_default().add(sum);
             if self.first.is_none_or(|(first_ms, _)| step_ms < first_ms) {
                 self.first = Some((step_ms, db));
@@ -76,6 +79,8 @@ impl Sums {
             && let Some(step) = self.steps[usize::from(db)].get_mut(&step_ms)
         {
             *expiring = expiring.saturating_sub(sum.items);
+            let total = &mut self.step_totals[usize::from(db)];
+            *total = total.saturating_sub(u128::from(step_ms) * u128::from(sum.items));
             step.subtract(sum);
             if step.items == 0 {
                 self.steps[usize::from(db)].remove(&step_ms);
@@ -97,6 +102,7 @@ impl Sums {
             all.add(sum);
             *expiring += more;
         }
+        self.step_totals.iter_mut().zip(other.step_totals).for_each(|(total, more)| *total += more);
         for (steps, more) in self.steps.iter_mut().zip(other.steps) {
             more.into_iter().for_each(|(at, sum)| steps.entry(at).or_default().add(sum));
         }
@@ -121,12 +127,17 @@ impl Sums {
     pub(crate) fn clear(&mut self, db: u8, garbage: &mut Garbage) -> Sum {
         garbage.add(std::mem::take(&mut self.steps[usize::from(db)]).into_iter(), 1);
         self.find_first();
+        self.step_totals[usize::from(db)] = 0;
         std::mem::take(&mut self.databases[usize::from(db)]).0
     }
 
     #[inline]
     pub(crate) fn first_step_ms(&self) -> Option<u64> {
         self.first.map(|(step_ms, _)| step_ms)
+    }
+
+    pub(crate) fn mean_step_ms(&self, db: usize) -> u64 {
+        self.step_totals[db].checked_div(self.databases[db].1.into()).map_or(0, |mean| mean as u64)
     }
 
     pub(crate) fn size(&self, db: u8) -> Size {

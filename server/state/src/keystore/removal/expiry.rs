@@ -123,6 +123,8 @@ pub struct Reclaimed {
 pub(crate) struct Expiry {
     pub(crate) sums: Sums,
     dead: u64,
+    /// See [`Keystore::expired`].
+    expired: u64,
     /// Number of shards swept so far, over all rounds.
     pub(crate) swept: usize,
     reclaimed: Reclaimed,
@@ -187,6 +189,7 @@ impl Keystore {
         while let Some(sum) = self.expiry.sums.expire(clock_ms) {
             self.position.sum.subtract(sum);
             self.expiry.dead = self.expiry.dead.saturating_add(sum.items);
+            self.expiry.expired += sum.items;
         }
     }
 
@@ -366,6 +369,16 @@ impl Keystore {
     /// deleted prefix are not swept yet.
     pub fn is_settled(&self) -> bool {
         self.tombstones.is_empty()
+    }
+
+    /// How many items have reached their deadline since this keystore was made or restored.
+    pub fn expired(&self) -> u64 {
+        self.expiry.expired
+    }
+
+    /// The mean deadline of the items that expire in a database, up to a step late. 0 without any.
+    pub fn mean_deadline_ms(&self, db: usize) -> u64 {
+        self.expiry.sums.mean_step_ms(db)
     }
 
     /// What was reclaimed since the last call.

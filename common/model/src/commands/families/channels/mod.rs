@@ -143,6 +143,23 @@ fn numpat(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::count(patterns.len()))
 }
 
+/// The number of names of this kind that anybody has subscribed to.
+pub(super) fn count_topics(draft: &mut Draft<'_>, kind: TopicKind) -> Result<usize, Reply> {
+    let tables = registry::tables(draft, kind)?;
+    if let ([only], Channel | Shard) = (&tables[..], kind) {
+        return Ok(only.len());
+    }
+    let mut names = BTreeSet::new();
+    for (mut name, _) in tables.iter().flat_map(|table| table.fields()) {
+        draft.step()?;
+        if kind == Pattern {
+            take_bytes(&mut name);
+        }
+        names.insert(name);
+    }
+    Ok(names.len())
+}
+
 fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     let lines = [
         "PUBSUB counts the subscribers of the whole cluster. Subcommands are:",

@@ -1,0 +1,25 @@
+//! What monitoring tools ask of a node. The node of the client's connection answers.
+
+use crate::commands::keys::NO_KEY;
+use crate::commands::spec::{FORMAT_3, Spec};
+use crate::commands::verb::Verb;
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::family("slowlog", SLOWLOG).with(FORMAT_3),
+    Spec::family("latency", LATENCY).with(FORMAT_3),
+];
+
+const SLOWLOG: &[Spec] = &[
+    Spec::connection("slowlog|get", -2, NO_KEY, Verb::Node),
+    Spec::connection("slowlog|help", 2, NO_KEY, Verb::Node),
+    Spec::connection("slowlog|len", 2, NO_KEY, Verb::Node),
+    Spec::connection("slowlog|reset", 2, NO_KEY, Verb::Node),
+];
+
+const LATENCY: &[Spec] = &[
+    Spec::connection("latency|help", 2, NO_KEY, Verb::Node),
+    Spec::connection("latency|histogram", -2, NO_KEY, Verb::Node),
+    Spec::connection("latency|history", 3, NO_KEY, Verb::Node),
+    Spec::connection("latency|latest", 2, NO_KEY, Verb::Node),
+    Spec::connection("latency|reset", -2, NO_KEY, Verb::Node),
+];

@@ -1,0 +1,55 @@
+//! What other clients see of a connection, and what they may do to it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Connection;
+use crate::port::tools::{Load, Registration};
+use crate::port::{waiter, watch};
+use crate::protocol::{Codec, Protocol};
+use crate::telemetry::commands::Tally;
+
+impl<C: Codec> Connection<C> {
+    /// From now on, it tells the list of clients who it is.
+    pub(in crate::port) fn register(&mut self, registration: Arc<Registration>) {
+        self.decoder.codec.set_node(registration.clone());
+        self.decoder.registration = Some(registration);
+    }
+
+    /// `CLIENT KILL`. It ends as if its port stopped, but begins no further batch.
+    pub(in crate::port) fn handle_kill(&mut self, now: Duration) {
+        self.stops_at = Some(*self.killed_at.get_or_insert(now));
+    }
+
+    /// `CLIENT UNBLOCK`, of a blocking command or a watch.
+    pub(in crate::port) fn handle_unblock(&mut self, now: Duration, as_error: bool) {
+        self.unblock(as_error);
+        if let Some(watch) = self.watch().filter(|_| self.is_watching) {
+            self.handle_watched(now, watch::encode(watch, &Ok(waiter::unblocked(as_error))));
+        }
+    }
+
+    /// Its commands that are not counted yet.
+    #[inline]
+    pub(in crate::port) fn tally(&mut self) -> Option<&mut Tally> {
+        self.decoder.codec.tally()
+    }
+
+    /// Whether its [load](Connection::load) may be another than the default.
+    #[inline]
+    pub(in crate::port) fn has_load(&self) -> bool {
+        self.is_watching || self.held.bytes() > 0
+    }
+
+    pub(in crate::port) fn load(&self) -> Load {
+        let watches = self.is_watching && self.protocol == Protocol::Resp && self.watch().is_some();
+        let has_buffers = self.held.bytes() > 0;
+        let input_bytes = self.inbox.input.len() + self.inbox.backlog_bytes();
+        Load {
+            is_blocked: self.is_waiting() || watches,
+            input_bytes: if has_buffers { input_bytes } else { 0 },
+            output_bytes: if self.outbox.is_blocked { self.outbox.bytes() } else { 0 },
+            output_chunks: if self.outbox.is_blocked { self.outbox.chunks() } else { 0 },
+        }
+    }
+}

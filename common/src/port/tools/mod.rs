@@ -1,0 +1,107 @@
+//! What Redis's tools ask of a node: its clients, its slow requests and its counters. All of it is
+//! about this port only, and needs no leader.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `client` | one connection, as the others see it |
+//! | `clients` | all of them: `CLIENT LIST`, `KILL` and `UNBLOCK` |
+//! | `slow` | `SLOWLOG` and `LATENCY` |
+//! | `info` | the node's fields of `INFO` |
+
+mod client;
+mod clients;
+mod info;
+mod slow;
+
+use std::sync::Arc;
+
+use model::commands::{NO_PERMISSION, Spec, help};
+use model::transaction::Reply;
+use tokio::net::TcpStream;
+use tokio_util::sync::CancellationToken;
+
+use super::{Access, ClientAddress, Counters, PortConfig};
+use crate::protocol::{ClientState, Node};
+use crate::telemetry::commands::CommandStats;
+
+pub(super) use client::{Active, Client, Load};
+
+/// What a port keeps for tools.
+#[derive(Default, Debug)]
+pub(super) struct Tools {
+    clients: clients::Clients,
+    pub(super) slow: slow::SlowRequests,
+    pub(super) commands: CommandStats,
+    pub(super) process: info::Process,
+}
+
+/// The port as the [`Node`] of one connection. The client is listed until it is dropped.
+#[derive(Debug)]
+pub(super) struct Registration {
+    pub(super) client: Arc<Client>,
+    counters: Arc<Counters>,
+    access: Arc<Access>,
+}
+
+impl Registration {
+    /// Lists the client of `socket`. Killing it cancels `stop`.
+    pub(super) fn new(
+        socket: &TcpStream,
+        address: ClientAddress,
+        stop: CancellationToken,
+        config: &PortConfig,
+    ) -> Arc<Self> {
+        let counters = config.counters.clone();
+        let client = counters.tools().clients.add(|id| Client::new(id, socket, address, stop));
+        Arc::new(Registration { client, counters, access: config.access.clone() })
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.counters.tools().clients.remove(&self.client);
+    }
+}
+
+impl Node for Registration {
+    fn client_id(&self) -> u64 {
+        self.client.id
+    }
+
+    fn knows_users(&self) -> bool {
+        self.access.is_confirmed()
+    }
+
+    fn show(&self, state: ClientState) {
+        self.client.details().state = state;
+    }
+
+    fn answer(&self, spec: &Spec, arguments: &[&[u8]]) -> Reply {
+        let Tools { clients, slow, commands, .. } = self.counters.tools();
+        let user = self.client.user();
+        let answer = match spec.name {
+            "client|info" => Ok(Reply::Text(self.client.line().into())),
+            "client|list" => clients.list(&user, arguments),
+            "client|kill" => clients.kill(&self.client, arguments),
+            "client|unblock" => clients.unblock(&user, arguments),
+            "slowlog|get" => slow.get(&user, arguments),
+            "slowlog|len" => Ok(slow.count(&user)),
+            "slowlog|reset" | "latency|reset" if !user.has_all_rights() => Err(NO_PERMISSION),
+            "slowlog|reset" => Ok(slow.reset()),
+            "latency|reset" => Ok(slow.reset_spikes(arguments)),
+            "latency|latest" => Ok(slow.latest_spike()),
+            "latency|history" => Ok(slow.spikes(arguments)),
+            "latency|histogram" => Ok(slow::histograms(commands, arguments)),
+            _ => Ok(help(spec.first_word())),
+        };
+        answer.unwrap_or_else(|error| error)
+    }
+
+    fn needs_server(&self, sections: &[&[u8]]) -> bool {
+        info::needs_server(sections)
+    }
+
+    fn complete_info(&self, sections: &[&[u8]], of_server: &str) -> String {
+        info::complete(&self.counters, sections, of_server)
+    }
+}

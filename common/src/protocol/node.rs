@@ -1,0 +1,56 @@
+//! What a codec needs of its node, for the commands that are about the node and its other clients.
+
+use std::fmt::Debug;
+
+use bytes::Bytes;
+use model::commands::Spec;
+use model::transaction::Reply;
+
+/// The node of a connection.
+pub trait Node: Debug + Send + Sync {
+    /// The id of the connection.
+    fn client_id(&self) -> u64;
+
+    /// Whether the cluster's users are known. Until then, anybody may seem to have all rights.
+    fn knows_users(&self) -> bool;
+
+    /// Takes what other clients may see of the connection.
+    fn show(&self, state: ClientState);
+
+    /// Runs a subcommand whose verb is [`Node`](model::commands::Verb::Node), with its arguments.
+    fn answer(&self, spec: &Spec, arguments: &[&[u8]]) -> Reply;
+
+    /// Whether these sections of `INFO` have any field that only a server knows.
+    fn needs_server(&self, sections: &[&[u8]]) -> bool;
+
+    /// Puts the node's own fields into what a server has answered to `INFO`.
+    fn complete_info(&self, sections: &[&[u8]], of_server: &str) -> String;
+}
+
+/// What a client has chosen for its connection.
+#[derive(Clone, Default, Debug)]
+pub struct ClientState {
+    /// Its name.
+    pub name: Bytes,
+    /// The name of its library.
+    pub library: Bytes,
+    /// The version of that.
+    pub library_version: Bytes,
+    /// The version of RESP. 0 if the client has not spoken it.
+    pub resp: u8,
+    /// The selected database.
+    pub db: u8,
+    /// The number of commands since `MULTI`.
+    pub queued: Option<usize>,
+    /// The memory for `MULTI` and `WATCH`.
+    pub queued_bytes: usize,
+    /// The numbers of its channels, patterns and shard channels.
+    pub subscriptions: [usize; 3],
+}
+
+impl ClientState {
+    /// Whether it has any subscription.
+    pub fn is_subscribed(&self) -> bool {
+        self.subscriptions != [0; 3]
+    }
+}

@@ -1,0 +1,108 @@
+//! The commands that the connection's [`Node`] answers, such as `CLIENT LIST`, and `INFO`, which it
+//! completes.
+//!
+//! Such a command has a batch of its own, and so has an `EXEC` with any of them. The node is asked
+//! when that batch returns, and its answers replace placeholders. So it sees the effects of all
+//! earlier commands, and a `CLIENT KILL` in a transaction that does not run kills nobody.
+
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use model::commands::{Spec, Verb};
+use model::transaction::{Reply, ReplyForm};
+
+use super::encode::put_reply;
+use super::parse::Command;
+use super::scan;
+use crate::protocol::node::{ClientState, Node};
+use crate::protocol::replies::Replies;
+
+/// Most of these commands in one transaction. Each answer may take megabytes.
+const MAX_QUESTIONS: usize = 16;
+
+/// The longest of them, in bytes.
+const MAX_QUESTION_BYTES: usize = 64 * 1024;
+
+/// The commands for the node in one request.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Questions {
+    all: Vec<Question>,
+    bytes: usize,
+}
+
+#[derive(Clone, Debug)]
+struct Question {
+    node: Arc<dyn Node>,
+    /// Its place in a transaction.
+    place: Option<usize>,
+    spec: &'static Spec,
+    arguments: Vec<Bytes>,
+    /// The connection as the commands before it leave it.
+    state: ClientState,
+}
+
+impl Questions {
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Adds a checked command, which has this `place` if it is in a transaction.
+    pub(super) fn add(
+        &mut self,
+        node: Arc<dyn Node>,
+        place: Option<usize>,
+        command: Command<'_>,
+        state: ClientState,
+    ) -> Result<(), Reply> {
+        if self.all.len() >= MAX_QUESTIONS || command.bytes() > MAX_QUESTION_BYTES {
+            return Err(Reply::error(format!(
+                "ERR a command like INFO or CLIENT LIST may have {MAX_QUESTION_BYTES} bytes, and a \
+                 transaction {MAX_QUESTIONS} of them: split it"
+            )));
+        }
+        let spec = Spec::of(command.words()).expect("it was checked");
+        let arguments = command.words().skip(spec.name.split('|').count());
+        let arguments = arguments.map(Bytes::copy_from_slice).collect();
+        self.bytes += command.bytes() + command.words().len() * size_of::<Bytes>();
+        self.all.push(Question { node, place, spec, arguments, state });
+        Ok(())
+    }
+
+    /// Puts the node's answers into the reply to the request, unless that has not run.
+    pub(super) fn answer(&self, reply: &mut Replies) {
+        let Some(first) = self.all.first() else { return };
+        let mut out = reply.successor();
+        if first.place.is_some() && !scan::pass_on_array_head(reply, &mut out) {
+            return;
+        }
+        for (place, length) in scan::lengths(reply).into_iter().enumerate() {
+            match self.all.iter().find(|question| question.place.unwrap_or(0) == place) {
+                Some(question) if !reply.chunk().starts_with(b"-") => {
+                    question.answer(&reply.copy_to_bytes(length), &mut out);
+                }
+                _ => scan::pass_on(length, reply, &mut out),
+            }
+        }
+        *reply = out;
+    }
+}
+
+impl Question {
+    fn answer(&self, placeholder: &[u8], out: &mut Replies) {
+        let arguments: Vec<_> = self.arguments.iter().map(|argument| &argument[..]).collect();
+        self.node.show(self.state.clone());
+        let answer = if self.spec.verb == Some(Verb::Info) {
+            let text = String::from_utf8_lossy(placeholder);
+            let sections = text.find('#').map_or("", |start| &text[start..]);
+            Reply::Text(self.node.complete_info(&arguments, sections).into())
+        } else {
+            self.node.answer(self.spec, &arguments)
+        };
+        let form = if self.state.resp == 3 { ReplyForm::Resp3 } else { ReplyForm::Resp2 };
+        put_reply(&answer, form, out);
+    }
+}

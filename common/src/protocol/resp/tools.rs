@@ -1,0 +1,125 @@
+//! What a connection keeps for tools: the counts of its commands, the way to its [`Node`], and the
+//! mode of `CLIENT REPLY`. That mode holds for whole batches, so a change of it begins one.
+
+use std::sync::Arc;
+
+use model::commands::{NOT_IN_A_TRANSACTION, SYNTAX_ERROR, Verb};
+use model::request::Request;
+use model::response::refusal::Refusal;
+use model::transaction::Reply;
+
+use super::dispatch::{Pending, State};
+use super::encode::refusal;
+use super::multi::{Awaited, Queue};
+use super::parse::Command;
+use super::questions::Questions;
+use crate::protocol::node::{ClientState, Node};
+use crate::telemetry::commands::Tally;
+
+#[derive(Default, Debug)]
+pub(super) struct Tools {
+    pub(super) node: Option<Arc<dyn Node>>,
+    pub(super) tally: Tally,
+    /// Whether the node may lack the newest [`ClientState`].
+    pub(super) has_changed: bool,
+    /// A command is parsed, and waits for the next batch.
+    pub(super) is_paused: bool,
+    pub(super) replying: Replying,
+}
+
+/// The mode of `CLIENT REPLY`.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(super) enum Replying {
+    #[default]
+    On,
+    Off,
+    /// Neither this command nor the next gets a reply. Each has a batch of its own.
+    SkipsTwo,
+    SkipsOne,
+}
+
+impl Replying {
+    #[inline]
+    pub(super) fn skips(self) -> bool {
+        matches!(self, Replying::SkipsTwo | Replying::SkipsOne)
+    }
+
+    /// The mode of the next batch.
+    pub(super) fn next(self) -> Self {
+        match self {
+            Replying::On | Replying::SkipsOne => Replying::On,
+            Replying::Off => Replying::Off,
+            Replying::SkipsTwo => Replying::SkipsOne,
+        }
+    }
+}
+
+impl State {
+    /// Whether a command must wait until the earlier ones are answered.
+    pub(super) fn must_pause(&self, verb: Verb) -> bool {
+        let begins_batch = match (verb, &self.queue) {
+            (Verb::Info | Verb::Node | Verb::Reply, None) => true,
+            (Verb::Exec, Some(queue)) => !queue.questions.is_empty(),
+            (Verb::Reset, _) => self.tools.replying != Replying::On,
+            _ => false,
+        };
+        begins_batch && !self.tools.is_paused
+    }
+
+    /// `CLIENT REPLY ON | OFF | SKIP`
+    pub(super) fn set_replying(&mut self, command: Command<'_>) -> Result<Reply, Reply> {
+        if self.queue.is_some() {
+            return Err(NOT_IN_A_TRANSACTION);
+        }
+        let mode = command.words().last().unwrap_or_default().to_ascii_lowercase();
+        self.tools.replying = match (&mode[..], self.tools.replying) {
+            (b"on", _) => Replying::On,
+            (b"off", _) | (b"skip", Replying::Off) => Replying::Off,
+            (b"skip", _) => Replying::SkipsTwo,
+            _ => return Err(SYNTAX_ERROR),
+        };
+        Ok(Reply::OK)
+    }
+
+    /// The request for one of the [`Questions`].
+    pub(super) fn ask_node(&mut self, verb: Verb, command: Command<'_>) -> Result<Request, Reply> {
+        let Some(node) = self.tools.node.clone() else {
+            return Err(Reply::fixed_error("ERR this connection belongs to no node"));
+        };
+        let state = self.client_state();
+        if let Some(queue) = &mut self.queue {
+            let state = queue.profile.shown(ClientState { queued: None, queued_bytes: 0, ..state });
+            queue.questions.add(node, Some(queue.commands()), command, state)?;
+            return self.enqueue(Some(verb), command);
+        }
+        let mut questions = Questions::default();
+        questions.add(node.clone(), None, command, state)?;
+        let request = if verb == Verb::Info && node.needs_server(&command.arguments()) {
+            Request::Transaction(self.single(command.words(), command.bytes())?)
+        } else if node.knows_users() {
+            self.reply(&Reply::OK)
+        } else {
+            return Err(refusal(Refusal::NoLeader));
+        };
+        self.pending = Some((Awaited::new(false).asking(questions), Pending::Nothing));
+        Ok(request)
+    }
+
+    /// Tells the node what has changed.
+    #[inline(never)]
+    pub(super) fn show(&mut self) {
+        self.tools.has_changed = false;
+        if let Some(node) = &self.tools.node {
+            node.show(self.client_state());
+        }
+    }
+
+    fn client_state(&self) -> ClientState {
+        self.profile.shown(ClientState {
+            queued: self.queue.as_ref().map(Queue::commands),
+            queued_bytes: self.held_bytes(),
+            subscriptions: self.subscription_counts(),
+            ..ClientState::default()
+        })
+    }
+}

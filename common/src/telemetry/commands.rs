@@ -1,0 +1,174 @@
+//! How often each of Redis's commands was called, and how long the calls took.
+//!
+//! A connection counts the commands of a batch in its own [`Tally`]. Shared counters change once for
+//! each kind of command in the batch, and the clock is not read for them.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use model::commands::Spec;
+
+/// The table has more than twice as many slots as there are commands and subcommands.
+const SLOTS: usize = 1024;
+
+/// Bucket `n` has the calls that took under 2^n microseconds. The last bound is 36 minutes.
+const BUCKETS: usize = 32;
+
+/// The commands of a connection that are not in the [`CommandStats`] yet.
+#[derive(Default, Debug)]
+pub struct Tally {
+    /// The newest command, which is remembered after it was counted.
+    last: Option<&'static Spec>,
+    /// Its calls in a row.
+    calls: u64,
+    /// The calls before those. Each command is here at most once.
+    earlier: Vec<(&'static Spec, u64)>,
+}
+
+impl Tally {
+    /// Counts a call.
+    #[inline]
+    pub fn count(&mut self, spec: &'static Spec) {
+        if !self.last.is_some_and(|last| std::ptr::eq(last, spec)) {
+            self.begin_run(spec);
+        }
+        self.calls += 1;
+    }
+
+    fn begin_run(&mut self, spec: &'static Spec) {
+        let calls = std::mem::take(&mut self.calls);
+        let Some(last) = self.last.replace(spec).filter(|_| calls > 0) else { return };
+        match self.earlier.iter_mut().find(|(other, _)| std::ptr::eq(*other, last)) {
+            Some((_, sum)) => *sum += calls,
+            None => self.earlier.push((last, calls)),
+        }
+    }
+
+    /// Moves the calls to a tally that has none.
+    #[inline]
+    pub fn move_to(&mut self, other: &mut Tally) {
+        other.last = self.last;
+        other.calls = std::mem::take(&mut self.calls);
+        if !self.earlier.is_empty() {
+            std::mem::swap(&mut self.earlier, &mut other.earlier);
+        }
+    }
+
+    /// Whether it has no calls.
+    pub fn is_empty(&self) -> bool {
+        self.calls == 0
+    }
+
+    /// The name of the newest command.
+    pub fn last(&self) -> Option<&'static str> {
+        self.last.map(|spec| spec.name)
+    }
+}
+
+/// The calls of all connections: a hash table by the address of a command's [`Spec`].
+#[derive(Debug)]
+pub struct CommandStats(Box<[OnceLock<Box<Calls>>; SLOTS]>);
+
+/// The calls of one command.
+#[derive(Debug)]
+pub struct Calls {
+    /// The command.
+    pub spec: &'static Spec,
+    sum_us: AtomicU64,
+    buckets: [AtomicU64; BUCKETS],
+}
+
+impl Default for CommandStats {
+    fn default() -> Self {
+        CommandStats(Box::new([const { OnceLock::new() }; SLOTS]))
+    }
+}
+
+impl CommandStats {
+    /// Takes the calls of a tally. Each of them `took` so long.
+    #[inline]
+    pub fn add(&self, tally: &mut Tally, took: Duration) {
+        let Some(last) = tally.last else { return };
+        let took_us = took.as_micros() as u64;
+        self.of(last).add(std::mem::take(&mut tally.calls), took_us);
+        while let Some((spec, calls)) = tally.earlier.pop() {
+            self.of(spec).add(calls, took_us);
+        }
+    }
+
+    /// The commands that were called, by name.
+    pub fn all(&self) -> Vec<&Calls> {
+        let mut all: Vec<_> = self.0.iter().filter_map(|slot| Some(&**slot.get()?)).collect();
+        all.sort_unstable_by_key(|calls| calls.spec.name);
+        all
+    }
+
+    #[inline]
+    fn of(&self, spec: &'static Spec) -> &Calls {
+        let slot = std::ptr::from_ref(spec).addr() / align_of::<Spec>();
+        match self.0[slot % SLOTS].get() {
+            Some(calls) if std::ptr::eq(calls.spec, spec) => calls,
+            _ => self.probe(slot, spec),
+        }
+    }
+
+    #[cold]
+    fn probe(&self, first: usize, spec: &'static Spec) -> &Calls {
+        let new = || Box::new(Calls { spec, sum_us: 0.into(), buckets: Default::default() });
+        let mut slots = (first..first + SLOTS).map(|slot| self.0[slot % SLOTS].get_or_init(new));
+        slots.find(|calls| std::ptr::eq(calls.spec, spec)).expect("each command has a slot")
+    }
+}
+
+impl Calls {
+    #[inline]
+    fn add(&self, calls: u64, took_us: u64) {
+        let bucket = ((took_us << 1 | 1).ilog2() as usize).min(BUCKETS - 1);
+        self.buckets[bucket].fetch_add(calls, Ordering::Relaxed);
+        self.sum_us.fetch_add(calls.wrapping_mul(took_us), Ordering::Relaxed);
+    }
+
+    /// Their number.
+    pub fn count(&self) -> u64 {
+        self.buckets().map(|(_, calls)| calls).sum()
+    }
+
+    /// The sum of their durations, in microseconds.
+    pub fn sum_us(&self) -> u64 {
+        self.sum_us.load(Ordering::Relaxed)
+    }
+
+    /// The buckets that have calls: the upper bound in microseconds, and the number of calls.
+    pub fn buckets(&self) -> impl Iterator<Item = (u64, u64)> {
+        let counts = self.buckets.iter().map(|calls| calls.load(Ordering::Relaxed));
+        counts.enumerate().map(|(power, calls)| (1 << power, calls)).filter(|bucket| bucket.1 > 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_command_has_its_own_calls() {
+        let specs = Spec::all().flat_map(|spec| spec.subcommands().chain([spec]));
+        let specs: Vec<_> = specs.collect();
+        assert!(specs.len() < SLOTS / 2);
+        let stats = CommandStats::default();
+        let mut tally = Tally::default();
+        let mut moved = Tally::default();
+        for took_us in [0, 127, 128] {
+            specs.iter().chain(specs.iter().rev()).for_each(|spec| tally.count(spec));
+            tally.move_to(&mut moved);
+            stats.add(&mut moved, Duration::from_micros(took_us));
+            assert!(tally.is_empty() && moved.is_empty());
+        }
+        assert_eq!(moved.last(), Some(specs[0].name));
+        assert_eq!(stats.all().len(), specs.len());
+        for calls in stats.all() {
+            assert_eq!(Vec::from_iter(calls.buckets()), [(1, 2), (128, 2), (256, 2)]);
+            assert_eq!((calls.count(), calls.sum_us()), (6, 510));
+        }
+    }
+}

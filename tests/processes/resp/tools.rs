@@ -1,0 +1,171 @@
+//! What Redis's tools see of real nodes.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::process::{Child, Command, Stdio};
+
+use super::{ask_all, pipeline};
+use crate::support::background::Background;
+use crate::support::cluster::{PATIENCE, TestCluster};
+use crate::support::ports::free_port;
+use crate::support::process::Said;
+use crate::support::resp::Redis;
+use crate::support::{eventually, has, http};
+
+const EXPORTER: &str = "prometheus-redis-exporter";
+
+/// Killed when dropped.
+struct Tool(Child);
+
+impl Drop for Tool {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// A new client that has sent `lines`, and its id.
+fn sending(node: SocketAddr, lines: &str) -> (Redis, String) {
+    let mut client = Redis::open(node).unwrap();
+    let id = client.ask("CLIENT ID").replace(':', "");
+    client.send(pipeline(lines)).unwrap();
+    (client, id)
+}
+
+fn has_lines(text: &str, lines: &[&str]) -> Result<(), String> {
+    let missing = lines.iter().find(|wanted| !text.lines().any(|line| line == **wanted));
+    missing.map_or(Ok(()), |line| Err(format!("`{line}` is not in: {text}")))
+}
+
+#[test]
+fn tools_see_the_clients_of_their_node() {
+    let mut cluster = TestCluster::empty(1);
+    cluster.start_lb_with("--threads 2");
+    cluster.start_server("srv-1");
+    cluster.wait_for_leader(PATIENCE);
+    cluster.wait_for_servers(1);
+    let server = (cluster.client_address("srv-1"), cluster.server("srv-1").pid());
+    for (node, pid) in [(cluster.lb_client(), cluster.lb_pid()), server] {
+        let mut asker = Redis::open(node).unwrap();
+        asker.expect(&[("FLUSHALL", "+OK"), ("SET a 1 EX 1000", "+OK")]);
+        let mut waiters: Vec<_> = (0..19).map(|_| sending(node, "BLPOP jobs 0")).collect();
+        waiters.push(sending(node, "XREAD BLOCK 0 STREAMS changes:none $"));
+        let mut subscriber = sending(node, "SUBSCRIBE a b; PSUBSCRIBE c*").0;
+        (0..3).for_each(|_| assert!(subscriber.reply().contains("subscribe")));
+        let _idle: Vec<_> = (0..28).map(|_| sending(node, "GET a")).collect();
+
+        let counts = ["connected_clients:50", "blocked_clients:20", "pubsub_clients:1"];
+        eventually("all wait", PATIENCE, || has_lines(&asker.ask("INFO"), &counts));
+        let info = ask_all(&mut asker, "GET a; MULTI; SET b 1 EX 1000; INFO all; EXEC");
+        has_lines(&info, &counts).unwrap();
+        let own = [format!("process_id:{pid}"), format!("tcp_port:{}", node.port())];
+        has_lines(&info, &[&own[0], &own[1], "expired_keys:0"]).unwrap();
+        has_lines(&info, &["pubsub_channels:2", "pubsub_patterns:1"]).unwrap();
+        assert!(info.contains("cmdstat_blpop:calls=19,"), "{info}");
+        let ttl_ms = info.split_once("db0:keys=2,expires=2,avg_ttl=").expect(&info).1;
+        let ttl_ms: u64 = ttl_ms.lines().next().unwrap().parse().unwrap();
+        assert!((800_000..=1_001_000).contains(&ttl_ms), "{ttl_ms}");
+        let listed = asker.ask("CLIENT LIST TYPE pubsub");
+        assert!(listed.contains(" flags=P db=0 sub=2 psub=1 ssub=0 "), "{listed}");
+        assert_eq!(asker.ask("CLIENT LIST").matches(" flags=b ").count(), 20);
+
+        redis_cli_shows_statistics(node);
+        the_exporter_has_no_complaint(&cluster, node);
+        waiters_are_unblocked_and_killed(&mut asker, waiters);
+        asker.expect(&[("CLIENT KILL TYPE pubsub", ":1")]);
+        assert!(subscriber.is_closed());
+    }
+    let mut asker = Redis::open(cluster.lb_client()).unwrap();
+    cluster.kill9("srv-1");
+    assert!(asker.ask("INFO").starts_with("-TRYAGAIN"));
+    has_lines(&asker.ask("INFO clients"), &["blocked_clients:0"]).unwrap();
+    assert!(asker.ask("SLOWLOG GET").contains("[INFO]"));
+}
+
+fn waiters_are_unblocked_and_killed(asker: &mut Redis, mut waiters: Vec<(Redis, String)>) {
+    let error = "-UNBLOCKED client unblocked via CLIENT UNBLOCK";
+    for (how, reply) in [("", "nil"), ("TIMEOUT", "nil"), ("ERROR", error)] {
+        let (mut waiter, id) = waiters.pop().unwrap();
+        let twice = format!("CLIENT UNBLOCK {id} {how}; CLIENT UNBLOCK {id}");
+        assert_eq!(ask_all(asker, &twice), ":1; :0");
+        assert_eq!([waiter.reply(), waiter.ask("PING")], [reply, "+PONG"]);
+    }
+    assert!(asker.ask("CLIENT KILL TYPE normal").starts_with(':'));
+    asker.expect(&[("RPUSH jobs one", ":1")]);
+    assert!(waiters.iter_mut().all(|(waiter, _)| waiter.is_closed()));
+    asker.expect(&[("LLEN jobs", ":1")]);
+}
+
+fn redis_cli_shows_statistics(node: SocketAddr) {
+    if !has(&["redis-cli", "stdbuf"], "redis-cli --stat") {
+        return;
+    }
+    let mut command = Command::new("stdbuf");
+    command.args(["-oL", "redis-cli", "--stat", "-u", &format!("redis://{node}")]);
+    let mut tool = Tool(command.stdout(Stdio::piped()).spawn().unwrap());
+    let line = Said::by(&mut tool.0).wait_for("(+");
+    let columns: Vec<_> = line.split_whitespace().collect();
+    let ["2", _, "51", "20", requests, "(+0)", connections] = columns[..] else { panic!("{line}") };
+    assert!([requests, connections].iter().all(|it| it.parse::<u64>().unwrap() > 50), "{line}");
+}
+
+fn the_exporter_has_no_complaint(cluster: &TestCluster, node: SocketAddr) {
+    if !has(&[EXPORTER], "redis_exporter") {
+        return;
+    }
+    let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let log = cluster.cwd().join("exporter.log");
+    let options = format!(
+        "-redis.addr redis://{node} -web.listen-address {address} -check-keys a* \
+         -export-client-list -export-client-port -include-config-metrics"
+    );
+    let mut command = Command::new(EXPORTER);
+    command.args(options.split(' ')).stderr(fs::File::create(&log).unwrap());
+    let _tool = Tool(command.spawn().unwrap());
+    eventually("it listens", PATIENCE, || http::open(address).map_err(|it| it.to_string()));
+    let metrics = http::plain(address, "GET /metrics").unwrap();
+    let lines = [
+        "redis_up 1",
+        r#"redis_exporter_last_scrape_error{err=""} 0"#,
+        "redis_blocked_clients 20",
+        r#"redis_commands_total{cmd="blpop"} 19"#,
+        r#"redis_db_keys{db="db0"} 2"#,
+        r#"redis_key_value{db="db0",key="a"} 1"#,
+    ];
+    has_lines(&metrics, &lines).unwrap();
+    assert!(metrics.contains("\nredis_slowlog_length "), "{metrics}");
+    assert_eq!(metrics.matches(r#"flags="b""#).count(), 20, "{metrics}");
+    let log = fs::read_to_string(log).unwrap();
+    assert!(!log.is_empty() && log.lines().all(|line| line.contains("level=info")), "{log}");
+}
+
+#[test]
+fn users_see_and_kill_by_their_rights() {
+    let home = Background::new();
+    fs::write(home.cwd().join("users"), "admin:pw\ndefault:pw:shop/:rw\nreader:pw::r\n").unwrap();
+    let ip = home.lb.ip();
+    home.store(&format!("up --servers 1 --ip {ip} --auth-file users --log-slow 1ms")).expect(0);
+    let mut stranger = Redis::open(home.lb).unwrap();
+    assert!(stranger.ask("CLIENT LIST").starts_with("-NOAUTH"));
+    let [mut admin, mut reader, mut shop, mut worker] = ["admin", "reader", "default", "default"]
+        .map(|name| {
+            let mut client = Redis::open(home.lb).unwrap();
+            client.expect(&[(&format!("AUTH {name} pw"), "+OK")]);
+            client
+        });
+    assert_eq!(admin.call(&["EVAL", "for i = 1, 3e6 do end", "0", "secret"]), "nil");
+    assert!(admin.ask("SLOWLOG GET").contains("secret"));
+    assert!(reader.ask("SLOWLOG GET").contains("secret"));
+    let unblock = format!("CLIENT UNBLOCK {}", &admin.ask("CLIENT ID")[1..]);
+    admin.send(pipeline("BLPOP jobs 0")).unwrap();
+    eventually("it waits", PATIENCE, || has_lines(&reader.ask("INFO"), &["blocked_clients:1"]));
+
+    assert!(reader.ask("CLIENT LIST").contains(" user=admin "));
+    assert!(reader.ask("SLOWLOG RESET").starts_with("-NOPERM"));
+    reader.expect(&[(&unblock, ":0"), ("CLIENT KILL TYPE normal", ":0")]);
+    assert_eq!(shop.ask("CLIENT LIST").lines().count(), 2);
+    shop.expect(&[("SLOWLOG GET", "[]"), (&unblock, ":0"), ("CLIENT KILL TYPE normal", ":1")]);
+    assert!(worker.is_closed());
+    stranger.expect(&[("AUTH admin pw", "+OK"), ("CLIENT KILL USER reader", ":1")]);
+    assert!(reader.is_closed());
+}
