@@ -45,7 +45,7 @@ def sets_per_second(seconds: int) -> float:
     times = ["--duration", f"{seconds}s", "--warmup", "500ms"]
     load = ["--lb", f"{BALANCER[0]}:{BALANCER[1]}", "--redis", "--json", "--keep"]
     report = json.loads(run(CLIENT, "bench", *load, *times))
-    check(report["errors"], 0)
+    check(report["errors"], {})
     return float(report["ops_per_s"])
 
 
