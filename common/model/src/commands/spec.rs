@@ -236,7 +236,7 @@ impl Spec {
             return false;
         }
         if self.has(PUBLISHES) {
-            return words.clone().nth(1).is_none_or(|channel| channel.starts_with(prefix));
+            return { words }.nth(1).is_none_or(|channel| channel.starts_with(prefix));
         }
         let may_name = |key: &[u8]| key.starts_with(prefix) || self.names_history(key);
         prefix.is_empty() || !self.has(FULL_RIGHTS) && self.keys_of(words).all(may_name)

@@ -128,8 +128,9 @@ impl Hub {
         let sent = Sending::Sent(ticket);
         let again = Sending::DueAt(now + RETRY_AFTER);
         if let Some(cursor) = self.cursor.as_mut().filter(|it| it.sending == sent) {
-            match answer.as_ref().ok().and_then(Polled::of) {
-                None if answer != Ok(MISSED) => cursor.sending = again,
+            let reply = answer.ok();
+            match reply.as_ref().and_then(Polled::of) {
+                None if reply != Some(MISSED) => cursor.sending = again,
                 Some(polled) if cursor.cluster.iter().all(|it| *it == polled.cluster) => {
                     cursor.after =
                         Messages(&polled.encoded).last().map_or(cursor.after, |it| it.id);
