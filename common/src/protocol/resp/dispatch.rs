@@ -222,7 +222,7 @@ impl State {
     }
 
     /// The transaction of one command, whose words were sent in `bytes`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn single<'a>(
         &mut self,
         words: impl ExactSizeIterator<Item = &'a [u8]>,

@@ -73,10 +73,17 @@ impl Profile {
         if self.form == ReplyForm::Resp3 { 3 } else { 2 }
     }
 
-    /// A `state` with the fields of this profile.
-    pub(super) fn shown(&self, state: ClientState) -> ClientState {
+    /// What other clients may see of it.
+    pub(super) fn shown(&self) -> ClientState {
         let Profile { name, library, library_version, db, .. } = self.clone();
-        ClientState { name, library, library_version, db, resp: self.version(), ..state }
+        ClientState {
+            name,
+            library,
+            library_version,
+            db,
+            resp: self.version(),
+            ..ClientState::default()
+        }
     }
 }
 

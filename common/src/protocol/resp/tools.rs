@@ -67,6 +67,7 @@ impl State {
     }
 
     /// `CLIENT REPLY ON | OFF | SKIP`
+    #[cold]
     pub(super) fn set_replying(&mut self, command: Command<'_>) -> Result<Reply, Reply> {
         if self.queue.is_some() {
             return Err(NOT_IN_A_TRANSACTION);
@@ -82,13 +83,14 @@ impl State {
     }
 
     /// The request for one of the [`Questions`].
+    #[cold]
     pub(super) fn ask_node(&mut self, verb: Verb, command: Command<'_>) -> Result<Request, Reply> {
         let Some(node) = self.tools.node.clone() else {
             return Err(Reply::fixed_error("ERR this connection belongs to no node"));
         };
         let state = self.client_state();
         if let Some(queue) = &mut self.queue {
-            let state = queue.profile.shown(ClientState { queued: None, queued_bytes: 0, ..state });
+            let state = ClientState { subscriptions: state.subscriptions, ..queue.profile.shown() };
             queue.questions.add(node, Some(queue.commands()), command, state)?;
             return self.enqueue(Some(verb), command);
         }
@@ -115,11 +117,11 @@ impl State {
     }
 
     fn client_state(&self) -> ClientState {
-        self.profile.shown(ClientState {
+        ClientState {
             queued: self.queue.as_ref().map(Queue::commands),
             queued_bytes: self.held_bytes(),
             subscriptions: self.subscription_counts(),
-            ..ClientState::default()
-        })
+            ..self.profile.shown()
+        }
     }
 }
