@@ -16,6 +16,7 @@ import { checkCollections } from "./collections.mjs";
 import { checkKeys } from "./keys.mjs";
 import { checkLiveKeys } from "./live.mjs";
 import { DESK, PHONE, checkLook, choose, open, rowOf } from "./page.mjs";
+import { checkQueues } from "./queues.mjs";
 import { checkStates } from "./shown.mjs";
 
 const MOST_BYTES = 200 * 1024;
@@ -148,7 +149,8 @@ await withCluster(({ store, client, ip, url }) => withBrowser(async (browser) =>
   await checkErrors(opened, ip);
   console.log(await checkFailover(opened, store));
   await checkSettings(opened, ip);
-  await checkLogin(opened);
+  await checkQueues(opened, store, ip, checkLogin);
+  console.log("queues: good");
   await checkKeys(opened, client, ip);
   console.log("keys: good");
   await checkCollections(opened, ip);

@@ -4,11 +4,19 @@ const NOW = Date.UTC(2026, 0, 15, 12, 30, 20);
 const MIB = 2 ** 20;
 export const HOSTILE = `<img src=x onerror="document.title='run'">\u202e\u001b[2J${"W".repeat(200)}`;
 
+const LONGEST = [
+  { type: "list", db: 0, key: "queue:default", length: 12_480 },
+  { type: "list", db: 0, key: "queue:mailers", length: 3112 },
+  { type: "list", db: 1, key: "celery", length: 240 },
+  { type: "stream", db: 0, key: "bull:video:events", length: 10_004 },
+  { type: "stream", db: 0, key: "orders", length: 1730 },
+];
+
 const server = (number, more) => ({
   state: "live", role: "follower", vote: "voter", client: `10.0.0.${number}:7001`, peer: `10.0.0.${number}:6001`,
   term: 3, lag: 0, trouble: null, keys: 120_400, memory_bytes: 41 * MIB, limit_bytes: 64 * MIB, evicts: false,
   resident_bytes: (70 + number) * MIB, disk_bytes: 112 * MIB, sync_us: 700 + 130 * number, pid: 4000 + number,
-  uptime_secs: 86_400 * 3, version: "0.1.0", heard_ms: 80, conflicts: [], ...more,
+  uptime_secs: 86_400 * 3, version: "0.1.0", heard_ms: 80, conflicts: [], longest: LONGEST, ...more,
 });
 
 const event = (number, agoMs, text, more) =>
@@ -31,7 +39,7 @@ function state(change) {
   const update = {
     status: {
       cluster: "5c01a2f49be04d7788c1e0d2a7b3f610", leader: "srv-2", wanted_voters: 3,
-      lb: { name: "lb-1", client: "10.0.0.9:5002", peer: "10.0.0.9:5001", pid: 3999, version: "0.1.0", expect: 3 },
+      lb: { name: "lb-1", client: "10.0.0.9:5002", peer: "10.0.0.9:5001", pid: 3999, version: "0.1.0", expect: 3, waiters: 25, subscribers: 6 },
       servers: { "srv-1": server(1), "srv-2": server(2, { role: "leader" }), "srv-3": server(3) },
       settings: [
         { name: "users", value: "2", source: "store user" },
@@ -113,6 +121,7 @@ export const STATES = {
     for (let number = 4; number <= 7; number += 1) servers[`${"long".repeat(15)}-${number}`] = server(number, { client });
     servers.unheard = { state: "silent", role: null, vote: "learner", client, peer: client };
     update.status.lb.client = client;
+    update.status.servers[update.status.leader].longest = [{ type: "list", db: 15, key: HOSTILE, length: 12_000_000 }];
     update.status.settings.push({ name: "keep", value: HOSTILE, source: HOSTILE });
     update.findings.push(finding("warning", "node-closed", null, HOSTILE, `\`${HOSTILE}\` \``));
     update.events.push(event(3, 0, HOSTILE, { steps: [event(0, 0, HOSTILE)] }));

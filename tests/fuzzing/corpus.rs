@@ -243,6 +243,7 @@ fn report(cluster: ClusterId, record: &MemberRecord) -> Report {
         settings: Default::default(),
         closed: None,
         vitals: Default::default(),
+        longest: Vec::new(),
         driver: common::cluster::control::DriverCounts {
             refused_messages: 1,
             ..Default::default()

@@ -72,6 +72,8 @@ fn the_demo_kills_the_leader_and_brings_it_back() {
     let demo = home.store(&format!("up --demo --ip {}", home.lb.ip())).expect(0);
     let demo = demo.says("The dashboard is at http://").says("The client saw no error");
     let demo = demo.says("the longest wait was").says("is back, and catches up");
+    let demo = demo.says("taken: 0 lost, 0 repeated");
+    assert!(!demo.out.contains(" 0 jobs were pushed"), "{}", demo.out);
     println!("{}", demo.out);
     assert_eq!(home.pids().len(), 4, "all run again");
     home.client("get demo:1000").expect(0).says("value");

@@ -13,6 +13,7 @@ use serde_json::Value;
 use support::cluster::{PATIENCE, TestCluster};
 use support::http::{self, get, get_with};
 use support::ports::free_port;
+use support::resp::{Redis, command};
 use support::{bound, eventually};
 
 /// A load balancer that serves HTTP.
@@ -123,6 +124,37 @@ fn metrics_are_those_that_are_documented() {
             false => Err(text),
         }
     });
+}
+
+#[test]
+fn metrics_show_queues_and_only_their_public_keys() {
+    let mut cluster = TestCluster::empty(1);
+    let lb = lb_with_http(&mut cluster, "");
+    let server = server_with_http(&mut cluster, "srv-1", "");
+    cluster.wait_for_servers(1);
+    cluster.store("config set public-queues q*").expect(0);
+    let mut client = Redis::open(cluster.lb_client()).unwrap();
+    client.expect(&[("RPUSH secret a b c", ":3"), ("RPUSH q\" a", ":1"), ("XADD s 1 f v", "1-0")]);
+    client.send(command(&["BLPOP", "none", "0"])).unwrap();
+    let mut subscriber = Redis::open(cluster.client_address("srv-1")).unwrap();
+    subscriber.expect(&[("SUBSCRIBE news", "[subscribe, news, :1]")]);
+    let lengths = [
+        r#"store_longest_length{type="list",rank="1"} 3"#,
+        r#"store_longest_length{type="stream",rank="1"} 1"#,
+        r#"store_queue_length{type="list",db="0",key="q\""} 1"#,
+    ];
+    for (node, clients) in [
+        (lb, ["store_waiters 1", r#"store_lb_server_subscribers{server="srv-1"} 1"#]),
+        (server, ["store_waiters 0", "store_subscribers 1"]),
+    ] {
+        eventually("the figures are there", PATIENCE, || {
+            let text = wait_for(node, "/metrics", 200);
+            assert!(!text.contains("secret"), "{text}");
+            let has = |line: &&str| text.lines().any(|it| it == *line);
+            if lengths.iter().chain(&clients).all(has) { Ok(()) } else { Err(text) }
+        });
+    }
+    assert!(!cluster.store("status --json").out.contains("secret"));
 }
 
 #[test]

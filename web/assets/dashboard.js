@@ -9,6 +9,7 @@ import { showFindings } from "./findings.js";
 import { clock } from "./format.js";
 import "./keys.js";
 import { showLoad } from "./load.js";
+import { showQueues } from "./queues.js";
 import { showSettings } from "./settings.js";
 
 // Updates come each second. The stream ends every two minutes, and begins again at once. Only a
@@ -34,6 +35,7 @@ function show({ status, findings, backups, events, samples, administered }) {
   heardAt = Date.now();
   delete document.body.dataset.old;
   showCluster(status, findings, backups, samples.at(-1)?.at_ms ?? heardAt);
+  showQueues(status);
   showSettings(status);
   showAdministration(status);
 }

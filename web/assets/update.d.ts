@@ -33,6 +33,8 @@ export interface ClusterNode {
   pid?: number;
   version?: string;
   uptime_secs?: number;
+  waiters?: number;
+  subscribers?: number;
   conflicts?: { setting: string; node: string }[];
 }
 
@@ -57,6 +59,14 @@ export interface Server extends ClusterNode {
   disk_bytes?: number;
   sync_us?: number;
   heard_ms?: number;
+  longest?: Queue[];
+}
+
+export interface Queue {
+  type: string;
+  db: number;
+  key: string | null;
+  length: number;
 }
 
 export interface Backups {

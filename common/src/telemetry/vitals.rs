@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 /// The size to which segments of the log grow.
 const SEGMENT_BYTES: u64 = 16 << 20;
 
-/// The limits and expiry dates that a server or a load balancer lives with. Earlier releases report
-/// none.
+/// The limits, expiry dates and waiting clients of a server or a load balancer. Earlier releases
+/// report none.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Vitals {
@@ -20,6 +20,10 @@ pub struct Vitals {
     pub disk_free_bytes: Option<u64>,
     /// The limit for connections of clients; 0 if it is unknown.
     pub max_connections: u64,
+    /// Its clients that wait in a blocking command.
+    pub waiters: u64,
+    /// Its clients that have subscribed to a channel or a pattern.
+    pub subscribers: u64,
     /// When the certificate of its port for clients expires, in Unix milliseconds.
     pub tls_cert_expires_ms: Option<u64>,
     /// When the certificate that it shows to other nodes expires, in Unix milliseconds.

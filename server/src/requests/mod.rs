@@ -347,6 +347,7 @@ impl Driver {
             self.propose_own(now, check);
         }
         self.work_in_background(now);
+        self.keystore.survey_longest();
         self.transactions.tick(&self.keystore);
         self.forwarding.unpark |= !self.forwarding.parked.is_empty();
         self.telemetry.recent.tick(now.mono_us, self.node.commit(), &self.keystore);

@@ -7,6 +7,7 @@
 //!                                         second line
 //! POST /api/keys, /api/item, /api/change  the same for all other items: see `items`
 //! POST /api/watch                         waits for changes of keys: see `watch`
+//! POST /api/longest                       the longest lists and streams, with their keys
 //! POST /api/transfer   srv-2              the next leader; if empty, the most up-to-date voter
 //! POST /api/remove     srv-3              removes a server, as `store removesrv` does
 //! POST /api/backup                        has a server write a scheduled backup now
@@ -18,6 +19,7 @@
 mod calls;
 mod collections;
 mod items;
+mod queues;
 mod watch;
 
 use std::net::SocketAddr;
@@ -70,6 +72,7 @@ pub(crate) fn paths(node: &Arc<Node>) -> Router {
         .layer(DefaultBodyLimit::max(items::MAX_REQUEST_BYTES));
     let paths = items
         .route("/api/login", post("The token is right.\n"))
+        .route("/api/longest", post(queues::longest))
         .route("/api/read", post(read))
         .route("/api/write", write)
         .route("/api/log", post(log));

@@ -57,6 +57,7 @@ const FILES: &[(&str, &str, &str)] = &[
     asset!("keys.js", SCRIPT),
     asset!("listing.js", SCRIPT),
     asset!("load.js", SCRIPT),
+    asset!("queues.js", SCRIPT),
     asset!("session.js", SCRIPT),
     asset!("settings.js", SCRIPT),
     asset!("watch.js", SCRIPT),

@@ -3,6 +3,7 @@
 mod alerts;
 mod exposition;
 mod findings;
+mod queues;
 mod watches;
 
 use std::sync::{Arc, OnceLock};
@@ -36,6 +37,7 @@ pub(crate) async fn scrape(
 ) -> ([(HeaderName, &'static str); 1], String) {
     let mut text = Exposition::default();
     port(&node.counters, &mut text);
+    queues::of_port(&node.counters.vitals(), &mut text);
     ready(node.ready().await.is_ok(), &mut text);
     findings::add(&node, &mut text).await;
     match node.kind {
@@ -44,6 +46,7 @@ pub(crate) async fn scrape(
                 info("server", &report.info.name, &report.version, report.uptime_secs, &mut text);
                 alerts::cluster(report.member.map(|(cluster, _)| cluster), &mut text);
                 server(&report, &node.counters, &mut text);
+                queues::longest(&report.longest, &mut text);
                 watches::of_server(&report.driver.watches, &mut text);
                 backups(report.backups.as_ref(), &mut text);
             }
@@ -57,6 +60,7 @@ pub(crate) async fn scrape(
                 alerts::cluster(status.cluster, &mut text);
                 servers(&status, &mut text);
                 alerts::speeds(&status, &mut text);
+                queues::of_servers(&status, &mut text);
                 watches::of_servers(&status, &mut text);
                 backups(status.backups().as_ref(), &mut text);
             }

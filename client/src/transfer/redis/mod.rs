@@ -7,11 +7,13 @@
 //! | `reader` | lists its keys, and reads their items |
 //! | `pages` | reads a large collection |
 //! | `replies` | turns its replies into elements |
+//! | `queue` | the same connection for the queue of `store up --demo` |
 //! | `left` | counts what is not copied |
 
 mod left;
 mod link;
 mod pages;
+mod queue;
 mod reader;
 mod replies;
 mod url;
@@ -30,6 +32,8 @@ use reader::Reader;
 
 pub use left::Left;
 pub use link::SourceError;
+#[doc(hidden)]
+pub use queue::Queue;
 pub use url::Url;
 
 /// A Redis that has let us in.

@@ -26,7 +26,8 @@ use serde::{Deserialize, Serialize};
 
 pub use catalog::{
     ALL, AUTH_FILE, BACKUP_EVERY, BACKUP_TO, DEAD_AFTER, EVICT, HISTORY_SIZE, KEEP, KEEP_LOG,
-    MAX_ITEM_SIZE, MEMORY_LIMIT, READS, REQUIRE_TLS, RequiredTls, SCRIPT_TIME, Setting, VOTERS,
+    MAX_ITEM_SIZE, MEMORY_LIMIT, PUBLIC_QUEUES, READS, REQUIRE_TLS, RequiredTls, SCRIPT_TIME,
+    Setting, VOTERS,
 };
 pub use eviction::EvictionPolicy;
 pub use report::{Conflict, SettingsReport, Shown};

@@ -35,8 +35,8 @@ use crate::version::NEWEST;
 
 pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
-    HistorySummary, Interpreter, Item, Put, REPLY_TOO_LARGE, Reply, Scope, Script, Size, Source,
-    Spliced, Stored,
+    HistorySummary, Interpreter, Item, Measured, Put, REPLY_TOO_LARGE, Reply, Scope, Script, Size,
+    Source, Spliced, Stored,
 };
 pub use body::{Builder, Commands, Parts, Shape, Words, put_single};
 pub use condition::{Condition, Test};

@@ -4,6 +4,7 @@
 
 mod backups;
 mod peer;
+mod queues;
 mod report;
 
 use std::net::SocketAddr;
@@ -16,6 +17,7 @@ use super::ids::{ClusterId, FolderId, ServerId};
 
 pub use backups::Backups;
 pub use peer::ToPeer;
+pub use queues::Queue;
 pub use report::{Cause, DriverCounts, HandOver, Report, Waiting, WatchCounts, WrittenToDisk};
 
 /// The first frame on every link, in both directions.

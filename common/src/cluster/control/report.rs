@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use model::settings::SettingsReport;
 use serde::{Deserialize, Serialize};
 
-use super::{Backups, Incarnation, MemberInfo, MemberRecord, Role, Trouble};
+use super::{Backups, Incarnation, MemberInfo, MemberRecord, Queue, Role, Trouble};
 use crate::cluster::ids::{ClusterId, ServerId};
 use crate::telemetry::counts::Counts;
 use crate::telemetry::histogram::Durations;
@@ -106,6 +106,9 @@ pub struct Report {
     /// What it measures of its process.
     #[serde(default)]
     pub vitals: Vitals,
+    /// Its longest lists, then its longest streams.
+    #[serde(default)]
+    pub longest: Vec<Queue>,
     /// What its driver counts, for metrics.
     pub driver: DriverCounts,
     /// The cluster's settings, as it knows them.
@@ -273,6 +276,7 @@ impl Report {
             dismissed: Vec::new(),
             incarnations: Vec::new(),
             vitals: Vitals::default(),
+            longest: Vec::new(),
             driver: DriverCounts::default(),
             settings: SettingsReport::default(),
             closed: None,

@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::control::{
-    Backups, MemberInfo, MemberRecord, Report, Role, Trouble, WatchCounts, WrittenToDisk,
+    Backups, MemberInfo, MemberRecord, Queue, Report, Role, Trouble, WatchCounts, WrittenToDisk,
 };
 use super::ids::{ClusterId, FolderId, ServerId};
 use crate::os::time::unix_ms;
@@ -231,6 +231,9 @@ pub struct Said {
     /// Its watches, and their history.
     #[serde(flatten)]
     pub watches: WatchCounts,
+    /// Its longest lists, then its longest streams.
+    #[serde(default)]
+    pub longest: Vec<Queue>,
     /// How many keys were read.
     pub reads: u64,
     /// How many of the read keys were found.
@@ -462,6 +465,7 @@ impl Server {
             vitals: report.vitals,
             condition: Condition::of(report),
             watches: report.driver.watches,
+            longest: report.longest.clone(),
             reads: report.counts.of(Counted::CmdGet),
             hits: report.counts.of(Counted::GetHits),
             writes: report.counts.writes(),

@@ -3,7 +3,9 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
-use common::cluster::control::{Backups, DriverCounts, MemberInfo, Report, Trouble, WatchCounts};
+use common::cluster::control::{
+    Backups, DriverCounts, MemberInfo, Queue, Report, Trouble, WatchCounts,
+};
 use common::cluster::ids::{ClusterId, ServerId};
 use common::cluster::status::{CURRENT, json_statistics};
 use common::port::stats::{Stats, resets};
@@ -160,6 +162,7 @@ impl Driver {
             dismissed: self.node.committed_membership().map_or_else(Vec::new, dismissed),
             incarnations: Vec::new(),
             vitals: counters.vitals(),
+            longest: Queue::public(self.keystore.longest(), self.keystore.settings()),
             driver: DriverCounts {
                 refused_messages: status.rejected,
                 integrity_failures: self.integrity.failures(),

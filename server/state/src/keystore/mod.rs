@@ -52,6 +52,7 @@ use checkpoint::digest::Digest;
 use history::Prepared;
 use items::item::Item;
 use items::table::Table;
+use read::longest::Longest;
 use read::lookup::found;
 use removal::budget::Budget;
 use removal::deadlines::Deadlines;
@@ -148,6 +149,7 @@ pub struct Keystore {
     /// Shared with frozen keystores.
     tombstones: Arc<Tombstones>,
     locks: Locks,
+    longest: Longest,
     miss_reasons: MissReasons,
     removals: Removals,
     /// The last entry whose write was skipped since this server has started.
@@ -208,6 +210,7 @@ impl Keystore {
             script_cache: ScriptCache::default(),
             tombstones,
             locks: Locks::default(),
+            longest: Longest::default(),
             miss_reasons: MissReasons::default(),
             removals: Removals::default(),
             last_skipped: 0,

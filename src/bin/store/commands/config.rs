@@ -9,10 +9,11 @@ use common::cluster::control::Order;
 use common::cluster::status::Status;
 use common::port::copy_of_users;
 use common::telemetry::audit;
+use model::commands::glob::MAX_PATTERN_BYTES;
 use model::limits::MAX_SCRIPT_TIME;
 use model::settings::{
-    ALL, AUTH_FILE, BACKUP_TO, Change, ClusterSettings, Conflict, REQUIRE_TLS, RequiredTls,
-    SCRIPT_TIME, Shown, Source, TOO_MANY_USERS, USER, VOTERS,
+    ALL, AUTH_FILE, BACKUP_TO, Change, ClusterSettings, Conflict, PUBLIC_QUEUES, REQUIRE_TLS,
+    RequiredTls, SCRIPT_TIME, Shown, Source, TOO_MANY_USERS, USER, VOTERS,
 };
 use serde_json::json;
 
@@ -73,7 +74,9 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
     let wrong = |why: &str| Failure::usage(format!("{name} cannot be {value:?}: {why}"));
     match name {
         USERS => Err(wrong("`store user add NAME` adds one")),
-        AUTH_FILE | BACKUP_TO if ["", "none"].contains(&&*value.trim().to_lowercase()) => {
+        AUTH_FILE | BACKUP_TO | PUBLIC_QUEUES
+            if ["", "none"].contains(&&*value.trim().to_lowercase()) =>
+        {
             Ok(String::new())
         }
         AUTH_FILE => {
@@ -91,6 +94,10 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
             }
             _ => Err(wrong("write a time from 10ms to 60s")),
         },
+        PUBLIC_QUEUES if value.len() > MAX_PATTERN_BYTES => {
+            Err(wrong(&format!("a pattern has at most {MAX_PATTERN_BYTES} bytes")))
+        }
+        PUBLIC_QUEUES => Ok(value.to_owned()),
         VOTERS => match value.trim().parse::<u8>() {
             Ok(count @ 1..=64) => Ok(count.to_string()),
             _ => Err(wrong("write a number from 1 to 64")),

@@ -9,7 +9,7 @@ use super::changes::{Changed, Changes, Encoder, Item, deadline_after};
 use super::names::check_stream_name;
 use super::reply::{REPLY_TOO_LARGE, Reply};
 use super::scope::Scope;
-use super::source::{Aborted, Facts, HistorySummary, Size, Source, Stored};
+use super::source::{Aborted, Facts, HistorySummary, Measured, Size, Source, Stored};
 use crate::limits::MAX_LONG_KEY_BYTES;
 use crate::operation::{ItemType, ItemView, Stamp};
 use crate::version::COLLECTIONS;
@@ -130,6 +130,11 @@ impl<'a> Draft<'a> {
     /// Facts about this server and its cluster.
     pub fn facts(&self) -> Facts {
         self.source.facts()
+    }
+
+    /// See [`Source::longest`].
+    pub fn longest(&self) -> &'a [Measured] {
+        self.source.longest()
     }
 
     /// What the client may do.

@@ -30,4 +30,6 @@ pub use names::{CHANGES_PREFIX, check_stream_name};
 pub use open::Open;
 pub use reply::{Answer, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 pub use scope::Scope;
-pub use source::{Aborted, Call, Facts, HistorySummary, Interpreter, Script, Size, Source, Stored};
+pub use source::{
+    Aborted, Call, Facts, HistorySummary, Interpreter, Measured, Script, Size, Source, Stored,
+};

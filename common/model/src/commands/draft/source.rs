@@ -93,6 +93,11 @@ pub trait Source {
     /// What `INFO` and its like tell.
     fn facts(&self) -> Facts;
 
+    /// The longest lists and streams, as this server has measured them last.
+    fn longest(&self) -> &[Measured] {
+        &[]
+    }
+
     /// The size of the history.
     fn history_bytes(&self) -> usize {
         0
@@ -102,6 +107,19 @@ pub trait Source {
     fn history(&self, _db: u8, _prefix: &[u8]) -> HistorySummary {
         HistorySummary::default()
     }
+}
+
+/// See [`Source::longest`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Measured {
+    /// A list or a stream.
+    pub item_type: ItemType,
+    /// Its database.
+    pub db: u8,
+    /// Its key.
+    pub key: Bytes,
+    /// The number of its elements.
+    pub length: usize,
 }
 
 /// See [`Source::history`].

@@ -5,6 +5,7 @@
 //! | `item.get KEY` | nil, or type, value, flags, cas token, expiry as Unix ms or -1 |
 //! | `item.put KEY TYPE VALUE FLAGS EXPIRES` | the new cas token; 0 if it has expired already |
 //! | `item.watch KEY...` | the revision, then for each key whether it has an item, as 1 or 0 |
+//! | `item.longest` | type, database, key and length of the longest lists and streams |
 //! | `item.echo BYTES` | the reply that has this binary form |
 //!
 //! `EXPIRES` is -1 for never, `+N` for in N milliseconds, or else Unix milliseconds. `TYPE` is
@@ -26,7 +27,7 @@ use crate::commands::arguments::{is, number};
 use crate::commands::draft::{Answer, Draft, Item, Reply};
 use crate::commands::errors::{NOT_AN_INTEGER, quoting};
 use crate::commands::keys::{ALL_KEYS, NO_KEY, ONE_KEY};
-use crate::commands::spec::{BLIND, DENY_OOM, FORMAT_3, INTERNAL, Spec};
+use crate::commands::spec::{BLIND, DENY_OOM, FORMAT_3, FULL_RIGHTS, INTERNAL, Spec};
 use crate::limits::MAX_REPLY_DEPTH;
 use crate::operation::ItemType;
 use crate::version::COLLECTIONS;
@@ -35,6 +36,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("item.get", 2, ONE_KEY, get).with(INTERNAL | FORMAT_3),
     Spec::write("item.put", 6, ONE_KEY, put).with(INTERNAL | DENY_OOM | FORMAT_3),
     Spec::read("item.watch", -2, ALL_KEYS, watch).with(INTERNAL | FORMAT_3),
+    Spec::read("item.longest", 1, NO_KEY, longest).with(INTERNAL | FULL_RIGHTS),
     Spec::read("item.echo", 2, NO_KEY, echo).with(INTERNAL | BLIND | FORMAT_3),
 ];
 
@@ -128,6 +130,15 @@ fn watch(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let mut parts = vec![Reply::count(draft.revision())];
     parts.extend(words[1..].iter().map(|key| Reply::count(draft.peek(key).is_some())));
     Ok(Reply::Array(parts))
+}
+
+fn longest(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    let rows = draft.longest().iter().map(|it| {
+        let type_name = Reply::bulk(it.item_type.name());
+        let key = draft.bulk(&it.key)?;
+        Ok(Reply::Array(vec![type_name, Reply::count(it.db), key, Reply::count(it.length)]))
+    });
+    rows.collect::<Result<_, _>>().map(Reply::Array)
 }
 
 fn echo(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -92,6 +92,7 @@ impl Changing for Keystore {
             let item = Item::build(&mut self.scratch, &head.with(value), b"");
             let sum = Sum::of(&item);
             self.locks.stored(&item);
+            self.longest.stored(head.item.item_type, hash, &item);
             self.deadlines.change(hash, 0, deadline_ms);
             if item.tree().is_some() {
                 self.expiring_fields.stored(hash, &item);
@@ -133,6 +134,7 @@ impl Changing for Keystore {
             *item = new;
         }
         self.locks.stored(item);
+        self.longest.stored(head.item.item_type, hash, item);
         if db == SCRIPTS_DB {
             self.script_cache.stored(item);
         }

@@ -7,6 +7,7 @@ use crate::keystore::items::hash::KeyHasher;
 use crate::keystore::items::item::Item;
 use crate::keystore::items::sums::{Sum, Sums};
 use crate::keystore::items::table::{GROUPS, Shard, Table, group_of, in_db, shard_of};
+use crate::keystore::read::longest::Longest;
 use crate::keystore::removal::deadlines::Deadlines;
 use crate::keystore::removal::expiry::Expiry;
 use crate::keystore::removal::fields::ExpiringFields;
@@ -25,6 +26,7 @@ pub struct Restorer {
     sums: Box<Sums>,
     has_stale: bool,
     locks: Locks,
+    longest: Longest,
     deadlines: Deadlines,
     expiring_fields: ExpiringFields,
     scripts: Vec<Item>,
@@ -48,6 +50,7 @@ impl Restorer {
             locks,
             deadlines,
             expiring_fields: ExpiringFields::default(),
+            longest: Longest::default(),
             scripts,
             growing: None,
         }
@@ -92,6 +95,7 @@ impl Restorer {
         let sum = Sum::of(&item);
         self.has_stale |= item.view().marks.stale;
         self.locks.stored(&item);
+        self.longest.stored(item.item_type(), hash, &item);
         self.deadlines.change(hash, 0, item.deadline_ms());
         if item.tree().is_some() {
             self.expiring_fields.stored(hash, &item);
@@ -117,7 +121,9 @@ impl Restorer {
         let (mut sum, mut sums, mut may_be_stale) = (Sum::default(), Sums::default(), false);
         let mut script_cache = ScriptCache::default();
         let mut expiring_fields = ExpiringFields::default();
+        let mut longest = Longest::default();
         for part in parts {
+            longest.merge(part.longest);
             part.scripts.iter().for_each(|script| script_cache.stored(script));
             sum.add(part.sum);
             sums.merge(*part.sums);
@@ -138,6 +144,7 @@ impl Restorer {
             locks,
             deadlines,
             expiring_fields,
+            longest,
             removals,
             script_cache,
             may_be_stale,

@@ -7,7 +7,7 @@ use collections::Totals;
 use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::{DATABASES, ItemType, ItemView, SCRIPTS_DB, Stamp};
 use model::transaction::{
-    Edit, Effect, Effects, Facts, HistorySummary, Size, Source, Spliced, Stored,
+    Edit, Effect, Effects, Facts, HistorySummary, Measured, Size, Source, Spliced, Stored,
 };
 
 use crate::keystore::items::hash;
@@ -226,6 +226,10 @@ impl Source for View<'_> {
 
     fn facts(&self) -> Facts {
         (self.facts)()
+    }
+
+    fn longest(&self) -> &[Measured] {
+        self.keystore.longest()
     }
 
     fn history_bytes(&self) -> usize {

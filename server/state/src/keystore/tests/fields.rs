@@ -10,7 +10,7 @@ const NOW_MS: u64 = 1_800_000_000_000;
 const HOUR_MS: u64 = 3_600_000;
 
 /// Runs and applies commands with `; ` between them. Returns the reply of the last one.
-fn run(keystore: &mut Keystore, line: &str) -> Reply {
+pub(super) fn run(keystore: &mut Keystore, line: &str) -> Reply {
     let mut builder = Builder::default();
     line.split("; ").for_each(|it| builder.then(&it.split(' ').collect::<Vec<_>>()));
     let transaction = Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Packed, 100);

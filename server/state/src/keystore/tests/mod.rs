@@ -9,6 +9,7 @@ mod history;
 mod items;
 mod listing;
 mod locks;
+mod longest;
 mod lookahead;
 mod marks;
 mod prefixes;

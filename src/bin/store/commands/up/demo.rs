@@ -1,5 +1,5 @@
-//! `store up --demo`: a data set and a gentle load, and then the leader is killed, and the pause
-//! measured that a client sees.
+//! `store up --demo`: kills the leader under a gentle load and a job queue. It measures the pause
+//! that a client sees, and counts the jobs.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -9,6 +9,7 @@ use common::cluster::status::Status;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use super::demo_queue::Running;
 use crate::cluster::{access, query};
 use crate::data_dir::DataDir;
 use crate::output::{CommandResult, Failure, prompt, say};
@@ -40,6 +41,7 @@ pub(crate) fn run(
     let failed = |error: Error| Failure::unreachable(format!("the demo ends: {error}"));
     query::wait_for(fill(&client))?.map_err(failed)?;
     say!("Demo: {ITEMS} items are stored, demo:1 to demo:{ITEMS}. A client reads and writes them.");
+    let queue = Running::start(lb);
     let calm = query::wait_for(load(&client))?.map_err(failed)?;
     say!("{calm}\n");
 
@@ -54,9 +56,10 @@ pub(crate) fn run(
     let next = leader(&status()?)?;
     say!("{name} (pid {pid}) was killed, and {next} leads now. The client saw no error:");
     say!("{rough}\n");
+    let counted = queue.finish();
     bring_back(&name)?;
     say!("{name} is back, and catches up from its own data.\n");
-    Ok(())
+    counted
 }
 
 async fn fill(client: &Cluster) -> Result<(), Error> {

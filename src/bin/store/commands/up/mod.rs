@@ -1,6 +1,7 @@
 //! `store up`: starts a whole cluster on this machine with one command.
 
 mod demo;
+mod demo_queue;
 mod next_steps;
 mod nodes;
 

@@ -51,7 +51,7 @@ pub(crate) struct UpArgs {
     /// The load balancer's port for servers (UDP) [default: 5001]
     #[arg(long, value_name = "PORT")]
     pub(crate) sport: Option<u16>,
-    /// Then store items, kill the leader, measure how long a client waits, and restart the leader
+    /// Then run a client and a job queue, kill and restart the leader, and tell what they saw
     #[arg(long)]
     pub(crate) demo: bool,
     /// How the nodes write their logs: text or json

@@ -1,0 +1,75 @@
+//! A list as a job queue, used as a Redis library uses it: one connection, and no command twice.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::link::{Link, Reply, SourceError};
+use super::url::Url;
+use crate::connection::access::Access;
+use crate::connection::protocol::MAX_REPLY_LINE_BYTES;
+
+/// A connection of a producer or a worker. A job is a number.
+#[derive(Debug)]
+pub struct Queue {
+    link: Link,
+    key: &'static [u8],
+}
+
+impl Queue {
+    /// Connects and logs in.
+    ///
+    /// # Errors
+    /// There is no connection, or no access.
+    pub async fn open(
+        address: SocketAddr,
+        access: &Access,
+        key: &'static str,
+    ) -> Result<Queue, SourceError> {
+        let url: Url = format!("redis://{address}").parse().map_err(SourceError::Connection)?;
+        let link = match (Link::open(&url, access.clone()).await, access.otherwise()) {
+            (Err(_), Some(other)) => Link::open(&url, other.clone()).await,
+            (link, _) => link,
+        };
+        Ok(Queue { link: link?, key: key.as_bytes() })
+    }
+
+    /// Removes all jobs.
+    ///
+    /// # Errors
+    /// The connection is lost, or the command is refused.
+    pub async fn clear(&mut self) -> Result<(), SourceError> {
+        match self.link.ask(&[b"DEL", self.key], MAX_REPLY_LINE_BYTES).await? {
+            Reply::Integer(_) => Ok(()),
+            other => Err(other.unexpected("DEL")),
+        }
+    }
+
+    /// Adds a job.
+    ///
+    /// # Errors
+    /// As [`Queue::clear`].
+    pub async fn push(&mut self, job: usize) -> Result<(), SourceError> {
+        let job = job.to_string();
+        match self.link.ask(&[b"LPUSH", self.key, job.as_bytes()], MAX_REPLY_LINE_BYTES).await? {
+            Reply::Integer(_) => Ok(()),
+            other => Err(other.unexpected("LPUSH")),
+        }
+    }
+
+    /// Takes the oldest job. `None` if there is none within `wait`.
+    ///
+    /// # Errors
+    /// As [`Queue::clear`].
+    pub async fn pop(&mut self, wait: Duration) -> Result<Option<usize>, SourceError> {
+        let seconds = wait.as_secs_f64().to_string();
+        let words = [b"BRPOP", self.key, seconds.as_bytes()];
+        let reply = self.link.ask(&words, MAX_REPLY_LINE_BYTES).await?;
+        if let Reply::Array(parts) = &reply
+            && let [_, Reply::Bytes(job)] = &parts[..]
+            && let Ok(job) = String::from_utf8_lossy(job).parse()
+        {
+            return Ok(Some(job));
+        }
+        if reply == Reply::Nil { Ok(None) } else { Err(reply.unexpected("BRPOP")) }
+    }
+}

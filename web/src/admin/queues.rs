@@ -1,0 +1,33 @@
+//! The longest lists and streams with all their keys. Reports have only the public ones.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use common::cluster::control::Queue;
+use model::transaction::Reply;
+
+use super::Answer;
+use super::calls::{call, unexpected};
+use crate::node::Node;
+
+pub(super) async fn longest(State(node): State<Arc<Node>>) -> Answer {
+    let Reply::Array(rows) = call(&node, 0, &[b"item.longest"]).await? else {
+        return Err(unexpected());
+    };
+    let queues: Vec<_> = rows.iter().map(queue).collect::<Option<_>>().ok_or_else(unexpected)?;
+    serde_json::to_string(&queues).map_err(|_| unexpected())
+}
+
+fn queue(row: &Reply) -> Option<Queue> {
+    use Reply::{Array, Bulk, Integer};
+    let Array(parts) = row else { return None };
+    let [Bulk(type_name), Integer(db), Bulk(key), Integer(length)] = &parts[..] else {
+        return None;
+    };
+    Some(Queue {
+        type_name: String::from_utf8_lossy(type_name).into_owned(),
+        db: (*db).try_into().ok()?,
+        key: Some(String::from_utf8_lossy(key).into_owned()),
+        length: length.unsigned_abs(),
+    })
+}
