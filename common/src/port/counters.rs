@@ -224,6 +224,8 @@ impl Counters {
             cgroup_limit_bytes: cgroup.map(|(_, limit)| limit),
             disk_free_bytes: *self.disk_free_bytes.lock().unwrap_or_else(PoisonError::into_inner),
             max_connections: self.max_connections(),
+            waiters: self.waiters(),
+            subscribers: self.subscribers(),
             ..access.map(|access| access.vitals()).unwrap_or_default()
         }
     }

@@ -172,6 +172,10 @@ impl SettingsHandler<'_> {
         let is_newer = settings.version() > own.settings.version();
         if is_newer {
             tracing::info!(version = settings.version(), "the cluster's settings have changed");
+            let change = settings.set_by_clients_since(&own.settings);
+            if own.is_confirmed && !change.values.is_empty() {
+                audit(&change);
+            }
             own.settings = settings;
         }
         if is_newer || (confirms && !own.is_confirmed) {
@@ -321,8 +325,7 @@ impl SettingsHandler<'_> {
 
     fn propose(&mut self, now: Now, change: &Change) -> Result<(), OrderOutcome> {
         self.driver.configure(now, change)?;
-        let (what, by) = (change.in_words(), change.source.in_words());
-        tracing::info!(target: common::telemetry::audit::TARGET, by, "{what}");
+        audit(change);
         self.leading(now).proposed = Some((self.driver.node().last_index(), now.mono_us));
         Ok(())
     }
@@ -361,6 +364,11 @@ impl SettingsHandler<'_> {
             || OrderOutcome::Pending(format!("{} does not lead", self.driver.process().info.name));
         leads_with_all_applied(self.driver).then_some(()).ok_or_else(pending)
     }
+}
+
+fn audit(change: &Change) {
+    let by = change.source.in_words();
+    tracing::info!(target: common::telemetry::audit::TARGET, by, "{}", change.in_words());
 }
 
 /// Whether this server leads, and has applied everything that earlier leaders have committed.

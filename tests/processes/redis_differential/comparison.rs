@@ -6,18 +6,23 @@ use std::net::SocketAddr;
 use super::families;
 use super::family::Compared;
 use super::generator::{CALLING_SCRIPTS, KEEPER, Round};
+use super::notifications::Listeners;
 use super::reply::Reply;
 use super::sides::{Side, Sides, words};
 
 /// Plays a round at our address and that of Redis. The error tells of the first difference.
-pub(super) fn play(round: &Round, addresses: [SocketAddr; 2]) -> Result<(), String> {
+pub(super) fn play(
+    round: &Round,
+    addresses: [SocketAddr; 2],
+    mut listeners: Option<&mut Listeners>,
+) -> Result<(), String> {
     let mut pairs = [(); KEEPER + 1].map(|()| Pair {
         sides: addresses.map(|address| Side::open(address, round.protocol)),
         queued: None,
         is_large: round.is_large,
     });
     for (place, (connection, words)) in round.commands.iter().enumerate() {
-        if let Err(replies) = pairs[*connection].compare(words) {
+        if let Err(replies) = pairs[*connection].compare(words, listeners.as_deref_mut()) {
             let line = |(connection, words): &(_, _)| format!("{connection}: {words:?}\n");
             let history: String = round.commands[..=place].iter().map(line).collect();
             return Err(history + &replies);
@@ -47,12 +52,25 @@ struct Pair {
 }
 
 impl Pair {
-    fn compare(&mut self, words: &[String]) -> Result<(), String> {
-        if self.queued.is_some() && matches!(compared(called(words)), Some(Compared::Asking(_))) {
+    fn compare(
+        &mut self,
+        words: &[String],
+        mut listeners: Option<&mut Listeners>,
+    ) -> Result<(), String> {
+        let may_ask = matches!(compared(called(words)), Some(Compared::Asking(_)));
+        if self.queued.is_some() && may_ask {
             return Ok(());
         }
         let [ours, redis] = self.sides.each_mut().map(|side| side.ask(words));
+        let heard = listeners.as_mut().map(|listeners| listeners.heard());
+        if let Some([ours, redis]) = heard.filter(|[ours, redis]| ours != redis) {
+            return Err(format!(" ours has published {ours:?}\nRedis has published {redis:?}"));
+        }
         let agree = self.agree(words, [&ours, &redis]);
+        if let Some(listeners) = listeners.filter(|_| may_ask) {
+            // What makes both sides equal again has events, too.
+            listeners.heard();
+        }
         match (&*words[0].to_lowercase(), &*redis.line) {
             (_, "+QUEUED") => self.queued.get_or_insert_default().push(words.to_vec()),
             ("multi", "+OK") => self.queued = Some(Vec::new()),

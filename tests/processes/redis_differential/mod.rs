@@ -11,6 +11,7 @@ mod descriptions;
 mod families;
 mod family;
 mod generator;
+mod notifications;
 mod reply;
 mod sides;
 mod template;
@@ -35,6 +36,11 @@ fn start_redis() -> Option<Stock> {
     Some(redis)
 }
 
+fn further_time() -> Duration {
+    let seconds = std::env::var("STORE_DIFFERENTIAL_SECONDS");
+    Duration::from_secs(seconds.map_or(0, |seconds| seconds.parse().expect("a number of seconds")))
+}
+
 #[test]
 fn channels_are_answered_as_by_redis() {
     let Some(redis) = start_redis() else { return };
@@ -55,11 +61,9 @@ fn random_commands_are_answered_as_by_redis() {
     descriptions::assert_filters_are_alike([leader, redis.address]);
     descriptions::assert_keys_are_found([leader, redis.address]);
 
-    let seconds = std::env::var("STORE_DIFFERENTIAL_SECONDS");
-    let seconds = seconds.map_or(0, |seconds| seconds.parse().expect("a number of seconds"));
     let begun = Instant::now();
     for seed in 0_u64.. {
-        if seed >= KINDS_OF_ROUNDS && begun.elapsed() >= Duration::from_secs(seconds) {
+        if seed >= KINDS_OF_ROUNDS && begun.elapsed() >= further_time() {
             println!("{seed} rounds of each family were answered alike");
             return;
         }
@@ -67,8 +71,26 @@ fn random_commands_are_answered_as_by_redis() {
             let is_direct = (place + u64::from(seed.count_ones())) % 2 == 0;
             let ours = if is_direct { leader } else { cluster.lb_client() };
             let round = Round::new(family, seed);
-            if let Err(difference) = comparison::play(&round, [ours, redis.address]) {
+            if let Err(difference) = comparison::play(&round, [ours, redis.address], None) {
                 panic!("{}, seed {seed}, RESP{}:\n{difference}", family.name, round.protocol);
+            }
+        }
+    }
+}
+
+#[test]
+fn random_commands_cause_the_notifications_of_redis() {
+    let Some(redis) = start_redis() else { return };
+    let cluster = TestCluster::start(1);
+    let addresses = [cluster.client_address(&cluster.wait_for_leader(PATIENCE)), redis.address];
+    let mut listeners = notifications::Listeners::open(addresses);
+    let begun = Instant::now();
+    // The first two seeds have small and large collections.
+    for seed in (1..).take_while(|seed| *seed <= 2 || begun.elapsed() < further_time()) {
+        for family in families::ALL {
+            let round = Round::new(family, seed);
+            if let Err(difference) = comparison::play(&round, addresses, Some(&mut listeners)) {
+                panic!("{}, seed {seed}:\n{difference}", family.name);
             }
         }
     }

@@ -45,6 +45,7 @@ fn users_have_the_same_rights_as_in_memcacheds_protocol() {
         a_prefix_holds_everywhere(&mut client);
 
         client.expect(&[("AUTH reader pw2", "+OK"), ("GET other", "x"), ("WATCH other", "+OK")]);
+        assert!(client.ask("CONFIG SET maxmemory 0").starts_with("-NOPERM"));
         assert!(client.ask("DEL other").starts_with("-NOPERM"));
         let reply = client.call(&["EVAL", "redis.call('DEL', 'other')", "0"]);
         assert!(reply.starts_with("-ERR ACL failure in script"), "{reply}");
@@ -56,9 +57,14 @@ fn users_have_the_same_rights_as_in_memcacheds_protocol() {
 fn a_prefix_holds_everywhere(shop: &mut Redis) {
     shop.expect(&[("INCR shop/a", ":2"), ("KEYS *", "[shop/a]")]);
     assert_eq!(shop.ask("SCAN 0 COUNT 100000"), "[0, [shop/a]]");
-    for line in
-        ["GET other", "MSET shop/a 3 other y", "RENAME shop/a other", "FLUSHDB", "WATCH other"]
-    {
+    for line in [
+        "GET other",
+        "MSET shop/a 3 other y",
+        "RENAME shop/a other",
+        "FLUSHDB",
+        "CONFIG SET maxmemory 0",
+        "WATCH other",
+    ] {
         assert!(shop.ask(line).starts_with("-NOPERM"), "{line}");
     }
     let replies = ask_all(shop, "MULTI; INCR shop/a; DEL other; EXEC");

@@ -7,6 +7,7 @@ mod failover;
 mod limits;
 mod long;
 mod long_frames;
+mod notifications;
 mod tools;
 mod watch;
 mod xread;

@@ -90,7 +90,7 @@ pub(super) fn flags(spec: &Spec) -> impl Iterator<Item = &'static str> {
     let runs_script = spec.access == Access::Script && !spec.keys.is_empty();
     let needs_no_data = needs_no_data(spec);
     let flags = [
-        ("write", spec.access == Access::Write && !is_for_channels(spec)),
+        ("write", spec.access == Access::Write && !is_for_channels(spec) && !is_admin(spec)),
         ("readonly", is_read_only(spec)),
         ("denyoom", spec.has(DENY_OOM)),
         ("admin", is_admin(spec)),

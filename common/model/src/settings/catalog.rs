@@ -23,6 +23,8 @@ pub const MAX_ITEM_SIZE: &str = "max-item-size";
 pub const HISTORY_SIZE: &str = "history-size";
 /// The processor time in milliseconds for the scripts of one transaction.
 pub const SCRIPT_TIME: &str = "script-time";
+/// [`KeyspaceEvents`](super::KeyspaceEvents).
+pub const NOTIFY_KEYSPACE_EVENTS: &str = "notify-keyspace-events";
 /// A pattern as for `SCAN`: the keys of lists and streams that reports may name. Empty for none.
 pub const PUBLIC_QUEUES: &str = "public-queues";
 /// `index` or `lease`.
@@ -63,7 +65,7 @@ const fn setting(name: &'static str, default: &'static str, unit: Unit) -> Setti
 }
 
 /// All settings, in the order in which they are shown.
-pub const ALL: [Setting; 15] = [
+pub const ALL: [Setting; 16] = [
     setting(AUTH_FILE, "", Unit::Users),
     setting(REQUIRE_TLS, "false", Unit::Text),
     setting(MEMORY_LIMIT, "0", Unit::Bytes),
@@ -71,6 +73,7 @@ pub const ALL: [Setting; 15] = [
     setting(MAX_ITEM_SIZE, "1048576", Unit::Bytes),
     setting(HISTORY_SIZE, "33554432", Unit::Bytes),
     setting(SCRIPT_TIME, "5000", Unit::Milliseconds),
+    setting(NOTIFY_KEYSPACE_EVENTS, "", Unit::Text),
     setting(PUBLIC_QUEUES, "", Unit::Text),
     setting(READS, "index", Unit::Text),
     setting(DEAD_AFTER, "30000", Unit::Milliseconds),
@@ -85,7 +88,8 @@ fn find(name: &str) -> Option<&'static Setting> {
     ALL.iter().find(|setting| setting.name == name)
 }
 
-pub(super) fn default(name: &str) -> &'static str {
+/// The default of a setting.
+pub fn default(name: &str) -> &'static str {
     find(name).map_or("", |setting| setting.default)
 }
 

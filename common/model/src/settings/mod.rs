@@ -5,8 +5,9 @@
 //!
 //! 1. what an operator has set, by `store config set`;
 //! 2. what the cluster has adopted, because a majority of the voters were started with that option;
-//! 3. the node's own option;
-//! 4. the default.
+//! 3. what a client has set, by `CONFIG SET`;
+//! 4. the node's own option;
+//! 5. the default.
 //!
 //! A node whose own option is not the cluster's value has a [`Conflict`]. Users and certificates are
 //! the exception to this order: a node's own files always apply there, so no setting opens a port
@@ -14,6 +15,7 @@
 
 mod catalog;
 mod eviction;
+mod keyspace_events;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -26,10 +28,11 @@ use serde::{Deserialize, Serialize};
 
 pub use catalog::{
     ALL, AUTH_FILE, BACKUP_EVERY, BACKUP_TO, DEAD_AFTER, EVICT, HISTORY_SIZE, KEEP, KEEP_LOG,
-    MAX_ITEM_SIZE, MEMORY_LIMIT, PUBLIC_QUEUES, READS, REQUIRE_TLS, RequiredTls, SCRIPT_TIME,
-    Setting, VOTERS,
+    MAX_ITEM_SIZE, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES, READS, REQUIRE_TLS,
+    RequiredTls, SCRIPT_TIME, Setting, VOTERS, default as default_of,
 };
 pub use eviction::EvictionPolicy;
+pub use keyspace_events::{Class, KeyspaceEvents};
 pub use report::{Conflict, SettingsReport, Shown};
 pub use user::{MAX_USERS, PasswordHash, StoredUser, TOO_MANY_USERS, UNHASHED_USERS};
 
@@ -81,6 +84,18 @@ pub enum Source {
         /// Drawn at random. An order takes effect once, however often it is repeated.
         order: u64,
     },
+}
+
+impl Source {
+    /// A client's `CONFIG SET`. It has no variant, because load balancers of format 3 read sources.
+    fn client() -> Source {
+        Source::Operator { who: "CONFIG SET".to_owned(), order: 0 }
+    }
+
+    /// Whether it is a client's `CONFIG SET`.
+    pub fn is_client(&self) -> bool {
+        *self == Source::client()
+    }
 }
 
 /// New values for some settings, which take effect together.
@@ -136,6 +151,26 @@ impl ClusterSettings {
                 None => self.entries.remove(&name),
             };
         }
+    }
+
+    /// Applies a client's `CONFIG SET` in the entry at `index`.
+    pub fn set_by_client(&mut self, index: u64, name: &[u8], value: &[u8]) {
+        let [name, value] = [name, value].map(|text| String::from_utf8_lossy(text).into_owned());
+        self.version = index;
+        self.entries.insert(name, Entry { value, source: Source::client() });
+    }
+
+    /// What clients have set since the `earlier` settings.
+    pub fn set_by_clients_since(&self, earlier: &ClusterSettings) -> Change {
+        let by_clients = self.entries.iter().filter(|(_, entry)| entry.source.is_client());
+        let new = by_clients.filter(|(name, entry)| earlier.entry(name) != Some(entry));
+        let values = new.map(|(name, entry)| (name.clone(), Some(entry.value.clone()))).collect();
+        Change { source: Source::client(), values }
+    }
+
+    /// The keyspace notifications that they ask for.
+    pub fn keyspace_events(&self) -> KeyspaceEvents {
+        self.get(NOTIFY_KEYSPACE_EVENTS).unwrap_or_default()
     }
 
     /// Whether this is an operator's order that has taken effect.
@@ -216,6 +251,7 @@ impl ClusterSettings {
     }
 
     fn is_by_operator(&self, name: &str) -> bool {
-        self.entry(name).is_some_and(|entry| matches!(entry.source, Source::Operator { .. }))
+        let source = self.entry(name).map(|entry| &entry.source);
+        source.is_some_and(|it| matches!(it, Source::Operator { .. }) && !it.is_client())
     }
 }

@@ -105,11 +105,16 @@ fn effect_lines(
     for Effect { db, key, edit } in effects.iter() {
         let start = out.len();
         write!(out, "{index} ")?;
-        put_place(out, db, key);
+        put_place(out, if matches!(edit, Edit::Configure(_)) { 0 } else { db }, key);
         match edit {
             Edit::Remove => write!(out, "(delete)")?,
             Edit::Deadline(0) => write!(out, "(persist)")?,
             Edit::Deadline(ms) => write!(out, "(expire {})", stamp.deadline_in_unix_ms(ms))?,
+            Edit::Configure(value) => {
+                write!(out, "(config set ")?;
+                put_quoted(out, value);
+                out.push(b')');
+            }
             Edit::Publish(audience, payload) => {
                 write!(out, "({} ", audience.verb())?;
                 put_quoted(out, payload);

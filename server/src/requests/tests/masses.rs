@@ -18,7 +18,7 @@ impl Cluster {
     }
 
     /// Stores so many items in pipelines.
-    fn fill(&mut self, prefix: &str, count: usize, (exptime, value): (u64, &str)) {
+    pub(super) fn fill(&mut self, prefix: &str, count: usize, (exptime, value): (u64, &str)) {
         let set = |key| format!("set {prefix}{key:05} 0 {exptime} {}\r\n{value}\r\n", value.len());
         for sets in (0..count).map(set).collect::<Vec<_>>().chunks(250) {
             let answer = self.play(1, &sets.concat());

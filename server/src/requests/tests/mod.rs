@@ -19,6 +19,7 @@ mod long;
 mod masses;
 mod memory;
 mod named;
+mod notifications;
 mod once;
 mod parts;
 mod progress;

@@ -11,6 +11,7 @@ use common::telemetry::counts::Counted;
 use model::limits::REPLY_PART_BYTES;
 use model::operation::Stamp;
 use model::response::refusal::Refusal;
+use model::settings::Class;
 use model::transaction::{Done, Facts, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE};
 use model::version::TRANSACTIONS;
 use state::command::{Action, Command, RequestId};
@@ -115,6 +116,7 @@ impl Driver {
         // If one entry is outdated, all later ones of the batch must be, so all have a guard or none.
         // The memory limit needs the sizes of what they replace.
         let is_guarded = self.keystore.limits().memory_bytes.is_some()
+            || self.notifications_need_state()
             || job.to_propose(end).any(|(_, transaction)| transaction.needs().state);
         let mut reads = LoggedReads::default();
         let (mut reply_bytes, mut net_growth) = (0, 0);
@@ -160,6 +162,14 @@ impl Driver {
             reply_bytes += done.reply.bytes();
         }
         Stop::Enough
+    }
+
+    /// Whether even a plain `SET` must see the proposed entries: to tell whether its key is new, or
+    /// because an earlier leader may have acknowledged a change of `notify-keyspace-events` in them.
+    #[inline]
+    fn notifications_need_state(&self) -> bool {
+        self.keystore.keyspace_events().has(Class::New)
+            || self.node.least_term_at(self.keystore.applied()) != self.node.term()
     }
 
     /// Whether this write has taken effect. Its entry will be skipped then, whatever that holds.

@@ -43,7 +43,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use model::operation::{CHANNELS_DB, EventId, OpenSession, Operation, Outcome, SCRIPTS_DB, Stamp};
-use model::settings::ClusterSettings;
+use model::settings::{ClusterSettings, KeyspaceEvents};
 use model::transaction::Size;
 
 use crate::command::{Action, Command};
@@ -159,6 +159,8 @@ pub struct Keystore {
     series: apply::series::Series,
     sessions: Sessions,
     settings: Arc<ClusterSettings>,
+    /// What `settings` say. Each write asks for it.
+    keyspace_events: KeyspaceEvents,
     limits: KeystoreLimits,
     eviction: Eviction,
     scratch: Vec<u8>,
@@ -218,6 +220,7 @@ impl Keystore {
             series: apply::series::Series::default(),
             sessions,
             settings: Arc::default(),
+            keyspace_events: KeyspaceEvents::default(),
             limits,
             eviction: Eviction::default(),
             scratch,
@@ -316,7 +319,10 @@ impl Keystore {
         {
             return Applied::NoSession;
         }
-        let outcome = self.operate(operation, stamp, hash);
+        let outcome = match self.keyspace_events.is_on() {
+            true => self.operate_and_notify(operation, stamp, hash),
+            false => self.operate(operation, stamp, hash),
+        };
         self.program.executed(applied, operation);
         Applied::Done(outcome)
     }

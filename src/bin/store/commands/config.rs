@@ -12,8 +12,9 @@ use common::telemetry::audit;
 use model::commands::glob::MAX_PATTERN_BYTES;
 use model::limits::MAX_SCRIPT_TIME;
 use model::settings::{
-    ALL, AUTH_FILE, BACKUP_TO, Change, ClusterSettings, Conflict, PUBLIC_QUEUES, REQUIRE_TLS,
-    RequiredTls, SCRIPT_TIME, Shown, Source, TOO_MANY_USERS, USER, VOTERS,
+    ALL, AUTH_FILE, BACKUP_TO, Change, ClusterSettings, Conflict, KeyspaceEvents,
+    NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES, REQUIRE_TLS, RequiredTls, SCRIPT_TIME, Shown, Source,
+    TOO_MANY_USERS, USER, VOTERS,
 };
 use serde_json::json;
 
@@ -74,7 +75,7 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
     let wrong = |why: &str| Failure::usage(format!("{name} cannot be {value:?}: {why}"));
     match name {
         USERS => Err(wrong("`store user add NAME` adds one")),
-        AUTH_FILE | BACKUP_TO | PUBLIC_QUEUES
+        AUTH_FILE | BACKUP_TO | NOTIFY_KEYSPACE_EVENTS | PUBLIC_QUEUES
             if ["", "none"].contains(&&*value.trim().to_lowercase()) =>
         {
             Ok(String::new())
@@ -98,6 +99,9 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
             Err(wrong(&format!("a pattern has at most {MAX_PATTERN_BYTES} bytes")))
         }
         PUBLIC_QUEUES => Ok(value.to_owned()),
+        NOTIFY_KEYSPACE_EVENTS => {
+            Ok(value.trim().parse::<KeyspaceEvents>().map_err(wrong)?.to_string())
+        }
         VOTERS => match value.trim().parse::<u8>() {
             Ok(count @ 1..=64) => Ok(count.to_string()),
             _ => Err(wrong("write a number from 1 to 64")),

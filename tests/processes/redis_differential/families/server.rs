@@ -67,9 +67,9 @@ pub(crate) const FAMILY: Family = Family {
             redis: "+OK",
         },
         Difference {
-            reason: "settings are changed with `store config set`",
-            example: "config set maxmemory 0",
-            ours: "-ERR unknown subcommand 'set'",
+            reason: "every write is synced",
+            example: "config set appendfsync no",
+            ours: "can't set immutable config",
             redis: "+OK",
         },
     ],

@@ -10,6 +10,7 @@
 //!          4 db:u8 key:bytes deadline_ms:number type:u8 flags:number token:number
 //!            base:number is_last:u8 tree_bytes:number splices:bytes   it gets a new tree
 //!          5 17 channel:bytes audience:u8 payload:bytes               a message is published
+//!          6 17 name:bytes value:bytes                                a setting changes
 //! base     0 the empty tree; 1 the item's own; 2 + n the tree that was held n-th
 //! ```
 //!
@@ -19,7 +20,7 @@
 //! Format 4 adds trees. The holds precede all other changes, so `RENAME` moves a tree of any size by
 //! its name. A hold gets the tree even if these effects flush its database. Many splices of one
 //! tree take several changes in a row, each of which is quick to apply. Format 4 also adds
-//! messages, which follow all other changes.
+//! messages and settings, which follow all other changes.
 
 use bytes::BufMut;
 use collections::Splices;
@@ -68,6 +69,8 @@ pub enum Edit<'a> {
     Splice(Spliced<'a>),
     /// No item changes. The key is a channel, which gets this message.
     Publish(Audience, &'a [u8]),
+    /// No item changes. The key is the name of a setting, which gets this value.
+    Configure(&'a [u8]),
 }
 
 /// The new content of a large collection.
@@ -197,12 +200,14 @@ impl<'a> Effect<'a> {
             Edit::Hold => 3,
             Edit::Splice(_) => 4,
             Edit::Publish(..) => 5,
+            Edit::Configure(_) => 6,
         });
         out.put_u8(self.db);
         put_bytes(self.key, out);
         match self.edit {
             Edit::Remove | Edit::Hold => {}
             Edit::Splice(spliced) => spliced.encode(out),
+            Edit::Configure(value) => put_bytes(value, out),
             Edit::Publish(audience, payload) => {
                 out.put_u8(audience as u8);
                 put_bytes(payload, out);
@@ -240,6 +245,7 @@ impl<'a> Effect<'a> {
             3 => Edit::Hold,
             4 => Edit::Splice(Spliced::take(input)?),
             5 => Edit::Publish(Audience::of_code(take_u8(input)?)?, take_bytes(input)?),
+            6 => Edit::Configure(take_bytes(input)?),
             _ => return None,
         };
         Some(Effect { db, key, edit })

@@ -9,9 +9,10 @@ use super::changes::{Changed, Changes, Encoder, Item, deadline_after};
 use super::names::check_stream_name;
 use super::reply::{REPLY_TOO_LARGE, Reply};
 use super::scope::Scope;
-use super::source::{Aborted, Facts, HistorySummary, Measured, Size, Source, Stored};
+use super::source::{Aborted, HistorySummary, Size, Source, Stored};
 use crate::limits::MAX_LONG_KEY_BYTES;
 use crate::operation::{ItemType, ItemView, Stamp};
+use crate::settings::{Class, ClusterSettings, KeyspaceEvents};
 use crate::version::COLLECTIONS;
 
 /// The memory of a change besides its key and its value.
@@ -26,7 +27,7 @@ const TOO_MUCH_WORK: Reply = Reply::fixed_error(
 
 /// See the top of this file. Keys are those of the [selected](Draft::select) database.
 pub struct Draft<'a> {
-    source: &'a dyn Source,
+    pub(super) source: &'a dyn Source,
     now: Stamp,
     scope: &'a Scope,
     max_value_bytes: usize,
@@ -36,8 +37,10 @@ pub struct Draft<'a> {
     /// The memory of `changed`.
     changed_bytes: usize,
     flushes: u32,
-    /// What it has published, as effects.
+    /// What it has published and configured, as effects.
     pub(super) messages: Vec<u8>,
+    pub(super) changed_settings: Option<Box<ClusterSettings>>,
+    pub(super) events: KeyspaceEvents,
     tokens: u32,
     work_bytes: usize,
     /// Whether the effects may depend on the source.
@@ -73,6 +76,8 @@ impl<'a> Draft<'a> {
             changed_bytes: 0,
             flushes: 0,
             messages: Vec::new(),
+            changed_settings: None,
+            events: source.keyspace_events(),
             tokens: 0,
             work_bytes: 0,
             has_read: false,
@@ -115,26 +120,6 @@ impl<'a> Draft<'a> {
     /// Whether the reply is for RESP3. Some commands arrange theirs in another way then.
     pub fn is_resp3(&self) -> bool {
         self.is_resp3
-    }
-
-    /// A random number. Only effects and replies depend on it, so replicas need not agree.
-    pub fn random(&self) -> u64 {
-        self.source.random()
-    }
-
-    /// The index of the last entry before the transaction.
-    pub fn revision(&self) -> u64 {
-        self.source.revision()
-    }
-
-    /// Facts about this server and its cluster.
-    pub fn facts(&self) -> Facts {
-        self.source.facts()
-    }
-
-    /// See [`Source::longest`].
-    pub fn longest(&self) -> &'a [Measured] {
-        self.source.longest()
     }
 
     /// What the client may do.
@@ -230,6 +215,9 @@ impl<'a> Draft<'a> {
         let is_one_value = item.item_type == ItemType::String || self.version() < COLLECTIONS;
         self.check(key, if is_one_value { item.value.len() } else { 0 })?;
         self.charge(BYTES_PER_ITEM + item.value.len());
+        if self.events.has(Class::New) {
+            self.notify_if_new(key);
+        }
         self.change_contents(key, item);
         Ok(())
     }
@@ -320,11 +308,6 @@ impl<'a> Draft<'a> {
         }
         self.charge((1 + examined) * BYTES_PER_ITEM);
         (next, examined)
-    }
-
-    /// See [`Source::random_cursor`].
-    pub fn random_cursor(&self) -> u64 {
-        self.source.random_cursor()
     }
 
     /// Like [`Source::idle_s`]. An item that this transaction has changed was used just now.
@@ -445,7 +428,7 @@ impl<'a> Draft<'a> {
     }
 
     /// The item of the source, unless a flush has removed it.
-    fn stored(&self, db: u8, key: &[u8]) -> Option<Stored> {
+    pub(super) fn stored(&self, db: u8, key: &[u8]) -> Option<Stored> {
         self.source.get(db, key).filter(|stored| self.stays(db, key, stored))
     }
 
@@ -453,7 +436,7 @@ impl<'a> Draft<'a> {
         !self.is_flushed(db) || is_lock((db, key), it.item_type, &it.value, it.deadline_ms)
     }
 
-    fn change_of(&self, db: u8, key: &Bytes) -> Option<Option<&Changed>> {
+    pub(super) fn change_of(&self, db: u8, key: &Bytes) -> Option<Option<&Changed>> {
         if self.changed.is_empty() {
             return None;
         }

@@ -4,7 +4,8 @@
 //! | --- | --- |
 //! | `source`, `scope`, `budget` | the state that is read; what the client and the run may do |
 //! | `items` | the [`Draft`]: that state with the changes so far |
-//! | `messages` | what it publishes |
+//! | `messages`, `notifications` | what it publishes |
+//! | `cluster` | facts and settings |
 //! | `names` | the keys that no stream may have |
 //! | `open` | a collection of the draft, while a command uses it |
 //! | `changes` | how the changes become effects |
@@ -12,10 +13,12 @@
 
 mod budget;
 mod changes;
+mod cluster;
 mod effects;
 mod items;
 mod messages;
 mod names;
+mod notifications;
 mod open;
 mod reply;
 mod scope;

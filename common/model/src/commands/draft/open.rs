@@ -3,7 +3,7 @@
 //! ```text
 //! let mut set = draft.open::<Set>(key)?;      a copy, which is empty if there is no item
 //! set.insert(member);
-//! draft.save(set)?;                           only now the draft has the change
+//! draft.save_as("sadd", set)?;                only now the draft has the change
 //! ```
 
 use std::ops::{Deref, DerefMut};
@@ -16,6 +16,7 @@ use super::changes::Item;
 use super::items::Draft;
 use super::reply::{Reply, WRONG_TYPE};
 use crate::operation::ItemType;
+use crate::settings::Class;
 
 /// See the top of this file.
 #[derive(Debug)]
@@ -85,12 +86,38 @@ impl Draft<'_> {
         }
     }
 
-    /// Stores a collection in place of any item, without an expiry. An empty one removes the item.
+    /// Like [`Draft::save`]. A change has this event, and then `del` if nothing is left.
     ///
     /// # Errors
     /// As [`Draft::put`].
-    pub fn replace<T: Type>(&mut self, key: &Bytes, value: T) -> Result<(), Reply> {
-        self.put_collection(key, T::CODE, value.into_collection(), None)
+    pub fn save_as<T: Type>(&mut self, event: &str, open: Open<T>) -> Result<(), Reply> {
+        let collection = open.value.into_collection();
+        let is_empty = collection.is_empty();
+        if collection.work_bytes() == 0 || (is_empty && open.kept.is_none()) {
+            return Ok(());
+        }
+        self.put_collection(&open.key, T::CODE, collection, open.kept)?;
+        self.notify(type_of(T::CODE).into(), event, &open.key);
+        if is_empty {
+            self.notify(Class::Generic, "del", &open.key);
+        }
+        Ok(())
+    }
+
+    /// Stores a collection in place of any item, without an expiry, and with this event. An empty
+    /// one [deletes](Draft::delete) the item.
+    ///
+    /// # Errors
+    /// As [`Draft::put`].
+    pub fn replace<T: Type>(&mut self, event: &str, key: &Bytes, value: T) -> Result<(), Reply> {
+        let collection = value.into_collection();
+        if collection.is_empty() {
+            self.delete(key);
+            return Ok(());
+        }
+        self.put_collection(key, T::CODE, collection, None)?;
+        self.notify(type_of(T::CODE).into(), event, key);
+        Ok(())
     }
 
     fn put_collection(
@@ -105,8 +132,13 @@ impl Draft<'_> {
             self.remove(key);
             return Ok(());
         }
-        let item_type = ItemType::of_code(code).expect("each type has its code");
+        let item_type = type_of(code);
         let (flags, expires_ms) = kept.unwrap_or_default();
         self.put(key, Item { flags, expires_ms, ..Item::of_collection(item_type, collection) })
     }
+}
+
+#[inline]
+fn type_of(code: u8) -> ItemType {
+    ItemType::of_code(code).expect("each type has its code")
 }

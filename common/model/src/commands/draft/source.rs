@@ -6,7 +6,7 @@ use collections::types::FieldDeadlines;
 
 use super::reply::Reply;
 use crate::operation::{DATABASES, EventId, ItemType, Stamp};
-use crate::settings::EvictionPolicy;
+use crate::settings::{ClusterSettings, EvictionPolicy, KeyspaceEvents};
 
 /// An item of the keystore.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -92,6 +92,16 @@ pub trait Source {
 
     /// What `INFO` and its like tell.
     fn facts(&self) -> Facts;
+
+    /// The cluster's settings in this state.
+    fn settings(&self) -> Option<&ClusterSettings> {
+        None
+    }
+
+    /// [`ClusterSettings::keyspace_events`], without a search.
+    fn keyspace_events(&self) -> KeyspaceEvents {
+        KeyspaceEvents::default()
+    }
 
     /// The longest lists and streams, as this server has measured them last.
     fn longest(&self) -> &[Measured] {

@@ -41,14 +41,14 @@ fn add(draft: &mut Draft<'_>, key: &Bytes, step: i64) -> Answer {
     let old = string(draft.get(key))?;
     let sum = integer_sum(old.as_ref().map(|old| &old.value[..]), step, NOT_AN_INTEGER)?;
     let digits = Bytes::copy_from_slice(itoa::Buffer::new().format(sum).as_bytes());
-    draft.put(key, changed(old, digits)).map(|()| Reply::Integer(sum))
+    draft.put_as("incrby", key, changed(old, digits)).map(|()| Reply::Integer(sum))
 }
 
 fn incrbyfloat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let old = string(draft.get(&words[1]))?;
     let step = float(draft, &words[2]).ok_or(NOT_A_FLOAT)?;
     let sum = float_sum(draft, old.as_ref().map(|old| &old.value[..]), step, NOT_A_FLOAT)?;
-    draft.put(&words[1], changed(old, sum.clone())).map(|()| Reply::Bulk(sum))
+    draft.put_as("incrbyfloat", &words[1], changed(old, sum.clone())).map(|()| Reply::Bulk(sum))
 }
 
 /// `invalid` is the error for an old value that is no number.

@@ -7,6 +7,7 @@ use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::SAME_OBJECT;
 use crate::commands::keys::{NO_KEY, ONE_KEY};
 use crate::commands::spec::{ANY_KEY, FAST, READ_ONLY, Spec};
+use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("move", 3, ONE_KEY, move_item).with(ANY_KEY | FAST),
@@ -23,7 +24,15 @@ fn move_item(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let is_free = draft.get(key).is_none();
     let result = if is_free { draft.put(key, item) } else { Ok(()) };
     draft.select(selected);
-    result.map(|()| Reply::count(is_free && draft.remove(key)))
+    result?;
+    if is_free {
+        draft.remove(key);
+        draft.notify(Class::Generic, "move_from", key);
+        draft.select(db);
+        draft.notify(Class::Generic, "move_to", key);
+        draft.select(selected);
+    }
+    Ok(Reply::count(is_free))
 }
 
 /// Scans from a random part of the table to the first one with keys that the client may see, and

@@ -7,6 +7,7 @@ use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::quoting;
 use crate::commands::keys::ONE_KEY;
 use crate::commands::spec::{FAST, FORMAT_3, Spec};
+use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("expire", -3, ONE_KEY, expire).with(FAST | FORMAT_3),
@@ -75,9 +76,16 @@ pub(super) fn invalid_time(name: &str) -> Reply {
 pub(super) fn set(draft: &mut Draft<'_>, key: &Bytes, expires_ms: i64) {
     if expires_ms > draft.now_ms() {
         draft.set_expiry(key, Some(expires_ms));
+        draft.notify(Class::Generic, "expire", key);
     } else {
-        draft.remove(key);
+        draft.delete(key);
     }
+}
+
+/// Takes the expiry from an item that has one.
+pub(super) fn clear(draft: &mut Draft<'_>, key: &Bytes) {
+    draft.set_expiry(key, None);
+    draft.notify(Class::Generic, "persist", key);
 }
 
 fn expire(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -127,7 +135,10 @@ fn conditions(options: &[Bytes]) -> Result<[bool; 4], Reply> {
 
 fn persist(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let expires = draft.get(&words[1]).is_some_and(|item| item.expires_ms.is_some());
-    Ok(Reply::count(expires && draft.set_expiry(&words[1], None)))
+    if expires {
+        clear(draft, &words[1]);
+    }
+    Ok(Reply::count(expires))
 }
 
 fn ttl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

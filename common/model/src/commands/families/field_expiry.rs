@@ -11,6 +11,7 @@ use crate::commands::arguments::{count_from, is, number};
 use crate::commands::draft::{Answer, Budget, Draft, Reply};
 use crate::commands::keys::ONE_KEY;
 use crate::commands::spec::{DENY_OOM, FAST, INTERNAL, Spec};
+use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("hexpire", -6, ONE_KEY, hexpire).with(DENY_OOM | FAST),
@@ -57,7 +58,7 @@ fn prune(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     while hash.expired() > 0 && draft.work_bytes() < Budget::TURN.work_bytes / 2 {
         remove_expired(draft, &mut hash, 1)?;
     }
-    draft.save(hash).map(|()| Reply::OK)
+    draft.save_as("hexpired", hash).map(|()| Reply::OK)
 }
 
 /// The fields in `FIELDS count field...`. `invalid` is the error for a bad count.
@@ -137,8 +138,23 @@ fn change(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit, name: &str) -> Ans
         }
     })?;
     // So clients cannot set deadlines faster than expired fields are removed.
+    if draft.notifies(Class::Hash) && hash.expired() > 0 {
+        draft.notify(Class::Hash, "hexpired", &words[1]);
+    }
     remove_expired(draft, &mut hash, fields.len())?;
-    draft.save(hash).map(|()| reply)
+    if has(&reply, REMOVED) {
+        return draft.save_as("hdel", hash).map(|()| reply);
+    }
+    draft.save(hash)?;
+    if has(&reply, CHANGED) {
+        draft.notify(Class::Hash, "hexpire", &words[1]);
+    }
+    Ok(reply)
+}
+
+/// Whether any field has had this outcome.
+fn has(reply: &Reply, outcome: i64) -> bool {
+    matches!(reply, Reply::Array(numbers) if numbers.contains(&Reply::Integer(outcome)))
 }
 
 const NO_COUNT: &str = "ERR Number of fields must be a positive integer";
@@ -150,7 +166,10 @@ fn hpersist(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         hash.set_deadline(field, None);
         deadline_ms.map_or(NO_DEADLINE, |_| CHANGED)
     })?;
-    draft.save(hash).map(|()| reply)
+    if has(&reply, CHANGED) {
+        draft.save_as("hpersist", hash)?;
+    }
+    Ok(reply)
 }
 
 fn httl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

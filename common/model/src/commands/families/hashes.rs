@@ -13,6 +13,7 @@ use crate::commands::errors::wrong_arity;
 use crate::commands::keys::ONE_KEY;
 use crate::commands::random::{self, Sample};
 use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, Spec};
+use crate::settings::Class;
 use crate::version::COLLECTIONS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
@@ -87,7 +88,9 @@ fn set_fields(draft: &mut Draft<'_>, words: &[Bytes], name: &str) -> Result<usiz
         draft.spend(hash.lookup_bytes())?;
         added += usize::from(hash.insert(field, value));
     }
-    draft.save(hash).map(|()| added)
+    draft.save(hash)?;
+    draft.notify(Class::Hash, "hset", &words[1]);
+    Ok(added)
 }
 
 fn hsetnx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -95,7 +98,9 @@ fn hsetnx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if value(draft, &hash, &words[2])?.is_some() {
         return Ok(Reply::Integer(0));
     }
-    set(draft, hash, &words[2], &words[3]).map(|()| Reply::Integer(1))
+    set(draft, hash, &words[2], &words[3])?;
+    draft.notify(Class::Hash, "hset", &words[1]);
+    Ok(Reply::Integer(1))
 }
 
 fn hdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -105,7 +110,10 @@ fn hdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         draft.spend(hash.lookup_bytes())?;
         removed += usize::from(hash.remove(field));
     }
-    draft.save(hash).map(|()| Reply::count(removed))
+    if removed > 0 {
+        draft.save_as("hdel", hash)?;
+    }
+    Ok(Reply::count(removed))
 }
 
 fn hincrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -114,6 +122,7 @@ fn hincrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let hash = open(draft, &words[1])?;
     let sum = integer_sum(value(draft, &hash, &words[2])?, step, INVALID)?;
     set(draft, hash, &words[2], itoa::Buffer::new().format(sum).as_bytes())?;
+    draft.notify(Class::Hash, "hincrby", &words[1]);
     Ok(Reply::Integer(sum))
 }
 
@@ -126,7 +135,9 @@ fn hincrbyfloat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let hash = open(draft, &words[1])?;
     let old = value(draft, &hash, &words[2])?;
     let sum = float_sum(draft, old, step, INVALID)?;
-    set(draft, hash, &words[2], &sum).map(|()| Reply::Bulk(sum))
+    set(draft, hash, &words[2], &sum)?;
+    draft.notify(Class::Hash, "hincrbyfloat", &words[1]);
+    Ok(Reply::Bulk(sum))
 }
 
 fn hget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -93,7 +93,9 @@ fn put(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         ItemType::Hash => hash_of(draft, &value)?,
         _ => Item::new(item_type, value),
     };
-    draft.put(key, Item { flags, expires_ms, ..item })?;
+    let event = if item_type == ItemType::Hash { "hset" } else { "set" };
+    draft.put_as(event, key, Item { flags, expires_ms, ..item })?;
+    draft.notify_expiry(key, expires_ms);
     Ok(Reply::Integer(draft.with_token(key).map_or(0, |(_, cas)| cas.cast_signed())))
 }
 

@@ -3,11 +3,12 @@
 use bytes::Bytes;
 
 use crate::commands::arguments::{database, is, is_flush_mode};
-use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::draft::{Answer, Draft, Item, Reply};
 use crate::commands::errors::{SAME_OBJECT, SYNTAX_ERROR};
 use crate::commands::keys::{ALL_KEYS, NO_KEY, ONE_KEY, TWO_KEYS};
 use crate::commands::spec::{ANY_KEY, BLIND, DENY_OOM, FAST, FORMAT_3, FULL_RIGHTS, Spec};
 use crate::operation::DATABASES;
+use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("del", -2, ALL_KEYS, del).with(FORMAT_3),
@@ -25,7 +26,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
 const NO_SUCH_KEY: Reply = Reply::fixed_error("ERR no such key");
 
 fn del(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(Reply::count(words[1..].iter().filter(|key| draft.remove(key)).count()))
+    Ok(Reply::count(words[1..].iter().filter(|key| draft.delete(key)).count()))
 }
 
 fn exists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -41,12 +42,24 @@ fn type_of(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::status(draft.peek(&words[1]).map_or("none", |item| item.item_type.name())))
 }
 
+/// Stores an item whose key counts as new, even if it takes the place of another.
+fn put_anew(draft: &mut Draft<'_>, key: &Bytes, item: Item) -> Result<(), Reply> {
+    let replaces = draft.notifies(Class::New) && draft.peek(key).is_some();
+    draft.put(key, item)?;
+    if replaces {
+        draft.notify(Class::New, "new", key);
+    }
+    Ok(())
+}
+
 fn rename(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (from, to) = (&words[1], &words[2]);
     let item = draft.get(from).ok_or(NO_SUCH_KEY)?;
     if from != to {
-        draft.put(to, item)?;
+        put_anew(draft, to, item)?;
         draft.remove(from);
+        draft.notify(Class::Generic, "rename_from", from);
+        draft.notify(Class::Generic, "rename_to", to);
     }
     Ok(Reply::OK)
 }
@@ -75,7 +88,10 @@ fn copy(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let Some(item) = draft.get(from) else { return Ok(Reply::Integer(0)) };
     let selected = draft.select(db);
     let copies = replaces || draft.get(to).is_none();
-    let result = if copies { draft.put(to, item) } else { Ok(()) };
+    let result = match copies {
+        true => put_anew(draft, to, item).map(|()| draft.notify(Class::Generic, "copy_to", to)),
+        false => Ok(()),
+    };
     draft.select(selected);
     result.map(|()| Reply::count(copies))
 }

@@ -12,6 +12,7 @@ use crate::commands::draft::{Answer, Draft, Open, Reply};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
 use crate::commands::keys::{Keys, ONE_KEY, TWO_KEYS};
 use crate::commands::spec::{BLOCKING, DENY_OOM, DRAINS, FAST, Spec};
+use crate::settings::Class;
 
 const KEYS_BEFORE_TIMEOUT: &[Keys] = &[Keys::Range { first: 1, last: -2, step: 1 }];
 
@@ -49,6 +50,14 @@ fn end(word: &[u8]) -> Result<End, Reply> {
         _ if is(word, "right") => Ok(End::Right),
         _ => Err(SYNTAX_ERROR),
     }
+}
+
+fn push_event(end: End) -> &'static str {
+    if end == End::Left { "lpush" } else { "rpush" }
+}
+
+fn pop_event(end: End) -> &'static str {
+    if end == End::Left { "lpop" } else { "rpop" }
 }
 
 /// The end from which a signed count looks, and its amount.
@@ -121,7 +130,7 @@ fn push(draft: &mut Draft<'_>, mut list: Open<List>, end: End, elements: &[Bytes
     draft.spend(elements.iter().map(|element| BYTES_PER_ELEMENT + element.len()).sum())?;
     list.push(end, elements);
     let len = list.len();
-    draft.save(list).map(|()| Reply::count(len))
+    draft.save_as(push_event(end), list).map(|()| Reply::count(len))
 }
 
 fn lpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -156,7 +165,7 @@ fn take(
     let taken = list.walk(end, count).map(|(_, element)| draft.bulk(element));
     let taken = taken.collect::<Result<_, _>>()?;
     list.remove_at(end, count);
-    draft.save(list).map(|()| taken)
+    draft.save_as(pop_event(end), list).map(|()| taken)
 }
 
 fn take_one(draft: &mut Draft<'_>, list: Open<List>, end: End) -> Answer {
@@ -258,7 +267,8 @@ fn move_element(draft: &mut Draft<'_>, words: &[Bytes], from: End, to: End) -> A
         destination.push(to, &[&element]);
         draft.save(destination)?;
     }
-    draft.save(source).map(|()| Reply::Bulk(element))
+    draft.notify(Class::List, push_event(to), &words[2]);
+    draft.save_as(pop_event(from), source).map(|()| Reply::Bulk(element))
 }
 
 fn lset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -269,7 +279,9 @@ fn lset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let at = rank(&list, &words[2])?.ok_or(Reply::fixed_error("ERR index out of range"))?;
     draft.check_elements(&words[3..])?;
     list.splice(at..at + 1, [&words[3][..]]);
-    draft.save(list).map(|()| Reply::OK)
+    draft.save(list)?;
+    draft.notify(Class::List, "lset", &words[1]);
+    Ok(Reply::OK)
 }
 
 fn linsert(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -285,7 +297,7 @@ fn linsert(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let at = pivot + usize::from(is_after);
     list.splice(at..at, [&words[4][..]]);
     let len = list.len();
-    draft.save(list).map(|()| Reply::count(len))
+    draft.save_as("linsert", list).map(|()| Reply::count(len))
 }
 
 fn lrem(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -300,7 +312,7 @@ fn lrem(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         draft.spend(list.lookup_bytes())?;
         list.remove_range(run[0]..run[0] + run.len());
     }
-    draft.save(list).map(|()| Reply::count(ranks.len()))
+    draft.save_as("lrem", list).map(|()| Reply::count(ranks.len()))
 }
 
 fn ltrim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -311,11 +323,13 @@ fn ltrim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if kept.len() == list.len() {
         // For `WATCH`, Redis counts even this as a change.
         let item = draft.get(&words[1]);
-        return item.map_or(Ok(()), |item| draft.put(&words[1], item)).map(|()| Reply::OK);
+        return item
+            .map_or(Ok(()), |item| draft.put_as("ltrim", &words[1], item))
+            .map(|()| Reply::OK);
     }
     list.remove_range(kept.end..usize::MAX);
     list.remove_range(0..kept.start);
-    draft.save(list).map(|()| Reply::OK)
+    draft.save_as("ltrim", list).map(|()| Reply::OK)
 }
 
 fn llen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -52,12 +52,12 @@ fn parts<'a>(
 fn sadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let set = draft.open(&words[1])?;
     draft.check_elements(&words[2..])?;
-    change_each(draft, set, &words[2..], Set::insert)
+    change_each(draft, set, &words[2..], Set::insert, "sadd")
 }
 
 fn srem(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let set = draft.open(&words[1])?;
-    change_each(draft, set, &words[2..], Set::remove)
+    change_each(draft, set, &words[2..], Set::remove, "srem")
 }
 
 /// The reply counts the members for which the set has changed.
@@ -66,13 +66,14 @@ fn change_each(
     mut set: Open<Set>,
     members: &[Bytes],
     change: fn(&mut Set, &[u8]) -> bool,
+    event: &str,
 ) -> Answer {
     let mut changes = 0;
     for member in members {
         draft.spend(set.lookup_bytes() + member.len())?;
         changes += usize::from(change(&mut set, member));
     }
-    draft.save(set).map(|()| Reply::count(changes))
+    draft.save_as(event, set).map(|()| Reply::count(changes))
 }
 
 fn smove(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -85,9 +86,9 @@ fn smove(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if is_member && words[1] != words[2] {
         source.remove(&words[3]);
         destination.insert(&words[3]);
-        // The destination comes first, because only it can be refused.
-        draft.save(destination)?;
-        draft.save(source)?;
+        draft.check(&words[2], 0)?;
+        draft.save_as("srem", source)?;
+        draft.save_as("sadd", destination)?;
     }
     Ok(Reply::count(is_member))
 }
@@ -117,7 +118,7 @@ fn spop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         draft.spend(set.lookup_bytes())?;
         set.remove_range(run);
     }
-    draft.save(set)?;
+    draft.save_as("spop", set)?;
     Ok(if count.is_some() { Reply::Set(popped) } else { popped.pop().unwrap_or(Reply::Nil) })
 }
 
@@ -255,9 +256,9 @@ fn difference<'s>(
     Ok(members)
 }
 
-fn store(draft: &mut Draft<'_>, key: &Bytes, members: Members<'_>) -> Answer {
+fn store(draft: &mut Draft<'_>, event: &str, key: &Bytes, members: Members<'_>) -> Answer {
     let len = members.len();
-    draft.replace(key, Set::of_distinct(members)).map(|()| Reply::count(len))
+    draft.replace(event, key, Set::of_distinct(members)).map(|()| Reply::count(len))
 }
 
 fn sinter(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -269,7 +270,7 @@ fn sinter(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 fn sinterstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let sets = open_all(draft, &words[2..])?;
     let members = intersection(draft, &sets)?;
-    store(draft, &words[1], members)
+    store(draft, "sinterstore", &words[1], members)
 }
 
 fn sintercard(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -303,7 +304,7 @@ fn sunion(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 fn sunionstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let sets = open_all(draft, &words[2..])?;
     let members = union(draft, &sets)?;
-    store(draft, &words[1], members)
+    store(draft, "sunionstore", &words[1], members)
 }
 
 fn sdiff(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -317,5 +318,5 @@ fn sdiffstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let first = draft.open_to_read::<Set>(&words[2])?;
     let others = open_all(draft, &words[3..])?;
     let members = difference(draft, &first, &others)?;
-    store(draft, &words[1], members)
+    store(draft, "sdiffstore", &words[1], members)
 }

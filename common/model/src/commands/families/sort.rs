@@ -287,5 +287,5 @@ fn run(draft: &mut Draft<'_>, key: &Bytes, mut options: Options<'_>) -> Answer {
     let values: Vec<_> = values.map(Option::unwrap_or_default).collect();
     let mut list = List::default();
     list.push(End::Right, &values);
-    draft.replace(destination, list).map(|()| Reply::count(values.len()))
+    draft.replace("sortstore", destination, list).map(|()| Reply::count(values.len()))
 }

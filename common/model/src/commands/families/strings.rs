@@ -120,7 +120,7 @@ impl<'a> Options<'a> {
 fn set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (key, value) = (&words[1], &words[2]);
     let Options { when, returns_old, lifetime } = Options::parse(&words[3..], "keepttl")?;
-    let mut expires_ms = match lifetime {
+    let expires_ms = match lifetime {
         Some(Lifetime::Until(unit, time)) => Some(unit.positive(draft, time, "set")?),
         Some(Lifetime::Opposite) | None => None,
     };
@@ -136,10 +136,14 @@ fn set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         When::Exists => old.is_some(),
         When::Equals(expected) => has_value(draft, old.as_ref(), expected),
     });
-    if keeps_expiry {
-        expires_ms = old.as_ref().and_then(|old| old.expires_ms);
-    }
-    if stores {
+    if stores && keeps_expiry {
+        let expires_ms = old.as_ref().and_then(|old| old.expires_ms);
+        draft.put_as(
+            "set",
+            key,
+            Item { expires_ms, ..Item::new(ItemType::String, value.clone()) },
+        )?;
+    } else if stores {
         store(draft, key, value, expires_ms)?;
     }
     Ok(match stores {
@@ -166,14 +170,14 @@ fn getset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 fn getdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let old = get(draft, words)?;
-    draft.remove(&words[1]);
+    draft.delete(&words[1]);
     Ok(old)
 }
 
 fn delifeq(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let old = string(draft.get(&words[1]))?;
     let is_equal = has_value(draft, old.as_ref(), &words[2]);
-    Ok(Reply::count(is_equal && draft.remove(&words[1])))
+    Ok(Reply::count(is_equal && draft.delete(&words[1])))
 }
 
 fn getex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -187,7 +191,7 @@ fn getex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
             let expires_ms = unit.positive(draft, time, "getex")?;
             expiry::set(draft, key, expires_ms);
         }
-        Some(Lifetime::Opposite) if item.expires_ms.is_some() => _ = draft.set_expiry(key, None),
+        Some(Lifetime::Opposite) if item.expires_ms.is_some() => expiry::clear(draft, key),
         Some(Lifetime::Opposite) | None => {}
     }
     Ok(Reply::Bulk(item.value))
@@ -212,7 +216,7 @@ fn append(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let length = value_of(&old).len() + more.len();
     draft.check(key, length)?;
     let value = [value_of(&old), more].concat();
-    draft.put(key, changed(old, value)).map(|()| Reply::count(length))
+    draft.put_as("append", key, changed(old, value)).map(|()| Reply::count(length))
 }
 
 fn setrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -231,7 +235,7 @@ fn setrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let mut value = vec![0; length];
     value[..old_value.len()].copy_from_slice(old_value);
     value[end - part.len()..end].copy_from_slice(part);
-    draft.put(key, changed(old, value)).map(|()| Reply::count(length))
+    draft.put_as("setrange", key, changed(old, value)).map(|()| Reply::count(length))
 }
 
 /// The item, unless it has another type than string.
@@ -270,7 +274,8 @@ fn store(
     value: &Bytes,
     expires_ms: Option<i64>,
 ) -> Result<(), Reply> {
-    draft.put(key, Item { expires_ms, ..Item::new(ItemType::String, value.clone()) })
+    let item = Item { expires_ms, ..Item::new(ItemType::String, value.clone()) };
+    draft.put_as("set", key, item).map(|()| draft.notify_expiry(key, expires_ms))
 }
 
 /// Stores all values, or none.

@@ -88,7 +88,7 @@ impl Store {
             let place = (effect.db, effect.key.to_vec());
             let old = self.items.remove(&place);
             let new = match effect.edit {
-                Edit::Remove | Edit::Hold | Edit::Publish(..) => continue,
+                Edit::Remove | Edit::Hold | Edit::Publish(..) | Edit::Configure(_) => continue,
                 Edit::Deadline(deadline_ms) => Stored { deadline_ms, ..old.unwrap() },
                 Edit::Splice(spliced) => {
                     let mut tree = match spliced.base {

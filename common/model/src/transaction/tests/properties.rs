@@ -40,6 +40,7 @@ const EXAMPLES: &[&str] = &[
     "bzmpop 0 2 missing zset max",
     "channels.register 1 7 all channels string 1",
     "config get *",
+    "config set maxmemory 7mb",
     "geoadd zset 7 1 0",
     "georadius zset 1 1 1e9 km store missing",
     "georadius_ro zset 1 1 1e9 km",

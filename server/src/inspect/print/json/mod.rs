@@ -251,6 +251,9 @@ fn change_line<'a>(
     Some(match edit {
         Edit::Remove => Line { op: Some("delete"), ..line },
         Edit::Deadline(ms) => Line { op: Some("expire"), deadline_ms: deadline(ms), ..line },
+        Edit::Configure(value) => {
+            Line { op: Some("config-set"), ..Line::default() }.key(0, key).value(value)
+        }
         Edit::Publish(audience, payload) => {
             Line { op: Some(audience.verb()), ..line }.value(payload)
         }

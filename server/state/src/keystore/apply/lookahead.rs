@@ -24,11 +24,12 @@ use std::collections::BTreeMap;
 use collections::{Remains, Tree};
 use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::{ALL_DATABASES, EventKind, ItemView, NewValue, Stamp, any_packed_keys};
+use model::settings::{ClusterSettings, KeyspaceEvents};
 use model::transaction::Spliced;
 
 use super::effects::skips_with;
 use super::rules::{Changing, Place, Transacting};
-use crate::command::{Action, Command};
+use crate::command::{Action, Command, change_of};
 use crate::keystore::Keystore;
 use crate::keystore::items::item::{Head, Item};
 use crate::keystore::sessions::Known;
@@ -51,6 +52,8 @@ pub struct Lookahead {
     /// For each database, the last change of each key.
     pub(crate) changed: [BTreeMap<Box<[u8]>, Changed>; ALL_DATABASES],
     wipes: Vec<Wipe>,
+    /// The settings with their notifications, if an entry changes them.
+    pub(crate) settings: Option<(ClusterSettings, KeyspaceEvents)>,
     /// The entries of writes, by their session and their number.
     ids: BTreeMap<(u64, u64), u64>,
     /// The approximate memory of all these, now and after what was applied was last dropped.
@@ -124,6 +127,7 @@ impl Lookahead {
             (self.through, self.clock_ms) = (applied, position.alive.clock_ms);
             self.flush_at_ms = position.flush_at_ms;
             self.copied_bytes = 0;
+            self.settings = None;
             (self.cas_counter, self.skips) = (position.cas_counter, position.skips);
         }
         let limit =
@@ -174,11 +178,15 @@ impl Lookahead {
                     }
                 }
             }
+            Action::Configure { change } => {
+                if let Ok(change) = change_of(change) {
+                    self.configure(keystore, |settings, index| settings.apply(index, change));
+                }
+            }
             Action::Effects(_)
             | Action::Part(_)
             | Action::Check { .. }
             | Action::Clock
-            | Action::Configure { .. }
             | Action::Verdict { .. } => {}
         }
     }
@@ -228,6 +236,14 @@ impl Lookahead {
             self.ids.contains_key(&(id.session, id.sequence))
                 || keystore.sessions.look(id, command.clock_ms, self.clock_ms) != Known::New
         })
+    }
+
+    #[cold]
+    fn configure(&mut self, keystore: &Keystore, change: impl FnOnce(&mut ClusterSettings, u64)) {
+        let applied = || (ClusterSettings::clone(&keystore.settings), keystore.keyspace_events);
+        let (settings, events) = self.settings.get_or_insert_with(applied);
+        change(settings, self.through);
+        *events = settings.keyspace_events();
     }
 
     fn remember(&mut self, command: &Command<'_>) {
@@ -308,6 +324,10 @@ impl Changing for Ahead<'_> {
             Some(changed) => changed.item.as_mut()?.take_tree(),
             None => self.item(place)?.tree().cloned(),
         }
+    }
+
+    fn set_by_client(&mut self, name: &[u8], value: &[u8]) {
+        self.lookahead.configure(self.keystore, |it, index| it.set_by_client(index, name, value));
     }
 
     fn dispose(&mut self, remains: Remains, spliced: &Spliced<'_>) {

@@ -3,6 +3,7 @@
 pub(super) mod effects;
 pub mod format0;
 pub(super) mod lookahead;
+pub(super) mod notifications;
 pub(super) mod rules;
 pub(super) mod series;
 pub(super) mod write;

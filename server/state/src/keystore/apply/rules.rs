@@ -72,6 +72,9 @@ pub(crate) trait Changing {
     /// that it can change in place.
     fn take_tree(&mut self, place: Place<'_>, spliced: &Spliced<'_>) -> Option<Tree>;
 
+    /// Changes a setting of the cluster.
+    fn set_by_client(&mut self, name: &[u8], value: &[u8]);
+
     /// Takes what `spliced` has cut out of a tree.
     fn dispose(&mut self, remains: Remains, spliced: &Spliced<'_>);
 
@@ -179,6 +182,7 @@ pub(crate) trait Changing {
                 .held
                 .push(self.last_stored(place).and_then(Item::tree).cloned().unwrap_or_default()),
             Edit::Splice(spliced) => self.splice(place, &spliced, of),
+            Edit::Configure(value) => self.set_by_client(key, value),
             Edit::Publish(audience, payload) => self.keep_message(audience, key, payload),
         }
     }

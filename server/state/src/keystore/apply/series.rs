@@ -127,7 +127,7 @@ impl View<'_> {
     fn work_bytes(&self, Effect { db, key, edit }: Effect<'_>) -> usize {
         let old_bytes = self.item(db, key).map_or(0, |item| item.encoded_bytes());
         let new_bytes = match edit {
-            Edit::Remove | Edit::Hold => 0,
+            Edit::Remove | Edit::Hold | Edit::Configure(_) => 0,
             Edit::Splice(spliced) => splice_work_bytes(&spliced),
             Edit::Deadline(_) => old_bytes,
             Edit::Put(put) => put.value_bytes(),

@@ -1,5 +1,6 @@
 //! Changes single items in the table, and keeps the sums and indexes in step.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use collections::{Remains, Tree};
@@ -65,6 +66,12 @@ impl Changing for Keystore {
             return item.tree().cloned();
         }
         item.take_tree()
+    }
+
+    #[cold]
+    fn set_by_client(&mut self, name: &[u8], value: &[u8]) {
+        Arc::make_mut(&mut self.settings).set_by_client(self.position.applied, name, value);
+        self.obey_settings();
     }
 
     fn dispose(&mut self, remains: Remains, spliced: &Spliced<'_>) {

@@ -1,5 +1,5 @@
-//! The cluster's settings, as a part of the replicated state. The result of an entry never
-//! depends on them.
+//! The cluster's settings, as a part of the replicated state. What an entry does to the items
+//! never depends on them.
 
 use std::sync::Arc;
 
@@ -18,15 +18,21 @@ impl Keystore {
     /// Takes the settings of a checkpoint.
     pub fn restore_settings(&mut self, settings: ClusterSettings) {
         self.settings = Arc::new(settings);
-        self.configure_history();
+        self.obey_settings();
     }
 
     /// Applies the change in the current entry, which was checked when it was decoded.
     pub(crate) fn configure(&mut self, change: &[u8]) {
         if let Ok(change) = change_of(change) {
             Arc::make_mut(&mut self.settings).apply(self.position.applied, change);
-            self.configure_history();
+            self.obey_settings();
         }
+    }
+
+    /// Updates what is derived from the settings.
+    pub(crate) fn obey_settings(&mut self) {
+        self.keyspace_events = self.settings.keyspace_events();
+        self.configure_history();
     }
 
     /// Their part of the digest; 0 without settings, as in format 1.

@@ -3,7 +3,7 @@
 //! For example, a million items have the same deadline. The entry whose time passes it has a million
 //! events, in an order that must not depend on this server's hashes. So the entry waits while
 //! [`Keystore::prepare`] sorts them, and appends them to a copy of the history. Applying the entry
-//! then only swaps the two histories.
+//! then only swaps the two histories. The same goes for their notifications, and the ring.
 //!
 //! **Invariant.** Preparing changes nothing that a client or a checkpoint sees, and the events are the
 //! same as without it.
@@ -12,12 +12,14 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use model::operation::EventKind;
+use model::settings::KeyspaceEvents;
 
 use super::History;
 use crate::command::Command;
+use crate::keystore::apply::notifications::notify_expired;
 use crate::keystore::read::listing::Listed;
 use crate::keystore::removal::deadlines::Due;
-use crate::keystore::{Keystore, Share};
+use crate::keystore::{Keystore, Ring, Share};
 
 /// Each expiry takes two steps of this cost: one finds its item, and one records its event.
 const SLOTS_PER_STEP: usize = 4;
@@ -25,11 +27,16 @@ const SLOTS_PER_STEP: usize = 4;
 /// The history with some of the expiries of the next entry.
 pub(in crate::keystore) struct Prepared {
     history: History,
+    /// Only if there are notifications.
+    ring: Option<Ring>,
     expiries: Expiries,
 }
 
 /// The expiries of an entry that are not recorded yet.
 struct Expiries {
+    /// The index of the entry, and the notifications that it publishes.
+    index: u64,
+    events: KeyspaceEvents,
     /// The time of the entry.
     clock_ms: u64,
     /// The first deadline whose item is not found yet.
@@ -40,15 +47,23 @@ struct Expiries {
 }
 
 impl Expiries {
-    fn new(keystore: &Keystore, clock_ms: u64) -> Self {
+    fn new(keystore: &Keystore, index: u64, clock_ms: u64, version: u32) -> Self {
+        let events = keystore.keyspace_events.in_format(version.max(keystore.position.version));
         let next = Due::first_after(keystore.clock_ms());
-        Expiries { clock_ms, next, found: BinaryHeap::new(), found_ms: 0 }
+        Expiries { index, events, clock_ms, next, found: BinaryHeap::new(), found_ms: 0 }
     }
 
-    /// Takes up to so many `steps`. Without a `copy`, it records to the keystore's own history.
-    fn record(&mut self, keystore: &mut Keystore, copy: Option<&mut History>, steps: usize) {
-        let Keystore { deadlines, table, position, tombstones, history, budget, .. } = keystore;
-        let history = copy.unwrap_or(history);
+    /// Takes up to so many `steps`. Without `copies`, it records to the keystore itself.
+    fn record(
+        &mut self,
+        keystore: &mut Keystore,
+        copies: Option<(&mut History, Option<&mut Ring>)>,
+        steps: usize,
+    ) {
+        let Keystore { deadlines, table, position, tombstones, history, ring, budget, .. } =
+            keystore;
+        let (history, ring) = copies.unwrap_or((history, Some(ring)));
+        let mut ring = ring.filter(|_| self.events.is_on());
         let mut left =
             deadlines.starting_at(self.next).take_while(|due| due.ms <= self.clock_ms).peekable();
         for _ in 0..steps {
@@ -60,6 +75,9 @@ impl Expiries {
                 self.found_ms = due.ms;
             } else if let Some(Reverse((_, db, Listed(item)))) = self.found.pop() {
                 history.removed(EventKind::Expire, db, item.key());
+                if let Some(ring) = &mut ring {
+                    notify_expired(self.events, &item, self.index, ring);
+                }
             } else {
                 break;
             }
@@ -75,14 +93,14 @@ impl Keystore {
     #[inline]
     pub fn prepare(&mut self, index: u64, command: &Command<'_>) -> bool {
         if self.deadlines.next_ms().is_some_and(|next_ms| next_ms <= command.clock_ms) {
-            self.prepare_expiries(index, command.clock_ms);
+            self.prepare_expiries(index, command.clock_ms, command.version);
         }
         self.slots_left(Share::Applying) > 0
     }
 
     /// Goes on until the expiries are recorded, or the budget is spent.
     #[cold]
-    fn prepare_expiries(&mut self, index: u64, clock_ms: u64) {
+    fn prepare_expiries(&mut self, index: u64, clock_ms: u64, version: u32) {
         let steps = self.slots_left(Share::Applying).div_ceil(SLOTS_PER_STEP);
         let prepared = self.take_prepared(index, clock_ms);
         let are_few = || {
@@ -90,16 +108,28 @@ impl Keystore {
                 self.deadlines.after(self.clock_ms()).take_while(|due| due.ms <= clock_ms);
             due.nth(steps.saturating_sub(1) / 2).is_none()
         };
-        if prepared.is_none() && (self.history.limit_bytes == 0 || are_few()) {
+        if prepared.is_none() && (!self.has_expiry_events() || are_few()) {
             return;
         }
         let mut prepared = prepared.unwrap_or_else(|| {
             let mut history = self.history.clone();
             history.begin(index);
-            Box::new(Prepared { history, expiries: Expiries::new(self, clock_ms) })
+            let expiries = Expiries::new(self, index, clock_ms, version);
+            let ring = expiries.events.is_on().then(|| self.ring.clone());
+            Box::new(Prepared { history, ring, expiries })
         });
-        prepared.expiries.record(self, Some(&mut prepared.history), steps);
+        prepared.expiries.record(
+            self,
+            Some((&mut prepared.history, prepared.ring.as_mut())),
+            steps,
+        );
         self.prepared = Some(prepared);
+    }
+
+    /// Whether watches or subscribers may learn of expiries.
+    #[inline]
+    pub(super) fn has_expiry_events(&self) -> bool {
+        self.history.limit_bytes > 0 || self.keyspace_events.is_on()
     }
 
     fn take_prepared(&mut self, index: u64, clock_ms: u64) -> Option<Box<Prepared>> {
@@ -112,16 +142,20 @@ impl Keystore {
     #[cold]
     pub(in crate::keystore) fn record_expiries(&mut self, clock_ms: u64) {
         if let Some(prepared) = self.take_prepared(self.applied(), clock_ms) {
-            let Prepared { mut history, mut expiries } = *prepared;
+            let Prepared { mut history, ring, mut expiries } = *prepared;
+            if let Some(ring) = ring {
+                self.ring = ring;
+            }
             // The sweep may have added some meanwhile.
             history.versions = std::mem::take(&mut self.history.versions);
             history.defers_hashes = self.history.defers_hashes;
             std::mem::replace(&mut self.history, history).discard(&mut self.garbage);
             expiries.record(self, None, usize::MAX);
-        } else if self.history.limit_bytes == 0 {
+        } else if !self.has_expiry_events() {
             self.history.lose();
         } else {
-            Expiries::new(self, clock_ms).record(self, None, usize::MAX);
+            let mut expiries = Expiries::new(self, self.applied(), clock_ms, self.position.version);
+            expiries.record(self, None, usize::MAX);
         }
         // The entry's own write is no part of this burst.
         self.history.burst_from = self.history.next;

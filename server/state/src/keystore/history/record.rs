@@ -88,11 +88,11 @@ impl Keystore {
         self.history.set_limit(self.settings.get(HISTORY_SIZE), &mut self.garbage);
     }
 
-    /// When the replicated clock causes its next event, if watches can see that.
+    /// When the replicated clock causes its next event, if watches or subscribers can see that.
     #[inline]
     pub fn next_expiry_ms(&self) -> Option<u64> {
         let flush_ms = Some(self.position.flush_at_ms).filter(|at| *at != 0);
         let next_ms = self.deadlines.next_ms().into_iter().chain(flush_ms).min();
-        next_ms.filter(|_| self.history.limit_bytes > 0)
+        next_ms.filter(|_| self.has_expiry_events())
     }
 }

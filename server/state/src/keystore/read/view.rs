@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use collections::Totals;
 use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::{DATABASES, ItemType, ItemView, SCRIPTS_DB, Stamp};
+use model::settings::{ClusterSettings, KeyspaceEvents};
 use model::transaction::{
     Edit, Effect, Effects, Facts, HistorySummary, Measured, Size, Source, Spliced, Stored,
 };
@@ -44,6 +45,8 @@ impl Keystore {
             history: self.history.clone(),
             tombstones: Arc::clone(&self.tombstones),
             removals: self.removals.clone(),
+            settings: Arc::clone(&self.settings),
+            keyspace_events: self.keyspace_events,
             draws: AtomicU64::new(self.draws.fetch_add(DRAWS_PER_FORK, Ordering::Relaxed)),
             ..Keystore::with(self.table.without_index(), self.position, expiry, self.limits)
         }
@@ -61,6 +64,7 @@ impl View<'_> {
                 Edit::Deadline(_)
                 | Edit::Hold
                 | Edit::Publish(..)
+                | Edit::Configure(_)
                 | Edit::Splice(Spliced { is_last: false, .. }) => {
                     continue;
                 }
@@ -226,6 +230,16 @@ impl Source for View<'_> {
 
     fn facts(&self) -> Facts {
         (self.facts)()
+    }
+
+    fn settings(&self) -> Option<&ClusterSettings> {
+        let changed = self.lookahead.and_then(|it| it.settings.as_ref());
+        Some(changed.map_or(&self.keystore.settings, |(settings, _)| settings))
+    }
+
+    fn keyspace_events(&self) -> KeyspaceEvents {
+        let changed = self.lookahead.and_then(|it| it.settings.as_ref());
+        changed.map_or(self.keystore.keyspace_events, |(_, events)| *events)
     }
 
     fn longest(&self) -> &[Measured] {

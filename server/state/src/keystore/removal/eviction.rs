@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 
 use model::operation::{DATABASES, EventKind, SCRIPTS_DB, any_packed_keys, pack_any_key};
 use model::response::Prefetcher;
-use model::settings::EvictionPolicy;
+use model::settings::{Class, EvictionPolicy};
 
 use super::deadlines::Due;
 use super::expiry::BYTES_PER_SLOT;
@@ -284,6 +284,7 @@ impl Keystore {
             }
             self.budget.extend(cost);
             self.remove(EventKind::Evict, hash, key);
+            self.notify(Class::Evicted, "evicted", (db, key));
         }
         evicted
     }

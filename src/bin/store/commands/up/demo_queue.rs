@@ -38,7 +38,7 @@ impl Running {
         let is_over = Arc::<AtomicBool>::default();
         let told = Arc::clone(&is_over);
         let failed =
-            |error| Failure::unreachable(format!("the demo's queue ends at {lb}: {error}"));
+            move |error| Failure::unreachable(format!("the demo's queue ends at {lb}: {error}"));
         let thread = std::thread::spawn(move || query::wait_for(run(lb, told))?.map_err(failed));
         Running { is_over, thread }
     }

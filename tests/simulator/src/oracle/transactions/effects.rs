@@ -126,7 +126,7 @@ impl Entry {
             };
             let new = match effect.edit {
                 Edit::Remove => None,
-                Edit::Publish(..) => old,
+                Edit::Publish(..) | Edit::Configure(_) => old,
                 Edit::Deadline(ms) => {
                     old.map(|old| Item { deadline_ms: deadline(ms), index, ..old })
                 }

@@ -158,14 +158,14 @@ fn bitop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     }
     let length = sources.iter().map(Bytes::len).max().unwrap_or(0);
     if length == 0 {
-        draft.remove(target);
+        draft.delete(target);
         return Ok(Reply::Integer(0));
     }
     draft.check(target, length)?;
     draft.spend(length.saturating_mul(sources.len()))?;
     let mut result = vec![initial; length];
     sources.iter().for_each(|source| combine(&mut result, source));
-    draft.put(target, Item::new(ItemType::String, result)).map(|()| Reply::count(length))
+    draft.put_as("set", target, Item::new(ItemType::String, result)).map(|()| Reply::count(length))
 }
 
 fn xor(all: &mut [u8], one: &[u8]) {

@@ -46,5 +46,5 @@ pub(super) fn save(
     old: Option<Item>,
     value: Vec<u8>,
 ) -> Result<(), Reply> {
-    if value_of(&old) == value { Ok(()) } else { draft.put(key, changed(old, value)) }
+    if value_of(&old) == value { Ok(()) } else { draft.put_as("setbit", key, changed(old, value)) }
 }

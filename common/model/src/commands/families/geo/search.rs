@@ -79,7 +79,8 @@ fn search(draft: &mut Draft<'_>, words: &[Bytes], form: Form, may_store: bool) -
         return found.map(|it| it.reply(draft, &query)).collect::<Result<_, _>>().map(Reply::Array);
     };
     let score = |it: &Found<'_>| if query.stores_distances { it.distance } else { it.score };
-    store(draft, destination, found.map(|it| (it.member, score(it))))
+    let event = if form == Form::Search { "geosearchstore" } else { "georadiusstore" };
+    store(draft, event, destination, found.map(|it| (it.member, score(it))))
 }
 
 pub(super) fn geosearch(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -41,7 +41,7 @@ fn pfadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         has_changed |= sketch.raise(register, rank)?;
     }
     if has_changed {
-        draft.put(&words[1], changed(old, sketch.into_changed()))?;
+        draft.put_as("pfadd", &words[1], changed(old, sketch.into_changed()))?;
     }
     Ok(Reply::count(has_changed))
 }
@@ -81,5 +81,5 @@ fn pfmerge(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         draft.spend(target.raise_bytes())?;
         target.raise(register, union[register])?;
     }
-    draft.put(&words[1], changed(old, target.into_changed())).map(|()| Reply::OK)
+    draft.put_as("pfadd", &words[1], changed(old, target.into_changed())).map(|()| Reply::OK)
 }

@@ -210,7 +210,14 @@ fn combine(draft: &mut Draft<'_>, words: &[Bytes], operation: Operator, output: 
     let mut members = combination.members(draft)?;
     match output {
         Output::Count => Ok(Reply::count(members.len())),
-        Output::Store => store(draft, &words[1], members),
+        Output::Store => {
+            let event = match operation {
+                Operator::Union => "zunionstore",
+                Operator::Intersection => "zinterstore",
+                Operator::Difference => "zdiffstore",
+            };
+            store(draft, event, &words[1], members)
+        }
         Output::List => {
             members.sort_unstable_by(SortedSet::order);
             Listing::of(draft, combination.has_scores).reply(draft, members)

@@ -87,7 +87,7 @@ impl AddOptions {
             }
         }
         let reply = if self.increments { score_or_nil(draft, last)? } else { Reply::count(count) };
-        draft.save(set).map(|()| reply)
+        draft.save_as(if self.increments { "zincr" } else { "zadd" }, set).map(|()| reply)
     }
 }
 
@@ -120,7 +120,7 @@ pub(super) fn zrem(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         draft.spend(2 * set.lookup_bytes(member))?;
         removed += usize::from(set.remove(member));
     }
-    draft.save(set).map(|()| Reply::count(removed))
+    draft.save_as("zrem", set).map(|()| Reply::count(removed))
 }
 
 pub(super) fn zcard(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

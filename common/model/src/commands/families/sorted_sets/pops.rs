@@ -41,7 +41,8 @@ impl End {
                 (ranks.clone(), listing.parts(draft, set.range(ranks).rev())?)
             }
         };
-        save_without(draft, set, ranks).map(|()| parts)
+        let event = if matches!(self, End::Min) { "zpopmin" } else { "zpopmax" };
+        save_without(draft, event, set, ranks).map(|()| parts)
     }
 }
 

@@ -171,12 +171,13 @@ pub(super) fn zrangestore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let query = Query::parse(&words[3..], None, true)?;
     let set = draft.open_to_read::<SortedSet>(&words[2])?;
     let ranks = query.ranks(draft, &set)?;
-    store(draft, &words[1], set.range(ranks))
+    store(draft, "zrangestore", &words[1], set.range(ranks))
 }
 
 /// Stores distinct members in place of any item. The reply is their number.
 pub(crate) fn store<'a>(
     draft: &mut Draft<'_>,
+    event: &str,
     key: &Bytes,
     members: impl IntoIterator<Item = Scored<'a>>,
 ) -> Answer {
@@ -186,7 +187,7 @@ pub(crate) fn store<'a>(
         charged.push((member, score));
     }
     let count = Reply::count(charged.len());
-    draft.replace(key, SortedSet::of_members(charged)).map(|()| count)
+    draft.replace(event, key, SortedSet::of_members(charged)).map(|()| count)
 }
 
 fn count(draft: &mut Draft<'_>, words: &[Bytes], by: By) -> Answer {
@@ -200,12 +201,18 @@ fn remove(draft: &mut Draft<'_>, words: &[Bytes], by: By) -> Answer {
     let set = draft.open::<SortedSet>(&words[1])?;
     let ranks = ends.ranks(draft, &set)?;
     let count = Reply::count(ranks.len());
-    save_without(draft, set, ranks).map(|()| count)
+    let event = match by {
+        By::Rank => "zremrangebyrank",
+        By::Score => "zremrangebyscore",
+        By::Lex => "zremrangebylex",
+    };
+    save_without(draft, event, set, ranks).map(|()| count)
 }
 
 /// Stores a sorted set without the members of these ranks.
 pub(super) fn save_without(
     draft: &mut Draft<'_>,
+    event: &str,
     mut set: Open<SortedSet>,
     ranks: Range<usize>,
 ) -> Result<(), Reply> {
@@ -214,7 +221,7 @@ pub(super) fn save_without(
             .try_for_each(|(member, _)| draft.spend(set.lookup_bytes(member)))?;
     }
     set.remove_range(ranks);
-    draft.save(set)
+    draft.save_as(event, set)
 }
 
 pub(super) fn zcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -12,6 +12,7 @@ use super::words::{
 use crate::commands::arguments::{is, number};
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
+use crate::settings::Class;
 
 /// With `~`, Redis removes only whole nodes, and a node has at most so many entries and bytes.
 const NODE_ENTRIES: usize = 100;
@@ -173,8 +174,11 @@ pub(super) fn xadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let id = wanted.after(stream.last_id(), now_ms(draft))?;
     draft.check_elements(rest)?;
     stream.add(id, fields);
-    options.trim(&mut stream);
-    draft.save(stream)?;
+    let removed = options.trim(&mut stream);
+    draft.save_as("xadd", stream)?;
+    if removed > 0 {
+        draft.notify(Class::Stream, "xtrim", &words[1]);
+    }
     id_reply(draft, id)
 }
 
@@ -188,7 +192,7 @@ pub(super) fn xtrim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     options.check(false)?;
     let mut stream = open(draft, &words[1])?;
     let removed = options.trim(&mut stream);
-    draft.save(stream).map(|()| Reply::count(removed))
+    draft.save_as("xtrim", stream).map(|()| Reply::count(removed))
 }
 
 pub(super) fn xdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -201,7 +205,7 @@ pub(super) fn xdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         draft.spend(2 * LOOKUP_BYTES)?;
         removed += usize::from(stream.remove(id));
     }
-    draft.save(stream).map(|()| Reply::count(removed))
+    draft.save_as("xdel", stream).map(|()| Reply::count(removed))
 }
 
 /// `XSETID key id [ENTRIESADDED count] [MAXDELETEDID id]`
@@ -238,7 +242,9 @@ pub(super) fn xsetid(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     }
     let deleted = if deleted == StreamId::MIN { stream.max_deleted_id() } else { deleted };
     stream.set_past(last_id, added, deleted);
-    draft.save(stream).map(|()| Reply::OK)
+    draft.save(stream)?;
+    draft.notify(Class::Stream, "xsetid", &words[1]);
+    Ok(Reply::OK)
 }
 
 pub(super) fn xlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

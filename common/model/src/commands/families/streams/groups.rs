@@ -10,6 +10,7 @@ use crate::commands::arguments::{is, number};
 use crate::commands::draft::{Answer, Draft, Open, Reply};
 use crate::commands::keys::{Keys, NO_KEY};
 use crate::commands::spec::{DENY_OOM, Spec};
+use crate::settings::Class;
 
 const KEY: &[Keys] = &[Keys::at(2)];
 
@@ -90,7 +91,7 @@ fn create(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     }
     draft.check_elements(&words[3..4])?;
     stream.add_group(&words[3], last_id, entries_read);
-    draft.save(stream).map(|()| Reply::OK)
+    draft.save_as("xgroup-create", stream).map(|()| Reply::OK)
 }
 
 fn set_id(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -103,13 +104,15 @@ fn set_id(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     group.last_id = if words[4] == "$" { stream.last_id() } else { bound(&words[4], 0)? };
     group.entries_read = options.entries_read;
     stream.store_group(&words[3], &group);
-    draft.save(stream).map(|()| Reply::OK)
+    draft.save(stream)?;
+    draft.notify(Class::Stream, "xgroup-setid", &words[2]);
+    Ok(Reply::OK)
 }
 
 fn destroy(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let mut stream = existing(draft, &words[2])?;
     let was_there = stream.remove_group(&words[3]);
-    draft.save(stream).map(|()| Reply::count(was_there))
+    draft.save_as("xgroup-destroy", stream).map(|()| Reply::count(was_there))
 }
 
 fn create_consumer(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -121,7 +124,7 @@ fn create_consumer(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.check_elements(&words[4..])?;
     let consumer = stream.see_consumer(&group, &words[4], now_ms(draft));
     stream.store_consumer(&group, &words[4], &consumer);
-    draft.save(stream).map(|()| Reply::Integer(1))
+    draft.save_as("xgroup-createconsumer", stream).map(|()| Reply::Integer(1))
 }
 
 fn delete_consumer(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -131,5 +134,5 @@ fn delete_consumer(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let pending = consumer.map_or(0, |consumer| stream.pending_count(&group, Some(&consumer)));
     draft.spend(pending.saturating_mul(LOOKUP_BYTES))?;
     stream.remove_consumer(&group, &words[4]);
-    draft.save(stream).map(|()| Reply::count(pending))
+    draft.save_as("xgroup-delconsumer", stream).map(|()| Reply::count(pending))
 }

@@ -7,7 +7,7 @@ use collections::types::{Consumer, Group, Pending, Stream, StreamId};
 
 use super::words::{
     ALL_IDS, LOOKUP_BYTES, elapsed, entry_reply, group_of, id, id_reply, ids, interval, now_ms,
-    open, open_to_read, start,
+    open, open_to_read, see_consumer, start,
 };
 use crate::commands::arguments::{integer, is, number};
 use crate::commands::draft::{Answer, Draft, Reply};
@@ -180,7 +180,7 @@ pub(super) fn xclaim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         group.last_id = claim.last_id;
         stream.store_group(&words[2], &group);
     }
-    let mut consumer = stream.see_consumer(&group, &words[3], now_ms(draft));
+    let mut consumer = see_consumer(draft, (&words[1], &mut stream), &group, &words[3]);
     let mut taken = Vec::new();
     for id in ids {
         if let Claimed::Taken(reply) = claim.take(draft, &mut stream, &group, &mut consumer, id)? {
@@ -221,7 +221,7 @@ pub(super) fn xautoclaim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let mut stream = open(draft, &words[1])?;
     let group = group_of(&stream, words)?;
     draft.check_elements(&words[3..4])?;
-    let mut consumer = stream.see_consumer(&group, &words[3], now_ms(draft));
+    let mut consumer = see_consumer(draft, (&words[1], &mut stream), &group, &words[3]);
     let before = stream.clone();
     let mut ids = before.pending_range(&group, None, first..=StreamId::MAX).map(|it| it.id);
     let [mut taken, mut gone] = [Vec::new(), Vec::new()];

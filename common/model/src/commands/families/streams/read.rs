@@ -5,8 +5,8 @@ use collections::types::{Consumer, Group, Stream, StreamId};
 
 use super::progress::Progress;
 use super::words::{
-    ALL_IDS, LOOKUP_BYTES, above, array, entry_reply, id, id_reply, limit, no_key_or_group, now_ms,
-    open, open_to_read,
+    ALL_IDS, LOOKUP_BYTES, above, array, entry_reply, id, id_reply, limit, no_key_or_group, open,
+    open_to_read, see_consumer,
 };
 use crate::commands::arguments::{is, milliseconds, number};
 use crate::commands::demand::{Demand, FAR_FUTURE_MS, Want};
@@ -172,7 +172,7 @@ pub(super) fn xreadgroup(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         draft.step()?;
         let mut stream = open(draft, key)?;
         let mut group = group_in(&stream, key)?;
-        let mut consumer = stream.see_consumer(&group, name, now_ms(draft));
+        let mut consumer = see_consumer(draft, (key, &mut stream), &group, name);
         if start != NEW_ENTRIES {
             let entries = deliver_again(draft, &mut stream, &group, &consumer, start, read.count)?;
             found.push((draft.bulk(key)?, entries));

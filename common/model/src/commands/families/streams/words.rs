@@ -4,11 +4,12 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use collections::LEAF_BYTES;
-use collections::types::{Group, Stream, StreamEntry, StreamId};
+use collections::types::{Consumer, Group, Stream, StreamEntry, StreamId};
 
 use crate::commands::arguments::integer;
 use crate::commands::draft::{Answer, Draft, Open, Reply, check_stream_name};
 use crate::commands::errors::{NO_PERMISSION, quoting};
+use crate::settings::Class;
 
 pub(super) const ALL_IDS: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
 
@@ -165,4 +166,17 @@ pub(super) fn array<'d, T>(
 /// The reply to `HELP`.
 pub(super) fn help(text: &'static str) -> Reply {
     Reply::Array(text.lines().map(Reply::status).collect())
+}
+
+/// The consumer that reads or claims now in the stream under `key`. A missing one is created.
+pub(super) fn see_consumer(
+    draft: &mut Draft<'_>,
+    (key, stream): (&[u8], &mut Stream),
+    group: &Group,
+    name: &[u8],
+) -> Consumer {
+    if draft.notifies(Class::Stream) && stream.consumer(group, name).is_none() {
+        draft.notify(Class::Stream, "xgroup-createconsumer", key);
+    }
+    stream.see_consumer(group, name, now_ms(draft))
 }

@@ -1,0 +1,51 @@
+//! What a transaction gets from its cluster besides items: facts, random numbers and settings.
+
+use super::effects::{Edit, Effect};
+use super::items::Draft;
+use super::source::{Facts, Measured};
+use crate::operation::CHANNELS_DB;
+use crate::settings::{Entry, NOTIFY_KEYSPACE_EVENTS};
+
+impl<'a> Draft<'a> {
+    /// A random number. Only effects and replies depend on it, so replicas need not agree.
+    pub fn random(&self) -> u64 {
+        self.source.random()
+    }
+
+    /// The index of the last entry before the transaction.
+    pub fn revision(&self) -> u64 {
+        self.source.revision()
+    }
+
+    /// Facts about this server and its cluster.
+    pub fn facts(&self) -> Facts {
+        self.source.facts()
+    }
+
+    /// See [`Source::longest`].
+    pub fn longest(&self) -> &'a [Measured] {
+        self.source.longest()
+    }
+
+    /// See [`Source::random_cursor`].
+    pub fn random_cursor(&self) -> u64 {
+        self.source.random_cursor()
+    }
+
+    /// The cluster's entry for a setting.
+    pub fn setting(&self, name: &str) -> Option<&Entry> {
+        let changed = self.changed_settings.as_ref().and_then(|changed| changed.entry(name));
+        changed.or_else(|| self.source.settings()?.entry(name))
+    }
+
+    /// Changes a setting if the transaction takes effect. The cluster must write format 4.
+    pub fn configure(&mut self, name: &str, value: &str) {
+        let (key, value) = (name.as_bytes(), value.as_bytes());
+        Effect { db: CHANNELS_DB, key, edit: Edit::Configure(value) }.encode(&mut self.messages);
+        let changed = self.changed_settings.get_or_insert_default();
+        changed.set_by_client(0, key, value);
+        if name == NOTIFY_KEYSPACE_EVENTS {
+            self.events = changed.keyspace_events();
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! `CONFIG SET`, and those keyspace notifications that no comparison with Redis can show.
+
+use model::operation::{EventId, Messages};
+use model::settings::{Change, EVICT, EvictionPolicy, Source};
+
+use super::*;
+
+fn notifying(classes: &str) -> Cluster {
+    let mut cluster = Cluster::led(3);
+    cluster.command(2, &format!("config set notify-keyspace-events E{classes}")).is("+OK");
+    cluster
+}
+
+impl Cluster {
+    /// All events so far, like `set color`. Each server must have them under the same ids.
+    fn notified(&mut self) -> Vec<String> {
+        self.advance_ms(200);
+        let rings = [1, 2, 3].map(|id| {
+            self.driver(id).keystore.ring().read(EventId::end_of(0), usize::MAX).unwrap()
+        });
+        assert!(rings.iter().all(|ring| *ring == rings[0]));
+        let events = Messages(&rings[0]).map(|message| {
+            let event = message.channel.strip_prefix(b"__keyevent@0__:").unwrap();
+            format!("{} {}", event.escape_ascii(), message.payload.escape_ascii())
+        });
+        events.collect()
+    }
+}
+
+#[test]
+fn a_setting_counts_from_the_next_command_on() {
+    for separator in [", ", "; "] {
+        let mut cluster = Cluster::led(3);
+        let lines = "set a 1|config set notify-keyspace-events E$n|set a 2|set b 1|set b 2|\
+                     config set notify-keyspace-events A|set c 1";
+        cluster.command(1, &lines.replace('|', separator));
+        assert_eq!(cluster.notified(), ["set a", "new b", "set b", "set b"]);
+    }
+}
+
+#[test]
+fn a_key_is_new_once_even_before_it_is_applied() {
+    let mut cluster = notifying("n");
+    cluster.command(1, "set a 1, set a 2").is("+OK +OK");
+    assert_eq!(cluster.notified(), ["new a"]);
+}
+
+#[test]
+fn config_set_changes_all_or_nothing() {
+    let mut cluster = Cluster::led(3);
+    cluster.command(2, "config set MaxMemory 2m appendonly YES").is("+OK");
+    for (rest, why) in [
+        ("dir /", "Unknown option"),
+        ("save", "syntax error"),
+        ("maxmemory 4m", "duplicate parameter"),
+        ("appendonly no", "it is 'yes'"),
+        ("maxmemory-policy allkeys-lfu", "volatile-lru"),
+        ("notify-keyspace-events KEm", "no key misses"),
+        ("notify-keyspace-events é", "Invalid event class"),
+    ] {
+        let reply = cluster.command(1, &format!("config set maxmemory 3m {rest}")).text().unwrap();
+        assert!(reply.starts_with("-ERR") && reply.contains(why), "{reply}");
+    }
+    for size in ["1", "-1", "1.5gb", "99999999999gb"] {
+        let reply = cluster.command(1, &format!("config set maxmemory {size}")).text().unwrap();
+        assert!(reply.starts_with("-ERR CONFIG SET failed"), "{reply}");
+    }
+    cluster.command(3, "config get maxmemory").is("*2 $9 maxmemory $7 2000000");
+}
+
+#[test]
+fn the_options_of_servers_outrank_a_client() {
+    let mut cluster = Cluster::led(3);
+    cluster.command(1, "config set maxmemory-policy volatile-lru").is("+OK");
+    let now = cluster.now();
+    let adoption = Change::of(Source::Options, EVICT, Some("lru".to_owned()));
+    cluster.driver(1).configure(now, &adoption).unwrap();
+    let reply = cluster.command(1, "config set maxmemory-policy noeviction").text().unwrap();
+    assert!(reply.contains("an operator has chosen 'allkeys-lru'"), "{reply}");
+    cluster.command(1, "config set maxmemory-policy allkeys-lru").is("+OK");
+}
+
+#[test]
+fn memcacheds_writes_have_the_events_of_redis() {
+    let mut cluster = notifying("An");
+    let mut seen = 0;
+    for (request, events) in [
+        ("set a 0 100 1\r\n1", "new a, set a, expire a"),
+        ("add a 0 0 1\r\n1", ""),
+        ("append a 0 0 1\r\n1", "append a"),
+        ("decr a 1", "incrby a"),
+        ("gat 0 a missing a", "persist a"),
+        ("touch a 50", "expire a"),
+        ("ms a 1\r\n1", "set a"),
+        ("delete a\r\ndelete a", "del a"),
+        ("ma b N0", "new b, incrby b"),
+        ("touch b -1", "del b"),
+    ] {
+        cluster.play(2, &format!("{request}\r\n"));
+        let all = cluster.notified();
+        assert_eq!(all[seen..].join(", "), events, "{request}");
+        seen = all.len();
+    }
+}
+
+#[test]
+fn many_items_expire_once_whatever_the_history_and_the_budget_of_a_server() {
+    let mut cluster = notifying("x");
+    cluster.driver(1).limit_history(0);
+    (1..=2).for_each(|id| cluster.driver(id).limit_work(1000));
+    cluster.fill("k", 2000, (1, "1"));
+    cluster.advance_ms(3000);
+    assert_eq!(cluster.notified(), Vec::from_iter((0..2000).map(|n| format!("expired k{n:05}"))));
+}
+
+#[test]
+fn an_expiry_precedes_the_next_write_of_its_key() {
+    let mut cluster = notifying("x$");
+    cluster.command(1, "set a 1 px 5, set past 1 pxat 1");
+    cluster.pass_ms(6);
+    cluster.command(1, "incr a").is(":1");
+    assert_eq!(cluster.notified(), ["set a", "set past", "expired past", "expired a", "incrby a"]);
+}
+
+#[test]
+fn a_hash_is_deleted_with_its_last_field() {
+    let mut cluster = notifying("A");
+    cluster.command(1, "hset h a 1 b 2; hpexpire h 10 fields 1 a; hpexpire h 150 fields 1 b");
+    cluster.advance_ms(500);
+    assert_eq!(cluster.notified()[3..], ["hexpired h", "hexpired h", "del h"]);
+}
+
+#[test]
+fn a_refused_write_has_no_event_and_an_eviction_has_one() {
+    let mut cluster = notifying("A");
+    cluster.command(1, "set a 1").is("+OK");
+    cluster.make_full(EvictionPolicy::None, 1);
+    assert!(cluster.command(1, "set b 1").text().unwrap().starts_with("-OOM"));
+    cluster.make_full(EvictionPolicy::Lru, 1);
+    cluster.command(1, "set c 1").is("+OK");
+    let mut events = cluster.notified();
+    events.sort();
+    assert_eq!(events, ["evicted a", "set a", "set c"]);
+}
