@@ -177,7 +177,7 @@ mod tests {
                 rows += &format!("| {title} | {} |\n", entries.join(" "));
             }
         }
-        NOTES.iter().fold(rows, |rows, (plain, noted)| rows.replace(plain, noted))
+        NOTES.iter().fold(rows, |rows, (plain, noted)| rows.replacen(plain, noted, 1))
     }
 
     #[test]
