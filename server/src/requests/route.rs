@@ -185,8 +185,12 @@ impl Driver {
         self.forwarding.progress.tick(now, &self.node);
         self.reads.recalled.tick(now.mono());
         let progress = self.forwarding.progress;
-        let is_overdue =
-            |job: &Job| progress.deadline_of(job) <= now.mono() && !job.batch.needs_outcome();
+        let is_late = |job: &Job| progress.deadline_of(job) <= now.mono();
+        let is_overdue = |job: &Job| is_late(job) && !job.batch.needs_outcome();
+        let late_pops = self.forwarding.sent.take_if(|_, job| is_late(job) && !is_overdue(job));
+        for (_, job) in late_pops {
+            self.ended(now, job, Ended::Lost);
+        }
         let mut overdue = self.proposals.take_if(|_, job| is_overdue(job));
         let sent = self.forwarding.sent.take_if(|_, job| is_overdue(job));
         overdue.extend(sent.into_iter().map(|(_, job)| job));
@@ -248,6 +252,9 @@ impl Driver {
                     }
                 }
             }
+        }
+        if job.persists() {
+            job.deadline = now.mono() + job.batch.time_limit();
         }
         self.forwarding.send(now, leader, ids, job);
     }

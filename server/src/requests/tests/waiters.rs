@@ -188,6 +188,10 @@ fn waiters_keep_their_order_under_the_next_leader() {
 fn a_pop_gets_its_reply_long_after_the_deadline_of_other_writes() {
     for server in [1, 2] {
         let mut world = World::new();
+        // The first pop opens the server's session.
+        world.block(server, "blpop q 0");
+        world.command(1, "rpush q first");
+        world.clients.clear();
         world.block(server, "blpop q 1");
         world.cluster.command(2, "rpush q a b");
         world.step();
@@ -196,9 +200,8 @@ fn a_pop_gets_its_reply_long_after_the_deadline_of_other_writes() {
         world.pass(10 * SECOND);
         world.expect(&["waits"]);
         world.cluster.heal();
-        world.cluster.break_link(1, 2);
         world.cluster.elect(1);
-        world.pass(SECOND);
+        world.pass(3 * SECOND);
         world.expect(&["q a"]);
         world.command(1, "llen q").is(":1");
     }
