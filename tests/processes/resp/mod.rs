@@ -1,6 +1,7 @@
 //! Redis's protocol at real nodes. What each command means is tested with the model.
 
 mod access;
+mod blocking;
 mod channels;
 mod collections;
 mod failover;
