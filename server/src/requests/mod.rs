@@ -287,7 +287,8 @@ impl Driver {
             self.expiry.next_report(),
         ];
         let waits_until = waits.into_iter().flatten().min().unwrap_or(Time::MAX);
-        self.node.next_deadline().min(self.next_piece()).min(waits_until)
+        let core = self.waiters.held_until().unwrap_or_else(|| self.node.next_deadline());
+        core.min(self.next_piece()).min(waits_until)
     }
 
     /// When the next piece of the long work is due; never, if there is none.
@@ -374,8 +375,10 @@ impl Driver {
         // While the disk cannot take a batch, the core holds back what must not overtake it.
         self.output.persist = actions.persist.take();
         self.output.holds_batch = actions.log_is_busy;
-        self.node.take_output(now.mono_us, &mut self.output);
-        watch(&self.node, &self.output);
+        if !self.waiters.hold_output(now, &self.node) {
+            self.node.take_output(now.mono_us, &mut self.output);
+            watch(&self.node, &self.output);
+        }
         if self.clock.wants_to_ask(now, &self.node) {
             let (clock, context) = self.clock();
             clock.ask(now, context, &mut actions.tell);
@@ -410,6 +413,7 @@ impl Driver {
     /// to take the current batch does not count.
     fn has_output(&self, actions: &Actions) -> bool {
         let core = match actions.persist.is_some() || actions.log_is_busy {
+            _ if self.waiters.held_until().is_some() => false,
             true => self.node.has_output_beside_batch(),
             false => self.node.has_output(),
         };

@@ -110,6 +110,26 @@ fn an_element_wakes_only_the_longest_waiting() {
 }
 
 #[test]
+fn a_push_waits_a_moment_to_share_its_sync_with_the_pop() {
+    let mut world = World::new();
+    world.block(2, "blpop q 0");
+    world.command(2, "set session open");
+    let push = world.cluster.command(1, "rpush q a");
+    push.expect_none();
+    world.run();
+    push.is(":1");
+    world.expect(&["q a"]);
+
+    // After one waiter was too slow, pushes wait for none.
+    (0..2).for_each(|_| world.block(2, "blpop q 0"));
+    let push = world.cluster.command(1, "rpush q b");
+    push.expect_none();
+    world.cluster.pass_ms(1);
+    push.is(":1");
+    world.cluster.command(1, "rpush q c").is(":2");
+}
+
+#[test]
 fn idle_waiters_write_nothing_and_keep_their_timeouts() {
     let mut world = World::new();
     world.command(1, "xgroup create s g $ mkstream, xgroup createconsumer s g c");
@@ -194,6 +214,7 @@ fn a_pop_gets_its_reply_long_after_the_deadline_of_other_writes() {
         world.clients.clear();
         world.block(server, "blpop q 1");
         world.cluster.command(2, "rpush q a b");
+        world.cluster.pass_ms(2);
         world.step();
         world.cluster.turn(server);
         (1..=3).for_each(|id| world.cluster.isolate(id));

@@ -10,6 +10,7 @@
 
 mod queues;
 mod session;
+mod shared_sync;
 
 use common::cluster::forward::Ended;
 use model::commands::Demand;
@@ -24,13 +25,15 @@ use state::command::Action;
 use state::keystore::{Keystore, Lookahead, View};
 
 use super::job::Job;
-use super::{Driver, Now};
+use super::{Driver, Node, Now};
 use queues::{Queues, Waiter};
+use shared_sync::SharedSync;
 
 /// The waiters at this server.
 #[derive(Default)]
 pub(super) struct Waiters {
     queues: Queues,
+    shared_sync: SharedSync,
     /// The number of the last ticket.
     issued: u64,
     /// The last entry by which this server has opened a session for itself.
@@ -38,6 +41,18 @@ pub(super) struct Waiters {
 }
 
 impl Waiters {
+    /// Whether the core's output waits for a pop: see `shared_sync.rs`.
+    #[inline]
+    pub(super) fn hold_output(&mut self, now: Now, node: &Node) -> bool {
+        self.shared_sync.holds(now.mono_us, node, self.queues.has_claims())
+    }
+
+    /// When that ends at the latest.
+    #[inline]
+    pub(super) fn held_until(&self) -> Option<Time> {
+        self.shared_sync.held_until
+    }
+
     /// Notes an entry that was proposed or applied.
     #[inline]
     pub(super) fn note(&mut self, action: &Action<'_>) {

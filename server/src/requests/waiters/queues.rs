@@ -102,6 +102,11 @@ impl Queues {
         !self.changed.is_empty()
     }
 
+    #[inline]
+    pub(super) fn has_claims(&self) -> bool {
+        !self.claims.is_empty()
+    }
+
     /// When the time of the next poll or claim is up.
     #[inline]
     pub(super) fn next_time(&self) -> Option<Time> {
