@@ -21,6 +21,7 @@ pub(super) const COMMANDS: &[&str] = &[
     "xgroup create stream workers 0; xreadgroup group workers ada count 1 streams stream >",
     "rpush long-list c; lpop long-list; rename long-list moved",
     "sadd long-set b; zincrby long-zset 2 a; hdel long-hash a; xadd long-stream 2 a b",
+    "publish news hello; spublish news hello; config set notify-keyspace-events Ex",
 ];
 
 struct NoScripts;
