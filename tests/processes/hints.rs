@@ -39,6 +39,8 @@ const MENTIONS: &[&str] = &[
     "client load",
     // `watch.rs` plays this.
     "client watch --list",
+    // A line of the audit log, about Redis's command.
+    "client kill, {killed} closed",
 ];
 
 /// A shell in a network that is its own, and what was typed there because a message said so.

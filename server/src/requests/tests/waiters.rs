@@ -40,6 +40,9 @@ impl World {
     fn command(&mut self, server: u64, text: &str) -> Answer {
         let answer = self.cluster.command(server, text);
         self.run();
+        // So long, a push may wait for a pop.
+        self.cluster.pass_ms(1);
+        self.run();
         answer
     }
 
@@ -136,7 +139,6 @@ fn idle_waiters_write_nothing_and_keep_their_timeouts() {
     let before = world.cluster.last_index(1);
     world.block(1, "blmove q r left left 0.002");
     world.block(2, "xreadgroup group g c block 5 streams s >");
-    world.command(1, "llen q");
     for expected in [["waits"; 2], ["nil", "waits"], ["nil", "waits"], ["nil", "waits"], ["nil"; 2]]
     {
         world.cluster.pass_ms(1);

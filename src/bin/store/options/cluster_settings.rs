@@ -48,7 +48,10 @@ fn stored(matches: &ArgMatches, option: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use model::settings::{BACKUP_TO, EVICT, KEEP_LOG, MEMORY_LIMIT, SCRIPT_TIME, VOTERS};
+    use model::settings::{
+        BACKUP_TO, EVICT, KEEP_LOG, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES,
+        SCRIPT_TIME, VOTERS,
+    };
     use server::config::BackupPlan;
 
     use super::*;
@@ -57,7 +60,16 @@ mod tests {
     fn the_defaults_of_settings_are_those_of_the_options() {
         let defaults = RawOptions::default().matches::<ServerOptions>().unwrap();
         for it in ALL.iter().filter(|it| {
-            ![AUTH_FILE, BACKUP_TO, REQUIRE_TLS, SCRIPT_TIME, VOTERS].contains(&it.name)
+            ![
+                AUTH_FILE,
+                BACKUP_TO,
+                NOTIFY_KEYSPACE_EVENTS,
+                PUBLIC_QUEUES,
+                REQUIRE_TLS,
+                SCRIPT_TIME,
+                VOTERS,
+            ]
+            .contains(&it.name)
         }) {
             let default = stored(&defaults, &it.name.replace('-', "_"));
             assert_eq!(default.as_deref(), Some(it.default), "{}", it.name);
