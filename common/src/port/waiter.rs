@@ -80,7 +80,9 @@ impl Call {
 
     /// Its batch, which returns to `origin`.
     pub fn into_batch(self, origin: Arc<dyn Finish>) -> Batch {
-        let bytes = self.transaction.body().len();
+        // A pop shares the bytes that its connection holds. If they counted, the large batches of
+        // other clients could leave it no room to wait for the next leader.
+        let bytes = if self.transaction.needs().entry { 0 } else { self.transaction.body().len() };
         let requests = vec![Request::Transaction(self.transaction)];
         let mut batch = Batch::new(requests, BytesMut::new(), bytes, origin);
         batch.interest = self.interest;
