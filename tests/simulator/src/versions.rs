@@ -62,6 +62,12 @@ impl World {
         self.allowed_ever.and(self.plan.faults).has(Fault::Upgrade)
     }
 
+    /// Whether a new cluster still writes the oldest version, as no leader has met all its members.
+    pub(crate) fn awaits_first_meeting(&self) -> bool {
+        let mut drivers = self.hosts.iter().filter_map(|host| host.driver());
+        drivers.any(|driver| driver.node().is_leader() && driver.version() == OLDEST)
+    }
+
     /// Checks the version in which a leader writes.
     pub(crate) fn check_version(&mut self, host: usize) {
         if !self.upgrades() {

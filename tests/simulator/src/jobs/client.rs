@@ -217,7 +217,7 @@ impl World {
             let sessions_end = self.plan.sessions.spare.is_some() || may_have(Fault::WallJump);
             sessions_end || client.node.is_some_and(|node| !self.takes_clients(node))
         } else {
-            self.upgrades() && text.contains("upgrade")
+            (self.upgrades() || self.awaits_first_meeting()) && text.contains("upgrade")
         };
         if is_excused { Ok(()) } else { Err(Violation::new(rule, format!("j{number}: {text}"))) }
     }
