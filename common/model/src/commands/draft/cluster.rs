@@ -22,12 +22,12 @@ impl<'a> Draft<'a> {
         self.source.facts()
     }
 
-    /// See [`Source::longest`].
+    /// See [`Source::longest`](super::Source::longest).
     pub fn longest(&self) -> &'a [Measured] {
         self.source.longest()
     }
 
-    /// See [`Source::random_cursor`].
+    /// See [`Source::random_cursor`](super::Source::random_cursor).
     pub fn random_cursor(&self) -> u64 {
         self.source.random_cursor()
     }
