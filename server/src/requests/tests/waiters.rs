@@ -199,6 +199,8 @@ fn waiters_keep_their_order_under_the_next_leader() {
     world.pass(25 * SECOND);
     world.cluster.isolate(1);
     world.cluster.elect(2);
+    // A pop that waits for its node's session may be overtaken by that of the next waiter.
+    world.command(3, "set session open");
     world.block(2, "blpop q 0");
     for element in ["a", "b", "c"] {
         world.command(2, &format!("rpush q {element}"));
