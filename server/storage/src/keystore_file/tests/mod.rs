@@ -328,7 +328,7 @@ fn with_block(whole: &[u8], kind: u32) -> Vec<u8> {
 #[test]
 fn a_block_of_an_unknown_kind_is_damage() {
     let (whole, _) = large();
-    let unknown = with_block(&whole, VERSIONS + 1);
+    let unknown = with_block(&whole, u32::MAX);
     for error in [read_bytes(&unknown).unwrap_err(), check_bytes(&unknown).unwrap_err()] {
         assert!(error.to_string().contains("no such kind"), "{error}");
     }
