@@ -133,6 +133,11 @@ impl Job {
         matches!(self.slice(), [Request::Transaction(only)] if only.is_poll())
     }
 
+    /// Whether the slice must stay behind the jobs that are parked.
+    pub(super) fn keeps_its_place(&self) -> bool {
+        matches!(self.slice(), [Request::Transaction(only)] if only.is_waiter_leaving())
+    }
+
     /// Whether only the leader can answer the slice.
     pub(super) fn needs_leader(&self) -> bool {
         self.is_write

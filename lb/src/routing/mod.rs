@@ -298,6 +298,9 @@ impl<W: Wire> Router<W> {
     /// Sends a job to a suitable server, or parks it.
     fn place(&mut self, now: Duration, mut job: Job) {
         job.lacks_room = false;
+        if !self.parked.is_empty() && job.keeps_its_place() {
+            return self.park(now, job);
+        }
         let reader = match job.needs_leader() {
             true => None,
             false => self.chooser.choose(&self.routes.servers),

@@ -23,6 +23,12 @@ impl Transaction {
         self.watch(waiter::NAME).is_some()
     }
 
+    /// Whether it says that a waiter leaves. That must not overtake the waiter's pop: the leader
+    /// would offer the element to the next waiter.
+    pub fn is_waiter_leaving(&self) -> bool {
+        self.watch(waiter::NAME).is_some_and(|words| words.len() == waiter::HEAD_WORDS)
+    }
+
     /// Whether it is the poll of a port for messages, which goes to the leader, too.
     #[inline]
     pub fn is_channel_poll(&self) -> bool {

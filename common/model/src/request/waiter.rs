@@ -24,6 +24,9 @@ use crate::transaction::{Reply, ReplyForm, Transaction, Words, put_single};
 
 pub(super) const NAME: &str = "waiters.poll";
 
+/// The words of a poll before those of its command.
+pub(super) const HEAD_WORDS: usize = 4;
+
 const MALFORMED: Reply = Reply::fixed_error("ERR the poll of a waiter is malformed");
 
 /// A waiter's place in all queues: the lowest one is served first. It is unique, and stays valid

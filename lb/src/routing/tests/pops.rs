@@ -1,18 +1,22 @@
 //! The pop of a waiter has no deadline once it is sent.
 
 use common::port::{Waiter, WaiterStep};
-use model::request::waiter::Blocking;
+use model::limits::SESSION_RENEWED_AFTER;
+use model::request::waiter::{Blocking, Ticket};
 use model::transaction::{Builder, ReplyForm, Shape, Transaction};
 
 use super::*;
 
-/// Sends a pop to the first server, which is then lost, and no other leads for a minute.
-fn stranded(world: &mut World) -> (Waiter, Client, Seen) {
+fn blocking() -> Blocking {
     let mut builder = Builder::default();
     builder.then(&["brpoplpush", "a", "b", "1"]);
     let pop = Transaction::new(builder.body(Shape::Single, 0), ReplyForm::Resp2, 100).unwrap();
-    let mut waiter =
-        Waiter::new(world.now, Blocking::of(&pop).unwrap().unwrap(), true, REQUEST_DEADLINE);
+    Blocking::of(&pop).unwrap().unwrap()
+}
+
+/// Sends a pop to the first server, which is then lost, and no other leads for a minute.
+fn stranded(world: &mut World) -> (Waiter, Client, Seen) {
+    let mut waiter = Waiter::new(world.now, blocking(), true, REQUEST_DEADLINE);
     let WaiterStep::Call(call) = waiter.poll(world.now) else { panic!("it is eager") };
     let client = Client::default();
     let batch = call.into_batch(Arc::new(client.clone()));
@@ -48,4 +52,19 @@ fn it_is_not_repeated_for_a_client_that_has_left() {
     assert!(world.links[1].frames.borrow().is_empty());
     assert!(client.answer().unwrap().starts_with("-UNKNOWN"));
     world.assert_empty();
+}
+
+#[test]
+fn its_waiter_leaves_behind_it_even_if_it_waits_for_a_session() {
+    let mut world = World::new(Policy::Leader);
+    world.now += SESSION_RENEWED_AFTER;
+    for transaction in [blocking().transaction, blocking().leave(Ticket { term: 1, number: 7 })] {
+        let requests = vec![Request::Transaction(transaction)];
+        let batch = Batch::new(requests, BytesMut::new(), 0, Arc::new(Client::default()));
+        world.proceed(Some(Job::new(batch, world.now + REQUEST_DEADLINE)));
+    }
+    world.open(0, OPENED);
+    let is_write = |it: &_| matches!(it, ForwardFrame::Requests { ids, .. } if ids.session != 0);
+    let sent: Vec<_> = world.links[0].frames.borrow().iter().map(is_write).collect();
+    assert_eq!(sent, [true, false]);
 }

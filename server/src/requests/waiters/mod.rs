@@ -81,6 +81,10 @@ impl Job {
 impl Driver {
     /// Routes the poll of a waiter. Only its first one needs a read index.
     pub(super) fn route_waiter(&mut self, now: Now, job: Box<Job>) {
+        let may_overtake = job.forwarded.is_none() && !self.forwarding.parked.is_empty();
+        if may_overtake && job.waiter_poll().is_some_and(Transaction::is_waiter_leaving) {
+            return self.ended(now, job, Ended::NotExecuted);
+        }
         let is_first = matches!(job.waiter_poll().and_then(WaiterPoll::head_of), Some((None, _)));
         match self.node.leader() {
             Some(leader) if !self.node.is_leader() => self.hand_on(now, leader, job),
