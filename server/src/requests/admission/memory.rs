@@ -12,7 +12,7 @@
 //! the rest, but may exceed the limit a little: see [`CREDIT`].
 
 use bytes::Bytes;
-use model::operation::{OpenSession, Operation};
+use model::operation::{OpenSession, Operation, Stamp};
 use model::response::Prefetcher;
 use model::response::refusal::Refusal;
 use state::keystore::sessions::Sessions;
@@ -65,7 +65,9 @@ impl Admission {
         if job.writes().any(|(_, write)| opened_by(write).is_some()) {
             let lately_behind = self.activity.lately_behind(now, node, keystore);
             let is_spared = |last: u64| lately_behind.is_none_or(|behind| last > behind);
-            cost.opens = refuse_sessions(now, keystore.sessions(), is_spared, under_way, job);
+            let clock_ms =
+                keystore.session_clock_ms(Stamp { clock_ms: now.wall_ms, ..keystore.stamp() });
+            cost.opens = refuse_sessions(clock_ms, keystore.sessions(), is_spared, under_way, job);
         }
         let mut admitted = Admitted::all(cost);
         // A write that may have been executed before can no longer be refused.
@@ -151,13 +153,12 @@ impl Admission {
 /// Refuses to open sessions when all places are taken by sessions in recent use. Otherwise a crowd of
 /// new clients could end the sessions of pending writes. Returns how many sessions the batch opens.
 fn refuse_sessions(
-    now: Now,
+    clock_ms: u64,
     sessions: &Sessions,
     is_spared: impl Fn(u64) -> bool,
     under_way: Cost,
     job: &mut Job,
 ) -> usize {
-    let clock_ms = now.wall_ms;
     // A forwarder's own session carries the writes of many clients, so it is never refused.
     let is_forwarder = job.forwarded.is_some() && !job.attempt.is_named();
     let goes_first = is_forwarder || job.attempt.is_exposed();

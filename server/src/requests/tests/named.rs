@@ -28,13 +28,6 @@ fn expect_count(cluster: &mut Cluster, count: u64) {
     cluster.play(2, "get n\r\n").expect(&hit("n", &count.to_string()));
 }
 
-/// An hour passes on every clock on the wall, as the log knows.
-fn pass_an_hour(cluster: &mut Cluster, leader: u64) {
-    let wall_ms = cluster.now().wall_ms + 3_600_000;
-    cluster.jump_clocks(wall_ms);
-    cluster.play(leader, &set("hour", "1")).expect("STORED\r\n");
-}
-
 #[test]
 fn a_write_is_sent_to_every_server_and_takes_effect_once() {
     let mut cluster = counting();
@@ -119,7 +112,7 @@ fn a_session_that_is_not_open_is_told_as_it_is() {
     }
     assert_eq!(cluster.take_sent(3, Kind::Open), 0, "nobody else's session will do");
     cluster.play(1, &incr(1)).expect("1\r\n");
-    pass_an_hour(&mut cluster, 1);
+    cluster.outlive_sessions(1);
     for server in [1, 2] {
         cluster.play(server, &incr_again(1)).expect(SESSION_OVER);
         cluster.play(server, &incr(2)).expect(SESSION_UNKNOWN);
@@ -161,7 +154,7 @@ fn a_follower_sends_it_to_the_next_leader() {
     cluster.advance_ms(100);
     cluster.hold(Kind::Reply);
     let answer = cluster.play(3, &incr(2));
-    pass_an_hour(&mut cluster, 2);
+    cluster.outlive_sessions(2);
     cluster.release(0);
     cluster.break_link(3, 2);
     cluster.advance_ms(50);
@@ -182,7 +175,7 @@ fn a_session_is_opened_once_through_any_server() {
     cluster.play(1, "incr n 1 @8.1.1\r\n").expect("1\r\n");
     assert_eq!(cluster.driver(1).keystore.sessions().len(), 4);
     // Sessions end; the follower asks again what it got no answer to.
-    pass_an_hour(&mut cluster, 1);
+    cluster.outlive_sessions(1);
     cluster.release(0);
     cluster.break_link(3, 1);
     cluster.advance_ms(50);

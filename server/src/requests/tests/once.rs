@@ -11,7 +11,6 @@ use super::*;
 const INCR: &str = "incr n 1\r\n";
 
 /// Far longer than a session lives.
-const AN_HOUR_MS: u64 = 3_600_000;
 
 /// The first of three servers leads, the third has a session, and `n` is 0.
 pub(super) fn counting() -> Cluster {
@@ -33,13 +32,6 @@ pub(super) fn fail_over(cluster: &mut Cluster) {
 fn expect_count(cluster: &mut Cluster, count: u64) {
     cluster.advance_ms(100);
     cluster.play(2, "get n\r\n").expect(&hit("n", &count.to_string()));
-}
-
-/// An hour passes on every clock on the wall, as the log knows.
-fn pass_an_hour(cluster: &mut Cluster, leader: u64) {
-    let wall_ms = cluster.now().wall_ms + AN_HOUR_MS;
-    cluster.jump_clocks(wall_ms);
-    cluster.play(leader, &set("hour", "1")).expect("STORED\r\n");
 }
 
 #[test]
@@ -216,7 +208,7 @@ fn a_session_that_ended_in_between_leaves_the_outcome_unknown() {
     let mut cluster = counting();
     cluster.hold(Kind::Reply);
     let answer = cluster.play(3, INCR);
-    pass_an_hour(&mut cluster, 1);
+    cluster.outlive_sessions(1);
     fail_over(&mut cluster);
     answer.expect(UNKNOWN);
     cluster.play(3, INCR).expect("2\r\n");
@@ -226,7 +218,7 @@ fn a_session_that_ended_in_between_leaves_the_outcome_unknown() {
 #[test]
 fn a_write_that_only_meets_the_end_of_its_session_gets_another_one() {
     let mut cluster = counting();
-    pass_an_hour(&mut cluster, 1);
+    cluster.outlive_sessions(1);
     cluster
         .play(3, "get n\r\nincr n 1\r\nget n\r\n")
         .expect(&[&hit("n", "0"), "1\r\n", &hit("n", "1")].concat());
@@ -271,7 +263,7 @@ fn opens_that_come_again_and_late_bring_nothing_back() {
     cluster.release(2);
     answer.expect("1\r\n");
     assert_eq!(cluster.driver(1).keystore.sessions().len(), 1);
-    pass_an_hour(&mut cluster, 1);
+    cluster.outlive_sessions(1);
 
     cluster.hold(Kind::Open);
     let answer = cluster.play(3, INCR);
@@ -282,7 +274,7 @@ fn opens_that_come_again_and_late_bring_nothing_back() {
     answer.expect("2\r\n");
     cluster.hold(Kind::Reply);
     let executed = cluster.play(3, INCR);
-    pass_an_hour(&mut cluster, 1);
+    cluster.outlive_sessions(1);
     cluster.isolate(1);
     cluster.held = stale;
     cluster.heal();

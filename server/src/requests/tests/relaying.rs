@@ -5,7 +5,7 @@ use common::cluster::control::Trouble;
 use common::cluster::forward::{ForwardFrame, ForwardReply, decode_forward};
 use common::port::Batch;
 use raft::NodeId;
-use state::keystore::sessions::SESSION_TTL_MS;
+use state::keystore::sessions::Sessions;
 
 use super::*;
 use crate::requests::{ForwardId, Forwarder, Rejection};
@@ -100,7 +100,10 @@ fn a_session_that_ends_within_a_batch_gives_the_rest_back() {
         // The leader takes only the first write at once.
         let text = set("k", &"x".repeat(3_000)) + "get n\r\n" + &set("n", "1").repeat(writes_after);
         let answer = send(&mut cluster, to, 2, named(1, false), &text);
-        cluster.jump_clocks(cluster.now().wall_ms + 2 * SESSION_TTL_MS);
+        while cluster.driver(1).keystore.get(b"k").is_none() {
+            cluster.play_slowly(2);
+        }
+        cluster.driver(1).keystore.restore_sessions(Sessions::default());
         for _ in 0..20 {
             cluster.play_slowly(2);
             cluster.play_slowly(3);

@@ -106,12 +106,14 @@ fn a_new_leader_spares_all_for_a_while() {
 }
 
 #[test]
-fn sessions_that_a_jump_of_the_clock_has_ended_leave_room() {
+fn sessions_outlast_a_pause_and_leave_room_once_they_have_ended() {
     let mut cluster = with_room_for(2);
     cluster.play(1, &open([1, 2])).expect(&OK.repeat(2));
     cluster.play(1, &open([3])).expect(REFUSED);
     let wall_ms = cluster.now().wall_ms;
     cluster.jump_clocks(wall_ms + AN_HOUR_MS);
+    cluster.play(1, &open([3])).expect(REFUSED);
+    cluster.outlive_sessions(1);
     cluster.play(1, &open([3, 4, 5])).expect(&[&OK.repeat(2), REFUSED].concat());
     assert_eq!(cluster.driver(1).keystore.sessions().len(), 2);
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use common::cluster::control::Trouble;
 use common::port::{Waiter, WaiterStep};
 use model::request::waiter::Blocking;
+use state::keystore::sessions::SESSION_TTL_MS;
 
 use super::transactions::batch;
 use super::*;
@@ -199,8 +200,6 @@ fn waiters_keep_their_order_under_the_next_leader() {
     world.pass(25 * SECOND);
     world.cluster.isolate(1);
     world.cluster.elect(2);
-    // A pop that waits for its node's session may be overtaken by that of the next waiter.
-    world.command(3, "set session open");
     world.block(2, "blpop q 0");
     for element in ["a", "b", "c"] {
         world.command(2, &format!("rpush q {element}"));
@@ -224,6 +223,7 @@ fn a_pop_gets_its_reply_long_after_the_deadline_of_other_writes() {
         (1..=3).for_each(|id| world.cluster.isolate(id));
         world.pass(10 * SECOND);
         world.expect(&["waits"]);
+        world.cluster.jump_clocks(world.cluster.now().wall_ms + 10 * SESSION_TTL_MS);
         world.cluster.heal();
         world.cluster.elect(1);
         world.pass(3 * SECOND);

@@ -174,7 +174,7 @@ impl Driver {
 
     /// Whether this write has taken effect. Its entry will be skipped then, whatever that holds.
     fn is_repeat(&self, stamp: Stamp, id: Option<RequestId>) -> bool {
-        let known = id.map(|id| self.keystore.sessions().look(id, stamp.clock_ms, stamp.clock_ms));
+        let known = id.map(|id| self.keystore.look_up(id, stamp));
         matches!(known, Some(Known::Applied(_)))
     }
 

@@ -303,9 +303,7 @@ impl Keystore {
 
     /// Whether the command would be applied for the first time now.
     pub fn is_new(&self, command: &Command<'_>) -> bool {
-        let clock_ms = self.clock_ms().max(command.clock_ms);
-        let look = |id| self.sessions.look(id, command.clock_ms, clock_ms);
-        command.id.is_none_or(|id| look(id) == Known::New)
+        command.id.is_none_or(|id| self.look_up(id, command.stamp()) == Known::New)
     }
 
     /// Executes an operation. `own` is the entry's stamp, and `hash` that of its only key.

@@ -10,7 +10,6 @@ use super::nodes::{Due, Node};
 use super::{Context, DB, MS, Producer, Queue, Subscriber, Worker, numbers_in};
 use crate::answers::{is_refusal, take_line};
 use crate::event::Event;
-use crate::faults::Fault;
 use crate::history::key_name;
 use crate::oracle::Violation;
 use crate::queue::Micros;
@@ -211,10 +210,9 @@ impl World {
             Role::Subscriber(_) => "a subscriber gets no error",
             Role::Producer(_) | Role::Worker(_) => return Ok(()),
         };
-        let may_have = |fault| self.allowed.has(fault) || self.round > 0;
         let text = error.escape_ascii().to_string();
         let is_excused = if is_refusal(error, Refusal::OutcomeUnknown) {
-            let sessions_end = self.plan.sessions.spare.is_some() || may_have(Fault::WallJump);
+            let sessions_end = self.plan.sessions.spare.is_some();
             sessions_end || client.node.is_some_and(|node| !self.takes_clients(node))
         } else {
             (self.upgrades() || self.awaits_first_meeting()) && text.contains("upgrade")

@@ -3,15 +3,16 @@
 //!
 //! Sessions end all the time. In three of four runs, the product's table has room for few replies,
 //! and for hardly more sessions than there are servers and load balancers. Clocks may jump ahead by
-//! up to an hour, which ends all sessions; the replicated clock then stands still for the rest of
-//! the run.
+//! up to an hour, which ends all sessions before format 4; the replicated clock then stands still for
+//! the rest of the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::operation::{OpenSession, Operation};
+use model::version::COLLECTIONS;
 use raft::Index;
 use state::command::{Action, Command, RequestId};
-use state::keystore::sessions::{Limits, SESSION_TTL_MS};
+use state::keystore::sessions::{LONGEST_PAUSE_MS, Limits, SESSION_TTL_MS};
 
 /// The time of the last use is rounded to this, in milliseconds.
 const USE_STEP_MS: u64 = 1000;
@@ -38,6 +39,10 @@ impl Sessions {
     /// Whether the entry is a repeat, or has no session. Call it for all entries in the order of the
     /// log.
     pub(super) fn skips(&mut self, command: &Command<'_>) -> bool {
+        let pause_ms = command.clock_ms.saturating_sub(self.clock_ms + LONGEST_PAUSE_MS);
+        if command.version >= COLLECTIONS {
+            self.open.values_mut().for_each(|session| session.used_ms += pause_ms);
+        }
         self.clock_ms = self.clock_ms.max(command.clock_ms);
         command.id.is_some_and(|id| self.is_over(command.clock_ms) || !self.is_first(id))
     }

@@ -1,5 +1,7 @@
 //! The clocks of a cluster's machines.
 
+use state::keystore::sessions::{LONGEST_PAUSE_MS, SESSION_TTL_MS};
+
 use super::*;
 
 impl Cluster {
@@ -32,6 +34,14 @@ impl Cluster {
             (1..=count).for_each(|peer| server.driver.clock.meet(NodeId(peer)));
         }
         self.run();
+    }
+
+    /// The leader's own clients write for longer than an unused session lives.
+    pub(in crate::requests::tests) fn outlive_sessions(&mut self, leader: u64) {
+        for _ in 0..=SESSION_TTL_MS / LONGEST_PAUSE_MS {
+            self.jump_clocks(self.now.wall_ms + SESSION_TTL_MS);
+            self.play(leader, "set hour 0 0 1\r\n1\r\n").expect("STORED\r\n");
+        }
     }
 
     /// The time on the machine of a server.

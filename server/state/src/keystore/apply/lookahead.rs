@@ -234,7 +234,7 @@ impl Lookahead {
     fn is_skipped(&self, keystore: &Keystore, command: &Command<'_>) -> bool {
         command.id.is_some_and(|id| {
             self.ids.contains_key(&(id.session, id.sequence))
-                || keystore.sessions.look(id, command.clock_ms, self.clock_ms) != Known::New
+                || keystore.look_up(id, command.stamp()) != Known::New
         })
     }
 

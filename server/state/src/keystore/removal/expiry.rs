@@ -168,6 +168,7 @@ impl Keystore {
         self.position.version = self.position.version.max(stamp.version);
         self.history.defers_hashes = self.position.version >= COLLECTIONS;
         self.position.offset_ms = stamp.offset_ms;
+        self.discount_pause(stamp);
         self.advance_clock(stamp.clock_ms);
     }
 

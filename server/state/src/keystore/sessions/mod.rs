@@ -32,11 +32,13 @@
 //!
 //! - With any clock, a write is applied once and always gets the same outcome, all replicas have
 //!   the same table, and the same sessions are dropped.
-//! - If the clock jumps ahead by more than the lifetime of a session, all sessions expire at once,
-//!   even those in use. Then a write that is sent again gets an unknown outcome, and is not
-//!   applied. A write that was sent only once gets another session.
+//! - A jump ahead is a pause, which hardly counts (`pauses.rs`). Before format 4, a long one ends all
+//!   sessions, even those in use. Then a write that is sent again gets an unknown outcome, and is
+//!   not applied. A write that was sent only once gets another session.
 //! - The times of entries never decrease along the log. So only a leader that violates this can
 //!   cause an entry to be refused as too old.
+
+mod pauses;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -46,6 +48,8 @@ use model::operation::Outcome;
 
 use super::items::hash;
 use crate::command::RequestId;
+
+pub use pauses::LONGEST_PAUSE_MS;
 
 /// A session expires after this time without use, in milliseconds of the replicated clock.
 pub const SESSION_TTL_MS: u64 = model::limits::SESSION_TTL.as_millis() as u64;
