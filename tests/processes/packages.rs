@@ -67,6 +67,26 @@ fn the_debian_package_is_installed_upgraded_and_purged() {
 }
 
 #[test]
+fn the_debian_package_has_what_its_documents_link_to() {
+    if !support::has(&["dpkg-shlibdeps"], "the documents of the Debian package") {
+        return;
+    }
+    let dir = TempDir::new().unwrap();
+    let deb = package(Path::new(ROOT), dir.path(), "0.0.2");
+    finish(Command::new("dpkg-deb").arg("--extract").arg(deb).arg(dir.path())).expect(0);
+    let share = dir.path().join("usr/share");
+    assert!(share.join("store/alerts.yml").is_file() && share.join("store/grafana.json").is_file());
+    let pages = fs::read_dir(share.join("doc/store/docs")).unwrap().map(|it| it.unwrap().path());
+    let pages = pages.filter(|page| page.extension().is_some_and(|it| it == "md"));
+    for page in pages.chain([share.join("doc/store/README.md")]) {
+        for link in fs::read_to_string(&page).unwrap().split("](").skip(1) {
+            let file = link.split([')', '#']).next().unwrap();
+            assert!(file.contains("://") || page.with_file_name(file).exists(), "{page:?}: {file}");
+        }
+    }
+}
+
+#[test]
 fn the_bill_of_materials_names_what_is_linked() {
     if !support::has(&["python3"], "the bill of materials") {
         return;
