@@ -145,3 +145,18 @@ fn a_request_that_passes_three_nodes_is_one_trace() {
     }
     assert_ne!(spans[&relay]["spanId"], spans[&leader]["spanId"]);
 }
+
+#[test]
+#[cfg(feature = "otlp")]
+fn spans_are_sent_again_only_if_the_collector_may_take_them_later() {
+    for (status, is_repeated) in [(503, true), (429, true), (400, false)] {
+        let (url, sent) = collector(status);
+        let cluster = after_a_slow_write(&[&format!("OTEL_EXPORTER_OTLP_ENDPOINT={url}")]);
+        let (_, first) = sent.recv_timeout(PATIENCE).unwrap();
+        let (_, second) = eventually("another request", PATIENCE, || {
+            cluster.connect("srv-1").set("color", "red").unwrap();
+            sent.try_recv().map_err(|error| error.to_string())
+        });
+        assert_eq!(first == second, is_repeated, "{status}");
+    }
+}

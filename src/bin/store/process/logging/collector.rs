@@ -87,6 +87,7 @@ impl Variables<'_> {
         let config = ureq::Agent::config_builder()
             .tls_config(self.tls()?)
             .timeout_global(self.timeout())
+            .http_status_as_error(false)
             // The headers are for this collector alone.
             .max_redirects(0);
         let authority = url.authority().map_or("", |authority| authority.as_str());

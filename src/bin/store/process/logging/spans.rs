@@ -17,12 +17,20 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
+use ureq::http::header::RETRY_AFTER;
 
 use super::collector::{self, Collector};
 use crate::process::spawn_without_signals;
 
 /// Spans that wait to be sent. The log has at most ten in a second.
 const MAX_WAITING: usize = 256;
+
+/// Spans are dropped after so many requests. With pauses that double, these take about 40 s.
+const ATTEMPTS: u32 = 7;
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
+
+/// The longest pause that a collector can ask for.
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 /// Takes spans out of what is logged.
 pub(crate) struct Spans(SyncSender<Value>);
@@ -119,22 +127,58 @@ fn send_all(collector: &Collector, waiting: &Receiver<Value>) {
             "resource": {"attributes": resource},
             "scopeSpans": [{"scope": {"name": "store"}, "spans": spans}],
         }]});
-        let sent = send(collector, &body);
-        if let (Err(error), false) = (&sent, is_failing) {
-            let url = collector.shown.as_str();
-            tracing::warn!(url, %error, "the collector of traces does not take spans");
+        let body = body.to_string();
+        for attempt in 1..=ATTEMPTS {
+            let Err(Unsent { error, retry_after }) = send(collector, &body) else {
+                is_failing = false;
+                break;
+            };
+            if !std::mem::replace(&mut is_failing, true) {
+                let url = collector.shown.as_str();
+                tracing::warn!(url, %error, "the collector of traces does not take spans");
+            }
+            if attempt == ATTEMPTS || !is_transient(&error) {
+                break;
+            }
+            // With jitter, so that the nodes do not all return at once.
+            let backoff =
+                (FIRST_PAUSE * (1 << (attempt - 1))).mul_f64(1.0 + rand::random::<f64>() / 2.0);
+            std::thread::sleep(backoff.max(retry_after.unwrap_or_default()).min(LONGEST_PAUSE));
         }
-        is_failing = sent.is_err();
     }
 }
 
-fn send(collector: &Collector, body: &Value) -> Result<(), ureq::Error> {
+/// Why spans were not taken, and how long the collector asks to wait.
+struct Unsent {
+    error: ureq::Error,
+    retry_after: Option<Duration>,
+}
+
+/// Whether OTLP lets the request be repeated: after these four statuses, or without an answer.
+fn is_transient(error: &ureq::Error) -> bool {
+    match error {
+        ureq::Error::StatusCode(status) => matches!(status, 429 | 502..=504),
+        _ => true,
+    }
+}
+
+fn send(collector: &Collector, body: &str) -> Result<(), Unsent> {
     let mut request = collector.agent.post(&collector.url).content_type("application/json");
     for (name, value) in &collector.headers {
         request = request.header(name, value);
     }
-    match request.send(body.to_string())?.status() {
-        status if status.is_success() => Ok(()),
-        status => Err(ureq::Error::StatusCode(status.as_u16())),
+    let answer = request.send(body).map_err(|error| Unsent { error, retry_after: None })?;
+    if answer.status().is_success() {
+        return Ok(());
     }
+    let retry_after = answer.headers().get(RETRY_AFTER).and_then(|it| pause(it.to_str().ok()?));
+    Err(Unsent { error: ureq::Error::StatusCode(answer.status().as_u16()), retry_after })
+}
+
+/// Reads `Retry-After`: seconds, or a date.
+fn pause(text: &str) -> Option<Duration> {
+    text.parse().map(Duration::from_secs).ok().or_else(|| {
+        let until = jiff::fmt::rfc2822::parse(text).ok()?.timestamp();
+        until.duration_since(jiff::Timestamp::now()).try_into().ok()
+    })
 }
