@@ -3,6 +3,7 @@
 use crate::support;
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 
 use support::background::Background;
 use support::cluster::PATIENCE;
@@ -142,4 +143,68 @@ fn up_on_one_of_several_loopback_hosts_starts_only_its_own_nodes() {
         let nodes = folders.filter(|it| it.path().is_dir()).map(|it| it.file_name());
         assert_eq!(nodes.collect::<Vec<_>>(), [own]);
     }
+}
+
+#[test]
+fn numbers_of_toml_are_read_in_all_their_forms() {
+    let home = Background::new();
+    let config = "max-connections = 0x400\nkeep = +1_0\nmemory-limit = 1e2\nmax-item-size = 0o10000\n\
+                  [lb]\nunix-socket = 'lb.sock'\nunix-mask = 0b110_110_000";
+    fs::write(home.cwd().join("store.toml"), config).unwrap();
+    up(&home, "--config store.toml");
+    home.client("stats settings")
+        .says("maxconns 1024\n")
+        .says("maxbytes 104857600\n")
+        .says("item_size_max 4096\n");
+    assert_eq!(home.store("config get keep").out, "10\n");
+    assert_eq!(fs::metadata(home.cwd().join("lb.sock")).unwrap().mode() & 0o777, 0o660);
+    home.store("config set require-tls Off").expect(0).says("require-tls: false");
+}
+
+#[test]
+fn what_the_client_reads_otherwise_than_it_may_be_meant_is_named() {
+    let home = Background::new();
+    up(&home, "");
+    let fed = |name: &str, text: &str| {
+        fs::write(home.cwd().join("input"), text).unwrap();
+        let line = format!("client --lb {} {name} < input", home.lb);
+        finish(&mut command("sh", home.cwd(), &["-c", &line]))
+    };
+    for (key, members) in [
+        ("a", r#""value":"v","expires":TIME"#),
+        ("b", r#""list":["v"],"expires_ms":TIME"#),
+        ("c", r#""hash":{"f":"v"},"field_expires_ms":{"f":TIME}"#),
+    ] {
+        let load =
+            |time| fed("load -", &format!(r#"{{"key":"{key}",{members}}}"#).replace("TIME", time));
+        load("3600").expect(2).complains("line 1").complains("not a length of time");
+        load("0").expect(0).says("1 items stored");
+        assert_eq!(home.client(&format!("ttl {key}")).out, "never\n");
+    }
+
+    for (names, line, value, warning) in [
+        ("shell txn", r#"redis set k "a \"b\"""#, r#"a "b""#, ""),
+        ("shell txn", r"redis set k 'C:\new'", r"C:\new", ""),
+        ("txn", r#"redis set k "C:\new""#, r"C:\new", "keeps these backslashes"),
+        ("txn", r#"redis set k {"a":1}"#, r#"{"a":1}"#, ""),
+        ("shell txn", r#"set k "a b""#, r#""a b""#, "quotes are part"),
+        ("shell txn", r#"set -- k "a b""#, r#""a b""#, ""),
+        ("shell txn", "SET k v EX 60", "v EX 60", "does not expire"),
+    ] {
+        for name in names.split(' ') {
+            let done = fed(name, &format!("set k old\n{line}")).expect(0).complains(warning);
+            assert_eq!(done.err.is_empty(), warning.is_empty(), "{line}: {done:?}");
+            assert_eq!(home.client("get k --value-only").out, value, "{name}: {line}");
+        }
+    }
+    for line in ["list k*", "dump --prefix k*", "delete --prefix k*"] {
+        home.client(line).complains("a prefix is no pattern");
+    }
+    for mebibytes in [2, 200] {
+        fs::File::create(home.cwd().join("large")).unwrap().set_len(mebibytes << 20).unwrap();
+        for line in ["set k --file large", "--db 1 set k --file large"] {
+            home.client(line).expect(1).complains("the limit is 1048576 bytes");
+        }
+    }
+    home.client("set k --file /dev/zero").expect(1).complains("more than 1048576 bytes");
 }

@@ -93,3 +93,14 @@ fn lines_that_are_pasted_together_run_one_by_one() {
     let remembered = fs::read_to_string(home.path().join(".store_history")).unwrap();
     assert!(remembered.contains("set a 1\n") && !remembered.contains("secret"), "{remembered}");
 }
+
+#[test]
+fn lines_that_are_typed_ahead_all_run() {
+    let cluster = TestCluster::start(1);
+    cluster.wait_for_leader(PATIENCE);
+    let home = tempfile::TempDir::new().unwrap();
+    let mut typist = Typist::sit_down(&cluster, home.path());
+    typist.types(&format!("set n 0\r{}get n\r", "incr n 1\r".repeat(200)));
+    typist.sees("n 200");
+    typist.leaves();
+}

@@ -4,6 +4,8 @@ use std::ffi::OsString;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use common::input::expiry::Expiry;
 use model::operation::{Delta, StoreVerb};
@@ -33,6 +35,36 @@ pub(super) struct Executor<'a, 'b> {
 
 impl Executor<'_, '_> {
     pub(super) async fn run(&mut self, request: &Request) -> Result<u8, Stop> {
+        match self.execute(request).await {
+            Err(Stop::Store(Error::TooLarge { bytes, .. })) => {
+                // An appended value may be too large only together with the old one.
+                let limit = self.value_limit().await.filter(|limit| bytes > *limit);
+                Err(Error::TooLarge { bytes, limit }.into())
+            }
+            result => result,
+        }
+    }
+
+    /// The store's limit for values, if it tells. This client's own is only the highest possible one.
+    async fn value_limit(&self) -> Option<usize> {
+        let settings = self.database.cluster.stats("settings").await.ok()?;
+        settings.iter().find(|(name, _)| name == "item_size_max")?.1.parse().ok()
+    }
+
+    /// Reads a key. A user with a prefix may not read the default one, but may count all keys.
+    async fn ping(&self, key: Option<&OsString>) -> Result<(SocketAddr, Duration), Stop> {
+        let cluster = &self.database.cluster;
+        match cluster.ping(key.map_or_else(|| b"ping".to_vec(), bytes)).await {
+            Err(refusal @ Error::ClientError(_)) if key.is_none() => {
+                let began = Instant::now();
+                cluster.command_in_database(0, &["DBSIZE"]).await?;
+                Ok((cluster.connected_to().ok_or(refusal)?, began.elapsed()))
+            }
+            answer => Ok(answer?),
+        }
+    }
+
+    async fn execute(&mut self, request: &Request) -> Result<u8, Stop> {
         let cluster = self.database.cluster.clone();
         match request {
             Request::Get(args) | Request::Gets(args) => {
@@ -90,7 +122,7 @@ impl Executor<'_, '_> {
                 self.print(&version, || [("version", version.as_str().into())])
             }
             Request::Ping { key } => {
-                let (server, took) = cluster.ping(bytes(key)).await?;
+                let (server, took) = self.ping(key.as_ref()).await?;
                 let server = crate::connection::unix_socket::shown(server);
                 let text = format!("{server} answers in {:.2} ms", took.as_secs_f64() * 1000.0);
                 let took_us = took.as_micros() as u64;
@@ -101,9 +133,7 @@ impl Executor<'_, '_> {
 
     /// The expiry time for the protocol. It prints what the user may not expect of it.
     pub(super) fn exptime(&mut self, expiry: Expiry) -> io::Result<i64> {
-        if let Some(warning) = expiry.warning {
-            writeln!(self.console.stderr, "Warning: {warning}")?;
-        }
+        self.console.warn(expiry.warning)?;
         Ok(expiry.exptime)
     }
 
@@ -129,13 +159,25 @@ impl Executor<'_, '_> {
         with: &ValueArgs,
     ) -> Result<u8, Stop> {
         let Some(value) = self.read_value(typed, with)? else {
-            let limit = self.database.cluster.options().max_value_bytes;
+            let limit = self.value_limit().await;
+            let limit = limit.unwrap_or(self.database.cluster.options().max_value_bytes);
             let why = format!("it has more than {limit} bytes; store it in parts");
             writeln!(self.console.stderr, "Error: the value is too large: {why}")?;
             return Ok(SAID_NO);
         };
         let exptime = self.exptime(with.exptime)?;
-        let outcome = self.database.store(verb, key, with.flags, exptime, &value).await?;
+        let outcome = match self.database.store(verb, key, with.flags, exptime, &value).await {
+            // Outside database 0, it is a transaction that was refused.
+            Err(Stop::Store(Error::ClientError(why))) => {
+                return Err(Stop::Store(match self.value_limit().await {
+                    Some(limit) if value.len() > limit => {
+                        Error::TooLarge { bytes: value.len(), limit: Some(limit) }
+                    }
+                    _ => Error::ClientError(why),
+                }));
+            }
+            outcome => outcome?,
+        };
         let name = key.escape_ascii();
         match (outcome, verb) {
             (Outcome::Stored, _) => self.say(key, "stored", DONE, "Success"),
@@ -170,7 +212,7 @@ impl Executor<'_, '_> {
                 let mut file = File::open(path).map_err(why)?;
                 let bytes = file.metadata().map_err(why)?.len().try_into().unwrap_or(usize::MAX);
                 if bytes > limit {
-                    return Err(Error::TooLarge { bytes, limit: Some(limit) }.into());
+                    return Err(Error::TooLarge { bytes, limit: None }.into());
                 }
                 read(&mut file).map_err(why)?
             }

@@ -31,3 +31,10 @@ impl Write for Messages<'_> {
         Ok(())
     }
 }
+
+impl Console<'_> {
+    /// Prints what the user may not expect of the input.
+    pub(super) fn warn(&mut self, warning: Option<&str>) -> std::io::Result<()> {
+        warning.map_or(Ok(()), |warning| writeln!(self.stderr, "Warning: {warning}"))
+    }
+}

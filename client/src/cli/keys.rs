@@ -1,6 +1,7 @@
 //! Requests for many keys: `list`, `delete --prefix` and `flush`.
 
 use bytes::Bytes;
+use common::input::prefix_warning;
 use model::operation::ItemType;
 
 use super::commands::Executor;
@@ -68,6 +69,7 @@ impl Executor<'_, '_> {
         if !is_empty {
             return Ok(DONE);
         }
+        self.console.warn(prefix_warning(&prefix))?;
         let why = match prefix.is_empty() {
             true => "there are no keys".to_owned(),
             false => format!("no key begins with `{}`", prefix.escape_ascii()),
@@ -78,6 +80,7 @@ impl Executor<'_, '_> {
 
     /// Deletes all keys that begin with `prefix`. Only `mx` does that in one step.
     pub(super) async fn delete_prefix(&mut self, prefix: &[u8]) -> Result<u8, Stop> {
+        self.console.warn(prefix_warning(prefix))?;
         let database = &self.database;
         if prefix.is_empty() {
             return Err(Stop::Usage("the prefix is empty; `flush` deletes all keys".into()));

@@ -105,7 +105,10 @@ fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop>
         Command::Load(args) => {
             transfer::load(args, &runtime()?, &target.cluster()?, *json, console)
         }
-        Command::Watch(args) => runtime()?.block_on(watch::run(args, &database()?, *json, console)),
+        Command::Watch(args) => {
+            console.warn(common::input::prefix_warning(args.prefix.as_encoded_bytes()))?;
+            runtime()?.block_on(watch::run(args, &database()?, *json, console))
+        }
         Command::Lock(args) => runtime()?.block_on(lock::run(args, &database()?, console)),
         Command::SuperviseLocked(args) => lock::supervise(args),
         Command::RunLocked(args) => lock::become_command(args, console),

@@ -51,9 +51,8 @@ pub(crate) enum Request {
     Version,
     /// Read a key, and print which server answered and how fast
     Ping {
-        /// Any key that the user may read; it need not exist
-        #[arg(default_value = "ping")]
-        key: OsString,
+        /// Any key that the user may read; it need not exist [default: ping, if the user may]
+        key: Option<OsString>,
     },
 }
 

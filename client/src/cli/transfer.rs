@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, IsTerminal};
 use std::thread;
 
+use common::input::prefix_warning;
 use common::input::text_file::Lines;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
@@ -56,6 +57,7 @@ pub(super) fn dump(
             let _ =
                 writeln!(console.stderr, "The dump is incomplete: it ends after {items} items.");
         })?;
+        console.warn(prefix_warning(&prefix).filter(|_| items == 0))?;
         name_refused(&unread, console)?;
         if unread.refused == 0 {
             return Ok(DONE);

@@ -13,7 +13,7 @@ use crate::input;
 pub const LONGEST_RELATIVE_S: i64 = 30 * 24 * 3600;
 
 /// A smaller number is not meant as a Unix time: that would be before September 2001.
-const FIRST_UNIX_TIME: i64 = 1_000_000_000;
+pub const FIRST_UNIX_TIME: i64 = 1_000_000_000;
 
 /// As a Unix time in seconds, this is after the year 5000. In milliseconds, it is in 1973.
 const FIRST_IN_MILLISECONDS: i64 = 100_000_000_000;

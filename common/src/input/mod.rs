@@ -18,6 +18,26 @@ pub use model::units::size::{memory_limit, memory_limit_text, size, size_text};
 pub use model::units::time::{duration, duration_text, long_duration, point_in_time};
 pub use user::user_fields;
 
+/// Parses `true`, `yes`, `on`, `1`, or one of their opposites.
+///
+/// # Errors
+/// The text is none of these.
+pub fn boolean(text: &str) -> Result<bool, String> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" | "1" => Ok(true),
+        "false" | "no" | "off" | "0" => Ok(false),
+        other => Err(format!("`{}` is neither true nor false", other.escape_debug())),
+    }
+}
+
+/// The warning for a prefix of keys that looks like a pattern. Keys may have stars, so it is valid.
+pub fn prefix_warning(prefix: &[u8]) -> Option<&'static str> {
+    prefix.contains(&b'*').then_some(
+        "a prefix is no pattern, so its * matches only a star: for all keys that begin with shop:, \
+         write shop: alone",
+    )
+}
+
 /// Parses a [`duration`] that is more than 0.
 ///
 /// # Errors

@@ -2,7 +2,7 @@
 
 pub(super) mod line;
 mod prompt;
-mod quotes;
+pub(super) mod quotes;
 mod redis;
 pub(crate) mod split;
 
@@ -72,6 +72,7 @@ fn run_lines(
         let result = if let Some(command) = session.command_in(line) {
             runtime.block_on(session.run(command, executor))
         } else {
+            executor.console.warn(split::warning(line))?;
             let reworded = aliases::shell_line(line);
             match Line::try_parse_from(words(reworded.as_deref().unwrap_or(line))) {
                 Ok(line) => runtime.block_on(executor.run(&line.request)),

@@ -8,7 +8,7 @@
 use common::os::terminal::escaped;
 
 /// The words of a Redis command.
-pub(super) fn words(mut line: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
+pub(in crate::cli) fn words(mut line: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
     let mut words = Vec::new();
     while let rest @ [_, ..] = line.trim_ascii_start() {
         let is_end = |byte: &u8| byte.is_ascii_whitespace() || matches!(byte, b'"' | b'\'');

@@ -48,6 +48,31 @@ pub(crate) fn words(line: &[u8]) -> Vec<OsString> {
     [command].into_iter().chain(words).map(|word| OsString::from_vec(word.to_vec())).collect()
 }
 
+/// The warning for a line that `redis-cli` would read differently. `--` says that it is meant so.
+pub(crate) fn warning(line: &[u8]) -> Option<&'static str> {
+    if line.split(is_blank).any(|word| word == b"--") {
+        return None;
+    }
+    let words = words(line);
+    if words.iter().any(|word| is_quoted(word.as_encoded_bytes())) {
+        return Some(
+            "these quotes are part of the key or value. For the quotes of redis-cli, begin the line \
+             with `redis`; to keep them without this warning, write -- before the key",
+        );
+    }
+    let (before, number) = split_last_word(words.last()?.as_encoded_bytes());
+    let is_expiry = matches!(&split_last_word(before).1.to_ascii_lowercase()[..], b"ex" | b"px");
+    (words[0] == "set" && is_expiry && number.iter().all(u8::is_ascii_digit)).then_some(
+        "a value is the rest of its line, so this item does not expire: use --exptime, or begin the \
+         line with `redis`",
+    )
+}
+
+/// Whether `redis-cli` would take the beginning of this text for a quote.
+pub(crate) fn is_quoted(text: &[u8]) -> bool {
+    matches!(text, [b'"' | b'\'', ..])
+}
+
 /// The words after a command that has `before_value` operands, and then a value.
 fn with_value(mut rest: &[u8], before_value: usize) -> Vec<&[u8]> {
     let (mut options, mut operands, mut is_literal) = (Vec::new(), Vec::new(), false);

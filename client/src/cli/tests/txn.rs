@@ -79,7 +79,7 @@ fn a_wrong_line_is_named_and_nothing_is_sent() {
         ("decr a 9223372036854775808", "at most"),
         ("redis", "no words"),
         ("redis set a \"b", "not closed"),
-        ("redis set a \"b\\\"c\"", "no escapes"),
+        ("redis set a \"b\"c", "must end its word"),
         (&endless, "line 1001: the transaction cannot be run: it has more than 1000000 operations"),
     ] {
         let error = sent(&[], lines).unwrap_err();

@@ -18,13 +18,19 @@ use crate::cli::database::expiry;
 use crate::cli::exit::Stop;
 use crate::cli::request::{GetArgs, NumberArgs, Request, StoreArgs, bytes};
 use crate::cli::shell::line::Line;
-use crate::cli::shell::split::{split_word, with_lower_case_command, words};
+use crate::cli::shell::quotes;
+use crate::cli::shell::split::{self, is_quoted, split_word, with_lower_case_command, words};
 
 const CONDITIONS: &str =
     "a condition is `exists KEY`, `missing KEY`, `token KEY TOKEN` or `value KEY VALUE`";
 
 const OPERATIONS: &str = "an operation is get, gets, set, delete, touch, ttl, incr or decr, or \
     `redis` before any Redis command; in place of add, replace and cas, use set with a condition";
+
+const QUOTES_COUNT: &str = "in a condition, quotes are part of the key or value";
+
+const TWO_READINGS: &str = "a transaction keeps these backslashes or inner quotes, unlike redis-cli: \
+    put the word in single quotes if that is meant, or else use MULTI in the shell";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Branch {
@@ -64,7 +70,7 @@ impl Parser {
         let (word, rest) = split_word(line);
         let (branch, operation) = match (&word.to_ascii_lowercase()[..], self.branch) {
             ([] | [b'#', ..], _) => return Ok(()),
-            (b"if", None) => return self.condition(rest),
+            (b"if", None) => return self.condition(rest, executor),
             (b"if", Some(_)) => return Err("conditions come before all operations".into()),
             (b"then", Some(Branch::Else)) => return Err("`then` comes before `else`".into()),
             (b"then", _) => (Branch::Then, rest),
@@ -76,7 +82,11 @@ impl Parser {
         if operation.is_empty() { Ok(()) } else { self.operation(branch, operation, executor) }
     }
 
-    pub(super) fn condition(&mut self, text: &[u8]) -> Result<(), String> {
+    pub(super) fn condition(
+        &mut self,
+        text: &[u8],
+        executor: &mut Executor<'_, '_>,
+    ) -> Result<(), String> {
         let (word, rest) = split_word(text);
         let (key, rest) = split_word(rest);
         let condition = match (&word.to_ascii_lowercase()[..], rest) {
@@ -91,6 +101,7 @@ impl Parser {
             _ => None,
         };
         let condition = condition.ok_or(CONDITIONS)?;
+        warn(executor, (is_quoted(key) || is_quoted(rest)).then_some(QUOTES_COUNT))?;
         self.has_conditions = true;
         self.add(|transaction| transaction.when([condition]))
     }
@@ -104,9 +115,13 @@ impl Parser {
         let text = with_lower_case_command(text);
         let operations = match split_word(&text) {
             (b"redis", command) => {
-                vec![(Op::command(quoted_words(command)?), Label::new(Verb::Redis, Vec::new()))]
+                vec![(
+                    Op::command(redis_words(command, executor)?),
+                    Label::new(Verb::Redis, Vec::new()),
+                )]
             }
             (b"get" | b"gets" | b"set" | b"delete" | b"touch" | b"ttl" | b"incr" | b"decr", _) => {
+                warn(executor, split::warning(&text))?;
                 operations_of(&self.request(&text)?, executor)?
             }
             (word, _) => {
@@ -198,16 +213,29 @@ fn count(args: &NumberArgs, sign: i64) -> Result<Op, String> {
     Ok(Op::incr(bytes(&args.key), sign * delta))
 }
 
-/// The words of a Redis command. One in single or double quotes may have blanks, or be empty.
-fn quoted_words(mut text: &[u8]) -> Result<Vec<&[u8]>, String> {
+fn warn(executor: &mut Executor<'_, '_>, warning: Option<&str>) -> Result<(), String> {
+    executor.console.warn(warning).map_err(|error| error.to_string())
+}
+
+/// The words of a Redis command, as in the shell. But scripts rely on [`words_without_escapes`], so
+/// that reading wins where it is possible.
+fn redis_words(text: &[u8], executor: &mut Executor<'_, '_>) -> Result<Vec<Vec<u8>>, String> {
+    let in_shell = quotes::words(text);
+    let Some(words) = words_without_escapes(text) else { return Ok(in_shell?) };
+    warn(executor, in_shell.is_ok_and(|other| other != words).then_some(TWO_READINGS))?;
+    Ok(words.into_iter().map(<[u8]>::to_vec).collect())
+}
+
+/// A word in single or double quotes may have blanks, or be empty. `None` if the quotes do not fit.
+fn words_without_escapes(mut text: &[u8]) -> Option<Vec<&[u8]>> {
     let mut words = Vec::new();
     while let [first, inner @ ..] = text {
         let (word, rest) = match first {
             b'"' | b'\'' => {
-                let end = memchr::memchr(*first, inner).ok_or("a quote is not closed")?;
+                let end = memchr::memchr(*first, inner)?;
                 let (word, rest) = (&inner[..end], &inner[end + 1..]);
                 if rest.first().is_some_and(|next| !next.is_ascii_whitespace()) {
-                    return Err("a closing quote must end its word; there are no escapes".into());
+                    return None;
                 }
                 (word, rest.trim_ascii_start())
             }
@@ -216,5 +244,5 @@ fn quoted_words(mut text: &[u8]) -> Result<Vec<&[u8]>, String> {
         words.push(word);
         text = rest;
     }
-    Ok(words)
+    Some(words)
 }

@@ -108,7 +108,7 @@ fn read_arguments(
         for (number, text) in (1..).zip(all) {
             let text = text.as_encoded_bytes().trim_ascii();
             let added = match branch {
-                None => parser.condition(text),
+                None => parser.condition(text, executor),
                 Some(branch) => parser.operation(branch, text, executor),
             };
             added.map_err(|why| unsent(&format!("{option} number {number}"), &why))?;

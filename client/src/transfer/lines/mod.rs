@@ -6,7 +6,7 @@
 //! {"key":"photo","value_base64":"/9j/4AAQSkZJRg=="}
 //! ```
 //!
-//! Each line is a JSON object. `expires` is in seconds since 1970, and absent if the item never
+//! Each line is a JSON object. `expires` is in seconds since 1970, and absent or 0 if the item never
 //! expires. Keys and values that are not UTF-8 are in base64, under other names. An item always has
 //! the same line, so sorted files can be compared. `client get --json` prints the same lines
 //! without `expires`; `gets` adds `cas`, which is ignored when the lines are read.
@@ -31,6 +31,7 @@ use std::io::{self, Write};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use common::input::expiry::FIRST_UNIX_TIME;
 use model::operation::{DATABASES, ItemType};
 use serde::{Deserialize, Serialize};
 
@@ -218,11 +219,34 @@ impl<'a> Line<'a> {
     }
 
     fn read(line: &'a [u8]) -> Result<Self, String> {
-        serde_json::from_slice(line).map_err(|error| {
+        let mut line: Self = serde_json::from_slice(line).map_err(|error| {
             let (text, column) = (error.to_string(), error.column());
             let text = text.split(" at line").next().unwrap_or_default();
             format!("{text} (column {column})")
-        })
+        })?;
+        // As wherever an expiry is given, 0 means never.
+        line.expires.take_if(|at| *at == 0);
+        line.expires_ms.take_if(|at| *at == 0);
+        line.field_expires_ms.iter_mut().for_each(|all| all.0.retain(|(_, at)| *at != 0));
+        Ok(line)
+    }
+
+    /// Refuses a deadline that was meant as a length of time, or in another unit: its item would be
+    /// left out as expired. Only 1 is a usual way to say "long ago".
+    fn check_deadlines(&self) -> Result<(), String> {
+        let check = |name, unit, per_second: u64, at: u64| {
+            if at == 1 || at / per_second >= FIRST_UNIX_TIME.unsigned_abs() {
+                return Ok(());
+            }
+            Err(format!(
+                "`{name}` is {at}, which is before 2002: write a Unix time in {unit}, not a length \
+                 of time, or 0 for never"
+            ))
+        };
+        self.expires.map_or(Ok(()), |at| check("expires", "seconds", 1, at))?;
+        self.expires_ms.map_or(Ok(()), |at| check("expires_ms", "milliseconds", 1000, at))?;
+        let mut of_fields = self.field_expires_ms.iter().flat_map(|all| &all.0);
+        of_fields.try_for_each(|(_, at)| check("field_expires_ms", "milliseconds", 1000, *at))
     }
 
     fn write(&self, mut out: impl Write) -> io::Result<()> {
@@ -330,6 +354,7 @@ pub fn parse(line: &[u8]) -> Result<Entry, String> {
 /// As [`parse`], for an item of any type and database. It is in line `number` of its file.
 pub(crate) fn parse_record(line: &[u8], number: u64) -> Result<Record, String> {
     let mut line = Line::read(line)?;
+    line.check_deadlines()?;
     let (is_entry, part) = (line.is_entry(), line.part()?);
     let Line { db, flags, expires, expires_ms, .. } = line;
     let key = bytes(line.key.take(), line.key_base64.take(), "key")?;

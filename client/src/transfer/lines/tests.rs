@@ -25,14 +25,14 @@ fn what_is_written_is_read() {
 #[test]
 fn items_of_all_types_and_databases_keep_their_lines() {
     for (line, is_plain) in [
-        (r#"{"key":"a b","value":"x","flags":7,"expires":9}"#, true),
+        (r#"{"key":"a b","value":"x","flags":7,"expires":1900000000}"#, true),
         (r#"{"key":"","value":"x"}"#, false),
-        (r#"{"db":15,"key":"a","value":"x","expires_ms":9001}"#, false),
+        (r#"{"db":15,"key":"a","value":"x","expires_ms":1900000000001}"#, false),
         (r#"{"key":"a","hash":{"z":"1","":""}}"#, false),
         (r#"{"key_base64":"/w==","hash_base64":{"/w==":"AA==","YQ==":""}}"#, false),
-        (r#"{"key":"a","hash":{"f":"1","g":"2"},"field_expires_ms":{"g":9}}"#, false),
-        (r#"{"key":"a","hash_base64":{"/w==":""},"field_expires_ms":{"/w==":9}}"#, false),
-        (r#"{"key":"a","part":2,"parts":3,"list":["x","","x"],"expires_ms":9}"#, false),
+        (r#"{"key":"a","hash":{"f":"1","g":"2"},"field_expires_ms":{"g":1}}"#, false),
+        (r#"{"key":"a","hash_base64":{"/w==":""},"field_expires_ms":{"/w==":1}}"#, false),
+        (r#"{"key":"a","part":2,"parts":3,"list":["x","","x"],"expires_ms":1}"#, false),
         (r#"{"key":"a","set_base64":["/w==","YQ=="]}"#, false),
         (r#"{"key":"a","zset":{"x":"-inf","y":"0.1"}}"#, false),
         (r#"{"key":"a","stream":{}}"#, false),

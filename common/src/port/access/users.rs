@@ -26,7 +26,7 @@ use model::transaction::Scope;
 
 use super::hashing::{PasswordCheck, Secret, Verifier, secret};
 use crate::input::text_file::{self, FileError};
-use crate::input::user_fields;
+use crate::input::{prefix_warning, user_fields};
 
 const COLONS: &str = "write a colon in a password as \\:";
 
@@ -113,6 +113,7 @@ impl Users {
                 },
                 _ => return Err(about(&format!("too many fields; {COLONS}"))),
             };
+            warnings.extend(prefix_warning(&prefix).map(about));
             users.push(User::plain(name, password, &prefix, writes));
             let meant = (without_blanks(name), without_blanks(password));
             if meant != (&name[..], &password[..]) {

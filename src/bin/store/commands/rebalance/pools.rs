@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use common::input::boolean;
 use model::operation::DATABASES;
 
 use super::ring::{HASHES, Hash, Placement, Server};
@@ -87,10 +88,11 @@ fn pool(settings: &[Setting]) -> Result<Pool, String> {
             }
             ("hash_tag", [tag]) if tag.len() == 2 => placement.tag = tag.as_bytes().try_into().ok(),
             ("hash_tag", _) => return Err(wrong("must have two characters, such as \"{}\"")),
-            ("distribution", ["ketama"]) | ("auto_eject_hosts" | "redis", ["false"]) => {}
+            ("distribution", ["ketama"]) => {}
+            ("auto_eject_hosts" | "redis", [value]) if boolean(value) == Ok(false) => {}
             ("distribution", _) => return Err(wrong("must be ketama")),
             ("auto_eject_hosts", _) => return Err(wrong("must be false, or keys change owners")),
-            ("redis", ["true"]) => is_redis = true,
+            ("redis", [value]) if boolean(value) == Ok(true) => is_redis = true,
             ("redis", _) => return Err(wrong("must be true or false")),
             ("redis_db", value) => {
                 let number = value.concat().parse().ok().filter(|db| *db < DATABASES);
@@ -177,6 +179,18 @@ mod tests {
         let text = format!("m:\n{SERVERS}r:\n  hash: md5\n{SERVERS}");
         assert!(choose(&text, None).unwrap_err().contains("differ in"));
         assert!(choose(&text, Some("r")).unwrap_err().contains("but other owners"));
+    }
+
+    #[test]
+    fn yamls_booleans_are_read() {
+        for (yes, no) in [("True", "False"), ("TRUE", "no"), ("on", "'false'")] {
+            for (redis, db) in [(yes, 3), (no, 0)] {
+                let text = format!(
+                    "p:\n  redis: {redis}\n  auto_eject_hosts: {no}\n  redis_db: 3\n{SERVERS}"
+                );
+                assert_eq!(choose(&text, None).unwrap().1, [db], "{text}");
+            }
+        }
     }
 
     #[test]

@@ -106,7 +106,7 @@ impl ConfigFile {
             let option = table.options(definition).find(|option| option.get_long() == Some(&key));
             let option =
                 option.ok_or_else(|| self.error(line, &unknown(&key, table, definition)))?;
-            let value = word(entry.get_ref(), option.get_value_delimiter())
+            let value = word(entry.get_ref(), option, option.get_value_delimiter())
                 .map_err(|why| self.error(line, &format!("`{key}` {why}")))?;
             let name = (table, option.get_id().to_string());
             if let Some((_, first)) = self.values.insert(name, (value, line)) {
@@ -157,17 +157,35 @@ fn line_at(text: &str, offset: usize) -> usize {
 }
 
 /// A value as the command line would have it. Only options with a `delimiter` take lists.
-fn word(value: &DeValue<'_>, delimiter: Option<char>) -> Result<String, &'static str> {
+fn word(
+    value: &DeValue<'_>,
+    option: &Arg,
+    delimiter: Option<char>,
+) -> Result<String, &'static str> {
     match (value, delimiter) {
         (DeValue::String(text), _) if text.contains(char::REPLACEMENT_CHARACTER) => {
             Err("has bytes that are not UTF-8: save the file as UTF-8")
         }
         (DeValue::String(text), _) => Ok(text.to_string()),
-        (DeValue::Integer(number), _) => Ok(number.to_string()),
-        (DeValue::Float(number), _) => Ok(number.to_string()),
+        (DeValue::Integer(number), _) => {
+            match i128::from_str_radix(number.as_str(), number.radix()) {
+                // The command line has permissions in octal.
+                Ok(mode) if option.get_id() == "unix_mask" && number.radix() != 10 => {
+                    Ok(format!("{mode:o}"))
+                }
+                Ok(number) => Ok(number.to_string()),
+                Err(_) => Err("is too large"),
+            }
+        }
+        (DeValue::Float(number), _) => number
+            .as_str()
+            .parse()
+            .map(|number: f64| number.to_string())
+            .map_err(|_| "is no number"),
         (DeValue::Boolean(is), _) => Ok(is.to_string()),
         (DeValue::Array(list), Some(delimiter)) => {
-            let words: Result<Vec<_>, _> = list.iter().map(|it| word(it.get_ref(), None)).collect();
+            let words: Result<Vec<_>, _> =
+                list.iter().map(|it| word(it.get_ref(), option, None)).collect();
             Ok(words?.join(&delimiter.to_string()))
         }
         (DeValue::Array(_), None) => Err("takes one value, and no list"),

@@ -9,11 +9,7 @@ use clap::{Arg, ArgAction, Command};
 pub(super) fn check(option: &Arg, text: &OsStr) -> Result<OsString, String> {
     let long = option.get_long().unwrap_or_default();
     if matches!(option.get_action(), ArgAction::SetTrue) || option.is_require_equals_set() {
-        return match text.to_string_lossy().trim().to_ascii_lowercase().as_str() {
-            "true" | "yes" | "on" | "1" => Ok("true".into()),
-            "false" | "no" | "off" | "0" => Ok("false".into()),
-            other => Err(format!("`{}` is neither true nor false", other.escape_debug())),
-        };
+        return common::input::boolean(&text.to_string_lossy()).map(|is| is.to_string().into());
     }
     if text.to_string_lossy().contains(char::is_control) {
         return Err(format!("the value of --{long} has a line end or another control character"));
