@@ -39,6 +39,8 @@ pub struct HttpAccess {
     pub token_file: Option<PathBuf>,
     /// Names with dots by which browsers may open the port, for example those of a proxy.
     pub hosts: Vec<String>,
+    /// Other machines see the dashboard and the metrics only while clients need no login.
+    pub follows_clients: bool,
 }
 
 /// An administrator at the HTTP port, who gives orders to the leader.
@@ -61,6 +63,8 @@ pub struct Node {
     pub(crate) token: Option<Arc<Token>>,
     /// See [`HttpAccess::hosts`].
     pub(crate) hosts: Arc<[String]>,
+    /// See [`HttpAccess::follows_clients`].
+    follows_clients: bool,
     /// Takes administrators who give orders.
     pub(crate) orders: Option<mpsc::Sender<Administrator>>,
     /// The places of key browsers that wait for changes.
@@ -74,18 +78,35 @@ pub struct Node {
 impl Node {
     /// A node with this service and these counters behind its port for clients.
     pub fn new(kind: NodeKind, service: Arc<dyn Service>, counters: Arc<Counters>) -> Self {
-        let (hosts, answers, readiness) = Default::default();
+        let (hosts, follows_clients, answers, readiness) = Default::default();
         let (token, orders, watchers) = (None, None, Semaphore::new(MAX_WATCHERS));
-        Node { kind, service, counters, token, hosts, orders, watchers, answers, readiness }
+        Node {
+            kind,
+            service,
+            counters,
+            token,
+            hosts,
+            follows_clients,
+            orders,
+            watchers,
+            answers,
+            readiness,
+        }
     }
 
     /// The same node, for those that `access` names, too. A load balancer takes the `orders` of
     /// administrators.
     #[must_use]
     pub fn open_to(self, access: HttpAccess, orders: Option<mpsc::Sender<Administrator>>) -> Self {
-        let HttpAccess { token_file, hosts } = access;
+        let HttpAccess { token_file, hosts, follows_clients } = access;
         let token = token_file.map(|file| Arc::new(Token::of(file)));
-        Node { token, hosts: hosts.into(), orders, ..self }
+        Node { token, hosts: hosts.into(), follows_clients, orders, ..self }
+    }
+
+    /// Whether only this machine may see the dashboard and the metrics now.
+    pub(crate) fn is_private(&self) -> bool {
+        self.follows_clients
+            && (self.counters.needs_login() || self.counters.closed_because().is_some())
     }
 
     /// A server's view of itself and its cluster. `None` if it does not answer.

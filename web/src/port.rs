@@ -51,6 +51,12 @@ const PACE: Duration = Duration::from_millis(2);
 /// The pause after a failed accept. The most likely reason is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
+/// A connection from another machine ends within this time once the node is private.
+const REVIEW_EVERY: Duration = Duration::from_millis(250);
+
+const PRIVATE: &str = "Clients of this cluster must log in, so only the load balancer's own machine \
+                       sees this page. Use ssh -L, or open it to all with the option --http.\n";
+
 /// A page loads and asks only what is on this port, and no other site shows it in a frame.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; \
@@ -99,11 +105,11 @@ impl Drop for HttpPort {
 async fn serve(listener: &tokio::net::TcpListener, node: Node) {
     let node = Arc::new(node);
     match node.kind {
-        NodeKind::Server => accept(listener, &paths(&node).fallback(no_dashboard)).await,
+        NodeKind::Server => accept(listener, &node, &paths(&node).fallback(no_dashboard)).await,
         NodeKind::LoadBalancer => {
             let dashboard = Arc::new(Dashboard::of(&node));
             let paths = paths(&node).merge(dashboard.paths());
-            tokio::join!(dashboard.follow(&node), accept(listener, &paths));
+            tokio::join!(dashboard.follow(&node), accept(listener, &node, &paths));
         }
     }
 }
@@ -112,14 +118,21 @@ async fn serve(listener: &tokio::net::TcpListener, node: Node) {
 fn paths(node: &Arc<Node>) -> Router {
     let own_pages = from_fn_with_state(Arc::clone(&node.hosts), origin::refuse_other_pages);
     Router::new()
-        // haproxy checks with OPTIONS, unless it is told otherwise.
-        .route("/health", get("alive\n").options("alive\n"))
-        .route("/ready", get(ready).options(ready))
         .route(
             "/health/cluster",
             get(health::cluster).options(health::cluster).layer(own_pages.clone()),
         )
         .route("/metrics", get(metrics::scrape).layer(own_pages))
+        .with_state(Arc::clone(node))
+        .merge(public_paths(node))
+}
+
+/// The paths that other machines keep while the node is private: probes, and those behind the token.
+fn public_paths(node: &Arc<Node>) -> Router {
+    Router::new()
+        // haproxy checks with OPTIONS, unless it is told otherwise.
+        .route("/health", get("alive\n").options("alive\n"))
+        .route("/ready", get(ready).options(ready))
         .with_state(Arc::clone(node))
         .merge(admin::paths(node))
 }
@@ -151,7 +164,9 @@ async fn guarded(mut answer: Response) -> Response {
     answer
 }
 
-async fn accept(listener: &tokio::net::TcpListener, paths: &Router) {
+async fn accept(listener: &tokio::net::TcpListener, node: &Arc<Node>, paths: &Router) {
+    let public =
+        public_paths(node).fallback((StatusCode::FORBIDDEN, PRIVATE)).layer(map_response(guarded));
     let paths = paths.clone().layer(map_response(guarded));
     let mut open = VecDeque::<AbortHandle>::new();
     loop {
@@ -167,7 +182,17 @@ async fn accept(listener: &tokio::net::TcpListener, paths: &Router) {
                 {
                     oldest.abort();
                 }
-                open.push_back(tokio::spawn(serve_one(socket, from, paths.clone())).abort_handle());
+                let task = if is_local(&socket, from) {
+                    tokio::spawn(serve_one(socket, from, paths.clone()))
+                } else if node.is_private() {
+                    tokio::spawn(serve_one(socket, from, public.clone()))
+                } else {
+                    tokio::spawn(until_private(
+                        Arc::clone(node),
+                        serve_one(socket, from, paths.clone()),
+                    ))
+                };
+                open.push_back(task.abort_handle());
             }
             Err(error) => {
                 tracing::debug!(%error, "could not accept an HTTP connection");
@@ -175,6 +200,18 @@ async fn accept(listener: &tokio::net::TcpListener, paths: &Router) {
             }
         }
     }
+}
+
+/// Whether the client is on this machine.
+fn is_local(socket: &TcpStream, from: SocketAddr) -> bool {
+    from.ip().is_loopback()
+        || socket.local_addr().is_ok_and(|own| own.ip().to_canonical() == from.ip())
+}
+
+/// Ends a connection when the node becomes private. An open dashboard would still get updates.
+async fn until_private(node: Arc<Node>, serving: impl Future<Output = ()>) {
+    let mut serving = std::pin::pin!(serving);
+    while tokio::time::timeout(REVIEW_EVERY, &mut serving).await.is_err() && !node.is_private() {}
 }
 
 async fn serve_one(socket: TcpStream, from: SocketAddr, paths: Router) {

@@ -185,7 +185,7 @@ impl LbOptions {
             policy: self.policy,
             max_value_bytes: self.max_item_size,
             clients: self.port.serve(),
-            http: self.http_port.access(),
+            http: HttpAccess { follows_clients: self.http.is_none(), ..self.http_port.access() },
             ..LbConfig::new(name, dir, key_file)
         }
     }
@@ -205,7 +205,7 @@ pub(crate) struct HttpPort {
 impl HttpPort {
     pub(crate) fn access(&self) -> HttpAccess {
         let hosts = self.http_host.iter().filter(|host| !host.is_empty()).cloned().collect();
-        HttpAccess { token_file: named(&self.http_token_file), hosts }
+        HttpAccess { token_file: named(&self.http_token_file), hosts, follows_clients: false }
     }
 }
 
