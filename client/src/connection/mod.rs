@@ -74,6 +74,19 @@ impl Connection {
         wait: Duration,
         access: &Access,
     ) -> io::Result<Self> {
+        let is_down = |error: &io::Error| {
+            matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::TimedOut)
+        };
+        match (Self::enter(address, wait, access).await, access.otherwise()) {
+            // A port with another cluster key ends the handshake.
+            (Err(error), Some(other)) if access.is_by_key && !is_down(&error) => {
+                Box::pin(Self::enter(address, wait, other)).await
+            }
+            (entered, _) => entered,
+        }
+    }
+
+    async fn enter(address: SocketAddr, wait: Duration, access: &Access) -> io::Result<Self> {
         let mut connection = Self::dial(address, wait, access).await?;
         let until = Instant::now() + wait.max(LOGIN_WAIT);
         if access.is_by_login() {

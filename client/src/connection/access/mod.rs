@@ -107,7 +107,7 @@ pub struct Access {
     /// The most likely reason if a port refuses this client's certificate; `None` without one.
     own_flaw: Option<String>,
     /// Whether that TLS proves the cluster key.
-    is_by_key: bool,
+    pub(super) is_by_key: bool,
     /// Used instead, if a port does not let this client in.
     otherwise: Option<Arc<Access>>,
     /// The Unix socket of the one node that this client uses.

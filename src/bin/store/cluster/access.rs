@@ -1,8 +1,8 @@
 //! Access of the commands to ports for clients.
 //!
 //! Where a port does not let everybody in, they prove that they have the cluster key of the data
-//! folder. They never send the key, or a password that is made from it. Without the key, the variables
-//! in `client --help` name what a port asks for.
+//! folder. They never send the key, or a password that is made from it. The variables in `client --help`
+//! count only where that key is missing or refused: they may be outdated, or give too few rights.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -38,22 +38,29 @@ pub(crate) fn access() -> Access {
 }
 
 fn read() -> anyhow::Result<Access> {
+    let data_dir = DIR.get().and_then(|dir| DataDir::at(dir).ok());
+    let Some(data_dir) = data_dir.filter(|it| it.key_file().exists()) else {
+        return of_variables();
+    };
+    let variables = of_variables().ok().filter(|it| it.is_by_login() || it.is_by_tls());
+    let by_key = match ClusterKey::load(&data_dir.key_file()) {
+        Ok(key) => Access::by_key(&key),
+        Err(error) => return variables.ok_or_else(|| error.into()),
+    };
+    let ports = files(&data_dir);
+    Ok(match variables {
+        Some(variables) => by_key.or(variables),
+        // If all nodes speak TLS, a port that does not is a stranger's.
+        None if !ports.is_empty() && ports.iter().all(|files| files.tls.is_some()) => by_key,
+        None => Access::default().or(by_key),
+    })
+}
+
+fn of_variables() -> anyhow::Result<Access> {
     let variables = AccessArgs::augment_args(clap::Command::new("variables").no_binary_name(true));
     let variables = variables.try_get_matches_from([""; 0])?;
     let access = AccessArgs::from_arg_matches(&variables)?.read()?;
-    let access = access.with_host_names(LB_NAMES.get().into_iter().flatten());
-    let Some(dir) = DIR.get() else { return Ok(access) };
-    let Ok(data_dir) = DataDir::at(dir) else { return Ok(access) };
-    let ports = files(&data_dir);
-    // Without files, a port may still ask for what the cluster's settings say.
-    let all = |have: fn(&AccessFiles) -> bool| !ports.is_empty() && ports.iter().all(have);
-    if access.is_by_login() || !data_dir.key_file().exists() {
-        return Ok(access);
-    }
-    let by_key = Access::by_key(&ClusterKey::load(&data_dir.key_file())?);
-    // If all nodes speak TLS, a port that does not is a stranger's. Otherwise, the port is asked first.
-    let speak_tls = all(|files| files.tls.is_some());
-    Ok(if speak_tls && !access.is_by_tls() { by_key } else { access.or(by_key) })
+    Ok(access.with_host_names(LB_NAMES.get().into_iter().flatten()))
 }
 
 /// The files of users and certificates that the nodes of a folder have, each set once.
