@@ -4,6 +4,7 @@
 
 mod collections;
 mod redis_writer;
+mod users;
 
 use std::io;
 use std::net::SocketAddr;

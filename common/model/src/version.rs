@@ -23,6 +23,9 @@ pub const LONG_WORK: u32 = 4;
 /// The first version with lists, sets, sorted sets, streams, and hashes of any size.
 pub const COLLECTIONS: u32 = 4;
 
+/// The first version in which a user can keep its old password beside a new one.
+pub const TWO_PASSWORDS: u32 = 4;
+
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Versions {

@@ -353,10 +353,13 @@ impl SettingsHandler<'_> {
         OrderOutcome::Pending("the change is being committed".to_owned())
     }
 
-    /// Tells an operator the settings, as JSON.
+    /// Tells an operator the settings as JSON, with the format that the cluster writes.
     pub(super) fn read_settings(&self) -> OrderOutcome {
-        let json = || serde_json::to_string(&**self.driver.keystore().settings());
-        self.must_lead().err().unwrap_or_else(|| OrderOutcome::Done(json().unwrap_or_default()))
+        self.must_lead().err().unwrap_or_else(|| {
+            let mut json = serde_json::json!(**self.driver.keystore().settings());
+            json["format"] = self.driver.version().into();
+            OrderOutcome::Done(json.to_string())
+        })
     }
 
     fn must_lead(&self) -> Result<(), OrderOutcome> {

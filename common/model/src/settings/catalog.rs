@@ -1,5 +1,6 @@
 //! The settings that there are. Each is named as the option of nodes that it stands for.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -98,10 +99,12 @@ pub(super) fn show(name: &str, value: &str) -> String {
     match (find(name).map_or(Unit::Text, |setting| setting.unit), value.parse::<u64>()) {
         _ if value.is_empty() => "none".to_owned(),
         (Unit::Users, _) if [TOO_MANY_USERS, UNHASHED_USERS].contains(&value) => value.to_owned(),
-        (Unit::Users, _) => match value.lines().count() {
-            1 => "1 user".to_owned(),
-            count => format!("{count} users"),
-        },
+        (Unit::Users, _) => {
+            match BTreeSet::from_iter(value.lines().map(|line| line.split(':').next())).len() {
+                1 => "1 user".to_owned(),
+                count => format!("{count} users"),
+            }
+        }
         // Always with a unit: without one, a memory limit counts MiB.
         (Unit::Bytes, Ok(bytes @ 1..)) => memory_limit_text(bytes),
         (Unit::Milliseconds, Ok(ms @ 1..)) => duration_text(Duration::from_millis(ms)),

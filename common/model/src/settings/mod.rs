@@ -21,7 +21,7 @@ mod report;
 mod tests;
 mod user;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,10 @@ pub const SINCE_VERSION: u32 = 2;
 /// The prefix of the entries of `store user`. The value is a [`StoredUser`], or empty for a removed
 /// user.
 pub const USER: &str = "user.";
+
+/// Ends the name of the entry with a user's old password, during a rotation. No user's name has a line
+/// feed. The value is a [`StoredUser`], too, so load balancers of format 3 accept both passwords.
+pub const OLD_PASSWORD: &str = "\n(old password)";
 
 /// So many orders are remembered, to tell a repeated order from a new one.
 const REMEMBERED_ORDERS: usize = 64;
@@ -113,6 +117,15 @@ impl Change {
         Change { source, values: BTreeMap::from([(name.to_owned(), value)]) }
     }
 
+    /// The format that all servers need for this change. Earlier ones would keep an old password after
+    /// the removal of its user.
+    pub fn least_version(&self) -> u32 {
+        match self.values.keys().any(|name| name.ends_with(OLD_PASSWORD)) {
+            true => crate::version::TWO_PASSWORDS,
+            false => SINCE_VERSION,
+        }
+    }
+
     /// The change as commands would make it, without hashes of passwords.
     pub fn in_words(&self) -> String {
         let each = self.values.iter().map(|(name, value)| match (name.strip_prefix(USER), value) {
@@ -142,6 +155,10 @@ impl ClusterSettings {
             self.orders.push(order);
         }
         self.version = index;
+        // An old password stays only if the change repeats it. Commands of format 3 know of none.
+        for name in change.values.keys() {
+            self.entries.remove(&format!("{name}{OLD_PASSWORD}"));
+        }
         for (name, value) in change.values {
             match value {
                 _ if change.source == Source::Options && self.is_by_operator(&name) => None,
@@ -223,7 +240,13 @@ impl ClusterSettings {
         str::from_utf8(name).is_ok_and(|name| self.entry(&format!("{USER}{name}")).is_some())
     }
 
-    /// All users, at a node without a file of its own.
+    /// The names of all [users](Self::users).
+    pub fn user_names(&self) -> BTreeSet<Vec<u8>> {
+        self.users().map(|user| user.name).collect()
+    }
+
+    /// All users, at a node without a file of its own. A user comes once for each of its passwords,
+    /// with an old one last.
     pub fn users(&self) -> impl Iterator<Item = StoredUser> {
         self.file_users().filter(|user| !self.overrides_user(&user.name)).chain(self.added_users())
     }

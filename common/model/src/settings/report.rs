@@ -81,8 +81,8 @@ impl ClusterSettings {
         });
         let (value, source) = match (self.needs_login(), self.user_entries().next()) {
             (false, _) => ("no login".to_owned(), "default"),
-            (true, None) => (self.users().count().to_string(), AUTH_FILE),
-            (true, Some(_)) => (self.users().count().to_string(), "store user"),
+            (true, None) => (self.user_names().len().to_string(), AUTH_FILE),
+            (true, Some(_)) => (self.user_names().len().to_string(), "store user"),
         };
         let users = Shown { name: "users".to_owned(), value, source: source.to_owned() };
         std::iter::once(users).chain(each).collect()

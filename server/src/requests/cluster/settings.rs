@@ -17,8 +17,10 @@ impl Driver {
         let name = self.process().info.name.clone();
         let pending = |why: &str| Err(OrderOutcome::Pending(format!("{name} {why}")));
         let Some(stamp) = self.stamp(now) else { return pending("does not lead yet") };
-        if stamp.version < SINCE_VERSION {
-            if !self.node.membership().members.keys().any(|id| self.lacks_settings(*id)) {
+        let needed = change.least_version();
+        if stamp.version < needed {
+            if self.node.membership().members.keys().all(|id| self.versions.may_share(*id, needed))
+            {
                 return pending("has not met all servers since their upgrade");
             }
             let why = "a server has an older program: start all servers with the new one first";

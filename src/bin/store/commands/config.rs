@@ -1,24 +1,25 @@
 //! `store config`: shows and changes the settings of a cluster.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use client::status::Peer;
 use common::cluster::control::Order;
 use common::cluster::status::Status;
-use common::port::copy_of_users;
+use common::port::{AccessFiles, copy_of_users};
 use common::telemetry::audit;
 use model::commands::glob::MAX_PATTERN_BYTES;
 use model::limits::MAX_SCRIPT_TIME;
 use model::settings::{
     ALL, AUTH_FILE, BACKUP_TO, Change, ClusterSettings, Conflict, KeyspaceEvents,
-    NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES, REQUIRE_TLS, RequiredTls, SCRIPT_TIME, Shown, Source,
-    TOO_MANY_USERS, USER, VOTERS,
+    NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES, REQUIRE_TLS, RequiredTls, SCRIPT_TIME, SINCE_VERSION,
+    Shown, Source, TOO_MANY_USERS, USER, VOTERS,
 };
 use serde_json::json;
 
-use crate::cluster::{Cluster, orders, query};
+use crate::cluster::{Cluster, access, orders, query};
 use crate::options::RawOptions;
 use crate::options::command_line::{ClusterArgs, ConfigAction, SettingsArgs};
 use crate::output::{CommandResult, Failure, complain, say, table};
@@ -83,12 +84,16 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
         AUTH_FILE => {
             let id = status(&Cluster::find(cluster)?)?.cluster;
             let id = id.ok_or_else(|| Failure::unreachable("the cluster is not formed yet"))?;
+            access::warn_of(&[AccessFiles { users: Some(value.into()), tls: None }]);
             match copy_of_users(Path::new(value), id).map_err(Failure::usage_of)? {
                 copy if copy == TOO_MANY_USERS => Err(wrong("it has more than 1000 users")),
                 copy => Ok(copy),
             }
         }
-        REQUIRE_TLS => Ok(value.parse::<RequiredTls>().map_err(|why| wrong(&why))?.to_string()),
+        REQUIRE_TLS => match common::input::boolean(value) {
+            Ok(is_required) => Ok(is_required.to_string()),
+            Err(_) => Ok(value.parse::<RequiredTls>().map_err(|why| wrong(&why))?.to_string()),
+        },
         SCRIPT_TIME => match common::input::duration(value).map_err(|why| wrong(&why))? {
             time if time.as_millis() >= 10 && time <= MAX_SCRIPT_TIME => {
                 Ok(time.as_millis().to_string())
@@ -209,6 +214,20 @@ pub(super) fn settings(cluster: &ClusterArgs) -> CommandResult<ClusterSettings> 
         .map_err(|error| Failure::refused(format!("the settings cannot be read: {error}")))
 }
 
+/// Fails unless the cluster writes this format. A leader of format 3 tells none, and would accept a
+/// change that it does not understand.
+fn expect_format(cluster: &ClusterArgs, least: u32) -> CommandResult {
+    let json = orders::order(cluster, &Order::ReadSettings)?;
+    let json: serde_json::Value = serde_json::from_str(&json).unwrap_or_default();
+    match json["format"].as_u64() >= Some(least.into()) {
+        true => Ok(()),
+        false => Err(Failure::refused(format!(
+            "this needs format {least}, but a server has an older program, or has not been heard \
+             since its upgrade: start all servers with the new one first"
+        ))),
+    }
+}
+
 /// Changes settings, and waits until the nodes that are alive obey them. Returns the status then.
 pub(super) fn change(
     args: &ClusterArgs,
@@ -216,15 +235,20 @@ pub(super) fn change(
 ) -> CommandResult<Status> {
     let unsets = values.values().any(Option::is_none);
     let source = Source::Operator { who: audit::who(), order: rand::random() };
-    orders::order(args, &Order::Configure { change: Change { source, values } })?;
+    let change = Change { source, values };
+    if change.least_version() > SINCE_VERSION {
+        expect_format(args, change.least_version())?;
+    }
+    orders::order(args, &Order::Configure { change })?;
     if unsets {
         // The servers tell their options each second, and the cluster may adopt them again.
         std::thread::sleep(Duration::from_millis(1200));
     }
     let (version, cluster) = (settings(args)?.version(), Cluster::find(args)?);
+    let lbs = cluster.clients().unwrap_or_default();
     let until = Instant::now() + SPREADS_WITHIN;
     loop {
-        let late = status(&cluster).map(|status| (behind(&cluster, &status, version), status));
+        let late = status(&cluster).map(|status| (behind(&lbs, &status, version), status));
         match late {
             Ok((late, status)) if late.is_empty() => return Ok(status),
             _ if Instant::now() < until => std::thread::sleep(POLL),
@@ -242,11 +266,11 @@ pub(super) fn change(
 }
 
 /// The nodes that are alive, and have settings before this `version`.
-fn behind(cluster: &Cluster, status: &Status, version: u64) -> Vec<String> {
+fn behind(lbs: &[SocketAddr], status: &Status, version: u64) -> Vec<String> {
     let live = status.servers.iter().filter(|(_, it)| it.state.is_live() && it.vote.is_some());
     let servers =
         live.filter(|(_, it)| it.said.as_ref().is_some_and(|it| it.settings_version < version));
-    let lbs = query::all(&cluster.clients().unwrap_or_default()).unwrap_or_default();
+    let lbs = query::all(lbs).unwrap_or_default();
     let lbs = lbs.into_iter().flatten().filter_map(|peer| Peer::load_balancer(peer).ok()?.lb);
     let lbs = lbs.filter(|lb| lb.settings_version < version).map(|lb| lb.name);
     servers.map(|(name, _)| name.clone()).chain(lbs).collect()

@@ -2,53 +2,122 @@
 
 use std::io::{IsTerminal, Read, stdin};
 
-use common::input::text_file;
+use common::input::{prefix_warning, text_file};
 use model::limits::MAX_LOGIN_BYTES;
-use model::settings::{AUTH_FILE, ClusterSettings, PasswordHash, StoredUser, USER};
+use model::settings::{AUTH_FILE, ClusterSettings, OLD_PASSWORD, PasswordHash, StoredUser, USER};
 use serde_json::json;
 
 use super::config;
 use crate::options::command_line::{UserAction, UserArgs};
-use crate::output::{CommandResult, Failure, say, table};
+use crate::output::{CommandResult, Failure, complain, say, table};
 
 /// Runs the command.
 pub(crate) fn run(args: &UserArgs) -> CommandResult {
-    if args.action != UserAction::Add && (args.prefix.is_some() || args.read_only) {
-        let why = "only a new user gets --prefix or --read-only: remove the user, and add it again";
-        return Err(Failure::usage(why));
-    }
+    check_options(args)?;
     let settings = config::settings(&args.cluster)?;
     let name = args.name.as_deref().unwrap_or_default();
-    let known = settings.users().find(|user| user.name == name.as_bytes());
-    let (user, done) = match (args.action, known) {
-        (UserAction::List, _) => {
+    // One for each password, with the old one last.
+    let known: Vec<_> = settings.users().filter(|user| user.name == name.as_bytes()).collect();
+    let (logins, done) = match args.action {
+        UserAction::List => {
             list(&settings, args.json);
             return Ok(());
         }
-        (UserAction::Add, Some(_)) => {
+        UserAction::Add if known.is_empty() => (vec![new_user(args, name)?], "is added".to_owned()),
+        UserAction::Add => {
             let why =
                 format!("{name} exists already: `store user passwd {name}` changes the password");
             return Err(Failure::refused(why));
         }
-        (UserAction::Add, None) => (Some(new_user(args, name)?), "is added"),
-        (_, None) => {
+        _ if known.is_empty() => {
             let why = format!("there is no user {name:?}: `store user list` shows all");
             return Err(Failure::refused(why));
         }
-        (UserAction::Passwd, Some(user)) => {
-            (Some(StoredUser { password: password(args, name)?, ..user }), "has a new password")
+        UserAction::Remove => (Vec::new(), "is removed, and its connections are closed".to_owned()),
+        // A copy of the file's password would still work after its line is deleted.
+        _ if keeps_a_password(args) && !settings.overrides_user(name.as_bytes()) => {
+            return Err(Failure::refused(format!(
+                "{name} comes from --auth-file, so change it there: a line has its rights, and a \
+                 second line gives it a second password"
+            )));
         }
-        (UserAction::Remove, Some(_)) => (None, "is removed, and its connections are closed"),
+        UserAction::Set => with_rights(args, known),
+        UserAction::Passwd => with_password(args, name, known)?,
     };
-    let value = user.as_ref().map(ToString::to_string).unwrap_or_default();
-    config::change(&args.cluster, [(format!("{USER}{name}"), Some(value))].into())?;
+    let mut values = logins.iter().map(ToString::to_string);
+    let current = (format!("{USER}{name}"), Some(values.next().unwrap_or_default()));
+    let old = values.next().map(|old| (format!("{USER}{name}{OLD_PASSWORD}"), Some(old)));
+    config::change(&args.cluster, [current].into_iter().chain(old).collect())?;
     say!("{name} {done}.");
+    if let Some(warning) = args.prefix.as_ref().and_then(|it| prefix_warning(it.as_bytes())) {
+        complain!("store: warning: {warning}. `store user set {name} --prefix PREFIX` changes it");
+    }
     if !settings.needs_login() {
         say!("From now on, clients must log in. `client --login FILE` reads a line name:password.");
-    } else if user.is_none() && settings.users().all(|user| user.name == name.as_bytes()) {
+    } else if logins.is_empty() && settings.user_names().len() == 1 {
         say!("No user is left, so no client gets in. `store config unset users` lets all in.");
     }
     Ok(())
+}
+
+/// Refuses options that the action would ignore.
+fn check_options(args: &UserArgs) -> CommandResult {
+    let has_rights = args.prefix.is_some() || args.read_only || args.read_write;
+    let why = match args.action {
+        action if action != UserAction::Passwd && (args.keep_old || args.drop_old) => {
+            "only the action passwd takes --keep-old and --drop-old"
+        }
+        UserAction::Set if args.password_file.is_some() => "the action passwd changes a password",
+        UserAction::Set if !has_rights => {
+            "name the new rights: --prefix, --read-only or --read-write"
+        }
+        UserAction::List | UserAction::Passwd | UserAction::Remove if has_rights => {
+            "only the actions add and set take --prefix, --read-only and --read-write"
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure::usage(why))
+}
+
+fn keeps_a_password(args: &UserArgs) -> bool {
+    args.action == UserAction::Set || args.keep_old || args.drop_old
+}
+
+/// Changes the rights that `args` name. Also returns the result in words.
+fn with_rights(args: &UserArgs, mut logins: Vec<StoredUser>) -> (Vec<StoredUser>, String) {
+    for login in &mut logins {
+        if let Some(prefix) = &args.prefix {
+            login.prefix = prefix.clone().into_bytes();
+        }
+        login.writes = args.read_write || (login.writes && !args.read_only);
+    }
+    let verbs = if logins[0].writes { "read and write" } else { "only read" };
+    let done = match &*String::from_utf8_lossy(&logins[0].prefix) {
+        "" => format!("may {verbs} all keys"),
+        prefix => format!("may {verbs} the keys that begin with {prefix:?}"),
+    };
+    (logins, done)
+}
+
+/// Replaces, adds or drops a password. Also returns the result in words.
+fn with_password(
+    args: &UserArgs,
+    name: &str,
+    mut logins: Vec<StoredUser>,
+) -> CommandResult<(Vec<StoredUser>, String)> {
+    let ending = format!("`store user passwd {name} --drop-old` ends the old one");
+    if args.keep_old && logins.len() > 1 {
+        return Err(Failure::refused(format!("{name} has two passwords already: {ending}")));
+    }
+    let present = logins.swap_remove(0);
+    if args.drop_old {
+        return Ok((vec![present], "has only its newest password".to_owned()));
+    }
+    let new = StoredUser { password: password(args, name)?, ..present.clone() };
+    Ok(match args.keep_old {
+        true => (vec![new, present], format!("has two passwords: {ending}")),
+        false => (vec![new], "has a new password".to_owned()),
+    })
 }
 
 fn new_user(args: &UserArgs, name: &str) -> CommandResult<StoredUser> {
@@ -96,21 +165,36 @@ fn password(args: &UserArgs, name: &str) -> CommandResult<PasswordHash> {
 fn list(settings: &ClusterSettings, json: bool) {
     let mut users: Vec<_> = settings.users().collect();
     users.sort_by(|one, other| one.name.cmp(&other.name));
-    let rows = users.iter().map(|user| {
+    let is_same = |one: &StoredUser, other: &StoredUser| {
+        one.name == other.name && one.prefix == other.prefix && one.writes == other.writes
+    };
+    let rows = users.chunk_by(is_same).map(|logins| {
+        let user = &logins[0];
         let name = String::from_utf8_lossy(&user.name);
         let added = settings.entry(&format!("{USER}{name}"));
         let source = added.map_or_else(|| AUTH_FILE.to_owned(), |entry| entry.source.in_words());
         let rights = if user.writes { "rw" } else { "r" };
-        [name.into(), String::from_utf8_lossy(&user.prefix).into(), rights.to_owned(), source]
+        let prefix = String::from_utf8_lossy(&user.prefix);
+        ([name.into(), prefix.into(), rights.to_owned(), source], logins.len())
     });
     if json {
-        let each = rows.map(|[name, prefix, rights, source]| {
-            json!({ "name": name, "prefix": prefix, "rights": rights, "source": source })
+        let each = rows.map(|([name, prefix, rights, source], passwords)| {
+            json!({
+                "name": name, "prefix": prefix, "rights": rights, "source": source,
+                "passwords": passwords,
+            })
         });
         say!("{}", json!(each.collect::<Vec<_>>()));
     } else if settings.needs_login() {
         let plain = |text: String| text.replace(char::is_control, "?");
-        let rows: Vec<_> = rows.map(|row| row.map(plain).to_vec()).collect();
+        let rows: Vec<_> = rows
+            .map(|(mut row, passwords)| {
+                if passwords > 1 {
+                    row[3] += &format!(", {passwords} passwords");
+                }
+                row.map(plain).to_vec()
+            })
+            .collect();
         let table = table::render(&["USER", "PREFIX", "RIGHTS", "SOURCE"], &[false; 4], &rows);
         say!("{}", table.trim_end());
     } else {

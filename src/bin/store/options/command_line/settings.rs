@@ -52,6 +52,9 @@ pub(crate) enum ConfigAction {
     store user add alice                     asks for the password\n  \
     store user add shop --prefix shop/ --password-file shop.password\n  \
     store user passwd alice                  its connections stay\n  \
+    store user passwd alice --keep-old       both passwords work, until:\n  \
+    store user passwd alice --drop-old\n  \
+    store user set shop --read-only          also for its open connections\n  \
     store user remove alice                  its connections close\n  \
     store user list\n\n\
     From the first user on, all clients must log in. The cluster stores salted hashes of the\n\
@@ -61,14 +64,25 @@ pub(crate) struct UserArgs {
     #[arg(value_enum, default_value = "list", ignore_case = true)]
     pub(crate) action: UserAction,
     /// The user
-    #[arg(required_if_eq_any = [("action", "add"), ("action", "passwd"), ("action", "remove")])]
+    #[arg(required_if_eq_any = [
+        ("action", "add"), ("action", "set"), ("action", "passwd"), ("action", "remove"),
+    ])]
     pub(crate) name: Option<String>,
-    /// The new user may only use keys that begin with this
+    /// The user may only use keys that begin with this text, which is no pattern; empty: all keys
     #[arg(long)]
     pub(crate) prefix: Option<String>,
-    /// The new user may not write
+    /// The user may not write
     #[arg(long)]
     pub(crate) read_only: bool,
+    /// The user may write, as a new one does by default
+    #[arg(long, conflicts_with = "read_only")]
+    pub(crate) read_write: bool,
+    /// With passwd: the present password works beside the new one
+    #[arg(long)]
+    pub(crate) keep_old: bool,
+    /// With passwd: set no password, and end the one that --keep-old has kept
+    #[arg(long, conflicts_with_all = ["keep_old", "password_file"])]
+    pub(crate) drop_old: bool,
     /// The password is the first line of FILE [default: ask for it, or read standard input]
     #[arg(long, value_hint = ValueHint::FilePath, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
@@ -85,6 +99,7 @@ pub(crate) struct UserArgs {
 pub(crate) enum UserAction {
     List,
     Add,
+    Set,
     Passwd,
     Remove,
 }
