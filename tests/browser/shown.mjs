@@ -65,7 +65,7 @@ async function checkFailover({ page }) {
 async function checkSelection({ page }) {
   await page.locator("#findings code").selectText();
   await read(page, STATES.failover);
-  assert.equal(await page.evaluate(() => getSelection().toString()), "store addsrv --name srv-2");
+  assert.equal(await page.evaluate(() => getSelection().toString()), "store start srv-2");
 }
 
 async function checkSilence(opened) {

@@ -64,7 +64,7 @@ function state(change) {
 function kill(update, name) {
   Object.assign(update.status.servers[name], { state: "silent", role: null, heard_ms: 42_000 });
   update.findings.push(finding("warning", "server-away", name, `${name} is down: it is silent`,
-    `look at the end of its server.log, then start it: \`store addsrv --name ${name}\``));
+    `look at the end of its server.log, then start it: \`store start ${name}\``));
 }
 
 export const NO_LEADER = event(3, 41_012, "no leader", { is_warning: true });

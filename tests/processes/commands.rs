@@ -107,7 +107,7 @@ fn a_member_serves_without_its_load_balancers() {
     let new = home.store("addsrv").expect(3);
     new.complains("is suspended").complains("stopped again");
     signal(lb, Signal::SIGKILL);
-    restart(&["lb-1", "does not run", "`store addlb --name lb-1`"]);
+    restart(&["lb-1", "does not run", "`store start lb-1`"]);
     home.store("down").expect(0);
 }
 
@@ -217,7 +217,7 @@ fn a_load_balancer_that_is_added_later_is_introduced() {
     home.store("stop lb-2").expect(0);
     home.store("stop lb-3").expect(0);
     let alone = home.store("addlb --name lb-4 --cport 5008 --sport 5007").expect(0);
-    alone.says("store stop srv-1 && store addsrv --name srv-1");
+    alone.says("store stop srv-1 && store start srv-1");
     home.store("down").expect(0);
 }
 
@@ -381,7 +381,7 @@ fn a_new_name_beside_a_stopped_server_may_be_a_slip_of_the_hand() {
     let taken = home.store(&format!("addsrv --name srv2 --cport {port}")).expect(2);
     taken.complains("belongs to srv-2, which does not run");
     let added = home.store("addsrv --name srv2").expect(0).complains("srv2 is a new server");
-    added.complains("`store removesrv srv2`, then `store addsrv --name srv-2`");
+    added.complains("`store removesrv srv2`, then `store start srv-2`");
     assert!(address("srv2").iter().all(|address| !ports.contains(address)));
     home.store("removesrv srv2").expect(0);
     home.store("addsrv --name srv-2").expect(0).says("is a voter");

@@ -64,7 +64,7 @@ fn a_healthy_cluster_is_well_and_trouble_comes_with_advice() {
     let key = home.home().join("cluster.key");
     fs::set_permissions(&key, Permissions::from_mode(0o644)).unwrap();
     let ill = doctor(&home, &[]).expect(1);
-    let ill = ill.says("`store addsrv --name srv-2`").says("chmod 600 ").says("PROBLEM  key");
+    let ill = ill.says("`store start srv-2`").says("chmod 600 ").says("PROBLEM  key");
     ill.complains("problems");
 
     home.store("down").expect(0);

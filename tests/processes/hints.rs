@@ -37,6 +37,10 @@ const MENTIONS: &[&str] = &[
     "store config set backup-to PLACE",
     "client --login FILE",
     "client load",
+    // `other_hosts.rs` and `users.rs` play these.
+    "store addsrv --name {name} --existing",
+    "store user set {name} --prefix PREFIX",
+    "store user passwd {name} --drop-old",
     // `watch.rs` plays this.
     "client watch --list",
     // A line of the audit log, about Redis's command.
@@ -156,7 +160,7 @@ fn operators(shell: &Shell) {
         let status = status();
         if status.out.contains("1 of 2 voters") { Ok(status) } else { Err(status.out) }
     });
-    shell.follows(&halved, "store doctor").expect(1).says("store addsrv --name srv-1");
+    shell.follows(&halved, "store doctor").expect(1).says("store start srv-1");
     shell.types(&format!("store addsrv --name srv-1 --dir {TYPED}")).expect(0);
 }
 
@@ -187,7 +191,7 @@ fn balancers(shell: &Shell) {
     let stopped = shell.types(&format!("store stop srv-2 --dir {TYPED}")).expect(0);
     assert!(advice(&stopped).is_empty(), "{stopped:?}");
     let alone = shell.types(&format!("store addsrv --name srv-2 --dir {TYPED}")).expect(0);
-    shell.follows(&alone, "store addlb --name lb-1").expect(0);
+    shell.follows(&alone, "store start lb-1").expect(0);
     eventually("both servers are back", PATIENCE, || {
         let status = status().expect(0).out;
         if status.matches(" live ").count() == 2 { Ok(()) } else { Err(status) }

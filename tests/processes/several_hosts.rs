@@ -81,7 +81,7 @@ fn a_cluster_on_several_hosts_is_made_as_documented_and_outlives_their_restarts(
 #[test]
 fn three_hosts_get_tls_and_passwords_as_their_page_says() {
     let Some(network) = Network::create_or_skip(3, "three hosts with TLS") else { return };
-    if !support::has(&["openssl"], "three hosts with TLS") {
+    if !support::has(&["openssl", "curl"], "three hosts with TLS") {
         return;
     }
     let hosts = Hosts { home: Background::new(), network };
@@ -107,6 +107,20 @@ fn three_hosts_get_tls_and_passwords_as_their_page_says() {
     }
     let get = "client --lb 10.0.0.1,10.0.0.2 --tls-ca ca.pem get greeting --timeout 20s";
     types(0, get).expect(3).complains("unauthenticated");
+    // As Python does from 3.13 on.
+    types(0, "openssl verify -x509_strict -purpose sslserver -CAfile ca.pem cert.pem").expect(0);
+    // lb-1 is older than the user, and lb-2 is newer.
+    for host in [0, 1] {
+        let curl = format!("curl --noproxy '*' -si http://10.0.0.{}:5080", host + 1);
+        for path in ["/", "/metrics", "/health/cluster", "/api/stream"] {
+            types(2, &format!("{curl}{path}")).says("403 Forbidden").says("--http");
+        }
+        types(2, &format!("{curl}/ready")).says("200 OK");
+        types(host, &format!("{curl}/metrics")).says("200 OK");
+    }
+    types(0, "store restart lb-1 --http 5080").expect(0);
+    types(0, &format!("{get} --login app.login")).expect(0);
+    types(2, "curl --noproxy '*' -si http://10.0.0.1:5080/metrics").says("200 OK");
     types(0, "store down").expect(0);
     types(0, &format!("{get} --login app.login")).expect(0).says("greeting hello");
 }

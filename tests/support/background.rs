@@ -24,13 +24,17 @@ pub(crate) struct Background {
     _places: Places,
 }
 
+/// A loopback address that no other test uses.
+pub(crate) fn own_ip() -> Ipv4Addr {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    // 127.0.x.x is left to others; each test program has 512 addresses of the rest.
+    let number = std::process::id() % 16_000 * 512 + NEXT.fetch_add(1, Ordering::Relaxed) % 512;
+    Ipv4Addr::from(Ipv4Addr::new(127, 1, 0, 0).to_bits() + number)
+}
+
 impl Background {
     pub(crate) fn new() -> Background {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        // 127.0.x.x is left to others; each test program has 512 addresses of the rest.
-        let number = std::process::id() % 16_000 * 512 + NEXT.fetch_add(1, Ordering::Relaxed) % 512;
-        let ip = Ipv4Addr::from(Ipv4Addr::new(127, 1, 0, 0).to_bits() + number);
-        let lb = SocketAddr::from((ip, 5002));
+        let lb = SocketAddr::from((own_ip(), 5002));
         Background { _places: beside_another(), dir: TempDir::new().unwrap(), lb }
     }
 

@@ -20,7 +20,7 @@ const LONG: &str = "2s..3s";
 
 /// The variable for the servers of the calling test, with its value. An empty one is not set.
 #[track_caller]
-pub(super) fn timeouts() -> (&'static str, &'static str) {
+pub(crate) fn timeouts() -> (&'static str, &'static str) {
     let file = Location::caller().file().trim_start_matches("tests/processes/");
     assert!(!file.contains("support/"), "a function in {file} needs #[track_caller]");
     let keeps_default = DEFAULT.split(' ').any(|listed| file.starts_with(listed));

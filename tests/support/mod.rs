@@ -18,7 +18,7 @@ pub(crate) mod background;
 pub(crate) mod bucket;
 pub(crate) mod cluster;
 pub(crate) mod deadline;
-mod elections;
+pub(crate) mod elections;
 pub(crate) mod errors;
 pub(crate) mod http;
 pub(crate) mod journal;

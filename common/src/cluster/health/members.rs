@@ -66,8 +66,8 @@ fn unseen_leader(status: &Status) -> Option<Finding> {
 /// The most important finding about one server.
 fn server(status: &Status, name: &str, server: &Server) -> Option<Finding> {
     match server.state {
-        State::Silent => return Some(away(name, server, "it is silent")),
-        State::Stopped => return Some(away(name, server, "it was stopped")),
+        State::Silent => return Some(away(status, name, "it is silent")),
+        State::Stopped => return Some(away(status, name, "it was stopped")),
         State::Live | State::Fresh => {}
     }
     let said = server.said.as_ref()?;
@@ -91,15 +91,12 @@ fn server(status: &Status, name: &str, server: &Server) -> Option<Finding> {
     ))
 }
 
-fn away(name: &str, server: &Server, how: &str) -> Finding {
-    let ip = server.peer.ip();
-    // The same command on another host would add another server.
-    let place = if ip.is_loopback() { String::new() } else { format!("on its host, {ip}: ") };
+fn away(status: &Status, name: &str, how: &str) -> Finding {
+    let place = status.host_of(name).map(|ip| format!("on its host, {ip}: ")).unwrap_or_default();
     let cause = format!("{name} is down: {how}");
     let name = name.split('#').next().unwrap_or_default();
-    let advice = format!(
-        "{place}look at the end of its server.log, then start it: `store addsrv --name {name}`"
-    );
+    let advice =
+        format!("{place}look at the end of its server.log, then start it: `store start {name}`");
     Finding::new(Kind::ServerAway, cause, advice)
 }
 
@@ -135,6 +132,17 @@ fn remedy(trouble: Trouble) -> &'static str {
     }
 }
 
+/// On several hosts, no command is right wherever it is typed: a second voter fails with its host.
+fn add_a_server(status: &Status) -> String {
+    if !status.is_on_several_hosts() {
+        return "add a server with `store addsrv`".to_owned();
+    }
+    let lb = status.lb.as_ref().map(|lb| format!(" {}", lb.peer)).unwrap_or_default();
+    format!(
+        "start a server on a host where none runs (a new one by addsrv with --cip, --sip and --join{lb})"
+    )
+}
+
 fn fewer_voters(status: &Status) -> Option<Finding> {
     let (_, voters, _) = status.voters();
     let wanted = status.wanted_voters.filter(|wanted| (1..*wanted).contains(&voters))?;
@@ -142,8 +150,8 @@ fn fewer_voters(status: &Status) -> Option<Finding> {
         Kind::FewerVoters,
         format!("the cluster has only {voters} of the {wanted} voters that are wanted"),
         format!(
-            "add a server with `store addsrv`, or accept fewer with `store config set voters \
-             {voters}`"
+            "{}, or accept fewer with `store config set voters {voters}`",
+            add_a_server(status)
         ),
     ))
 }
@@ -177,8 +185,8 @@ fn majority(status: &Status) -> Option<Finding> {
             Kind::NoSpareServer,
             format!("{able} of {all} voters {state}: {outlook}"),
             match able < all {
-                true => "bring the others back, or add a server with `store addsrv`",
-                false => "three servers survive the loss of one: add one with `store addsrv`",
+                true => format!("bring the others back, or {}", add_a_server(status)),
+                false => format!("three servers survive the loss of one: {}", add_a_server(status)),
             },
         )
     })

@@ -39,8 +39,19 @@ pub use finding::{Finding, Kind, Severity};
 pub fn findings(status: &Status) -> Vec<Finding> {
     let checks = [members::check, capacity::check, nodes::check, clocks::check, backups::check];
     let mut found: Vec<_> = checks.iter().flat_map(|check| check(status)).collect();
+    found.iter_mut().for_each(|finding| name_host(status, finding));
     found.sort_by_key(|finding| Reverse(finding.severity));
     found
+}
+
+/// Advice about a node is read on any host, but must be followed on the node's own.
+fn name_host(status: &Status, finding: &mut Finding) {
+    if let Some(node) = &finding.node
+        && let Some(host) = status.host_of(node)
+        && !finding.advice.contains(&host.to_string())
+    {
+        finding.advice += &format!(" ({node} is on {host})");
+    }
 }
 
 /// The status as one server knows it. It has no reports of the others, so they count as live, and

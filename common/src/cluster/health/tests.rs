@@ -97,7 +97,7 @@ fn a_cluster_is_well_while_one_more_may_fail() {
     assert_eq!(ids(&cluster(5, &[1, 2, 3, 4], |_, _| {})), ["server-away srv-5"]);
     let mut two = cluster(3, &[1, 3], |_, _| {});
     assert_eq!(ids(&two), ["server-away srv-2", "no-spare-server"]);
-    says(&two, &["srv-2 is down: it is silent -> look at", "`store addsrv --name srv-2`"]);
+    says(&two, &["srv-2 is down: it is silent -> look at", "`store start srv-2`"]);
     let away = two.servers.get_mut("srv-2").unwrap();
     (away.peer, away.state) = ("10.0.0.2:6002".parse().unwrap(), State::Stopped);
     says(&two, &["it was stopped -> on its host, 10.0.0.2: "]);

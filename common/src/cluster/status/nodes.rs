@@ -1,5 +1,7 @@
 //! The parts of a status that its health is judged by.
 
+use std::net::IpAddr;
+
 use model::settings::Conflict;
 use serde::{Deserialize, Serialize};
 
@@ -59,6 +61,20 @@ pub(crate) struct Node<'a> {
 }
 
 impl Status {
+    /// Whether its nodes have different IP addresses.
+    pub fn is_on_several_hosts(&self) -> bool {
+        let servers = self.servers.values().map(|server| server.peer.ip());
+        let mut hosts = servers.chain(self.lb.iter().map(|lb| lb.peer.ip()));
+        hosts.next().is_some_and(|first| hosts.any(|host| host != first))
+    }
+
+    /// The host of a node. `None` also if the whole cluster is at one loopback address.
+    pub fn host_of(&self, node: &str) -> Option<IpAddr> {
+        let lb = self.lb.as_ref().filter(|lb| lb.name == node).map(|lb| lb.peer);
+        let host = self.servers.get(node).map(|server| server.peer).or(lb)?.ip();
+        (!host.is_loopback() || self.is_on_several_hosts()).then_some(host)
+    }
+
     /// The servers that are in contact and not removed, with their names and reports.
     pub(crate) fn live(&self) -> impl Iterator<Item = (&str, &Server, &Said)> {
         let live = self.servers.iter();

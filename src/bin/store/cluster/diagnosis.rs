@@ -61,7 +61,7 @@ pub(crate) fn why(data_dir: &DataDir, address: SocketAddr, error: &str) -> Strin
             "none of the folder's nodes runs: `store up` starts them".to_owned()
         }
         None => format!(
-            "load balancer {name} at {address} does not run: start it with `store addlb --name {name}`"
+            "load balancer {name} at {address} does not run: start it with `store start {name}`"
         ),
         Some(pid) if ProcessState::of(pid) == ProcessState::Suspended => format!(
             "load balancer {name} at {address} is suspended (pid {pid}): `kill -CONT {pid}` \
@@ -70,7 +70,7 @@ pub(crate) fn why(data_dir: &DataDir, address: SocketAddr, error: &str) -> Strin
         // It may be healthy, and only have too much to do.
         Some(pid) => format!(
             "load balancer {name} at {address} runs (pid {pid}), but gave no answer: {error}. If \
-             that lasts, restart it: `store stop {name}`, then `store addlb --name {name}`"
+             that lasts, restart it: `store stop {name}`, then `store start {name}`"
         ),
     }
 }

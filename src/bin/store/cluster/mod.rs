@@ -5,6 +5,7 @@
 //! | `query` | asks load balancers and servers, as a client |
 //! | `access` | how commands get in at ports for clients |
 //! | `orders`, `link` | orders for the leader, and the operator's links that carry them |
+//! | `hosts` | the nodes on other hosts |
 //! | `diagnosis` | why a load balancer does not answer |
 //!
 //! This file finds the cluster that a command asks. Its load balancers are given on the command
@@ -12,6 +13,7 @@
 
 pub(crate) mod access;
 pub(crate) mod diagnosis;
+pub(crate) mod hosts;
 pub(crate) mod link;
 pub(crate) mod orders;
 pub(crate) mod query;
@@ -44,7 +46,7 @@ pub(crate) struct Cluster {
 enum Lbs {
     /// By their addresses for clients: from the command line, from the variable, or by default.
     Named(Vec<SocketAddr>),
-    /// As nodes of the data folder.
+    /// As nodes of the data folder. Those on other hosts come after them.
     Own(Vec<LbSettings>),
     /// From the servers in the folder, which has no load balancer. These are the addresses for
     /// servers that they register with. There are none for a restored server that has not started.
@@ -121,10 +123,17 @@ impl Cluster {
     /// # Errors
     /// No source has the address.
     pub(crate) fn clients(&self) -> Result<Vec<SocketAddr>, String> {
+        let all = |peers: &[_]| hosts::client_addresses(&self.data_dir, peers, peers.len());
         match &self.lbs {
             Lbs::Named(addresses) => Ok(addresses.clone()),
-            Lbs::Own(lbs) => Ok(lbs.iter().map(|lb| lb.client).collect()),
-            Lbs::OfServers(peers) => Ok(vec![self.introduced(peers)?]),
+            Lbs::Own(lbs) => {
+                Ok(lbs.iter().map(|lb| lb.client).chain(all(&self.others())).collect())
+            }
+            Lbs::OfServers(peers) => match all(peers) {
+                // This waits longer, and tells why.
+                none if none.is_empty() => Ok(vec![self.introduced(peers)?]),
+                found => Ok(found),
+            },
             Lbs::None => Err(FIXED.to_owned()),
         }
     }
@@ -139,7 +148,9 @@ impl Cluster {
                 .map_err(|why| diagnosis::for_servers(&self.data_dir, addresses).unwrap_or(why)),
             Lbs::Own(lbs) => {
                 let addresses: Vec<_> = lbs.iter().map(|lb| lb.client).collect();
-                query::status_or_errors(&addresses).map_err(|errors| {
+                let elsewhere =
+                    |errors| hosts::status_at(&self.data_dir, &self.others()).ok_or(errors);
+                query::status_or_errors(&addresses).or_else(elsewhere).map_err(|errors| {
                     // Their folders explain more than a refused connection.
                     let each = addresses.iter().zip(&errors);
                     let each = each.map(|(lb, error)| diagnosis::why(&self.data_dir, *lb, error));
@@ -189,7 +200,7 @@ impl Cluster {
     /// The addresses are unknown, or the cluster is fixed and takes no orders.
     pub(crate) fn peers(&self) -> CommandResult<Vec<SocketAddr>> {
         match &self.lbs {
-            Lbs::Own(lbs) => Ok(lbs.iter().map(|lb| lb.server).collect()),
+            Lbs::Own(lbs) => Ok(lbs.iter().map(|lb| lb.server).chain(self.others()).collect()),
             Lbs::None => Err(Failure::refused(
                 "the servers of a fixed cluster take no orders: its configuration determines the \
                  members",
@@ -204,6 +215,10 @@ impl Cluster {
                 },
             },
         }
+    }
+
+    fn others(&self) -> Vec<SocketAddr> {
+        hosts::other_lbs(&self.data_dir)
     }
 
     /// Finds a load balancer's address for clients. `peers` are the load balancers' addresses for

@@ -13,7 +13,7 @@ use super::access;
 use crate::output::CommandResult;
 
 /// A load balancer or a server must answer within this time.
-const ANSWER: Duration = Duration::from_secs(1);
+pub(super) const ANSWER: Duration = Duration::from_secs(1);
 
 /// Waits for answers from other processes.
 pub(crate) fn wait_for<T>(answers: impl Future<Output = T>) -> CommandResult<T> {

@@ -2,7 +2,9 @@
 
 use std::net::SocketAddr;
 
-use crate::cluster::orders;
+use common::os::dns::Remote;
+
+use crate::cluster::{hosts, orders};
 use crate::data_dir::{DataDir, Node, ServerSettings};
 use crate::node::announce::LbAddresses;
 use crate::node::load_balancer::{self, Plan};
@@ -22,6 +24,9 @@ pub(crate) fn run(args: &AddLbArgs) -> CommandResult {
     lifecycle::expect_stopped(&node)?;
     let plan = load_balancer::plan(&args.lb, &data_dir, &node)?;
     let mut others = load_balancer::others(&args.join, &node, &data_dir, plan.place.peer.0)?;
+    if others.is_empty() && plan.is_new {
+        others.extend(hosts::lbs_in_use(&data_dir)?.iter().flat_map(Remote::addresses));
+    }
     say!("Distributed Key Value Store.");
     say!(
         "Adding Load Balancer at [clients {}, servers {}]",
@@ -64,7 +69,7 @@ fn advise(data_dir: &DataDir, lb: SocketAddr, plan: &Plan) -> CommandResult {
         say!("The servers that run do not know it yet: restart them, one after the other:");
         for (Node { name, .. }, _) in unaware {
             let stop = suggestions::line(&format!("store stop {name}"));
-            say!("  {stop} && {}", suggestions::line(&format!("store addsrv --name {name}")));
+            say!("  {stop} && {}", suggestions::line(&format!("store start {name}")));
         }
         return Ok(());
     }

@@ -5,12 +5,13 @@ use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use common::os::dns::Remote;
 use serde_json::json;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, hosts};
 use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::{DataDir, Node};
 use crate::node::lifecycle;
 use crate::node::server::{self, Plan};
 use crate::node::sockets::{self, ListenAddresses, Port};
+use crate::options::Origin;
 use crate::options::command_line::{AddSrvArgs, ServerArgs};
 use crate::output::{CommandResult, Failure, complain, prompt};
 use crate::process::reexec;
@@ -18,6 +19,9 @@ use crate::supervisor::{Reporter, Startup, Supervisor};
 
 /// Runs the command.
 pub(crate) fn run(args: &AddSrvArgs) -> CommandResult {
+    if let Some(name) = args.name.as_ref().filter(|_| args.existing) {
+        hosts::find_node(&DataDir::at(args.node.data_dir.dir())?, name)?;
+    }
     let data_dir = DataDir::create(args.node.data_dir.dir())?;
     if args.node.foreground {
         let lock = match () {
@@ -36,6 +40,7 @@ pub(crate) fn run(args: &AddSrvArgs) -> CommandResult {
     if !plan.registered {
         expect_route(&plan)?;
         expect_key(&data_dir, &plan.lbs)?;
+        check_host(args, &data_dir, name, &plan)?;
     }
     let stopped = if plan.registered { Vec::new() } else { stopped(&data_dir)? };
     if args.name.is_some() && !args.json {
@@ -54,7 +59,7 @@ pub(crate) fn run(args: &AddSrvArgs) -> CommandResult {
     if let Some(meant) = stopped.first() {
         complain!(
             "store: {name} is a new server, but there are stopped ones: {}. If you meant one of \
-             these: `store removesrv {name}`, then `store addsrv --name {meant}`",
+             these: `store removesrv {name}`, then `store start {meant}`",
             stopped.join(", ")
         );
     }
@@ -86,6 +91,33 @@ fn taken_names(args: &ServerArgs, data_dir: &DataDir) -> CommandResult<Vec<Strin
     // A namesake is shown as `srv-1#7`.
     let name = |shown: String| shown.split('#').next().unwrap_or_default().to_owned();
     Ok(others.map(|(shown, _)| name(shown)).collect())
+}
+
+/// Refuses a new server with the name of one on another host: the command was meant for that host.
+/// With typed addresses, it is meant as a replacement. Also warns of a second voter on this host.
+fn check_host(args: &AddSrvArgs, data_dir: &DataDir, name: &str, plan: &Plan) -> CommandResult {
+    let own = plan.place.peer.0;
+    let lbs: Vec<_> = plan.lbs.iter().flat_map(Remote::addresses).collect();
+    let Some(status) = hosts::status_at(data_dir, &lbs) else { return Ok(()) };
+    if let Some(namesake) = status.servers.get(name).filter(|it| it.peer.ip() != own) {
+        let fact = format!("the cluster has a server {name} on the host {}", namesake.peer.ip());
+        let raw = &args.server.raw;
+        let is_typed = |option: &&str| raw.has(option) && raw.origin(option) == Origin::Typed;
+        if !["cip", "sip"].iter().any(is_typed) {
+            return Err(Failure::refused(format!(
+                "{fact}, so nothing was changed: `store start {name}` starts it there. For a new \
+                 server here, choose another --name, or add --sip {own}"
+            )));
+        }
+        complain!("store: warning: {fact}; this is another one of that name");
+    }
+    let mut live = status.servers.iter().filter(|(_, server)| server.state.is_live());
+    if let Some((other, _)) = live.find(|(_, server)| server.peer.ip() == own)
+        && status.servers.values().any(|server| server.peer.ip() != own)
+    {
+        complain!("store: warning: {other} is on this host, too: if it fails, two votes are lost");
+    }
+    Ok(())
 }
 
 /// Checks that a new server can reach a load balancer. A socket for IPv4 sends nothing to IPv6
@@ -140,7 +172,7 @@ fn confirm_new(name: &str, stopped: &[String]) -> CommandResult {
     match prompt::is_answered_yes(&question)? {
         true => Ok(()),
         false => Err(Failure::refused(format!(
-            "nothing was changed: `store addsrv --name {meant}` starts a stopped server"
+            "nothing was changed: `store start {meant}` starts a stopped server"
         ))),
     }
 }

@@ -1,5 +1,6 @@
 //! `store removesrv`: removes a server from the cluster, and waits for the end of its process.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use common::cluster::control::{Order, OrderOutcome};
@@ -7,6 +8,7 @@ use common::cluster::ids::FolderId;
 use storage::identity::Folder;
 use tokio::time::{Instant, sleep};
 
+use crate::cluster::Cluster;
 use crate::cluster::orders::{self, OrderChannel, RETRY_AFTER, ordered};
 use crate::data_dir::{DataDir, Node, owner};
 use crate::options::command_line::RemoveArgs;
@@ -18,6 +20,12 @@ const STOPS_WITHIN: Duration = Duration::from_secs(2);
 /// Runs `store removesrv`.
 pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
     let data_dir = DataDir::at(args.cluster.data_dir.dir())?;
+    let cluster = data_dir.key_file().exists().then(|| Cluster::find(&args.cluster)).transpose()?;
+    let status = cluster.and_then(|cluster| cluster.status().ok());
+    let host_of = |folder| {
+        let mut servers = status.iter().flat_map(|status| status.servers.values());
+        servers.find(|server| Some(server.folder) == folder).map(|server| server.peer.ip())
+    };
     orders::run(&args.cluster, async |mut channel: OrderChannel| {
         let removal =
             |server: String, only_look| Order::Remove { server, force: args.force, only_look };
@@ -40,15 +48,29 @@ pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
                 }
                 OrderOutcome::Stops(_) => {
                     let (name, folder) = removed.unwrap_or((args.server.clone(), None));
-                    return Ok(see_it_end(&mut channel, &wanted, &data_dir, &name, folder).await);
+                    return Ok(see_it_end(
+                        &mut channel,
+                        &wanted,
+                        &data_dir,
+                        &name,
+                        folder,
+                        host_of(folder),
+                    )
+                    .await);
                 }
                 // The server was a member before, and has been removed since.
                 OrderOutcome::Unknown(why) => match removed {
                     None => return Err(Failure::refused(why)),
                     Some((name, folder)) => {
-                        return Ok(
-                            see_it_end(&mut channel, &wanted, &data_dir, &name, folder).await
-                        );
+                        return Ok(see_it_end(
+                            &mut channel,
+                            &wanted,
+                            &data_dir,
+                            &name,
+                            folder,
+                            host_of(folder),
+                        )
+                        .await);
                     }
                 },
                 OrderOutcome::Refused(why) => return Err(Failure::refused(why)),
@@ -77,6 +99,7 @@ async fn see_it_end(
     data_dir: &DataDir,
     name: &str,
     folder: Option<FolderId>,
+    host: Option<IpAddr>,
 ) -> String {
     let by = Instant::now() + STOPS_WITHIN;
     channel.until = by;
@@ -97,11 +120,16 @@ async fn see_it_end(
             complain!("store: `store up` will start {name} again: {error}");
         }
         if here.is_none() && !there {
-            let there = if node.is_some() { "" } else { " on its host" };
-            return format!(
-                "{name} is removed. Its data stays{there}: `store addsrv --name {name}` brings \
-                     it back."
-            );
+            let host = host.map(|host| format!(", {host}")).unwrap_or_default();
+            return match node {
+                Some(_) => format!(
+                    "{name} is removed. Its data stays: `store addsrv --name {name}` brings it back."
+                ),
+                None => format!(
+                    "{name} is removed. Its data stays on its host{host}: there, `store addsrv \
+                     --name {name} --existing` brings it back."
+                ),
+            };
         }
         if is_last {
             let who = here.map_or(String::new(), |pid| format!(" {pid}"));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::cluster::hosts;
 use crate::data_dir::{DataDir, Node, ServerSettings, Settings, owner};
 use crate::node::{load_balancer, server};
 use crate::options::command_line::StartArgs;
@@ -42,7 +43,7 @@ pub(crate) fn run(args: &StartArgs) -> CommandResult {
 pub(super) fn find(data_dir: &DataDir, names: &[String]) -> CommandResult<Vec<Node>> {
     let mut nodes = Vec::new();
     for name in names {
-        let node = data_dir.find(name)?;
+        let node = hosts::find_node(data_dir, name)?;
         if !nodes.contains(&node) {
             nodes.push(node);
         }

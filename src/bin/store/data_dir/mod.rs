@@ -168,7 +168,8 @@ impl DataDir {
         }
         let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
         Err(Failure::usage(format!(
-            "there is no node {name} in {}: it holds {known}; choose another folder with --dir",
+            "there is no node {name} in {}: it holds {known}; choose another folder with --dir, or \
+             run this on the node's host",
             self.dir.display()
         )))
     }

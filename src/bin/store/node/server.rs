@@ -66,7 +66,7 @@ pub(crate) fn plan(
 }
 
 /// Chooses the load balancers: those on the command line; otherwise the recorded ones and those of
-/// the same data folder; otherwise those of the variable, or the default.
+/// the same data folder or its servers; otherwise those of the variable, or the default.
 pub(crate) fn load_balancers(
     args: &ServerArgs,
     data_dir: &DataDir,
@@ -99,6 +99,9 @@ pub(crate) fn load_balancers(
         if !known.iter().any(|known| known.address() == lb.server) {
             known.push(lb.server.into());
         }
+    }
+    if recorded.is_empty() {
+        known.extend(cluster::hosts::lbs_in_use(data_dir)?);
     }
     if !known.is_empty() {
         return Ok(known);

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use common::cluster::ids::split_number;
 
-use crate::cluster::{diagnosis, query};
+use crate::cluster::{diagnosis, hosts, query};
 use crate::data_dir::{DataDir, LbSettings, ServerSettings};
 use crate::node::announce::LbAddresses;
 use crate::node::server;
@@ -65,9 +65,12 @@ impl<'a> Nodes<'a> {
             unreadable.iter().filter(|node| split_number(&node.name).0 == "srv-").count();
         // Removed servers are replaced only on request.
         let default = if is_part { 0 } else { DEFAULT_SERVERS.saturating_sub(self.removed.len()) };
-        while names.len() + left_out < args.servers.map_or(default, usize::from) {
+        let wanted = args.servers.map_or(default, usize::from).saturating_sub(left_out);
+        let taken =
+            if names.len() < wanted { hosts::names_elsewhere(data_dir)? } else { Vec::new() };
+        while names.len() < wanted {
             args.server.values.check()?;
-            names.push(data_dir.next_server_name(&names)?);
+            names.push(data_dir.next_server_name(&[&names[..], &taken].concat())?);
         }
         Ok(names)
     }

@@ -165,6 +165,9 @@ pub(crate) struct AddSrvArgs {
     /// Name of the server and of its folder [default: the next free srv-N]
     #[arg(long, value_parser = values::node_name)]
     pub(crate) name: Option<String>,
+    /// Fail instead of adding a server, if the data folder has none of that name
+    #[arg(long, requires = "name")]
+    pub(crate) existing: bool,
     /// Longest wait until the server votes; it then continues in the background. 0: do not wait
     #[arg(long, default_value = "60s", value_parser = common::input::duration, value_name = "TIME")]
     pub(crate) wait: Duration,

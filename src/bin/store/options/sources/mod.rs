@@ -38,8 +38,8 @@ pub(crate) use variables::Variables;
 pub(super) const STARTING: [&str; 6] = ["up", "addlb", "addsrv", "run", "start", "restart"];
 
 /// The options of those commands, but not of the nodes themselves.
-const OF_THE_COMMAND: [&str; 9] =
-    ["all", "config", "demo", "folder", "force", "help", "json", "key", "wait"];
+const OF_THE_COMMAND: [&str; 10] =
+    ["all", "config", "demo", "existing", "folder", "force", "help", "json", "key", "wait"];
 
 /// The options that `ip` stands for.
 const ADDRESSES: [&str; 2] = ["cip", "sip"];
