@@ -86,7 +86,7 @@ impl LbConfig {
             expect: 2,
             policy: Policy::default(),
             clients: PortOptions::default(),
-            http: HttpAccess::default(),
+            http: HttpAccess { follows_clients: true, ..HttpAccess::default() },
             max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
             options: Default::default(),
         }

@@ -65,7 +65,7 @@ fn two_passwords_work_during_a_rotation() {
 #[test]
 fn new_rights_reach_open_connections_of_both_passwords() {
     let home = with_user("--prefix shop:");
-    home.client("--login one.login ping").expect(0).says("answers in");
+    home.client("--login one.login ping --timeout 30s").expect(0).says("answers in");
     home.client("--login one.login ping other").expect(1).complains("not permitted");
     home.store("user passwd app --keep-old --password-file two").expect(0);
     let mut clients = ["one", "two"].map(|password| log_in(&home, password).unwrap());
@@ -119,7 +119,7 @@ fn the_cluster_key_comes_before_the_variables_for_clients() {
     fs::create_dir(home.cwd().join("other")).unwrap();
     fs::write(home.cwd().join("other/cluster.key"), "5a".repeat(32)).unwrap();
     let status = ["status", "--dir", "other", "--lb", &home.lb.to_string()];
-    home.client("--login one.login ping").expect(0);
+    home.client("--login one.login ping --timeout 30s").expect(0);
     with("STORE_LOGIN", "one.login", &status).expect(0);
     with("STORE_LOGIN", "two.login", &status).expect(3);
 }
