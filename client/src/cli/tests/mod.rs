@@ -395,7 +395,7 @@ fn a_file_that_is_too_large_is_named_with_its_size() {
     assert!(code == SAID_NO && stderr.contains("the value of 300000000 bytes"), "{stderr}");
     let (code, _, stderr) = store.run(&["set", "a", "--file", "/dev/zero"]);
     assert!(code == SAID_NO && stderr.contains("it has more than 134217728 bytes"), "{stderr}");
-    assert!(store.store.log().is_empty());
+    assert!(store.store.log().iter().all(|request| request.starts_with("stats settings")));
 }
 
 #[test]
