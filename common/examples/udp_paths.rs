@@ -145,7 +145,7 @@ impl Receive for Near {
 
 fn endpoint(ip: Ipv4Addr) -> Result<Endpoint, Error> {
     let client = SocketAddr::from((ip, PORT));
-    let party = Party::LoadBalancer { name: ip.to_string(), client, process: 0 };
+    let party = Party::LoadBalancer { name: ip.to_string(), client, process: 0, sentinel: None };
     let hello = Hello::new(party);
     let socket = UdpSocket::bind((ip, PORT))?;
     Ok(Endpoint::new(socket, &ClusterKey::from_bytes([1; 32]), hello)?)

@@ -200,6 +200,7 @@ fn report(cluster: ClusterId, record: &MemberRecord) -> Report {
     let (id, address) = (record.id, record.info.peer);
     Report {
         newest_format: 3,
+        sentinels: Vec::new(),
         info: record.info.clone(),
         member: Some((cluster, id)),
         list_version: 2_000_000_003,
@@ -265,7 +266,12 @@ pub(crate) fn controls() -> Vec<Vec<u8>> {
     let record = MemberRecord { id, voter: true, info: info() };
     let report = report(cluster, &record);
     let parties = [
-        Party::LoadBalancer { name: "lb-1".to_owned(), client: address, process: 7 },
+        Party::LoadBalancer {
+            name: "lb-1".to_owned(),
+            client: address,
+            process: 7,
+            sentinel: None,
+        },
         Party::Member {
             cluster,
             id,

@@ -65,8 +65,30 @@ systemctl start store-lb@lb-1
 systemctl start store-server@srv-1
 client --lb 127.0.0.2 --timeout 20s set new yes
 curl -sf --noproxy '*' http://127.0.0.2:7080/metrics | grep -q '^store_info{name="srv-1"'
+
+# With the socket unit, the ports stay open without a process, and a client starts the next one.
+mkdir /etc/systemd/system/store-lb@.socket.d
+printf '%s\n' '[Unit]' DefaultDependencies=no '[Socket]' ListenStream= \
+    ListenStream={127.0.0.2:5002,127.0.0.2:26379,/run/store/lb} \
+    >/etc/systemd/system/store-lb@.socket.d/test.conf
+echo 'LB_OPTIONS="--sentinel-port 26379 --unix-socket /run/store/lb"' >>/etc/default/store
+systemctl daemon-reload
+systemctl stop store-lb@lb-1
+systemctl start store-lb@lb-1.socket
+systemctl start store-lb@lb-1
+systemctl stop store-lb@lb-1
+there /run/store/lb
+exec 3<>/dev/tcp/127.0.0.2/5002
+printf 'get new\r\n' >&3
+is 'a client that has waited' 'VALUE new' "$(head -c 9 <&3)"
+systemctl restart store-lb@lb-1
+exec 3<>/dev/tcp/127.0.0.2/26379
+printf 'PING\r\n' >&3
+is 'the sentinel' +PONG "$(head -c 5 <&3)"
+
 # Whoever has no data keeps nothing.
 dpkg --remove store
+is 'the socket' inactive "$(state store-lb@lb-1.socket)"
 rm -r /var/lib/store/*
 dpkg --purge store
 gone /var/lib/store /etc/store /etc/default/store

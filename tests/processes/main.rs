@@ -43,6 +43,7 @@ mod gaps;
 mod golden_folders;
 mod golden_maker;
 mod greedy;
+mod handover;
 mod health;
 mod hints;
 mod input;

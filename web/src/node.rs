@@ -43,6 +43,16 @@ pub struct HttpAccess {
     pub follows_clients: bool,
 }
 
+impl HttpAccess {
+    /// Reads the token, as the start of a port does.
+    ///
+    /// # Errors
+    /// Its file cannot be used.
+    pub fn check(&self) -> std::io::Result<()> {
+        self.token_file.iter().try_for_each(|file| Token::of(file.clone()).read().map(drop))
+    }
+}
+
 /// An administrator at the HTTP port, who gives orders to the leader.
 #[derive(Debug)]
 pub struct Administrator {

@@ -18,6 +18,7 @@ use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::Response;
 use axum::routing::get;
 use common::cluster::status::NodeKind;
+use common::os::handover;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -57,6 +58,9 @@ const REVIEW_EVERY: Duration = Duration::from_millis(250);
 const PRIVATE: &str = "Clients of this cluster must log in, so only the load balancer's own machine \
                        sees this page. Use ssh -L, or open it to all with the option --http.\n";
 
+/// At a restart, the connections that are accepted already have this long for their answers.
+const LAST_ANSWERS: Duration = Duration::from_millis(100);
+
 /// A page loads and asks only what is on this port, and no other site shows it in a frame.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; \
@@ -82,10 +86,16 @@ impl HttpPort {
             let _within = runtime.enter();
             tokio::net::TcpListener::from_std(listener)?
         };
+        let listening = handover::listening(&listener);
+        let port = listener.local_addr()?.port();
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let serving = move || {
             runtime.block_on(stopped.run_until_cancelled(serve(&listener, node)));
+            drop((listener, listening));
+            if handover::stays_open(port) && runtime.metrics().num_alive_tasks() > 0 {
+                runtime.block_on(async { tokio::time::sleep(LAST_ANSWERS).await });
+            }
         };
         let thread = std::thread::Builder::new().name("http".to_owned()).spawn(serving)?;
         Ok(HttpPort { stop, thread: Some(thread) })

@@ -3,6 +3,7 @@
 pub mod dns;
 pub mod files;
 pub mod folder_lock;
+pub mod handover;
 pub(crate) mod reload;
 pub mod sockets;
 pub mod systemd;

@@ -12,6 +12,8 @@ pub struct Sockets {
     pub peer: UdpSocket,
     /// For HTTP, if the node serves it.
     pub http: Option<TcpListener>,
+    /// For Sentinel's protocol, if a load balancer serves it.
+    pub sentinel: Option<TcpListener>,
     /// Where clients reach this node.
     pub client_address: SocketAddr,
     /// Where servers and load balancers reach it.
@@ -30,7 +32,15 @@ impl Sockets {
         peer.set_nonblocking(true)?;
         let (client_address, peer_address) = (client.local_addr()?, peer.local_addr()?);
         let (http, http_address) = (None, None);
-        Ok(Sockets { client, peer, http, client_address, peer_address, http_address })
+        Ok(Sockets {
+            client,
+            peer,
+            http,
+            sentinel: None,
+            client_address,
+            peer_address,
+            http_address,
+        })
     }
 
     /// The same sockets with one for HTTP. If that listens on all addresses, it is reached at the

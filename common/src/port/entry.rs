@@ -1,6 +1,6 @@
 //! The way of a client from its accepted socket to its connection: proxy, TLS and protocol.
 
-use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,12 +8,13 @@ use bytes::BytesMut;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::tcp::OwnedWriteHalf;
 use tokio_util::sync::CancellationToken;
 
-use super::access::{Access, Gate, TlsSession};
+use super::access::{Gate, TlsSession};
 use super::connection::Connection;
 use super::large_requests::LargeRequests;
+use super::moved::{Arrival, Resumed};
 use super::reply_side::ReplySide;
 use super::request_side::RequestSide;
 use super::task::Task;
@@ -22,7 +23,7 @@ use super::{ClientAddress, Counters, INITIAL_BYTES, PortConfig, Service};
 use crate::auth::unauthenticated::PendingAuth;
 use crate::protocol::memcached::Memcached;
 use crate::protocol::resp::Resp;
-use crate::protocol::{Codec, Protocol};
+use crate::protocol::{Codec, CodecState, Protocol};
 use crate::telemetry::audit;
 
 /// After this time without a packet, the system asks whether the client's machine is still there. With
@@ -39,6 +40,7 @@ struct Entered {
     session: Option<Arc<TlsSession>>,
     gate: Gate,
     input: BytesMut,
+    resumed: Option<Box<Resumed>>,
 }
 
 impl Entered {
@@ -49,7 +51,7 @@ impl Entered {
         service: Arc<dyn Service>,
         shutdown: CancellationToken,
     ) -> impl Future<Output = bool> {
-        let Entered { protocol, registration, read, write, session, gate, input } = self;
+        let Entered { protocol, registration, read, write, session, gate, input, resumed } = self;
         let client = registration.client.origin();
         let link = ReplySide::<C>::new(
             write,
@@ -59,15 +61,18 @@ impl Entered {
         );
         let mut connection = Connection::admitted(protocol, client, gate, input, config.clone());
         connection.register(registration);
+        if let Some(resumed) = resumed {
+            connection.resume(*resumed);
+        }
         Task::new(read, link, config, large, service).serve(Box::new(connection), shutdown)
     }
 }
 
 /// Serves one client, until its connection ends.
 pub(super) async fn serve_one(
-    (mut socket, client): (TcpStream, ClientAddress),
+    (mut socket, mut arrival): (TcpStream, Arrival),
     pending_auth: PendingAuth,
-    config: PortConfig,
+    mut config: PortConfig,
     large: Arc<LargeRequests>,
     service: Arc<dyn Service>,
     shutdown: CancellationToken,
@@ -91,49 +96,31 @@ pub(super) async fn serve_one(
     #[cfg(target_os = "linux")]
     let _ = socket2::SockRef::from(&socket)
         .set_tcp_notsent_lowat(super::reply_side::QUANTUM_BYTES as u32);
+    let client = arrival.client;
     config.counters.opened(client);
     let mut open = Open(config.counters.clone(), client);
-    let mut input = BytesMut::with_capacity(INITIAL_BYTES);
-    let named = config.proxies.client(client, &mut socket, &mut input);
-    let Some(Some(client)) = shutdown.run_until_cancelled(named).await else { return };
-    config.counters.renamed(std::mem::replace(&mut open.1, client), client);
-    let registration = Registration::new(&socket, client, shutdown.clone(), &config);
-    let entered = tokio::select! {
-        biased;
-        () = shutdown.cancelled() => return,
-        () = idle(config.idle_timeout.filter(|_| !config.access.is_guarded())) => return,
-        entered = enter((socket, client, input), pending_auth, &config.access) => entered,
-    };
-    match entered {
-        Ok(((read, write), (session, gate, mut input))) => {
-            config.counters.read(input.len());
-            let mut read = RequestSide::new(read, session.clone(), config.counters.clone());
-            let protocol = tokio::select! {
-                biased;
-                protocol = read.protocol(&mut input, gate.is_open()) => protocol,
-                () = shutdown.cancelled() => None,
-                () = idle(config.idle_timeout) => None,
-            };
-            if protocol.is_none() {
-                // The client has sent no request. Its connection only says goodbye.
-                input.clear();
-                shutdown.cancel();
-            }
-            let protocol = protocol.unwrap_or_default();
-            let entered = Entered { protocol, registration, read, write, session, gate, input };
-            let ends_process = match protocol {
-                Protocol::Memcached => {
-                    entered.serve::<Memcached>(config, large, service, shutdown).await
-                }
-                Protocol::Resp => entered.serve::<Resp>(config, large, service, shutdown).await,
-            };
-            if ends_process {
-                audit::note("client", client, "shutdown");
-                // The program ends as with any other SIGTERM. The call cannot fail.
-                let _ = kill(Pid::this(), Signal::SIGTERM);
-            }
+    arrival.input.reserve(INITIAL_BYTES);
+    if arrival.id.is_none() {
+        let named = config.proxies.client(client, &mut socket, &mut arrival.input);
+        match shutdown.run_until_cancelled(named).await {
+            Some(Some(client)) => arrival.client = client,
+            None if config.drains => return arrival.pass_on(socket),
+            None | Some(None) => return,
         }
-        Err(error) => tracing::debug!(%error, "a client was not admitted"),
+    }
+    let client = arrival.client;
+    config.counters.renamed(std::mem::replace(&mut open.1, client), client);
+    let Some(entered) = enter((socket, arrival), pending_auth, &mut config, &shutdown).await else {
+        return;
+    };
+    let ends_process = match entered.protocol {
+        Protocol::Memcached => entered.serve::<Memcached>(config, large, service, shutdown).await,
+        Protocol::Resp => entered.serve::<Resp>(config, large, service, shutdown).await,
+    };
+    if ends_process {
+        audit::note("client", client, "shutdown");
+        // The program ends as with any other SIGTERM. The call cannot fail.
+        let _ = kill(Pid::this(), Signal::SIGTERM);
     }
 }
 
@@ -145,14 +132,63 @@ async fn idle(timeout: Option<Duration>) {
     }
 }
 
-/// Admits a client, with a TLS handshake if the port requires it.
+/// Admits a client, with a TLS handshake if the port requires it, and finds its protocol.
 async fn enter(
-    (socket, client, mut input): (TcpStream, ClientAddress, BytesMut),
+    (socket, arrival): (TcpStream, Arrival),
     pending_auth: PendingAuth,
-    access: &Access,
-) -> io::Result<((OwnedReadHalf, OwnedWriteHalf), (Option<Arc<TlsSession>>, Gate, BytesMut))> {
-    let (mut from, mut to) = socket.into_split();
-    let (session, gate) =
-        access.admit(pending_auth, client, &mut from, &mut to, &mut input).await?;
-    Ok(((from, to), (session.map(Arc::new), gate, input)))
+    config: &mut PortConfig,
+    shutdown: &CancellationToken,
+) -> Option<Entered> {
+    let Arrival { client, id, resumed, mut input } = arrival;
+    let registration = Registration::new(&socket, (client, id), shutdown.clone(), config);
+    let access = &config.access;
+    // Where everybody gets in, a client may be silent for as long as it likes.
+    let pending_auth = Some(pending_auth).filter(|_| access.is_guarded()).unwrap_or_default();
+    let mut is_idle = pin!(idle(config.idle_timeout.filter(|_| !access.is_guarded())));
+    if resumed.is_none() && input.is_empty() {
+        tokio::select! {
+            biased;
+            () = shutdown.cancelled() => {
+                if config.drains && !registration.client.is_killed() {
+                    Arrival { client, id: Some(registration.client.id), resumed, input }.pass_on(socket);
+                }
+                return None;
+            }
+            () = &mut is_idle => return None,
+            _ = socket.readable() => {}
+        }
+    }
+    let (mut read, mut write) = socket.into_split();
+    let (session, gate) = match resumed {
+        Some(_) => (None, access.readmit(pending_auth)?),
+        None => tokio::select! {
+            biased;
+            admitted = access.admit(pending_auth, client, &mut read, &mut write, &mut input) => {
+                admitted.inspect_err(|error| tracing::debug!(%error, "a client was not admitted")).ok()?
+            }
+            () = shutdown.cancelled() => return None,
+            () = is_idle => return None,
+        },
+    };
+    config.counters.read(input.len());
+    let session = session.map(Arc::new);
+    let mut read = RequestSide::new(read, session.clone(), config.counters.clone());
+    let protocol = match resumed.as_ref().map(|resumed| &resumed.codec) {
+        Some(CodecState::Memcached) => Some(Protocol::Memcached),
+        Some(CodecState::Resp(_)) => Some(Protocol::Resp),
+        None => tokio::select! {
+            biased;
+            protocol = read.protocol(&mut input, gate.is_open()) => protocol,
+            () = shutdown.cancelled() => None,
+            () = idle(config.idle_timeout) => None,
+        },
+    };
+    if protocol.is_none() {
+        // The client has sent no request. Its connection only says goodbye.
+        input.clear();
+        config.drains = false;
+        shutdown.cancel();
+    }
+    let protocol = protocol.unwrap_or_default();
+    Some(Entered { protocol, registration, read, write, session, gate, input, resumed })
 }

@@ -52,11 +52,13 @@ mod counters;
 mod entry;
 mod framed;
 mod large_requests;
+mod moved;
 mod over_limit;
 mod proxy;
 mod reply_side;
 mod request_side;
 mod responder;
+mod sentinel;
 mod slow_log;
 pub mod stats;
 mod task;
@@ -79,17 +81,18 @@ use model::limits::{
     DEFAULT_MAX_BUFFER_BYTES, DEFAULT_MAX_CONNECTIONS, DEFAULT_MAX_VALUE_BYTES,
     MAX_FORWARDED_REPLY_BYTES, MAX_KEY_BYTES, MAX_PIPELINE_BYTES, REQUEST_DEADLINE,
 };
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::cluster_key::ClusterKey;
 use crate::auth::unauthenticated::UnauthenticatedTasks;
-use crate::os::reload;
+use crate::os::{handover, reload};
 use channels::Channels;
 use channels::runner::Runner;
 use entry::serve_one;
 use large_requests::LargeRequests;
+use moved::Arrival;
 use over_limit::OverLimit;
 use workers::Workers;
 
@@ -100,6 +103,7 @@ pub use counters::Counters;
 pub use over_limit::{OVER_LIMIT, WATCHING};
 pub use proxy::{Proxies, ProxyPlace};
 pub use responder::Responder;
+pub use sentinel::serve_sentinel;
 pub use slow_log::{Sender, SlowLog, Wait, Waits};
 pub use unix_socket::{UnixSocket, UnixSocketFile};
 pub use waiter::{Call, Waiter, WaiterStep};
@@ -109,8 +113,11 @@ const INITIAL_BYTES: usize = 4 * 1024;
 /// A buffer that has grown above this size is not kept once it is empty.
 pub const KEEP_BYTES: usize = 64 * 1024;
 
+/// The connections of a port that [drains](PortConfig::drains) may begin batches for this long.
+pub const DRAIN_WITHIN: Duration = Duration::from_secs(2);
+
 /// After a shutdown, the service has this long to return the batches that it still has.
-const DRAIN: Duration = Duration::from_secs(1);
+const RETURN_WITHIN: Duration = Duration::from_secs(1);
 
 /// A client must complete its TLS handshake and log in within this time, if the port requires it.
 const ENTER_WITHIN: Duration = Duration::from_secs(10);
@@ -207,6 +214,9 @@ pub struct PortConfig {
     pub counters: Arc<Counters>,
     /// The hub of its subscribers.
     pub channels: Channels,
+    /// At a shutdown, each connection goes on until it is idle, or moves to the next process. The
+    /// service must work for [`DRAIN_WITHIN`] more.
+    pub drains: bool,
 }
 
 impl PortConfig {
@@ -237,6 +247,7 @@ impl PortConfig {
             max_pipeline_bytes: MAX_PIPELINE_BYTES,
             counters: Arc::default(),
             channels: Channels::default(),
+            drains: false,
         })
     }
 
@@ -269,6 +280,7 @@ impl Default for PortConfig {
             max_pipeline_bytes: MAX_PIPELINE_BYTES,
             counters: Arc::default(),
             channels: Channels::default(),
+            drains: false,
         }
     }
 }
@@ -280,7 +292,7 @@ pub struct Listener;
 impl Listener {
     /// Serves the clients of `listener` until `shutdown` is cancelled. Then it accepts and reads no
     /// more, waits up to a second for batches that the service still has, and closes all
-    /// connections.
+    /// connections. If it [drains](PortConfig::drains), that comes first.
     ///
     /// Connections are tasks of the runtime that runs this future, or of workers. That runtime must
     /// have IO and time enabled. Dropping the future closes everything at once.
@@ -307,6 +319,7 @@ impl Listener {
         show_rules(&config, is_reached);
         // Where that is refused there is room for fewer at once, and the others try again.
         let _ = socket2::SockRef::from(&listener).listen(BACKLOG);
+        let listening = handover::listening(&listener);
         let unix = config.unix_socket.take();
         let large = Arc::new(LargeRequests::new(config.max_buffer_bytes));
         let hub = Runner::start(&config, service.clone());
@@ -314,6 +327,12 @@ impl Listener {
         let (mut connections, mut over_limit) = (JoinSet::new(), OverLimit::default());
         let mut unauthenticated = UnauthenticatedTasks::default();
         let mut warned = None;
+        if config.drains && handover::has_inherited() {
+            // Clients that have waited through a restart are not refused for a lack of settings.
+            let confirmed = tokio::time::timeout(config.answer_within, config.access.confirmed());
+            shutdown.run_until_cancelled(confirmed).await;
+        }
+        let mut inherited = Arrival::inherited();
         let rereading = reread(Arc::clone(&config.access));
         tokio::pin!(rereading);
         loop {
@@ -325,7 +344,7 @@ impl Listener {
                 () = &mut rereading => {}
                 _ = changes.changed() => show_rules(&config, is_reached),
                 () = unauthenticated.end_late(ENTER_WITHIN) => {}
-                accepted = unix_socket::accept(&listener, unix.as_deref()) => match accepted {
+                accepted = next_client(&mut inherited, &listener, unix.as_deref()) => match accepted {
                     Ok((socket, client)) => {
                         let is_full = connections.len() >= config.max_connections;
                         // Where everybody gets in, a client whose task has not begun yet may stay.
@@ -346,13 +365,28 @@ impl Listener {
                 },
             }
         }
-        drop((listener, unix));
+        drop((listener, listening, unix));
+        inherited.into_iter().for_each(|(socket, arrival)| arrival.pass_on(socket));
+        let within = RETURN_WITHIN + if config.drains { DRAIN_WITHIN } else { Duration::ZERO };
         let drained = async { while connections.join_next().await.is_some() {} };
-        if tokio::time::timeout(DRAIN, drained).await.is_err() {
+        if tokio::time::timeout(within, drained).await.is_err() {
             tracing::warn!("closed connections whose requests were not answered in time");
         }
         hub.stop().await;
     }
+}
+
+/// The next client: one of the process before this one, or else a new one.
+async fn next_client(
+    inherited: &mut Vec<(TcpStream, Arrival)>,
+    tcp: &TcpListener,
+    unix: Option<&UnixSocket>,
+) -> io::Result<(TcpStream, Arrival)> {
+    if let Some(client) = inherited.pop() {
+        return Ok(client);
+    }
+    let (socket, client) = unix_socket::accept(tcp, unix).await?;
+    Ok((socket, Arrival::new(client)))
 }
 
 /// Makes the counters show the rules in force. `is_reached`: other hosts can reach the port.

@@ -96,6 +96,17 @@ impl<C> ReplySide<C> {
         &self.client
     }
 
+    /// Waits for the thread that has finished the last batch, which may still hold this for a moment.
+    pub(super) async fn into_socket(mut self: Arc<Self>) -> OwnedWriteHalf {
+        loop {
+            match Arc::try_unwrap(self) {
+                Ok(own) => return own.socket,
+                Err(shared) => self = shared,
+            }
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
     /// Tells a TLS client that the connection ends on purpose. If it does not read for a while, or
     /// has got only a part of a reply, it only sees the end.
     pub(super) async fn say_goodbye(&self) {

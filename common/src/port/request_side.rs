@@ -25,6 +25,9 @@ const NEXT_LINE_WITHIN: Duration = Duration::from_millis(250);
 /// reply instead of a reset.
 pub(super) const LINGER: Duration = Duration::from_secs(1);
 
+/// When a port stops, that ends early if the client sends nothing for this time.
+pub(super) const QUIET: Duration = Duration::from_millis(250);
+
 /// Reads and decrypts what a client sends.
 pub(super) struct RequestSide {
     socket: OwnedReadHalf,
@@ -56,6 +59,14 @@ impl RequestSide {
             sealed: BytesMut::new(),
         });
         RequestSide { socket, tls, read_bytes: INITIAL_BYTES, counters }
+    }
+
+    pub(super) fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    pub(super) fn into_socket(self) -> OwnedReadHalf {
+        self.socket
     }
 
     /// Reads until `input` tells the protocol. `None` if the connection ends before.
@@ -170,15 +181,17 @@ impl RequestSide {
     }
 
     /// Announces the end and discards what the client still sends. Closing with unread bytes would
-    /// reset the connection, and the reply could be lost.
-    pub(super) async fn linger(&mut self) {
+    /// reset the connection, and the reply could be lost. It waits for up to `pause` for more bytes.
+    pub(super) async fn linger(&mut self, pause: Duration) {
         let socket: &TcpStream = self.socket.as_ref();
         if socket2::SockRef::from(socket).shutdown(std::net::Shutdown::Write).is_err() {
             return;
         }
         let mut discarded = BytesMut::with_capacity(KEEP_BYTES);
         let drain = async {
-            while let Ok(bytes @ 1..) = self.socket.read_buf(&mut discarded).await {
+            while let Ok(Ok(bytes @ 1..)) =
+                tokio::time::timeout(pause, self.socket.read_buf(&mut discarded)).await
+            {
                 self.counters.read(bytes);
                 discarded.clear();
             }

@@ -16,11 +16,13 @@ use tokio_util::sync::CancellationToken;
 use super::batch::{Finished, way_back};
 use super::connection::{Connection, Ending, Step};
 use super::large_requests::{LargeRequests, Place};
+use super::moved::Arrival;
 use super::reply_side::ReplySide;
-use super::request_side::RequestSide;
+use super::request_side::{LINGER, QUIET, RequestSide};
 use super::tools::Load;
 use super::watch::{LookedAt, Watcher};
 use super::{KEEP_BYTES, PortConfig, Service, workers};
+use crate::os::handover;
 use crate::protocol::{Codec, Replies};
 
 /// Other tasks get their turn after so many reads, writes and batches of one connection.
@@ -135,6 +137,7 @@ impl<C: Codec> Task<C> {
                 if stopped.as_mut().poll(cx).is_ready() {
                     match self.link.client().is_killed() {
                         true => connection.handle_kill(now),
+                        false if self.config.drains => self.drain(cx, now, &mut connection),
                         false => connection.handle_stop(now),
                     }
                 }
@@ -155,13 +158,32 @@ impl<C: Codec> Task<C> {
         };
         self.log(ending, connection.held_bytes());
         let ends_process = connection.ends_process();
+        let moved = connection.take_moved();
+        let was_busy = connection.was_busy_in_drain();
         drop(connection);
         let (mut client, link) = self.into_socket();
+        if let Some((resumed, input)) = moved {
+            let known =
+                Arrival { id: Some(link.client().id), ..Arrival::new(link.client().origin()) };
+            if let Ok(socket) = client.into_socket().reunite(link.into_socket().await) {
+                Arrival { resumed: Some(Box::new(resumed)), input, ..known }.pass_on(socket);
+            }
+            return false;
+        }
         link.say_goodbye().await;
         if ending == Ending::Lingering {
-            client.linger().await;
+            client.linger(LINGER).await;
+        } else if was_busy {
+            client.linger(QUIET).await;
         }
         ends_process
+    }
+
+    #[cold]
+    fn drain(&mut self, cx: &mut Context<'_>, now: Duration, connection: &mut Connection<C>) {
+        connection.handle_drain(now, handover::has_successor() && !self.client.has_tls());
+        // Before the clock counts: a client whose bytes have arrived is not silent.
+        let _ = self.read(cx, now, connection);
     }
 
     /// Gives up all places.

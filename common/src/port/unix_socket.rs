@@ -12,6 +12,7 @@ use tokio::net::{TcpListener, TcpStream, UnixListener};
 
 use super::{BACKLOG, ClientAddress};
 use crate::input::text_file::FileError;
+use crate::os::handover::{self, Listening};
 
 /// Where a Unix socket is, and who may use it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -22,13 +23,16 @@ pub struct UnixSocketFile {
     pub mode: u32,
 }
 
-/// A socket that listens. Its file is removed with it.
+/// A socket that listens. Its file is removed with it, unless another process has the socket, too.
 #[derive(Debug)]
 pub struct UnixSocket {
     listener: UnixListener,
     path: PathBuf,
     /// The device and the inode of the file. Another process may have replaced it by the end.
     identity: (u64, u64),
+    /// Whether systemd has made it.
+    is_activated: bool,
+    _listening: Listening,
 }
 
 impl UnixSocketFile {
@@ -50,6 +54,14 @@ impl UnixSocketFile {
         }
     }
 
+    /// Listens for a moment, which needs a runtime.
+    ///
+    /// # Errors
+    /// Why a port could not listen there.
+    pub fn probe(&self) -> Result<(), FileError> {
+        self.bind().map(drop)
+    }
+
     fn error(&self, why: impl std::fmt::Display) -> FileError {
         let why = format!("cannot listen there: {why}; choose another path with --unix-socket");
         FileError::new(&self.path, why)
@@ -59,14 +71,29 @@ impl UnixSocketFile {
     pub(super) fn bind(&self) -> Result<UnixSocket, FileError> {
         let address = self.check()?;
         let bind = || {
-            remove_if_stale(&self.path, &address)?;
-            let socket = new_socket()?;
-            socket.bind(&address)?;
+            let (socket, is_activated) = match handover::take_unix(&self.path) {
+                Some((socket, is_activated)) => (Socket::from(socket), is_activated),
+                None => {
+                    remove_if_stale(&self.path, &address)?;
+                    let socket = new_socket()?;
+                    socket.bind(&address)?;
+                    (socket, false)
+                }
+            };
+            socket.set_nonblocking(true)?;
             // Nobody can connect before `listen`, so the mode of the umask never counts.
-            fs::set_permissions(&self.path, Permissions::from_mode(self.mode))?;
+            if !is_activated {
+                fs::set_permissions(&self.path, Permissions::from_mode(self.mode))?;
+            }
             socket.listen(BACKLOG)?;
             let listener = UnixListener::from_std(OwnedFd::from(socket).into())?;
-            Ok(UnixSocket { listener, path: self.path.clone(), identity: identity(&self.path)? })
+            Ok(UnixSocket {
+                _listening: handover::listening(&listener),
+                is_activated,
+                listener,
+                path: self.path.clone(),
+                identity: identity(&self.path)?,
+            })
         };
         bind().map_err(|error: io::Error| self.error(error))
     }
@@ -110,7 +137,8 @@ impl UnixSocket {
 
 impl Drop for UnixSocket {
     fn drop(&mut self) {
-        if identity(&self.path).is_ok_and(|there| there == self.identity) {
+        let stays = self.is_activated || handover::has_successor();
+        if !stays && identity(&self.path).is_ok_and(|there| there == self.identity) {
             // If it stays, the next start replaces it.
             let _ = fs::remove_file(&self.path);
         }

@@ -138,6 +138,13 @@ impl Waiter {
         }
     }
 
+    /// Its command, with the time that is left.
+    pub(super) fn rest(&self, now: Duration) -> Blocking {
+        let mut rest = self.command.clone();
+        rest.timeout = self.deadline().saturating_sub(now);
+        rest
+    }
+
     /// Whether there was no element for it at first.
     pub fn has_waited(&self) -> bool {
         self.has_waited

@@ -7,6 +7,7 @@ use model::request::{List, Request, WriteIds};
 use model::response::Response;
 use model::response::refusal::Refusal;
 use model::transaction::Scope;
+use serde::{Deserialize, Serialize};
 
 use super::node::Node;
 use super::replies::Replies;
@@ -105,6 +106,18 @@ pub trait Codec: Send + Sync + 'static {
         0
     }
 
+    /// Whether the client has begun a transaction that takes several requests.
+    fn is_in_transaction(&self) -> bool {
+        false
+    }
+
+    /// What another process needs to go on with the same input, if it can. All requests must be
+    /// answered.
+    fn save(&mut self) -> Option<CodecState>;
+
+    /// Goes on from there.
+    fn restore(&mut self, _state: CodecState) {}
+
     /// What a request means if its client has not logged in: a login, or a request without effect
     /// that takes its place.
     fn as_login(request: Request) -> Unauthenticated;
@@ -148,6 +161,39 @@ pub trait Codec: Send + Sync + 'static {
     /// Another node has answered the first half of a request as if it were whole. Returns that answer
     /// without its [`Response::End`], or `None` if it is a refusal.
     fn without_end(relayed: &Bytes) -> Option<Bytes>;
+}
+
+/// A codec between two requests.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CodecState {
+    /// memcached's protocols keep nothing.
+    Memcached,
+    /// Redis's protocol.
+    Resp(RespState),
+}
+
+/// What a Redis client has chosen for its connection, and what it watches.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RespState {
+    pub(super) is_resp3: bool,
+    pub(super) is_muted: bool,
+    pub(super) db: u8,
+    pub(super) name: Vec<u8>,
+    pub(super) library: Vec<u8>,
+    pub(super) library_version: Vec<u8>,
+    /// `None` if a `WATCH` has failed.
+    pub(super) watched: Option<Vec<WatchedKey>>,
+}
+
+/// A key as `WATCH` has seen it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct WatchedKey {
+    pub(super) db: u8,
+    pub(super) key: Box<[u8]>,
+    pub(super) since: u64,
+    pub(super) existed: bool,
 }
 
 /// The result of a step of decoding.

@@ -19,7 +19,7 @@ use model::transaction::ReplyForm;
 use memcached::Memcached;
 use resp::Resp;
 
-pub use codec::{BatchEnd, Codec, Login, Notice, Parsed, Unauthenticated};
+pub use codec::{BatchEnd, Codec, CodecState, Login, Notice, Parsed, RespState, Unauthenticated};
 pub use node::{ClientState, Node};
 pub use replies::{Mark, Replies};
 pub use subscription::{Change, Topic};

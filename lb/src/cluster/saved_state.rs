@@ -87,6 +87,14 @@ pub fn peek(dir: &Path) -> Option<SavedState> {
     either(&path(dir), read).ok().flatten()
 }
 
+/// Checks that a start could read it, and changes nothing.
+///
+/// # Errors
+/// As [`load`].
+pub fn check(dir: &Path) -> anyhow::Result<()> {
+    either(&path(dir), read).map(drop)
+}
+
 fn read(path: &Path) -> anyhow::Result<Option<SavedState>> {
     let text = match fs::read(path) {
         Ok(text) => text,

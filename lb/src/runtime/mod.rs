@@ -4,6 +4,7 @@
 //! client port reads the balancer's state in between, on the tasks of its connections.
 
 mod client_port;
+mod sentinel;
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
@@ -21,7 +22,7 @@ use common::cluster::status::NodeKind;
 use common::os::folder_lock::FolderLock;
 use common::os::sockets::Sockets;
 use common::os::time::unix_ms;
-use common::port::{Access, Listener, PortConfig, usage};
+use common::port::{Access, DRAIN_WITHIN, Listener, PortConfig, usage};
 use common::quic::{ClusterKey, Endpoint, Lane, Link, Receive, key_rotation};
 use common::telemetry::audit;
 use model::limits::PROBE_TIMEOUT;
@@ -40,6 +41,7 @@ use crate::cluster::registry::LinkId;
 use crate::cluster::saved_state;
 use crate::config::LbConfig;
 use client_port::ClientPort;
+use sentinel::Sentinel;
 
 /// The interval of the balancer's ticks. It is a small part of the second after which a server is
 /// silent.
@@ -85,7 +87,18 @@ async fn serve(
     let listener =
         TcpListener::from_std(sockets.client).context("cannot listen on the client socket")?;
     let (client, peer) = (sockets.client_address, sockets.peer_address);
-    let from = Party::LoadBalancer { name: config.name.clone(), client, process: rand::random() };
+    let port_config = PortConfig::new(&config.clients, &key, config.max_value_bytes)?;
+    let port_config = PortConfig { drains: true, ..port_config };
+    let access = port_config.access.clone();
+    access.set_settings(&Arc::default(), false);
+    let sentinel = sockets.sentinel.map(|socket| Sentinel::start(socket, client, &port_config));
+    let sentinel = sentinel.transpose().context("cannot serve Sentinel's protocol")?;
+    let from = Party::LoadBalancer {
+        name: config.name.clone(),
+        client,
+        process: rand::random(),
+        sentinel: sentinel.as_ref().map(Sentinel::address),
+    };
     let hello = Hello::new(from);
     let endpoint = Endpoint::reached_at(peer, sockets.peer, &key, hello)
         .context("cannot use the UDP socket for servers")?;
@@ -105,7 +118,6 @@ async fn serve(
     let balancer = Arc::new(Mutex::new(Balancer::new(settings, saved)));
     let started = Instant::now();
 
-    let port_config = PortConfig::new(&config.clients, &key, config.max_value_bytes)?;
     let counters = port_config.counters.clone();
     let port = client.port();
     let port = ClientPort::new(balancer.clone(), config.policy, started, counters, port);
@@ -117,8 +129,6 @@ async fn serve(
     let http = sockets.http.map(|socket| HttpPort::start(socket, open()));
     let _http = http.transpose().context("cannot serve HTTP")?;
     let _reporting = AbortOnDropHandle::new(tokio::spawn(web::report_start(node())));
-    let access = port_config.access.clone();
-    access.set_settings(&Arc::default(), false);
     let rotating = key_rotation::follow(config.key_file, key, endpoint.clone(), access.clone());
     let _rotating = AbortOnDropHandle::new(tokio::spawn(rotating));
     let port_config =
@@ -126,7 +136,8 @@ async fn serve(
     ready();
 
     let (sender, inputs) = mpsc::channel(MAX_INPUTS);
-    let event_loop = EventLoop {
+    let mut event_loop = EventLoop {
+        sentinel,
         balancer,
         port,
         started,
@@ -141,11 +152,16 @@ async fn serve(
         inputs: sender,
     };
     let ended = event_loop.serve(inputs, administrators, &shutdown, port_config).await;
+    if let Some(sentinel) = event_loop.sentinel.take() {
+        sentinel.end().await;
+    }
+    drop(event_loop);
     endpoint.close().await;
     ended.context("the client port broke down")
 }
 
 struct EventLoop {
+    sentinel: Option<Sentinel>,
     balancer: Arc<Mutex<Balancer>>,
     port: Arc<ClientPort>,
     started: Instant,
@@ -166,7 +182,7 @@ impl EventLoop {
     /// Serves until the port has ended. After a shutdown, the answers to pending requests
     /// still arrive over the links.
     async fn serve(
-        mut self,
+        &mut self,
         mut inputs: mpsc::Receiver<Input>,
         mut administrators: mpsc::Receiver<Administrator>,
         shutdown: &CancellationToken,
@@ -174,6 +190,7 @@ impl EventLoop {
     ) -> Result<(), JoinError> {
         let endpoint = self.endpoint.clone();
         let mut stopping = false;
+        let mut drained_at = None;
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -184,7 +201,8 @@ impl EventLoop {
                 ended = &mut port_config => return ended,
                 () = shutdown.cancelled(), if !stopping => {
                     stopping = true;
-                    self.port.with_router(|now, router| router.handle_stop(now));
+                    drained_at = Some(Instant::now() + DRAIN_WITHIN - TICK);
+                    self.sentinel.iter_mut().for_each(Sentinel::handle_drain);
                 }
                 Some(input) = inputs.recv() => self.handle(input),
                 Some(administrator) = administrators.recv() => self.administer(administrator),
@@ -197,6 +215,9 @@ impl EventLoop {
                     }
                 },
                 _ = ticks.tick() => {
+                    if drained_at.take_if(|at| Instant::now() >= *at).is_some() {
+                        self.port.with_router(|now, router| router.handle_stop(now));
+                    }
                     self.handle(Input::Tick);
                     self.port.with_router(|now, router| router.handle_tick(now));
                 }
@@ -249,6 +270,9 @@ impl EventLoop {
             balancer.handle_input(self.started.elapsed(), input);
             let outputs: Vec<_> = std::iter::from_fn(|| balancer.poll_output()).collect();
             let routes = balancer.routes();
+            if let Some(sentinel) = &mut self.sentinel {
+                sentinel.update(self.started.elapsed(), &balancer, &routes);
+            }
             let (settings, are_newest) = balancer.cluster_settings();
             self.access.set_settings(settings, are_newest);
             let cluster = balancer.cluster();

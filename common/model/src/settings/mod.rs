@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 pub use catalog::{
     ALL, AUTH_FILE, BACKUP_EVERY, BACKUP_TO, DEAD_AFTER, EVICT, HISTORY_SIZE, KEEP, KEEP_LOG,
     MAX_ITEM_SIZE, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES, READS, REQUIRE_TLS,
-    RequiredTls, SCRIPT_TIME, Setting, VOTERS, default as default_of,
+    RequiredTls, SCRIPT_TIME, SENTINEL_NAME, Setting, VOTERS, default as default_of,
 };
 pub use eviction::EvictionPolicy;
 pub use keyspace_events::{Class, KeyspaceEvents};

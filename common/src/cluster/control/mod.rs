@@ -18,7 +18,9 @@ use super::ids::{ClusterId, FolderId, ServerId};
 pub use backups::Backups;
 pub use peer::ToPeer;
 pub use queues::Queue;
-pub use report::{Cause, DriverCounts, HandOver, Report, Waiting, WatchCounts, WrittenToDisk};
+pub use report::{
+    Cause, DriverCounts, HandOver, Report, SentinelInfo, Waiting, WatchCounts, WrittenToDisk,
+};
 
 /// The first frame on every link, in both directions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -49,6 +51,9 @@ pub enum Party {
         /// Drawn at random by its process. Its addresses do not identify it: several that only serve
         /// their own hosts have the same.
         process: u64,
+        /// Its TCP address for Sentinel's protocol, if it has one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        sentinel: Option<SocketAddr>,
     },
     /// A server that is a member of a cluster.
     Member {

@@ -120,6 +120,18 @@ pub struct Report {
     /// The newest [format](model::version) that its program speaks; 0 before format 3.
     #[serde(default)]
     pub newest_format: u32,
+    /// The sentinels among the load balancers that it has links to. So these learn of each other.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sentinels: Vec<SentinelInfo>,
+}
+
+/// A load balancer that speaks Sentinel's protocol.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct SentinelInfo {
+    /// Its address for clients.
+    pub client: SocketAddr,
+    /// Its address for that protocol.
+    pub sentinel: SocketAddr,
 }
 
 /// Why a server asked to be elected.
@@ -235,6 +247,7 @@ impl Report {
     pub fn fresh(info: MemberInfo, pid: u32) -> Self {
         Report {
             newest_format: model::version::NEWEST,
+            sentinels: Vec::new(),
             info,
             member: None,
             role: Role::Fresh,

@@ -61,6 +61,18 @@ impl Gate {
         }
     }
 
+    /// The name and the password of the login in force.
+    pub(in crate::port) fn credentials(&self) -> Option<(Vec<u8>, Vec<u8>)> {
+        self.credentials.clone()
+    }
+
+    /// Takes a login that another process has accepted. The client has no rights until the next review.
+    pub(in crate::port) fn resume(&mut self, credentials: (Vec<u8>, Vec<u8>)) {
+        self.credentials = Some(credentials);
+        self.pending_auth = None;
+        self.generation = self.generation.wrapping_sub(1);
+    }
+
     /// Whether every client may do everything.
     #[inline]
     pub(in crate::port) fn is_open(&self) -> bool {

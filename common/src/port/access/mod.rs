@@ -207,6 +207,17 @@ impl Access {
         Gate::new(&self.in_force, PendingAuth::default())
     }
 
+    /// The gate for a client without TLS from another process. `None` if no such client gets in.
+    pub(super) fn readmit(&self, pending_auth: PendingAuth) -> Option<Gate> {
+        self.files.tls.is_none().then(|| Gate::new(&self.in_force, pending_auth))
+    }
+
+    /// Waits until the settings in force are known to be the cluster's.
+    pub(super) async fn confirmed(&self) {
+        // The sender is a part of `self`.
+        let _ = self.changes().wait_for(|()| self.is_confirmed()).await;
+    }
+
     fn rules(&self) -> Arc<Rules> {
         self.rules.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -68,7 +68,8 @@ impl<C: Codec> Connection<C> {
         match Blocking::of(transaction) {
             None => return false,
             Some(Err(error)) => self.handle_watched(now, watch::encode(transaction, &Ok(error))),
-            Some(Ok(command)) => {
+            Some(Ok(mut command)) => {
+                command.timeout = self.wait_left.take().unwrap_or(command.timeout);
                 let waiter = Waiter::new(now, command, self.is_eager, self.config.answer_within);
                 self.blocked = Some(Box::new(Blocked { waiter, call: None, counters: None }));
             }
@@ -79,6 +80,8 @@ impl<C: Codec> Connection<C> {
     /// Makes one transition while there is a waiter. `None` if another may follow.
     pub(super) fn advance_waiter(&mut self, now: Duration) -> Option<Step> {
         let has_left = self.has_input_ended || self.ending.is_some();
+        let stops = self.stops_at.is_some() || self.draining.is_some();
+        let unblocks = self.drain_unblocks();
         let may_read = self.may_read_ahead();
         let Blocked { waiter, call, counters } = &mut **self.blocked.as_mut()?;
         self.is_watching = true;
@@ -87,7 +90,12 @@ impl<C: Codec> Connection<C> {
         }
         if has_left {
             waiter.handle_close();
-        } else if self.stops_at.is_some() {
+        } else if unblocks {
+            // Nil is only true once it has found its keys empty.
+            if waiter.has_waited() {
+                waiter.unblock(false);
+            }
+        } else if stops {
             waiter.interrupt(None);
         } else if !may_read {
             waiter.interrupt(Some(&Err(Refusal::Busy)));
@@ -108,12 +116,14 @@ impl<C: Codec> Connection<C> {
             }
             WaiterStep::Done(reply) => {
                 self.is_eager = !waiter.has_waited();
+                let rest = stops.then(|| waiter.rest(now));
                 self.is_watching = false;
                 self.blocked = None;
                 match reply {
                     _ if self.ending.is_some() => {}
                     Some(reply) => self.handle_watched(now, reply),
-                    None if has_left || self.stops_at.is_some() => {
+                    None if has_left || stops => {
+                        self.try_to_move(rest.as_ref());
                         return self.end(Ending::Orderly);
                     }
                     None => {}

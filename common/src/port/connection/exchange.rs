@@ -117,6 +117,7 @@ impl<C: Codec> Connection<C> {
             || self.has_input_ended
             || self.undecoded_bytes() > INITIAL_BYTES
             || self.stops_at.is_some()
+            || self.draining.is_some()
             || self.config.idle_timeout.is_some()
             || self.decoder.gate.is_outdated()
     }
@@ -179,7 +180,7 @@ impl<C: Codec> Connection<C> {
             self.handle_watched(now, watch::encode(waiting, &Err(Refusal::Busy)));
             return None;
         }
-        if self.has_input_ended || self.stops_at.is_some() {
+        if self.has_input_ended || self.stops_at.is_some() || self.draining.is_some() {
             return self.end(Ending::Orderly);
         }
         self.is_watching = true;

@@ -44,8 +44,11 @@ impl<C: Codec> Connection<C> {
     pub fn handle_input(&mut self, now: Duration, bytes: usize) {
         let was_empty = self.inbox.is_starved() && self.inbox.input.len() == bytes;
         let was_idle = was_empty && !self.is_readable && !self.decoder.has_requests();
-        if was_idle && self.may_write_at_once() {
+        if was_idle && self.owes_nothing() {
             self.pipeline.end();
+        }
+        if let Some(draining) = &mut self.draining {
+            draining.handle_input(now, bytes);
         }
         self.pipeline.bytes += bytes;
         self.inbox.received(bytes);
@@ -64,7 +67,8 @@ impl<C: Codec> Connection<C> {
     /// The next replies for the socket. Advance them by what it takes.
     #[inline]
     pub fn output(&mut self) -> Option<&mut Replies> {
-        self.outbox.first().filter(|_| self.pipeline.withheld_until.is_none())
+        let is_withheld = self.pipeline.withheld_until.is_some() || self.withholds_for_drain();
+        self.outbox.first().filter(|_| !is_withheld)
     }
 
     /// A turn of writing the [output](Connection::output) has ended. After [`Written::Blocked`], the
@@ -96,6 +100,11 @@ impl<C: Codec> Connection<C> {
     /// others wait.
     #[inline]
     pub fn may_write_at_once(&self) -> bool {
+        self.owes_nothing() && !self.withholds_for_drain()
+    }
+
+    #[inline]
+    fn owes_nothing(&self) -> bool {
         self.outbox.is_empty()
             && self.pipeline.withheld_until.is_none()
             && !self.decoder.codec.is_muted()
@@ -133,7 +142,8 @@ impl<C: Codec> Connection<C> {
             return true;
         }
         let is_cheaper = self.outbox.growth() <= self.inbox.backlog_bytes();
-        (is_cheaper || self.pipeline.refuses_rest()) && self.has_room()
+        (is_cheaper || self.pipeline.refuses_rest() || self.withholds_for_drain())
+            && self.has_room()
     }
 
     /// A connection may always read a little, to notice that its client has left.
@@ -141,7 +151,7 @@ impl<C: Codec> Connection<C> {
         self.has_room() || (self.inbox.backlog_bytes() == 0 && !self.awaits_login())
     }
 
-    fn has_room(&self) -> bool {
+    pub(super) fn has_room(&self) -> bool {
         !self.is_over_its_bound() && !self.config.counters.is_short() && !self.awaits_login()
     }
 

@@ -20,6 +20,7 @@
 
 mod blocked;
 mod decoder;
+mod draining;
 mod exchange;
 mod flow;
 mod inbox;
@@ -41,6 +42,7 @@ use super::{ClientAddress, PortConfig};
 use crate::protocol::{Codec, Login, Protocol};
 use blocked::Blocked;
 use decoder::Decoder;
+use draining::Draining;
 use exchange::Exchange;
 use inbox::Inbox;
 use outbox::Outbox;
@@ -53,7 +55,7 @@ pub use outbox::Written;
 
 /// The pause before the answer to a wrong password. It keeps clients from trying many over one
 /// connection, and hides whether there was a hash to check.
-const FAILED_LOGIN_PAUSE: Duration = Duration::from_millis(500);
+pub(super) const FAILED_LOGIN_PAUSE: Duration = Duration::from_millis(500);
 
 /// When a port stops, a pipeline that has begun may go on for this long. Many clients would repeat
 /// all of it if its connection closed in the middle.
@@ -130,6 +132,9 @@ pub struct Connection<C: Codec> {
     /// When the current login was decoded.
     login_at: Option<Duration>,
     paused_until: Option<Duration>,
+    draining: Option<Box<Draining>>,
+    /// The time for the first blocking command, if another process has begun it.
+    wait_left: Option<Duration>,
     stops_at: Option<Duration>,
     killed_at: Option<Duration>,
     /// Set once no more requests run.
@@ -176,6 +181,8 @@ impl<C: Codec> Connection<C> {
             active_at: Duration::ZERO,
             login_at: None,
             paused_until: None,
+            draining: None,
+            wait_left: None,
             stops_at: None,
             killed_at: None,
             ending: None,
@@ -190,6 +197,9 @@ impl<C: Codec> Connection<C> {
         self.is_watching = false;
         if self.pipeline.withheld_until.is_some() {
             self.mind_withheld(now);
+        }
+        if self.draining.is_some() {
+            self.mind_drain(now);
         }
         loop {
             let step = if self.exchange.is_out { Some(Step::Wait) } else { self.advance(now) };
@@ -246,6 +256,9 @@ impl<C: Codec> Connection<C> {
         if self.decoder.gate.is_outdated() {
             return self.review();
         }
+        if self.draining.is_some() && self.is_between_batches() && self.try_to_move(None) {
+            return self.end(Ending::Orderly);
+        }
         if self.stops_at.is_some_and(|at| !self.has_more() || self.is_due(now, at)) {
             return self.end(Ending::Orderly);
         }
@@ -286,6 +299,9 @@ impl<C: Codec> Connection<C> {
 
     #[inline]
     fn await_input(&mut self, now: Duration) -> Option<Step> {
+        if self.draining.is_some() && !self.has_input_ended {
+            return self.await_end_of_drain(now);
+        }
         let idle =
             self.config.idle_timeout.filter(|_| self.outbox.is_empty() && !self.is_subscribed());
         let is_idle =

@@ -19,10 +19,10 @@ use crate::protocol::{Replies, resp};
 
 /// No network splits a write within its first so many bytes. So a shorter pipeline is known to be
 /// whole.
-const UNSPLIT_BYTES: usize = 512;
+pub(super) const UNSPLIT_BYTES: usize = 512;
 
 /// The time for the rest of a pipeline to arrive. TCP repeats a lost packet after 200 ms.
-const WITHHOLD: Duration = Duration::from_millis(250);
+pub(super) const WITHHOLD: Duration = Duration::from_millis(250);
 
 /// What a client has sent since it last had all of its replies.
 #[derive(Default)]

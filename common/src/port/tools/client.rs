@@ -25,7 +25,7 @@ pub(in crate::port) trait Active: Send + Sync {
 /// A connection.
 #[derive(Debug)]
 pub(in crate::port) struct Client {
-    pub(super) id: u64,
+    pub(in crate::port) id: u64,
     origin: ClientAddress,
     /// Both ends, as Redis prints them.
     pub(super) address: String,

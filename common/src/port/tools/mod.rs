@@ -44,15 +44,18 @@ pub(super) struct Registration {
 }
 
 impl Registration {
-    /// Lists the client of `socket`. Killing it cancels `stop`.
+    /// Lists the client of `socket`. Killing it cancels `stop`. It may have an `id` from another process.
     pub(super) fn new(
         socket: &TcpStream,
-        address: ClientAddress,
+        (address, id): (ClientAddress, Option<u64>),
         stop: CancellationToken,
         config: &PortConfig,
     ) -> Arc<Self> {
         let counters = config.counters.clone();
-        let client = counters.tools().clients.add(|id| Client::new(id, socket, address, stop));
+        let client = counters
+            .tools()
+            .clients
+            .add(|new| Client::new(id.unwrap_or(new), socket, address, stop));
         Arc::new(Registration { client, counters, access: config.access.clone() })
     }
 }

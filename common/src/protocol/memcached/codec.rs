@@ -13,7 +13,7 @@ use super::texts::{
     NO_SHUTDOWN, NOT_PERMITTED, SASL_MECHANISMS, STORED, UNAUTHENTICATED,
 };
 use super::{encode, failed, list};
-use crate::protocol::codec::{Codec, Login, Notice, Parsed, Unauthenticated};
+use crate::protocol::codec::{Codec, CodecState, Login, Notice, Parsed, Unauthenticated};
 use crate::protocol::replies::Replies;
 
 /// The codec of a connection that speaks one of memcached's protocols. Its first byte says which.
@@ -53,6 +53,10 @@ impl Codec for Memcached {
     #[inline]
     fn missing_bytes(&self, input: &BytesMut) -> usize {
         self.0.missing_bytes(input)
+    }
+
+    fn save(&mut self) -> Option<CodecState> {
+        (!self.0.is_skipping()).then_some(CodecState::Memcached)
     }
 
     /// As with memcached, the value of the first `set` is `name password`. What ends the connection

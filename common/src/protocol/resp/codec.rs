@@ -16,7 +16,7 @@ use super::parse::{Limits, Parser, Step};
 use super::tools::Replying;
 use super::{encode, scan};
 use crate::protocol::Change;
-use crate::protocol::codec::{BatchEnd, Codec, Notice, Parsed, Unauthenticated};
+use crate::protocol::codec::{BatchEnd, Codec, CodecState, Notice, Parsed, Unauthenticated};
 use crate::protocol::node::Node;
 use crate::protocol::replies::Replies;
 use crate::telemetry::commands::Tally;
@@ -155,6 +155,20 @@ impl Codec for Resp {
     #[inline]
     fn held_bytes(&self) -> usize {
         self.parser.held_bytes() + self.state.held_bytes()
+    }
+
+    fn is_in_transaction(&self) -> bool {
+        self.state.queue.is_some() || self.state.held_bytes() > 0
+    }
+
+    fn save(&mut self) -> Option<CodecState> {
+        self.saved().map(CodecState::Resp)
+    }
+
+    fn restore(&mut self, state: CodecState) {
+        if let CodecState::Resp(saved) = state {
+            self.restore_saved(saved);
+        }
     }
 
     /// Before the login, [`Resp::decode`] has answered all that is no login.

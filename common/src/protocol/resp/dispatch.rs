@@ -46,7 +46,7 @@ pub(super) struct State {
     pub(super) subscriptions: Option<Box<Subscriptions>>,
     pub(super) queue: Option<Queue>,
     pub(super) tools: Tools,
-    watches: Watches,
+    pub(super) watches: Watches,
     bodies: BytesMut,
 }
 
@@ -394,6 +394,6 @@ fn answer(verb: Verb, command: Command<'_>, profile: &mut Profile) -> Reply {
 
 /// Whether a browser has sent this, perhaps for a malicious page. The next lines may look like
 /// commands.
-fn is_http(name: &[u8]) -> bool {
+pub(super) fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
 }

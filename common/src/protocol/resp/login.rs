@@ -94,10 +94,11 @@ impl Greeting {
             ("version", Reply::bulk(REDIS_VERSION)),
             ("proto", Reply::count(profile.version())),
             ("id", Reply::count(profile.id)),
-            ("mode", Reply::bulk("standalone")),
+            ("mode", Reply::bulk(if profile.is_sentinel { "sentinel" } else { "standalone" })),
             ("role", Reply::bulk("master")),
             ("modules", Reply::Array(Vec::new())),
         ];
-        Reply::Map(fields.map(|(name, value)| (Reply::bulk(name), value)).into())
+        let fields = fields.into_iter().filter(|(name, _)| !profile.is_sentinel || *name != "role");
+        Reply::Map(fields.map(|(name, value)| (Reply::bulk(name), value)).collect())
     }
 }

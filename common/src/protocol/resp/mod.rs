@@ -18,6 +18,8 @@
 //! | `codec`, `dispatch` | words to requests |
 //! | `profile`, `login`, `multi`, `subscriptions` | what a connection keeps |
 //! | `tools`, `questions` | the commands about the node and its clients |
+//! | `saved` | what a connection takes along to another process |
+//! | `sentinel` | Sentinel's commands, for a port of their own |
 //! | `xread` | the streams of watches |
 //! | `encode`, `scan` | replies to bytes, and what the connection reads in these |
 //!
@@ -33,7 +35,9 @@ mod multi;
 mod parse;
 mod profile;
 mod questions;
+mod saved;
 mod scan;
+mod sentinel;
 mod subscriptions;
 mod tools;
 mod xread;
@@ -43,7 +47,10 @@ mod tests;
 
 pub(crate) use detect::{ARRAY, is_resp};
 pub use dispatch::Resp;
+pub(crate) use saved::put_command;
 pub(crate) use scan::{are_writes_refused, has_failure, without_try_again};
+pub use sentinel::SentinelView;
+pub(crate) use sentinel::{Sentinel, SentinelStep};
 pub(crate) use subscriptions::put_message;
 pub(crate) use xread::Xread;
 

@@ -16,6 +16,7 @@ use super::profile::Profile;
 use super::questions::Questions;
 use super::scan;
 use super::subscriptions::Subscribing;
+use crate::protocol::codec::WatchedKey;
 use crate::protocol::replies::Replies;
 
 /// The memory for a watched key, besides its bytes.
@@ -125,6 +126,23 @@ impl Watches {
                 Test::Unchanged { since: since.cast_unsigned(), existed: *existed != 0 }
             });
         }
+    }
+
+    /// The keys for another process. `None` if `EXEC` must fail.
+    pub(super) fn saved(&self) -> Option<Vec<WatchedKey>> {
+        let keys = self.keys.iter().map(|((db, key), test)| {
+            let Test::Unchanged { since, existed } = *test else { return None };
+            Some(WatchedKey { db: *db, key: key.clone(), since, existed })
+        });
+        if self.has_failed { None } else { keys.collect() }
+    }
+
+    pub(super) fn restored(saved: Option<Vec<WatchedKey>>) -> Self {
+        let mut watches = Watches { has_failed: saved.is_none(), ..Watches::default() };
+        for WatchedKey { db, key, since, existed } in saved.into_iter().flatten() {
+            watches.add(db, vec![key], &[since.cast_signed(), existed.into()]);
+        }
+        watches
     }
 
     /// Makes `EXEC` fail as if a key had changed.

@@ -141,6 +141,11 @@ impl Parser {
         }
     }
 
+    /// Whether the next bytes belong to a command that is refused already.
+    pub(super) fn is_skipping(&self) -> bool {
+        self.skipped_bytes > 0 || (self.is_refused && self.left > 0)
+    }
+
     /// The words that the last step has found.
     #[inline]
     pub(super) fn command<'a>(&'a self, input: &'a [u8]) -> Command<'a> {

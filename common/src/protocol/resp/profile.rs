@@ -20,8 +20,10 @@ pub(super) struct Profile {
     pub(super) form: ReplyForm,
     pub(super) db: u8,
     pub(super) name: Bytes,
-    library: Bytes,
-    library_version: Bytes,
+    pub(super) library: Bytes,
+    pub(super) library_version: Bytes,
+    /// Whether it is at the port for Sentinel's protocol.
+    pub(super) is_sentinel: bool,
 }
 
 impl Profile {
@@ -34,6 +36,7 @@ impl Profile {
             name: Bytes::new(),
             library: Bytes::new(),
             library_version: Bytes::new(),
+            is_sentinel: false,
         }
     }
 

@@ -26,7 +26,7 @@ const NO_CHANNEL: Reply = Reply::fixed_error("NOPERM No permissions to access a 
 #[derive(Default, Debug)]
 pub(super) struct Subscriptions {
     /// By their kinds.
-    names: [BTreeSet<Bytes>; 3],
+    pub(super) names: [BTreeSet<Bytes>; 3],
     bytes: usize,
     /// What the port does not know yet.
     change: Option<Change>,
@@ -248,12 +248,12 @@ pub(crate) fn put_message(
     pattern.into_iter().chain([message.channel, message.payload]).for_each(|it| put_bulk(it, out));
 }
 
-fn put_push(parts: usize, word: &str, is_resp3: bool, out: &mut BytesMut) {
+pub(super) fn put_push(parts: usize, word: &str, is_resp3: bool, out: &mut BytesMut) {
     put_number(if is_resp3 { b'>' } else { b'*' }, parts, out);
     put_bulk(word.as_bytes(), out);
 }
 
-fn put_bulk(bytes: &[u8], out: &mut BytesMut) {
+pub(super) fn put_bulk(bytes: &[u8], out: &mut BytesMut) {
     put_number(b'$', bytes.len(), out);
     out.put_slice(bytes);
     out.put_slice(b"\r\n");

@@ -158,7 +158,8 @@ fn a_link_for_two_folders() {
 fn another_load_balancer_is_turned_away() {
     let mut world = World::new(2);
     let remote = "127.0.0.1:5001".parse().unwrap();
-    let from = Party::LoadBalancer { name: "lb-2".to_owned(), client: remote, process: 2 };
+    let from =
+        Party::LoadBalancer { name: "lb-2".to_owned(), client: remote, process: 2, sentinel: None };
     let hello = Hello::new(from);
     world.handle(Input::Opened { link: LinkId(5), remote, hello });
     assert_eq!(world.closed, [LinkId(5)]);

@@ -185,6 +185,7 @@ impl Driver {
             settings: published.settings.clone(),
             closed: counters.closed_because(),
             newest_format: process.newest,
+            sentinels: Vec::new(),
         }
     }
 

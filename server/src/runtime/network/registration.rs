@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use common::cluster::control::{Hello, Party, Report, ToLb, ToServer};
+use common::cluster::control::{Hello, Party, Report, SentinelInfo, ToLb, ToServer};
 use common::cluster::forward::PROGRESS_FRAME;
 use common::os::dns::Remote;
 use common::quic::{ConnectError, Endpoint, Lane, Link, Receive};
@@ -96,16 +96,21 @@ pub(crate) struct Lb {
 /// The processes of load balancers with a link. One that is known by a name may be introduced by its
 /// address. Two links to it would replace each other for ever.
 #[derive(Clone, Default)]
-pub(crate) struct Linked(Arc<Mutex<Vec<u64>>>);
+pub(crate) struct Linked(Arc<Mutex<Vec<LinkedLb>>>);
+
+struct LinkedLb {
+    process: u64,
+    sentinel: Option<SentinelInfo>,
+}
 
 impl Linked {
-    fn with<T>(&self, act: impl FnOnce(&mut Vec<u64>) -> T) -> T {
+    fn with<T>(&self, act: impl FnOnce(&mut Vec<LinkedLb>) -> T) -> T {
         act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn remove(&self, process: u64) {
         self.with(|linked| {
-            if let Some(at) = linked.iter().position(|known| *known == process) {
+            if let Some(at) = linked.iter().position(|known| known.process == process) {
                 linked.swap_remove(at);
             }
         });
@@ -135,19 +140,23 @@ pub(crate) async fn keep_registered(
             looked_up = Some(Instant::now());
         }
         match dial(&endpoint, &addresses).await {
-            Ok((link, Hello { from: Party::LoadBalancer { process, .. }, versions })) => {
+            Ok((
+                link,
+                Hello { from: Party::LoadBalancer { process, client, sentinel, .. }, versions },
+            )) => {
                 told = true;
-                if yields && linked.with(|linked| linked.contains(&process)) {
+                if yields && linked.with(|linked| linked.iter().any(|it| it.process == process)) {
                     link.close("this server knows the load balancer by another address");
                     tokio::time::sleep(KNOWN_PAUSE).await;
                     continue;
                 }
-                linked.with(|linked| linked.push(process));
+                let sentinel = sentinel.map(|sentinel| SentinelInfo { client, sentinel });
+                linked.with(|linked| linked.push(LinkedLb { process, sentinel }));
                 tracing::info!(lb = %link.remote(), "load balancer reached");
                 let number = LINKS.fetch_add(1, Ordering::Relaxed);
                 let known = LbLink { number, newest: versions.newest, link: link.clone() };
                 link.start(Arc::new(LbReceiver { inbox: Arc::clone(&inbox), lb, link: known }));
-                report_while_open(&link, may_found, &mut reports, &mut messages).await;
+                report_while_open(&link, may_found, &linked, &mut reports, &mut messages).await;
                 linked.remove(process);
             }
             Ok((link, _)) => {
@@ -218,10 +227,14 @@ fn tell(progress: &ProgressFn, told: &mut bool, lb: SocketAddr, refuses: bool, w
 async fn report_while_open(
     link: &Link,
     may_found: bool,
+    linked: &Linked,
     reports: &mut watch::Receiver<Report>,
     messages: &mut mpsc::UnboundedReceiver<ToLb>,
 ) {
-    let report = |report: &Report| ToLb::Report(Box::new(Report { may_found, ..report.clone() }));
+    let report = |report: &Report| {
+        let sentinels = linked.with(|linked| linked.iter().filter_map(|it| it.sentinel).collect());
+        ToLb::Report(Box::new(Report { may_found, sentinels, ..report.clone() }))
+    };
     let mut message = report(&reports.borrow_and_update());
     loop {
         if let Err(error) = send(link, &message) {

@@ -14,8 +14,8 @@ use model::commands::glob::MAX_PATTERN_BYTES;
 use model::limits::MAX_SCRIPT_TIME;
 use model::settings::{
     ALL, AUTH_FILE, BACKUP_TO, Change, ClusterSettings, Conflict, KeyspaceEvents,
-    NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES, REQUIRE_TLS, RequiredTls, SCRIPT_TIME, SINCE_VERSION,
-    Shown, Source, TOO_MANY_USERS, USER, VOTERS,
+    NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES, REQUIRE_TLS, RequiredTls, SCRIPT_TIME, SENTINEL_NAME,
+    SINCE_VERSION, Shown, Source, TOO_MANY_USERS, USER, VOTERS,
 };
 use serde_json::json;
 
@@ -104,6 +104,15 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
             Err(wrong(&format!("a pattern has at most {MAX_PATTERN_BYTES} bytes")))
         }
         PUBLIC_QUEUES => Ok(value.to_owned()),
+        SENTINEL_NAME => {
+            let is_plain = |char: char| char.is_ascii_alphanumeric() || ".-_".contains(char);
+            match value.trim() {
+                name if (1..=128).contains(&name.len()) && name.chars().all(is_plain) => {
+                    Ok(name.to_owned())
+                }
+                _ => Err(wrong("write up to 128 letters, digits, dots, dashes and underscores")),
+            }
+        }
         NOTIFY_KEYSPACE_EVENTS => {
             Ok(value.trim().parse::<KeyspaceEvents>().map_err(wrong)?.to_string())
         }

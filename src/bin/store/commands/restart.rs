@@ -6,6 +6,7 @@
 //! 3. The next one stops only when this one is ready again.
 //! 4. The leader is the last server, so leadership moves once. It hands over as it stops.
 //! 5. Load balancers come last.
+//! 6. The command keeps the sockets of each node from one process to the next.
 //!
 //! The first failure ends the command, and the remaining nodes run on as they were.
 
@@ -17,8 +18,10 @@ use common::cluster::status::{Status, Vote};
 use super::start::{self, CheckedNode};
 use crate::cluster::{Cluster, access, query};
 use crate::data_dir::{DataDir, Node, Settings};
+use crate::node::preflight::Claimed;
 use crate::options::command_line::RestartArgs;
 use crate::output::{CommandResult, Failure, complain, say};
+use crate::process::handover::Keeper;
 use crate::process::logging::writer::LogFormat;
 use crate::supervisor::Supervisor;
 use crate::supervisor::stop::{self, Process};
@@ -43,7 +46,9 @@ pub(crate) fn run(args: &RestartArgs) -> CommandResult {
     let nodes = if args.all { running(&data_dir)? } else { named };
     let formats = nodes.iter().map(background_format).collect::<CommandResult<Vec<_>>>()?;
     let mut left = CheckedNode::all(&data_dir, nodes, &args.shared.changed.raw)?;
+    let mut claimed = Claimed::default();
     for (checked, format) in left.iter_mut().zip(formats) {
+        checked.check_restart(&data_dir, &mut claimed)?;
         checked.log_format = format.unwrap_or(checked.log_format);
     }
     let restart = Restart { supervisor, args };
@@ -149,9 +154,13 @@ impl Restart<'_> {
                 ))
             })?;
         }
+        let keeper = Keeper::start(&checked.node.dir).inspect_err(|error| {
+            complain!("store: warning: {name} refuses clients while it restarts: {error}");
+        });
         stop::end(Process::of(checked.node.clone()))?;
         let began = Instant::now();
         checked.start(&self.supervisor, Duration::ZERO)?;
+        drop(keeper);
         if !had_leader && (checked.is_lb() || self.args.force) {
             return Ok(());
         }

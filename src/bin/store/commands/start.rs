@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use crate::cluster::hosts;
 use crate::data_dir::{DataDir, Node, ServerSettings, Settings, owner};
-use crate::node::{load_balancer, server};
+use crate::node::preflight::{Claimed, Needs};
+use crate::node::server;
 use crate::options::command_line::StartArgs;
-use crate::options::{LbOptions, OF_ONE_NODE, Origin, RawOptions};
+use crate::options::{LbOptions, OF_ONE_NODE, Origin, RawOptions, ServerOptions};
 use crate::output::{CommandResult, Failure, say};
 use crate::process::logging::writer::LogFormat;
 use crate::supervisor::{Reporter, Startup, Supervisor};
@@ -79,19 +80,19 @@ impl CheckedNode {
             let is_lb = matches!(settings, Settings::LoadBalancer(_));
             let is_first = !several || (is_lb && !all.iter().any(CheckedNode::is_lb));
             let changed = if is_first { changed.clone() } else { changed.for_further_nodes() };
-            let changed = if is_lb { changed.only::<LbOptions>() } else { changed };
+            let changed =
+                if is_lb { changed.only::<LbOptions>() } else { changed.only::<ServerOptions>() };
             let log_format = settings.options().map(RawOptions::log_format).unwrap_or_default();
             let checked = CheckedNode { node, settings, changed, log_format };
-            checked.check(data_dir).map_err(|failure| {
-                let message = format!("{} could not start: {}", checked.node.name, failure.message);
-                Failure { message: message + "\nNothing was changed.", ..failure }
-            })?;
+            checked.check(data_dir).map_err(|failure| checked.refusal(failure))?;
             all.push(checked);
         }
         let is_taken = |name: &&str| all.iter().any(|checked| checked.changed.has(name));
         if let Some(name) = changed.names().filter(is_typed).find(|name| !is_taken(name)) {
             let option = name.replace('_', "-");
-            return Err(Failure::usage(format!("--{option} is an option of servers: name those")));
+            let kind =
+                if changed.only::<LbOptions>().has(name) { "load balancers" } else { "servers" };
+            return Err(Failure::usage(format!("--{option} is an option of {kind}: name those")));
         }
         Ok(all)
     }
@@ -108,14 +109,29 @@ impl CheckedNode {
                 data_dir.key_file().display()
             )));
         }
-        let (node, changed) = (&self.node, &self.changed);
-        let port = match self.is_lb() {
-            true => load_balancer::plan(&changed.parse()?, data_dir, node)?.options.port.read(),
-            false => server::plan(&changed.parse()?, data_dir, node)?.options.port.read(),
-        };
-        port.access.warnings().map_err(Failure::usage_of)?;
-        port.unix_socket.map(|socket| socket.check()).transpose().map_err(Failure::usage_of)?;
-        Ok(())
+        self.needs(data_dir)?.check_access()
+    }
+
+    /// Checks all else that a start can refuse, before a node is stopped for it.
+    pub(super) fn check_restart(&self, data_dir: &DataDir, claimed: &mut Claimed) -> CommandResult {
+        let checked =
+            self.needs(data_dir)?.check_restart(data_dir, (&self.node, &self.settings), claimed);
+        checked.map_err(|failure| self.refusal(failure))
+    }
+
+    fn needs(&self, data_dir: &DataDir) -> CommandResult<Needs> {
+        match self.is_lb() {
+            true => Needs::of_lb(&self.changed, data_dir, &self.node),
+            false => Needs::of_server(&self.changed, data_dir, &self.node),
+        }
+    }
+
+    fn refusal(&self, mut failure: Failure) -> Failure {
+        failure.message = format!(
+            "{} could not start: {}\nNothing was changed.",
+            self.node.name, failure.message
+        );
+        failure
     }
 
     /// Starts the node. A server is followed until it votes, if there is a leader, or for `wait`.

@@ -18,7 +18,7 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::panic;
 use std::time::{Duration, Instant};
 
-use common::os::{folder_lock, systemd};
+use common::os::{folder_lock, handover, systemd};
 use tracing::{error, warn};
 
 use super::announce::Announcement;
@@ -44,6 +44,7 @@ const MAX_RESTARTS_AT_START: u32 = 5;
 pub(crate) fn serves(node: &Node) {
     if SERVES_SINCE.set(Instant::now()).is_ok() {
         last_exit::forget(node);
+        handover::close_unused();
     }
 }
 

@@ -11,7 +11,7 @@ use crate::data_dir::{Node, last_exit};
 use crate::output::{CommandResult, Failure};
 use crate::process::logging::writer::{self, LogFormat};
 use crate::process::logging::{self};
-use crate::process::{open_files, signals};
+use crate::process::{handover, open_files, signals};
 
 /// Runs a node in this process until it is asked to stop, or must stay down. The reason is logged,
 /// reported to the parent, and returned.
@@ -32,7 +32,12 @@ pub(crate) fn run(
         .and_then(|()| Ok(systemd::extend_start().context("cannot start a thread")?))
         .and_then(|()| open_files::raise_limit().map_err(Failure::usage))
         .and_then(|()| auto_restart::restart_on_panic(node))
-        .and_then(|()| body())
+        .and_then(|()| {
+            handover::inherit(&node.dir);
+            let ended = body();
+            handover::finish();
+            ended
+        })
         .or_else(|failure| auto_restart::after(node, failure));
     match &result {
         Ok(()) => {

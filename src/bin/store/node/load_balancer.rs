@@ -79,8 +79,9 @@ fn serve(args: &AddLbArgs, data_dir: &DataDir, node: &Node) -> CommandResult {
     let raw = raw.with_log_format(args.node.log_format);
     let key_file = data_dir.ensure_key()?;
     let reserved = Reserved::others(data_dir, node)?;
-    let sockets = place.bind(options.listen, sockets::choose_another, &reserved)?;
+    let mut sockets = place.bind(options.listen, sockets::choose_another, &reserved)?;
     let listen = options.listen.unwrap_or(place.client.0);
+    sockets.sentinel = sockets::bind_sentinel(options.sentinel.sentinel_port, listen)?;
     let http = match options.http {
         Some(http) => sockets::bind_http(http, listen)?,
         None => sockets::bind_default_http(listen, &options.port.read()),

@@ -5,6 +5,7 @@
 //! | `server`, `load_balancer`, `fixed_server` | one kind of node each, from its options to its crate |
 //! | `lifecycle` | what every node does at its start and at its end |
 //! | `sockets` | its addresses and ports |
+//! | `preflight` | what its next start would refuse |
 //! | `auto_restart` | its restart after a failure |
 //! | `announce` | its reports to the command that started it |
 
@@ -13,5 +14,6 @@ mod auto_restart;
 pub(crate) mod fixed_server;
 pub(crate) mod lifecycle;
 pub(crate) mod load_balancer;
+pub(crate) mod preflight;
 pub(crate) mod server;
 pub(crate) mod sockets;

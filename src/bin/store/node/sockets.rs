@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use client::status;
 use common::cluster::ids::split_number;
+use common::os::handover;
 use common::os::sockets::Sockets;
 use common::port::PortOptions;
 use nix::errno::Errno;
@@ -17,7 +18,7 @@ use crate::data_dir::{DataDir, Node, Settings};
 use crate::options::command_line::AddressArgs;
 use crate::options::values::{HttpAddress, LB_SERVER_PORT};
 use crate::output::{CommandResult, Failure};
-use crate::process::reexec;
+use crate::process::{ports, reexec};
 
 /// The default address for everything that listens.
 pub(crate) const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -103,10 +104,10 @@ impl ListenAddresses {
     ) -> CommandResult<Sockets> {
         let at = |(ip, port): (IpAddr, Port)| (listen.unwrap_or(ip), port);
         let (cport, sport) = (advice("--cport"), advice("--sport"));
-        let clients = Purpose { protocol: "TCP", audience: "clients", advice: &cport };
+        let clients = Purpose { advice: &cport, ..Purpose::CLIENTS };
         let owner = |address| reserved.iter().find(|reserved| reserved.client == address);
-        let client = bind(at(self.client), clients, owner, TcpListener::bind)?;
-        let servers = Purpose { protocol: "UDP", audience: "servers", advice: &sport };
+        let client = bind(at(self.client), clients, owner, listen_at)?;
+        let servers = Purpose { advice: &sport, ..Purpose::SERVERS };
         let owner = |address| reserved.iter().find(|reserved| reserved.peer == address);
         let peer = bind(at(self.peer), servers, owner, UdpSocket::bind)?;
         let sockets = Sockets::new(client, peer).map_err(|error| {
@@ -118,22 +119,62 @@ impl ListenAddresses {
 
 /// Binds the port of a node for HTTP, if it has one. `client` is the node's IP address for clients.
 pub(crate) fn bind_http(place: HttpAddress, client: IpAddr) -> CommandResult<Option<TcpListener>> {
-    let (ip, port) = match place {
-        HttpAddress::Off => return Ok(None),
-        HttpAddress::Port(port) => (client, port),
-        HttpAddress::At(address) => (address.ip(), address.port()),
-    };
-    let purpose =
-        Purpose { protocol: "TCP", audience: "HTTP", advice: "choose another with --http" };
-    bind((ip, Port::Exactly(port)), purpose, |_| None, listen_at_any_family).map(Some)
+    place_of(place, client)
+        .map(|at| bind(at, Purpose::HTTP, |_| None, listen_at_any_family))
+        .transpose()
+}
+
+/// The same for Sentinel's protocol.
+pub(crate) fn bind_sentinel(
+    place: HttpAddress,
+    client: IpAddr,
+) -> CommandResult<Option<TcpListener>> {
+    place_of(place, client).map(|at| bind(at, Purpose::SENTINEL, |_| None, listen_at)).transpose()
+}
+
+pub(super) fn place_of(place: HttpAddress, client: IpAddr) -> Option<(IpAddr, Port)> {
+    match place {
+        HttpAddress::Off => None,
+        HttpAddress::Port(port) => Some((client, Port::Exactly(port))),
+        HttpAddress::At(address) => Some((address.ip(), Port::Exactly(address.port()))),
+    }
+}
+
+/// The address that a node will get at `place`, once its process `pid` has ended.
+pub(super) fn probe(
+    place: (IpAddr, Port),
+    purpose: Purpose<'_>,
+    reserved: &[Reserved],
+    pid: Option<u32>,
+) -> CommandResult<SocketAddr> {
+    let is_udp = purpose == Purpose::SERVERS;
+    let owner = |at| reserved.iter().find(|it| at == if is_udp { it.peer } else { it.client });
+    bind(place, purpose, owner, |address| {
+        let is_own = |pid| ports::is_only_of(pid, purpose.protocol, address) != Some(false);
+        let bound = match is_udp {
+            true => UdpSocket::bind(address).map(drop),
+            false => listen_at_any_family(address).map(drop),
+        };
+        match bound {
+            Err(error) if error.kind() != ErrorKind::AddrInUse || !pid.is_some_and(is_own) => {
+                Err(error)
+            }
+            _ => Ok(address),
+        }
+    })
+}
+
+/// The socket that this process has inherited for the address, or else a new one.
+fn listen_at(address: SocketAddr) -> io::Result<TcpListener> {
+    handover::take_tcp(address).map_or_else(|| TcpListener::bind(address), |it| Ok(it.into()))
 }
 
 /// `[::]` means all addresses, also on a system without IPv6.
 fn listen_at_any_family(address: SocketAddr) -> io::Result<TcpListener> {
-    TcpListener::bind(address).or_else(|error| {
+    listen_at(address).or_else(|error| {
         let lacks_family = error.raw_os_error() == Some(Errno::EAFNOSUPPORT as i32);
         match lacks_family && address.ip().is_unspecified() {
-            true => TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())),
+            true => listen_at((Ipv4Addr::UNSPECIFIED, address.port()).into()),
             false => Err(error),
         }
     })
@@ -147,7 +188,7 @@ fn listen_at_any_family(address: SocketAddr) -> io::Result<TcpListener> {
 pub(crate) fn bind_default_http(client: IpAddr, clients: &PortOptions) -> Option<TcpListener> {
     let ip = if clients.access.are_open() { client } else { LOOPBACK };
     let purpose = Purpose { protocol: "TCP", audience: "HTTP", advice: "choose one with --http" };
-    let bound = bind((ip, Port::From(LB_HTTP_PORT)), purpose, |_| None, TcpListener::bind);
+    let bound = bind((ip, Port::From(LB_HTTP_PORT)), purpose, |_| None, listen_at);
     bound.inspect_err(|failure| warn!("no dashboard and no metrics: {failure}")).ok()
 }
 
@@ -197,14 +238,28 @@ impl Reserved {
 }
 
 /// The purpose of a socket, for errors.
-#[derive(Clone, Copy, Debug)]
-struct Purpose<'a> {
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Purpose<'a> {
     /// `TCP` or `UDP`.
-    protocol: &'static str,
+    pub(super) protocol: &'static str,
     /// The kind of processes that connect to it.
     audience: &'static str,
     /// How to choose another address.
-    advice: &'a str,
+    pub(super) advice: &'a str,
+}
+
+impl Purpose<'static> {
+    pub(super) const CLIENTS: Self =
+        Purpose { protocol: "TCP", audience: "clients", advice: "choose another `cport`" };
+    pub(super) const SERVERS: Self =
+        Purpose { protocol: "UDP", audience: "servers", advice: "choose another `sport`" };
+    pub(super) const HTTP: Self =
+        Purpose { protocol: "TCP", audience: "HTTP", advice: "choose another with --http" };
+    pub(super) const SENTINEL: Self = Purpose {
+        protocol: "TCP",
+        audience: "Sentinel",
+        advice: "choose another with --sentinel-port",
+    };
 }
 
 impl fmt::Display for Purpose<'_> {

@@ -50,7 +50,7 @@ fn stored(matches: &ArgMatches, option: &str) -> Option<String> {
 mod tests {
     use model::settings::{
         BACKUP_TO, EVICT, KEEP_LOG, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES,
-        SCRIPT_TIME, VOTERS,
+        SCRIPT_TIME, SENTINEL_NAME, VOTERS,
     };
     use server::config::BackupPlan;
 
@@ -67,6 +67,7 @@ mod tests {
                 PUBLIC_QUEUES,
                 REQUIRE_TLS,
                 SCRIPT_TIME,
+                SENTINEL_NAME,
                 VOTERS,
             ]
             .contains(&it.name)

@@ -145,7 +145,7 @@ impl ServerOptions {
                 keep: self.keep,
                 keep_log: self.keep_log,
             }),
-            clients: self.port.serve(),
+            clients: self.port.serve(1),
             http: self.http_port.access(),
             ..ServerConfig::new(name, dir, key_file)
         }
@@ -172,6 +172,8 @@ pub(crate) struct LbOptions {
     #[arg(long, value_parser = values::http, value_name = "[IP:]PORT")]
     pub(crate) http: Option<HttpAddress>,
     #[command(flatten)]
+    pub(crate) sentinel: SentinelPort,
+    #[command(flatten)]
     pub(crate) http_port: HttpPort,
     #[command(flatten)]
     pub(crate) port: ClientPort,
@@ -180,15 +182,33 @@ pub(crate) struct LbOptions {
 impl LbOptions {
     /// The configuration of the load balancer `name` that has its files in `dir`.
     pub(crate) fn config(&self, name: &str, dir: &Path, key_file: PathBuf) -> LbConfig {
+        let ports = if self.sentinel.sentinel_port == HttpAddress::Off { 1 } else { 2 };
         LbConfig {
             expect: usize::from(self.expect),
             policy: self.policy,
             max_value_bytes: self.max_item_size,
-            clients: self.port.serve(),
+            clients: self.port.serve(ports),
             http: HttpAccess { follows_clients: self.http.is_none(), ..self.http_port.access() },
             ..LbConfig::new(name, dir, key_file)
         }
     }
+}
+
+/// A load balancer's port for Sentinel's protocol.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct SentinelPort {
+    /// The load balancer answers Redis Sentinel's clients at this port, usually 26379
+    #[arg(long, default_value = "off", value_parser = port_values::optional, value_name = "PORT")]
+    pub(crate) sentinel_port: HttpAddress,
+}
+
+/// The options of the commands that start servers and load balancers.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct NodeOptions {
+    #[command(flatten)]
+    pub(crate) server: ServerOptions,
+    #[command(flatten)]
+    sentinel: SentinelPort,
 }
 
 /// Who may use a node's HTTP port. An empty FILE or NAME takes back earlier ones.
@@ -272,9 +292,11 @@ pub(crate) struct ClientPort {
 }
 
 impl ClientPort {
-    /// As [`read`](Self::read), with no more connections than the process may open files.
-    pub(crate) fn serve(&self) -> PortOptions {
-        let max_connections = open_files::for_clients(self.max_connections);
+    /// As [`read`](Self::read), with no more connections than the process may open files, if it
+    /// has so many `ports` with that limit.
+    pub(crate) fn serve(&self, ports: usize) -> PortOptions {
+        let max_connections =
+            open_files::for_clients(self.max_connections.saturating_mul(ports)) / ports;
         PortOptions { max_connections, ..self.read() }
     }
 

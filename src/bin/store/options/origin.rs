@@ -21,7 +21,8 @@ const ALL_VARIABLES: &str = "variables.complete";
 const JSON_LOG: &str = "log.json";
 
 /// The options that only one node of a host can have. `store up` gives them to the load balancer.
-pub(crate) const OF_ONE_NODE: [&str; 4] = ["cport", "sport", "http", "unix_socket"];
+pub(crate) const OF_ONE_NODE: [&str; 5] =
+    ["cport", "sport", "http", "sentinel_port", "unix_socket"];
 
 /// Where the value of an option comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

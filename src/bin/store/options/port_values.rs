@@ -2,6 +2,14 @@
 
 use common::port::ProxyPlace;
 
+use super::values::HttpAddress;
+
+/// Parses a port of the address for clients, or `off`.
+pub(super) fn optional(text: &str) -> Result<HttpAddress, String> {
+    let place = super::values::http(text).ok().filter(|it| !matches!(it, HttpAddress::At(_)));
+    place.ok_or_else(|| format!("`{text}` is not a port: write it like 26379, or off"))
+}
+
 /// Where trusted proxies are. `None` takes back earlier places.
 pub(super) type Proxy = Option<ProxyPlace>;
 

@@ -3,12 +3,15 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `signals`, `reexec` | how it ends, and how it starts anew |
+//! | `handover` | how its sockets get to the next process |
 //! | `open_files` | how many files it may open |
 //! | `logging` | the log of a node, and slow requests as spans |
-//! | `state` | whether any process runs, is suspended or exits |
+//! | `state`, `ports` | whether any process runs, is suspended or exits, and where it listens |
 
+pub(crate) mod handover;
 pub(crate) mod logging;
 pub(crate) mod open_files;
+pub(crate) mod ports;
 pub(crate) mod reexec;
 pub(crate) mod signals;
 pub(crate) mod state;

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::logging::writer;
-use super::state;
+use super::{handover, state};
 
 /// A node must end in an orderly way within this time. A leader needs half of it to hand over and
 /// wait for its last answers.
@@ -80,6 +80,7 @@ pub(crate) fn listen() -> anyhow::Result<CancellationToken> {
         // It waits again, for nobody in this program. If the program replaces itself just now, the
         // next one obeys.
         let _ = kill(Pid::this(), Signal::SIGTERM);
+        handover::give_listeners();
         shutdown.cancel();
         systemd::stopping();
         std::thread::sleep(ENDS_WITHIN);

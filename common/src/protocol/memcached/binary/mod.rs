@@ -51,7 +51,7 @@ pub(super) struct Frames {
     /// The requests whose answers are still to come.
     asked: Vec<Asked>,
     /// Remaining bytes of a body to skip.
-    swallow: usize,
+    pub(super) swallow: usize,
     /// Number of bytes that the next step needs.
     needed: usize,
 }

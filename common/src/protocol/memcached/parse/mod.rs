@@ -93,6 +93,13 @@ impl Parser {
         self.awaits_login
     }
 
+    /// Whether the next bytes may belong to a request that is answered already.
+    pub(super) fn is_skipping(&self) -> bool {
+        self.answered_early
+            || matches!(self.state, State::Swallow { .. })
+            || self.binary.as_ref().is_some_and(|frames| frames.swallow > 0)
+    }
+
     /// The client has logged in. From now on, it may send values of up to `max_value_bytes`.
     pub fn logged_in(&mut self, max_value_bytes: usize) {
         self.awaits_login = false;

@@ -86,7 +86,7 @@ fn members_and_unknown_newer_ones_enter_and_nobody_else() {
     for stranger in [
         Party::Fresh { folder: FolderId(2) },
         Party::Operator { name: "a@b".into() },
-        Party::LoadBalancer { name: "lb-1".into(), client: address(9), process: 9 },
+        Party::LoadBalancer { name: "lb-1".into(), client: address(9), process: 9, sentinel: None },
     ] {
         assert!(matches!(gate.check(&stranger, None, None), Err(TurnedAway::Now(_))));
     }

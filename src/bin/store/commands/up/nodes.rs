@@ -69,7 +69,7 @@ impl<'a> Nodes<'a> {
         let taken =
             if names.len() < wanted { hosts::names_elsewhere(data_dir)? } else { Vec::new() };
         while names.len() < wanted {
-            args.server.values.check()?;
+            args.server.values.server.check()?;
             names.push(data_dir.next_server_name(&[&names[..], &taken].concat())?);
         }
         Ok(names)

@@ -9,7 +9,7 @@ use clap::{ArgGroup, Args, ValueHint};
 use common::os::dns::Remote;
 
 use super::{Command, DataDirArgs};
-use crate::options::{LbOptions, Parsed, RawOptions, ServerOptions, values};
+use crate::options::{LbOptions, NodeOptions, Parsed, RawOptions, ServerOptions, values};
 use crate::process::logging::writer::LogFormat;
 
 /// The option for the configuration file. `sources` reads both fields before the line is parsed.
@@ -62,7 +62,7 @@ pub(crate) struct UpArgs {
     config: ConfigArgs,
     /// How the servers run.
     #[command(flatten, next_help_heading = "Servers that are started")]
-    pub(crate) server: Parsed<ServerOptions>,
+    pub(crate) server: Parsed<NodeOptions>,
 }
 
 /// Options that every node process has.
@@ -254,7 +254,7 @@ pub(crate) struct StartOrRestartArgs {
     config: ConfigArgs,
     /// The options that change.
     #[command(flatten, next_help_heading = "Options that change; the others stay as they were")]
-    pub(crate) changed: Parsed<ServerOptions>,
+    pub(crate) changed: Parsed<NodeOptions>,
 }
 
 /// `store start`.
@@ -280,8 +280,8 @@ pub(crate) struct StartArgs {
     store restart --all --log-slow 1s   changes an option\n\n\
     The followers come first, then the leader, which hands over, then the load balancers. A server is\n\
     stopped only while a majority is ready without it, and the next one only once it has caught up.\n\
-    Clients of a load balancer see no error while servers restart. When a load balancer restarts, its\n\
-    clients must connect again.")]
+    Clients of a load balancer see no error while servers restart. A load balancer passes its ports\n\
+    and connections on; only subscribers, watchers and clients with TLS must connect again.")]
 pub(crate) struct RestartArgs {
     /// The nodes, e.g. srv-2 or lb-1
     #[arg(group = "nodes", value_parser = values::node_name, value_name = "NAME")]

@@ -60,6 +60,12 @@ pub(crate) fn start(name: &str, format: LogFormat, file: Option<PathBuf>) -> Res
     Ok(())
 }
 
+/// Checks `STORE_LOG` for a node that is started from here.
+pub(crate) fn check_levels() -> Result<(), String> {
+    let asked = std::env::var(VARIABLE).ok().filter(|asked| !asked.is_empty());
+    asked.map_or(Ok(()), |it| filter(&it).map(drop).map_err(|why| format!("{VARIABLE}={why}")))
+}
+
 /// The variables may be meant for other programs, so they are no error.
 #[cfg(not(feature = "otlp"))]
 fn spans(_: &str) -> (Option<tracing_subscriber::layer::Identity>, Vec<String>) {

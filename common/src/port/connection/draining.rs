@@ -1,0 +1,218 @@
+//! A connection of a port that drains. It ends where its client has no reason to repeat anything that
+//! was executed.
+//!
+//! If it can, it moves to the next process between two batches, and the client sees nothing.
+//!
+//! Otherwise it must close between two pipelines, as many clients repeat a whole pipeline if one reply
+//! is missing. Nothing marks the end of a pipeline, and a busy client sends the next as soon as it has
+//! its replies. So these are withheld until the client is silent:
+//!
+//! ```text
+//! client       INCR INCR ... INCR INCR                      INCR (repeated elsewhere)
+//! connection   runs them     runs them   silence   replies, close
+//! ```
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+use model::request::waiter::Blocking;
+
+use super::pipeline::{UNSPLIT_BYTES, WITHHOLD};
+use super::{Connection, Ending, Step};
+use crate::port::DRAIN_WITHIN;
+use crate::port::moved::Resumed;
+use crate::protocol::{Codec, resp};
+
+/// A client that trickles requests for so long without any reply does not wait for replies. Such
+/// clients repeat only what is unanswered.
+const TRICKLES_AFTER: Duration = Duration::from_millis(500);
+
+pub(super) struct Draining {
+    until: Duration,
+    /// There is a next process, and the socket has no TLS.
+    may_move: bool,
+    /// Since when all requests are executed, and no byte has come.
+    silent_since: Option<Duration>,
+    first_read_at: Option<Duration>,
+    last_read_bytes: usize,
+    /// Set once it moves, with the command that it was blocked in.
+    moved: Option<(Resumed, BytesMut)>,
+}
+
+impl Draining {
+    #[cold]
+    pub(super) fn handle_input(&mut self, now: Duration, bytes: usize) {
+        self.silent_since = None;
+        self.first_read_at.get_or_insert(now);
+        self.last_read_bytes = bytes;
+    }
+}
+
+impl<C: Codec> Connection<C> {
+    /// The port drains. After [`DRAIN_WITHIN`], the connection begins no further batch.
+    pub(in crate::port) fn handle_drain(&mut self, now: Duration, may_move: bool) {
+        let is_silent = !self.exchange.is_out && !self.has_more();
+        self.draining.get_or_insert_with(|| {
+            Box::new(Draining {
+                until: now + DRAIN_WITHIN,
+                may_move,
+                silent_since: is_silent.then_some(self.read_at),
+                first_read_at: None,
+                last_read_bytes: 0,
+                moved: None,
+            })
+        });
+    }
+
+    /// What the next process needs, with the input, if the connection has ended in order to move.
+    pub(in crate::port) fn take_moved(&mut self) -> Option<(Resumed, BytesMut)> {
+        let is_wanted = !self.has_input_ended && self.killed_at.is_none();
+        let (resumed, mut input) = self.draining.as_mut()?.moved.take().filter(|_| is_wanted)?;
+        while self.inbox.backlog_bytes() > 0 {
+            self.inbox.refill();
+        }
+        input.extend_from_slice(&self.inbox.input);
+        Some((resumed, input))
+    }
+
+    /// Goes on where the process before this one has stopped.
+    pub(in crate::port) fn resume(&mut self, resumed: Resumed) {
+        self.decoder.codec.restore(resumed.codec);
+        self.wait_left = resumed.wait_left;
+        // What that process has executed may be the start of the same pipeline.
+        self.pipeline.batches = 1;
+        if let Some(credentials) = resumed.credentials {
+            self.decoder.gate.resume(credentials);
+        }
+    }
+
+    /// Whether it was closed by a drain while its client may still send, and lack replies.
+    pub(in crate::port) fn was_busy_in_drain(&self) -> bool {
+        let was_busy = |it: &Draining| it.first_read_at.is_some() || self.stops_at.is_some();
+        self.draining.as_deref().is_some_and(was_busy)
+    }
+
+    /// Whether replies wait for the end of their pipeline. Those within a transaction do not, because
+    /// the client may need them to complete it.
+    #[inline]
+    pub(super) fn withholds_for_drain(&self) -> bool {
+        self.draining.as_ref().is_some_and(|it| {
+            !it.may_move
+                && self.ending.is_none()
+                && !self.decoder.codec.is_in_transaction()
+                && self.has_room()
+        })
+    }
+
+    #[cold]
+    pub(super) fn mind_drain(&mut self, now: Duration) {
+        let Some(draining) = &mut self.draining else { return };
+        // A subscriber must notice that it may miss messages.
+        draining.may_move &= self.subscribed.is_none();
+        let until = draining.until;
+        if self.is_due(now, until) {
+            self.stops_at = Some(now);
+        }
+    }
+
+    /// Makes one transition when all complete requests are executed, and it could not move.
+    #[cold]
+    pub(super) fn await_end_of_drain(&mut self, now: Duration) -> Option<Step> {
+        if !self.inbox.is_empty() || self.decoder.codec.is_in_transaction() {
+            return Some(Step::Wait);
+        }
+        let Some(draining) = &mut self.draining else { return Some(Step::Wait) };
+        let trickles = draining.last_read_bytes <= UNSPLIT_BYTES
+            && draining.first_read_at.is_some_and(|at| now >= at + TRICKLES_AFTER);
+        let since = *draining.silent_since.get_or_insert(now);
+        match trickles || self.is_due(now, since + WITHHOLD) {
+            true => self.end(Ending::Orderly),
+            false => Some(Step::Wait),
+        }
+    }
+
+    /// Whether a blocking command must end as if its time were up. After a close, its client would
+    /// repeat the commands before it in its pipeline.
+    #[inline]
+    pub(super) fn drain_unblocks(&self) -> bool {
+        self.draining.as_ref().is_some_and(|it| !it.may_move && self.pipeline.batches > 0)
+    }
+
+    /// Whether all that is left to do is in the input.
+    pub(super) fn is_between_batches(&self) -> bool {
+        !self.decoder.has_requests()
+            && !self.decoder.codec.is_paused()
+            && self.decoder.ending.is_none()
+            && !self.pipeline.refuses_rest()
+            && !self.has_input_ended
+    }
+
+    /// Prepares the move, with a command that still `waits`. Returns whether the connection can move.
+    pub(super) fn try_to_move(&mut self, waits: Option<&Blocking>) -> bool {
+        let Some(draining) = self.draining.as_mut().filter(|it| it.may_move) else { return false };
+        let Some(codec) = self.decoder.codec.save() else { return false };
+        let mut input = BytesMut::new();
+        if let Some(words) = waits.and_then(|it| it.transaction.parts().commands().next()) {
+            resp::put_command(words, &mut input);
+        }
+        let credentials = self.decoder.gate.credentials();
+        let wait_left = waits.map(|it| it.timeout).or(self.wait_left);
+        draining.moved = Some((Resumed { codec, credentials, wait_left }, input));
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::port::batch::way_back;
+    use crate::port::connection::{Delivery, Written};
+    use crate::port::{ClientAddress, PortConfig};
+    use crate::protocol::Protocol;
+    use crate::protocol::resp::Resp;
+
+    /// Drains a connection whose client sends at these milliseconds. Returns when it gets how many
+    /// replies, and when it is closed.
+    fn drain(sent: &[(u64, &str)]) -> (Vec<(u64, usize)>, u64) {
+        let client = ClientAddress::Unix { uid: None, pid: None };
+        let mut connection = Connection::<Resp>::new(Protocol::Resp, client, PortConfig::default());
+        connection.handle_drain(Duration::ZERO, false);
+        let mut written = Vec::new();
+        for ms in 0..10_000 {
+            let now = Duration::from_millis(ms);
+            for (_, text) in sent.iter().filter(|(at, _)| *at == ms) {
+                assert!(connection.wants_input());
+                connection.input_buffer().extend_from_slice(text.as_bytes());
+                connection.handle_input(now, text.len());
+            }
+            while let Step::Call(_) = connection.poll(now) {
+                let (origin, mut back) = way_back();
+                let mut batch = connection.take_batch(now, origin);
+                batch.out.text.extend(b"+".repeat(batch.requests.len()));
+                batch.finish();
+                connection.handle_finished(now, back.try_recv().unwrap(), Delivery::Pending);
+            }
+            let mut replies = 0;
+            while let Some(out) = connection.output() {
+                replies += out.len();
+                bytes::Buf::advance(out, out.len());
+                connection.handle_written(now, Written::All);
+            }
+            written.extend((replies > 0).then_some((ms, replies)));
+            if let Step::Close(_) = connection.poll(now) {
+                return (written, ms);
+            }
+        }
+        panic!("it stays open");
+    }
+
+    #[test]
+    fn a_drain_closes_between_pipelines_and_after_all_replies() {
+        assert_eq!(drain(&[]), (vec![], 250));
+        let piece = &*"INCR n\r\n".repeat(100);
+        assert_eq!(drain(&[0, 200, 400, 600].map(|at| (at, piece))), (vec![(850, 400)], 850));
+        assert_eq!(drain(&[0, 200, 400, 500].map(|at| (at, "INCR n\r\n"))), (vec![(500, 4)], 500));
+        assert_eq!(drain(&[(0, "MULTI\r\n"), (900, "EXEC\r\n")]), (vec![(0, 1), (900, 1)], 900));
+        assert_eq!(drain(&[(0, "INCR n\r\nINC")]), (vec![(2000, 1)], 2000));
+    }
+}
