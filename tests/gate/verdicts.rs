@@ -11,7 +11,7 @@ use crate::missing::has;
 use crate::{ROOT, Repository, outcome};
 
 /// The programs that the gate calls.
-const STEPS: [&str; 15] = [
+const STEPS: [&str; 16] = [
     ".ci/install",
     ".ci/lint",
     "benches/instructions",
@@ -25,6 +25,7 @@ const STEPS: [&str; 15] = [
     "tests/clients/memcached_tests",
     "tests/clients/run",
     "tests/clients/run_queues",
+    "tests/clients/run_restarts",
     "tests/clients/run_redis",
     "tests/clients/run_watch",
 ];
