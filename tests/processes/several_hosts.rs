@@ -81,7 +81,7 @@ fn a_cluster_on_several_hosts_is_made_as_documented_and_outlives_their_restarts(
 #[test]
 fn three_hosts_get_tls_and_passwords_as_their_page_says() {
     let Some(network) = Network::create_or_skip(3, "three hosts with TLS") else { return };
-    if !support::has(&["openssl", "curl"], "three hosts with TLS") {
+    if !support::has(&["openssl", "curl", "redis-cli"], "three hosts with TLS") {
         return;
     }
     let hosts = Hosts { home: Background::new(), network };
@@ -123,4 +123,10 @@ fn three_hosts_get_tls_and_passwords_as_their_page_says() {
     types(2, "curl --noproxy '*' -si http://10.0.0.1:5080/metrics").says("200 OK");
     types(0, "store down").expect(0);
     types(0, &format!("{get} --login app.login")).expect(0).says("greeting hello");
+    let sentinel = "REDISCLI_AUTH=$(cat password) redis-cli -h 10.0.0.2 -p 26379 --user app --tls \
+                    --cacert ca.pem sentinel get-master-addr-by-name mymaster";
+    support::eventually("lb-2 names itself", support::cluster::PATIENCE, || match types(0, sentinel) {
+        named if named.out == format!("{}\n5002\n", hosts.ip(1)) => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
 }
