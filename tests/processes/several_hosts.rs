@@ -101,6 +101,8 @@ fn three_hosts_get_tls_and_passwords_as_their_page_says() {
     };
     for step in super::documents::steps("docs/hosts.md".as_ref()) {
         let (line, names) = step.line.rsplit_once("# on ").expect("each command names its hosts");
+        // A debug build on a busy machine hashes a first login for seconds.
+        let line = &line.replace("--login", "--timeout 30s --login");
         for name in names.split(" and ") {
             types("ABC".find(name).unwrap(), line).expect(0);
         }
@@ -125,8 +127,10 @@ fn three_hosts_get_tls_and_passwords_as_their_page_says() {
     types(0, &format!("{get} --login app.login")).expect(0).says("greeting hello");
     let sentinel = "REDISCLI_AUTH=$(cat password) redis-cli -h 10.0.0.2 -p 26379 --user app --tls \
                     --cacert ca.pem sentinel get-master-addr-by-name mymaster";
-    support::eventually("lb-2 names itself", support::cluster::PATIENCE, || match types(0, sentinel) {
-        named if named.out == format!("{}\n5002\n", hosts.ip(1)) => Ok(()),
-        other => Err(format!("{other:?}")),
+    support::eventually("lb-2 names itself", support::cluster::PATIENCE, || {
+        match types(0, sentinel) {
+            named if named.out == format!("{}\n5002\n", hosts.ip(1)) => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
     });
 }
