@@ -15,3 +15,4 @@ pub mod units;
 pub mod version;
 
 pub use collections;
+pub use rdb;

@@ -27,7 +27,7 @@ const TITLES: &[(&str, &str)] = &[
 /// Commands with other categories than their title says.
 const OTHER_CATEGORIES: &[(&str, &str)] = &[
     ("sort sort_ro", "@set @sortedset @list @dangerous"),
-    ("flushall flushdb keys", "@keyspace @dangerous"),
+    ("flushall flushdb keys restore", "@keyspace @dangerous"),
     ("dbsize", "@keyspace"),
     ("wait waitaof", "@connection"),
     ("info", "@dangerous"),
@@ -43,7 +43,7 @@ const CATEGORIES: &str = "@keyspace @read @write @set @sortedset @list @hash @st
 /// Commands, and the flags of their keys. Where these differ, `/` follows those of the first key.
 const KEY_FLAGS: &[(&str, &str)] = &[
     ("msetnx setnx", "OW insert"),
-    ("mset psetex setex", "OW update"),
+    ("mset psetex restore setex", "OW update"),
     ("del delifeq unlink", "RM delete"),
     (
         "exists hexists hlen hstrlen llen memory object scard sismember strlen touch type watch \

@@ -37,6 +37,8 @@ static FAMILIES: &[(&str, &[Spec])] = &[
     ("lists", families::blocking::COMMANDS),
     ("keys", families::items::COMMANDS),
     ("keys", families::pages::COMMANDS),
+    ("keys", families::payloads::COMMANDS),
+    ("expiry", families::held_expiry::COMMANDS),
 ];
 
 /// A name of up to this length fits into one number, together with its length.

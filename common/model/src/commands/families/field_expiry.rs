@@ -31,7 +31,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
 pub const REMOVE_EXPIRED_FIELDS: &str = "hash.prune";
 
 /// The latest time that Redis accepts for a field, as Unix time.
-const LATEST_MS: i64 = (1 << 46) - 1;
+pub(super) const LATEST_MS: i64 = (1 << 46) - 1;
 
 /// The replies for one field.
 const NO_FIELD: i64 = -2;

@@ -43,7 +43,7 @@ fn type_of(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 /// Stores an item whose key counts as new, even if it takes the place of another.
-fn put_anew(draft: &mut Draft<'_>, key: &Bytes, item: Item) -> Result<(), Reply> {
+pub(super) fn put_anew(draft: &mut Draft<'_>, key: &Bytes, item: Item) -> Result<(), Reply> {
     let replaces = draft.notifies(Class::New) && draft.peek(key).is_some();
     draft.put(key, item)?;
     if replaces {

@@ -157,6 +157,8 @@ fn every_command_keeps_the_promises_of_its_line() {
         }
     }
     assert!(never_succeeded.remove("channels.poll") && never_succeeded.remove("pubsub"));
+    // No random word has the checksum of a payload.
+    assert!(never_succeeded.remove("restore"));
     // No random word is the SHA-1 of a script, or a subcommand of `SCRIPT`.
     let of_scripts = ["evalsha", "evalsha_ro", "script"];
     // Watches are no part of transactions.

@@ -1,0 +1,72 @@
+//! Expiries that are put off while the cluster follows a Redis.
+//!
+//! A replica lets nothing expire: a renewal may be on its way, and the primary sends a deletion when
+//! the time has come. So a follower [holds](held_ms) each expiry, by adding 557 years. That keeps
+//! their order, and goes with a key that is renamed. At the end, `expiry.release KEY...` takes these
+//! years off the keys and their fields. A second time, it changes nothing.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use collections::types::{FieldDeadlines, Hash};
+
+use super::expiry;
+use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::keys::ALL_KEYS;
+use crate::commands::spec::{INTERNAL, Spec};
+use crate::operation::ItemType;
+
+pub(crate) const COMMANDS: &[Spec] =
+    &[Spec::write(RELEASE_EXPIRIES, -2, ALL_KEYS, release).with(INTERNAL)];
+
+/// The name of the internal command that ends the holding of expiries.
+pub const RELEASE_EXPIRIES: &str = "expiry.release";
+
+/// The Unix milliseconds that stand for held expiries.
+const HELD_MS: Range<u64> = 1 << 44..1 << 45;
+
+/// How far an expiry stays from the ends of that range, as the cluster's time may be corrected.
+const MARGIN_MS: u64 = 1 << 36;
+
+/// What stands for an expiry while it is held. One after the year 2525 is only moved out of the way.
+pub fn held_ms(unix_ms: u64) -> u64 {
+    match unix_ms < HELD_MS.start - MARGIN_MS {
+        true => HELD_MS.start + unix_ms.max(MARGIN_MS),
+        false => unix_ms.max(HELD_MS.end + MARGIN_MS),
+    }
+}
+
+/// The expiry that a time stands for, if it is held.
+fn released_ms(unix_ms: i64) -> Option<i64> {
+    HELD_MS.contains(&unix_ms.cast_unsigned()).then(|| unix_ms - HELD_MS.start.cast_signed())
+}
+
+fn release(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    for key in &words[1..] {
+        draft.spend(0)?;
+        let Some(item) = draft.peek(key) else { continue };
+        let fields = item.tree.as_deref().filter(|_| item.item_type == ItemType::Hash);
+        if fields.and_then(FieldDeadlines::of_journaled).is_some() {
+            release_fields(draft, key)?;
+        }
+        if let Some(expires_ms) = item.expires_ms.and_then(released_ms) {
+            expiry::set(draft, key, expires_ms);
+        }
+    }
+    Ok(Reply::OK)
+}
+
+fn release_fields(draft: &mut Draft<'_>, key: &Bytes) -> Result<(), Reply> {
+    let before = draft.open::<Hash>(key)?;
+    let mut hash = draft.open::<Hash>(key)?;
+    for (name, _) in before.fields() {
+        draft.spend(before.lookup_bytes() + 4 * name.len())?;
+        let last_ms = before.deadline_ms(name).and_then(|at_ms| draft.last_ms_before(at_ms));
+        match last_ms.and_then(released_ms) {
+            Some(last_ms) if last_ms <= draft.now_ms() => _ = hash.remove(name),
+            Some(last_ms) => hash.set_deadline(name, Some(draft.deadline_after(last_ms))),
+            None => {}
+        }
+    }
+    draft.save(hash)
+}

@@ -1,0 +1,198 @@
+//! The numbers and strings that everything else consists of.
+//!
+//! ```text
+//! number  00nnnnnn | 01nnnnnn n:u8 | 0x80 n:u32 | 0x81 n:u64             big-endian
+//! string  length:number bytes | 0xc0 i8 | 0xc1 i16 | 0xc2 i32            little-endian
+//!         | 0xc3 compressed:number length:number bytes                   LZF
+//! ```
+
+use std::io::{self, BufRead};
+
+use crate::checksum::crc64;
+use crate::error::{Error, Result, require};
+use crate::piece::{Piece, Visitor};
+
+/// Most bytes of a packed node. Redis ends one at 8 KiB, unless a single element is larger.
+const MAX_NODE_BYTES: usize = 64 * 1024 * 1024;
+
+/// Three bytes of LZF stand for at most 264.
+const MAX_EXPANSION: u64 = 88;
+
+const BAD_LZF: &str = "a compressed string is malformed";
+
+#[derive(Debug)]
+pub(crate) struct Input<R> {
+    bytes: R,
+    pub(crate) position: u64,
+    pub(crate) checksum: u64,
+}
+
+impl<R: BufRead> Input<R> {
+    pub(crate) fn new(bytes: R) -> Self {
+        Input { bytes, position: 0, checksum: 0 }
+    }
+
+    pub(crate) fn is_at_end(&mut self) -> Result<bool> {
+        Ok(self.bytes.fill_buf()?.is_empty())
+    }
+
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
+        let mut array = [0; N];
+        self.bytes.read_exact(&mut array)?;
+        self.checksum = crc64(self.checksum, &array);
+        self.position += N as u64;
+        Ok(array)
+    }
+
+    pub(crate) fn byte(&mut self) -> Result<u8> {
+        self.array().map(u8::from_le_bytes)
+    }
+
+    /// A time in Unix milliseconds. `None` if it is negative.
+    pub(crate) fn time(&mut self) -> Result<Option<u64>> {
+        Ok(i64::from_le_bytes(self.array()?).try_into().ok())
+    }
+
+    pub(crate) fn number(&mut self) -> Result<u64> {
+        let first = self.byte()?;
+        self.number_from(first)
+    }
+
+    fn number_from(&mut self, first: u8) -> Result<u64> {
+        Ok(match first {
+            ..0x40 => first.into(),
+            0x40..0x80 => u16::from_be_bytes([first & 0x3f, self.byte()?]).into(),
+            0x80 => u32::from_be_bytes(self.array()?).into(),
+            0x81 => u64::from_be_bytes(self.array()?),
+            _ => return Err(Error::Damaged("a length is malformed")),
+        })
+    }
+
+    pub(crate) fn skip_numbers(&mut self, count: usize) -> Result {
+        (0..count).try_for_each(|_| self.number().map(drop))
+    }
+
+    pub(crate) fn skip_string(&mut self) -> Result {
+        self.string(0).map(drop)
+    }
+
+    /// `None` if it has more than `most` bytes. It is skipped then.
+    pub(crate) fn string(&mut self, most: usize) -> Result<Option<Vec<u8>>> {
+        self.announced_string(most, |_| Ok(()))
+    }
+
+    fn announced_string(
+        &mut self,
+        most: usize,
+        expanding: impl FnOnce(usize) -> Result,
+    ) -> Result<Option<Vec<u8>>> {
+        let integer = match self.byte()? {
+            0xc0 => i8::from_le_bytes(self.array()?).into(),
+            0xc1 => i16::from_le_bytes(self.array()?).into(),
+            0xc2 => i32::from_le_bytes(self.array()?),
+            0xc3 => {
+                let stored = self.number()?;
+                let length = self.number()?;
+                let longest = stored.saturating_mul(MAX_EXPANSION);
+                require((stored / 2..=longest).contains(&length), BAD_LZF)?;
+                let Some(stored) = self.raw(stored, length <= most as u64)? else {
+                    return Ok(None);
+                };
+                expanding(length as usize)?;
+                return expand(&stored, length as usize).map(Some).ok_or(Error::Damaged(BAD_LZF));
+            }
+            first => {
+                let length = self.number_from(first)?;
+                return self.raw(length, length <= most as u64);
+            }
+        };
+        Ok(Some(integer.to_string().into_bytes()))
+    }
+
+    /// Takes memory only for the bytes that have come, and only if it `keeps` them.
+    pub(crate) fn raw(&mut self, length: u64, keeps: bool) -> Result<Option<Vec<u8>>> {
+        let mut kept = keeps.then(Vec::new);
+        let mut left = length;
+        while left > 0 {
+            let buffer = self.bytes.fill_buf()?;
+            let count = left.min(buffer.len() as u64) as usize;
+            if count == 0 {
+                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+            }
+            self.checksum = crc64(self.checksum, &buffer[..count]);
+            if let Some(kept) = &mut kept {
+                kept.extend_from_slice(&buffer[..count]);
+            }
+            self.bytes.consume(count);
+            self.position += count as u64;
+            left -= count as u64;
+        }
+        Ok(kept)
+    }
+
+    /// Skips what a module has saved. Each of its parts begins with a code for its form.
+    pub(crate) fn skip_module_data(&mut self) -> Result {
+        loop {
+            match self.number()? {
+                0 => return Ok(()),
+                1 | 2 => self.skip_numbers(1),
+                3 => self.array::<4>().map(drop),
+                4 => self.array::<8>().map(drop),
+                5 => self.skip_string(),
+                _ => Err(Error::Damaged("the data of a module are malformed")),
+            }?;
+        }
+    }
+}
+
+/// Decompresses LZF: runs of literal bytes, and references to earlier output.
+fn expand(mut stored: &[u8], length: usize) -> Option<Vec<u8>> {
+    let mut out = Vec::with_capacity(length);
+    while let Some(control) = stored.split_off_first().copied().map(usize::from) {
+        if control < 32 {
+            let literal = stored.split_off(..=control).filter(|it| out.len() + it.len() <= length);
+            out.extend_from_slice(literal?);
+            continue;
+        }
+        let mut next = || stored.split_off_first().copied().map(usize::from);
+        let count = 2 + if control >> 5 == 7 { 7 + next()? } else { control >> 5 };
+        let from = out.len().checked_sub(((control & 31) << 8) + next()? + 1)?;
+        let end = Some(out.len() + count).filter(|end| *end <= length)?;
+        // A reference may reach into its own output.
+        while out.len() < end {
+            out.extend_from_within(from..out.len().min(from + end - out.len()));
+        }
+    }
+    (out.len() == length).then_some(out)
+}
+
+/// The input while one value is read. After an element that is too large, the rest of the value is
+/// read without a visit, so that the next key can follow.
+pub(crate) struct Reading<'a, R> {
+    pub(crate) input: &'a mut Input<R>,
+    pub(crate) visitor: &'a mut dyn Visitor,
+    /// The length of the largest element.
+    pub(crate) limit: usize,
+    pub(crate) fits: bool,
+}
+
+impl<R: BufRead> Reading<'_, R> {
+    pub(crate) fn element(&mut self) -> Result<Vec<u8>> {
+        self.string(self.limit).map(Option::unwrap_or_default)
+    }
+
+    pub(crate) fn node(&mut self) -> Result<Option<Vec<u8>>> {
+        self.string(MAX_NODE_BYTES)
+    }
+
+    fn string(&mut self, most: usize) -> Result<Option<Vec<u8>>> {
+        let string = self.input.announced_string(most, |bytes| self.visitor.expanding(bytes))?;
+        self.fits &= string.is_some();
+        Ok(string.filter(|_| self.fits))
+    }
+
+    pub(crate) fn visit(&mut self, piece: Piece<'_>) -> Result {
+        piece.for_each_text(|text| self.fits &= text.len() <= self.limit);
+        if self.fits { self.visitor.piece(piece) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,193 @@
+//! The nodes in which Redis packs small elements. Their numbers are little-endian.
+//!
+//! ```text
+//! listpack  bytes:u32 count:u16 (encoding data own-length)* 0xff               from Redis 7 on
+//! ziplist   bytes:u32 tail:u32 count:u16 (previous-length encoding data)* 0xff
+//! intset    width:u32 count:u32 integer*
+//! ```
+
+use std::borrow::Cow;
+
+use crate::error::{Error, Result, require};
+
+const MALFORMED: &str = "a packed node is malformed";
+const END: u8 = 0xff;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Packing {
+    Listpack,
+    Ziplist,
+    Intset,
+}
+
+/// An element of a node.
+#[derive(Clone, Copy)]
+enum Atom<'a> {
+    Text(&'a [u8]),
+    Integer(i64),
+}
+
+/// The elements of a node that are not read yet.
+pub(crate) struct Node<'a> {
+    packing: Packing,
+    rest: &'a [u8],
+    /// Their number, unless the header has no room for it.
+    left: Option<u64>,
+    /// The bytes of each integer in an intset.
+    width: usize,
+}
+
+impl<'a> Node<'a> {
+    pub(crate) fn new(packing: Packing, bytes: &'a [u8]) -> Result<Self> {
+        let mut node = Node { packing, rest: bytes, left: None, width: 0 };
+        let size = node.unsigned(4)? as usize;
+        if let Packing::Intset = packing {
+            require([2, 4, 8].contains(&size), MALFORMED)?;
+            return Ok(Node { left: Some(node.unsigned(4)?), width: size, ..node });
+        }
+        if let Packing::Ziplist = packing {
+            node.take(4)?;
+        }
+        node.left = Some(node.unsigned(2)?).filter(|count| *count < u16::MAX.into());
+        require(size == bytes.len() && node.rest.split_off_last() == Some(&END), MALFORMED)?;
+        Ok(node)
+    }
+
+    pub(crate) fn has_more(&self) -> Result<bool> {
+        require(self.left.is_none_or(|left| (left == 0) == self.rest.is_empty()), MALFORMED)?;
+        Ok(!self.rest.is_empty())
+    }
+
+    pub(crate) fn text(&mut self) -> Result<Cow<'a, [u8]>> {
+        Ok(match self.atom()? {
+            Atom::Text(text) => text.into(),
+            Atom::Integer(integer) => integer.to_string().into_bytes().into(),
+        })
+    }
+
+    pub(crate) fn integer(&mut self) -> Result<i64> {
+        match self.atom()? {
+            Atom::Text(_) => Err(Error::Damaged(MALFORMED)),
+            Atom::Integer(integer) => Ok(integer),
+        }
+    }
+
+    pub(crate) fn count(&mut self) -> Result<u64> {
+        self.integer()?.try_into().map_err(|_| Error::Damaged(MALFORMED))
+    }
+
+    fn atom(&mut self) -> Result<Atom<'a>> {
+        require(self.has_more()?, MALFORMED)?;
+        self.left = self.left.map(|left| left - 1);
+        match self.packing {
+            Packing::Listpack => self.of_listpack(),
+            Packing::Ziplist => self.of_ziplist(),
+            Packing::Intset => self.signed(self.width),
+        }
+    }
+
+    fn of_listpack(&mut self) -> Result<Atom<'a>> {
+        let before = self.rest.len();
+        let code = self.unsigned(1)?;
+        let atom = match code {
+            ..0x80 => Atom::Integer(code.cast_signed()),
+            0x80..0xc0 => self.text_of(code & 0x3f)?,
+            0xc0..0xe0 => Atom::Integer(sign_extended(code << 8 | self.unsigned(1)?, 13)),
+            0xe0..0xf0 => self.unsigned(1).and_then(|low| self.text_of((code & 15) << 8 | low))?,
+            0xf0 => self.unsigned(4).and_then(|length| self.text_of(length))?,
+            0xf1..=0xf4 => self.signed([2, 3, 4, 8][code as usize - 0xf1])?,
+            _ => return Err(Error::Damaged(MALFORMED)),
+        };
+        let length = before - self.rest.len();
+        // At the borders of its sizes, the own length may have a leading zero.
+        let padding = usize::from(self.rest.first() == Some(&0));
+        let digits = self.take(padding + length.ilog(128) as usize + 1)?;
+        let own = digits.iter().fold(0, |own, digit| own << 7 | usize::from(digit & 127));
+        require(own == length, MALFORMED).map(|()| atom)
+    }
+
+    fn of_ziplist(&mut self) -> Result<Atom<'a>> {
+        if self.unsigned(1)? == 0xfe {
+            self.take(4)?;
+        }
+        match self.unsigned(1)? {
+            code @ ..0x40 => self.text_of(code),
+            code @ 0x40..0x80 => {
+                self.unsigned(1).and_then(|it| self.text_of((code & 63) << 8 | it))
+            }
+            0x80 => self.unsigned(4).and_then(|length| self.text_of(length.swap_bytes() >> 32)),
+            0xc0 => self.signed(2),
+            0xd0 => self.signed(4),
+            0xe0 => self.signed(8),
+            0xf0 => self.signed(3),
+            0xfe => self.signed(1),
+            code @ 0xf1..0xfe => Ok(Atom::Integer(code.cast_signed() - 0xf1)),
+            _ => Err(Error::Damaged(MALFORMED)),
+        }
+    }
+
+    fn take(&mut self, bytes: usize) -> Result<&'a [u8]> {
+        self.rest.split_off(..bytes).ok_or(Error::Damaged(MALFORMED))
+    }
+
+    fn text_of(&mut self, length: u64) -> Result<Atom<'a>> {
+        self.take(length as usize).map(Atom::Text)
+    }
+
+    fn unsigned(&mut self, bytes: usize) -> Result<u64> {
+        Ok(self.take(bytes)?.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
+    }
+
+    fn signed(&mut self, bytes: usize) -> Result<Atom<'a>> {
+        Ok(Atom::Integer(sign_extended(self.unsigned(bytes)?, 8 * bytes)))
+    }
+}
+
+fn sign_extended(number: u64, bits: usize) -> i64 {
+    (number << (64 - bits)).cast_signed() >> (64 - bits)
+}
+
+/// A listpack that is being written.
+#[derive(Default)]
+pub(crate) struct Listpack {
+    elements: Vec<u8>,
+    count: u16,
+}
+
+impl Listpack {
+    pub(crate) fn integer(&mut self, integer: u64) {
+        let bytes = integer.to_le_bytes();
+        match integer {
+            ..0x80 => self.push(&bytes[..1], &[]),
+            0x80..0x80_0000 => self.push(&[0xf2], &bytes[..3]),
+            _ => self.push(&[0xf4], &bytes),
+        }
+    }
+
+    pub(crate) fn text(&mut self, text: &[u8]) {
+        let [a, b, c, d] = (text.len() as u32).to_le_bytes();
+        match text.len() {
+            ..64 => self.push(&[0x80 | a], text),
+            64..4096 => self.push(&[0xe0 | b, a], text),
+            _ => self.push(&[0xf0, a, b, c, d], text),
+        }
+    }
+
+    fn push(&mut self, encoding: &[u8], data: &[u8]) {
+        /// The lengths from which Redis 7 takes one more digit. Newer servers do so at the powers
+        /// of two, and no form suits both.
+        const BORDERS: [usize; 4] = [1 << 7, (1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1];
+        let length = encoding.len() + data.len();
+        let top = BORDERS.partition_point(|border| *border <= length);
+        let digit = |at: usize| (length >> (7 * at)) as u8 & 127 | u8::from(at < top) << 7;
+        self.elements.extend_from_slice(encoding);
+        self.elements.extend_from_slice(data);
+        self.elements.extend((0..=top).rev().map(digit));
+        self.count = self.count.saturating_add(1);
+    }
+
+    pub(crate) fn finish(self) -> Vec<u8> {
+        let size = (self.elements.len() as u32 + 7).to_le_bytes();
+        [&size[..], &self.count.to_le_bytes(), &self.elements, &[END]].concat()
+    }
+}

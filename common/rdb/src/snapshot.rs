@@ -1,0 +1,144 @@
+//! A whole snapshot, as in `dump.rdb` or on the way to a replica.
+//!
+//! ```text
+//! snapshot  ("REDIS" 4 digits | "VALKEY" 3 digits) (opcode ... | code key value)* END checksum
+//! ```
+
+use std::io::BufRead;
+
+use crate::error::{Error, Result, require};
+use crate::input::Input;
+use crate::piece::{Piece, ValueType, Visitor};
+use crate::value::{self, Dialect, Layout};
+
+/// In Valkey's dialect, this is an import of slots.
+const KEY_METADATA: u8 = 243;
+const SLOT_SIZES: u8 = 244;
+const FUNCTIONS: u8 = 245;
+const MODULE_DATA: u8 = 247;
+const IDLE_TIME: u8 = 248;
+const FREQUENCY: u8 = 249;
+const AUXILIARY: u8 = 250;
+const DATABASE_SIZES: u8 = 251;
+const EXPIRY_MS: u8 = 252;
+const EXPIRY_S: u8 = 253;
+const DATABASE: u8 = 254;
+const END: u8 = 255;
+
+/// Most bytes of a key or of an auxiliary field, which may be a script.
+const MAX_TEXT_BYTES: usize = 8 * 1024 * 1024;
+
+/// A part of a snapshot.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Section {
+    /// A key. [`Snapshot::value`] reads its value.
+    Key(Key),
+    /// A name and a value, such as `lua` and a loaded script.
+    Auxiliary(Vec<u8>, Vec<u8>),
+    /// A library of `FUNCTION LOAD`.
+    Functions,
+}
+
+/// What comes before a value.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Key {
+    /// Its database.
+    pub db: u64,
+    /// `None` if it has more than 8 MiB.
+    pub name: Option<Vec<u8>>,
+    /// Its expiry in Unix milliseconds.
+    pub expires_ms: Option<u64>,
+    /// The type of its value.
+    pub value_type: ValueType,
+}
+
+/// Reads a snapshot from its beginning to its end. Only the end shows that it is sound.
+#[derive(Debug)]
+pub struct Snapshot<R> {
+    input: Input<R>,
+    version: u16,
+    dialect: Dialect,
+    db: u64,
+    unread: Option<Layout>,
+}
+
+impl<R: BufRead> Snapshot<R> {
+    /// Reads the header.
+    pub fn open(bytes: R) -> Result<Self> {
+        let mut input = Input::new(bytes);
+        let header = match input.array::<9>() {
+            Err(Error::Damaged(_)) => return Err(Error::NoSnapshot),
+            header => header?,
+        };
+        let digits = header.strip_prefix(b"REDIS").or_else(|| header.strip_prefix(b"VALKEY"));
+        let version = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
+        let version = version.ok_or(Error::NoSnapshot)?;
+        Ok(Snapshot { input, version, dialect: Dialect::of_version(version)?, db: 0, unread: None })
+    }
+
+    /// How many bytes it has read.
+    pub fn position(&self) -> u64 {
+        self.input.position
+    }
+
+    /// The next section, or `None` after the checksum. A value that was not read is skipped.
+    pub fn section(&mut self) -> Result<Option<Section>> {
+        self.value(0, &mut |_: Piece<'_>| Ok(()))?;
+        let input = &mut self.input;
+        let mut expires_ms = None;
+        loop {
+            match input.byte()? {
+                END => return self.end().map(|()| None),
+                DATABASE => self.db = input.number()?,
+                EXPIRY_S => expires_ms = Some(1000 * u64::from(u32::from_le_bytes(input.array()?))),
+                EXPIRY_MS => expires_ms = Some(input.time()?.unwrap_or(0)),
+                DATABASE_SIZES => input.skip_numbers(2)?,
+                SLOT_SIZES => input.skip_numbers(3)?,
+                IDLE_TIME => input.skip_numbers(1)?,
+                FREQUENCY => _ = input.byte()?,
+                AUXILIARY => {
+                    let name = input.string(MAX_TEXT_BYTES)?;
+                    if let Some((name, text)) = name.zip(input.string(MAX_TEXT_BYTES)?) {
+                        return Ok(Some(Section::Auxiliary(name, text)));
+                    }
+                }
+                FUNCTIONS => return input.skip_string().map(|()| Some(Section::Functions)),
+                MODULE_DATA => input.number().and_then(|_id| input.skip_module_data())?,
+                KEY_METADATA if self.dialect == Dialect::Valkey => {
+                    return Err(Error::Unsupported("an unfinished import of slots".to_owned()));
+                }
+                KEY_METADATA => {
+                    for _ in 0..input.number()? {
+                        input.array::<4>().and_then(|_class| input.skip_module_data())?;
+                    }
+                }
+                code => {
+                    let name = input.string(MAX_TEXT_BYTES);
+                    // After an unknown code, anything may follow. So that error comes first.
+                    let (value_type, layout) = value::begin(code, self.dialect, input)?;
+                    self.unread = Some(layout);
+                    let key = Key { db: self.db, name: name?, expires_ms, value_type };
+                    return Ok(Some(Section::Key(key)));
+                }
+            }
+        }
+    }
+
+    /// Reads the value of the latest key. Returns `false` if an element has more than `limit` bytes.
+    /// The visitor has got only a part of the value then.
+    pub fn value(&mut self, limit: usize, visitor: &mut dyn Visitor) -> Result<bool> {
+        let layout = self.unread.take();
+        layout.map_or(Ok(true), |layout| value::read(layout, &mut self.input, limit, visitor))
+    }
+
+    fn end(&mut self) -> Result {
+        let computed = self.input.checksum;
+        // With `rdbchecksum no`, it is 0.
+        let stored = if self.version >= 5 { u64::from_le_bytes(self.input.array()?) } else { 0 };
+        require(stored == 0 || stored == computed, "its checksum is wrong")?;
+        if self.input.is_at_end()? {
+            return Ok(());
+        }
+        Err(Error::Unsupported("more data behind the snapshot, as in an append-only file".into()))
+    }
+}

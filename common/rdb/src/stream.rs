@@ -1,0 +1,164 @@
+//! Reads a stream. `*` is a count and so many parts, and `[n: ...]` is there from version `n` on.
+//!
+//! ```text
+//! stream    (base-id node)* length last-id [2: first-id deleted-id added] group* [4: producers]
+//! node      live deleted name* 0, then its entries                                   a listpack
+//! entry     flags ms sequence (a value for each name | (name value)*) elements       relative ids
+//! group     name last-id [2: read] (id time deliveries)* consumer* [5: released-id*]
+//! consumer  name seen [3: active] id*
+//! ```
+
+use std::borrow::Cow;
+use std::io::BufRead;
+
+use collections::types::StreamId;
+
+use crate::error::{Error, Result, require};
+use crate::input::{Input, Reading};
+use crate::packed::{Node, Packing};
+use crate::piece::Piece;
+
+/// The flags of an entry.
+const DELETED: u64 = 1;
+pub(crate) const COMMON_NAMES: u64 = 2;
+
+/// Most names and values of an entry. Each takes far more memory than in a compressed node.
+const MAX_TEXTS: u64 = 1 << 20;
+
+const BAD_ENTRIES: &str = "the entries of a stream do not fit together";
+const BAD_PENDING: &str = "the pending entries of a stream do not fit its consumers";
+
+/// The entries so far.
+#[derive(Default)]
+struct Seen {
+    count: u64,
+    top_id: StreamId,
+}
+
+/// The pending entries of a group by id. Each has its time and its deliveries until it has an owner.
+type Unowned = [(StreamId, Option<(u64, u64)>)];
+
+pub(crate) fn read(value: &mut Reading<'_, impl BufRead>, version: u8) -> Result {
+    let mut seen = Seen::default();
+    for _ in 0..value.input.number()? {
+        let base = value.input.string(16)?.and_then(|bytes| bytes.try_into().ok());
+        let base = raw_id(base.ok_or(Error::Damaged(BAD_ENTRIES))?);
+        if let Some(bytes) = value.node()? {
+            entries(value, Node::new(Packing::Listpack, &bytes)?, base, &mut seen)?;
+        }
+    }
+    let length = value.input.number()?;
+    let last_id = id(value.input)?;
+    let (max_deleted_id, entries_added) = match version {
+        1 => (StreamId::MIN, length),
+        _ => (id(value.input).and_then(|_first| id(value.input))?, value.input.number()?),
+    };
+    require(length == seen.count || !value.fits, BAD_ENTRIES)?;
+    require(seen.top_id.max(max_deleted_id) <= last_id, BAD_ENTRIES)?;
+    require((length..1 << 63).contains(&entries_added), BAD_ENTRIES)?;
+    for _ in 0..value.input.number()? {
+        group(value, version)?;
+    }
+    if version >= 4 {
+        skip_producers(value.input)?;
+    }
+    value.visit(Piece::Past { last_id, entries_added, max_deleted_id })
+}
+
+fn id(input: &mut Input<impl BufRead>) -> Result<StreamId> {
+    Ok(StreamId { ms: input.number()?, sequence: input.number()? })
+}
+
+fn raw_id(bytes: [u8; 16]) -> StreamId {
+    let both = u128::from_be_bytes(bytes);
+    StreamId { ms: (both >> 64) as u64, sequence: both as u64 }
+}
+
+fn texts<'a>(node: &mut Node<'a>, count: u64) -> Result<Vec<Cow<'a, [u8]>>> {
+    if count > MAX_TEXTS {
+        return Err(Error::Unsupported(format!("an entry with over {} fields", MAX_TEXTS / 2)));
+    }
+    (0..count).map(|_| node.text()).collect()
+}
+
+fn entries(
+    value: &mut Reading<'_, impl BufRead>,
+    mut node: Node<'_>,
+    base: StreamId,
+    seen: &mut Seen,
+) -> Result {
+    let all = node.count()? + node.count()?;
+    let names = node.count().and_then(|count| texts(&mut node, count))?;
+    require(node.count()? == 0, BAD_ENTRIES)?;
+    for _ in 0..all {
+        let flags = node.count()?;
+        let ms = base.ms.wrapping_add_signed(node.integer()?);
+        let id = StreamId { ms, sequence: base.sequence.wrapping_add_signed(node.integer()?) };
+        let is_common = flags & COMMON_NAMES != 0;
+        let count = if is_common { names.len() as u64 } else { 2 * node.count()? };
+        let own = texts(&mut node, count)?;
+        require(count > 0 && node.count()? == count + 3 + u64::from(!is_common), BAD_ENTRIES)?;
+        if flags & DELETED != 0 {
+            continue;
+        }
+        require(id > seen.top_id, BAD_ENTRIES)?;
+        *seen = Seen { count: seen.count + 1, top_id: id };
+        let fields: Vec<_> = match is_common {
+            true => names.iter().zip(&own).map(|(name, text)| [&**name, &**text]).collect(),
+            false => own.as_chunks().0.iter().map(|[name, text]| [&**name, &**text]).collect(),
+        };
+        value.visit(Piece::Entry(id, &fields))?;
+    }
+    require(!node.has_more()?, BAD_ENTRIES)
+}
+
+fn group(value: &mut Reading<'_, impl BufRead>, version: u8) -> Result {
+    let name = value.element()?;
+    let last_id = id(value.input)?;
+    let read = if version >= 2 { Some(value.input.number()?) } else { None };
+    let entries_read = read.filter(|read| read.cast_signed() >= 0);
+    value.visit(Piece::Group { name: &name, last_id, entries_read })?;
+    let mut pending = Vec::new();
+    for _ in 0..value.input.number()? {
+        let id = raw_id(value.input.array()?);
+        require(pending.last().is_none_or(|(before, _)| *before < id), BAD_PENDING)?;
+        pending.push((id, Some((value.input.time()?.unwrap_or(0), value.input.number()?))));
+    }
+    for _ in 0..value.input.number()? {
+        let name = value.element()?;
+        let seen_ms = value.input.time()?.unwrap_or(0);
+        let active_ms = if version >= 3 { value.input.time()? } else { Some(seen_ms) };
+        value.visit(Piece::Consumer { name: &name, seen_ms, active_ms })?;
+        (0..value.input.number()?).try_for_each(|_| own(value, &mut pending))?;
+    }
+    // What `XNACK` has released has no owner. Redis shows an empty name in its place.
+    if version >= 5
+        && let released @ 1.. = value.input.number()?
+    {
+        value.visit(Piece::Consumer { name: b"", seen_ms: 0, active_ms: None })?;
+        (0..released).try_for_each(|_| own(value, &mut pending))?;
+    }
+    require(pending.iter().all(|(_, delivery)| delivery.is_none()), BAD_PENDING)
+}
+
+/// Reads the id of an entry that is pending for the latest consumer.
+fn own(value: &mut Reading<'_, impl BufRead>, pending: &mut Unowned) -> Result {
+    let id = raw_id(value.input.array()?);
+    let found = pending.binary_search_by_key(&id, |(id, _)| *id).ok();
+    let delivery = found.and_then(|at| pending[at].1.take());
+    let (delivered_ms, deliveries) = delivery.ok_or(Error::Damaged(BAD_PENDING))?;
+    value.visit(Piece::Pending { id, delivered_ms, deliveries })
+}
+
+/// Skips what Redis 8.6 remembers for `XADD IDMP`, an option that the store lacks.
+fn skip_producers(input: &mut Input<impl BufRead>) -> Result {
+    input.skip_numbers(2)?;
+    for _ in 0..input.number()? {
+        input.skip_string()?;
+        for _ in 0..input.number()? {
+            input.skip_string()?;
+            input.skip_numbers(2)?;
+        }
+    }
+    input.skip_numbers(2)
+}

@@ -1,0 +1,205 @@
+//! The encodings of values, each named by one byte.
+
+use std::io::BufRead;
+
+use crate::error::{Error, Result, require};
+use crate::input::{Input, Reading};
+use crate::packed::Packing::{Intset, Listpack, Ziplist};
+use crate::packed::{Node, Packing};
+use crate::piece::{Piece, ValueType, Visitor};
+use crate::stream;
+
+const BAD_SCORE: &str = "a score is no number";
+
+/// The formats are the same up to version 11. Later codes have a meaning in each.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Dialect {
+    Redis,
+    Valkey,
+}
+
+impl Dialect {
+    pub(crate) fn of_version(version: u16) -> Result<Dialect> {
+        match version {
+            1..=15 => Ok(Dialect::Redis),
+            80 | 81 => Ok(Dialect::Valkey),
+            _ => Err(Error::Unsupported(format!("version {version} of the format"))),
+        }
+    }
+}
+
+/// How the elements of a value are arranged.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Layout {
+    String,
+    /// A count, and so many rows.
+    Rows(Row),
+    /// One node with all rows.
+    Packed(Packing, Row),
+    /// A count, and so many ziplists.
+    Quicklist,
+    /// A count, and so many listpacks or large elements.
+    Quicklist2,
+    /// With its own version.
+    Stream(u8),
+    Module,
+    Array,
+}
+
+/// What is stored of one element.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Row {
+    Member,
+    TextScore,
+    BinaryScore,
+    Field,
+    /// With an expiry. The earliest one comes before all rows.
+    RedisField,
+    /// With an expiry.
+    ValkeyField,
+}
+
+/// The meaning of a code. For a module, it reads the name from the beginning of the value.
+pub(crate) fn begin(
+    code: u8,
+    dialect: Dialect,
+    input: &mut Input<impl BufRead>,
+) -> Result<(ValueType, Layout)> {
+    use ValueType::{Hash, List, Other, Set, SortedSet, Stream};
+    Ok(match (code, dialect) {
+        (0, _) => (ValueType::String, Layout::String),
+        (1, _) => (List, Layout::Rows(Row::Member)),
+        (2, _) => (Set, Layout::Rows(Row::Member)),
+        (3, _) => (SortedSet, Layout::Rows(Row::TextScore)),
+        (4, _) => (Hash, Layout::Rows(Row::Field)),
+        (5, _) => (SortedSet, Layout::Rows(Row::BinaryScore)),
+        (7, _) => (Other(module_name(input.number()?)), Layout::Module),
+        (10, _) => (List, Layout::Packed(Ziplist, Row::Member)),
+        (11, _) => (Set, Layout::Packed(Intset, Row::Member)),
+        (12, _) => (SortedSet, Layout::Packed(Ziplist, Row::TextScore)),
+        (13, _) => (Hash, Layout::Packed(Ziplist, Row::Field)),
+        (14, _) => (List, Layout::Quicklist),
+        (15, _) => (Stream, Layout::Stream(1)),
+        (16, _) => (Hash, Layout::Packed(Listpack, Row::Field)),
+        (17, _) => (SortedSet, Layout::Packed(Listpack, Row::TextScore)),
+        (18, _) => (List, Layout::Quicklist2),
+        (19, _) => (Stream, Layout::Stream(2)),
+        (20, _) => (Set, Layout::Packed(Listpack, Row::Member)),
+        (21, _) => (Stream, Layout::Stream(3)),
+        (22, Dialect::Valkey) => (Hash, Layout::Rows(Row::ValkeyField)),
+        (24, Dialect::Redis) => (Hash, Layout::Rows(Row::RedisField)),
+        (25, Dialect::Redis) => (Hash, Layout::Packed(Listpack, Row::RedisField)),
+        (26, Dialect::Redis) => (Stream, Layout::Stream(4)),
+        (27, Dialect::Redis) => (Stream, Layout::Stream(5)),
+        (28, Dialect::Redis) => (Other("array".to_owned()), Layout::Array),
+        _ => return Err(Error::Unsupported(format!("damage, or a value with the code {code}"))),
+    })
+}
+
+/// The id of a module's type has nine letters of six bits, and then a version.
+fn module_name(id: u64) -> String {
+    const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+    (1..=9).map(|place| char::from(LETTERS[(id >> (64 - 6 * place)) as usize % 64])).collect()
+}
+
+/// Reads a value. Returns whether no element was longer than `limit`.
+pub(crate) fn read(
+    layout: Layout,
+    input: &mut Input<impl BufRead>,
+    limit: usize,
+    visitor: &mut dyn Visitor,
+) -> Result<bool> {
+    let value = &mut Reading { input, visitor, limit, fits: true };
+    let earliest_ms = match layout {
+        Layout::Rows(Row::RedisField) | Layout::Packed(_, Row::RedisField) => value.input.time()?,
+        _ => None,
+    };
+    match layout {
+        Layout::String => row(value, Row::Member, None),
+        Layout::Rows(of) => {
+            (0..value.input.number()?).try_for_each(|_| row(value, of, earliest_ms))
+        }
+        Layout::Packed(packing, of) => node(value, packing, of),
+        Layout::Quicklist => {
+            (0..value.input.number()?).try_for_each(|_| node(value, Ziplist, Row::Member))
+        }
+        Layout::Quicklist2 => {
+            (0..value.input.number()?).try_for_each(|_| match value.input.number()? {
+                1 => row(value, Row::Member, None),
+                2 => node(value, Listpack, Row::Member),
+                _ => Err(Error::Damaged("a node of a list has an unknown form")),
+            })
+        }
+        Layout::Stream(version) => stream::read(value, version),
+        Layout::Module => value.input.skip_module_data(),
+        Layout::Array => skip_array(value.input),
+    }?;
+    Ok(value.fits)
+}
+
+fn row(value: &mut Reading<'_, impl BufRead>, row: Row, earliest_ms: Option<u64>) -> Result {
+    let later_ms = if row == Row::RedisField { value.input.number()?.checked_sub(1) } else { None };
+    let name = value.element()?;
+    match row {
+        Row::Member => value.visit(Piece::Member(&name)),
+        Row::TextScore => {
+            let score = match value.input.byte()? {
+                253 => return Err(Error::Damaged(BAD_SCORE)),
+                254 => f64::INFINITY,
+                255 => f64::NEG_INFINITY,
+                length => score(&value.input.raw(length.into(), true)?.unwrap_or_default())?,
+            };
+            value.visit(Piece::Scored(&name, score))
+        }
+        Row::BinaryScore => {
+            let score = f64::from_le_bytes(value.input.array()?);
+            require(!score.is_nan(), BAD_SCORE)?;
+            value.visit(Piece::Scored(&name, score))
+        }
+        Row::Field | Row::RedisField | Row::ValkeyField => {
+            let content = value.element()?;
+            let expires_ms = match row {
+                Row::ValkeyField => value.input.time()?,
+                _ => later_ms.map(|ms| ms.saturating_add(earliest_ms.unwrap_or(0))),
+            };
+            value.visit(Piece::Field(&name, &content, expires_ms))
+        }
+    }
+}
+
+fn node(value: &mut Reading<'_, impl BufRead>, packing: Packing, row: Row) -> Result {
+    let Some(bytes) = value.node()? else { return Ok(()) };
+    let mut node = Node::new(packing, &bytes)?;
+    while value.fits && node.has_more()? {
+        let name = node.text()?;
+        match row {
+            Row::Member => value.visit(Piece::Member(&name)),
+            Row::TextScore | Row::BinaryScore => {
+                value.visit(Piece::Scored(&name, score(&node.text()?)?))
+            }
+            Row::Field => value.visit(Piece::Field(&name, &node.text()?, None)),
+            Row::RedisField | Row::ValkeyField => {
+                let content = node.text()?;
+                value.visit(Piece::Field(&name, &content, Some(node.count()?).filter(|ms| *ms > 0)))
+            }
+        }?;
+    }
+    Ok(())
+}
+
+fn score(text: &[u8]) -> Result<f64> {
+    let score = str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
+    score.filter(|score| !score.is_nan()).ok_or(Error::Damaged(BAD_SCORE))
+}
+
+/// An array of Redis 8.8: its count, perhaps a cursor, then each element with its index and form.
+fn skip_array(input: &mut Input<impl BufRead>) -> Result {
+    let count = input.number()?;
+    let has_cursor = input.number()? == 1;
+    input.skip_numbers(has_cursor.into())?;
+    (0..count).try_for_each(|_| match input.number().and_then(|_| input.number())? {
+        0 | 3 => input.skip_string(),
+        1 | 2 => input.array::<8>().map(drop),
+        _ => Err(Error::Damaged("an element of an array has an unknown form")),
+    })
+}
