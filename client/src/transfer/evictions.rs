@@ -52,6 +52,11 @@ impl MemoryStats {
         Ok(MemoryStats { evictions: number("evictions"), bytes, limit })
     }
 
+    /// The bytes that are left, if it has a limit.
+    pub(super) fn room(self) -> Option<u64> {
+        (self.limit > 0).then(|| self.limit.saturating_sub(self.bytes))
+    }
+
     /// Whether it is as full as it would be after evicting for an item of `bytes`.
     fn is_full(self, bytes: u64) -> bool {
         self.limit > 0 && self.bytes + bytes + self.limit / 16 >= self.limit

@@ -163,8 +163,27 @@ pub(super) async fn put_all(
     let conditions = items.iter().filter(|_| keep).map(|item| Condition::missing(&item.key));
     let transaction = Transaction::in_database(items.first().map_or(0, |item| item.db))
         .when(conditions)
-        .then(items.iter().flat_map(Extended::put));
+        .then(put_each(items));
     Ok(store.transact(&transaction).await?.is_met)
+}
+
+/// The operations that store items with distinct keys. Bare strings share one `MSET`, for which the
+/// leader looks nothing up.
+fn put_each(items: &[Extended]) -> Vec<Op> {
+    let mut bare = vec![&b"mset"[..]];
+    let mut operations = Vec::new();
+    for item in items {
+        match item {
+            Extended {
+                key, contents: Contents::String(value), flags: 0, expires_ms: None, ..
+            } => {
+                bare.extend([&key[..], value]);
+            }
+            _ => operations.extend(item.put()),
+        }
+    }
+    operations.extend((bare.len() > 1).then(|| Op::command(bare)));
+    operations
 }
 
 /// Whether each of these keys has an item in its database.

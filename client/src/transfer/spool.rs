@@ -4,7 +4,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Cursor, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::connection::protocol::Listed;
 use crate::error::Error;
@@ -42,25 +42,13 @@ impl Spool {
         if self.buffer.len() < MEMORY_BYTES {
             return Ok(());
         }
-        self.write_out().map_err(|error| {
-            io::Error::other(format!(
-                "cannot write a temporary file in {}: {error}; set TMPDIR to a folder with room",
-                self.folder.display()
-            ))
-        })
+        self.write_out().map_err(|error| cannot_write(&self.folder, &error))
     }
 
     fn write_out(&mut self) -> io::Result<()> {
         let file = match &mut self.file {
             Some(file) => file,
-            None => {
-                let path = self.folder.join(format!("store-keys-{:016x}", rand::random::<u64>()));
-                let mut options = OpenOptions::new();
-                let file =
-                    options.read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-                fs::remove_file(&path)?;
-                self.file.insert(file)
-            }
+            None => self.file.insert(nameless_file(&self.folder)?),
         };
         file.write_all(&self.buffer)?;
         self.buffer.clear();
@@ -78,6 +66,22 @@ impl Spool {
             None => Box::new(rest),
         }))
     }
+}
+
+/// An empty file that ends with its handle.
+pub(super) fn nameless_file(folder: &Path) -> io::Result<File> {
+    let path = folder.join(format!("store-keys-{:016x}", rand::random::<u64>()));
+    let file =
+        OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+    fs::remove_file(&path).map(|()| file)
+}
+
+/// Adds the remedy to an error of such a file.
+pub(super) fn cannot_write(folder: &Path, error: &io::Error) -> io::Error {
+    io::Error::other(format!(
+        "cannot write a temporary file in {}: {error}; set TMPDIR to a folder with room",
+        folder.display()
+    ))
 }
 
 /// The keys of a [`Spool`] that are not read yet.

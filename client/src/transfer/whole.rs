@@ -76,7 +76,10 @@ impl Gathered {
         self.last.is_empty()
     }
 
-    pub(super) fn extend(&mut self, elements: Vec<Element>) -> Result<(), Error> {
+    pub(super) fn extend(
+        &mut self,
+        elements: impl IntoIterator<Item = Element>,
+    ) -> Result<(), Error> {
         for element in elements {
             if self.last_bytes >= PART_BYTES {
                 let line = lines::print_contents(&self.take_part());

@@ -164,9 +164,22 @@ impl Access {
     /// them, a server's certificate must have its address. They have no effect if
     /// [`AccessArgs::tls_name`] is set.
     #[must_use]
-    pub fn with_host_names(mut self, typed: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+    pub fn with_host_names(self, typed: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        self.accepting(typed.into_iter().filter_map(|typed| host_name(typed.as_ref())).collect())
+    }
+
+    /// The same for one server, which is also told its host name (SNI).
+    pub(crate) fn with_server_name(self, typed: &str, address: SocketAddr) -> Self {
+        let Some(host) = host_name(typed) else { return self };
+        let mut access = self.accepting(vec![host.clone(), address.ip().into()]);
+        if let Some((_, name @ None)) = &mut access.tls {
+            *name = Some(host);
+        }
+        access
+    }
+
+    fn accepting(mut self, hosts: Vec<ServerName<'static>>) -> Self {
         if let (Some((connector, None)), Some(authorities)) = (&mut self.tls, &self.authorities) {
-            let hosts = typed.into_iter().filter_map(|typed| host_name(typed.as_ref())).collect();
             let verifier = AnyOfHosts { authorities: Arc::clone(authorities), hosts };
             let mut config = ClientConfig::clone(connector.config());
             config.dangerous().set_certificate_verifier(Arc::new(verifier));

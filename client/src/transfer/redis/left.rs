@@ -32,12 +32,15 @@ pub struct Left {
     /// For each reason and type: the number of keys, and the first of them.
     kinds: BTreeMap<(Reason, String), (u64, String)>,
     pub(super) in_other_databases: u64,
+    /// Those of `FUNCTION LOAD`.
+    pub(super) libraries: u64,
 }
 
 impl Left {
-    /// The number of all keys.
+    /// The number of all keys and libraries of functions.
     pub fn all(&self) -> u64 {
-        self.in_other_databases + self.kinds.values().map(|(count, _)| count).sum::<u64>()
+        let counts = self.kinds.values().map(|(count, _)| *count);
+        counts.chain([self.in_other_databases, self.libraries]).fold(0, u64::saturating_add)
     }
 
     /// One line for each type and reason, with a key as an example.
@@ -60,7 +63,19 @@ impl Left {
             let (count, last) = (self.in_other_databases, DATABASES - 1);
             lines.push(format!("{count} in databases above {last}, which the store does not have"));
         }
+        if let count @ 1.. = self.libraries {
+            lines.push(format!("{count} libraries of functions: the store lacks FUNCTION"));
+        }
         lines
+    }
+
+    /// Takes out the keys that are left only because clients have changed them, and counts them.
+    pub(super) fn split_changing(mut self) -> (Left, u64) {
+        let all = self.all();
+        self.kinds
+            .retain(|(reason, _), _| ![Reason::Changed, Reason::KeepsChanging].contains(reason));
+        let changing = all - self.all();
+        (self, changing)
     }
 
     pub(super) fn note(&mut self, reason: Reason, item_type: &[u8], db: u8, key: &[u8]) {
@@ -68,12 +83,17 @@ impl Left {
         if self.kinds.len() >= MAX_TYPES && !self.kinds.contains_key(&kind) {
             kind.1 = "other".to_owned();
         }
-        let first = || (0, format!("`{}` in database {db}", shown(key)));
+        let first = || (0, place(db, key));
         self.kinds.entry(kind).or_insert_with(first).0 += 1;
     }
 }
 
-fn shown(bytes: &[u8]) -> String {
+/// A key, as messages name it.
+pub(super) fn place(db: u8, key: &[u8]) -> String {
+    format!("`{}` in database {db}", shown(key))
+}
+
+pub(super) fn shown(bytes: &[u8]) -> String {
     let dots = if bytes.len() > SHOWN_BYTES { "..." } else { "" };
     format!("{}{dots}", bytes[..bytes.len().min(SHOWN_BYTES)].escape_ascii())
 }

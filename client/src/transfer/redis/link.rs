@@ -90,10 +90,10 @@ pub(super) struct Link {
 impl Link {
     /// Connects and logs in.
     pub(super) async fn open(url: &Url, access: Access) -> Result<Self, SourceError> {
-        let access = access.with_host_names([url.to_string()]);
         let addresses = url.address.resolve(url.port());
         let mut stream = Err(SourceError::Connection("the host has no address".into()));
         for address in addresses.map_err(SourceError::Connection)? {
+            let access = access.clone().with_server_name(&url.to_string(), address);
             stream = within(CONNECT_WAIT, connect(address, &access)).await;
             if stream.is_ok() {
                 break;
@@ -114,6 +114,10 @@ impl Link {
         match &greeting {
             Reply::Error(text) if logins.is_empty() && text.starts_with("NOAUTH") => {
                 return Err(SourceError::NoLogin);
+            }
+            // A long script ends, so this is worth another try.
+            Reply::Error(text) if text.starts_with("BUSY") => {
+                return Err(SourceError::Connection(greeting.unexpected("PING").to_string()));
             }
             Reply::Error(text) if !text.starts_with("NO") => {
                 return Err(greeting.unexpected("PING"));
@@ -136,6 +140,11 @@ impl Link {
             Reply::Error(_) => "the name or the password is wrong".into(),
             _ => "it refuses the login, and demands none".into(),
         }))
+    }
+
+    /// The connection itself, for what is no reply.
+    pub(super) fn into_stream(self) -> BufReader<Stream> {
+        self.stream
     }
 
     /// Adds a request for the next [`send`](Self::send).
@@ -237,7 +246,7 @@ async fn connect(address: SocketAddr, access: &Access) -> io::Result<Stream> {
     access.secure(address, stream).await
 }
 
-async fn within<T>(
+pub(super) async fn within<T>(
     wait: Duration,
     work: impl Future<Output = io::Result<T>>,
 ) -> Result<T, SourceError> {

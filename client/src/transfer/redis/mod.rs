@@ -1,4 +1,4 @@
-//! Copies the items of a running Redis or Valkey into a cluster, for `store migrate`.
+//! Copies the items of a Redis or Valkey into a cluster, for `store migrate`.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -9,77 +9,67 @@
 //! | `replies` | turns its replies into elements |
 //! | `queue` | the same connection for the queue of `store up --demo` |
 //! | `left` | counts what is not copied |
+//! | `info` | what it tells about itself |
+//! | `snapshot`, `pieces` | read an RDB file |
+//! | `follow` | follows its writes as a replica |
+//! | `check`, `compare` | what would not work, and what differs afterwards |
+//! | `report` | how a copying has ended |
 
+mod check;
+mod compare;
+mod follow;
+mod info;
 mod left;
 mod link;
 mod pages;
+mod pieces;
 mod queue;
 mod reader;
 mod replies;
+mod report;
+mod snapshot;
 mod url;
 
-use model::limits::MAX_ITEM_BYTES;
+use std::time::Instant;
+
 use tokio::sync::mpsc;
 
 use super::batch::WAITING;
 use super::write::write_records;
-use super::written::Written;
 use crate::api::cluster::Cluster;
-use crate::api::transaction::{Transaction, TransactionError};
 use crate::connection::access::Access;
-use crate::error::Error;
+use check::Survey;
+use compare::Comparer;
+use info::Info;
 use reader::Reader;
+use report::item_limit;
 
+pub use check::Forecast;
+pub use compare::Comparison;
+pub use follow::{Event, Follower, Lag};
 pub use left::Left;
 pub use link::SourceError;
 #[doc(hidden)]
 pub use queue::Queue;
+pub use report::{CopyError, Report};
+pub use snapshot::RdbFile;
 pub use url::Url;
 
 /// A Redis that has let us in.
 #[derive(Debug)]
 pub struct Source {
     reader: Reader,
-}
-
-/// The result of [`Source::copy`].
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub struct Report {
-    /// What has become of the items that were sent to the cluster.
-    pub written: Written,
-    /// How many of the stored items are gone again, because the cluster has evicted them.
-    pub evicted: u64,
-    /// The keys that were not sent.
-    pub left: Left,
-}
-
-/// The reason why a copying has ended early. The items copied before stay in the cluster.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum CopyError {
-    /// The Redis cannot be read.
-    #[error(transparent)]
-    Source(#[from] SourceError),
-    /// The cluster cannot be reached, or has no transactions.
-    #[error(transparent)]
-    Store(#[from] TransactionError),
-}
-
-impl From<Error> for CopyError {
-    fn from(error: Error) -> Self {
-        CopyError::Store(error.into())
-    }
+    opened: Instant,
 }
 
 impl Source {
     /// Connects, logs in, and finds the databases. A login in the URL replaces that of `access`.
     ///
     /// # Errors
-    /// The Redis cannot be reached, or refuses.
+    /// The Redis cannot be reached, refuses, or has outdated data.
     pub async fn open(url: &Url, access: Access) -> Result<Self, SourceError> {
         let link = link::Link::open(url, access).await?;
-        Ok(Source { reader: Reader::new(link, url.db).await? })
+        Ok(Source { reader: Reader::new(link, url.db).await?, opened: Instant::now() })
     }
 
     /// The number of keys of all types, if the Redis tells it.
@@ -89,7 +79,7 @@ impl Source {
 
     /// Whether it is a node of a Redis Cluster, and so has only a part of the keys.
     pub fn is_cluster_node(&self) -> bool {
-        self.reader.is_cluster_node
+        self.reader.info.is_cluster_node()
     }
 
     /// Copies each item into the database with the same number. With `keep`, existing items stay.
@@ -98,20 +88,73 @@ impl Source {
     /// # Errors
     /// See [`CopyError`].
     pub async fn copy(
-        self,
+        mut self,
         to: &Cluster,
         keep: bool,
         progress: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Report, CopyError> {
-        to.transact(&Transaction::new()).await?;
-        let settings = to.stats("settings").await?;
-        let limit = settings.iter().find(|(name, _)| name == "item_size_max");
-        let limit = limit.and_then(|(_, bytes)| bytes.parse().ok()).unwrap_or(MAX_ITEM_BYTES);
+        let limit = item_limit(to).await?;
         let (out, batches) = mpsc::channel(WAITING);
         let (left, written) =
             tokio::join!(self.reader.read(limit, out), write_records(to, batches, keep, progress));
         let (written, evicted) = written?;
-        Ok(Report { written, evicted, left: left? })
+        let mut report = Report { written, evicted, left: left?, flaw: None };
+        if report.is_whole() {
+            report.flaw = self.flaw_of_copy(to, limit, keep).await?;
+        }
+        Ok(report)
+    }
+
+    /// Reads all items and the statistics of the commands, and says what would not work.
+    ///
+    /// # Errors
+    /// See [`CopyError`].
+    pub async fn check(
+        mut self,
+        to: &Cluster,
+        progress: impl Fn(u64),
+    ) -> Result<Forecast, CopyError> {
+        let usage = Info::ask(&mut self.reader.link, &[b"all"]).await?;
+        let (out, batches) = mpsc::channel(WAITING);
+        let read = self.reader.read(item_limit(to).await?, out);
+        let (left, survey) = tokio::join!(read, Survey::of(batches, progress));
+        let mut forecast = survey.forecast(left?, to).await?;
+        forecast.add_usage(&usage);
+        Ok(forecast)
+    }
+
+    /// Why the copy of all listed keys is still not whole and current. With `keep`, the cluster's
+    /// items count for more, so they are not compared.
+    async fn flaw_of_copy(
+        self,
+        cluster: &Cluster,
+        limit: usize,
+        keep: bool,
+    ) -> Result<Option<String>, CopyError> {
+        let before = self.reader.info.clone();
+        let counted = self.reader.counted_lasting();
+        let lifetimes = self.reader.lifetimes.clone();
+        let read = lifetimes.lasting;
+        let mut reader = self.reader.renewed().await?;
+        let is_unchanged = reader.info.is_unchanged_since(&before);
+        if !keep && !is_unchanged {
+            let slack_ms = before.skew_ms();
+            let comparer =
+                Comparer { cluster, limit, expiry_here: |at_ms| at_ms, slack_ms, time_limit: None };
+            let Comparison { items, examples, .. } = comparer.run(&mut reader).await?;
+            let least = lifetimes.outliving(self.opened.elapsed().as_millis());
+            let deleted = (items < least).then(|| "keys were deleted".to_owned());
+            if let Some(what) = examples.into_iter().next().or(deleted) {
+                return Ok(Some(format!(
+                    "clients have written meanwhile, so the copy is not current: {what}. Stop them, \
+                     or use --follow"
+                )));
+            }
+        }
+        let is_steady = is_unchanged || !keep && counted == reader.counted_lasting();
+        Ok((is_steady && read < counted).then(|| {
+            format!("the Redis lists only {read} of {counted} keys without a TTL: use a user who sees all")
+        }))
     }
 }
 

@@ -11,6 +11,7 @@ use model::limits::MAX_LONG_KEY_BYTES;
 use model::operation::{DATABASES, ItemType};
 use tokio::sync::mpsc;
 
+use super::info::{Info, count_in};
 use super::left::{Left, Reason};
 use super::link::{Link, Reply, SourceError};
 use super::pages::{PAGE_ELEMENTS, Pages, Stop};
@@ -30,16 +31,42 @@ const EXPIRING_FIELDS: [&str; 2] = ["subexpiry", "keys_with_volatile_items"];
 
 #[derive(Debug)]
 pub(super) struct Reader {
-    link: Link,
+    pub(super) link: Link,
+    /// What it has told at first.
+    pub(super) info: Info,
+    only: Option<u8>,
     /// The databases to read, and whether fields of hashes expire in each.
     databases: BTreeMap<u8, bool>,
     pub(super) keys: Option<u64>,
-    pub(super) is_cluster_node: bool,
+    pub(super) lifetimes: Lifetimes,
     left: Left,
     /// The current database.
     db: u8,
     /// The size of the largest string or element that the cluster takes.
     limit: usize,
+}
+
+/// Counts the keys that were read, by the binary digits of their TTLs.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Lifetimes {
+    /// Those without a TTL.
+    pub(super) lasting: u64,
+    expiring: BTreeMap<Option<u32>, u64>,
+}
+
+impl Lifetimes {
+    fn note(&mut self, ttl_ms: Option<u64>) {
+        match ttl_ms {
+            Some(ms) => *self.expiring.entry(ms.checked_ilog2()).or_default() += 1,
+            None => self.lasting += 1,
+        }
+    }
+
+    /// How many of them cannot have expired within this time.
+    pub(super) fn outliving(&self, ms: u128) -> u64 {
+        let longer = self.expiring.iter().filter(|(digits, _)| **digits > ms.checked_ilog2());
+        self.lasting + longer.map(|(_, count)| count).sum::<u64>()
+    }
 }
 
 /// A key whose item is to be read.
@@ -79,44 +106,70 @@ impl Wanted {
 impl Reader {
     /// Finds the databases that have keys, unless `only` names one.
     pub(super) async fn new(mut link: Link, only: Option<u8>) -> Result<Self, SourceError> {
-        let info = match link.ask(&[b"INFO"], MAX_PAGE_BYTES).await? {
-            Reply::Bytes(info) => Some(String::from_utf8_lossy(&info).into_owned()),
-            Reply::Error(_) if only.is_some() => None,
-            other => {
-                let why = other.unexpected("INFO");
-                return Err(SourceError::Refused(format!(
-                    "{why}; name a database, as in redis://HOST/0"
-                )));
+        let (info, has_counts) = match Info::ask(&mut link, &[]).await {
+            Err(SourceError::Refused(why)) if only.is_none() => {
+                let advice = "name a database, as in redis://HOST/0";
+                return Err(SourceError::Refused(format!("{why}; {advice}")));
             }
+            Err(SourceError::Refused(_)) => (Info::of_greeting(&mut link).await?, false),
+            info => (info?, true),
         };
-        let lines = || info.iter().flat_map(|info| info.lines());
+        info.check_current()?;
+        let may_expire = info.is_at_least("redis", [7, 4]) || info.is_at_least("valkey", [9, 0]);
         // A server that lists no database may be no data server at all. It then refuses SCAN.
-        let mut databases = BTreeMap::from([(only.unwrap_or(0), false)]);
+        let mut databases = BTreeMap::from([(only.unwrap_or(0), may_expire && !has_counts)]);
         let (mut keys, mut left) = (0_u64, Left::default());
-        for (db, counts) in lines().filter_map(|line| line.strip_prefix("db")?.split_once(':')) {
-            let count = |name: &str| {
-                let found =
-                    counts.split(',').find_map(|it| it.strip_prefix(name)?.strip_prefix('='));
-                found.and_then(|count| count.parse::<u32>().ok()).map_or(0, u64::from)
-            };
+        left.libraries = info.number("number_of_libraries").unwrap_or(0);
+        for (db, counts) in info.with_prefix("db") {
+            let count = |name| count_in(counts, name).min(u32::MAX.into());
             match db.parse().ok().filter(|db| *db < DATABASES) {
                 db if only.is_some() && db != only => {}
                 None => left.in_other_databases += count("keys"),
                 Some(db) => {
                     keys += count("keys");
-                    databases.insert(db, EXPIRING_FIELDS.iter().any(|name| count(name) > 0));
+                    let is_counted = EXPIRING_FIELDS.iter().any(|name| counts.contains(name));
+                    let expire = EXPIRING_FIELDS.iter().any(|name| count(name) > 0);
+                    databases.insert(db, expire || may_expire && !is_counted);
                 }
             }
         }
-        let is_cluster_node = lines().any(|line| line == "cluster_enabled:1");
-        let keys = info.map(|_| keys);
-        Ok(Reader { link, databases, keys, is_cluster_node, left, db: 0, limit: 0 })
+        let keys = has_counts.then_some(keys);
+        Ok(Reader {
+            link,
+            info,
+            only,
+            databases,
+            keys,
+            lifetimes: Lifetimes::default(),
+            left,
+            db: 0,
+            limit: 0,
+        })
+    }
+
+    /// A reader of the Redis as it is now.
+    pub(super) async fn renewed(self) -> Result<Self, SourceError> {
+        Ok(Reader { db: self.db, ..Reader::new(self.link, self.only).await? })
+    }
+
+    pub(super) fn has_expiring_fields(&self) -> bool {
+        self.databases.values().any(|expire| *expire)
+    }
+
+    /// How many keys cannot expire by the Redis's own count, at least.
+    pub(super) fn counted_lasting(&self) -> u64 {
+        let in_database = |db| {
+            let count = |name| self.info.count(&format!("db{db}"), name);
+            let expiring = EXPIRING_FIELDS.into_iter().chain(["expires"]).map(count);
+            expiring.fold(count("keys"), u64::saturating_sub)
+        };
+        self.databases.keys().map(in_database).fold(0, u64::saturating_add)
     }
 
     /// Sends the items to `out`, until all are read or the receiver is gone. `limit` is the item
     /// size.
     pub(super) async fn read(
-        mut self,
+        &mut self,
         limit: usize,
         out: mpsc::Sender<Vec<Record>>,
     ) -> Result<Left, SourceError> {
@@ -144,7 +197,7 @@ impl Reader {
                 cursor = next;
             }
         }
-        Ok(self.left)
+        Ok(std::mem::take(&mut self.left))
     }
 
     /// Sends the items of one page, in groups of a limited size.
@@ -284,7 +337,7 @@ impl Reader {
 
     /// The item without its contents, unless it is gone. `ttl` is the reply to `PTTL`.
     fn head(
-        &self,
+        &mut self,
         wanted: &Wanted,
         ttl: &Reply,
         asked_ms: u64,
@@ -295,6 +348,7 @@ impl Reader {
             Reply::Integer(ms) => Some(asked_ms.saturating_add(ms.unsigned_abs())),
             other => return Err(other.unexpected("PTTL")),
         };
+        self.lifetimes.note(expires_ms.map(|at_ms| at_ms - asked_ms));
         Ok(Some(Extended { expires_ms, ..Extended::new(self.db, wanted.key.clone()) }))
     }
 

@@ -124,7 +124,7 @@ pub(super) fn pending(
 }
 
 /// The value after this name, among names and values in turn.
-fn named<'r>(pairs: &'r [Reply], wanted: &str) -> Option<&'r Reply> {
+pub(super) fn named<'r>(pairs: &'r [Reply], wanted: &str) -> Option<&'r Reply> {
     let is_wanted = |name: &Reply| matches!(name, Reply::Bytes(name) if name == wanted.as_bytes());
     pairs.as_chunks().0.iter().find(|[name, _]| is_wanted(name)).map(|[_, value]| value)
 }

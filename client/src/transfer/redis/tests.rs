@@ -106,7 +106,7 @@ async fn items_that_change_meanwhile_or_cannot_be_copied_are_counted() {
         _ if command.starts_with("PTTL") => ":-1".into(),
         _ => ":2".into(),
     });
-    let source = open(&format!("redis://{address}")).await.unwrap();
+    let mut source = open(&format!("redis://{address}")).await.unwrap();
     assert_eq!(source.keys(), Some(8));
     let (out, mut batches) = mpsc::channel(99);
     let left = source.reader.read(10, out).await.unwrap();

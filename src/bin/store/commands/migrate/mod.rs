@@ -1,6 +1,9 @@
 //! `store migrate`: copies the items of a memcached or a Redis while clients continue to use it.
-//! With `--serve`, it also moves the clients of a memcached.
+//! With `--serve`, it also moves the clients of a memcached, and with `--follow` those of a Redis.
 
+mod file;
+mod follow;
+mod outcome;
 mod redis;
 mod serve;
 
@@ -31,21 +34,22 @@ const ADVICE_SOURCE: &str = "--from-login names a file with its user, --from-tls
 
 /// Runs `store migrate`.
 pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
+    check_options(args)?;
     let source = source_access(args)?;
     let memcached = match &args.from {
         Source::Memcached(memcached) => memcached,
         Source::Redis(url) => return redis::run(args, url, source),
+        Source::File(path) => return file::run(args, path),
     };
     let source = source.with_host_names([&memcached.typed]);
     if let Some(at) = args.serve {
         return serve::run(args, memcached, source, at);
     }
     let keys = args.keys_from.as_deref().map(read_keys).transpose()?;
-    let lbs = Cluster::find(&args.cluster)?.clients().map_err(Failure::unreachable)?;
-    let options = |access| Options { deadline: DEADLINE, access, ..Options::default() };
-    let from = client::Cluster::with_servers(memcached.addresses.clone(), options(source));
+    let to = target(args)?;
+    let options = Options { deadline: DEADLINE, access: source, ..Options::default() };
+    let from = client::Cluster::with_servers(memcached.addresses.clone(), options);
     wait_for(check_source(&from, memcached.addresses[0]))??;
-    let to = client::Cluster::new(lbs, options(access::access()));
     let (written, evicted) = wait_for(migrate(args, keys, &from, &to))?.map_err(|error| {
         let message = format!("{error}; the items copied before that stay in the cluster");
         Failure::unreachable(message)
@@ -53,6 +57,28 @@ pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
     show_refused(&written);
     say!("{written}.");
     verdict(written.refused, evicted)
+}
+
+/// Refuses the options that are for another kind of source.
+fn check_options(args: &MigrateArgs) -> CommandResult {
+    let files = [&args.from_login, &args.from_tls_ca, &args.keys_from];
+    let is_for_server = args.serve.is_some() || files.iter().any(|file| file.is_some());
+    Err(Failure::usage(match args.from {
+        Source::Memcached(_) if args.follow || args.check || args.shard => {
+            "--follow, --check and --shard are for a Redis: write --from redis://HOST"
+        }
+        Source::File(_) if args.follow || args.shard || is_for_server => {
+            "--from names a file, which takes only --check and --keep"
+        }
+        _ => return Ok(()),
+    }))
+}
+
+/// The cluster that gets the items.
+fn target(args: &MigrateArgs) -> CommandResult<client::Cluster> {
+    let lbs = Cluster::find(&args.cluster)?.clients().map_err(Failure::unreachable)?;
+    let options = Options { deadline: DEADLINE, access: access::access(), ..Options::default() };
+    Ok(client::Cluster::new(lbs, options))
 }
 
 /// Fails if items were not copied, or are gone again.

@@ -1,52 +1,68 @@
 //! `store migrate --from redis://...`.
 
-use client::transaction::TransactionError;
 use client::transfer::Progress;
-use client::transfer::redis::{CopyError, Source, SourceError, Url};
-use client::{Access, Options, is_about_access};
+use client::transfer::redis::{CopyError, Follower, Forecast, Source, Url};
+use client::{Access, Cluster};
 
-use super::{DEADLINE, counter, show_refused, verdict};
+use super::outcome::{STAY, conclude, failure, failure_to_open, show_forecast};
+use super::{counter, follow, target};
 use crate::cluster::query::wait_for;
-use crate::cluster::{Cluster, access};
 use crate::options::command_line::MigrateArgs;
-use crate::output::{CommandResult, Failure, complain, say};
+use crate::output::{CommandResult, Failure};
 
-const STAY: &str = "the items copied before that stay in the cluster";
-
-pub(super) fn run(args: &MigrateArgs, url: &Url, source: Access) -> CommandResult {
+pub(super) fn run(args: &MigrateArgs, url: &Url, access: Access) -> CommandResult {
     if let Some(why) = conflict(args, url) {
         return Err(Failure::usage(why));
     }
-    let lbs = Cluster::find(&args.cluster)?.clients().map_err(Failure::unreachable)?;
-    let options = Options { deadline: DEADLINE, access: access::access(), ..Options::default() };
-    let to = client::Cluster::new(lbs, options);
-    let report = wait_for(async {
-        let source = Source::open(url, source).await.map_err(|error| not_open(url, &error))?;
-        if source.is_cluster_node() {
-            complain!(
-                "store: {url} is a node of a Redis Cluster, and has only a part of the keys: run \
-                 this command for each primary"
-            );
-        }
-        let progress = Progress::new("migrate", source.keys());
-        let copied = source.copy(&to, args.keep, counter(&progress)).await;
-        progress.finish();
-        copied.map_err(|error| match error {
-            CopyError::Source(error) => {
-                Failure::unreachable(format!("cannot read the Redis at {url}: {error}; {STAY}"))
-            }
-            CopyError::Store(TransactionError::Store(error)) if !error.is_refusal() => {
-                Failure::unreachable(format!("{error}; {STAY}"))
-            }
-            refusal => Failure::refused(refusal.to_string()),
-        })
-    })??;
-    show_refused(&report.written);
-    say!("{}.", report.written);
-    for line in report.left.lines() {
-        say!("Left: {line}.");
+    let to = target(args)?;
+    if args.check {
+        let forecast = wait_for(check(args, url, access, &to))?;
+        show_forecast(&forecast.map_err(|error| failure_to_open(url, error))?)
+    } else if args.follow {
+        wait_for(follow::run(args, url, access, &to))?
+    } else {
+        wait_for(copy(args, url, access, &to))?
     }
-    verdict(report.written.refused + report.left.all(), report.evicted)
+}
+
+async fn copy(args: &MigrateArgs, url: &Url, access: Access, to: &Cluster) -> CommandResult {
+    let source = Source::open(url, access).await;
+    let source = source.map_err(|error| failure_to_open(url, error.into()))?;
+    let partial = partial(args, url, &source);
+    let progress = Progress::new("migrate", source.keys());
+    let copied = source.copy(to, args.keep, counter(&progress)).await;
+    progress.finish();
+    conclude(&copied.map_err(|error| failure(url, error, STAY))?)?;
+    partial.map_or(Ok(()), |why| Err(Failure::refused(why)))
+}
+
+async fn check(
+    args: &MigrateArgs,
+    url: &Url,
+    access: Access,
+    to: &Cluster,
+) -> Result<Forecast, CopyError> {
+    let source = Source::open(url, access.clone()).await?;
+    let partial = partial(args, url, &source);
+    let progress = Progress::new("check", source.keys());
+    let forecast = source.check(to, counter(&progress)).await;
+    progress.finish();
+    let mut forecast = forecast?;
+    forecast.problems.extend(match args.follow {
+        true => Follower::prepare(url, access, to).await.err().map(|error| error.to_string()),
+        false => partial,
+    });
+    Ok(forecast)
+}
+
+/// Why a source has only a part of the keys, unless the user knows that.
+fn partial(args: &MigrateArgs, url: &Url, source: &Source) -> Option<String> {
+    (source.is_cluster_node() && !args.shard).then(|| {
+        format!(
+            "{url} is a node of a Redis Cluster, and has only a part of the keys: run this command \
+             for each primary, with --shard"
+        )
+    })
 }
 
 /// Why the options do not fit a Redis.
@@ -67,21 +83,4 @@ fn conflict(args: &MigrateArgs, url: &Url) -> Option<&'static str> {
         (has_authorities && !url.is_tls(), "--from-tls-ca is for TLS: write rediss://"),
     ];
     conflicts.into_iter().find_map(|(applies, why)| applies.then_some(why))
-}
-
-fn not_open(url: &Url, error: &SourceError) -> Failure {
-    let advice = match error {
-        SourceError::Connection(why) if is_about_access(why) => "",
-        SourceError::Connection(_) if url.is_tls() => "; check that it runs there with TLS",
-        SourceError::Connection(_) => {
-            "; check that it runs there. If it demands TLS, write rediss://"
-        }
-        SourceError::NoLogin => {
-            "; --from-login names a file with a line `name:password` or `:password`"
-        }
-        _ => "",
-    };
-    // The library names the options of `client`.
-    let error = error.to_string().replace(" --tls-", " --from-tls-");
-    Failure::unreachable(format!("cannot read the Redis at {url}: {error}{advice}"))
 }

@@ -164,7 +164,7 @@ async fn evicted(migration: &Migration) -> u64 {
 
 /// Receives something each time that the operator presses Enter. The channel closes if standard
 /// input ends.
-fn listen_for_enter() -> mpsc::Receiver<()> {
+pub(super) fn listen_for_enter() -> mpsc::Receiver<()> {
     let (pressed, enter) = mpsc::channel(1);
     // Not a task of the runtime, which would wait for the next line before it ends.
     std::thread::spawn(move || {

@@ -3,7 +3,8 @@
 use std::ffi::OsStr;
 use std::io::{IsTerminal, stdin, stdout};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::builder::TypedValueParser;
 use clap::{Arg, Args, Command};
@@ -113,9 +114,13 @@ pub(crate) struct TransferArgs {
     store migrate --from redis://10.0.0.5\n\n\
     This copies the items of a Redis with their remaining times, and counts what it\n\
     leaves. The whole form is redis://[[user]:password@]host[:port][/db]. Without /db, it copies all\n\
-    databases. For TLS, write rediss:// and give --from-tls-ca.")]
+    databases. For TLS, write rediss:// and give --from-tls-ca.\n\n\
+    store migrate --from redis://10.0.0.5 --follow\n\n\
+    This copies a Redis that is in use, follows its writes, and says when to switch.\n\n\
+    store migrate --from dump.rdb\n\n\
+    This loads a snapshot of Redis or Valkey.")]
 pub(crate) struct MigrateArgs {
-    /// The memcached, or a Redis as `redis://HOST[:PORT][/DB]`
+    /// The memcached, a Redis as `redis://HOST[:PORT][/DB]`, or an RDB file
     #[arg(long, value_name = "HOST[:PORT]", value_parser = SourceParser)]
     pub(crate) from: Source,
     /// Log in at the source as the first user in FILE, a line `name:password`
@@ -136,6 +141,18 @@ pub(crate) struct MigrateArgs {
     /// Do not replace items that the cluster already has
     #[arg(long)]
     pub(crate) keep: bool,
+    /// Follow the writes of the Redis as its replica, until you press Enter to switch
+    #[arg(long, conflicts_with_all = ["keep", "shard"])]
+    pub(crate) follow: bool,
+    /// Compare values for at most this time before the switch [default: compare all]
+    #[arg(long, value_name = "TIME", requires = "follow", value_parser = client::values::duration)]
+    pub(crate) compare_for: Option<Duration>,
+    /// Copy nothing, and say which commands and keys of the Redis would not work
+    #[arg(long)]
+    pub(crate) check: bool,
+    /// Accept a node of a Redis Cluster, which has only a part of the keys
+    #[arg(long)]
+    pub(crate) shard: bool,
     /// Serve the clients of the memcached here, and switch them to the cluster when you press Enter
     #[arg(long, value_name = "IP:PORT", value_parser = values::listen_at)]
     #[arg(conflicts_with_all = ["keys_from", "keep"])]
@@ -148,11 +165,12 @@ pub(crate) struct MigrateArgs {
 /// Where a memcached listens.
 const MEMCACHED_PORT: u16 = 11211;
 
-/// The server whose items are copied.
+/// Where the items come from.
 #[derive(Clone, Debug)]
 pub(crate) enum Source {
     Memcached(Memcached),
     Redis(redis::Url),
+    File(PathBuf),
 }
 
 /// A memcached.
@@ -180,8 +198,16 @@ impl TypedValueParser for SourceParser {
             if redis::Url::is_meant(text) {
                 return text.parse().map(Source::Redis);
             }
-            let addresses = lbs::resolve(text, MEMCACHED_PORT)?;
-            Ok(Source::Memcached(Memcached { addresses, typed: text.to_owned() }))
+            let is_path = text.trim_end_matches('/').contains('/') || text.ends_with(".rdb");
+            if is_path && !text.contains("://") && (!text.contains('@') || Path::new(text).exists())
+            {
+                return Ok(Source::File(text.into()));
+            }
+            match lbs::resolve(text, MEMCACHED_PORT) {
+                Ok(addresses) => Ok(Source::Memcached(Memcached { addresses, typed: text.into() })),
+                Err(_) if Path::new(text).is_file() => Ok(Source::File(text.into())),
+                Err(why) => Err(why),
+            }
         })
     }
 }

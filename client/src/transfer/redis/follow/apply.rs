@@ -1,0 +1,107 @@
+//! Takes the backlog into the cluster.
+//!
+//! A transaction has many whole units, and one is under way at a time. Like any write of this
+//! library, it takes effect once, also if the leader changes.
+
+use std::convert::Infallible;
+use std::fs::File;
+use std::io;
+
+use model::commands::held_ms;
+
+use super::backlog::{Unit, Waiting};
+use super::shared::{Event, Shared};
+use crate::api::transaction::{Op, Transaction, TransactionError};
+use crate::transfer::batch::Batch;
+use crate::transfer::record::select;
+use crate::transfer::redis::left::{place, shown};
+use crate::transfer::redis::report::CopyError;
+use crate::transfer::redis::snapshot::Loader;
+use crate::transfer::spool::spool_failed;
+
+/// Applies until that is impossible.
+pub(super) async fn apply(
+    shared: &Shared,
+    progress: impl Fn(u64) + Clone + Send + 'static,
+) -> Result<Infallible, CopyError> {
+    loop {
+        let Waiting { snapshot, units } = shared.backlog.take().await;
+        if let Some((file, offset)) = snapshot {
+            load(shared, file, progress.clone()).await?;
+            shared.state.send_modify(|state| state.applied = Some(offset));
+        }
+        let Some(units) = units else { continue };
+        let mut units = units.read().map_err(spool_failed)?;
+        let mut batch = Batch::new();
+        while let Some(bytes) = units.next_bytes().map_err(spool_failed)? {
+            let unit = Unit::decode(&bytes).ok_or(io::ErrorKind::InvalidData.into());
+            if let Some(full) = batch.push(unit.map_err(spool_failed)?, bytes.len()) {
+                run(shared, &full).await?;
+            }
+        }
+        run(shared, &batch.take()).await?;
+    }
+}
+
+async fn load(
+    shared: &Shared,
+    file: File,
+    progress: impl Fn(u64) + Clone + Send + 'static,
+) -> Result<(), CopyError> {
+    let has_earlier_copy = shared.state.send_if_modified(|state| state.applied.take().is_some());
+    if has_earlier_copy {
+        shared.in_each("flushdb").await?;
+    }
+    let loader = Loader { limit: shared.limit, only: shared.url.db, expiry_here: held_ms };
+    let report = loader.load(file, &shared.cluster, false, progress).await?;
+    let why = match report.evicted {
+        _ if report.is_whole() => None,
+        0 => Some("not all items were copied"),
+        _ => Some("the cluster is full, and has evicted items: raise its memory limit (-m)"),
+    };
+    shared.tell(Event::Copied(report));
+    why.map_or(Ok(()), |why| Err(CopyError::Unfit(why.to_owned())))
+}
+
+/// A refused transaction has no effect. Then each half is tried, down to the unit that is the cause.
+async fn run(shared: &Shared, units: &[Unit]) -> Result<(), CopyError> {
+    let mut parts = vec![units];
+    while let Some(part @ [.., last]) = parts.pop() {
+        match transact(shared, part).await {
+            Ok(()) => shared.state.send_modify(|state| state.applied = Some(last.offset)),
+            Err(TransactionError::Store(error)) if !error.is_refusal() => return Err(error.into()),
+            Err(error) if part.len() == 1 => return Err(refusal(last, &error)),
+            Err(_) => parts.extend(part.chunks(part.len().div_ceil(2)).rev()),
+        }
+    }
+    Ok(())
+}
+
+async fn transact(shared: &Shared, units: &[Unit]) -> Result<(), TransactionError> {
+    let Some(transaction) = transaction_of(units) else { return Ok(()) };
+    let _writing = shared.writing.lock().await;
+    shared.cluster.transact(&transaction).await.map(drop)
+}
+
+fn transaction_of(units: &[Unit]) -> Option<Transaction> {
+    let mut commands = units.iter().flat_map(|unit| &unit.commands).peekable();
+    let mut selected = commands.peek()?.0;
+    let mut transaction = Transaction::in_database(selected);
+    for (db, words) in commands {
+        let change = (std::mem::replace(&mut selected, *db) != *db).then(|| select(*db));
+        transaction = transaction.then(change).then([Op::command(words)]);
+    }
+    Some(transaction)
+}
+
+fn refusal(unit: &Unit, error: &TransactionError) -> CopyError {
+    let first = unit.commands.first().map(|(db, words)| {
+        let key = words.get(1).map_or(&[][..], Vec::as_slice);
+        format!("{} {}", shown(&words[0]).to_uppercase(), place(*db, key))
+    });
+    let within = if unit.commands.len() > 1 { "a transaction that begins with " } else { "" };
+    let first = first.unwrap_or_default();
+    CopyError::Unfit(format!(
+        "the Redis has run {within}{first}, which the cluster refuses: {error}"
+    ))
+}

@@ -1,0 +1,84 @@
+//! What has come from the Redis, and is not in the cluster yet.
+//!
+//! A Redis drops a replica that reads too slowly. So everything is read at once, and waits here: up
+//! to a mebibyte in memory, and the rest in temporary files.
+
+use std::fs::File;
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use model::collections::packing::{put_bytes, put_number, take_bytes, take_number};
+use tokio::sync::Notify;
+
+use crate::transfer::spool::Spool;
+
+pub(super) type Words = Vec<Vec<u8>>;
+
+/// Commands that take effect together, each with its database.
+#[derive(Default)]
+pub(super) struct Unit {
+    /// The offset of its end in the stream of the Redis.
+    pub(super) offset: u64,
+    pub(super) commands: Vec<(u8, Words)>,
+}
+
+impl Unit {
+    fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        put_number(self.offset, &mut out);
+        for (db, words) in &self.commands {
+            out.push(*db);
+            put_number(words.len() as u64, &mut out);
+            words.iter().for_each(|word| put_bytes(word, &mut out));
+        }
+        out
+    }
+
+    pub(super) fn decode(mut bytes: &[u8]) -> Option<Unit> {
+        let mut unit = Unit { offset: take_number(&mut bytes)?, commands: Vec::new() };
+        while let Some(db) = bytes.split_off_first() {
+            let words =
+                (0..take_number(&mut bytes)?).map(|_| take_bytes(&mut bytes).map(Vec::from));
+            unit.commands.push((*db, words.collect::<Option<_>>()?));
+        }
+        Some(unit)
+    }
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Waiting {
+    /// A snapshot with its offset.
+    pub(super) snapshot: Option<(File, u64)>,
+    /// The units after it.
+    pub(super) units: Option<Spool>,
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Backlog {
+    waiting: Mutex<Waiting>,
+    has_grown: Notify,
+}
+
+impl Backlog {
+    /// A snapshot takes the place of everything before it.
+    pub(super) fn begin(&self, snapshot: File, offset: u64) {
+        *self.lock() = Waiting { snapshot: Some((snapshot, offset)), units: None };
+        self.has_grown.notify_one();
+    }
+
+    pub(super) fn push(&self, unit: &Unit) -> io::Result<()> {
+        self.lock().units.get_or_insert_with(Spool::new).push_bytes(&unit.encode())?;
+        self.has_grown.notify_one();
+        Ok(())
+    }
+
+    /// Waits until it has grown, and takes all of it.
+    pub(super) async fn take(&self) -> Waiting {
+        self.has_grown.notified().await;
+        std::mem::take(&mut self.lock())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

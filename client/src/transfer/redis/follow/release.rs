@@ -1,0 +1,52 @@
+//! Lets the items of the cluster expire again.
+
+use model::commands::RELEASE_EXPIRIES;
+
+use super::shared::{Shared, databases};
+use crate::api::cluster::Cluster;
+use crate::api::transaction::Reply;
+use crate::error::Error;
+use crate::transfer::redis::info::count_in;
+use crate::transfer::scan::scan_page;
+
+/// Releases the held expiries. Without `of_fields`, it skips the databases in which no key has one.
+pub(super) async fn release(shared: &Shared, of_fields: bool) -> Result<(), Error> {
+    let Reply::Bytes(info) = shared.cluster.command(["info", "keyspace"]).await? else {
+        return Err(Error::ListingBroken { cause: "the reply to INFO is no text".into() });
+    };
+    let info = String::from_utf8_lossy(&info);
+    for db in databases(shared.url.db) {
+        match info.lines().find_map(|line| line.strip_prefix(&format!("db{db}:"))) {
+            Some(counts) if count_in(counts, "expires") > 0 => {
+                sweep(&shared.cluster, db, &[]).await?;
+            }
+            Some(_) if of_fields => sweep(&shared.cluster, db, &[b"type", b"hash"]).await?,
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Lists each page while it releases the one before.
+async fn sweep(cluster: &Cluster, db: u8, filter: &[&[u8]]) -> Result<(), Error> {
+    let (mut cursor, mut keys) = scan_page(cluster, db, b"0", b"*", filter).await?;
+    while cursor != b"0" {
+        let next = scan_page(cluster, db, &cursor, b"*", filter);
+        (cursor, keys) = tokio::try_join!(next, release_keys(cluster, db, &keys))?.0;
+    }
+    release_keys(cluster, db, &keys).await
+}
+
+/// Takes fewer keys at once if they are too much for a transaction.
+async fn release_keys(cluster: &Cluster, db: u8, keys: &[Vec<u8>]) -> Result<(), Error> {
+    let mut parts = vec![keys];
+    while let Some(part @ [_, ..]) = parts.pop() {
+        let words = [RELEASE_EXPIRIES.as_bytes()].into_iter().chain(part.iter().map(Vec::as_slice));
+        match cluster.command_in_database(db, words).await.map_err(Error::from) {
+            Ok(_) => {}
+            Err(error) if part.len() == 1 || !error.is_refusal() => return Err(error),
+            Err(_) => parts.extend(part.chunks(part.len().div_ceil(2))),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,85 @@
+//! What the parts of a follower have in common.
+
+use std::ops::Range;
+
+use model::operation::DATABASES;
+use tokio::sync::{Mutex, mpsc, watch};
+
+use super::backlog::Backlog;
+use crate::api::cluster::Cluster;
+use crate::api::transaction::{Op, Transaction, TransactionError};
+use crate::connection::access::Access;
+use crate::transfer::record::select;
+use crate::transfer::redis::link::{Link, SourceError};
+use crate::transfer::redis::report::{CopyError, Report};
+use crate::transfer::redis::url::Url;
+
+/// What a follower tells while it works.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Event {
+    /// A snapshot is stored. If it is not whole, the following fails.
+    Copied(Report),
+    /// The link to the Redis is broken. The follower keeps trying.
+    LinkLost(SourceError),
+    /// The Redis goes on where the link had broken.
+    Resumed,
+    /// The Redis no longer has the missed writes, so everything is copied again.
+    Restarted,
+}
+
+/// How far a follower is.
+#[derive(Clone, Default, Debug)]
+pub(super) struct State {
+    /// The id of the history that the offsets belong to.
+    pub(super) history: Option<String>,
+    /// The offset up to which the cluster has everything. `None` until it has the snapshot.
+    pub(super) applied: Option<u64>,
+    /// The offset of the last snapshot, or of the last unit that no expiry can have caused.
+    pub(super) last_write: u64,
+    /// The longest time in which writes could not be received.
+    pub(super) longest_gap_ms: u64,
+    pub(super) failure: Option<CopyError>,
+}
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) url: Url,
+    pub(super) access: Access,
+    pub(super) cluster: Cluster,
+    /// The item size of the cluster.
+    pub(super) limit: usize,
+    pub(super) backlog: Backlog,
+    /// Locked while a transaction with units is under way.
+    pub(super) writing: Mutex<()>,
+    pub(super) state: watch::Sender<State>,
+    pub(super) events: mpsc::UnboundedSender<Event>,
+}
+
+impl Shared {
+    pub(super) async fn connect(&self) -> Result<Link, SourceError> {
+        Link::open(&self.url, self.access.clone()).await
+    }
+
+    pub(super) fn tell(&self, event: Event) {
+        // Nobody has to listen.
+        let _ = self.events.send(event);
+    }
+
+    pub(super) fn fail(&self, error: CopyError) {
+        self.state.send_modify(|state| _ = state.failure.get_or_insert(error));
+    }
+
+    /// Runs a command in each database that is followed. Returns each with the number in its reply.
+    pub(super) async fn in_each(&self, command: &str) -> Result<Vec<(u8, u64)>, TransactionError> {
+        let all = databases(self.url.db).flat_map(|db| [select(db), Op::command([command])]);
+        let done = self.cluster.transact(&Transaction::new().then(all)).await?;
+        let numbers = done.results.chunks(2).map(|pair| pair[1].number().unwrap_or(0));
+        Ok(databases(self.url.db).zip(numbers.map(i64::unsigned_abs)).collect())
+    }
+}
+
+/// The databases that are followed.
+pub(super) fn databases(only: Option<u8>) -> Range<u8> {
+    only.map_or(0..DATABASES, |db| db..db + 1)
+}

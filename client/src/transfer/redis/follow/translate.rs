@@ -1,0 +1,244 @@
+//! Turns what a Redis sends to its replicas into commands for the cluster.
+//!
+//! Most commands stay as they are: the Redis has replaced random choices and scripts by their effects.
+//! But each expiry is [held](held_ms), and newer forms become those that the store has. A Redis sends
+//! a command only if it had an effect, so a condition on the whole command can be dropped.
+
+use model::commands::{Spec, held_ms, integer};
+use model::limits::MAX_ITEM_BYTES;
+use model::operation::DATABASES;
+use model::rdb::{Payload, Piece, ValueType};
+
+use super::backlog::Words;
+use super::shared::databases;
+use crate::transfer::redis::left::shown;
+
+/// `HSETEX ... KEEPTTL`, which Redis 8 also sends for `HINCRBYFLOAT`.
+const SET_FIELDS_KEEPING_EXPIRY: &[u8] = b"\
+for i = 1, #ARGV, 2 do
+  local at = redis.call('hpexpiretime', KEYS[1], 'fields', 1, ARGV[i])[1]
+  redis.call('hset', KEYS[1], ARGV[i], ARGV[i + 1])
+  if at > 0 then redis.call('hpexpireat', KEYS[1], string.format('%.0f', at), 'fields', 1, ARGV[i]) end
+end";
+
+#[derive(Clone, Copy)]
+pub(super) struct Translator {
+    /// The one database that is followed.
+    only: Option<u8>,
+    /// The selected database of the Redis.
+    db: i64,
+    pub(super) is_in_multi: bool,
+}
+
+/// Whether a Redis sends this command when something expires.
+pub(super) fn may_be_expiry(words: &Words) -> bool {
+    is_among(&words[0], "del unlink hdel")
+}
+
+impl Translator {
+    pub(super) fn new(only: Option<u8>) -> Self {
+        Translator { only, db: 0, is_in_multi: false }
+    }
+
+    /// The commands for one of the Redis, each with its database. An error says why there are none.
+    pub(super) fn translate(
+        &mut self,
+        mut words: Words,
+        now_ms: u64,
+    ) -> Result<Vec<(u8, Words)>, String> {
+        words[0].make_ascii_lowercase();
+        let name = words[0].clone();
+        let cannot =
+            |why: &str| format!("the Redis has run {}, {why}", shown(&name).to_uppercase());
+        let lacking = || cannot("which the store cannot repeat: change the program that uses it");
+        let is_followed = |db: &[u8]| self.only.is_none_or(|it| integer(db) == Some(it.into()));
+        let is_here = self.only.is_none_or(|only| self.db == i64::from(only));
+        match (&name[..], &words[1..]) {
+            (b"select", [db]) => self.db = integer(db).ok_or_else(lacking)?,
+            (b"multi" | b"exec", _) => self.is_in_multi = name == b"multi",
+            // Subscribers move with their programs. `PFCOUNT` has only cached its result.
+            (b"ping" | b"replconf" | b"publish" | b"spublish" | b"pfcount", _) => {}
+            (b"script", [verb, _]) if is_among(verb, "load") => return Ok(vec![(0, words)]),
+            (b"script", _) => {}
+            (b"eval" | b"evalsha", _) => {
+                return Err(cannot(
+                    "and sent the script, not its writes: set lua-replicate-commands",
+                ));
+            }
+            (b"flushall", _) => {
+                return Ok(databases(self.only).map(|db| (db, join(&[b"flushdb"], &[]))).collect());
+            }
+            (b"swapdb", both) if !both.iter().any(|db| is_followed(db)) => {}
+            (b"swapdb" | b"function", _) => return Err(lacking()),
+            _ => {
+                let commands = match (is_here, destination(&words).map_or(is_here, is_followed)) {
+                    (true, true) => rewrite(words, now_ms).ok_or_else(lacking)?,
+                    (true, false) if name == b"move" => vec![join(&[b"del", &words[1]], &[])],
+                    (_, false) => return Ok(Vec::new()),
+                    (false, true) => {
+                        return Err(cannot("from another database: follow all of them"));
+                    }
+                };
+                let db = u8::try_from(self.db).ok().filter(|db| *db < DATABASES);
+                let db =
+                    db.ok_or_else(|| cannot("in a database above 15, which the store lacks"))?;
+                return Ok(commands.into_iter().map(|words| (db, words)).collect());
+            }
+        }
+        Ok(Vec::new())
+    }
+}
+
+/// The database that `MOVE` or `COPY` writes to.
+fn destination(words: &Words) -> Option<&[u8]> {
+    match (&words[0][..], &words[1..]) {
+        (b"move", [_, db, ..]) => Some(db),
+        (b"copy", [_, _, options @ ..]) => {
+            options.windows(2).rfind(|pair| is_among(&pair[0], "db")).map(|pair| &pair[1][..])
+        }
+        _ => None,
+    }
+}
+
+/// `None` if the store has nothing with the same effect.
+fn rewrite(words: Words, now_ms: u64) -> Option<Vec<Words>> {
+    let expire = |key: &[u8], unit: &[u8], time: &[u8]| {
+        Some(vec![join(&[b"pexpireat", key, &held(unit, time, now_ms)?], &[])])
+    };
+    match (&words[0][..], &words[1..]) {
+        (b"set", [key, value, options @ ..]) if !options.is_empty() => {
+            Some(vec![join(&[b"set", key, value], &lifetime(options, now_ms)?)])
+        }
+        (name @ (b"setex" | b"psetex"), [key, time, value]) => {
+            let at = held(if name == b"setex" { b"ex" } else { b"px" }, time, now_ms)?;
+            Some(vec![join(&[b"set", key, value, b"pxat", &at], &[])])
+        }
+        (b"msetex", counted) => {
+            let (pairs, options) = split_counted(counted, 2)?;
+            let lifetime = lifetime(options, now_ms)?;
+            Some(pairs.chunks(2).map(|it| join(&[b"set", &it[0], &it[1]], &lifetime)).collect())
+        }
+        (b"expire", [key, time, ..]) => expire(key, b"ex", time),
+        (b"pexpire", [key, time, ..]) => expire(key, b"px", time),
+        (b"expireat", [key, time, ..]) => expire(key, b"exat", time),
+        (b"pexpireat", [key, time, ..]) => expire(key, b"pxat", time),
+        (b"hpexpireat", [key, time, rest @ ..]) => {
+            let (names, conditions) = split_fields(rest, 1)?;
+            Some(vec![expire_fields(key, &held(b"pxat", time, now_ms)?, &conditions, names)])
+        }
+        (b"hsetex", [key, rest @ ..]) => {
+            let (pairs, options) = split_fields(rest, 2)?;
+            Some(set_fields(key, pairs, &lifetime(&options, now_ms)?))
+        }
+        (b"hgetdel", [key, rest @ ..]) => {
+            Some(vec![join(&[b"hdel", key], split_fields(rest, 1)?.0)])
+        }
+        (b"restore" | b"restore-asking", [key, time, payload, options @ ..]) => {
+            let mut commands = restore(key, payload)?;
+            if time != b"0" {
+                let is_absolute = options.iter().any(|option| is_among(option, "absttl"));
+                commands.extend(expire(key, if is_absolute { b"pxat" } else { b"px" }, time)?);
+            }
+            Some(commands)
+        }
+        (b"xadd" | b"xtrim", _) => Some(vec![without_limit(words)]),
+        _ => Spec::named(&words[0]).filter(|spec| !spec.is_internal()).map(|_| vec![words]),
+    }
+}
+
+/// A time as held Unix milliseconds. Redis 6 sends times that count from now.
+fn held(unit: &[u8], time: &[u8], now_ms: u64) -> Option<Vec<u8>> {
+    let (step_ms, zero_ms) = match &unit.to_ascii_lowercase()[..] {
+        b"ex" => (1000, now_ms),
+        b"px" => (1, now_ms),
+        b"exat" => (1000, 0),
+        b"pxat" => (1, 0),
+        _ => return None,
+    };
+    let unix_ms = zero_ms.saturating_add_signed(integer(time)?.saturating_mul(step_ms));
+    Some(held_ms(unix_ms).to_string().into_bytes())
+}
+
+/// What is left of the options of `SET` and its like: nothing, `keepttl`, or `pxat` and a time.
+fn lifetime(mut options: &[Vec<u8>], now_ms: u64) -> Option<Words> {
+    let mut lifetime = Vec::new();
+    while let Some(option) = options.split_off_first() {
+        if is_among(option, "keepttl") {
+            lifetime = join(&[b"keepttl"], &[]);
+        } else if is_among(option, "ifeq ifne ifdeq ifdne") {
+            options.split_off_first()?;
+        } else if !is_among(option, "nx xx fnx fxx get") {
+            lifetime = join(&[b"pxat", &held(option, options.split_off_first()?, now_ms)?], &[]);
+        }
+    }
+    Some(lifetime)
+}
+
+/// Splits a count, so many groups of `width` words, and the rest.
+fn split_counted<W: AsRef<[u8]>>(words: &[W], width: usize) -> Option<(&[W], &[W])> {
+    let (count, rest) = words.split_first()?;
+    rest.split_at_checked(usize::try_from(integer(count.as_ref())?).ok()?.checked_mul(width)?)
+}
+
+/// The words that `FIELDS count` announces, and the options on both sides of them.
+fn split_fields(words: &[Vec<u8>], width: usize) -> Option<(&[Vec<u8>], Words)> {
+    let at = words.iter().position(|word| is_among(word, "fields"))?;
+    let (fields, after) = split_counted(&words[at + 1..], width)?;
+    Some((fields, [&words[..at], after].concat()))
+}
+
+fn expire_fields(key: &[u8], at: &[u8], conditions: &[Vec<u8>], names: &[Vec<u8>]) -> Words {
+    let fields = join(&[b"fields", names.len().to_string().as_bytes()], names);
+    [join(&[b"hpexpireat", key, at], conditions), fields].concat()
+}
+
+fn set_fields(key: &[u8], pairs: &[Vec<u8>], lifetime: &[Vec<u8>]) -> Vec<Words> {
+    match lifetime {
+        [] => vec![join(&[b"hset", key], pairs)],
+        [_keepttl] => vec![join(&[b"eval", SET_FIELDS_KEEPING_EXPIRY, b"1", key], pairs)],
+        [.., at] => {
+            let names: Vec<_> = pairs.iter().step_by(2).cloned().collect();
+            vec![join(&[b"hset", key], pairs), expire_fields(key, at, &[], &names)]
+        }
+    }
+}
+
+/// Fields that expire are set once more, as the expiries within a payload are not held.
+fn restore(key: &[u8], bytes: &[u8]) -> Option<Vec<Words>> {
+    let mut commands = vec![join(&[b"restore", key, b"0", bytes, b"replace"], &[])];
+    let payload = Payload::open(bytes)?;
+    if payload.value_type().ok()? == ValueType::Hash {
+        let read = payload.value(MAX_ITEM_BYTES, &mut |piece: Piece<'_>| {
+            if let Piece::Field(name, value, Some(at_ms)) = piece {
+                let lifetime = join(&[b"pxat", held_ms(at_ms).to_string().as_bytes()], &[]);
+                commands.extend(set_fields(key, &join(&[name, value], &[]), &lifetime));
+            }
+            Ok(())
+        });
+        read.ok()?;
+    }
+    Some(commands)
+}
+
+/// A Redis makes an approximate trimming exact, but leaves its `LIMIT`, which only replicas accept.
+fn without_limit(mut words: Words) -> Words {
+    let mut at = 2;
+    while let [option, next, ..] = words.get(at..).unwrap_or_default() {
+        match &option.to_ascii_lowercase()[..] {
+            b"nomkstream" => at += 1,
+            b"maxlen" | b"minid" => at += 2 + usize::from(is_among(next, "= ~")),
+            b"limit" => drop(words.drain(at..at + 2)),
+            b"keepref" => drop(words.remove(at)),
+            _ => break,
+        }
+    }
+    words
+}
+
+fn join(first: &[&[u8]], rest: &[Vec<u8>]) -> Words {
+    first.iter().map(|word| word.to_vec()).chain(rest.iter().cloned()).collect()
+}
+
+fn is_among(word: &[u8], names: &str) -> bool {
+    names.split(' ').any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
+}

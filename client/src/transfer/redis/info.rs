@@ -1,0 +1,117 @@
+//! What a Redis tells about itself.
+
+use common::os::time::unix_ms;
+
+use super::link::{Link, Reply, SourceError};
+use super::replies::{MAX_PAGE_BYTES, named};
+use crate::api::transaction::printable;
+
+/// A primary pings its replicas every ten seconds.
+const MAX_SILENCE_S: u64 = 15;
+
+/// Lines of the form `name:value`.
+#[derive(Clone, Debug)]
+pub(super) struct Info {
+    text: String,
+    asked_ms: u64,
+    answered_ms: u64,
+}
+
+impl Info {
+    /// The reply to `INFO`, with these arguments.
+    pub(super) async fn ask(link: &mut Link, sections: &[&[u8]]) -> Result<Info, SourceError> {
+        let asked_ms = unix_ms();
+        match link.ask(&[&[&b"INFO"[..]], sections].concat(), MAX_PAGE_BYTES).await? {
+            Reply::Bytes(text) => {
+                let lines = text.split(|byte| *byte == b'\n');
+                let text = lines.map(|line| printable(line.trim_ascii()) + "\n").collect();
+                Ok(Info { text, asked_ms, answered_ms: unix_ms() })
+            }
+            other => Err(other.unexpected("INFO")),
+        }
+    }
+
+    /// The little that `HELLO` tells, which needs no rights.
+    pub(super) async fn of_greeting(link: &mut Link) -> Result<Info, SourceError> {
+        let Reply::Array(pairs) = link.ask(&[b"HELLO", b"2"], MAX_PAGE_BYTES).await? else {
+            let why =
+                "it refuses INFO and HELLO, so its data may be outdated: allow the user +info";
+            return Err(SourceError::Refused(why.to_owned()));
+        };
+        let [server, version, mode, role] =
+            ["server", "version", "mode", "role"].map(|name| match named(&pairs, name) {
+                Some(Reply::Bytes(value)) => printable(value),
+                _ => String::new(),
+            });
+        let is_node = u8::from(mode == "cluster");
+        let text = format!("{server}_version:{version}\ncluster_enabled:{is_node}\nrole:{role}");
+        Ok(Info { text, asked_ms: 0, answered_ms: 0 })
+    }
+
+    /// The lines whose names begin with `prefix`: the rest of each name, and the value.
+    pub(super) fn with_prefix(&self, prefix: &str) -> impl Iterator<Item = (&str, &str)> {
+        self.text.lines().filter_map(move |line| line.strip_prefix(prefix)?.split_once(':'))
+    }
+
+    pub(super) fn field(&self, name: &str) -> Option<&str> {
+        self.with_prefix(name).find_map(|(rest, value)| rest.is_empty().then_some(value))
+    }
+
+    pub(super) fn number(&self, name: &str) -> Option<u64> {
+        self.field(name)?.parse().ok()
+    }
+
+    /// One of the counts in a line such as `db0:keys=7,expires=2`. 0 if it is missing.
+    pub(super) fn count(&self, line: &str, name: &str) -> u64 {
+        self.field(line).map_or(0, |counts| count_in(counts, name))
+    }
+
+    /// Whether it is this version of `redis` or `valkey`, or a later one.
+    pub(super) fn is_at_least(&self, server: &str, least: [u32; 2]) -> bool {
+        let version = self.field(&format!("{server}_version")).unwrap_or_default();
+        version.split('.').map(|part| part.parse::<u32>().unwrap_or(0)).ge(least)
+    }
+
+    pub(super) fn is_cluster_node(&self) -> bool {
+        self.field("cluster_enabled") == Some("1")
+    }
+
+    pub(super) fn is_replica(&self) -> bool {
+        self.field("role").is_some_and(|role| role != "master")
+    }
+
+    /// By how much its clock differs from this machine's, at least.
+    pub(super) fn skew_ms(&self) -> u64 {
+        let Some(its_ms) = self.number("server_time_usec").map(|us| us / 1000) else { return 0 };
+        its_ms.saturating_sub(self.answered_ms).max(self.asked_ms.saturating_sub(its_ms))
+    }
+
+    /// Whether it has certainly had no write since it has told `earlier`.
+    pub(super) fn is_unchanged_since(&self, earlier: &Info) -> bool {
+        let names = ["rdb_changes_since_last_save", "rdb_last_save_time", "rdb_saves", "run_id"];
+        self.field(names[0]).is_some() && names.iter().all(|it| self.field(it) == earlier.field(it))
+    }
+
+    /// Fails if its data may be outdated or incomplete.
+    pub(super) fn check_current(&self) -> Result<(), SourceError> {
+        let is_silent = self.number("master_last_io_seconds_ago") > Some(MAX_SILENCE_S);
+        let why = match self.field("master_link_status") {
+            _ if ["loading", "async_loading"].iter().any(|it| self.field(it) == Some("1")) => {
+                "it is still loading its data: try again later"
+            }
+            _ if !self.is_replica() => return Ok(()),
+            Some("up") if !is_silent => return Ok(()),
+            Some(_) => "it is a replica whose link is down, so its data are old: name its primary",
+            None => {
+                "it is a replica, and may be outdated: allow the user +info, or name its primary"
+            }
+        };
+        Err(SourceError::Refused(why.to_owned()))
+    }
+}
+
+/// As [`Info::count`], in the value of a line.
+pub(super) fn count_in(counts: &str, name: &str) -> u64 {
+    let found = counts.split(',').find_map(|it| it.strip_prefix(name)?.strip_prefix('='));
+    found.and_then(|count| count.parse().ok()).unwrap_or(0)
+}

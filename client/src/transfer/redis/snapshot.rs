@@ -1,0 +1,255 @@
+//! Stores the items of an RDB file. A thread reads it, while several transactions are under way.
+
+use std::fs::File;
+use std::io::{BufReader, Seek};
+
+use model::limits::{MAX_LONG_KEY_BYTES, MAX_SCRIPTS_BYTES};
+use model::operation::{DATABASES, ItemType};
+use model::rdb::{self, Key, Piece, Section, Snapshot, ValueType};
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+
+use super::check::{Forecast, Survey};
+use super::left::{Left, Reason};
+use super::pieces::Pieces;
+use super::report::{CopyError, Report, item_limit};
+use crate::api::cluster::Cluster;
+use crate::error::Error;
+use crate::transfer::batch::{Batch, WAITING};
+use crate::transfer::record::{Contents, Extended, Record};
+use crate::transfer::whole::Gathered;
+use crate::transfer::write::write_records;
+
+const BUFFER_BYTES: usize = 256 * 1024;
+
+/// An RDB file of Redis or Valkey that is not damaged.
+#[derive(Debug)]
+pub struct RdbFile {
+    file: File,
+    keys: u64,
+}
+
+impl RdbFile {
+    /// Reads the whole file once, so that nothing of a damaged one is ever stored.
+    ///
+    /// # Errors
+    /// It cannot be read, is damaged, or has what this release does not know.
+    pub fn verify(file: File) -> Result<Self, CopyError> {
+        let mut sections = Sections::open(&file)?;
+        let mut keys = 0;
+        while let Some(section) = sections.next()? {
+            if section == Section::Auxiliary(b"aof-base".into(), b"1".into()) {
+                let why = "it is the base of an append-only file, and lacks the later writes: let \
+                           the Redis write a snapshot with BGSAVE";
+                return Err(CopyError::Unfit(why.to_owned()));
+            }
+            keys += u64::from(matches!(section, Section::Key(_)));
+        }
+        Ok(RdbFile { file, keys })
+    }
+
+    /// The number of its keys.
+    pub fn keys(&self) -> u64 {
+        self.keys
+    }
+
+    /// As [`Source::copy`](super::Source::copy).
+    ///
+    /// # Errors
+    /// See [`CopyError`].
+    pub async fn copy(
+        self,
+        to: &Cluster,
+        keep: bool,
+        progress: impl Fn(u64) + Clone + Send + 'static,
+    ) -> Result<Report, CopyError> {
+        Loader::of_all(item_limit(to).await?).load(self.file, to, keep, progress).await
+    }
+
+    /// As [`Source::check`](super::Source::check).
+    ///
+    /// # Errors
+    /// See [`CopyError`].
+    pub async fn check(self, to: &Cluster, progress: impl Fn(u64)) -> Result<Forecast, CopyError> {
+        let (out, batches) = mpsc::channel(WAITING);
+        let read = Loader::of_all(item_limit(to).await?).read(self.file, out);
+        let (rest, survey) = tokio::join!(read, Survey::of(batches, progress));
+        survey.forecast(rest?.left, to).await
+    }
+}
+
+/// A snapshot whose errors tell their place.
+struct Sections<'a>(Snapshot<BufReader<&'a File>>);
+
+impl<'a> Sections<'a> {
+    fn open(mut file: &'a File) -> Result<Self, CopyError> {
+        let rewound = file.rewind().map_err(rdb::Error::Io);
+        let opened =
+            rewound.and_then(|()| Snapshot::open(BufReader::with_capacity(BUFFER_BYTES, file)));
+        opened.map(Sections).map_err(|error| CopyError::Unfit(error.to_string()))
+    }
+
+    fn next(&mut self) -> Result<Option<Section>, CopyError> {
+        self.0.section().map_err(|error| self.failure(&error))
+    }
+
+    fn failure(&self, error: &rdb::Error) -> CopyError {
+        CopyError::Unfit(format!("{error} (at byte {} of the snapshot)", self.0.position()))
+    }
+}
+
+/// What is taken from a snapshot, and how.
+#[derive(Clone, Copy)]
+pub(super) struct Loader {
+    /// The item size of the cluster.
+    pub(super) limit: usize,
+    /// The one database that is wanted.
+    pub(super) only: Option<u8>,
+    /// What the cluster gets in place of an expiry.
+    pub(super) expiry_here: fn(u64) -> u64,
+}
+
+/// What a snapshot has besides the items that are sent.
+#[derive(Default)]
+struct Rest {
+    left: Left,
+    scripts: Vec<Vec<u8>>,
+}
+
+impl Loader {
+    fn of_all(limit: usize) -> Loader {
+        Loader { limit, only: None, expiry_here: |at_ms| at_ms }
+    }
+
+    pub(super) async fn load(
+        self,
+        file: File,
+        to: &Cluster,
+        keep: bool,
+        progress: impl Fn(u64) + Clone + Send + 'static,
+    ) -> Result<Report, CopyError> {
+        let (out, batches) = mpsc::channel(WAITING);
+        let (rest, written) =
+            tokio::join!(self.read(file, out), write_records(to, batches, keep, progress));
+        let (written, evicted) = written?;
+        let Rest { left, scripts } = rest?;
+        for script in scripts {
+            // Loaded scripts are a cache: a client that gets `NOSCRIPT` sends its script again.
+            match to.command([&b"script"[..], b"load", &script]).await.map_err(Error::from) {
+                Err(error) if !error.is_refusal() => return Err(error.into()),
+                _ => {}
+            }
+        }
+        Ok(Report { written, evicted, left, flaw: None })
+    }
+
+    async fn read(self, file: File, out: mpsc::Sender<Vec<Record>>) -> Result<Rest, CopyError> {
+        let reading = spawn_blocking(move || self.read_blocking(&file, &out));
+        reading.await.map_err(|error| CopyError::Unfit(error.to_string()))?
+    }
+
+    /// If the receiver is gone, it has failed, and reports the reason.
+    fn read_blocking(
+        self,
+        file: &File,
+        out: &mpsc::Sender<Vec<Record>>,
+    ) -> Result<Rest, CopyError> {
+        let mut sections = Sections::open(file)?;
+        let mut rest = Rest::default();
+        let mut batch = Batch::new();
+        let mut script_bytes = 0;
+        while let Some(section) = sections.next()?.filter(|_| !out.is_closed()) {
+            match section {
+                Section::Key(key) if self.only.is_some_and(|db| key.db != u64::from(db)) => {}
+                Section::Key(key) => {
+                    let Some(item) = self.item(key, &mut sections, &mut rest.left, out)? else {
+                        continue;
+                    };
+                    let bytes = item.key.len() + item.bytes();
+                    let ends_parts = item.part.is_some();
+                    let full = batch.push(Record::Extended(item), bytes);
+                    if let Some(full) = full.or_else(|| ends_parts.then(|| batch.take())) {
+                        let _ = out.blocking_send(full);
+                    }
+                }
+                Section::Auxiliary(name, script) if name == b"lua" => {
+                    script_bytes += (size_of_val(&script) + script.len()) as u64;
+                    // The other half is left for the programs.
+                    rest.scripts.extend((script_bytes <= MAX_SCRIPTS_BYTES / 2).then_some(script));
+                }
+                Section::Auxiliary(..) => {}
+                Section::Functions => rest.left.libraries += 1,
+            }
+        }
+        let _ = out.blocking_send(batch.take());
+        Ok(rest)
+    }
+
+    /// Reads a value, unless it is left. Of a large collection, it sends all parts but the last.
+    fn item(
+        self,
+        key: Key,
+        sections: &mut Sections<'_>,
+        left: &mut Left,
+        out: &mpsc::Sender<Vec<Record>>,
+    ) -> Result<Option<Extended>, CopyError> {
+        let Some((item_type, mut head)) = self.head(key, left) else { return Ok(None) };
+        let mut gathered = (item_type != ItemType::String).then(|| Gathered::new(item_type));
+        let mut pieces = Pieces::new(self.expiry_here);
+        let mut spooled = Ok(());
+        let fits = sections.0.value(self.limit, &mut |piece: Piece<'_>| {
+            match &mut gathered {
+                Some(gathered) => spooled = gathered.extend([pieces.element(piece)]),
+                None => piece.for_each_text(|text| head.contents = Contents::String(text.into())),
+            }
+            if spooled.is_ok() { Ok(()) } else { Err(rdb::Error::Stopped) }
+        });
+        spooled?;
+        if !fits.map_err(|error| sections.failure(&error))? {
+            left.note(
+                Reason::TooLarge(self.limit),
+                item_type.name().as_bytes(),
+                head.db,
+                &head.key,
+            );
+            return Ok(None);
+        }
+        let mut whole = match gathered {
+            None => return Ok(Some(head)),
+            // Old versions have saved empty collections, which Redis skips, too.
+            Some(gathered) if gathered.is_empty() => return Ok(None),
+            Some(gathered) => gathered.finish(head)?,
+        };
+        while let Some(part) = whole.next_earlier()?.filter(|_| !out.is_closed()) {
+            let _ = out.blocking_send(vec![Record::Extended(part)]);
+        }
+        Ok(Some(whole.last))
+    }
+
+    /// The item without its contents, unless it is left.
+    fn head(self, key: Key, left: &mut Left) -> Option<(ItemType, Extended)> {
+        let Some(db) = u8::try_from(key.db).ok().filter(|db| *db < DATABASES) else {
+            left.in_other_databases += 1;
+            return None;
+        };
+        let name = key.name.as_deref().unwrap_or(b"...");
+        let item_type = match &key.value_type {
+            ValueType::String => ItemType::String,
+            ValueType::List => ItemType::List,
+            ValueType::Set => ItemType::Set,
+            ValueType::SortedSet => ItemType::SortedSet,
+            ValueType::Hash => ItemType::Hash,
+            ValueType::Stream => ItemType::Stream,
+            ValueType::Other(other) => {
+                left.note(Reason::OtherType, other.as_bytes(), db, name);
+                return None;
+            }
+        };
+        if key.name.is_none() || name.len() > MAX_LONG_KEY_BYTES {
+            left.note(Reason::LongKey, item_type.name().as_bytes(), db, name);
+            return None;
+        }
+        let expires_ms = key.expires_ms.map(self.expiry_here);
+        Some((item_type, Extended { expires_ms, ..Extended::new(db, key.name?) }))
+    }
+}

@@ -1,0 +1,150 @@
+//! `store migrate --follow`: the conversation with the operator who moves the programs of a Redis.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use client::transfer::Progress;
+use client::transfer::redis::{Comparison, CopyError, Event, Follower, Lag, Url};
+use client::{Access, Cluster};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::sleep;
+
+use super::counter;
+use super::outcome::{failure, failure_to_open, show_report};
+use super::serve::listen_for_enter;
+use crate::options::command_line::MigrateArgs;
+use crate::output::{CommandResult, complain, say};
+
+const MEASURE_EVERY: Duration = Duration::from_millis(500);
+const SHOW_EVERY: Duration = Duration::from_secs(5);
+
+pub(super) async fn run(
+    args: &MigrateArgs,
+    url: &Url,
+    source: Access,
+    to: &Cluster,
+) -> CommandResult {
+    let prepared = Follower::prepare(url, source, to).await;
+    let (mut follower, mut events) = prepared.map_err(|error| failure_to_open(url, error))?;
+    let listen = |kind| signal(kind).context("cannot listen to signals");
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
+    let switch = listen(SignalKind::user_defined1())?;
+    say!("Copying {} keys from {url}, as its replica.", follower.keys());
+    let progress = Progress::new("migrate", Some(follower.keys()));
+    follower.start(counter(&progress));
+    let stopped = || Err(CopyError::Unfit("stopped before the switch".to_owned()));
+    let ended = tokio::select! {
+        biased;
+        () = show_events(&mut events, &progress) => stopped(),
+        ended = guide(&mut follower, switch, args.compare_for) => ended,
+        _ = interrupt.recv() => stopped(),
+        _ = terminate.recv() => stopped(),
+    };
+    progress.finish();
+    let Err(error) = ended.and_then(|comparison| conclude(&comparison)) else { return Ok(()) };
+    let is_released = tokio::select! {
+        released = follower.abandon() => released.is_ok(),
+        _ = interrupt.recv() => false,
+    };
+    let copy = if is_released { "" } else { ", and its items do not expire" };
+    let advice =
+        format!("do not switch: the cluster has no true copy{copy}. Empty it, and begin again");
+    Err(failure(url, error, &advice))
+}
+
+async fn show_events(events: &mut UnboundedReceiver<Event>, progress: &Progress) {
+    while let Some(event) = events.recv().await {
+        match event {
+            Event::Copied(report) => {
+                progress.finish();
+                show_report(&report);
+            }
+            Event::LinkLost(why) => say!("The link to the Redis is broken: {why}. Trying again."),
+            Event::Resumed => say!("The link is back, and no write is missing."),
+            Event::Restarted => say!(
+                "The Redis no longer has the missed writes, so all is copied again. A larger \
+                 repl-backlog-size avoids that."
+            ),
+            _ => {}
+        }
+    }
+}
+
+/// Shows the lag until the operator asks for the switch, and the Redis gets no more writes.
+async fn guide(
+    follower: &mut Follower,
+    mut switch: Signal,
+    time_limit: Option<Duration>,
+) -> Result<Comparison, CopyError> {
+    let mut enter = listen_for_enter();
+    let mut lines = LagLines { is_in_step: false, shown: Instant::now() };
+    loop {
+        tokio::select! {
+            shown = lines.show_next(follower) => {
+                shown?;
+                continue;
+            }
+            Some(()) = enter.recv() => {}
+            _ = switch.recv() => {}
+        }
+        say!("Comparing both sides.");
+        match follower.switch(time_limit).await? {
+            Some(comparison) => return Ok(comparison),
+            None => say!("Clients still write to the Redis. Stop them, then press Enter again."),
+        }
+    }
+}
+
+struct LagLines {
+    is_in_step: bool,
+    shown: Instant,
+}
+
+impl LagLines {
+    async fn show_next(&mut self, follower: &mut Follower) -> Result<(), CopyError> {
+        let lag = follower.lag().await?;
+        let is_in_step = matches!(lag, Some(Lag::InStep(_)));
+        let has_changed = std::mem::replace(&mut self.is_in_step, is_in_step) != is_in_step;
+        if has_changed || self.shown.elapsed() >= SHOW_EVERY {
+            self.shown = Instant::now();
+            match lag {
+                Some(Lag::InStep(time)) if has_changed => say!(
+                    "In step, {} ms behind. To switch, stop the programs that write to the Redis, \
+                     then press Enter (or: kill -USR1 {}).",
+                    time.as_millis(),
+                    std::process::id()
+                ),
+                Some(Lag::InStep(time)) => say!("Lag: {} ms.", time.as_millis()),
+                Some(Lag::Bytes(bytes)) => {
+                    say!("Lag: {} KiB of writes. Do not switch yet.", bytes.div_ceil(1024));
+                }
+                Some(_) => {}
+                None => say!("Lag: unknown, as the Redis does not answer. Do not switch yet."),
+            }
+        }
+        if lag != Some(Lag::Snapshot) {
+            sleep(MEASURE_EVERY).await;
+        }
+        Ok(())
+    }
+}
+
+fn conclude(comparison: &Comparison) -> Result<(), CopyError> {
+    let Comparison { items, differences, .. } = comparison;
+    if *differences > 0 {
+        for example in &comparison.examples {
+            complain!("store: {example}");
+        }
+        return Err(CopyError::Unfit(format!(
+            "the comparison has found {differences} differences"
+        )));
+    }
+    match comparison.is_sample {
+        true => say!("Both sides have as many keys, and the {items} compared items are equal."),
+        false => say!("Both sides have the same {items} items."),
+    }
+    say!("Switch now: start the programs with the address of a load balancer.");
+    Ok(())
+}

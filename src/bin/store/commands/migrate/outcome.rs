@@ -1,0 +1,81 @@
+//! Tells how the copying or the check of a Redis has ended.
+
+use std::fmt::Display;
+
+use client::is_about_access;
+use client::transaction::TransactionError;
+use client::transfer::redis::{CopyError, Forecast, Report, SourceError, Url};
+
+use super::{show_refused, verdict};
+use crate::output::{CommandResult, Failure, say};
+
+pub(super) const STAY: &str = "the items copied before that stay in the cluster";
+
+pub(super) fn show_report(report: &Report) {
+    show_refused(&report.written);
+    say!("{}.", report.written);
+    for line in report.left.lines() {
+        say!("Left: {line}.");
+    }
+}
+
+/// Shows a report, and fails unless the copy is whole.
+pub(super) fn conclude(report: &Report) -> CommandResult {
+    show_report(report);
+    verdict(report.written.refused + report.left.all(), report.evicted)?;
+    report.flaw.as_ref().map_or(Ok(()), |flaw| Err(Failure::refused(flaw)))
+}
+
+pub(super) fn show_forecast(forecast: &Forecast) -> CommandResult {
+    let mebibytes = forecast.bytes.div_ceil(1024 * 1024);
+    say!("{} items would take about {mebibytes} MiB at each server.", forecast.items);
+    for note in &forecast.notes {
+        say!("Note: {note}.");
+    }
+    for problem in &forecast.problems {
+        say!("Problem: {problem}.");
+    }
+    if let count @ 1.. = forecast.problems.len() {
+        return Err(Failure::refused(format!("{count} problems were found; nothing was copied")));
+    }
+    say!("No problem was found. Nothing was copied.");
+    Ok(())
+}
+
+/// `then` says what the error has left behind.
+pub(super) fn failure(source: &impl Display, error: CopyError, then: &str) -> Failure {
+    match error {
+        CopyError::Source(error) => {
+            Failure::unreachable(format!("cannot read the Redis at {source}: {error}; {then}"))
+        }
+        CopyError::Store(TransactionError::Store(error)) if !error.is_refusal() => {
+            Failure::unreachable(format!("{error}; {then}"))
+        }
+        refusal => Failure::refused(format!("{refusal}; {then}")),
+    }
+}
+
+/// For an error before the first write.
+pub(super) fn failure_to_open(url: &Url, error: CopyError) -> Failure {
+    match error {
+        CopyError::Source(error) => not_open(url, &error),
+        error => failure(url, error, "nothing was copied"),
+    }
+}
+
+fn not_open(url: &Url, error: &SourceError) -> Failure {
+    let advice = match error {
+        SourceError::Connection(why) if is_about_access(why) => "",
+        SourceError::Connection(_) if url.is_tls() => "; check that it runs there with TLS",
+        SourceError::Connection(_) => {
+            "; check that it runs there. If it demands TLS, write rediss://"
+        }
+        SourceError::NoLogin => {
+            "; --from-login names a file with a line `name:password` or `:password`"
+        }
+        _ => "",
+    };
+    // The library names the options of `client`.
+    let error = error.to_string().replace(" --tls-", " --from-tls-");
+    Failure::unreachable(format!("cannot read the Redis at {url}: {error}{advice}"))
+}
