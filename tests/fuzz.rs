@@ -267,3 +267,42 @@ fn log_segments() {
     });
     assert!(recovered_parts > 0, "some changes only cut the tail");
 }
+
+/// The snapshots of real servers, and each of their values as a payload with the right checksum.
+#[test]
+fn snapshots_and_payloads_of_redis() {
+    use model::rdb::{Error, Payload, Piece, Section, Snapshot, crc64};
+
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/rdb");
+    let names = ["redis-6.2", "redis-7.0", "redis-7.4", "redis-8.8", "valkey-9.1", "extras"];
+    let files = names.map(|name| fs::read(folder.join(format!("{name}.rdb"))).unwrap());
+    let mut ignore = |_: Piece<'_>| Ok(());
+    // Returns each key as a snapshot of its own, without an end, and each value without its code.
+    let mut split = |file: &[u8]| {
+        let mut snapshot = Snapshot::open(file)?;
+        let mut parts = Vec::new();
+        let mut start = 9;
+        while let Some(section) = snapshot.section()? {
+            let middle = snapshot.position() as usize;
+            snapshot.value(20_000, &mut ignore)?;
+            let end = snapshot.position() as usize;
+            if let Section::Key(_) = section {
+                parts.push(([&file[..9], &file[start..end]].concat(), file[middle..end].to_vec()));
+            }
+            start = end;
+        }
+        Ok::<_, Error>(parts)
+    };
+    let (keys, values): (Vec<_>, Vec<_>) = files.iter().flat_map(|it| split(it).unwrap()).unzip();
+    // LZF expands by up to 88.
+    let fixed = 4 * FIXED_BYTES;
+    fuzz("rdb::Snapshot", &files, 1000, fixed, |input| drop(split(input)));
+    fuzz("rdb::Snapshot of one key", &keys, 50_000, fixed, |input| drop(split(input)));
+    fuzz("rdb::Payload", &values, 3000, fixed, |input| {
+        for code in 0..30 {
+            let mut bytes = [&[code], input, &[if code == 22 { 80 } else { 14 }, 0]].concat();
+            bytes.extend(crc64(0, &bytes).to_le_bytes());
+            let _ = Payload::open(&bytes).unwrap().value(20_000, &mut ignore);
+        }
+    });
+}

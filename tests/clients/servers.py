@@ -69,6 +69,15 @@ class Redis(Original):
         return subprocess.Popen(command, executable=program, stdout=subprocess.DEVNULL)
 
 
+class Valkey(Original):
+    port = 6379
+
+    def start(self, ip):
+        command = [ROOT / "target/valkey/bin/valkey-server", "--bind", ip, "--save", ""]
+        command += ["--protected-mode", "no", "--repl-diskless-sync-delay", "0"]
+        return subprocess.Popen(command, stdout=subprocess.DEVNULL)
+
+
 def kill(pid):
     """Kills a node with `kill -9`, and returns once its folder is free."""
     node = os.pidfd_open(pid)

@@ -24,6 +24,7 @@ const STEPS: [&str; 16] = [
     "tests/clients/install",
     "tests/clients/memcached_tests",
     "tests/clients/run",
+    "tests/clients/run_move",
     "tests/clients/run_queues",
     "tests/clients/run_restarts",
     "tests/clients/run_redis",

@@ -62,6 +62,7 @@ mod membership;
 mod migrate;
 mod monitoring;
 mod moving;
+mod moving_in;
 mod names;
 mod nemesis;
 mod once;

@@ -34,8 +34,13 @@ impl Stock {
 
     /// A Redis that writes no files.
     pub(crate) fn start_redis(options: &[&str]) -> Option<Stock> {
+        Stock::start_like_redis("redis-server", options)
+    }
+
+    /// The same with another program, such as Valkey's.
+    pub(crate) fn start_like_redis(program: &str, options: &[&str]) -> Option<Stock> {
         let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
-        let mut command = Command::new("redis-server");
+        let mut command = Command::new(program);
         // The order of `SORT ALPHA` depends on the locale.
         command.env("LC_ALL", "C");
         command.args(["--bind", "127.0.0.1", "--save", "", "--port", &address.port().to_string()]);
@@ -47,7 +52,10 @@ impl Stock {
         let child = match command.stderr(Stdio::null()).spawn() {
             Ok(child) => child,
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                let remedy = format!("apt-get install {name}");
+                let remedy = match name.contains('/') {
+                    true => ".ci/install".to_owned(),
+                    false => format!("apt-get install {name}"),
+                };
                 skipped(&format!("a comparison with {name}"), error, &remedy);
                 return None;
             }
