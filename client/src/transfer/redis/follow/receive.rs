@@ -127,7 +127,7 @@ impl Replica<'_> {
     fn begin_anew(&mut self, id: &str, offset: u64) -> Result<(), CopyError> {
         // The copy may be the only one that is left, so it is not replaced.
         if self.shared.state.borrow().history.as_ref().is_some_and(|known| known != id) {
-            let why = "the Redis was restarted or replaced, and may have lost data";
+            let why = "the Redis was restarted or replaced, and may have lost what the copy has";
             return Err(CopyError::Unfit(why.to_owned()));
         }
         self.snapshots += 1;

@@ -50,7 +50,7 @@ pub(super) async fn run(
     };
     let copy = if is_released { "" } else { ", and its items do not expire" };
     let advice =
-        format!("do not switch: the cluster has no true copy{copy}. Empty it, and begin again");
+        format!("do not switch: the cluster has no true copy{copy}. A new attempt needs it empty");
     Err(failure(url, error, &advice))
 }
 
