@@ -11,7 +11,7 @@ use crate::missing::has;
 use crate::{ROOT, Repository, outcome};
 
 /// The programs that the gate calls.
-const STEPS: [&str; 16] = [
+const STEPS: [&str; 17] = [
     ".ci/install",
     ".ci/lint",
     "benches/instructions",
