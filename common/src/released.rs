@@ -2,7 +2,7 @@
 
 macro_rules! moved {
     ($($old:ident { $($today:tt)+ })*) => {$(
-        #[deprecated(note = "docs/upgrades.md says where this is now")]
+        #[deprecated(note = "docs/compatibility.md says where this is now")]
         #[doc(hidden)]
         pub mod $old {
             pub use $($today)+;

@@ -1,4 +1,13 @@
-//! New types of the public API can grow: see "The Rust API" in docs/upgrades.md.
+//! New types of the public API can grow: see "The Rust API" in docs/compatibility.md.
+//!
+//! A released type keeps its shape, because a program may name all its fields or variants.
+//! `#[non_exhaustive]` would break such a program, and even `..Default::default()`.
+//!
+//! | to add | do this |
+//! | --- | --- |
+//! | an enum, or a struct with only public fields | mark it `#[non_exhaustive]`, so that it can grow; give options a `Default`. This file checks the mark |
+//! | an option beside a released struct, such as `Options` | add a method to a type with private fields: `Cluster`, `Access`, `Lock`, `Network`. Or add a new struct, with `From` for the old one, and a function that takes it |
+//! | a failure beside a released enum, such as `Error` | released functions return the nearest variant, with a text of its own. New functions may return a new enum |
 
 use super::{assert_none, product, sources};
 

@@ -10,6 +10,13 @@
 //! let cluster = client::Cluster::new(Vec::new(), client::Options::default());
 //! let beside = cluster.another();
 //! ```
+//!
+//! | in `v0` | today |
+//! | --- | --- |
+//! | `cluster.another()` | `cluster.clone()`, or `cluster.another(options)` |
+//! | `Options`, `Console` and `Tried` with all their fields | also `connections` and `access`; `is_process`; `kind` for `role` |
+//! | a `match` of all variants of `Error` | also `Busy`, `ListingBroken` and `Locked` |
+//! | `bench::Plan`, `bench::run(plan, targets)`, `Targets::fixed(servers)` | other fields; a third argument `&Ends::new()`; a second one, `Access` |
 
 #![allow(deprecated, reason = "this module provides them")]
 

@@ -1,4 +1,5 @@
-//! Every bound of the product, with its reason.
+//! Bounds of items, requests and connections, with their reasons. Many others stand beside the code
+//! that enforces them. `docs/limits.md` lists those that users meet.
 
 use std::time::Duration;
 

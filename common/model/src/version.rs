@@ -2,7 +2,25 @@
 //!
 //! Each program speaks a range of versions, and says so in its hello. A
 //! leader writes the newest version that all members speak. So two releases can run side by side in
-//! one cluster. `docs/upgrades.md` has the promises, and how to change a format.
+//! one cluster. `docs/upgrades.md` has the promises, and what each version brings for users.
+//!
+//! A member that the leader has not met yet counts as one that speaks only the oldest version.
+//!
+//! Version 3 adds the effects of transactions with their replies, long keys, and the history in
+//! checkpoints. In version 4, effects may take several entries, writes name the keys that were read
+//! before them, and nodes send signs of progress, datagrams, and frames over 16 MiB.
+//!
+//! # To change a format
+//!
+//! 1. Raise `NEWEST`, and keep reading what was there before.
+//! 2. Write the new form only once the cluster's version has reached it. Then every server can read
+//!    it, also one that starts from a file or a snapshot. Messages in JSON may get new fields at
+//!    any time: old programs ignore them, and new programs need a default.
+//! 3. Raise `OLDEST` in a later release, when no supported program speaks the old form. Its files
+//!    and entries stay readable.
+//!
+//! With `STORE_REHEARSE=1`, a debug build pretends to have one more version, whose log entries
+//! other builds refuse. `tests/processes/upgrades.rs` rehearses the next upgrade in that way.
 
 use std::fmt;
 

@@ -14,7 +14,7 @@ mod network;
 mod program;
 mod replica;
 mod replies;
-#[deprecated(note = "use the crate `store-embed`: docs/upgrades.md maps the names")]
+#[deprecated(note = "use the crate `store-embed`: docs/compatibility.md maps the names")]
 pub mod v0;
 
 use raft::Index;

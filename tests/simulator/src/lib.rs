@@ -63,7 +63,8 @@
 //!   order, and a `WATCH` misses no change.
 //! - Watchers get exactly the events that the naive model gives, and catch up at the end.
 //! - An element reaches one waiter, and a message each subscriber, once (see `oracle/jobs`).
-//! - All keystores equal a naive model, including cas tokens and flags.
+//! - All keystores equal a naive model, including cas tokens and flags. Locks outlast eviction,
+//!   flushes and deletes of a prefix.
 //!
 //! # Planted bugs
 //!
@@ -77,6 +78,23 @@
 //! - QUIC
 //! - answers that a load balancer gives by itself: its port, `get-servers`, `stats`
 //! - the loop around the decisions of a server that is in no cluster yet: a simple one stands in
+//!
+//! # Kinds of runs
+//!
+//! Clients send reads and writes of all kinds, also of several keys, in pipelines and without
+//! reply. They talk to the leader, to any server, or to a load balancer. In two runs of five, they
+//! also send transactions, in half of those also for collections. Nearly half of the runs have
+//! watchers, and one in five has queues and channels.
+//!
+//! Some bugs need a special kind of run, so some seeds play one:
+//!
+//! | one run in | has |
+//! | ---: | --- |
+//! | 10 | many transactions at once, and little room for sessions. A leader then runs most of them on entries that it has not applied |
+//! | 13 | followers that crash again and again, leaders that fail step by step, or damaged logs after a power cut |
+//! | 20 | clients that hardly pause. Only then does a leader batch its appends to some followers |
+//! | 40 | a server that stays away until it needs a snapshot |
+//! | 40 | no fault, but a slow disk, processor, network or reader of logs. Clients must hardly notice |
 
 mod absence;
 mod admin;

@@ -4,6 +4,20 @@
 //! body     shape:u8 db:u8 conditions:bytes otherwise:bytes command*
 //! command  count:number, so many words as bytes: its name, then its arguments
 //! ```
+//!
+//! A number has 7 bits in each byte, the lowest first; the highest bit says that another byte
+//! follows. Bytes are a number, then so many bytes. `condition.rs` has the form of a condition.
+//!
+//! # In memcached's protocol
+//!
+//! The block of `txn` is a body with the shape 2. If a command fails, its error is the reply, and
+//! nothing changes. Otherwise the reply is an array of two: 1 or 0 for whether the conditions were
+//! met, and an array with the replies of the commands. `commands/draft/reply.rs` has its form; an
+//! integer n is written as 2n, or as -2n - 1 if it is negative.
+//!
+//! The limits are those of a `MULTI`. A larger transaction gets `SERVER_ERROR object too large for
+//! cache`, and a malformed one `CLIENT_ERROR bad command line format`. With a write id, even a
+//! transaction that only reads goes through the log, so that a repeat gets the same reply.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

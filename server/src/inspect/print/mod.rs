@@ -5,8 +5,77 @@
 //! records commits up to a heartbeat late; `committed` in the options can contain a newer index
 //! from the server itself.
 //!
-//! docs/files.md describes the lines of text and of JSON. They are an interface: fields may be
-//! added, and none may change.
+//! The lines of text and of JSON are an interface: fields may be added, and none may change.
+//! docs/files.md has the rules for quotes.
+//!
+//! # Text
+//!
+//! | line of the log | meaning |
+//! | --- | --- |
+//! | `7 greeting hello` | a value is stored |
+//! | `8 greeting (append " world")`, `(prepend "> ")`, `(incr 5)`, `(decr 2)`, `(delete)` | other changes of an item |
+//! | `9 (touch 60 greeting count)` | these keys expire in 60 s |
+//! | `10 user:7 (hash name "Ada" age "36")` | a small collection with all its elements |
+//! | `10 jobs (edit list (at 0 remove 1) (at 900 insert 2 "a" "b"))` | a change of a large one |
+//! | `11 (db 3) count 42` | an item in another database than 0 |
+//! | `12 (script) SHA1 return 1` | a loaded script |
+//! | `12 (channels) news (publish "hello")` | a message. Other lines with `(channels)` count the subscribers of a node |
+//! | `13 count (expire 1767225600000)`, `(persist)` | the item is gone from this Unix millisecond on, or never expires |
+//! | `14 page (splice string 4096 "new" 128)` | a large value keeps its first 4,096 and its last 128 bytes, and gets `new` between them; also for the stored bytes of a small collection |
+//! | `15 (flush)`, `15 (db 3) (flush)` | a database is emptied |
+//! | `16 (noop)`, `(membership 3 voters, 0 learners)`, `(integrity check)`, `(transaction)`, ... | entries that change no item; only with `--all` |
+//!
+//! # JSON
+//!
+//! With `--json`, each entry or item is one object. Fields that do not apply are left out:
+//!
+//! | object | fields |
+//! | --- | --- |
+//! | entry | `index`, `term`, `clock_ms`, `session`, `sequence`, `op` (`set`, `add`, `transaction`, ...), and those of the `op`: `key`, `keys`, `value`, `flags`, `deadline_ms`, `cas`, `delta`, `members`, `algorithm`, `at`, `digest` |
+//! | entry of a transaction | also `flushed`, a list of databases, and `changes` |
+//! | one of `changes` | `op` (`set`, `splice`, `edit`, `expire`, `delete`), `db`, `key`, `type`, `value`, `fields` or `elements`, `flags`, `deadline_ms`; of a splice also `front` and `back`; of an edit `new`, `from` with `db` and `key`, and `splices` |
+//! | one of `splices` | `at`, left out for the end; the numbers `removed` and `inserted`; `elements` |
+//! | item | `db`, `key`, `type`, `value`, `fields` or `elements`, `flags`, `cas`, `deadline_ms` |
+//! | one of a hash's `fields` | `name`, `value`, `deadline_ms` |
+//!
+//! `db` is left out for database 0, and is 16 for scripts and 17 for channels. A message has the
+//! `op` `publish` or `spublish`, and its channel as `key`. `type` is left out for strings. Bytes
+//! that are not UTF-8 are in `key_hex`, `value_hex`, `name_hex` and so on. If one of `keys` is not
+//! UTF-8, `keys_hex` has all of them. `dbs` has the database of each evicted key, unless all are in
+//! database 0.
+//!
+//! # Collections
+//!
+//! | type | text | each of `elements` in JSON |
+//! | --- | --- | --- |
+//! | hash | `(hash name "Ada" code "7" (expire 1767225600000))`: `code` has a deadline | see `fields` |
+//! | list | `(list "a" "b")` | `value` |
+//! | set | `(set "a" "b")` | `member` |
+//! | sorted set | `(zset "a" 1.5 "b" inf)` | `member`, and `score` as a string |
+//! | stream | `(stream PART...)` | `kind`, which is the part's first word, and its fields |
+//!
+//! | part of a stream | fields |
+//! | --- | --- |
+//! | `(entry 5-0 name "Ada")` | `id`, `fields` |
+//! | `(last-id 5-0)` | `id` |
+//! | `(group mail last-id 5-0 read 1)` | `name`, `last_id`, `entries_read` |
+//! | `(consumer c1 seen 1767225600000)`, after its group | `name`, `group`, `seen_ms` |
+//! | `(pending 5-0 for c1 delivered 1767225600000 times 1)`, after its group | `id`, `group`, `consumer`, `delivered_ms`, `deliveries` |
+//!
+//! A large collection is a sequence of entries, and the log has its changes by rank, counted from
+//! 0. They begin with the item's own entries, with none (`edit list new`), or with those of another
+//! key (`edit list from old`, as after `RENAME`). A long edit takes several lines.
+//!
+//! Sorted sets, streams and hashes with deadlines have entries for their indexes, too. These count
+//! in ranks and numbers, but show no element. An edit shows only what the log has:
+//!
+//! - Removed entries are counted, not named.
+//! - Consumers and pending entries lack the names of their group and their owner.
+//! - A stream stores the usual names of its fields once. An entry with these names is shown as
+//!   `(entry 6-0 (packed "\x03Ada36"))`: its values, each but the last after its length. JSON has
+//!   `packed` instead of `fields`.
+//! - A field's deadline is an entry of its own, `(expire code 1767225600000)`. If a restore has
+//!   postponed the hash's deadlines, it is too early by that time.
 
 mod elements;
 mod escapes;

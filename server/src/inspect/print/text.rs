@@ -1,4 +1,4 @@
-//! Lines of text, as docs/files.md describes them.
+//! Lines of text, as the parent module describes them.
 
 use std::io::{self, Write};
 

@@ -11,6 +11,13 @@
 //! | `record` | what the oracle gets |
 //!
 //! Each element and each message has a number of its own.
+//!
+//! These runs have all kinds of faults, but no other transactions and no watchers. A connection may
+//! end only with its client or its node, a waiter gets no nil before its time, and no pop begins
+//! after its close. At the end, `PUBLISH` must count exactly the connected subscribers.
+//!
+//! A waiter may get only two errors: a refusal during an upgrade, and an unknown outcome if its
+//! node stops or sessions end early.
 
 mod client;
 mod finish;

@@ -1,5 +1,9 @@
 //! Collections as the log leaves them: a plain sequence of entries, without a tree. This file knows
 //! from the description of the format what those entries mean.
+//!
+//! The checker has two plain vectors for each collection. It applies the splices of the log to one,
+//! and its own model of the commands to the other. After each entry, both must have the same
+//! elements. At the end, each replica must hold exactly the entries of the first.
 
 use bytes::Bytes;
 use model::collections::{Entries, Entry, Splice, Splices};

@@ -10,6 +10,20 @@
 //! The log holds only the effects and the reply of a transaction. So one that changes anything puts
 //! the number of its operation there: by an `ECHO`, in the reply of its script, or in the value,
 //! the new elements or the increment of its only command.
+//!
+//! The line `transactions` of the output counts the rare cases that the runs have reached:
+//!
+//! | count | of |
+//! | --- | --- |
+//! | repeated | entries of transactions that had taken effect before, also under another leader |
+//! | outdated | entries without effect, because an earlier write was skipped that their leader had counted on |
+//! | aborted by WATCH | `EXEC`s that did not run |
+//! | partial changes | new values of which the entry holds only a part |
+//! | series, dropped | transactions whose effects took several entries; those whose leader did not finish them |
+//!
+//! The line `collections` of the output counts changes of collections, those of trees of several
+//! leaves, and series that change a tree. A tree is *moved* if `RENAME` or `COPY` logs only its
+//! name. A change is *continued* if it has too many splices for one effect.
 
 mod collections;
 mod long;

@@ -9,6 +9,9 @@
 //!
 //! After the last fault, each watcher must catch up. Then, while the leader has to stay, a client
 //! stores an item that nobody reads, and one more watcher waits for its expiry: the *sentinel*.
+//!
+//! Its event must come within 100 ms. That is checked in runs with right clocks, a latency of up to
+//! 1 ms and syncs of up to 2.5 ms on average.
 
 mod histories;
 mod record;

@@ -1,4 +1,4 @@
-//! Lines of JSON, as docs/files.md describes them.
+//! Lines of JSON, as the parent module describes them.
 
 mod elements;
 
