@@ -10,8 +10,6 @@ use super::*;
 
 const INCR: &str = "incr n 1\r\n";
 
-/// Far longer than a session lives.
-
 /// The first of three servers leads, the third has a session, and `n` is 0.
 pub(super) fn counting() -> Cluster {
     let mut cluster = Cluster::led(3);
