@@ -119,7 +119,9 @@ class Cluster:
 
     def store(self, *words):
         command = [self.program, *words]
-        done = subprocess.run(command, cwd=self.folder.name, capture_output=True, text=True)
+        # Users' machines have more cores and connections, so workers serve their clients.
+        place = {"cwd": self.folder.name, "env": {"STORE_WORKERS_ONLY": "1", **os.environ}}
+        done = subprocess.run(command, capture_output=True, text=True, **place)
         if done.returncode:
             kind = OutOfReach if done.returncode == 3 else RuntimeError
             raise kind(f"{' '.join(map(str, command))}:\n{done.stdout}{done.stderr}")

@@ -178,7 +178,9 @@ impl Arena {
         );
         let words: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
         let log = self.dir.path().join("logs").join(name);
-        let process = Process::start_as(name, &node.prefix, &words, &log);
+        let mut prefix = node.prefix.clone();
+        prefix.extend(["env", "STORE_WORKERS_ONLY=1"].map(str::to_owned));
+        let process = Process::start_as(name, &prefix, &words, &log);
         let node = &mut self.nodes[number];
         (node.life, node.process) = (Life::Runs, Some(process));
         node.is_ending = false;
