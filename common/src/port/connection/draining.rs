@@ -31,7 +31,8 @@ pub(super) struct Draining {
     until: Duration,
     /// There is a next process, and the socket has no TLS.
     may_move: bool,
-    /// Since when all requests are executed, and no byte has come.
+    /// Since when all requests are executed, and no byte has come. Silence before the drain does not
+    /// count: a worker that has just popped a job may be about to record it on this connection.
     silent_since: Option<Duration>,
     first_read_at: Option<Duration>,
     last_read_bytes: usize,
@@ -51,12 +52,11 @@ impl Draining {
 impl<C: Codec> Connection<C> {
     /// The port drains. After [`DRAIN_WITHIN`], the connection begins no further batch.
     pub(in crate::port) fn handle_drain(&mut self, now: Duration, may_move: bool) {
-        let is_silent = !self.exchange.is_out && !self.has_more();
         self.draining.get_or_insert_with(|| {
             Box::new(Draining {
                 until: now + DRAIN_WITHIN,
                 may_move,
-                silent_since: is_silent.then_some(self.read_at),
+                silent_since: None,
                 first_read_at: None,
                 last_read_bytes: 0,
                 moved: None,
