@@ -25,6 +25,9 @@ Sidekiq.configure_server do |config|
       (1..).each do |number|
         Echo.perform_async(number)
         sleep 0.1
+      rescue Redis::ConnectionError
+        # It does not repeat a pipeline that a kill has left half answered.
+        raise unless File.exist?(ENV["KILLED"])
       end
     end
     producer.abort_on_exception = true
