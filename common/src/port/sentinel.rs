@@ -116,6 +116,9 @@ impl Client {
             if let Some(old) = master.replace(view.master).filter(|old| *old != view.master) {
                 self.sentinel.handle_switch(old, &view);
             }
+            if view.is_stopping {
+                return self.flush().await;
+            }
             let step = self.sentinel.next(&mut self.input, &view);
             self.flush().await?;
             match step {

@@ -4,7 +4,8 @@
 //! Clients keep to the sentinel that has answered, so they move only when theirs fails, and never back.
 //!
 //! Some clients close their connections as soon as they hear of another master, and repeat what was
-//! under way. So a load balancer that stops says nothing until its client port has drained.
+//! under way. So a load balancer that stops says nothing until its client port has drained. Even then
+//! it answers no question: a client that kept it as its sentinel would move back after its next start.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -106,6 +107,7 @@ impl Sentinel {
             own: self.own.sentinel,
             master: master.unwrap_or(self.own.client),
             is_down: master.is_none(),
+            is_stopping: self.is_draining && master != Some(self.own.client),
             others: self.others.iter().map(|other| other.sentinel).collect(),
         });
         if *self.views.borrow() != view {

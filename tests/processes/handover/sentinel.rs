@@ -1,6 +1,6 @@
 //! Sentinel's protocol.
 
-use std::fs;
+use std::{fs, thread};
 
 use super::{at, up, wait_for};
 use crate::support::background::Background;
@@ -32,7 +32,21 @@ fn each_load_balancer_names_itself_until_it_stops() {
     assert!(resp3.ask("HELLO 3").ends_with("mode, sentinel, modules, []]"));
     assert!(resp3.ask("SENTINEL master mymaster").starts_with("%[name, mymaster, ip, "));
     resp3.ask("PSUBSCRIBE *");
-    home.store("stop lb-1").expect(0);
+    // The open transaction makes the drain last, so a question arrives during it.
+    let mut slow = open(5002);
+    slow.ask("MULTI");
+    let mut asker = open(26379);
+    let own = format!("[{ip}, 5002]");
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while asker.send(format!("{ASK}\r\n")).is_ok()
+                && let Ok((master, _)) = asker.reply_with_bytes()
+            {
+                assert_eq!(master, own, "its client would move back after the next start");
+            }
+        });
+        home.store("stop lb-1").expect(0);
+    });
     let switch = format!("+switch-master, mymaster {ip} 5002 {ip} 5012]");
     assert_eq!(resp2.reply(), format!("[message, {switch}"));
     assert_eq!(resp3.reply(), format!(">[pmessage, *, {switch}"));

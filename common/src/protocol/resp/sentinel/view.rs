@@ -36,6 +36,8 @@ pub struct SentinelView {
     pub master: SocketAddr,
     /// Whether they should ask another sentinel instead.
     pub is_down: bool,
+    /// Whether the sentinel stops. Then only its subscribers hear of `master`.
+    pub is_stopping: bool,
     /// The other sentinels.
     pub others: Vec<SocketAddr>,
 }
