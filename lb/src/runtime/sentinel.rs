@@ -28,6 +28,10 @@ use crate::routing::Routes;
 /// shorter.
 const DOWN_AFTER: Duration = Duration::from_secs(3);
 
+/// Clients ask their sentinel right after the drain has closed their connections. A port that closed
+/// just then would reset their TLS handshakes, and redis-rb passes that error on to its program.
+const LISTENS_AFTER_DRAIN: Duration = Duration::from_millis(500);
+
 pub(super) struct Sentinel {
     own: SentinelInfo,
     views: watch::Sender<Option<SentinelView>>,
@@ -92,9 +96,11 @@ impl Sentinel {
 
     /// The client port has drained. Its clients move, unless the next process waits for them.
     pub(super) async fn end(self) {
-        match handover::stays_open(self.own.client.port()) {
-            true => self.tell(Some(self.own.client)),
-            false => self.tell(self.others.first().map(|other| other.client)),
+        if handover::stays_open(self.own.client.port()) {
+            self.tell(Some(self.own.client));
+        } else {
+            self.tell(self.others.first().map(|other| other.client));
+            tokio::time::sleep(LISTENS_AFTER_DRAIN).await;
         }
         drop(self.views);
         // The process ends, whatever has become of the port.

@@ -25,8 +25,8 @@ Sidekiq.configure_server do |config|
       (1..).each do |number|
         Echo.perform_async(number)
         sleep 0.1
-      rescue Redis::ConnectionError
-        # It does not repeat a pipeline that a kill has left half answered.
+      rescue Redis::ConnectionError, Errno::ECONNRESET, OpenSSL::SSL::SSLError
+        # It does not repeat a pipeline or a TLS handshake that a kill has cut short.
         raise unless File.exist?(ENV["KILLED"])
       end
     end
