@@ -180,8 +180,8 @@ fn sections(program: &Command) -> String {
         let shared = shared.filter_map(|row| Some(format!("`--{}`", row.argument.get_long()?)));
         let groups = groups.iter().filter(|group| group.contains(&own));
         let links = groups.map(|it| format!("the [options of {0}](#options-of-{0})", title(it)));
-        let also = shared.chain(links).collect::<Vec<_>>().join(", ");
-        let also = if also.is_empty() { also } else { format!(" Also takes {also}.") };
+        let also = shared.chain(links).collect::<Vec<_>>().join(", ").replace(", the", ",\nthe");
+        let also = if also.is_empty() { also } else { format!("\nAlso takes {also}.") };
         let (usage, table) = (usage(command), table(of(&[own]), false));
         let usage = if usage == own { String::new() } else { format!("`{usage}`: ") };
         page += &format!("\n### {name} {own}\n\n{usage}{about}.{also}\n{table}");
