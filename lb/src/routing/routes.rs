@@ -17,6 +17,11 @@ pub struct Routes {
 }
 
 impl Routes {
+    /// Routes on which all requests take this link.
+    pub fn to_leader(link: LinkId) -> Self {
+        Routes { leader: Some(link), servers: vec![link], ..Routes::default() }
+    }
+
     /// Whether the server at the end of `link` is the leader or a follower.
     pub(super) fn has(&self, link: LinkId) -> bool {
         self.leader == Some(link) || self.servers.contains(&link)

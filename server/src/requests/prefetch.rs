@@ -1,8 +1,7 @@
 //! Reads items into the processor's cache before they are needed.
 //!
 //! A turn often has dozens of writes to apply, or reads to answer. Each would wait for memory on its
-//! own. `examples/set_path.rs` measures the difference: about a third of the time of a set with a
-//! hundred thousand items.
+//! own, which takes about a third of the time of a set with a hundred thousand items.
 
 use model::request::Request;
 use model::response::Items as _;

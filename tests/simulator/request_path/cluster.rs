@@ -1,0 +1,158 @@
+//! Three replicas in one thread. The first one leads.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
+
+use bytes::Bytes;
+use common::cluster::control::MemberInfo;
+use common::cluster::ids::{ClusterId, FolderId};
+use model::version::NEWEST;
+use raft::{Config, Membership, NodeId, Restored, SnapshotMeta};
+use server::control::{Found, Input, Replica, Settings, Turn, Wrote};
+use server::requests::{Driver, Node, Now, ProcessInfo, info_bytes};
+use state::keystore::{Keystore, KeystoreLimits};
+use storage::log_file::{LogFile, LogOptions};
+
+use crate::devices::{Memory, Sent};
+
+const SERVERS: u64 = 3;
+
+pub(crate) struct Cluster {
+    replicas: Vec<(Replica, Memory)>,
+    now: Now,
+    /// The frames for the load balancer.
+    pub(crate) to_lb: Receiver<Bytes>,
+}
+
+impl Cluster {
+    pub(crate) fn start(dir: &Path) -> anyhow::Result<Self> {
+        let now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
+        let (sender, to_lb) = channel();
+        let mut replicas = Vec::new();
+        for id in 1..=SERVERS {
+            let (log, _) = LogFile::open(&dir.join(id.to_string()), LogOptions::default(), 0)?;
+            replicas.push((replica(now, NodeId(id)), Memory::new(log, sender.clone())));
+        }
+        let mut cluster = Cluster { replicas, now, to_lb };
+        for (id, (replica, devices)) in (1..).zip(&mut cluster.replicas) {
+            for peer in (1..=SERVERS).filter(|peer| *peer != id) {
+                let (peer, incarnation) = (NodeId(peer), None);
+                let link = Input::LinkUp { peer, incarnation, newest: NEWEST, replaces: false };
+                replica.handle_input(now, link, devices);
+            }
+        }
+        while !cluster.replicas[0].0.driver().node().is_leader() {
+            cluster.now.mono_us += 10_000;
+            // The others stand still until the first one campaigns.
+            cluster.turn(0);
+            cluster.deliver();
+        }
+        Ok(cluster)
+    }
+
+    pub(crate) fn now(&self) -> Duration {
+        Duration::from_micros(self.now.mono_us)
+    }
+
+    pub(crate) fn tell_leader(&mut self, input: Input) {
+        let (replica, devices) = &mut self.replicas[0];
+        replica.handle_input(self.now, input, devices);
+    }
+
+    /// Lets a moment pass, in which the servers do all that they can.
+    pub(crate) fn run(&mut self) {
+        self.now.mono_us += 100;
+        self.turn(0);
+        self.deliver();
+    }
+
+    /// Delivers all frames until there are none.
+    fn deliver(&mut self) {
+        loop {
+            let mut frames = Vec::new();
+            for (id, (_, devices)) in (1..).zip(&mut self.replicas) {
+                frames.extend(devices.sent.drain(..).map(|sent| (NodeId(id), sent)));
+            }
+            if frames.is_empty() {
+                return;
+            }
+            let mut reached = [false; SERVERS as usize];
+            for (from, Sent { to, lane, frame }) in frames {
+                let at = to.0 as usize - 1;
+                let (replica, devices) = &mut self.replicas[at];
+                replica.handle_input(self.now, Input::Frame { from, lane, frame }, devices);
+                reached[at] = true;
+            }
+            for at in (0..reached.len()).filter(|at| reached[*at]) {
+                self.turn(at);
+            }
+        }
+    }
+
+    fn turn(&mut self, at: usize) {
+        let (now, (replica, devices)) = (self.now, &mut self.replicas[at]);
+        loop {
+            replica.handle_timeout(now, devices);
+            let mut turn = replica.poll_turn(now, devices);
+            loop {
+                turn = match turn {
+                    Turn::Sync(persist, commit) => {
+                        let wrote = devices.log(&persist, commit);
+                        replica.handle_wrote(now, wrote, devices);
+                        replica.poll_turn(now, devices)
+                    }
+                    Turn::Send => replica.poll_turn(now, devices),
+                    Turn::Rest if replica.poll_timeout() == 0 => {
+                        replica.handle_timeout(now, devices);
+                        replica.poll_turn(now, devices)
+                    }
+                    Turn::Rest => break,
+                    Turn::Ended(ending) => panic!("a replica ends: {ending:?}"),
+                };
+            }
+            let Some((persist, commit)) = devices.batch.take() else { return };
+            if let Wrote::Synced { mark, took } = devices.log(&persist, commit) {
+                replica.handle_input(now, Input::Synced { mark, took }, devices);
+            }
+        }
+    }
+}
+
+/// A replica of the cluster, before its first entry.
+fn replica(now: Now, id: NodeId) -> Replica {
+    let at = |port: u64| SocketAddr::from(([127, 0, 0, 1], port as u16));
+    let info = |id: NodeId| MemberInfo {
+        folder: FolderId(id.0.into()),
+        name: format!("srv-{}", id.0),
+        peer: at(6000 + id.0),
+        client: at(7000 + id.0),
+        incarnation: None,
+    };
+    let voters = (1..=SERVERS).map(|id| (NodeId(id), info_bytes(&info(NodeId(id)))));
+    let membership = Membership::of_voters(voters);
+    let (hard_state, spans, memberships) = Default::default();
+    let (entries, commit, floor) = Default::default();
+    let snapshot = SnapshotMeta { index: 0, term: 0, membership };
+    let restored = Restored { hard_state, snapshot, spans, memberships, entries, commit, floor };
+    let facts = ProcessInfo {
+        info: info(id),
+        cluster: ClusterId(7),
+        pid: 1,
+        counters: Arc::default(),
+        started_ms: now.wall_ms,
+        session_seed: id.0,
+        newest: NEWEST,
+    };
+    let node = Node::new(now.mono_us, Config::new(id, id.0), restored);
+    let driver = Driver::new(node, Keystore::new(KeystoreLimits::default()), facts);
+    let settings = Settings {
+        dead_after: Duration::ZERO,
+        checkpoint_after_bytes: u64::MAX,
+        lbs: 0,
+        is_fixed: true,
+    };
+    Replica::new(now, driver, settings, Found::default())
+}

@@ -1,0 +1,163 @@
+//! The devices of a replica, without a kernel or a network.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use common::cluster::control::{Incarnation, ToLb};
+use common::cluster::forward;
+use common::cluster::ids::ServerId;
+use common::port::{Finish, Finished};
+use common::quic::{Lane, PathStats};
+use raft::{Envelope, Fetch, Index, NodeId, Persist, SnapshotMeta};
+use server::config::{Arriving, Progress};
+use server::control::network::wire;
+use server::control::{
+    BackupStore, CheckpointStore, ClientPort, Leader, Links, LoadBalancers, LogStore, Monitor,
+    Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads, Wrote,
+};
+use server::requests::{Driver, ForwardId, Forwarder, Task};
+use state::command::Payload;
+use state::keystore::{Frozen, Keystore};
+use storage::log_file::LogFile;
+
+/// Sends the replies to the batch with this number to the load balancer.
+struct WayBack(u64, Sender<Bytes>);
+
+impl Finish for WayBack {
+    fn finish(&self, finished: Finished) {
+        assert!(finished.complete, "no batch is dropped");
+        let mut frame = BytesMut::with_capacity(forward::HEAD_BYTES + finished.out.len());
+        forward::encode_done(self.0, finished.left(), finished.out, &mut frame);
+        self.1.send(frame.freeze()).expect("the cluster listens");
+    }
+}
+
+/// A frame on its way.
+pub(crate) struct Sent {
+    pub(crate) to: NodeId,
+    pub(crate) lane: Lane,
+    pub(crate) frame: Bytes,
+}
+
+/// Devices that keep frames until they are delivered, and write the log to a file in memory.
+/// Most of them have nothing to do while all is well, nobody joins, and the log is short.
+pub(crate) struct Memory {
+    log: LogFile,
+    to_lb: Sender<Bytes>,
+    pub(crate) batch: Option<(Persist<Payload>, Index)>,
+    pub(crate) sent: VecDeque<Sent>,
+}
+
+impl Memory {
+    pub(crate) fn new(log: LogFile, to_lb: Sender<Bytes>) -> Self {
+        Memory { log, to_lb, batch: None, sent: VecDeque::new() }
+    }
+
+    pub(crate) fn log(&mut self, persist: &Persist<Payload>, commit: Index) -> Wrote {
+        let written = self.log.append(persist.hard_state, &persist.entries, commit);
+        match written.and_then(|()| self.log.sync()) {
+            Ok(()) => Wrote::Synced { mark: persist.mark, took: Duration::ZERO },
+            Err(error) => Wrote::Failed(error.to_string()),
+        }
+    }
+}
+
+impl Links for Memory {
+    fn send(&mut self, envelope: &Envelope<Payload>) {
+        let mut frame = BytesMut::with_capacity(wire::size_hint(&envelope.message));
+        wire::encode(envelope, &mut frame);
+        let (to, lane) = (envelope.to, wire::lane_of(&envelope.message));
+        self.sent.push_back(Sent { to, lane, frame: frame.freeze() });
+    }
+    fn say(&mut self, to: Forwarder, lane: Lane, write: impl FnOnce(&mut BytesMut)) -> bool {
+        let Forwarder::Peer(to) = to else { return false };
+        let mut frame = BytesMut::new();
+        write(&mut frame);
+        self.sent.push_back(Sent { to, lane, frame: frame.freeze() });
+        true
+    }
+    fn way_back(&mut self, id: ForwardId) -> Option<Arc<dyn Finish>> {
+        Some(Arc::new(WayBack(id.number, self.to_lb.clone())))
+    }
+    fn close_link(&mut self, _: Forwarder, why: &str) -> bool {
+        unreachable!("{why}")
+    }
+    fn path(&self, _: NodeId) -> Option<PathStats> {
+        None
+    }
+}
+
+impl Peers for Memory {
+    fn set_members(&mut self, _: &Driver) -> Vec<NodeId> {
+        Vec::new()
+    }
+    fn mind_links(&mut self, _: &Driver) {}
+    fn set_whereabouts(&mut self, _: &[(ServerId, SocketAddr)]) {}
+    fn watch(&mut self, _: Option<Leader>) {}
+}
+
+impl LoadBalancers for Memory {
+    fn tell_lb(&mut self, _: SocketAddr, _: ToLb) {}
+    fn report(&mut self, _: &Driver) {}
+}
+
+impl ClientPort for Memory {
+    fn close_to_clients(&mut self) {}
+}
+
+impl Monitor for Memory {
+    fn processor(&self) -> ProcessorUse {
+        ProcessorUse::default()
+    }
+    fn tell(&mut self, _: Progress) {}
+}
+
+impl LogStore for Memory {
+    fn write(&mut self, persist: Persist<Payload>, commit: Index) {
+        self.batch = Some((persist, commit));
+    }
+    fn note_commit(&mut self, commit: Index) -> bool {
+        self.log.note_commit(commit).is_ok()
+    }
+    fn fetch(&mut self, _: Fetch) {}
+    fn compact(&mut self, _: Index) {}
+}
+
+impl CheckpointStore for Memory {
+    fn write_checkpoint(&mut self, _: Frozen, _: SnapshotMeta) {}
+    fn hurry_checkpoint(&mut self) {}
+}
+
+impl SnapshotStore for Memory {
+    fn read_chunk(&mut self, _: NodeId, _: Index, _: u64) {}
+    fn forget_snapshot(&mut self, _: NodeId) {}
+    fn write_chunk(&mut self, _: SnapshotMeta, _: u64, _: Vec<u8>, _: bool) {}
+    fn arriving(&self) -> Option<Arriving> {
+        None
+    }
+    fn place_snapshot(&mut self, _: &SnapshotMeta) {}
+    fn remove_leftover(&mut self) {}
+    fn let_go(&mut self, _: Keystore) {}
+}
+
+impl Threads for Memory {
+    fn run(&mut self, task: Task) {
+        unreachable!("{task:?}: no transaction is long here");
+    }
+}
+
+impl BackupStore for Memory {}
+
+impl ServerFolder for Memory {
+    fn incarnations(&self) -> Vec<Incarnation> {
+        Vec::new()
+    }
+    fn confirm_incarnation(&mut self, _: Incarnation) {}
+    fn want_refetch(&mut self, _: &str) -> bool {
+        false
+    }
+}

@@ -1,0 +1,144 @@
+//! The way of requests from socket to socket, without a kernel, QUIC or encryption.
+//! `benches/instructions` counts what a request costs with it.
+//!
+//! Connections, a load balancer's router and three replicas run in one thread. They exchange the
+//! frames that they would send over their links. All of that is the product's code.
+
+mod balancer;
+mod cluster;
+mod devices;
+mod load;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use clap::Parser;
+use common::port::connection::{Connection, Delivery, Step};
+use common::port::{ClientAddress, Finish, Finished, PortConfig};
+use common::protocol::resp::Resp;
+use common::protocol::{Codec, Protocol, memcached};
+use server::control::Input;
+
+use balancer::Balancer;
+use cluster::Cluster;
+use load::{KEYS, Load};
+
+const CONNECTIONS: usize = 50;
+
+/// As in a node.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+#[derive(Parser)]
+struct Options {
+    /// SET, GET and INCR go through the load balancer; memcached's set and get go to the leader
+    #[arg(value_parser = ["SET", "GET", "INCR", "set", "get"])]
+    command: String,
+    /// The requests that a connection sends at once
+    pipeline: usize,
+    /// The length of a value
+    value_bytes: usize,
+    /// The requests that are measured
+    requests: usize,
+    /// An empty folder for the log-files
+    dir: PathBuf,
+}
+
+fn main() -> anyhow::Result<()> {
+    let options = Options::parse();
+    match &options.command[..] {
+        "set" | "get" => play::<memcached::Memcached>(Protocol::Memcached, "set", &options),
+        "INCR" => play::<Resp>(Protocol::Resp, "INCR", &options),
+        _ => play::<Resp>(Protocol::Resp, "SET", &options),
+    }
+}
+
+/// Stores most keys by the command `fill`, then sends the load.
+fn play<C: Codec>(protocol: Protocol, fill: &str, options: &Options) -> anyhow::Result<()> {
+    let cluster = Cluster::start(&options.dir)?;
+    let balancer = (protocol == Protocol::Resp).then(|| Balancer::new(cluster.now()));
+    let address = SocketAddr::from(([127, 0, 0, 1], 1));
+    let connect = |_| {
+        (
+            Connection::new(protocol, ClientAddress::Tcp(address), PortConfig::default()),
+            Arc::default(),
+        )
+    };
+    let mut world =
+        World::<C> { cluster, balancer, clients: (0..CONNECTIONS).map(connect).collect() };
+    world.send(Load::new(fill, options.value_bytes), options.pipeline, 2 * KEYS);
+    world.measured(options);
+    // Freeing the items would be counted, too.
+    std::mem::forget(world);
+    Ok(())
+}
+
+/// Where a batch returns.
+#[derive(Default)]
+struct Origin(Mutex<Option<Finished>>);
+
+impl Finish for Origin {
+    fn finish(&self, finished: Finished) {
+        *self.0.lock().expect("no panic") = Some(finished);
+    }
+}
+
+struct World<C: Codec> {
+    cluster: Cluster,
+    balancer: Option<Balancer>,
+    clients: Vec<(Connection<C>, Arc<Origin>)>,
+}
+
+impl<C: Codec> World<C> {
+    /// Valgrind counts from the function of this name on.
+    #[inline(never)]
+    fn measured(&mut self, options: &Options) {
+        self.send(
+            Load::new(&options.command, options.value_bytes),
+            options.pipeline,
+            options.requests,
+        );
+    }
+
+    /// In each round, all connections send a pipeline, and get its replies.
+    fn send(&mut self, mut load: Load, pipeline: usize, requests: usize) {
+        for _ in 0..requests.div_ceil(CONNECTIONS * pipeline) {
+            for (connection, _) in &mut self.clients {
+                let bytes = load.write(pipeline, connection.input_buffer());
+                connection.handle_input(self.cluster.now(), bytes);
+            }
+            let mut answered = self.poll_connections();
+            while answered < CONNECTIONS * pipeline {
+                match &mut self.balancer {
+                    Some(balancer) => balancer.run(&mut self.cluster),
+                    None => self.cluster.run(),
+                }
+                answered += self.poll_connections();
+            }
+        }
+    }
+
+    /// Returns the number of requests that have got their replies.
+    fn poll_connections(&mut self) -> usize {
+        let now = self.cluster.now();
+        let mut answered = 0;
+        for (connection, origin) in &mut self.clients {
+            if let Some(mut finished) = origin.0.lock().expect("no panic").take() {
+                let refusals = C::count_refusals_among(&finished.out, finished.requests.len());
+                assert!(finished.complete && refusals == 0, "{:?}", finished.out);
+                answered += finished.requests.len();
+                finished.out.clear();
+                connection.handle_finished(now, finished, Delivery::Written);
+            }
+            if let Step::Call(_) = connection.poll(now) {
+                let batch = connection.take_batch(now, origin.clone());
+                match &mut self.balancer {
+                    Some(balancer) => balancer.call(now, batch),
+                    None => self.cluster.tell_leader(Input::Client(batch)),
+                }
+            }
+        }
+        answered
+    }
+}
