@@ -27,6 +27,7 @@
 #                    primary answers gets alone, so they are not linearizable
 #   etcd, store      three servers that acknowledge a set when it is synced on a majority's disks
 #   store-lb         all requests go through its load balancer
+#   store-redis      the same by Redis's protocol; all other loads on the store use memcached's
 #   store-lease      with `--reads lease`
 #   store-spread     the clients are spread over all servers
 #   store-5          five servers
@@ -41,7 +42,7 @@
 # of that file. "server CPU" is the time of all processes except the load generator.
 set -euo pipefail
 
-every=memcached,redis,redis-benchmark,valkey,etcd,floor,store,store-lb,store-lease,store-spread,store-5
+every=memcached,redis,redis-benchmark,valkey,etcd,floor,store,store-lb,store-redis,store-lease,store-spread,store-5
 rounds=3 seconds=10 loads=50 ops=set,get only=memcached,redis,etcd,store json='' dir='' cport=5002 sport=5001
 redis_port=21212 floor_port=21213 valkey_server=${VALKEY_SERVER:-valkey-server}
 source "$(dirname "${BASH_SOURCE[0]}")/systems.sh"
@@ -62,8 +63,8 @@ while (($#)); do
     case $1 in
         -h | --help) sed -n '2,/^[^#]/s/^# \{0,1\}//p' "$0" && exit ;;
         --docs)
-            rounds=3 seconds=1.5 loads=1,50,50x16,50:mix,50:trace
-            only=memcached,redis,valkey,etcd,floor,store,store-lb,store-lease
+            rounds=3 seconds=1.5 loads=1,50,50x16,50:trace
+            only=memcached,redis,valkey,etcd,floor,store,store-lb,store-redis
             shift
             ;;
         --targets) rounds=5 seconds=2 loads=1,50,50:mix,200,50x16,50x16k1000000 only=$every && shift ;;
@@ -79,7 +80,7 @@ done
 wants() { [[ ,$only, == *,$1,* ]]; }
 
 wants memcached && need memcached "install it with: apt-get install memcached"
-[[ $only != *redis* ]] || need redis-server "install it with: apt-get install redis-server"
+[[ ,$only != *,redis* ]] || need redis-server "install it with: apt-get install redis-server"
 wants valkey && need_valkey "$valkey_server" "set VALKEY_SERVER, see --help"
 wants etcd && need etcd "install it with: apt-get install etcd-server"
 wants etcd && need "$etcd_load" "build it with: cargo build --release -p store-client --example etcd_load"
@@ -106,6 +107,7 @@ start_floor() {
 
 start_redis-benchmark() { start_redis "$1"; }
 start_store-lb() { start_store "$1"; }
+start_store-redis() { start_store "$1"; }
 start_store-lease() { start_store "$1" --reads lease; }
 start_store-spread() { start_store "$1"; }
 start_store-5() { servers=5 start_store "$1"; }
@@ -127,6 +129,7 @@ generate() {
         valkey) "$client" bench --server 127.0.0.1:$valkey_port --redis "${@:2}" ;;
         etcd) "$etcd_load" "${etcd_at[@]}" --clients-per-connection "${ETCD_CLIENTS_PER_CONNECTION:-1}" "${@:2}" ;;
         store-lb) "$client" bench --server "127.0.0.1:$cport" "${@:2}" ;;
+        store-redis) "$client" bench --server "127.0.0.1:$cport" --redis "${@:2}" ;;
         store-spread) "$client" bench --lb "127.0.0.1:$cport" --spread "${@:2}" ;;
         store*) "$client" bench --lb "127.0.0.1:$cport" "${@:2}" ;;
     esac

@@ -65,9 +65,10 @@ class Leader(NamedTuple):
 
 class Store(NamedTuple):
     folder: str
+    program: str = STORE
 
     def command(self, *words: object) -> str:
-        return run(STORE, *words, "--dir", self.folder)
+        return run(self.program, *words, "--dir", self.folder)
 
     def leader(self) -> Leader:
         status = json.loads(self.command("status", "--json"))
@@ -78,9 +79,9 @@ class Store(NamedTuple):
 
 
 @contextlib.contextmanager
-def store() -> Iterator[Store]:
+def store(program: str = STORE) -> Iterator[Store]:
     with tempfile.TemporaryDirectory(prefix="bench.") as folder:
-        cluster = Store(folder)
+        cluster = Store(folder, program)
         try:
             cluster.command("up", "-c", CONNECTIONS)
             wait_for("the store", lambda: Connection(BALANCER).ask("DEL", "ready") == 0)

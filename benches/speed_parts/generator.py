@@ -1,0 +1,25 @@
+"""Runs redis-benchmark, which fails at the first error among the replies."""
+
+import csv
+from typing import NamedTuple
+
+from queue_parts.connection import Address
+from queue_parts.systems import run
+
+
+class Load(NamedTuple):
+    command: str
+    requests: int
+    connections: int = 50
+    pipeline: int = 1
+    value_bytes: int = 100
+    keys: int = 100_000
+
+    def send(self, address: Address) -> dict[str, float]:
+        """Returns `rps`, `p50_latency_ms` and the like."""
+        host, port = address
+        options = ["-t", self.command, "-n", self.requests, "-c", self.connections]
+        options += ["-P", self.pipeline, "-d", self.value_bytes, "-r", self.keys]
+        report = run("redis-benchmark", "-h", host, "-p", port, "--csv", *options)
+        (figures,) = csv.DictReader(report.splitlines())
+        return {name: float(figure) for name, figure in figures.items() if name != "test"}
