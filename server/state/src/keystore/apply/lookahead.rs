@@ -19,8 +19,6 @@
 //! leaves that they change. So the lookahead of a busy key begins anew now and then, before it becomes
 //! a second copy.
 
-use std::collections::BTreeMap;
-
 use collections::{Remains, Tree};
 use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::{ALL_DATABASES, EventKind, ItemView, NewValue, Stamp, any_packed_keys};
@@ -29,6 +27,7 @@ use model::transaction::Spliced;
 
 use super::effects::skips_with;
 use super::rules::{Changing, Place, Transacting};
+use super::unapplied::{Changed, Keyed, Unapplied, WriteId};
 use crate::command::{Action, Command, change_of};
 use crate::keystore::Keystore;
 use crate::keystore::items::item::{Head, Item};
@@ -50,12 +49,12 @@ pub struct Lookahead {
     pub(crate) cas_counter: u64,
     skips: u64,
     /// For each database, the last change of each key.
-    pub(crate) changed: [BTreeMap<Box<[u8]>, Changed>; ALL_DATABASES],
+    pub(crate) changed: [Unapplied<Changed>; ALL_DATABASES],
     wipes: Vec<Wipe>,
     /// The settings with their notifications, if an entry changes them.
     pub(crate) settings: Option<(ClusterSettings, KeyspaceEvents)>,
     /// The entries of writes, by their session and their number.
-    ids: BTreeMap<(u64, u64), u64>,
+    ids: Unapplied<WriteId>,
     /// The approximate memory of all these, now and after what was applied was last dropped.
     bytes: u64,
     pruned_bytes: u64,
@@ -65,18 +64,6 @@ pub struct Lookahead {
     /// The last applied entry that it has seen.
     followed: u64,
     scratch: Vec<u8>,
-}
-
-pub(crate) struct Changed {
-    pub(crate) index: u64,
-    /// `None` if it is removed.
-    item: Option<Item>,
-}
-
-impl Changed {
-    fn bytes(&self) -> u64 {
-        self.item.as_ref().map_or(ITEM_OVERHEAD_BYTES, Item::head_bytes)
-    }
 }
 
 /// A flush, or the delete of a prefix.
@@ -134,10 +121,10 @@ impl Lookahead {
             if is_behind { 0 } else { most_bytes.min(2 * self.pruned_bytes + LEAST_GROWTH) };
         if self.bytes > limit {
             self.wipes.retain(|wipe| wipe.index > applied);
-            self.ids.retain(|_, index| *index > applied);
+            self.ids.prune(applied);
             self.bytes = (self.wipes.len() + self.ids.len()) as u64 * ITEM_OVERHEAD_BYTES;
-            for changed in self.changed.iter_mut().filter(|changed| !changed.is_empty()) {
-                changed.retain(|_, changed| changed.index > applied);
+            for changed in &mut self.changed {
+                changed.prune(applied);
                 self.bytes += changed.values().map(Changed::bytes).sum::<u64>();
             }
             self.pruned_bytes = self.bytes;
@@ -160,12 +147,12 @@ impl Lookahead {
                 self.skips = skips_with(self.skips, self.through, command);
             }
             Action::Write(operation) | Action::Format0(operation) => {
-                self.remember(command);
+                self.remember(keystore, command);
                 let stamp = Stamp { clock_ms: self.clock_ms, ..command.stamp() };
                 Ahead { lookahead: self, keystore }.operate(operation, stamp, 0);
             }
             Action::Effects(effects) if effects.guard.is_none_or(|guard| guard == self.skips) => {
-                self.remember(command);
+                self.remember(keystore, command);
                 effects.flushed().for_each(|db| self.wipe(db, b""));
                 let mut transacting = Transacting::after(self.cas_counter);
                 let mut ahead = Ahead { lookahead: self, keystore };
@@ -174,7 +161,7 @@ impl Lookahead {
             Action::Evict { up_to, keys } => {
                 for (db, key) in any_packed_keys(keys) {
                     if self.current(keystore, db, key).is_some_and(|item| item.index() <= *up_to) {
-                        self.set(db, key, None);
+                        self.set(keystore, db, Changed::Removed(key.into()));
                     }
                 }
             }
@@ -199,7 +186,7 @@ impl Lookahead {
         clock_ms: u64,
     ) -> Option<&'a Item> {
         let item = match self.changed[usize::from(db)].get(key) {
-            Some(changed) => changed.item.as_ref()?,
+            Some(changed) => changed.value.item()?,
             None => {
                 let item = keystore.table.get(keystore.table.hash_in(db, key), key)?;
                 keystore.position.alive.keeps(item, &keystore.tombstones).then_some(item)?
@@ -233,7 +220,7 @@ impl Lookahead {
 
     fn is_skipped(&self, keystore: &Keystore, command: &Command<'_>) -> bool {
         command.id.is_some_and(|id| {
-            self.ids.contains_key(&(id.session, id.sequence))
+            self.ids.get(WriteId::from(id).key()).is_some()
                 || keystore.look_up(id, command.stamp()) != Known::New
         })
     }
@@ -246,9 +233,9 @@ impl Lookahead {
         *events = settings.keyspace_events();
     }
 
-    fn remember(&mut self, command: &Command<'_>) {
+    fn remember(&mut self, keystore: &Keystore, command: &Command<'_>) {
         if let Some(id) = command.id {
-            self.ids.insert((id.session, id.sequence), self.through);
+            self.ids.insert(keystore.table.hasher(), self.through, id.into());
             self.bytes += ITEM_OVERHEAD_BYTES;
         }
     }
@@ -261,14 +248,10 @@ impl Lookahead {
         }
     }
 
-    fn set(&mut self, db: u8, key: &[u8], item: Option<Item>) {
-        let (all, new) =
-            (&mut self.changed[usize::from(db)], Changed { index: self.through, item });
+    fn set(&mut self, keystore: &Keystore, db: u8, new: Changed) {
         self.bytes += new.bytes();
-        match all.get_mut(key) {
-            Some(old) => self.bytes -= std::mem::replace(old, new).bytes(),
-            None => drop(all.insert(key.into(), new)),
-        }
+        let old = self.changed[usize::from(db)].insert(keystore.table.hasher(), self.through, new);
+        self.bytes -= old.map_or(0, |old| old.bytes());
     }
 }
 
@@ -293,7 +276,7 @@ impl Changing for Ahead<'_> {
 
     fn last_stored(&self, Place { db, key, .. }: Place<'_>) -> Option<&Item> {
         match self.lookahead.changed[usize::from(db)].get(key) {
-            Some(changed) => changed.item.as_ref(),
+            Some(changed) => changed.value.item(),
             None => self.keystore.table.get(self.keystore.table.hash_in(db, key), key),
         }
     }
@@ -304,11 +287,11 @@ impl Changing for Ahead<'_> {
         let old = needs_old.then(|| self.item(Place { db, key, hash }).cloned()).flatten();
         let head = Head { item, index: self.lookahead.through, now_ms: self.lookahead.clock_ms };
         let new = Item::following(old.as_ref(), &mut self.lookahead.scratch, &head, value);
-        self.lookahead.set(db, key, Some(new));
+        self.lookahead.set(self.keystore, db, Changed::Stored(new));
     }
 
     fn delete(&mut self, place: Place<'_>) {
-        self.lookahead.set(place.db, place.key, None);
+        self.lookahead.set(self.keystore, place.db, Changed::Removed(place.key.into()));
     }
 
     fn wipe(&mut self, prefix: Option<&[u8]>) {
@@ -321,7 +304,8 @@ impl Changing for Ahead<'_> {
 
     fn take_tree(&mut self, place: Place<'_>, _: &Spliced<'_>) -> Option<Tree> {
         match self.lookahead.changed[usize::from(place.db)].get_mut(place.key) {
-            Some(changed) => changed.item.as_mut()?.take_tree(),
+            Some(Changed::Stored(item)) => item.take_tree(),
+            Some(Changed::Removed(_)) => None,
             None => self.item(place)?.tree().cloned(),
         }
     }

@@ -6,4 +6,5 @@ pub(super) mod lookahead;
 pub(super) mod notifications;
 pub(super) mod rules;
 pub(super) mod series;
+pub(super) mod unapplied;
 pub(super) mod write;

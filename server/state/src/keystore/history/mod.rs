@@ -214,7 +214,9 @@ impl History {
             return false;
         }
         let usual = SEGMENT_BYTES.min((self.limit_bytes / LEAST_SEGMENTS) as usize);
-        self.open = Vec::with_capacity(bytes.max(usual));
+        // Large events would leave so much of a segment empty that it is copied when it is sealed.
+        let is_large = bytes > SEGMENT_BYTES / 8;
+        self.open = Vec::with_capacity(if is_large { bytes } else { bytes.max(usual) });
         self.trim(bytes as u64);
         true
     }

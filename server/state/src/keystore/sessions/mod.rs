@@ -38,16 +38,18 @@
 //! - The times of entries never decrease along the log. So only a leader that violates this can
 //!   cause an entry to be refused as too old.
 
+mod body;
 mod pauses;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut};
 use model::operation::Outcome;
 
 use super::items::hash;
 use crate::command::RequestId;
+use body::Body;
 
 pub use pauses::LONGEST_PAUSE_MS;
 
@@ -137,7 +139,7 @@ struct Session {
     /// The outcomes by number, ascending.
     replies: VecDeque<(u64, Outcome)>,
     /// The replies for the outcomes [`Outcome::Replied`], in the same way.
-    bodies: VecDeque<(u64, Bytes)>,
+    bodies: VecDeque<(u64, Body)>,
     body_bytes: usize,
 }
 
@@ -197,9 +199,9 @@ impl Sessions {
         if id.sequence < session.done_below {
             return Known::Forgotten;
         }
-        match session.replies.binary_search_by_key(&id.sequence, |(sequence, _)| *sequence) {
-            Ok(position) => Known::Applied(session.replies[position].1),
-            Err(_) => Known::New,
+        match session.replies.get(position_of(id.sequence, &session.replies)) {
+            Some((sequence, outcome)) if *sequence == id.sequence => Known::Applied(*outcome),
+            Some(_) | None => Known::New,
         }
     }
 
@@ -374,12 +376,9 @@ impl Session {
     }
 
     fn insert(&mut self, sequence: u64, reply: Outcome, body: &[u8]) {
-        // New numbers are nearly always the highest so far.
-        let at = self.replies.partition_point(|(before, _)| *before < sequence);
-        self.replies.insert(at, (sequence, reply));
+        insert_in_order(sequence, reply, &mut self.replies);
         if !body.is_empty() {
-            let at = self.bodies.partition_point(|(before, _)| *before < sequence);
-            self.bodies.insert(at, (sequence, Bytes::copy_from_slice(body)));
+            insert_in_order(sequence, body.into(), &mut self.bodies);
             self.body_bytes += REPLY_OVERHEAD_BYTES + body.len();
         }
     }
@@ -425,6 +424,21 @@ impl Session {
             session.insert(sequence, reply, bytes.split_off(..length as usize)?);
         }
         Some(session)
+    }
+}
+
+/// How many of `rows` have a lower number. A new write nearly always has the highest.
+#[inline]
+fn position_of<T>(sequence: u64, rows: &VecDeque<(u64, T)>) -> usize {
+    let is_lower = |(number, _): &(u64, T)| *number < sequence;
+    if rows.back().is_none_or(is_lower) { rows.len() } else { rows.partition_point(is_lower) }
+}
+
+#[inline]
+fn insert_in_order<T>(sequence: u64, value: T, rows: &mut VecDeque<(u64, T)>) {
+    match position_of(sequence, rows) {
+        end if end == rows.len() => rows.push_back((sequence, value)),
+        position => rows.insert(position, (sequence, value)),
     }
 }
 
