@@ -34,31 +34,38 @@ pub fn take_u8(input: &mut &[u8]) -> Option<u8> {
 }
 
 /// Takes a number.
-#[inline]
+#[inline(always)]
 pub fn take_number(input: &mut &[u8]) -> Option<u64> {
     if let [short @ ..0x80, ref rest @ ..] = **input {
         *input = rest;
         return Some(short.into());
     }
+    let (number, rest) = split_long_number(input)?;
+    *input = rest;
+    Some(number)
+}
+
+/// It takes no reference to its input, so the callers can keep theirs in registers.
+fn split_long_number(mut input: &[u8]) -> Option<(u64, &[u8])> {
     let mut number = 0;
     for place in 0..MAX_NUMBER_BYTES {
-        let byte = take_u8(input)?;
+        let byte = take_u8(&mut input)?;
         number |= u64::from(byte & 0x7f) << (7 * place);
         if byte < 0x80 {
-            return Some(number);
+            return Some((number, input));
         }
     }
     None
 }
 
 /// Takes a number that is a length or a count.
-#[inline]
+#[inline(always)]
 pub fn take_length(input: &mut &[u8]) -> Option<usize> {
     take_number(input)?.try_into().ok()
 }
 
 /// Takes bytes with their length.
-#[inline]
+#[inline(always)]
 pub fn take_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = take_length(input)?;
     input.split_off(..length)

@@ -73,6 +73,9 @@ pub const MAX_BATCH_BYTES: usize = 256 * 1024;
 /// Batches and their replies count as small up to this size. Small ones do not wait for large ones.
 pub const SMALL_BYTES: usize = 4 * 1024;
 
+/// Values from this size on are shared with the queue of a link or a connection, not copied there.
+pub const SHARED_FROM_BYTES: usize = 8 * 1024;
+
 /// Most bytes of large batches that the clients of one port have under way at a time. The others wait
 /// for their turn. A leader has no more on its way to a follower, so more at once would only take
 /// longer: on a slow network, longer than [`REQUEST_DEADLINE`].

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use model::limits::SHARED_FROM_BYTES;
 use model::response::Hit;
 
 /// Replies on their way to a client: text, and between its lines the large values.
@@ -30,9 +31,6 @@ pub struct Mark(usize, usize);
 
 /// The memory that a shared value takes here.
 const REFERENCE_BYTES: usize = 96;
-
-/// Values from this size on are shared, not copied.
-const SHARED_FROM: usize = 8 * 1024;
 
 /// After this much text, values from [`SHARED_THEN_FROM`] on are shared, too. So the answer to
 /// thousands of keys takes little memory.
@@ -84,7 +82,8 @@ impl Replies {
 
     #[inline]
     fn shares(&self, value: &[u8]) -> bool {
-        value.len() >= if self.text.len() > MUCH_TEXT { SHARED_THEN_FROM } else { SHARED_FROM }
+        value.len()
+            >= if self.text.len() > MUCH_TEXT { SHARED_THEN_FROM } else { SHARED_FROM_BYTES }
     }
 
     /// Appends replies that came from another server.

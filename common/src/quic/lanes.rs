@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use bytes::{Buf, BufMut as _, Bytes, BytesMut};
-use model::limits::{MAX_FRAME_BYTES, MAX_LANE_QUEUE_BYTES};
+use model::limits::{MAX_FRAME_BYTES, MAX_LANE_QUEUE_BYTES, SHARED_FROM_BYTES};
 use quinn::{SendStream, WriteError};
 
 use super::error::SendError;
@@ -81,9 +81,6 @@ const KEPT_CAPACITY_BYTES: usize = 256 * 1024;
 
 /// The same, while frames are large. Getting memory from the system takes longer than filling it.
 const KEPT_FOR_LARGE_BYTES: usize = 8 * 1024 * 1024;
-
-/// Parts of a frame from this size on are shared instead of copied.
-const SHARED_FROM_BYTES: usize = 32 * 1024;
 
 /// The queue of one lane's stream. It has the frames of this turn of the runtime and, if the peer
 /// is slow, those that QUIC has not accepted yet.

@@ -43,7 +43,7 @@ use common::cluster::status::Routing;
 use common::port::Wait;
 use common::protocol::Replies;
 use common::quic::{Lane, Link, SendError};
-use model::limits::{MAX_LARGE_BYTES, MAX_ROUTED_BYTES};
+use model::limits::{MAX_LARGE_BYTES, MAX_ROUTED_BYTES, SHARED_FROM_BYTES};
 use model::request::Left;
 use model::response::refusal::Refusal;
 
@@ -66,7 +66,7 @@ pub trait Wire {
     /// The reason why the frame will not be sent.
     fn send(&self, encode: impl FnOnce(&mut BytesMut)) -> Result<(), SendError>;
 
-    /// Queues a frame of many megabytes. Never blocks.
+    /// Queues a frame with large values, or of many megabytes. Never blocks.
     ///
     /// # Errors
     /// The reason why the frame will not be sent.
@@ -339,7 +339,7 @@ impl<W: Wire> Router<W> {
         }
         let Some(link) = self.links.get(&over) else { return self.park(now, job) };
         let number = self.sent.number();
-        let sent = if job.bytes() > MAX_LARGE_BYTES {
+        let sent = if job.bytes() > MAX_LARGE_BYTES.min(job.slice().len() * SHARED_FROM_BYTES) {
             let mut frame = Replies::default();
             forward::encode_requests_head(number, &ids, &mut frame.text);
             forward::share_requests(job.slice(), &mut frame);

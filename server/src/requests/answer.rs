@@ -63,7 +63,16 @@ impl Driver {
     /// Like [`Driver::answer_until_log`]. With `is_past`, the write after these reads took effect
     /// earlier, so the state that they should see is gone. Unless their items were kept, they are
     /// refused, since they must not see later writes.
+    #[inline]
     pub(super) fn answer_reads(&mut self, job: &mut Job, is_past: bool) {
+        let next = job.left().first().and_then(Request::transaction);
+        let awaits_entry = next.is_some_and(|it| it.needs().entry) && job.refusal().is_none();
+        if is_past || !awaits_entry {
+            self.answer_each(job, is_past);
+        }
+    }
+
+    fn answer_each(&mut self, job: &mut Job, is_past: bool) {
         while job.cursor < job.batch.requests.len() && !job.leave_if_enough() {
             if is_past && self.answer_recalled(job) {
                 continue;

@@ -7,7 +7,7 @@
 //! | a get of several keys, or a touch that returns items | `Item` or `Miss` for each key, then `End` |
 //! | a get of one item with its data (`MetaGet`) | `Item` or `Miss` |
 //! | another write | `Written` |
-//! | a transaction | `Replied` |
+//! | a transaction | `Replied`, or `Item` for a Redis client's `GET` of a plain item |
 //! | a listing | `Listed` for each key, then `PageEnd` |
 //! | any request that fails | `Refused` alone |
 

@@ -183,11 +183,28 @@ pub(super) fn first_argument(body: &[u8]) -> Option<&[u8]> {
     take_bytes(&mut words)
 }
 
+/// See [`Transaction::key_of_get`](super::Transaction::key_of_get).
+#[inline]
+pub(super) fn key_of_get(body: &[u8]) -> Option<&[u8]> {
+    let words = body.strip_prefix(&[Shape::Single as u8, 0, 0, 0, 2, 3])?;
+    let (name, mut rest) = words.split_first_chunk()?;
+    take_bytes(&mut rest).filter(|_| matches!(name, b"GET" | b"get"))
+}
+
 /// Appends the body of one command.
 #[inline]
 pub fn put_single<'a>(db: u8, words: impl ExactSizeIterator<Item = &'a [u8]>, out: &mut BytesMut) {
-    out.put_slice(&[Shape::Single as u8, db, 0, 0]);
-    put_command(words, out);
+    // `BufMut` would call `memcpy` for each byte.
+    let put_length = |length: usize, out: &mut BytesMut| match length {
+        ..0x80 => out.extend_from_slice(&[length as u8]),
+        _ => put_number(length as u64, out),
+    };
+    out.extend_from_slice(&[Shape::Single as u8, db, 0, 0]);
+    put_length(words.len(), out);
+    for word in words {
+        put_length(word.len(), out);
+        out.extend_from_slice(word);
+    }
 }
 
 #[inline]

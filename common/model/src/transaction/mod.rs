@@ -88,6 +88,21 @@ pub struct Needs {
     pub long_work: bool,
 }
 
+impl Needs {
+    /// Adds those of a command in a transaction of this shape.
+    #[inline(always)]
+    fn add<'a, W>(&mut self, spec: &Spec, words: W, shape: Shape)
+    where
+        W: ExactSizeIterator<Item = &'a [u8]> + Clone,
+    {
+        self.entry |= spec.access != Access::Read;
+        self.interpreter |= spec.access == Access::Script;
+        self.state |= !spec.is_blind(words.clone());
+        self.any_key |= spec.reaches_any_key();
+        self.watch |= shape == Shape::Single && spec.is_watch(words);
+    }
+}
+
 /// The reason why bytes are no transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TransactionError {
@@ -135,11 +150,7 @@ impl Transaction {
             (commands, words) = (commands + 1, words + command.len());
             // Both sides must agree on which transactions are writes, because those are numbered.
             if let Some(spec) = Spec::of(command).filter(|spec| spec.since() <= origin) {
-                needs.entry |= spec.access != Access::Read;
-                needs.interpreter |= spec.access == Access::Script;
-                needs.state |= !spec.is_blind(command);
-                needs.any_key |= spec.reaches_any_key();
-                needs.watch |= parts.shape == Shape::Single && spec.is_watch(command);
+                needs.add(spec, command, parts.shape);
                 may_block = spec.may_block(command)
                     && parts.shape == Shape::Single
                     && form != ReplyForm::Packed;
@@ -161,6 +172,33 @@ impl Transaction {
             max_value_bytes,
             scope: Scope::default(),
         })
+    }
+
+    /// Like [`Transaction::new`], for the body that [`put_single`] has made of these words. That is not
+    /// parsed again.
+    ///
+    /// # Errors
+    /// [`TransactionError::TooLarge`].
+    #[inline(always)]
+    pub fn of_command<'a>(
+        (spec, words): (&Spec, impl ExactSizeIterator<Item = &'a [u8]> + Clone),
+        body: Bytes,
+        form: ReplyForm,
+        max_value_bytes: usize,
+    ) -> Result<Self, TransactionError> {
+        if exceeds_format_3(1, words.len(), body.len(), 0) {
+            return Transaction::new(body, form, max_value_bytes);
+        }
+        let (mut needs, scope) = (Needs::default(), Scope::default());
+        needs.add(spec, words.clone(), Shape::Single);
+        let may_block = spec.may_block(words) && form != ReplyForm::Packed;
+        let new =
+            Transaction { body, needs, origin: NEWEST, may_block, form, max_value_bytes, scope };
+        debug_assert_eq!(
+            Transaction::new(new.body.clone(), form, max_value_bytes).as_ref(),
+            Ok(&new)
+        );
+        Ok(new)
     }
 
     /// Takes a body whose `needs` another node has found with [`Transaction::new`]. To check a million
@@ -219,6 +257,12 @@ impl Transaction {
     #[inline]
     pub fn likely_key(&self) -> Option<&[u8]> {
         body::first_argument(&self.body)
+    }
+
+    /// Its key, if it is a single `GET` in database 0.
+    #[inline]
+    pub fn key_of_get(&self) -> Option<&[u8]> {
+        body::key_of_get(&self.body)
     }
 
     /// The name of its command, or of its kind.

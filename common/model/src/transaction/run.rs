@@ -1,6 +1,7 @@
 //! Runs a transaction: checks its conditions, runs the commands of one branch, collects the result.
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::body::{Parts, Shape};
 use super::{ReplyForm, Transaction};
@@ -118,7 +119,7 @@ impl Transaction {
         }
         let shape = parts.shape;
         let holds = parts.conditions().all(|condition| condition.holds(source));
-        let (mut replies, mut bytes, mut words) = (Vec::new(), 0, Vec::<Bytes>::new());
+        let (mut replies, mut bytes, mut words) = (Vec::new(), 0, SmallVec::<[Bytes; 8]>::new());
         for command in if holds { parts.then } else { parts.otherwise } {
             words.clear();
             words.extend(command.map(|word| self.body.slice_ref(word)));

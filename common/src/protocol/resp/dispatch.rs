@@ -103,7 +103,7 @@ impl State {
     }
 
     /// The request for a command.
-    #[inline]
+    #[inline(always)]
     pub(super) fn handle(&mut self, command: Command<'_>) -> Parsed {
         if self.subscriptions.is_some()
             && let Some(reply) = self.subscribers_reply(command)
@@ -119,7 +119,12 @@ impl State {
             }
             Ok(spec) => match self.count(spec) {
                 None if self.queue.is_none() => {
-                    self.single(command.words(), command.bytes()).map(Request::Transaction)
+                    let body = self.body_of(command.words(), command.bytes());
+                    let (form, limit) = (self.profile.form, self.max_value_bytes.unwrap_or(0));
+                    match Transaction::of_command((spec, command.words()), body, form, limit) {
+                        Ok(single) => return Parsed::Request(Request::Transaction(single)),
+                        Err(_) => Err(self.too_large()),
+                    }
                 }
                 None => self.enqueue(None, command),
                 Some(verb @ (Verb::Auth | Verb::Hello)) => match self.log_in(verb, command) {
@@ -222,20 +227,28 @@ impl State {
     }
 
     /// The transaction of one command, whose words were sent in `bytes`.
-    #[inline(always)]
     pub(super) fn single<'a>(
         &mut self,
         words: impl ExactSizeIterator<Item = &'a [u8]>,
         bytes: usize,
     ) -> Result<Transaction, Reply> {
+        let body = self.body_of(words, bytes);
+        self.transaction(body)
+    }
+
+    #[inline(always)]
+    fn body_of<'a>(
+        &mut self,
+        words: impl ExactSizeIterator<Item = &'a [u8]>,
+        bytes: usize,
+    ) -> Bytes {
         let (mut own, bytes) = (BytesMut::new(), bytes + 16);
         let buffer = if bytes > BODIES_BYTES { &mut own } else { &mut self.bodies };
         if buffer.capacity() < bytes {
             buffer.reserve(bytes.max(BODIES_BYTES));
         }
         put_single(self.profile.db, words, buffer);
-        let body = buffer.split().freeze();
-        self.transaction(body)
+        buffer.split().freeze()
     }
 
     #[inline]

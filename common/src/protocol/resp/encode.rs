@@ -1,6 +1,6 @@
 //! Converts replies to bytes, in RESP2 or RESP3.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use model::request::Request;
 use model::response::Response;
 use model::response::refusal::Refusal;
@@ -20,12 +20,16 @@ pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
         Response::Refused(why) => put_reply(&refusal(why), form, out),
         Response::Done => {
             if let Request::Replied(reply) = request {
-                out.text.put_slice(reply);
+                out.text.extend_from_slice(reply);
             }
         }
+        Response::Item(hit) => {
+            put_number(b'$', hit.found.item.value.len(), &mut out.text);
+            out.put_value(hit);
+            out.text.extend_from_slice(b"\r\n");
+        }
         // Only memcached's requests get these.
-        Response::Item(_)
-        | Response::Miss
+        Response::Miss
         | Response::End
         | Response::Written { .. }
         | Response::Listed { .. }
@@ -71,23 +75,24 @@ pub(super) fn refusal(why: Refusal) -> Reply {
 pub(super) fn put_reply(reply: &Reply, form: ReplyForm, out: &mut Replies) {
     let text = &mut out.text;
     match (reply, form == ReplyForm::Resp3) {
+        (Reply::Status(line), _) if **line == *b"OK" => text.extend_from_slice(OK),
         (Reply::Status(line), _) => put_line(b'+', line, text),
         (Reply::Error(line), _) => put_line(b'-', line, text),
         (Reply::Integer(number), _) => put_number(b':', *number, text),
         (Reply::Bulk(bytes), _) | (Reply::Double(bytes) | Reply::Text(bytes), false) => {
             put_number(b'$', bytes.len(), text);
             out.put_bulk(bytes);
-            out.text.put_slice(b"\r\n");
+            out.text.extend_from_slice(b"\r\n");
         }
-        (Reply::Nil | Reply::NilArray, true) => text.put_slice(b"_\r\n"),
-        (Reply::Nil, false) => text.put_slice(b"$-1\r\n"),
-        (Reply::NilArray, false) => text.put_slice(b"*-1\r\n"),
+        (Reply::Nil | Reply::NilArray, true) => text.extend_from_slice(b"_\r\n"),
+        (Reply::Nil, false) => text.extend_from_slice(b"$-1\r\n"),
+        (Reply::NilArray, false) => text.extend_from_slice(b"*-1\r\n"),
         (Reply::Boolean(is_true), true) => put_line(b'#', if *is_true { b"t" } else { b"f" }, text),
         (Reply::Boolean(is_true), false) => put_number(b':', u8::from(*is_true), text),
         (Reply::Double(digits), true) => put_line(b',', digits, text),
         (Reply::Text(lines), true) => {
             put_number(b'=', "txt:".len() + lines.len(), text);
-            [b"txt:", &lines[..], b"\r\n"].iter().for_each(|part| text.put_slice(part));
+            [b"txt:", &lines[..], b"\r\n"].iter().for_each(|part| text.extend_from_slice(part));
         }
         (Reply::Array(parts), _) | (Reply::Set(parts), false) => put_parts(b'*', parts, form, out),
         (Reply::Set(parts), true) => put_parts(b'~', parts, form, out),
@@ -112,16 +117,16 @@ fn put_parts(kind: u8, parts: &[Reply], form: ReplyForm, out: &mut Replies) {
 /// A line end within `line` becomes a blank. The client would take the rest for the next reply.
 #[inline]
 fn put_line(kind: u8, line: &[u8], out: &mut BytesMut) {
-    out.put_u8(kind);
+    out.extend_from_slice(&[kind]);
     let start = out.len();
-    out.put_slice(line);
+    out.extend_from_slice(line);
     out[start..].iter_mut().filter(|it| matches!(it, b'\r' | b'\n')).for_each(|it| *it = b' ');
-    out.put_slice(b"\r\n");
+    out.extend_from_slice(b"\r\n");
 }
 
 #[inline]
 pub(super) fn put_number(kind: u8, number: impl itoa::Integer, out: &mut BytesMut) {
-    out.put_u8(kind);
-    out.put_slice(itoa::Buffer::new().format(number).as_bytes());
-    out.put_slice(b"\r\n");
+    out.extend_from_slice(&[kind]);
+    out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+    out.extend_from_slice(b"\r\n");
 }

@@ -251,8 +251,19 @@ impl Parser {
 
 /// Reads a line with one byte and a number. Returns the number, if it is valid, and the length of
 /// the line. `None` if the line is incomplete.
-#[inline]
+#[inline(always)]
 fn header(input: &[u8]) -> Option<(Option<i64>, usize)> {
+    let digit = |byte: u8| i64::from(byte - b'0');
+    match *input {
+        [_, ones @ b'0'..=b'9', b'\r', b'\n', ..] => Some((Some(digit(ones)), 4)),
+        [_, tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            Some((Some(10 * digit(tens) + digit(ones)), 5))
+        }
+        _ => any_header(input),
+    }
+}
+
+fn any_header(input: &[u8]) -> Option<(Option<i64>, usize)> {
     let Some(end) = input.iter().take(MAX_HEADER_BYTES).position(|byte| *byte == b'\r') else {
         return (input.len() >= MAX_HEADER_BYTES).then_some((None, 0));
     };

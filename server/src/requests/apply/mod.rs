@@ -189,7 +189,8 @@ impl Driver {
             self.keep_early_reads(now, command);
         }
         if let Some(job) = &mut job {
-            if job.cursor == 0 {
+            // Transactions have entries even for the reads between their writes.
+            if job.cursor == 0 && !job.has_transactions {
                 prefetch::of_next_reads(&self.keystore, job);
             }
             let is_past = job.attempt.is_exposed() && !self.keystore.is_new(command);

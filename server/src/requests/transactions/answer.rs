@@ -3,13 +3,14 @@
 use common::telemetry::counts::Counted;
 use model::operation::Outcome;
 use model::request::{Left, Request};
-use model::response::Response;
 use model::response::refusal::Refusal;
-use model::transaction::{Effects, REPLY_TOO_LARGE};
+use model::response::{Hit, Items as _, Response};
+use model::transaction::{Effects, REPLY_TOO_LARGE, ReplyForm};
 use raft::Index;
 use state::command::Command;
 
 use super::long::stored_by;
+use crate::requests::items::bytes_of;
 use crate::requests::job::Job;
 use crate::requests::{Driver, Now};
 
@@ -99,6 +100,9 @@ impl Driver {
             return false;
         }
         let room = job.reply_room();
+        if self.answer_get(job, room).is_some() {
+            return true;
+        }
         if let Request::Transaction(transaction) = &job.batch.requests[job.cursor] {
             let done = self.run(transaction, self.keystore.present(), false);
             if done.is_unfinished && (job.can_end_here() || !job.has_writes()) {
@@ -113,5 +117,19 @@ impl Driver {
             job.batch.responder(job.cursor).send(Response::Replied(&reply));
         }
         true
+    }
+
+    /// Answers a `GET` of a plain item as memcached's `get` is answered: the value goes from the item
+    /// to the replies. `None` for all else, which has to run as a transaction.
+    #[inline]
+    fn answer_get(&mut self, job: &mut Job, room: usize) -> Option<()> {
+        let mut to = job.batch.responder(job.cursor);
+        let key =
+            to.request.transaction().filter(|it| it.form != ReplyForm::Packed)?.key_of_get()?;
+        let room = room.min(self.transactions.long.thresholds.turn.reply_bytes);
+        let found = &self.keystore.look(key, true).ok().filter(|found| bytes_of(found) <= room)?;
+        to.send(Response::Item(Hit { found, share: &|| self.keystore.share(key) }));
+        self.telemetry.counts.add_get(1, 1);
+        Some(())
     }
 }

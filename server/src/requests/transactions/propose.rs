@@ -10,9 +10,10 @@ use common::cluster::forward::Ended;
 use common::telemetry::counts::Counted;
 use model::limits::REPLY_PART_BYTES;
 use model::operation::Stamp;
+use model::response::Prefetcher;
 use model::response::refusal::Refusal;
 use model::settings::Class;
-use model::transaction::{Done, Facts, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE};
+use model::transaction::{Done, Facts, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE, Transaction};
 use model::version::TRANSACTIONS;
 use state::command::{Action, Command, RequestId};
 use state::keystore::View;
@@ -120,6 +121,8 @@ impl Driver {
             || job.to_propose(end).any(|(_, transaction)| transaction.needs().state);
         let mut reads = LoggedReads::default();
         let (mut reply_bytes, mut net_growth) = (0, 0);
+        let mut prefetcher =
+            Prefetcher::new(job.transactions().filter_map(Transaction::likely_key));
         for (position, transaction) in job.to_propose(end) {
             let Needs { interpreter, .. } = transaction.needs();
             let may_run = reply_bytes <= REPLY_PART_BYTES
@@ -127,6 +130,9 @@ impl Driver {
                 && (!is_guarded || self.look_ahead());
             if !may_run {
                 break;
+            }
+            if is_guarded && end > job.cursor + 1 {
+                prefetcher.step(&self.keystore);
             }
             let mut done = self.run(transaction, stamp, is_guarded);
             if !reads.admit(transaction, &done) {

@@ -1,12 +1,11 @@
 //! The items that a transaction has changed, and the effects that they become.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use collections::types::{FieldDeadlines, Hash, Type};
 use collections::{Collection, Contents, Entries, Journaled, Splice, Splices};
 
 use super::effects::{Base, Edit, Effect, Put, Spliced};
+use super::small_map::SmallMap;
 use crate::operation::ItemType;
 
 /// Values from this length on are logged as a change of the old one.
@@ -15,6 +14,9 @@ const SPLICED_FROM: usize = 256;
 /// One change of a tree ends after so many bytes, or so many splices.
 const CHANGE_BYTES: usize = 32 * 1024;
 const CHANGE_SPLICES: usize = 64;
+
+/// The usual fields of a [`Put`] take less, besides its key and its value.
+const PUT_FIELDS_BYTES: usize = 24;
 
 /// An item, as commands read and write it.
 #[derive(Clone, Debug)]
@@ -85,7 +87,7 @@ pub(super) struct Changed {
 }
 
 /// The changes by database and key. `None` for a removed item.
-pub(super) type Changes = BTreeMap<(u8, Bytes), Option<Changed>>;
+pub(super) type Changes = SmallMap<(u8, Bytes), Option<Changed>>;
 
 /// Writes changes as effects.
 pub(super) struct Encoder<F> {
@@ -100,7 +102,7 @@ pub(super) struct Encoder<F> {
 
 impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
     pub(super) fn encode(&self, changes: &Changes, out: &mut Vec<u8>) {
-        for (place, changed) in changes {
+        for (place, changed) in changes.iter() {
             let tree =
                 changed.as_ref().filter(|it| it.token > 0).and_then(|it| it.item.tree.as_ref());
             if let Some((db, key)) =
@@ -110,7 +112,7 @@ impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
             }
         }
         let mut held = 0;
-        for (place @ (db, key), changed) in changes {
+        for (place @ (db, key), changed) in changes.iter() {
             let edit = match changed {
                 _ if out.len() > self.most_bytes => return,
                 None => Edit::Remove,
@@ -125,6 +127,7 @@ impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
                     let (front, back) =
                         old.flatten().map_or((0, 0), |old| equal_ends(&old, &item.value));
                     let middle = &item.value[front..item.value.len() - back];
+                    out.reserve(PUT_FIELDS_BYTES + key.len() + middle.len());
                     let (deadline_ms, token) = (self.deadline_of(item), *token);
                     let Item { item_type, flags, .. } = *item;
                     Edit::Put(Put { deadline_ms, item_type, flags, token, front, back, middle })

@@ -26,8 +26,11 @@ use bytes::BufMut;
 use collections::Splices;
 
 use crate::limits::{MAX_CHANNEL_BYTES, MAX_LONG_KEY_BYTES};
-use crate::operation::{ALL_DATABASES, Audience, ItemType};
+use crate::operation::{ALL_DATABASES, Audience, ItemType, put_fields};
 use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
+
+/// Most bytes of effects before those of their reply.
+const FIELDS_BYTES: usize = 24;
 
 /// The effects of a transaction, and its reply.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -144,6 +147,19 @@ impl<'a> Effects<'a> {
         std::iter::from_fn(move || Effect::take(&mut changes))
     }
 
+    /// The database and the key of the first change.
+    #[inline]
+    pub fn first_key(&self) -> Option<(u8, &'a [u8])> {
+        let [_, db, rest @ ..] = self.changes else { return None };
+        Some((*db, take_bytes(&mut { rest })?))
+    }
+
+    /// Whether the first change is an [`Edit::Splice`].
+    #[inline]
+    pub fn begins_with_splice(&self) -> bool {
+        self.changes.first() == Some(&4)
+    }
+
     /// The changes, each with the length of its binary form.
     pub fn sized(&self) -> impl Iterator<Item = (Effect<'a>, usize)> + use<'a> {
         let mut changes = self.changes;
@@ -162,15 +178,18 @@ impl<'a> Effects<'a> {
 
     /// The most bytes of the binary form.
     pub fn encoded_bytes(&self) -> usize {
-        24 + self.reply.len() + self.changes.len()
+        FIELDS_BYTES + self.reply.len() + self.changes.len()
     }
 
     /// Appends the binary form.
     pub fn encode(&self, out: &mut impl BufMut) {
-        out.put_u8(u8::from(self.guard.is_some()));
-        self.guard.into_iter().for_each(|guard| out.put_u64_le(guard));
-        put_number(self.flushes.into(), out);
-        put_bytes(self.reply, out);
+        put_fields::<FIELDS_BYTES>(out, |out| {
+            out.put_u8(u8::from(self.guard.is_some()));
+            self.guard.into_iter().for_each(|guard| out.put_u64_le(guard));
+            put_number(self.flushes.into(), out);
+            put_number(self.reply.len() as u64, out);
+        });
+        out.put_slice(self.reply);
         out.put_slice(self.changes);
     }
 
@@ -224,6 +243,7 @@ impl<'a> Effect<'a> {
         }
     }
 
+    #[inline(always)]
     fn take(input: &mut &'a [u8]) -> Option<Self> {
         let code = take_u8(input)?;
         let db = take_u8(input).filter(|db| usize::from(*db) < ALL_DATABASES)?;

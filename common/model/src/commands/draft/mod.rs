@@ -8,7 +8,7 @@
 //! | `cluster` | facts and settings |
 //! | `names` | the keys that no stream may have |
 //! | `open` | a collection of the draft, while a command uses it |
-//! | `changes` | how the changes become effects |
+//! | `changes`, `small_map` | how the changes are kept, and become effects |
 //! | `effects`, `reply` | the results, in the forms that the log holds |
 
 mod budget;
@@ -22,6 +22,7 @@ mod notifications;
 mod open;
 mod reply;
 mod scope;
+mod small_map;
 mod source;
 
 pub use budget::{BYTES_PER_ITEM, Budget};

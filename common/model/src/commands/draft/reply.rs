@@ -98,6 +98,7 @@ impl Reply {
     }
 
     /// The most bytes that it takes in any form.
+    #[inline]
     pub fn bytes(&self) -> usize {
         PART_BYTES
             + match self {
@@ -107,8 +108,8 @@ impl Reply {
                 | Reply::Double(bytes)
                 | Reply::Text(bytes) => bytes.len(),
                 Reply::Integer(_) | Reply::Nil | Reply::NilArray | Reply::Boolean(_) => 0,
-                Reply::Array(parts) | Reply::Set(parts) => parts.iter().map(Reply::bytes).sum(),
-                Reply::Map(pairs) => pairs.iter().map(|(name, it)| name.bytes() + it.bytes()).sum(),
+                Reply::Array(parts) | Reply::Set(parts) => total_bytes(parts.iter()),
+                Reply::Map(pairs) => total_bytes(pairs.iter().flat_map(|(name, it)| [name, it])),
             }
     }
 
@@ -152,6 +153,11 @@ impl Reply {
     pub fn decode(mut bytes: &[u8]) -> Option<Reply> {
         take(&mut bytes, 0).filter(|_| bytes.is_empty())
     }
+}
+
+#[inline(never)]
+fn total_bytes<'a>(parts: impl Iterator<Item = &'a Reply>) -> usize {
+    parts.map(Reply::bytes).sum()
 }
 
 fn take(input: &mut &[u8], depth: usize) -> Option<Reply> {

@@ -26,8 +26,8 @@
 //! the frame. All lengths are checked against the frame; the caller checks the limit for values.
 
 use bytes::{Buf, BufMut, Bytes};
-use model::limits::MAX_BATCH_REQUESTS;
-use model::operation::{Operation, OperationError, check_packed, pack_key};
+use model::limits::{MAX_BATCH_REQUESTS, SHARED_FROM_BYTES};
+use model::operation::{Operation, OperationError, check_packed, pack_key, put_fields};
 use model::request::{Confirm, Form, Keys, List, ListForm, Request};
 use model::transaction::{Needs, ReplyForm, Scope, Transaction, TransactionError};
 use model::version::{COLLECTIONS, NEWEST, TRANSACTIONS};
@@ -125,7 +125,7 @@ pub fn encode_requests(requests: &[Request], out: &mut impl BufMut) {
 pub fn share_requests(requests: &[Request], out: &mut Replies) {
     out.text.put_u32_le(requests.len() as u32);
     for request in requests {
-        match request.transaction().filter(|transaction| transaction.is_large()) {
+        match request.transaction().filter(|it| it.body().len() >= SHARED_FROM_BYTES) {
             Some(large) => {
                 put_transaction_head(large, &mut out.text);
                 out.share(large.body().clone());
@@ -225,9 +225,14 @@ fn put_transaction_head(transaction: &Transaction, out: &mut impl BufMut) {
             bits |= u8::from(is_set) << bit;
         }
     }
-    out.put_slice(&[TRANSACTION, *form as u8, bits]);
-    out.put_u32_le(u32::try_from(*max_value_bytes).unwrap_or(u32::MAX));
-    put_value(&scope.prefix, out);
+    put_fields::<11>(out, |out| {
+        out.put_slice(&[TRANSACTION, *form as u8, bits]);
+        out.put_u32_le(u32::try_from(*max_value_bytes).unwrap_or(u32::MAX));
+        out.put_u32_le(scope.prefix.len() as u32);
+    });
+    if !scope.prefix.is_empty() {
+        out.put_slice(&scope.prefix);
+    }
     out.put_u32_le(transaction.body().len() as u32);
 }
 
@@ -327,7 +332,8 @@ impl Decoder<'_> {
     }
 
     fn transaction(&mut self) -> Result<Transaction, DecodeError> {
-        let (form, bits, max_value_bytes) = (self.u8()?, self.u8()?, self.u32()? as usize);
+        let [form, bits, limit @ ..] = self.array::<6>()?;
+        let max_value_bytes = u32::from_le_bytes(limit) as usize;
         let (prefix, body) = (self.value()?, self.value()?);
         let form = REPLY_FORMS.get(usize::from(form)).ok_or(TransactionError::Malformed);
         let transaction = form.and_then(|form| {
@@ -364,9 +370,10 @@ impl Decoder<'_> {
         Ok(Request::Write { operation, confirm })
     }
 
+    #[inline(always)]
     fn value(&mut self) -> Result<Bytes, DecodeError> {
         let length = self.u32()? as usize;
-        self.take(length)
+        if length == 0 { Ok(Bytes::new()) } else { self.take(length) }
     }
 
     fn take(&mut self, length: usize) -> Result<Bytes, DecodeError> {
@@ -377,10 +384,17 @@ impl Decoder<'_> {
     }
 
     fn u8(&mut self) -> Result<u8, DecodeError> {
-        self.frame.try_get_u8().map_err(|_| DecodeError::Short(self.index))
+        self.array().map(u8::from_le_bytes)
     }
 
     fn u32(&mut self) -> Result<u32, DecodeError> {
-        self.frame.try_get_u32_le().map_err(|_| DecodeError::Short(self.index))
+        self.array().map(u32::from_le_bytes)
+    }
+
+    #[inline(always)]
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+        let bytes = *self.frame.first_chunk().ok_or(DecodeError::Short(self.index))?;
+        self.frame.advance(N);
+        Ok(bytes)
     }
 }

@@ -9,6 +9,8 @@
 //! Integers are little-endian. Indexes of entries follow from `prev_index`.
 
 use bytes::{Buf, BufMut, Bytes};
+use common::protocol::Replies;
+use model::limits::SHARED_FROM_BYTES;
 use model::operation::put_fields;
 use raft::{Body, Entry, Envelope, Membership, Message, NodeId, SnapshotMeta, Suffrage};
 use state::command::Payload;
@@ -83,7 +85,14 @@ const FIELDS_BYTES: usize = 25 + 4 * 8;
 pub fn encode(envelope: &Envelope<Payload>, out: &mut impl BufMut) {
     put_fields::<FIELDS_BYTES>(out, |out| encode_fields(envelope, out));
     match &envelope.message {
-        Message::Append { entries, .. } => encode_entries(entries, out),
+        Message::Append { entries, .. } => {
+            out.put_u32_le(entries.len() as u32);
+            for entry in entries {
+                if let Some(payload) = encode_entry_head(entry, out) {
+                    out.put_slice(payload);
+                }
+            }
+        }
         Message::SnapshotChunk { meta, offset, data, done } => {
             encode_meta(meta, out);
             out.put_u64_le(*offset);
@@ -93,6 +102,23 @@ pub fn encode(envelope: &Envelope<Payload>, out: &mut impl BufMut) {
         }
         _ => {}
     }
+}
+
+/// The bytes of [`encode`] for an append of mostly large entries, without a copy of these.
+pub fn share(envelope: &Envelope<Payload>) -> Option<Replies> {
+    let Message::Append { entries, .. } = &envelope.message else { return None };
+    if size_hint(&envelope.message) < entries.len().max(1) * SHARED_FROM_BYTES {
+        return None;
+    }
+    let mut out = Replies::default();
+    put_fields::<FIELDS_BYTES>(&mut out.text, |out| encode_fields(envelope, out));
+    out.text.put_u32_le(entries.len() as u32);
+    for entry in entries {
+        if let Some(payload) = encode_entry_head(entry, &mut out.text) {
+            out.share(payload.clone());
+        }
+    }
+    Some(out)
 }
 
 /// Appends the fields with a fixed length that a message begins with. Most messages have no others.
@@ -243,25 +269,28 @@ fn decode_message(kind: u8, input: &mut Input<'_>, frame: &Bytes) -> Result<Mess
 /// The length of an entry without its body.
 const ENTRY_FIELDS_BYTES: usize = 8 + 1 + 4;
 
-fn encode_entries(entries: &[Entry<Payload>], out: &mut impl BufMut) {
-    out.put_u32_le(entries.len() as u32);
-    for entry in entries {
-        let mut membership = Vec::new();
-        let (kind, body) = match &entry.body {
-            Body::Noop => (0, &[][..]),
-            Body::Command(payload) => (1, &payload.0[..]),
-            Body::Membership(members) => {
-                encode_membership(members, &mut membership);
-                (2, &membership[..])
-            }
-        };
-        put_fields::<ENTRY_FIELDS_BYTES>(out, |out| {
-            out.put_u64_le(entry.term);
-            out.put_u8(kind);
-            out.put_u32_le(body.len() as u32);
-        });
-        out.put_slice(body);
+/// Appends an entry up to its payload, and returns that, if it has one.
+#[inline]
+fn encode_entry_head<'a>(entry: &'a Entry<Payload>, out: &mut impl BufMut) -> Option<&'a Bytes> {
+    let mut membership = Vec::new();
+    let (kind, body) = match &entry.body {
+        Body::Noop => (0, &[][..]),
+        Body::Command(payload) => (1, &payload.0[..]),
+        Body::Membership(members) => {
+            encode_membership(members, &mut membership);
+            (2, &membership[..])
+        }
+    };
+    put_fields::<ENTRY_FIELDS_BYTES>(out, |out| {
+        out.put_u64_le(entry.term);
+        out.put_u8(kind);
+        out.put_u32_le(body.len() as u32);
+    });
+    if let Body::Command(payload) = &entry.body {
+        return Some(&payload.0);
     }
+    out.put_slice(body);
+    None
 }
 
 /// A frame from this size on has a buffer of its own. A smaller one may share a network buffer of

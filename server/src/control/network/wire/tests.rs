@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use raft::{Body, Entry, Envelope, Member, Membership, Message, NodeId, SnapshotMeta, Suffrage};
 use state::command::Payload;
 
-use super::{decode, encode, may_be_datagram, size_hint};
+use super::{decode, encode, may_be_datagram, share, size_hint};
 
 fn membership() -> impl Strategy<Value = Membership> {
     let info = || vec(any::<u8>(), 0..20);
@@ -133,4 +133,22 @@ fn only_a_short_append_after_a_committed_entry_may_be_a_datagram() {
     for (commit, lengths) in [(7, &[929][..]), (7, &[1, 1]), (7, &[]), (6, &[1]), (8, &[1])] {
         assert!(!is_datagram(commit, lengths), "{commit} {lengths:?}");
     }
+}
+
+#[test]
+fn an_append_that_shares_its_entries_has_the_same_bytes() {
+    let command = |bytes| Body::Command(Payload(vec![7; bytes].into()));
+    let append = |bytes| {
+        let members = Body::Membership(Membership::default());
+        let bodies = [command(3), Body::Noop, command(bytes), members, command(0)];
+        let entries = (5..).zip(bodies).map(|(index, body)| Entry { index, term: 2, body });
+        let entries = entries.collect();
+        let message =
+            Message::Append { prev_index: 4, prev_term: 1, commit: 3, read_round: 9, entries };
+        Envelope { from: NodeId(1), to: NodeId(2), term: 2, message }
+    };
+    let mut copied = Vec::new();
+    encode(&append(100_000), &mut copied);
+    assert_eq!(share(&append(100_000)).unwrap().into_text(), copied);
+    assert!(share(&append(100)).is_none());
 }

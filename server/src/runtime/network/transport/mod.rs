@@ -321,9 +321,12 @@ impl Transport {
                 wire::encode(envelope, out);
             };
             let lane = wire::lane_of(&envelope.message);
-            let sent = match wire::may_be_datagram(&envelope.message) {
-                true => link.send_unreliably(lane, encode),
-                false => link.send_with(lane, encode),
+            let sent = match wire::share(envelope) {
+                Some(frame) => link.send_shared(lane, frame),
+                None if wire::may_be_datagram(&envelope.message) => {
+                    link.send_unreliably(lane, encode)
+                }
+                None => link.send_with(lane, encode),
             };
             if let Err(error) = sent {
                 tracing::debug!(to = envelope.to.0, %error, "message shed");

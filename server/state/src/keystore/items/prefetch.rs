@@ -30,7 +30,7 @@ impl Keystore {
         if let Action::Write(operation) | Action::Format0(operation) = &command.action {
             operation.key().map_or(0, |key| self.hash(key))
         } else if let Action::Effects(effects) = &command.action {
-            effects.iter().next().map_or(0, |first| self.table.hash_in(first.db, first.key))
+            effects.first_key().map_or(0, |(db, key)| self.table.hash_in(db, key))
         } else {
             0
         }
@@ -66,7 +66,8 @@ impl Keystore {
     #[inline]
     fn cold_change<'a>(&self, command: &Command<'a>, hash: u64) -> Option<(&Tree, Splices<'a>)> {
         let Action::Effects(effects) = &command.action else { return None };
-        let item = self.table.shard_at(hash).guess(hash)?;
+        let item =
+            effects.begins_with_splice().then(|| self.table.shard_at(hash).guess(hash))??;
         let tree = item.tree().filter(|tree| tree.totals().bytes >= COLD_TREE_BYTES)?;
         // These change at their ends, which stay in the cache.
         if matches!(item.item_type(), ItemType::List | ItemType::Stream) {

@@ -11,6 +11,7 @@ use model::transaction::{
     Edit, Effect, Effects, Facts, HistorySummary, Measured, Size, Source, Spliced, Stored,
 };
 
+use crate::keystore::apply::unapplied::Keyed;
 use crate::keystore::items::hash;
 use crate::keystore::items::item::Item;
 use crate::keystore::items::table::SHARDS;
@@ -101,7 +102,7 @@ impl View<'_> {
     fn changed(&self, db: u8) -> impl Iterator<Item = &[u8]> {
         self.lookahead
             .into_iter()
-            .flat_map(move |it| it.changed[usize::from(db)].keys().map(|key| &**key))
+            .flat_map(move |it| it.changed[usize::from(db)].values().map(Keyed::key))
     }
 
     /// The cursor of the first shard. The order of a table depends on its seed, so the cursors of

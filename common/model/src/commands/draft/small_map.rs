@@ -1,0 +1,73 @@
+//! An ordered map whose only entry needs no allocation. Most transactions change one key.
+
+use std::collections::BTreeMap;
+
+/// See the top of this file. At most one of its fields has entries.
+pub(super) struct SmallMap<K, V> {
+    only: Option<(K, V)>,
+    many: Option<BTreeMap<K, V>>,
+}
+
+impl<K: Ord, V> SmallMap<K, V> {
+    pub(super) fn new() -> Self {
+        SmallMap { only: None, many: None }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.many.as_ref().map_or(self.only.is_some().into(), BTreeMap::len)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    pub(super) fn get(&self, key: &K) -> Option<&V> {
+        match &self.only {
+            Some((only, value)) => (only == key).then_some(value),
+            None => self.many.as_ref()?.get(key),
+        }
+    }
+
+    /// Returns the value that the key had.
+    #[inline]
+    pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
+        if self.many.is_none() && self.only.as_ref().is_none_or(|(only, _)| *only == key) {
+            return self.only.replace((key, value)).map(|(_, old)| old);
+        }
+        let many = self.many.get_or_insert_default();
+        many.extend(self.only.take());
+        many.insert(key, value)
+    }
+
+    #[inline]
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        let mut only = self.only.as_ref().map(|(key, value)| (key, value));
+        let mut many = self.many.as_ref().map(BTreeMap::iter);
+        std::iter::from_fn(move || only.take().or_else(|| many.as_mut()?.next()))
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
+        let only = self.only.iter_mut().map(|(key, value)| (&*key, value));
+        only.chain(self.many.iter_mut().flatten())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_equals_an_ordered_map_after_any_four_inserts() {
+        for keys in 0..=u8::MAX {
+            let (mut small, mut twin) = (SmallMap::new(), BTreeMap::new());
+            assert!(small.is_empty());
+            for step in 0..4 {
+                let key = keys >> (2 * step) & 3;
+                assert_eq!(small.insert(key, step), twin.insert(key, step));
+                assert_eq!(small.len(), twin.len());
+                assert!((0..4).all(|key| small.get(&key) == twin.get(&key)));
+                assert!(small.iter().eq(&twin) && small.iter_mut().eq(&mut twin));
+            }
+        }
+    }
+}
