@@ -175,6 +175,8 @@ measure() {
     [[ $1 != valkey ]] || load+=(--waitaof)
     # Sent with its set, a lone WAITAOF asks the replicas before they have synced: see start_valkey.
     [[ $1 != valkey ]] || ((connections > 1)) || load+=(--waitaof-after-reply)
+    # More ticks shorten the stalls of a lone client, and only cost time with many.
+    [[ $1 != valkey ]] || redis-cli -p $valkey_port config set hz $((connections > 1 ? 100 : 500)) >/dev/null
     # A short run first, to warm up. Redis's generator takes a number of requests instead of a time.
     generate "$1" "${load[@]}" --warmup 1ms --duration 300ms >"$work/warm.json" || fail "the $2 load on $1 failed"
     requests=$(awk -v rate="$(field "$work/warm.json" ops_per_s)" -v s="$seconds" 'BEGIN { printf "%d", rate * s }')

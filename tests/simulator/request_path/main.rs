@@ -70,7 +70,7 @@ fn play<C: Codec>(protocol: Protocol, fill: &str, options: &Options) -> anyhow::
     world.send(Load::new(fill, options.value_bytes), options.pipeline, 2 * KEYS);
     world.measured(options);
     // Freeing the items would be counted, too.
-    std::mem::forget(world);
+    let _kept = std::mem::ManuallyDrop::new(world);
     Ok(())
 }
 
