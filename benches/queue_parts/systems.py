@@ -70,6 +70,9 @@ class Store(NamedTuple):
     def command(self, *words: object) -> str:
         return run(self.program, *words, "--dir", self.folder)
 
+    def pids(self) -> list[int]:
+        return [int(lock.read_text()) for lock in Path(self.folder).glob("*/lock")]
+
     def leader(self) -> Leader:
         status = json.loads(self.command("status", "--json"))
         if not (name := status["leader"]):

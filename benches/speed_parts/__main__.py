@@ -5,6 +5,7 @@
     benches/speed [PART...]
 
 loads  pipelines and large values on 50 connections, beside one Valkey with `appendfsync always`
+calls  the system calls of those requests; needs perf
 zones  the time of a request if each packet between two nodes takes 1 ms, or 10 ms
 
 The systems take turns, and a ratio is the median of those of the rounds. STORE and REDIS_SERVER
@@ -21,9 +22,9 @@ import tempfile
 from queue_parts import systems
 from queue_parts.connection import Failed
 
-from . import loads, zones
+from . import calls, loads, zones
 
-PARTS = {"loads": loads.measure, "zones": zones.measure}
+PARTS = {"loads": loads.measure, "calls": calls.measure, "zones": zones.measure}
 
 
 def main() -> None:
@@ -31,7 +32,7 @@ def main() -> None:
     parser = argparse.ArgumentParser("benches/speed", description=__doc__, formatter_class=raw)
     parser.add_argument("parts", nargs="*", metavar="PART", default=list(PARTS))
     parser.add_argument("--rounds", type=int, default=3, help="turns of each system (3)")
-    parser.add_argument("--before", metavar="STORE", help="another program to compare in `loads`")
+    parser.add_argument("--before", metavar="STORE", help="a second program for `loads`, `calls`")
     options = parser.parse_args()
     if set(options.parts) - set(PARTS) or options.rounds < 1:
         parser.error("unknown part, or no round; see --help")

@@ -15,11 +15,11 @@ class Load(NamedTuple):
     value_bytes: int = 100
     keys: int = 100_000
 
-    def send(self, address: Address) -> dict[str, float]:
-        """Returns `rps`, `p50_latency_ms` and the like."""
+    def send(self, address: Address, *wrapper: str) -> dict[str, float]:
+        """Returns `rps`, `p50_latency_ms` and the like. `wrapper` is a command that starts it."""
         host, port = address
         options = ["-t", self.command, "-n", self.requests, "-c", self.connections]
         options += ["-P", self.pipeline, "-d", self.value_bytes, "-r", self.keys]
-        report = run("redis-benchmark", "-h", host, "-p", port, "--csv", *options)
+        report = run(*wrapper, "redis-benchmark", "-h", host, "-p", port, "--csv", *options)
         (figures,) = csv.DictReader(report.splitlines())
         return {name: float(figure) for name, figure in figures.items() if name != "test"}

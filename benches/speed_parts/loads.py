@@ -56,12 +56,15 @@ def play(address: Address, pids: list[int]) -> dict[str, Figures]:
 
 def at_store(program: str) -> dict[str, Figures]:
     with systems.store(program) as store:
-        pids = [int(lock.read_text()) for lock in Path(store.folder).glob("*/lock")]
-        return play(systems.BALANCER, pids)
+        return play(systems.BALANCER, store.pids())
+
+
+def programs_of(options: argparse.Namespace) -> dict[str, str]:
+    return {"store": systems.STORE} | ({"before": options.before} if options.before else {})
 
 
 def measure(options: argparse.Namespace) -> None:
-    programs = {"store": systems.STORE} | ({"before": options.before} if options.before else {})
+    programs = programs_of(options)
     rounds = []
     for _ in range(options.rounds):
         rounds.append({name: at_store(program) for name, program in programs.items()})

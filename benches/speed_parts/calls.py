@@ -1,0 +1,38 @@
+"""System calls per request. Counting slows them down, so `loads` does without it."""
+
+import argparse
+import tempfile
+from pathlib import Path
+
+from queue_parts import systems
+from queue_parts.connection import Address, Failed
+from queue_parts.tables import head, row
+
+from .loads import LOADS, programs_of
+
+EVENT = "raw_syscalls:sys_enter"
+
+
+def count(address: Address, pids: list[int]) -> dict[str, float]:
+    calls = {}
+    for name, load in LOADS.items():
+        with tempfile.NamedTemporaryFile() as report:
+            perf = ["perf", "stat", "-x,", "-o", report.name, "-e", EVENT]
+            load.send(address, *perf, "-p", ",".join(map(str, pids)), "--")
+            total = Path(report.name).read_text().splitlines()[-1].partition(",")[0]
+        if not total.isdigit():
+            raise Failed(f"perf cannot count {EVENT} on this machine: {total}")
+        calls[name] = int(total) / load.requests
+    return calls
+
+
+def measure(options: argparse.Namespace) -> None:
+    calls = {}
+    for name, program in programs_of(options).items():
+        with systems.store(program) as store:
+            calls[name] = count(systems.BALANCER, store.pids())
+    with systems.valkey(systems.SINGLE_VALKEY) as pid:
+        calls["Valkey"] = count(systems.SINGLE_VALKEY, [pid])
+    head("system calls per request, all nodes together", *calls)
+    for load in LOADS:
+        row(load, *(f"{each[load]:.2f}" for each in calls.values()))
