@@ -120,6 +120,7 @@ fn nodes_are_added_by_hand_with_short_options() {
         .expect(1)
         .complains("already runs")
         .complains("store stop srv-3");
+    home.store("addlb").expect(1).complains("lb-1 already runs").complains("another with --name");
     let status = home.store("status --json").expect(0);
     let status: serde_json::Value = serde_json::from_str(&status.out).unwrap();
     assert_eq!(status["servers"].as_object().unwrap().len(), 3, "{status}");

@@ -21,7 +21,10 @@ pub(crate) fn run(args: &AddLbArgs) -> CommandResult {
         return load_balancer::run(args, &data_dir, &node);
     }
     let supervisor = Supervisor::lock(&data_dir)?;
-    lifecycle::expect_stopped(&node)?;
+    lifecycle::expect_stopped(&node).map_err(|mut failure| {
+        failure.message += ", or add another with --name, --cport and --sport";
+        failure
+    })?;
     let plan = load_balancer::plan(&args.lb, &data_dir, &node)?;
     let mut others = load_balancer::others(&args.join, &node, &data_dir, plan.place.peer.0)?;
     if others.is_empty() && plan.is_new {
