@@ -50,7 +50,6 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("cargo build ", "it builds for minutes"),
     ("cargo test ", "it runs this test"),
     ("UPDATE_GOLDEN=1 cargo test ", "it runs other tests"),
-    ("STORE_TRIALS=20 cargo test ", "it measures for minutes"),
     ("benches/", "it measures for minutes"),
     ("tests/browser/", "the gate runs it"),
     ("rm -r tests/golden_folders/vN", "it changes this repository"),
