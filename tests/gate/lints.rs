@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::missing::{has, skipped};
 use crate::{ROOT, Repository, outcome};
+use support::{has, skipped};
 
 /// The release whose files are exempt.
 const RELEASE: &str = "a4e95f79";

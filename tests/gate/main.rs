@@ -1,8 +1,5 @@
 //! The gate cannot be fooled. Its own scripts run here, in small repositories of their own.
 
-#[path = "../support/missing.rs"]
-mod missing;
-
 mod lints;
 mod verdicts;
 

@@ -7,8 +7,8 @@ use std::process::Command;
 
 use tempfile::NamedTempFile;
 
-use crate::missing::has;
 use crate::{ROOT, Repository, outcome};
+use support::has;
 
 /// The programs that the gate calls.
 const STEPS: [&str; 17] = [
@@ -54,7 +54,7 @@ impl Gate {
             repository.link("tests/gate/step.sh", step);
         }
         for module in ["deadline", "memcached", "missing", "waiting"] {
-            repository.link(&format!("tests/support/{module}.rs"), &format!("src/{module}.rs"));
+            repository.link(&format!("tests/support/src/{module}.rs"), &format!("src/{module}.rs"));
         }
         repository.link("tests/gate/stand_in.rs", "src/lib.rs");
         let package = "[package]\nname = 'stand-in'\nedition = '2024'\n[lib]\ndoctest = false\n";

@@ -2,7 +2,7 @@
  * Refuses calls of the file system, and new threads, while a program runs.
  *
  * STORE_ERRORS names a file that holds a `struct control`, which the test
- * writes (tests/support/errors.rs) and every process maps: a fault begins and
+ * writes (tests/support/src/errors.rs) and every process maps: a fault begins and
  * ends in all of them at once.
  */
 #define _GNU_SOURCE

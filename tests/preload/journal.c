@@ -1,5 +1,5 @@
 /* Writes down what a program, and every program that it starts, does to the files below a folder:
- * each call with its bytes, all processes in one order. `tests/support/journal.rs` reads it.
+ * each call with its bytes, all processes in one order. `tests/support/src/journal.rs` reads it.
  *
  *   STORE_JOURNAL       the file that is written
  *   STORE_JOURNAL_ROOT  the folder, absolute

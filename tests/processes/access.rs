@@ -1,45 +1,16 @@
 //! A cluster whose ports for clients require users and TLS. Clients use it, and `store` looks
 //! after it with the cluster key alone.
 
-use crate::support;
-
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use support::background::Background;
+use support::certificates::write_certificates;
 use support::ports::free_port;
 use support::wait_for_log;
-
-/// The texts of an authority's certificate, of one that it has signed for `name`, and of its key.
-fn certificates(name: String) -> [String; 3] {
-    let key = KeyPair::generate().unwrap();
-    let mut params = CertificateParams::new(Vec::new()).unwrap();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let ca = params.self_signed(&key).unwrap();
-    let issuer = Issuer::new(params, key);
-    let key = KeyPair::generate().unwrap();
-    let certificate = CertificateParams::new(vec![name]).unwrap().signed_by(&key, &issuer).unwrap();
-    [ca.pem(), certificate.pem(), key.serialize_pem()]
-}
-
-/// Writes certificates for the nodes of this folder, and for a client.
-pub(crate) fn write_certificates(home: &Background) {
-    let [ca, cert, key] = certificates(home.lb.ip().to_string());
-    let [clients, alice, of_alice] = certificates("alice".to_owned());
-    for (name, text) in [
-        ("ca.pem", ca),
-        ("cert.pem", cert),
-        ("key.pem", key),
-        ("clients.pem", clients),
-        ("alice.pem", alice + &of_alice),
-    ] {
-        fs::write(home.cwd().join(name), text).unwrap();
-    }
-}
 
 #[test]
 fn a_cluster_with_users_and_tls_is_used_and_looked_after() {

@@ -1,15 +1,13 @@
 //! Bad configurations, ports, folders and protocol lines, and floods of requests. Each gets an
 //! answer that says what is wrong and what to do. Nothing crashes, and memory stays bounded.
 
-use crate::support;
-
 use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
 use support::ports::free_port;
-use support::process::{STORE, command, is_alive, resident_kib, run};
+use support::process::{command, is_alive, resident_kib, run, store_program};
 use support::{bound, eventually};
 
 /// A configuration, the pid asked for, and what the error must name.
@@ -46,16 +44,21 @@ fn a_bad_configuration_is_an_error_with_file_line_and_field() {
     let dir = tempfile::TempDir::new().unwrap();
     for (text, pid, named) in CONFIGURATIONS {
         std::fs::write(dir.path().join("config.json"), text).unwrap();
-        let finished = run(STORE, dir.path(), &["run", pid, "config.json", "log", "keys"]);
+        let finished =
+            run(store_program(), dir.path(), &["run", pid, "config.json", "log", "keys"]);
         let finished =
             named.iter().fold(finished.expect(2), |finished, name| finished.complains(name));
         assert_eq!(finished.out, "", "{finished:#?}");
     }
-    run(STORE, dir.path(), &["run", "1", "missing.json", "log", "keys"])
+    run(store_program(), dir.path(), &["run", "1", "missing.json", "log", "keys"])
         .expect(2)
         .complains("missing.json");
-    run(STORE, dir.path(), &["run", "1", "log", "keys"]).expect(2).complains("configuration");
-    run(STORE, dir.path(), &["run", "x", "config.json", "log", "keys"]).expect(2).complains("'x'");
+    run(store_program(), dir.path(), &["run", "1", "log", "keys"])
+        .expect(2)
+        .complains("configuration");
+    run(store_program(), dir.path(), &["run", "x", "config.json", "log", "keys"])
+        .expect(2)
+        .complains("'x'");
     assert!(!dir.path().join("log").exists(), "nothing was started");
 }
 
@@ -65,7 +68,8 @@ fn closed_outputs_change_no_exit_code() {
     let closed = |line: &str| {
         let (reader, out) = std::io::pipe().unwrap();
         drop(reader);
-        let mut command = command(STORE, home.cwd(), &line.split_whitespace().collect::<Vec<_>>());
+        let mut command =
+            command(store_program(), home.cwd(), &line.split_whitespace().collect::<Vec<_>>());
         command.stdout(out.try_clone().unwrap()).stderr(out);
         command.status().unwrap().code()
     };

@@ -1,7 +1,5 @@
 //! `client` and the library see every type, database and key alike.
 
-use crate::support;
-
 use std::collections::BTreeMap;
 use std::fs;
 
@@ -9,7 +7,7 @@ use client::transaction::{Content, Op, Reply, Transaction};
 use client::watch::{Update, WatchOptions};
 use serde_json::{Value, json};
 use support::cluster::{PATIENCE, TestCluster};
-use support::process::{CLIENT, Finished, run};
+use support::process::{Finished, client_program, run};
 
 /// Each type, with a command that creates the key `K`, and what `get` prints after the key.
 const TYPES: [(&str, &str, &str); 5] = [
@@ -33,7 +31,7 @@ impl Store {
     fn client(&self, line: &str) -> Finished {
         let lb = format!("--lb={}", self.0.lb_client());
         let words: Vec<_> = [&lb, "--timeout=60s"].into_iter().chain(line.split('|')).collect();
-        run(CLIENT, self.0.cwd(), &words)
+        run(client_program(), self.0.cwd(), &words)
     }
 
     fn out(&self, line: &str) -> String {
@@ -44,7 +42,7 @@ impl Store {
         fs::write(self.0.cwd().join("script"), script).unwrap();
         let lb = format!("--lb={}", self.0.lb_client());
         let line = r#"exec "$0" "$@" --timeout=60s shell < script"#;
-        run("sh", self.0.cwd(), &["-c", line, CLIENT, &lb, option])
+        run("sh", self.0.cwd(), &["-c", line, client_program(), &lb, option])
     }
 }
 

@@ -2,8 +2,6 @@
 //! the commands that it suggests; `up --demo`; `down`; nodes added by hand; a fixed cluster from
 //! both forms of `config.json`; a load balancer that returns. All servers end with the same files.
 
-use crate::support;
-
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -15,7 +13,7 @@ use support::eventually;
 use support::memcached::Connection;
 use support::places::alone;
 use support::ports::free_port;
-use support::process::{CLIENT, Process, STORE, is_alive, run, signal};
+use support::process::{Process, client_program, is_alive, run, signal, store_program};
 
 #[test]
 fn up_serves_and_down_leaves_no_process() {
@@ -182,8 +180,11 @@ fn nodes_may_listen_elsewhere_than_others_reach_them() {
     home.store(&format!("addlb {}", place(cport, sport))).expect(0);
     home.store(&format!("addsrv --wait 0 {}", place(0, 0))).expect(0);
     home.store(&format!("addsrv {}", place(0, 0))).expect(0);
-    let get = |ip: &str| run(CLIENT, home.cwd(), &["--lb", &format!("{ip}:{cport}"), "get", "k"]);
-    run(CLIENT, home.cwd(), &["--lb", &format!("{ip}:{cport}"), "set", "k", "v"]).expect(0);
+    let get = |ip: &str| {
+        run(client_program(), home.cwd(), &["--lb", &format!("{ip}:{cport}"), "get", "k"])
+    };
+    run(client_program(), home.cwd(), &["--lb", &format!("{ip}:{cport}"), "set", "k", "v"])
+        .expect(0);
     get("127.0.0.1").expect(0).says("v");
 
     home.store("down").expect(0);
@@ -299,7 +300,9 @@ fn fixed_cluster(config: &str, clients: &[u16], shape: &str) {
             assert_eq!(connection.get(&format!("key-{key}")).unwrap().as_deref(), Some(shape));
         }
     }
-    run(STORE, dir.path(), &["status", "--dir", "."]).expect(0).says("Without a load balancer");
+    run(store_program(), dir.path(), &["status", "--dir", "."])
+        .expect(0)
+        .says("Without a load balancer");
     for server in &mut servers {
         assert!(server.terminate().success());
     }
@@ -310,7 +313,7 @@ fn fixed_cluster(config: &str, clients: &[u16], shape: &str) {
         ("log", "log-1.server"),
         ("keystore", "log-1.server"),
     ] {
-        let printed = run(STORE, dir.path(), &[command, place]).expect(0).out;
+        let printed = run(store_program(), dir.path(), &[command, place]).expect(0).out;
         assert!(printed.contains(shape), "{command} {place}: {printed}");
     }
 }

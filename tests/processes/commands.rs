@@ -2,8 +2,6 @@
 //! gone, hang or have no leader; damaged settings; wrong words and keys; removed servers; another
 //! user; mistyped names.
 
-use crate::support;
-
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
@@ -17,7 +15,7 @@ use nix::unistd::Uid;
 use support::background::Background;
 use support::cluster::PATIENCE;
 use support::memcached::Connection;
-use support::process::{CLIENT, STORE, command, finish, run, signal};
+use support::process::{client_program, command, finish, run, signal, store_program};
 use support::{bound, eventually, skipped, wait_for_log};
 
 /// A user that owns nothing.
@@ -42,7 +40,7 @@ fn a_wrong_key_is_told_at_once_and_changes_nothing() {
     std::fs::write(&key, format!("{}\n", "5a".repeat(32))).unwrap();
     let store = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
-        finish(command(STORE, home.cwd(), &words).env("STORE_KEY_FILE", &key))
+        finish(command(store_program(), home.cwd(), &words).env("STORE_KEY_FILE", &key))
     };
     // A new one is stopped again.
     let new = store("addsrv").expect(3);
@@ -276,10 +274,11 @@ fn exit_codes_say_what_kind_of_answer_it_was() {
         home.client(line).expect(code);
     }
     // It is there, and nobody learns of it.
-    let mut unsaid = command(CLIENT, home.cwd(), &["get", "a", "--lb", &home.lb.to_string()]);
+    let mut unsaid =
+        command(client_program(), home.cwd(), &["get", "a", "--lb", &home.lb.to_string()]);
     let full = || std::fs::File::options().write(true).open("/dev/full").unwrap();
     assert_eq!(unsaid.stdout(full()).status().unwrap().code(), Some(2));
-    let mut unsaid = command(STORE, home.cwd(), &["log", "store-data/srv-1"]);
+    let mut unsaid = command(store_program(), home.cwd(), &["log", "store-data/srv-1"]);
     assert_eq!(unsaid.stdout(full()).status().unwrap().code(), Some(2));
     for (line, code) in [
         ("status", 0),
@@ -310,7 +309,7 @@ fn only_a_terminal_gets_colours() {
     assert!(!home.store("status").expect(0).out.contains('\x1b'));
     for (variable, coloured) in [("STORE_NOTHING", true), ("NO_COLOR", false)] {
         let terminal = openpty(None, None).unwrap();
-        let mut status = Command::new(STORE);
+        let mut status = Command::new(store_program());
         status.arg("status").current_dir(home.cwd()).env("TERM", "xterm").env(variable, "1");
         assert!(status.stdout(terminal.slave).status().unwrap().success());
         let mut said = [0; 4096];
@@ -366,7 +365,7 @@ fn a_new_name_beside_a_stopped_server_may_be_a_slip_of_the_hand() {
     // At a terminal, the command asks.
     let terminal = openpty(None, None).unwrap();
     std::fs::File::from(terminal.master.try_clone().unwrap()).write_all(b"no\n").unwrap();
-    let asked = Command::new(STORE)
+    let asked = Command::new(store_program())
         .args(["addsrv", "--name", "srv2"])
         .current_dir(home.cwd())
         .stdin(terminal.slave)
@@ -401,7 +400,7 @@ fn another_user_is_told_whose_the_folder_is() {
     let server = pid(&home, "srv-1");
     // Where that user can reach it.
     let program = home.cwd().join("store");
-    std::fs::copy(STORE, &program).unwrap();
+    std::fs::copy(store_program(), &program).unwrap();
     let open = |path: PathBuf, mode| {
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
     };

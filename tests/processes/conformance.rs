@@ -13,8 +13,6 @@ use support::memcached::Connection;
 use support::stock::Stock;
 use support::{eventually, skipped};
 
-use crate::support;
-
 const PROTOCOLS: [&str; 2] = ["ascii", "binary"];
 
 /// The client of the crate `memcache`.

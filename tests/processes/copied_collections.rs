@@ -5,82 +5,11 @@ use std::fs;
 use std::io::Write;
 use std::process::Stdio;
 
-use crate::support::cluster::{PATIENCE, TestCluster};
-use crate::support::eventually;
-use crate::support::process::{CLIENT, Finished, command};
-use crate::support::resp::Redis;
-
-/// In the year 2100, in milliseconds.
-const LATER_MS: u64 = 4_102_444_800_250;
-
-/// The number of items that [`fill`] stores.
-pub(crate) const FILLED: usize = 11;
-
-/// Stores small and large collections in the selected database, of a cluster or of a Redis.
-pub(crate) fn fill(redis: &mut Redis) {
-    let long = "x".repeat(1000);
-    let many = |count, each: &dyn Fn(usize) -> String| (0..count).map(each).collect::<String>();
-    let mut lines = vec![
-        "RPUSH list b a b".to_owned(),
-        "SADD set 1 2".to_owned(),
-        "ZADD zset 1.5 a -inf b".to_owned(),
-        "XGROUP CREATE empty g $ MKSTREAM".to_owned(),
-        format!("PEXPIREAT list {LATER_MS}"),
-        format!("RPUSH long-list{}", many(600, &|n| format!(" {}{long}", n % 7))),
-        format!("SADD long-set{}", many(600, &|n| format!(" {n}{long}"))),
-        format!("ZADD long-zset{}", many(600, &|n| format!(" {} {n}{long}", n % 9))),
-        format!("HSET long-hash{}", many(1100, &|n| format!(" {n} {long}"))),
-        format!("PEXPIREAT long-set {LATER_MS}"),
-        "MULTI".to_owned(),
-    ];
-    for (key, entries) in [("stream", 3), ("long-stream", 600)] {
-        lines.extend((1..=entries).map(|n| format!("XADD {key} {n}-1 f {n}{long} f again")));
-        lines.extend([
-            format!("XGROUP CREATE {key} all 0"),
-            format!("XGROUP CREATE {key} none $"),
-            format!("XGROUP CREATECONSUMER {key} all idle"),
-            format!("XREADGROUP GROUP all {long} STREAMS {key} >"),
-            format!("XCLAIM {key} all other 0 3-1 RETRYCOUNT 7"),
-            format!("XACK {key} all 1-1"),
-            // It stays pending.
-            format!("XDEL {key} 2-1"),
-            format!("XSETID {key} 900-9"),
-        ]);
-    }
-    lines.push("EXEC".to_owned());
-    for line in lines {
-        let reply = redis.ask(&line);
-        assert!(!reply.starts_with('-'), "{reply}");
-    }
-    assert_eq!(redis.call(&[&b"RPUSH"[..], b"\xff\n", b"\xfe", b""]), ":2");
-}
-
-/// Asserts that both have what [`fill`] stores, as far as Redis's commands show it.
-#[track_caller]
-pub(crate) fn assert_copied(original: &mut Redis, copy: &mut Redis) {
-    let mut lines = vec!["DBSIZE".to_owned(), "XINFO GROUPS empty".to_owned()];
-    for size in ["", "long-"] {
-        lines.extend([
-            format!("LRANGE {size}list 0 -1"),
-            format!("SORT {size}set ALPHA"),
-            format!("ZRANGE {size}zset 0 -1 WITHSCORES"),
-            format!("XRANGE {size}stream - +"),
-            format!("XPENDING {size}stream all"),
-            format!("XINFO GROUPS {size}stream"),
-            format!("XADD {size}stream 900-9 f v"),
-        ]);
-    }
-    lines.extend(["HLEN long-hash".to_owned(), "HMGET long-hash 0 1099".to_owned()]);
-    for line in lines {
-        assert!(original.ask(&line) == copy.ask(&line), "{line}");
-    }
-    for key in ["list", "long-list", "long-set"] {
-        let [wanted, found] = [&mut *original, &mut *copy]
-            .map(|redis| redis.ask(&format!("PEXPIRETIME {key}"))[1..].parse::<i64>().unwrap());
-        assert!(wanted.abs_diff(found) < 60_000, "{key}: {found}");
-    }
-    assert_eq!(copy.call(&[&b"LLEN"[..], b"\xff\n"]), ":2");
-}
+use support::cluster::{PATIENCE, TestCluster};
+use support::collections::{FILLED, LATER_MS, assert_copied, fill};
+use support::eventually;
+use support::process::{Finished, client_program, command};
+use support::resp::Redis;
 
 fn client(cluster: &TestCluster, line: &str) -> Finished {
     cluster.client(&format!("--timeout 60s {line}"))
@@ -198,7 +127,7 @@ fn a_half_loaded_collection_is_hidden_and_survives_a_failover() {
     // Each line fills a batch, so it is sent at once.
     let members = format!(r#""list":["{0}","{0}"]"#, "x".repeat(600_000));
     let lb = format!("--lbport={}", cluster.lb_client().port());
-    let mut load = command(CLIENT, cluster.cwd(), &[&lb, "--timeout=60s", "load", "-"]);
+    let mut load = command(client_program(), cluster.cwd(), &[&lb, "--timeout=60s", "load", "-"]);
     let mut load = load.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut input = load.stdin.take().unwrap();
     input.write_all(part("k", 1, 2, &members).as_bytes()).unwrap();

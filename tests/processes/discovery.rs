@@ -1,8 +1,6 @@
 //! `config get cluster`, as clients with auto discovery use it: they ask one node after another, and
 //! take a list only if its version is higher than any that they have seen.
 
-use crate::support;
-
 use std::net::SocketAddr;
 
 use support::cluster::{PATIENCE, TestCluster};

@@ -1,19 +1,17 @@
 //! `store doctor` on a new machine, beside a healthy cluster, and when a server is away and others
 //! can read the key.
 
-use crate::support;
-
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
 use serde_json::Value;
 use support::background::Background;
-use support::process::{Finished, STORE, command, finish};
+use support::process::{Finished, command, finish, store_program};
 
 /// Runs it without a load balancer from the environment.
 fn doctor(home: &Background, args: &[&str]) -> Finished {
     let args = [&["doctor"], args].concat();
-    finish(command(STORE, home.cwd(), &args).env_remove("STORE_LB"))
+    finish(command(store_program(), home.cwd(), &args).env_remove("STORE_LB"))
 }
 
 /// The state, the text and the advice of each finding about `about`.

@@ -1,8 +1,6 @@
 //! Every command in unsuitable surroundings: a missing folder, the port of another system, a
 //! closed output pipe, another cluster on the machine. `client bench` leaves nothing behind.
 
-use crate::support;
-
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
@@ -15,7 +13,7 @@ use support::bound;
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
 use support::memcached::Connection;
-use support::process::{CLIENT, STORE, command, finish, run, signal};
+use support::process::{client_program, command, finish, run, signal, store_program};
 
 /// No command may take longer to say that it is in the wrong place.
 const SOON: Duration = Duration::from_secs(4);
@@ -73,11 +71,11 @@ fn a_folder_that_is_not_there_is_an_error_and_is_not_made() {
         let only_looks = ["status", "log", "keystore", "verify"].contains(&words(line)[0]);
         let (reader, out) = std::io::pipe().unwrap();
         drop(reader);
-        let mut unread = command(STORE, home.cwd(), &words(line));
+        let mut unread = command(store_program(), home.cwd(), &words(line));
         let status = unread.stdout(out).stderr(Stdio::null()).status().unwrap();
         assert_eq!(status.code(), Some(if only_looks { 0 } else { code }), "{line}, unread");
     }
-    for command in commands(STORE) {
+    for command in commands(store_program()) {
         assert!(lines.iter().any(|(line, ..)| words(line)[0] == command), "{command} is not tried");
     }
     assert_eq!(std::fs::read_dir(home.cwd()).unwrap().count(), 1, "nothing was made");
@@ -138,11 +136,12 @@ fn another_system_is_called_what_it_is() {
             assert!(finished.took < bound(SOON) && finished.out.is_empty(), "{finished:#?}");
         }
         // The variable is used, too.
-        let mut status = command(STORE, home.cwd(), &["status"]);
+        let mut status = command(store_program(), home.cwd(), &["status"]);
         finish(status.env("STORE_LB", &at)).expect(3).complains(what);
         for line in ["get a", "gets a", "set a 1", "incr a", "stats", "version", "bench -n 1"] {
             let line = format!("{line} --timeout 300ms --lb {at}");
-            let finished = run(CLIENT, home.cwd(), &words(&line)).expect(3).complains(&at);
+            let finished =
+                run(client_program(), home.cwd(), &words(&line)).expect(3).complains(&at);
             assert!(finished.took < bound(SOON) && finished.out.is_empty(), "{finished:#?}");
         }
     };
@@ -174,8 +173,9 @@ fn a_host_with_servers_only_asks_their_load_balancer() {
         std::fs::copy(cluster.home().join(file), host.join(file)).unwrap();
     }
     let cwd = cluster.cwd().join("host");
-    let store =
-        |line: &str| finish(command(STORE, &cwd, &words(line)).env("STORE_LB", other.to_string()));
+    let store = |line: &str| {
+        finish(command(store_program(), &cwd, &words(line)).env("STORE_LB", other.to_string()))
+    };
     let status: serde_json::Value =
         serde_json::from_str(&store("status --json").expect(0).out).unwrap();
     assert_eq!(status["lb"]["client"], cluster.lb_client().to_string(), "{status}");
@@ -223,14 +223,14 @@ fn commands_end_with_their_reader_also_while_they_wait() {
     home.up(2);
     home.client("set hello world").expect(0);
     for line in ["status --watch --json", "log store-data/srv-1 --follow"] {
-        let mut command = command(STORE, home.cwd(), &words(line));
+        let mut command = command(store_program(), home.cwd(), &words(line));
         let (child, reader) = reading(command.env("STORE_LB", home.lb.to_string()), 1);
         drop(reader);
         ends(child, 0, line);
     }
     // The shell may still get writes from its script. It ends with 0 only if it has left none out.
     for (script, code) in [(String::new(), 0), ("get hello\n".repeat(300), 2)] {
-        let mut command = command(CLIENT, home.cwd(), &["shell"]);
+        let mut command = command(client_program(), home.cwd(), &["shell"]);
         let command = command.env("STORE_LB", home.lb.to_string()).stdin(Stdio::piped());
         let (mut child, reader) = reading(command, 0);
         drop(reader);
@@ -240,7 +240,7 @@ fn commands_end_with_their_reader_also_while_they_wait() {
     // The server continues, only the command does not wait any more.
     let suspended = common::os::folder_lock::holder(&home.home().join("srv-1")).unwrap();
     signal(suspended, Signal::SIGSTOP);
-    let (child, reader) = reading(&mut command(STORE, home.cwd(), &["addsrv"]), 5);
+    let (child, reader) = reading(&mut command(store_program(), home.cwd(), &["addsrv"]), 5);
     drop(reader);
     ends(child, 0, "addsrv");
     assert!(common::os::folder_lock::holder(&home.home().join("srv-3")).is_some());
@@ -267,7 +267,7 @@ fn a_load_leaves_nothing_behind_and_touches_no_other_key() {
     // Interrupted, in each of the ways.
     for (by, code) in [(Some(Signal::SIGINT), 130), (Some(Signal::SIGTERM), 143), (None, 0)] {
         let line = format!("{load} --duration 600s --lb {}", home.lb);
-        let (child, reader) = reading(&mut command(CLIENT, home.cwd(), &words(&line)), 0);
+        let (child, reader) = reading(&mut command(client_program(), home.cwd(), &words(&line)), 0);
         eventually("it sets keys", PATIENCE, || match items() {
             items if items == "501" => Ok(()),
             items => Err(items),
@@ -313,7 +313,7 @@ fn a_node_that_ends_slowly_is_waited_for_and_named() {
     eventually("it holds the folder", PATIENCE, || {
         common::os::folder_lock::holder(&folder).ok_or_else(|| "nobody does".to_owned())
     });
-    let mut stop = command(STORE, home.cwd(), &["stop", "srv-1"]);
+    let mut stop = command(store_program(), home.cwd(), &["stop", "srv-1"]);
     let mut stop = stop.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
     BufReader::new(stop.stderr.take().unwrap()).read_line(&mut line).unwrap();

@@ -9,13 +9,11 @@ use common::os::folder_lock::holder;
 use nix::sys::signal::Signal;
 use support::background::Background;
 use support::memcached::Connection;
-use support::process::{CLIENT, Finished, run, signal};
+use support::process::{Finished, client_program, run, signal};
 use support::wait_for_log;
 
-use crate::support;
-
 fn client(home: &Background, line: &str) -> Finished {
-    run(CLIENT, home.cwd(), &line.split(' ').collect::<Vec<_>>())
+    run(client_program(), home.cwd(), &line.split(' ').collect::<Vec<_>>())
 }
 
 #[test]

@@ -1,8 +1,6 @@
 //! Three servers as a cache, with `--evict lru` and a memory limit. A full cache still stores,
 //! items in use survive, and all servers evict the same items, also under the next leader.
 
-use crate::support;
-
 use std::collections::BTreeMap;
 
 use support::cluster::{PATIENCE, TestCluster};

@@ -1,8 +1,6 @@
 //! 3 and 5 servers whose leaders are killed. A new leader follows within 5 s, and there are never
 //! two in one term. Without a majority, nothing is acknowledged. Service resumes by itself.
 
-use crate::support;
-
 use std::time::{Duration, Instant};
 
 use support::bound;

@@ -2,8 +2,6 @@
 //! balancer, and at a memcached beside them.
 
 use crate::differential::{exchange, frame};
-use crate::support;
-
 use std::net::SocketAddr;
 
 use support::cluster::{PATIENCE, TestCluster};

@@ -4,7 +4,7 @@
 //! `UPDATE_GOLDEN=1 cargo test --test processes golden_folders::` makes the folder of the
 //! newest format if it is not there, and writes what the commands print.
 
-use crate::{golden_maker, support};
+use crate::golden_maker;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use model::operation::{Event, Events};
 use support::background::Background;
 use support::copy_folder;
 use support::ports::free_port;
-use support::process::{STORE, run};
+use support::process::{run, store_program};
 
 /// Commands, and the files that hold what they print.
 const PRINTED: &[(&str, &str)] = &[
@@ -74,7 +74,7 @@ fn the_commands_print_what_is_stored_beside(version: &Path) {
     copy_folder(version, &dir);
     for (line, file) in PRINTED {
         let args: Vec<_> = line.split(' ').collect();
-        let finished = run(STORE, &dir, &args).expect(0);
+        let finished = run(store_program(), &dir, &args).expect(0);
         if updates() {
             fs::write(version.join(file), &finished.out).unwrap();
         }

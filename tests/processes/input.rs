@@ -1,14 +1,12 @@
 //! Values and files as people type and save them, and the store's text at a terminal.
 
-use crate::support;
-
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
 use support::background::Background;
 use support::cluster::PATIENCE;
 use support::eventually;
-use support::process::{CLIENT, STORE, command, finish, run};
+use support::process::{client_program, command, finish, run, store_program};
 use support::terminal::Terminal;
 
 /// `text` as Windows PowerShell's `>` saves it.
@@ -57,7 +55,7 @@ fn sizes_times_and_names_are_read_as_people_type_them() {
     home.client("ttl b").expect(1);
 
     let list = format!("memcached://{0}, {0}", home.lb);
-    run(STORE, home.cwd(), &["status", "--lb", &list]).expect(0).says("srv-1");
+    run(store_program(), home.cwd(), &["status", "--lb", &list]).expect(0).says("srv-1");
     home.store("log srv-1").expect(0).says(" a v");
     home.store("keystore srv-1").expect(0).says("a v");
     home.store("backup a.backup --from srv-1").expect(0);
@@ -111,14 +109,14 @@ fn a_terminal_gets_no_control_characters_from_the_store() {
     up(&home, "");
     home.client(&format!("set k\u{9b} {VALUE}")).expect(0);
     for (program, line) in [
-        (CLIENT, "get k\u{9b}"),
-        (CLIENT, "get k\u{9b} --raw"),
-        (CLIENT, "get k\u{9b} --value-only"),
-        (CLIENT, "gets k\u{9b} --json"),
-        (CLIENT, "dump"),
-        (STORE, "log srv-1"),
-        (STORE, "log srv-1 --json"),
-        (STORE, "keystore srv-1 --json"),
+        (client_program(), "get k\u{9b}"),
+        (client_program(), "get k\u{9b} --raw"),
+        (client_program(), "get k\u{9b} --value-only"),
+        (client_program(), "gets k\u{9b} --json"),
+        (client_program(), "dump"),
+        (store_program(), "log srv-1"),
+        (store_program(), "log srv-1 --json"),
+        (store_program(), "keystore srv-1 --json"),
     ] {
         let screen = shown(&home, program, line, "end");
         // A progress bar has escape sequences of its own.

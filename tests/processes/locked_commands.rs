@@ -1,8 +1,6 @@
 //! `client lock` as a wrapper: no process of the command is left when the lock passes on, however
 //! the holder ends. Signals, the terminal and the standard streams work as with `flock` and `timeout`.
 
-use crate::support;
-
 use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;

@@ -1,11 +1,9 @@
 //! bash completes commands and options, and each command has a manual page.
 
-use crate::support;
-
 use std::fs;
 use std::process::Command;
 
-use support::process::{STORE, finish, run};
+use support::process::{finish, run, store_program};
 use tempfile::TempDir;
 
 /// Asks bash what it would offer for a command line.
@@ -27,8 +25,9 @@ fn offered(script: &str, function: &str, line: &str) -> Vec<String> {
 #[test]
 fn shells_complete_commands_and_options() {
     let temp = TempDir::new().unwrap();
-    let script =
-        |line: &str| run(STORE, temp.path(), &line.split(' ').collect::<Vec<_>>()).expect(0).out;
+    let script = |line: &str| {
+        run(store_program(), temp.path(), &line.split(' ').collect::<Vec<_>>()).expect(0).out
+    };
     let store = script("completions bash");
     assert_eq!(offered(&store, "_store", "store trans"), ["transfer"]);
     let options = offered(&store, "_store", "store addsrv --jo");
@@ -43,13 +42,13 @@ fn shells_complete_commands_and_options() {
 fn there_is_a_manual_page_for_each_command() {
     let temp = TempDir::new().unwrap();
     let dir = temp.path().join("new/man1");
-    run(STORE, temp.path(), &["man", dir.to_str().unwrap()]).expect(0).says("store.1");
+    run(store_program(), temp.path(), &["man", dir.to_str().unwrap()]).expect(0).says("store.1");
     let page = |name: &str| fs::read_to_string(dir.join(name)).unwrap();
     assert!(page("store.1").contains("store\\-transfer(1)"));
     assert!(page("store-addsrv.1").contains("\\-\\-join"));
     assert!(page("client-get.1").starts_with(".ie"), "{}", page("client-get.1"));
     let in_a_file = temp.path().join("file");
     fs::write(&in_a_file, "").unwrap();
-    let refused = run(STORE, temp.path(), &["man", in_a_file.to_str().unwrap()]);
+    let refused = run(store_program(), temp.path(), &["man", in_a_file.to_str().unwrap()]);
     refused.expect(2).complains("cannot write manual pages to");
 }

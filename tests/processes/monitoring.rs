@@ -1,8 +1,6 @@
 //! The HTTP port: metrics, alerts and the Grafana dashboard fit the manual; health and readiness;
 //! the dashboard shows a failover within two seconds; bad and slow HTTP clients.
 
-use crate::support;
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

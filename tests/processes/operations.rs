@@ -2,8 +2,6 @@
 //! `verify` on live, stopped and damaged folders; a backup that becomes a new cluster, unless it
 //! is damaged; `recover` with one survivor, whose old fellow members stay out.
 
-use crate::support;
-
 use std::fs;
 use std::io::Read;
 use std::path::Path;
@@ -17,7 +15,7 @@ use support::eventually;
 use support::load::Load;
 use support::memcached::Connection;
 use support::ports::free_port;
-use support::process::{STORE, Said};
+use support::process::{Said, store_program};
 
 fn cluster_id(home: &Background) -> String {
     let status: Value = serde_json::from_str(&home.store("status --json").expect(0).out).unwrap();
@@ -62,7 +60,7 @@ fn log_and_keystore_have_ranges_json_and_follow() {
     assert_eq!((&item["value"], &item["flags"]), (&"\0\u{7f}".into(), &7.into()));
 
     // Follows while the server runs, and ends with it.
-    let mut follow = Command::new(STORE)
+    let mut follow = Command::new(store_program())
         .args(["log", dir, "--follow", "--from", &(index + 1).to_string()])
         .stdout(Stdio::piped())
         .spawn()
@@ -175,7 +173,11 @@ fn a_backup_becomes_a_new_cluster() {
     let lbport =
         format!("backup two.backup --lbip {} --lbport 5002 --name srv-1 --force", home.lb.ip());
     home.store(&lbport).expect(0);
-    let piped = Command::new(STORE).args(["backup", "-"]).current_dir(home.cwd()).output().unwrap();
+    let piped = Command::new(store_program())
+        .args(["backup", "-"])
+        .current_dir(home.cwd())
+        .output()
+        .unwrap();
     assert!(piped.status.success());
     fs::write(home.cwd().join("piped.backup"), &piped.stdout).unwrap();
     home.store("verify piped.backup two.backup").expect(0);
@@ -244,7 +246,7 @@ fn bad_backups(home: &Background, good: &Path) {
     // The same from standard input. Only the complete backup becomes a cluster.
     let from_input = |file: &Path, dir: &str| {
         let ports = [free_port(), free_port()].map(|port| port.to_string());
-        let mut restore = Command::new(STORE);
+        let mut restore = Command::new(store_program());
         restore.args(["restore", "-", "--dir", dir, "--cport", &ports[0], "--sport", &ports[1]]);
         let input = fs::File::open(file).unwrap();
         restore.current_dir(home.cwd()).stdin(input).output().unwrap().status.code()
@@ -273,7 +275,7 @@ fn a_backup_holds_what_was_acknowledged_whoever_leads() {
                 other => Err(other.to_owned()),
             }
         });
-        let backup = Command::new(STORE)
+        let backup = Command::new(store_program())
             .args(format!("backup {round}.backup {ports}").split_whitespace())
             .args(["--dir", &cluster.home().display().to_string()])
             .current_dir(cluster.cwd())
@@ -374,7 +376,7 @@ fn a_server_of_a_fixed_cluster_is_backed_up_too() {
     let port = free_port();
     let config = format!("{{\"Ser\": {{\"1\": \"127.0.0.1:{port}\"}}}}");
     fs::write(home.cwd().join("config.json"), config).unwrap();
-    let mut server = Command::new(STORE)
+    let mut server = Command::new(store_program())
         .args(["run", "1", "config.json", "log-1", "keystore-1"])
         .current_dir(home.cwd())
         .stdout(Stdio::null())

@@ -3,10 +3,10 @@
 use std::fs;
 use std::net::Ipv4Addr;
 
-use crate::support::background::{Background, own_ip};
-use crate::support::cluster::PATIENCE;
-use crate::support::process::{Finished, STORE, command, finish};
-use crate::support::{elections, eventually};
+use support::background::{Background, own_ip};
+use support::cluster::PATIENCE;
+use support::process::{Finished, command, finish, store_program};
+use support::{elections, eventually};
 
 struct Hosts {
     home: Background,
@@ -34,7 +34,7 @@ impl Hosts {
     fn store(&self, host: u8, line: &str) -> Finished {
         let line = format!("{line} --dir host-{host}");
         let words: Vec<_> = line.split(' ').collect();
-        finish(command(STORE, self.home.cwd(), &words).envs([elections::timeouts()]))
+        finish(command(store_program(), self.home.cwd(), &words).envs([elections::timeouts()]))
     }
 
     fn add(&self, host: u8, line: &str) -> Finished {

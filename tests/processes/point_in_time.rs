@@ -1,8 +1,6 @@
 //! A restore to exact indexes and times, with a log that was kept: from a backup, or from the
 //! first entry on.
 
-use crate::support;
-
 use std::path::Path;
 
 use serde_json::Value;

@@ -1,7 +1,5 @@
 //! `store log`, `store keystore` and `store verify` with the collections that real commands make.
 
-use crate::support;
-
 use serde_json::Value;
 use support::background::Background;
 use support::resp::Redis;

@@ -7,8 +7,6 @@
 //! differs for a reason, is marked; the reasons are in `docs/differences.md`.
 
 use crate::differential::{self, mutated};
-use crate::support;
-
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;

@@ -6,9 +6,7 @@ use common::os::folder_lock::holder;
 use support::background::Background;
 use support::load::Load;
 use support::memcached::Connection;
-use support::process::{STORE, command, finish};
-
-use crate::support;
+use support::process::{command, finish, store_program};
 
 const SERVERS: [&str; 3] = ["srv-1", "srv-2", "srv-3"];
 
@@ -68,7 +66,8 @@ fn nodes_take_options_from_variables_and_read_their_file_again() {
         lines.unwrap().iter().find_map(value).unwrap()
     };
     save("enable-shutdown = true\r\n[lb]\r\nmax-connections = 77");
-    let mut up = command(STORE, home.cwd(), &["up", "--config", "store.toml", "-d", "-t", "4"]);
+    let mut up =
+        command(store_program(), home.cwd(), &["up", "--config", "store.toml", "-d", "-t", "4"]);
     up.args(["-R", "20"]);
     up.env("STORE_IDLE_TIMEOUT", "99s").env("STORE_LOG_FORMAT", "json");
     finish(&mut up).expect(0).complains("-R has no effect");
@@ -106,12 +105,12 @@ fn a_node_of_a_supervisor_is_left_to_it() {
     let home = Background::new();
     let dir = home.cwd().join("other");
     let line = "addlb --foreground --cport 0 --sport 0 --http off --dir other";
-    let mut lb = command(STORE, home.cwd(), &line.split(' ').collect::<Vec<_>>());
+    let mut lb = command(store_program(), home.cwd(), &line.split(' ').collect::<Vec<_>>());
     let mut lb = lb.stderr(std::process::Stdio::null()).spawn().unwrap();
     support::deadline::ready("the load balancer", || {
         fs::metadata(dir.join("lb-1/settings.json")).map_err(|error| error.to_string())
     });
-    let mut restart = command(STORE, home.cwd(), &["restart", "--all"]);
+    let mut restart = command(store_program(), home.cwd(), &["restart", "--all"]);
     let refused = finish(restart.env("STORE_DIR", &dir));
     let runs = lb.try_wait().unwrap().is_none();
     lb.kill().unwrap();

@@ -11,8 +11,6 @@ use support::ports::free_port;
 use support::process::{command, finish};
 use support::pulse::Pulse;
 
-use crate::support;
-
 const NODES: [&str; 4] = ["lb-1", "srv-1", "srv-2", "srv-3"];
 
 /// Waits until the log of each node has `count` lines of the audit log with `text`.

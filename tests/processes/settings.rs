@@ -1,7 +1,5 @@
 //! The settings and the users of a cluster: nodes inherit them, and they change while it runs.
 
-use crate::support;
-
 use std::fs;
 use std::net::SocketAddr;
 
@@ -11,7 +9,7 @@ use support::cluster::PATIENCE;
 use support::memcached::Connection;
 use support::{eventually, wait_for_log};
 
-use super::access::write_certificates;
+use support::certificates::write_certificates;
 
 const UNAUTHENTICATED: &str = "CLIENT_ERROR unauthenticated";
 const NO_MEMORY: &str = "SERVER_ERROR out of memory";

@@ -1,14 +1,12 @@
 //! `client shell` at a terminal completes lines and remembers them.
 
-use crate::support;
-
 use std::fs;
 use std::path::Path;
 use std::process::Child;
 
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
-use support::process::{CLIENT, command};
+use support::process::{client_program, command};
 use support::terminal::Terminal;
 
 /// A shell, and who sits in front of it.
@@ -20,7 +18,7 @@ struct Typist {
 impl Typist {
     fn sit_down(cluster: &TestCluster, home: &Path) -> Typist {
         let lb = cluster.lb_client().to_string();
-        let mut shell = command(CLIENT, cluster.cwd(), &["shell", "--lb", &lb]);
+        let mut shell = command(client_program(), cluster.cwd(), &["shell", "--lb", &lb]);
         let (shell, terminal) = Terminal::start(shell.env("HOME", home).env("TERM", "xterm"), None);
         let mut typist = Typist { shell, terminal };
         typist.sees("store> ");

@@ -4,8 +4,6 @@
 //! Telegraf's plugin reads `stats`. Both look figures up by name, and leave out a chart if its name
 //! is missing. The exporter reports `memcached_up 0` if a value has another form than it expects.
 
-use crate::support;
-
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 

@@ -13,11 +13,9 @@ use common::quic::{ClusterKey, Endpoint, Lane, Receive};
 use model::version::Versions;
 use support::cluster::{PATIENCE, TestCluster};
 use support::ports::free_port;
-use support::process::{STORE, run};
+use support::process::{run, store_program};
 use support::{eventually, wait_for_log};
 use tokio::sync::mpsc;
-
-use crate::support;
 
 const OWN_FOLDER: FolderId = FolderId(0xF0);
 
@@ -194,7 +192,7 @@ fn a_server_of_another_cluster_is_refused() {
     let dir = dir.display().to_string();
     let store = |line: &str| {
         let words: Vec<_> = line.split_whitespace().collect();
-        run(STORE, std::path::Path::new(&home), &words)
+        run(store_program(), std::path::Path::new(&home), &words)
     };
     let other = Other(&dir);
     store(&format!("addlb --dir {dir} --cport {client} --sport {server} --expect 1")).expect(0);
@@ -246,7 +244,7 @@ struct Other<'a>(&'a str);
 
 impl Drop for Other<'_> {
     fn drop(&mut self) {
-        run(STORE, std::path::Path::new(self.0), &["down", "--dir", self.0]);
+        run(store_program(), std::path::Path::new(self.0), &["down", "--dir", self.0]);
     }
 }
 

@@ -1,7 +1,5 @@
 //! Transactions by the library's builder and by `client txn`.
 
-use crate::support;
-
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
@@ -11,7 +9,7 @@ use client::transaction::{
 };
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
-use support::process::{CLIENT, run};
+use support::process::{client_program, run};
 use support::stock::Stock;
 use support::{Stop, eventually};
 
@@ -168,7 +166,7 @@ fn the_command_line_has_them(cluster: &TestCluster) {
     let txn = |line: &str| {
         let words: Vec<_> =
             ["--lb", &lb, "--timeout=60s", "txn"].into_iter().chain(line.split('|')).collect();
-        run(CLIENT, cluster.cwd(), &words)
+        run(client_program(), cluster.cwd(), &words)
     };
     cluster.client("set alice 100").expect(0);
     let pay = "--if|value alice 100|--then|decr alice 30|--then|incr bob 30|--else|get alice";

@@ -4,8 +4,6 @@
 //!
 //! A debug build plays the newer program. `docs/upgrades.md` has the promises.
 
-use crate::support;
-
 use std::net::SocketAddr;
 
 use support::cluster::{PATIENCE, TestCluster};

@@ -1,8 +1,6 @@
 //! `store status --watch` at a terminal shows the cluster, and leaves the terminal as it was, also
 //! after SIGTERM. Elsewhere it prints plain text.
 
-use crate::support;
-
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 
@@ -11,7 +9,7 @@ use nix::sys::signal::Signal;
 use support::background::Background;
 use support::cluster::PATIENCE;
 use support::eventually;
-use support::process::{STORE, command, signal};
+use support::process::{command, signal, store_program};
 use support::terminal::Terminal;
 
 /// Begins and ends the view: what was on the terminal before comes back.
@@ -27,7 +25,7 @@ struct Viewer {
 impl Viewer {
     fn sit_down(home: &Background, no_color: &str) -> Viewer {
         let size = Winsize { ws_row: 40, ws_col: 120, ws_xpixel: 0, ws_ypixel: 0 };
-        let mut view = command(STORE, home.cwd(), &["status", "--watch"]);
+        let mut view = command(store_program(), home.cwd(), &["status", "--watch"]);
         view.env("TERM", "xterm").env("NO_COLOR", no_color);
         let (view, terminal) = Terminal::start(&mut view, Some(&size));
         let viewer = Viewer { view, terminal };
@@ -73,7 +71,7 @@ fn a_terminal_shows_the_cluster_until_somebody_leaves() {
 fn without_a_terminal_it_is_plain_text_again_and_again() {
     let home = Background::new();
     home.up(1);
-    let mut watch = command(STORE, home.cwd(), &["status", "--watch"]);
+    let mut watch = command(store_program(), home.cwd(), &["status", "--watch"]);
     let mut watch = watch.stdout(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(watch.stdout.take().unwrap()).lines().map(Result::unwrap);
     let lines = lines.inspect(|line| assert!(!line.contains('\x1b'), "{line:?}"));

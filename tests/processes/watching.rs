@@ -1,7 +1,5 @@
 //! Watches by the library and by `client watch`, the waiters of locks, and the examples.
 
-use crate::support;
-
 #[path = "../../client/examples/configuration.rs"]
 #[expect(dead_code, reason = "its `main`")]
 mod configuration;
@@ -22,7 +20,7 @@ use client::{Cluster, Lock, LockOptions, Options};
 use nix::sys::signal::Signal;
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
-use support::process::{CLIENT, Said, command, finish, signal};
+use support::process::{Said, client_program, command, finish, signal};
 use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
 
@@ -148,7 +146,7 @@ impl Running {
 
 fn client(cluster: &TestCluster, words: &[&str]) -> std::process::Command {
     let lb = cluster.lb_client().to_string();
-    command(CLIENT, cluster.cwd(), &[&["--lb", &lb, "--timeout", "60s"], words].concat())
+    command(client_program(), cluster.cwd(), &[&["--lb", &lb, "--timeout", "60s"], words].concat())
 }
 
 /// The id of the next line, and its other words.

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Admin, TOKEN, start};
-use crate::support::resp::Redis;
+use support::resp::Redis;
 
 fn ask(admin: &Admin<'_>, path: &str, asked: &Value) -> Value {
     let answer = admin.post(path, &asked.to_string());

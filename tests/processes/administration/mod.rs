@@ -3,8 +3,6 @@
 
 mod collections;
 
-use crate::support;
-
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use crate::support::resp::{Redis, command};
+use support::resp::{Redis, command};
 
 /// Each is sent at once. Redis unsubscribes from all channels in no fixed order, so those commands
 /// find at most one.

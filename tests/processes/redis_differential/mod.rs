@@ -18,10 +18,10 @@ mod template;
 
 use std::time::{Duration, Instant};
 
-use crate::support::cluster::{PATIENCE, TestCluster};
-use crate::support::resp::Redis;
-use crate::support::stock::Stock;
 use generator::{KINDS_OF_ROUNDS, Round};
+use support::cluster::{PATIENCE, TestCluster};
+use support::resp::Redis;
+use support::stock::Stock;
 
 /// `None`, and a loud word, without Redis 7.4.
 fn start_redis() -> Option<Stock> {
@@ -30,7 +30,7 @@ fn start_redis() -> Option<Stock> {
     if !Redis::open(redis.address).unwrap().ask("info server").contains("redis_version:7.4.") {
         let remedy = "Put the redis-server of Redis 7.4 first in the PATH, or run `.ci/install && \
                       source .ci/path.sh`";
-        crate::support::skipped("a comparison with Redis", "another version", remedy);
+        support::skipped("a comparison with Redis", "another version", remedy);
         return None;
     }
     Some(redis)

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use crate::support::resp::Redis;
+use support::resp::Redis;
 
 /// All but `expired`, which Redis publishes whenever it comes across the key.
 const CLASSES: &str = "g$lshztnKE";

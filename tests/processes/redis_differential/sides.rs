@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use super::reply::Reply;
-use crate::support::resp::{Redis, command};
+use support::resp::{Redis, command};
 
 /// A connection to one server.
 pub(crate) struct Side(Redis);

@@ -9,11 +9,11 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
 use super::ask_all;
-use crate::access::write_certificates;
-use crate::support::background::Background;
-use crate::support::cluster::PATIENCE;
-use crate::support::resp::Redis;
-use crate::support::{self, http};
+use support::background::Background;
+use support::certificates::write_certificates;
+use support::cluster::PATIENCE;
+use support::http;
+use support::resp::Redis;
 
 pub(super) fn with_tls(home: &Background, address: SocketAddr) -> Redis {
     let mut roots = rustls::RootCertStore::empty();

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use super::{ask_all, nodes, pipeline};
-use crate::support::cluster::{PATIENCE, TestCluster};
-use crate::support::eventually;
-use crate::support::resp::Redis;
+use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
+use support::resp::Redis;
 
 fn wait_for_waiters(node: SocketAddr, count: usize) {
     let mut client = Redis::open(node).unwrap();

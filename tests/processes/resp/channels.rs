@@ -9,13 +9,13 @@ use nix::sys::signal::Signal;
 
 use super::access::with_tls;
 use super::{ask_all, nodes, pipeline};
-use crate::access::write_certificates;
-use crate::support::background::Background;
-use crate::support::cluster::{PATIENCE, TestCluster};
-use crate::support::ports::free_port;
-use crate::support::process::signal;
-use crate::support::resp::{Redis, command};
-use crate::support::{Stop, eventually};
+use support::background::Background;
+use support::certificates::write_certificates;
+use support::cluster::{PATIENCE, TestCluster};
+use support::ports::free_port;
+use support::process::signal;
+use support::resp::{Redis, command};
+use support::{Stop, eventually};
 
 fn subscriber(node: SocketAddr, channel: &str) -> Redis {
     let mut client = Redis::open(node).unwrap();

@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 
 use super::{ask_all, pipeline};
-use crate::support::background::Background;
-use crate::support::cluster::{PATIENCE, TestCluster};
-use crate::support::resp::Redis;
-use crate::support::{eventually, wait_for_log};
+use support::background::Background;
+use support::cluster::{PATIENCE, TestCluster};
+use support::resp::Redis;
+use support::{eventually, wait_for_log};
 
 const MEMBERS_PER_COMMAND: usize = 2000;
 

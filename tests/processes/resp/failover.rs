@@ -6,9 +6,9 @@ use std::thread;
 
 use super::ask_all;
 use super::watch::executes;
-use crate::support::cluster::{PATIENCE, TestCluster};
-use crate::support::resp::{Redis, command};
-use crate::support::{Stop, eventually};
+use support::cluster::{PATIENCE, TestCluster};
+use support::resp::{Redis, command};
+use support::{Stop, eventually};
 
 const CLIENTS: u64 = 4;
 

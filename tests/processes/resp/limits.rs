@@ -6,9 +6,9 @@ use std::thread;
 use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_TRANSACTION_BYTES};
 
 use super::{ask_all, pipeline};
-use crate::support::cluster::{PATIENCE, TestCluster};
-use crate::support::memcached::Connection;
-use crate::support::resp::{Redis, command};
+use support::cluster::{PATIENCE, TestCluster};
+use support::memcached::Connection;
+use support::resp::{Redis, command};
 
 pub(super) fn large_requests_and_replies(node: SocketAddr) {
     let mut client = Redis::open(node).unwrap();

@@ -1,8 +1,8 @@
 //! Transactions, scripts and replies of the sizes that ordinary programs have.
 
 use super::{ask_all, nodes};
-use crate::support::cluster::TestCluster;
-use crate::support::resp::{Redis, command};
+use support::cluster::TestCluster;
+use support::resp::{Redis, command};
 
 /// Runs `each` for the numbers below `count` in one `MULTI`, and returns the reply to `EXEC`.
 fn multi(client: &mut Redis, count: usize, each: impl Fn(usize) -> String) -> String {

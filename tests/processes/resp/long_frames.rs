@@ -3,8 +3,8 @@
 use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_FRAME_BYTES};
 
 use super::{ask_all, nodes};
-use crate::support::cluster::TestCluster;
-use crate::support::resp::Redis;
+use support::cluster::TestCluster;
+use support::resp::Redis;
 
 #[test]
 fn more_than_a_frame_passes_a_follower_and_a_load_balancer() {

@@ -13,8 +13,6 @@ mod tools;
 mod watch;
 mod xread;
 
-use crate::support;
-
 use std::net::SocketAddr;
 
 use model::transaction::{Builder, Condition, Reply, Shape, Test};

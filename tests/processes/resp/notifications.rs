@@ -1,8 +1,8 @@
 //! `CONFIG SET` and keyspace notifications, as a store of sessions uses them.
 
-use crate::support::cluster::{PATIENCE, TestCluster};
-use crate::support::eventually;
-use crate::support::resp::Redis;
+use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
+use support::resp::Redis;
 
 #[test]
 fn each_session_expires_once_through_a_failover() {

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 
 use super::{ask_all, pipeline};
-use crate::support::background::Background;
-use crate::support::cluster::{PATIENCE, TestCluster};
-use crate::support::ports::free_port;
-use crate::support::process::Said;
-use crate::support::resp::Redis;
-use crate::support::{eventually, has, http};
+use support::background::Background;
+use support::cluster::{PATIENCE, TestCluster};
+use support::ports::free_port;
+use support::process::Said;
+use support::resp::Redis;
+use support::{eventually, has, http};
 
 const EXPORTER: &str = "prometheus-redis-exporter";
 

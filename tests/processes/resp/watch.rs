@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use super::ask_all;
-use crate::support::cluster::PATIENCE;
-use crate::support::eventually;
-use crate::support::resp::Redis;
+use support::cluster::PATIENCE;
+use support::eventually;
+use support::resp::Redis;
 
 /// Whether a transaction of this client runs.
 pub(super) fn executes(client: &mut Redis) -> bool {

@@ -13,7 +13,7 @@
 //! time.
 //!
 //! The port of a node bounds what it reads from sockets and has not written to them yet. It
-//! needs real sockets, so `tests/processes/greedy.rs` and `soak.rs` check that.
+//! needs real sockets, so `tests/faults/greedy.rs` and `soak.rs` check that.
 
 use std::time::Duration;
 

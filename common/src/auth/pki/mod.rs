@@ -9,7 +9,7 @@
 //! | `file.rs` | finds certificates, keys and revocation lists in a file |
 //! | `flaws.rs` | says why a key or a certificate is refused |
 //!
-//! `tests/processes/certificates.rs` runs the commands in these messages.
+//! `tests/shipping/certificates.rs` runs the commands in these messages.
 
 mod file;
 mod flaws;

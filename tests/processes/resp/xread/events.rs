@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 
 use super::{all_nodes, ask_all, entries, info_id, present, told, trio};
-use crate::support::cluster::TestCluster;
-use crate::support::memcached::Connection;
-use crate::support::resp::{Redis, command};
-use crate::support::stock::Stock;
+use support::cluster::TestCluster;
+use support::memcached::Connection;
+use support::resp::{Redis, command};
+use support::stock::Stock;
 
 /// In the year 2100.
 const LATE: &str = "4102444800000";

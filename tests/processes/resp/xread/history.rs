@@ -3,11 +3,11 @@
 use std::fs;
 
 use super::{all_nodes, ask_all, entries, figure, info_id, present, told, trio, wait_for_figure};
-use crate::support::background::Background;
-use crate::support::cluster::{PATIENCE, TestCluster};
-use crate::support::ports::free_port;
-use crate::support::resp::Redis;
-use crate::support::{eventually, wait_for_log};
+use support::background::Background;
+use support::cluster::{PATIENCE, TestCluster};
+use support::ports::free_port;
+use support::resp::Redis;
+use support::{eventually, wait_for_log};
 
 const READ_ALL: &str = "XREAD STREAMS changes:r/ 0";
 

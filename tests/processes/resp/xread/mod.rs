@@ -11,13 +11,13 @@ use model::operation::EventId;
 
 use super::access::with_tls;
 use super::ask_all;
-use crate::access::write_certificates;
-use crate::support::background::Background;
-use crate::support::cluster::{PATIENCE, TestCluster};
-use crate::support::eventually;
-use crate::support::memcached::Connection;
-use crate::support::ports::free_port;
-use crate::support::resp::Redis;
+use support::background::Background;
+use support::certificates::write_certificates;
+use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
+use support::memcached::Connection;
+use support::ports::free_port;
+use support::resp::Redis;
 
 /// The entries in a reply: each id with its event, key, value and further fields, separated by
 /// blanks. No key or value may have a bracket or a comma.

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 
 use super::{ask_all, entries, figure, present, told, trio, wait_for_figure};
-use crate::support::cluster::{PATIENCE, TestCluster};
-use crate::support::eventually;
-use crate::support::memcached::Connection;
-use crate::support::process::resident_kib;
-use crate::support::resp::Redis;
+use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
+use support::memcached::Connection;
+use support::process::resident_kib;
+use support::resp::Redis;
 
 fn blocked(node: SocketAddr, streams: &str) -> Redis {
     let mut client = Redis::open(node).unwrap();

@@ -2,7 +2,7 @@
 //!
 //! Each server has points on a ring of 32-bit numbers, which follow from its name and its share of
 //! the weights. A key belongs to the first point at or after its hash. Every oddity here is
-//! twemproxy's, and `tests/processes/scaling` compares the result with that program.
+//! twemproxy's, and `tests/shipping/scaling` compares the result with that program.
 
 use std::ffi::c_char;
 

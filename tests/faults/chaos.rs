@@ -1,0 +1,182 @@
+//! All kinds of faults at once, on real processes under load. In the end, every answer must have
+//! been true.
+//!
+//! A seed chooses faults on three independent tracks:
+//!
+//! | track | faults |
+//! | --- | --- |
+//! | network | two halves; one direction only; the leader alone; a load balancer without the leader; two parts that share one server |
+//! | processes | `kill -9` of a server, of the leader, of all servers at once, of a load balancer; SIGSTOP; a stop and a start |
+//! | operator | a lost disk, `addsrv` of one more server, `removesrv` and its return, `transfer` |
+//!
+//! Faults last from 60 ms to 3.5 s and overlap. All are taken back, except a lost disk. Until all
+//! servers vote again, no other disk is lost and no server removed.
+//!
+//! Meanwhile, clients of every node send pipelined reads and writes, and note every request with
+//! its time. In the end all faults stop. Within seconds every node must store a value, and every
+//! server must vote. Then:
+//!
+//! - The history of each key is linearizable. After `outcome unknown` or a broken connection, a
+//!   write may take effect once, at any later time, or never. After `not executed` it must not.
+//! - No two increments of a counter got the same number, and a later one never got a lower number.
+//!   Each counter equals its acknowledged increments, plus at most those of unknown outcome.
+//! - While a load balancer was cut off from the leader, and nothing else went wrong, its clients
+//!   got answers.
+//! - A `cas` token belongs to one value, all keystores print the same, no process ended by itself,
+//!   and every answer is one that is documented.
+//!
+//! If the test fails, it prints the seed, a timeline, and the history around the first answer
+//! without an explanation. It keeps all folders, logs and the whole history.
+//!
+//! As root, each node has a network namespace of its own, so that the network can be cut in any
+//! way. Otherwise the test leaves out that part, and says so.
+//!
+//! `STORE_CHAOS_SECONDS=600 STORE_CHAOS_SERVERS=5 STORE_CHAOS_SEED=7 cargo test --test faults
+//! chaos:: -- --nocapture` plays longer.
+
+use crate::nemesis;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nemesis::Nemesis;
+use nemesis::arena::{Arena, Topology};
+use nemesis::clients::{COUNTERS, Clients, Target};
+use nemesis::dice::Dice;
+use nemesis::history::{History, Op};
+use nemesis::log::Log;
+use nemesis::stalls::Stalls;
+use nemesis::verdict;
+use support::cluster::PATIENCE;
+use support::eventually;
+use support::memcached::Connection;
+use support::network::Network;
+use support::places::alone;
+
+/// Clients of each load balancer; a server has one.
+const CLIENTS_OF_LB: usize = 2;
+
+fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |value| value.parse().unwrap())
+}
+
+/// The parameters of a run.
+#[derive(Debug)]
+struct Run {
+    seed: u64,
+    length: Duration,
+    topology: Topology,
+}
+
+impl Run {
+    fn from_environment() -> Run {
+        let seed = setting("STORE_CHAOS_SEED", 1);
+        // Small checkpoints, so that those who come back are sent some.
+        let mut dice = Dice::new(seed);
+        let dead_after = dice.pick(&["2s", "5s", "30s"]).unwrap();
+        let reads = dice.pick(&["index", "lease"]).unwrap();
+        Run {
+            seed,
+            length: Duration::from_secs(setting("STORE_CHAOS_SECONDS", 15)),
+            topology: Topology {
+                lbs: setting("STORE_CHAOS_LBS", 2) as usize,
+                servers: setting("STORE_CHAOS_SERVERS", 3) as usize,
+                options: format!(
+                    "--dead-after {dead_after} --reads {reads} --checkpoint-after 256k"
+                ),
+            },
+        }
+    }
+}
+
+/// A cluster that serves, with counters at 0.
+fn start(run: &Run) -> Arena {
+    let places = Arena::places(&run.topology);
+    let network = Network::create_or_skip(places, "partitions; all else is played on loopback");
+    let mut arena = Arena::new(&run.topology, network);
+    for number in 0..arena.spare() {
+        arena.start(number);
+    }
+    eventually("a cluster of voters", PATIENCE, || arena.whole());
+    for counter in COUNTERS {
+        eventually("a counter at 0", PATIENCE, || {
+            let stored = Connection::open(arena.nodes[0].client_address())
+                .and_then(|mut connection| connection.set(counter, "0"));
+            match stored.as_deref() {
+                Ok("STORED") => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        });
+    }
+    arena
+}
+
+fn targets(arena: &Arena) -> Vec<Target> {
+    let mut targets = Vec::new();
+    for node in &arena.nodes[..arena.spare()] {
+        let (name, address, is_lb) = (node.name.clone(), node.client_address(), node.is_lb);
+        for _ in 0..if is_lb { CLIENTS_OF_LB } else { 1 } {
+            targets.push(Target { name: name.clone(), address, is_lb });
+        }
+    }
+    targets
+}
+
+/// Plays, and waits until the cluster has recovered. Returns the history and all problems.
+fn play(run: &Run, arena: &mut Arena, log: &mut Log, history: &Arc<History>) -> Vec<Op> {
+    let targets = targets(arena);
+    let stalls = Stalls::watch(history);
+    let clients = Clients::start(history, &targets, run.seed);
+    Nemesis::new(arena, log, run.seed).play(run.length);
+    match verdict::wait_for_service(arena, log) {
+        Ok(took) => log.note(&format!("every node serves again after {took:?}")),
+        Err(why) => log.wrong(&why),
+    }
+    match verdict::wait_until_whole(arena, log) {
+        Ok(took) => log.note(&format!("every server votes again after {took:?}")),
+        Err(why) => log.wrong(&why),
+    }
+    clients.finish();
+    log.stalled(&stalls.finish());
+    let ops = history.take();
+    if let Err(why) = verdict::read_everything(arena, history, &ops) {
+        log.wrong(&why);
+    }
+    match verdict::compare_keystores(arena) {
+        Ok(items) => log.note(&format!("all keystores print the same {items} items")),
+        Err(why) => log.wrong(&why),
+    }
+    let ops = [ops, history.take()].concat();
+    for why in verdict::unserved(&ops, &targets, log) {
+        log.wrong(&why);
+    }
+    verdict::tell(&ops, &targets, log);
+    ops
+}
+
+#[test]
+fn nothing_that_clients_were_told_is_untrue() {
+    let _alone = alone();
+    let run = Run::from_environment();
+    println!("{run:?}");
+    let mut arena = start(&run);
+    let history = Arc::new(History::new());
+    let mut log = Log::new(&history);
+    let ops = play(&run, &mut arena, &mut log, &history);
+    let mut wrong = verdict::judge(&ops);
+    wrong.splice(0..0, std::mem::take(&mut log.wrong));
+    println!("What the nemesis did:\n{}", log.text());
+    if wrong.is_empty() {
+        return;
+    }
+    let kept = arena.keep();
+    let all: Vec<_> = ops.iter().map(ToString::to_string).collect();
+    let _ = std::fs::write(kept.join("history"), all.join("\n"));
+    drop(arena);
+    panic!(
+        "seed {}: {}\n\nFolders, logs and the whole history: {}",
+        run.seed,
+        wrong.join("\n\n"),
+        kept.display()
+    );
+}

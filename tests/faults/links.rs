@@ -1,0 +1,211 @@
+//! Servers behind bad networks: where packets overtake each other, values of 100 kB and 1 MiB are
+//! stored in time, and a server that returns gets its snapshot. Clients of a leader that is cut
+//! off soon find the next one.
+//!
+//! Each server has a network namespace of its own. This needs root, `ip`, `nft` and
+//! `/dev/net/tun`.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use netpath::Path;
+use nix::sys::signal::Signal;
+use support::cluster::{PATIENCE, TestCluster};
+use support::memcached::Connection;
+use support::network::Network;
+use support::process::signal;
+use support::trio::{SERVERS, Trio};
+use support::{bound, eventually};
+
+/// Clients that write to the leader when it is cut off.
+const CLIENTS: usize = 8;
+
+/// The server that leads, and its term.
+fn leadership(addresses: &[SocketAddr; SERVERS]) -> (usize, u64) {
+    eventually("a leader", PATIENCE, || {
+        let leads = |server: usize| {
+            let stats = Connection::open(addresses[server]).ok()?.stats().ok()?;
+            let term = stats.get("raft_term")?.parse().ok()?;
+            (stats.get("raft_role")? == "leader").then_some((server, term))
+        };
+        let leaders = (0..SERVERS).filter_map(leads);
+        leaders.max_by_key(|(_, term)| *term).ok_or_else(|| "nobody leads".to_owned())
+    })
+}
+
+/// The server that leads.
+fn leader(addresses: &[SocketAddr; SERVERS]) -> usize {
+    leadership(addresses).0
+}
+
+/// Sets a value at the server that leads now. Through a follower, it would cross one link in both
+/// directions, which is too slow on these paths: see "Network" in `docs/sizing.md`.
+fn set_at_leader(addresses: &[SocketAddr; SERVERS], key: &str, value: &str) -> Result<(), String> {
+    match Connection::open(addresses[leader(addresses)]).and_then(|mut it| it.set(key, value)) {
+        Ok(answer) if answer == "STORED" => Ok(()),
+        other => Err(format!("{other:?}")),
+    }
+}
+
+#[test]
+fn large_values_cross_a_network_in_which_packets_overtake_each_other() {
+    let Some(network) = Network::create_or_skip(SERVERS, "a network that reorders") else { return };
+    let ms = Duration::from_millis;
+    let path = Path { delay: ms(5), jitter: ms(45), mtu: 1500, ..Path::CLEAR };
+    let switch = network.connect(path).expect("a switch");
+    let trio = Trio::start_in(&network, [0, 1, 2].map(|host| switch.address(host)));
+    let addresses = trio.addresses();
+    let value = "v".repeat(100_000);
+    let mut took = Vec::new();
+    for number in 0..10 {
+        let begin = Instant::now();
+        let answer = set_at_leader(&addresses, &format!("key-{number}"), &value);
+        took.push((answer, begin.elapsed()));
+    }
+    println!("100 kB at 5 to 50 ms: {took:?}");
+    let stored = took.iter().filter(|(answer, _)| answer.is_ok()).count();
+    assert!(stored >= 8, "{stored} of 10 within their deadline");
+    let value = "v".repeat(1024 * 1024);
+    eventually("1 MiB is stored", PATIENCE, || set_at_leader(&addresses, "large", &value));
+}
+
+#[test]
+fn a_snapshot_crosses_a_network_in_which_packets_overtake_each_other() {
+    let Some(network) = Network::create_or_skip(SERVERS, "a snapshot over such a network") else {
+        return;
+    };
+    let ms = Duration::from_millis;
+    let path = Path { delay: ms(5), jitter: ms(20), lost_permille: 5, mtu: 1500, ..Path::CLEAR };
+    let switch = network.connect(path).expect("a switch");
+    let mut trio = Trio::start_in(&network, [0, 1, 2].map(|host| switch.address(host)));
+    let addresses = trio.addresses();
+    let away = (leader(&addresses) + 1) % SERVERS;
+    trio.kill9(&[away]);
+    let value = "v".repeat(100_000);
+    for number in 0..60 {
+        eventually("a value is stored", PATIENCE, || {
+            set_at_leader(&addresses, &format!("key-{number}"), &value)
+        });
+    }
+    let began = Instant::now();
+    trio.start_server(away);
+    trio.wait_until_level();
+    println!("6 MB to a server that was away: {:?}", began.elapsed());
+    let log = trio.log_text(away);
+    assert!(log.contains("continuing with the snapshot"), "{log}");
+}
+
+/// QUIC marks its packets for ECN, and the datagrams beside it have no mark.
+#[test]
+fn writes_go_on_when_a_path_begins_to_drop_only_datagrams() {
+    let Some(network) = Network::create_or_skip(SERVERS, "a path that filters") else { return };
+    let trio = Trio::start_in(&network, [0, 1, 2].map(|host| network.places()[host].ip));
+    let mut client = Connection::open(trio.addresses()[leader(&trio.addresses())]).unwrap();
+    let term = |client: &mut Connection| client.stats().unwrap().remove("raft_term");
+    for number in 0..200 {
+        if number == 100 {
+            network.drop_packets("ip protocol udp ip ecn not-ect");
+        }
+        let before = term(&mut client);
+        let answer = client.set("key", &number.to_string()).unwrap();
+        if answer != "STORED" {
+            // Only an election on a busy machine excuses that.
+            trio.wait_until_level();
+            assert_ne!(term(&mut client), before, "write {number}: {answer}");
+        }
+    }
+    trio.wait_until_level();
+}
+
+/// With such timeouts, the leader keeps its place without a majority.
+#[test]
+fn a_cluster_that_cannot_commit_says_so() {
+    let mut cluster = TestCluster::start_with(2, "--election-timeout 100s..200s");
+    let (leader, followers) = cluster.freeze_followers();
+    let mut client = cluster.connect(&leader);
+    for (sent, is_stalled) in [(Signal::SIGSTOP, true), (Signal::SIGCONT, false)] {
+        signal(followers[0], sent);
+        eventually("the finding comes and goes", PATIENCE, || {
+            let answer = client.set("key", "x");
+            let status = cluster.store("status --json").out;
+            let is_right = status.contains("writes-stalled") == is_stalled;
+            is_right.then_some(()).ok_or(format!("{answer:?} {status}"))
+        });
+    }
+}
+
+/// Writes at the server `at` until that gives no answer or an error, then at the others,
+/// until one stores again; how long that took since the last success.
+fn find_next_leader(addresses: [SocketAddr; SERVERS], at: usize, key: &str) -> (String, Duration) {
+    let mut client = Connection::open(addresses[at]).unwrap();
+    let (mut last, mut server) = (Instant::now(), at);
+    let said = loop {
+        match client.set(key, "v").unwrap_or_else(|error| error.to_string()) {
+            answer if answer == "STORED" => last = Instant::now(),
+            answer => break answer,
+        }
+    };
+    loop {
+        server = (server + 1) % SERVERS;
+        let stored = Connection::open(addresses[server]).and_then(|mut next| next.set(key, "v"));
+        if stored.is_ok_and(|answer| answer == "STORED") {
+            return (said, last.elapsed());
+        }
+    }
+}
+
+#[test]
+fn clients_of_a_leader_that_is_cut_off_find_the_next_one_soon() {
+    let Some(network) = Network::create_or_skip(SERVERS, "a leader that is cut off") else {
+        return;
+    };
+    let ips = [0, 1, 2].map(|place| network.places()[place].ip);
+    let trio = Trio::start_in(&network, ips);
+    let addresses = trio.addresses();
+    let mut pauses = Vec::new();
+    let mut moves = 0;
+    while pauses.len() < 3 * CLIENTS {
+        let (led, term) = leadership(&addresses);
+        let clients = (0..CLIENTS).map(|number| {
+            let key = format!("key-{number}");
+            // A new thread is where the one is that starts it.
+            std::thread::spawn(move || find_next_leader(addresses, led, &key))
+        });
+        let clients: Vec<_> = clients.collect();
+        std::thread::sleep(Duration::from_millis(200));
+        let others = ips.iter().filter(|ip| **ip != ips[led]);
+        let pairs = others.flat_map(|other| [(ips[led], *other), (*other, ips[led])]);
+        network.cut(&pairs.collect::<Vec<_>>());
+        let ended: Vec<_> = clients.into_iter().map(|client| client.join().unwrap()).collect();
+        let mut alone = Connection::open(addresses[led]).unwrap();
+        // Alone, it keeps its term. With another one, it has lost its place before the cut.
+        if alone.stats().unwrap()["raft_term"] == term.to_string() {
+            for (said, pause) in ended {
+                assert_eq!(said, "SERVER_ERROR timeout, outcome unknown");
+                pauses.push(pause);
+            }
+        } else {
+            moves += 1;
+            assert!(moves < 10, "leadership keeps moving before the cut");
+        }
+        // On a busy machine, it waits longer for the others before it gives up.
+        eventually("it refuses at once", PATIENCE, || {
+            match alone.set("k", "v").unwrap().as_str() {
+                "SERVER_ERROR no leader, not executed" => Ok(()),
+                other => Err(other.to_owned()),
+            }
+        });
+        network.cut(&[]);
+        eventually("it is back", PATIENCE, || match alone.set("k", "v") {
+            Ok(answer) if answer == "STORED" => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+    }
+    pauses.sort();
+    let median = pauses[pauses.len() / 2];
+    println!(
+        "a leader that is cut off: the next one after {median:?}, at most {:?}",
+        pauses.last()
+    );
+    assert!(median < bound(Duration::from_millis(700)), "{median:?}");
+}

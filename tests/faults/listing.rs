@@ -1,0 +1,117 @@
+//! `client load`, `dump` and `list` finish while leaders stop and die, and end if nothing is left.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{self, RecvTimeoutError};
+
+use nix::sys::signal::Signal;
+use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
+use support::process::{client_program, command, signal};
+
+/// Several pages, and more than a command and its sockets hold.
+const ITEMS: usize = 20_000;
+
+fn key(n: usize) -> String {
+    format!("k{n:039}")
+}
+
+fn line(n: usize) -> String {
+    format!("{{\"key\":\"{}\",\"value\":\"{n}\"}}", key(n))
+}
+
+fn client(cluster: &TestCluster, timeout: &str, words: &[&str]) -> Command {
+    let lb = cluster.lb_client().to_string();
+    let mut client = command(
+        client_program(),
+        cluster.cwd(),
+        &[&["--lb", &lb, "--timeout", timeout], words].concat(),
+    );
+    client.stdout(Stdio::piped()).stderr(Stdio::piped());
+    client
+}
+
+/// Killed when dropped.
+struct Running(Child);
+
+impl Running {
+    /// The exit code and the messages.
+    fn end(mut self) -> (Option<i32>, String) {
+        let status = eventually("it ends", PATIENCE, || {
+            self.0.try_wait().unwrap().ok_or_else(|| "it runs".to_owned())
+        });
+        (status.code(), std::io::read_to_string(self.0.stderr.take().unwrap()).unwrap())
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// The lines that a command prints, and its end. `fault` happens after the first line, while the
+/// command waits for its reader.
+fn printed(mut command: Command, fault: impl FnOnce()) -> (Vec<String>, (Option<i32>, String)) {
+    let mut running = Running(command.spawn().unwrap());
+    let mut output = BufReader::new(running.0.stdout.take().unwrap()).lines().map_while(Result::ok);
+    let (sender, receiver) = mpsc::sync_channel(100);
+    std::thread::spawn(move || output.try_for_each(|line| sender.send(line)));
+    let next = || match receiver.recv_timeout(PATIENCE) {
+        Err(RecvTimeoutError::Timeout) => panic!("it hangs"),
+        line => line.ok(),
+    };
+    let mut lines = Vec::from_iter(next());
+    fault();
+    lines.extend(std::iter::from_fn(next));
+    (lines, running.end())
+}
+
+#[test]
+fn long_commands_finish_across_failovers_and_never_hang() {
+    let mut cluster = TestCluster::start(3);
+    let done = (Some(0), String::new());
+
+    let leader = cluster.wait_for_leader(PATIENCE);
+    let mut load = client(&cluster, "60s", &["load", "-"]);
+    let mut load = Running(load.stdin(Stdio::piped()).spawn().unwrap());
+    let mut input = load.0.stdin.take().unwrap();
+    for n in 0..ITEMS {
+        if n == ITEMS / 2 {
+            cluster.kill9(&leader);
+        }
+        input.write_all((line(n) + "\n").as_bytes()).unwrap();
+    }
+    drop(input);
+    assert_eq!(load.end(), done);
+    cluster.start_server(&leader);
+
+    // A leader that stands still closes no connection.
+    let leader = cluster.wait_for_servers(3);
+    let pid = cluster.server(&leader).pid();
+    let dump = client(&cluster, "60s", &["dump", "--prefix", "k"]);
+    let (mut lines, end) = printed(dump, || signal(pid, Signal::SIGSTOP));
+    signal(pid, Signal::SIGCONT);
+    assert_eq!(end, done);
+    lines.sort_unstable();
+    assert!(lines.iter().cloned().eq((0..ITEMS).map(line)), "{} lines", lines.len());
+
+    let leader = cluster.wait_for_servers(3);
+    let list = client(&cluster, "60s", &["list", "k"]);
+    let (lines, end) = printed(list, || cluster.kill9(&leader));
+    assert_eq!(end, done);
+    assert!(lines.iter().cloned().eq((0..ITEMS).map(key)), "{} lines", lines.len());
+
+    let mut dump = client(&cluster, "60s", &["dump"]);
+    let full = File::options().write(true).open("/dev/full").unwrap();
+    let (code, said) = Running(dump.stdout(full).spawn().unwrap()).end();
+    assert!(code == Some(2) && said.contains("No space left"), "{code:?} {said}");
+
+    let dump = client(&cluster, "5s", &["dump"]);
+    let lose_all = || cluster.running().iter().for_each(|name| cluster.kill9(name));
+    let (lines, (code, said)) = printed(dump, lose_all);
+    let incomplete = format!("The dump is incomplete: it ends after {} items", lines.len());
+    assert!(code == Some(3) && said.contains(&incomplete), "{code:?} {said}");
+}

@@ -1,0 +1,235 @@
+//! A leader that stands still for nine tenths of the time, or whose disk is slow or hangs, hands
+//! over once. No client waits for more than 3 s, and `status` names the cause. Slow requests and
+//! clients are logged with what they have waited for. The simulator judges the same in virtual
+//! time: `tests/simulator/src/slow.rs`.
+//!
+//! `STORE_SLOW_SERVERS=all` also plays followers, and prints how long clients wait.
+
+use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use serde_json::Value;
+use support::bound;
+use support::cluster::{PATIENCE, TestCluster};
+use support::errors::{Call, Errors, Fault};
+use support::memcached::Connection;
+use support::ports::free_port;
+use support::process::signal;
+use support::pulse::Pulse;
+use support::trio::{SERVERS, Trio};
+use support::{eventually, onset};
+
+/// The message in a leader's log.
+const HANDED_OVER: &str = "handed over: this server is slow";
+
+/// A leader hands over within a second, but if another one led shortly before, after 20 s.
+const SETTLED: Duration = Duration::from_secs(40);
+
+/// Writes after which nothing may have changed any more.
+const MORE: u64 = 100;
+
+/// Longest wait of a client for an answer.
+const BOUND: Duration = Duration::from_secs(3);
+
+/// Long and short pauses of a process that stands still.
+const PAUSES: [Duration; 2] = [Duration::from_millis(450), Duration::from_millis(90)];
+
+/// A process that stands still for nine tenths of the time.
+struct Starved {
+    pid: u32,
+    ends: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Starved {
+    /// It stands still for `pause` each time.
+    fn new(pid: u32, pause: Duration) -> Starved {
+        let ends = Arc::new(AtomicBool::new(false));
+        let ended = Arc::clone(&ends);
+        let thread = thread::spawn(move || {
+            while !ended.load(Ordering::Relaxed) {
+                signal(pid, Signal::SIGSTOP);
+                thread::sleep(pause);
+                signal(pid, Signal::SIGCONT);
+                thread::sleep(pause / 9);
+            }
+        });
+        Starved { pid, ends, thread: Some(thread) }
+    }
+}
+
+impl Drop for Starved {
+    fn drop(&mut self) {
+        self.ends.store(true, Ordering::Relaxed);
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+        signal(self.pid, Signal::SIGCONT);
+    }
+}
+
+/// The others would wait so long for a silent leader that only the leader itself can end its
+/// leadership.
+#[test]
+fn a_starved_leader_hands_over_and_is_named() {
+    const PATIENT: &str = "--election-timeout 100s..200s";
+    if std::env::var("STORE_SLOW_SERVERS").is_ok_and(|which| which == "all") {
+        return measure();
+    }
+    let mut cluster = TestCluster::start_with(3, PATIENT);
+    let slow = cluster.wait_for_leader(PATIENCE);
+    let pulse = Pulse::start(vec![cluster.lb_client()]);
+    let starved = Starved::new(cluster.server(&slow).pid(), PAUSES[0]);
+    eventually("it hands over", SETTLED, || match cluster.server(&slow).log_text() {
+        log if log.contains(HANDED_OVER) => Ok(()),
+        log => Err(log),
+    });
+    let next = eventually("another one leads", PATIENCE, || match cluster.leader()? {
+        next if next == slow => Err(next),
+        next => Ok(next),
+    });
+    pulse.wait_for(MORE);
+    assert_eq!(cluster.leader(), Ok(next));
+    eventually("the status names it", PATIENCE, || {
+        let status = cluster.store("status").out;
+        let line = status.lines().find(|line| line.starts_with(&*slow)).unwrap_or_default();
+        if line.contains("slow-cpu") { Ok(()) } else { Err(status) }
+    });
+    drop(starved);
+    let beats = pulse.finish();
+    assert!(beats.errors.is_empty() && beats.longest < bound(BOUND), "{beats:?}");
+}
+
+#[test]
+fn a_leader_with_a_slow_disk_hands_over_and_is_named() {
+    slow_disk(500);
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_hands_over_and_is_named() {
+    slow_disk(120_000);
+}
+
+/// Each sync of the leader takes this long from now on.
+fn slow_disk(sync_ms: i32) {
+    let trio = Trio::start_with_errors();
+    let stats = |number: usize| {
+        let stats = Connection::open(trio.addresses()[number]).and_then(|mut open| open.stats());
+        stats.unwrap()
+    };
+    let leads = |number: &usize| stats(*number)["raft_role"] == "leader";
+    let leader = (0..SERVERS).find(leads).unwrap();
+    let pulse = Pulse::start(trio.addresses().to_vec());
+    let folder = trio.folder(leader);
+    let path = format!("/{}/", folder.file_name().unwrap().to_string_lossy());
+    trio.errors().fail(&Fault { calls: &[Call::Sync], errno: -sync_ms, times: None, path: &path });
+    eventually("it hands over", SETTLED, || match trio.log_text(leader) {
+        log if log.contains(HANDED_OVER) => Ok(()),
+        log => Err(log),
+    });
+    eventually("its status names the disk", PATIENCE, || match &*stats(leader)["trouble"] {
+        "slow-disk" => Ok(()),
+        other => Err(other.to_owned()),
+    });
+    pulse.wait_for(MORE);
+    assert!(!leads(&leader), "it leads again");
+    let beats = pulse.finish();
+    assert!(beats.errors.is_empty() && beats.longest < bound(BOUND), "{beats:?}");
+}
+
+/// Prints what a client of a healthy server waits when another one becomes slow.
+fn measure() {
+    println!("| slow | its trouble | {}", onset::COLUMNS);
+    for (role, servers) in [("leader", 3), ("follower", 3), ("leader", 5), ("follower", 5)] {
+        for (trouble, pause) in [
+            ("a sync takes 200 ms", None),
+            ("it stands still for 450 of 500 ms", Some(PAUSES[0])),
+            ("it stands still for 90 of 100 ms", Some(PAUSES[1])),
+        ] {
+            let trial = || trial(servers, role == "follower", pause);
+            onset::row(&format!("{role} of {servers}"), trouble, trial);
+        }
+    }
+}
+
+/// One server stands still for this `pause` again and again, or else its syncs are slow.
+fn trial(servers: usize, is_follower: bool, pause: Option<Duration>) -> onset::Figures {
+    let errors = Errors::new();
+    let mut cluster = TestCluster::empty(servers);
+    cluster.start_lb();
+    for number in 1..=servers {
+        let ports = format!("--cport {} --sport {}", free_port(), free_port());
+        cluster.start_server_as(&errors.prefix(), &format!("srv-{number}"), &ports);
+    }
+    let leader = cluster.wait_for_servers(servers);
+    let mut names = cluster.running();
+    names.sort_by_key(|name| *name != leader);
+    let slow = &names[usize::from(is_follower)];
+    onset::around(cluster.client_address(&names[2]), || {
+        if pause.is_none() {
+            let path = format!("/{slow}/");
+            errors.fail(&Fault { calls: &[Call::Sync], errno: -200, times: None, path: &path });
+        }
+        pause.map(|pause| Starved::new(cluster.server(slow).pid(), pause))
+    })
+}
+
+/// The servers that do not lead stand still for a while, and a client for as long.
+#[test]
+fn what_takes_long_is_logged_with_what_it_waited_for() {
+    const PAUSE: Duration = Duration::from_millis(500);
+    const OPTIONS: &str = "--log-slow 200ms --log-format json";
+    let mut cluster = TestCluster::empty(3);
+    cluster.start_lb_with(OPTIONS);
+    for number in 1..=3 {
+        let ports = format!("--cport {} --sport {}", free_port(), free_port());
+        let options = format!("{ports} --election-timeout 100s..200s {OPTIONS}");
+        cluster.start_server_with(&format!("srv-{number}"), &options);
+    }
+    cluster.wait_for_servers(3);
+    // A first write waits at the load balancer, for the cluster's settings and for a session.
+    let mut writer = Connection::open(cluster.lb_client()).unwrap();
+    writer.send("delete held\r\n").unwrap();
+    assert_eq!(writer.line().unwrap(), "NOT_FOUND");
+    let (leader, others) = cluster.freeze_followers();
+    writer.send("set held 0 0 5\r\nvalue\r\n").unwrap();
+    let mut reader = Connection::open(cluster.lb_client()).unwrap();
+    reader.send("get held\r\n").unwrap();
+    thread::sleep(PAUSE);
+    others.iter().for_each(|pid| signal(*pid, Signal::SIGCONT));
+    assert_eq!(writer.line().unwrap(), "STORED");
+    reader.line().unwrap();
+    let logged = |name: &str, text: &str| {
+        eventually("it is logged", PATIENCE, || {
+            let log = fs::read_to_string(cluster.home().join(name).join("server.log")).unwrap();
+            let line = log.lines().find(|line| line.contains(text)).ok_or_else(|| log.clone())?;
+            let line = serde_json::from_str::<Value>(line).map_err(|error| error.to_string());
+            line.map(|mut line| line["fields"].take())
+        })
+    };
+    let slow = logged(&leader, r#""command":"set""#);
+    assert_eq!(
+        (&slow["command"], &slow["key"], &slow["bytes"]),
+        (&"set".into(), &"held".into(), &5.into())
+    );
+    assert!(slow["majority_ms"].as_u64() > Some(100), "{slow}");
+    for command in [r#""command":"set""#, r#""command":"get""#] {
+        let (there, here) = (logged("lb-1", command), logged(&leader, command));
+        assert!(here["trace"].is_string() && here["trace"] == there["trace"], "{here} {there}");
+    }
+
+    // The answers do not fit into the buffers of the sockets.
+    let mut reader = cluster.connect(&leader);
+    reader.set("large", &"x".repeat(1_000_000)).unwrap();
+    reader.send("get large\r\n".repeat(64)).unwrap();
+    thread::sleep(PAUSE);
+    // Each has a line for the item, its value, and the end.
+    for _ in 0..64 * 3 {
+        reader.line().unwrap();
+    }
+    logged(&leader, "slow client");
+}

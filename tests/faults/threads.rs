@@ -1,0 +1,67 @@
+//! Nodes with several threads serve a crowd exactly, also while the leader dies.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
+use support::memcached::Connection;
+use support::ports::free_port;
+use support::resp::Redis;
+
+#[test]
+fn clients_on_workers_get_each_number_once() {
+    let options = "--threads 3 --answer-within 10s";
+    let mut cluster = TestCluster::empty(3);
+    cluster.start_lb_with(options);
+    for name in ["srv-1", "srv-2", "srv-3"] {
+        let ports = format!("--cport {} --sport {}", free_port(), free_port());
+        cluster.start_server_with(name, &format!("{ports} {options}"));
+    }
+    let (leader, lb) = (cluster.wait_for_servers(3), cluster.lb_client());
+    let others = cluster.running().into_iter().filter(|name| *name != leader);
+    let nodes: Vec<_> = others.map(|name| cluster.client_address(&name)).chain([lb]).collect();
+    Redis::open(lb).unwrap().expect(&[("SET n 0", "+OK")]);
+    let (highest, stop) = (AtomicU64::new(0), AtomicBool::new(false));
+    let count = |client: usize| {
+        let node = nodes[client % nodes.len()];
+        let mut incr: Box<dyn FnMut() -> String> = if client.is_multiple_of(2) {
+            let mut redis = Redis::open(node).unwrap();
+            Box::new(move || redis.ask("INCR n").replace(':', ""))
+        } else {
+            let mut memcached = Connection::open(node).unwrap();
+            Box::new(move || memcached.ask("incr n 1\r\n").unwrap())
+        };
+        let next = || (!stop.load(Relaxed)).then(|| incr().parse::<u64>().unwrap());
+        let note = |number: &u64| _ = highest.fetch_max(*number, Relaxed);
+        std::iter::from_fn(next).inspect(note).collect::<Vec<_>>()
+    };
+    let mut numbers: Vec<_> = std::thread::scope(|scope| {
+        let _stops = Stops(&stop);
+        let clients: Vec<_> = (0..30).map(|client| scope.spawn(move || count(client))).collect();
+        let count_on = || {
+            let goal = highest.load(Relaxed) + 1000;
+            let is_reached = || (highest.load(Relaxed) >= goal).then_some(());
+            eventually("further numbers", PATIENCE, || is_reached().ok_or(format!("below {goal}")));
+        };
+        count_on();
+        cluster.kill9(&leader);
+        count_on();
+        stop.store(true, Relaxed);
+        clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
+    });
+    numbers.sort_unstable();
+    assert!(numbers.into_iter().eq(1..=highest.into_inner()));
+    for node in nodes {
+        let stats = Connection::open(node).unwrap().ask_until("stats\r\n", "END").unwrap();
+        assert!(stats.iter().any(|line| line == "STAT threads 3"), "{stats:?}");
+    }
+}
+
+/// Stops the clients if the test fails.
+struct Stops<'a>(&'a AtomicBool);
+
+impl Drop for Stops<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
+    }
+}

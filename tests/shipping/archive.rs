@@ -1,0 +1,194 @@
+//! What `packaging/release` makes. The archive is unpacked in an empty folder, with its checksums,
+//! manual pages and completions. Its programs become the image of the Containerfile, which holds
+//! nothing else: a load balancer and a server run there as first processes and as an ordinary user,
+//! elect, store, and end on SIGTERM. Needs root.
+//!
+//! The programs are those under test, with their shared libraries. To try a real release:
+//!
+//! ```text
+//! packaging/release && STORE_RELEASE=target/package cargo test --test shipping archive::
+//! ```
+
+use std::fs;
+use std::os::unix::fs::chown;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+
+use nix::sys::signal::Signal;
+use nix::unistd::Uid;
+use support::cluster::PATIENCE;
+use support::memcached::Connection;
+use support::places::alone;
+use support::ports::free_port;
+use support::process::{finish, signal, store_program};
+use support::{eventually, skipped};
+use tempfile::TempDir;
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+/// The folder with a release.
+fn release(dir: &Path) -> PathBuf {
+    if let Some(made) = std::env::var_os("STORE_RELEASE") {
+        return Path::new(ROOT).join(made);
+    }
+    let made = dir.join("release");
+    fs::create_dir(&made).unwrap();
+    let mut release = Command::new(Path::new(ROOT).join("packaging/release"));
+    release.arg(Path::new(store_program()).parent().unwrap()).arg(&made);
+    // A debug build is large, and nobody keeps this archive.
+    finish(release.env("COMPRESSION", "1")).expect(0).says("SHA256SUMS");
+    made
+}
+
+/// Unpacks the archive of a release.
+fn unpack(release: &Path, dir: &Path) -> PathBuf {
+    let shell = |dir: &Path, line: &str| {
+        finish(Command::new("bash").args(["-ec", line]).current_dir(dir)).expect(0).out
+    };
+    let sums = shell(release, "sha256sum --check --strict SHA256SUMS");
+    assert_eq!(sums.matches(": OK\n").count(), 3, "{sums}");
+    let empty = dir.join("empty");
+    fs::create_dir(&empty).unwrap();
+    let archive = format!("tar -xzf {}/store-*.tar.gz && echo store-*", release.display());
+    let files = empty.join(shell(&empty, &archive).trim());
+    shell(&files, "zcat share/man/man1/store-addsrv.1.gz | grep -q join");
+    shell(&files, ". share/bash-completion/completions/client && complete -p client");
+    shell(&files, "ls lib/systemd/system/store-lb@.service etc/{default/store,store/store.toml}");
+    files
+}
+
+/// The image: its files, and what the Containerfile says about its process.
+#[derive(Default)]
+struct Image {
+    root: PathBuf,
+    user: u32,
+    workdir: String,
+    variables: Vec<(String, String)>,
+    entrypoint: Vec<String>,
+}
+
+impl Image {
+    /// Plays the Containerfile with programs that are built already.
+    fn make(root: PathBuf, programs: &Path) -> Image {
+        let text = fs::read_to_string(Path::new(ROOT).join("packaging/Containerfile")).unwrap();
+        let mut image = Image { root, ..Image::default() };
+        for line in text.replace("\\\n", "").lines() {
+            match line.split_once(' ') {
+                Some(("RUN", script)) if script.contains("packaging/build") => {
+                    let script = script.replace(" /image", &format!(" {}", image.root.display()));
+                    let copy = format!("mkdir -p $1; cp {}/* $1", programs.display());
+                    let script = format!("packaging/build() {{ {copy}; }}\n{script}");
+                    finish(Command::new("bash").args(["-ec", &script])).expect(0);
+                }
+                Some(("USER", user)) => {
+                    image.user = user.split(':').next().unwrap().parse().unwrap();
+                }
+                Some(("WORKDIR", dir)) => dir.clone_into(&mut image.workdir),
+                Some(("FROM", _)) => "/".clone_into(&mut image.workdir),
+                Some(("ENV", all)) => {
+                    let pairs = all.split(' ').map(|pair| pair.split_once('=').unwrap());
+                    image.variables =
+                        pairs.map(|(name, value)| (name.into(), value.into())).collect();
+                }
+                Some(("ENTRYPOINT", words)) => {
+                    image.entrypoint = serde_json::from_str(words).unwrap();
+                }
+                _ => {}
+            }
+        }
+        for folder in ["", "data", "key"] {
+            chown(image.root.join(folder), Some(image.user), Some(image.user)).unwrap();
+        }
+        image
+    }
+
+    /// Adds the shared libraries of a program. One of a release has none.
+    fn add_libraries(&self) {
+        let listed = finish(Command::new("ldd").arg(self.root.join("usr/bin/store"))).out;
+        let libraries: Vec<_> =
+            listed.split_whitespace().filter(|it| it.starts_with('/')).collect();
+        let is_released = std::env::var_os("STORE_RELEASE").is_some();
+        assert_eq!(libraries.is_empty(), is_released, "{listed}");
+        for library in libraries {
+            let path = self.root.join(&library[1..]);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::copy(library, path).unwrap();
+        }
+    }
+
+    fn start(&self, line: &str) -> Container {
+        let mut unshare = Command::new("/usr/bin/unshare");
+        let user = self.user.to_string();
+        unshare.args(["--pid", "--fork", "--kill-child", "--setuid", &user, "--setgid", &user]);
+        unshare.args(["--wd", &self.workdir]);
+        unshare.arg("--root").arg(&self.root).args(&self.entrypoint).args(line.split(' '));
+        let variables = self.variables.iter().map(|(name, value)| (name, value));
+        Container(unshare.env_clear().envs(variables).spawn().unwrap())
+    }
+}
+
+/// A process that is the first one in its container; killed when dropped.
+struct Container(Child);
+
+impl Container {
+    /// Signals the first process, as the engine does at `docker stop`.
+    fn signal(&self, sent: Signal) {
+        let children = format!("/proc/{0}/task/{0}/children", self.0.id());
+        if let Ok(pid) = fs::read_to_string(children).unwrap_or_default().trim().parse() {
+            signal(pid, sent);
+        }
+    }
+
+    fn stop(&mut self) {
+        self.signal(Signal::SIGTERM);
+        assert!(self.0.wait().unwrap().success());
+    }
+}
+
+impl Drop for Container {
+    fn drop(&mut self) {
+        self.signal(Signal::SIGKILL);
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn a_release_runs_in_an_empty_container() {
+    let is_there = Path::new("/usr/bin/dpkg-shlibdeps").exists();
+    if !Uid::effective().is_root() || !is_there {
+        let remedy = "apt-get install dpkg-dev, and run this as root";
+        return skipped("the archive of a release", "a tool or permission is missing", remedy);
+    }
+    if !support::has(&["python3"], "the archive of a release") {
+        return;
+    }
+    let _alone = alone();
+    let dir = TempDir::new().unwrap();
+    let files = unpack(&release(dir.path()), dir.path());
+    let image = Image::make(dir.path().join("image"), &files.join("bin"));
+    image.add_libraries();
+
+    let [clients, servers] = [free_port(), free_port()];
+    let ports = format!("--cport {clients} --sport {servers}");
+    // Without --dir, the data are in the volume, too.
+    let foreground = "--foreground --name";
+    let mut lb = image.start(&format!("addlb {foreground} lb-1 --expect 1 {ports}"));
+    let key = image.root.join("key/cluster.key");
+    eventually("the key", PATIENCE, || fs::metadata(&key).map_err(|error| error.to_string()));
+    let ports = format!("--cport {} --sport {}", free_port(), free_port());
+    let join = format!("--join 127.0.0.1:{servers}");
+    let mut server = image.start(&format!("addsrv {foreground} srv-1 {join} {ports}"));
+    eventually("it stores", PATIENCE, || {
+        let address = ([127, 0, 0, 1], clients).into();
+        let mut connection = Connection::open(address).map_err(|error| error.to_string())?;
+        match connection.set("color", "blue").map_err(|error| error.to_string())?.as_str() {
+            "STORED" => Ok(()),
+            other => Err(other.to_owned()),
+        }
+    });
+    let pid = fs::read_to_string(image.root.join("data/store-data/srv-1/lock")).unwrap();
+    assert_eq!(pid.trim(), "1", "it is the first process there");
+    server.stop();
+    lb.stop();
+}

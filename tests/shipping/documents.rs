@@ -1,0 +1,244 @@
+//! The commands in README.md and `docs/` work as they are printed, and print what the page shows.
+//!
+//! ```text
+//! $ client get greeting          # a comment
+//! greeting hello                 the output; `...` stands for any lines
+//! # apt install FILE             a command of root
+//! ```
+//!
+//! Each page is played from its beginning to its end, with a cluster at the default addresses, in an
+//! empty folder and a network of its own. [`ELSEWHERE`] lists the commands that are left out.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use support::background::Background;
+use support::namespace::Namespace;
+use support::process::Finished;
+use support::{deadline, skipped};
+
+/// The commands that are not played here, by their beginning, with the test that has them or the
+/// reason.
+const ELSEWHERE: &[(&str, &str)] = &[
+    ("apt install ./store_", "packages.rs"),
+    ("systemctl ", "packages.rs"),
+    ("journalctl ", "packages.rs"),
+    ("sudo -u store ", "packages.rs"),
+    ("useradd ", "packages.rs"),
+    ("docker compose ", "packages.rs"),
+    ("docker build ", "packages.rs"),
+    ("kubectl ", "kubernetes.rs"),
+    ("store doctor", "doctor.rs"),
+    ("grep ' audit: ' ", "security.rs"),
+    ("store migrate --from 10.0.0.5 ", "migrate.rs"),
+    ("store migrate --from 10.0.0.5 --serve ", "moving.rs"),
+    ("store migrate --from redis://10.0.0.5", "redis_tools.rs"),
+    ("store migrate --from dump.rdb", "moving_in/files.rs"),
+    ("redis-cli -p 5002 --stat", "resp/tools.rs"),
+    ("redis_exporter ", "resp/tools.rs"),
+    ("store rebalance ", "scaling/mod.rs"),
+    ("store up --backup-to ", "scheduled_backups.rs"),
+    ("store verify /mnt/backups", "scheduled_backups.rs"),
+    ("store restore --from ", "scheduled_backups.rs"),
+    ("store verify s3:", "scheduled_backups.rs"),
+    ("export AWS_ACCESS_KEY_ID=", "scheduled_backups.rs"),
+    ("store restore monday.backup --dir new-data --log ", "point_in_time.rs"),
+    ("etcdctl ", "it needs an etcd"),
+    ("cargo build ", "it builds for minutes"),
+    ("cargo test ", "it runs this test"),
+    ("UPDATE_GOLDEN=1 cargo test ", "it runs other tests"),
+    ("benches/", "it measures for minutes"),
+    ("tests/browser/", "the gate runs it"),
+    ("rm -r tests/golden_folders/vN", "it changes this repository"),
+];
+
+/// What a reader types instead.
+const INSTEAD: &[(&str, &str)] = &[
+    ("cargo run --release --bin client --", "client"),
+    ("cargo run --release --", "store"),
+    ("kill -9 PID", r"kill -9 $(store status | sed -n '1s/.*(pid \([0-9]*\).*/\1/p')"),
+    ("--cip B --sip B --join A:5001", "--cip 127.0.0.2 --sip 127.0.0.2 --join 127.0.0.1:5001"),
+    // A debug build on a busy machine hashes a first login for seconds.
+    ("client --login shop.login", "client --timeout 30s --login shop.login"),
+    // So it prints as on a terminal.
+    ("redis-cli -p ", "redis-cli --no-raw -p "),
+    // A restored cluster has the same ports.
+    ("store down", "store down --dir new-data; store down"),
+    // It asks, and here is nobody to answer.
+    (
+        "store recover store-data/srv-2",
+        "store recover store-data/srv-2 --i-understand-data-may-be-lost",
+    ),
+];
+
+/// Commands whose output is an example. Only the words of its first line are compared.
+const EXAMPLES: &[&str] = &["store status", "store addsrv", "client gets "];
+
+/// The exit code of `store` and `client` if the cluster is out of reach.
+const OUT_OF_REACH: i32 = 3;
+
+/// That of a shell for a program that is not installed.
+const NOT_INSTALLED: i32 = 127;
+
+/// What `up` says about nodes that run already.
+const OTHER_OPTIONS: &str = "`store down`, then this command again, changes them";
+
+/// A command, and the output that the page shows.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Step {
+    pub(crate) line: String,
+    shown: String,
+}
+
+/// The blocks of code in a page: the language, and the text.
+fn blocks(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    let fenced = text.split("\n```").skip(1).step_by(2);
+    fenced.map(|block| block.split_once('\n').expect("a block has a language and a text"))
+}
+
+/// The commands of a page.
+pub(crate) fn steps(page: &Path) -> Vec<Step> {
+    let text = fs::read_to_string(page).unwrap();
+    let mut steps: Vec<Step> = Vec::new();
+    for (language, block) in blocks(&text) {
+        let is_typed = |line: &str| line.starts_with("$ ") || line.starts_with("# ");
+        if language != "console" {
+            let is_shell = ["sh", "bash", "shell"].contains(&language);
+            let has_commands = is_shell || block.lines().any(|line| line.starts_with("$ "));
+            assert!(!has_commands, "{page:?}: begin this block with ```console:\n{block}");
+            continue;
+        }
+        assert!(is_typed(block), "{page:?}: a block begins with output:\n{block}");
+        for line in block.lines() {
+            match steps.last_mut() {
+                _ if is_typed(line) => {
+                    steps.push(Step { line: line[2..].to_owned(), shown: String::new() });
+                }
+                // The command goes on.
+                Some(step) if step.shown.is_empty() && step.line.ends_with(['\\', '|']) => {
+                    step.line += &format!("\n{line}");
+                }
+                Some(step) => step.shown += &format!("{line}\n"),
+                None => unreachable!("a block begins with a command"),
+            }
+        }
+    }
+    steps
+}
+
+fn is_elsewhere(step: &Step) -> bool {
+    ELSEWHERE.iter().any(|(begin, _)| step.line.starts_with(begin))
+}
+
+/// Whether `found` is the text that a page shows, in which `...` stands for any lines.
+fn is_as_shown(found: &str, shown: &str) -> bool {
+    let Some((before, after)) = shown.split_once("...\n") else { return found == shown };
+    let Some(rest) = found.strip_prefix(before) else { return false };
+    let mut ends = rest.match_indices('\n').map(|(place, _)| place + 1);
+    is_as_shown(rest, after) || ends.any(|end| is_as_shown(&rest[end..], after))
+}
+
+/// The words of the first line, without anything that has a number.
+fn words(text: &str) -> Vec<&str> {
+    let words = text.lines().next().unwrap_or_default().split(|c: char| !c.is_alphanumeric());
+    words.filter(|word| !word.is_empty() && !word.contains(|c: char| c.is_ascii_digit())).collect()
+}
+
+/// Somebody who reads a page and types its commands.
+struct Reader {
+    // Its processes end before their network does.
+    home: Background,
+    network: Namespace,
+}
+
+impl Reader {
+    fn types(&self, line: &str) -> Finished {
+        let line =
+            INSTEAD.iter().fold(line.to_owned(), |line, (said, meant)| line.replace(said, meant));
+        self.network.types(self.home.cwd(), &format!("exec 2>&1\n{line}"))
+    }
+
+    /// Plays a command. Returns whether the reader can go on: not if its program is missing.
+    fn follows(&self, page: &Path, Step { line, shown }: &Step) -> bool {
+        let mut done = self.types(line);
+        if done.out.contains(OTHER_OPTIONS) {
+            self.types("store down").expect(0);
+            done = self.types(line);
+        }
+        // Commands say so if an answer takes long. A telnet session ends lines otherwise.
+        let is_notice = |line: &str| {
+            line.starts_with("waiting for the lock `nightly`")
+                || (line.starts_with("store: ") && line.contains("waiting up to "))
+        };
+        let lines = done.out.split_inclusive('\n').filter(|line| !is_notice(line));
+        let found = lines.collect::<String>().replace('\r', "");
+        let is_example = EXAMPLES.iter().any(|example| line.starts_with(example));
+        let is_right = match shown.as_str() {
+            _ if done.code == OUT_OF_REACH => {
+                deadline::missed(format_args!("{page:?}: $ {line}\n{found}"))
+            }
+            _ if done.code == NOT_INSTALLED => {
+                let what = format!("{} from `{line}` on", page.display());
+                skipped(&what, found.trim(), "Install that program");
+                return false;
+            }
+            "" => done.code == 0,
+            _ if is_example => words(&found) == words(shown),
+            _ => is_as_shown(&found, shown),
+        };
+        let code = done.code;
+        assert!(is_right, "{page:?}: $ {line}\n{found}(exit code {code}) instead of\n{shown}");
+        true
+    }
+}
+
+/// Plays the steps of a page.
+fn play(page: &Path, steps: &[Step]) {
+    let Some(network) = Namespace::private_loopback() else { return };
+    let reader = Reader { home: Background::new(), network };
+    let file = |name: &str| reader.home.cwd().join(name);
+    fs::write(file("photo.jpg"), "a photo").unwrap();
+    fs::write(file("backup.sh"), "#!/bin/sh\n").unwrap();
+    fs::set_permissions(file("backup.sh"), PermissionsExt::from_mode(0o755)).unwrap();
+    let up = Step { line: "store up".to_owned(), shown: String::new() };
+    for step in std::iter::once(&up).chain(steps) {
+        if !reader.follows(page, step) {
+            return;
+        }
+    }
+}
+
+/// README.md and the pages of `docs/`.
+fn pages() -> Vec<PathBuf> {
+    let docs = fs::read_dir("docs").unwrap().map(|entry| entry.unwrap().path());
+    let mut pages: Vec<_> =
+        docs.filter(|path| path.extension().is_some_and(|e| e == "md")).collect();
+    // several_hosts.rs plays this one.
+    pages.retain(|page| !page.ends_with("hosts.md"));
+    pages.push("README.md".into());
+    pages
+}
+
+#[test]
+fn the_commands_in_the_documents_work_as_printed() {
+    let pages: Vec<_> = pages().into_iter().map(|page| (steps(&page), page)).collect();
+    for (begin, reason) in ELSEWHERE {
+        let mut steps = pages.iter().flat_map(|(steps, _)| steps);
+        assert!(steps.any(|step| step.line.starts_with(begin)), "no page has `{begin}` any more");
+        let is_there = !reason.ends_with(".rs")
+            || ["tests/processes", "tests/shipping"]
+                .iter()
+                .any(|suite| Path::new(suite).join(reason).exists());
+        assert!(is_there, "{reason} is gone");
+    }
+    std::thread::scope(|scope| {
+        for (mut steps, page) in pages {
+            steps.retain(|step| !is_elsewhere(step));
+            if steps.is_empty() {
+                continue;
+            }
+            scope.spawn(move || play(&page, &steps));
+        }
+    });
+}

@@ -1,0 +1,30 @@
+//! A release build among the things around it: earlier releases, packages, Kubernetes, the manual,
+//! and other projects' servers. `.ci/install` installs those.
+//!
+//! ```text
+//! cargo build-shipped
+//! STORE_PROGRAMS=target/release cargo test --workspace --test shipping
+//! ```
+
+mod archive;
+mod certificates;
+mod documents;
+mod hints;
+mod kubernetes;
+mod migrate;
+mod moving;
+mod moving_in;
+mod names;
+mod packages;
+mod platforms;
+mod redis_tools;
+mod released_api;
+mod released_data;
+mod released_lines;
+mod restores;
+mod rolling_upgrade;
+mod scaling;
+mod scheduled_backups;
+mod service;
+mod several_hosts;
+mod spans;

@@ -1,0 +1,272 @@
+//! `store migrate --follow`.
+
+use std::io::{Read, Write, copy, read_to_string};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::process::{Child, Stdio};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+
+use super::payloads::{ask_with, bulk};
+use super::{Original, VALKEY, assert_has, describe, emptied, fill, play, redis_server};
+use support::cluster::{PATIENCE, TestCluster};
+use support::collections;
+use support::eventually;
+use support::process::{Said, command, is_stopped, signal, store_program};
+use support::resp::Redis;
+
+/// A command that is in step. Killed when dropped.
+struct Following {
+    child: Child,
+    said: Said,
+}
+
+impl Following {
+    fn start(cluster: &TestCluster, from: &str) -> Following {
+        let line = format!("migrate --follow --lb {} --from {from}", cluster.lb_client());
+        let mut command = command(store_program(), cluster.cwd(), &Vec::from_iter(line.split(' ')));
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let following = Following { said: Said::by(&mut child), child };
+        following.said.wait_for("In step");
+        following
+    }
+
+    fn press_enter(&mut self) {
+        self.child.stdin.as_ref().unwrap().write_all(b"\n").unwrap();
+    }
+
+    fn frozen(&self, meanwhile: impl FnOnce()) {
+        let pid = self.child.id();
+        signal(pid, Signal::SIGSTOP);
+        eventually("it stops", PATIENCE, || is_stopped(pid).then_some(()).ok_or_else(String::new));
+        meanwhile();
+        signal(pid, Signal::SIGCONT);
+    }
+
+    #[track_caller]
+    fn ends(mut self, code: i32, texts: &[&str]) {
+        let ended = || self.child.try_wait().unwrap().ok_or_else(String::new);
+        let status = eventually("it ends", PATIENCE, ended);
+        let said: String = std::iter::from_fn(|| self.said.next()).collect();
+        let said = said + &read_to_string(self.child.stderr.take().unwrap()).unwrap();
+        assert!(status.code() == Some(code) && texts.iter().all(|it| said.contains(it)), "{said}");
+    }
+}
+
+impl Drop for Following {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        if let Some(Ok(complaints)) = self.child.stderr.take().map(read_to_string) {
+            eprint!("{complaints}");
+        }
+    }
+}
+
+#[track_caller]
+fn wait_for(redis: &mut Redis, line: &str, wanted: &str) {
+    eventually(line, PATIENCE, || match redis.ask(line) {
+        reply if reply == wanted => Ok(()),
+        reply => Err(reply),
+    });
+}
+
+fn knows(redis: &mut Redis, name: &str) -> bool {
+    redis.call(&["COMMAND", "INFO", name]) != "[nil]"
+}
+
+/// Commands that a server rewrites for its replicas, by a command that it needs for them.
+const WRITES: [(&str, &str); 4] = [
+    (
+        "set",
+        "SET a 1 EX 900; SETEX b 900 1; SET a 2 XX KEEPTTL GET; INCRBYFLOAT a 0.1; GETEX b PERSIST;
+         EXPIRE set 900; RENAME set renamed; SPOP large-set 7; BLMOVE list moved LEFT RIGHT 0;
+         ZPOPMIN large-zset; XADD stream MAXLEN ~ 20 LIMIT 500 * limit 1; XTRIM wide-stream MINID ~ 9;
+         XREADGROUP GROUP all eve COUNT 2 STREAMS stream >; GEOADD places 13.4 52.5 a; MOVE b 2;
+         COPY a a DB 2; PUBLISH news x; SET gone 1 PX 1; SELECT 2; PFADD counted a; PFCOUNT counted;
+         SELECT 0",
+    ),
+    ("hexpire", "HPEXPIREAT hash 4000000000250 NX FIELDS 2 0 12; HINCRBY hash 12 1"),
+    (
+        "hsetex",
+        "HSETEX hash FNX PXAT 4000000000250 FIELDS 2 x 1 y 2; HSETEX hash KEEPTTL FIELDS 2 x 5 z 6;
+         HINCRBYFLOAT hash y 0.5; HGETDEL hash FIELDS 1 13; HGETEX hash PERSIST FIELDS 1 0",
+    ),
+    ("msetex", "MSETEX 2 m 1 n 2 NX EX 900; SET m 3 IFEQ 1"),
+];
+
+#[test]
+fn the_snapshot_and_all_later_writes_arrive() {
+    let cluster = TestCluster::start(1);
+    for (program, is_diskless) in [(&*redis_server(), "no"), (VALKEY, "yes")] {
+        let options = format!("--repl-diskless-sync {is_diskless}");
+        let Some(mut original) = Original::start(program, &options) else { return };
+        let url = original.url();
+        let theirs = &mut original.redis;
+        let mut ours = emptied(&cluster);
+        let fields_expire = knows(theirs, "hexpire");
+        fill(theirs, fields_expire);
+        play(theirs, "SELECT 5");
+        collections::fill(theirs);
+        let mut following = Following::start(&cluster, &url);
+        play(theirs, "SELECT 1");
+        fill(theirs, fields_expire);
+        play(theirs, "SELECT 0");
+        for (needed, lines) in WRITES {
+            if knows(theirs, needed) {
+                play(theirs, lines);
+            }
+        }
+        let payload = bulk(theirs, &["DUMP", "hash"]);
+        assert_eq!(ask_with(theirs, "RESTORE restored 900000 _", &payload), "+OK");
+        following.press_enter();
+        following.ends(0, &["Both sides have the same", "Switch now"]);
+        for select in ["SELECT 0", "SELECT 1"] {
+            play(theirs, select);
+            play(&mut ours, select);
+            assert_has(&mut ours, &describe(theirs));
+        }
+    }
+}
+
+#[test]
+fn writes_count_once_through_failovers_and_broken_links() {
+    let options = "--repl-backlog-size 64mb --repl-diskless-sync yes";
+    let Some(mut original) = Original::start(&redis_server(), options) else { return };
+    let mut cluster = TestCluster::start(3);
+    let leader = cluster.wait_for_leader(PATIENCE);
+    let mut ours = emptied(&cluster);
+    let mut writer = Redis::open(original.address()).unwrap();
+    let (stop, stopped) = mpsc::channel::<()>();
+    let writing = std::thread::spawn(move || {
+        play(&mut writer, "SELECT 3");
+        while stopped.recv_timeout(Duration::from_millis(2)) == Err(RecvTimeoutError::Timeout) {
+            play(&mut writer, "MULTI; INCR a; RPUSH list x; INCR b; EXEC");
+        }
+        writer
+    });
+    let mut following = Following::start(&cluster, &(original.url() + "/3"));
+    play(&mut original.redis, "SET elsewhere 1");
+    play(&mut ours, "SELECT 3");
+    let mut seen = 0;
+    let mut wait_for_more = || {
+        seen = eventually("more writes arrive", PATIENCE, || {
+            let reply = ours.ask("MGET a b");
+            let both =
+                reply.strip_prefix('[').and_then(|it| it.trim_end_matches(']').split_once(", "));
+            let (a, b) = both.ok_or(&reply)?;
+            assert_eq!(a, b, "a part of a MULTI is visible");
+            a.parse::<u64>().ok().filter(|count| *count > seen + 20).ok_or(reply)
+        });
+    };
+    wait_for_more();
+    cluster.kill9(&leader);
+    for _ in 0..3 {
+        play(&mut original.redis, "CLIENT KILL TYPE replica");
+        following.said.wait_for("no write is missing");
+        wait_for_more();
+    }
+    following.press_enter();
+    following.said.wait_for("still write");
+    drop(stop);
+    let mut writer = writing.join().unwrap();
+    signal(following.child.id(), Signal::SIGUSR1);
+    following.ends(0, &["the same 3 items"]);
+    assert_has(&mut ours, &describe(&mut writer));
+    ours.expect(&[("SELECT 0", "+OK"), ("EXISTS elsewhere", ":0")]);
+}
+
+/// A relay that breaks each resumed link after a few hundred bytes, at another place each time.
+fn brittle_relay(to: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let relay = move |mut near: TcpStream, most: usize| {
+        let mut far = TcpStream::connect(to)?;
+        let (mut requests, mut onward) = (near.try_clone()?, far.try_clone()?);
+        std::thread::spawn(move || copy(&mut requests, &mut onward));
+        let mut buffer = [0; 64];
+        let mut left = usize::MAX;
+        while let count @ 1.. = far.read(&mut buffer[..left.min(64)])? {
+            near.write_all(&buffer[..count])?;
+            left = if buffer.starts_with(b"+CONTINUE") { most } else { left - count };
+            if left == 0 {
+                break;
+            }
+        }
+        near.shutdown(Shutdown::Write)
+    };
+    std::thread::spawn(move || {
+        for (near, most) in listener.incoming().flatten().zip((200..).step_by(7)) {
+            std::thread::spawn(move || relay(near, most));
+        }
+    });
+    address
+}
+
+#[test]
+fn a_link_may_break_within_a_transaction() {
+    let Some(mut original) = Original::start(&redis_server(), "") else { return };
+    let cluster = TestCluster::start(1);
+    let mut ours = emptied(&cluster);
+    let url = format!("redis://{}", brittle_relay(original.address()));
+    let mut following = Following::start(&cluster, &url);
+    play(&mut original.redis, "CLIENT KILL TYPE replica");
+    for _ in 0..25 {
+        play(&mut original.redis, "MULTI; INCR a; SELECT 1; INCR a; SELECT 0; INCR b; EXEC");
+    }
+    (0..10).for_each(|_| drop(following.said.wait_for("no write is missing")));
+    following.press_enter();
+    following.ends(0, &["the same 3 items"]);
+    ours.expect(&[("MGET a b", "[25, 25]"), ("SELECT 1", "+OK"), ("GET a", "25")]);
+}
+
+#[test]
+fn a_late_renewal_counts_and_a_lost_backlog_means_a_new_copy() {
+    let Some(mut original) = Original::start(&redis_server(), "--repl-backlog-size 16kb") else {
+        return;
+    };
+    let cluster = TestCluster::start(1);
+    let mut ours = emptied(&cluster);
+    let mut following = Following::start(&cluster, &(original.url() + " --compare-for 1m"));
+    let theirs = &mut original.redis;
+    following.frozen(|| {
+        play(theirs, "MULTI; SET lock mine PX 300; SET clock 1 PX 400; PEXPIRE lock 900000; EXEC");
+        wait_for(theirs, "EXISTS clock", ":0");
+        play(theirs, "SET old 1");
+    });
+    wait_for(&mut ours, "MGET lock clock old", "[mine, nil, 1]");
+    following.frozen(|| {
+        play(theirs, "CLIENT KILL TYPE replica; DEL old");
+        (0..40).for_each(|_| play(theirs, &format!("SET filler {}", "x".repeat(9000))));
+    });
+    following.press_enter();
+    following.ends(0, &["copied again", "the same 2 items"]);
+    assert_has(&mut ours, &describe(theirs));
+}
+
+#[test]
+fn anything_but_a_true_copy_fails_and_lets_items_expire_again() {
+    let Some(mut original) = Original::start(&redis_server(), "") else { return };
+    let cluster = TestCluster::start(1);
+    let url = original.url();
+    play(&mut original.redis, "SET a 1 EX 900; RPUSH b 1 2; SET c 1; SET d 1");
+    let fails = |texts: &[&str], cause: &mut dyn FnMut(&mut Following, &mut Redis)| {
+        let mut ours = emptied(&cluster);
+        let mut following = Following::start(&cluster, &url);
+        cause(&mut following, &mut ours);
+        following.ends(1, &[texts, &["do not switch"]].concat());
+        assert!((1..=900).contains(&ours.ask("TTL a")[1..].parse::<i64>().unwrap()));
+    };
+    let differences = ["`b` in database 0 has another value", "is missing", "TTL", "7 has 1 keys"];
+    fails(&differences, &mut |following, ours| {
+        play(ours, "LMOVE b b LEFT RIGHT; MOVE c 7; EXPIRE d 900");
+        following.press_enter();
+    });
+    fails(&["stopped"], &mut |following, _| signal(following.child.id(), Signal::SIGINT));
+    fails(&["SWAPDB"], &mut |_, _| play(&mut original.redis, "SWAPDB 1 2"));
+    fails(&["SETRANGE `c` in database 0", "max-item-size"], &mut |_, _| {
+        play(&mut original.redis, "SETRANGE c 2000000 x");
+    });
+}

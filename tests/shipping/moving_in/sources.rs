@@ -1,0 +1,108 @@
+//! Sources of which no copy is whole and current, and `--check`.
+
+use std::fs;
+use std::io::Read;
+use std::net::TcpListener;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::{Original, emptied, migrate, play};
+use support::cluster::TestCluster;
+use support::ports::free_port;
+
+#[test]
+fn no_rights_let_a_flawed_copy_succeed() {
+    let Some(mut original) = Original::start("redis-server", "") else { return };
+    let cluster = TestCluster::start(1);
+    let mut ours = emptied(&cluster);
+    let url = original.url();
+    let [reader, narrow] =
+        ["reader", "narrow"].map(|it| format!("redis://{it}:w@{}/0", original.address()));
+    let theirs = &mut original.redis;
+    play(
+        theirs,
+        "ACL SETUSER reader on >w ~* +@read +@connection; ACL SETUSER narrow on >w ~a* +@all;
+         SET a 1; HSET hash f v; HPEXPIREAT hash 4102444800250 FIELDS 1 f",
+    );
+    migrate(&cluster, &narrow).expect(3).complains("NOPERM");
+    for user in [&narrow, &reader] {
+        migrate(&cluster, &format!("{user} --follow")).expect(3).complains("+psync");
+    }
+    migrate(&cluster, &reader).expect(0);
+    ours.expect(&[("HEXPIRETIME hash FIELDS 1 f", "[:4102444801]")]);
+    migrate(&cluster, &format!("{url} --follow")).expect(1).complains("needs it empty");
+
+    // The counter rises during the copy, unless the writer gets no turn in that time.
+    let has_ended = AtomicBool::new(false);
+    let failures = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !has_ended.load(Ordering::Relaxed) {
+                play(theirs, "INCR a");
+            }
+        });
+        let failed = [&url, &reader]
+            .map(|from| (0..20).map(|_| migrate(&cluster, from)).find(|it| it.code != 0));
+        has_ended.store(true, Ordering::Relaxed);
+        failed
+    });
+    for ended in failures {
+        ended.unwrap().expect(1).complains("not current: `a` in database 0 has another value");
+    }
+
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    play(theirs, &format!("REPLICAOF 127.0.0.1 {}", silent.local_addr().unwrap().port()));
+    migrate(&cluster, &url).expect(3).complains("link is down");
+    migrate(&cluster, &reader).expect(3).complains("it is a replica");
+    migrate(&cluster, &format!("{url} --follow")).expect(1).complains("follow its primary");
+
+    let options = format!("--cluster-enabled yes --cluster-port {}", free_port());
+    let mut node = Original::start("redis-server", &options).unwrap();
+    play(&mut node.redis, "ACL SETUSER reader on >w ~* +@read +@connection");
+    for from in
+        [node.url(), format!("redis://reader:w@{}/0", node.address()), node.url() + " --follow"]
+    {
+        migrate(&cluster, &from).expect(1).complains("--shard");
+    }
+    migrate(&cluster, &(node.url() + " --shard")).expect(0);
+}
+
+#[test]
+fn a_check_names_what_would_not_work_and_copies_nothing() {
+    let Some(mut original) = Original::start("redis-server", "") else { return };
+    let cluster = TestCluster::start_with(1, "-m 2");
+    let mut ours = emptied(&cluster);
+    let check = original.url() + " --check --follow";
+    play(&mut original.redis, "SET a 1; XGROUP CREATE s g $ MKSTREAM; LASTSAVE");
+    migrate(&cluster, &check).expect(0).says("2 items").says("Note: the store lacks LASTSAVE");
+    play(
+        &mut original.redis,
+        "SWAPDB 1 2; CLIENT TRACKING off; SETRANGE huge 2000000 x; XADD changes:a * f v;
+         SETRANGE a 900000 x; COPY a b; COPY a c",
+    );
+    migrate(&cluster, &check)
+        .expect(1)
+        .says("Problem: the store lacks SWAPDB")
+        .says("Problem: the store lacks CLIENT TRACKING")
+        .says("`huge` in database 0")
+        .says("`changes:a`")
+        .says("raise its memory limit");
+    ours.expect(&[("DBSIZE", ":0")]);
+}
+
+#[test]
+fn tls_tells_the_server_its_name() {
+    let cluster = TestCluster::start(1);
+    let authority = rcgen::generate_simple_self_signed(Vec::new()).unwrap();
+    fs::write(cluster.cwd().join("ca.pem"), authority.cert.pem()).unwrap();
+    let listener = TcpListener::bind("localhost:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let hello = std::thread::spawn(move || {
+        let mut stream = listener.accept().unwrap().0;
+        let mut header = [0; 5];
+        stream.read_exact(&mut header).unwrap();
+        let mut hello = vec![0; u16::from_be_bytes([header[3], header[4]]).into()];
+        stream.read_exact(&mut hello).unwrap();
+        hello
+    });
+    migrate(&cluster, &format!("rediss://localhost:{port} --from-tls-ca ca.pem")).expect(3);
+    assert!(hello.join().unwrap().windows(9).any(|name| name == b"localhost"));
+}

@@ -1,0 +1,127 @@
+//! What we give to Kubernetes and Prometheus, checked by their own programs where they are installed:
+//! the manifests by an API server, the alert rules and metrics by promtool.
+
+mod alerts;
+
+use std::fs::{self, File};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::process::{Child, Stdio};
+
+use rcgen::KeyPair;
+use support::cluster::{PATIENCE, TestCluster};
+use support::places::beside_another;
+use support::ports::free_port;
+use support::process::{command, finish};
+use support::{deadline, eventually, has, http};
+use tempfile::TempDir;
+
+/// A file of this repository.
+fn ours(path: &str) -> String {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(path).display().to_string()
+}
+
+/// A program that runs until this is dropped. Its log is in the folder.
+struct Daemon(Child);
+
+impl Daemon {
+    fn start(dir: &Path, program: &str, line: &str) -> Daemon {
+        let log = File::create(dir.join(format!("{program}.log"))).unwrap();
+        let mut command = command(program, dir, &line.split_whitespace().collect::<Vec<_>>());
+        Daemon(command.stdout(Stdio::null()).stderr(log).spawn().unwrap())
+    }
+}
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn kubernetes_accepts_the_manifests() {
+    let programs = ["etcd", "kube-apiserver", "kubectl"];
+    if !has(&programs, "a check of the manifests by Kubernetes") {
+        return;
+    }
+    let _place = beside_another();
+    let temp = TempDir::new().unwrap();
+    let dir = temp.path();
+    let key = KeyPair::generate().unwrap();
+    fs::write(dir.join("key.pem"), key.serialize_pem()).unwrap();
+    fs::write(dir.join("public.pem"), key.public_key_pem()).unwrap();
+    fs::write(dir.join("tokens"), "secret,admin,admin,system:masters\n").unwrap();
+    let [data, peers, api] = [(); 3].map(|()| SocketAddr::from(([127, 0, 0, 1], free_port())));
+    let line = format!(
+        "--data-dir data --listen-client-urls http://{data} --advertise-client-urls http://{data} \
+         --listen-peer-urls http://{peers}"
+    );
+    let _etcd = Daemon::start(dir, "etcd", &line);
+    let line = format!(
+        "--etcd-servers http://{data} --bind-address 127.0.0.1 --advertise-address 127.0.0.1 \
+         --secure-port {} --cert-dir certificates --token-auth-file tokens \
+         --service-account-issuer https://kubernetes.default.svc \
+         --service-account-key-file public.pem --service-account-signing-key-file key.pem \
+         --service-cluster-ip-range 10.96.0.0/16",
+        api.port()
+    );
+    let _server = Daemon::start(dir, "kube-apiserver", &line);
+    let kubectl = |line: &str| {
+        let line = format!(
+            "--server https://{api} --insecure-skip-tls-verify --token secret --kubeconfig /dev/null \
+             {line}"
+        );
+        let words: Vec<_> = line.split_whitespace().collect();
+        finish(command("kubectl", dir, &words).env("HOME", dir))
+    };
+    deadline::ready("the API server is ready", || {
+        let log = || fs::read_to_string(dir.join("kube-apiserver.log")).unwrap();
+        TcpStream::connect(api).map_err(|error| format!("{error}: {}", log()))?;
+        let ready = kubectl("get --raw /readyz");
+        if ready.code == 0 { Ok(()) } else { Err(ready.err) }
+    });
+    let manifests = ours("packaging/kubernetes/store.yaml");
+    let applied = kubectl(&format!("apply --validate=strict -f {manifests}")).expect(0);
+    assert_eq!(applied.err, "", "no warnings");
+    applied.says("statefulset.apps/store created");
+
+    let namespaces = ["store-a", "store-b", "store-c"];
+    for namespace in namespaces {
+        kubectl(&format!("create namespace {namespace}")).expect(0);
+    }
+    let overlay = ours("packaging/kubernetes-sharded");
+    let applied = kubectl(&format!("apply --validate=strict -k {overlay}")).expect(0);
+    assert_eq!(applied.err, "", "no warnings");
+    let volume = "get deployment store-proxy -o jsonpath={..configMap.name}";
+    let config = kubectl(&format!("get configmap {} -o yaml", kubectl(volume).expect(0).out));
+    for namespace in namespaces {
+        assert!(config.out.contains(&format!("store-lb.{namespace}:5002:1")), "{config:#?}");
+        kubectl(&format!("-n {namespace} get service/store-lb statefulset/store")).expect(0);
+    }
+}
+
+#[test]
+fn prometheus_accepts_the_alerts_and_the_metrics() {
+    if !has(&["promtool"], "a check of alerts and metrics by promtool") {
+        return;
+    }
+    let mut cluster = TestCluster::empty(1);
+    let rules = ours("docs/monitoring/alerts.yml");
+    finish(&mut command("promtool", cluster.cwd(), &["check", "rules", &rules])).expect(0);
+
+    let nodes = [(); 2].map(|()| SocketAddr::from(([127, 0, 0, 1], free_port())));
+    cluster.start_lb_with(&format!("--http {}", nodes[0]));
+    let ports = format!("--cport {} --sport {}", free_port(), free_port());
+    cluster.start_server_with("srv-1", &format!("{ports} --http {}", nodes[1]));
+    cluster.wait_for_servers(1);
+    for node in nodes {
+        eventually("the node is ready", PATIENCE, || {
+            let metrics = http::get(node, "/metrics").unwrap().body;
+            fs::write(cluster.cwd().join("metrics"), &metrics).unwrap();
+            if metrics.contains("store_ready 1") { Ok(()) } else { Err(metrics) }
+        });
+        let check = "promtool check metrics < metrics";
+        finish(&mut command("bash", cluster.cwd(), &["-c", check])).expect(0);
+    }
+}

@@ -1,0 +1,54 @@
+//! No program of format 3 grants more because a user has two passwords, or new rights.
+
+use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
+use support::ports::free_port;
+use support::process::run;
+use support::releases::ROLLING;
+use support::resp::Redis;
+
+#[test]
+fn a_second_password_waits_for_the_servers_and_ends_with_its_user() {
+    let Some(old) = ROLLING[1].programs() else { return };
+    let mut cluster = TestCluster::empty(2);
+    cluster.start_lb_as(&old.prefix(), "--http off");
+    for (name, program) in [("srv-1", old.prefix()), ("srv-2", Vec::new())] {
+        let ports = format!("--cport {} --sport {}", free_port(), free_port());
+        cluster.start_server_as(&program, name, &ports);
+    }
+    cluster.wait_for_servers(2);
+    for password in ["one", "two"] {
+        std::fs::write(cluster.cwd().join(password), password).unwrap();
+    }
+    let lb = cluster.lb_client();
+    let accepted =
+        || ["one", "two"].map(|it| Redis::open(lb).unwrap().call(&["AUTH", "app", it]) == "+OK");
+    let succeeds = |cluster: &TestCluster, line: &str, text: &str| {
+        eventually(line, PATIENCE, || match cluster.store(line) {
+            done if done.code == 0 || done.err.contains(text) => Ok(()),
+            failed => Err(failed.err),
+        });
+    };
+    cluster.store("user add app --password-file one").expect(0);
+    let mut client = Redis::open(lb).unwrap();
+    client.expect(&[("AUTH app one", "+OK"), ("SET a 1", "+OK")]);
+    cluster.store("user set app --read-only").expect(0);
+    assert!(
+        client.send("SET a 2\r\n").is_err()
+            || !client.reply_with_bytes().is_ok_and(|it| it.0 == "+OK")
+    );
+
+    let rotate = "user passwd app --keep-old --password-file two";
+    for leader in ["srv-1", "srv-2"] {
+        succeeds(&cluster, &format!("transfer {leader}"), "already");
+        cluster.store(rotate).expect(1).complains("older program");
+    }
+    assert_eq!(accepted(), [true, false]);
+    cluster.stop("srv-1");
+    cluster.start_server_as(&[], "srv-1", "");
+    succeeds(&cluster, rotate, "two passwords already");
+    assert_eq!(accepted(), [true, true]);
+    let dir = cluster.home().display().to_string();
+    run(&old.store, cluster.cwd(), &["user", "remove", "app", "--dir", &dir]).expect(0);
+    assert_eq!(accepted(), [false, false]);
+}

@@ -1,0 +1,102 @@
+//! A bucket of a service with the protocol of Amazon S3, where SeaweedFS is installed.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::process::{Child, Command, Stdio};
+
+use tempfile::TempDir;
+
+use super::ports::free_port;
+use super::{deadline, http, skipped};
+
+/// The password of the bucket's only user. It must not be seen anywhere.
+pub const SECRET: &str = "kept-to-itself";
+
+/// The service. It ends when this is dropped.
+#[derive(Debug)]
+pub struct Bucket {
+    child: Child,
+    command: Command,
+    dir: TempDir,
+    s3: SocketAddr,
+}
+
+impl Bucket {
+    /// Starts the service with the empty bucket `backups`. `None`, and a loud word, without one.
+    pub fn start() -> Option<Bucket> {
+        let dir = TempDir::new().unwrap();
+        let users = serde_json::json!({ "identities": [{
+            "name": "store",
+            "credentials": [{ "accessKey": "store", "secretKey": SECRET }],
+            "actions": ["Read:backups", "Write:backups", "List:backups", "List:missing"],
+        }] });
+        fs::write(dir.path().join("users.json"), users.to_string()).unwrap();
+        let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        let [s3, files] = [free_port(), free_port()].map(local);
+        let mut command = Command::new("weed");
+        command.current_dir(dir.path()).args(["server", "-dir=.", "-ip=127.0.0.1", "-s3"]);
+        command.args(["-s3.config=users.json", "-s3.iam=false", "-s3.port.iceberg=0"]);
+        command.args([format!("-s3.port={}", s3.port()), format!("-filer.port={}", files.port())]);
+        let others = ["master.port", "volume.port"].into_iter().map(str::to_owned);
+        let inner = ["master", "volume", "filer", "s3"].map(|part| format!("{part}.port.grpc"));
+        command.args(others.chain(inner).map(|name| format!("-{name}={}", free_port())));
+        command.args(["-master.telemetry=false", "-master.volumeSizeLimitMB=64"]);
+        let log = fs::File::create(dir.path().join("log")).unwrap();
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        let child = match command.spawn() {
+            Ok(child) => child,
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let remedy = "micromamba create -p DIR -c conda-forge seaweedfs, then add DIR/bin \
+                              to PATH";
+                skipped("backups in a bucket", error, remedy);
+                return None;
+            }
+            Err(error) => panic!("weed: {error}"),
+        };
+        let bucket = Bucket { child, command, dir, s3 };
+        deadline::ready("there is a bucket", || {
+            let request = format!(
+                "POST /buckets/backups/ HTTP/1.1\r\nHost: {files}\r\nContent-Length: 0\r\n\r\n"
+            );
+            let made = http::send(files, request.as_bytes()).map_err(|error| error.to_string())?;
+            if made.status == 201 { Ok(()) } else { Err(format!("{made:?}")) }
+        });
+        deadline::ready("it can be reached", || {
+            http::get(s3, "/").map(drop).map_err(|error| bucket.log(&error.to_string()))
+        });
+        Some(bucket)
+    }
+
+    /// The service is out of reach, until [`Self::go_on`].
+    pub fn stop(&mut self) {
+        self.child.kill().unwrap();
+        self.child.wait().unwrap();
+    }
+
+    pub fn go_on(&mut self) {
+        self.child = self.command.spawn().unwrap();
+    }
+
+    fn log(&self, why: &str) -> String {
+        let log = fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
+        format!("{why}\n{log}")
+    }
+
+    /// The variables with which a program finds the bucket.
+    pub fn variables(&self) -> [(&'static str, String); 4] {
+        [
+            ("AWS_ENDPOINT_URL", format!("http://{}", self.s3)),
+            ("AWS_REGION", "us-east-1".to_owned()),
+            ("AWS_ACCESS_KEY_ID", "store".to_owned()),
+            ("AWS_SECRET_ACCESS_KEY", SECRET.to_owned()),
+        ]
+    }
+}
+
+impl Drop for Bucket {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}

@@ -1,0 +1,119 @@
+//! The changes that `store` and its child processes make to the files below a folder, recorded by
+//! `tests/preload/journal.c`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use crashed_disk::{FileId, Op};
+use tempfile::TempDir;
+
+use super::preload;
+
+/// Six numbers stand in front of each record.
+const HEAD_BYTES: usize = 6 * 8;
+
+/// The journal of a folder that was empty when it began.
+#[derive(Debug)]
+pub struct Journal {
+    root: PathBuf,
+    /// Elsewhere: it is not part of what it is about.
+    dir: TempDir,
+}
+
+impl Journal {
+    pub fn of(root: &Path) -> Journal {
+        Journal { root: root.canonicalize().unwrap(), dir: TempDir::new().unwrap() }
+    }
+
+    fn file(&self) -> PathBuf {
+        self.dir.path().join("journal")
+    }
+
+    /// The words before a command that record it.
+    pub fn prefix(&self) -> Vec<String> {
+        let set = |name: &str, path: &Path| format!("{name}={}", path.display());
+        vec![
+            "env".to_owned(),
+            set("LD_PRELOAD", &preload::library("journal")),
+            set("STORE_JOURNAL", &self.file()),
+            set("STORE_JOURNAL_ROOT", &self.root),
+        ]
+    }
+
+    /// Writes a note of the test's own, in order with the rest.
+    pub fn note(&self, number: u64) {
+        let mut file = File::options().append(true).create(true).open(self.file()).unwrap();
+        file.lock().unwrap();
+        let head = [u64::from(b'N'), 0, number, 0, 0, 0];
+        file.write_all(&head.map(u64::to_le_bytes).concat()).unwrap();
+    }
+
+    /// Everything up to now.
+    pub fn read(&self) -> Vec<Op> {
+        let file = File::open(self.file()).unwrap();
+        file.lock().unwrap();
+        let bytes = fs::read(self.file()).unwrap();
+        drop(file);
+        let mut reader = Reader { rest: &bytes, ..Reader::default() };
+        let mut ops = Vec::new();
+        while !reader.rest.is_empty() {
+            ops.extend(reader.next());
+        }
+        ops
+    }
+}
+
+#[derive(Default)]
+struct Reader<'a> {
+    rest: &'a [u8],
+    /// Numbers of inodes are used again.
+    files: BTreeMap<u64, FileId>,
+    /// The logs of processes, which no process reads again.
+    logs: BTreeSet<FileId>,
+    next: u64,
+}
+
+impl Reader<'_> {
+    fn take(&mut self, bytes: u64) -> Vec<u8> {
+        let (taken, rest) = self.rest.split_at(bytes as usize);
+        self.rest = rest;
+        taken.to_vec()
+    }
+
+    fn next(&mut self) -> Option<Op> {
+        let head = self.take(HEAD_BYTES as u64);
+        let head: Vec<_> =
+            head.chunks(8).map(|number| u64::from_le_bytes(number.try_into().unwrap())).collect();
+        let [kind, inode, offset, length, name, other] = head[..] else { unreachable!() };
+        let [name, other] =
+            [name, other].map(|bytes| PathBuf::from(OsStr::from_bytes(&self.take(bytes))));
+        let kind = kind as u8;
+        if kind == b'C' {
+            self.next += 1;
+            let file = FileId(self.next);
+            self.files.insert(inode, file);
+            if name.extension() == Some(OsStr::new("log")) {
+                self.logs.insert(file);
+            }
+        }
+        let file = self.files.get(&inode).copied().unwrap_or_default();
+        let op = match kind {
+            b'C' | b'H' => Op::Create(name, file),
+            b'W' => Op::Write(file, offset, self.take(length)),
+            b'Z' => Op::Write(file, offset, vec![0; length as usize]),
+            b'L' => Op::SetLen(file, offset),
+            b'S' => Op::Sync(file),
+            b'R' => Op::Rename(name, other),
+            b'U' => Op::Remove(name),
+            b'M' => Op::MakeDir(name),
+            b'D' => Op::SyncDir(name),
+            b'N' => Op::Note(offset),
+            other => panic!("a record of kind {other}"),
+        };
+        (!self.logs.contains(&file)).then_some(op)
+    }
+}

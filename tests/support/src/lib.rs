@@ -1,0 +1,104 @@
+//! Real processes on loopback, as children of a test, in a temporary folder. They end with the test.
+//!
+//! - **Ports** come from [`ports::free_port`], or stay bound from the start. No test uses a default
+//!   port, where another cluster may run: `STORE_LB` is set to a load balancer that does not exist.
+//! - **[`cluster::TestCluster`]** runs nodes in the foreground, and prints their logs if the test
+//!   fails. [`background::Background`] is a folder for nodes that `up`, `addlb` and `addsrv` leave
+//!   running.
+//! - **Clusters** run side by side, as they mostly wait; `places.rs` says how many. In a release
+//!   build, those whose latencies are judged run alone.
+//! - **Elections** take seconds of silence, except in the tests that `elections.rs` lists.
+//! - **Servers are compared** only when they are [`settled`]: call `wait_until_level` first.
+//! - **Time.** Tests wait for conditions, with a generous bound. They assert only promised figures,
+//!   and those strictly only in a release build: `cargo test --release --test processes failover::`.
+//! - **Failures** are final, except for those of [`deadline`]. A node that panics fails its test.
+//! - **Programs beyond Rust** may be missing: ask [`has`] first, and add them to `.ci/install`.
+
+#![expect(missing_docs, reason = "only tests use this crate, and many names say all")]
+
+pub mod background;
+pub mod bucket;
+pub mod certificates;
+pub mod cluster;
+pub mod collections;
+pub mod deadline;
+pub mod elections;
+pub mod errors;
+pub mod http;
+pub mod journal;
+pub mod kubernetes;
+pub mod load;
+pub mod members;
+pub mod memcached;
+mod missing;
+pub mod namespace;
+pub mod network;
+pub mod onset;
+pub mod places;
+pub mod ports;
+pub mod preload;
+pub mod process;
+pub mod proxy;
+pub mod pulse;
+pub mod releases;
+pub mod resp;
+pub mod settled;
+pub mod small_disk;
+pub mod stock;
+mod suite;
+pub mod terminal;
+pub mod terms;
+pub mod trio;
+mod waiting;
+pub mod wired;
+
+use std::fs;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+pub use missing::{has, skipped};
+pub use suite::{root, scratch};
+pub use waiting::eventually;
+
+/// Tells the threads of a scope to end when it is dropped. Without it, a test that fails within the
+/// scope would wait for them for ever.
+pub struct Stop<'a>(pub &'a AtomicBool);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The longest time that something may take in a release build. A debug build on a busy machine
+/// only has to finish.
+pub fn bound(release: Duration) -> Duration {
+    if cfg!(debug_assertions) { cluster::PATIENCE } else { release }
+}
+
+/// Waits until a line in the log of the node in `folder` has all `texts`. Nodes write their log
+/// beside their work, so an event may be seen before its line.
+pub fn wait_for_log(folder: &Path, texts: &[&str]) {
+    eventually("it is logged", cluster::PATIENCE, || look_in_log(folder, texts));
+}
+
+/// Whether a line in the log of the node in `folder` has all `texts` now. If not, returns the log.
+pub fn look_in_log(folder: &Path, texts: &[&str]) -> Result<(), String> {
+    let log = fs::read_to_string(folder.join("server.log")).map_err(|e| e.to_string())?;
+    let said = |line: &str| texts.iter().all(|text| line.contains(text));
+    if log.lines().any(said) { Ok(()) } else { Err(log) }
+}
+
+/// Copies a folder with everything in it.
+pub fn copy_folder(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for item in fs::read_dir(from).unwrap() {
+        let path = item.unwrap().path();
+        let to = to.join(path.file_name().unwrap());
+        match path.is_dir() {
+            true => copy_folder(&path, &to),
+            false => drop(fs::copy(&path, &to).unwrap()),
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! How many clusters run side by side. Tests mostly wait: for processes, elections and timeouts. So
+//! in a debug build, which judges no latency, several clusters share the machine. In a release
+//! build a cluster whose latencies count has the machine to itself.
+
+use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
+
+/// Clusters at a time, by the cores that this program may use. The threads for tests in
+/// `.cargo/config.toml` bound it, too.
+static PLACES: LazyLock<usize> = LazyLock::new(|| {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    if cfg!(debug_assertions) { cores * 5 / 2 } else { cores.max(2) }
+});
+
+/// The queue for places: first come, first served. Otherwise a test that wants all of them could
+/// wait for ever.
+#[derive(Debug)]
+struct Queue {
+    taken: usize,
+    /// The number of the next test that asks.
+    next: u64,
+    /// The number of the test that is served next.
+    served: u64,
+}
+
+static QUEUE: Mutex<Queue> = Mutex::new(Queue { taken: 0, next: 0, served: 0 });
+static CHANGED: Condvar = Condvar::new();
+
+fn queue() -> MutexGuard<'static, Queue> {
+    QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Places of a test; free again when it is dropped.
+#[derive(Debug)]
+pub struct Places(usize);
+
+impl Places {
+    /// For a cluster that shares the places of another one.
+    pub fn shared() -> Places {
+        Places(0)
+    }
+
+    /// Waits for so many places.
+    fn wait_for(count: usize) -> Places {
+        let mut queue = queue();
+        let number = queue.next;
+        queue.next += 1;
+        while queue.served != number || queue.taken + count > *PLACES {
+            queue = CHANGED.wait(queue).unwrap_or_else(PoisonError::into_inner);
+        }
+        queue.served += 1;
+        queue.taken += count;
+        CHANGED.notify_all();
+        Places(count)
+    }
+}
+
+impl Drop for Places {
+    fn drop(&mut self) {
+        queue().taken -= self.0;
+        CHANGED.notify_all();
+    }
+}
+
+/// For a cluster whose latencies count: nothing runs beside it in a release build.
+pub fn alone() -> Places {
+    Places::wait_for(if cfg!(debug_assertions) { 1 } else { *PLACES })
+}
+
+/// For a cluster that gets more load than it can bear beside another one. Nothing runs beside it in
+/// any build.
+pub fn undisturbed() -> Places {
+    Places::wait_for(*PLACES)
+}
+
+/// For a cluster that mostly waits for commands, and whose latencies do not count.
+pub fn beside_another() -> Places {
+    Places::wait_for(1)
+}
+
+/// For so many clusters of one test. Taken one by one, two tests could wait for each other.
+pub fn several(clusters: usize) -> Places {
+    Places::wait_for(clusters.min(*PLACES))
+}

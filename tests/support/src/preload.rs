@@ -1,0 +1,31 @@
+//! Libraries that are loaded before `store`, and record or refuse its calls of the file system:
+//! `tests/preload/NAME.c`, compiled when a test needs them.
+//!
+//! The product makes every such call through libc, so a preloaded library sees all of them. There is
+//! a C compiler wherever the product was built.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::{Mutex, PoisonError};
+
+/// Compiles `tests/preload/NAME.c`; gives the library for `LD_PRELOAD`.
+pub fn library(name: &str) -> PathBuf {
+    // Tests of one process share the name that it is built under.
+    static BUILDING: Mutex<()> = Mutex::new(());
+    let _building = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
+    let source = crate::root().join(format!("tests/preload/{name}.c"));
+    let folder = crate::scratch();
+    let built = folder.join(format!("{name}-{}.so", std::process::id()));
+    let library = folder.join(format!("{name}.so"));
+    let compiler = std::env::var("CC").unwrap_or_else(|_| "cc".to_owned());
+    let output = Command::new(&compiler)
+        .args(["-shared", "-fPIC", "-O1", "-Wall", "-Werror", "-o"])
+        .args([&built, &source])
+        .args(["-ldl", "-lpthread"])
+        .output()
+        .unwrap_or_else(|error| panic!("cannot run the C compiler {compiler}: {error}"));
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    // Renamed into place: tests of several processes may build it at a time.
+    std::fs::rename(&built, &library).unwrap();
+    library
+}

@@ -1,0 +1,134 @@
+//! Released versions of this project, from its git history: their sources, and their programs.
+//!
+//! ```text
+//! let Some(old) = release.programs() else { return };    // before a cluster takes its place
+//! run(&old.store, dir, &["up"]);
+//! ```
+//!
+//! Both are kept in `target/tmp/releases/`, so only the first call takes time. A build shares the
+//! dependencies that were built for the tests. With `STORE_RELEASES=DIR`, the programs are
+//! `DIR/COMMIT/store` and `DIR/COMMIT/client`, and nothing is built.
+
+use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::process::finish;
+use super::skipped;
+
+/// A release.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Release {
+    /// Its commit, which is also its name.
+    pub commit: &'static str,
+    /// The version of its formats.
+    pub format: u32,
+}
+
+/// All releases, oldest first.
+pub const ALL: [Release; 3] = [
+    Release { commit: "b67f1a9", format: 0 },
+    Release { commit: "a4e95f79", format: 1 },
+    Release { commit: "1da5ec53", format: 3 },
+];
+
+/// The releases that this program must work with in one cluster.
+pub const ROLLING: [Release; 2] = [ALL[1], ALL[2]];
+
+/// The paths of a release's programs.
+#[derive(Clone, Debug)]
+pub struct Programs {
+    pub store: String,
+    pub client: String,
+}
+
+impl Programs {
+    fn in_folder(dir: &Path) -> Programs {
+        let program = |name| {
+            let path = dir.join(name);
+            assert!(path.is_file(), "{} is not there", path.display());
+            path.display().to_string()
+        };
+        Programs { store: program("store"), client: program("client") }
+    }
+
+    /// The words that run this `store` in place of the one under test, as the `prefix` of a node.
+    pub fn prefix(&self) -> Vec<String> {
+        ["sh", "-c", r#"shift; exec "$0" "$@""#, &self.store].map(str::to_owned).into()
+    }
+}
+
+impl Release {
+    /// The folder with its sources. `None`: git or the history is missing, which has been said.
+    pub fn source(self) -> Option<PathBuf> {
+        let (dir, _turn) = self.turn();
+        let source = dir.join("source");
+        if source.exists() {
+            return Some(source);
+        }
+        let (archive, side) = (dir.join("source.tar"), dir.join("source.tmp"));
+        let mut git = Command::new("git");
+        git.current_dir(crate::root()).args(["archive", self.commit, "--output"]);
+        let why = match git.arg(&archive).output() {
+            Ok(output) if output.status.success() => None,
+            Ok(output) => Some(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
+            Err(error) => Some(format!("git: {error}")),
+        };
+        if let Some(why) = why {
+            let remedy = "Install git, and run the tests in a clone with the whole history";
+            skipped(&format!("tests with the release {}", self.commit), why, remedy);
+            return None;
+        }
+        fs::create_dir_all(&side).unwrap();
+        finish(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&side)).expect(0);
+        fs::remove_file(archive).unwrap();
+        fs::rename(side, &source).unwrap();
+        Some(source)
+    }
+
+    /// Its programs, of a debug build. The first call takes a minute or more, so a test calls this
+    /// before it takes a place for a cluster. `None`: as in [`Release::source`].
+    pub fn programs(self) -> Option<Programs> {
+        if let Some(prebuilt) = std::env::var_os("STORE_RELEASES") {
+            return Some(Programs::in_folder(&Path::new(&prebuilt).join(self.commit)));
+        }
+        let source = self.source()?;
+        let (dir, _turn) = self.turn();
+        let built = dir.join("built");
+        if !built.exists() {
+            finish(&mut self.build(&dir, &source)).expect(0);
+            File::create(built).unwrap();
+        }
+        Some(Programs::in_folder(&dir.join("debug")))
+    }
+
+    /// The command that builds the programs into `dir`.
+    fn build(self, dir: &Path, source: &Path) -> Command {
+        // Cargo files the crates of a workspace under the path of their wrapper. Without one, those
+        // of the release would replace those under test, which have the same names.
+        let wrapper = dir.join("rustc");
+        fs::write(&wrapper, "#!/bin/sh\nexec \"$@\" -C debuginfo=0\n").unwrap();
+        fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
+        let mut cargo = Command::new(env!("CARGO"));
+        cargo.current_dir(source).args(["build", "--locked", "--bin", "store", "--bin", "client"]);
+        if ROLLING.contains(&self) {
+            // With these, the dependencies get the same features as for the tests.
+            cargo.args(["--workspace", "--test", "tidy"]);
+            cargo.arg("--features=store/s3,store/otlp");
+        }
+        let shared = crate::scratch().parent().unwrap();
+        cargo.env("CARGO_BUILD_BUILD_DIR", shared).env("CARGO_TARGET_DIR", dir);
+        cargo.env("RUSTC_WORKSPACE_WRAPPER", wrapper).env("CARGO_INCREMENTAL", "0");
+        cargo
+    }
+
+    /// The release's folder, and a lock on it. Tests of several programs may want it at once.
+    fn turn(self) -> (PathBuf, File) {
+        let dir = crate::scratch().join("releases").join(self.commit);
+        fs::create_dir_all(&dir).unwrap();
+        let lock = File::create(dir.join("lock")).unwrap();
+        lock.lock().unwrap();
+        (dir, lock)
+    }
+}

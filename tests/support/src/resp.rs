@@ -1,0 +1,120 @@
+//! A plain blocking RESP connection.
+//!
+//! Replies are compared as bytes, or as text in this form:
+//!
+//! | reply | text |
+//! | --- | --- |
+//! | status, error, integer, boolean, double | its line: `+OK`, `-ERR ...`, `:1`, `#t`, `,1.5` |
+//! | bulk or verbatim string | its content |
+//! | any nil | `nil` |
+//! | array, set, map, push | `[a, b]`, `~[a, b]`, `%[name, value]`, `>[a, b]` |
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+
+use super::cluster::PATIENCE;
+
+/// A socket of any kind, or TLS over one.
+pub trait Stream: Read + Write + Send {}
+
+impl<T: Read + Write + Send> Stream for T {}
+
+/// One connection.
+pub struct Redis(BufReader<Box<dyn Stream>>);
+
+/// A command as libraries send it.
+pub fn command(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
+    for word in words.iter().map(AsRef::as_ref) {
+        bytes.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
+    }
+    bytes
+}
+
+impl Redis {
+    pub fn open(address: SocketAddr) -> io::Result<Self> {
+        let stream = TcpStream::connect_timeout(&address, PATIENCE)?;
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_write_timeout(Some(PATIENCE))?;
+        Ok(Redis::over(stream))
+    }
+
+    pub fn over(stream: impl Stream + 'static) -> Self {
+        Redis(BufReader::new(Box::new(stream)))
+    }
+
+    /// Sends any bytes, such as several [`command`]s.
+    pub fn send(&mut self, bytes: impl AsRef<[u8]>) -> io::Result<()> {
+        self.0.get_mut().write_all(bytes.as_ref())?;
+        self.0.get_mut().flush()
+    }
+
+    /// The next reply as text, and its bytes.
+    pub fn reply_with_bytes(&mut self) -> io::Result<(String, Vec<u8>)> {
+        let mut bytes = Vec::new();
+        Ok((self.read(&mut bytes)?, bytes))
+    }
+
+    /// The next reply as text.
+    #[track_caller]
+    pub fn reply(&mut self) -> String {
+        self.reply_with_bytes().expect("a reply").0
+    }
+
+    /// Sends a command, and returns its reply as text.
+    #[track_caller]
+    pub fn call(&mut self, words: &[impl AsRef<[u8]>]) -> String {
+        self.send(command(words)).expect("an open connection");
+        self.reply()
+    }
+
+    /// [`Self::call`] for words without blanks in them.
+    #[track_caller]
+    pub fn ask(&mut self, line: &str) -> String {
+        self.call(&line.split_whitespace().collect::<Vec<_>>())
+    }
+
+    /// Asks each line in turn, and asserts its reply.
+    #[track_caller]
+    pub fn expect(&mut self, exchanges: &[(&str, &str)]) {
+        for (line, reply) in exchanges {
+            assert_eq!(self.ask(line), *reply, "{line}");
+        }
+    }
+
+    /// True once the other side has closed, without another byte.
+    pub fn is_closed(&mut self) -> bool {
+        match self.0.fill_buf() {
+            Ok(rest) => rest.is_empty(),
+            Err(error) => error.kind() == io::ErrorKind::ConnectionReset,
+        }
+    }
+
+    fn read(&mut self, bytes: &mut Vec<u8>) -> io::Result<String> {
+        let start = bytes.len();
+        self.0.read_until(b'\n', bytes)?;
+        let line = bytes[start..].strip_suffix(b"\r\n").ok_or(io::ErrorKind::UnexpectedEof)?;
+        let line = String::from_utf8_lossy(line).into_owned();
+        let (kind, rest) = line.split_at_checked(1).ok_or(io::ErrorKind::InvalidData)?;
+        match (kind, rest.parse::<usize>()) {
+            ("+" | "-" | ":" | "#" | ",", _) => Ok(line),
+            ("$" | "=", Ok(length)) => {
+                let start = bytes.len();
+                bytes.resize(start + length + 2, 0);
+                self.0.read_exact(&mut bytes[start..])?;
+                let value =
+                    bytes[start..].strip_suffix(b"\r\n").ok_or(io::ErrorKind::InvalidData)?;
+                Ok(String::from_utf8_lossy(value).into_owned())
+            }
+            ("*" | "~" | "%" | ">", Ok(count)) => {
+                let count = if kind == "%" { 2 * count } else { count };
+                let parts: Vec<_> =
+                    (0..count).map(|_| self.read(bytes)).collect::<Result<_, _>>()?;
+                Ok(format!("{}[{}]", kind.trim_matches('*'), parts.join(", ")))
+            }
+            _ if ["_", "$-1", "*-1"].contains(&&*line) => Ok("nil".to_owned()),
+            _ => Err(io::Error::other(format!("no reply of RESP: {line}"))),
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Which suite of tests is running, and which programs it tests.
+
+use std::env;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+/// This program: `target/PROFILE/deps/SUITE-HASH`.
+static TEST_PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| env::current_exe().unwrap());
+
+/// A test target that starts processes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Suite {
+    Processes,
+    Faults,
+    Shipping,
+}
+
+impl Suite {
+    pub(crate) fn current() -> Suite {
+        let file = TEST_PROGRAM.file_name().unwrap().to_string_lossy();
+        match file.split('-').next() {
+            Some("processes") => Suite::Processes,
+            Some("faults") => Suite::Faults,
+            Some("shipping") => Suite::Shipping,
+            _ => panic!("{file} is not a known suite"),
+        }
+    }
+}
+
+/// The root of the repository.
+pub fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap()
+}
+
+/// `target/tmp`, for files that later runs can use again.
+pub fn scratch() -> &'static Path {
+    static FOLDER: LazyLock<PathBuf> = LazyLock::new(|| profile_folder().with_file_name("tmp"));
+    &FOLDER
+}
+
+/// The path of the `store` under test.
+pub fn store_program() -> &'static str {
+    static PATH: LazyLock<Result<String, String>> = LazyLock::new(|| find("store"));
+    PATH.as_ref().unwrap_or_else(|why| panic!("{why}"))
+}
+
+/// The path of the `client` under test.
+pub fn client_program() -> &'static str {
+    static PATH: LazyLock<Result<String, String>> = LazyLock::new(|| find("client"));
+    PATH.as_ref().unwrap_or_else(|why| panic!("{why}"))
+}
+
+/// Where Cargo has put the programs that it built for this test.
+fn profile_folder() -> &'static Path {
+    TEST_PROGRAM.ancestors().nth(2).unwrap()
+}
+
+fn find(program: &str) -> Result<String, String> {
+    let folder = match env::var_os("STORE_PROGRAMS") {
+        Some(folder) => root().join(folder),
+        None if profile_folder().ends_with("debug") && Suite::current() != Suite::Processes => {
+            return Err("these tests need a release build. Run `cargo build-shipped`, and then \
+                        the tests with STORE_PROGRAMS=target/release"
+                .to_owned());
+        }
+        None => profile_folder().to_owned(),
+    };
+    let path = folder.join(program);
+    match path.canonicalize() {
+        Ok(found) => Ok(found.display().to_string()),
+        Err(error) => Err(format!("{}: {error}", path.display())),
+    }
+}
