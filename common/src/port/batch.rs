@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use model::limits::{LATE_CHANCE, LIST_DEADLINE, MAX_BATCH_BYTES, REQUEST_DEADLINE};
+use model::request::poll::Poll;
 use model::request::{Left, Request, WriteIds};
 use model::response::refusal::Refusal;
 use tokio::sync::oneshot;
@@ -191,8 +192,8 @@ impl Batch {
     pub fn time_left(&self) -> Duration {
         let alone = self.requests.first().filter(|_| self.requests.len() == 1);
         let deadline = match alone.and_then(Request::transaction) {
-            Some(only) if only.is_watch() => {
-                only.poll_wait().map_or(LIST_DEADLINE, |wait| self.answer_within + wait)
+            Some(only) if only.is_standalone() => {
+                Poll::wait_of(only).map_or(LIST_DEADLINE, |wait| self.answer_within + wait)
             }
             Some(only) if only.lists_keys() => LIST_DEADLINE,
             None if matches!(alone, Some(Request::List(_))) => LIST_DEADLINE,

@@ -14,6 +14,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use model::operation::{Description, packed_keys};
+use model::request::poll::PollKind;
 use model::request::{Request, TraceId, WriteIds};
 
 use super::ClientAddress;
@@ -149,7 +150,7 @@ impl SlowLog {
     /// Logs a batch that [is slow](Self::is_slow).
     pub fn batch(&self, sender: Sender, requests: &[Request], waits: &Waits, took: Duration) {
         // A poll waits on purpose.
-        if matches!(requests, [Request::Transaction(only)] if only.is_poll()) {
+        if matches!(requests, [Request::Transaction(only)] if PollKind::of(only).is_some()) {
             return;
         }
         // Writes take the longest, and the rest of the batch waits for them.

@@ -19,7 +19,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use model::request::Request;
-use model::request::waiter::{Blocking, Ticket, Turn};
+use model::request::poll::{Answer, KeysPoll, PollKind, QueueTicket};
+use model::request::waiter::Blocking;
 use model::response::refusal::Refusal;
 use model::transaction::{Reply, Transaction};
 
@@ -106,7 +107,7 @@ enum State {
 pub struct Waiter {
     command: Blocking,
     state: State,
-    ticket: Option<Ticket>,
+    ticket: Option<QueueTicket>,
     /// The leader may keep a poll or an element for this ticket.
     is_known: bool,
     /// Its keys were empty at some moment, so nil is a linearizable reply.
@@ -173,7 +174,7 @@ impl Waiter {
         if let (State::Attempting | State::Done(_), Some(ticket)) = (&self.state, self.ticket)
             && std::mem::take(&mut self.is_known)
         {
-            return self.call(self.command.leave(ticket), None);
+            return self.call(KeysPoll::leaving(&self.command, ticket), None);
         }
         match &mut self.state {
             State::Pausing(until) if now < *until => WaiterStep::Wait(Some(*until)),
@@ -181,7 +182,7 @@ impl Waiter {
                 self.is_known = self.ticket.is_some();
                 // The first poll returns at once, so that the ticket outlasts its leader.
                 let wait = self.ticket.map_or(Duration::ZERO, |_| self.deadline() - now);
-                self.ask(State::Polling, self.command.poll(self.ticket, wait))
+                self.ask(State::Polling, KeysPoll::waiting(&self.command, self.ticket, wait))
             }
             State::Ready => self.ask(State::Attempting, self.command.transaction.clone()),
             State::Polling | State::Attempting => WaiterStep::Wait(self.times_out_at()),
@@ -223,7 +224,9 @@ impl Waiter {
 
     fn polled(&mut self, now: Duration, out: Replies) -> State {
         let answer = memcached::result_of_transaction(&out.into_text());
-        let Some(turn) = answer.as_ref().ok().and_then(Turn::of) else {
+        let Some(Answer::Keys(turn)) =
+            answer.as_ref().ok().and_then(|it| Answer::of(PollKind::Keys, it))
+        else {
             return match answer {
                 Err(why) if TRANSIENT.contains(&why) => self.refused(now),
                 // The command itself gets a clearer error, as from a server of an earlier release.

@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use model::limits::MAX_POLL_WAIT;
 use model::operation::EventId;
 use model::request::Request;
-use model::request::watch::{Poll, Polled};
+use model::request::poll::{EventsAnswer, EventsPoll, Poll};
 use model::response::Response;
 use model::response::refusal::Refusal;
 use model::transaction::{Reply, Transaction};
@@ -45,7 +45,9 @@ type Answer = Result<Reply, Refusal>;
 pub(super) fn may_wait(transaction: &Transaction) -> bool {
     match Xread::of(transaction) {
         Some(read) => read.is_ok_and(|read| !read.block.is_zero() && read.listing().is_none()),
-        None => matches!(Poll::of(transaction), Some(Ok(poll)) if !poll.wait.is_zero()),
+        None => {
+            matches!(Poll::of(transaction), Some(Ok(Poll::Events(poll))) if !poll.wait.is_zero())
+        }
     }
 }
 
@@ -58,8 +60,8 @@ impl Watcher<'_> {
                 Err(answer) => answer,
             },
             (Some(Err(error)), _) | (_, Some(Err(error))) => Ok(error),
-            (None, Some(Ok(poll))) => self.poll(&poll).await,
-            (None, None) => self.ask(Ok(transaction.clone())).await,
+            (None, Some(Ok(Poll::Events(poll)))) => self.poll(&poll).await,
+            (None, _) => self.ask(Ok(transaction.clone())).await,
         };
         encode(transaction, &answer)
     }
@@ -80,7 +82,9 @@ impl Watcher<'_> {
         let began = Instant::now();
         // This takes a poll of its own, as one that is sent again would have another present.
         if read.needs_now() {
-            read.set_now(parsed(self.poll(&Poll::default()).await, Polled::of)?.through);
+            read.set_now(
+                parsed(self.poll(&EventsPoll::default()).await, EventsAnswer::of)?.through,
+            );
         }
         let mut poll = read.poll();
         if let Some(last) = self.looked_at.take().filter(|last| read.repeats(&last.0)) {
@@ -89,7 +93,7 @@ impl Watcher<'_> {
         loop {
             let left = read.block.saturating_sub(began.elapsed()).min(MAX_POLL_WAIT);
             poll.wait = Duration::from_millis(left.as_micros().div_ceil(1000) as u64);
-            let polled = parsed(self.poll(&poll).await, Polled::of)?;
+            let polled = parsed(self.poll(&poll).await, EventsAnswer::of)?;
             if let Some(entries) = read.encode_events(&polled).map_err(Ok)? {
                 return Ok(entries.into());
             }
@@ -102,7 +106,7 @@ impl Watcher<'_> {
     }
 
     /// Sends a poll. If a failover has used up its time, one that does not wait takes its place.
-    async fn poll(&self, poll: &Poll) -> Answer {
+    async fn poll(&self, poll: &EventsPoll) -> Answer {
         if !poll.wait.is_zero()
             && let waiting = self.ask(poll.transaction())
             && let Ok(answer) = tokio::time::timeout(poll.wait + OVERDUE_AFTER, waiting).await
@@ -110,7 +114,7 @@ impl Watcher<'_> {
         {
             return answer;
         }
-        self.ask(Poll { wait: Duration::ZERO, ..poll.clone() }.transaction()).await
+        self.ask(EventsPoll { wait: Duration::ZERO, ..poll.clone() }.transaction()).await
     }
 
     /// Sends a transaction, unless there is an error in its place.

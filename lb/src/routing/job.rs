@@ -5,8 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::cluster::forward::{Attempt, Failure, Pending, WriteIds};
 use common::port::{Batch, Responder, Waits};
+use model::request::poll::{PollKind, WaiterStage};
 use model::request::{Kind, Left, Request};
 use model::response::Response;
+use model::transaction::Transaction;
 
 /// A batch with its progress. It is answered in slices: first what the load balancer answers
 /// itself, then a slice that a server answers, and so on.
@@ -130,18 +132,22 @@ impl Job {
 
     /// Whether the slice is a poll, which waits at its server on purpose.
     pub(super) fn is_poll(&self) -> bool {
-        matches!(self.slice(), [Request::Transaction(only)] if only.is_poll())
+        self.only_transaction().and_then(PollKind::of).is_some()
     }
 
     /// Whether the slice must stay behind the jobs that are parked.
     pub(super) fn keeps_its_place(&self) -> bool {
-        matches!(self.slice(), [Request::Transaction(only)] if only.is_waiter_leaving())
+        self.only_transaction().and_then(WaiterStage::of) == Some(WaiterStage::Leaves)
     }
 
     /// Whether only the leader can answer the slice.
     pub(super) fn needs_leader(&self) -> bool {
         self.is_write
-            || matches!(self.slice(), [Request::Transaction(only)] if only.is_waiter_poll() || only.is_channel_poll())
+            || self.only_transaction().and_then(PollKind::of).is_some_and(PollKind::needs_leader)
+    }
+
+    fn only_transaction(&self) -> Option<&Transaction> {
+        if let [only] = self.slice() { only.transaction() } else { None }
     }
 
     /// See [`Batch::is_abandoned`].

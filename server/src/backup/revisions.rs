@@ -53,7 +53,7 @@ pub(super) fn first_entry(
 #[cfg(test)]
 mod tests {
     use model::operation::EventId;
-    use model::request::watch::Poll;
+    use model::request::poll::EventsPoll;
     use storage::replay::State;
 
     use super::*;
@@ -68,7 +68,7 @@ mod tests {
             assert_eq!(entry, first_entry(&State::empty().keystore, &log, 1, unix_ms));
             state.apply(&entry).unwrap();
             log.push(entry);
-            let resumes = |place| state.keystore.excerpt(&Poll::default(), place).is_ok();
+            let resumes = |place| state.keystore.excerpt(&EventsPoll::default(), place).is_ok();
             assert_eq!(
                 [kept, lost, state.keystore.history_end()].map(resumes),
                 [false, false, true]

@@ -13,7 +13,8 @@ use model::commands::PORTS;
 use model::limits::REPLY_PART_BYTES;
 use model::operation::{CHANNELS_DB, EventId};
 use model::request::Request;
-use model::request::channels::{LEASE, MISSED, POLL_WAIT, Poll, Polled, dropping};
+use model::request::channels::{LEASE, dropping};
+use model::request::poll::{Answer, MessagesAnswer, MessagesPoll, Poll};
 use model::response::refusal::Refusal;
 use raft::{Term, Time};
 
@@ -62,11 +63,13 @@ impl Channels {
     #[inline]
     pub(super) fn take(&mut self, now: Now, job: Box<Job>) -> Option<Box<Job>> {
         let [Request::Transaction(only)] = &job.batch.requests[..] else { return Some(job) };
-        let Some(Poll { port, after }) = Poll::of(only) else { return Some(job) };
+        let Some(Ok(poll)) = Poll::of(only) else { return Some(job) };
+        let wait = poll.wait();
+        let Poll::Messages(MessagesPoll { port, after }) = poll else { return Some(job) };
         if let Some(lease) = self.leases.get_mut(&port) {
             lease.missed_checks = 0;
         }
-        let until = now.mono_us + POLL_WAIT.as_micros() as Time;
+        let until = now.mono_us + wait.as_micros() as Time;
         match self.polls.len() < MOST_POLLS {
             true => self.polls.push(Waiting { job, after, until }),
             false => job.give_up(Refusal::Busy),
@@ -107,7 +110,11 @@ impl Driver {
             bytes += encoded.as_ref().map_or(0, Bytes::len);
             let cluster = self.telemetry.process.cluster.to_string().into();
             job.finish_with(
-                &encoded.map_or(MISSED, |encoded| Polled { encoded, cluster }.into_reply()),
+                &encoded
+                    .map_or(Answer::Missed, |encoded| {
+                        Answer::Messages(MessagesAnswer { encoded, cluster })
+                    })
+                    .into_reply(),
             );
             if bytes >= ANSWER_BYTES {
                 break;

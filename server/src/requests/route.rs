@@ -12,6 +12,7 @@ use common::telemetry::counts::Counted;
 use model::limits::MAX_FRAME_BYTES;
 use model::operation::Stamp;
 use model::request::Kind;
+use model::request::poll::PollKind;
 use model::response::refusal::Refusal;
 use model::transaction::Transaction;
 use model::version::{LONG_WORK, TRANSACTIONS};
@@ -50,9 +51,9 @@ impl Driver {
                 Some(leader)
                     if leader != self.node.id()
                         && (!self.can_read()
-                            || job
-                                .transactions()
-                                .any(|it| it.has_cursor() || it.is_channel_poll()))
+                            || job.transactions().any(|it| {
+                                it.has_cursor() || PollKind::of(it) == Some(PollKind::Messages)
+                            }))
                         && !job.is_about_this_server() =>
                 {
                     self.hand_on(now, leader, job);

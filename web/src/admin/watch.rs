@@ -22,7 +22,7 @@ use common::os::time::unix_ms;
 use model::commands::glob;
 use model::limits::MAX_POLL_WAIT;
 use model::operation::{Event, EventId, EventKind, ItemType};
-use model::request::watch::{Poll, Polled, TooOld};
+use model::request::poll::{EventsAnswer, EventsPoll, TooOld};
 use model::transaction::Reply;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -85,7 +85,7 @@ async fn follow(
     mut changes: Changes,
     place: Option<(EventId, &str)>,
 ) -> Result<Option<Value>, Failure> {
-    let mut poll = Poll { db: changes.db, ..Poll::default() };
+    let mut poll = EventsPoll { db: changes.db, ..EventsPoll::default() };
     let room = node.watchers.try_acquire();
     if let Some((after, _)) = place {
         poll.prefixes = [changes.prefix.clone()].into_iter().chain(changes.item.clone()).collect();
@@ -129,7 +129,7 @@ async fn follow(
 }
 
 /// The answer to a poll. `None` if its place is too old.
-async fn ask(node: &Node, poll: &Poll) -> Result<Option<Polled>, Failure> {
+async fn ask(node: &Node, poll: &EventsPoll) -> Result<Option<EventsAnswer>, Failure> {
     let reply = match poll.transaction() {
         Ok(transaction) => send(node, transaction).await?,
         Err(error) => error,
@@ -137,7 +137,7 @@ async fn ask(node: &Node, poll: &Poll) -> Result<Option<Polled>, Failure> {
     match &reply {
         _ if TooOld::of(&reply).is_some() => Ok(None),
         Reply::Error(text) => Err(refused(text)),
-        _ => Polled::of(&reply).map(Some).ok_or_else(unexpected),
+        _ => EventsAnswer::of(&reply).map(Some).ok_or_else(unexpected),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The reasons why a watch ends.
 
 use common::protocol::memcached::refusal_of;
-use model::request::watch::TooOld;
+use model::request::poll::TooOld;
 use model::response::refusal::Refusal;
 use model::transaction::Reply;
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::request::watch::Polled;
+use model::request::poll::EventsAnswer;
 use tokio::time::Instant;
 
 use super::error::WatchError;
@@ -134,7 +134,7 @@ impl Follower {
     }
 
     /// Asks for the next events, and moves on behind them.
-    async fn poll(&mut self) -> Result<(Polled, Bookmark), WatchError> {
+    async fn poll(&mut self) -> Result<(EventsAnswer, Bookmark), WatchError> {
         let wait = if std::mem::take(&mut self.is_current) { self.wait } else { Duration::ZERO };
         let mut asked = Instant::now();
         let mut answer = self.source.poll(self.place, 0, wait).await;
@@ -154,12 +154,12 @@ impl Follower {
         Ok((polled, bookmark))
     }
 
-    fn check_cluster(&self, polled: &Polled) -> Result<(), WatchError> {
+    fn check_cluster(&self, polled: &EventsAnswer) -> Result<(), WatchError> {
         if polled.cluster == self.cluster_id { Ok(()) } else { Err(WatchError::OtherCluster) }
     }
 }
 
-fn bookmark(polled: &Polled, asked: Instant) -> Bookmark {
+fn bookmark(polled: &EventsAnswer, asked: Instant) -> Bookmark {
     Bookmark {
         id: EventId(polled.through),
         current_at: polled.is_current.then_some(asked),

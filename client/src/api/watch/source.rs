@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::limits::{LIST_DEADLINE, MAX_LONG_KEY_BYTES};
 use model::operation::DATABASES;
-use model::request::watch::{ListItems, Page, Poll, Polled};
+use model::request::poll::{EventsAnswer, EventsPoll};
+use model::request::watch::{ListItems, Page};
 use model::transaction::{Reply, Transaction};
 
 use super::error::WatchError;
@@ -37,8 +38,8 @@ impl Source {
     }
 
     /// Asks for the newest revision and the id of the cluster.
-    pub(super) async fn now(&self) -> Result<Polled, WatchError> {
-        self.ask(Poll::default().transaction(), Duration::ZERO, Polled::of).await
+    pub(super) async fn now(&self) -> Result<EventsAnswer, WatchError> {
+        self.ask(EventsPoll::default().transaction(), Duration::ZERO, EventsAnswer::of).await
     }
 
     /// Asks for the events after a place; with a `count` of 0, for as many as an answer has.
@@ -47,8 +48,8 @@ impl Source {
         EventId(after): EventId,
         count: u32,
         wait: Duration,
-    ) -> Result<Polled, WatchError> {
-        let poll = Poll {
+    ) -> Result<EventsAnswer, WatchError> {
+        let poll = EventsPoll {
             db: self.db,
             prefixes: self.prefixes.clone(),
             after,
@@ -56,7 +57,7 @@ impl Source {
             wait,
             is_of_format_3: false,
         };
-        let polled = self.ask(poll.transaction(), wait, Polled::of).await?;
+        let polled = self.ask(poll.transaction(), wait, EventsAnswer::of).await?;
         let mut ids = polled.events().map(|event| event.id);
         let last = ids.try_fold(after, |before, id| (id > before).then_some(id));
         match last.is_some_and(|last| last <= polled.through) {
@@ -82,7 +83,7 @@ impl Source {
     }
 
     /// The events of an answer, as a watcher of these prefixes sees them.
-    pub(super) fn events<'a>(&'a self, polled: &'a Polled) -> impl Iterator<Item = Event> {
+    pub(super) fn events<'a>(&'a self, polled: &'a EventsAnswer) -> impl Iterator<Item = Event> {
         polled.events().filter_map(|event| {
             self.prefixes.iter().find_map(|prefix| event.for_prefix(self.db, prefix)).map(Event::of)
         })

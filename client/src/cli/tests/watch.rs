@@ -1,5 +1,5 @@
 use model::operation::{Event, EventId, EventKind, ItemType};
-use model::request::watch::Polled;
+use model::request::poll::{Answer, EventsAnswer};
 
 use super::*;
 use crate::api::watch::tests::{Script, answer, event, page, polled, set, too_old};
@@ -62,7 +62,9 @@ fn each_event_is_one_line() {
 fn a_bookmark_is_printed_before_the_last_id_is_too_old() {
     let quiet = |through, at_risk| {
         let at_risk_before = EventId::end_of(at_risk);
-        packed(&Polled { at_risk_before, ..answer(&[], through) }.into_reply())
+        packed(
+            &Answer::Events(EventsAnswer { at_risk_before, ..answer(&[], through) }).into_reply(),
+        )
     };
     let (_, out, err) = watch(&["k"], [quiet("20", 10), quiet("30", 11), quiet("40", 30)]);
     assert_eq!(out, "30 bookmark k\n");

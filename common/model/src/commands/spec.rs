@@ -52,8 +52,8 @@ pub(super) const NO_SCRIPT: Flags = 1 << 4;
 pub(super) const INTERNAL: Flags = 1 << 5;
 /// Programs of format 3 have it: see [`Spec::since`].
 pub(super) const FORMAT_3: Flags = 1 << 6;
-/// See [`Spec::is_watch`].
-pub(super) const WATCH: Flags = 1 << 7;
+/// See [`Spec::is_standalone`].
+pub(super) const STANDALONE: Flags = 1 << 7;
 /// Redis's `denyoom`: it may need more memory.
 pub(super) const DENY_OOM: Flags = 1 << 8;
 /// It takes an element from a queue. So it runs at the memory limit, even with [`DENY_OOM`].
@@ -181,14 +181,14 @@ impl Spec {
         self.has(NO_AUTH)
     }
 
-    /// Whether these words are a step of a [watch](crate::request::watch). A command with keys is
-    /// one only if a key names the history.
+    /// Whether these words are [standalone](crate::transaction::Transaction::is_standalone). A
+    /// command with keys is so only if a key names the history.
     #[inline]
-    pub fn is_watch<'a, W>(&self, words: W) -> bool
+    pub fn is_standalone<'a, W>(&self, words: W) -> bool
     where
         W: ExactSizeIterator<Item = &'a [u8]> + Clone,
     {
-        self.has(WATCH)
+        self.has(STANDALONE)
             && (self.keys.is_empty() || self.keys_of(words).any(|key| self.names_history(key)))
     }
 

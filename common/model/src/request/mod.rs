@@ -6,7 +6,7 @@
 pub mod channels;
 mod ids;
 mod list;
-mod polls;
+pub mod poll;
 pub mod waiter;
 pub mod watch;
 
@@ -245,7 +245,7 @@ impl Request {
             Request::Transaction(transaction) => {
                 transaction.form == ReplyForm::Packed
                     || transaction.lists_keys()
-                    || transaction.is_watch()
+                    || transaction.is_standalone()
                     || transaction.may_block()
             }
             Request::Get { keys: Keys::One(_), .. }

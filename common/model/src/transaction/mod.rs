@@ -82,8 +82,8 @@ pub struct Needs {
     pub interpreter: bool,
     /// Items under other keys than [`Transaction::keys`].
     pub any_key: bool,
-    /// To be alone in its transaction, as a step of a [watch](crate::request::watch).
-    pub watch: bool,
+    /// To be alone in its transaction: see [`Transaction::is_standalone`].
+    pub standalone: bool,
     /// A server that speaks [`LONG_WORK`](crate::version::LONG_WORK): it is too large for others.
     pub long_work: bool,
 }
@@ -99,7 +99,7 @@ impl Needs {
         self.interpreter |= spec.access == Access::Script;
         self.state |= !spec.is_blind(words.clone());
         self.any_key |= spec.reaches_any_key();
-        self.watch |= shape == Shape::Single && spec.is_watch(words);
+        self.standalone |= shape == Shape::Single && spec.is_standalone(words);
     }
 }
 
@@ -296,16 +296,17 @@ impl Transaction {
         self.needs.any_key && !self.needs.entry && self.single("keys").is_some_and(is_valid)
     }
 
-    /// Whether it is a step of a [watch](crate::request::watch). It then has a batch of its own.
+    /// Whether it is a read that is served outside the table of commands, in a batch of its own: a
+    /// [poll](crate::request::poll), a page of a watch, or an `XREAD` of the history.
     #[inline]
-    pub fn is_watch(&self) -> bool {
-        self.needs.watch && !self.needs.entry
+    pub fn is_standalone(&self) -> bool {
+        self.needs.standalone && !self.needs.entry
     }
 
-    /// The words of its command, if it is a step of a watch with this name.
+    /// The words of its command, if it is standalone and has this name.
     #[inline]
-    pub fn watch(&self, name: &str) -> Option<Words<'_>> {
-        self.is_watch().then(|| self.single(name))?
+    pub fn standalone(&self, name: &str) -> Option<Words<'_>> {
+        self.is_standalone().then(|| self.single(name))?
     }
 
     /// Whether it is a single command of a Redis client that may [wait](crate::request::waiter). It

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::operation::{Audience, EventId, Messages};
-use model::request::channels::{MISSED, Poll, Polled, Registration};
+use model::request::channels::Registration;
+use model::request::poll::{Answer, MessagesPoll, PollKind};
 use model::response::refusal::Refusal;
 use model::transaction::{Reply, Transaction};
 
@@ -111,7 +112,7 @@ impl Hub {
         }
         let cursor = self.cursor.as_mut().filter(|cursor| cursor.undelivered.is_empty())?;
         let ticket = cursor.sending.send(now, &mut self.tickets)?;
-        Some((ticket, Poll { port: self.port.clone(), after: cursor.after }.transaction()))
+        Some((ticket, MessagesPoll { port: self.port.clone(), after: cursor.after }.transaction()))
     }
 
     pub(super) fn timeout(&self) -> Option<Duration> {
@@ -128,17 +129,18 @@ impl Hub {
         let sent = Sending::Sent(ticket);
         let again = Sending::DueAt(now + RETRY_AFTER);
         if let Some(cursor) = self.cursor.as_mut().filter(|it| it.sending == sent) {
-            let reply = answer.ok();
-            match reply.as_ref().and_then(Polled::of) {
-                None if reply != Some(MISSED) => cursor.sending = again,
-                Some(polled) if cursor.cluster.iter().all(|it| *it == polled.cluster) => {
+            match answer.ok().and_then(|reply| Answer::of(PollKind::Messages, &reply)) {
+                None => cursor.sending = again,
+                Some(Answer::Messages(polled))
+                    if cursor.cluster.iter().all(|it| *it == polled.cluster) =>
+                {
                     cursor.after =
                         Messages(&polled.encoded).last().map_or(cursor.after, |it| it.id);
                     cursor.undelivered = polled.encoded;
                     cursor.cluster = Some(polled.cluster);
                     cursor.sending = Sending::NOW;
                 }
-                Some(_) | None => self.fail(Dismissal::PortBehind),
+                Some(_) => self.fail(Dismissal::PortBehind),
             }
         } else if let Some(it) = self.registering.as_mut().filter(|it| it.sending == sent) {
             match answer {

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use model::limits::MAX_UNREAD_MESSAGE_BYTES;
 use model::operation::{Audience, EventId, Message, TopicKind};
-use model::request::channels::{MISSED, Poll, Polled};
+use model::request::poll::{Answer, MessagesAnswer, MessagesPoll, Poll};
 
 use super::*;
 
@@ -13,7 +13,7 @@ struct World {
     channels: Channels,
     now: Duration,
     index: u64,
-    poll: Option<(Ticket, Poll)>,
+    poll: Option<(Ticket, MessagesPoll)>,
     /// With its words from the number on.
     registration: Option<(Ticket, String)>,
 }
@@ -36,7 +36,10 @@ impl World {
                 let words = Vec::from_iter(words.skip(2).map(String::from_utf8_lossy));
                 self.registration = Some((ticket, words.join(" ")));
             } else {
-                self.poll = Some((ticket, Poll::of(&transaction).unwrap()));
+                let Some(Ok(Poll::Messages(poll))) = Poll::of(&transaction) else {
+                    panic!("{transaction:?}")
+                };
+                self.poll = Some((ticket, poll));
             }
         }
     }
@@ -83,8 +86,8 @@ impl World {
             Message { id, audience, channel: channel.as_bytes(), payload: payload.as_bytes() }
                 .encode(&mut encoded);
         }
-        let polled = Polled { encoded: encoded.into(), cluster: "one".into() };
-        assert_eq!(self.answer_poll(Ok(polled.into_reply())), before);
+        let polled = MessagesAnswer { encoded: encoded.into(), cluster: "one".into() };
+        assert_eq!(self.answer_poll(Ok(Answer::Messages(polled).into_reply())), before);
     }
 }
 
@@ -181,6 +184,6 @@ fn whoever_would_miss_a_message_is_dismissed() {
     assert_eq!(slow.take().unwrap_err(), Dismissal::Behind);
     assert_eq!(read(&quick), "a y");
 
-    world.answer_poll(Ok(MISSED));
+    world.answer_poll(Ok(Answer::Missed.into_reply()));
     assert_eq!(quick.take().unwrap_err(), Dismissal::PortBehind);
 }

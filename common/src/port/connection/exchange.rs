@@ -155,7 +155,7 @@ impl<C: Codec> Connection<C> {
     #[inline]
     pub fn watch(&self) -> Option<&Transaction> {
         let [only] = &self.decoder.requests[..] else { return None };
-        only.transaction().filter(|it| it.is_watch())
+        only.transaction().filter(|it| it.is_standalone())
     }
 
     /// The answer to a [`Step::Watch`], or the reply to a blocking command.

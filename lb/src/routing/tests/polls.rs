@@ -1,13 +1,13 @@
 //! The polls of watches wait at their servers on purpose.
 
-use model::request::watch::Poll;
+use model::request::poll::EventsPoll;
 
 use super::*;
 
 #[test]
 fn a_poll_is_no_load_and_no_waiting_batch() {
     let mut world = World::new(Policy::LeastLoaded);
-    let requests = vec![Request::Transaction(Poll::default().transaction().unwrap())];
+    let requests = vec![Request::Transaction(EventsPoll::default().transaction().unwrap())];
     let batch = Batch::new(requests, BytesMut::new(), 0, Arc::new(Client::default()));
     world.proceed(Some(Job::new(batch, world.now + REQUEST_DEADLINE)));
     let poll = world.only(1);

@@ -2,7 +2,8 @@
 
 use common::port::{Waiter, WaiterStep};
 use model::limits::SESSION_RENEWED_AFTER;
-use model::request::waiter::{Blocking, Ticket};
+use model::request::poll::{KeysPoll, QueueTicket};
+use model::request::waiter::Blocking;
 use model::transaction::{Builder, ReplyForm, Shape, Transaction};
 
 use super::*;
@@ -58,7 +59,9 @@ fn it_is_not_repeated_for_a_client_that_has_left() {
 fn its_waiter_leaves_behind_it_even_if_it_waits_for_a_session() {
     let mut world = World::new(Policy::Leader);
     world.now += SESSION_RENEWED_AFTER;
-    for transaction in [blocking().transaction, blocking().leave(Ticket { term: 1, number: 7 })] {
+    for transaction in
+        [blocking().transaction, KeysPoll::leaving(&blocking(), QueueTicket { term: 1, number: 7 })]
+    {
         let requests = vec![Request::Transaction(transaction)];
         let batch = Batch::new(requests, BytesMut::new(), 0, Arc::new(Client::default()));
         world.proceed(Some(Job::new(batch, world.now + REQUEST_DEADLINE)));

@@ -1,6 +1,7 @@
 //! Work for very many items takes many turns. [`Cluster::turn`] checks the budget of each.
 
-use model::request::watch::{ListItems, Page, TooOld};
+use model::request::poll::TooOld;
+use model::request::watch::{ListItems, Page};
 use model::settings::EvictionPolicy;
 
 use super::*;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use common::protocol::memcached::result_of_transaction;
 use model::operation::EventId;
-use model::request::watch::{Poll, Polled, TooOld};
+use model::request::poll::{EventsAnswer, EventsPoll, TooOld};
 use model::transaction::Reply;
 
 use super::expiry::lives;
@@ -15,8 +15,12 @@ const WAIT_MS: u64 = 5000;
 impl Cluster {
     pub(super) fn poll(&mut self, id: u64, prefixes: &[&'static str], after: EventId) -> Answer {
         let prefixes = prefixes.iter().map(|prefix| (*prefix).into()).collect();
-        let poll =
-            Poll { prefixes, after, wait: Duration::from_millis(WAIT_MS), ..Poll::default() };
+        let poll = EventsPoll {
+            prefixes,
+            after,
+            wait: Duration::from_millis(WAIT_MS),
+            ..EventsPoll::default()
+        };
         self.play_requests(id, vec![Request::Transaction(poll.transaction().unwrap())])
     }
 
@@ -33,8 +37,8 @@ impl Answer {
     }
 
     #[track_caller]
-    pub(super) fn polled(&self) -> Polled {
-        Polled::of(&self.reply()).unwrap()
+    pub(super) fn polled(&self) -> EventsAnswer {
+        EventsAnswer::of(&self.reply()).unwrap()
     }
 
     #[track_caller]

@@ -16,7 +16,7 @@ use common::cluster::forward::Ended;
 use model::commands::Demand;
 use model::limits::MAX_ITEM_BYTES;
 use model::request::Request;
-use model::request::waiter::{Ticket, Turn, WaiterPoll};
+use model::request::poll::{Answer, KeysAnswer, KeysPoll, Poll, QueueTicket, WaiterStage};
 use model::response::refusal::Refusal;
 use model::transaction::{Budget, Draft, Facts, Reply, Scope, Transaction};
 use model::version::COLLECTIONS;
@@ -74,7 +74,7 @@ impl Job {
     #[inline]
     pub(super) fn waiter_poll(&self) -> Option<&Transaction> {
         let [Request::Transaction(only)] = &self.batch.requests[..] else { return None };
-        only.is_waiter_poll().then_some(only)
+        WaiterStage::of(only).map(|_| only)
     }
 }
 
@@ -82,10 +82,11 @@ impl Driver {
     /// Routes the poll of a waiter. Only its first one needs a read index.
     pub(super) fn route_waiter(&mut self, now: Now, job: Box<Job>) {
         let may_overtake = job.forwarded.is_none() && !self.forwarding.parked.is_empty();
-        if may_overtake && job.waiter_poll().is_some_and(Transaction::is_waiter_leaving) {
+        let stage = job.waiter_poll().and_then(WaiterStage::of);
+        if may_overtake && stage == Some(WaiterStage::Leaves) {
             return self.ended(now, job, Ended::NotExecuted);
         }
-        let is_first = matches!(job.waiter_poll().and_then(WaiterPoll::head_of), Some((None, _)));
+        let is_first = stage == Some(WaiterStage::Joins);
         match self.node.leader() {
             Some(leader) if !self.node.is_leader() => self.hand_on(now, leader, job),
             Some(_) if is_first => self.reads.push(job),
@@ -96,20 +97,22 @@ impl Driver {
     /// Takes the poll of a waiter, with its read index applied if it needs one.
     pub(super) fn take_waiter(&mut self, now: Now, job: Box<Job>) {
         let is_serving = self.node.is_leader() && !self.obstacles.stopping;
-        let poll = match job.waiter_poll().filter(|_| is_serving).and_then(WaiterPoll::of) {
-            None => return self.ended(now, job, Ended::NotExecuted),
+        let poll = match job.waiter_poll().filter(|_| is_serving).and_then(Poll::of) {
+            None | Some(Ok(Poll::Events(_) | Poll::Messages(_))) => {
+                return self.ended(now, job, Ended::NotExecuted);
+            }
             Some(Err(error)) => return job.finish_with(&error),
-            Some(Ok(poll)) => poll,
+            Some(Ok(Poll::Keys(poll))) => poll,
         };
-        let WaiterPoll { ticket, wait, db, demand } = poll;
+        let KeysPoll { ticket, wait, db, demand } = poll;
         ticket.into_iter().for_each(|ticket| self.waiters.queues.remove(ticket));
         let Some(mut demand) = demand else { return job.finish_with(&Reply::OK) };
         let turn = match ticket {
-            Some(ticket) => Turn { ticket, ..Turn::default() },
+            Some(ticket) => KeysAnswer { ticket, ..KeysAnswer::default() },
             None => self.first_turn(db, &mut demand),
         };
         if turn.is_ready || turn.was_empty {
-            job.finish_with(&turn.into_reply());
+            job.finish_with(&Answer::Keys(turn).into_reply());
         } else if self.waiters.queues.is_full() {
             job.give_up(Refusal::Busy);
         } else {
@@ -119,11 +122,11 @@ impl Driver {
     }
 
     /// Issues a ticket, and reads the keys of a new waiter.
-    fn first_turn(&mut self, db: u8, demand: &mut Demand) -> Turn {
+    fn first_turn(&mut self, db: u8, demand: &mut Demand) -> KeysAnswer {
         self.waiters.issued += 1;
-        let ticket = Ticket { term: self.node.term(), number: self.waiters.issued };
+        let ticket = QueueTicket { term: self.node.term(), number: self.waiters.issued };
         let is_refused = self.version() < COLLECTIONS;
-        read(&self.keystore, None, db, |draft| Turn {
+        read(&self.keystore, None, db, |draft| KeysAnswer {
             ticket,
             ids: demand.resolve_ids(draft),
             is_ready: is_refused || demand.must_run(draft),

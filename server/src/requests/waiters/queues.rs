@@ -20,7 +20,7 @@ use bytes::Bytes;
 use model::commands::{Demand, Want};
 use model::limits::{MAX_POLLS, MAX_POLLS_BYTES};
 use model::operation::DATABASES;
-use model::request::waiter::{Ticket, Turn};
+use model::request::poll::{Answer, KeysAnswer, QueueTicket};
 use raft::Time;
 
 use crate::requests::job::Job;
@@ -40,7 +40,7 @@ pub(super) struct Waiter {
     pub(super) db: u8,
     pub(super) demand: Demand,
     /// Its answer, unless it is woken.
-    pub(super) turn: Turn,
+    pub(super) turn: KeysAnswer,
     pub(super) until: Time,
 }
 
@@ -51,7 +51,7 @@ impl Waiter {
     }
 
     fn answer(self, is_ready: bool) {
-        self.job.finish_with(&Turn { is_ready, ..self.turn }.into_reply());
+        self.job.finish_with(&Answer::Keys(KeysAnswer { is_ready, ..self.turn }).into_reply());
     }
 }
 
@@ -68,7 +68,7 @@ struct Claim {
 /// The waiters that want the same of one key.
 #[derive(Default)]
 struct Queue {
-    waiting: BTreeSet<Ticket>,
+    waiting: BTreeSet<QueueTicket>,
     /// The elements of all its claims.
     claimed: usize,
     /// Its waiters are not asked to poll again before this time.
@@ -79,9 +79,9 @@ struct Queue {
 #[derive(Default)]
 pub(super) struct Queues {
     by_key: [BTreeMap<Bytes, BTreeMap<Want, Queue>>; DATABASES as usize],
-    waiters: BTreeMap<Ticket, Waiter>,
-    claims: BTreeMap<Ticket, Claim>,
-    timers: BTreeSet<(Time, Ticket)>,
+    waiters: BTreeMap<QueueTicket, Waiter>,
+    claims: BTreeMap<QueueTicket, Claim>,
+    timers: BTreeSet<(Time, QueueTicket)>,
     changed: BTreeSet<(u8, Bytes)>,
     /// The size of all waiters.
     bytes: usize,
@@ -142,7 +142,7 @@ impl Queues {
     }
 
     /// Answers the poll of this ticket, or ends its claim.
-    pub(super) fn remove(&mut self, ticket: Ticket) {
+    pub(super) fn remove(&mut self, ticket: QueueTicket) {
         if let Some(waiter) = self.take(ticket) {
             waiter.answer(false);
         } else if let Some(Claim { db, key, want, count, until, .. }) = self.claims.remove(&ticket)
@@ -230,7 +230,7 @@ impl Queues {
         self.waiters.into_values().map(|waiter| waiter.job)
     }
 
-    fn take(&mut self, ticket: Ticket) -> Option<Waiter> {
+    fn take(&mut self, ticket: QueueTicket) -> Option<Waiter> {
         let waiter = self.waiters.remove(&ticket)?;
         for (key, want) in &waiter.demand.wants {
             self.edit(waiter.db, key, want, |queue| queue.waiting.remove(&ticket));
@@ -256,7 +256,12 @@ impl Queues {
     }
 }
 
-fn move_timer(timers: &mut BTreeSet<(Time, Ticket)>, ticket: Ticket, at: &mut Time, to: Time) {
+fn move_timer(
+    timers: &mut BTreeSet<(Time, QueueTicket)>,
+    ticket: QueueTicket,
+    at: &mut Time,
+    to: Time,
+) {
     timers.remove(&(std::mem::replace(at, to), ticket));
     timers.insert((to, ticket));
 }

@@ -24,7 +24,7 @@ use common::port::Batch;
 use model::limits::{MAX_POLLS, MAX_POLLS_BYTES};
 use model::operation::EventId;
 use model::request::Request;
-use model::request::watch::{Poll, Polled};
+use model::request::poll::{Answer, EventsAnswer, EventsPoll, Poll};
 use model::response::refusal::Refusal;
 use model::transaction::Reply;
 use raft::{NodeId, Time};
@@ -55,7 +55,7 @@ const NO_HISTORY: Reply = Reply::fixed_error(
 /// A poll with its progress.
 struct Watch {
     job: Box<Job>,
-    poll: Poll,
+    poll: EventsPoll,
     /// No event up to this place is left to deliver.
     place: EventId,
     /// It waits no longer than until then.
@@ -100,12 +100,12 @@ impl Watches {
     pub(super) fn take(&mut self, now: Now, mut job: Box<Job>) -> Option<Box<Job>> {
         let [Request::Transaction(transaction)] = &job.batch.requests[..] else { return Some(job) };
         match Poll::of(transaction) {
-            None => return Some(job),
+            None | Some(Ok(Poll::Keys(_) | Poll::Messages(_))) => return Some(job),
             Some(Err(error)) => job.finish_with(&error),
             Some(Ok(_)) if self.len() >= MAX_POLLS || self.bytes > MAX_POLLS_BYTES => {
                 job.give_up(Refusal::Busy);
             }
-            Some(Ok(poll)) => {
+            Some(Ok(Poll::Events(poll))) => {
                 job.batch.bytes = job.batch.bytes.max(transaction.body().len());
                 self.bytes += job.batch.bytes;
                 let wait_us = if poll.prefixes.is_empty() { 0 } else { poll.wait.as_micros() };
@@ -166,7 +166,7 @@ impl Watches {
         let place = if poll.prefixes.is_empty() { end } else { *place };
         let (reply, work) = match keystore.excerpt(poll, place) {
             _ if history.limit_bytes() == 0 => (NO_HISTORY, 0),
-            Err(too_old) => (too_old.reply(), 0),
+            Err(too_old) => (Answer::TooOld(too_old).into_reply(), 0),
             Ok(Excerpt { encoded, through, is_last, examined }) => {
                 let at_risk_before = history.at_risk_before();
                 let work = examined * EXAMINED_BYTES + 2 * encoded.len();
@@ -177,7 +177,14 @@ impl Watches {
                 }
                 let (encoded, is_current, cluster) = (encoded.into(), is_last, cluster.clone());
                 (
-                    Polled { encoded, through, is_current, at_risk_before, cluster }.into_reply(),
+                    Answer::Events(EventsAnswer {
+                        encoded,
+                        through,
+                        is_current,
+                        at_risk_before,
+                        cluster,
+                    })
+                    .into_reply(),
                     work,
                 )
             }

@@ -23,7 +23,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::collections::LEAF_BYTES;
 use model::operation::{EventId, EventKind, ItemType, StoreVerb};
-use model::request::watch::Poll;
+use model::request::poll::EventsPoll;
 use model::transaction::Reply;
 
 use crate::answers::{failed, take_line};
@@ -252,7 +252,7 @@ impl World {
         if self.watchers.sentinel_polls > MOST_SENTINEL_POLLS {
             return self.fail("nothing is repeated at full speed", "the polls of a calm cluster");
         }
-        let poll = Poll {
+        let poll = EventsPoll {
             db: 0,
             prefixes: vec![Bytes::new()],
             after,

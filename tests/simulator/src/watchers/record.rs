@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use model::operation::EventId;
-use model::request::watch::{ListItems, Page, Poll, Polled, TooOld};
+use model::request::poll::{EventsAnswer, EventsPoll, TooOld};
+use model::request::watch::{ListItems, Page};
 use raft::Index;
 
 use crate::clients::When;
@@ -34,8 +35,8 @@ pub(crate) struct Step {
 /// A request with its answer.
 #[derive(Clone, Debug)]
 pub(crate) enum Told {
-    Polled(Poll, Polled),
-    TooOld(Poll, TooOld),
+    Polled(EventsPoll, EventsAnswer),
+    TooOld(EventsPoll, TooOld),
     Page(ListItems, Page),
 }
 

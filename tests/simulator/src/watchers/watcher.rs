@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::operation::EventId;
 use model::request::Request;
-use model::request::watch::{ListItems, Page, Poll, Polled, TooOld};
+use model::request::poll::{EventsAnswer, EventsPoll, TooOld};
+use model::request::watch::{ListItems, Page};
 use model::transaction::Reply;
 use raft::Index;
 
@@ -25,7 +26,7 @@ const LONG_WAIT_MS: u64 = 6_000;
 /// A request of a watcher.
 #[derive(Clone, Debug)]
 pub(super) enum Question {
-    Poll(Poll),
+    Poll(EventsPoll),
     List(ListItems),
 }
 
@@ -42,7 +43,7 @@ impl Question {
     pub(super) fn with(self, reply: &Reply) -> Option<Told> {
         Some(match (self, TooOld::of(reply)) {
             (Question::Poll(poll), Some(too_old)) => Told::TooOld(poll, too_old),
-            (Question::Poll(poll), None) => Told::Polled(poll, Polled::of(reply)?),
+            (Question::Poll(poll), None) => Told::Polled(poll, EventsAnswer::of(reply)?),
             (Question::List(list), _) => Told::Page(list, Page::of(reply)?),
         })
     }
@@ -87,7 +88,7 @@ impl Watcher {
         let wait_ms = if self.rng.chance(20) { LONG_WAIT_MS } else { *self.rng.pick(&WAITS_MS) };
         let wait = Duration::from_millis(wait_ms);
         let (count, wait) = if is_in_hurry { (0, Duration::ZERO) } else { (count, wait) };
-        Question::Poll(Poll {
+        Question::Poll(EventsPoll {
             db: self.db,
             prefixes: self.prefixes.clone(),
             after,
@@ -115,7 +116,7 @@ impl Watcher {
                     ..ListItems::default()
                 }))
             }
-            3..5 => Err(Question::Poll(Poll { db, ..Poll::default() })),
+            3..5 => Err(Question::Poll(EventsPoll { db, ..EventsPoll::default() })),
             5..7 => Ok(EventId::end_of(committed + rng.between(1, 12))),
             7..9 => {
                 let revision = committed.saturating_sub(rng.below(20));

@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use model::operation::{Event as Raw, EventId as RawId, EventKind as Kind};
-use model::request::watch::{ListItems, Page, Poll, Polled, TooOld};
+use model::request::poll::{Answer, EventsAnswer, EventsPoll, Poll, TooOld};
+use model::request::watch::{ListItems, Page};
 use model::transaction::{ReplyForm, Transaction};
 
 use super::*;
@@ -39,12 +40,15 @@ impl Script {
             assert_eq!(line.split(' ').count(), 2, "a watch has no ids: {line}");
             let request = Transaction::new(body.to_vec().into(), ReplyForm::Packed, 0).unwrap();
             let cluster = theirs.lock().unwrap().cluster.into();
-            let quiet = Polled { is_current: true, cluster, ..Polled::default() };
+            let quiet = EventsAnswer { is_current: true, cluster, ..EventsAnswer::default() };
             let (asked, through) = match (Poll::of(&request), ListItems::of(&request)) {
-                (Some(Ok(poll)), _) if poll.prefixes.is_empty() => {
-                    return packed(&Polled { through: RawId::end_of(NOW), ..quiet }.into_reply());
+                (Some(Ok(Poll::Events(poll))), _) if poll.prefixes.is_empty() => {
+                    return packed(
+                        &Answer::Events(EventsAnswer { through: RawId::end_of(NOW), ..quiet })
+                            .into_reply(),
+                    );
                 }
-                (Some(Ok(Poll { after, wait, .. })), _) => {
+                (Some(Ok(Poll::Events(EventsPoll { after, wait, .. }))), _) => {
                     let verb = if wait.is_zero() { "poll" } else { "wait" };
                     (format!("{verb} {}", EventId(after)), after)
                 }
@@ -56,7 +60,7 @@ impl Script {
             let is_list = asked.starts_with("list");
             let patience = Duration::from_millis(if is_list { 30_000 } else { 5 });
             let Ok(answer) = next.recv_timeout(patience) else {
-                return packed(&Polled { through, ..quiet }.into_reply());
+                return packed(&Answer::Events(EventsAnswer { through, ..quiet }).into_reply());
             };
             theirs.lock().unwrap().asked.push(asked);
             answer
@@ -108,18 +112,20 @@ fn encoded(events: &[Raw<'_>]) -> bytes::Bytes {
 }
 
 /// An answer that reaches the end of the history.
-pub(crate) fn answer(events: &[Raw<'_>], through: &str) -> Polled {
+pub(crate) fn answer(events: &[Raw<'_>], through: &str) -> EventsAnswer {
     let (encoded, through, cluster) = (encoded(events), id(through), "a".into());
-    Polled { encoded, through, is_current: true, cluster, ..Polled::default() }
+    EventsAnswer { encoded, through, is_current: true, cluster, ..EventsAnswer::default() }
 }
 
 pub(crate) fn polled(events: &[Raw<'_>], through: &str) -> Act {
-    packed(&answer(events, through).into_reply())
+    packed(&Answer::Events(answer(events, through)).into_reply())
 }
 
 /// An answer that does not reach the end of the history.
 fn part(events: &[Raw<'_>], through: &str) -> Act {
-    packed(&Polled { is_current: false, ..answer(events, through) }.into_reply())
+    packed(
+        &Answer::Events(EventsAnswer { is_current: false, ..answer(events, through) }).into_reply(),
+    )
 }
 
 pub(crate) fn page(items: &[(&'static str, &'static str)], revision: u64, has_more: bool) -> Act {
@@ -128,7 +134,7 @@ pub(crate) fn page(items: &[(&'static str, &'static str)], revision: u64, has_mo
 }
 
 pub(crate) fn too_old(oldest: &str) -> Act {
-    packed(&TooOld { oldest: id(oldest) }.reply())
+    packed(&Answer::TooOld(TooOld { oldest: id(oldest) }).into_reply())
 }
 
 fn shown(snapshot: &Snapshot) -> String {

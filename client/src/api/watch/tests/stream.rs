@@ -156,8 +156,8 @@ async fn a_gap_is_an_error() {
     let oldest = "7-1".parse().unwrap();
     let after = || WatchOptions::after(EventId::end_of(3));
     assert_eq!(error_of(&script, after()).await, WatchError::TooOld { oldest });
-    let other = Polled { cluster: "b".into(), ..answer(&[set("4-0", "k", "")], "4") };
-    for answer in [packed(&other.into_reply()), too_old("7-1")] {
+    let other = EventsAnswer { cluster: "b".into(), ..answer(&[set("4-0", "k", "")], "4") };
+    for answer in [packed(&Answer::Events(other).into_reply()), too_old("7-1")] {
         let script = Script::new([answer]);
         let mut watch = script.cluster().watch("k", after().of_cluster("a")).await.unwrap();
         script.restore();

@@ -8,10 +8,10 @@ use crate::commands::demand::Demand;
 use crate::commands::draft::{Answer, Draft};
 use crate::commands::errors::NOT_IN_A_TRANSACTION;
 use crate::commands::keys::NO_KEY;
-use crate::commands::spec::{INTERNAL, Spec, WATCH};
+use crate::commands::spec::{INTERNAL, STANDALONE, Spec};
 
 pub(crate) const COMMANDS: &[Spec] =
-    &[Spec::read("waiters.poll", -4, NO_KEY, not_alone).with(WATCH | INTERNAL)];
+    &[Spec::read("waiters.poll", -4, NO_KEY, not_alone).with(STANDALONE | INTERNAL)];
 
 fn not_alone(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Err(NOT_IN_A_TRANSACTION)

@@ -105,8 +105,8 @@ fn no_stored_stream_has_the_name_of_changes() {
          ping; xread streams changes:a 0 -> [PONG, ERR XREAD cannot be a part of a transaction...
          ping; xread streams s changes:a 0 0 -> [PONG, ERR XREAD cannot read changes:PREFIX tog...",
     );
-    assert!(single(&store, "xread count 1 streams changes:a 0").is_watch());
-    assert!(!single(&store, "xread streams s changes:a").is_watch());
+    assert!(single(&store, "xread count 1 streams changes:a 0").is_standalone());
+    assert!(!single(&store, "xread streams s changes:a").is_standalone());
     let reply = store.reply(&["eval_ro", "xread streams s 0", "0"]);
     assert_eq!(show(&reply), "[[[s, [[1-0, [name, x]]]]]]");
 }

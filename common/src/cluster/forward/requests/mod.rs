@@ -14,7 +14,7 @@
 //! transaction  form:u8 bits:u8 max_value_bytes:u32, its scope's prefix and its body as values.
 //!              Bit 0: it is read-only; bit 1: it gets an entry. Since version 3
 //!              Bit 2: it is too large for version 3, and is not checked again. Then bits 3 to 6
-//!              say whether it needs the state, the interpreter, any key, a watch
+//!              say whether it needs the state, the interpreter, any key, to stand alone
 //!              Bit 7: a node of version 4 or later has taken it from its client
 //! replied    the bytes as a value. Since version 3
 //! stats      what as a value
@@ -217,11 +217,11 @@ fn encode(request: &Request, out: &mut impl BufMut) {
 #[inline]
 fn put_transaction_head(transaction: &Transaction, out: &mut impl BufMut) {
     let Transaction { form, max_value_bytes, scope, .. } = transaction;
-    let Needs { entry, long_work, state, interpreter, any_key, watch } = transaction.needs();
+    let Needs { entry, long_work, state, interpreter, any_key, standalone } = transaction.needs();
     let mut bits = u8::from(scope.is_read_only) | u8::from(entry) << 1;
     bits |= u8::from(transaction.origin() >= COLLECTIONS) << 7;
     if long_work {
-        for (bit, is_set) in (2..).zip([long_work, state, interpreter, any_key, watch]) {
+        for (bit, is_set) in (2..).zip([long_work, state, interpreter, any_key, standalone]) {
             bits |= u8::from(is_set) << bit;
         }
     }
@@ -341,9 +341,9 @@ impl Decoder<'_> {
                 let origin = if bits >> 7 == 0 { TRANSACTIONS } else { NEWEST };
                 return Transaction::of_origin(origin, body, *form, max_value_bytes);
             }
-            let [entry, long_work, state, interpreter, any_key, watch] =
+            let [entry, long_work, state, interpreter, any_key, standalone] =
                 [1, 2, 3, 4, 5, 6].map(|bit| bits >> bit & 1 != 0);
-            let needs = Needs { entry, state, interpreter, any_key, watch, long_work };
+            let needs = Needs { entry, state, interpreter, any_key, standalone, long_work };
             Transaction::checked(body, needs, *form, max_value_bytes)
         });
         let mut transaction =

@@ -14,7 +14,8 @@
 use bytes::{Bytes, BytesMut};
 use model::limits::MAX_READ_REPLY_BYTES;
 use model::operation::{Event, EventId};
-use model::request::watch::{ListItems, Page, Poll, Polled};
+use model::request::poll::{EventsAnswer, EventsPoll};
+use model::request::watch::{ListItems, Page};
 use model::transaction::{Reply, Transaction};
 
 use super::{Xread, put_bookmark, put_event};
@@ -53,7 +54,7 @@ impl Listing {
     pub(crate) fn request(&self) -> Result<Transaction, Reply> {
         match self.page {
             None => self.list.transaction(),
-            Some(_) => Poll { after: self.place, count: 0, ..self.read.poll() }.transaction(),
+            Some(_) => EventsPoll { after: self.place, count: 0, ..self.read.poll() }.transaction(),
         }
     }
 
@@ -63,7 +64,7 @@ impl Listing {
     /// The reply for the client.
     pub(crate) fn handle(&mut self, answer: Reply) -> Result<Option<Replies>, Reply> {
         let page = if let Some(page) = self.page.take() {
-            self.add_events(&Polled::of(&answer).ok_or(answer)?, page.revision)?;
+            self.add_events(&EventsAnswer::of(&answer).ok_or(answer)?, page.revision)?;
             page
         } else {
             Page::of(&answer).ok_or(answer)?
@@ -81,7 +82,7 @@ impl Listing {
     }
 
     /// Adds the events up to a revision that concern the keys so far.
-    fn add_events(&mut self, polled: &Polled, revision: u64) -> Result<(), Reply> {
+    fn add_events(&mut self, polled: &EventsAnswer, revision: u64) -> Result<(), Reply> {
         let ListItems { db, prefix, after, .. } = self.list.clone();
         let events = polled.events().filter_map(|event| event.for_prefix(db, &prefix));
         self.place = polled.through;
@@ -113,6 +114,7 @@ impl Listing {
 #[cfg(test)]
 mod tests {
     use model::operation::EventKind::{self, Delete, Set};
+    use model::request::poll::{Answer, Poll};
     use model::transaction::{Builder, ReplyForm, Shape};
 
     use super::*;
@@ -145,11 +147,14 @@ mod tests {
             (42, 46, [(45, Set, "a"), (46, Delete, "a")]),
         ] {
             assert!(reply.is_none());
-            let poll = Poll::of(&listing.request().unwrap()).unwrap().unwrap();
+            let Some(Ok(Poll::Events(poll))) = Poll::of(&listing.request().unwrap()) else {
+                panic!("a poll follows each page")
+            };
             assert_eq!(poll.after, EventId::end_of(after));
             let through = EventId::end_of(through);
-            let polled = Polled { encoded: encoded(&events), through, ..Polled::default() };
-            reply = listing.handle(polled.into_reply()).unwrap();
+            let polled =
+                EventsAnswer { encoded: encoded(&events), through, ..EventsAnswer::default() };
+            reply = listing.handle(Answer::Events(polled).into_reply()).unwrap();
         }
         let text = reply.unwrap().into_text();
         let words = str::from_utf8(&text).unwrap().split_whitespace();

@@ -15,7 +15,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use model::commands::{NOT_AN_INTEGER, SYNTAX_ERROR, entry_fields, integer, stream_prefix};
 use model::limits::{MAX_REPLY_BYTES, MAX_WATCHED_PREFIXES};
 use model::operation::{Event, EventId, Events};
-use model::request::watch::{ListItems, Poll, Polled, narrow};
+use model::request::poll::{EventsAnswer, EventsPoll};
+use model::request::watch::{ListItems, narrow};
 use model::transaction::{REPLY_TOO_LARGE, Reply, ReplyForm, Transaction};
 
 use super::encode::put_number;
@@ -65,7 +66,7 @@ impl Stream {
 impl Xread {
     /// The `XREAD` that a transaction is, within its scope. `None` if it is none.
     pub(crate) fn of(transaction: &Transaction) -> Option<Result<Xread, Reply>> {
-        let words: Vec<_> = transaction.watch("xread")?.skip(1).collect();
+        let words: Vec<_> = transaction.standalone("xread")?.skip(1).collect();
         Some(Xread::parse(transaction, &words))
     }
 
@@ -139,8 +140,8 @@ impl Xread {
     }
 
     /// Its first poll, which does not wait.
-    pub(crate) fn poll(&self) -> Poll {
-        Poll {
+    pub(crate) fn poll(&self) -> EventsPoll {
+        EventsPoll {
             is_of_format_3: false,
             db: self.db,
             prefixes: self.streams.iter().map(|stream| stream.prefix.clone()).collect(),
@@ -158,7 +159,7 @@ impl Xread {
     ///
     /// # Errors
     /// The reply would be too large.
-    pub(crate) fn encode_events(&self, polled: &Polled) -> Result<Option<BytesMut>, Reply> {
+    pub(crate) fn encode_events(&self, polled: &EventsAnswer) -> Result<Option<BytesMut>, Reply> {
         let events = |stream| self.events_of(stream, polled.events());
         let mut news: Vec<_> = self.streams.iter().map(|it| (it, events(it).count())).collect();
         let has_events = news.iter().any(|(_, count)| *count > 0);

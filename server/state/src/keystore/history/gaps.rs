@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::operation::{EventId, EventKind};
-use model::request::watch::Poll;
+use model::request::poll::EventsPoll;
 
 use super::History;
 use crate::keystore::{common_prefix, index_key};
@@ -39,7 +39,7 @@ pub struct Gap {
 
 impl Gap {
     /// Whether the poll may want one of its events.
-    pub fn concerns(&self, poll: &Poll) -> bool {
+    pub fn concerns(&self, poll: &EventsPoll) -> bool {
         poll.prefixes.iter().any(|prefix| {
             let stem = self.stem(poll.db, prefix);
             self.stems.range::<Vec<u8>, _>(&stem..).next().is_some_and(|it| it.starts_with(&stem))

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use model::limits::{DEFAULT_HISTORY_BYTES, MAX_PAGE_BYTES};
 use model::operation::{Event, EventId, EventKind, Events};
-use model::request::watch::{Poll, TooOld};
+use model::request::poll::{EventsPoll, TooOld};
 use model::transaction::HistorySummary;
 
 use super::History;
@@ -45,7 +45,7 @@ impl History {
     }
 
     /// The oldest place after which it has all events that a poll wants.
-    fn oldest_for(&self, poll: &Poll) -> EventId {
+    fn oldest_for(&self, poll: &EventsPoll) -> EventId {
         let gaps = self.gaps_after(self.oldest).filter(|gap| gap.concerns(poll));
         gaps.last().map_or(self.oldest, |gap| gap.last)
     }
@@ -56,7 +56,11 @@ impl Keystore {
     /// milliseconds.
     pub(in crate::keystore) fn history_summary(&self, db: u8, prefix: &[u8]) -> HistorySummary {
         let history = &self.history;
-        let poll = Poll { db, prefixes: vec![Bytes::copy_from_slice(prefix)], ..Poll::default() };
+        let poll = EventsPoll {
+            db,
+            prefixes: vec![Bytes::copy_from_slice(prefix)],
+            ..EventsPoll::default()
+        };
         let (oldest, newest) = (history.oldest_for(&poll), history.newest);
         let mut summary = HistorySummary { oldest, newest, ..HistorySummary::default() };
         let (mut first, mut last) = (None, None);
@@ -80,7 +84,7 @@ impl Keystore {
     ///
     /// # Errors
     /// The history no longer has all events after that place.
-    pub fn excerpt(&self, poll: &Poll, place: EventId) -> Result<Excerpt, TooOld> {
+    pub fn excerpt(&self, poll: &EventsPoll, place: EventId) -> Result<Excerpt, TooOld> {
         let oldest = self.history.oldest_for(poll);
         if place < oldest {
             return Err(TooOld { oldest });

@@ -1,7 +1,7 @@
 //! Very many events of one entry take several turns, and end only the watches that they concern.
 
 use model::operation::Events;
-use model::request::watch::{Poll, TooOld};
+use model::request::poll::{EventsPoll, TooOld};
 use model::transaction::{Edit, Effect, Effects, Put, Reply};
 
 use super::databases::{NOW, put};
@@ -29,7 +29,7 @@ fn set_config(stamp: Stamp) -> Command<'static> {
 
 /// The number of events that a watch gets.
 fn watched(keystore: &Keystore, prefix: &str, mut place: EventId) -> Result<usize, TooOld> {
-    let poll = Poll { prefixes: vec![prefix.to_owned().into()], ..Poll::default() };
+    let poll = EventsPoll { prefixes: vec![prefix.to_owned().into()], ..EventsPoll::default() };
     let mut events = 0;
     while place < keystore.history_end() {
         let excerpt = keystore.excerpt(&poll, place)?;
@@ -89,7 +89,7 @@ fn a_poll_passes_a_long_transaction_of_other_keys_in_steps() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     store_many(&mut keystore, 20_000);
     for (prefix, is_last) in [("config/", false), ("a/0", true)] {
-        let poll = Poll { prefixes: vec![prefix.into()], ..Poll::default() };
+        let poll = EventsPoll { prefixes: vec![prefix.into()], ..EventsPoll::default() };
         assert_eq!(keystore.excerpt(&poll, EventId::default()).unwrap().is_last, is_last);
     }
 }

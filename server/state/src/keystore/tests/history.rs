@@ -1,7 +1,8 @@
 //! The events are those of the changes, the same on all replicas, and read without gaps.
 
 use model::operation::{Event, EventKind, Events, ItemType, pack_any_key};
-use model::request::watch::{ListItems, Poll, TooOld};
+use model::request::poll::{EventsPoll, TooOld};
+use model::request::watch::ListItems;
 use model::transaction::{Edit, Effect, Effects, Put, Reply};
 use proptest::sample::select;
 
@@ -204,7 +205,7 @@ proptest! {
     fn excerpts_miss_nothing_and_split_no_transaction(steps in steps(), count in 0..4u32) {
         let mut keystore = keystore(1);
         steps.iter().for_each(|(step, _)| play(&mut keystore, step));
-        let poll = Poll { prefixes: vec!["a/".into(), "b".into()], count, ..Poll::default() };
+        let poll = EventsPoll { prefixes: vec!["a/".into(), "b".into()], count, ..EventsPoll::default() };
         let (mut place, mut read) = (EventId::default(), Vec::new());
         let mut wanted = events(&keystore, place);
         wanted.retain(|event| poll.matches(*event));
@@ -262,7 +263,7 @@ fn each_change_has_its_kind() {
 fn a_poll_from_the_future_gets_nothing_before_its_place() {
     let mut keystore = keystore(1);
     play(&mut keystore, &Step::Store(StoreVerb::Set, "b", 0));
-    let poll = Poll { prefixes: vec!["".into()], ..Poll::default() };
+    let poll = EventsPoll { prefixes: vec!["".into()], ..EventsPoll::default() };
     let excerpt = keystore.excerpt(&poll, EventId::end_of(9)).unwrap();
     assert_eq!((excerpt.encoded.len(), excerpt.through), (0, EventId::end_of(9)));
 }

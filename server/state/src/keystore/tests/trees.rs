@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use collections::Entries;
 use model::operation::{Event, EventKind, Events, ItemType};
-use model::request::watch::Poll;
+use model::request::poll::EventsPoll;
 use model::transaction::{
     Aborted, Budget, Builder, Call, Done, Facts, Interpreter, Reply, ReplyForm, Script, Shape,
     Source, Transaction,
@@ -82,7 +82,7 @@ fn random_line(number: u64) -> String {
     }
 }
 
-fn events(keystore: &Keystore, poll: &Poll) -> Vec<u8> {
+fn events(keystore: &Keystore, poll: &EventsPoll) -> Vec<u8> {
     let (mut place, mut encoded) = (poll.after, Vec::new());
     loop {
         let excerpt = keystore.excerpt(poll, place).unwrap();
@@ -94,8 +94,8 @@ fn events(keystore: &Keystore, poll: &Poll) -> Vec<u8> {
     }
 }
 
-fn watching(prefix: &'static str) -> Poll {
-    Poll { prefixes: vec![prefix.into()], ..Poll::default() }
+fn watching(prefix: &'static str) -> EventsPoll {
+    EventsPoll { prefixes: vec![prefix.into()], ..EventsPoll::default() }
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn each_event_of_a_hash_has_its_fields_of_that_time() {
         };
         let before = keystore.history_end();
         apply(&mut keystore, &line);
-        let new = events(&keystore, &Poll { after: before, ..watching("h") });
+        let new = events(&keystore, &EventsPoll { after: before, ..watching("h") });
         for event in Events(&new).filter(|event| event.kind == EventKind::Set) {
             let all = format!("hgetall {}", str::from_utf8(event.key).unwrap());
             let pair = |(name, value)| (Reply::bulk(name), Reply::bulk(value));
@@ -191,7 +191,7 @@ fn other_collections_have_no_value_and_are_deleted_for_watchers_of_format_3() {
     let long = "v".repeat(600_000);
     apply(&mut keystore, &format!("rpush a 1; hset b f {long} g {long}; hset c f 1"));
     let seen = |is_of_format_3| {
-        let encoded = events(&keystore, &Poll { is_of_format_3, ..watching("") });
+        let encoded = events(&keystore, &EventsPoll { is_of_format_3, ..watching("") });
         let told = |it: Event<'_>| (it.kind, it.item_type, it.value.len());
         Vec::from_iter(Events(&encoded).map(told))
     };

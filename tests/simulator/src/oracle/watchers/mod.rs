@@ -15,7 +15,8 @@
 mod changes;
 
 use model::operation::{Event, EventId, Events};
-use model::request::watch::{ListItems, Page, Poll, Polled};
+use model::request::poll::{EventsAnswer, EventsPoll};
+use model::request::watch::{ListItems, Page};
 use raft::Index;
 
 use super::Violation;
@@ -128,7 +129,7 @@ impl Judge<'_> {
         Ok(())
     }
 
-    fn events(&self, step: &Step, poll: &Poll, polled: &Polled) -> Verdict {
+    fn events(&self, step: &Step, poll: &EventsPoll, polled: &EventsAnswer) -> Verdict {
         let through = polled.through;
         require(through >= poll.after, GOES_BACK, || format!("the bookmark is {through}"))?;
         let last = EventId::end_of(step.ret.applied).max(poll.after);
@@ -148,7 +149,7 @@ impl Judge<'_> {
     }
 
     /// Checks where an answer ends.
-    fn end(&self, step: &Step, poll: &Poll, polled: &Polled) -> Verdict {
+    fn end(&self, step: &Step, poll: &EventsPoll, polled: &EventsAnswer) -> Verdict {
         let through = polled.through;
         let is_split = !self.changes.between(through, EventId::end_of(through.revision)).is_empty();
         let last = self.changes.between(poll.after, through).last();
@@ -178,7 +179,7 @@ impl Judge<'_> {
     }
 
     /// Checks when the expiries of a calm period have come.
-    fn expiries(&self, step: &Step, poll: &Poll, polled: &Polled) -> Verdict {
+    fn expiries(&self, step: &Step, poll: &EventsPoll, polled: &EventsAnswer) -> Verdict {
         let Some(since) = step.calm_since.filter(|_| !self.history.has_wrong_clocks) else {
             return Ok(());
         };
@@ -262,7 +263,7 @@ impl Judge<'_> {
     }
 }
 
-fn is_wanted(poll: &Poll, change: &Change) -> bool {
+fn is_wanted(poll: &EventsPoll, change: &Change) -> bool {
     poll.prefixes.iter().any(|prefix| change.concerns(poll.db, prefix))
 }
 

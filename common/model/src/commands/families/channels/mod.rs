@@ -14,7 +14,7 @@ use crate::commands::draft::{Answer, Draft, Open, Reply, may_hear, may_subscribe
 use crate::commands::errors::{NOT_IN_A_TRANSACTION, quoting};
 use crate::commands::glob;
 use crate::commands::keys::{ALL_KEYS, NO_KEY, ONE_KEY};
-use crate::commands::spec::{FAST, FULL_RIGHTS, INTERNAL, PUBLISHES, Spec, WATCH};
+use crate::commands::spec::{FAST, FULL_RIGHTS, INTERNAL, PUBLISHES, STANDALONE, Spec};
 use crate::commands::verb::Verb;
 use crate::limits::MAX_CHANNEL_BYTES;
 use crate::operation::Audience;
@@ -33,7 +33,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("channels.register", -4, NO_KEY, registry::register).with(INTERNAL | FULL_RIGHTS),
     Spec::write("channels.drop", 3, NO_KEY, registry::drop_port).with(INTERNAL | FULL_RIGHTS),
     Spec::read("channels.poll", 3, NO_KEY, |_, _| Err(NOT_IN_A_TRANSACTION))
-        .with(WATCH | INTERNAL | FULL_RIGHTS),
+        .with(STANDALONE | INTERNAL | FULL_RIGHTS),
 ];
 
 const PUBSUB: &[Spec] = &[

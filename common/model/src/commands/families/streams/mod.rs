@@ -20,7 +20,7 @@ mod words;
 
 use crate::commands::keys::{Keys, ONE_KEY};
 use crate::commands::spec::{
-    BLOCKING, DENY_OOM, FAST, FORMAT_3, INTERNAL, READS_CHANGES, Spec, WATCH,
+    BLOCKING, DENY_OOM, FAST, FORMAT_3, INTERNAL, READS_CHANGES, STANDALONE, Spec,
 };
 
 pub(super) use read::demand;
@@ -35,7 +35,8 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("xdel", -3, ONE_KEY, entries::xdel).with(FAST),
     Spec::write("xtrim", -4, ONE_KEY, entries::xtrim),
     Spec::write("xsetid", -3, ONE_KEY, entries::xsetid).with(DENY_OOM | FAST),
-    Spec::read("xread", -4, STREAMS, read::xread).with(BLOCKING | WATCH | READS_CHANGES | FORMAT_3),
+    Spec::read("xread", -4, STREAMS, read::xread)
+        .with(BLOCKING | STANDALONE | READS_CHANGES | FORMAT_3),
     Spec::write("xreadgroup", -7, STREAMS, read::xreadgroup).with(BLOCKING),
     Spec::write("xack", -4, ONE_KEY, pending::xack).with(FAST),
     Spec::read("xpending", -3, ONE_KEY, pending::xpending),

@@ -1,20 +1,33 @@
-//! The items that a watch begins with, page by page.
+//! Watches. A watch is a repeated [poll](super::poll), so no node keeps state for it in between.
 //!
 //! ```text
-//! changes.list PREFIX [AFTER]
+//! Poll: "app/" after 41-0, wait 20 s  ->  any server: events 44-0, 44-1; through the end of 45
+//! Poll: "app/" after the end of 45    ->  the same server, or after a failure another one
 //! ```
 //!
-//! The name `CHANGES.list` asks to leave out the values.
+//! A server first confirms a poll like any read, so its history has all that was acknowledged before.
+//! To list and then follow, a client asks for [`Page`]s of items, and applies the events since the
+//! first page to them. Once it is past the last page's revision, it has the items of one revision.
+//!
+//! Both requests are transactions of one internal command, which a server answers in steps.
+//!
+//! One event of an unknown type spoils a whole reply for a watcher of format 3. So later watchers write
+//! the command's name in upper case, which servers of any format accept. Those that do not get only
+//! [what they know](crate::operation::Event::in_format_3).
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
-use super::{MALFORMED, events_of, is_of_format_3, narrow, transaction};
+use crate::commands::NO_PERMISSION;
+use crate::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_LONG_KEY_BYTES};
 use crate::operation::Events;
-use crate::transaction::{Reply, Transaction};
+use crate::transaction::{Reply, ReplyForm, Scope, Transaction, Words, put_single};
 
+pub(super) const MALFORMED: Reply = Reply::fixed_error("ERR the request of a watch is malformed");
+
+/// This spelling of the name asks to leave out the values.
 const WITHOUT_VALUES: &[u8] = b"CHANGES.list";
 
-/// Asks for a page of the items of a prefix, of all types.
+/// Asks for a page of the items of a prefix, of all types: `changes.list PREFIX [AFTER]`.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct ListItems {
     /// The database.
@@ -32,7 +45,7 @@ pub struct ListItems {
 impl ListItems {
     /// The listing that a transaction asks for, within its scope. `None` if it is none.
     pub fn of(transaction: &Transaction) -> Option<Result<ListItems, Reply>> {
-        let words = transaction.watch("changes.list")?;
+        let words = transaction.standalone("changes.list")?;
         let is_of_format_3 = is_of_format_3(words);
         let skips_values = { words }.next() == Some(WITHOUT_VALUES);
         let mut words = words.skip(1);
@@ -96,4 +109,36 @@ impl Page {
         let (encoded, revision) = (events_of(items)?, u64::try_from(*revision).ok()?);
         Some(Page { encoded, revision, has_more: *has_more })
     }
+}
+
+/// The part of a prefix that a client with this scope may watch.
+///
+/// # Errors
+/// The reply if there is none.
+pub fn narrow(prefix: &[u8], scope: &Scope) -> Result<Bytes, Reply> {
+    if prefix.len() > MAX_LONG_KEY_BYTES {
+        return Err(Reply::error(format!(
+            "ERR the prefix is too long: a key has at most {MAX_LONG_KEY_BYTES} bytes"
+        )));
+    }
+    scope.narrow(prefix).map(Bytes::copy_from_slice).ok_or(NO_PERMISSION)
+}
+
+/// Whether a watcher of format 3 has sent these words.
+pub(super) fn is_of_format_3(mut words: Words<'_>) -> bool {
+    words.next().is_some_and(|name| name.starts_with(b"c"))
+}
+
+/// # Errors
+/// The reply if the words exceed the limits of a transaction.
+pub(super) fn transaction(db: u8, words: &[&[u8]]) -> Result<Transaction, Reply> {
+    let mut body = BytesMut::new();
+    put_single(db, words.iter().copied(), &mut body);
+    Transaction::new(body.freeze(), ReplyForm::Packed, DEFAULT_MAX_VALUE_BYTES)
+        .map_err(|why| Reply::error(format!("ERR {why}")))
+}
+
+pub(super) fn events_of(reply: &Reply) -> Option<Bytes> {
+    let Reply::Bulk(bytes) = reply else { return None };
+    Events(bytes).are_whole().then(|| bytes.clone())
 }

@@ -1,0 +1,206 @@
+//! Long polls: reads that wait at a server until it has something new, or their time is up.
+//!
+//! | [`Poll`] | sent for | waits for | answered by |
+//! | --- | --- | --- | --- |
+//! | `Events` | a [watch](super::watch) | a change under some prefixes | any server |
+//! | `Keys` | a [blocking command](super::waiter) | its turn at a key that has an element | the leader |
+//! | `Messages` | a port's [subscribers](super::channels) | a message on any channel | the leader |
+//!
+//! A poll changes no data, and says itself where to resume. So it can be lost, repeated, or sent to
+//! another server. It travels as a transaction, and its [`Answer`] as a reply. Only `wire.rs` knows
+//! these encodings.
+
+#[cfg(test)]
+mod tests;
+mod wire;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::commands::Demand;
+use crate::operation::{Event, EventId, Events};
+
+/// The leader keeps a [`MessagesPoll`] for this long if there is no message.
+const MESSAGES_WAIT: Duration = Duration::from_secs(1);
+
+/// A long poll.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Poll {
+    /// The poll of a watch.
+    Events(EventsPoll),
+    /// The poll of a blocking command.
+    Keys(KeysPoll),
+    /// The poll of a port that has subscribers.
+    Messages(MessagesPoll),
+}
+
+impl Poll {
+    /// How long a server may keep it.
+    pub fn wait(&self) -> Duration {
+        match self {
+            Poll::Events(poll) => poll.wait,
+            Poll::Keys(poll) => poll.wait,
+            Poll::Messages(_) => MESSAGES_WAIT,
+        }
+    }
+}
+
+/// A server's answer to a [`Poll`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Answer {
+    /// The next events of a watch, if there are any.
+    Events(EventsAnswer),
+    /// The history no longer has all events that the watch needs.
+    TooOld(TooOld),
+    /// Whether it is the waiter's turn.
+    Keys(KeysAnswer),
+    /// The waiter has left its queues.
+    Left,
+    /// The next messages, if there are any.
+    Messages(MessagesAnswer),
+    /// The ring no longer has all messages that the port needs.
+    Missed,
+}
+
+/// The variant of a [`Poll`]. Forwarders route by it, without parsing the arguments.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PollKind {
+    /// [`Poll::Events`].
+    Events,
+    /// [`Poll::Keys`].
+    Keys,
+    /// [`Poll::Messages`].
+    Messages,
+}
+
+impl PollKind {
+    /// Whether such polls go to the leader.
+    pub fn needs_leader(self) -> bool {
+        self != PollKind::Events
+    }
+}
+
+/// Asks for the events of some prefixes.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct EventsPoll {
+    /// The database.
+    pub db: u8,
+    /// The prefixes. Without any, the answer comes at once, and is through the newest revision.
+    pub prefixes: Vec<Bytes>,
+    /// Only later events are wanted. This place may be in the future.
+    pub after: EventId,
+    /// The answer ends with the transaction in which it reaches so many events; 0 for no limit.
+    pub count: u32,
+    /// How long the server may wait for an event, up to
+    /// [`MAX_POLL_WAIT`](crate::limits::MAX_POLL_WAIT). It may answer earlier.
+    pub wait: Duration,
+    /// Whether the watcher knows only the types of format 3.
+    pub is_of_format_3: bool,
+}
+
+impl EventsPoll {
+    /// Whether an event concerns one of its prefixes.
+    #[inline]
+    pub fn matches(&self, event: Event<'_>) -> bool {
+        self.prefixes.iter().any(|prefix| event.for_prefix(self.db, prefix).is_some())
+    }
+}
+
+/// The answer to an [`EventsPoll`].
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct EventsAnswer {
+    /// The encoded events: see [`EventsAnswer::events`].
+    pub encoded: Bytes,
+    /// The bookmark: the answer has all wanted events up to this place. The next poll begins there.
+    ///
+    /// It is inside of a revision only after an expiry, before the first wanted event of a long
+    /// transaction, or if one revision exceeds a whole reply.
+    pub through: EventId,
+    /// Whether that includes all writes that were acknowledged before the poll was sent.
+    pub is_current: bool,
+    /// Places before this one are in the oldest quarter of a full history: too old soon.
+    pub at_risk_before: EventId,
+    /// The id of the cluster. The revisions of two clusters have nothing to do with each other.
+    pub cluster: Bytes,
+}
+
+impl EventsAnswer {
+    /// The events in their order. [`Event::for_prefix`] gives a watcher's view of each.
+    pub fn events(&self) -> Events<'_> {
+        Events(&self.encoded)
+    }
+}
+
+/// The history no longer has all events after the place of an [`EventsPoll`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TooOld {
+    /// The oldest place after which it has them all.
+    pub oldest: EventId,
+}
+
+/// Asks for a waiter's turn at one of its keys.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct KeysPoll {
+    /// `None` in its first poll.
+    pub ticket: Option<QueueTicket>,
+    /// How long the leader may keep it.
+    pub wait: Duration,
+    /// The database.
+    pub db: u8,
+    /// `None` if the waiter leaves.
+    pub demand: Option<Demand>,
+}
+
+/// What a [`KeysPoll`] does to the queues of its keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum WaiterStage {
+    /// The first poll gets a ticket. It reads the keys, so it needs a read index.
+    Joins,
+    /// A later poll waits with that ticket.
+    Waits,
+    /// The last one gives the ticket up. It must not overtake the waiter's pop, or the leader would
+    /// offer the element to the next waiter.
+    Leaves,
+}
+
+/// A waiter's place in all queues: the lowest one is served first. It is unique, and stays valid
+/// under later leaders.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub struct QueueTicket {
+    /// The term of the leader that has issued it.
+    pub term: u64,
+    /// Its number at that leader, from 1 on.
+    pub number: u64,
+}
+
+/// The answer to a [`KeysPoll`].
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct KeysAnswer {
+    /// The ticket for its next polls.
+    pub ticket: QueueTicket,
+    /// Whether it is to run its command now.
+    pub is_ready: bool,
+    /// Whether a linearizable read has found nothing for it. Only a first poll makes that read.
+    pub was_empty: bool,
+    /// After the first poll of an `XREAD`: its ids, with a number in place of each `$`.
+    pub ids: Vec<Bytes>,
+}
+
+/// Asks for the messages of all channels after a place, as soon as there are any.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MessagesPoll {
+    /// The port that asks.
+    pub port: Bytes,
+    /// The last message that it has.
+    pub after: EventId,
+}
+
+/// The answer to a [`MessagesPoll`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MessagesAnswer {
+    /// The next [`Messages`](crate::operation::Messages).
+    pub encoded: Bytes,
+    /// The id of the cluster. The places of two clusters have nothing to do with each other.
+    pub cluster: Bytes,
+}

@@ -1,0 +1,138 @@
+use super::*;
+use crate::commands::NO_PERMISSION;
+use crate::limits::{MAX_LONG_KEY_BYTES, MAX_POLL_WAIT, MAX_WATCHED_PREFIXES};
+use crate::operation::EventKind;
+use crate::request::waiter::Blocking;
+use crate::request::watch::{ListItems, MALFORMED, Page, transaction};
+use crate::transaction::{Reply, ReplyForm, Transaction};
+
+fn poll(prefixes: &[&'static str]) -> EventsPoll {
+    EventsPoll {
+        is_of_format_3: true,
+        db: 3,
+        prefixes: prefixes.iter().map(|prefix| Bytes::from(*prefix)).collect(),
+        after: EventId::end_of(u64::MAX),
+        count: 7,
+        wait: Duration::from_millis(1500),
+    }
+}
+
+fn parse(transaction: &Transaction) -> Option<Result<EventsPoll, Reply>> {
+    Some(Poll::of(transaction)?.map(|poll| match poll {
+        Poll::Events(poll) => poll,
+        other => panic!("{other:?}"),
+    }))
+}
+
+#[test]
+fn polls_have_their_released_words() {
+    use PollKind::{Events, Keys, Messages};
+    use WaiterStage::{Joins, Leaves, Waits};
+    let body = transaction(0, &[b"brpop", b"jobs", b"0"]).unwrap().body().clone();
+    let pop = Transaction::new(body, ReplyForm::Resp2, 100).unwrap();
+    assert_eq!(Poll::of(&pop), None);
+    let pop = Blocking::of(&pop).unwrap().unwrap();
+    let ticket = QueueTicket { term: 2, number: 7 };
+    let waiting = |ticket| KeysPoll::waiting(&pop, ticket, Duration::from_micros(4_001));
+    let after = EventId { revision: 9, number: 1 };
+    let events = |is_of_format_3| EventsPoll { after, is_of_format_3, ..poll(&["a/"]) };
+    let messages = MessagesPoll { port: "p".into(), after };
+    for (sent, text, kind, stage) in [
+        (events(true).transaction().unwrap(), "changes.poll 9-1 7 1500 a/", Events, None),
+        (events(false).transaction().unwrap(), "CHANGES.POLL 9-1 7 1500 a/", Events, None),
+        (waiting(None), "waiters.poll 0 0 5 brpop jobs 0", Keys, Some(Joins)),
+        (waiting(Some(ticket)), "waiters.poll 2 7 5 brpop jobs 0", Keys, Some(Waits)),
+        (KeysPoll::leaving(&pop, ticket), "waiters.poll 2 7 0", Keys, Some(Leaves)),
+        (messages.transaction(), "channels.poll p 9-1", Messages, None),
+    ] {
+        let words: Vec<_> = sent.parts().commands().flatten().collect();
+        assert_eq!(words.join(&b' '), text.as_bytes(), "{text}");
+        assert_eq!((PollKind::of(&sent), WaiterStage::of(&sent)), (Some(kind), stage), "{text}");
+        assert_eq!(Poll::wait_of(&sent), Some(Poll::of(&sent).unwrap().unwrap().wait()), "{text}");
+    }
+}
+
+#[test]
+fn answers_have_their_released_replies() {
+    use Reply::{Array, Boolean, Integer};
+    let check = |kind, answer: Answer, reply: Reply| {
+        assert_eq!(Answer::of(kind, &reply).as_ref(), Some(&answer));
+        assert_eq!(answer.into_reply(), reply);
+        assert_eq!(Answer::of(kind, &NO_PERMISSION), None);
+    };
+    let bulk = |text: &'static str| Reply::Bulk(text.into());
+    let through = EventId { revision: 9, number: 1 };
+    let events = EventsAnswer { through, cluster: "c".into(), ..EventsAnswer::default() };
+    let id = bulk("\x09\0\0\0\0\0\0\0\x01\0\0\0");
+    let parts = vec![bulk(""), id, Boolean(false), Reply::bulk(vec![0; 12]), bulk("c")];
+    check(PollKind::Events, Answer::Events(events), Array(parts));
+    let text = "TOOOLD 9-1 is the oldest id that a watch can resume after: list the items again, or \
+                raise the setting history-size";
+    check(PollKind::Events, Answer::TooOld(TooOld { oldest: through }), Reply::fixed_error(text));
+
+    let ticket = QueueTicket { term: 2, number: 7 };
+    let keys = KeysAnswer { ticket, is_ready: true, was_empty: false, ids: vec!["5-0".into()] };
+    let parts = [Integer(2), Integer(7), Boolean(true), Boolean(false), Array(vec![bulk("5-0")])];
+    check(PollKind::Keys, Answer::Keys(keys), Array(parts.into()));
+    check(PollKind::Keys, Answer::Left, Reply::OK);
+
+    let messages = MessagesAnswer { encoded: Bytes::new(), cluster: "c".into() };
+    check(PollKind::Messages, Answer::Messages(messages), Array(vec![bulk(""), bulk("c")]));
+    let text = "TOOOLD the messages after this place are gone";
+    check(PollKind::Messages, Answer::Missed, Reply::fixed_error(text));
+}
+
+#[test]
+fn requests_and_answers_survive() {
+    for poll in [poll(&[]), poll(&["", "a/"])] {
+        let transaction = poll.transaction().unwrap();
+        assert_eq!(ListItems::of(&transaction), None);
+        assert_eq!(parse(&transaction), Some(Ok(poll)));
+    }
+    for after in [None, Some(Bytes::new()), Some("a/b".into())] {
+        let list = ListItems {
+            db: 2,
+            prefix: "a/".into(),
+            after,
+            skips_values: true,
+            ..ListItems::default()
+        };
+        assert_eq!(ListItems::of(&list.transaction().unwrap()), Some(Ok(list)));
+    }
+    let mut encoded = Vec::new();
+    Event::new(EventKind::Delete, 3, b"a/b").encode(&mut encoded);
+    let (encoded, through) = (Bytes::from(encoded), EventId { revision: 9, number: 1 });
+    let polled = EventsAnswer { encoded, through, is_current: true, ..EventsAnswer::default() };
+    assert_eq!(
+        EventsAnswer::of(&Answer::Events(polled.clone()).into_reply()).as_ref(),
+        Some(&polled)
+    );
+    let page = Page { encoded: polled.encoded.clone(), revision: 9, has_more: true };
+    assert_eq!(Page::of(&page.clone().into_reply()), Some(page));
+    let cut = EventsAnswer { encoded: polled.encoded.slice(..42), ..polled };
+    assert_eq!(EventsAnswer::of(&Answer::Events(cut).into_reply()), None);
+}
+
+#[test]
+fn a_user_watches_only_its_own_prefix() {
+    let seen = |prefix| {
+        let mut transaction = poll(&[prefix]).transaction().unwrap();
+        transaction.scope.prefix = "app/".into();
+        parse(&transaction).unwrap().map(|poll| poll.prefixes)
+    };
+    assert_eq!(seen(""), Ok(vec!["app/".into()]));
+    assert_eq!(seen("ap"), Ok(vec!["app/".into()]));
+    assert_eq!(seen("app/x"), Ok(vec!["app/x".into()]));
+    assert_eq!(seen("apple"), Err(NO_PERMISSION));
+}
+
+#[test]
+fn a_poll_has_limits() {
+    let of = |words: &[&[u8]]| parse(&transaction(0, words).unwrap()).unwrap();
+    assert_eq!(of(&[b"changes.poll", b"0", b"0", b"4000000000"]).unwrap().wait, MAX_POLL_WAIT);
+    assert_eq!(of(&[b"changes.poll", b"0", b"-1", b"0"]), Err(MALFORMED));
+    assert_eq!(of(&[b"changes.poll", b"$"]), Err(MALFORMED));
+    assert!(of(&[b"changes.poll", b"0", b"0", b"0", &[0; MAX_LONG_KEY_BYTES + 1]]).is_err());
+    let many = poll(&[""; MAX_WATCHED_PREFIXES + 1]).transaction().unwrap();
+    assert!(parse(&many).unwrap().is_err());
+}
