@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -11,10 +11,10 @@ use common::cluster::control::{Order, OrderOutcome, Report};
 use common::cluster::readiness::{self, Needs, NotReady};
 use common::cluster::status::{NodeKind, Status, read_json};
 use common::os::systemd;
-use common::port::{Batch, Counters, Finish, Finished, Service};
+use common::port::{Batch, Counters, Finished, Service, way_back};
 use model::request::Request;
 use serde::de::DeserializeOwned;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc};
 
 use crate::auth::token::Token;
 
@@ -156,13 +156,12 @@ impl Node {
     /// Asks the node itself, past its port for clients. No limit or counter of that port concerns
     /// the request. `None` if there is no answer.
     pub(crate) async fn call(&self, request: Request) -> Option<Bytes> {
-        let (reply, answered) = oneshot::channel();
-        let origin = Arc::new(Waiting(Mutex::new(Some(reply))));
+        let (origin, answered) = way_back();
         let batch = Batch::new(vec![request], BytesMut::new(), 0, origin);
         let timeout = batch.time_left() + ANSWER_MARGIN;
         self.service.call(batch);
         match tokio::time::timeout(timeout, answered).await {
-            Ok(Ok(Finished { out, complete: true, .. })) => Some(out.into_text().freeze()),
+            Ok(Finished { out, complete: true, .. }) => Some(out.into_text().freeze()),
             _ => None,
         }
     }
@@ -200,17 +199,5 @@ impl Node {
         let request = Request::Stats { what: Bytes::from_static(what.as_bytes()) };
         let answer = self.call(request).await.unwrap_or_default();
         read_json("report", &answer).ok_or_else(|| "it starts or stops".to_owned())
-    }
-}
-
-/// Passes an answer on to the task that waits for it.
-struct Waiting(Mutex<Option<oneshot::Sender<Finished>>>);
-
-impl Finish for Waiting {
-    fn finish(&self, finished: Finished) {
-        if let Some(reply) = self.0.lock().unwrap_or_else(PoisonError::into_inner).take() {
-            // Fails if the answer comes too late.
-            let _ = reply.send(finished);
-        }
     }
 }

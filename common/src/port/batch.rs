@@ -1,6 +1,8 @@
 //! Batches: requests on their way to a service, and the replies on their way back.
 
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::task;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -8,6 +10,7 @@ use model::limits::{LATE_CHANCE, LIST_DEADLINE, MAX_BATCH_BYTES, REQUEST_DEADLIN
 use model::request::poll::Poll;
 use model::request::{Left, Request, WriteIds};
 use model::response::refusal::Refusal;
+use model::transaction::Reply;
 use tokio::sync::oneshot;
 
 use super::slow_log::Waits;
@@ -77,8 +80,8 @@ pub trait Finish: Send + Sync {
     fn finish(&self, finished: Finished);
 }
 
-/// An origin that hands its batch to the task that waits for it, if that still does.
-pub(super) fn way_back() -> (Arc<dyn Finish>, oneshot::Receiver<Finished>) {
+/// An origin that hands its batch to the task that awaits it.
+pub fn way_back() -> (Arc<dyn Finish>, Returning) {
     struct Back(Mutex<Option<oneshot::Sender<Finished>>>);
 
     impl Finish for Back {
@@ -90,7 +93,18 @@ pub(super) fn way_back() -> (Arc<dyn Finish>, oneshot::Receiver<Finished>) {
     }
 
     let (back, finished) = oneshot::channel();
-    (Arc::new(Back(Some(back).into())), finished)
+    (Arc::new(Back(Some(back).into())), Returning(finished))
+}
+
+/// Resolves when the batch of a [`way_back`] is finished or dropped.
+pub struct Returning(oneshot::Receiver<Finished>);
+
+impl Future for Returning {
+    type Output = Finished;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> task::Poll<Finished> {
+        Pin::new(&mut self.0).poll(cx).map(|back| back.expect("even a dropped batch returns"))
+    }
 }
 
 /// The parts of a finished batch, for its origin.
@@ -114,6 +128,15 @@ impl Finished {
     /// The write was refused.
     pub fn result_of_write(self) -> Result<(), Refusal> {
         memcached::result_of_write(&self.out.into_text())
+    }
+
+    /// The same for one transaction with a packed reply. The released framing of that is a block of
+    /// memcached's protocol, which nothing else in the port sees.
+    pub(super) fn result_of_transaction(self) -> Result<Reply, Refusal> {
+        match self.complete {
+            true => memcached::result_of_transaction(&self.out.into_text()),
+            false => Err(Refusal::NoLeader),
+        }
     }
 
     /// The requests that are not answered, for [`Batch::leave`] at the sender of the batch.
@@ -275,8 +298,8 @@ impl Batch {
         let (back, finished) = way_back();
         let origin = self.origin.replace(back);
         call(self);
-        if let (Ok(finished), Some(origin)) = (finished.await, origin) {
-            origin.finish(finished);
+        if let Some(origin) = origin {
+            origin.finish(finished.await);
         }
     }
 

@@ -54,6 +54,7 @@ mod framed;
 mod large_requests;
 mod moved;
 mod over_limit;
+mod poller;
 mod proxy;
 mod reply_side;
 mod request_side;
@@ -97,16 +98,17 @@ use over_limit::OverLimit;
 use workers::Workers;
 
 pub use access::{Access, AccessError, AccessFiles, PasswordCheck, TlsFiles, copy_of_users};
-pub use batch::{Batch, Finish, Finished, Rest};
+pub use batch::{Batch, Finish, Finished, Rest, Returning, way_back};
 pub use client_address::ClientAddress;
 pub use counters::Counters;
 pub use over_limit::{OVER_LIMIT, WATCHING};
+pub use poller::Call;
 pub use proxy::{Proxies, ProxyPlace};
 pub use responder::Responder;
 pub use sentinel::serve_sentinel;
 pub use slow_log::{Sender, SlowLog, Wait, Waits};
 pub use unix_socket::{UnixSocket, UnixSocketFile};
-pub use waiter::{Call, Waiter, WaiterStep};
+pub use waiter::{Waiter, WaiterStep};
 
 /// The initial size of buffers.
 const INITIAL_BYTES: usize = 4 * 1024;
@@ -322,7 +324,7 @@ impl Listener {
         let listening = handover::listening(&listener);
         let unix = config.unix_socket.take();
         let large = Arc::new(LargeRequests::new(config.max_buffer_bytes));
-        let hub = Runner::start(&config, service.clone());
+        let hub = Runner::start(config.channels.clone(), service.clone(), config.answer_within);
         let workers = Workers::start(config.threads);
         let (mut connections, mut over_limit) = (JoinSet::new(), OverLimit::default());
         let mut unauthenticated = UnauthenticatedTasks::default();

@@ -9,11 +9,10 @@ use std::time::Duration;
 
 use model::limits::SMALL_BYTES;
 use model::transaction::Transaction;
-use tokio::sync::oneshot;
 use tokio::time::Sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::batch::{Finished, way_back};
+use super::batch::Returning;
 use super::connection::{Connection, Ending, Step};
 use super::large_requests::{LargeRequests, Place};
 use super::moved::Arrival;
@@ -80,7 +79,7 @@ pub(super) struct Task<C> {
     watched: Option<Transaction>,
     looked_at: LookedAt,
     /// The answer to the last call of a waiter.
-    answer: Option<oneshot::Receiver<Finished>>,
+    answer: Option<Returning>,
     probes_often: bool,
     /// What the list of clients shows, unless that is the default.
     load: Option<Load>,
@@ -327,15 +326,8 @@ impl<C: Codec> Task<C> {
         }
         self.read_place = None;
         let (out, looked_at) = ready!(self.watch.poll(cx, || {
-            let transaction = transaction.clone();
-            let service = Arc::clone(&self.service);
-            let answer_within = self.config.answer_within;
-            let mut looked_at = self.looked_at.take();
-            async move {
-                let watcher =
-                    Watcher { service: &*service, answer_within, looked_at: &mut looked_at };
-                (watcher.answer(&transaction).await, looked_at)
-            }
+            Watcher::new(self.service.clone(), self.config.answer_within, self.looked_at.take())
+                .answer(transaction.clone())
         }));
         self.looked_at = looked_at;
         connection.handle_watched(now, out);
@@ -346,11 +338,11 @@ impl<C: Codec> Task<C> {
         self.link.begins_waiting(connection.tally(), now);
         self.read_place = None;
         let call = connection.take_call().expect("the step says so");
-        let (origin, answer) = way_back();
-        if call.is_heard() {
+        let is_heard = call.is_heard();
+        let answer = call.submit(&*self.service, self.config.answer_within);
+        if is_heard {
             self.answer = Some(answer);
         }
-        self.service.call(call.into_batch(origin));
         Poll::Ready(())
     }
 
@@ -362,7 +354,7 @@ impl<C: Codec> Task<C> {
         connection: &mut Connection<C>,
     ) -> Poll<()> {
         let Some(answer) = &mut self.answer else { return Poll::Pending };
-        let finished = ready!(Pin::new(answer).poll(cx)).expect("even a dropped batch returns");
+        let finished = ready!(Pin::new(answer).poll(cx));
         self.answer = None;
         connection.handle_answer(now, finished);
         Poll::Ready(())

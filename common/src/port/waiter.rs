@@ -14,25 +14,22 @@
 //! - No attempt begins after [`Waiter::handle_close`], and none is sent again.
 //! - The lack of a leader is no error: the waiter asks again.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use model::request::Request;
 use model::request::poll::{Answer, KeysPoll, PollKind, QueueTicket};
 use model::request::waiter::Blocking;
 use model::response::refusal::Refusal;
-use model::transaction::{Reply, Transaction};
+use model::transaction::Reply;
 
-use super::batch::{Batch, Finish, Finished};
+use super::batch::Finished;
+use super::poller::{Call, Outcome, Poller};
 use super::watch::encode;
-use crate::protocol::{Replies, memcached};
+use crate::protocol::Replies;
+use crate::protocol::resp::Popped;
 
-/// The leader keeps the timeout. If its answer is this late, the waiter does without.
+/// The leader answers at the timeout. If its answer is this late, the waiter times out by itself.
 const OVERDUE_AFTER: Duration = Duration::from_millis(50);
-
-/// The pause after a refusal.
-const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// The refusals that a failover may cause, or that lead to one. Nothing was executed.
 const TRANSIENT: [Refusal; 6] = [
@@ -43,9 +40,6 @@ const TRANSIENT: [Refusal; 6] = [
     Refusal::NotLogged,
     Refusal::DataDiffer,
 ];
-
-/// Neither nil nor a refusal is longer.
-const SHORT_REPLY_BYTES: usize = 64;
 
 const UNBLOCKED: Reply = Reply::fixed_error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
 
@@ -65,36 +59,8 @@ pub enum WaiterStep {
     Done(Option<Replies>),
 }
 
-/// A request of a waiter.
-#[derive(Debug)]
-pub struct Call {
-    transaction: Transaction,
-    interest: Option<Weak<()>>,
-    answer_within: Duration,
-}
-
-impl Call {
-    /// Whether its answer goes to [`Waiter::handle_answer`]. Those to earlier calls then do not.
-    pub fn is_heard(&self) -> bool {
-        self.interest.is_some()
-    }
-
-    /// Its batch, which returns to `origin`.
-    pub fn into_batch(self, origin: Arc<dyn Finish>) -> Batch {
-        // A pop shares the bytes that its connection holds. If they counted, the large batches of
-        // other clients could leave it no room to wait for the next leader.
-        let bytes = if self.transaction.needs().entry { 0 } else { self.transaction.body().len() };
-        let requests = vec![Request::Transaction(self.transaction)];
-        let mut batch = Batch::new(requests, BytesMut::new(), bytes, origin);
-        batch.interest = self.interest;
-        batch.within(self.answer_within)
-    }
-}
-
 #[derive(Debug)]
 enum State {
-    /// It polls at this time.
-    Pausing(Duration),
     Polling,
     /// It makes an attempt next.
     Ready,
@@ -102,14 +68,15 @@ enum State {
     Done(Option<Replies>),
 }
 
-/// See the top of this file. Times count from any fixed moment.
+/// The state machine of one blocking command. Times count from any fixed moment.
 #[derive(Debug)]
 pub struct Waiter {
     command: Blocking,
     state: State,
+    poller: Poller,
     ticket: Option<QueueTicket>,
     /// The leader may keep a poll or an element for this ticket.
-    is_known: bool,
+    must_leave: bool,
     /// Its keys were empty at some moment, so nil is a linearizable reply.
     was_empty: bool,
     has_waited: bool,
@@ -127,9 +94,10 @@ impl Waiter {
     pub fn new(now: Duration, command: Blocking, is_eager: bool, answer_within: Duration) -> Self {
         Waiter {
             command,
-            state: if is_eager { State::Ready } else { State::Pausing(now) },
+            state: if is_eager { State::Ready } else { State::Polling },
+            poller: Poller::new(now, Some(PollKind::Keys)),
             ticket: None,
-            is_known: false,
+            must_leave: false,
             was_empty: false,
             has_waited: false,
             began: now,
@@ -172,35 +140,42 @@ impl Waiter {
         }
         // Behind an attempt, this reaches the leader when the element is taken.
         if let (State::Attempting | State::Done(_), Some(ticket)) = (&self.state, self.ticket)
-            && std::mem::take(&mut self.is_known)
+            && std::mem::take(&mut self.must_leave)
         {
-            return self.call(KeysPoll::leaving(&self.command, ticket), None);
+            let transaction = KeysPoll::leaving(&self.command, ticket);
+            return WaiterStep::Call(Call { transaction, interest: None });
         }
-        match &mut self.state {
-            State::Pausing(until) if now < *until => WaiterStep::Wait(Some(*until)),
-            State::Pausing(_) => {
-                self.is_known = self.ticket.is_some();
+        let mut call = match &mut self.state {
+            State::Polling if self.poller.is_due(now) => {
+                self.must_leave = self.ticket.is_some();
                 // The first poll returns at once, so that the ticket outlasts its leader.
                 let wait = self.ticket.map_or(Duration::ZERO, |_| self.deadline() - now);
-                self.ask(State::Polling, KeysPoll::waiting(&self.command, self.ticket, wait))
+                self.poller.send(KeysPoll::waiting(&self.command, self.ticket, wait))
             }
-            State::Ready => self.ask(State::Attempting, self.command.transaction.clone()),
-            State::Polling | State::Attempting => WaiterStep::Wait(self.times_out_at()),
-            State::Done(reply) => WaiterStep::Done(reply.take()),
-        }
+            State::Polling => {
+                return WaiterStep::Wait(self.poller.due_at().or(self.times_out_at()));
+            }
+            State::Ready => {
+                self.state = State::Attempting;
+                self.poller.send(self.command.transaction.clone())
+            }
+            State::Attempting => return WaiterStep::Wait(None),
+            State::Done(reply) => return WaiterStep::Done(reply.take()),
+        };
+        call.interest = Some(Arc::downgrade(self.interest.insert(Arc::new(()))));
+        WaiterStep::Call(call)
     }
 
     /// Takes the answer to the last call that [is heard](Call::is_heard).
     pub fn handle_answer(&mut self, now: Duration, finished: Finished) {
-        let Finished { out, complete, .. } = finished;
         self.state = match self.state {
-            State::Attempting if complete => self.attempted(now, out),
+            State::Attempting if finished.complete => self.attempted(now, finished.out),
             State::Attempting if self.command.transaction.needs().entry => {
                 State::Done(Some(self.encode(&Err(Refusal::OutcomeUnknown))))
             }
-            State::Polling if complete => self.polled(now, out),
-            State::Attempting | State::Polling => self.refused(now),
-            State::Pausing(_) | State::Ready | State::Done(_) => return,
+            State::Attempting => self.refused(now),
+            State::Polling => self.polled(now, finished),
+            State::Ready | State::Done(_) => return,
         };
     }
 
@@ -222,49 +197,43 @@ impl Waiter {
         }
     }
 
-    fn polled(&mut self, now: Duration, out: Replies) -> State {
-        let answer = memcached::result_of_transaction(&out.into_text());
-        let Some(Answer::Keys(turn)) =
-            answer.as_ref().ok().and_then(|it| Answer::of(PollKind::Keys, it))
-        else {
-            return match answer {
-                Err(why) if TRANSIENT.contains(&why) => self.refused(now),
-                // The command itself gets a clearer error, as from a server of an earlier release.
-                _ if !self.was_empty => State::Ready,
-                error => State::Done(Some(self.encode(&error))),
-            };
+    fn polled(&mut self, now: Duration, finished: Finished) -> State {
+        let answer = match self.poller.handle_answer(now, finished) {
+            Outcome::Answered(Answer::Keys(answer)) => answer,
+            Outcome::Refused(why) if TRANSIENT.contains(&why) => return self.refused(now),
+            // The command itself gets a clearer error, as from a server of an earlier release.
+            _ if !self.was_empty => return State::Ready,
+            error => return State::Done(Some(self.encode(&error.into_result()))),
         };
-        self.command.set_ids(&turn.ids);
-        self.ticket = Some(turn.ticket);
-        self.is_known = turn.is_ready && self.command.transaction.needs().entry;
-        self.was_empty |= turn.was_empty;
-        self.has_waited |= !turn.is_ready;
-        if turn.is_ready { State::Ready } else { State::Pausing(now) }
+        self.command.set_ids(&answer.ids);
+        self.ticket = Some(answer.ticket);
+        self.must_leave = answer.is_ready && self.command.transaction.needs().entry;
+        self.was_empty |= answer.was_empty;
+        self.has_waited |= !answer.is_ready;
+        if answer.is_ready { State::Ready } else { State::Polling }
     }
 
     fn attempted(&mut self, now: Duration, out: Replies) -> State {
-        if out.len() > SHORT_REPLY_BYTES {
-            return State::Done(Some(out));
-        }
-        let text = out.into_text();
-        let is_refusal = |why: &Refusal| self.encode(&Err(*why)).into_text() == text;
-        match &text[..] {
-            b"*-1\r\n" | b"$-1\r\n" | b"_\r\n" => {
+        match Popped::of(out) {
+            Popped::Nothing => {
                 self.was_empty = true;
                 self.has_waited = true;
-                State::Pausing(now)
+                self.poller.repeat(now);
+                State::Polling
             }
-            [b'-', ..] if TRANSIENT.iter().any(is_refusal) => self.refused(now),
-            _ => State::Done(Some(text.into())),
+            Popped::Refused(why) if TRANSIENT.contains(&why) => self.refused(now),
+            Popped::Refused(why) => State::Done(Some(self.encode(&Err(why)))),
+            Popped::Replied(reply) => State::Done(Some(reply)),
         }
     }
 
     /// However short its timeout is, it waits for a leader as long as any request.
     fn refused(&mut self, now: Duration) -> State {
         self.has_waited = true;
+        self.poller.back_off(now);
         match now >= self.deadline().max(self.began + self.answer_within) {
             true => self.timed_out(),
-            false => State::Pausing(now + RETRY_AFTER),
+            false => State::Polling,
         }
     }
 
@@ -274,26 +243,16 @@ impl Waiter {
 
     /// When it stops polling. It never does so before it has looked at its keys.
     fn times_out_at(&self) -> Option<Duration> {
-        match self.state {
+        match (&self.state, self.poller.due_at()) {
             _ if !self.was_empty && self.ticket.is_none() => None,
-            State::Pausing(until) => Some(self.deadline().max(until)),
-            State::Polling => self.deadline().checked_add(OVERDUE_AFTER),
-            State::Ready | State::Attempting | State::Done(_) => None,
+            (State::Polling, Some(until)) => Some(self.deadline().max(until)),
+            (State::Polling, None) => self.deadline().checked_add(OVERDUE_AFTER),
+            (State::Ready | State::Attempting | State::Done(_), _) => None,
         }
     }
 
     fn timed_out(&self) -> State {
         State::Done(Some(self.encode(&Ok(Reply::NilArray))))
-    }
-
-    fn ask(&mut self, state: State, transaction: Transaction) -> WaiterStep {
-        self.state = state;
-        let interest = Arc::downgrade(self.interest.insert(Arc::new(())));
-        self.call(transaction, Some(interest))
-    }
-
-    fn call(&self, transaction: Transaction, interest: Option<Weak<()>>) -> WaiterStep {
-        WaiterStep::Call(Call { transaction, interest, answer_within: self.answer_within })
     }
 
     fn encode(&self, answer: &Result<Reply, Refusal>) -> Replies {

@@ -4,22 +4,22 @@
 //! client's time is up. The polls return to the connection's task, and not to its socket. So a client
 //! that leaves frees its connection at once, while a server still has its poll.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
 use model::limits::MAX_POLL_WAIT;
 use model::operation::EventId;
 use model::request::Request;
-use model::request::poll::{EventsAnswer, EventsPoll, Poll};
+use model::request::poll::{Answer, EventsAnswer, EventsPoll, Poll, PollKind};
 use model::response::Response;
 use model::response::refusal::Refusal;
 use model::transaction::{Reply, Transaction};
 use tokio::sync::Semaphore;
 
 use super::Service;
-use super::batch::{Batch, way_back};
+use super::poller::{Outcome, Poller};
 use crate::protocol::resp::Xread;
-use crate::protocol::{Protocol, Replies, memcached};
+use crate::protocol::{Protocol, Replies};
 
 /// A poll is overdue this long after the end of its wait. It may have begun anew at another server.
 const OVERDUE_AFTER: Duration = Duration::from_millis(250);
@@ -31,15 +31,14 @@ static LONG_LISTINGS: Semaphore = Semaphore::const_new(2);
 /// stays the same, but the next one need not look there again.
 pub(super) type LookedAt = Option<Box<(Xread, EventId)>>;
 
-/// Answers the steps of watches for one connection.
-pub(super) struct Watcher<'a> {
-    pub(super) service: &'a dyn Service,
-    pub(super) answer_within: Duration,
-    pub(super) looked_at: &'a mut LookedAt,
+/// Answers one step of a watch.
+pub(super) struct Watcher {
+    service: Arc<dyn Service>,
+    answer_within: Duration,
+    began: Instant,
+    poller: Poller,
+    looked_at: LookedAt,
 }
-
-/// The answer to a step of a watch, unless that is the events of an `XREAD`.
-type Answer = Result<Reply, Refusal>;
 
 /// Whether a step of a watch may wait for an event.
 pub(super) fn may_wait(transaction: &Transaction) -> bool {
@@ -51,27 +50,38 @@ pub(super) fn may_wait(transaction: &Transaction) -> bool {
     }
 }
 
-impl Watcher<'_> {
-    /// The answer to a step of a watch.
-    pub(super) async fn answer(mut self, transaction: &Transaction) -> Replies {
-        let answer = match (Xread::of(transaction), Poll::of(transaction)) {
-            (Some(Ok(read)), _) => match self.read(read).await {
-                Ok(entries) => return entries,
-                Err(answer) => answer,
-            },
-            (Some(Err(error)), _) | (_, Some(Err(error))) => Ok(error),
-            (None, Some(Ok(Poll::Events(poll)))) => self.poll(&poll).await,
-            (None, _) => self.ask(Ok(transaction.clone())).await,
-        };
-        encode(transaction, &answer)
+impl Watcher {
+    pub(super) fn new(
+        service: Arc<dyn Service>,
+        answer_within: Duration,
+        looked_at: LookedAt,
+    ) -> Self {
+        let poller = Poller::new(Duration::ZERO, None);
+        Watcher { service, answer_within, began: Instant::now(), poller, looked_at }
     }
 
-    async fn read(&mut self, mut read: Xread) -> Result<Replies, Answer> {
+    /// The reply for the client. One that sends polls itself gets their replies undecoded.
+    pub(super) async fn answer(mut self, step: Transaction) -> (Replies, LookedAt) {
+        let outcome = match (Xread::of(&step), Poll::of(&step)) {
+            (Some(Ok(read)), _) => match self.read(read).await {
+                Ok(entries) => return (entries, self.looked_at),
+                Err(outcome) => outcome,
+            },
+            (Some(Err(error)), _) | (_, Some(Err(error))) => Outcome::Replied(error),
+            (None, Some(Ok(Poll::Events(poll)))) => self.poll(&poll).await,
+            (None, _) => self.ask(Ok(step.clone())).await,
+        };
+        (encode(&step, &outcome.into_result()), self.looked_at)
+    }
+
+    /// The entries for an `XREAD`, or what its client gets instead.
+    async fn read(&mut self, mut read: Xread) -> Result<Replies, Outcome> {
         if let Some(mut listing) = read.listing() {
             let mut permit = None;
             loop {
-                let answer = self.ask(listing.request()).await.map_err(Err)?;
-                if let Some(entries) = listing.handle(answer).map_err(Ok)? {
+                let answer =
+                    self.ask(listing.request()).await.into_result().map_err(Outcome::Refused)?;
+                if let Some(entries) = listing.handle(answer).map_err(Outcome::Replied)? {
                     return Ok(entries);
                 }
                 if permit.is_none() {
@@ -79,38 +89,43 @@ impl Watcher<'_> {
                 }
             }
         }
-        let began = Instant::now();
-        // This takes a poll of its own, as one that is sent again would have another present.
+        self.poller = Poller::new(Duration::ZERO, Some(PollKind::Events));
+        // Resolve `$` once: a repeated poll would resolve it later, and skip events.
         if read.needs_now() {
-            read.set_now(
-                parsed(self.poll(&EventsPoll::default()).await, EventsAnswer::of)?.through,
-            );
+            read.set_now(self.events(&EventsPoll::default()).await?.through);
         }
         let mut poll = read.poll();
         if let Some(last) = self.looked_at.take().filter(|last| read.repeats(&last.0)) {
             poll.after = last.1;
         }
         loop {
-            let left = read.block.saturating_sub(began.elapsed()).min(MAX_POLL_WAIT);
+            let left = read.block.saturating_sub(self.began.elapsed()).min(MAX_POLL_WAIT);
             poll.wait = Duration::from_millis(left.as_micros().div_ceil(1000) as u64);
-            let polled = parsed(self.poll(&poll).await, EventsAnswer::of)?;
-            if let Some(entries) = read.encode_events(&polled).map_err(Ok)? {
+            let polled = self.events(&poll).await?;
+            if let Some(entries) = read.encode_events(&polled).map_err(Outcome::Replied)? {
                 return Ok(entries.into());
             }
             poll.after = polled.through;
-            if polled.is_current && began.elapsed() >= read.block {
-                *self.looked_at = Some(Box::new((read, poll.after)));
-                return Err(Ok(Reply::NilArray));
+            if polled.is_current && self.began.elapsed() >= read.block {
+                self.looked_at = Some(Box::new((read, poll.after)));
+                return Err(Outcome::Replied(Reply::NilArray));
             }
         }
     }
 
+    async fn events(&mut self, poll: &EventsPoll) -> Result<EventsAnswer, Outcome> {
+        match self.poll(poll).await {
+            Outcome::Answered(Answer::Events(answer)) => Ok(answer),
+            other => Err(other),
+        }
+    }
+
     /// Sends a poll. If a failover has used up its time, one that does not wait takes its place.
-    async fn poll(&self, poll: &EventsPoll) -> Answer {
+    async fn poll(&mut self, poll: &EventsPoll) -> Outcome {
         if !poll.wait.is_zero()
             && let waiting = self.ask(poll.transaction())
             && let Ok(answer) = tokio::time::timeout(poll.wait + OVERDUE_AFTER, waiting).await
-            && answer != Err(Refusal::NoLeader)
+            && answer != Outcome::Refused(Refusal::NoLeader)
         {
             return answer;
         }
@@ -118,29 +133,21 @@ impl Watcher<'_> {
     }
 
     /// Sends a transaction, unless there is an error in its place.
-    async fn ask(&self, transaction: Result<Transaction, Reply>) -> Answer {
-        let transaction = match transaction {
-            Ok(transaction) => transaction,
-            Err(error) => return Ok(error),
+    async fn ask(&mut self, transaction: Result<Transaction, Reply>) -> Outcome {
+        let call = match transaction {
+            Ok(transaction) => self.poller.send(transaction),
+            Err(error) => return Outcome::Replied(error),
         };
-        let (bytes, (back, finished)) = (transaction.body().len(), way_back());
-        let batch =
-            Batch::new(vec![Request::Transaction(transaction)], BytesMut::new(), bytes, back);
-        self.service.call(batch.within(self.answer_within));
-        let finished = finished.await.ok().filter(|finished| finished.complete);
-        memcached::result_of_transaction(&finished.ok_or(Refusal::NoLeader)?.out.into_text())
+        let finished = call.submit(&*self.service, self.answer_within).await;
+        self.poller.handle_answer(self.began.elapsed(), finished)
     }
 }
 
 /// The bytes for the client of a transaction.
-pub(super) fn encode(transaction: &Transaction, answer: &Answer) -> Replies {
-    let (request, mut out) = ([Request::Transaction(transaction.clone())], Replies::default());
+pub(super) fn encode(transaction: &Transaction, answer: &Result<Reply, Refusal>) -> Replies {
+    let request = [Request::Transaction(transaction.clone())];
+    let mut out = Replies::default();
     let response = answer.as_ref().map_or_else(|why| Response::Refused(*why), Response::Replied);
     Protocol::of_requests(&request).encode(&request[0], response, &mut out);
     out
-}
-
-/// What `of` reads in an answer. Any other answer is an error for the client.
-fn parsed<T>(answer: Answer, of: fn(&Reply) -> Option<T>) -> Result<T, Answer> {
-    answer.as_ref().ok().and_then(of).ok_or(answer)
 }

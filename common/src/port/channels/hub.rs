@@ -13,42 +13,22 @@ use model::transaction::{Reply, Transaction};
 
 use super::fan_out::STEP_BYTES;
 use super::subscribers::{Dismissal, Subscribers};
+use crate::port::batch::Finished;
+use crate::port::poller::{Call, Outcome, Poller};
 
-/// The pause before a request that has failed is sent again.
-const RETRY_AFTER: Duration = Duration::from_millis(50);
-
-/// Names a request of a hub.
+/// The two requests of a hub.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Ticket(u64);
-
-/// The state of a request.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Sending {
-    DueAt(Duration),
-    Sent(Ticket),
-    Answered,
-}
-
-impl Sending {
-    const NOW: Sending = Sending::DueAt(Duration::ZERO);
-
-    fn due_at(self) -> Option<Duration> {
-        if let Sending::DueAt(at) = self { Some(at) } else { None }
-    }
-
-    /// The next of the `tickets`, if the request is to be sent now.
-    fn send(&mut self, now: Duration, tickets: &mut u64) -> Option<Ticket> {
-        self.due_at().filter(|at| *at <= now)?;
-        *tickets += 1;
-        *self = Sending::Sent(Ticket(*tickets));
-        Some(Ticket(*tickets))
-    }
+pub enum HubRequest {
+    /// It tells the cluster the counts of subscribers.
+    Registration,
+    /// It asks for messages.
+    Poll,
 }
 
 /// A registration whose receipt has not come yet.
 struct Registering {
     transaction: Transaction,
-    sending: Sending,
+    poller: Poller,
     /// Whether it has the last counts of the admitted changes.
     is_last: bool,
 }
@@ -61,7 +41,7 @@ struct Cursor {
     /// The first of them is delivered to all before this pattern.
     next_pattern: Option<Bytes>,
     cluster: Option<Bytes>,
-    sending: Sending,
+    poller: Poller,
 }
 
 pub(super) struct Hub {
@@ -69,7 +49,6 @@ pub(super) struct Hub {
     /// Wakes its owner.
     pub(super) waker: Waker,
     port: Bytes,
-    tickets: u64,
     /// The number of the last registration.
     number: u64,
     /// Whether the next one can build on that.
@@ -84,7 +63,6 @@ impl Hub {
             subscribers: Subscribers::default(),
             waker: Waker::noop().clone(),
             port,
-            tickets: 0,
             number: 0,
             is_registered: false,
             registering: None,
@@ -97,73 +75,66 @@ impl Hub {
         self.registering.is_none() && self.subscribers.are_none()
     }
 
-    pub(super) fn poll(&mut self, now: Duration) -> Option<(Ticket, Transaction)> {
+    pub(super) fn poll(&mut self, now: Duration) -> Option<(HubRequest, Call)> {
         self.deliver();
         if self.is_idle() {
             self.stop();
         }
         if self.registering.is_none() {
-            self.registering = self.next_registration();
+            self.registering = self.next_registration(now);
         }
-        if let Some(Registering { transaction, sending, .. }) = &mut self.registering
-            && let Some(ticket) = sending.send(now, &mut self.tickets)
-        {
-            return Some((ticket, transaction.clone()));
+        if let Some(it) = self.registering.as_mut().filter(|it| it.poller.is_due(now)) {
+            return Some((HubRequest::Registration, it.poller.send(it.transaction.clone())));
         }
-        let cursor = self.cursor.as_mut().filter(|cursor| cursor.undelivered.is_empty())?;
-        let ticket = cursor.sending.send(now, &mut self.tickets)?;
-        Some((ticket, MessagesPoll { port: self.port.clone(), after: cursor.after }.transaction()))
+        let cursor =
+            self.cursor.as_mut().filter(|it| it.undelivered.is_empty() && it.poller.is_due(now))?;
+        let poll = MessagesPoll { port: self.port.clone(), after: cursor.after };
+        Some((HubRequest::Poll, cursor.poller.send(poll.transaction())))
     }
 
     pub(super) fn timeout(&self) -> Option<Duration> {
-        let registering = self.registering.iter().map(|it| it.sending);
-        registering.chain(self.cursor.iter().map(|it| it.sending)).filter_map(Sending::due_at).min()
+        let registering = self.registering.iter().map(|it| &it.poller);
+        registering.chain(self.cursor.iter().map(|it| &it.poller)).filter_map(Poller::due_at).min()
     }
 
-    pub(super) fn handle_answer(
-        &mut self,
-        now: Duration,
-        ticket: Ticket,
-        answer: Result<Reply, Refusal>,
-    ) {
-        let sent = Sending::Sent(ticket);
-        let again = Sending::DueAt(now + RETRY_AFTER);
-        if let Some(cursor) = self.cursor.as_mut().filter(|it| it.sending == sent) {
-            match answer.ok().and_then(|reply| Answer::of(PollKind::Messages, &reply)) {
-                None => cursor.sending = again,
-                Some(Answer::Messages(polled))
-                    if cursor.cluster.iter().all(|it| *it == polled.cluster) =>
-                {
-                    cursor.after =
-                        Messages(&polled.encoded).last().map_or(cursor.after, |it| it.id);
-                    cursor.undelivered = polled.encoded;
-                    cursor.cluster = Some(polled.cluster);
-                    cursor.sending = Sending::NOW;
-                }
-                Some(_) => self.fail(Dismissal::PortBehind),
+    pub(super) fn handle_polled(&mut self, now: Duration, finished: Finished) {
+        let Some(cursor) = self.cursor.as_mut().filter(|it| it.poller.is_sent()) else { return };
+        let Outcome::Answered(answer) = cursor.poller.handle_answer(now, finished) else { return };
+        match answer {
+            Answer::Messages(next) if cursor.cluster.iter().all(|it| *it == next.cluster) => {
+                cursor.after = Messages(&next.encoded).last().map_or(cursor.after, |it| it.id);
+                cursor.undelivered = next.encoded;
+                cursor.cluster = Some(next.cluster);
             }
-        } else if let Some(it) = self.registering.as_mut().filter(|it| it.sending == sent) {
-            match answer {
-                Ok(Reply::Integer(index)) => {
-                    it.sending = Sending::Answered;
-                    self.cursor.get_or_insert(Cursor {
-                        after: EventId::end_of(index.unsigned_abs()),
-                        undelivered: Bytes::new(),
-                        next_pattern: None,
-                        cluster: None,
-                        sending: Sending::NOW,
-                    });
-                }
-                Ok(Reply::Nil) => self.register_anew(),
-                Ok(_) | Err(Refusal::NotUpgraded) if self.cursor.is_none() => {
-                    self.fail(Dismissal::NotUpgraded);
-                }
-                Ok(_) | Err(_) => it.sending = again,
-            }
+            _ => self.fail(Dismissal::PortBehind),
         }
     }
 
-    fn next_registration(&mut self) -> Option<Registering> {
+    pub(super) fn handle_registered(&mut self, now: Duration, finished: Finished) {
+        let Some(it) = self.registering.as_mut().filter(|it| it.poller.is_sent()) else { return };
+        match it.poller.handle_answer(now, finished) {
+            Outcome::Replied(Reply::Integer(index)) => {
+                it.poller.stop();
+                self.cursor.get_or_insert(Cursor {
+                    after: EventId::end_of(index.unsigned_abs()),
+                    undelivered: Bytes::new(),
+                    next_pattern: None,
+                    cluster: None,
+                    poller: Poller::new(now, Some(PollKind::Messages)),
+                });
+            }
+            Outcome::Replied(Reply::Nil) => self.register_anew(),
+            Outcome::Replied(_) | Outcome::Refused(Refusal::NotUpgraded)
+                if self.cursor.is_none() =>
+            {
+                self.fail(Dismissal::NotUpgraded)
+            }
+            // The poller repeats it.
+            _ => {}
+        }
+    }
+
+    fn next_registration(&mut self, now: Duration) -> Option<Registering> {
         let counts = self.subscribers.next_counts()?;
         self.number += 1;
         let replaces = !std::mem::replace(&mut self.is_registered, true);
@@ -171,7 +142,7 @@ impl Hub {
             Registration { port: self.port.clone(), number: self.number, replaces, counts };
         Some(Registering {
             transaction: registration.transaction(),
-            sending: Sending::NOW,
+            poller: Poller::new(now, None),
             is_last: self.subscribers.are_all_told(),
         })
     }

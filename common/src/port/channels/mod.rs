@@ -33,13 +33,13 @@ use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::response::refusal::Refusal;
-use model::transaction::{Reply, Transaction};
 
+use crate::port::batch::Finished;
+use crate::port::poller::Call;
 use hub::Hub;
 
 pub use crate::protocol::{Change, Topic};
-pub use hub::Ticket;
+pub use hub::HubRequest;
 pub use subscribers::{Dismissal, Mail};
 
 /// The hub of a port. Clones share it. Its times count from any fixed moment.
@@ -60,13 +60,16 @@ impl Channels {
     /// Delivers some messages, and returns the next request for the service, which needs a batch of
     /// its own. Call it until there is none: after each answer, each [change](Subscriber::change),
     /// each dropped subscriber, and at the [timeout](Channels::timeout).
-    pub fn poll(&self, now: Duration) -> Option<(Ticket, Transaction)> {
+    pub fn poll(&self, now: Duration) -> Option<(HubRequest, Call)> {
         self.hub().poll(now)
     }
 
-    /// Takes the answer to a request. Each request must get one.
-    pub fn handle_answer(&self, now: Duration, ticket: Ticket, answer: Result<Reply, Refusal>) {
-        self.hub().handle_answer(now, ticket, answer);
+    /// Takes the answer to the latest call for `request`. Drop the answers to earlier ones.
+    pub fn handle_answer(&self, now: Duration, request: HubRequest, finished: Finished) {
+        match request {
+            HubRequest::Registration => self.hub().handle_registered(now, finished),
+            HubRequest::Poll => self.hub().handle_polled(now, finished),
+        }
     }
 
     /// When to poll again at the latest. It may be in the past.

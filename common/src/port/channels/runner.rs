@@ -6,18 +6,13 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use model::request::Request;
-use model::response::refusal::Refusal;
-use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{Channels, Ticket};
-use crate::port::batch::way_back;
-use crate::port::{Batch, Finished, PortConfig, Service};
-use crate::protocol::memcached;
+use super::{Channels, HubRequest};
+use crate::port::Service;
+use crate::port::batch::Returning;
 
 /// A port that stops has this long to tell the cluster that its subscribers are gone.
 const LEAVE_WITHIN: Duration = Duration::from_millis(200);
@@ -29,10 +24,14 @@ pub(in crate::port) struct Runner {
 }
 
 impl Runner {
-    pub(in crate::port) fn start(config: &PortConfig, service: Arc<dyn Service>) -> Runner {
+    pub(in crate::port) fn start(
+        hub: Channels,
+        service: Arc<dyn Service>,
+        answer_within: Duration,
+    ) -> Runner {
         let mut task = JoinSet::new();
         let stop = CancellationToken::new();
-        task.spawn(run(config.channels.clone(), service, config.answer_within, stop.clone()));
+        task.spawn(run(hub, service, answer_within, stop.clone()));
         Runner { task, stop }
     }
 
@@ -50,28 +49,21 @@ async fn run(
     stop: CancellationToken,
 ) {
     let began = Instant::now();
-    let mut sent: Vec<(Ticket, oneshot::Receiver<Finished>)> = Vec::new();
+    let mut sent: Vec<(HubRequest, Returning)> = Vec::new();
     let mut timer = pin!(tokio::time::sleep_until(began));
     let mut stopped = pin!(stop.cancelled());
     let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
     channels.hub().waker = waker;
     poll_fn(|cx| {
         let now = began.elapsed();
-        sent.retain_mut(|(ticket, back)| {
+        sent.retain_mut(|(request, back)| {
             let Poll::Ready(finished) = Pin::new(back).poll(cx) else { return true };
-            let finished = finished.ok().filter(|it| it.complete).ok_or(Refusal::NoLeader);
-            let answer =
-                finished.and_then(|it| memcached::result_of_transaction(&it.out.into_text()));
-            channels.handle_answer(now, *ticket, answer);
+            channels.handle_answer(now, *request, finished);
             false
         });
-        while let Some((ticket, transaction)) = channels.poll(now) {
-            let (origin, back) = way_back();
-            let bytes = transaction.body().len();
-            let requests = vec![Request::Transaction(transaction)];
-            service
-                .call(Batch::new(requests, BytesMut::new(), bytes, origin).within(answer_within));
-            sent.push((ticket, back));
+        while let Some((request, call)) = channels.poll(now) {
+            sent.retain(|(earlier, _)| *earlier != request);
+            sent.push((request, call.submit(&*service, answer_within)));
             cx.waker().wake_by_ref();
         }
         if let Some(at) = channels.timeout() {

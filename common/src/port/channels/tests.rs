@@ -4,8 +4,11 @@ use bytes::BytesMut;
 use model::limits::MAX_UNREAD_MESSAGE_BYTES;
 use model::operation::{Audience, EventId, Message, TopicKind};
 use model::request::poll::{Answer, MessagesAnswer, MessagesPoll, Poll};
+use model::response::refusal::Refusal;
+use model::transaction::Reply;
 
 use super::*;
+use crate::port::tests::finish;
 
 const PORT: &str = "0000000000000007";
 
@@ -13,9 +16,9 @@ struct World {
     channels: Channels,
     now: Duration,
     index: u64,
-    poll: Option<(Ticket, MessagesPoll)>,
+    poll: Option<(Call, MessagesPoll)>,
     /// With its words from the number on.
-    registration: Option<(Ticket, String)>,
+    registration: Option<(Call, String)>,
 }
 
 impl World {
@@ -31,15 +34,16 @@ impl World {
 
     fn run(&mut self) {
         self.now += Duration::from_secs(1);
-        while let Some((ticket, transaction)) = self.channels.poll(self.now) {
+        while let Some((_, call)) = self.channels.poll(self.now) {
+            let transaction = call.transaction.clone();
             if let Some(words) = transaction.single("channels.register") {
                 let words = Vec::from_iter(words.skip(2).map(String::from_utf8_lossy));
-                self.registration = Some((ticket, words.join(" ")));
+                self.registration = Some((call, words.join(" ")));
             } else {
                 let Some(Ok(Poll::Messages(poll))) = Poll::of(&transaction) else {
                     panic!("{transaction:?}")
                 };
-                self.poll = Some((ticket, poll));
+                self.poll = Some((call, poll));
             }
         }
     }
@@ -58,8 +62,8 @@ impl World {
 
     fn answer_registration(&mut self, answer: Result<Reply, Refusal>) -> String {
         self.run();
-        let (ticket, words) = self.registration.take().expect("a registration");
-        self.channels.handle_answer(self.now, ticket, answer);
+        let (call, words) = self.registration.take().expect("a registration");
+        self.channels.handle_answer(self.now, HubRequest::Registration, finish(call, answer));
         words
     }
 
@@ -69,8 +73,8 @@ impl World {
 
     fn answer_poll(&mut self, answer: Result<Reply, Refusal>) -> u64 {
         self.run();
-        let (ticket, poll) = self.poll.take().expect("a poll");
-        self.channels.handle_answer(self.now, ticket, answer);
+        let (call, poll) = self.poll.take().expect("a poll");
+        self.channels.handle_answer(self.now, HubRequest::Poll, finish(call, answer));
         self.run();
         poll.after.revision
     }

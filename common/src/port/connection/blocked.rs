@@ -9,7 +9,8 @@ use model::response::refusal::Refusal;
 use model::transaction::Transaction;
 
 use super::{Connection, Ending, Step};
-use crate::port::waiter::{Call, Waiter, WaiterStep};
+use crate::port::poller::Call;
+use crate::port::waiter::{Waiter, WaiterStep};
 use crate::port::{Counters, Finished, watch};
 use crate::protocol::Codec;
 

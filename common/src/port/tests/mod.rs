@@ -1,11 +1,15 @@
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Mutex;
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use model::operation::{ItemView, Marks};
 use model::request::{Kind, Request};
+use model::response::refusal::Refusal;
 use model::response::{Found, Hit, Response};
+use model::transaction::Reply;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -20,11 +24,32 @@ mod pipelines;
 mod resp;
 mod slow;
 mod tools;
+mod waiters;
 mod workers;
 
 use model::operation::{Operation, Outcome};
 
 use super::*;
+
+/// The batch of a [`way_back`], which must be finished.
+fn returned(back: Returning) -> Finished {
+    match pin!(back).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(finished) => finished,
+        Poll::Pending => panic!("the batch is not finished"),
+    }
+}
+
+/// Answers a call as a service would.
+pub(super) fn finish(call: Call, answer: Result<Reply, Refusal>) -> Finished {
+    let (origin, back) = way_back();
+    let mut batch = call.into_batch(origin);
+    match answer {
+        Ok(reply) => batch.responder(0).send(Response::Replied(&reply)),
+        Err(why) => batch.responder(0).send(Response::Refused(why)),
+    }
+    batch.finish();
+    returned(back)
+}
 
 /// A store in memory. It answers at once, or when the test lets it.
 #[derive(Default)]

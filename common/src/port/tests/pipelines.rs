@@ -6,7 +6,6 @@ use model::transaction::Reply;
 
 use super::*;
 use crate::cluster::forward::Failure;
-use crate::port::batch::way_back;
 use crate::port::connection::{Connection, Delivery, Ending, Step, Written};
 use crate::protocol::resp::Resp;
 use crate::protocol::{Codec, Protocol};
@@ -64,10 +63,14 @@ struct Driven {
 }
 
 impl Driven {
-    fn new(requests: &str) -> Self {
+    fn idle() -> Self {
         let client = ClientAddress::Unix { uid: None, pid: None };
         let connection = Connection::new(Protocol::Resp, client, PortConfig::default());
-        let mut driven = Driven { connection, now: Duration::ZERO, executed: 0 };
+        Driven { connection, now: Duration::ZERO, executed: 0 }
+    }
+
+    fn new(requests: &str) -> Self {
+        let mut driven = Driven::idle();
         driven.send(requests);
         driven
     }
@@ -78,6 +81,11 @@ impl Driven {
 
     fn send(&mut self, requests: &str) {
         self.poll();
+        self.receive(requests);
+    }
+
+    /// The bytes arrive before the connection sees the time.
+    fn receive(&mut self, requests: &str) {
         assert!(self.connection.wants_input());
         self.connection.input_buffer().extend_from_slice(requests.as_bytes());
         self.connection.handle_input(self.now, requests.len());
@@ -86,7 +94,7 @@ impl Driven {
     /// Answers the next batch `after` some time, and refuses the requests at some positions.
     fn answer(&mut self, after: Duration, refused: std::ops::Range<usize>) {
         assert!(matches!(self.poll(), Step::Call(_)));
-        let (origin, mut back) = way_back();
+        let (origin, back) = way_back();
         let mut batch = self.connection.take_batch(self.now, origin);
         for at in 0..batch.requests.len() {
             if refused.contains(&at) || batch.requests[at].kind() == Kind::Local {
@@ -98,7 +106,7 @@ impl Driven {
         }
         batch.finish();
         self.now += after;
-        let finished = back.try_recv().expect("finished");
+        let finished = returned(back);
         let has_refusals = Resp::count_refusals(&finished.out) > 0;
         let delivery = if has_refusals { Delivery::HasRefusals } else { Delivery::Pending };
         self.connection.handle_finished(self.now, finished, delivery);
@@ -214,4 +222,32 @@ fn time_behind_other_batches_counts_only_if_those_fail() {
         assert!(matches!(driven.poll(), Step::Call(_)));
         assert_eq!(driven.connection.take_batch(driven.now, way_back().0).waited, waited);
     }
+}
+
+/// Drains a connection whose client sends at these milliseconds. Returns when it gets how many
+/// replies, and when it is closed.
+fn drain(sent: &[(u64, &str)]) -> (Vec<(u64, usize)>, u64) {
+    let mut driven = Driven::idle();
+    driven.connection.handle_drain(Duration::ZERO, false);
+    let mut written = Vec::new();
+    for ms in 0..10_000 {
+        driven.now = Duration::from_millis(ms);
+        sent.iter().filter(|(at, _)| *at == ms).for_each(|(_, text)| driven.receive(text));
+        let replies = driven.replies().lines().count();
+        written.extend((replies > 0).then_some((ms, replies)));
+        if let Step::Close(_) = driven.poll() {
+            return (written, ms);
+        }
+    }
+    panic!("it stays open");
+}
+
+#[test]
+fn a_drain_closes_between_pipelines_and_after_all_replies() {
+    assert_eq!(drain(&[]), (vec![], 250));
+    let piece = &*"INCR n\r\n".repeat(100);
+    assert_eq!(drain(&[0, 200, 400, 600].map(|at| (at, piece))), (vec![(850, 400)], 850));
+    assert_eq!(drain(&[0, 200, 400, 500].map(|at| (at, "INCR n\r\n"))), (vec![(500, 4)], 500));
+    assert_eq!(drain(&[(0, "MULTI\r\n"), (900, "EXEC\r\n")]), (vec![(0, 1), (900, 1)], 900));
+    assert_eq!(drain(&[(0, "INCR n\r\nINC")]), (vec![(2000, 1)], 2000));
 }

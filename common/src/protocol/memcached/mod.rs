@@ -22,6 +22,7 @@ pub use ids::{write_open_session, write_token};
 pub(crate) use list::list;
 pub(crate) use meta::meta_get;
 pub use parse::{PROVES_KEY, Parser, TLS_HANDSHAKE};
+pub(crate) use refusals::known_refusal;
 pub use refusals::{line_of, refusal_of, refusal_of_line, result_of_transaction, result_of_write};
 #[cfg(test)]
 pub(crate) use texts::ANSWERS;

@@ -52,9 +52,13 @@ const ENDS: &[(&str, Refusal)] =
 
 /// The meaning of the text after `SERVER_ERROR`. `None` if the text says nothing about its request.
 pub fn refusal_of(text: &[u8]) -> Option<Refusal> {
-    let known = TEXTS.iter().find(|(known, _)| known.as_bytes() == text);
     let newer = || ENDS.iter().find(|(end, _)| text.ends_with(end.as_bytes()));
-    known.or_else(newer).map(|(_, refusal)| *refusal)
+    known_refusal(text).or_else(|| newer().map(|(_, refusal)| *refusal))
+}
+
+/// The refusal that has exactly this text.
+pub(crate) fn known_refusal(text: &[u8]) -> Option<Refusal> {
+    TEXTS.iter().find(|(known, _)| known.as_bytes() == text).map(|(_, refusal)| *refusal)
 }
 
 /// Like [`refusal_of`], for a whole line without its line end. `None` if it is no error, too.

@@ -48,7 +48,7 @@ mod tests;
 pub(crate) use detect::{ARRAY, is_resp};
 pub use dispatch::Resp;
 pub(crate) use saved::put_command;
-pub(crate) use scan::{are_writes_refused, has_failure, without_try_again};
+pub(crate) use scan::{Popped, are_writes_refused, has_failure, without_try_again};
 pub use sentinel::SentinelView;
 pub(crate) use sentinel::{Sentinel, SentinelStep};
 pub(crate) use subscriptions::put_message;

@@ -3,7 +3,9 @@
 use bytes::{Buf, BufMut, BytesMut};
 use model::commands::integer;
 use model::request::Request;
+use model::response::refusal::Refusal;
 
+use crate::protocol::memcached;
 use crate::protocol::replies::Replies;
 
 const TRY_AGAIN: &[u8] = b"-TRYAGAIN ";
@@ -158,5 +160,33 @@ fn visit_first(replies: &Replies, mut most: usize, mut visit: impl FnMut(usize, 
             cut.clear();
         }
         start += piece.len();
+    }
+}
+
+/// What the encoded reply to a blocking command says.
+pub(crate) enum Popped {
+    /// Nil: its keys were empty.
+    Nothing,
+    /// It was not executed.
+    Refused(Refusal),
+    /// An element, or any other error.
+    Replied(Replies),
+}
+
+impl Popped {
+    /// Neither nil nor a refusal is longer, so longer replies are not read.
+    const SHORT_BYTES: usize = 64;
+
+    pub(crate) fn of(reply: Replies) -> Popped {
+        if reply.len() > Self::SHORT_BYTES {
+            return Popped::Replied(reply);
+        }
+        let text = reply.into_text();
+        let line = text.trim_ascii_end();
+        if let b"*-1" | b"$-1" | b"_" = line {
+            return Popped::Nothing;
+        }
+        let why = line.strip_prefix(TRY_AGAIN).and_then(memcached::known_refusal);
+        why.map_or_else(|| Popped::Replied(text.into()), Popped::Refused)
     }
 }

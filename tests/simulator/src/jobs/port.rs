@@ -9,14 +9,13 @@ use std::task::Wake;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
-use common::port::channels::{Channels, Ticket};
+use common::port::channels::{Channels, HubRequest};
 use common::port::connection::{Connection, Delivery, Ending, Step, Written};
 use common::port::{Batch, ClientAddress, Finish, Finished, PortConfig};
 use common::protocol::resp::Resp;
-use common::protocol::{Codec, Protocol, memcached};
+use common::protocol::{Codec, Protocol};
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use model::request::Request;
-use model::response::refusal::Refusal;
 use model::transaction::{Builder, ReplyForm, Shape, Transaction};
 
 use super::DB;
@@ -102,7 +101,7 @@ pub(super) struct Port {
     config: PortConfig,
     sockets: Vec<Socket>,
     hub_signal: Arc<Signal>,
-    hub_requests: Vec<(Ticket, Arc<Origin>)>,
+    hub_requests: Vec<(HubRequest, Arc<Origin>)>,
     hub_timeout: Option<Duration>,
     is_stopping: bool,
 }
@@ -215,19 +214,16 @@ impl Port {
 
     fn run_hub(&mut self, now: Duration, out: &mut Vec<Output>) {
         let hub = &self.config.channels;
-        self.hub_requests.retain(|(ticket, origin)| {
+        self.hub_requests.retain(|(request, origin)| {
             let Some(finished) = origin.take() else { return true };
-            let answer = match finished.complete {
-                true => memcached::result_of_transaction(&finished.out.into_text()),
-                false => Err(Refusal::NoLeader),
-            };
-            hub.handle_answer(now, *ticket, answer);
+            hub.handle_answer(now, *request, finished);
             false
         });
-        while let Some((ticket, transaction)) = hub.poll(now) {
+        while let Some((request, call)) = hub.poll(now) {
             let origin = Origin::new(&self.hub_signal);
-            self.hub_requests.push((ticket, Arc::clone(&origin)));
-            out.push(call_of(transaction, origin));
+            self.hub_requests.retain(|(earlier, _)| *earlier != request);
+            self.hub_requests.push((request, Arc::clone(&origin)));
+            out.push(Output::Call(call.into_batch(origin).into()));
         }
         self.hub_timeout = hub.timeout();
     }
