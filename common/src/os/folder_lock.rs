@@ -4,12 +4,13 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 
 use super::files::FILE_MODE;
+use crate::os::sync::locked;
 
 /// The name of the locked file. It contains the process id.
 const LOCK: &str = "lock";
@@ -77,7 +78,7 @@ fn is_ours(lock: &File) -> bool {
 }
 
 fn for_life() -> MutexGuard<'static, Vec<File>> {
-    FOR_LIFE.lock().unwrap_or_else(PoisonError::into_inner)
+    locked(&FOR_LIFE)
 }
 
 impl FolderLock {

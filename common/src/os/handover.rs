@@ -7,9 +7,11 @@
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, Weak};
 
 use socket2::{SockAddr, SockRef};
+
+use crate::os::sync::locked;
 
 /// A socket on its way between two processes.
 #[derive(Debug)]
@@ -40,7 +42,7 @@ struct Table {
 
 fn table() -> MutexGuard<'static, Table> {
     static TABLE: LazyLock<Mutex<Table>> = LazyLock::new(Mutex::default);
-    TABLE.lock().unwrap_or_else(PoisonError::into_inner)
+    locked(&TABLE)
 }
 
 /// Takes a socket of the process before this one, or of a supervisor if it `is_activated`.

@@ -6,6 +6,7 @@ pub mod folder_lock;
 pub mod handover;
 pub(crate) mod reload;
 pub mod sockets;
+pub mod sync;
 pub mod systemd;
 pub mod terminal;
 pub mod time;

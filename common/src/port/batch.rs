@@ -1,7 +1,7 @@
 //! Batches: requests on their way to a service, and the replies on their way back.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::task;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 
 use super::slow_log::Waits;
 use crate::cluster::forward::EncodedWrites;
+use crate::os::sync::locked;
 use crate::protocol::{Protocol, Replies, memcached};
 
 /// Requests that were read from one connection in one go, with a buffer for their replies.
@@ -86,7 +87,7 @@ pub fn way_back() -> (Arc<dyn Finish>, Returning) {
 
     impl Finish for Back {
         fn finish(&self, finished: Finished) {
-            if let Some(back) = self.0.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            if let Some(back) = locked(&self.0).take() {
                 let _ = back.send(finished);
             }
         }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use super::slow_log::SlowLog;
 use super::tools::Tools;
 use super::{Access, ClientAddress, PortConfig};
 use crate::cluster::control::WrittenToDisk;
+use crate::os::sync::locked;
 use crate::os::time::unix_ms;
 use crate::telemetry::histogram::Histogram;
 use crate::telemetry::vitals::Vitals;
@@ -208,21 +209,21 @@ impl Counters {
     }
 
     pub(crate) fn set_cgroup(&self, used_and_limit_bytes: Option<(u64, u64)>) {
-        *self.cgroup.lock().unwrap_or_else(PoisonError::into_inner) = used_and_limit_bytes;
+        *locked(&self.cgroup) = used_and_limit_bytes;
     }
 
     pub(crate) fn set_disk_free(&self, bytes: Option<u64>) {
-        *self.disk_free_bytes.lock().unwrap_or_else(PoisonError::into_inner) = bytes;
+        *locked(&self.disk_free_bytes) = bytes;
     }
 
     /// The limits and expiry dates of this process.
     pub fn vitals(&self) -> Vitals {
-        let cgroup = *self.cgroup.lock().unwrap_or_else(PoisonError::into_inner);
-        let access = self.access.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
+        let cgroup = *locked(&self.cgroup);
+        let access = locked(&self.access).upgrade();
         Vitals {
             cgroup_used_bytes: cgroup.map(|(used, _)| used),
             cgroup_limit_bytes: cgroup.map(|(_, limit)| limit),
-            disk_free_bytes: *self.disk_free_bytes.lock().unwrap_or_else(PoisonError::into_inner),
+            disk_free_bytes: *locked(&self.disk_free_bytes),
             max_connections: self.max_connections(),
             waiters: self.waiters(),
             subscribers: self.subscribers(),
@@ -287,13 +288,12 @@ impl Counters {
         self.open_to_all.store(open_to_all, Ordering::Relaxed);
         self.needs_login.store(config.access.needs_login(), Ordering::Relaxed);
         self.max_value_bytes.store(config.value_limit() as u64, Ordering::Relaxed);
-        *self.closed_because.lock().unwrap_or_else(PoisonError::into_inner) =
-            config.access.closed();
+        *locked(&self.closed_because) = config.access.closed();
     }
 
     /// Why the port serves no clients, if its node cannot honour the cluster's settings.
     pub fn closed_because(&self) -> Option<String> {
-        self.closed_because.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        locked(&self.closed_because).clone()
     }
 
     /// The log of slow requests.
@@ -309,8 +309,7 @@ impl Counters {
     /// Records the settings of the port.
     pub(super) fn set_limits(&self, config: &PortConfig) {
         self.slow.set(config.log_slow);
-        *self.access.lock().unwrap_or_else(PoisonError::into_inner) =
-            Arc::downgrade(&config.access);
+        *locked(&self.access) = Arc::downgrade(&config.access);
         let idle_timeout_s = config.idle_timeout.map_or(0, |idle| idle.as_secs());
         self.max_connections.store(config.max_connections as u64, Ordering::Relaxed);
         self.threads.store(config.threads as u64, Ordering::Relaxed);
@@ -321,7 +320,7 @@ impl Counters {
 
     /// The addresses of the clients that are connected now, each with its number of connections.
     pub(super) fn clients(&self) -> MutexGuard<'_, BTreeMap<ClientAddress, usize>> {
-        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.clients)
     }
 
     /// The totals that `stats reset` sets to 0, with their names in memcached.
@@ -339,12 +338,12 @@ impl Counters {
     /// From now on, [`Counters::since_reset`] begins at 0. Everything else counts on.
     pub(super) fn reset(&self) {
         let now = self.resettable().map(|(_, total)| total);
-        *self.at_reset.lock().unwrap_or_else(PoisonError::into_inner) = now;
+        *locked(&self.at_reset) = now;
     }
 
     /// These totals since the last `stats reset`.
     pub(super) fn since_reset(&self) -> [(&'static str, u64); 6] {
-        let then = *self.at_reset.lock().unwrap_or_else(PoisonError::into_inner);
+        let then = *locked(&self.at_reset);
         let mut totals = self.resettable();
         totals.iter_mut().zip(then).for_each(|((_, total), then)| *total -= then);
         totals

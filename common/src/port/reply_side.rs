@@ -2,7 +2,7 @@
 
 use std::io::{self, IoSlice};
 use std::marker::PhantomData;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use super::request_side::LINGER;
 use super::slow_log::Sender;
 use super::tools::{Active, Client};
 use super::{INITIAL_BYTES, KEEP_BYTES};
+use crate::os::sync::locked;
 use crate::protocol::{Codec, Replies};
 use crate::telemetry::commands::Tally;
 
@@ -148,7 +149,7 @@ impl<C> ReplySide<C> {
         now: Duration,
         may_write: bool,
     ) {
-        let mut slot = self.slot();
+        let mut slot = locked(&self.slot);
         slot.requests = requests;
         slot.began = now;
         slot.may_write = may_write;
@@ -174,7 +175,7 @@ impl<C> ReplySide<C> {
         cx: &mut Context<'_>,
         is_wanted: impl FnOnce(&mut Context<'_>) -> bool,
     ) -> Poll<(Finished, Delivery)> {
-        let mut slot = self.slot();
+        let mut slot = locked(&self.slot);
         slot.wanted = !matches!(slot.back, Some((_, Delivery::Written))) && is_wanted(cx);
         if let Some(back) = slot.back.take() {
             slot.asleep = false;
@@ -196,7 +197,7 @@ impl<C> ReplySide<C> {
     /// Encrypted bytes that the socket has not taken yet.
     pub(super) fn sealed_bytes(&self) -> usize {
         let sealed = self.tls.as_ref().map(|tls| &tls.sealed);
-        sealed.map_or(0, |sealed| sealed.lock().unwrap_or_else(PoisonError::into_inner).len())
+        sealed.map_or(0, |sealed| locked(sealed).len())
     }
 
     /// Writes as much as the socket accepts, and no more than the bytes of one quantum.
@@ -207,7 +208,7 @@ impl<C> ReplySide<C> {
                 None if out.is_empty() => return Ok(Written::All),
                 None => self.write_plain(out, left),
                 Some(tls) => {
-                    let mut sealed = tls.sealed.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut sealed = locked(&tls.sealed);
                     if sealed.is_empty() {
                         *sealed = tls.session.seal(out, left)?;
                     }
@@ -249,16 +250,11 @@ impl<C> ReplySide<C> {
         let client = Sender::Client(self.client.origin());
         self.counters.slow().batch(client, &finished.requests, &finished.waits, took);
     }
-
-    fn slot(&self) -> MutexGuard<'_, Slot> {
-        // No panic within a critical section can leave the slot half changed.
-        self.slot.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl<C: Codec> Active for ReplySide<C> {
     fn activity(&self) -> (Duration, Option<&'static str>) {
-        let slot = self.slot();
+        let slot = locked(&self.slot);
         (self.now().saturating_sub(slot.began), slot.tally.last())
     }
 }
@@ -275,7 +271,7 @@ impl<C: Codec> Finish for ReplySide<C> {
         }
         let refusals = C::count_refusals_among(&finished.out, finished.requests.len());
         self.counters.failed(refusals);
-        let mut slot = self.slot();
+        let mut slot = locked(&self.slot);
         // The task writes large replies, because it can wait for its turn. It also finds an error again.
         let writes = slot.may_write && finished.complete && finished.out.len() <= QUANTUM_BYTES;
         let delivery = if refusals > 0 {

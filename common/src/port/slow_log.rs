@@ -9,8 +9,8 @@
 //! logged, and the next line says how many were left out.
 
 use std::net::SocketAddr;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use model::operation::{Description, packed_keys};
@@ -18,6 +18,7 @@ use model::request::poll::PollKind;
 use model::request::{Request, TraceId, WriteIds};
 
 use super::ClientAddress;
+use crate::os::sync::locked;
 
 /// Most lines in a second.
 const LINES: u32 = 10;
@@ -199,7 +200,7 @@ impl SlowLog {
     }
 
     fn admit(&self) -> Option<u64> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner).admit(Instant::now())
+        locked(&self.lines).admit(Instant::now())
     }
 }
 

@@ -30,8 +30,9 @@ use quinn::udp::Transmit;
 use quinn::{AsyncUdpSocket, Connection, Side};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 
-use super::lanes::{Lane, locked};
+use super::lanes::Lane;
 use super::read::Receive;
+use crate::os::sync::locked;
 
 /// Frames go as datagrams for this long after one has gone by its lane.
 const AFTER_LANE: Duration = Duration::from_millis(20);

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
@@ -15,6 +15,7 @@ use super::socket::Socket;
 use super::{accept, dial, settings};
 use crate::auth::cluster_key::ClusterKey;
 use crate::cluster::control::{Hello, Party};
+use crate::os::sync::locked;
 use crate::telemetry::audit;
 use crate::telemetry::limited_log::LimitedLog;
 
@@ -109,7 +110,7 @@ impl Endpoint {
 
     /// Sets the hello for all later links.
     pub fn set_hello(&self, hello: Hello) {
-        *self.0.shared.hello.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(hello);
+        *locked(&self.0.shared.hello) = Arc::new(hello);
     }
 
     /// The address of the socket.

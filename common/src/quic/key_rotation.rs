@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::Endpoint;
 use crate::auth::cluster_key::ClusterKey;
 use crate::os::reload;
+use crate::os::sync::locked;
 use crate::port::Access;
 use crate::telemetry::audit;
 
@@ -21,7 +22,7 @@ pub async fn follow(file: PathBuf, key: ClusterKey, endpoint: Endpoint, access: 
             let file = file.display();
             tracing::warn!(%file, "this host's certificate expires within two weeks: replace it");
         }
-        let mut key = key.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut key = locked(&key);
         if new != *key {
             access.set_key(&new);
             endpoint.set_key(&new);

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::pin::{Pin, pin};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use bytes::{Buf, BufMut as _, Bytes, BytesMut};
@@ -238,10 +237,4 @@ impl Outgoing {
         self.closed = true;
         (self.parts, self.part_bytes, self.queue, self.long) = Default::default();
     }
-}
-
-pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic elsewhere ends the process in a release build. In a test, a queue is still whole,
-    // because bytes are only appended to it.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -14,10 +14,11 @@ use quinn::{Connection, ConnectionError, RecvStream, SendStream, VarInt};
 
 use super::datagrams::{self, Cipher};
 use super::error::SendError;
-use super::lanes::{LANES, Lane, Outgoing, locked};
+use super::lanes::{LANES, Lane, Outgoing};
 use super::read::{self, Fault, Receive};
 use super::settings::SILENCE_LIMIT;
 use super::socket::Socket;
+use crate::os::sync::locked;
 
 /// A normal close. These codes are for the peer's program; the text of the reason is for people.
 pub(super) const CODE_CLOSED: VarInt = VarInt::from_u32(0);

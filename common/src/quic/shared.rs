@@ -1,6 +1,6 @@
 //! The part of an endpoint that dialling and accepting share.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
@@ -9,6 +9,7 @@ use super::link::{CODE_CLOSED, Link};
 use super::socket::Socket;
 use crate::auth::cluster_key::{Certificates, ClusterKey};
 use crate::cluster::control::Hello;
+use crate::os::sync::locked;
 use crate::telemetry::limited_log::LimitedLog;
 
 /// The state that dialling and accepting share.
@@ -38,7 +39,7 @@ impl Identity {
 
 impl Shared {
     pub(super) fn hello(&self) -> Arc<Hello> {
-        self.hello.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        locked(&self.hello).clone()
     }
 
     pub(super) fn identity(&self) -> Arc<Identity> {

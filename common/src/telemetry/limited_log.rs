@@ -2,8 +2,10 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
+
+use crate::os::sync::locked;
 
 /// The least time between two lines about the same address.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -29,7 +31,7 @@ impl LimitedLog {
 
     /// Whether a line about this address may be logged now.
     pub(crate) fn is_due(&self, remote: SocketAddr, now: Instant) -> bool {
-        let mut mentioned = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut mentioned = locked(&self.0);
         if mentioned.len() >= MAX_ADDRESSES {
             mentioned.retain(|_, at| now.duration_since(*at) < INTERVAL);
         }

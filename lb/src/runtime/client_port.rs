@@ -1,10 +1,11 @@
 //! The client port. It answers questions about the cluster at once, from the balancer's state, and
 //! routes requests that need the keystore.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use common::cluster::status::json_statistics;
+use common::os::sync::locked;
 use common::os::time::unix_ms;
 use common::port::stats::{Stats, resets};
 use common::port::{Batch, Counters, Responder, Service};
@@ -57,7 +58,7 @@ impl ClientPort {
     /// Changes the router by `act`, then sends the answers that have become ready.
     pub(crate) fn with_router(&self, act: impl FnOnce(Duration, &mut Router<Link>)) {
         let now = self.now();
-        let mut router = self.router();
+        let mut router = locked(&self.router);
         act(now, &mut router);
         let ready = router.poll_answered();
         drop(router);
@@ -69,16 +70,12 @@ impl ClientPort {
     fn proceed(&self, now: Duration, next: Option<Job>) {
         let own = |to: &mut Responder<'_>| self.answer(to);
         proceed(next, own, |job| {
-            let mut router = self.router();
+            let mut router = locked(&self.router);
             if let Some(job) = job {
                 router.handle_job(now, job);
             }
             router.poll_answered()
         });
-    }
-
-    fn router(&self) -> MutexGuard<'_, Router<Link>> {
-        self.router.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Answers a request that only a load balancer can answer.
@@ -108,12 +105,12 @@ impl ClientPort {
     fn stats(&self, what: &[u8], to: &mut Responder<'_>) {
         let now = self.started.elapsed();
         let status = || {
-            let routing = self.router().routing();
+            let routing = locked(&self.router).routing();
             stats::status(&self.balancer(), &self.counters, routing, now)
         };
         let values = match what {
             b"cluster" => stats::stats(&status()),
-            b"connections" => stats::connections(&self.counters, self.router().routing()),
+            b"connections" => stats::connections(&self.counters, locked(&self.router).routing()),
             b"events" => stats::events(&self.balancer(), now),
             b"json" => json_statistics("status", &status()),
             b"json events" => json_statistics("events", &stats::event_list(&self.balancer(), now)),
@@ -150,7 +147,7 @@ impl ClientPort {
     }
 
     fn balancer(&self) -> MutexGuard<'_, Balancer> {
-        self.balancer.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.balancer)
     }
 }
 

@@ -10,7 +10,7 @@ use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -21,6 +21,7 @@ use common::cluster::ids::{ClusterId, FolderId};
 use common::cluster::status::NodeKind;
 use common::os::folder_lock::FolderLock;
 use common::os::sockets::Sockets;
+use common::os::sync::locked;
 use common::os::time::unix_ms;
 use common::port::{Access, DRAIN_WITHIN, Listener, PortConfig, usage};
 use common::quic::{ClusterKey, Endpoint, Lane, Link, Receive, key_rotation};
@@ -266,7 +267,7 @@ impl EventLoop {
         }
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
-            let mut balancer = self.balancer.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut balancer = locked(&self.balancer);
             balancer.handle_input(self.started.elapsed(), input);
             let outputs: Vec<_> = std::iter::from_fn(|| balancer.poll_output()).collect();
             let routes = balancer.routes();
@@ -306,7 +307,7 @@ impl EventLoop {
     fn follow_options(&self, cluster: ClusterId) -> AbortOnDropHandle<()> {
         let balancer = Arc::clone(&self.balancer);
         let take = move |options| {
-            balancer.lock().unwrap_or_else(PoisonError::into_inner).handle_options(options);
+            locked(&balancer).handle_options(options);
         };
         let access = Arc::clone(&self.access);
         let following = access.follow_options(cluster, self.options.clone(), take);

@@ -1,10 +1,11 @@
 //! When the certificates expire that a port does not read from its own files: the host's, and those
 //! of its clients.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use model::limits::EXPIRES_SOON;
 
+use crate::os::sync::locked;
 use crate::telemetry::vitals::ClientCertificate;
 
 /// A client's certificate is forgotten if it was not shown for this time. It may have been replaced.
@@ -22,7 +23,7 @@ struct Known {
 
 impl Expiries {
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 
     /// When the certificate that the cluster key names expires, in Unix milliseconds.

@@ -8,11 +8,13 @@
 //! - Users take turns, so guesses at one name delay another user's login by one check.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 
 use model::settings::PasswordHash;
 use ring::digest::{SHA256, digest};
+
+use crate::os::sync::locked;
 
 static HASHING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
@@ -43,8 +45,7 @@ impl Verifier {
 
     /// Whether this is the user's secret, if that is known without a hash.
     pub(super) fn verdict(&self, secret: &Secret) -> Option<bool> {
-        let is_wrong =
-            || self.wrong.lock().unwrap_or_else(PoisonError::into_inner).contains(secret);
+        let is_wrong = || locked(&self.wrong).contains(secret);
         self.right.get().map(|right| right == secret).or_else(|| is_wrong().then_some(false))
     }
 }
@@ -63,7 +64,7 @@ impl PasswordCheck {
         if is_right {
             self.verifier.right.get_or_init(|| self.secret);
         } else {
-            let mut wrong = self.verifier.wrong.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut wrong = locked(&self.verifier.wrong);
             wrong.truncate(WRONG_PASSWORDS - 1);
             wrong.push_front(self.secret);
         }

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 
 use model::settings::{
@@ -11,6 +11,7 @@ use model::settings::{
 };
 
 use super::users::Users;
+use crate::os::sync::locked;
 
 /// What a client without the cluster key must do to get in.
 #[derive(Clone, Default)]
@@ -81,7 +82,7 @@ pub(in crate::port) struct Subscription {
 
 impl Published {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.state)
     }
 
     #[inline]

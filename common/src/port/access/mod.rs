@@ -38,7 +38,7 @@ use std::collections::HashSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::{Buf as _, BytesMut};
 use model::settings::ClusterSettings;
@@ -51,6 +51,7 @@ use super::request_side::LINGER;
 use crate::auth::cluster_key::ClusterKey;
 use crate::auth::unauthenticated::PendingAuth;
 use crate::input::text_file::{self, FileError};
+use crate::os::sync::locked;
 use crate::os::time::unix_ms;
 use crate::protocol::Protocol;
 use crate::protocol::memcached::{PORT_CLOSED, PROVES_KEY, SPEAK_TLS, TLS_HANDSHAKE};
@@ -145,7 +146,7 @@ impl Access {
     /// Lets commands in that have this cluster key, from now on.
     pub fn set_key(&self, key: &ClusterKey) {
         let by_key = Some(key.accepting_tls());
-        *self.by_key.lock().unwrap_or_else(PoisonError::into_inner) = by_key;
+        *locked(&self.by_key) = by_key;
         self.expiries.set_host_ms(key.expires_ms());
     }
 
@@ -170,8 +171,8 @@ impl Access {
         let is_new = before.bytes != new.bytes;
         // A certificate expires without a change of its file.
         if is_new || before.warnings != new.warnings {
-            *self.rules.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
-            self.combine(&self.settings.lock().unwrap_or_else(PoisonError::into_inner));
+            *locked(&self.rules) = Arc::new(new);
+            self.combine(&locked(&self.settings));
         }
         Ok(is_new)
     }
@@ -219,7 +220,7 @@ impl Access {
     }
 
     fn rules(&self) -> Arc<Rules> {
-        self.rules.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        locked(&self.rules).clone()
     }
 
     /// Waits for the first bytes of a client, and performs the TLS handshake if there is one. Returns
@@ -241,7 +242,7 @@ impl Access {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         let tls = self.rules().tls.clone();
-        let by_key = self.by_key.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let by_key = locked(&self.by_key).clone();
         let is_by_key = input[0] == PROVES_KEY;
         let config = match (input[0], tls, by_key, self.closed()) {
             (PROVES_KEY, _, Some(by_key), _) => {

@@ -1,8 +1,8 @@
 //! A port's part in the cluster's settings: it obeys them, and offers its file of users.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, PoisonError};
 use std::task::Waker;
 
 use model::settings::{
@@ -16,6 +16,7 @@ use super::users::Users;
 use super::{Access, AccessError, AccessFiles};
 use crate::cluster::ids::ClusterId;
 use crate::input::text_file;
+use crate::os::sync::locked;
 
 /// A server with at most so many users in its file hashes their passwords before it serves.
 const FEW_USERS: usize = 8;
@@ -44,7 +45,7 @@ pub fn copy_of_users(file: &Path, cluster: ClusterId) -> Result<String, AccessEr
 impl Access {
     /// Obeys these settings from now on. Until they `are_confirmed`, requests for data wait.
     pub fn set_settings(&self, settings: &Arc<ClusterSettings>, are_confirmed: bool) {
-        let mut own = self.settings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut own = locked(&self.settings);
         if own.version() != settings.version() {
             *own = Arc::clone(settings);
             self.max_value_bytes.store(own.get(MAX_ITEM_SIZE).unwrap_or(0), Ordering::Relaxed);
@@ -99,21 +100,18 @@ impl Access {
         if let Some(users) = &self.rules().users
             && users.with_passwords().count() <= FEW_USERS
         {
-            self.copier().copy(users, (cluster, &ClusterSettings::default()), || true);
+            locked(&self.copier).copy(users, (cluster, &ClusterSettings::default()), || true);
         }
     }
 
     /// The `given` options of this node, with the users of its file if their passwords are hashed.
     pub fn options(&self, cluster: ClusterId, given: &Options) -> Options {
         let copy = self.rules().users.as_ref().map(|users| {
-            let copy = self.copier().copy(users, (cluster, &ClusterSettings::default()), || false);
+            let copy =
+                locked(&self.copier).copy(users, (cluster, &ClusterSettings::default()), || false);
             copy.unwrap_or_else(|| UNHASHED_USERS.to_owned())
         });
         with_users(given, copy)
-    }
-
-    fn copier(&self) -> MutexGuard<'_, Copier> {
-        self.copier.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Copies the file of users on another thread. That ends early if this future is dropped.
@@ -126,9 +124,9 @@ impl Access {
         let access = Arc::clone(self);
         let (done, copy) = oneshot::channel();
         tokio::task::spawn_blocking(move || {
-            let mut copier = access.copier().clone();
+            let mut copier = locked(&access.copier).clone();
             let copy = copier.copy(&users, (cluster, &settings), || !done.is_closed());
-            *access.copier() = copier;
+            *locked(&access.copier) = copier;
             let _ = done.send(copy);
         });
         copy.await.ok()?
@@ -147,7 +145,7 @@ impl Access {
             return std::future::pending().await;
         }
         let mut changes = self.changes();
-        let in_force = || self.settings.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let in_force = || locked(&self.settings).clone();
         let mut last = None;
         loop {
             let rules = self.rules();

@@ -6,7 +6,7 @@
 
 use std::io::{self, Read as _, Write as _};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::{Buf, BytesMut};
 use rustls::crypto::ring as provider;
@@ -19,6 +19,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 use crate::auth::pki::{self, PkiFile, Usage};
 use crate::input::text_file::FileError;
+use crate::os::sync::locked;
 
 /// Room for one record: at most 16 KiB, and its frame.
 const RECORD_BYTES: usize = 17 * 1024;
@@ -122,10 +123,6 @@ impl TlsSession {
         Ok(TlsSession(Mutex::new(session)))
     }
 
-    fn lock(&self) -> MutexGuard<'_, ServerConnection> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Performs the handshake, of which the client has already sent the bytes in `input`. They are
     /// replaced by the requests that it has sent after the handshake.
     ///
@@ -143,10 +140,10 @@ impl TlsSession {
         loop {
             let opened = self.open(&mut sealed, input);
             // The answer is sent even after a failure, because it tells the client the reason.
-            let answer = take_written(&mut self.lock());
+            let answer = take_written(&mut locked(&self.0));
             to.write_all(&answer).await?;
             opened?;
-            if !self.lock().is_handshaking() {
+            if !locked(&self.0).is_handshaking() {
                 return Ok(());
             }
             if from.read_buf(&mut sealed).await? == 0 {
@@ -157,7 +154,7 @@ impl TlsSession {
 
     /// When the certificate that the client has shown expires, in Unix milliseconds.
     pub(super) fn client_expires_ms(&self) -> Option<u64> {
-        pki::expires_ms(self.lock().peer_certificates()?.get(..1)?)
+        pki::expires_ms(locked(&self.0).peer_certificates()?.get(..1)?)
     }
 
     /// Takes the bytes from the socket out of `sealed`, and appends their plain text to `input`.
@@ -167,7 +164,7 @@ impl TlsSession {
         sealed: &mut BytesMut,
         input: &mut BytesMut,
     ) -> io::Result<usize> {
-        let mut session = self.lock();
+        let mut session = locked(&self.0);
         let before = input.len();
         while sealed.has_remaining() {
             let mut rest = &sealed[..];
@@ -187,7 +184,7 @@ impl TlsSession {
     /// Whether the client has said that it will send no more. It may keep its socket open, and wait
     /// for the answers and for the same from us.
     pub(in crate::port) fn has_ended(&self) -> bool {
-        self.lock().process_new_packets().is_ok_and(|state| state.peer_has_closed())
+        locked(&self.0).process_new_packets().is_ok_and(|state| state.peer_has_closed())
     }
 
     /// Takes up to `most` bytes off `plain`. Returns them as bytes for the client.
@@ -196,7 +193,7 @@ impl TlsSession {
         if left == 0 {
             return Ok(BytesMut::new());
         }
-        let mut session = self.lock();
+        let mut session = locked(&self.0);
         let mut sealed = Vec::with_capacity(left + left / 256 + 64);
         while left > 0 {
             // Sealing in pieces avoids a third copy of the data.
@@ -213,7 +210,7 @@ impl TlsSession {
 
     /// Returns the message that tells the client that nothing more will come.
     pub(in crate::port) fn goodbye(&self) -> Vec<u8> {
-        let mut session = self.lock();
+        let mut session = locked(&self.0);
         session.send_close_notify();
         take_written(&mut session)
     }

@@ -28,12 +28,13 @@ mod subscribers;
 mod tests;
 
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::os::sync::locked;
 use crate::port::batch::Finished;
 use crate::port::poller::Call;
 use hub::Hub;
@@ -78,7 +79,7 @@ impl Channels {
     }
 
     fn hub(&self) -> MutexGuard<'_, Hub> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 }
 

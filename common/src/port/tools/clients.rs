@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use model::commands::draft::Answer;
 use model::commands::{NOT_AN_INTEGER, SYNTAX_ERROR, integer, quoting, wrong_arity};
 use model::transaction::Reply;
 
 use super::client::{Client, User};
+use crate::os::sync::locked;
 use crate::telemetry::audit;
 
 /// Ids begin at a random number below this. A client behind a proxy may send an id to another node
@@ -33,17 +34,17 @@ impl Default for Clients {
 impl Clients {
     pub(super) fn add(&self, with_id: impl FnOnce(u64) -> Client) -> Arc<Client> {
         let client = Arc::new(with_id(self.next_id.fetch_add(1, Ordering::Relaxed)));
-        self.open().insert(client.id, client.clone());
+        locked(&self.open).insert(client.id, client.clone());
         client
     }
 
     /// Returns whether it was still listed.
     pub(super) fn remove(&self, client: &Client) -> bool {
-        self.open().remove(&client.id).is_some()
+        locked(&self.open).remove(&client.id).is_some()
     }
 
     pub(super) fn all(&self) -> Vec<Arc<Client>> {
-        self.open().values().cloned().collect()
+        locked(&self.open).values().cloned().collect()
     }
 
     /// `CLIENT LIST [TYPE type | ID id ...]`
@@ -102,21 +103,17 @@ impl Clients {
             _ => return Err(wrong_arity("client|unblock")),
         };
         let id = integer(id).ok_or(NOT_AN_INTEGER)?.cast_unsigned();
-        let client = self.open().get(&id).cloned();
+        let client = locked(&self.open).get(&id).cloned();
         let client = client.filter(|client| user.may_interrupt(&client.user()));
         Ok(Reply::count(client.is_some_and(|client| client.unblock(as_error))))
     }
 
     fn matching(&self, filter: &Filter<'_>) -> impl Iterator<Item = Arc<Client>> {
         let clients = match &filter.ids {
-            Some(ids) => ids.iter().filter_map(|id| self.open().get(id).cloned()).collect(),
+            Some(ids) => ids.iter().filter_map(|id| locked(&self.open).get(id).cloned()).collect(),
             None => self.all(),
         };
         clients.into_iter().filter(|client| filter.admits(client))
-    }
-
-    fn open(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Client>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

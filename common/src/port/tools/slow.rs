@@ -1,7 +1,7 @@
 //! `SLOWLOG` and `LATENCY`: the newest of the requests that the port logs as slow.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use model::commands::draft::Answer;
@@ -10,6 +10,7 @@ use model::request::{Kind, Request};
 use model::transaction::{Reply, ReplyForm, Shape};
 
 use super::client::{Client, User};
+use crate::os::sync::locked;
 use crate::os::time::unix_ms;
 use crate::port::slow_log::describe;
 use crate::telemetry::commands::{Calls, CommandStats};
@@ -45,7 +46,7 @@ impl SlowRequests {
         let words = words_of(request);
         let details = client.details().clone();
         let now_s = unix_ms() / 1000;
-        let mut recent = self.recent();
+        let mut recent = locked(&self.0);
         let mut entry = [recent.next_id, now_s, took.as_micros() as u64].map(Reply::count).to_vec();
         entry.extend([words, Reply::bulk(&client.address), Reply::Bulk(details.state.name)]);
         recent.next_id += 1;
@@ -71,23 +72,23 @@ impl SlowRequests {
             _ => return Err(wrong_arity("slowlog|get")),
         };
         let count = usize::try_from(count).unwrap_or(MAX_ENTRIES);
-        Ok(Reply::Array(self.recent().seen_by(user).take(count).cloned().collect()))
+        Ok(Reply::Array(locked(&self.0).seen_by(user).take(count).cloned().collect()))
     }
 
     /// `SLOWLOG LEN`
     pub(super) fn count(&self, user: &User) -> Reply {
-        Reply::count(self.recent().seen_by(user).count())
+        Reply::count(locked(&self.0).seen_by(user).count())
     }
 
     /// `SLOWLOG RESET`
     pub(super) fn reset(&self) -> Reply {
-        self.recent().entries.clear();
+        locked(&self.0).entries.clear();
         Reply::OK
     }
 
     /// `LATENCY LATEST`
     pub(super) fn latest_spike(&self) -> Reply {
-        let recent = self.recent();
+        let recent = locked(&self.0);
         let latest = recent.spikes.front().map(|&[at_s, took_ms]| {
             let numbers = [at_s, took_ms, recent.longest_ms].map(Reply::count);
             Reply::Array([Reply::bulk(EVENT)].into_iter().chain(numbers).collect())
@@ -97,24 +98,20 @@ impl SlowRequests {
 
     /// `LATENCY HISTORY event`
     pub(super) fn spikes(&self, events: &[&[u8]]) -> Reply {
-        let recent = self.recent();
+        let recent = locked(&self.0);
         let spikes = recent.spikes.iter().rev().filter(|_| events == [EVENT]);
         Reply::Array(spikes.map(|spike| Reply::Array(spike.map(Reply::count).into())).collect())
     }
 
     /// `LATENCY RESET [event ...]`
     pub(super) fn reset_spikes(&self, events: &[&[u8]]) -> Reply {
-        let mut recent = self.recent();
+        let mut recent = locked(&self.0);
         let resets = !recent.spikes.is_empty() && (events.is_empty() || events.contains(&EVENT));
         if resets {
             recent.spikes.clear();
             recent.longest_ms = 0;
         }
         Reply::count(resets)
-    }
-
-    fn recent(&self) -> MutexGuard<'_, Recent> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
