@@ -1,18 +1,55 @@
 //! The counters and measurements of a port.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
-use std::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, Weak};
+use std::time::{Duration, Instant};
 
 use super::slow_log::SlowLog;
-use super::tools::Tools;
-use super::{Access, ClientAddress, PortConfig};
+use super::tools::{Clients, SlowRequests};
+use super::{Access, ClientAddress};
 use crate::cluster::control::WrittenToDisk;
 use crate::os::sync::locked;
 use crate::os::time::unix_ms;
+use crate::telemetry::commands::CommandStats;
 use crate::telemetry::histogram::Histogram;
 use crate::telemetry::vitals::Vitals;
+
+/// A number that threads share. It orders nothing else.
+#[derive(Debug, Default)]
+pub(super) struct Counter(AtomicU64);
+
+impl Counter {
+    #[inline]
+    pub(super) fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(super) fn set(&self, value: u64) {
+        self.0.store(value, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn add(&self, more: u64) {
+        self.0.fetch_add(more, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn sub(&self, less: u64) {
+        self.0.fetch_sub(less, Ordering::Relaxed);
+    }
+}
+
+/// When the counters were made.
+#[derive(Debug)]
+pub(super) struct Started(pub(super) Instant);
+
+impl Default for Started {
+    fn default() -> Self {
+        Started(Instant::now())
+    }
+}
 
 /// Defines the counters, with a function that reads each of these numbers.
 macro_rules! counters {
@@ -21,31 +58,37 @@ macro_rules! counters {
         /// are relaxed, so several values may not fit together exactly.
         #[derive(Debug, Default)]
         pub struct Counters {
-            $($name: AtomicU64,)*
-            request_ns: AtomicU64,
-            sync_ns: AtomicU64,
+            $(pub(super) $name: Counter,)*
+            request_ns: Counter,
+            sync_ns: Counter,
             request_times: Histogram,
             sync_times: Histogram,
-            user_us: AtomicU64,
-            system_us: AtomicU64,
-            is_checkpointing: AtomicBool,
-            needs_login: AtomicBool,
-            allows_shutdown: AtomicBool,
-            open_to_all: AtomicBool,
-            closed_because: Mutex<Option<String>>,
+            pub(super) user_us: Counter,
+            pub(super) system_us: Counter,
+            /// Only its fields about checkpoints are set.
+            checkpoints: Mutex<WrittenToDisk>,
+            is_checkpointing: Counter,
+            pub(super) needs_login: Counter,
+            pub(super) allows_shutdown: Counter,
+            pub(super) open_to_all: Counter,
+            pub(super) closed_because: Mutex<Option<String>>,
             /// The memory that the cgroup uses, and its limit.
-            cgroup: Mutex<Option<(u64, u64)>>,
-            access: Mutex<Weak<Access>>,
-            disk_free_bytes: Mutex<Option<u64>>,
+            pub(super) cgroup: Mutex<Option<(u64, u64)>>,
+            pub(super) access: Mutex<Weak<Access>>,
+            pub(super) disk_free_bytes: Mutex<Option<u64>>,
             slow: SlowLog,
-            tools: Tools,
-            clients: Mutex<BTreeMap<ClientAddress, usize>>,
+            pub(super) slow_requests: SlowRequests,
+            pub(super) commands: CommandStats,
+            pub(super) connections: Clients,
+            pub(super) started: Started,
+            /// The addresses of the connected clients, each with its number of connections.
+            pub(super) clients: Mutex<BTreeMap<ClientAddress, usize>>,
             at_reset: Mutex<[u64; 6]>,
         }
 
         impl Counters {
             $($(#[$doc])* pub fn $name(&self) -> u64 {
-                self.$name.load(Ordering::Relaxed)
+                self.$name.get()
             })*
         }
     };
@@ -86,14 +129,6 @@ counters! {
     log_bytes
     /// How many segments the log has.
     log_segments
-    /// How many checkpoints were written.
-    checkpoints
-    /// When the last one was complete, in Unix milliseconds; 0: there was none.
-    checkpoint_at_ms
-    /// How long writing it has taken, in milliseconds.
-    checkpoint_took_ms
-    /// Its length in bytes.
-    checkpoint_bytes
     /// The memory that slow clients take: unread replies and half-sent requests, in bytes.
     buffer_bytes
     /// The limit for that memory, in bytes.
@@ -107,6 +142,12 @@ counters! {
     max_value_bytes
     /// Seconds after which an idle connection is closed; 0: never.
     idle_timeout_s
+    /// The number of the TCP port.
+    tcp_port
+    /// How many requests came in memcached's protocols.
+    memcached_requests
+    /// The recent rate of all requests.
+    requests_per_second
 }
 
 /// The newest batch has a weight of one in this many in the moving average.
@@ -116,34 +157,24 @@ const SYNCS: u64 = 16;
 
 impl Counters {
     pub(super) fn logged_in(&self, succeeded: bool) {
-        self.logins.fetch_add(1, Ordering::Relaxed);
-        self.failed_logins.fetch_add(u64::from(!succeeded), Ordering::Relaxed);
+        self.logins.add(1);
+        self.failed_logins.add(u64::from(!succeeded));
     }
 
-    /// Counts a client that `begins` to wait, or ceases to.
-    pub(super) fn count_waiter(&self, begins: bool) {
-        match begins {
-            true => self.waiters.fetch_add(1, Ordering::Relaxed),
-            false => self.waiters.fetch_sub(1, Ordering::Relaxed),
-        };
-    }
-
-    /// Counts a client that `begins` to have subscriptions, or ceases to.
-    pub(super) fn count_subscriber(&self, begins: bool) {
-        match begins {
-            true => self.subscribers.fetch_add(1, Ordering::Relaxed),
-            false => self.subscribers.fetch_sub(1, Ordering::Relaxed),
-        };
+    /// How many requests came, in all protocols.
+    pub(super) fn requests(&self) -> u64 {
+        self.commands.all().iter().map(|calls| calls.count()).sum::<u64>()
+            + self.memcached_requests()
     }
 
     /// Microseconds from the reading of a request to its answer, as a moving average.
     pub fn request_us(&self) -> u64 {
-        self.request_ns.load(Ordering::Relaxed) / 1000
+        self.request_ns.get() / 1000
     }
 
     /// Microseconds for a write to the log with its sync, as a moving average.
     pub fn sync_us(&self) -> u64 {
-        self.sync_ns.load(Ordering::Relaxed) / 1000
+        self.sync_ns.get() / 1000
     }
 
     /// How long the requests took, from reading them to their answers. All requests of a batch take
@@ -166,27 +197,28 @@ impl Counters {
     /// Records how much was written to the log so far, the disk space that it takes, and the number
     /// of its segments.
     pub fn set_log(&self, written_bytes: u64, bytes: u64, segments: u64) {
-        self.log_written_bytes.store(written_bytes, Ordering::Relaxed);
-        self.log_bytes.store(bytes, Ordering::Relaxed);
-        self.log_segments.store(segments, Ordering::Relaxed);
+        self.log_written_bytes.set(written_bytes);
+        self.log_bytes.set(bytes);
+        self.log_segments.set(segments);
     }
 
     /// Whether a checkpoint is being written.
     pub fn is_checkpointing(&self) -> bool {
-        self.is_checkpointing.load(Ordering::Relaxed)
+        self.is_checkpointing.get() != 0
     }
 
     /// Records that the writing of a checkpoint begins or ends.
     pub fn set_checkpointing(&self, is_checkpointing: bool) {
-        self.is_checkpointing.store(is_checkpointing, Ordering::Relaxed);
+        self.is_checkpointing.set(is_checkpointing.into());
     }
 
     /// Records a checkpoint of so many bytes that has just become complete.
     pub fn checkpointed(&self, bytes: u64, took: Duration) {
-        self.checkpoints.fetch_add(1, Ordering::Relaxed);
-        self.checkpoint_at_ms.store(unix_ms(), Ordering::Relaxed);
-        self.checkpoint_took_ms.store(took.as_millis() as u64, Ordering::Relaxed);
-        self.checkpoint_bytes.store(bytes, Ordering::Relaxed);
+        let mut written = locked(&self.checkpoints);
+        written.checkpoints += 1;
+        written.checkpoint_at_ms = unix_ms();
+        written.checkpoint_took_ms = took.as_millis() as u64;
+        written.checkpoint_bytes = bytes;
     }
 
     /// What the server has written to its log and its checkpoints.
@@ -196,24 +228,8 @@ impl Counters {
             log_syncs: self.sync_times.durations().count(),
             log_bytes: self.log_bytes(),
             log_segments: self.log_segments(),
-            checkpoints: self.checkpoints(),
-            checkpoint_at_ms: self.checkpoint_at_ms(),
-            checkpoint_took_ms: self.checkpoint_took_ms(),
-            checkpoint_bytes: self.checkpoint_bytes(),
+            ..*locked(&self.checkpoints)
         }
-    }
-
-    pub(crate) fn set_usage(&self, resident_bytes: u64, disk_bytes: u64) {
-        self.resident_bytes.store(resident_bytes, Ordering::Relaxed);
-        self.disk_bytes.store(disk_bytes, Ordering::Relaxed);
-    }
-
-    pub(crate) fn set_cgroup(&self, used_and_limit_bytes: Option<(u64, u64)>) {
-        *locked(&self.cgroup) = used_and_limit_bytes;
-    }
-
-    pub(crate) fn set_disk_free(&self, bytes: Option<u64>) {
-        *locked(&self.disk_free_bytes) = bytes;
     }
 
     /// The limits and expiry dates of this process.
@@ -233,17 +249,12 @@ impl Counters {
 
     /// The time that processors have spent in the program; zero before the first measurement.
     pub fn user_time(&self) -> Duration {
-        Duration::from_micros(self.user_us.load(Ordering::Relaxed))
+        Duration::from_micros(self.user_us.get())
     }
 
     /// The time that processors have spent in the system for the program.
     pub fn system_time(&self) -> Duration {
-        Duration::from_micros(self.system_us.load(Ordering::Relaxed))
-    }
-
-    pub(crate) fn set_processor_times(&self, user: Duration, system: Duration) {
-        self.user_us.store(user.as_micros() as u64, Ordering::Relaxed);
-        self.system_us.store(system.as_micros() as u64, Ordering::Relaxed);
+        Duration::from_micros(self.system_us.get())
     }
 
     /// Whether slow clients take more memory than they may.
@@ -253,42 +264,22 @@ impl Counters {
 
     /// Records how many bytes of stored values were replaced or deleted while still in use.
     pub fn set_replaced_bytes(&self, bytes: u64) {
-        self.replaced_bytes.store(bytes, Ordering::Relaxed);
-    }
-
-    pub(super) fn buffer(&self, bytes: u64) {
-        self.buffer_bytes.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    pub(super) fn release(&self, bytes: u64) {
-        self.buffer_bytes.fetch_sub(bytes, Ordering::Relaxed);
-    }
-
-    pub(super) fn cut_off(&self) {
-        self.cut_off_connections.fetch_add(1, Ordering::Relaxed);
+        self.replaced_bytes.set(bytes);
     }
 
     /// Whether clients must log in.
     pub fn needs_login(&self) -> bool {
-        self.needs_login.load(Ordering::Relaxed)
+        self.needs_login.get() != 0
     }
 
     /// Whether clients may end the process.
     pub fn allows_shutdown(&self) -> bool {
-        self.allows_shutdown.load(Ordering::Relaxed)
+        self.allows_shutdown.get() != 0
     }
 
     /// Whether everybody on other hosts who reaches the port can read and write everything.
     pub fn open_to_all(&self) -> bool {
-        self.open_to_all.load(Ordering::Relaxed)
-    }
-
-    /// Records what may change with the cluster's settings.
-    pub(super) fn set_rules(&self, config: &PortConfig, open_to_all: bool) {
-        self.open_to_all.store(open_to_all, Ordering::Relaxed);
-        self.needs_login.store(config.access.needs_login(), Ordering::Relaxed);
-        self.max_value_bytes.store(config.value_limit() as u64, Ordering::Relaxed);
-        *locked(&self.closed_because) = config.access.closed();
+        self.open_to_all.get() != 0
     }
 
     /// Why the port serves no clients, if its node cannot honour the cluster's settings.
@@ -299,28 +290,6 @@ impl Counters {
     /// The log of slow requests.
     pub fn slow(&self) -> &SlowLog {
         &self.slow
-    }
-
-    #[inline]
-    pub(super) fn tools(&self) -> &Tools {
-        &self.tools
-    }
-
-    /// Records the settings of the port.
-    pub(super) fn set_limits(&self, config: &PortConfig) {
-        self.slow.set(config.log_slow);
-        *locked(&self.access) = Arc::downgrade(&config.access);
-        let idle_timeout_s = config.idle_timeout.map_or(0, |idle| idle.as_secs());
-        self.max_connections.store(config.max_connections as u64, Ordering::Relaxed);
-        self.threads.store(config.threads as u64, Ordering::Relaxed);
-        self.max_buffer_bytes.store(config.max_buffer_bytes, Ordering::Relaxed);
-        self.idle_timeout_s.store(idle_timeout_s, Ordering::Relaxed);
-        self.allows_shutdown.store(config.allow_shutdown, Ordering::Relaxed);
-    }
-
-    /// The addresses of the clients that are connected now, each with its number of connections.
-    pub(super) fn clients(&self) -> MutexGuard<'_, BTreeMap<ClientAddress, usize>> {
-        locked(&self.clients)
     }
 
     /// The totals that `stats reset` sets to 0, with their names in memcached.
@@ -350,21 +319,21 @@ impl Counters {
     }
 
     pub(super) fn opened(&self, client: ClientAddress) {
-        *self.clients().entry(client).or_default() += 1;
-        self.current_connections.fetch_add(1, Ordering::Relaxed);
-        self.total_connections.fetch_add(1, Ordering::Relaxed);
+        *locked(&self.clients).entry(client).or_default() += 1;
+        self.current_connections.add(1);
+        self.total_connections.add(1);
     }
 
     /// Notes that the connection from `peer` is that of `client`, as a proxy says.
     pub(super) fn renamed(&self, peer: ClientAddress, client: ClientAddress) {
         if peer != client {
             self.forget(peer);
-            *self.clients().entry(client).or_default() += 1;
+            *locked(&self.clients).entry(client).or_default() += 1;
         }
     }
 
     fn forget(&self, client: ClientAddress) {
-        let mut clients = self.clients();
+        let mut clients = locked(&self.clients);
         if let Some(several @ 2..) = clients.remove(&client) {
             clients.insert(client, several - 1);
         }
@@ -372,24 +341,12 @@ impl Counters {
 
     pub(super) fn closed(&self, client: ClientAddress) {
         self.forget(client);
-        self.current_connections.fetch_sub(1, Ordering::Relaxed);
-    }
-
-    pub(super) fn rejected(&self) {
-        self.rejected_connections.fetch_add(1, Ordering::Relaxed);
-    }
-
-    pub(super) fn read(&self, bytes: usize) {
-        self.bytes_read.fetch_add(bytes as u64, Ordering::Relaxed);
-    }
-
-    pub(super) fn written(&self, bytes: usize) {
-        self.bytes_written.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.current_connections.sub(1);
     }
 
     pub(super) fn failed(&self, requests: u64) {
         if requests > 0 {
-            self.errors.fetch_add(requests, Ordering::Relaxed);
+            self.errors.add(requests);
         }
     }
 
@@ -402,8 +359,8 @@ impl Counters {
 
 /// Adds a value to a moving average in nanoseconds, with a weight of one in `many`. The first value
 /// is the average so far.
-fn average(of: &AtomicU64, newest: Duration, many: u64) {
-    let (average, newest) = (of.load(Ordering::Relaxed), newest.as_nanos() as u64);
+fn average(of: &Counter, newest: Duration, many: u64) {
+    let (average, newest) = (of.get(), newest.as_nanos() as u64);
     let sum = average * (many - 1) + newest;
-    of.store(if average == 0 { newest } else { sum / many }, Ordering::Relaxed);
+    of.set(if average == 0 { newest } else { sum / many });
 }

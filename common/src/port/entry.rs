@@ -140,8 +140,14 @@ async fn enter(
     shutdown: &CancellationToken,
 ) -> Option<Entered> {
     let Arrival { client, id, resumed, mut input } = arrival;
-    let registration = Registration::new(&socket, (client, id), shutdown.clone(), config);
     let access = &config.access;
+    let registration = Registration::new(
+        &socket,
+        (client, id),
+        shutdown.clone(),
+        config.counters.clone(),
+        access.clone(),
+    );
     // Where everybody gets in, a client may be silent for as long as it likes.
     let pending_auth = Some(pending_auth).filter(|_| access.is_guarded()).unwrap_or_default();
     let mut is_idle = pin!(idle(config.idle_timeout.filter(|_| !access.is_guarded())));
@@ -170,7 +176,7 @@ async fn enter(
             () = is_idle => return None,
         },
     };
-    config.counters.read(input.len());
+    config.counters.bytes_read.add(input.len() as u64);
     let session = session.map(Arc::new);
     let mut read = RequestSide::new(read, session.clone(), config.counters.clone());
     let protocol = match resumed.as_ref().map(|resumed| &resumed.codec) {

@@ -88,6 +88,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::auth::cluster_key::ClusterKey;
 use crate::auth::unauthenticated::UnauthenticatedTasks;
+use crate::os::sync::locked;
 use crate::os::{handover, reload};
 use channels::Channels;
 use channels::runner::Runner;
@@ -235,8 +236,16 @@ impl PortConfig {
         let access = Access::load(options.access.clone(), key)?;
         let unix_socket = options.unix_socket.as_ref().map(UnixSocketFile::bind).transpose()?;
         Ok(PortConfig {
-            threads: workers::threads_for(options.threads),
             unix_socket: unix_socket.map(Arc::new),
+            max_value_bytes,
+            ..PortConfig::of(options, access)
+        })
+    }
+
+    fn of(options: &PortOptions, access: Access) -> Self {
+        PortConfig {
+            threads: workers::threads_for(options.threads),
+            unix_socket: None,
             proxies: Arc::new(Proxies::new(options.proxies.clone())),
             max_connections: options.max_connections,
             idle_timeout: options.idle_timeout,
@@ -245,12 +254,24 @@ impl PortConfig {
             log_slow: options.log_slow,
             allow_shutdown: options.allow_shutdown,
             access: Arc::new(access),
-            max_value_bytes,
+            max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
             max_pipeline_bytes: MAX_PIPELINE_BYTES,
             counters: Arc::default(),
             channels: Channels::default(),
             drains: false,
-        })
+        }
+    }
+
+    /// Makes the counters show its limits.
+    fn publish_limits(&self) {
+        let counters = &self.counters;
+        counters.slow().set(self.log_slow);
+        *locked(&counters.access) = Arc::downgrade(&self.access);
+        counters.max_connections.set(self.max_connections as u64);
+        counters.threads.set(self.threads as u64);
+        counters.max_buffer_bytes.set(self.max_buffer_bytes);
+        counters.idle_timeout_s.set(self.idle_timeout.map_or(0, |idle| idle.as_secs()));
+        counters.allows_shutdown.set(self.allow_shutdown.into());
     }
 
     /// The longest value that is accepted now.
@@ -267,23 +288,7 @@ impl PortConfig {
 
 impl Default for PortConfig {
     fn default() -> Self {
-        PortConfig {
-            threads: 1,
-            max_connections: DEFAULT_MAX_CONNECTIONS,
-            max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
-            access: Arc::default(),
-            unix_socket: None,
-            proxies: Arc::default(),
-            idle_timeout: None,
-            max_buffer_bytes: DEFAULT_MAX_BUFFER_BYTES,
-            answer_within: REQUEST_DEADLINE,
-            log_slow: None,
-            allow_shutdown: false,
-            max_pipeline_bytes: MAX_PIPELINE_BYTES,
-            counters: Arc::default(),
-            channels: Channels::default(),
-            drains: false,
-        }
+        PortConfig::of(&PortOptions::default(), Access::default())
     }
 }
 
@@ -314,8 +319,8 @@ impl Listener {
         service: Arc<dyn Service>,
         shutdown: CancellationToken,
     ) {
-        config.counters.set_limits(&config);
-        config.counters.tools().process.set_port(listener.local_addr().map_or(0, |at| at.port()));
+        config.publish_limits();
+        config.counters.tcp_port.set(listener.local_addr().map_or(0, |at| at.port().into()));
         let is_reached = listener.local_addr().is_ok_and(|at| !at.ip().is_loopback());
         let mut changes = config.access.changes();
         show_rules(&config, is_reached);
@@ -400,7 +405,10 @@ fn show_rules(config: &PortConfig, is_reached: bool) {
              everything: add one by `store user add NAME`, set --auth-file, or use a firewall"
         );
     }
-    config.counters.set_rules(config, is_open);
+    config.counters.open_to_all.set(is_open.into());
+    config.counters.needs_login.set(config.access.needs_login().into());
+    config.counters.max_value_bytes.set(config.value_limit() as u64);
+    *locked(&config.counters.closed_because) = config.access.closed();
 }
 
 /// Reloads the files that decide about access when they change. Never returns.

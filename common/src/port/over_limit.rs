@@ -39,7 +39,7 @@ impl OverLimit {
     /// Tells a client that there are too many connections, and closes its own unless it belongs to a
     /// server.
     pub(super) fn add(&mut self, socket: TcpStream, counters: &Arc<Counters>) {
-        counters.rejected();
+        counters.rejected_connections.add(1);
         while self.0.try_join_next().is_some() {}
         if self.0.len() < PLACES {
             self.0.spawn(turn_away(socket));

@@ -161,7 +161,7 @@ impl<C> ReplySide<C> {
     /// Counts a command that waits on purpose, and so has no duration.
     pub(super) fn begins_waiting(&self, tally: Option<&mut Tally>, now: Duration) {
         let Some(tally) = tally.filter(|tally| !tally.is_empty()) else { return };
-        self.counters.tools().commands.add(tally, Duration::ZERO);
+        self.counters.commands.add(tally, Duration::ZERO);
         self.begins(0, Some(tally), now, false);
     }
 
@@ -222,7 +222,7 @@ impl<C> ReplySide<C> {
             match written {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(bytes) => {
-                    self.counters.written(bytes);
+                    self.counters.bytes_written.add(bytes as u64);
                     left = left.saturating_sub(bytes);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -246,7 +246,7 @@ impl<C> ReplySide<C> {
 
     #[cold]
     fn log_slow(&self, finished: &Finished, took: Duration) {
-        self.counters.tools().slow.add(&self.client, &finished.requests, took);
+        self.counters.slow_requests.add(&self.client, &finished.requests, took);
         let client = Sender::Client(self.client.origin());
         self.counters.slow().batch(client, &finished.requests, &finished.waits, took);
     }
@@ -290,8 +290,8 @@ impl<C: Codec> Finish for ReplySide<C> {
         let answered = slot.requests.saturating_sub(unanswered);
         self.counters.answered(answered, took);
         match slot.tally.last() {
-            Some(_) => self.counters.tools().commands.add(&mut slot.tally, took),
-            None => self.counters.tools().process.count_other(answered),
+            Some(_) => self.counters.commands.add(&mut slot.tally, took),
+            None => self.counters.memcached_requests.add(answered as u64),
         }
         if self.counters.slow().is_slow(took) {
             self.log_slow(&finished, took);

@@ -129,7 +129,7 @@ impl RequestSide {
         }
         let spare = input.capacity() - input.len();
         let mut bytes = ready!(self.poll_once(cx, input))?;
-        self.counters.read(bytes);
+        self.counters.bytes_read.add(bytes as u64);
         if !is_trusted {
             // Anybody can be this client, so it gets no more memory.
         } else if self.tls.is_some() {
@@ -176,7 +176,7 @@ impl RequestSide {
             more += bytes;
             self.read_bytes = (self.read_bytes * 2).min(KEEP_BYTES);
         }
-        self.counters.read(more);
+        self.counters.bytes_read.add(more as u64);
         more
     }
 
@@ -192,7 +192,7 @@ impl RequestSide {
             while let Ok(Ok(bytes @ 1..)) =
                 tokio::time::timeout(pause, self.socket.read_buf(&mut discarded)).await
             {
-                self.counters.read(bytes);
+                self.counters.bytes_read.add(bytes as u64);
                 discarded.clear();
             }
         };

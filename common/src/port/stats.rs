@@ -10,6 +10,7 @@ use model::response::{Response, Statistics};
 
 use super::Responder;
 use super::counters::Counters;
+use crate::os::sync::locked;
 use crate::protocol::memcached::VERSION_REPLY;
 use crate::telemetry::counts::{Counted, Counts};
 
@@ -216,7 +217,7 @@ impl Stats<'_> {
 
     /// The addresses of the connected clients.
     fn conns(&self, out: &mut Statistics) {
-        let clients = self.connections.clients();
+        let clients = locked(&self.connections.clients);
         let each = clients.iter().flat_map(|(client, count)| std::iter::repeat_n(client, *count));
         for (number, client) in each.enumerate() {
             out.put(&format!("{number}:addr"), client.with_protocol());
@@ -285,11 +286,11 @@ mod tests {
         let counters = Counters::default();
         let client = "10.0.0.7:51234".parse::<std::net::SocketAddr>().unwrap().into();
         counters.opened(client);
-        counters.read(100);
+        counters.bytes_read.add(100);
         counters.logged_in(false);
         assert!(resets(b"reset") && resets(b" reset x") && !resets(b"") && !resets(b"resets"));
         assert_eq!(answer_with(&counters, "reset", 0), "RESET\r\n");
-        counters.read(7);
+        counters.bytes_read.add(7);
         let text = answer_with(&counters, "", 0);
         for line in ["total_connections 0", "curr_connections 1", "bytes_read 7", "auth_errors 0"] {
             assert!(text.contains(&format!("STAT {line}\r\n")), "{line}: {text}");

@@ -6,6 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::Counters;
+use crate::os::sync::locked;
 use crate::os::usage::{cgroup, disk_bytes, free_bytes, processor_times, resident_bytes};
 
 /// The time between two measurements.
@@ -17,14 +18,18 @@ const INTERVAL: Duration = Duration::from_secs(5);
 pub fn watch(paths: Vec<PathBuf>, counters: &Arc<Counters>) {
     let counters = Arc::downgrade(counters);
     let measure = move || {
+        let mut requests = 0;
         while let Some(counters) = counters.upgrade() {
-            counters.set_disk_free(paths.iter().filter_map(|path| free_bytes(path)).min());
-            let disk_bytes = paths.iter().map(|path| disk_bytes(path)).sum();
-            counters.set_usage(resident_bytes(), disk_bytes);
-            counters.set_cgroup(cgroup::memory().map(|it| (it.used_bytes, it.limit_bytes)));
+            *locked(&counters.disk_free_bytes) = paths.iter().filter_map(|it| free_bytes(it)).min();
+            counters.disk_bytes.set(paths.iter().map(|path| disk_bytes(path)).sum());
+            counters.resident_bytes.set(resident_bytes());
+            *locked(&counters.cgroup) = cgroup::memory().map(|it| (it.used_bytes, it.limit_bytes));
             let (user, system) = processor_times();
-            counters.set_processor_times(user, system);
-            counters.tools().sample(INTERVAL);
+            counters.user_us.set(user.as_micros() as u64);
+            counters.system_us.set(system.as_micros() as u64);
+            let before = std::mem::replace(&mut requests, counters.requests());
+            let rate = requests.saturating_sub(before) as f64 / INTERVAL.as_secs_f64();
+            counters.requests_per_second.set(rate.round() as u64);
             drop(counters);
             thread::sleep(INTERVAL);
         }

@@ -23,17 +23,10 @@ const MOST_BY_DEFAULT: usize = 8;
 /// Most threads.
 const MOST: usize = 64;
 
-/// Whether workers serve every connection, whatever the options say. Tests have few connections, so
-/// they ask a debug build for that, with `STORE_WORKERS_ONLY=1`.
-fn workers_only() -> bool {
-    cfg!(debug_assertions) && std::env::var_os("STORE_WORKERS_ONLY").is_some_and(|it| it == "1")
-}
-
 /// The number of threads for the option `threads`, with the loop's. 0 follows the cores that this
 /// process may use, by its affinity and its cgroup.
 pub(super) fn threads_for(option: usize) -> usize {
     match option {
-        _ if workers_only() => option.clamp(3, MOST),
         0 => by_default(std::thread::available_parallelism().map_or(1, NonZero::get)),
         _ => option.min(MOST),
     }
@@ -75,7 +68,7 @@ impl Workers {
         socket: TcpStream,
         serve: impl FnOnce(TcpStream) -> F + Send + 'static,
     ) -> AbortHandle {
-        let is_full = Arc::strong_count(&self.on_the_loop) > ON_THE_LOOP || workers_only();
+        let is_full = Arc::strong_count(&self.on_the_loop) > ON_THE_LOOP;
         let workers = self.runtime.as_ref().filter(|_| is_full).map(Runtime::handle);
         let (place, socket) = match workers {
             None => (Some(Arc::clone(&self.on_the_loop)), Ok(socket)),

@@ -26,7 +26,7 @@ pub(super) struct Blocked {
 impl Drop for Blocked {
     fn drop(&mut self) {
         if let Some(counters) = &self.counters {
-            counters.count_waiter(false);
+            counters.waiters.sub(1);
         }
     }
 }
@@ -110,7 +110,7 @@ impl<C: Codec> Connection<C> {
             }
             WaiterStep::Wait(until) => {
                 if waiter.is_queued() && counters.is_none() {
-                    counters.insert(self.config.counters.clone()).count_waiter(true);
+                    counters.insert(self.config.counters.clone()).waiters.add(1);
                 }
                 until.into_iter().for_each(|at| self.wake_at(at));
                 Some(Step::Wait)

@@ -174,7 +174,7 @@ impl<C: Codec> Connection<C> {
             return true;
         }
         let Some(ending) = self.judge_client(now, is_large) else { return true };
-        self.config.counters.cut_off();
+        self.config.counters.cut_off_connections.add(1);
         self.abort(ending);
         false
     }

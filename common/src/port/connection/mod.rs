@@ -145,7 +145,7 @@ pub struct Connection<C: Codec> {
 impl<C: Codec> Connection<C> {
     /// A connection in `protocol`, which the rules of `config` admit, and which has sent nothing yet.
     pub fn new(protocol: Protocol, client: ClientAddress, config: PortConfig) -> Self {
-        config.counters.set_limits(&config);
+        config.publish_limits();
         Connection::admitted(protocol, client, config.access.gate(), BytesMut::new(), config)
     }
 

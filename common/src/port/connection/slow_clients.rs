@@ -33,9 +33,9 @@ impl Held {
     pub(super) fn count(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes > before {
-            self.counters.buffer((bytes - before) as u64);
+            self.counters.buffer_bytes.add((bytes - before) as u64);
         } else if bytes < before {
-            self.counters.release((before - bytes) as u64);
+            self.counters.buffer_bytes.sub((before - bytes) as u64);
         }
     }
 

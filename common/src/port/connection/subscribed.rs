@@ -25,7 +25,7 @@ pub(super) struct Subscribed {
 
 impl Drop for Subscribed {
     fn drop(&mut self) {
-        self.counters.count_subscriber(false);
+        self.counters.subscribers.sub(1);
     }
 }
 
@@ -53,7 +53,7 @@ impl<C: Codec> Connection<C> {
             return self.queue(now, change.replies.into());
         }
         let subscribed = self.subscribed.get_or_insert_with(|| {
-            self.config.counters.count_subscriber(true);
+            self.config.counters.subscribers.add(1);
             Box::new(Subscribed {
                 subscriber: self.config.channels.join(change.prefix.clone(), self.waker.clone()),
                 counters: self.config.counters.clone(),
@@ -126,7 +126,7 @@ impl<C: Codec> Connection<C> {
                 self.ending = Some(Ending::Dismissed(why));
             }
             Dismissal::Behind | Dismissal::PortBehind => {
-                self.config.counters.cut_off();
+                self.config.counters.cut_off_connections.add(1);
                 return self.abort(Ending::Dismissed(why));
             }
         }

@@ -19,7 +19,7 @@ const FIRST_IDS: u64 = 1 << 46;
 
 /// The connections by their ids.
 #[derive(Debug)]
-pub(super) struct Clients {
+pub(in crate::port) struct Clients {
     next_id: AtomicU64,
     open: Mutex<BTreeMap<u64, Arc<Client>>>,
 }

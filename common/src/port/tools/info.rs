@@ -1,10 +1,6 @@
 //! The fields of `INFO` that are about the client's own node. They are added to a server's answer,
 //! and replace what that says of itself.
 
-use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
-
-use super::Tools;
 use super::client::Details;
 use crate::os::usage::processor_times;
 use crate::port::Counters;
@@ -19,51 +15,6 @@ const SECTIONS: [Section; 5] = [
     ("CPU", false, cpu),
     ("Commandstats", false, commands),
 ];
-
-/// What only `INFO` needs to know of this process.
-#[derive(Debug)]
-pub(in crate::port) struct Process {
-    started: Instant,
-    port: AtomicU16,
-    /// The requests in memcached's protocols.
-    other_requests: AtomicU64,
-    /// The number of all requests at the last sample, and their rate before it.
-    sampled: AtomicU64,
-    per_second: AtomicU64,
-}
-
-impl Default for Process {
-    fn default() -> Self {
-        let [other_requests, sampled, per_second] = Default::default();
-        Process { started: Instant::now(), port: 0.into(), other_requests, sampled, per_second }
-    }
-}
-
-impl Process {
-    pub(in crate::port) fn set_port(&self, port: u16) {
-        self.port.store(port, Ordering::Relaxed);
-    }
-
-    #[inline]
-    pub(in crate::port) fn count_other(&self, requests: usize) {
-        self.other_requests.fetch_add(requests as u64, Ordering::Relaxed);
-    }
-}
-
-impl Tools {
-    /// Measures the rate of requests. The last call was an `interval` ago.
-    pub(in crate::port) fn sample(&self, interval: Duration) {
-        let requests = self.requests();
-        let new = requests.saturating_sub(self.process.sampled.swap(requests, Ordering::Relaxed));
-        let per_second = (new as f64 / interval.as_secs_f64()).round();
-        self.process.per_second.store(per_second as u64, Ordering::Relaxed);
-    }
-
-    fn requests(&self) -> u64 {
-        let commands: u64 = self.commands.all().iter().map(|calls| calls.count()).sum();
-        commands + self.process.other_requests.load(Ordering::Relaxed)
-    }
-}
 
 pub(super) fn needs_server(names: &[&[u8]]) -> bool {
     let own = SECTIONS.iter().filter(|(_, needs_server, _)| !needs_server);
@@ -100,11 +51,10 @@ fn is_wanted(title: &str, names: &[&[u8]]) -> bool {
 }
 
 fn server(counters: &Counters) -> Vec<String> {
-    let process = &counters.tools().process;
-    let uptime_s = process.started.elapsed().as_secs();
+    let uptime_s = counters.started.0.elapsed().as_secs();
     lines(&[
         ("process_id", std::process::id().into()),
-        ("tcp_port", process.port.load(Ordering::Relaxed).into()),
+        ("tcp_port", counters.tcp_port()),
         ("uptime_in_seconds", uptime_s),
         ("uptime_in_days", uptime_s / (24 * 60 * 60)),
     ])
@@ -112,7 +62,7 @@ fn server(counters: &Counters) -> Vec<String> {
 
 /// The numbers are those of `CLIENT LIST`.
 fn clients(counters: &Counters) -> Vec<String> {
-    let clients = counters.tools().clients.all();
+    let clients = counters.connections.all();
     let count = |is: fn(&Details) -> bool| clients.iter().filter(|it| is(&it.details())).count();
     lines(&[
         ("connected_clients", clients.len() as u64),
@@ -123,11 +73,10 @@ fn clients(counters: &Counters) -> Vec<String> {
 }
 
 fn stats(counters: &Counters) -> Vec<String> {
-    let tools = counters.tools();
     lines(&[
         ("total_connections_received", counters.total_connections()),
-        ("total_commands_processed", tools.requests()),
-        ("instantaneous_ops_per_sec", tools.process.per_second.load(Ordering::Relaxed)),
+        ("total_commands_processed", counters.requests()),
+        ("instantaneous_ops_per_sec", counters.requests_per_second()),
         ("total_net_input_bytes", counters.bytes_read()),
         ("total_net_output_bytes", counters.bytes_written()),
         ("rejected_connections", counters.rejected_connections()),
@@ -142,7 +91,7 @@ fn cpu(_: &Counters) -> Vec<String> {
 }
 
 fn commands(counters: &Counters) -> Vec<String> {
-    let lines = counters.tools().commands.all().into_iter().map(|calls| {
+    let lines = counters.commands.all().into_iter().map(|calls| {
         let count = calls.count();
         let sum_us = calls.sum_us();
         let mean_us = sum_us as f64 / count.max(1) as f64;

@@ -20,20 +20,12 @@ use model::transaction::Reply;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
-use super::{Access, ClientAddress, Counters, PortConfig};
+use super::{Access, ClientAddress, Counters};
 use crate::protocol::{ClientState, Node};
-use crate::telemetry::commands::CommandStats;
 
 pub(super) use client::{Active, Client, Load};
-
-/// What a port keeps for tools.
-#[derive(Default, Debug)]
-pub(super) struct Tools {
-    clients: clients::Clients,
-    pub(super) slow: slow::SlowRequests,
-    pub(super) commands: CommandStats,
-    pub(super) process: info::Process,
-}
+pub(super) use clients::Clients;
+pub(super) use slow::SlowRequests;
 
 /// The port as the [`Node`] of one connection. The client is listed until it is dropped.
 #[derive(Debug)]
@@ -49,20 +41,18 @@ impl Registration {
         socket: &TcpStream,
         (address, id): (ClientAddress, Option<u64>),
         stop: CancellationToken,
-        config: &PortConfig,
+        counters: Arc<Counters>,
+        access: Arc<Access>,
     ) -> Arc<Self> {
-        let counters = config.counters.clone();
-        let client = counters
-            .tools()
-            .clients
-            .add(|new| Client::new(id.unwrap_or(new), socket, address, stop));
-        Arc::new(Registration { client, counters, access: config.access.clone() })
+        let client =
+            counters.connections.add(|new| Client::new(id.unwrap_or(new), socket, address, stop));
+        Arc::new(Registration { client, counters, access })
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.counters.tools().clients.remove(&self.client);
+        self.counters.connections.remove(&self.client);
     }
 }
 
@@ -80,7 +70,7 @@ impl Node for Registration {
     }
 
     fn answer(&self, spec: &Spec, arguments: &[&[u8]]) -> Reply {
-        let Tools { clients, slow, commands, .. } = self.counters.tools();
+        let Counters { connections: clients, slow_requests: slow, commands, .. } = &*self.counters;
         let user = self.client.user();
         let answer = match spec.name {
             "client|info" => Ok(Reply::Text(self.client.line().into())),
