@@ -51,7 +51,7 @@ pub struct Batch {
     /// What is left for later.
     pub(super) rest: Rest,
     /// Whether the connection must close if the first reply is an error.
-    breaks_on_error: bool,
+    pub(super) breaks_on_error: bool,
     /// Set for the request of a waiter. It lives as long as that wants the request to be sent.
     pub(super) interest: Option<Weak<()>>,
     origin: Option<Arc<dyn Finish>>,
@@ -251,14 +251,6 @@ impl Batch {
     pub fn late_chance(&self) -> Duration {
         let least = if self.bytes > MAX_BATCH_BYTES { REQUEST_DEADLINE } else { LATE_CHANCE };
         least.min(self.answer_within)
-    }
-
-    /// The same batch. If `breaks` is true and the first reply is an error, it is dropped, so that
-    /// the connection closes.
-    #[must_use]
-    pub(super) fn breaking_on_error(mut self, breaks: bool) -> Self {
-        self.breaks_on_error = breaks;
-        self
     }
 
     /// The same batch. If it is a `gat` of more than `most` items, the others are left for later. So

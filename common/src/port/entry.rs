@@ -59,12 +59,12 @@ impl Entered {
             session,
             config.counters.clone(),
         );
-        let mut connection = Connection::admitted(protocol, client, gate, input, config.clone());
+        let mut connection = Connection::admitted(protocol, client, gate, input, config);
         connection.register(registration);
         if let Some(resumed) = resumed {
             connection.resume(*resumed);
         }
-        Task::new(read, link, config, large, service).serve(Box::new(connection), shutdown)
+        Box::new(Task::new(read, link, connection, large, service)).serve(shutdown)
     }
 }
 

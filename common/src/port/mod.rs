@@ -50,7 +50,6 @@ mod client_address;
 pub mod connection;
 mod counters;
 mod entry;
-mod framed;
 mod large_requests;
 mod moved;
 mod over_limit;

@@ -20,7 +20,7 @@ use super::reply_side::ReplySide;
 use super::request_side::{LINGER, QUIET, RequestSide};
 use super::tools::Load;
 use super::watch::{LookedAt, Watcher};
-use super::{KEEP_BYTES, PortConfig, Service, workers};
+use super::{KEEP_BYTES, Service, workers};
 use crate::os::handover;
 use crate::protocol::{Codec, Replies};
 
@@ -57,13 +57,13 @@ enum Break {
     Close(Ending),
 }
 
-/// The devices of one connection.
-pub(super) struct Task<C> {
+/// A connection with its devices.
+pub(super) struct Task<C: Codec> {
+    connection: Connection<C>,
     client: RequestSide,
     link: Arc<ReplySide<C>>,
     service: Arc<dyn Service>,
     large: Arc<LargeRequests>,
-    config: PortConfig,
     is_on_worker: bool,
     /// The places of a large request: from its first bytes, and from its call, to its answer.
     read_place: Option<Place>,
@@ -90,16 +90,16 @@ impl<C: Codec> Task<C> {
     pub(super) fn new(
         client: RequestSide,
         link: ReplySide<C>,
-        config: PortConfig,
+        connection: Connection<C>,
         large: Arc<LargeRequests>,
         service: Arc<dyn Service>,
     ) -> Self {
         Task {
+            connection,
             client,
             link: Arc::new(link),
             service,
             large,
-            config,
             is_on_worker: workers::is_worker(),
             read_place: None,
             call_place: None,
@@ -120,46 +120,41 @@ impl<C: Codec> Task<C> {
 
     /// Serves until the connection ends. Returns whether this process must end, because the client
     /// wants it.
-    pub(super) async fn serve(
-        mut self,
-        mut connection: Box<Connection<C>>,
-        shutdown: CancellationToken,
-    ) -> bool {
+    pub(super) async fn serve(mut self: Box<Self>, shutdown: CancellationToken) -> bool {
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
-        connection.set_waker(waker.clone());
+        self.connection.set_waker(waker.clone());
         self.link.client().set_task(Arc::<ReplySide<C>>::downgrade(&self.link), waker.clone());
-        let _subscription = self.config.access.subscribe(waker);
+        let _subscription = self.connection.config.access.subscribe(waker);
         let mut stopped = pin!(shutdown.cancelled());
         let ending = loop {
             let turn = poll_fn(|cx| {
                 let now = self.link.now();
                 if stopped.as_mut().poll(cx).is_ready() {
                     match self.link.client().is_killed() {
-                        true => connection.handle_kill(now),
-                        false if self.config.drains => self.drain(cx, now, &mut connection),
-                        false => connection.handle_stop(now),
+                        true => self.connection.handle_kill(now),
+                        false if self.connection.config.drains => self.drain(cx, now),
+                        false => self.connection.handle_stop(now),
                     }
                 }
-                self.turn(cx, now, &mut connection)
+                self.turn(cx, now)
             });
             match turn.await {
                 Break::Yield(_place) => tokio::task::yield_now().await,
                 Break::Decode => {
                     let decoded = tokio::task::spawn_blocking(move || {
-                        connection.decode();
-                        connection
+                        self.connection.decode();
+                        self
                     });
                     let Ok(back) = decoded.await else { return false };
-                    connection = back;
+                    self = back;
                 }
                 Break::Close(ending) => break ending,
             }
         };
-        self.log(ending, connection.held_bytes());
-        let ends_process = connection.ends_process();
-        let moved = connection.take_moved();
-        let was_busy = connection.was_busy_in_drain();
-        drop(connection);
+        self.log(ending);
+        let ends_process = self.connection.ends_process();
+        let moved = self.connection.take_moved();
+        let was_busy = self.connection.was_busy_in_drain();
         let (mut client, link) = self.into_socket();
         if let Some((resumed, input)) = moved {
             let known =
@@ -179,59 +174,52 @@ impl<C: Codec> Task<C> {
     }
 
     #[cold]
-    fn drain(&mut self, cx: &mut Context<'_>, now: Duration, connection: &mut Connection<C>) {
-        connection.handle_drain(now, handover::has_successor() && !self.client.has_tls());
+    fn drain(&mut self, cx: &mut Context<'_>, now: Duration) {
+        self.connection.handle_drain(now, handover::has_successor() && !self.client.has_tls());
         // Before the clock counts: a client whose bytes have arrived is not silent.
-        let _ = self.read(cx, now, connection);
+        let _ = self.read(cx, now);
     }
 
-    /// Gives up all places.
+    /// Drops the connection and all permits.
     fn into_socket(self) -> (RequestSide, Arc<ReplySide<C>>) {
         (self.client, self.link)
     }
 
-    fn turn(
-        &mut self,
-        cx: &mut Context<'_>,
-        now: Duration,
-        connection: &mut Connection<C>,
-    ) -> Poll<Break> {
+    fn turn(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<Break> {
         for _ in 0..STEPS_PER_TURN {
-            if connection.is_batch_out() {
-                self.take_back(cx, now, connection);
+            if self.connection.is_batch_out() {
+                self.take_back(cx, now);
             }
             if self.read_place.is_some() {
-                connection.handle_place(self.large.are_waiting());
+                self.connection.handle_place(self.large.are_waiting());
             }
-            let step = connection.poll(now);
-            if (connection.has_load() || self.load.is_some()) && self.show_load(now, connection) {
+            let step = self.connection.poll(now);
+            if (self.connection.has_load() || self.load.is_some()) && self.show_load(now) {
                 continue;
             }
             self.cancel_all_but(step);
-            if (step == Step::Ask || connection.is_subscribed()) && !self.probes_often {
+            if (step == Step::Ask || self.connection.is_subscribed()) && !self.probes_often {
                 self.probes_often = true;
                 self.client.probe_often();
             }
             let done = match step {
                 Step::Wait => Poll::Pending,
-                Step::Call(bytes) => self.call(cx, now, connection, bytes),
-                Step::Watch => self.watch(cx, now, connection),
-                Step::Ask => self.ask(now, connection),
-                Step::Hash => self.hash(cx, connection),
+                Step::Call(bytes) => self.call(cx, now, bytes),
+                Step::Watch => self.watch(cx, now),
+                Step::Ask => self.ask(now),
+                Step::Hash => self.hash(cx),
                 Step::Decode => return Poll::Ready(Break::Decode),
                 Step::Close(ending) => return Poll::Ready(Break::Close(ending)),
             };
-            match self.write(cx, now, connection) {
+            match self.write(cx, now) {
                 Poll::Ready(None) => continue,
                 Poll::Ready(place) => return Poll::Ready(Break::Yield(place)),
                 Poll::Pending if done.is_ready() => continue,
                 Poll::Pending => {}
             }
             // In this order, so that no pop begins for a client whose close has arrived.
-            if self.read(cx, now, connection).is_pending()
-                && self.hear(cx, now, connection).is_pending()
-            {
-                let Some(at) = connection.timeout() else { return Poll::Pending };
+            if self.read(cx, now).is_pending() && self.hear(cx, now).is_pending() {
+                let Some(at) = self.connection.timeout() else { return Poll::Pending };
                 ready!(self.sleep_until(cx, at));
                 break;
             }
@@ -241,8 +229,8 @@ impl<C: Codec> Task<C> {
 
     /// Updates the list of clients. Returns true if another client has unblocked this one.
     #[inline(never)]
-    fn show_load(&mut self, now: Duration, connection: &mut Connection<C>) -> bool {
-        let load = connection.load();
+    fn show_load(&mut self, now: Duration) -> bool {
+        let load = self.connection.load();
         if load != self.load.unwrap_or_default() {
             self.link.client().set_load(load);
             self.load = Some(load).filter(|load| *load != Load::default());
@@ -251,7 +239,7 @@ impl<C: Codec> Task<C> {
         let Some(as_error) = order else { return false };
         self.watch.0 = None;
         self.load = Some(Load { is_blocked: false, ..load });
-        connection.handle_unblock(now, as_error);
+        self.connection.handle_unblock(now, as_error);
         true
     }
 
@@ -263,21 +251,15 @@ impl<C: Codec> Task<C> {
     }
 
     #[inline]
-    fn call(
-        &mut self,
-        cx: &mut Context<'_>,
-        now: Duration,
-        connection: &mut Connection<C>,
-        bytes: usize,
-    ) -> Poll<()> {
+    fn call(&mut self, cx: &mut Context<'_>, now: Duration, bytes: usize) -> Poll<()> {
         if bytes > SMALL_BYTES {
             self.call_place = ready!(self.to_call.poll(cx, || self.large.to_call(bytes)));
         }
         self.watch.0 = None;
-        let batch = connection.take_batch(now, self.link.clone());
+        let batch = self.connection.take_batch(now, self.link.clone());
         let requests = batch.requests.len() + batch.rest.requests.len();
-        let may_write = connection.may_write_at_once();
-        self.link.begins(requests, connection.tally(), now, may_write);
+        let may_write = self.connection.may_write_at_once();
+        self.link.begins(requests, self.connection.tally(), now, may_write);
         if self.is_on_worker {
             let service = Arc::clone(&self.service);
             self.batch.0 = Some(Box::pin(batch.finish_here(move |batch| service.call(batch))));
@@ -289,9 +271,9 @@ impl<C: Codec> Task<C> {
 
     /// Looks for the batch. Usually it need not wake this task, as the client's next bytes will.
     #[inline]
-    fn take_back(&mut self, cx: &mut Context<'_>, now: Duration, connection: &mut Connection<C>) {
+    fn take_back(&mut self, cx: &mut Context<'_>, now: Duration) {
         let _ = self.batch.resume(cx);
-        let Task { link, client, call_place, read_place, .. } = self;
+        let Task { connection, link, client, call_place, read_place, .. } = self;
         let back = link.poll_back(cx, |cx| {
             if client.poll_ready(cx).is_ready() {
                 connection.handle_readable();
@@ -302,23 +284,18 @@ impl<C: Codec> Task<C> {
             // However slowly the client reads the answer, others may go on.
             self.call_place = None;
             self.read_place = None;
-            connection.handle_finished(now, finished, delivery);
+            self.connection.handle_finished(now, finished, delivery);
             // That very batch may have done it.
             if self.link.client().is_killed() {
-                connection.handle_kill(now);
+                self.connection.handle_kill(now);
             }
         }
     }
 
     #[cold]
-    fn watch(
-        &mut self,
-        cx: &mut Context<'_>,
-        now: Duration,
-        connection: &mut Connection<C>,
-    ) -> Poll<()> {
-        self.link.begins_waiting(connection.tally(), now);
-        let transaction = connection.watch().expect("the step says so");
+    fn watch(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
+        self.link.begins_waiting(self.connection.tally(), now);
+        let transaction = self.connection.watch().expect("the step says so");
         if let Some(last) = self.watched.replace(transaction.clone()) {
             let has_other_keys = last.scope.prefix != transaction.scope.prefix;
             self.looked_at.take_if(|_| has_other_keys);
@@ -326,20 +303,24 @@ impl<C: Codec> Task<C> {
         }
         self.read_place = None;
         let (out, looked_at) = ready!(self.watch.poll(cx, || {
-            Watcher::new(self.service.clone(), self.config.answer_within, self.looked_at.take())
-                .answer(transaction.clone())
+            Watcher::new(
+                self.service.clone(),
+                self.connection.config.answer_within,
+                self.looked_at.take(),
+            )
+            .answer(transaction.clone())
         }));
         self.looked_at = looked_at;
-        connection.handle_watched(now, out);
+        self.connection.handle_watched(now, out);
         Poll::Ready(())
     }
 
-    fn ask(&mut self, now: Duration, connection: &mut Connection<C>) -> Poll<()> {
-        self.link.begins_waiting(connection.tally(), now);
+    fn ask(&mut self, now: Duration) -> Poll<()> {
+        self.link.begins_waiting(self.connection.tally(), now);
         self.read_place = None;
-        let call = connection.take_call().expect("the step says so");
+        let call = self.connection.take_call().expect("the step says so");
         let is_heard = call.is_heard();
-        let answer = call.submit(&*self.service, self.config.answer_within);
+        let answer = call.submit(&*self.service, self.connection.config.answer_within);
         if is_heard {
             self.answer = Some(answer);
         }
@@ -347,35 +328,25 @@ impl<C: Codec> Task<C> {
     }
 
     #[inline]
-    fn hear(
-        &mut self,
-        cx: &mut Context<'_>,
-        now: Duration,
-        connection: &mut Connection<C>,
-    ) -> Poll<()> {
+    fn hear(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
         let Some(answer) = &mut self.answer else { return Poll::Pending };
         let finished = ready!(Pin::new(answer).poll(cx));
         self.answer = None;
-        connection.handle_answer(now, finished);
+        self.connection.handle_answer(now, finished);
         Poll::Ready(())
     }
 
     #[cold]
-    fn hash(&mut self, cx: &mut Context<'_>, connection: &Connection<C>) -> Poll<()> {
-        let Some(check) = connection.password_check() else { return Poll::Ready(()) };
+    fn hash(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(check) = self.connection.password_check() else { return Poll::Ready(()) };
         self.hash.poll(cx, || check.run_in_turn())
     }
 
     /// Writes one quantum. Returns the place that a large one has needed.
     #[inline]
-    fn write(
-        &mut self,
-        cx: &mut Context<'_>,
-        now: Duration,
-        connection: &mut Connection<C>,
-    ) -> Poll<Option<Place>> {
-        let is_blocked = connection.is_blocked();
-        let Some(out) = connection.output() else {
+    fn write(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<Option<Place>> {
+        let is_blocked = self.connection.is_blocked();
+        let Some(out) = self.connection.output() else {
             self.to_write.0 = None;
             return Poll::Pending;
         };
@@ -389,35 +360,30 @@ impl<C: Codec> Task<C> {
             _ => ready!(self.to_write.poll(cx, || self.large.to_write())),
         };
         match self.link.write_quantum(out) {
-            Ok(how) => connection.handle_written(now, how),
-            Err(_) => connection.handle_broken(),
+            Ok(how) => self.connection.handle_written(now, how),
+            Err(_) => self.connection.handle_broken(),
         }
         Poll::Ready(place)
     }
 
     /// Reads once, if the connection wants that. A large value first waits for its place.
     #[inline]
-    fn read(
-        &mut self,
-        cx: &mut Context<'_>,
-        now: Duration,
-        connection: &mut Connection<C>,
-    ) -> Poll<()> {
-        if !connection.wants_input() {
+    fn read(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
+        if !self.connection.wants_input() {
             self.to_read.0 = None;
             return Poll::Pending;
         }
-        let missing = connection.missing_bytes();
-        let is_trusted = !connection.awaits_login();
-        let buffer = connection.input_buffer();
+        let missing = self.connection.missing_bytes();
+        let is_trusted = !self.connection.awaits_login();
+        let buffer = self.connection.input_buffer();
         if let Some(missing) = missing.filter(|it| *it > KEEP_BYTES && self.read_place.is_none()) {
             let bytes = buffer.len() + missing;
             self.read_place = ready!(self.to_read.poll(cx, || self.large.to_read(bytes)));
             return Poll::Ready(());
         }
         match ready!(self.client.poll_read(cx, buffer, missing != Some(0), is_trusted)) {
-            Ok(bytes) => connection.handle_input(now, bytes),
-            Err(_) => connection.handle_broken(),
+            Ok(bytes) => self.connection.handle_input(now, bytes),
+            Err(_) => self.connection.handle_broken(),
         }
         Poll::Ready(())
     }
@@ -429,7 +395,7 @@ impl<C: Codec> Task<C> {
         timer.as_mut().poll(cx)
     }
 
-    fn log(&self, ending: Ending, held_bytes: usize) {
+    fn log(&self, ending: Ending) {
         let client = self.link.client().origin();
         match ending {
             Ending::Orderly | Ending::Lingering => {}
@@ -443,14 +409,14 @@ impl<C: Codec> Task<C> {
                 %client,
                 "closed a connection whose client does not read: its waiting requests and replies \
                  exceed {} MiB. Send shorter pipelines, or read while sending",
-                self.config.max_pipeline_bytes >> 20
+                self.connection.config.max_pipeline_bytes >> 20
             ),
             Ending::OverPortsBound => tracing::warn!(
                 %client,
-                held_bytes,
+                held_bytes = self.connection.held_bytes(),
                 "closed the connection of a slow client: unread replies and waiting requests of all \
                  clients exceed {} MiB. Raise --client-buffers if there is memory for more",
-                self.config.max_buffer_bytes >> 20
+                self.connection.config.max_buffer_bytes >> 20
             ),
         }
     }

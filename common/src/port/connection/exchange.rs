@@ -9,7 +9,6 @@ use model::response::refusal::Refusal;
 use model::transaction::Transaction;
 
 use super::{Connection, Ending, Step, needs_data};
-use crate::port::framed::Framed;
 use crate::port::{Batch, Finish, Finished, INITIAL_BYTES, KEEP_BYTES, watch};
 use crate::protocol::{Codec, Notice, Protocol, Replies};
 
@@ -25,7 +24,8 @@ pub enum Delivery {
 }
 
 /// The state of the current batch.
-pub(super) struct Exchange<C: Codec> {
+#[derive(Default)]
+pub(super) struct Exchange {
     /// The service has it.
     pub(super) is_out: bool,
     /// It begins with the second half of a request.
@@ -34,7 +34,6 @@ pub(super) struct Exchange<C: Codec> {
     is_rest: bool,
     /// Its last request has no reply, so a failure may not show.
     is_silent: bool,
-    framing: Option<Arc<C::Framing>>,
     /// The requests that earlier parts have answered.
     earlier: usize,
     /// The requests of this part.
@@ -47,20 +46,21 @@ pub(super) struct Exchange<C: Codec> {
     out: BytesMut,
 }
 
-impl<C: Codec> Default for Exchange<C> {
-    fn default() -> Self {
-        Exchange {
-            is_out: false,
-            is_second_half: false,
-            is_rest: false,
-            is_silent: false,
-            framing: None,
-            earlier: 0,
-            count: 0,
-            began: Duration::ZERO,
-            replaced: 0,
-            out: BytesMut::new(),
+/// The origin of a batch whose replies the codec frames before they leave.
+struct Framed<C: Codec> {
+    origin: Arc<dyn Finish>,
+    framing: Arc<C::Framing>,
+    /// The requests that earlier parts of the batch have answered.
+    earlier: usize,
+}
+
+impl<C: Codec> Finish for Framed<C> {
+    fn finish(&self, mut finished: Finished) {
+        if finished.complete {
+            let later = finished.rest.requests.len();
+            C::frame(&self.framing, self.earlier, later, &mut finished.out);
         }
+        self.origin.finish(finished);
     }
 }
 
@@ -72,14 +72,14 @@ impl<C: Codec> Connection<C> {
         let Connection { exchange, decoder, config, .. } = self;
         if !exchange.is_rest {
             self.inbox.shrink(decoder.bytes);
-            exchange.framing = decoder.codec.take_framing().map(Arc::new);
+            self.framing = decoder.codec.take_framing().map(Arc::new);
             exchange.earlier = 0;
         }
         let requests = std::mem::take(&mut decoder.requests);
         // An error behind the first values would look like a value.
         let breaks = exchange.is_second_half
-            || C::hides_errors(exchange.framing.as_deref(), exchange.earlier, &requests);
-        if let Some(framing) = exchange.framing.clone() {
+            || C::hides_errors(self.framing.as_deref(), exchange.earlier, &requests);
+        if let Some(framing) = self.framing.clone() {
             origin = Arc::new(Framed::<C> { origin, framing, earlier: exchange.earlier });
         }
         exchange.is_out = true;
@@ -92,8 +92,8 @@ impl<C: Codec> Connection<C> {
                 .named(decoder.ids)
                 .after(now.saturating_sub(self.read_at))
                 .within(config.answer_within)
-                .with_items(config.items_in_an_answer())
-                .breaking_on_error(breaks);
+                .with_items(config.items_in_an_answer());
+        batch.breaks_on_error = breaks;
         batch.protocol = self.protocol;
         if !self.is_confirmed || self.pipeline.refuses_rest() {
             refuse_data(&mut decoder.codec, &mut batch);

@@ -30,6 +30,7 @@ mod pipeline;
 mod slow_clients;
 mod subscribed;
 
+use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
@@ -102,11 +103,13 @@ pub enum Ending {
 
 /// A connection whose codec is `C`. Times count from any fixed moment.
 pub struct Connection<C: Codec> {
-    config: PortConfig,
+    pub(super) config: PortConfig,
     protocol: Protocol,
     inbox: Inbox,
     decoder: Decoder<C>,
-    exchange: Exchange<C>,
+    exchange: Exchange,
+    /// How the codec frames the replies of the current batch.
+    framing: Option<Arc<C::Framing>>,
     pipeline: Pipeline,
     outbox: Outbox,
     held: Held,
@@ -164,6 +167,7 @@ impl<C: Codec> Connection<C> {
             inbox: Inbox::new(input),
             decoder: Decoder::new(client, gate, &config),
             exchange: Exchange::default(),
+            framing: None,
             pipeline,
             outbox: Outbox::default(),
             held: Held::new(config.counters.clone()),
