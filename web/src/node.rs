@@ -11,7 +11,7 @@ use common::cluster::control::{Order, OrderOutcome, Report};
 use common::cluster::readiness::{self, Needs, NotReady};
 use common::cluster::status::{NodeKind, Status, read_json};
 use common::os::systemd;
-use common::port::{Batch, Counters, Finished, Service, way_back};
+use common::port::{Batch, Counters, Finished, Service, return_channel};
 use model::request::Request;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, mpsc};
@@ -156,7 +156,7 @@ impl Node {
     /// Asks the node itself, past its port for clients. No limit or counter of that port concerns
     /// the request. `None` if there is no answer.
     pub(crate) async fn call(&self, request: Request) -> Option<Bytes> {
-        let (origin, answered) = way_back();
+        let (origin, answered) = return_channel();
         let batch = Batch::new(vec![request], BytesMut::new(), 0, origin);
         let timeout = batch.time_left() + ANSWER_MARGIN;
         self.service.call(batch);

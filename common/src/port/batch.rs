@@ -82,7 +82,7 @@ pub trait Finish: Send + Sync {
 }
 
 /// An origin that hands its batch to the task that awaits it.
-pub fn way_back() -> (Arc<dyn Finish>, Returning) {
+pub fn return_channel() -> (Arc<dyn Finish>, Returning) {
     struct Back(Mutex<Option<oneshot::Sender<Finished>>>);
 
     impl Finish for Back {
@@ -97,7 +97,7 @@ pub fn way_back() -> (Arc<dyn Finish>, Returning) {
     (Arc::new(Back(Some(back).into())), Returning(finished))
 }
 
-/// Resolves when the batch of a [`way_back`] is finished or dropped.
+/// Resolves when the batch of a [`return_channel`] is finished or dropped.
 pub struct Returning(oneshot::Receiver<Finished>);
 
 impl Future for Returning {
@@ -288,7 +288,7 @@ impl Batch {
 
     /// Gives the batch to `call`. Whichever thread finishes it, its origin gets it on this task.
     pub(super) async fn finish_here(mut self, call: impl FnOnce(Batch)) {
-        let (back, finished) = way_back();
+        let (back, finished) = return_channel();
         let origin = self.origin.replace(back);
         call(self);
         if let Some(origin) = origin {

@@ -258,7 +258,7 @@ impl Counters {
     }
 
     /// Whether slow clients take more memory than they may.
-    pub(super) fn is_short(&self) -> bool {
+    pub(super) fn is_over_budget(&self) -> bool {
         self.buffer_bytes() > self.max_buffer_bytes()
     }
 

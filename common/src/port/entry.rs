@@ -28,8 +28,8 @@ use crate::telemetry::audit;
 
 /// After this time without a packet, the system asks whether the client's machine is still there. With
 /// its usual settings, it closes the connection eleven minutes later. Otherwise, clients that vanished
-/// would take all places in the course of months.
-const ASK_AFTER: Duration = Duration::from_secs(300);
+/// would use up the connections in the course of months.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(300);
 
 /// A client whose protocol is known.
 struct Entered {
@@ -89,8 +89,8 @@ pub(super) async fn serve_one(
     // Otherwise small replies would wait for the client's delayed acknowledgement. If this fails,
     // the socket is a Unix socket, or it is broken and the next read will show it.
     let _ = socket.set_nodelay(true);
-    let asks = socket2::TcpKeepalive::new().with_time(ASK_AFTER);
-    let _ = socket2::SockRef::from(&socket).set_tcp_keepalive(&asks);
+    let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE_AFTER);
+    let _ = socket2::SockRef::from(&socket).set_tcp_keepalive(&keepalive);
     // Otherwise Linux keeps up to 4 MiB for each client that does not read, and nobody counts them.
     // Bytes that are under way are not limited, so a distant client reads as fast as before.
     #[cfg(target_os = "linux")]
@@ -190,7 +190,7 @@ async fn enter(
         },
     };
     if protocol.is_none() {
-        // The client has sent no request. Its connection only says goodbye.
+        // The client has sent no request. Its connection only closes cleanly.
         input.clear();
         config.drains = false;
         shutdown.cancel();

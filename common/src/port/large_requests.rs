@@ -19,7 +19,7 @@ use std::sync::Arc;
 use model::limits::{DEFAULT_MAX_CONNECTIONS, MAX_LANE_QUEUE_BYTES, MAX_LARGE_BYTES, SMALL_BYTES};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A permit is for so many bytes.
+/// The bytes that one unit of a semaphore stands for.
 const PERMIT_BYTES: u64 = 1024;
 
 /// Clients that are sent parts of large answers before it is the turn of all other work. That takes
@@ -30,36 +30,36 @@ const WRITERS: u64 = 4;
 const _: () =
     assert!(MAX_LARGE_BYTES + DEFAULT_MAX_CONNECTIONS * SMALL_BYTES <= MAX_LANE_QUEUE_BYTES);
 
-/// The room for the large requests and answers of a port.
+/// The budgets for the large requests and answers of a port.
 pub(super) struct LargeRequests {
     /// For reading them.
-    reading: Room,
+    reading: Budget,
     /// For giving them to the service.
-    under_way: Room,
+    under_way: Budget,
     /// For writing answers.
-    writing: Room,
+    writing: Budget,
 }
 
-/// A request's place. It is free again once this is dropped.
-pub(super) type Place = OwnedSemaphorePermit;
+/// A share of a budget, which returns there when it is dropped.
+pub(super) type Permit = OwnedSemaphorePermit;
 
-struct Room {
+struct Budget {
     free: Arc<Semaphore>,
     permits: u32,
 }
 
-impl Room {
+impl Budget {
     fn new(bytes: u64) -> Self {
         let permits = u32::try_from(bytes / PERMIT_BYTES).unwrap_or(u32::MAX).max(1);
-        Room { free: Arc::new(Semaphore::new(permits as usize)), permits }
+        Budget { free: Arc::new(Semaphore::new(permits as usize)), permits }
     }
 
-    /// Waits for a place. A request that is larger than all the room takes all of it.
-    fn place(&self, bytes: usize) -> impl Future<Output = Option<Place>> + use<> {
+    /// Waits for a permit. A request that is larger than the budget takes all of it.
+    fn permit(&self, bytes: usize) -> impl Future<Output = Option<Permit>> + use<> {
         let permits = (bytes as u64).div_ceil(PERMIT_BYTES).min(self.permits.into()) as u32;
-        let place = Arc::clone(&self.free).acquire_many_owned(permits);
+        let permit = Arc::clone(&self.free).acquire_many_owned(permits);
         // It fails only if the semaphore is closed, and nobody does that.
-        async { place.await.ok() }
+        async { permit.await.ok() }
     }
 }
 
@@ -67,31 +67,31 @@ impl LargeRequests {
     /// Room for reading `max_buffer_bytes` of requests.
     pub(super) fn new(max_buffer_bytes: u64) -> Self {
         LargeRequests {
-            reading: Room::new(max_buffer_bytes),
-            under_way: Room::new(MAX_LARGE_BYTES as u64),
-            writing: Room::new(WRITERS * PERMIT_BYTES),
+            reading: Budget::new(max_buffer_bytes),
+            under_way: Budget::new(MAX_LARGE_BYTES as u64),
+            writing: Budget::new(WRITERS * PERMIT_BYTES),
         }
     }
 
-    /// Waits until a part of a large answer may be written. The place must be kept until other work
+    /// Waits until a part of a large answer may be written. The permit must be kept until other work
     /// had its turn.
-    pub(super) fn to_write(&self) -> impl Future<Output = Option<Place>> + use<> {
-        self.writing.place(1)
+    pub(super) fn to_write(&self) -> impl Future<Output = Option<Permit>> + use<> {
+        self.writing.permit(1)
     }
 
     /// Waits until there is room to read a request of this size.
-    pub(super) fn to_read(&self, bytes: usize) -> impl Future<Output = Option<Place>> + use<> {
-        self.reading.place(bytes)
+    pub(super) fn to_read(&self, bytes: usize) -> impl Future<Output = Option<Permit>> + use<> {
+        self.reading.permit(bytes)
     }
 
-    /// Whether somebody waits to be read.
-    pub(super) fn are_waiting(&self) -> bool {
+    /// Whether a request waits to be read.
+    pub(super) fn has_waiting_readers(&self) -> bool {
         // The first one in the queue takes whatever becomes free.
         self.reading.free.available_permits() == 0
     }
 
     /// Waits until the service may have a batch of this size.
-    pub(super) fn to_call(&self, bytes: usize) -> impl Future<Output = Option<Place>> + use<> {
-        self.under_way.place(bytes)
+    pub(super) fn to_call(&self, bytes: usize) -> impl Future<Output = Option<Permit>> + use<> {
+        self.under_way.permit(bytes)
     }
 }

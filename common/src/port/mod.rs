@@ -98,7 +98,7 @@ use over_limit::OverLimit;
 use workers::Workers;
 
 pub use access::{Access, AccessError, AccessFiles, PasswordCheck, TlsFiles, copy_of_users};
-pub use batch::{Batch, Finish, Finished, Rest, Returning, way_back};
+pub use batch::{Batch, Finish, Finished, Rest, Returning, return_channel};
 pub use client_address::ClientAddress;
 pub use counters::Counters;
 pub use over_limit::{OVER_LIMIT, WATCHING};
@@ -320,10 +320,10 @@ impl Listener {
     ) {
         config.publish_limits();
         config.counters.tcp_port.set(listener.local_addr().map_or(0, |at| at.port().into()));
-        let is_reached = listener.local_addr().is_ok_and(|at| !at.ip().is_loopback());
+        let is_reachable = listener.local_addr().is_ok_and(|at| !at.ip().is_loopback());
         let mut changes = config.access.changes();
-        show_rules(&config, is_reached);
-        // Where that is refused there is room for fewer at once, and the others try again.
+        publish_rules(&config, is_reachable);
+        // If this fails, the backlog stays shorter, and clients beyond it retry.
         let _ = socket2::SockRef::from(&listener).listen(BACKLOG);
         let listening = handover::listening(&listener);
         let unix = config.unix_socket.take();
@@ -348,7 +348,7 @@ impl Listener {
                 () = shutdown.cancelled() => break,
                 Some(_) = connections.join_next() => {}
                 () = &mut rereading => {}
-                _ = changes.changed() => show_rules(&config, is_reached),
+                _ = changes.changed() => publish_rules(&config, is_reachable),
                 () = unauthenticated.end_late(ENTER_WITHIN) => {}
                 accepted = next_client(&mut inherited, &listener, unix.as_deref()) => match accepted {
                     Ok((socket, client)) => {
@@ -395,9 +395,9 @@ async fn next_client(
     Ok((socket, Arrival::new(client)))
 }
 
-/// Makes the counters show the rules in force. `is_reached`: other hosts can reach the port.
-fn show_rules(config: &PortConfig, is_reached: bool) {
-    let is_open = is_reached && config.access.is_open();
+/// Makes the counters show the rules in force. `is_reachable`: other hosts can reach the port.
+fn publish_rules(config: &PortConfig, is_reachable: bool) {
+    let is_open = is_reachable && config.access.is_open();
     if is_open && !config.counters.open_to_all() {
         tracing::warn!(
             "unless the cluster has users, anyone who reaches the client port can read and write \

@@ -23,7 +23,7 @@ pub const OVER_LIMIT: &str = TOO_MANY_CONNECTIONS;
 pub const WATCHING: &[u8] = b"watching\r\n";
 
 /// Most connections above the limit. They are some of the files that a node keeps for itself.
-const PLACES: usize = 32;
+const MAX_CONNECTIONS: usize = 32;
 
 /// The time for a client to show that it speaks RESP. Libraries send a command at once.
 const FIRST_BYTE_WITHIN: Duration = Duration::from_millis(50);
@@ -41,7 +41,7 @@ impl OverLimit {
     pub(super) fn add(&mut self, socket: TcpStream, counters: &Arc<Counters>) {
         counters.rejected_connections.add(1);
         while self.0.try_join_next().is_some() {}
-        if self.0.len() < PLACES {
+        if self.0.len() < MAX_CONNECTIONS {
             self.0.spawn(turn_away(socket));
         } else {
             tell(&socket, OVER_LIMIT);

@@ -15,7 +15,7 @@ use model::response::refusal::Refusal;
 use model::transaction::{Reply, Transaction};
 
 use super::Service;
-use super::batch::{Batch, Finish, Finished, Returning, way_back};
+use super::batch::{Batch, Finish, Finished, Returning, return_channel};
 
 /// The pause before a request that has failed is sent again.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -30,7 +30,7 @@ pub struct Call {
 
 impl Call {
     /// Whether a waiter wants its answer, and no longer those to its earlier calls.
-    pub fn is_heard(&self) -> bool {
+    pub fn wants_answer(&self) -> bool {
         self.interest.is_some()
     }
 
@@ -47,7 +47,7 @@ impl Call {
     }
 
     pub(super) fn submit(self, service: &dyn Service, answer_within: Duration) -> Returning {
-        let (origin, returning) = way_back();
+        let (origin, returning) = return_channel();
         service.call(self.into_batch(origin).within(answer_within));
         returning
     }

@@ -1,4 +1,4 @@
-//! The meeting point of a connection and its batch.
+//! The half of a socket to which a connection and its finished batches write.
 
 use std::io::{self, IoSlice};
 use std::marker::PhantomData;
@@ -110,9 +110,9 @@ impl<C> ReplySide<C> {
 
     /// Tells a TLS client that the connection ends on purpose. If it does not read for a while, or
     /// has got only a part of a reply, it only sees the end.
-    pub(super) async fn say_goodbye(&self) {
+    pub(super) async fn send_close_notify(&self) {
         let Some(tls) = self.tls.as_ref().filter(|_| self.sealed_bytes() == 0) else { return };
-        let goodbye = tls.session.goodbye();
+        let goodbye = tls.session.close_notify();
         let mut left = &goodbye[..];
         let write = async {
             while !left.is_empty() {
@@ -272,7 +272,7 @@ impl<C: Codec> Finish for ReplySide<C> {
         let refusals = C::count_refusals_among(&finished.out, finished.requests.len());
         self.counters.failed(refusals);
         let mut slot = locked(&self.slot);
-        // The task writes large replies, because it can wait for its turn. It also finds an error again.
+        // The task writes large replies, because it can wait for its turn. It also reports write errors.
         let writes = slot.may_write && finished.complete && finished.out.len() <= QUANTUM_BYTES;
         let delivery = if refusals > 0 {
             Delivery::HasRefusals

@@ -96,7 +96,7 @@ impl RequestSide {
 
     /// Lets the system notice within 50 seconds that the client's host has vanished. Until then, a
     /// waiter may take an element that nobody gets.
-    pub(super) fn probe_often(&self) {
+    pub(super) fn shorten_keepalive(&self) {
         let probes = socket2::TcpKeepalive::new()
             .with_time(Duration::from_secs(20))
             .with_interval(Duration::from_secs(5))
@@ -131,7 +131,7 @@ impl RequestSide {
         let mut bytes = ready!(self.poll_once(cx, input))?;
         self.counters.bytes_read.add(bytes as u64);
         if !is_trusted {
-            // Anybody can be this client, so it gets no more memory.
+            // The buffer of an unauthenticated client does not grow.
         } else if self.tls.is_some() {
             self.read_bytes = if 2 * bytes >= self.read_bytes { KEEP_BYTES } else { INITIAL_BYTES };
         } else if bytes == spare {
@@ -171,7 +171,7 @@ impl RequestSide {
         let mut more = 0;
         while input.len() == input.capacity() && input.len() < KEEP_BYTES {
             input.reserve(self.read_bytes.min(KEEP_BYTES - input.len()));
-            // The next read finds an end or an error again.
+            // The next read reports the end or the error.
             let Poll::Ready(Ok(bytes @ 1..)) = self.poll_once(cx, input) else { break };
             more += bytes;
             self.read_bytes = (self.read_bytes * 2).min(KEEP_BYTES);

@@ -83,11 +83,11 @@ async fn serve_one(
         config.access.admit(pending_auth, from, &mut read, &mut write, &mut input).await?;
     let tls = tls.map(Arc::new);
     let read = RequestSide::new(read, tls.clone(), config.counters.clone());
-    read.probe_often();
+    read.shorten_keepalive();
     let mut client = Client { read, write, tls, gate, input, sentinel: Sentinel::new(id) };
     client.serve(views, config.access.changes()).await?;
     if let Some(tls) = &client.tls {
-        client.write.write_all(&tls.goodbye()).await?;
+        client.write.write_all(&tls.close_notify()).await?;
     }
     if !client.input.is_empty() {
         client.read.linger(QUIET).await;

@@ -14,12 +14,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::batch::Returning;
 use super::connection::{Connection, Ending, Step};
-use super::large_requests::{LargeRequests, Place};
+use super::large_requests::{LargeRequests, Permit};
 use super::moved::Arrival;
 use super::reply_side::ReplySide;
 use super::request_side::{LINGER, QUIET, RequestSide};
 use super::tools::Load;
-use super::watch::{LookedAt, Watcher};
+use super::watch::{LastRead, Watcher};
 use super::{KEEP_BYTES, Service, workers};
 use crate::os::handover;
 use crate::protocol::{Codec, Replies};
@@ -27,7 +27,7 @@ use crate::protocol::{Codec, Replies};
 /// Other tasks get their turn after so many reads, writes and batches of one connection.
 const STEPS_PER_TURN: usize = 16;
 
-/// Something that a task waits for now and then. It takes memory only meanwhile.
+/// A future that a task rarely needs. It is allocated only while it is pending.
 struct Awaited<T>(Option<Pin<Box<dyn Future<Output = T> + Send>>>);
 
 impl<T> Awaited<T> {
@@ -51,8 +51,8 @@ impl<T> Awaited<T> {
 
 /// Why a turn of the task has ended.
 enum Break {
-    /// Others come first. A place among the writers is kept until they have had their turn.
-    Yield(Option<Place>),
+    /// Other tasks run first. The permit to write is held until they have.
+    Yield(Option<Permit>),
     Decode,
     Close(Ending),
 }
@@ -65,22 +65,22 @@ pub(super) struct Task<C: Codec> {
     service: Arc<dyn Service>,
     large: Arc<LargeRequests>,
     is_on_worker: bool,
-    /// The places of a large request: from its first bytes, and from its call, to its answer.
-    read_place: Option<Place>,
-    call_place: Option<Place>,
-    to_read: Awaited<Option<Place>>,
-    to_call: Awaited<Option<Place>>,
-    to_write: Awaited<Option<Place>>,
+    /// The permits of a large request: from its first bytes, and from its call, to its answer.
+    read_permit: Option<Permit>,
+    call_permit: Option<Permit>,
+    to_read: Awaited<Option<Permit>>,
+    to_call: Awaited<Option<Permit>>,
+    to_write: Awaited<Option<Permit>>,
     /// The batch of a connection on a worker.
     batch: Awaited<()>,
     hash: Awaited<()>,
-    watch: Awaited<(Replies, LookedAt)>,
+    watch: Awaited<(Replies, LastRead)>,
     /// Its request. The connection may have refused that meanwhile, or given it other rights.
     watched: Option<Transaction>,
-    looked_at: LookedAt,
+    last_read: LastRead,
     /// The answer to the last call of a waiter.
     answer: Option<Returning>,
-    probes_often: bool,
+    has_short_keepalive: bool,
     /// What the list of clients shows, unless that is the default.
     load: Option<Load>,
     timer: Option<Pin<Box<Sleep>>>,
@@ -101,8 +101,8 @@ impl<C: Codec> Task<C> {
             service,
             large,
             is_on_worker: workers::is_worker(),
-            read_place: None,
-            call_place: None,
+            read_permit: None,
+            call_permit: None,
             to_read: Awaited(None),
             to_call: Awaited(None),
             to_write: Awaited(None),
@@ -110,9 +110,9 @@ impl<C: Codec> Task<C> {
             hash: Awaited(None),
             watch: Awaited(None),
             watched: None,
-            looked_at: None,
+            last_read: None,
             answer: None,
-            probes_often: false,
+            has_short_keepalive: false,
             load: None,
             timer: None,
         }
@@ -139,7 +139,7 @@ impl<C: Codec> Task<C> {
                 self.turn(cx, now)
             });
             match turn.await {
-                Break::Yield(_place) => tokio::task::yield_now().await,
+                Break::Yield(_permit) => tokio::task::yield_now().await,
                 Break::Decode => {
                     let decoded = tokio::task::spawn_blocking(move || {
                         self.connection.decode();
@@ -164,7 +164,7 @@ impl<C: Codec> Task<C> {
             }
             return false;
         }
-        link.say_goodbye().await;
+        link.send_close_notify().await;
         if ending == Ending::Lingering {
             client.linger(LINGER).await;
         } else if was_busy {
@@ -176,7 +176,7 @@ impl<C: Codec> Task<C> {
     #[cold]
     fn drain(&mut self, cx: &mut Context<'_>, now: Duration) {
         self.connection.handle_drain(now, handover::has_successor() && !self.client.has_tls());
-        // Before the clock counts: a client whose bytes have arrived is not silent.
+        // Read before checking for silence: bytes may be waiting in the socket.
         let _ = self.read(cx, now);
     }
 
@@ -190,17 +190,17 @@ impl<C: Codec> Task<C> {
             if self.connection.is_batch_out() {
                 self.take_back(cx, now);
             }
-            if self.read_place.is_some() {
-                self.connection.handle_place(self.large.are_waiting());
+            if self.read_permit.is_some() {
+                self.connection.handle_permit(self.large.has_waiting_readers());
             }
             let step = self.connection.poll(now);
             if (self.connection.has_load() || self.load.is_some()) && self.show_load(now) {
                 continue;
             }
             self.cancel_all_but(step);
-            if (step == Step::Ask || self.connection.is_subscribed()) && !self.probes_often {
-                self.probes_often = true;
-                self.client.probe_often();
+            if (step == Step::Ask || self.connection.is_subscribed()) && !self.has_short_keepalive {
+                self.has_short_keepalive = true;
+                self.client.shorten_keepalive();
             }
             let done = match step {
                 Step::Wait => Poll::Pending,
@@ -213,12 +213,12 @@ impl<C: Codec> Task<C> {
             };
             match self.write(cx, now) {
                 Poll::Ready(None) => continue,
-                Poll::Ready(place) => return Poll::Ready(Break::Yield(place)),
+                Poll::Ready(permit) => return Poll::Ready(Break::Yield(permit)),
                 Poll::Pending if done.is_ready() => continue,
                 Poll::Pending => {}
             }
             // In this order, so that no pop begins for a client whose close has arrived.
-            if self.read(cx, now).is_pending() && self.hear(cx, now).is_pending() {
+            if self.read(cx, now).is_pending() && self.receive_answer(cx, now).is_pending() {
                 let Some(at) = self.connection.timeout() else { return Poll::Pending };
                 ready!(self.sleep_until(cx, at));
                 break;
@@ -243,7 +243,7 @@ impl<C: Codec> Task<C> {
         true
     }
 
-    /// Leaves the queues for other steps. Nobody would poll them, so they would hold up other clients.
+    /// Drops the waits of other steps. They would stay in their queues, and block other clients.
     #[inline]
     fn cancel_all_but(&mut self, step: Step) {
         self.to_call.0.take_if(|_| !matches!(step, Step::Call(bytes) if bytes > SMALL_BYTES));
@@ -253,7 +253,7 @@ impl<C: Codec> Task<C> {
     #[inline]
     fn call(&mut self, cx: &mut Context<'_>, now: Duration, bytes: usize) -> Poll<()> {
         if bytes > SMALL_BYTES {
-            self.call_place = ready!(self.to_call.poll(cx, || self.large.to_call(bytes)));
+            self.call_permit = ready!(self.to_call.poll(cx, || self.large.to_call(bytes)));
         }
         self.watch.0 = None;
         let batch = self.connection.take_batch(now, self.link.clone());
@@ -269,23 +269,23 @@ impl<C: Codec> Task<C> {
         Poll::Ready(())
     }
 
-    /// Looks for the batch. Usually it need not wake this task, as the client's next bytes will.
+    /// Takes the batch if it is finished. It rarely has to wake this task: the next request does.
     #[inline]
     fn take_back(&mut self, cx: &mut Context<'_>, now: Duration) {
         let _ = self.batch.resume(cx);
-        let Task { connection, link, client, call_place, read_place, .. } = self;
+        let Task { connection, link, client, call_permit, read_permit, .. } = self;
         let back = link.poll_back(cx, |cx| {
             if client.poll_ready(cx).is_ready() {
                 connection.handle_readable();
             }
-            connection.awaits_batch() || call_place.is_some() || read_place.is_some()
+            connection.awaits_batch() || call_permit.is_some() || read_permit.is_some()
         });
         if let Poll::Ready((finished, delivery)) = back {
             // However slowly the client reads the answer, others may go on.
-            self.call_place = None;
-            self.read_place = None;
+            self.call_permit = None;
+            self.read_permit = None;
             self.connection.handle_finished(now, finished, delivery);
-            // That very batch may have done it.
+            // The batch may have been a `CLIENT KILL` of its own client.
             if self.link.client().is_killed() {
                 self.connection.handle_kill(now);
             }
@@ -298,37 +298,37 @@ impl<C: Codec> Task<C> {
         let transaction = self.connection.watch().expect("the step says so");
         if let Some(last) = self.watched.replace(transaction.clone()) {
             let has_other_keys = last.scope.prefix != transaction.scope.prefix;
-            self.looked_at.take_if(|_| has_other_keys);
+            self.last_read.take_if(|_| has_other_keys);
             self.watch.0.take_if(|_| has_other_keys || last.body() != transaction.body());
         }
-        self.read_place = None;
-        let (out, looked_at) = ready!(self.watch.poll(cx, || {
+        self.read_permit = None;
+        let (out, last_read) = ready!(self.watch.poll(cx, || {
             Watcher::new(
                 self.service.clone(),
                 self.connection.config.answer_within,
-                self.looked_at.take(),
+                self.last_read.take(),
             )
             .answer(transaction.clone())
         }));
-        self.looked_at = looked_at;
+        self.last_read = last_read;
         self.connection.handle_watched(now, out);
         Poll::Ready(())
     }
 
     fn ask(&mut self, now: Duration) -> Poll<()> {
         self.link.begins_waiting(self.connection.tally(), now);
-        self.read_place = None;
+        self.read_permit = None;
         let call = self.connection.take_call().expect("the step says so");
-        let is_heard = call.is_heard();
+        let wants_answer = call.wants_answer();
         let answer = call.submit(&*self.service, self.connection.config.answer_within);
-        if is_heard {
+        if wants_answer {
             self.answer = Some(answer);
         }
         Poll::Ready(())
     }
 
     #[inline]
-    fn hear(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
+    fn receive_answer(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
         let Some(answer) = &mut self.answer else { return Poll::Pending };
         let finished = ready!(Pin::new(answer).poll(cx));
         self.answer = None;
@@ -342,20 +342,20 @@ impl<C: Codec> Task<C> {
         self.hash.poll(cx, || check.run_in_turn())
     }
 
-    /// Writes one quantum. Returns the place that a large one has needed.
+    /// Writes one quantum. Returns the permit that a large one has needed.
     #[inline]
-    fn write(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<Option<Place>> {
+    fn write(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<Option<Permit>> {
         let is_blocked = self.connection.is_blocked();
         let Some(out) = self.connection.output() else {
             self.to_write.0 = None;
             return Poll::Pending;
         };
         if is_blocked {
-            // The write finds an error again.
+            // If the socket has failed, the write below reports it.
             let _ = ready!(self.link.poll_writable(cx));
         }
         // For a small rest, the client's next request must not wait for a turn.
-        let place = match out.len() + self.link.sealed_bytes() {
+        let permit = match out.len() + self.link.sealed_bytes() {
             0..=SMALL_BYTES => None,
             _ => ready!(self.to_write.poll(cx, || self.large.to_write())),
         };
@@ -363,10 +363,10 @@ impl<C: Codec> Task<C> {
             Ok(how) => self.connection.handle_written(now, how),
             Err(_) => self.connection.handle_broken(),
         }
-        Poll::Ready(place)
+        Poll::Ready(permit)
     }
 
-    /// Reads once, if the connection wants that. A large value first waits for its place.
+    /// Reads once, if the connection wants that. A large value first waits for its permit.
     #[inline]
     fn read(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
         if !self.connection.wants_input() {
@@ -376,9 +376,9 @@ impl<C: Codec> Task<C> {
         let missing = self.connection.missing_bytes();
         let is_trusted = !self.connection.awaits_login();
         let buffer = self.connection.input_buffer();
-        if let Some(missing) = missing.filter(|it| *it > KEEP_BYTES && self.read_place.is_none()) {
+        if let Some(missing) = missing.filter(|it| *it > KEEP_BYTES && self.read_permit.is_none()) {
             let bytes = buffer.len() + missing;
-            self.read_place = ready!(self.to_read.poll(cx, || self.large.to_read(bytes)));
+            self.read_permit = ready!(self.to_read.poll(cx, || self.large.to_read(bytes)));
             return Poll::Ready(());
         }
         match ready!(self.client.poll_read(cx, buffer, missing != Some(0), is_trusted)) {

@@ -166,7 +166,7 @@ impl Waiter {
         WaiterStep::Call(call)
     }
 
-    /// Takes the answer to the last call that [is heard](Call::is_heard).
+    /// Takes the answer to the last call that [wants one](Call::wants_answer).
     pub fn handle_answer(&mut self, now: Duration, finished: Finished) {
         self.state = match self.state {
             State::Attempting if finished.complete => self.attempted(now, finished.out),

@@ -29,7 +29,7 @@ static LONG_LISTINGS: Semaphore = Semaphore::const_new(2);
 
 /// The last `XREAD` of a connection that found nothing, and how far it has looked. The client's id
 /// stays the same, but the next one need not look there again.
-pub(super) type LookedAt = Option<Box<(Xread, EventId)>>;
+pub(super) type LastRead = Option<Box<(Xread, EventId)>>;
 
 /// Answers one step of a watch.
 pub(super) struct Watcher {
@@ -37,7 +37,7 @@ pub(super) struct Watcher {
     answer_within: Duration,
     began: Instant,
     poller: Poller,
-    looked_at: LookedAt,
+    last_read: LastRead,
 }
 
 /// Whether a step of a watch may wait for an event.
@@ -54,24 +54,24 @@ impl Watcher {
     pub(super) fn new(
         service: Arc<dyn Service>,
         answer_within: Duration,
-        looked_at: LookedAt,
+        last_read: LastRead,
     ) -> Self {
         let poller = Poller::new(Duration::ZERO, None);
-        Watcher { service, answer_within, began: Instant::now(), poller, looked_at }
+        Watcher { service, answer_within, began: Instant::now(), poller, last_read }
     }
 
     /// The reply for the client. One that sends polls itself gets their replies undecoded.
-    pub(super) async fn answer(mut self, step: Transaction) -> (Replies, LookedAt) {
+    pub(super) async fn answer(mut self, step: Transaction) -> (Replies, LastRead) {
         let outcome = match (Xread::of(&step), Poll::of(&step)) {
             (Some(Ok(read)), _) => match self.read(read).await {
-                Ok(entries) => return (entries, self.looked_at),
+                Ok(entries) => return (entries, self.last_read),
                 Err(outcome) => outcome,
             },
             (Some(Err(error)), _) | (_, Some(Err(error))) => Outcome::Replied(error),
             (None, Some(Ok(Poll::Events(poll)))) => self.poll(&poll).await,
             (None, _) => self.ask(Ok(step.clone())).await,
         };
-        (encode(&step, &outcome.into_result()), self.looked_at)
+        (encode(&step, &outcome.into_result()), self.last_read)
     }
 
     /// The entries for an `XREAD`, or what its client gets instead.
@@ -95,7 +95,7 @@ impl Watcher {
             read.set_now(self.events(&EventsPoll::default()).await?.through);
         }
         let mut poll = read.poll();
-        if let Some(last) = self.looked_at.take().filter(|last| read.repeats(&last.0)) {
+        if let Some(last) = self.last_read.take().filter(|last| read.repeats(&last.0)) {
             poll.after = last.1;
         }
         loop {
@@ -107,7 +107,7 @@ impl Watcher {
             }
             poll.after = polled.through;
             if polled.is_current && self.began.elapsed() >= read.block {
-                self.looked_at = Some(Box::new((read, poll.after)));
+                self.last_read = Some(Box::new((read, poll.after)));
                 return Err(Outcome::Replied(Reply::NilArray));
             }
         }

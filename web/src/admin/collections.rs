@@ -75,21 +75,21 @@ pub(super) async fn add_lengths(
 
 /// Where a page begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Place<'a> {
+struct PageStart<'a> {
     /// A rank, the cursor of a scan, or an id.
     at: &'a str,
     skip: usize,
 }
 
-impl<'a> Place<'a> {
-    const FIRST: Place<'static> = Place { at: "0", skip: 0 };
+impl<'a> PageStart<'a> {
+    const FIRST: PageStart<'static> = PageStart { at: "0", skip: 0 };
 
-    /// The place of a cursor. That of another type begins anew, as the item was replaced.
+    /// Parses a cursor. One of another type starts over, as the item was replaced.
     fn of(item_type: ItemType, cursor: &'a str) -> Result<Self, Failure> {
         let malformed = || invalid("the cursor is none of an earlier answer");
         let (name, rest) = cursor.split_once(':').ok_or_else(malformed)?;
         if name != item_type.name() {
-            return Ok(Place::FIRST);
+            return Ok(PageStart::FIRST);
         }
         let (at, skip) = rest.split_once('+').unwrap_or((rest, "0"));
         let is_valid = match at.split_once('-').filter(|_| item_type == ItemType::Stream) {
@@ -97,7 +97,7 @@ impl<'a> Place<'a> {
             None => at.parse::<i64>().is_ok_and(|at| at >= 0),
         };
         let skip = skip.parse().ok().filter(|_| is_valid).ok_or_else(malformed)?;
-        Ok(Place { at, skip })
+        Ok(PageStart { at, skip })
     }
 
     fn rank(self) -> usize {
@@ -105,7 +105,7 @@ impl<'a> Place<'a> {
     }
 }
 
-/// Some elements, and the place of the next ones as a cursor has it.
+/// Some elements, and the start of the next ones as a cursor has it.
 #[derive(Default, Debug)]
 struct Page {
     elements: Vec<Value>,
@@ -129,7 +129,8 @@ impl Browsed<'_> {
         cursor: Option<&str>,
         count: Option<usize>,
     ) -> Result<Value, Failure> {
-        let mut place = cursor.map_or(Ok(Place::FIRST), |it| Place::of(self.item_type, it))?;
+        let mut start =
+            cursor.map_or(Ok(PageStart::FIRST), |it| PageStart::of(self.item_type, it))?;
         let length = self.number(&[length_command(self.item_type), self.key]).await?;
         let bytes = match packed.len() {
             0 => self.number(&[b"memory", b"usage", self.key]).await?,
@@ -139,15 +140,15 @@ impl Browsed<'_> {
         let count = count.unwrap_or(MAX_ELEMENTS);
         let count = if bytes > PAGE_BYTES { count.min(fitting) } else { count };
         let count = count.clamp(1, MAX_ELEMENTS);
-        let mut page = self.page(place, count).await?;
-        if page.elements.is_empty() && page.next.is_none() && place != Place::FIRST {
-            place = Place::FIRST;
-            page = self.page(place, count).await?;
+        let mut page = self.page(start, count).await?;
+        if page.elements.is_empty() && page.next.is_none() && start != PageStart::FIRST {
+            start = PageStart::FIRST;
+            page = self.page(start, count).await?;
         }
         let mut shown = json!({
             "bytes": bytes,
             "length": length,
-            "is_first": place == Place::FIRST,
+            "is_first": start == PageStart::FIRST,
             "cursor": page.next.map(|next| format!("{}:{next}", self.item_type.name())),
         });
         if self.item_type == ItemType::Hash {
@@ -168,19 +169,19 @@ impl Browsed<'_> {
     }
 
     /// Some elements may be far above the average length, and too long for one reply together.
-    async fn page(&self, place: Place<'_>, count: usize) -> Result<Page, Failure> {
-        match self.fetch(place, count).await {
-            Err(_) if count > 1 => self.fetch(place, 1).await,
+    async fn page(&self, start: PageStart<'_>, count: usize) -> Result<Page, Failure> {
+        match self.fetch(start, count).await {
+            Err(_) if count > 1 => self.fetch(start, 1).await,
             page => page,
         }
     }
 
     /// A range has one more element than the page, which tells whether another page follows.
-    async fn fetch(&self, place: Place<'_>, count: usize) -> Result<Page, Failure> {
-        let last = place.rank().saturating_add(count).min(isize::MAX.cast_unsigned());
+    async fn fetch(&self, start: PageStart<'_>, count: usize) -> Result<Page, Failure> {
+        let last = start.rank().saturating_add(count).min(isize::MAX.cast_unsigned());
         let numbers = [count, count + 1, last].map(|number| number.to_string());
         let [scanned, ranged, last] = numbers.each_ref().map(String::as_bytes);
-        let (key, at) = (self.key, place.at.as_bytes());
+        let (key, at) = (self.key, start.at.as_bytes());
         let words: &[&[u8]] = match self.item_type {
             ItemType::String => return Ok(Page::default()),
             ItemType::List => &[b"lrange", key, at, last],
@@ -190,11 +191,11 @@ impl Browsed<'_> {
             ItemType::Stream => &[b"xrange", key, at, b"+", b"count", ranged],
         };
         let reply = call(self.node, self.db, words).await?;
-        page_of(self.item_type, &reply, place, count).ok_or_else(unexpected)
+        page_of(self.item_type, &reply, start, count).ok_or_else(unexpected)
     }
 }
 
-fn page_of(item_type: ItemType, reply: &Reply, place: Place<'_>, count: usize) -> Option<Page> {
+fn page_of(item_type: ItemType, reply: &Reply, start: PageStart<'_>, count: usize) -> Option<Page> {
     let parts = parts_of(reply)?;
     let width = 1 + usize::from(matches!(item_type, ItemType::Hash | ItemType::SortedSet));
     match item_type {
@@ -208,15 +209,15 @@ fn page_of(item_type: ItemType, reply: &Reply, place: Place<'_>, count: usize) -
                 }
                 Some(element)
             };
-            let elements = (place.rank()..).zip(parts.chunks(width)).take(count).map(ranked);
-            let next = (parts.len() > count * width).then(|| (place.rank() + count).to_string());
+            let elements = (start.rank()..).zip(parts.chunks(width)).take(count).map(ranked);
+            let next = (parts.len() > count * width).then(|| (start.rank() + count).to_string());
             Some(Page { elements: elements.collect::<Option<_>>()?, next })
         }
         ItemType::Set | ItemType::Hash => {
             let [cursor, found] = parts else { return None };
-            let found = parts_of(found)?.chunks(width).skip(place.skip);
+            let found = parts_of(found)?.chunks(width).skip(start.skip);
             let next = match found.len() > count {
-                true => Some(format!("{}+{}", place.at, place.skip + count)),
+                true => Some(format!("{}+{}", start.at, start.skip + count)),
                 false => Some(text_of(cursor)?.to_owned()).filter(|cursor| cursor != "0"),
             };
             let element =
@@ -273,13 +274,13 @@ mod tests {
 
     #[test]
     fn cursors_are_checked() {
-        let stream = Place::of(ItemType::Stream, "stream:5-1");
-        assert_eq!(stream, Ok(Place { at: "5-1", skip: 0 }));
-        assert_eq!(Place::of(ItemType::Set, "list:7"), Ok(Place::FIRST));
+        let stream = PageStart::of(ItemType::Stream, "stream:5-1");
+        assert_eq!(stream, Ok(PageStart { at: "5-1", skip: 0 }));
+        assert_eq!(PageStart::of(ItemType::Set, "list:7"), Ok(PageStart::FIRST));
         for cursor in
             ["", "7", "list:", "list:-1", "list:5-1", "list:1+x", "list:9223372036854775808"]
         {
-            assert!(Place::of(ItemType::List, cursor).is_err(), "{cursor}");
+            assert!(PageStart::of(ItemType::List, cursor).is_err(), "{cursor}");
         }
     }
 
@@ -287,7 +288,7 @@ mod tests {
     fn a_scan_that_gives_too_much_is_cut_into_pages() {
         let members = Reply::Array(["a", "b", "c"].map(Reply::bulk).into());
         let reply = Reply::Array(vec![Reply::bulk("0"), members]);
-        let page = |skip| page_of(ItemType::Set, &reply, Place { at: "0", skip }, 2).unwrap();
+        let page = |skip| page_of(ItemType::Set, &reply, PageStart { at: "0", skip }, 2).unwrap();
         assert_eq!((page(0).elements.len(), page(0).next), (2, Some("0+2".to_owned())));
         assert_eq!(page(2).elements, [json!({ "value": "Yw==", "bytes": 1 })]);
         assert_eq!((page(2).next, page(usize::MAX).elements.len()), (None, 0));

@@ -90,7 +90,7 @@ impl Gate {
     }
 
     /// Whether the connection must close after the answer to its login.
-    pub(in crate::port) fn has_missed_its_chance(&self) -> bool {
+    pub(in crate::port) fn must_close_after_login(&self) -> bool {
         self.has_one_chance && !self.is_open()
     }
 

@@ -62,7 +62,7 @@ impl InForce {
 /// The rules in force, for all connections.
 #[derive(Default)]
 pub(super) struct Published {
-    /// That of the rules. A connection reads it before each batch.
+    /// The generation of the rules. A connection reads it before each batch.
     generation: AtomicU64,
     state: Mutex<State>,
 }

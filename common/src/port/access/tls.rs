@@ -209,7 +209,7 @@ impl TlsSession {
     }
 
     /// Returns the message that tells the client that nothing more will come.
-    pub(in crate::port) fn goodbye(&self) -> Vec<u8> {
+    pub(in crate::port) fn close_notify(&self) -> Vec<u8> {
         let mut session = locked(&self.0);
         session.send_close_notify();
         take_written(&mut session)

@@ -38,7 +38,7 @@ struct Cursor {
     after: EventId,
     /// The received messages that are not delivered yet.
     undelivered: Bytes,
-    /// The first of them is delivered to all before this pattern.
+    /// The pattern at which the delivery of the first of them resumes.
     next_pattern: Option<Bytes>,
     cluster: Option<Bytes>,
     poller: Poller,
@@ -51,7 +51,7 @@ pub(super) struct Hub {
     port: Bytes,
     /// The number of the last registration.
     number: u64,
-    /// Whether the next one can build on that.
+    /// Whether the cluster has the earlier counts, so that the next one carries only changes.
     is_registered: bool,
     registering: Option<Registering>,
     cursor: Option<Cursor>,
@@ -72,7 +72,7 @@ impl Hub {
 
     /// Whether it has no subscribers, and the cluster knows that.
     pub(super) fn is_idle(&self) -> bool {
-        self.registering.is_none() && self.subscribers.are_none()
+        self.registering.is_none() && self.subscribers.is_empty()
     }
 
     pub(super) fn poll(&mut self, now: Duration) -> Option<(HubRequest, Call)> {
@@ -143,7 +143,7 @@ impl Hub {
         Some(Registering {
             transaction: registration.transaction(),
             poller: Poller::new(now, None),
-            is_last: self.subscribers.are_all_told(),
+            is_last: self.subscribers.is_clean(),
         })
     }
 
@@ -186,7 +186,7 @@ impl Hub {
     fn register_anew(&mut self) {
         self.is_registered = false;
         self.registering = None;
-        self.subscribers.tell_again();
+        self.subscribers.mark_all_dirty();
     }
 
     fn fail(&mut self, why: Dismissal) {

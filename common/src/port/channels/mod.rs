@@ -111,10 +111,10 @@ impl Subscriber {
         hub.waker.wake_by_ref();
     }
 
-    /// Takes what has come for the client.
+    /// Takes the client's pending output.
     ///
     /// # Errors
-    /// It gets nothing any more.
+    /// The subscriber was dropped.
     pub fn take(&self) -> Result<Mail, Dismissal> {
         self.channels.hub().subscribers.take(self.id)
     }

@@ -16,7 +16,7 @@ use crate::protocol::{Change, Topic};
 /// Most counts of one registration. With usual names, the leader runs it within one turn.
 const MOST_COUNTS: usize = 256;
 
-/// Why a subscriber gets nothing any more.
+/// Why a subscriber was dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Dismissal {
     /// Its mail has reached a bound.
@@ -35,7 +35,7 @@ pub enum Dismissal {
     NotUpgraded,
 }
 
-/// What has come for a client.
+/// The pending output of a subscriber.
 #[derive(Default, Debug)]
 pub struct Mail {
     /// Encoded messages and replies, which other clients may share.
@@ -52,7 +52,7 @@ pub struct Mail {
 pub(super) struct Client {
     pub(super) prefix: Bytes,
     pub(super) is_resp3: bool,
-    /// With those of its admitted change.
+    /// Its subscriptions, including those that are admitted and not confirmed yet.
     topics: BTreeSet<Topic>,
     mail: Mail,
     unread_bytes: usize,
@@ -91,8 +91,8 @@ impl Client {
 #[derive(Default)]
 struct Counts {
     all: BTreeMap<(TopicKind, Bytes), usize>,
-    /// Those that the cluster must be told.
-    untold: BTreeSet<(TopicKind, Bytes)>,
+    /// The counts that have changed since they were registered.
+    dirty: BTreeSet<(TopicKind, Bytes)>,
     /// The size of all subscriptions.
     bytes: usize,
 }
@@ -104,7 +104,7 @@ impl Counts {
         if count > 0 {
             self.all.insert(key.clone(), count);
         }
-        self.untold.insert(key);
+        self.dirty.insert(key);
         self.bytes = self.bytes.saturating_add_signed(more * topic.bytes().cast_signed());
     }
 }
@@ -167,30 +167,30 @@ impl Subscribers {
     }
 
     /// Whether there is no subscription, and nothing to register.
-    pub(super) fn are_none(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         let has_changes = !self.waiting.is_empty() || !self.admitted.is_empty();
-        self.counts.all.is_empty() && self.are_all_told() && !has_changes
+        self.counts.all.is_empty() && self.is_clean() && !has_changes
     }
 
-    pub(super) fn are_all_told(&self) -> bool {
-        self.counts.untold.is_empty()
+    pub(super) fn is_clean(&self) -> bool {
+        self.counts.dirty.is_empty()
     }
 
     /// The cluster has forgotten all counts.
-    pub(super) fn tell_again(&mut self) {
-        self.counts.untold = self.counts.all.keys().cloned().collect();
+    pub(super) fn mark_all_dirty(&mut self) {
+        self.counts.dirty = self.counts.all.keys().cloned().collect();
     }
 
     /// The counts for the next registration, if one is needed.
     pub(super) fn next_counts(&mut self) -> Option<Vec<(TopicKind, Bytes, usize)>> {
-        if self.admitted.is_empty() && self.counts.untold.len() <= MOST_COUNTS {
+        if self.admitted.is_empty() && self.counts.dirty.len() <= MOST_COUNTS {
             std::mem::take(&mut self.waiting).into_iter().for_each(|(id, it)| self.admit(id, it));
         }
-        if self.admitted.is_empty() && self.are_all_told() {
+        if self.admitted.is_empty() && self.is_clean() {
             return None;
         }
-        let Counts { all, untold, .. } = &mut self.counts;
-        let counts = std::iter::from_fn(|| untold.pop_first()).map(|key| {
+        let Counts { all, dirty, .. } = &mut self.counts;
+        let counts = std::iter::from_fn(|| dirty.pop_first()).map(|key| {
             let count = all.get(&key).copied().unwrap_or(0);
             (key.0, key.1, count)
         });

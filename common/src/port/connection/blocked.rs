@@ -37,7 +37,7 @@ impl<C: Codec> Connection<C> {
         self.blocked.as_mut()?.call.take()
     }
 
-    /// The answer to the last call that [is heard](Call::is_heard).
+    /// The answer to the last call that [wants one](Call::wants_answer).
     pub fn handle_answer(&mut self, now: Duration, finished: Finished) {
         if let Some(blocked) = &mut self.blocked {
             blocked.waiter.handle_answer(now, finished);
@@ -85,7 +85,7 @@ impl<C: Codec> Connection<C> {
         let unblocks = self.drain_unblocks();
         let may_read = self.may_read_ahead();
         let Blocked { waiter, call, counters } = &mut **self.blocked.as_mut()?;
-        self.is_watching = true;
+        self.is_parked = true;
         if call.is_some() {
             return Some(Step::Ask);
         }
@@ -118,7 +118,7 @@ impl<C: Codec> Connection<C> {
             WaiterStep::Done(reply) => {
                 self.is_eager = !waiter.has_waited();
                 let rest = stops.then(|| waiter.rest(now));
-                self.is_watching = false;
+                self.is_parked = false;
                 self.blocked = None;
                 match reply {
                     _ if self.ending.is_some() => {}

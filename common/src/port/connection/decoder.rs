@@ -29,13 +29,13 @@ pub(super) struct Decoder<C> {
     /// How the connection ends after these requests, if it does.
     pub(super) ending: Option<Ending>,
     /// A request that was decoded already, and begins the next batch.
-    held: Option<Held>,
+    deferred: Option<Deferred>,
     /// The client has sent a `shutdown`, and may do that.
     ends_process: bool,
 }
 
 /// A request that does not belong to the batch before it.
-struct Held {
+struct Deferred {
     request: Request,
     ids: Option<WriteIds>,
     bytes: usize,
@@ -57,7 +57,7 @@ impl<C: Codec> Decoder<C> {
             ids: WriteIds::default(),
             login: None,
             ending: None,
-            held: None,
+            deferred: None,
             ends_process: false,
         }
     }
@@ -65,7 +65,7 @@ impl<C: Codec> Decoder<C> {
     /// Whether a request is decoded, and not answered yet.
     #[inline]
     pub(super) fn has_requests(&self) -> bool {
-        !self.requests.is_empty() || self.held.is_some() || self.login.is_some()
+        !self.requests.is_empty() || self.deferred.is_some() || self.login.is_some()
     }
 
     /// Decodes complete requests, up to the size of a batch.
@@ -75,8 +75,8 @@ impl<C: Codec> Decoder<C> {
         if !self.codec.awaits_login() {
             self.codec.admit(config.value_limit());
         }
-        if let Some(held) = self.held.take()
-            && !self.add(held.request, held.ids, held.bytes)
+        if let Some(deferred) = self.deferred.take()
+            && !self.add(deferred.request, deferred.ids, deferred.bytes)
         {
             return;
         }
@@ -123,8 +123,8 @@ impl<C: Codec> Decoder<C> {
         if let Notice::LoggedIn | Notice::LoginFailed = notice {
             config.counters.logged_in(notice == Notice::LoggedIn);
         }
-        self.tell_codec(config);
-        if self.gate.has_missed_its_chance() {
+        self.publish_user(config);
+        if self.gate.must_close_after_login() {
             self.ending = Some(Ending::Lingering);
         }
         notice == Notice::LoginFailed
@@ -132,9 +132,9 @@ impl<C: Codec> Decoder<C> {
 
     /// Checks the decoded requests again, after a change of the rules.
     pub(super) fn check_again(&mut self, config: &PortConfig) {
-        self.tell_codec(config);
-        let held = self.held.as_mut().map(|held| &mut held.request);
-        for request in self.requests.iter_mut().chain(held) {
+        self.publish_user(config);
+        let deferred = self.deferred.as_mut().map(|deferred| &mut deferred.request);
+        for request in self.requests.iter_mut().chain(deferred) {
             if request.kind() != Kind::Local && !self.gate.permits(request) {
                 *request = self.codec.answer(Notice::NotPermitted, request.noreply());
             }
@@ -147,7 +147,7 @@ impl<C: Codec> Decoder<C> {
         self.ends_process
     }
 
-    fn tell_codec(&mut self, config: &PortConfig) {
+    fn publish_user(&mut self, config: &PortConfig) {
         if let Some(registration) = &self.registration {
             registration.client.set_user(self.gate.user());
         }
@@ -184,13 +184,13 @@ impl<C: Codec> Decoder<C> {
         (ids.session, ids.first_sequence, ids.again) == (self.ids.session, sequence, self.ids.again)
     }
 
-    /// Adds a request to this batch, or holds it for the next. Returns whether more may follow. A
+    /// Adds a request to this batch, or defers it to the next. Returns whether more may follow. A
     /// long request has a batch of its own.
     #[inline(always)]
     fn add(&mut self, request: Request, ids: Option<WriteIds>, bytes: usize) -> bool {
         let is_long = request.is_long();
         if !self.requests.is_empty() && (is_long || !self.continues_ids(ids.as_ref())) {
-            self.held = Some(Held { request, ids, bytes });
+            self.deferred = Some(Deferred { request, ids, bytes });
             return false;
         }
         if let Some(ids) = ids {

@@ -105,7 +105,7 @@ impl<C: Codec> Connection<C> {
     }
 
     #[cold]
-    pub(super) fn mind_drain(&mut self, now: Duration) {
+    pub(super) fn check_drain_deadline(&mut self, now: Duration) {
         let Some(draining) = &mut self.draining else { return };
         // A subscriber must notice that it may miss messages.
         draining.may_move &= self.subscribed.is_none();

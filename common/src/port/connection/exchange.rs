@@ -183,12 +183,12 @@ impl<C: Codec> Connection<C> {
         if self.has_input_ended || self.stops_at.is_some() || self.draining.is_some() {
             return self.end(Ending::Orderly);
         }
-        self.is_watching = true;
+        self.is_parked = true;
         Some(Step::Watch)
     }
 
     #[cold]
-    pub(super) fn mind_withheld(&mut self, now: Duration) {
+    pub(super) fn release_withheld(&mut self, now: Duration) {
         if let Some(replies) = self.pipeline.poll(now, self.has_more()) {
             self.queue(now, replies);
         }
@@ -199,7 +199,7 @@ impl<C: Codec> Connection<C> {
     fn deliver(&mut self, now: Duration, requests: &[Request], out: Replies, delivery: Delivery) {
         self.active_at = now;
         self.pipeline.batches += 1;
-        self.place_is_wanted = None;
+        self.permit_contended = None;
         // The time of a long `MULTI` goes on.
         self.held.half_sent.take_if(|_| self.decoder.codec.held_bytes() <= INITIAL_BYTES);
         match delivery {

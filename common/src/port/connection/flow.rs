@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
-use super::slow_clients::PATIENCE;
+use super::slow_clients::GRACE_PERIOD;
 use super::{Connection, Ending, Inbox, Outbox, Pipeline, Written};
 use crate::port::{INITIAL_BYTES, KEEP_BYTES};
 use crate::protocol::{Codec, Replies};
@@ -27,10 +27,10 @@ impl<C: Codec> Connection<C> {
         if self.exchange.is_out || self.has_input_ended {
             return false;
         }
-        if self.ending.is_none() && self.may_run() && !self.is_watching {
+        if self.ending.is_none() && self.may_run() && !self.is_parked {
             return self.inbox.is_starved() && !self.decoder.has_requests();
         }
-        (self.outbox.is_blocked || self.is_watching) && self.may_read_ahead()
+        (self.outbox.is_blocked || self.is_parked) && self.may_read_ahead()
     }
 
     /// The buffer to which the next bytes are appended.
@@ -44,7 +44,7 @@ impl<C: Codec> Connection<C> {
     pub fn handle_input(&mut self, now: Duration, bytes: usize) {
         let was_empty = self.inbox.is_starved() && self.inbox.input.len() == bytes;
         let was_idle = was_empty && !self.is_readable && !self.decoder.has_requests();
-        if was_idle && self.owes_nothing() {
+        if was_idle && self.has_no_output() {
             self.pipeline.end();
         }
         if let Some(draining) = &mut self.draining {
@@ -100,11 +100,11 @@ impl<C: Codec> Connection<C> {
     /// others wait.
     #[inline]
     pub fn may_write_at_once(&self) -> bool {
-        self.owes_nothing() && !self.withholds_for_drain()
+        self.has_no_output() && !self.withholds_for_drain()
     }
 
     #[inline]
-    fn owes_nothing(&self) -> bool {
+    fn has_no_output(&self) -> bool {
         self.outbox.is_empty()
             && self.pipeline.withheld_until.is_none()
             && !self.decoder.codec.is_muted()
@@ -122,15 +122,15 @@ impl<C: Codec> Connection<C> {
         self.inbox.is_starved().then(|| self.decoder.codec.missing_bytes(&self.inbox.input))
     }
 
-    /// Whether anybody can be this client, so that it gets little memory.
+    /// Whether the client has yet to log in. Until then it gets little memory.
     #[inline]
     pub(in crate::port) fn awaits_login(&self) -> bool {
         self.decoder.codec.awaits_login()
     }
 
-    /// The next request has a place among the large ones, for which others may wait.
-    pub(in crate::port) fn handle_place(&mut self, is_wanted: bool) {
-        if self.place_is_wanted.replace(is_wanted).is_none() {
+    /// The next request holds a permit to be read, for which others may wait.
+    pub(in crate::port) fn handle_permit(&mut self, is_contended: bool) {
+        if self.permit_contended.replace(is_contended).is_none() {
             self.held.half_sent = None;
         }
     }
@@ -152,7 +152,7 @@ impl<C: Codec> Connection<C> {
     }
 
     pub(super) fn has_room(&self) -> bool {
-        !self.is_over_its_bound() && !self.config.counters.is_short() && !self.awaits_login()
+        !self.is_over_its_bound() && !self.config.counters.is_over_budget() && !self.awaits_login()
     }
 
     fn is_over_its_bound(&self) -> bool {
@@ -167,23 +167,24 @@ impl<C: Codec> Connection<C> {
 
     /// Counts what is held for the client. Returns false if that has cut it off.
     #[inline]
-    pub(super) fn mind_memory(&mut self, now: Duration) -> bool {
-        let is_large = self.undecoded_bytes() > INITIAL_BYTES || self.place_is_wanted.is_some();
+    pub(super) fn account_memory(&mut self, now: Duration) -> bool {
+        let is_large = self.undecoded_bytes() > INITIAL_BYTES || self.permit_contended.is_some();
         if !is_large && self.outbox.is_empty() && self.inbox.backlog_bytes() == 0 {
             self.held.count(0);
             return true;
         }
-        let Some(ending) = self.judge_client(now, is_large) else { return true };
+        let Some(ending) = self.check_slow_client(now, is_large) else { return true };
         self.config.counters.cut_off_connections.add(1);
         self.abort(ending);
         false
     }
 
-    fn judge_client(&mut self, now: Duration, is_large: bool) -> Option<Ending> {
-        // A request that waits for its place is not the client's delay.
-        let lacks_place = self.missing_bytes() > Some(KEEP_BYTES) && self.place_is_wanted.is_none();
+    fn check_slow_client(&mut self, now: Duration, is_large: bool) -> Option<Ending> {
+        // A request that waits for its permit is not the client's delay.
+        let lacks_permit =
+            self.missing_bytes() > Some(KEEP_BYTES) && self.permit_contended.is_none();
         let is_half_sent =
-            is_large && self.inbox.is_starved() && self.wants_input() && !lacks_place;
+            is_large && self.inbox.is_starved() && self.wants_input() && !lacks_permit;
         let is_slow = is_half_sent || self.outbox.is_blocked;
         let undecoded = self.undecoded_bytes();
         let unread = self.outbox.held_bytes(self.config.counters.replaced_bytes());
@@ -196,12 +197,13 @@ impl<C: Codec> Connection<C> {
             false => self.held.progress(now, undecoded),
         };
         // Other clients change whether memory is short.
-        self.wake_at(now + PATIENCE);
-        if self.is_over_its_bound() && self.is_due(now, self.outbox.written_at + PATIENCE) {
+        self.wake_at(now + GRACE_PERIOD);
+        if self.is_over_its_bound() && self.is_due(now, self.outbox.written_at + GRACE_PERIOD) {
             return Some(Ending::OverItsBound);
         }
-        let is_short = self.config.counters.is_short() || self.place_is_wanted == Some(true);
-        (is_short && self.is_due(now, since + PATIENCE)).then_some(Ending::OverPortsBound)
+        let is_over_budget =
+            self.config.counters.is_over_budget() || self.permit_contended == Some(true);
+        (is_over_budget && self.is_due(now, since + GRACE_PERIOD)).then_some(Ending::OverPortsBound)
     }
 
     /// Ends the connection without its remaining replies.

@@ -24,7 +24,7 @@ impl<C: Codec> Connection<C> {
     /// `CLIENT UNBLOCK`, of a blocking command or a watch.
     pub(in crate::port) fn handle_unblock(&mut self, now: Duration, as_error: bool) {
         self.unblock(as_error);
-        if let Some(watch) = self.watch().filter(|_| self.is_watching) {
+        if let Some(watch) = self.watch().filter(|_| self.is_parked) {
             self.handle_watched(now, watch::encode(watch, &Ok(waiter::unblocked(as_error))));
         }
     }
@@ -35,14 +35,14 @@ impl<C: Codec> Connection<C> {
         self.decoder.codec.tally()
     }
 
-    /// Whether its [load](Connection::load) may be another than the default.
+    /// Whether its [load](Connection::load) may differ from the default.
     #[inline]
     pub(in crate::port) fn has_load(&self) -> bool {
-        self.is_watching || self.held.bytes() > 0
+        self.is_parked || self.held.bytes() > 0
     }
 
     pub(in crate::port) fn load(&self) -> Load {
-        let watches = self.is_watching && self.protocol == Protocol::Resp && self.watch().is_some();
+        let watches = self.is_parked && self.protocol == Protocol::Resp && self.watch().is_some();
         let has_buffers = self.held.bytes() > 0;
         let input_bytes = self.inbox.input.len() + self.inbox.backlog_bytes();
         Load {

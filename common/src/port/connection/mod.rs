@@ -48,7 +48,7 @@ use exchange::Exchange;
 use inbox::Inbox;
 use outbox::Outbox;
 use pipeline::Pipeline;
-use slow_clients::Held;
+use slow_clients::HeldBytes;
 use subscribed::Subscribed;
 
 pub use exchange::Delivery;
@@ -65,10 +65,10 @@ const STOP_WITHIN: Duration = Duration::from_millis(500);
 /// With a request of more bytes than this, a step of decoding may take many milliseconds.
 const LONG_DECODING_BYTES: usize = 2 * 1024 * 1024;
 
-/// What a connection needs next. It says the same again until that has happened.
+/// What a connection needs next. A poll returns the same step until it is done.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Nothing but IO, the return of its batch, other rules, or its [timeout](Connection::timeout).
+    /// Wait for IO, its batch, new access rules, or its [timeout](Connection::timeout).
     Wait,
     /// [Take](Connection::take_batch) a batch of so many bytes to the service.
     Call(usize),
@@ -112,13 +112,13 @@ pub struct Connection<C: Codec> {
     framing: Option<Arc<C::Framing>>,
     pipeline: Pipeline,
     outbox: Outbox,
-    held: Held,
+    held: HeldBytes,
     subscribed: Option<Box<Subscribed>>,
     waker: Waker,
     /// The cluster's settings are known to admit this client.
     is_confirmed: bool,
-    /// A watch or a blocking command waits, and the connection reads on.
-    is_watching: bool,
+    /// A watch, a blocking command or a subscription waits. The connection reads on meanwhile.
+    is_parked: bool,
     blocked: Option<Box<Blocked>>,
     /// The last blocking command did not have to wait, so the next probably need not either.
     is_eager: bool,
@@ -126,8 +126,8 @@ pub struct Connection<C: Codec> {
     is_readable: bool,
     /// The client will send no more.
     has_input_ended: bool,
-    /// The next request has a place among the large ones, and this says whether others wait for it.
-    place_is_wanted: Option<bool>,
+    /// Set while a large request holds a permit to be read: whether others wait for one.
+    permit_contended: Option<bool>,
     /// Since when the requests in the input wait.
     read_at: Duration,
     /// When the client last sent something or got a reply.
@@ -170,17 +170,17 @@ impl<C: Codec> Connection<C> {
             framing: None,
             pipeline,
             outbox: Outbox::default(),
-            held: Held::new(config.counters.clone()),
+            held: HeldBytes::new(config.counters.clone()),
             config,
             subscribed: None,
             waker: Waker::noop().clone(),
             is_confirmed: false,
-            is_watching: false,
+            is_parked: false,
             blocked: None,
             is_eager: false,
             is_readable: false,
             has_input_ended: false,
-            place_is_wanted: None,
+            permit_contended: None,
             read_at: Duration::ZERO,
             active_at: Duration::ZERO,
             login_at: None,
@@ -198,18 +198,18 @@ impl<C: Codec> Connection<C> {
     #[inline]
     pub fn poll(&mut self, now: Duration) -> Step {
         self.timeout = None;
-        self.is_watching = false;
+        self.is_parked = false;
         if self.pipeline.withheld_until.is_some() {
-            self.mind_withheld(now);
+            self.release_withheld(now);
         }
         if self.draining.is_some() {
-            self.mind_drain(now);
+            self.check_drain_deadline(now);
         }
         loop {
             let step = if self.exchange.is_out { Some(Step::Wait) } else { self.advance(now) };
             match step {
                 Some(step @ Step::Close(_)) => return step,
-                Some(step) if self.mind_memory(now) => return step,
+                Some(step) if self.account_memory(now) => return step,
                 _ => {}
             }
         }
@@ -380,9 +380,9 @@ impl<C: Codec> Connection<C> {
     #[cold]
     fn close(&mut self, now: Duration, ending: Ending) -> Step {
         let is_done = (self.outbox.is_empty() && self.pipeline.withheld_until.is_none())
-            || self.killed_at.is_some_and(|at| self.is_due(now, at + slow_clients::PATIENCE))
+            || self.killed_at.is_some_and(|at| self.is_due(now, at + slow_clients::GRACE_PERIOD))
             || (ending == Ending::Revoked
-                && self.is_due(now, self.outbox.since + slow_clients::PATIENCE));
+                && self.is_due(now, self.outbox.since + slow_clients::GRACE_PERIOD));
         if is_done { Step::Close(ending) } else { Step::Wait }
     }
 

@@ -10,19 +10,19 @@ use crate::port::{Counters, KEEP_BYTES};
 
 /// While memory is short, a client may take this long for the rest of a request, or for reading its
 /// replies.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The bytes that are held for one client. They count for its port until this is dropped.
-pub(super) struct Held {
+pub(super) struct HeldBytes {
     counters: Arc<Counters>,
     bytes: usize,
     /// When half a request had taken so much memory.
     pub(super) half_sent: Option<(Duration, usize)>,
 }
 
-impl Held {
+impl HeldBytes {
     pub(super) fn new(counters: Arc<Counters>) -> Self {
-        Held { counters, bytes: 0, half_sent: None }
+        HeldBytes { counters, bytes: 0, half_sent: None }
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -49,7 +49,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for HeldBytes {
     fn drop(&mut self) {
         self.count(0);
     }

@@ -69,11 +69,11 @@ impl<C: Codec> Connection<C> {
     /// client leaves. One that has only closed its own half gets the time of a request.
     #[cold]
     pub(super) fn await_change(&mut self, now: Duration) -> Option<Step> {
-        let is_deaf = self.has_input_ended || !self.may_read_ahead();
-        if is_deaf && self.is_due(now, self.read_at + self.config.answer_within) {
+        let cannot_read = self.has_input_ended || !self.may_read_ahead();
+        if cannot_read && self.is_due(now, self.read_at + self.config.answer_within) {
             return self.end(Ending::Orderly);
         }
-        self.is_watching = true;
+        self.is_parked = true;
         Some(Step::Wait)
     }
 
@@ -109,7 +109,8 @@ impl<C: Codec> Connection<C> {
             return;
         }
         let counters = &self.config.counters;
-        let most_bytes = if counters.is_short() { KEEP_BYTES } else { MAX_UNREAD_MESSAGE_BYTES };
+        let most_bytes =
+            if counters.is_over_budget() { KEEP_BYTES } else { MAX_UNREAD_MESSAGE_BYTES };
         if self.outbox.bytes() > most_bytes {
             return self.dismiss(now, Dismissal::Behind);
         }

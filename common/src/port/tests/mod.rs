@@ -31,7 +31,7 @@ use model::operation::{Operation, Outcome};
 
 use super::*;
 
-/// The batch of a [`way_back`], which must be finished.
+/// The batch of a [`return_channel`], which must be finished.
 fn returned(back: Returning) -> Finished {
     match pin!(back).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(finished) => finished,
@@ -41,7 +41,7 @@ fn returned(back: Returning) -> Finished {
 
 /// Answers a call as a service would.
 pub(super) fn finish(call: Call, answer: Result<Reply, Refusal>) -> Finished {
-    let (origin, back) = way_back();
+    let (origin, back) = return_channel();
     let mut batch = call.into_batch(origin);
     match answer {
         Ok(reply) => batch.responder(0).send(Response::Replied(&reply)),

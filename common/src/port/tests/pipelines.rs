@@ -94,7 +94,7 @@ impl Driven {
     /// Answers the next batch `after` some time, and refuses the requests at some positions.
     fn answer(&mut self, after: Duration, refused: std::ops::Range<usize>) {
         assert!(matches!(self.poll(), Step::Call(_)));
-        let (origin, back) = way_back();
+        let (origin, back) = return_channel();
         let mut batch = self.connection.take_batch(self.now, origin);
         for at in 0..batch.requests.len() {
             if refused.contains(&at) || batch.requests[at].kind() == Kind::Local {
@@ -220,7 +220,7 @@ fn time_behind_other_batches_counts_only_if_those_fail() {
         driven.answer(SECOND, refused);
         driven.connection.handle_written(driven.now, Written::All);
         assert!(matches!(driven.poll(), Step::Call(_)));
-        assert_eq!(driven.connection.take_batch(driven.now, way_back().0).waited, waited);
+        assert_eq!(driven.connection.take_batch(driven.now, return_channel().0).waited, waited);
     }
 }
 

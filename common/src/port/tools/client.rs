@@ -17,7 +17,7 @@ use crate::os::sync::locked;
 use crate::port::ClientAddress;
 use crate::protocol::ClientState;
 
-/// The part of a connection that each batch passes anyway.
+/// Reports a connection's last activity, from state that each batch updates anyway.
 pub(in crate::port) trait Active: Send + Sync {
     /// The time since the last request, and the last command of Redis.
     fn activity(&self) -> (Duration, Option<&'static str>);
@@ -74,7 +74,7 @@ impl User {
         self.scope == Scope::default()
     }
 
-    /// Names of clients and slow requests tell of keys, so those of others need the right to all keys.
+    /// Client names and slow requests reveal keys, so seeing other users' needs access to all keys.
     pub(super) fn sees(&self, other: &User) -> bool {
         self.scope.prefix.is_empty() || self.name == other.name
     }

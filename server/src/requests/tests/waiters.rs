@@ -59,7 +59,7 @@ impl World {
                 WaiterStep::Wait(_) => {}
                 WaiterStep::Call(call) => {
                     let answer = Answer::default();
-                    if call.is_heard() {
+                    if call.wants_answer() {
                         client.answer = answer.clone();
                     }
                     let batch = call.into_batch(Arc::new(answer));

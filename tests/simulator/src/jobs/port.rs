@@ -263,14 +263,14 @@ impl Socket {
 
     fn ask(&mut self) -> Result<Output, Violation> {
         let call = self.connection.take_call().expect("the step says so");
-        let is_heard = call.is_heard();
+        let wants_answer = call.wants_answer();
         let origin = Origin::new(&self.signal);
         let batch = call.into_batch(origin.clone());
         let pops = batch.requests.iter().any(Request::is_write);
         if pops && self.client.is_none() {
             return Err(Violation::new("no pop begins after a close", format!("{batch:?}")));
         }
-        if is_heard {
+        if wants_answer {
             self.out = Some((if pops { Purpose::Pop } else { Purpose::Poll }, origin));
         }
         Ok(Output::Call(batch.into()))
