@@ -1,17 +1,39 @@
 use std::net::{SocketAddr, UdpSocket};
+use std::pin::pin;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio::time::{self, Instant};
 
 use super::{Endpoint, Events, Lane, accept, address, endpoint, hello, key, start};
 use crate::quic::{ConnectError, KEEP_ALIVE_INTERVAL, Link, SILENCE_LIMIT};
 
-/// What the product promises: a restarted peer is talked to again within 200 ms. Debug builds on
-/// busy machines are slower.
-const PROMISE: Duration = Duration::from_millis(if cfg!(debug_assertions) { 10_000 } else { 200 });
+/// What the product promises: a restarted peer is talked to again within 200 ms.
+const PROMISE: Duration = Duration::from_millis(200);
 
 const RESTARTED: &str = "the peer no longer knows the link: it was restarted";
+
+/// Runs `work`, which must end within [`PROMISE`] on this runtime's clock. That clock moves one
+/// millisecond for at least ten real ones. So each timer that the survivor waits for counts in full,
+/// and a slow machine hardly counts.
+async fn within_promise<T>(what: &str, work: impl Future<Output = T>) -> T {
+    let clock = async {
+        for _ in 0..PROMISE.as_millis() {
+            // While a blocking task runs, a paused clock does not jump to the next timer.
+            let wait = || std::thread::sleep(Duration::from_millis(10));
+            tokio::task::spawn_blocking(wait).await.unwrap();
+            time::advance(Duration::from_millis(1)).await;
+        }
+    };
+    time::pause();
+    let done = tokio::select! {
+        done = work => done,
+        () = clock => panic!("{what} took more than {PROMISE:?}"),
+    };
+    time::resume();
+    done
+}
 
 /// An endpoint that can die without a word: its runtime is dropped with all
 /// its tasks, so that nothing is sent any more.
@@ -86,18 +108,16 @@ async fn exchange(link: &Link, events: &mut Events) {
     assert_eq!(events.frame().await, (Lane::Urgent, "ping".into()));
 }
 
-/// The survivor's old link ends, and a new one works, each within the promise.
+/// The survivor's old link ends, and a new one works, together within the promise.
 async fn survive(survivor: &Endpoint, old: &Link, mut events: Events, peer: SocketAddr) {
-    let begin = Instant::now();
-    old.send(Lane::Urgent, b"are you there?").unwrap();
-    assert_eq!(events.closed().await, RESTARTED);
-    let noticed = begin.elapsed();
-    let (link, _) = survivor.connect(peer).await.expect("the new process answers");
-    let mut events = start(&link);
-    exchange(&link, &mut events).await;
-    let works = begin.elapsed() - noticed;
-    assert!(noticed < PROMISE, "noticed after {noticed:?}");
-    assert!(works < PROMISE, "works after {works:?}");
+    within_promise("reconnecting", async {
+        old.send(Lane::Urgent, b"are you there?").unwrap();
+        assert_eq!(events.closed().await, RESTARTED);
+        let (link, _) = survivor.connect(peer).await.expect("the new process answers");
+        let mut events = start(&link);
+        exchange(&link, &mut events).await;
+    })
+    .await;
 }
 
 /// Dials a process that is killed, and comes back at its address by `restart`.
@@ -156,14 +176,15 @@ async fn all_peers_of_a_restarted_process_notice() {
     }
     process.kill();
     let process = Process::start(addr, None);
-    let begin = Instant::now();
-    for (link, _) in &links {
-        link.send(Lane::Urgent, b"are you there?").unwrap();
-    }
-    for (_, events) in &mut links {
-        assert_eq!(events.closed().await, RESTARTED);
-    }
-    assert!(begin.elapsed() < PROMISE, "after {:?}", begin.elapsed());
+    within_promise("noticing", async {
+        for (link, _) in &links {
+            link.send(Lane::Urgent, b"are you there?").unwrap();
+        }
+        for (_, events) in &mut links {
+            assert_eq!(events.closed().await, RESTARTED);
+        }
+    })
+    .await;
     process.kill();
 }
 
@@ -173,27 +194,23 @@ async fn a_peer_that_was_down_for_long_is_reached_once_it_is_up() {
     let process = Process::start(anywhere(), None);
     let addr = process.addr;
     process.kill();
-    // Down for longer than one connect lasts.
-    let reopened = tokio::task::spawn_blocking(move || {
-        std::thread::sleep(Duration::from_millis(1300));
-        (Process::start(addr, None), Instant::now())
-    });
-    let (mut link, mut failures) = (None, 0);
-    while link.is_none() {
-        match survivor.connect_with_timeout(addr, Duration::from_millis(600)).await {
-            Ok((connected, _)) => link = Some(connected),
-            Err(error) => {
-                assert!(matches!(error, ConnectError::Timeout { .. }), "{error}");
-                assert_eq!(error.retry_after(), Duration::ZERO);
-                failures += 1;
+    let mut dialling = pin!(async {
+        let mut failures = 0;
+        loop {
+            match survivor.connect_with_timeout(addr, Duration::from_millis(600)).await {
+                Ok(_) => return failures,
+                Err(error) => {
+                    assert!(matches!(error, ConnectError::Timeout { .. }), "{error}");
+                    assert_eq!(error.retry_after(), Duration::ZERO);
+                    failures += 1;
+                }
             }
         }
-    }
-    let connected = Instant::now();
-    assert!(failures > 0, "it was down");
-    let (process, up) = reopened.await.unwrap();
-    let waited = connected.saturating_duration_since(up);
-    assert!(waited < PROMISE, "connected {waited:?} after the peer was up");
+    });
+    // Down for longer than one connect lasts.
+    time::timeout(Duration::from_millis(1300), &mut dialling).await.expect_err("it is down");
+    let process = Process::start(addr, None);
+    assert!(within_promise("connecting", dialling).await > 0, "a connect has timed out");
     process.kill();
 }
 
@@ -204,21 +221,17 @@ async fn a_peer_that_wakes_up_late_gets_one_link_of_many_attempts() {
     let dialler = endpoint("dialler");
     let socket = super::socket();
     let addr = socket.local_addr().unwrap();
-    let begin = Instant::now();
-    let late = async {
-        // The attempts of this time wait in the socket.
-        tokio::time::sleep(Duration::from_millis(450)).await;
-        let late = Endpoint::new(socket, &key(), hello("late")).unwrap();
-        let link = accept(&late).await;
-        (late, link)
-    };
-    let (dialled, (late, accepted)) = tokio::join!(dialler.connect(addr), late);
+    let mut dialling = pin!(dialler.connect(addr));
+    // The attempts of this time wait in the socket.
+    assert!(time::timeout(Duration::from_millis(450), &mut dialling).await.is_err());
+    let late = Endpoint::new(socket, &key(), hello("late")).unwrap();
+    let both = async { tokio::join!(dialling, accept(&late)) };
+    let (dialled, accepted) = within_promise("connecting", both).await;
     let (link, _) = dialled.unwrap();
-    assert!(begin.elapsed() < Duration::from_millis(450) + PROMISE, "{:?}", begin.elapsed());
     let (mut here, _there) = (start(&link), start(&accepted.0));
     accepted.0.send(Lane::Control, b"welcome").unwrap();
     assert_eq!(here.frame().await.1, "welcome");
-    let more = tokio::time::timeout(PROMISE, late.accept()).await;
+    let more = time::timeout(SILENCE_LIMIT, late.accept()).await;
     assert!(more.is_err(), "one link");
     assert!(!link.is_closed());
     assert_eq!(warnings.take(), [""; 0]);
@@ -232,6 +245,9 @@ async fn a_peer_that_vanishes_is_noticed_by_silence() {
     let mut events = start(&link);
     exchange(&link, &mut events).await;
     process.kill();
+    // Once its last packets are read, only timers are left, and the clock can jump between them.
+    time::sleep(Duration::from_millis(1)).await;
+    time::pause();
     let begin = Instant::now();
     assert_eq!(events.closed().await, "nothing heard for 1000 ms");
     let noticed = begin.elapsed();
@@ -243,7 +259,7 @@ async fn a_peer_that_vanishes_is_noticed_by_silence() {
 async fn an_idle_link_stays_open() {
     let (a, b) = (endpoint("a"), endpoint("b"));
     let (dialled, accepted) = super::pair(&a, &b).await;
-    tokio::time::sleep(SILENCE_LIMIT * 3 / 2).await;
+    time::sleep(SILENCE_LIMIT * 3 / 2).await;
     let mut events = start(&accepted);
     dialled.send(Lane::Request, b"good morning").unwrap();
     assert_eq!(events.frame().await.1, "good morning");
