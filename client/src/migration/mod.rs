@@ -29,9 +29,10 @@ mod sentinel;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use common::os::sync::locked;
 use common::os::time::unix_ms;
 use model::operation::migration_mark;
 use tokio::sync::RwLock;
@@ -172,7 +173,7 @@ impl Migration {
         if let Some(failed_at) = failed_at {
             sleep_until(failed_at + AFTER_FAILURE).await;
         }
-        let changed = self.changed().take(unix_ms());
+        let changed = locked(&self.changed).take(unix_ms());
         let copied = match changed.has_everything() {
             true => self.copy_all().await,
             false => {
@@ -183,7 +184,7 @@ impl Migration {
         };
         *locked(&self.failed_at) = copied.is_err().then(Instant::now);
         if copied.is_err() {
-            self.changed().add(changed);
+            locked(&self.changed).add(changed);
         }
         copied
     }
@@ -240,7 +241,7 @@ impl Migration {
                 sleep(HOLD).await;
                 continue;
             };
-            if self.changed().is_flushing(unix_ms()) {
+            if locked(&self.changed).is_flushing(unix_ms()) {
                 drop(upstream);
                 sleep(HOLD).await;
                 continue;
@@ -302,14 +303,6 @@ impl Migration {
             Upstream::Nothing => Err(std::io::ErrorKind::NotConnected.into()),
         }
     }
-
-    fn changed(&self) -> MutexGuard<'_, DirtyKeys> {
-        locked(&self.changed)
-    }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Checks that clients can log in at the cluster as they do at the memcached, if they do so at all.

@@ -82,7 +82,7 @@ async fn serve(migration: &Migration, mut client: TcpStream) -> io::Result<()> {
             settle(&mut store).await;
         }
         if *upstream == Upstream::Memcached {
-            migration.changed().add(changed);
+            super::locked(&migration.changed).add(changed);
         }
         answered?;
         connected = Some((*upstream, store));

@@ -3,10 +3,11 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use common::cluster::status::NodeKind;
+use common::os::sync::locked;
 use tokio::time::{Instant, timeout_at};
 
 use super::hedge::first_good;
@@ -31,7 +32,7 @@ impl Discovery {
 
     /// The knowledge about servers. Hold it only briefly, never across an await.
     pub(crate) fn known(&self) -> MutexGuard<'_, KnownServers> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.known)
     }
 
     /// The servers to connect to, best first; empty if none is known. Looks them up, unless another

@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use common::os::sync::locked;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
@@ -59,13 +60,9 @@ impl Pool {
         self.places_to_wait.clone().try_acquire_owned().ok()
     }
 
-    fn idle(&self) -> MutexGuard<'_, Vec<Router>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The server of the connection that was used last.
     pub(crate) fn connected_to(&self) -> Option<SocketAddr> {
-        self.idle().last().and_then(Router::connected_to)
+        locked(&self.idle).last().and_then(Router::connected_to)
     }
 
     /// Waits for a free connection, up to half the deadline of a request. If it were all of it, then
@@ -75,7 +72,7 @@ impl Pool {
         let busy = || Error::Busy { connections: self.options.connections };
         let place = timeout(self.options.deadline / 2, self.places.acquire()).await;
         let place = place.map_err(|_| busy())?.map_err(|_| busy())?;
-        let idle = self.idle().pop();
+        let idle = locked(&self.idle).pop();
         let mut router = idle.unwrap_or_else(|| {
             Router::with_discovery(self.discovery.clone(), self.options.clone())
         });
@@ -100,6 +97,6 @@ impl DerefMut for Taken<'_> {
 
 impl Drop for Taken<'_> {
     fn drop(&mut self) {
-        self.pool.idle().extend(self.router.take());
+        locked(&self.pool.idle).extend(self.router.take());
     }
 }

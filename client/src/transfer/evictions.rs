@@ -3,7 +3,7 @@
 //! Its counter of evictions cannot tell: a cache may have evicted only older items, and a new leader
 //! counts anew. So the keys are put aside, and looked up at the end if the store may have evicted.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::batch::Batch;
 use super::entry::now;
@@ -13,6 +13,8 @@ use super::spool::{Spool, spool_failed};
 use crate::api::cluster::Cluster;
 use crate::connection::protocol::Listed;
 use crate::error::Error;
+
+use common::os::sync::locked;
 
 /// Expiries are exact to this many seconds.
 const INEXACT_S: u64 = 2;
@@ -90,7 +92,7 @@ impl Copied {
 
     fn note_in(&self, db: u8, key: &[u8], bytes: usize, expires: Option<u64>) {
         let Some(watched) = &self.0 else { return };
-        let mut watched = watched.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watched = locked(watched);
         watched.largest = watched.largest.max(bytes as u64);
         let listed = Listed { key: [&[db], key].concat(), bytes, expires };
         // That is no reason to end the copying.
@@ -101,7 +103,7 @@ impl Copied {
     pub(crate) async fn evicted(self, store: &Cluster) -> Result<u64, Error> {
         let Some(watched) = self.0 else { return Ok(0) };
         let (before, keys, largest) = {
-            let mut watched = watched.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut watched = locked(&watched);
             (watched.evictions_before, watched.keys.take(), watched.largest)
         };
         let memory = MemoryStats::of(store).await?;

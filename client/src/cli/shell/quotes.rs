@@ -6,6 +6,7 @@
 //! | `'a b'` | one word. Only `\'` is an escape |
 
 use common::os::terminal::escaped;
+use common::protocol::resp::quoted_byte;
 
 /// The words of a Redis command.
 pub(in crate::cli) fn words(mut line: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
@@ -30,37 +31,17 @@ fn take_quoted<'a>(
     word: &mut Vec<u8>,
 ) -> Result<&'a [u8], &'static str> {
     loop {
-        let (byte, rest) = match text {
+        let (byte, read) = match text {
             [] => return Err("a quote is not closed"),
             [end, rest @ ..] if *end == quote => {
                 let ends_word = rest.first().is_none_or(u8::is_ascii_whitespace);
                 return if ends_word { Ok(rest) } else { Err("a closing quote must end its word") };
             }
-            [b'\\', letter, rest @ ..] if quote == b'"' => unescape(*letter, rest),
-            [b'\\', byte @ b'\'', rest @ ..] | [byte, rest @ ..] => (*byte, rest),
+            _ => quoted_byte(text, quote),
         };
         word.push(byte);
-        text = rest;
+        text = &text[read..];
     }
-}
-
-/// The byte that `letter` stands for after a backslash, and the text after the escape.
-fn unescape(letter: u8, text: &[u8]) -> (u8, &[u8]) {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    if let (b'x', [high, low, rest @ ..]) = (letter, text)
-        && let Some((high, low)) = digit(high).zip(digit(low))
-    {
-        return ((high << 4 | low) as u8, rest);
-    }
-    let byte = match letter {
-        b'n' => b'\n',
-        b'r' => b'\r',
-        b't' => b'\t',
-        b'b' => 8,
-        b'a' => 7,
-        other => other,
-    };
-    (byte, text)
 }
 
 /// The bytes as one word that a terminal can show, and that [`words`] reads back.

@@ -39,8 +39,8 @@ fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t'..=b'\r')
 }
 
-/// The byte that the start of `text` stands for, and the length of that start.
-fn quoted_byte(text: &[u8], quote: u8) -> (u8, usize) {
+/// Reads one byte or escape of a nonempty `text` in quotes. Returns the byte and the length read.
+pub fn quoted_byte(text: &[u8], quote: u8) -> (u8, usize) {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
     if let (b'"', [b'\\', b'x', high, low, ..]) = (quote, text)
         && let Some((high, low)) = digit(high).zip(digit(low))

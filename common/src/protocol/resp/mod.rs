@@ -47,6 +47,7 @@ mod tests;
 
 pub(crate) use detect::{ARRAY, is_resp};
 pub use dispatch::Resp;
+pub use inline::quoted_byte;
 pub(crate) use saved::put_command;
 pub(crate) use scan::{Popped, are_writes_refused, has_failure, without_try_again};
 pub use sentinel::SentinelView;

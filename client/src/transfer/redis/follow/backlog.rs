@@ -5,8 +5,9 @@
 
 use std::fs::File;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
+use common::os::sync::locked;
 use model::collections::packing::{put_bytes, put_number, take_bytes, take_number};
 use tokio::sync::Notify;
 
@@ -62,12 +63,12 @@ pub(super) struct Backlog {
 impl Backlog {
     /// A snapshot takes the place of everything before it.
     pub(super) fn begin(&self, snapshot: File, offset: u64) {
-        *self.lock() = Waiting { snapshot: Some((snapshot, offset)), units: None };
+        *locked(&self.waiting) = Waiting { snapshot: Some((snapshot, offset)), units: None };
         self.has_grown.notify_one();
     }
 
     pub(super) fn push(&self, unit: &Unit) -> io::Result<()> {
-        self.lock().units.get_or_insert_with(Spool::new).push_bytes(&unit.encode())?;
+        locked(&self.waiting).units.get_or_insert_with(Spool::new).push_bytes(&unit.encode())?;
         self.has_grown.notify_one();
         Ok(())
     }
@@ -75,10 +76,6 @@ impl Backlog {
     /// Waits until it has grown, and takes all of it.
     pub(super) async fn take(&self) -> Waiting {
         self.has_grown.notified().await;
-        std::mem::take(&mut self.lock())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut locked(&self.waiting))
     }
 }
