@@ -180,13 +180,7 @@ impl Batch {
 
     /// A batch that returns to nobody. Its replies stay in `out`.
     pub fn unheard(requests: Vec<Request>) -> Self {
-        struct Nobody;
-
-        impl Finish for Nobody {
-            fn finish(&self, _: Finished) {}
-        }
-
-        Batch::new(requests, BytesMut::new(), 0, Arc::new(Nobody))
+        Batch::new(requests, BytesMut::new(), 0, return_channel().0)
     }
 
     /// The same batch with ids from the client.

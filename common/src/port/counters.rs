@@ -247,16 +247,6 @@ impl Counters {
         }
     }
 
-    /// The time that processors have spent in the program; zero before the first measurement.
-    pub fn user_time(&self) -> Duration {
-        Duration::from_micros(self.user_us.get())
-    }
-
-    /// The time that processors have spent in the system for the program.
-    pub fn system_time(&self) -> Duration {
-        Duration::from_micros(self.system_us.get())
-    }
-
     /// Whether slow clients take more memory than they may.
     pub(super) fn is_over_budget(&self) -> bool {
         self.buffer_bytes() > self.max_buffer_bytes()
@@ -270,11 +260,6 @@ impl Counters {
     /// Whether clients must log in.
     pub fn needs_login(&self) -> bool {
         self.needs_login.get() != 0
-    }
-
-    /// Whether clients may end the process.
-    pub fn allows_shutdown(&self) -> bool {
-        self.allows_shutdown.get() != 0
     }
 
     /// Whether everybody on other hosts who reaches the port can read and write everything.

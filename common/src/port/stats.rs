@@ -4,8 +4,6 @@
 //! Each name has memcached's meaning, as far as that exists here. The rest, such as moved slabs, is
 //! 0.
 
-use std::time::Duration;
-
 use model::response::{Response, Statistics};
 
 use super::Responder;
@@ -129,8 +127,8 @@ impl Stats<'_> {
             let known = known.iter().chain(&totals).find(|(known, _)| *known == name);
             match (name, known) {
                 ("version", _) => out.put(name, VERSION_REPLY.split_at(8).1),
-                ("rusage_user", _) => out.put(name, seconds(connections.user_time())),
-                ("rusage_system", _) => out.put(name, seconds(connections.system_time())),
+                ("rusage_user", _) => out.put(name, seconds(connections.user_us.get())),
+                ("rusage_system", _) => out.put(name, seconds(connections.system_us.get())),
                 (_, Some((_, value))) => out.put(name, value),
                 (_, None) => out.put(name, self.counts.named(name)),
             }
@@ -149,7 +147,7 @@ impl Stats<'_> {
         let yes_or_no = |is| if is { "yes" } else { "no" };
         let needs_login = yes_or_no(self.connections.needs_login());
         for (name, value) in [
-            ("shutdown_command", yes_or_no(self.connections.allows_shutdown())),
+            ("shutdown_command", yes_or_no(self.connections.allows_shutdown.get() != 0)),
             ("num_threads", &self.connections.threads().max(1).to_string()),
             ("stat_key_prefix", ":"),
             ("detail_enabled", "no"),
@@ -225,8 +223,8 @@ impl Stats<'_> {
     }
 }
 
-fn seconds(time: Duration) -> String {
-    format!("{}.{:06}", time.as_secs(), time.subsec_micros())
+fn seconds(micros: u64) -> String {
+    format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000)
 }
 
 #[cfg(test)]

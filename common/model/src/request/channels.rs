@@ -10,11 +10,10 @@
 
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
-use crate::limits::DEFAULT_MAX_VALUE_BYTES;
 use crate::operation::TopicKind;
-use crate::transaction::{ReplyForm, Transaction, put_single};
+use crate::transaction::Transaction;
 
 /// The subscribers of a port stop counting if one leader has had no poll from it for this long.
 pub const LEASE: Duration = Duration::from_secs(5);
@@ -54,8 +53,6 @@ pub fn dropping(port: &[u8], value: &[u8]) -> Transaction {
 }
 
 pub(super) fn transaction(words: &[impl AsRef<[u8]>]) -> Transaction {
-    let mut body = BytesMut::new();
-    put_single(0, words.iter().map(AsRef::as_ref), &mut body);
-    Transaction::new(body.freeze(), ReplyForm::Packed, DEFAULT_MAX_VALUE_BYTES)
+    super::watch::transaction(0, &Vec::from_iter(words.iter().map(AsRef::as_ref)))
         .expect("it is small and well-formed")
 }
