@@ -101,7 +101,7 @@ def main() -> None:
     if sys.argv[1:]:
         sys.exit(__doc__)
     move = [ROOT / "tests/clients/run_move"]
-    subprocess.run(move, env={**os.environ, "STORE": STORE}, check=True)
+    subprocess.run(move, env={**os.environ, "STORE_PROGRAMS": str(Path(STORE).parent)}, check=True)
     print()
     systems.enter_own_network()
     with tempfile.TemporaryDirectory(prefix="bench.") as folder, source(Path(folder)) as valkey:

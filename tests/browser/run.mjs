@@ -2,14 +2,14 @@
 // Opens the dashboard of a running cluster in Chromium, on a phone and on a desk, light and dark;
 // shows it states of other clusters, kills the leader, browses keys, and administers the cluster.
 //
-//   tests/browser/install && tests/browser/run.mjs
+//   cargo build-shipped && tests/browser/install && tests/browser/run.mjs
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 
 import { root, withBrowser } from "./browser.mjs";
 import { checkCollections } from "./collections.mjs";
@@ -19,6 +19,7 @@ import { DESK, PHONE, checkLook, choose, open, rowOf } from "./page.mjs";
 import { checkQueues } from "./queues.mjs";
 import { checkStates } from "./shown.mjs";
 
+const PROGRAMS = resolve(process.env.STORE_PROGRAMS ?? join(root, "target/release"));
 const MOST_BYTES = 200 * 1024;
 const TOKEN = "0123456789abcdef";
 
@@ -26,20 +27,15 @@ const TOKEN = "0123456789abcdef";
 async function withCluster(work) {
   const folder = mkdtempSync(join(tmpdir(), "store-browser-"));
   const run = (program) => (...words) =>
-    execFileSync(join(root, "target/debug", program), words, { cwd: folder, encoding: "utf8" });
+    execFileSync(join(PROGRAMS, program), words, { cwd: folder, encoding: "utf8" });
   const store = run("store");
   writeFileSync(join(folder, "token"), TOKEN);
   // Other tests use what is below 127.250.
   const ip = `127.250.${process.pid % 250}.${1 + ((process.pid >> 8) % 250)}`;
-  let said;
   try {
-    said = store("up", "--ip", ip, "--http-token-file", "token");
+    const said = store("up", "--ip", ip, "--http-token-file", "token");
     const client = (...words) => run("client")("--lb", `${ip}:5002`, ...words);
     await work({ store, client, ip, url: said.match(/http:\S+/)[0] });
-  } catch (error) {
-    if (said !== undefined || error.status !== 3) throw error;
-    // The new cluster had no leader in time, so the gate may repeat this (.ci/attempt).
-    process.exitCode = 75;
   } finally {
     store("down");
     rmSync(folder, { recursive: true });

@@ -13,7 +13,6 @@ import shutil
 import signal
 import socket
 import subprocess
-import sys
 import tempfile
 import time
 from pathlib import Path
@@ -26,10 +25,11 @@ ADDRESSES = (
 
 
 def build():
-    """The program as the tests build it, so that nothing is built twice."""
-    command = "cargo test -q --workspace --locked --features s3,otlp --no-run --test tidy".split()
-    subprocess.run(command, cwd=ROOT, check=True)
-    return ROOT / "target" / "debug" / "store"
+    """The program under test: that in the folder $STORE_PROGRAMS, or else a release build."""
+    if folder := os.environ.get("STORE_PROGRAMS"):
+        return Path(folder).resolve() / "store"
+    subprocess.run(["cargo", "build-shipped", "-q"], cwd=ROOT, check=True)
+    return ROOT / "target" / "release" / "store"
 
 
 class Original:
@@ -86,22 +86,6 @@ def kill(pid):
     os.close(node)
 
 
-class OutOfReach(RuntimeError):
-    """A command of `store` has ended with exit code 3."""
-
-
-@contextlib.contextmanager
-def before_any_check(cluster):
-    """Starts a cluster. If it has no leader in time, the gate may repeat the suite (.ci/attempt)."""
-    with contextlib.ExitStack() as stack:
-        try:
-            stack.enter_context(cluster)
-        except OutOfReach as error:
-            print(error, file=sys.stderr)
-            sys.exit(os.EX_TEMPFAIL)
-        yield cluster
-
-
 class Cluster:
     """A load balancer and its servers, in the background, on a folder that ends with them."""
 
@@ -119,12 +103,11 @@ class Cluster:
 
     def store(self, *words):
         command = [self.program, *words]
-        # Users' machines have more cores and connections, so workers serve their clients.
-        place = {"cwd": self.folder.name, "env": {"STORE_WORKERS_ONLY": "1", **os.environ}}
+        # The default on four cores. On two, no connection would be served by a worker.
+        place = {"cwd": self.folder.name, "env": {"STORE_THREADS": "3", **os.environ}}
         done = subprocess.run(command, capture_output=True, text=True, **place)
         if done.returncode:
-            kind = OutOfReach if done.returncode == 3 else RuntimeError
-            raise kind(f"{' '.join(map(str, command))}:\n{done.stdout}{done.stderr}")
+            raise RuntimeError(f"{' '.join(map(str, command))}:\n{done.stdout}{done.stderr}")
         return done.stdout
 
     def __enter__(self):
