@@ -22,6 +22,9 @@ const RUNS: u64 = 300;
 /// The first seeds for the search for each planted bug.
 const FIRST_SEEDS: [u64; 5] = [1, 10_001, 20_001, 30_001, 40_001];
 
+/// The name that switches no bug on.
+const NO_BUG: &str = "none";
+
 /// Plays clusters on virtual time, with faults, and checks everything they do
 #[derive(Parser)]
 #[command(name = "cargo simulate", bin_name = "cargo simulate")]
@@ -36,7 +39,8 @@ struct Arguments {
     #[arg(long)]
     minutes: Option<f64>,
     /// Plant a bug, and stop at the first seed that finds it. With several, separated by commas, or
-    /// `all`: look for each from five first seeds, and print a table
+    /// `all`: look for each from five first seeds, and print a table. With `none`: play the
+    /// build that has the bugs, with all of them switched off
     #[arg(long, value_name = "NAME")]
     bug: Option<String>,
     /// List the bugs that can be planted
@@ -111,6 +115,7 @@ fn simulate(arguments: &Arguments) -> Result<bool, String> {
         let arguments = std::env::args_os().skip(1);
         return run_mutant(&mut workshop()?, name, arguments.chain(["--mutated=hunt".into()]));
     }
+    let name = if name == NO_BUG { "" } else { name };
     let is_planted = !name.is_empty();
     let options = Options {
         faults: arguments.faults.unwrap_or(FaultSet::ALL),
@@ -310,7 +315,7 @@ fn run_mutant(
     name: &str,
     arguments: impl Iterator<Item = OsString>,
 ) -> Result<bool, String> {
-    if !Mutant::all(&mutants::root())?.iter().any(|mutant| mutant.name == name) {
+    if name != NO_BUG && !Mutant::all(&mutants::root())?.iter().any(|mutant| mutant.name == name) {
         return Err(format!("there is no bug `{name}`: `cargo simulate --list-bugs` names them"));
     }
     let status = workshop.simulator(name)?.args(arguments).status();
