@@ -12,6 +12,7 @@ mod imports;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use patch::Mutant;
 
@@ -139,6 +140,7 @@ const ROOMS: &[&str] = &[
     ".ci/",
     ".cargo/",
     "README.md",
+    "CONTRIBUTING.md",
     "LICENSE",
     "Cargo.toml",
     "Cargo.lock",
@@ -146,28 +148,27 @@ const ROOMS: &[&str] = &[
     ".gitignore",
 ];
 
-/// Files that a build or a run creates.
-const NOT_OURS: &[&str] = &["target", "tests/raft_bench/target", ".git", "store-data"];
-
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// All files of the repository, relative to its root.
+/// All files of the repository, relative to its root: those that Git tracks. In a copy without Git,
+/// those in the rooms.
 fn files() -> Vec<(String, PathBuf)> {
+    let root = &root();
+    let listed = Command::new("git").args(["ls-files", "-z"]).current_dir(root).output();
+    let tracked = String::from_utf8(listed.map(|it| it.stdout).unwrap_or_default()).unwrap();
+    let names = match tracked.is_empty() {
+        true => ROOMS.to_vec(),
+        false => tracked.split_terminator('\0').collect(),
+    };
+    let mut paths: Vec<_> = names.iter().map(|name| root.join(name)).collect();
     let mut files = Vec::new();
-    let mut folders = vec![root()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).unwrap() {
-            let path = entry.unwrap().path();
-            let name = path.strip_prefix(root()).unwrap().display().to_string();
-            if NOT_OURS.contains(&name.as_str()) {
-                continue;
-            }
-            match path.is_dir() {
-                true => folders.push(path),
-                false => files.push((name, path)),
-            }
+    while let Some(path) = paths.pop() {
+        if path.is_file() {
+            files.push((path.strip_prefix(root).unwrap().display().to_string(), path));
+        } else if path.is_dir() && !path.ends_with("target") {
+            paths.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
         }
     }
     files.sort();
@@ -349,7 +350,7 @@ fn links_in_documents_lead_somewhere() {
     let mut dead = Vec::new();
     for (name, path) in files() {
         let is_page = name.starts_with("docs/") && name.ends_with(".md");
-        if !is_page && name != "README.md" {
+        if !is_page && !["README.md", "CONTRIBUTING.md"].contains(&name.as_str()) {
             continue;
         }
         let own = path.file_name().unwrap().to_str().unwrap();

@@ -39,6 +39,9 @@ impl Mutant {
         let mut mutants = Vec::new();
         for entry in fs::read_dir(&folder).map_err(unread)? {
             let path = entry.map_err(unread)?.path();
+            if path.extension().is_none_or(|extension| extension != "patch") {
+                continue;
+            }
             let name = path.file_stem().unwrap_or_default().to_string_lossy();
             let text = fs::read_to_string(&path).map_err(unread)?;
             mutants.push(Mutant::parse(&name, &text).map_err(|why| format!("{name}: {why}"))?);
