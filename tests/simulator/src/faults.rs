@@ -28,7 +28,7 @@ pub enum Fault {
     LinkLoss,
     /// A host crashes: writes that were not synced are lost or torn.
     Crash,
-    /// The leader crashes.
+    /// The leader crashes, also between the parts of a series.
     CrashLeader,
     /// All hosts crash at once, as in a power cut.
     CrashAll,

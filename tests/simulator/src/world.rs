@@ -392,6 +392,7 @@ impl World {
         self.check_history(host);
         self.check_digest(host);
         self.check_work(host);
+        self.crash_within_series(host);
         self.settle_with_lbs(host);
         if let Some(ending) = self.out.ended.take() {
             self.ended(host, &ending);
