@@ -17,7 +17,7 @@
 //! evict      35 up_to:u64 key, at least one; in format 3 also those of other databases
 //! configure  36 a `settings::Change` as JSON
 //! effects    37 those of a transaction, as in common/model/src/transaction; from format 3 on
-//! part       38 number:u32 is_last:u8 effects: see `keystore/apply/series.rs`; from format 4 on
+//! part       38 number:u32 is_last:u8 effects: see `keystore/dataset/series.rs`; from format 4 on
 //! format 0   48 operation
 //! ```
 //!
@@ -80,7 +80,7 @@ pub enum Action<'a> {
     },
     /// Only moves the time, so that items expire even without writes.
     Clock,
-    /// Removes items to make room. The leader has chosen them: see `keystore/removal/eviction.rs`.
+    /// Removes items to make room. The leader has chosen them: see `keystore/dataset/eviction.rs`.
     Evict {
         /// The last entry that was applied at the choice. What a later one has stored stays.
         up_to: u64,

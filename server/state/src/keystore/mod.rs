@@ -27,14 +27,13 @@
 //! `apply` ignores the memory limit. The leader asks
 //! [`Keystore::has_room`] before it proposes a write.
 
-mod apply;
 mod checkpoint;
-mod cluster;
-mod history;
+mod dataset;
+mod feeds;
+mod indexes;
 mod items;
+mod machine;
 mod read;
-mod removal;
-mod ring;
 pub mod sessions;
 #[cfg(test)]
 mod tests;
@@ -47,33 +46,38 @@ use model::settings::{ClusterSettings, KeyspaceEvents};
 use model::transaction::Size;
 
 use crate::command::{Action, Command};
-use apply::rules::Changing;
-use checkpoint::digest::Digest;
-use history::Prepared;
+use dataset::digest::Digest;
+use dataset::eviction::Eviction;
+use dataset::expiry::{Expiry, Hidden};
+use dataset::lookup::found;
+use dataset::rules::Changing;
+use feeds::history::Prepared;
+use indexes::deadlines::Deadlines;
+use indexes::fields::ExpiringFields;
+use indexes::locks::Locks;
+use indexes::longest::Longest;
+use indexes::miss_reasons::MissReasons;
+use indexes::removals::Removals;
+use indexes::script_cache::ScriptCache;
+use items::budget::Budget;
+use items::garbage::Garbage;
 use items::item::Item;
 use items::table::Table;
-use read::longest::Longest;
-use read::lookup::found;
-use removal::budget::Budget;
-use removal::deadlines::Deadlines;
-use removal::eviction::Eviction;
-use removal::expiry::{Expiry, Hidden};
-use removal::fields::ExpiringFields;
-use removal::garbage::Garbage;
-use removal::locks::Locks;
-use removal::miss_reasons::MissReasons;
-use removal::removals::Removals;
-use removal::script_cache::ScriptCache;
-use removal::tombstones::Tombstones;
+use items::tombstones::Tombstones;
 use sessions::{Known, Sessions};
 
-pub use apply::format0;
-pub use apply::lookahead::Lookahead;
 pub use checkpoint::frozen::{Frozen, Kept};
 pub use checkpoint::loading::Restorer;
-pub use cluster::program::Program;
-pub use cluster::settings::encode as encode_settings;
-pub use history::{Excerpt, Gap, History};
+pub use checkpoint::program::Program;
+pub use checkpoint::settings::encode as encode_settings;
+pub use dataset::eviction::{Evicted, Victims};
+pub use dataset::expiry::{Alive, Reclaimed};
+pub use dataset::format0;
+pub use dataset::limits::KeystoreLimits;
+pub use dataset::lookup::AsWritten;
+pub use feeds::history::{Excerpt, Gap, History};
+pub use feeds::ring::Ring;
+pub use items::budget::{Share, Work};
 pub use items::hash::KeyHasher;
 pub use items::index::{common_prefix, index_key};
 pub use items::sums::Sum;
@@ -82,13 +86,8 @@ pub use model::limits::ITEM_OVERHEAD_BYTES;
 pub use model::operation::ItemView;
 pub use model::response::PREFETCH_KEYS;
 pub use read::listing::{ItemListing, Listing, Page};
-pub use read::lookup::AsWritten;
+pub use read::lookahead::Lookahead;
 pub use read::view::View;
-pub use removal::budget::{Share, Work};
-pub use removal::eviction::{Evicted, Victims};
-pub use removal::expiry::{Alive, Reclaimed};
-pub use removal::limits::KeystoreLimits;
-pub use ring::Ring;
 
 /// The result of [`Keystore::apply`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -156,7 +155,7 @@ pub struct Keystore {
     last_skipped: u64,
     /// A requested digest that is not complete yet.
     digest: Option<Digest>,
-    series: apply::series::Series,
+    series: dataset::series::Series,
     sessions: Sessions,
     settings: Arc<ClusterSettings>,
     /// What `settings` say. Each write asks for it.
@@ -174,7 +173,7 @@ pub struct Keystore {
     kept: Arc<AtomicU64>,
     /// The number of random numbers that commands have drawn.
     draws: AtomicU64,
-    program: cluster::program::Part,
+    program: checkpoint::program::Part,
 }
 
 impl Keystore {
@@ -217,7 +216,7 @@ impl Keystore {
             removals: Removals::default(),
             last_skipped: 0,
             digest: None,
-            series: apply::series::Series::default(),
+            series: dataset::series::Series::default(),
             sessions,
             settings: Arc::default(),
             keyspace_events: KeyspaceEvents::default(),
@@ -229,7 +228,7 @@ impl Keystore {
             is_begun: false,
             kept,
             draws: AtomicU64::new(0),
-            program: cluster::program::Part::default(),
+            program: checkpoint::program::Part::default(),
         }
     }
 
@@ -296,7 +295,7 @@ impl Keystore {
             Known::Forgotten => Applied::Forgotten,
         };
         self.position.skips =
-            apply::effects::skips_with(self.position.skips, self.applied(), command);
+            machine::apply::skips_with(self.position.skips, self.applied(), command);
         self.last_skipped = self.applied();
         Some(skipped)
     }

@@ -34,9 +34,9 @@
 //!           has all events as revision:u64 number:u32, then events as described in
 //!           `common/model/src/operation/event.rs`; none in a backup
 //! kind 8    the effects of one part of an unfinished series, from version 4 on: see
-//!           `keystore/apply/series.rs`
+//!           `keystore/dataset/series.rs`
 //! kind 9    earlier versions of hashes, behind the history, from version 4 on: see
-//!           `keystore/history/hashes.rs`
+//!           `keystore/feeds/history/hashes.rs`
 //! kind 10   a piece of the ring, from version 4 on: a place as in kind 7, then messages
 //!           as in `common/model/src/operation/message.rs`; none in a backup
 //! kind 3    footer: blocks before it:u64 items:u64 contents:u64 digest:u64;

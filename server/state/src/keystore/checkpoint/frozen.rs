@@ -7,13 +7,13 @@ use bytes::Bytes;
 use model::operation::ItemView;
 use model::settings::ClusterSettings;
 
-use crate::keystore::history::History;
+use crate::keystore::dataset::expiry::{Alive, Hidden};
+use crate::keystore::feeds::history::History;
 use crate::keystore::items::hash::KeyHasher;
 use crate::keystore::items::item::Item;
 use crate::keystore::items::sums::Sum;
 use crate::keystore::items::table::{Group, SHARDS_PER_GROUP, group_of};
-use crate::keystore::removal::expiry::{Alive, Hidden};
-use crate::keystore::removal::tombstones::Tombstones;
+use crate::keystore::items::tombstones::Tombstones;
 use crate::keystore::sessions::Sessions;
 use crate::keystore::{Keystore, Position, Ring};
 

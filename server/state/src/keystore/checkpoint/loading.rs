@@ -3,17 +3,17 @@
 use collections::{Entries, Tree};
 use model::operation::SCRIPTS_DB;
 
+use crate::keystore::dataset::expiry::Expiry;
+use crate::keystore::indexes::deadlines::Deadlines;
+use crate::keystore::indexes::fields::ExpiringFields;
+use crate::keystore::indexes::locks::Locks;
+use crate::keystore::indexes::longest::Longest;
+use crate::keystore::indexes::removals::Removals;
+use crate::keystore::indexes::script_cache::ScriptCache;
 use crate::keystore::items::hash::KeyHasher;
 use crate::keystore::items::item::Item;
 use crate::keystore::items::sums::{Sum, Sums};
 use crate::keystore::items::table::{GROUPS, Shard, Table, group_of, in_db, shard_of};
-use crate::keystore::read::longest::Longest;
-use crate::keystore::removal::deadlines::Deadlines;
-use crate::keystore::removal::expiry::Expiry;
-use crate::keystore::removal::fields::ExpiringFields;
-use crate::keystore::removal::locks::Locks;
-use crate::keystore::removal::removals::Removals;
-use crate::keystore::removal::script_cache::ScriptCache;
 use crate::keystore::{Keystore, KeystoreLimits, Position};
 
 /// Collects the items of some groups. Several restorers can work in parallel, each on its own

@@ -1,5 +1,6 @@
-//! The whole state at one entry: frozen, loaded, or as a digest.
+//! The whole state at one entry.
 
-pub(super) mod digest;
 pub(super) mod frozen;
 pub(super) mod loading;
+pub(super) mod program;
+pub(super) mod settings;

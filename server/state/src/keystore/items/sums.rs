@@ -7,7 +7,7 @@ use model::operation::ALL_DATABASES;
 use model::transaction::Size;
 
 use super::item::Item;
-use crate::keystore::removal::garbage::Garbage;
+use crate::keystore::items::garbage::Garbage;
 
 /// The sums over some items.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

@@ -1,6 +1,6 @@
 //! The keystore as requests read it.
 
 pub(super) mod listing;
-pub(super) mod longest;
-pub(super) mod lookup;
+pub(super) mod lookahead;
+pub(super) mod unapplied;
 pub(super) mod view;

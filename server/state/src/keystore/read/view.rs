@@ -11,11 +11,11 @@ use model::transaction::{
     Edit, Effect, Effects, Facts, HistorySummary, Measured, Size, Source, Spliced, Stored,
 };
 
-use crate::keystore::apply::unapplied::Keyed;
+use crate::keystore::dataset::expiry::Expiry;
 use crate::keystore::items::hash;
 use crate::keystore::items::item::Item;
 use crate::keystore::items::table::SHARDS;
-use crate::keystore::removal::expiry::Expiry;
+use crate::keystore::read::unapplied::Keyed;
 use crate::keystore::{Keystore, Lookahead};
 
 /// Cursors have at most so many bits, so that JavaScript's numbers can hold them.

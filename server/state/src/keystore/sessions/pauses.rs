@@ -35,7 +35,7 @@ impl Keystore {
 
     /// Takes the pause before an entry off the age of all sessions. Call it before the clock moves.
     #[inline]
-    pub(in crate::keystore) fn discount_pause(&mut self, stamp: Stamp) {
+    pub(crate) fn discount_pause(&mut self, stamp: Stamp) {
         let pause_ms = self.uncounted_ms(stamp);
         if pause_ms > 0 {
             for slot in self.sessions.table.values_mut() {

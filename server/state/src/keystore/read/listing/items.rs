@@ -5,7 +5,7 @@ use model::operation::{Event, EventId, EventKind, ItemView};
 use model::request::watch::{ListItems, Page};
 
 use super::SLOTS_PER_PAGE;
-use crate::keystore::history::event_value;
+use crate::keystore::feeds::history::event_value;
 use crate::keystore::items::table::Table;
 use crate::keystore::{Frozen, Keystore, index_key};
 

@@ -21,7 +21,7 @@ use scan::Scan;
 use walk::Walk;
 
 pub use items::ItemListing;
-pub(in crate::keystore) use scan::Listed;
+pub(crate) use scan::Listed;
 
 /// Freezing the keystore for a page takes about as long as examining this many slots.
 const SLOTS_PER_PAGE: usize = 256;

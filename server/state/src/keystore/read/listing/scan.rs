@@ -32,7 +32,7 @@ pub(super) struct Scan {
 
 /// An item, ordered by its key.
 #[derive(Clone)]
-pub(in crate::keystore) struct Listed(pub(in crate::keystore) Item);
+pub(crate) struct Listed(pub(crate) Item);
 
 impl Ord for Listed {
     fn cmp(&self, other: &Self) -> Ordering {

@@ -70,7 +70,7 @@ impl History {
     }
 
     /// A copy that begins after the last gap, because a checkpoint cannot hold one.
-    pub(in crate::keystore) fn after_gaps(&self) -> History {
+    pub(crate) fn after_gaps(&self) -> History {
         let mut history = self.clone();
         if let Some(gap) = std::mem::take(&mut history.gaps).last() {
             history.sealed.retain(|segment| segment.last > gap.last);

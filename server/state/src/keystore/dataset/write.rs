@@ -11,9 +11,9 @@ use model::transaction::Spliced;
 use super::rules::{Changing, Place};
 use super::series::splice_work_bytes;
 use crate::keystore::Keystore;
+use crate::keystore::dataset::expiry::BYTES_PER_SLOT;
 use crate::keystore::items::item::{self, Head, Item};
 use crate::keystore::items::sums::Sum;
-use crate::keystore::removal::expiry::BYTES_PER_SLOT;
 
 impl Changing for Keystore {
     #[inline(always)]

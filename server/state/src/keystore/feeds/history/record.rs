@@ -14,7 +14,7 @@ impl History {
     /// Records that an item was stored at the time of `stamp`, or has got another deadline. `was_shown`
     /// says whether its key had an item that clients saw.
     #[inline(always)]
-    pub(in crate::keystore) fn stored(
+    pub(crate) fn stored(
         &mut self,
         (kind, item): (EventKind, ItemView<'_>),
         stamp: Stamp,
@@ -42,7 +42,7 @@ impl History {
     }
 
     /// Records that an item is gone, or those of a prefix.
-    pub(in crate::keystore) fn removed(&mut self, kind: EventKind, db: u8, key: &[u8]) {
+    pub(crate) fn removed(&mut self, kind: EventKind, db: u8, key: &[u8]) {
         if db < DATABASES {
             self.push(Event::new(kind, db, key));
         }
@@ -68,11 +68,11 @@ impl Keystore {
     }
 
     /// Takes over that size from the keystore that this one replaces.
-    pub(in crate::keystore) fn inherit_history_limit(&mut self, old: &Keystore) {
+    pub(crate) fn inherit_history_limit(&mut self, old: &Keystore) {
         self.limit_history(old.history.own_limit_bytes);
     }
 
-    pub(in crate::keystore) fn configure_history(&mut self) {
+    pub(crate) fn configure_history(&mut self) {
         self.prepared = None;
         self.history.offset = self.settings.get(REVISION_OFFSET).unwrap_or(0);
         if self.history.oldest.revision < self.history.offset {

@@ -11,7 +11,7 @@ use model::operation::{
 };
 use model::settings::{Class, KeyspaceEvents};
 
-use super::rules::Changing;
+use crate::keystore::dataset::rules::Changing;
 use crate::keystore::items::item::Item;
 use crate::keystore::{Keystore, Ring};
 

@@ -23,8 +23,8 @@ use model::operation::{DATABASES, EventKind, SCRIPTS_DB, any_packed_keys, pack_a
 use model::response::Prefetcher;
 use model::settings::{Class, EvictionPolicy};
 
-use super::deadlines::Due;
 use super::expiry::BYTES_PER_SLOT;
+use crate::keystore::indexes::deadlines::Due;
 use crate::keystore::items::item::Item;
 use crate::keystore::items::table::SHARDS;
 use crate::keystore::{Keystore, Share};

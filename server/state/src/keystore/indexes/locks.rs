@@ -14,7 +14,7 @@ use std::ops::Bound::{Included, Unbounded};
 use model::operation::{EventKind, ItemView, LOCK_SUFFIX, NewValue};
 
 use crate::keystore::Keystore;
-use crate::keystore::apply::rules::Changing;
+use crate::keystore::dataset::rules::Changing;
 use crate::keystore::items::item::Item;
 use crate::keystore::items::sums::Sum;
 

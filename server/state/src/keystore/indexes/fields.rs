@@ -13,7 +13,7 @@ use collections::types::FieldDeadlines;
 use model::operation::{ItemView, NewValue};
 
 use crate::keystore::Keystore;
-use crate::keystore::apply::rules::{Changing, Place};
+use crate::keystore::dataset::rules::{Changing, Place};
 use crate::keystore::items::item::Item;
 
 /// Items are named by the hashes of their keys.
@@ -87,7 +87,7 @@ impl Keystore {
     }
 
     /// Moves the deadlines of the fields of a living hash, if it has any.
-    pub(super) fn postpone_fields(&mut self, Place { key, hash, .. }: Place<'_>, by_ms: u64) {
+    pub(crate) fn postpone_fields(&mut self, Place { key, hash, .. }: Place<'_>, by_ms: u64) {
         let Some(old) = self.find_item(hash, key).cloned() else { return };
         let Some(tree) = old.field_deadlines().map(|it| it.postponed(by_ms)) else { return };
         let head = ItemView { tree: Some(&tree), ..old.view() };

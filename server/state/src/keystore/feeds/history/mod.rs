@@ -24,12 +24,12 @@ use bytes::Bytes;
 use model::limits::{DEFAULT_HISTORY_BYTES, DEFAULT_MAX_VALUE_BYTES};
 use model::operation::{Event, EventId, EventKind, Events};
 
-use crate::keystore::removal::garbage::Garbage;
+use crate::keystore::items::garbage::Garbage;
 
-pub(super) use expiries::Prepared;
+pub(crate) use expiries::Prepared;
 pub use gaps::Gap;
 use hashes::Versions;
-pub(super) use hashes::event_value;
+pub(crate) use hashes::event_value;
 pub use read::Excerpt;
 
 /// The size of a segment, unless the history is small or an event is large. A read searches the
@@ -62,11 +62,11 @@ pub struct History {
     limit_bytes: u64,
     /// The limit while the cluster has none.
     own_limit_bytes: u64,
-    pub(super) versions: Versions,
+    pub(crate) versions: Versions,
     /// Whether the cluster's format has deferred events.
-    pub(super) defers_hashes: bool,
+    pub(crate) defers_hashes: bool,
     /// The event of a larger tree of fields has no value.
-    pub(super) most_hash_bytes: usize,
+    pub(crate) most_hash_bytes: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -171,7 +171,7 @@ impl History {
 
     /// The next events belong to the entry at `index`.
     #[inline]
-    pub(super) fn begin(&mut self, index: u64) {
+    pub(crate) fn begin(&mut self, index: u64) {
         self.next = EventId { revision: self.revision_of(index), number: 0 };
         self.versions.added_bytes = 0;
     }
@@ -184,7 +184,7 @@ impl History {
 
     /// Gives an event the next id, and adds it.
     #[inline(always)]
-    pub(super) fn push(&mut self, event: Event<'_>) {
+    pub(crate) fn push(&mut self, event: Event<'_>) {
         if self.limit_bytes == 0 || self.next <= self.oldest {
             return self.lose();
         }
@@ -198,7 +198,7 @@ impl History {
     }
 
     /// An event of the current entry is not recorded. So nothing up to its end can be read.
-    pub(super) fn lose(&mut self) {
+    pub(crate) fn lose(&mut self) {
         if self.bytes() > 0 {
             (self.sealed, self.open) = Default::default();
         }

@@ -54,7 +54,7 @@ impl History {
 impl Keystore {
     /// What `XINFO STREAM` tells. It examines no more than a history of the default size, in some
     /// milliseconds.
-    pub(in crate::keystore) fn history_summary(&self, db: u8, prefix: &[u8]) -> HistorySummary {
+    pub(crate) fn history_summary(&self, db: u8, prefix: &[u8]) -> HistorySummary {
         let history = &self.history;
         let poll = EventsPoll {
             db,

@@ -17,7 +17,7 @@
 //!   own time.
 //!
 //! Items that were deleted by their prefix are hidden by
-//! [`Tombstones`](super::tombstones::Tombstones), and count in the sums until they are swept.
+//! [`Tombstones`](crate::keystore::items::tombstones::Tombstones), and count in the sums until they are swept.
 
 use std::sync::Arc;
 
@@ -25,13 +25,13 @@ use model::operation::{ALL_DATABASES, EXPIRY_STEP_MS, EventKind, SCRIPTS_DB, Sta
 use model::response::Missing;
 use model::version::COLLECTIONS;
 
-use super::tombstones::Tombstones;
-use crate::keystore::apply::rules::{Changing, Place};
-use crate::keystore::apply::write::keep;
-use crate::keystore::checkpoint::digest::Digest;
+use crate::keystore::dataset::digest::Digest;
+use crate::keystore::dataset::rules::{Changing, Place};
+use crate::keystore::dataset::write::keep;
 use crate::keystore::items::item::Item;
 use crate::keystore::items::sums::{Sum, Sums};
 use crate::keystore::items::table::{SHARDS, Swept};
+use crate::keystore::items::tombstones::Tombstones;
 use crate::keystore::{Keystore, Share};
 
 /// Hashing this many bytes takes about as long as examining an item.

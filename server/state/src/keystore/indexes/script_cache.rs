@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use model::operation::{CACHED_SCRIPT, SCRIPTS_DB, pack_any_key};
 
-use super::garbage::Garbage;
+use crate::keystore::items::garbage::Garbage;
 use crate::keystore::items::item::Item;
 use crate::keystore::{Keystore, Victims};
 

@@ -25,12 +25,12 @@ use model::operation::{ALL_DATABASES, EventKind, ItemView, NewValue, Stamp, any_
 use model::settings::{ClusterSettings, KeyspaceEvents};
 use model::transaction::Spliced;
 
-use super::effects::skips_with;
-use super::rules::{Changing, Place, Transacting};
 use super::unapplied::{Changed, Keyed, Unapplied, WriteId};
 use crate::command::{Action, Command, change_of};
 use crate::keystore::Keystore;
+use crate::keystore::dataset::rules::{Changing, Place, Transacting};
 use crate::keystore::items::item::{Head, Item};
+use crate::keystore::machine::apply::skips_with;
 use crate::keystore::sessions::Known;
 
 /// What was applied is dropped when the lookahead has doubled, and grown by this many bytes.

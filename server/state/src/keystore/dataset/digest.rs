@@ -13,7 +13,7 @@ use crate::keystore::items::hash;
 use crate::keystore::items::item::Item;
 use crate::keystore::items::sums::Sum;
 use crate::keystore::items::table::SHARDS;
-use crate::keystore::removal::tombstones::Tombstones;
+use crate::keystore::items::tombstones::Tombstones;
 use crate::keystore::{Keystore, Position};
 
 /// A digest that is not complete yet.

@@ -19,8 +19,8 @@ use model::operation::Outcome;
 use model::transaction::{Edit, Effect, Effects, Reply};
 use model::version::TRANSACTIONS;
 
-use super::rules::{Changing, Transacting};
 use crate::command::{Command, RequestId};
+use crate::keystore::dataset::rules::{Changing, Transacting};
 use crate::keystore::items::hash;
 use crate::keystore::{Applied, Keystore};
 

@@ -16,16 +16,16 @@ use model::settings::KeyspaceEvents;
 
 use super::History;
 use crate::command::Command;
-use crate::keystore::apply::notifications::notify_expired;
+use crate::keystore::feeds::notifications::notify_expired;
+use crate::keystore::indexes::deadlines::Due;
 use crate::keystore::read::listing::Listed;
-use crate::keystore::removal::deadlines::Due;
 use crate::keystore::{Keystore, Ring, Share};
 
 /// Each expiry takes two steps of this cost: one finds its item, and one records its event.
 const SLOTS_PER_STEP: usize = 4;
 
 /// The history with some of the expiries of the next entry.
-pub(in crate::keystore) struct Prepared {
+pub(crate) struct Prepared {
     history: History,
     /// Only if there are notifications.
     ring: Option<Ring>,
@@ -140,7 +140,7 @@ impl Keystore {
     /// Records the expiry of the items whose deadlines the clock is about to pass on its way to
     /// `clock_ms`.
     #[cold]
-    pub(in crate::keystore) fn record_expiries(&mut self, clock_ms: u64) {
+    pub(crate) fn record_expiries(&mut self, clock_ms: u64) {
         if let Some(prepared) = self.take_prepared(self.applied(), clock_ms) {
             let Prepared { mut history, ring, mut expiries } = *prepared;
             if let Some(ring) = ring {

@@ -1,0 +1,5 @@
+//! Events and messages.
+
+pub(super) mod history;
+pub(super) mod notifications;
+pub(super) mod ring;

@@ -1,0 +1,3 @@
+//! Applies entries.
+
+pub(super) mod apply;
