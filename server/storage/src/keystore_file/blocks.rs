@@ -2,13 +2,14 @@
 
 use std::io::Read;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use model::operation::EventId;
-use model::settings::ClusterSettings;
+
 use model::transaction::Effects;
 use state::keystore::sessions::Sessions;
-use state::keystore::{Alive, History, KeyHasher, Position, Ring, Sum};
+use state::keystore::{Alive, History, KeyHasher, Position, Ring, Sections, Sum};
 
 use super::{
     BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, HISTORY, KeystoreFileError, MAGIC,
@@ -58,7 +59,7 @@ fn take_start(mut body: Bytes, version: u32) -> Option<Start> {
     body.is_empty().then_some(Start { position, hasher, meta })
 }
 
-fn take_place(body: &mut &[u8]) -> Option<EventId> {
+fn take_event_id(body: &mut &[u8]) -> Option<EventId> {
     Some(EventId { revision: body.try_get_u64_le().ok()?, number: body.try_get_u32_le().ok()? })
 }
 
@@ -98,13 +99,8 @@ pub(super) struct Blocks<'a, R> {
     /// Number of blocks read.
     pub(super) number: u64,
     pub(super) digest: u64,
-    /// The sessions, if their block was read.
-    pub(super) sessions: Option<Sessions>,
-    pub(super) settings: ClusterSettings,
-    /// The pieces so far of the history.
-    pub(super) history: Option<History>,
-    pub(super) ring: Option<Ring>,
-    pub(super) parts: Vec<Bytes>,
+    pub(super) sections: Sections,
+    has_sessions: bool,
     /// The pieces so far of a program's state.
     pub(super) program: BytesMut,
     /// `Some` if the file has format 0: the block of its sessions, which the next one completes.
@@ -113,22 +109,8 @@ pub(super) struct Blocks<'a, R> {
 
 impl<'a, R: Read> Blocks<'a, R> {
     pub(super) fn new(path: &'a Path, file: R, size: u64) -> Self {
-        let (sessions, settings, history, program, format0) = Default::default();
-        Blocks {
-            path,
-            file,
-            size,
-            at: 0,
-            number: 0,
-            digest: 0,
-            sessions,
-            settings,
-            history,
-            ring: None,
-            parts: Vec::new(),
-            program,
-            format0,
-        }
+        let (at, number, digest, sections, has_sessions, program, format0) = Default::default();
+        Blocks { path, file, size, at, number, digest, sections, has_sessions, program, format0 }
     }
 
     /// Reads the blocks before the items.
@@ -159,16 +141,42 @@ impl<'a, R: Read> Blocks<'a, R> {
         Sessions::decode(&format0::sessions(old, uses)?)
     }
 
-    /// Takes a piece of the history, and returns whether it is valid.
-    fn restore_history(&mut self, mut body: &[u8]) -> Option<bool> {
-        let oldest = take_place(&mut body)?;
-        Some(self.history.get_or_insert_with(|| History::after(oldest)).restore(body))
-    }
-
-    /// The same for a piece of the ring.
-    fn restore_ring(&mut self, mut body: &[u8]) -> Option<bool> {
-        let oldest = take_place(&mut body)?;
-        Some(self.ring.get_or_insert_with(|| Ring::after(oldest)).restore(body))
+    /// Adds a block to the sections. The error says what is wrong with it.
+    fn take_section(&mut self, block: &Block) -> Result<(), &'static str> {
+        let Sections { settings, history, ring, parts, .. } = &mut self.sections;
+        let mut body = &block.body[..];
+        match block.kind {
+            SESSIONS if self.has_sessions => return Err("its sessions come twice"),
+            kind if kind == SESSIONS || (kind == format0::USES && block.is_format0) => {
+                self.sections.sessions =
+                    self.sessions_with(block).ok_or("these are no sessions")?;
+                self.has_sessions = true;
+            }
+            SETTINGS => {
+                *settings =
+                    Arc::new(serde_json::from_slice(body).or(Err("these are no settings"))?);
+            }
+            HISTORY => {
+                take_event_id(&mut body)
+                    .filter(|id| history.get_or_insert_with(|| History::after(*id)).restore(body))
+                    .ok_or("these are no events")?;
+            }
+            VERSIONS => {
+                let is_valid = history.as_mut().is_some_and(|it| it.restore_versions(body));
+                is_valid.then_some(()).ok_or("these are no versions of hashes")?;
+            }
+            MESSAGES => {
+                take_event_id(&mut body)
+                    .filter(|id| ring.get_or_insert_with(|| Ring::after(*id)).restore(body))
+                    .ok_or("these are no messages")?;
+            }
+            PART if Effects::decode(body).is_none() => return Err("these are no effects"),
+            PART => parts.push(Bytes::copy_from_slice(body)),
+            PROGRAM => self.program.extend_from_slice(body),
+            POSITION => return Err("its position comes twice"),
+            _ => return Err("there is no such kind of block"),
+        }
+        Ok(())
     }
 
     /// Handles a block without items. `number` and `digest` are of the blocks before it. Returns
@@ -180,61 +188,21 @@ impl<'a, R: Read> Blocks<'a, R> {
         digest: u64,
     ) -> Result<Option<Footer>, KeystoreFileError> {
         self.check(&block)?;
-        match block.kind {
-            FOOTER => {
-                let footer = take_footer(&block.body);
-                let Some([_, items, contents, _]) =
-                    footer.filter(|footer| (footer[0], footer[3]) == (count, digest))
-                else {
-                    let what = "the footer does not match what is before it";
-                    return Err(self.damaged(&block, what));
-                };
-                if self.at != self.size {
-                    return Err(self.damaged(&block, "there are bytes behind the footer"));
-                }
-                Ok(Some(Footer { items, contents, block }))
-            }
-            SESSIONS if self.sessions.is_some() => {
-                Err(self.damaged(&block, "its sessions come twice"))
-            }
-            kind if kind == SESSIONS || (kind == format0::USES && block.is_format0) => {
-                self.sessions = self.sessions_with(&block);
-                match self.sessions {
-                    None => Err(self.damaged(&block, "these are no sessions")),
-                    Some(_) => Ok(None),
-                }
-            }
-            SETTINGS => {
-                let settings = serde_json::from_slice(&block.body);
-                self.settings =
-                    settings.map_err(|_| self.damaged(&block, "these are no settings"))?;
-                Ok(None)
-            }
-            HISTORY => match self.restore_history(&block.body) {
-                Some(true) => Ok(None),
-                Some(false) | None => Err(self.damaged(&block, "these are no events")),
-            },
-            VERSIONS => match self.history.as_mut().map(|it| it.restore_versions(&block.body)) {
-                Some(true) => Ok(None),
-                Some(false) | None => Err(self.damaged(&block, "these are no versions of hashes")),
-            },
-            MESSAGES => match self.restore_ring(&block.body) {
-                Some(true) => Ok(None),
-                Some(false) | None => Err(self.damaged(&block, "these are no messages")),
-            },
-            PART => {
-                Effects::decode(&block.body)
-                    .ok_or_else(|| self.damaged(&block, "these are no effects"))?;
-                self.parts.push(Bytes::copy_from_slice(&block.body));
-                Ok(None)
-            }
-            PROGRAM => {
-                self.program.extend_from_slice(&block.body);
-                Ok(None)
-            }
-            POSITION => Err(self.damaged(&block, "its position comes twice")),
-            _ => Err(self.damaged(&block, "there is no such kind of block")),
+        if block.kind != FOOTER {
+            self.take_section(&block).map_err(|what| self.damaged(&block, what))?;
+            return Ok(None);
         }
+        let footer = take_footer(&block.body);
+        let Some([_, items, contents, _]) =
+            footer.filter(|footer| (footer[0], footer[3]) == (count, digest))
+        else {
+            let what = "the footer does not match what is before it";
+            return Err(self.damaged(&block, what));
+        };
+        if self.at != self.size {
+            return Err(self.damaged(&block, "there are bytes behind the footer"));
+        }
+        Ok(Some(Footer { items, contents, block }))
     }
 
     /// Returns the version.

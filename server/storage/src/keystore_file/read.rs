@@ -93,17 +93,9 @@ pub fn read_from<R: Read>(
             (Err(error), Ok(_)) => return Err(error),
             (_, Err(flaw)) => return Err(KeystoreFileError::damaged(path, flaw.offset, flaw.what)),
         };
-        let mut keystore = Restorer::finish(start.hasher, start.position, parts);
-        keystore.restore_sessions(blocks.sessions.take().unwrap_or_default());
-        if let Some(history) = blocks.history.take() {
-            keystore.restore_history(history);
-        }
-        if let Some(ring) = blocks.ring.take() {
-            keystore.restore_ring(ring);
-        }
-        keystore.restore_parts(std::mem::take(&mut blocks.parts));
-        keystore.restore_settings(std::mem::take(&mut blocks.settings));
-        keystore.restore_program(std::mem::take(&mut blocks.program).freeze());
+        let mut sections = std::mem::take(&mut blocks.sections);
+        sections.program = std::mem::take(&mut blocks.program).freeze();
+        let keystore = Keystore::restored(start.hasher, start.position, parts, sections);
         let found = keystore.position().sum;
         if found.items != footer.items || found.items != start.position.sum.items {
             return Err(blocks.damaged(&footer.block, "there are more or fewer items than it says"));

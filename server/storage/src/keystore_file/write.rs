@@ -8,7 +8,7 @@ use bytes::BufMut;
 use common::os::files::FileSystem as _;
 use model::collections::{Totals, Tree};
 use model::operation::EventId;
-use state::keystore::{Frozen, History, Kept, encode_settings};
+use state::keystore::{Frozen, History, Kept, Sections, encode_settings};
 
 use super::{
     BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, HISTORY, ITEMS, MAGIC, MESSAGES,
@@ -200,30 +200,20 @@ fn stream<W: Write>(
     put_membership(&mut out.buffer, &meta.membership);
     out.end(begin)?;
 
-    if !frozen.sessions().is_empty() {
-        let begin = out.begin(SESSIONS);
-        frozen.sessions().encode(&mut out.buffer);
-        out.end(begin)?;
+    let Sections { sessions, settings, history, ring, parts, program } = &frozen.sections;
+    if !sessions.is_empty() {
+        out.block(SESSIONS, |out| sessions.encode(out))?;
     }
-
-    if let Some(settings) = encode_settings(frozen.settings()) {
-        let begin = out.begin(SETTINGS);
-        out.buffer.put_slice(&settings);
-        out.end(begin)?;
+    if let Some(json) = encode_settings(settings) {
+        out.block(SETTINGS, |out| out.put_slice(&json))?;
     }
-
-    let program = frozen.program().chunks(BLOCK_BYTES).map(|piece| (PROGRAM, piece));
-    for (kind, piece) in program.chain(frozen.parts().iter().map(|part| (PART, &part[..]))) {
-        let begin = out.begin(kind);
-        out.buffer.put_slice(piece);
-        out.end(begin)?;
-    }
-
-    if let Some(history) = frozen.history().filter(|_| version >= 3) {
+    program.chunks(BLOCK_BYTES).try_for_each(|it| out.block(PROGRAM, |out| out.put_slice(it)))?;
+    parts.iter().try_for_each(|part| out.block(PART, |out| out.put_slice(part)))?;
+    if let Some(history) = history.as_ref().filter(|_| version >= 3) {
         out.history(history)?;
     }
-    for piece in frozen.ring().pieces() {
-        out.piece(MESSAGES, frozen.ring().oldest(), piece)?;
+    if let Some(ring) = ring {
+        ring.pieces().try_for_each(|piece| out.piece(MESSAGES, ring.oldest(), piece))?;
     }
     let (mut items, mut contents) = (0, 0u64);
     for (number, group) in frozen.without_history().into_groups() {
@@ -245,12 +235,8 @@ fn stream<W: Write>(
         let (index, applied) = (meta.index, position.sum.contents);
         return Err(WriteError::Contents { index, applied, found: contents });
     }
-    let (blocks, digest) = (out.blocks, out.digest);
-    let begin = out.begin(FOOTER);
-    for number in [blocks, items, contents, digest] {
-        out.buffer.put_u64_le(number);
-    }
-    out.end(begin)?;
+    let footer = [out.blocks, items, contents, out.digest];
+    out.block(FOOTER, |out| footer.into_iter().for_each(|number| out.put_u64_le(number)))?;
     out.flush()?;
     let written = Written { bytes: out.bytes, items };
     Ok((out.file, written))
@@ -270,6 +256,12 @@ struct Blocks<'a, W> {
 }
 
 impl<W: Write> Blocks<'_, W> {
+    fn block(&mut self, kind: u32, body: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
+        let begin = self.begin(kind);
+        body(&mut self.buffer);
+        self.end(begin)
+    }
+
     fn header(&mut self, version: u32) {
         let mut header = Vec::with_capacity(HEADER_BYTES);
         header.put_slice(MAGIC);
@@ -328,9 +320,7 @@ impl<W: Write> Blocks<'_, W> {
             self.piece(HISTORY, history.oldest(), piece)?;
         }
         for piece in history.version_pieces() {
-            let begin = self.begin(VERSIONS);
-            self.buffer.put_slice(piece);
-            self.end(begin)?;
+            self.block(VERSIONS, |out| out.put_slice(piece))?;
         }
         Ok(())
     }

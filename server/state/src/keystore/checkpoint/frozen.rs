@@ -7,15 +7,14 @@ use bytes::Bytes;
 use model::operation::ItemView;
 use model::settings::ClusterSettings;
 
-use crate::keystore::dataset::expiry::{Alive, Hidden};
-use crate::keystore::feeds::history::History;
-use crate::keystore::items::hash::KeyHasher;
-use crate::keystore::items::item::Item;
-use crate::keystore::items::sums::Sum;
-use crate::keystore::items::table::{Group, SHARDS_PER_GROUP, group_of};
-use crate::keystore::items::tombstones::Tombstones;
+use crate::keystore::dataset::Dataset;
+
+use crate::keystore::feeds::{History, Ring};
+use crate::keystore::items::{
+    Alive, Group, Hidden, Item, KeyHasher, Keyspace, Position, SHARDS_PER_GROUP, Sum, Tombstones,
+    group_of,
+};
 use crate::keystore::sessions::Sessions;
-use crate::keystore::{Keystore, Position, Ring};
 
 /// The keystore at one instant. It is cheap to make, and can move to another thread.
 ///
@@ -29,40 +28,41 @@ pub struct Frozen {
     tombstones: Arc<Tombstones>,
     /// Whether the sums are exactly those of the visible items.
     is_settled: bool,
-    sessions: Sessions,
-    parts: Vec<Bytes>,
-    history: Option<History>,
-    ring: Ring,
-    settings: Arc<ClusterSettings>,
+    /// The state besides the items.
+    pub sections: Sections,
     hasher: KeyHasher,
     kept: Kept,
+}
+
+/// What a checkpoint has besides its position and its items.
+#[derive(Clone, Default)]
+pub struct Sections {
+    /// The table of sessions.
+    pub sessions: Sessions,
+    /// The cluster's settings.
+    pub settings: Arc<ClusterSettings>,
+    /// The newest events, unless they were left out.
+    pub history: Option<History>,
+    /// The newest messages, unless they were left out.
+    pub ring: Option<Ring>,
+    /// The encoded effects of an unfinished series. They must be valid.
+    pub parts: Vec<Bytes>,
     /// The state of a program that embeds this server.
-    program: Bytes,
+    pub program: Bytes,
 }
 
 impl Frozen {
-    pub(crate) fn of(keystore: &Keystore) -> Self {
-        assert!(!keystore.is_half_applied(), "half a transaction is never frozen");
+    pub(crate) fn new(data: &Dataset, sections: Sections) -> Self {
+        let Keyspace { table, position, tombstones, .. } = &data.keyspace;
+        let counter = Arc::clone(&data.sweeper.kept);
         Frozen {
-            parts: keystore.series.parts.iter().cloned().collect(),
-            groups: keystore
-                .table
-                .occupied_groups()
-                .map(|(number, group)| (number, group.clone()))
-                .collect(),
-            position: keystore.position,
-            tombstones: Arc::clone(&keystore.tombstones),
-            is_settled: keystore.is_settled(),
-            sessions: keystore.sessions.clone(),
-            history: Some(keystore.history.after_gaps()),
-            ring: keystore.ring.clone(),
-            hasher: keystore.table.hasher(),
-            settings: Arc::clone(&keystore.settings),
-            kept: Kept {
-                before: keystore.kept.load(Ordering::Relaxed),
-                counter: Arc::clone(&keystore.kept),
-            },
-            program: keystore.program.save(),
+            groups: table.occupied_groups().map(|(at, group)| (at, group.clone())).collect(),
+            position: *position,
+            tombstones: Arc::clone(tombstones),
+            is_settled: tombstones.is_empty(),
+            sections,
+            hasher: table.hasher(),
+            kept: Kept { before: counter.load(Ordering::Relaxed), counter },
         }
     }
 
@@ -89,7 +89,7 @@ impl Frozen {
         self.is_settled
     }
 
-    /// Number of items, as in [`Keystore::len`], but with scripts and subscriptions.
+    /// Number of items, including scripts and subscriptions.
     pub fn len(&self) -> u64 {
         self.position.sum.items
     }
@@ -102,15 +102,12 @@ impl Frozen {
     /// The items of all databases, also the scripts, in no particular order, with their deadlines as Unix times.
     pub fn items(&self) -> impl Iterator<Item = ItemView<'_>> {
         let stamp = self.position.stamp();
-        self.shown().map(Item::view).map(move |item| ItemView {
+        let items = self.groups.iter().flat_map(|(_, group)| group.items(self.hasher));
+        let shown = items.filter(|item| self.position.alive.shows(item, &self.tombstones));
+        shown.map(Item::view).map(move |item| ItemView {
             deadline_ms: stamp.deadline_in_unix_ms(item.deadline_ms),
             ..item
         })
-    }
-
-    fn shown(&self) -> impl Iterator<Item = &Item> {
-        let items = self.groups.iter().flat_map(|(_, group)| group.items(self.hasher));
-        items.filter(|item| self.position.alive.shows(item, &self.tombstones))
     }
 
     fn group(&self, number: usize) -> Option<&Group> {
@@ -149,46 +146,24 @@ impl Frozen {
         })
     }
 
-    /// The encoded effects of an unfinished series.
-    pub fn parts(&self) -> &[Bytes] {
-        &self.parts
-    }
-
-    /// The table of sessions.
-    pub fn sessions(&self) -> &Sessions {
-        &self.sessions
-    }
-
-    /// The newest events, unless they were left out.
-    pub fn history(&self) -> Option<&History> {
-        self.history.as_ref()
-    }
-
-    /// The newest messages.
-    pub fn ring(&self) -> &Ring {
-        &self.ring
-    }
-
     /// The same state without its history and its messages.
     #[must_use]
-    pub fn without_history(self) -> Self {
-        Frozen { history: None, ring: Ring::default(), ..self }
+    pub fn without_history(mut self) -> Self {
+        self.sections.history = None;
+        self.sections.ring = None;
+        self
     }
 
     /// The cluster's settings.
     pub fn settings(&self) -> &ClusterSettings {
-        &self.settings
+        &self.sections.settings
     }
 
     /// The same state as the first one of a new cluster.
-    pub fn for_restore(self) -> Self {
-        let settings = Arc::new(self.settings.for_restore());
-        Frozen { settings, parts: Vec::new(), ..self.without_history() }
-    }
-
-    /// The state of an embedding program's machine.
-    pub fn program(&self) -> &Bytes {
-        &self.program
+    pub fn for_restore(mut self) -> Self {
+        self.sections.settings = Arc::new(self.settings().for_restore());
+        self.sections.parts.clear();
+        self.without_history()
     }
 
     /// The index, the clock and the counters.

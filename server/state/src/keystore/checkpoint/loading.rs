@@ -1,20 +1,13 @@
 //! Builds a keystore from the items of a checkpoint.
 
 use collections::{Entries, Tree};
-use model::operation::SCRIPTS_DB;
 
-use crate::keystore::dataset::expiry::Expiry;
-use crate::keystore::indexes::deadlines::Deadlines;
-use crate::keystore::indexes::fields::ExpiringFields;
-use crate::keystore::indexes::locks::Locks;
-use crate::keystore::indexes::longest::Longest;
+use crate::keystore::dataset::Dataset;
 use crate::keystore::indexes::removals::Removals;
-use crate::keystore::indexes::script_cache::ScriptCache;
-use crate::keystore::items::hash::KeyHasher;
-use crate::keystore::items::item::Item;
-use crate::keystore::items::sums::{Sum, Sums};
-use crate::keystore::items::table::{GROUPS, Shard, Table, group_of, in_db, shard_of};
-use crate::keystore::{Keystore, KeystoreLimits, Position};
+use crate::keystore::indexes::{Indexes, Replaced};
+use crate::keystore::items::{
+    GROUPS, Item, KeyHasher, Keyspace, Position, Shard, Sum, Sums, Table, group_of, in_db, shard_of,
+};
 
 /// Collects the items of some groups. Several restorers can work in parallel, each on its own
 /// groups.
@@ -24,12 +17,7 @@ pub struct Restorer {
     expected: u64,
     sum: Sum,
     sums: Box<Sums>,
-    has_stale: bool,
-    locks: Locks,
-    longest: Longest,
-    deadlines: Deadlines,
-    expiring_fields: ExpiringFields,
-    scripts: Vec<Item>,
+    indexes: Indexes,
     /// An item whose tree is not complete yet.
     growing: Option<(Item, Tree)>,
 }
@@ -39,21 +27,8 @@ impl Restorer {
     /// of the tables.
     pub fn new(hasher: KeyHasher, expected: u64) -> Self {
         let groups = (0..GROUPS).map(|_| None).collect();
-        let (sum, sums, has_stale, locks, deadlines, scripts) = Default::default();
-        Restorer {
-            groups,
-            hasher,
-            expected,
-            sum,
-            sums,
-            has_stale,
-            locks,
-            deadlines,
-            expiring_fields: ExpiringFields::default(),
-            longest: Longest::default(),
-            scripts,
-            growing: None,
-        }
+        let (sum, sums, indexes) = Default::default();
+        Restorer { groups, hasher, expected, sum, sums, indexes, growing: None }
     }
 
     /// Adds an item with its cas token, or the next [piece](Tree::pieces) of the last item's tree.
@@ -93,63 +68,30 @@ impl Restorer {
             return Err("the same key twice");
         }
         let sum = Sum::of(&item);
-        self.has_stale |= item.view().marks.stale;
-        self.locks.stored(&item);
-        self.longest.stored(item.item_type(), hash, &item);
-        self.deadlines.change(hash, 0, item.deadline_ms());
-        if item.tree().is_some() {
-            self.expiring_fields.stored(hash, &item);
-        }
-        if item.db() == SCRIPTS_DB {
-            self.scripts.push(item.clone());
-        }
+        self.indexes.stored(hash, &item, &item.view(), Replaced::default());
         self.sum.add(sum);
         self.sums.add(item.db(), item.step_ms(), sum);
         shard.insert(hash, item, self.hasher);
         Ok(())
     }
 
-    /// Combines the parts. Index, clock and cas counter come from `position`, everything else from
-    /// the items.
-    pub fn finish(
-        hasher: KeyHasher,
-        position: Position,
-        parts: impl IntoIterator<Item = Restorer>,
-    ) -> Keystore {
-        let mut table = Table::new(hasher);
-        let (mut locks, mut deadlines) = (Locks::default(), Deadlines::default());
-        let (mut sum, mut sums, mut may_be_stale) = (Sum::default(), Sums::default(), false);
-        let mut script_cache = ScriptCache::default();
-        let mut expiring_fields = ExpiringFields::default();
-        let mut longest = Longest::default();
+    /// Combines the parts. The sums of `position` are replaced by those of the items.
+    pub(crate) fn finish(hasher: KeyHasher, position: Position, parts: Vec<Restorer>) -> Dataset {
+        let position = Position { sum: Sum::default(), ..position };
+        let mut keyspace = Keyspace::new(Table::new(hasher), position, Sums::default());
+        let mut indexes =
+            Indexes { removals: Removals::after(position.applied), ..Indexes::default() };
         for part in parts {
-            longest.merge(part.longest);
-            part.scripts.iter().for_each(|script| script_cache.stored(script));
-            sum.add(part.sum);
-            sums.merge(*part.sums);
-            may_be_stale |= part.has_stale;
-            locks.extend(part.locks);
-            deadlines.merge(part.deadlines);
-            expiring_fields.merge(part.expiring_fields);
+            keyspace.position.sum.add(part.sum);
+            keyspace.sums.merge(*part.sums);
+            indexes.merge(part.indexes);
             let groups = part.groups.into_iter().enumerate();
             for (number, shards) in groups.filter_map(|(number, group)| Some((number, group?))) {
-                table.put_group(number, shards);
+                keyspace.table.put_group(number, shards);
             }
         }
-        let position = Position { sum, ..position };
-        let (expiry, limits) = (Expiry::restored(sums), KeystoreLimits::default());
-        let removals = Removals::after(position.applied);
-        deadlines.pass(position.alive.clock_ms);
-        Keystore {
-            locks,
-            deadlines,
-            expiring_fields,
-            longest,
-            removals,
-            script_cache,
-            may_be_stale,
-            ..Keystore::with(table, position, expiry, limits)
-        }
+        indexes.deadlines.pass(position.alive.clock_ms);
+        Dataset::new(keyspace, indexes)
     }
 }
 
@@ -162,8 +104,8 @@ mod tests {
 
     use super::*;
 
-    /// A keystore with an item from each of several restorers.
-    fn restored(are_stale: &[bool]) -> Keystore {
+    /// The indexes of an item from each of several restorers.
+    fn restored(are_stale: &[bool]) -> Indexes {
         let hasher = KeyHasher::with_seed(1);
         let parts = (0u8..).zip(are_stale).map(|(key, &stale)| {
             let marks = Marks { stale, claimed: false };
@@ -182,14 +124,14 @@ mod tests {
             part.put(None, &bytes).unwrap();
             part
         });
-        Restorer::finish(hasher, Position::default(), parts)
+        Restorer::finish(hasher, Position::default(), parts.collect()).indexes
     }
 
     /// If there may be one, each `mg` looks up its item once more.
     #[test]
     fn a_restored_keystore_knows_whether_it_has_a_stale_item() {
-        assert!(!restored(&[]).may_be_stale());
-        assert!(!restored(&[false, false]).may_be_stale());
-        assert!(restored(&[false, true, false]).may_be_stale());
+        assert!(!restored(&[]).may_be_stale);
+        assert!(!restored(&[false, false]).may_be_stale);
+        assert!(restored(&[false, true, false]).may_be_stale);
     }
 }

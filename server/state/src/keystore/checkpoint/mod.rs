@@ -1,6 +1,9 @@
-//! The whole state at one entry.
+//! The whole state at one entry: frozen for a checkpoint, or loaded from one.
 
-pub(super) mod frozen;
-pub(super) mod loading;
+mod frozen;
+mod loading;
 pub(super) mod program;
-pub(super) mod settings;
+
+pub use frozen::{Frozen, Kept, Sections};
+pub use loading::Restorer;
+pub use program::Program;

@@ -9,17 +9,16 @@
 
 use std::sync::Arc;
 
-use crate::keystore::items::hash;
-use crate::keystore::items::item::Item;
-use crate::keystore::items::sums::Sum;
-use crate::keystore::items::table::SHARDS;
-use crate::keystore::items::tombstones::Tombstones;
-use crate::keystore::{Keystore, Position};
+use model::settings::ClusterSettings;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::keystore::items::{Item, Keyspace, Position, SHARDS, Sum, Tombstones, hash};
+use crate::keystore::sessions::Sessions;
 
 /// A digest that is not complete yet.
 #[derive(Debug)]
 pub(crate) struct Digest {
-    position: Position,
+    pub(crate) position: Position,
     /// The digests of the sessions and of the settings, added.
     tables: u64,
     tombstones: Arc<Tombstones>,
@@ -28,6 +27,20 @@ pub(crate) struct Digest {
 }
 
 impl Digest {
+    /// Begins the digest of the current state, after `swept` shards.
+    pub(crate) fn new(
+        keyspace: &Keyspace,
+        sessions: &Sessions,
+        settings: &ClusterSettings,
+        swept: usize,
+    ) -> Self {
+        let settings = encode_settings(settings).map_or(0, |json| xxh3_64(&json));
+        let tables = sessions.digest().wrapping_add(settings);
+        let tombstones = Arc::clone(&keyspace.tombstones);
+        let until = if tombstones.is_empty() { swept } else { swept + SHARDS };
+        Digest { position: keyspace.position, tables, tombstones, until }
+    }
+
     /// Subtracts an item that has left the table or was changed.
     pub(crate) fn leaves(&mut self, item: &Item, sum: Sum) {
         if self.position.alive.holds(item) && self.tombstones.hide(item) {
@@ -40,7 +53,7 @@ impl Digest {
         swept < self.until
     }
 
-    fn number(&self) -> u64 {
+    pub(crate) fn number(&self) -> u64 {
         let Position { applied, cas_counter, alive, offset_ms, flush_at_ms, skips, sum, .. } =
             self.position;
         let Sum { items, contents, .. } = sum;
@@ -50,34 +63,7 @@ impl Digest {
     }
 }
 
-impl Keystore {
-    /// The current digest. The keystore must be [settled](Keystore::is_settled).
-    pub fn digest(&self) -> u64 {
-        self.digest_of_now().number()
-    }
-
-    /// Requests the current digest. [`Keystore::take_digest`] returns it once it is complete. If an
-    /// earlier one is still incomplete, that one continues instead.
-    pub fn begin_digest(&mut self) {
-        if self.digest.is_none() {
-            self.digest = Some(self.digest_of_now());
-        }
-    }
-
-    /// The index and the value of the requested digest, once it is complete.
-    pub fn take_digest(&mut self) -> Option<(u64, u64)> {
-        let swept = self.expiry.swept;
-        let digest = self.digest.take_if(|digest| !digest.waits(swept))?;
-        Some((digest.position.applied, digest.number()))
-    }
-
-    fn digest_of_now(&self) -> Digest {
-        let round = if self.is_settled() { 0 } else { SHARDS };
-        Digest {
-            position: self.position,
-            tables: self.sessions.digest().wrapping_add(self.settings_digest()),
-            tombstones: Arc::clone(&self.tombstones),
-            until: self.expiry.swept + round,
-        }
-    }
+/// The settings as a checkpoint has them. `None` if there are none.
+pub fn encode_settings(settings: &ClusterSettings) -> Option<Vec<u8>> {
+    (settings.version() > 0).then(|| serde_json::to_vec(settings).expect("they are plain data"))
 }

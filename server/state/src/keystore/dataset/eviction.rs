@@ -13,21 +13,21 @@
 //! them by their deadlines instead.
 //!
 //! **Chosen items** count as removed at once, so that the next store does not choose the same
-//! memory. If the entry is lost with its leader, [`Keystore::forget_victims`] undoes that.
+//! memory. If the entry is lost with its leader, [`Eviction::forget_victims`] undoes that.
 //!
 //! **Locks** are never chosen, or two clients could hold one.
 
 use std::collections::BTreeMap;
 
-use model::operation::{DATABASES, EventKind, SCRIPTS_DB, any_packed_keys, pack_any_key};
+use model::operation::{
+    CHANNELS_DB, DATABASES, EventKind, SCRIPTS_DB, any_packed_keys, pack_any_key,
+};
 use model::response::Prefetcher;
 use model::settings::{Class, EvictionPolicy};
 
-use super::expiry::BYTES_PER_SLOT;
+use super::Dataset;
 use crate::keystore::indexes::deadlines::Due;
-use crate::keystore::items::item::Item;
-use crate::keystore::items::table::SHARDS;
-use crate::keystore::{Keystore, Share};
+use crate::keystore::items::{BYTES_PER_SLOT, Item, Keyspace, SHARDS, Share};
 
 /// The choice examines this many times the memory that it frees.
 const CHOICE: u64 = 8;
@@ -47,13 +47,23 @@ const MOST_AT_A_TIME: u64 = 1 << 20;
 /// Most memory that is freed in advance.
 const MOST_IN_ADVANCE: u64 = 64 * 1024;
 
+/// The limits of this server's keystore. A leader checks them before it proposes an entry.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct KeystoreLimits {
+    /// Memory limit for items. Scripts have limits of their own.
+    pub memory_bytes: Option<u64>,
+    /// What a leader does at that limit.
+    pub policy: EvictionPolicy,
+}
+
 /// The chosen items that are not removed yet, and the start of the next choice.
 #[derive(Default)]
 pub(crate) struct Eviction {
+    pub(crate) limits: KeystoreLimits,
     /// The memory of each item, by the hash of its key.
-    chosen: BTreeMap<u64, u64>,
+    pub(crate) chosen: BTreeMap<u64, u64>,
     /// The sum of `chosen`.
-    pub(crate) chosen_bytes: u64,
+    chosen_bytes: u64,
     cursor: Cursor,
     /// How often the choices have reached the end since they have last found a candidate.
     fruitless_ends: u32,
@@ -66,17 +76,6 @@ pub(crate) struct Eviction {
 struct Cursor {
     shard: usize,
     due: Due,
-}
-
-impl Eviction {
-    fn add(&mut self, hash: u64, bytes: u64) {
-        self.chosen_bytes += bytes;
-        self.chosen_bytes -= self.chosen.insert(hash, bytes).unwrap_or(0);
-    }
-
-    fn remove(&mut self, hash: u64) {
-        self.chosen_bytes -= self.chosen.remove(&hash).unwrap_or(0);
-    }
 }
 
 /// Items that a leader has chosen to evict.
@@ -114,7 +113,8 @@ struct Candidate<'a> {
 
 /// The candidates of one choice.
 struct Sample<'a> {
-    keystore: &'a Keystore,
+    data: &'a Dataset,
+    eviction: &'a Eviction,
     /// This key is no candidate.
     stored: &'a [u8],
     /// The sample is complete once its candidates have so much memory.
@@ -130,14 +130,14 @@ struct Sample<'a> {
 impl<'a> Sample<'a> {
     fn is_complete(&self) -> bool {
         self.bytes >= self.wanted_bytes
-            || self.examined >= MOST_EXAMINED.min(self.keystore.budget.slots / 2)
+            || self.examined >= MOST_EXAMINED.min(self.data.budget.slots / 2)
     }
 
     /// Examines the next shards. Returns whether those were all.
     fn search_table(&mut self) -> bool {
         let mut passed = 0;
         while passed < SHARDS && !self.is_complete() {
-            let (shards, items) = self.keystore.table.next_items(self.cursor.shard);
+            let (shards, items) = self.data.keyspace.table.next_items(self.cursor.shard);
             passed += shards;
             if passed <= SHARDS {
                 items.for_each(|item| self.examine(item));
@@ -150,8 +150,8 @@ impl<'a> Sample<'a> {
 
     /// Examines the items with the next deadlines. Returns whether those were all.
     fn search_deadlines(&mut self) -> bool {
-        let Keystore { deadlines, table, .. } = self.keystore;
-        let first = Due::first_after(self.keystore.clock_ms());
+        let deadlines = &self.data.indexes.deadlines;
+        let first = Due::first_after(self.data.keyspace.clock_ms());
         let start = self.cursor.due.max(first);
         let earlier = deadlines.starting_at(first).take_while(|due| *due < start);
         for due in deadlines.starting_at(start).chain(earlier) {
@@ -160,17 +160,17 @@ impl<'a> Sample<'a> {
                 self.cursor.due = due;
                 return false;
             }
-            due.item_in(table).into_iter().for_each(|item| self.examine(item));
+            due.item_in(&self.data.keyspace.table).into_iter().for_each(|item| self.examine(item));
         }
         true
     }
 
     fn examine(&mut self, item: &'a Item) {
-        let Keystore { table, position, tombstones, limits, eviction, .. } = self.keystore;
+        let Sample { data: Dataset { keyspace, .. }, eviction, .. } = *self;
         self.examined += 1;
-        let hash = table.hash_in(item.db(), item.key());
-        let is_free = position.alive.shows(item, tombstones)
-            && (limits.policy == EvictionPolicy::Lru || item.deadline_ms() != 0)
+        let hash = keyspace.table.hash_of(item);
+        let is_free = keyspace.shows(item)
+            && (eviction.limits.policy == EvictionPolicy::Lru || item.deadline_ms() != 0)
             && (item.db(), item.key()) != (0, self.stored)
             && item.view().is_evictable()
             && !eviction.chosen.contains_key(&hash);
@@ -182,16 +182,38 @@ impl<'a> Sample<'a> {
     }
 }
 
-impl Keystore {
-    /// Chooses items to free about `missing_bytes`, or a part of that, for a store under `stored`,
-    /// which is not chosen. `None` if this server does not evict, if the turn has no time left, or if
-    /// this step has found none: see [`Keystore::may_find_victims`].
-    pub fn choose_victims(&mut self, missing_bytes: u64, stored: &[u8]) -> Option<Victims> {
-        let may_choose = self.limits.policy.evicts() && self.slots_left(Share::Choosing) > 0;
+impl Eviction {
+    #[inline]
+    pub(crate) fn excess_after(&self, keyspace: &Keyspace, change: i64) -> u64 {
+        let Some(limit) = self.limits.memory_bytes else { return 0 };
+        let exempt = keyspace.sums.size(SCRIPTS_DB).bytes + keyspace.sums.size(CHANNELS_DB).bytes;
+        let used = keyspace.position.sum.memory_bytes.saturating_sub(exempt + self.chosen_bytes);
+        used.saturating_add_signed(change).saturating_sub(limit)
+    }
+
+    pub(crate) fn choose_victims(
+        &mut self,
+        data: &mut Dataset,
+        missing_bytes: u64,
+        stored: &[u8],
+    ) -> Option<Victims> {
+        let may_choose = self.limits.policy.evicts() && data.budget.left(Share::Choosing) > 0;
         let limit = self.limits.memory_bytes.filter(|_| may_choose)?;
         let in_advance = (limit / 64).min(MOST_IN_ADVANCE);
         let needed = missing_bytes.min(MOST_AT_A_TIME);
-        let (sample, has_all) = self.sample((needed + in_advance) * CHOICE, stored);
+        let mut sample = Sample {
+            data,
+            eviction: self,
+            stored,
+            wanted_bytes: (needed + in_advance) * CHOICE,
+            cursor: self.cursor,
+            candidates: Vec::new(),
+            bytes: 0,
+            examined: 0,
+            has_wrapped: false,
+        };
+        let are_rare = self.evictable_items(data).saturating_mul(RARE) < data.keyspace.len();
+        let has_all = if are_rare { sample.search_deadlines() } else { sample.search_table() };
         let Sample { mut candidates, cursor, examined, has_wrapped, .. } = sample;
         // Most of a sample that was cut short may be in use.
         let old_bytes = if has_all { u64::MAX } else { sample.bytes.div_ceil(CHOICE / 2) };
@@ -206,86 +228,65 @@ impl Keystore {
             pack_any_key(candidate.item.db(), candidate.item.key(), &mut keys);
             chosen.push((candidate.hash, candidate.bytes));
         }
-        self.budget.spend(1 + examined);
-        let (up_to, eviction) = (self.position.applied, &mut self.eviction);
-        eviction.cursor = cursor;
-        chosen.into_iter().for_each(|(hash, bytes)| eviction.add(hash, bytes));
+        data.budget.spend(1 + examined);
+        let up_to = data.keyspace.position.applied;
+        self.cursor = cursor;
+        for (hash, bytes) in chosen {
+            self.chosen_bytes += bytes;
+            self.chosen_bytes -= self.chosen.insert(hash, bytes).unwrap_or(0);
+        }
         if keys.is_empty() {
-            eviction.fruitless_ends = eviction.fruitless_ends.saturating_add(has_wrapped.into());
-            eviction.exhausted_at = (has_all || eviction.fruitless_ends >= 2).then_some(up_to);
+            self.fruitless_ends = self.fruitless_ends.saturating_add(has_wrapped.into());
+            self.exhausted_at = (has_all || self.fruitless_ends >= 2).then_some(up_to);
             return None;
         }
-        (eviction.fruitless_ends, eviction.exhausted_at) = (0, None);
+        (self.fruitless_ends, self.exhausted_at) = (0, None);
         Some(Victims { up_to, keys, bytes })
     }
 
-    /// The next candidates, and whether there are no others.
-    fn sample<'a>(&'a self, wanted_bytes: u64, stored: &'a [u8]) -> (Sample<'a>, bool) {
-        let mut sample = Sample {
-            keystore: self,
-            stored,
-            wanted_bytes,
-            cursor: self.eviction.cursor,
-            candidates: Vec::new(),
-            bytes: 0,
-            examined: 0,
-            has_wrapped: false,
-        };
-        let are_rare = self.evictable_items().saturating_mul(RARE) < self.len();
-        let has_all = if are_rare { sample.search_deadlines() } else { sample.search_table() };
-        (sample, has_all)
-    }
-
     /// The number of items that the policy covers, including locks.
-    fn evictable_items(&self) -> u64 {
+    fn evictable_items(&self, data: &Dataset) -> u64 {
         match self.limits.policy {
             EvictionPolicy::None => 0,
-            EvictionPolicy::Lru => self.len(),
-            EvictionPolicy::VolatileLru => (0..DATABASES).map(|db| self.size(db).expiring).sum(),
+            EvictionPolicy::Lru => data.keyspace.len(),
+            EvictionPolicy::VolatileLru => {
+                (0..DATABASES).map(|db| data.keyspace.sums.size(db).expiring).sum()
+            }
         }
     }
 
-    /// Whether further choices may find an item.
-    pub fn may_find_victims(&self) -> bool {
-        self.evictable_items() > 0 && self.eviction.exhausted_at != Some(self.applied())
-    }
-
-    /// The number of items that are chosen and not removed yet.
-    pub fn chosen_victims(&self) -> usize {
-        self.eviction.chosen.len()
-    }
-
-    /// Forgets all choices, because their entries may be lost.
-    pub fn forget_victims(&mut self) {
-        self.eviction = Eviction { cursor: self.eviction.cursor, ..Eviction::default() };
-        self.script_cache.is_evicting = false;
+    pub(crate) fn may_find_victims(&self, data: &Dataset) -> bool {
+        self.evictable_items(data) > 0 && self.exhausted_at != Some(data.keyspace.position.applied)
     }
 
     /// Removes the chosen items, except those that were stored after entry `up_to`.
-    pub(crate) fn evict(&mut self, up_to: u64, keys: &[u8]) -> Evicted {
+    pub(crate) fn evict(&mut self, data: &mut Dataset, up_to: u64, keys: &[u8]) -> Evicted {
         let mut evicted = Evicted::default();
-        self.budget.spend(1);
+        data.budget.spend(1);
         let mut prefetcher = Prefetcher::new(any_packed_keys(keys).map(|(_, key)| key));
         for (db, key) in any_packed_keys(keys) {
-            prefetcher.step(self);
-            self.script_cache.is_evicting &= db != SCRIPTS_DB;
-            let hash = self.table.hash_in(db, key);
-            self.eviction.remove(hash);
-            let Some(item) = self.find_item(hash, key).filter(|item| item.index() <= up_to) else {
-                continue;
-            };
+            prefetcher.step(data);
+            data.indexes.script_cache.is_evicting &= db != SCRIPTS_DB;
+            let hash = data.keyspace.table.hash_in(db, key);
+            self.chosen_bytes -= self.chosen.remove(&hash).unwrap_or(0);
+            let item = data.keyspace.find_item(hash, key);
+            let Some(item) = item.filter(|item| item.index() <= up_to) else { continue };
             let cost = SLOTS_PER_EVICTED + item.encoded_bytes() / BYTES_PER_SLOT;
             if db != SCRIPTS_DB {
-                let (was_read, idle_s) = item.use_at(self.now_ms(), false);
+                let (was_read, idle_s) = item.use_at(data.keyspace.now_ms(), false);
                 evicted.items += 1;
                 evicted.unread += u64::from(!was_read);
                 evicted.mortal += u64::from(item.deadline_ms() != 0);
                 evicted.idle_s = idle_s;
             }
-            self.budget.extend(cost);
-            self.remove(EventKind::Evict, hash, key);
-            self.notify(Class::Evicted, "evicted", (db, key));
+            data.budget.extend(cost);
+            data.remove(EventKind::Evict, hash, key);
+            data.feeds.notify(&data.keyspace.position, (Class::Evicted, "evicted"), (db, key));
         }
         evicted
+    }
+
+    pub(crate) fn forget_victims(&mut self) {
+        *self = Eviction { limits: self.limits, cursor: self.cursor, ..Eviction::default() };
     }
 }

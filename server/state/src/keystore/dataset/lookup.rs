@@ -2,27 +2,27 @@
 
 use bytes::Bytes;
 use model::operation::{EXPIRY_STEP_MS, Stamp};
-use model::response::{Found, Items, Missing};
+use model::response::{Found, Items, Missing, PREFETCH_KEYS};
 
-use crate::keystore::items::item::Item;
-use crate::keystore::{Keystore, PREFETCH_KEYS};
+use super::Dataset;
+use crate::keystore::items::Item;
 
-impl Keystore {
+impl Dataset {
     /// The item under `key`, if memcached's clients can see it, or if `also` says so.
     #[inline]
-    fn seen(&self, key: &[u8], also: impl Fn(&Item) -> bool) -> Result<&Item, Missing> {
-        let hash = self.table.hash(key);
-        let Some(item) = self.table.get(hash, key).filter(|item| item.is_plain()) else {
-            return Err(self.miss_reasons.why(hash));
+    pub(crate) fn seen(&self, key: &[u8], also: impl Fn(&Item) -> bool) -> Result<&Item, Missing> {
+        let hash = self.keyspace.table.hash(key);
+        let Some(item) = self.keyspace.table.get(hash, key).filter(|item| item.is_plain()) else {
+            return Err(self.indexes.miss_reasons.why(hash));
         };
-        let is_seen = self.position.alive.shows(item, &self.tombstones) || also(item);
-        if is_seen { Ok(item) } else { Err(self.position.alive.why_gone(item)) }
+        let is_seen = self.keyspace.shows(item) || also(item);
+        if is_seen { Ok(item) } else { Err(self.keyspace.position.alive.why_gone(item)) }
     }
 }
 
-impl Items for Keystore {
+impl Items for Dataset {
     fn look(&self, key: &[u8], reads: bool) -> Result<Found<'_>, Missing> {
-        Ok(found(self.seen(key, |_| false)?, self.present(), reads))
+        Ok(found(self.seen(key, |_| false)?, self.keyspace.present(), reads))
     }
 
     fn share(&self, key: &[u8]) -> Bytes {
@@ -30,30 +30,10 @@ impl Items for Keystore {
     }
 
     fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        let table = &self.keyspace.table;
         let mut hashes = [0; PREFETCH_KEYS];
-        let count = hashes.iter_mut().zip(keys).map(|(hash, key)| *hash = self.hash(key)).count();
-        self.prefetch_hashes(&hashes[..count]);
-    }
-}
-
-/// The keystore for the answer to the last write. As in memcached, `gat -1 key` still returns the
-/// item, although it expires at once.
-pub struct AsWritten<'a>(pub &'a Keystore);
-
-impl AsWritten<'_> {
-    fn seen(&self, key: &[u8]) -> Result<&Item, Missing> {
-        let AsWritten(keystore) = self;
-        keystore.seen(key, |item| item.index() == keystore.applied())
-    }
-}
-
-impl Items for AsWritten<'_> {
-    fn look(&self, key: &[u8], reads: bool) -> Result<Found<'_>, Missing> {
-        self.seen(key).map(|item| found(item, self.0.present(), reads))
-    }
-
-    fn share(&self, key: &[u8]) -> Bytes {
-        self.seen(key).map_or(Bytes::new(), Item::share_value)
+        let count = hashes.iter_mut().zip(keys).map(|(hash, key)| *hash = table.hash(key)).count();
+        table.prefetch_hashes(&hashes[..count]);
     }
 }
 

@@ -1,38 +1,44 @@
 //! Changes single items in the table, and keeps the sums and indexes in step.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use collections::{Remains, Tree};
-use model::operation::{Audience, EventKind, ItemView, NewValue, SCRIPTS_DB};
+use model::operation::{
+    Audience, EventKind, ItemView, NewValue, Operation, Outcome, Stamp, Target, packed_keys,
+    step_of,
+};
 use model::response::Missing;
-use model::transaction::Spliced;
+use model::transaction::{Edit, Effect, Spliced};
 
-use super::rules::{Changing, Place};
-use super::series::splice_work_bytes;
-use crate::keystore::Keystore;
-use crate::keystore::dataset::expiry::BYTES_PER_SLOT;
-use crate::keystore::items::item::{self, Head, Item};
-use crate::keystore::items::sums::Sum;
+use super::Dataset;
+use super::rules::{EditContext, WriteTarget, splice_work_bytes};
+use crate::keystore::feeds::notifications::{event_of, notify_change};
+use crate::keystore::indexes::Replaced;
+use crate::keystore::items::{BYTES_PER_SLOT, HashedKey, Head, Item, Sum, whole};
 
-impl Changing for Keystore {
+/// What a change costs a turn's budget.
+const SLOTS_PER_CHANGE: usize = 2;
+
+impl WriteTarget for Dataset {
     #[inline(always)]
-    fn keystore(&self) -> &Keystore {
+    fn dataset(&self) -> &Dataset {
         self
     }
 
     #[inline(always)]
     fn last_token(&mut self) -> &mut u64 {
-        &mut self.position.cas_counter
+        &mut self.keyspace.position.cas_counter
     }
 
     #[inline(always)]
-    fn item(&self, place: Place<'_>) -> Option<&Item> {
-        self.find_item(place.hash, place.key)
+    fn item(&self, at: HashedKey<'_>) -> Option<&Item> {
+        self.keyspace.find_item(at.hash, at.key)
     }
 
-    fn delete(&mut self, place: Place<'_>) {
-        self.remove(EventKind::Delete, place.hash, place.key);
+    fn delete(&mut self, at: HashedKey<'_>) {
+        self.remove(EventKind::Delete, at.hash, at.key);
     }
 
     fn wipe(&mut self, prefix: Option<&[u8]>) {
@@ -43,26 +49,21 @@ impl Changing for Keystore {
     }
 
     fn flush_at(&mut self, at_ms: u64) {
-        self.position.flush_at_ms = at_ms;
+        self.keyspace.position.flush_at_ms = at_ms;
     }
 
-    fn keep_message(&mut self, audience: Audience, channel: &[u8], payload: &[u8]) {
-        self.ring.add(self.position.applied, audience, channel, payload);
+    fn publish(&mut self, audience: Audience, channel: &[u8], payload: &[u8]) {
+        self.feeds.ring.add(self.keyspace.position.applied, audience, channel, payload);
     }
 
-    fn last_stored(&self, place: Place<'_>) -> Option<&Item> {
-        self.table.get(place.hash, place.key)
+    fn last_stored(&self, at: HashedKey<'_>) -> Option<&Item> {
+        self.keyspace.table.get(at.hash, at.key)
     }
 
-    fn take_tree(
-        &mut self,
-        Place { key, hash, .. }: Place<'_>,
-        spliced: &Spliced<'_>,
-    ) -> Option<Tree> {
-        let hasher = self.table.hasher();
-        let item = self.table.shard_mut(hash).get_mut(hash, key, hasher)?;
-        if self.history.needs(item) {
-            self.history.versions.expect(spliced);
+    fn take_tree(&mut self, at: HashedKey<'_>, spliced: &Spliced<'_>) -> Option<Tree> {
+        let item = self.keyspace.table.get_mut(at.hash, at.key)?;
+        if self.feeds.history.needs(item) {
+            self.feeds.history.versions.expect(spliced);
             return item.tree().cloned();
         }
         item.take_tree()
@@ -70,14 +71,15 @@ impl Changing for Keystore {
 
     #[cold]
     fn set_by_client(&mut self, name: &[u8], value: &[u8]) {
-        Arc::make_mut(&mut self.settings).set_by_client(self.position.applied, name, value);
-        self.obey_settings();
+        let index = self.keyspace.position.applied;
+        Arc::make_mut(&mut self.settings).set_by_client(index, name, value);
+        self.apply_settings();
     }
 
     fn dispose(&mut self, remains: Remains, spliced: &Spliced<'_>) {
         self.budget.extend(splice_work_bytes(spliced) / BYTES_PER_SLOT);
-        self.kept.fetch_add(remains.kept_bytes as u64, Ordering::Relaxed);
-        self.garbage.add_remains(remains);
+        self.sweeper.kept.fetch_add(remains.kept_bytes as u64, Ordering::Relaxed);
+        self.sweeper.garbage.add_remains(remains);
     }
 
     fn store(
@@ -87,96 +89,146 @@ impl Changing for Keystore {
         item: ItemView<'_>,
         value: NewValue<'_>,
     ) {
-        let stamp = self.stamp();
-        self.may_be_stale |= item.marks.stale;
+        let stamp = self.keyspace.position.stamp();
         let ItemView { db, deadline_ms, .. } = item;
-        let head = Head { item, index: self.position.applied, now_ms: self.now_ms() };
+        let head =
+            Head { item, index: self.keyspace.position.applied, now_ms: self.keyspace.now_ms() };
         let mut digits = itoa::Buffer::new();
-        let hasher = self.table.hasher();
-        let shard = self.table.shard_mut(hash);
+        let hasher = self.keyspace.table.hasher();
+        let shard = self.keyspace.table.shard_mut(hash);
         let Some(item) = shard.get_mut(hash, head.item.key, hasher) else {
-            let value = item::whole(value, &mut digits);
+            let value = whole(value, &mut digits);
             let item = Item::build(&mut self.scratch, &head.with(value), b"");
             let sum = Sum::of(&item);
-            self.locks.stored(&item);
-            self.longest.stored(head.item.item_type, hash, &item);
-            self.deadlines.change(hash, 0, deadline_ms);
-            if item.tree().is_some() {
-                self.expiring_fields.stored(hash, &item);
-            }
+            self.indexes.stored(hash, &item, &head.item, Replaced::default());
             if let Some(kind) = event {
-                self.history.stored((kind, head.with(value).item), stamp, false);
-            }
-            if db == SCRIPTS_DB {
-                self.script_cache.stored(&item);
+                self.feeds.history.stored((kind, head.with(value).item), stamp, false);
             }
             shard.insert(hash, item, hasher);
-            self.table.index.add(db, head.item.key);
-            return self.born(db, deadline_ms, sum);
+            self.indexes.keys.add(db, head.item.key);
+            return self.add_to_sums(db, deadline_ms, sum);
         };
-        let (was_alive, old_deadline_ms) = (self.position.alive.holds(item), item.deadline_ms());
+        let alive = &self.keyspace.position.alive;
+        let was_alive = alive.holds(item);
         let before = Sum::of(item);
-        let had_tree = item.totals().is_some();
+        let old = Replaced { deadline_ms: item.deadline_ms(), had_tree: item.totals().is_some() };
         // This matters only if the new item has expired already.
-        let was_shown = deadline_ms != 0 && self.position.alive.shows(item, &self.tombstones);
-        if let Some(digest) = &mut self.digest {
+        let was_shown = deadline_ms != 0 && alive.shows(item, &self.keyspace.tombstones);
+        if let Some(digest) = &mut self.sweeper.digest {
             digest.leaves(item, before);
         }
-        let is_needed = self.history.needs(item);
+        let is_needed = self.feeds.history.needs(item);
         let is_overwritten = !is_needed
             && matches!(value, NewValue::Whole(_) | NewValue::Number(_))
-            && item.overwrite(&head.with(item::whole(value, &mut digits)));
+            && item.overwrite(&head.with(whole(value, &mut digits)));
         if !is_overwritten {
             let new = Item::following(Some(item), &mut self.scratch, &head, value);
             if is_needed {
-                let bytes = self.history.keep_version(
-                    item,
-                    Some(&new).filter(|_| event.is_some()),
-                    head.item.cas,
-                );
+                let next = Some(&new).filter(|_| event.is_some());
+                let bytes = self.feeds.history.keep_version(item, next, head.item.cas);
                 self.budget.extend(bytes / BYTES_PER_SLOT);
             }
-            keep(&self.kept, item);
-            self.garbage.add_tree_of(item);
+            self.sweeper.retire(item);
             *item = new;
         }
-        self.locks.stored(item);
-        self.longest.stored(head.item.item_type, hash, item);
-        if db == SCRIPTS_DB {
-            self.script_cache.stored(item);
-        }
-        self.deadlines.change(hash, old_deadline_ms, deadline_ms);
-        if had_tree || item.tree().is_some() {
-            self.expiring_fields.stored(hash, item);
-        }
+        self.indexes.stored(hash, item, &head.item, old);
         if let Some(kind) = event {
             let value = if let NewValue::Whole(value) = value { value } else { item.view().value };
-            self.history.stored((kind, head.with(value).item), stamp, was_shown);
+            self.feeds.history.stored((kind, head.with(value).item), stamp, was_shown);
         }
         let after = Sum::of(item);
-        self.gone(was_alive, db, old_deadline_ms, before);
-        self.born(db, deadline_ms, after);
+        self.subtract_from_sums(was_alive, db, old.deadline_ms, before);
+        self.add_to_sums(db, deadline_ms, after);
     }
 }
 
-impl Keystore {
-    /// Removes an item. `why` is its event, if clients saw it.
-    pub(crate) fn remove(&mut self, why: EventKind, hash: u64, key: &[u8]) {
-        self.miss_reasons.note(hash, Missing::Absent);
-        let hasher = self.table.hasher();
-        if let Some(item) = self.table.shard_mut(hash).remove(hash, key, hasher) {
-            if self.position.alive.shows(&item, &self.tombstones) {
-                self.history.removed(why, item.db(), key);
-            }
-            self.leave(hash, &item);
+impl Dataset {
+    #[inline(always)]
+    pub(crate) fn apply_effect(&mut self, effect: Effect<'_>, hash: u64, of: &mut EditContext) {
+        self.budget.extend(SLOTS_PER_CHANGE);
+        self.edit(effect, hash, of);
+        if matches!(effect.edit, Edit::Remove) {
+            // The same transaction may have made the item.
+            self.indexes.removals.note(hash, self.keyspace.position.applied);
         }
     }
-}
 
-/// Counts an item that was replaced or removed, if something else still shares it.
-#[inline]
-pub(crate) fn keep(kept: &AtomicU64, item: &Item) {
-    if item.is_shared() {
-        kept.fetch_add(item.encoded_bytes() as u64, Ordering::Relaxed);
+    /// Executes an operation of memcached, with the events of the Redis command that does the same.
+    #[inline(never)]
+    pub(crate) fn operate_and_notify(
+        &mut self,
+        operation: &Operation<&[u8]>,
+        stamp: Stamp,
+        hash: u64,
+    ) -> Outcome {
+        let deadline_of = |data: &Dataset, key| data.keyspace.get(0, key).map(Item::deadline_ms);
+        let keys = match operation.target() {
+            Target::Item(key) => vec![key],
+            Target::Items(keys) => packed_keys(keys).collect(),
+            Target::Prefix(_) | Target::All(_) | Target::Session(_) => Vec::new(),
+        };
+        let before: BTreeMap<_, _> =
+            keys.into_iter().map(|key| (key, deadline_of(self, key))).collect();
+        let last_token = *self.last_token();
+        let outcome = self.operate(operation, stamp, hash);
+        let stored_as = (*self.last_token() != last_token).then(|| event_of(operation));
+        for (key, old_ms) in before {
+            notify_change([old_ms, deadline_of(self, key)], stored_as, |class, event| {
+                self.feeds.notify(&self.keyspace.position, (class, event), (0, key));
+            });
+        }
+        outcome
+    }
+
+    /// Removes an item. `why` is its event, if clients saw it.
+    pub(crate) fn remove(&mut self, why: EventKind, hash: u64, key: &[u8]) {
+        self.indexes.miss_reasons.note(hash, Missing::Absent);
+        let hasher = self.keyspace.table.hasher();
+        if let Some(item) = self.keyspace.table.shard_mut(hash).remove(hash, key, hasher) {
+            if self.keyspace.shows(&item) {
+                self.feeds.history.removed(why, item.db(), key);
+            }
+            self.on_removed(hash, &item);
+        }
+    }
+
+    /// Updates the sums and indexes for an item that was removed from the table.
+    pub(crate) fn on_removed(&mut self, hash: u64, item: &Item) {
+        self.indexes.removed(hash, item);
+        self.sweeper.retire(item);
+        if self.feeds.history.needs(item) {
+            self.budget.extend(self.feeds.history.keep_version(item, None, 0) / BYTES_PER_SLOT);
+        }
+        if let Some(digest) = &mut self.sweeper.digest {
+            digest.leaves(item, Sum::of(item));
+        }
+        match self.keyspace.position.alive.holds(item) {
+            true => self.subtract_from_sums(true, item.db(), item.deadline_ms(), Sum::of(item)),
+            false => self.subtract_from_sums(false, 0, 0, Sum::default()),
+        }
+    }
+
+    /// Adds an item to the sums. It may already have expired.
+    #[inline(always)]
+    pub(crate) fn add_to_sums(&mut self, db: u8, deadline_ms: u64, sum: Sum) {
+        let step_ms = step_of(deadline_ms);
+        if (1..=self.keyspace.clock_ms()).contains(&step_ms) {
+            self.sweeper.dead += 1;
+            return;
+        }
+        self.keyspace.position.sum.add(sum);
+        self.keyspace.sums.add(db, step_ms, sum);
+    }
+
+    /// Subtracts an item that has left the table or was changed.
+    #[inline(always)]
+    fn subtract_from_sums(&mut self, was_alive: bool, db: u8, deadline_ms: u64, sum: Sum) {
+        if !was_alive {
+            self.sweeper.dead = self.sweeper.dead.saturating_sub(1);
+            self.sweeper.reclaimed.items += 1;
+            return;
+        }
+        self.keyspace.position.sum.subtract(sum);
+        self.keyspace.sums.subtract(db, step_of(deadline_ms), sum);
     }
 }

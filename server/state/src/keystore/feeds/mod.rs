@@ -1,5 +1,108 @@
-//! Events and messages.
+//! What clients can follow: the [`History`] for watches, and the [`Ring`] for subscribers.
 
+pub(super) mod expiries;
 pub(super) mod history;
 pub(super) mod notifications;
-pub(super) mod ring;
+mod ring;
+
+use model::operation::{Audience, EventId, Stamp};
+use model::settings::{Class, KeyspaceEvents};
+
+use crate::keystore::items::{Garbage, Position, Share};
+use expiries::{Expiries, ExpirySource, Prepared, SLOTS_PER_STEP};
+
+pub use history::{Excerpt, Gap, History};
+pub use ring::Ring;
+
+pub(crate) struct Feeds {
+    pub(crate) history: History,
+    pub(crate) ring: Ring,
+    /// The notifications that the settings ask for. Cached, because each write checks them.
+    pub(crate) keyspace_events: KeyspaceEvents,
+    /// The expiries of the next entry, if they take several turns.
+    pub(crate) prepared: Option<Box<Prepared>>,
+}
+
+impl Feeds {
+    /// Empty feeds that begin after the entry at `index`.
+    pub(crate) fn after(index: u64) -> Self {
+        let history = History::after(EventId::end_of(index));
+        let ring = Ring::after(EventId::end_of(index));
+        Feeds { history, ring, keyspace_events: KeyspaceEvents::default(), prepared: None }
+    }
+
+    /// Publishes a notification of the current entry, if the settings ask for its class.
+    #[inline]
+    pub(crate) fn notify(&mut self, at: &Position, event: (Class, &str), key: (u8, &[u8])) {
+        if self.keyspace_events.is_on() {
+            self.keyspace_events.in_format(at.version).announce(event, key, &mut |to, payload| {
+                self.ring.add(at.applied, Audience::Channel, to, payload);
+            });
+        }
+    }
+
+    /// Whether watches or subscribers may learn of expiries.
+    #[inline]
+    pub(crate) fn has_expiry_events(&self) -> bool {
+        self.history.limit_bytes() > 0 || self.keyspace_events.is_on()
+    }
+
+    /// Records the next entry's expiries in copies of the feeds, as far as the budget allows.
+    #[cold]
+    pub(crate) fn prepare_expiries(&mut self, source: ExpirySource<'_>, index: u64, stamp: Stamp) {
+        let ExpirySource { keyspace, deadlines, .. } = source;
+        let steps = source.budget.left(Share::Applying).div_ceil(SLOTS_PER_STEP);
+        let prepared = self.take_prepared(index, stamp.clock_ms);
+        let are_few = || {
+            let due = deadlines.after(keyspace.clock_ms());
+            due.take_while(|due| due.ms <= stamp.clock_ms)
+                .nth(steps.saturating_sub(1) / 2)
+                .is_none()
+        };
+        if prepared.is_none() && (!self.has_expiry_events() || are_few()) {
+            return;
+        }
+        let mut prepared = prepared.unwrap_or_else(|| {
+            let mut history = self.history.clone();
+            history.begin(index);
+            let expiries = Expiries::new(&keyspace.position, self.keyspace_events, index, stamp);
+            let ring = if expiries.events.is_on() { self.ring.clone() } else { Ring::default() };
+            Box::new(Prepared { history, ring, expiries })
+        });
+        prepared.expiries.record(source, &mut prepared.history, &mut prepared.ring, steps);
+        self.prepared = Some(prepared);
+    }
+
+    fn take_prepared(&mut self, index: u64, clock_ms: u64) -> Option<Box<Prepared>> {
+        self.prepared
+            .take()
+            .filter(|it| it.expiries.index == index && it.expiries.clock_ms == clock_ms)
+    }
+
+    /// Records the expiries of the current entry, which moves the clock to `clock_ms`.
+    #[cold]
+    pub(crate) fn record_expiries(
+        &mut self,
+        source: ExpirySource<'_>,
+        garbage: &mut Garbage,
+        clock_ms: u64,
+    ) {
+        let position = &source.keyspace.position;
+        if let Some(prepared) = self.take_prepared(position.applied, clock_ms) {
+            let Prepared { history, ring, mut expiries } = *prepared;
+            if expiries.events.is_on() {
+                self.ring = ring;
+            }
+            self.history.replace_by(history, garbage);
+            expiries.record(source, &mut self.history, &mut self.ring, usize::MAX);
+        } else if self.has_expiry_events() {
+            let stamp = Stamp { clock_ms, ..position.stamp() };
+            let mut expiries =
+                Expiries::new(position, self.keyspace_events, position.applied, stamp);
+            expiries.record(source, &mut self.history, &mut self.ring, usize::MAX);
+        } else {
+            self.history.lose();
+        }
+        self.history.end_burst();
+    }
+}

@@ -9,9 +9,7 @@ use bytes::Bytes;
 use model::limits::MESSAGE_RING_BYTES;
 use model::operation::{Audience, EventId, Message, Messages};
 
-use crate::keystore::Keystore;
-
-/// A chunk is complete with so many bytes. A read searches one chunk for its place.
+/// A chunk is complete with so many bytes. A read searches one chunk for its position.
 const CHUNK_BYTES: usize = 8 * 1024;
 
 /// See the top of this file. A clone shares the complete chunks.
@@ -27,17 +25,17 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// An empty ring that will have all messages after this place.
+    /// An empty ring that will have all messages after this position.
     pub fn after(oldest: EventId) -> Ring {
         Ring { oldest, newest: oldest, ..Ring::default() }
     }
 
-    /// The place after which it has all messages.
+    /// The position after which it has all messages.
     pub fn oldest(&self) -> EventId {
         self.oldest
     }
 
-    /// No message is after this place.
+    /// No message is after this position.
     #[inline]
     pub fn newest(&self) -> EventId {
         self.newest
@@ -57,7 +55,7 @@ impl Ring {
         messages.0.is_empty()
     }
 
-    /// The next messages after a place, until they have `enough_bytes`. `None` if some are gone.
+    /// The next messages after a position, until they have `enough_bytes`. `None` if some are gone.
     pub fn read(&self, after: EventId, enough_bytes: usize) -> Option<Vec<u8>> {
         if after < self.oldest {
             return None;
@@ -103,24 +101,6 @@ impl Ring {
     }
 }
 
-impl Keystore {
-    /// The newest messages.
-    #[inline]
-    pub fn ring(&self) -> &Ring {
-        &self.ring
-    }
-
-    /// Takes the ring of a checkpoint.
-    pub fn restore_ring(&mut self, ring: Ring) {
-        self.ring = ring;
-    }
-
-    /// Publishes a message as a part of the current entry. All servers must do the same.
-    pub fn publish(&mut self, channel: &[u8], payload: &[u8]) {
-        self.ring.add(self.position.applied, Audience::Channel, channel, payload);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -138,8 +118,8 @@ mod tests {
         assert!(!restored.restore(ring.pieces().next().unwrap()), "ids only rise");
         let all = ids_after(&ring, EventId::default()).unwrap();
         assert_eq!(all.len(), 100);
-        for (place, id) in all.iter().enumerate() {
-            assert_eq!(ids_after(&restored, *id).unwrap(), all[place + 1..]);
+        for (position, id) in all.iter().enumerate() {
+            assert_eq!(ids_after(&restored, *id).unwrap(), all[position + 1..]);
         }
     }
 

@@ -11,8 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::keystore::items::item::Item;
-use crate::keystore::items::table::Table;
+use crate::keystore::items::{Item, Table};
 
 const MS_BITS: u32 = 9;
 const HASH_BITS: u32 = u64::BITS - MS_BITS;
@@ -44,8 +43,7 @@ impl Due {
     pub(crate) fn item_in(self, table: &Table) -> Option<&Item> {
         let hash = self.short_hash.rotate_right(ROTATION);
         table.shard_at(hash).find(hash, |item| {
-            item.deadline_ms() == self.ms
-                && shorten(table.hash_in(item.db(), item.key())) == self.short_hash
+            item.deadline_ms() == self.ms && shorten(table.hash_of(item)) == self.short_hash
         })
     }
 }
@@ -55,7 +53,7 @@ fn shorten(hash: u64) -> u64 {
 }
 
 /// The bucket and the number.
-fn place(hash: u64, deadline_ms: u64) -> (u64, u64) {
+fn locate(hash: u64, deadline_ms: u64) -> (u64, u64) {
     (deadline_ms >> MS_BITS, deadline_ms << HASH_BITS | shorten(hash))
 }
 
@@ -79,7 +77,7 @@ impl Deadlines {
 
     /// The deadlines from this one on, which need not be there any more.
     pub(crate) fn starting_at(&self, due: Due) -> impl Iterator<Item = Due> {
-        let (first, least) = place(due.short_hash.rotate_right(ROTATION), due.ms);
+        let (first, least) = locate(due.short_hash.rotate_right(ROTATION), due.ms);
         self.buckets.range(first..).flat_map(move |(&bucket, numbers)| {
             numbers.range(if bucket == first { least } else { 0 }..).map(move |number| Due {
                 ms: bucket << MS_BITS | number >> HASH_BITS,
@@ -111,7 +109,7 @@ impl Deadlines {
 
     fn insert(&mut self, hash: u64, deadline_ms: u64) {
         if deadline_ms != 0 {
-            let (bucket, number) = place(hash, deadline_ms);
+            let (bucket, number) = locate(hash, deadline_ms);
             self.buckets.entry(bucket).or_default().insert(number);
         }
         if deadline_ms > self.passed_ms {
@@ -120,7 +118,7 @@ impl Deadlines {
     }
 
     fn remove(&mut self, hash: u64, deadline_ms: u64) {
-        let (bucket, number) = place(hash, deadline_ms);
+        let (bucket, number) = locate(hash, deadline_ms);
         let Some(numbers) = self.buckets.get_mut(&bucket).filter(|_| deadline_ms != 0) else {
             return;
         };

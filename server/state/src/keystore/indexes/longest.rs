@@ -14,9 +14,7 @@ use collections::{Collection, Entries, Tree};
 use model::operation::ItemType;
 use model::transaction::Measured;
 
-use crate::keystore::Keystore;
-use crate::keystore::items::item::Item;
-use crate::keystore::items::table::SHARDS;
+use crate::keystore::items::{Item, Keyspace, SHARDS};
 
 /// So many of each type are reported.
 const REPORTED: usize = 10;
@@ -38,7 +36,7 @@ pub(crate) struct Longest {
     /// The shards that the walk has to pass until it has offered all that have lost their place.
     shards_to_walk: usize,
     next_shard: usize,
-    measured: Vec<Measured>,
+    pub(crate) measured: Vec<Measured>,
     measured_at_ms: u64,
 }
 
@@ -95,74 +93,55 @@ impl Longest {
             self.shards_to_walk = SHARDS;
         }
     }
-}
 
-/// What `LLEN` or `XLEN` says.
-fn length_of(item: &Item) -> usize {
-    let entries = Collection::of_item(item.view().value, item.tree());
-    if item.item_type() == ItemType::Stream { Stream::of(entries).len() } else { entries.len() }
-}
-
-impl Keystore {
-    /// The longest lists and then the longest streams, as they were measured last.
-    pub fn longest(&self) -> &[Measured] {
-        &self.longest.measured
-    }
-
-    /// Keeps [`Keystore::longest`] current. Call it several times a second.
-    pub fn survey_longest(&mut self) {
-        if self.is_half_applied() {
-            return;
-        }
-        self.walk_for_candidates();
-        if self.now_ms().abs_diff(self.longest.measured_at_ms) >= MEASURE_EVERY_MS {
-            self.longest.measured_at_ms = self.now_ms();
-            self.measure_candidates();
+    pub(crate) fn survey(&mut self, keyspace: &Keyspace) {
+        self.walk_for_candidates(keyspace);
+        if keyspace.now_ms().abs_diff(self.measured_at_ms) >= MEASURE_EVERY_MS {
+            self.measured_at_ms = keyspace.now_ms();
+            self.measure_candidates(keyspace);
         }
     }
 
-    fn walk_for_candidates(&mut self) {
-        let Keystore { longest, table, position, tombstones, .. } = self;
+    fn walk_for_candidates(&mut self, keyspace: &Keyspace) {
         let mut examined = 0;
-        while longest.shards_to_walk > 0 && examined < ITEMS_PER_STEP {
-            let (passed, items) = table.next_items(longest.next_shard);
-            longest.next_shard = (longest.next_shard + passed) % SHARDS;
-            longest.shards_to_walk = longest.shards_to_walk.saturating_sub(passed);
+        while self.shards_to_walk > 0 && examined < ITEMS_PER_STEP {
+            let (passed, items) = keyspace.table.next_items(self.next_shard);
+            self.next_shard = (self.next_shard + passed) % SHARDS;
+            self.shards_to_walk = self.shards_to_walk.saturating_sub(passed);
             examined += 1;
             for item in items {
                 examined += 1;
-                if TYPES.contains(&item.item_type()) && position.alive.shows(item, tombstones) {
-                    let hash = table.hash_in(item.db(), item.key());
-                    longest.offer(item.item_type(), Candidate { hash, length: length_of(item) });
+                if TYPES.contains(&item.item_type()) && keyspace.shows(item) {
+                    let hash = keyspace.table.hash_of(item);
+                    self.offer(item.item_type(), Candidate { hash, length: length_of(item) });
                 }
             }
         }
     }
 
-    fn measure_candidates(&mut self) {
-        let Keystore { longest, table, position, tombstones, .. } = self;
-        longest.measured.clear();
-        for (item_type, buckets) in TYPES.into_iter().zip(&mut *longest.buckets) {
+    fn measure_candidates(&mut self, keyspace: &Keyspace) {
+        self.measured.clear();
+        for (item_type, buckets) in TYPES.into_iter().zip(&mut *self.buckets) {
             let mut found = Vec::new();
             let mut is_there = |Candidate { hash, length }: &mut Candidate| {
-                let is_it = |item: &Item| table.hash_in(item.db(), item.key()) == *hash;
-                let item = table.shard_at(*hash).find(*hash, is_it).filter(|item| {
-                    item.item_type() == item_type && position.alive.shows(item, tombstones)
-                });
+                let item = keyspace.table.get_by_hash(*hash);
+                let item = item.filter(|it| it.item_type() == item_type && keyspace.shows(it));
                 *length = item.map_or(0, length_of);
                 found.extend(item.map(|item| (*length, item)));
                 item.is_some()
             };
             buckets.iter_mut().for_each(|bucket| bucket.retain_mut(&mut is_there));
             found.sort_by_key(|&(length, it)| (std::cmp::Reverse(length), it.db(), it.key()));
-            longest.measured.extend(found.into_iter().take(REPORTED).map(|(length, item)| {
-                Measured {
-                    item_type,
-                    db: item.db(),
-                    key: Bytes::copy_from_slice(item.key()),
-                    length,
-                }
+            self.measured.extend(found.into_iter().take(REPORTED).map(|(length, item)| {
+                let key = Bytes::copy_from_slice(item.key());
+                Measured { item_type, db: item.db(), key, length }
             }));
         }
     }
+}
+
+/// What `LLEN` or `XLEN` says.
+fn length_of(item: &Item) -> usize {
+    let entries = Collection::of_item(item.view().value, item.tree());
+    if item.item_type() == ItemType::Stream { Stream::of(entries).len() } else { entries.len() }
 }

@@ -33,7 +33,7 @@ impl MissReasons {
             Missing::Expired => EXPIRED,
             Missing::Flushed => FLUSHED,
         };
-        let (part, at) = place(hash);
+        let (part, at) = locate(hash);
         self.0.resize(PARTS, Vec::new());
         self.0[part].resize(PLACES / PARTS, 0);
         self.0[part][at] = hash & !REASON | reason;
@@ -42,7 +42,7 @@ impl MissReasons {
     /// Why there is no item with this hash.
     #[inline]
     pub(crate) fn why(&self, hash: u64) -> Missing {
-        let (part, at) = place(hash);
+        let (part, at) = locate(hash);
         let entry = self.0.get(part).and_then(|part| part.get(at));
         match entry.map(|entry| entry ^ hash & !REASON) {
             Some(EXPIRED) => Missing::Expired,
@@ -53,7 +53,7 @@ impl MissReasons {
 }
 
 /// The part of an entry, and its place there.
-fn place(hash: u64) -> (usize, usize) {
+fn locate(hash: u64) -> (usize, usize) {
     let place = (hash >> 32) as usize % PLACES;
     (place % PARTS, place / PARTS)
 }

@@ -1,9 +1,85 @@
-//! Secondary indexes.
+//! Secondary indexes, which find items without a pass over the table. None is replicated.
 
 pub(super) mod deadlines;
-pub(super) mod fields;
-pub(super) mod locks;
-pub(super) mod longest;
-pub(super) mod miss_reasons;
+mod fields;
+mod keys;
+mod locks;
+mod longest;
+mod miss_reasons;
 pub(super) mod removals;
-pub(super) mod script_cache;
+mod script_cache;
+
+use model::operation::{ItemView, SCRIPTS_DB};
+
+use crate::keystore::items::Item;
+use deadlines::Deadlines;
+use fields::ExpiringFields;
+use keys::KeyIndex;
+use locks::Locks;
+use longest::Longest;
+use miss_reasons::MissReasons;
+use removals::Removals;
+use script_cache::ScriptCache;
+
+pub use keys::{common_prefix, index_key};
+
+#[derive(Default)]
+pub(crate) struct Indexes {
+    /// Whoever inserts an item under a new key must add it here.
+    pub(crate) keys: KeyIndex,
+    pub(crate) deadlines: Deadlines,
+    pub(crate) expiring_fields: ExpiringFields,
+    pub(crate) locks: Locks,
+    pub(crate) longest: Longest,
+    pub(crate) script_cache: ScriptCache,
+    pub(crate) miss_reasons: MissReasons,
+    pub(crate) removals: Removals,
+    /// Whether any item was ever stored as stale.
+    pub(crate) may_be_stale: bool,
+}
+
+/// What the indexes need to know of an overwritten item. The default stands for no item.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Replaced {
+    pub(crate) deadline_ms: u64,
+    pub(crate) had_tree: bool,
+}
+
+impl Indexes {
+    /// Notes an item that was put into the table. `head` has its fields, already decoded.
+    #[inline(always)]
+    pub(crate) fn stored(&mut self, hash: u64, item: &Item, head: &ItemView<'_>, old: Replaced) {
+        self.may_be_stale |= head.marks.stale;
+        self.locks.stored(item);
+        self.longest.stored(head.item_type, hash, item);
+        self.deadlines.change(hash, old.deadline_ms, head.deadline_ms);
+        if old.had_tree || item.tree().is_some() {
+            self.expiring_fields.stored(hash, item);
+        }
+        if head.db == SCRIPTS_DB {
+            self.script_cache.stored(item);
+        }
+    }
+
+    /// Notes an item that was removed from the table.
+    #[inline]
+    pub(crate) fn removed(&mut self, hash: u64, item: &Item) {
+        self.removals.note(hash, item.index());
+        self.locks.removed(item);
+        self.deadlines.change(hash, item.deadline_ms(), 0);
+        self.expiring_fields.removed(hash, item);
+        if item.db() == SCRIPTS_DB {
+            self.script_cache.removed(item);
+        }
+    }
+
+    /// Adds the indexes of other items of the same checkpoint.
+    pub(crate) fn merge(&mut self, other: Indexes) {
+        self.may_be_stale |= other.may_be_stale;
+        self.locks.merge(other.locks);
+        self.longest.merge(other.longest);
+        self.deadlines.merge(other.deadlines);
+        self.expiring_fields.merge(other.expiring_fields);
+        self.script_cache.merge(&other.script_cache);
+    }
+}

@@ -63,7 +63,7 @@ impl Removals {
 
     /// Notes that an item has left which the entry at `index` had stored.
     pub(crate) fn note(&mut self, hash: u64, index: u64) {
-        let (part, at) = place(hash);
+        let (part, at) = locate(hash);
         self.parts.resize(PARTS, None);
         let bucket = &mut Arc::make_mut(self.parts[part].get_or_insert_default())[at];
         if index > bucket.others.max(self.unknown_until) {
@@ -73,7 +73,7 @@ impl Removals {
 
     /// Whether an item with this hash may have been stored after the entry at `index`, and has left.
     pub(crate) fn may_have_had(&self, hash: u64, index: u64) -> bool {
-        let (part, at) = place(hash);
+        let (part, at) = locate(hash);
         let bucket = self.parts.get(part).and_then(Option::as_ref).map(|part| &part[at]);
         let stored = bucket.map_or(0, |bucket| {
             bucket.find(hash as u32).map_or(0, |at| bucket.indexes[at]).max(bucket.others)
@@ -84,7 +84,7 @@ impl Removals {
 
 /// The part of a bucket, and its position there. These bits of a hash tell the databases apart, and
 /// the sweep passes them in order.
-fn place(hash: u64) -> (usize, usize) {
+fn locate(hash: u64) -> (usize, usize) {
     let bucket = (hash >> 44) as usize % BUCKETS;
     (bucket / (BUCKETS / PARTS), bucket % (BUCKETS / PARTS))
 }

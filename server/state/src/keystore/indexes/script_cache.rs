@@ -9,9 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use model::operation::{CACHED_SCRIPT, SCRIPTS_DB, pack_any_key};
 
-use crate::keystore::items::garbage::Garbage;
-use crate::keystore::items::item::Item;
-use crate::keystore::{Keystore, Victims};
+use crate::keystore::items::{Garbage, Item};
 
 /// The size of the cache. Valkey keeps as many scripts. The newest one stays, however large it is.
 const MOST_SCRIPTS: usize = 500;
@@ -25,7 +23,7 @@ pub(crate) struct ScriptCache {
     /// A transaction only reads the keystore, but changes this order.
     order: Mutex<Order>,
     scripts: usize,
-    bytes: u64,
+    pub(crate) bytes: u64,
     /// Whether an eviction is proposed and not yet applied.
     pub(crate) is_evicting: bool,
 }
@@ -57,7 +55,7 @@ impl ScriptCache {
     /// Notes a script that was put into the table.
     #[cold]
     pub(crate) fn stored(&mut self, script: &Item) {
-        self.left(script);
+        self.removed(script);
         if script.view().flags == CACHED_SCRIPT {
             self.order().insert(script.key().into(), script.index(), script.memory_bytes());
             self.scripts += 1;
@@ -67,7 +65,7 @@ impl ScriptCache {
 
     /// Notes a script that has left the table.
     #[cold]
-    pub(crate) fn left(&mut self, script: &Item) {
+    pub(crate) fn removed(&mut self, script: &Item) {
         let Some((_, bytes)) = self.order().remove(script.key()) else { return };
         self.scripts -= 1;
         self.bytes -= bytes;
@@ -78,46 +76,43 @@ impl ScriptCache {
         garbage.add(by_sha.into_iter().zip(by_use), 1);
         (self.scripts, self.bytes) = (0, 0);
     }
-}
 
-fn is_too_much(scripts: usize, bytes: u64) -> bool {
-    scripts > MOST_SCRIPTS || (bytes > MOST_BYTES && scripts > 1)
-}
+    pub(crate) fn merge(&mut self, other: &ScriptCache) {
+        self.order().by_sha.append(&mut other.order().by_sha);
+        self.order().by_use.append(&mut other.order().by_use);
+        self.scripts += other.scripts;
+        self.bytes += other.bytes;
+    }
 
-impl Keystore {
     /// Notes that the entry at `index` runs a script.
-    pub fn use_script(&self, sha: &[u8], index: u64) {
-        let mut order = self.script_cache.order();
+    pub(crate) fn touch(&self, sha: &[u8], index: u64) {
+        let mut order = self.order();
         if let Some((sha, bytes)) = order.remove(sha) {
             order.insert(sha, index, bytes);
         }
     }
 
-    /// The memory of the scripts that may be evicted.
-    pub fn cached_script_bytes(&self) -> u64 {
-        self.script_cache.bytes
-    }
-
-    /// Whether [`Keystore::choose_scripts`] is due.
     #[inline]
-    pub fn has_too_many_scripts(&self) -> bool {
-        let ScriptCache { scripts, bytes, is_evicting, .. } = self.script_cache;
-        is_too_much(scripts, bytes) && !is_evicting
+    pub(crate) fn needs_eviction(&self) -> bool {
+        is_too_much(self.scripts, self.bytes) && !self.is_evicting
     }
 
-    /// Chooses the least recently used scripts beyond the size of the cache.
-    pub fn choose_scripts(&mut self) -> Victims {
-        let mut victims = Victims { up_to: self.applied(), keys: Vec::new(), bytes: 0 };
-        let cache = &mut self.script_cache;
-        cache.is_evicting = true;
-        let order = cache.order();
+    /// Packs the keys of the scripts to evict into `keys`, and returns their memory.
+    pub(crate) fn choose_victims(&mut self, keys: &mut Vec<u8>) -> u64 {
+        let mut bytes = 0;
+        self.is_evicting = true;
+        let order = self.order();
         for (chosen, (_, sha)) in order.by_use.iter().take(MOST_AT_A_TIME).enumerate() {
-            if !is_too_much(cache.scripts - chosen, cache.bytes - victims.bytes) {
+            if !is_too_much(self.scripts - chosen, self.bytes - bytes) {
                 break;
             }
-            victims.bytes += order.by_sha[sha].1;
-            pack_any_key(SCRIPTS_DB, sha, &mut victims.keys);
+            bytes += order.by_sha[sha].1;
+            pack_any_key(SCRIPTS_DB, sha, keys);
         }
-        victims
+        bytes
     }
+}
+
+fn is_too_much(scripts: usize, bytes: u64) -> bool {
+    scripts > MOST_SCRIPTS || (bytes > MOST_BYTES && scripts > 1)
 }

@@ -11,7 +11,8 @@
 //!
 //! **Invariant.** No step begins once the budget is spent. [`Work::overdraft`] counts violations.
 
-use crate::keystore::Keystore;
+/// Hashing this many bytes takes about as long as examining an item.
+pub(crate) const BYTES_PER_SLOT: usize = 1024;
 
 /// The kinds of work, each with the quarters of the budget within which its steps begin.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +37,7 @@ pub struct Work {
 #[derive(Clone, Copy)]
 pub(crate) struct Budget {
     pub(crate) slots: usize,
-    work: Work,
+    pub(crate) work: Work,
 }
 
 impl Default for Budget {
@@ -62,24 +63,5 @@ impl Budget {
     /// Counts more work of a step that has begun.
     pub(crate) fn extend(&mut self, slots: usize) {
         self.work.spent += slots;
-    }
-}
-
-impl Keystore {
-    /// Gives each turn a budget of so many slots, at least 4. A new keystore has no limit.
-    pub fn limit_work(&mut self, slots: usize) {
-        self.budget = Budget { slots: slots.max(4), work: Work::default() };
-    }
-
-    /// The slots that this turn has left for a kind of work.
-    #[inline]
-    pub fn slots_left(&self, share: Share) -> usize {
-        self.budget.left(share)
-    }
-
-    /// Renews the budget. Returns the work since the last call.
-    #[inline]
-    pub fn end_turn(&mut self) -> Work {
-        std::mem::take(&mut self.budget.work)
     }
 }

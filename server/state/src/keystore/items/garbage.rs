@@ -2,7 +2,7 @@
 
 use collections::{LEAF_BYTES, Remains};
 
-use crate::keystore::items::item::Item;
+use super::item::Item;
 
 /// A tree of so many leaves is freed at once instead.
 const FEW_LEAVES: usize = 4;

@@ -27,6 +27,7 @@
 //! Items are shared with frozen keystores, which keep the old bytes when a write replaces them. If
 //! no frozen keystore has the item, and its size does not change, the write happens in place.
 
+use std::cmp;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::{BufMut, Bytes};
@@ -415,3 +416,27 @@ fn fixed<const N: usize>(bytes: &[u8]) -> [u8; N] {
     out.copy_from_slice(bytes);
     out
 }
+
+/// An item, ordered by its key.
+#[derive(Clone)]
+pub(crate) struct ByKey(pub(crate) Item);
+
+impl Ord for ByKey {
+    fn cmp(&self, other: &Self) -> cmp::Ordering {
+        self.0.key().cmp(other.0.key())
+    }
+}
+
+impl PartialOrd for ByKey {
+    fn partial_cmp(&self, other: &Self) -> Option<cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for ByKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for ByKey {}

@@ -1,13 +1,29 @@
-//! Items in memory, and the table that finds them.
+//! Items in memory, the table that finds them, and the budget for work on many of them.
 
-pub(super) mod budget;
-pub(super) mod garbage;
+mod budget;
+mod garbage;
 pub(super) mod hash;
-pub(super) mod header;
-pub(super) mod index;
+mod header;
 pub(super) mod item;
-pub(super) mod position;
-pub(super) mod prefetch;
-pub(super) mod sums;
+mod keyspace;
+mod position;
+mod prefetch;
+mod sums;
 pub(super) mod table;
-pub(super) mod tombstones;
+mod tombstones;
+
+pub(super) use budget::{BYTES_PER_SLOT, Budget};
+pub use budget::{Share, Work};
+pub(super) use garbage::Garbage;
+pub use hash::KeyHasher;
+pub(super) use item::{ByKey, Head, Item, whole};
+pub(super) use keyspace::Keyspace;
+pub(super) use position::Hidden;
+pub use position::{Alive, Position};
+pub use sums::Sum;
+pub(super) use sums::Sums;
+pub use table::GROUPS;
+pub(super) use table::{
+    Group, HashedKey, SHARDS, SHARDS_PER_GROUP, Shard, Swept, Table, group_of, in_db, shard_of,
+};
+pub(super) use tombstones::Tombstones;

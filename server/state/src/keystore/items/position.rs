@@ -1,12 +1,39 @@
-//! The keystore's view of time.
+//! The replicated clock and counters, and the rules that decide whether an item is alive.
 //!
 //! The replicated clock never goes back. Deadlines and sessions count on it. It shows Unix time,
 //! plus an offset if an operator has reset the cluster's time: so a reset changes no item.
 
-use model::operation::Stamp;
+use model::operation::{ALL_DATABASES, Stamp};
+use model::response::Missing;
 use model::version::OLDEST;
 
-use crate::keystore::{Keystore, Position};
+use super::item::Item;
+use super::sums::Sum;
+use super::tombstones::Tombstones;
+
+/// The replicated state besides the items and the sessions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Position {
+    /// Index of the last entry applied.
+    pub applied: u64,
+    /// The last cas token.
+    pub cas_counter: u64,
+    /// The replicated clock and the last flush.
+    pub alive: Alive,
+    /// The replicated clock minus Unix time.
+    pub offset_ms: u64,
+    /// The newest format of any entry so far.
+    pub version: u32,
+    /// The time of a later flush on the replicated clock; 0 for none.
+    pub flush_at_ms: u64,
+    /// A hash of the entries of format 3 whose writes were skipped: see `machine/apply.rs`.
+    pub skips: u64,
+    /// The sums of the live items.
+    pub sum: Sum,
+}
+
+/// The first format in which locks outlast flushes and deletes of a prefix.
+const LOCKS_STAY_SINCE: u32 = 2;
 
 impl Default for Position {
     fn default() -> Self {
@@ -23,34 +50,92 @@ impl Position {
         let Position { alive, offset_ms, version, .. } = *self;
         Stamp { clock_ms: alive.clock_ms, offset_ms, version }
     }
+
+    /// The time of a delayed flush, if one is pending.
+    #[inline]
+    pub(crate) fn delayed_flush_ms(&self) -> Option<u64> {
+        Some(self.flush_at_ms).filter(|at_ms| *at_ms != 0)
+    }
+
+    pub(crate) fn keeps_locks(&self) -> bool {
+        self.version >= LOCKS_STAY_SINCE
+    }
+
+    pub(crate) fn hide_until(&mut self, until_ms: u64) {
+        let is_flushed = (1..=until_ms).contains(&self.flush_at_ms);
+        let keeps_locks = self.keeps_locks();
+        self.alive.hidden = Hidden { until_ms, is_flushed, keeps_locks };
+    }
 }
 
-impl Keystore {
-    /// The replicated clock. A new leader starts at this time or later.
-    pub fn clock_ms(&self) -> u64 {
-        self.position.alive.clock_ms
+/// The state that decides whether an item is alive.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Alive {
+    /// The replicated clock: the highest time of any entry so far.
+    pub clock_ms: u64,
+    /// For each database: items that were stored before this index are flushed.
+    pub flushed: [u64; ALL_DATABASES],
+    /// This is not replicated, and ends with the next entry.
+    pub hidden: Hidden,
+}
+
+/// What reads do not see, although no entry has removed it yet.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Hidden {
+    /// The items that expire up to this time.
+    until_ms: u64,
+    /// Whether a later flush is due by then.
+    is_flushed: bool,
+    keeps_locks: bool,
+}
+
+impl Alive {
+    /// Whether the item counts in the sums.
+    #[inline(always)]
+    pub(crate) fn holds(&self, item: &Item) -> bool {
+        let step_ms = item.step_ms();
+        !self.is_flushed(item) && (step_ms == 0 || step_ms > self.clock_ms)
     }
 
-    /// The time and the format of the last entry.
+    #[inline(always)]
+    fn is_flushed(&self, item: &Item) -> bool {
+        item.index() < self.flushed[usize::from(item.db())]
+    }
+
+    /// Whether the item must stay in the table, and belongs in a checkpoint.
     #[inline]
-    pub fn stamp(&self) -> Stamp {
-        self.position.stamp()
+    pub(crate) fn keeps(&self, item: &Item, tombstones: &Tombstones) -> bool {
+        self.holds(item) && !tombstones.hide(item)
     }
 
-    /// The approximate time on the replicated clock, even while nothing is written. It is only for
-    /// answers that contain times, and has no effect on items.
-    pub fn now_ms(&self) -> u64 {
-        self.clock_ms().max(self.seen_ms)
-    }
-
-    /// [`Keystore::now_ms`], with its offset from Unix time.
+    /// Whether clients can see the item.
     #[inline]
-    pub fn present(&self) -> Stamp {
-        Stamp { clock_ms: self.now_ms(), ..self.stamp() }
+    pub(crate) fn shows(&self, item: &Item, tombstones: &Tombstones) -> bool {
+        self.keeps(item, tombstones) && !self.has_expired(item)
     }
 
-    /// Notes this server's estimate of the cluster's time.
-    pub fn see_time(&mut self, time_ms: u64) {
-        self.seen_ms = time_ms;
+    #[inline]
+    fn has_expired(&self, item: &Item) -> bool {
+        let Hidden { is_flushed, keeps_locks, .. } = self.hidden;
+        (is_flushed && item.db() == 0 && !(keeps_locks && item.view().is_lock()))
+            || (1..=self.passed_ms()).contains(&item.deadline_ms())
+    }
+
+    /// For clients, the deadlines up to this one have passed.
+    #[inline]
+    pub(crate) fn passed_ms(&self) -> u64 {
+        self.clock_ms.max(self.hidden.until_ms)
+    }
+
+    /// Why clients cannot see an item that is still in the table.
+    pub(crate) fn why_gone(&self, item: &Item) -> Missing {
+        if self.is_flushed(item) {
+            Missing::Flushed
+        } else if self.has_expired(item) {
+            Missing::Expired
+        } else {
+            // It was deleted by its prefix.
+            Missing::Absent
+        }
     }
 }

@@ -11,39 +11,20 @@ use model::operation::ItemType;
 use model::response::PREFETCH_KEYS;
 use model::transaction::Edit;
 
+use super::table::Table;
 use crate::command::{Action, Command};
-use crate::keystore::Keystore;
 
 /// A busy tree of fewer bytes stays in the cache.
 const COLD_TREE_BYTES: usize = 1024 * 1024;
 
-impl Keystore {
-    /// The hash of a key.
-    #[inline]
-    pub fn hash(&self, key: &[u8]) -> u64 {
-        self.table.hash(key)
-    }
-
-    /// The hash of the key whose item a command changes first. Any number if there is no such key.
-    #[inline]
-    pub fn hash_of(&self, command: &Command<'_>) -> u64 {
-        if let Action::Write(operation) | Action::Format0(operation) = &command.action {
-            operation.key().map_or(0, |key| self.hash(key))
-        } else if let Action::Effects(effects) = &command.action {
-            effects.first_key().map_or(0, |(db, key)| self.table.hash_in(db, key))
-        } else {
-            0
-        }
-    }
-
-    /// Makes the next accesses to items with these hashes faster; [`PREFETCH_KEYS`] at most.
-    pub fn prefetch_hashes(&self, hashes: &[u64]) {
+impl Table {
+    pub(crate) fn prefetch_hashes(&self, hashes: &[u64]) {
         // A single one gains nothing.
         if hashes.len() < 2 {
             return;
         }
-        let shard = |hash: u64| self.table.shard_at(hash);
-        black_box(hashes.iter().fold(false, |all, hash| all ^ self.table.is_shared(*hash)));
+        let shard = |hash: u64| self.shard_at(hash);
+        black_box(hashes.iter().fold(false, |all, hash| all ^ self.is_shared(*hash)));
         black_box(hashes.iter().fold(0, |all, hash| all ^ shard(*hash).len()));
         let mut items = [None; PREFETCH_KEYS];
         for (item, hash) in items.iter_mut().zip(hashes) {
@@ -56,18 +37,15 @@ impl Keystore {
         );
     }
 
-    /// Makes these commands faster if they begin with a change of a large tree. Each comes with
-    /// [its hash](Keystore::hash_of). The earlier ones move the ranks, but seldom to another leaf.
-    pub fn prefetch_trees<'a>(&self, commands: impl Iterator<Item = (&'a Command<'a>, u64)>) {
-        let changes = commands.filter_map(|(command, hash)| self.cold_change(command, hash));
-        Tree::prefetch(changes.flat_map(|(tree, splices)| splices.map(move |it| (tree, it.at))));
-    }
-
+    /// The large tree that a command changes first, if it is probably not in the cache.
     #[inline]
-    fn cold_change<'a>(&self, command: &Command<'a>, hash: u64) -> Option<(&Tree, Splices<'a>)> {
+    pub(crate) fn cold_change<'a>(
+        &self,
+        command: &Command<'a>,
+        hash: u64,
+    ) -> Option<(&Tree, Splices<'a>)> {
         let Action::Effects(effects) = &command.action else { return None };
-        let item =
-            effects.begins_with_splice().then(|| self.table.shard_at(hash).guess(hash))??;
+        let item = effects.begins_with_splice().then(|| self.shard_at(hash).guess(hash))??;
         let tree = item.tree().filter(|tree| tree.totals().bytes >= COLD_TREE_BYTES)?;
         // These change at their ends, which stay in the cache.
         if matches!(item.item_type(), ItemType::List | ItemType::Stream) {

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use model::operation::ALL_DATABASES;
 use model::transaction::Size;
 
+use super::garbage::Garbage;
 use super::item::Item;
-use crate::keystore::items::garbage::Garbage;
 
 /// The sums over some items.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

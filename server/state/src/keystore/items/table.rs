@@ -25,7 +25,7 @@ use hashbrown::HashTable;
 use triomphe::Arc;
 
 use super::hash::KeyHasher;
-use super::index::Index;
+
 use super::item::Item;
 
 const GROUP_BITS: u32 = 10;
@@ -61,14 +61,22 @@ impl Group {
     }
 }
 
+/// A key in a database, with its hash.
+#[derive(Clone, Copy)]
+pub(crate) struct HashedKey<'a> {
+    pub(crate) db: u8,
+    pub(crate) key: &'a [u8],
+    pub(crate) hash: u64,
+}
+
+/// A clone shares the groups.
+#[derive(Clone)]
 pub(crate) struct Table {
     groups: Vec<Group>,
     /// A bit for each shard that may have items. With it, a sweep of a small keystore skips the
     /// others.
     occupied: Vec<u64>,
     hasher: KeyHasher,
-    /// Whoever inserts an item must add its key.
-    pub(crate) index: Index,
 }
 
 impl Table {
@@ -76,25 +84,7 @@ impl Table {
         let shard = Shard::default();
         let group = Group(Arc::new(std::array::from_fn(|_| shard.clone())));
         let (groups, occupied) = (vec![group; GROUPS], vec![0; SHARDS / 64]);
-        Table { groups, occupied, hasher, index: Index::default() }
-    }
-
-    /// A copy that shares the groups.
-    pub(crate) fn without_index(&self) -> Self {
-        Table {
-            groups: self.groups.clone(),
-            occupied: self.occupied.clone(),
-            hasher: self.hasher,
-            index: Index::default(),
-        }
-    }
-
-    /// Lets `work` change the index while it reads the items.
-    pub(crate) fn with_index<T>(&mut self, work: impl FnOnce(&Table, &mut Index) -> T) -> T {
-        let mut index = std::mem::take(&mut self.index);
-        let result = work(self, &mut index);
-        self.index = index;
-        result
+        Table { groups, occupied, hasher }
     }
 
     pub(crate) fn hasher(&self) -> KeyHasher {
@@ -128,6 +118,21 @@ impl Table {
         self.shard_at(hash).get(hash, key)
     }
 
+    #[inline]
+    pub(crate) fn get_in(&self, db: u8, key: &[u8]) -> Option<&Item> {
+        self.get(self.hash_in(db, key), key)
+    }
+
+    #[inline]
+    pub(crate) fn hash_of(&self, item: &Item) -> u64 {
+        self.hash_in(item.db(), item.key())
+    }
+
+    /// For indexes that keep only the hash of a key.
+    pub(crate) fn get_by_hash(&self, hash: u64) -> Option<&Item> {
+        self.shard_at(hash).find(hash, |item| self.hash_of(item) == hash)
+    }
+
     /// The shard for a read.
     #[inline]
     pub(crate) fn shard_at(&self, hash: u64) -> &Shard {
@@ -138,6 +143,12 @@ impl Table {
     #[inline]
     pub(crate) fn is_shared(&self, hash: u64) -> bool {
         !self.groups[group_of(hash)].0.is_unique()
+    }
+
+    #[inline(always)]
+    pub(crate) fn get_mut(&mut self, hash: u64, key: &[u8]) -> Option<&mut Item> {
+        let hasher = self.hasher;
+        self.shard_mut(hash).get_mut(hash, key, hasher)
     }
 
     /// The shard for a write. Its group is copied first if a frozen keystore shares it.
@@ -238,7 +249,7 @@ impl Shard {
     }
 
     /// All items. They are read into the processor's cache together, because whoever passes over
-    /// them would otherwise wait for the memory of one after the other (see `ahead`).
+    /// them would otherwise wait for the memory of one after the other (see `prefetch`).
     pub(crate) fn items(&self, hasher: KeyHasher) -> impl Iterator<Item = &Item> {
         let table = &self.0.table;
         let older = || self.0.older.iter().flat_map(|older| older.table.iter());

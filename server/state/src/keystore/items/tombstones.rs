@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
-use crate::keystore::items::item::Item;
+use super::item::Item;
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Tombstones(BTreeMap<Box<[u8]>, Tombstone>);

@@ -12,7 +12,7 @@
 //!
 //! **Invariant.** The keystore with its lookahead shows the same items as the keystore will after
 //! applying the same entries, or [`Lookahead::guard`] differs from what it will have then (see
-//! `effects`). The lookahead reads the entries themselves, by the same `rules`, and only when a
+//! `machine/apply.rs`). The lookahead reads the entries themselves, by the same `rules`, and only when a
 //! transaction needs it.
 //!
 //! Its version of a large collection shares all leaves with the keystore's at first. Then both copy the
@@ -27,9 +27,10 @@ use model::transaction::Spliced;
 
 use super::unapplied::{Changed, Keyed, Unapplied, WriteId};
 use crate::command::{Action, Command, change_of};
-use crate::keystore::Keystore;
-use crate::keystore::dataset::rules::{Changing, Place, Transacting};
-use crate::keystore::items::item::{Head, Item};
+use crate::keystore::dataset::Dataset;
+use crate::keystore::dataset::rules::{EditContext, WriteTarget};
+use crate::keystore::items::{HashedKey, Head, Item};
+use crate::keystore::machine::Keystore;
 use crate::keystore::machine::apply::skips_with;
 use crate::keystore::sessions::Known;
 
@@ -110,7 +111,7 @@ impl Lookahead {
         self.followed = applied;
         let is_behind = self.through <= applied;
         if is_behind {
-            let position = &keystore.position;
+            let position = &keystore.data.keyspace.position;
             (self.through, self.clock_ms) = (applied, position.alive.clock_ms);
             self.flush_at_ms = position.flush_at_ms;
             self.copied_bytes = 0;
@@ -154,9 +155,9 @@ impl Lookahead {
             Action::Effects(effects) if effects.guard.is_none_or(|guard| guard == self.skips) => {
                 self.remember(keystore, command);
                 effects.flushed().for_each(|db| self.wipe(db, b""));
-                let mut transacting = Transacting::after(self.cas_counter);
+                let mut context = EditContext::after(self.cas_counter);
                 let mut ahead = Ahead { lookahead: self, keystore };
-                effects.iter().for_each(|effect| ahead.edit(effect, 0, &mut transacting));
+                effects.iter().for_each(|effect| ahead.edit(effect, 0, &mut context));
             }
             Action::Evict { up_to, keys } => {
                 for (db, key) in any_packed_keys(keys) {
@@ -185,12 +186,10 @@ impl Lookahead {
         (db, key): (u8, &[u8]),
         clock_ms: u64,
     ) -> Option<&'a Item> {
+        let keyspace = &keystore.data.keyspace;
         let item = match self.changed[usize::from(db)].get(key) {
             Some(changed) => changed.value.item()?,
-            None => {
-                let item = keystore.table.get(keystore.table.hash_in(db, key), key)?;
-                keystore.position.alive.keeps(item, &keystore.tombstones).then_some(item)?
-            }
+            None => keyspace.table.get_in(db, key).filter(|item| keyspace.keeps(item))?,
         };
         let wipes = |wipe: &Wipe| {
             let is_meant =
@@ -227,7 +226,7 @@ impl Lookahead {
 
     #[cold]
     fn configure(&mut self, keystore: &Keystore, change: impl FnOnce(&mut ClusterSettings, u64)) {
-        let applied = || (ClusterSettings::clone(&keystore.settings), keystore.keyspace_events);
+        let applied = || (ClusterSettings::clone(keystore.settings()), keystore.keyspace_events());
         let (settings, events) = self.settings.get_or_insert_with(applied);
         change(settings, self.through);
         *events = settings.keyspace_events();
@@ -235,7 +234,7 @@ impl Lookahead {
 
     fn remember(&mut self, keystore: &Keystore, command: &Command<'_>) {
         if let Some(id) = command.id {
-            self.ids.insert(keystore.table.hasher(), self.through, id.into());
+            self.ids.insert(keystore.data.keyspace.table.hasher(), self.through, id.into());
             self.bytes += ITEM_OVERHEAD_BYTES;
         }
     }
@@ -250,7 +249,8 @@ impl Lookahead {
 
     fn set(&mut self, keystore: &Keystore, db: u8, new: Changed) {
         self.bytes += new.bytes();
-        let old = self.changed[usize::from(db)].insert(keystore.table.hasher(), self.through, new);
+        let hasher = keystore.data.keyspace.table.hasher();
+        let old = self.changed[usize::from(db)].insert(hasher, self.through, new);
         self.bytes -= old.map_or(0, |old| old.bytes());
     }
 }
@@ -261,37 +261,35 @@ struct Ahead<'a> {
     keystore: &'a Keystore,
 }
 
-impl Changing for Ahead<'_> {
-    fn keystore(&self) -> &Keystore {
-        self.keystore
+impl WriteTarget for Ahead<'_> {
+    fn dataset(&self) -> &Dataset {
+        &self.keystore.data
     }
 
     fn last_token(&mut self) -> &mut u64 {
         &mut self.lookahead.cas_counter
     }
 
-    fn item(&self, place: Place<'_>) -> Option<&Item> {
-        self.lookahead.current(self.keystore, place.db, place.key)
+    fn item(&self, at: HashedKey<'_>) -> Option<&Item> {
+        self.lookahead.current(self.keystore, at.db, at.key)
     }
 
-    fn last_stored(&self, Place { db, key, .. }: Place<'_>) -> Option<&Item> {
-        match self.lookahead.changed[usize::from(db)].get(key) {
-            Some(changed) => changed.value.item(),
-            None => self.keystore.table.get(self.keystore.table.hash_in(db, key), key),
-        }
+    fn last_stored(&self, HashedKey { db, key, .. }: HashedKey<'_>) -> Option<&Item> {
+        let changed = self.lookahead.changed[usize::from(db)].get(key);
+        changed.map_or_else(|| self.dataset().keyspace.table.get_in(db, key), |it| it.value.item())
     }
 
     fn store(&mut self, _: Option<EventKind>, hash: u64, item: ItemView<'_>, value: NewValue<'_>) {
         let ItemView { db, key, .. } = item;
         let needs_old = matches!(value, NewValue::Appended(_) | NewValue::Prepended(_));
-        let old = needs_old.then(|| self.item(Place { db, key, hash }).cloned()).flatten();
+        let old = needs_old.then(|| self.item(HashedKey { db, key, hash }).cloned()).flatten();
         let head = Head { item, index: self.lookahead.through, now_ms: self.lookahead.clock_ms };
         let new = Item::following(old.as_ref(), &mut self.lookahead.scratch, &head, value);
         self.lookahead.set(self.keystore, db, Changed::Stored(new));
     }
 
-    fn delete(&mut self, place: Place<'_>) {
-        self.lookahead.set(self.keystore, place.db, Changed::Removed(place.key.into()));
+    fn delete(&mut self, at: HashedKey<'_>) {
+        self.lookahead.set(self.keystore, at.db, Changed::Removed(at.key.into()));
     }
 
     fn wipe(&mut self, prefix: Option<&[u8]>) {
@@ -302,11 +300,11 @@ impl Changing for Ahead<'_> {
         self.lookahead.flush_at_ms = at_ms;
     }
 
-    fn take_tree(&mut self, place: Place<'_>, _: &Spliced<'_>) -> Option<Tree> {
-        match self.lookahead.changed[usize::from(place.db)].get_mut(place.key) {
+    fn take_tree(&mut self, at: HashedKey<'_>, _: &Spliced<'_>) -> Option<Tree> {
+        match self.lookahead.changed[usize::from(at.db)].get_mut(at.key) {
             Some(Changed::Stored(item)) => item.take_tree(),
             Some(Changed::Removed(_)) => None,
-            None => self.item(place)?.tree().cloned(),
+            None => self.item(at)?.tree().cloned(),
         }
     }
 

@@ -1,6 +1,10 @@
-//! The keystore as requests read it.
+//! The keystore as transactions and listings read it.
 
-pub(super) mod listing;
-pub(super) mod lookahead;
-pub(super) mod unapplied;
-pub(super) mod view;
+mod listing;
+mod lookahead;
+mod unapplied;
+mod view;
+
+pub use listing::{ItemListing, Listing, Page};
+pub use lookahead::Lookahead;
+pub use view::View;

@@ -6,8 +6,7 @@ use hashbrown::HashTable;
 use model::limits::ITEM_OVERHEAD_BYTES;
 
 use crate::command::RequestId;
-use crate::keystore::items::hash::KeyHasher;
-use crate::keystore::items::item::Item;
+use crate::keystore::items::{Item, KeyHasher};
 
 /// A table keeps room for so many rows, however few it has.
 const KEPT_ROWS: usize = 1024;

@@ -1,28 +1,27 @@
 //! The keystore as a transaction reads it: as it is, or with a leader's [`Lookahead`].
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use collections::Totals;
 use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::{DATABASES, ItemType, ItemView, SCRIPTS_DB, Stamp};
 use model::settings::{ClusterSettings, KeyspaceEvents};
 use model::transaction::{
-    Edit, Effect, Effects, Facts, HistorySummary, Measured, Size, Source, Spliced, Stored,
+    BYTES_PER_ITEM, Edit, Effect, Effects, Facts, HistorySummary, Measured, Size, Source, Spliced,
+    Stored,
 };
 
-use crate::keystore::dataset::expiry::Expiry;
-use crate::keystore::items::hash;
-use crate::keystore::items::item::Item;
-use crate::keystore::items::table::SHARDS;
-use crate::keystore::read::unapplied::Keyed;
-use crate::keystore::{Keystore, Lookahead};
+use super::lookahead::Lookahead;
+use super::unapplied::Keyed;
+use crate::keystore::dataset::rules::splice_work_bytes;
+use crate::keystore::items::{Item, Keyspace, SHARDS, hash};
+use crate::keystore::machine::Keystore;
 
 /// Cursors have at most so many bits, so that JavaScript's numbers can hold them.
 const CURSOR_BITS: u32 = 53;
 
-/// No transaction draws more random numbers.
-const DRAWS_PER_FORK: u64 = 1 << 32;
+/// Applying a part may take as long as copying it so many times.
+const WORK_PER_BYTE: usize = 4;
 
 /// See the top of this file.
 pub struct View<'a> {
@@ -34,24 +33,6 @@ pub struct View<'a> {
     pub now: Stamp,
     /// Collects the facts, if a command asks for them.
     pub facts: &'a dyn Fn() -> Facts,
-}
-
-impl Keystore {
-    /// A copy with all that a [`View`] reads, for another thread. Like [`Keystore::freeze`], it takes
-    /// the same short time for any number of items.
-    pub fn fork(&self) -> Keystore {
-        assert!(!self.is_half_applied(), "half a transaction is never read");
-        let expiry = Expiry::restored(self.expiry.sums.sizes_only());
-        Keystore {
-            history: self.history.clone(),
-            tombstones: Arc::clone(&self.tombstones),
-            removals: self.removals.clone(),
-            settings: Arc::clone(&self.settings),
-            keyspace_events: self.keyspace_events,
-            draws: AtomicU64::new(self.draws.fetch_add(DRAWS_PER_FORK, Ordering::Relaxed)),
-            ..Keystore::with(self.table.without_index(), self.position, expiry, self.limits)
-        }
-    }
 }
 
 impl View<'_> {
@@ -85,17 +66,57 @@ impl View<'_> {
         new.cast_signed() - old.cast_signed()
     }
 
+    /// Cuts effects into parts of about this size, each of which is quick to apply.
+    pub fn cut<'a>(&self, effects: &Effects<'a>, part_bytes: usize) -> Vec<Effects<'a>> {
+        let mut parts = Vec::new();
+        let mut last = *effects;
+        let (mut bytes, mut work_bytes) = (0, 0);
+        for (effect, length) in effects.sized() {
+            if bytes >= part_bytes || work_bytes >= WORK_PER_BYTE * part_bytes {
+                parts.push(Effects { changes: &last.changes[..bytes], ..Effects::default() });
+                last.changes = &last.changes[bytes..];
+                (bytes, work_bytes) = (0, 0);
+            }
+            bytes += length;
+            work_bytes += self.work_bytes(effect);
+        }
+        while last.reply.len() > part_bytes {
+            parts.push(Effects { reply: &last.reply[..part_bytes], ..Effects::default() });
+            last.reply = &last.reply[part_bytes..];
+        }
+        parts.push(last);
+        parts
+    }
+
+    /// A short change can be much work: the old item and the new one are hashed.
+    fn work_bytes(&self, Effect { db, key, edit }: Effect<'_>) -> usize {
+        let old_bytes = self.item(db, key).map_or(0, |item| item.encoded_bytes());
+        let new_bytes = match edit {
+            Edit::Remove | Edit::Hold | Edit::Configure(_) => 0,
+            Edit::Splice(spliced) => splice_work_bytes(&spliced),
+            Edit::Deadline(_) => old_bytes,
+            Edit::Put(put) => put.value_bytes(),
+            Edit::Publish(_, payload) => payload.len(),
+        };
+        BYTES_PER_ITEM + old_bytes / 8 + new_bytes
+    }
+
     #[inline]
-    pub(crate) fn item(&self, db: u8, key: &[u8]) -> Option<&Item> {
+    fn keyspace(&self) -> &Keyspace {
+        &self.keystore.data.keyspace
+    }
+
+    #[inline]
+    fn item(&self, db: u8, key: &[u8]) -> Option<&Item> {
         match self.lookahead {
             Some(lookahead) => lookahead.get(self.keystore, (db, key), self.now.clock_ms),
-            None => self.keystore.find_item(self.keystore.table.hash_in(db, key), key),
+            None => self.keyspace().get(db, key),
         }
     }
 
     /// The item that the table has under `key`, alive or not.
     fn in_table(&self, db: u8, key: &[u8]) -> Option<&Item> {
-        self.keystore.table.get(self.keystore.table.hash_in(db, key), key)
+        self.keyspace().table.get_in(db, key)
     }
 
     /// The keys that the lookahead has changed.
@@ -108,7 +129,7 @@ impl View<'_> {
     /// The cursor of the first shard. The order of a table depends on its seed, so the cursors of
     /// other tables must differ.
     fn first_cursor(&self) -> u64 {
-        let name = hash::chained(b"cursor", self.keystore.table.hasher().seed());
+        let name = hash::chained(b"cursor", self.keyspace().table.hasher().seed());
         (name >> (u64::BITS - CURSOR_BITS)) & !(SHARDS as u64 - 1)
     }
 }
@@ -117,15 +138,8 @@ impl View<'_> {
 fn stored(item: &Item) -> Stored {
     let ItemView { item_type, flags, deadline_ms, cas, .. } = item.view();
     let tree = item.tree().map(|tree| Box::new(tree.clone()));
-    Stored {
-        item_type,
-        value: item.share_value(),
-        tree,
-        flags,
-        deadline_ms,
-        cas,
-        revision: item.index(),
-    }
+    let value = item.share_value();
+    Stored { item_type, value, tree, flags, deadline_ms, cas, revision: item.index() }
 }
 
 impl Source for View<'_> {
@@ -134,7 +148,7 @@ impl Source for View<'_> {
     }
 
     fn passed_ms(&self) -> u64 {
-        self.lookahead.map_or(self.keystore.position.alive.passed_ms(), |_| self.now.clock_ms)
+        self.lookahead.map_or(self.keyspace().position.alive.passed_ms(), |_| self.now.clock_ms)
     }
 
     fn revision(&self) -> u64 {
@@ -149,10 +163,8 @@ impl Source for View<'_> {
 
     fn random(&self) -> u64 {
         let numbers = [self.keystore.draws.fetch_add(1, Ordering::Relaxed), self.now.clock_ms];
-        hash::chained(
-            numbers.map(u64::to_le_bytes).as_flattened(),
-            self.keystore.table.hasher().seed(),
-        )
+        let seed = self.keyspace().table.hasher().seed();
+        hash::chained(numbers.map(u64::to_le_bytes).as_flattened(), seed)
     }
 
     fn get(&self, db: u8, key: &[u8]) -> Option<Stored> {
@@ -163,16 +175,17 @@ impl Source for View<'_> {
         let item = self.item(db, key)?;
         item.use_at(self.now.clock_ms, true);
         if db == SCRIPTS_DB {
-            self.keystore.use_script(key, self.revision() + 1);
+            self.keystore.data.indexes.script_cache.touch(key, self.revision() + 1);
         }
         Some(stored(item))
     }
 
     fn was_stored_after(&self, db: u8, key: &[u8], revision: u64) -> bool {
         let changed = self.lookahead.and_then(|it| it.changed[usize::from(db)].get(key));
+        let hash = self.keyspace().table.hash_in(db, key);
         changed.is_some_and(|changed| changed.index > revision)
-            || self.in_table(db, key).is_some_and(|item| item.index() > revision)
-            || self.keystore.removals.may_have_had(self.keystore.table.hash_in(db, key), revision)
+            || self.keyspace().table.get(hash, key).is_some_and(|item| item.index() > revision)
+            || self.keystore.data.indexes.removals.may_have_had(hash, revision)
     }
 
     fn size(&self, db: u8) -> Size {
@@ -180,7 +193,8 @@ impl Source for View<'_> {
         let is_flushed = lookahead.is_some_and(|it| it.flushes(keystore, db, now.clock_ms));
         let mut size = if is_flushed { Size::default() } else { keystore.size(db) };
         for key in self.changed(db) {
-            let counts = |item: &&Item| !is_flushed && keystore.position.alive.holds(item);
+            let counts =
+                |item: &&Item| !is_flushed && keystore.data.keyspace.position.alive.holds(item);
             for (item, sign) in
                 [(self.item(db, key), 1), (self.in_table(db, key).filter(counts), -1)]
             {
@@ -202,13 +216,12 @@ impl Source for View<'_> {
     fn scan(&self, db: u8, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
         let first = self.first_cursor();
         let at = cursor.checked_sub(first).filter(|at| *at < SHARDS as u64).unwrap_or(0) as usize;
-        let (passed, items) = self.keystore.table.next_items(at);
+        let (passed, items) = self.keyspace().table.next_items(at);
         let (is_last, mut examined) = (at + passed == SHARDS, 0);
-        let Keystore { position, tombstones, .. } = self.keystore;
         for item in items.inspect(|_| examined += 1).filter(|item| item.db() == db) {
             let item = match self.lookahead {
                 Some(_) => self.item(db, item.key()),
-                None => Some(item).filter(|item| position.alive.shows(item, tombstones)),
+                None => Some(item).filter(|item| self.keyspace().shows(item)),
             };
             item.into_iter().for_each(|item| visit(item.key(), item.item_type()));
         }
@@ -235,12 +248,12 @@ impl Source for View<'_> {
 
     fn settings(&self) -> Option<&ClusterSettings> {
         let changed = self.lookahead.and_then(|it| it.settings.as_ref());
-        Some(changed.map_or(&self.keystore.settings, |(settings, _)| settings))
+        Some(changed.map_or(&self.keystore.data.settings, |(settings, _)| settings))
     }
 
     fn keyspace_events(&self) -> KeyspaceEvents {
         let changed = self.lookahead.and_then(|it| it.settings.as_ref());
-        changed.map_or(self.keystore.keyspace_events, |(_, events)| *events)
+        changed.map_or(self.keystore.data.feeds.keyspace_events, |(_, events)| *events)
     }
 
     fn longest(&self) -> &[Measured] {
@@ -248,10 +261,10 @@ impl Source for View<'_> {
     }
 
     fn history_bytes(&self) -> usize {
-        self.keystore.history.bytes() as usize
+        self.keystore.data.feeds.history.bytes() as usize
     }
 
     fn history(&self, db: u8, prefix: &[u8]) -> HistorySummary {
-        self.keystore.history_summary(db, prefix)
+        self.keystore.history().summary(&self.keyspace().table, db, prefix)
     }
 }

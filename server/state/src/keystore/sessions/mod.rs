@@ -52,6 +52,7 @@ use crate::command::RequestId;
 use body::Body;
 
 pub use pauses::LONGEST_PAUSE_MS;
+pub(crate) use pauses::uncounted_ms;
 
 /// A session expires after this time without use, in milliseconds of the replicated clock.
 pub const SESSION_TTL_MS: u64 = model::limits::SESSION_TTL.as_millis() as u64;
@@ -121,7 +122,7 @@ pub struct Sessions {
     replies: usize,
     /// The memory of all bodies.
     body_bytes: usize,
-    limits: Limits,
+    pub(super) limits: Limits,
 }
 
 /// A session in the table. The fields that change with every use are outside of the shared part, so
@@ -169,6 +170,17 @@ impl Sessions {
         slot.used_index = index;
         if slot.session.is_used_later(clock_ms) {
             Arc::make_mut(&mut slot.session).used_ms = clock_ms;
+        }
+    }
+
+    /// Takes a pause off the age of all sessions.
+    #[inline]
+    pub(crate) fn discount_pause(&mut self, pause_ms: u64) {
+        if pause_ms > 0 {
+            for slot in self.table.values_mut() {
+                let session = Arc::make_mut(&mut slot.session);
+                session.used_ms = session.used_ms.saturating_add(pause_ms);
+            }
         }
     }
 
@@ -276,12 +288,6 @@ impl Sessions {
     /// The limits of the table.
     pub fn limits(&self) -> Limits {
         self.limits
-    }
-
-    /// Sets the limits of the table. All replicas need the same.
-    #[cfg(any(test, feature = "simulation"))]
-    pub(super) fn set_limits(&mut self, limits: Limits) {
-        self.limits = limits;
     }
 
     /// Number of sessions. It includes expired ones until their place is needed.

@@ -109,7 +109,7 @@ fn the_table_is_bounded() {
 /// A table with these limits for sessions and outcomes.
 fn table(sessions: usize, replies: usize) -> Sessions {
     let mut table = Sessions::default();
-    table.set_limits(Limits { sessions, replies, ..Limits::default() });
+    table.limits = Limits { sessions, replies, ..Limits::default() };
     table
 }
 

@@ -61,13 +61,27 @@ fn a_chosen_item_is_not_chosen_again_and_stays_if_it_is_stored_again() {
     let victims = keystore.choose_victims(all, b"new").unwrap();
     assert_eq!(packed_keys(&victims.keys).count(), 10);
     assert_eq!(keystore.choose_victims(1, b"new"), None, "nothing is left");
-    assert!(keystore.has_room(b"new", 5), "as they are as good as gone");
+    assert_eq!(keystore.excess_after(1), 0, "as they are as good as gone");
     keystore.forget_victims();
-    assert!(!keystore.has_room(b"new", 5), "their eviction is lost");
+    assert_eq!(keystore.excess_after(1), 1, "their eviction is lost");
     let write = Operation::Delete(Delete { key: &b"3"[..] });
     keystore.apply(11, &Command::write(0, None, write));
     let set = Store { verb: StoreVerb::Set, key: &b"4"[..], flags: 0, exptime: 0, value: b"new" };
     keystore.apply(12, &Command::write(0, None, Operation::Store(set)));
     assert_eq!(evict(&mut keystore, &victims).items, 8);
     assert_eq!((keystore.len(), keystore.get(b"4").unwrap().value), (1, &b"new"[..]));
+}
+
+#[test]
+fn room_is_counted_for_what_a_set_would_add() {
+    let cost = |value: u64| ITEM_OVERHEAD_BYTES + 1 + value;
+    let memory_bytes = Some(cost(10) + cost(20));
+    let mut keystore = Keystore::new(KeystoreLimits { memory_bytes, ..KeystoreLimits::default() });
+    set(&mut keystore, b"a", &[0; 10]);
+    let free = cost(20).cast_signed();
+    assert_eq!([free, free + 1].map(|more| keystore.excess_after(more)), [0, 1]);
+    set(&mut keystore, b"b", &[0; 20]);
+    assert_eq!([-1, 0, 1].map(|more| keystore.excess_after(more)), [0, 0, 1]);
+    keystore.set_limits(KeystoreLimits::default());
+    assert_eq!(keystore.excess_after(1 << 40), 0);
 }

@@ -4,6 +4,8 @@ use model::response::{Items, Missing};
 
 use super::prefixes::{delete_prefix, flush};
 use super::*;
+use crate::keystore::dataset::rules::WriteTarget;
+use crate::keystore::items::HashedKey;
 
 #[test]
 fn postponed_items_live_on_by_the_new_time() {
@@ -43,7 +45,8 @@ fn a_miss_has_the_same_reason_before_and_after_the_sweep() {
         set(&mut keystore, key.as_bytes(), b"v");
     }
     for key in [&b"expired"[..], b"replaced"] {
-        keystore.mark(keystore.place(0, key), 1000, None);
+        let at = HashedKey { db: 0, key: key, hash: keystore.hash(key) };
+        keystore.data.mark(at, 1000, None);
     }
     assert!(keystore.look(b"expired", true).is_ok());
     keystore.advance_clock(1000);
@@ -87,7 +90,7 @@ fn set_exactly(keystore: &mut Keystore, key: &[u8], exptime: i64, clock_ms: u64,
 fn an_exact_deadline_takes_two_bytes_and_no_sum_of_its_own() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     let bytes = |keystore: &Keystore, key: &[u8]| {
-        keystore.find_item(keystore.hash(key), key).unwrap().encoded_bytes()
+        keystore.data.keyspace.get(0, key).unwrap().encoded_bytes()
     };
     set_exactly(&mut keystore, b"never", 0, NOON_MS, 0);
     for ms in 0..200 {

@@ -155,9 +155,9 @@ fn keys_that_come_and_go_do_not_let_the_index_grow_for_ever() {
         delete(&mut keystore, &number.to_be_bytes());
     }
     set(&mut keystore, b"new", b"x");
-    assert!(!keystore.is_indexed(&[0]) && keystore.table.index.len() <= 1 + 64 * 1024);
+    assert!(!keystore.is_indexed(&[0]) && keystore.data.indexes.keys.len() <= 1 + 64 * 1024);
     index(&mut keystore, b"");
-    assert_eq!(keystore.table.index.len(), 2);
+    assert_eq!(keystore.data.indexes.keys.len(), 2);
     assert_eq!(pages(&mut keystore, b"", 9, |_| {}), [["mg 0000", "mg new"]]);
 }
 
@@ -169,7 +169,7 @@ fn a_page_ends_early_among_deleted_keys_and_the_next_listing_does_not_meet_them(
     keystore.sweep(usize::MAX);
     set(&mut keystore, b"new", b"x");
     assert_eq!(pages(&mut keystore, b"", 9, |_| {}), [&[][..], &["mg new"]]);
-    assert_eq!(keystore.table.index.len(), 1);
+    assert_eq!(keystore.data.indexes.keys.len(), 1);
 }
 
 #[derive(Clone, Debug)]
@@ -229,7 +229,7 @@ proptest! {
                     let mut all: Vec<_> =
                         all.map(|item| format!("mg {}", item.key.escape_ascii())).collect();
                     all.sort();
-                    prop_assert!(keystore.table.index.len() >= all.len());
+                    prop_assert!(keystore.data.indexes.keys.len() >= all.len());
                     prop_assert_eq!(pages(&mut keystore, prefix, count, |_| {}).concat(), all);
                 }
             }

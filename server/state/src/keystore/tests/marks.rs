@@ -3,9 +3,9 @@
 use model::operation::{Delete, Flush, Plain, Refresh, Store, StoreVerb, Terms};
 use model::response::Items;
 
-use super::{set, there_and_back};
+use super::{Operation, Outcome, set, there_and_back};
 use crate::command::Command;
-use crate::keystore::{Applied, Keystore, KeystoreLimits, Operation, Outcome};
+use crate::keystore::{Applied, Keystore, KeystoreLimits};
 
 /// The marks of an item are the same in a replica that is restored from a checkpoint.
 #[test]

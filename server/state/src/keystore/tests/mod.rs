@@ -20,12 +20,15 @@ mod trees;
 use std::collections::BTreeMap;
 
 use model::operation::{
-    Arithmetic, Delete, DeletePrefix, Delta, Fetch, Flush, Marks, Store, StoreVerb, Touch, pack_key,
+    Arithmetic, Delete, DeletePrefix, Delta, EventId, Fetch, Flush, Marks, OpenSession, Operation,
+    Outcome, SCRIPTS_DB, Stamp, Store, StoreVerb, Touch, pack_key,
 };
 use proptest::prelude::*;
 
+use super::items::Item;
+use super::sessions::Sessions;
 use super::*;
-use crate::command::RequestId;
+use crate::command::{Action, Command, RequestId};
 use crate::keystore::items::item::Head;
 use restart::there_and_back;
 
@@ -387,20 +390,6 @@ fn append_and_prepend_heed_the_limit_that_came_with_them() {
     assert_eq!(keystore.get(b"k").unwrap().value.len(), 100);
     assert_eq!(keystore.cas_counter(), 2);
     assert_eq!(keystore.clock_ms(), 5, "the clock never goes back");
-}
-
-#[test]
-fn room_is_counted_for_what_a_set_would_add() {
-    let cost = |value: u64| ITEM_OVERHEAD_BYTES + 1 + value;
-    let memory_bytes = Some(cost(10) + cost(20));
-    let mut keystore = Keystore::new(KeystoreLimits { memory_bytes, ..KeystoreLimits::default() });
-    set(&mut keystore, b"a", &[0; 10]);
-    assert!(keystore.has_room(b"b", 20) && !keystore.has_room(b"b", 21));
-    set(&mut keystore, b"b", &[0; 20]);
-    assert!(keystore.has_room(b"b", 20) && !keystore.has_room(b"b", 21));
-    assert!(!keystore.has_room(b"c", 0));
-    keystore.set_limits(KeystoreLimits::default());
-    assert!(keystore.has_room(b"c", 1 << 40));
 }
 
 #[test]

@@ -2,9 +2,9 @@
 
 use model::operation::{DeletePrefix, Flush};
 
-use super::set;
+use super::{Operation, set};
 use crate::command::Command;
-use crate::keystore::{Keystore, KeystoreLimits, Operation};
+use crate::keystore::{Keystore, KeystoreLimits};
 
 pub(super) fn delete_prefix(keystore: &mut Keystore, prefix: &[u8]) {
     let operation = Operation::DeletePrefix(DeletePrefix { prefix });
@@ -29,7 +29,7 @@ fn tombstones_are_bounded_however_fast_they_come() {
         set(&mut keystore, &key, b"x");
         delete_prefix(&mut keystore, &key);
         assert!(keystore.get(&key).is_none());
-        most = most.max(keystore.tombstones.len());
+        most = most.max(keystore.data.keyspace.tombstones.len());
     }
     assert!((30_000..=65_536).contains(&most), "{most}");
     assert!(keystore.len() < 170_000, "{} are still there", keystore.len());

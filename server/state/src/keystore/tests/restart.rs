@@ -8,12 +8,11 @@ pub(super) fn there_and_back(frozen: &Frozen) -> Keystore {
     let (hasher, mut position) = (frozen.hasher(), frozen.position());
     (position.alive.hidden, position.alive.flushed) = Default::default();
     let mut sessions = Vec::new();
-    frozen.sessions().encode(&mut sessions);
-    let mut history = History::after(frozen.history().unwrap().oldest());
-    assert!(frozen.history().unwrap().pieces().all(|piece| history.restore(piece)));
-    assert!(
-        frozen.history().unwrap().version_pieces().all(|piece| history.restore_versions(piece))
-    );
+    frozen.sections.sessions.encode(&mut sessions);
+    let old = frozen.sections.history.as_ref().unwrap();
+    let mut history = History::after(old.oldest());
+    assert!(old.pieces().all(|piece| history.restore(piece)));
+    assert!(old.version_pieces().all(|piece| history.restore_versions(piece)));
     let mut restorer = Restorer::new(hasher, position.sum.items);
     for (number, group) in frozen.into_groups() {
         for item in group.items() {
@@ -25,9 +24,9 @@ pub(super) fn there_and_back(frozen: &Frozen) -> Keystore {
             }
         }
     }
-    let mut keystore = Restorer::finish(hasher, position, [restorer]);
+    let sessions = Sessions::decode(&sessions).unwrap();
+    let sections = Sections { sessions, history: Some(history), ..Sections::default() };
+    let keystore = Keystore::restored(hasher, position, vec![restorer], sections);
     assert_eq!(keystore.position().sum, position.sum);
-    keystore.restore_sessions(Sessions::decode(&sessions).unwrap());
-    keystore.restore_history(history);
     keystore
 }

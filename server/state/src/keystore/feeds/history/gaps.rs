@@ -18,7 +18,7 @@ use model::operation::{EventId, EventKind};
 use model::request::poll::EventsPoll;
 
 use super::History;
-use crate::keystore::{common_prefix, index_key};
+use crate::keystore::indexes::{common_prefix, index_key};
 
 /// A gap with more stems shortens them.
 const MOST_STEMS: usize = 1024;
@@ -64,9 +64,9 @@ impl Gap {
 }
 
 impl History {
-    /// The gaps with events after a place.
-    pub fn gaps_after(&self, place: EventId) -> impl Iterator<Item = &Gap> {
-        self.gaps.iter().map(|gap| &**gap).filter(move |gap| gap.last > place)
+    /// The gaps with events after a position.
+    pub fn gaps_after(&self, position: EventId) -> impl Iterator<Item = &Gap> {
+        self.gaps.iter().map(|gap| &**gap).filter(move |gap| gap.last > position)
     }
 
     /// A copy that begins after the last gap, because a checkpoint cannot hold one.

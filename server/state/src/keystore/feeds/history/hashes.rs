@@ -22,9 +22,7 @@ use model::operation::{DATABASES, Event, ItemType, ItemView};
 use model::transaction::Spliced;
 
 use super::History;
-use crate::keystore::Keystore;
-use crate::keystore::items::hash;
-use crate::keystore::items::item::Item;
+use crate::keystore::items::{Item, Table, hash};
 
 /// The value of a deferred event. It is no packed hash.
 const DEFERRED: &[u8] = &[0xff];
@@ -173,6 +171,57 @@ impl History {
         self.versions.by_token.append(piece);
         Entries(piece).are_whole()
     }
+
+    /// Appends an event of the history as watchers get it. Returns the work as bytes, or `None` if its
+    /// fields are no longer known.
+    pub(crate) fn encode_event(
+        &self,
+        table: &Table,
+        event: Event<'_>,
+        out: &mut Vec<u8>,
+    ) -> Option<usize> {
+        if event.item_type != ItemType::Hash || event.value != DEFERRED {
+            event.encode(out);
+            return Some(0);
+        }
+        let (value, undone) = self.fields_of(table, event)?;
+        Event { value: &value, ..event }.encode(out);
+        Some(4 * value.len() + undone * LEAF_BYTES)
+    }
+
+    /// The packed fields of a deferred event, and the number of changes that were undone for them.
+    fn fields_of(&self, table: &Table, event: Event<'_>) -> Option<(Vec<u8>, usize)> {
+        let Event { db, key, cas: mut token, .. } = event;
+        // It may be flushed or expired, but it has left no version before it is swept.
+        let stored = table.get_in(db, key).map(Item::view);
+        let mut undos = Vec::new();
+        let (mut packed, mut tree) = loop {
+            if let Some(item) =
+                stored.filter(|it| it.cas == token && it.item_type == ItemType::Hash)
+            {
+                break (item.value.to_vec(), item.tree.cloned());
+            }
+            match self.versions.by_token.search(&token.to_be_bytes()).ok()?.1.split_first()? {
+                (&PACKED, whole) => break (whole.to_vec(), None),
+                (&TREE, whole) => break (Vec::new(), Some(Tree::of(whole))),
+                (_, mut undo) => {
+                    token = take_number(&mut undo).filter(|next| *next > token)?;
+                    undos.push(undo);
+                }
+            }
+        };
+        for mut undo in undos.iter().rev().copied() {
+            if let Some(tree) = &mut tree {
+                Splices(undo).for_each(|splice| tree.apply(splice, &mut Remains::default()));
+            } else {
+                let (front, back) = (take_length(&mut undo)?, take_length(&mut undo)?);
+                let end = packed.len().checked_sub(back).filter(|end| front <= *end)?;
+                packed.splice(front..end, undo.iter().copied());
+            }
+        }
+        let of_tree = |tree: Tree| Hash::of(Collection::of_item(b"", Some(&tree))).to_packed();
+        Some((tree.map_or(packed, of_tree), undos.len()))
+    }
 }
 
 /// The version that leads from `next` back to `old`. `splices` have led there, if both are trees.
@@ -203,62 +252,4 @@ fn undo(old: ItemView<'_>, next: ItemView<'_>, splices: Splices<'_>) -> Option<V
         _ => return None,
     }
     Some(version)
-}
-
-impl Keystore {
-    /// Appends an event of the history as watchers get it. Returns the work as bytes, or `None` if its
-    /// fields are no longer known.
-    pub fn encode_event(&self, event: Event<'_>, out: &mut Vec<u8>) -> Option<usize> {
-        if event.item_type != ItemType::Hash || event.value != DEFERRED {
-            event.encode(out);
-            return Some(0);
-        }
-        let (value, undone) = self.fields_of(event)?;
-        Event { value: &value, ..event }.encode(out);
-        Some(4 * value.len() + undone * LEAF_BYTES)
-    }
-
-    /// The packed fields of a deferred event, and the number of changes that were undone for them.
-    fn fields_of(
-        &self,
-        Event { db, key, cas: mut token, .. }: Event<'_>,
-    ) -> Option<(Vec<u8>, usize)> {
-        // It may be flushed or expired, but it has left no version before it is swept.
-        let stored = self.table.get(self.table.hash_in(db, key), key).map(Item::view);
-        let mut undos = Vec::new();
-        let (mut packed, mut tree) = loop {
-            if let Some(item) =
-                stored.filter(|it| it.cas == token && it.item_type == ItemType::Hash)
-            {
-                break (item.value.to_vec(), item.tree.cloned());
-            }
-            match self
-                .history
-                .versions
-                .by_token
-                .search(&token.to_be_bytes())
-                .ok()?
-                .1
-                .split_first()?
-            {
-                (&PACKED, whole) => break (whole.to_vec(), None),
-                (&TREE, whole) => break (Vec::new(), Some(Tree::of(whole))),
-                (_, mut undo) => {
-                    token = take_number(&mut undo).filter(|next| *next > token)?;
-                    undos.push(undo);
-                }
-            }
-        };
-        for mut undo in undos.iter().rev().copied() {
-            if let Some(tree) = &mut tree {
-                Splices(undo).for_each(|splice| tree.apply(splice, &mut Remains::default()));
-            } else {
-                let (front, back) = (take_length(&mut undo)?, take_length(&mut undo)?);
-                let end = packed.len().checked_sub(back).filter(|end| front <= *end)?;
-                packed.splice(front..end, undo.iter().copied());
-            }
-        }
-        let of_tree = |tree: Tree| Hash::of(Collection::of_item(b"", Some(&tree))).to_packed();
-        Some((tree.map_or(packed, of_tree), undos.len()))
-    }
 }

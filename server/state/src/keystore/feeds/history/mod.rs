@@ -5,13 +5,12 @@
 //! (`expiries.rs`).
 //!
 //! **Each server decides how far back its history goes**, so the history is no part of the digest. It
-//! knows the [oldest](History::oldest) place after which it has all events or their [`Gap`]s, and
+//! knows the [oldest](History::oldest) position after which it has all events or their [`Gap`]s, and
 //! refuses to read from before it. It is in checkpoints and snapshots, and not in backups.
 //!
 //! Events are copied into segments, which a frozen keystore shares. If they shared the items instead,
 //! no write could change an item in place.
 
-mod expiries;
 mod gaps;
 mod hashes;
 mod read;
@@ -22,13 +21,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use model::limits::{DEFAULT_HISTORY_BYTES, DEFAULT_MAX_VALUE_BYTES};
-use model::operation::{Event, EventId, EventKind, Events};
+use model::operation::{Event, EventId, EventKind, Events, REVISION_OFFSET};
+use model::settings::{ClusterSettings, HISTORY_SIZE, MAX_ITEM_SIZE};
+use model::version::COLLECTIONS;
 
-use crate::keystore::items::garbage::Garbage;
-
-pub(crate) use expiries::Prepared;
-pub use gaps::Gap;
+use crate::keystore::items::{Garbage, Position};
 use hashes::Versions;
+
+pub use gaps::Gap;
 pub(crate) use hashes::event_value;
 pub use read::Excerpt;
 
@@ -43,7 +43,7 @@ const LEAST_SEGMENTS: u64 = 16;
 const SLOTS_PER_SEGMENT: usize = 8;
 
 /// See the top of this file.
-#[derive(Clone, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct History {
     sealed: VecDeque<Segment>,
     /// The events after those.
@@ -61,7 +61,7 @@ pub struct History {
     burst_from: EventId,
     limit_bytes: u64,
     /// The limit while the cluster has none.
-    own_limit_bytes: u64,
+    pub(crate) own_limit_bytes: u64,
     pub(crate) versions: Versions,
     /// Whether the cluster's format has deferred events.
     pub(crate) defers_hashes: bool,
@@ -77,41 +77,27 @@ struct Segment {
     end: u64,
 }
 
-impl Default for History {
-    fn default() -> Self {
-        History::after(EventId::default())
-    }
-}
-
 impl History {
-    /// An empty history that knows nothing up to this place.
+    /// An empty history that knows nothing up to this position.
     pub fn after(oldest: EventId) -> Self {
         // No entry has the index 0.
         let oldest = if oldest.revision == 0 { EventId::default() } else { oldest };
         History {
-            sealed: VecDeque::new(),
-            open: Vec::new(),
-            sealed_bytes: 0,
             oldest,
             newest: oldest,
-            next: EventId::default(),
-            offset: 0,
-            gaps: Vec::new(),
-            burst_from: EventId::default(),
             limit_bytes: DEFAULT_HISTORY_BYTES,
             own_limit_bytes: DEFAULT_HISTORY_BYTES,
-            versions: Versions::default(),
-            defers_hashes: false,
             most_hash_bytes: DEFAULT_MAX_VALUE_BYTES,
+            ..History::default()
         }
     }
 
-    /// The oldest place after which it has all events.
+    /// The oldest position after which it has all events.
     pub fn oldest(&self) -> EventId {
         self.oldest
     }
 
-    /// No event is after this place.
+    /// No event is after this position.
     #[inline]
     pub fn newest(&self) -> EventId {
         self.newest
@@ -129,13 +115,13 @@ impl History {
         self.limit_bytes
     }
 
-    /// Places before this one have at least three quarters of a full history after them.
+    /// Positions before this one have at least three quarters of a full history after them.
     pub fn at_risk_before(&self) -> EventId {
-        self.place_before(self.limit_bytes / 4 * 3)
+        self.position_before(self.limit_bytes / 4 * 3)
     }
 
-    /// The end of the newest segment that has at least so many bytes after it, or the oldest place.
-    fn place_before(&self, bytes: u64) -> EventId {
+    /// The end of the newest segment that has at least so many bytes after it, or the oldest position.
+    fn position_before(&self, bytes: u64) -> EventId {
         let old_bytes = self.sealed_bytes.saturating_sub(bytes);
         let old = self.sealed.partition_point(|segment| segment.end <= old_bytes);
         old.checked_sub(1).map_or(self.oldest, |last| self.sealed[last].last)
@@ -146,9 +132,9 @@ impl History {
         self.pieces_after(EventId::default())
     }
 
-    /// The pieces from the one on that has the first event after `place`.
-    fn pieces_after(&self, place: EventId) -> impl Iterator<Item = &[u8]> {
-        let first = self.sealed.partition_point(|segment| segment.last <= place);
+    /// The pieces from the one on that has the first event after `position`.
+    fn pieces_after(&self, position: EventId) -> impl Iterator<Item = &[u8]> {
+        let first = self.sealed.partition_point(|segment| segment.last <= position);
         let sealed = self.sealed.range(first..).map(|segment| &segment.events[..]);
         sealed.chain([&self.open[..]])
     }
@@ -250,9 +236,37 @@ impl History {
         garbage.add(self.sealed.into_iter(), SLOTS_PER_SEGMENT);
     }
 
-    /// Obeys the cluster's limit, or else its own.
-    fn set_limit(&mut self, of_cluster: Option<u64>, garbage: &mut Garbage) {
-        self.limit_bytes = of_cluster.unwrap_or(self.own_limit_bytes);
+    /// Takes over a copy of itself that has more events.
+    pub(crate) fn replace_by(&mut self, mut copy: History, garbage: &mut Garbage) {
+        // The sweep may have added versions since the copy was made.
+        copy.versions = std::mem::take(&mut self.versions);
+        copy.defers_hashes = self.defers_hashes;
+        std::mem::replace(self, copy).discard(garbage);
+    }
+
+    /// Later events of the current entry belong to another burst.
+    pub(crate) fn end_burst(&mut self) {
+        self.burst_from = self.next;
+    }
+
+    /// Applies the cluster's settings.
+    pub(crate) fn configure(
+        &mut self,
+        settings: &ClusterSettings,
+        at: &Position,
+        garbage: &mut Garbage,
+    ) {
+        self.offset = settings.get(REVISION_OFFSET).unwrap_or(0);
+        if self.oldest.revision < self.offset {
+            // Its positions are those of an earlier cluster, which may have had further events.
+            let History { offset, own_limit_bytes, .. } = *self;
+            let oldest = EventId::end_of(self.revision_of(at.applied));
+            let new = History { offset, own_limit_bytes, ..History::after(oldest) };
+            std::mem::replace(self, new).discard(garbage);
+        }
+        self.defers_hashes = at.version >= COLLECTIONS;
+        self.most_hash_bytes = settings.get(MAX_ITEM_SIZE).unwrap_or(DEFAULT_MAX_VALUE_BYTES);
+        self.limit_bytes = settings.get(HISTORY_SIZE).unwrap_or(self.own_limit_bytes);
         garbage.add_remains(self.versions.trim(self.limit_bytes.try_into().unwrap_or(usize::MAX)));
         if self.bytes() > self.limit_bytes {
             self.clone().discard(garbage);

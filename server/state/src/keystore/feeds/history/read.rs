@@ -7,7 +7,7 @@ use model::request::poll::{EventsPoll, TooOld};
 use model::transaction::HistorySummary;
 
 use super::History;
-use crate::keystore::Keystore;
+use crate::keystore::items::Table;
 
 /// An excerpt ends with the transaction in which it reaches this size, in bytes.
 const ENOUGH_BYTES: usize = 128 * 1024;
@@ -23,7 +23,7 @@ const BYTES_PER_EXAMINED: usize = 128;
 pub struct Excerpt {
     /// The encoded events.
     pub encoded: Vec<u8>,
-    /// It has all wanted events up to this place.
+    /// It has all wanted events up to this position.
     pub through: EventId,
     /// Whether the history has no later event.
     pub is_last: bool,
@@ -32,40 +32,37 @@ pub struct Excerpt {
 }
 
 impl History {
-    /// The events after a place, except those in [gaps](History::gaps_after).
+    /// The events after a position, except those in [gaps](History::gaps_after).
     ///
     /// # Errors
     /// Some of them are no longer there.
-    pub fn events_after(&self, place: EventId) -> Result<impl Iterator<Item = Event<'_>>, TooOld> {
-        if place < self.oldest {
+    pub fn events_after(
+        &self,
+        position: EventId,
+    ) -> Result<impl Iterator<Item = Event<'_>>, TooOld> {
+        if position < self.oldest {
             return Err(TooOld { oldest: self.oldest });
         }
-        let pieces = self.pieces_after(place).filter(move |_| place < self.newest);
-        Ok(pieces.flat_map(Events).skip_while(move |event| event.id <= place))
+        let pieces = self.pieces_after(position).filter(move |_| position < self.newest);
+        Ok(pieces.flat_map(Events).skip_while(move |event| event.id <= position))
     }
 
-    /// The oldest place after which it has all events that a poll wants.
+    /// The oldest position after which it has all events that a poll wants.
     fn oldest_for(&self, poll: &EventsPoll) -> EventId {
         let gaps = self.gaps_after(self.oldest).filter(|gap| gap.concerns(poll));
         gaps.last().map_or(self.oldest, |gap| gap.last)
     }
-}
 
-impl Keystore {
     /// What `XINFO STREAM` tells. It examines no more than a history of the default size, in some
     /// milliseconds.
-    pub(crate) fn history_summary(&self, db: u8, prefix: &[u8]) -> HistorySummary {
-        let history = &self.history;
-        let poll = EventsPoll {
-            db,
-            prefixes: vec![Bytes::copy_from_slice(prefix)],
-            ..EventsPoll::default()
-        };
-        let (oldest, newest) = (history.oldest_for(&poll), history.newest);
+    pub(crate) fn summary(&self, table: &Table, db: u8, prefix: &[u8]) -> HistorySummary {
+        let prefixes = vec![Bytes::copy_from_slice(prefix)];
+        let poll = EventsPoll { db, prefixes, ..EventsPoll::default() };
+        let (oldest, newest) = (self.oldest_for(&poll), self.newest);
         let mut summary = HistorySummary { oldest, newest, ..HistorySummary::default() };
         let (mut first, mut last) = (None, None);
-        let from = history.place_before(DEFAULT_HISTORY_BYTES).max(oldest);
-        for event in history.pieces_after(from).flat_map(Events) {
+        let from = self.position_before(DEFAULT_HISTORY_BYTES).max(oldest);
+        for event in self.pieces_after(from).flat_map(Events) {
             summary.examined += 1;
             if event.for_prefix(db, prefix).is_some() {
                 summary.events += 1;
@@ -74,26 +71,29 @@ impl Keystore {
         }
         [summary.first, summary.last] = [first, last].map(|event| {
             let mut encoded = Vec::new();
-            event.and_then(|event| self.encode_event(event, &mut encoded));
+            event.and_then(|event| self.encode_event(table, event, &mut encoded));
             Bytes::from(encoded)
         });
         summary
     }
 
-    /// The first events after `place` that a poll wants.
-    ///
-    /// # Errors
-    /// The history no longer has all events after that place.
-    pub fn excerpt(&self, poll: &EventsPoll, place: EventId) -> Result<Excerpt, TooOld> {
-        let oldest = self.history.oldest_for(poll);
-        if place < oldest {
+    /// The first events after `position` that a poll wants. `end` follows the last applied entry.
+    pub(crate) fn excerpt(
+        &self,
+        table: &Table,
+        poll: &EventsPoll,
+        position: EventId,
+        end: EventId,
+    ) -> Result<Excerpt, TooOld> {
+        let oldest = self.oldest_for(poll);
+        if position < oldest {
             return Err(TooOld { oldest });
         }
         let mut excerpt =
-            Excerpt { encoded: Vec::new(), through: place, is_last: false, examined: 0 };
+            Excerpt { encoded: Vec::new(), through: position, is_last: false, examined: 0 };
         let (mut count, mut is_expiry, mut wanted_revision) = (0, false, 0);
         let most = if poll.count == 0 { u32::MAX } else { poll.count };
-        for event in self.history.events_after(place)? {
+        for event in self.events_after(position)? {
             let Excerpt { encoded, through, examined, .. } = &mut excerpt;
             let is_between = event.id.revision > through.revision;
             if is_between {
@@ -114,7 +114,7 @@ impl Keystore {
                 let event = if poll.is_of_format_3 { event.in_format_3() } else { event };
                 let before = encoded.len();
                 let work_bytes =
-                    self.encode_event(event, encoded).ok_or(TooOld { oldest: event.id })?;
+                    self.encode_event(table, event, encoded).ok_or(TooOld { oldest: event.id })?;
                 if count > 0 && encoded.len() > MAX_PAGE_BYTES {
                     encoded.truncate(before);
                     return Ok(excerpt);
@@ -125,12 +125,6 @@ impl Keystore {
             (*through, is_expiry) = (event.id, event.kind == EventKind::Expire);
             *examined += 1;
         }
-        Ok(Excerpt { through: place.max(self.history_end()), is_last: true, ..excerpt })
-    }
-
-    /// The place after the last entry that is applied.
-    pub fn history_end(&self) -> EventId {
-        debug_assert!(!self.is_begun, "the entry may have more events");
-        EventId::end_of(self.history.revision_of(self.applied()))
+        Ok(Excerpt { through: position.max(end), is_last: true, ..excerpt })
     }
 }

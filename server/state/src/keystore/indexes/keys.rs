@@ -8,7 +8,7 @@
 //! A leaf has copies of its keys, so it keeps no value alive. Keys and prefixes here begin with their
 //! database: see [`index_key`].
 //!
-//! **Invariant.** A [complete](Index::covers) index has the key of every item in the table that
+//! **Invariant.** A [complete](KeyIndex::covers) index has the key of every item in the table that
 //! begins with its prefix. That includes expired items, because a write may reuse their place. It
 //! may have more keys: removals do not tell it, and a listing drops those that it meets.
 
@@ -16,6 +16,8 @@ use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use model::limits::MAX_LONG_KEY_BYTES;
+
+use crate::keystore::items::{Keyspace, SHARDS};
 
 /// A leaf is split at this many keys, so sorting it takes some microseconds.
 const LEAF_KEYS: usize = 256;
@@ -31,7 +33,7 @@ const SLOTS_PER_FREED_LEAF: usize = 8;
 const _: () = assert!(MAX_LONG_KEY_BYTES < u16::MAX as usize, "a leaf has two bytes for a length");
 
 #[derive(Default)]
-pub(crate) struct Index {
+pub(crate) struct KeyIndex {
     state: State,
     /// Only keys that begin with this are in the index.
     prefix: Box<[u8]>,
@@ -55,7 +57,7 @@ enum State {
     Outdated,
 }
 
-impl Index {
+impl KeyIndex {
     /// The prefix of its keys, if there is an index.
     pub(crate) fn prefix(&self) -> Option<&[u8]> {
         (self.state != State::Absent).then_some(&self.prefix)
@@ -78,7 +80,7 @@ impl Index {
         (self.prefix, self.state) = (prefix.into(), State::Building { next_shard: 0 });
     }
 
-    /// Gives the index up. [`Index::free`] returns its memory.
+    /// Gives the index up. [`KeyIndex::free`] returns its memory.
     pub(crate) fn discard(&mut self) {
         if !self.leaves.is_empty() {
             self.discarded.push(std::mem::take(&mut self.leaves).into_iter());
@@ -94,21 +96,19 @@ impl Index {
         Some(SLOTS_PER_FREED_LEAF)
     }
 
-    /// The shard whose keys are to be added next, while the index is being built.
-    pub(crate) fn next_shard(&self) -> Option<usize> {
+    /// Adds the keys of the next shard. Returns the cost in slots, or `None` if no index is being
+    /// built.
+    pub(crate) fn build(&mut self, keyspace: &Keyspace) -> Option<usize> {
         let State::Building { next_shard } = self.state else { return None };
-        Some(next_shard)
-    }
-
-    /// Notes that the keys of all shards before this one are added.
-    pub(crate) fn built_up_to(&mut self, next_shard: usize) {
-        self.state = State::Building { next_shard };
-    }
-
-    /// Notes that the keys of all shards are added. The keystore has this many `items`.
-    pub(crate) fn complete(&mut self, items: usize) {
+        let (passed, found) = keyspace.table.next_items(next_shard);
+        let cost = found.map(|item| 1 + self.add(item.db(), item.key())).sum::<usize>();
         // So building it anew costs no more than a few slots for each key that was added.
-        self.state = State::Complete { most_keys: self.keys + items.max(LEAST_GROWTH) };
+        let most_keys = self.keys + LEAST_GROWTH.max(keyspace.len() as usize);
+        self.state = match next_shard + passed {
+            SHARDS => State::Complete { most_keys },
+            next_shard => State::Building { next_shard },
+        };
+        Some(cost.max(1))
     }
 
     /// Adds a key of the table, if it belongs here. Returns the cost in slots.

@@ -1,0 +1,83 @@
+//! The table, with all that decides which of its items are alive.
+
+use std::sync::Arc;
+
+use model::operation::{CHANNELS_DB, SCRIPTS_DB, Stamp};
+
+use super::item::Item;
+use super::position::Position;
+use super::sums::Sums;
+use super::table::Table;
+use super::tombstones::Tombstones;
+
+pub(crate) struct Keyspace {
+    /// Includes dead items until they are swept.
+    pub(crate) table: Table,
+    pub(crate) position: Position,
+    /// Shared with frozen keystores.
+    pub(crate) tombstones: Arc<Tombstones>,
+    pub(crate) sums: Sums,
+    /// This server's last estimate of the cluster's time.
+    pub(crate) seen_ms: u64,
+}
+
+impl Keyspace {
+    pub(crate) fn new(table: Table, position: Position, sums: Sums) -> Self {
+        Keyspace { table, position, tombstones: Arc::default(), sums, seen_ms: 0 }
+    }
+
+    #[inline]
+    pub(crate) fn keeps(&self, item: &Item) -> bool {
+        self.position.alive.keeps(item, &self.tombstones)
+    }
+
+    #[inline]
+    pub(crate) fn shows(&self, item: &Item) -> bool {
+        self.position.alive.shows(item, &self.tombstones)
+    }
+
+    /// Whether an item is alive by the replicated clock, even if reads no longer see it.
+    pub(crate) fn is_alive(&self, item: &Item) -> bool {
+        self.keeps(item) && !(1..=self.clock_ms()).contains(&item.deadline_ms())
+    }
+
+    /// The item under `key`, if clients can see it.
+    #[inline]
+    pub(crate) fn find_item(&self, hash: u64, key: &[u8]) -> Option<&Item> {
+        self.table.get(hash, key).filter(|item| self.shows(item))
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, db: u8, key: &[u8]) -> Option<&Item> {
+        self.find_item(self.table.hash_in(db, key), key)
+    }
+
+    /// The number of the clients' items.
+    pub(crate) fn len(&self) -> u64 {
+        let internal = self.sums.size(SCRIPTS_DB).items + self.sums.size(CHANNELS_DB).items;
+        self.position.sum.items.wrapping_sub(internal)
+    }
+
+    #[inline]
+    pub(crate) fn clock_ms(&self) -> u64 {
+        self.position.alive.clock_ms
+    }
+
+    #[inline]
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.clock_ms().max(self.seen_ms)
+    }
+
+    #[inline]
+    pub(crate) fn present(&self) -> Stamp {
+        Stamp { clock_ms: self.now_ms(), ..self.position.stamp() }
+    }
+
+    pub(crate) fn end_of(&self, db: u8, key: &[u8]) -> Option<u64> {
+        let item = self.table.get_in(db, key)?;
+        let stays = db != 0 || (self.position.keeps_locks() && item.view().is_lock());
+        let ends = [item.deadline_ms(), if stays { 0 } else { self.position.flush_at_ms }];
+        let end_ms = ends.into_iter().filter(|end_ms| *end_ms != 0).min();
+        end_ms.filter(|end_ms| *end_ms > self.clock_ms() && self.keeps(item))
+    }
+}

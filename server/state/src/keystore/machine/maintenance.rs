@@ -1,0 +1,219 @@
+//! What each server does between entries: limits, eviction, the sweep, and the index of keys.
+
+use bytes::Bytes;
+
+use super::Keystore;
+use crate::keystore::dataset::sweeper::Sweeper;
+use crate::keystore::dataset::{KeystoreLimits, Reclaimed, Victims};
+use crate::keystore::items::{Budget, Share, Work};
+
+impl Keystore {
+    /// The limits of this server.
+    pub fn limits(&self) -> KeystoreLimits {
+        self.eviction.limits
+    }
+
+    /// Sets the limits of this server.
+    pub fn set_limits(&mut self, limits: KeystoreLimits) {
+        self.eviction.limits = limits;
+    }
+
+    /// Sets the size of the history for the case that the cluster has no such setting.
+    pub fn limit_history(&mut self, bytes: u64) {
+        self.data.feeds.history.own_limit_bytes = bytes;
+        self.data.apply_settings();
+    }
+
+    /// Gives each turn a budget of so many slots, at least 4. A new keystore has no limit.
+    pub fn limit_work(&mut self, slots: usize) {
+        self.data.budget = Budget { slots: slots.max(4), work: Work::default() };
+    }
+
+    /// The slots that this turn has left for a kind of work.
+    #[inline]
+    pub fn slots_left(&self, share: Share) -> usize {
+        self.data.budget.left(share)
+    }
+
+    /// Renews the budget. Returns the work since the last call.
+    #[inline]
+    pub fn end_turn(&mut self) -> Work {
+        std::mem::take(&mut self.data.budget.work)
+    }
+
+    /// Notes this server's estimate of the cluster's time.
+    pub fn see_time(&mut self, time_ms: u64) {
+        self.data.keyspace.seen_ms = time_ms;
+    }
+
+    /// Hides from reads what expires up to `until_ms`, until the next entry is applied. It is for a
+    /// leader whose log cannot take that time.
+    pub fn hide_until(&mut self, until_ms: u64) {
+        self.data.keyspace.position.hide_until(until_ms);
+    }
+
+    /// Advances the clock. Items whose deadline has come expire.
+    pub fn advance_clock(&mut self, clock_ms: u64) {
+        self.data.advance_clock(clock_ms);
+    }
+
+    /// Moves the deadlines of all items and fields by `by_ms`, and a later flush as well. Use it
+    /// only where no other replica exists.
+    pub fn postpone(&mut self, by_ms: u64) {
+        self.data.postpone(by_ms);
+    }
+
+    /// The databases and keys of hashes with fields that expire up to `until_ms`, earliest first.
+    /// It examines at most so many hashes, and forgets the dead ones among them.
+    pub fn hashes_to_prune(&mut self, until_ms: u64, most: usize) -> Vec<(u8, Bytes)> {
+        self.data.indexes.expiring_fields.due(&self.data.keyspace, until_ms, most)
+    }
+
+    /// By how many bytes the items exceed the limit after their memory has changed by so many.
+    #[inline]
+    pub fn excess_after(&self, change: i64) -> u64 {
+        self.eviction.excess_after(&self.data.keyspace, change)
+    }
+
+    /// Chooses items to free about `missing_bytes`, or a part of that, for a store under `stored`,
+    /// which is not chosen. `None` if this server does not evict, if the turn has no time left, or if
+    /// this step has found none: see [`Keystore::may_find_victims`].
+    pub fn choose_victims(&mut self, missing_bytes: u64, stored: &[u8]) -> Option<Victims> {
+        self.eviction.choose_victims(&mut self.data, missing_bytes, stored)
+    }
+
+    /// Whether further choices may find an item.
+    pub fn may_find_victims(&self) -> bool {
+        self.eviction.may_find_victims(&self.data)
+    }
+
+    /// The number of items that are chosen and not removed yet.
+    pub fn chosen_victims(&self) -> usize {
+        self.eviction.chosen.len()
+    }
+
+    /// Forgets all choices, because their entries may be lost.
+    pub fn forget_victims(&mut self) {
+        self.eviction.forget_victims();
+        self.data.indexes.script_cache.is_evicting = false;
+    }
+
+    /// The memory of the scripts that may be evicted.
+    pub fn cached_script_bytes(&self) -> u64 {
+        self.data.indexes.script_cache.bytes
+    }
+
+    /// Whether [`Keystore::choose_scripts`] is due.
+    #[inline]
+    pub fn has_too_many_scripts(&self) -> bool {
+        self.data.indexes.script_cache.needs_eviction()
+    }
+
+    /// Chooses the least recently used scripts beyond the size of the cache.
+    pub fn choose_scripts(&mut self) -> Victims {
+        let mut keys = Vec::new();
+        let bytes = self.data.indexes.script_cache.choose_victims(&mut keys);
+        Victims { up_to: self.applied(), keys, bytes }
+    }
+
+    /// Frees the memory of removed items, if there are any. It takes about as long as examining
+    /// this many `slots` of the table, or as the turn has left.
+    pub fn sweep(&mut self, slots: usize) {
+        // The budget decides, because a step also counts the versions of hashes that it keeps.
+        let end = self.data.budget.left(Share::Background).saturating_sub(slots);
+        // A later part of a series may still hold the tree of an item that the series has flushed.
+        while self.data.budget.left(Share::Background) > end
+            && self.is_to_be_swept()
+            && !self.is_half_applied()
+        {
+            self.data.budget.spend(1);
+            let cost = self.data.sweeper.garbage.free().unwrap_or_else(|| self.data.sweep_shard());
+            self.data.budget.extend(cost.saturating_sub(1));
+        }
+    }
+
+    /// Sweeps until the keystore is [settled](Keystore::is_settled). Use it where the time does not
+    /// matter.
+    pub fn settle(&mut self) {
+        while !self.is_settled() {
+            self.data.sweep_shard();
+        }
+    }
+
+    /// Whether removed items may still be in the table.
+    pub fn is_to_be_swept(&self) -> bool {
+        self.data.sweeper.dead > 0
+            || !self.data.sweeper.garbage.is_empty()
+            || self.is_sweep_awaited()
+    }
+
+    /// Whether more than memory depends on the sweep: the sums, or a digest.
+    pub fn is_sweep_awaited(&self) -> bool {
+        let Sweeper { digest, swept, .. } = &self.data.sweeper;
+        !self.is_settled() || digest.as_ref().is_some_and(|digest| digest.waits(*swept))
+    }
+
+    /// Whether the sums are exactly those of the visible items. They are not while items with a
+    /// deleted prefix are not swept yet.
+    pub fn is_settled(&self) -> bool {
+        self.data.keyspace.tombstones.is_empty()
+    }
+
+    /// How many items have reached their deadline since this keystore was made or restored.
+    pub fn expired(&self) -> u64 {
+        self.data.sweeper.expired
+    }
+
+    /// Number of expired items that are still in the table.
+    pub fn dead(&self) -> u64 {
+        self.data.sweeper.dead
+    }
+
+    /// What was reclaimed since the last call.
+    pub fn take_reclaimed(&mut self) -> Reclaimed {
+        std::mem::take(&mut self.data.sweeper.reclaimed)
+    }
+
+    /// Keeps [`Keystore::longest`] current. Call it several times a second.
+    pub fn survey_longest(&mut self) {
+        if !self.is_half_applied() {
+            self.data.indexes.longest.survey(&self.data.keyspace);
+        }
+    }
+
+    /// Asks for an index of the keys that begin with `prefix`, besides those that are indexed now.
+    /// [`Keystore::work_on_index`] builds it. Here and below, a prefix is an `index_key`.
+    pub fn index_keys(&mut self, prefix: &[u8]) {
+        self.data.indexes.keys.extend_to(prefix);
+    }
+
+    /// Whether a page of keys with this prefix needs no scan.
+    pub fn is_indexed(&self, prefix: &[u8]) -> bool {
+        self.data.indexes.keys.covers(prefix)
+    }
+
+    /// The prefix of the keys in the index, if there is one, complete or not.
+    pub fn index_prefix(&self) -> Option<&[u8]> {
+        self.data.indexes.keys.prefix()
+    }
+
+    /// Gives the index up. [`Keystore::work_on_index`] frees its memory.
+    pub fn discard_index(&mut self) {
+        self.data.indexes.keys.discard();
+    }
+
+    /// Frees and builds the index for about as long as examining this many `slots` of the table
+    /// takes. Returns whether there is more to do.
+    pub fn work_on_index(&mut self, slots: usize) -> bool {
+        let mut left = slots.min(self.data.budget.left(Share::Background));
+        let keys = &mut self.data.indexes.keys;
+        while left > 0 {
+            let Some(cost) = keys.free().or_else(|| keys.build(&self.data.keyspace)) else {
+                return false;
+            };
+            self.data.budget.spend(cost);
+            left = left.saturating_sub(cost);
+        }
+        true
+    }
+}
