@@ -23,7 +23,7 @@
 
 use model::response::refusal::Refusal;
 
-use super::session::Ticket;
+use super::session::Reservation;
 use super::{Rejection, WriteIds};
 
 /// What is known of a batch on its way, over all its sendings.
@@ -32,7 +32,7 @@ pub struct Attempt {
     /// The ids of the first unanswered request. Session 0 means that the writes have no ids.
     pub(super) ids: WriteIds,
     /// Set if a session of this forwarder gave the ids.
-    pub(super) ticket: Option<Ticket>,
+    pub(super) reservation: Option<Reservation>,
 }
 
 /// How a sending of a batch ended without replies.
@@ -131,7 +131,7 @@ impl Ended {
 impl Attempt {
     /// An attempt for a batch with ids from its sender. Session 0 means that it has none.
     pub fn named(ids: WriteIds) -> Self {
-        Attempt { ids, ticket: None }
+        Attempt { ids, reservation: None }
     }
 
     /// The ids of the first unanswered request. Session 0 means that it has none.
@@ -152,7 +152,7 @@ impl Attempt {
 
     /// Whether a session of this forwarder gave the ids.
     pub fn is_named_here(&self) -> bool {
-        self.ticket.is_some()
+        self.reservation.is_some()
     }
 
     /// Whether an earlier sending may have taken effect.

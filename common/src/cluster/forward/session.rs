@@ -37,12 +37,12 @@ type Answered = Arc<Mutex<Vec<(u64, u64)>>>;
 /// Reports that a batch is answered. It does so when it is dropped with the batch, in whatever way
 /// the batch ends.
 #[derive(Debug)]
-pub(super) struct Ticket {
+pub(super) struct Reservation {
     batch: (u64, u64),
     answered: Answered,
 }
 
-impl Drop for Ticket {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.answered.lock().unwrap_or_else(PoisonError::into_inner).push(self.batch);
     }
@@ -220,9 +220,9 @@ impl<L: Copy + PartialEq> Session<L> {
         self.next_sequence += requests;
         self.unanswered.insert(first_sequence);
         let batch = (session, first_sequence);
-        let ticket = Some(Ticket { batch, answered: Arc::clone(&self.answered) });
+        let reservation = Some(Reservation { batch, answered: Arc::clone(&self.answered) });
         let ids = WriteIds { session, first_sequence, ..WriteIds::default() };
-        Some(Attempt { ids, ticket })
+        Some(Attempt { ids, reservation })
     }
 
     fn note_answered(&mut self) {

@@ -18,7 +18,7 @@ use bytes::{Buf, BufMut, Bytes};
 use raft::Entry;
 use state::command::Payload;
 
-use super::frame::{Found, HEAD_BYTES as FRAME_HEAD_BYTES, Place, look};
+use super::frame::{Found, FrameContext, HEAD_BYTES as FRAME_HEAD_BYTES, look};
 use super::record::{Record, decode, entry_bytes, put_entry};
 
 const MAGIC: &[u8; 8] = b"STOREEXC";
@@ -37,7 +37,7 @@ pub fn write_excerpt(entries: &[Entry<Payload>]) -> Vec<u8> {
     let seed = crc32c::crc32c(&out);
     out.put_u32_le(seed);
     for entry in entries {
-        put_entry(&mut out, Place { seed, offset: 0, durable: 0, votes: 0 }, entry);
+        put_entry(&mut out, FrameContext { seed, offset: 0, durable: 0, votes: 0 }, entry);
     }
     out
 }

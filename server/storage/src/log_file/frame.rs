@@ -22,9 +22,9 @@ pub(super) const LAST_KIND: u8 = 10;
 /// CRC32C (Castagnoli), reflected.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// The place of a record in a segment, and the fields of its head that depend on it.
+/// What the head of a record takes from its position in the log.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct FrameContext {
     /// The segment's seed. It differs each time a file is used.
     pub(super) seed: u32,
     /// The record's offset in the file.
@@ -63,10 +63,15 @@ pub(super) enum Found {
     Nothing,
 }
 
-/// Appends a record to `out`. `place` is the place of `out[0]`.
-pub(super) fn put(out: &mut Vec<u8>, place: Place, kind: u8, body: impl FnOnce(&mut Vec<u8>)) {
+/// Appends a record to `out`. `context` is that of `out[0]`.
+pub(super) fn put(
+    out: &mut Vec<u8>,
+    context: FrameContext,
+    kind: u8,
+    body: impl FnOnce(&mut Vec<u8>),
+) {
     let at = out.len();
-    let seed = place.seed ^ (place.offset + at as u32);
+    let seed = context.seed ^ (context.offset + at as u32);
     out.put_slice(&[0; HEAD_BYTES]);
     body(out);
     out.put_u8(END);
@@ -74,8 +79,8 @@ pub(super) fn put(out: &mut Vec<u8>, place: Place, kind: u8, body: impl FnOnce(&
     let mut fields = &mut head[4..];
     fields.put_u32_le(crc32c::crc32c_append(seed, body));
     fields.put_u32_le(body.len() as u32 - 1);
-    fields.put_u32_le(place.durable);
-    fields.put_u16_le(place.votes);
+    fields.put_u32_le(context.durable);
+    fields.put_u16_le(context.votes);
     fields.put_u8(kind);
     let check = crc32c::crc32c_append(seed, &head[4..]);
     head[..4].copy_from_slice(&check.to_le_bytes());

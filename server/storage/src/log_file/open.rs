@@ -9,7 +9,7 @@ use state::command::Payload;
 
 use super::LogOptions;
 use super::error::{Context, LogError, REJOIN};
-use super::frame::Place;
+use super::frame::FrameContext;
 use super::high_water::{self, HighWater, HighWaterFiles, LogEnd};
 use super::reader::LogReader;
 use super::record::{
@@ -357,7 +357,7 @@ fn begin_span(file: &File, active: &Segment, end: usize, votes: u16) -> io::Resu
     }
     let mut record = Vec::with_capacity(STOP_BYTES);
     let (seed, offset) = (active.seed, end as u32);
-    put(&mut record, Place { seed, offset, durable: offset, votes }, &Record::Stop);
+    put(&mut record, FrameContext { seed, offset, durable: offset, votes }, &Record::Stop);
     file.write_all_at(&record, end as u64)?;
     file.sync_data()?;
     Ok(record.len())
@@ -376,7 +376,7 @@ fn write_rebuilt(
     let mut buffer = Vec::with_capacity(PIECE_BYTES);
     // Never 0, so that a damaged start record is known to hide something.
     let votes = scan.votes.wrapping_add(1).max(1);
-    let place = |end: usize, durable: usize| Place {
+    let context = |end: usize, durable: usize| FrameContext {
         seed,
         offset: end as u32,
         durable: durable as u32,
@@ -390,9 +390,9 @@ fn write_rebuilt(
         turns: scan.turns + 1,
         bytes: capacity as u64,
     };
-    put(&mut buffer, place(end, 0), &Record::Start(start));
+    put(&mut buffer, context(end, 0), &Record::Start(start));
     for entry in entries {
-        put_entry(&mut buffer, place(end, 0), entry);
+        put_entry(&mut buffer, context(end, 0), entry);
         if buffer.len() >= PIECE_BYTES {
             file.write_all_at(&buffer, end as u64)?;
             end += buffer.len();
@@ -402,13 +402,13 @@ fn write_rebuilt(
     let last = entries.last().map_or(base.index, |entry| entry.index);
     let commit = content.commit.min(last);
     if commit > base.index {
-        put(&mut buffer, place(end, 0), &Record::Commit(commit));
+        put(&mut buffer, context(end, 0), &Record::Commit(commit));
     }
     file.write_all_at(&buffer, end as u64)?;
     end += buffer.len();
     buffer.clear();
     // The file is not visible yet, and is durable when it gets its name.
-    put(&mut buffer, place(end, end), &Record::Stop);
+    put(&mut buffer, context(end, end), &Record::Stop);
     file.write_all_at(&buffer, end as u64)?;
     Ok(end + buffer.len())
 }

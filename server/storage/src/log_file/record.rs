@@ -4,7 +4,7 @@ use bytes::{Buf, BufMut, Bytes};
 use raft::{Body, Entry, HardState, Index, Member, Membership, NodeId, Position, Suffrage};
 use state::command::Payload;
 
-use super::frame::{self, FRAME_BYTES, Head, Place};
+use super::frame::{self, FRAME_BYTES, FrameContext, Head};
 
 pub(super) const START: u8 = 1;
 const HARD_STATE: u8 = 2;
@@ -110,10 +110,10 @@ pub(super) fn entry_bytes(entry: &Entry<Payload>) -> usize {
         }
 }
 
-/// Appends a record to `out`. `place` is the place of `out[0]`.
-pub(super) fn put(out: &mut Vec<u8>, place: Place, record: &Record) {
+/// Appends a record to `out`. `context` is that of `out[0]`.
+pub(super) fn put(out: &mut Vec<u8>, context: FrameContext, record: &Record) {
     match record {
-        Record::Start(start) => frame::put(out, place, START, |out| {
+        Record::Start(start) => frame::put(out, context, START, |out| {
             put_position(out, start.last);
             put_promise_body(out, start.promise);
             out.put_u64_le(start.commit);
@@ -122,27 +122,27 @@ pub(super) fn put(out: &mut Vec<u8>, place: Place, record: &Record) {
             out.put_u64_le(start.bytes);
         }),
         Record::Promise(promise) => {
-            frame::put(out, place, HARD_STATE, |out| put_promise_body(out, *promise));
+            frame::put(out, context, HARD_STATE, |out| put_promise_body(out, *promise));
         }
-        Record::Entry(entry) => put_entry(out, place, entry),
-        Record::Commit(index) => frame::put(out, place, COMMIT, |out| out.put_u64_le(*index)),
-        Record::Reset(base) => frame::put(out, place, RESET, |out| put_position(out, *base)),
-        Record::Seal => frame::put(out, place, SEAL, |_| {}),
-        Record::Compacted { segment, base } => frame::put(out, place, COMPACTED, |out| {
+        Record::Entry(entry) => put_entry(out, context, entry),
+        Record::Commit(index) => frame::put(out, context, COMMIT, |out| out.put_u64_le(*index)),
+        Record::Reset(base) => frame::put(out, context, RESET, |out| put_position(out, *base)),
+        Record::Seal => frame::put(out, context, SEAL, |_| {}),
+        Record::Compacted { segment, base } => frame::put(out, context, COMPACTED, |out| {
             out.put_u64_le(*segment);
             put_position(out, *base);
         }),
-        Record::Stop => frame::put(out, place, STOP, |_| {}),
+        Record::Stop => frame::put(out, context, STOP, |_| {}),
     }
 }
 
-pub(super) fn put_entry(out: &mut Vec<u8>, place: Place, entry: &Entry<Payload>) {
+pub(super) fn put_entry(out: &mut Vec<u8>, context: FrameContext, entry: &Entry<Payload>) {
     let kind = match entry.body {
         Body::Noop => NOOP,
         Body::Command(_) => COMMAND,
         Body::Membership(_) => MEMBERSHIP,
     };
-    frame::put(out, place, kind, |out| {
+    frame::put(out, context, kind, |out| {
         put_position(out, Position { index: entry.index, term: entry.term });
         match &entry.body {
             Body::Noop => {}

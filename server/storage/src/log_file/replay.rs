@@ -156,12 +156,12 @@ impl Replay {
         segment: &Segment,
         offset: usize,
     ) -> Result<(), String> {
-        let place = (segment.number, offset);
-        self.close(head, place.0)?;
+        let location = (segment.number, offset);
+        self.close(head, location.0)?;
         let unknown = || "a record of unknown content".to_owned();
         if is_entry(head.kind) {
             let at = entry_position(&bytes[body.clone()]).ok_or_else(unknown)?;
-            self.entry(at, place)?;
+            self.entry(at, location)?;
             if at.index > self.after {
                 let record = decode(head, bytes.slice(body)).ok_or_else(unknown)?;
                 self.keep(format0::convert(segment.is_format0, record).ok_or_else(unknown)?);
@@ -284,7 +284,7 @@ impl Replay {
         stretch.memberships.retain(|(index, _)| *index >= first);
     }
 
-    fn entry(&mut self, at: Position, place: (u64, usize)) -> Result<(), String> {
+    fn entry(&mut self, at: Position, location: (u64, usize)) -> Result<(), String> {
         let Position { index, term } = at;
         if index == 0 {
             return Err("an entry without an index".to_owned());
@@ -324,7 +324,7 @@ impl Replay {
         stretch.last = index;
         self.last = at;
         self.promise.reached(at);
-        self.index.appended(at, place.0, place.1);
+        self.index.appended(at, location.0, location.1);
         Ok(())
     }
 

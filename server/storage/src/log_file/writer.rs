@@ -8,7 +8,7 @@ use state::command::Payload;
 
 use super::LogOptions;
 use super::error::LogError;
-use super::frame::Place;
+use super::frame::FrameContext;
 use super::high_water::{HighWater, LogEnd};
 use super::reader::LogReader;
 use super::record::{
@@ -93,21 +93,21 @@ impl LogFile {
         if size == 0 {
             return if self.poisoned { Err(LogError::Poisoned) } else { Ok(()) };
         }
-        let mut place = self.begin(size)?;
+        let mut context = self.begin(size)?;
         let before = (self.promise, self.votes, self.commit);
         if let Some(hard_state) = hard_state {
             self.promise.hard_state = hard_state;
-            put(&mut self.buffer, place, &Record::Promise(self.promise));
+            put(&mut self.buffer, context, &Record::Promise(self.promise));
             self.votes = self.votes.wrapping_add(1);
-            place.votes = self.votes;
+            context.votes = self.votes;
             self.noteworthy = true;
         }
         let at = self.end + self.buffer.len();
         for entry in entries {
-            put_entry(&mut self.buffer, place, entry);
+            put_entry(&mut self.buffer, context, entry);
         }
         if mark {
-            put(&mut self.buffer, place, &Record::Commit(commit));
+            put(&mut self.buffer, context, &Record::Commit(commit));
             self.commit = commit;
         }
         self.write().inspect_err(|_| (self.promise, self.votes, self.commit) = before)?;
@@ -166,10 +166,10 @@ impl LogFile {
     /// # Errors
     /// As [`LogFile::append`].
     pub fn reset(&mut self, base: Position) -> Result<(), LogError> {
-        let place = self.begin(RESET_BYTES + COMPACTED_BYTES)?;
-        put(&mut self.buffer, place, &Record::Reset(base));
+        let context = self.begin(RESET_BYTES + COMPACTED_BYTES)?;
+        put(&mut self.buffer, context, &Record::Reset(base));
         let segment = self.active.number;
-        put(&mut self.buffer, place, &Record::Compacted { segment, base });
+        put(&mut self.buffer, context, &Record::Compacted { segment, base });
         self.write()?;
         self.turns += 1;
         self.last = base;
@@ -207,8 +207,8 @@ impl LogFile {
         };
         let Some((segment, base)) = found else { return Ok(self.reader.range().0) };
         // There is room for the mark beside that for other records.
-        let place = self.begin(0)?;
-        put(&mut self.buffer, place, &Record::Compacted { segment, base });
+        let context = self.begin(0)?;
+        put(&mut self.buffer, context, &Record::Compacted { segment, base });
         self.write()?;
         self.first_segment = segment;
         self.noteworthy = true;
@@ -227,8 +227,8 @@ impl LogFile {
         self.sync()?;
         if self.started && self.fits(STOP_BYTES) {
             self.buffer.clear();
-            let place = self.place();
-            put(&mut self.buffer, place, &Record::Stop);
+            let context = self.context();
+            put(&mut self.buffer, context, &Record::Stop);
             self.write()?;
         }
         self.noteworthy = true;
@@ -273,7 +273,7 @@ impl LogFile {
     }
 
     /// Makes room for `size` bytes of records, and begins a batch.
-    fn begin(&mut self, size: usize) -> Result<Place, LogError> {
+    fn begin(&mut self, size: usize) -> Result<FrameContext, LogError> {
         if self.poisoned {
             return Err(LogError::Poisoned);
         }
@@ -283,17 +283,17 @@ impl LogFile {
         }
         self.buffer.clear();
         self.buffer.shrink_to(BUFFER_BYTES.max(8 * size));
-        let place = self.place();
+        let context = self.context();
         if !self.started {
             let LogFile { last, promise, commit, first_segment, turns, .. } = *self;
             let bytes = self.active.capacity as u64;
             let start = Start { last, promise, commit, first_segment, turns, bytes };
-            put(&mut self.buffer, place, &Record::Start(start));
+            put(&mut self.buffer, context, &Record::Start(start));
             self.noteworthy = true;
             self.active.before = Some(last.index);
             self.reader.lock().add_segment(self.active.clone());
         }
-        Ok(place)
+        Ok(context)
     }
 
     /// Writes the batch in the buffer at the end of the stream. It also overwrites everything that
@@ -349,8 +349,8 @@ impl LogFile {
     /// Durably completes the active segment.
     fn seal(&mut self) -> Result<(), LogError> {
         self.buffer.clear();
-        let place = self.place();
-        put(&mut self.buffer, place, &Record::Seal);
+        let context = self.context();
+        put(&mut self.buffer, context, &Record::Seal);
         self.write()?;
         self.sync()
     }
@@ -360,9 +360,9 @@ impl LogFile {
         HighWater { end, log: self.log }
     }
 
-    fn place(&self) -> Place {
+    fn context(&self) -> FrameContext {
         let (offset, durable) = (self.end as u32, self.durable as u32);
-        Place { seed: self.active.seed, offset, durable, votes: self.votes }
+        FrameContext { seed: self.active.seed, offset, durable, votes: self.votes }
     }
 
     pub(super) fn order_spare(&mut self) {

@@ -12,22 +12,22 @@ use raft::Index;
 use super::model::Item;
 use crate::history::{Key, Seen};
 
-/// A place in the order of the log.
+/// A point in the order of the log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
-pub(super) struct Place {
+pub(super) struct LogPoint {
     index: Index,
     is_written: bool,
 }
 
-impl Place {
+impl LogPoint {
     /// Where the time of an entry has come, and its write has not.
     pub(super) fn time_of(index: Index) -> Self {
-        Place { index, is_written: false }
+        LogPoint { index, is_written: false }
     }
 
     /// Where an entry is applied.
     pub(super) fn of(index: Index) -> Self {
-        Place { index, is_written: true }
+        LogPoint { index, is_written: true }
     }
 
     /// The last entry that is applied here.
@@ -36,7 +36,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for LogPoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.index.fmt(f)
     }
@@ -57,7 +57,7 @@ type Version = (Item, Option<u64>);
 #[derive(Default)]
 pub(super) struct Versions {
     /// The items of each key, each with its first place, ascending.
-    items: BTreeMap<Key, Vec<(Place, Option<Version>)>>,
+    items: BTreeMap<Key, Vec<(LogPoint, Option<Version>)>>,
     /// The tokens of the hidden items that reads have missed so far.
     missed: BTreeSet<u64>,
 }
@@ -68,21 +68,21 @@ impl Versions {
     }
 
     /// Notes the item of `key` from `place` on.
-    pub(super) fn note(&mut self, key: Key, place: Place, version: Option<Version>) {
+    pub(super) fn note(&mut self, key: Key, place: LogPoint, version: Option<Version>) {
         let versions = self.items.entry(key).or_default();
         versions.pop_if(|(last, _)| *last == place);
         versions.push((place, version));
     }
 
     /// The item of `key` at a place, and those after it.
-    fn at(&self, key: Key, place: Place) -> (Option<&Version>, &[(Place, Option<Version>)]) {
+    fn at(&self, key: Key, place: LogPoint) -> (Option<&Version>, &[(LogPoint, Option<Version>)]) {
         let versions = self.items.get(&key).map_or(&[][..], Vec::as_slice);
         let (before, later) = versions.split_at(versions.partition_point(|(at, _)| *at <= place));
         (before.last().and_then(|(_, version)| version.as_ref()), later)
     }
 
     /// All items at a place.
-    pub(super) fn items(&self, place: Place) -> impl Iterator<Item = (Key, &Item)> {
+    pub(super) fn items(&self, place: LogPoint) -> impl Iterator<Item = (Key, &Item)> {
         self.keys().filter_map(move |key| Some((key, &self.at(key, place).0?.0)))
     }
 
@@ -91,9 +91,9 @@ impl Versions {
         &self,
         keys: &[Key],
         seen: &[Option<Seen>],
-        floor: Place,
+        floor: LogPoint,
         reader: Reader,
-    ) -> Option<Place> {
+    ) -> Option<LogPoint> {
         let mut place = floor;
         loop {
             let before = place;
@@ -114,9 +114,9 @@ impl Versions {
     pub(super) fn changes(
         &self,
         keys: &[Key],
-        floor: Place,
-        last: Place,
-    ) -> impl Iterator<Item = Place> {
+        floor: LogPoint,
+        last: LogPoint,
+    ) -> impl Iterator<Item = LogPoint> {
         let later = move |key: &Key| self.at(*key, floor).1.iter().map(|(place, _)| *place);
         keys.iter().flat_map(move |key| later(key).take_while(move |place| *place <= last))
     }
@@ -126,7 +126,7 @@ impl Versions {
     pub(super) fn views(
         &self,
         keys: &[Key],
-        place: Place,
+        place: LogPoint,
         reader: Reader,
     ) -> impl Iterator<Item = BTreeMap<Key, Item>> {
         let versions =
@@ -142,19 +142,19 @@ impl Versions {
     }
 
     /// The tokens of the items at `place` that a read has seen, or else has missed.
-    fn tokens(&self, keys: &[Key], seen: &[Option<Seen>], place: Place, hit: bool) -> Vec<u64> {
+    fn tokens(&self, keys: &[Key], seen: &[Option<Seen>], place: LogPoint, hit: bool) -> Vec<u64> {
         let keys = keys.iter().zip(seen).filter(|(_, seen)| seen.is_some() == hit);
         let items = keys.filter_map(|(key, _)| Some(&self.at(*key, place).0?.0));
         items.filter(|item| item.is_string()).map(|item| item.cas).collect()
     }
 
     /// Notes the answer of a read that has returned.
-    pub(super) fn note_missed(&mut self, keys: &[Key], seen: &[Option<Seen>], place: Place) {
+    pub(super) fn note_missed(&mut self, keys: &[Key], seen: &[Option<Seen>], place: LogPoint) {
         self.missed.extend(self.tokens(keys, seen, place, false));
     }
 
     /// Whether a read sees an item that an earlier one has missed.
-    pub(super) fn sees_missed(&self, keys: &[Key], seen: &[Option<Seen>], place: Place) -> bool {
+    pub(super) fn sees_missed(&self, keys: &[Key], seen: &[Option<Seen>], place: LogPoint) -> bool {
         !self.missed.is_empty()
             && self.tokens(keys, seen, place, true).iter().any(|cas| self.missed.contains(cas))
     }

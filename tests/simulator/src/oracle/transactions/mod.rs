@@ -26,7 +26,7 @@ use raft::Index;
 use super::Violation;
 use super::describe::describe;
 use super::model::Item;
-use super::versions::{Place, Reader, Versions};
+use super::versions::{LogPoint, Reader, Versions};
 use crate::history::{History, Key, Op, OpId, db_of};
 use crate::transactions::{Command, Script, Transaction, Value, number_in_tag};
 use commands::Store;
@@ -115,9 +115,9 @@ impl Case<'_> {
         &self,
         told: &Value,
         versions: &Versions,
-        floor: Place,
+        floor: LogPoint,
         reader: Reader,
-    ) -> Result<Place, Violation> {
+    ) -> Result<LogPoint, Violation> {
         let first = |from| self.first_place(told, versions, from, reader);
         first(floor).ok_or_else(|| {
             let rule = match number_in_reply(told) {
@@ -125,7 +125,7 @@ impl Case<'_> {
                 None if *told == Value::Nil && !self.transaction.conditions.is_empty() => {
                     "only a change aborts a WATCH"
                 }
-                None if first(Place::default()).is_some() => "a stale read",
+                None if first(LogPoint::default()).is_some() => "a stale read",
                 None => "no state explains a reply",
             };
             self.violation(rule, format_args!("behind entry {floor}"))
@@ -136,21 +136,21 @@ impl Case<'_> {
         &self,
         told: &Value,
         versions: &Versions,
-        floor: Place,
+        floor: LogPoint,
         reader: Reader,
-    ) -> Option<Place> {
+    ) -> Option<LogPoint> {
         let scripts = self.transaction.commands().filter_map(|command| match command {
             Command::Eval { script, .. } => Some(script.key()),
             Command::EvalEach { .. } => Some(Script::Each.key()),
             _ => None,
         });
         let keys: Vec<Key> = self.transaction.keys().chain(scripts).collect();
-        let last = Place::of(self.op().applied_at_ret);
+        let last = LogPoint::of(self.op().applied_at_ret);
         let mut places = match (&self.transaction.then[..], told.parts()) {
             // If it has an entry, the time of that entry has come.
             ([Command::Watch(_)], [Value::Integer(revision), ..]) => {
                 let revision = revision.cast_unsigned();
-                vec![Place::of(revision), Place::time_of(revision + 1)]
+                vec![LogPoint::of(revision), LogPoint::time_of(revision + 1)]
             }
             _ => versions.changes(&keys, floor, last).chain([floor, last]).collect(),
         };

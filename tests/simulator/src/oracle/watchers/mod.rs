@@ -20,7 +20,7 @@ use model::request::watch::{ListItems, Page};
 use raft::Index;
 
 use super::Violation;
-use super::versions::{Place, Versions};
+use super::versions::{LogPoint, Versions};
 use crate::clock::true_ms;
 use crate::history::{History, Moment, db_of, key_name};
 use crate::watchers::{Held, Record, SEGMENTS, Step, Told};
@@ -204,7 +204,7 @@ impl Judge<'_> {
                 && list.after.as_ref().is_none_or(|after| name > *after)
         };
         let items =
-            self.versions.items(Place::of(page.revision)).filter(|(key, _)| is_wanted(*key));
+            self.versions.items(LogPoint::of(page.revision)).filter(|(key, _)| is_wanted(*key));
         let mut items: Vec<_> =
             items.map(|(key, it)| Change::set(id, key, it, offset_ms)).collect();
         items.sort_by(|one, other| one.event().key.cmp(other.event().key));

@@ -25,7 +25,7 @@ use super::model::Model;
 use super::sessions::Sessions;
 use super::transactions::series::Series;
 use super::transactions::{Counts, Entries, Watches};
-use super::versions::{Place, Reader, Versions};
+use super::versions::{LogPoint, Reader, Versions};
 use super::watchers::{self, Changes, Known};
 use crate::clock::true_ms;
 use crate::history::{
@@ -80,7 +80,7 @@ struct Replay<'a> {
     model: Model,
     versions: Versions,
     /// The place of each operation.
-    places: Vec<Option<Place>>,
+    places: Vec<Option<LogPoint>>,
     /// Deletes of a prefix and later flushes have no number. They are matched by their form in the
     /// log and by time: of each form, only one is under way at a time.
     nameless: BTreeMap<Vec<u8>, Vec<OpId>>,
@@ -103,13 +103,13 @@ struct Replay<'a> {
 /// No later operation can have a place before this.
 #[derive(Clone, Copy)]
 struct Floor {
-    place: Place,
+    place: LogPoint,
     /// The operation with that place.
     op: Option<OpId>,
 }
 
 impl Floor {
-    fn raise(&mut self, place: Option<Place>, op: usize) {
+    fn raise(&mut self, place: Option<LogPoint>, op: usize) {
         if let Some(place) = place.filter(|place| *place > self.place) {
             *self = Floor { place, op: Some(op as OpId) };
         }
@@ -203,11 +203,11 @@ impl Replay<'_> {
         if command.version >= 2 && !std::mem::replace(&mut self.model.keeps_locks, true) {
             // A flush that is still to come no longer ends the locks.
             let keys: Vec<Key> = self.model.items.keys().copied().collect();
-            keys.into_iter().for_each(|key| self.note(Place::time_of(index), key));
+            keys.into_iter().for_each(|key| self.note(LogPoint::time_of(index), key));
         }
         self.changes.begin(index, command.stamp(), &self.model.items);
         for key in self.model.expire(self.clock_ms) {
-            self.note(Place::time_of(index), key);
+            self.note(LogPoint::time_of(index), key);
         }
         if self.model.cleared == index {
             self.changes.flushed(0, &self.model.items);
@@ -257,7 +257,7 @@ impl Replay<'_> {
         }
         let is_other = |other: &Key| other != key && write.concerns(*key, *other);
         let others: Vec<Key> = self.versions.keys().filter(is_other).collect();
-        others.into_iter().chain([*key]).for_each(|key| self.note(Place::of(index), key));
+        others.into_iter().chain([*key]).for_each(|key| self.note(LogPoint::of(index), key));
         match &op.outcome {
             Outcome::Replied(told) if !fits(write, *told, reply) => {
                 let what = format!("{} as entry {index}, but was {reply:?}", describe(number, op));
@@ -270,7 +270,7 @@ impl Replay<'_> {
     /// Notes that the operation `number` takes effect by the entry at `index`.
     fn take_place(&mut self, number: OpId, index: Index) -> Result<(), Violation> {
         let op = &self.history.ops[number as usize];
-        if let Some(first) = self.places[number as usize].replace(Place::of(index)) {
+        if let Some(first) = self.places[number as usize].replace(LogPoint::of(index)) {
             let what = format!("{} is entry {first} and entry {index}", describe(number, op));
             return Err(Violation::new("a write was applied twice", what));
         }
@@ -301,13 +301,13 @@ impl Replay<'_> {
         evicted.sort_by_key(|(key, _)| keys.iter().position(|named| named == key));
         for (key, item) in evicted {
             self.changes.changed(key, Some(&item), None, EventKind::Evict);
-            self.note(Place::of(index), key);
+            self.note(LogPoint::of(index), key);
         }
         Ok(())
     }
 
     /// Notes the item of `key` from `place` on.
-    fn note(&mut self, place: Place, key: Key) {
+    fn note(&mut self, place: LogPoint, key: Key) {
         let now = self.model.items.get(&key);
         now.iter().for_each(|item| self.eviction.stored(key, item));
         self.versions.note(
@@ -357,7 +357,7 @@ impl Replay<'_> {
             }
         }
         events.sort_unstable();
-        let mut floor = Floor { place: Place::default(), op: None };
+        let mut floor = Floor { place: LogPoint::default(), op: None };
         let (mut batch, mut call) = ((u64::MAX, floor), floor);
         let mut known = Known::default();
         for (moment, is_return, number) in events {
@@ -398,7 +398,7 @@ impl Replay<'_> {
     }
 
     /// The place of an operation. `None` if it never takes effect, or its answer does not show it.
-    fn place(&self, number: OpId, op: &Op, floor: Floor) -> Result<Option<Place>, Violation> {
+    fn place(&self, number: OpId, op: &Op, floor: Floor) -> Result<Option<LogPoint>, Violation> {
         let called_ms = if self.history.has_wrong_clocks { 0 } else { true_ms(op.at) };
         let reader = Reader { called_ms, hidden_ms: op.hidden_ms };
         match (&op.action, &op.outcome) {
@@ -421,7 +421,7 @@ impl Replay<'_> {
             }
             (Action::Get { keys, .. }, Outcome::Values(seen)) => {
                 let place = self.versions.snapshot(keys, seen, floor.place, reader);
-                match place.filter(|place| *place <= Place::of(op.applied_at_ret)) {
+                match place.filter(|place| *place <= LogPoint::of(op.applied_at_ret)) {
                     Some(place) if self.versions.sees_missed(keys, seen, place) => {
                         Err(Violation::new("an expired item came back", describe(number, op)))
                     }
@@ -449,15 +449,15 @@ impl Replay<'_> {
         let reader = Reader { called_ms: 0, hidden_ms: op.hidden_ms };
         let first = |keys, seen, from| self.versions.snapshot(keys, seen, from, reader);
         let what = format!("{}, behind {}", describe(number, op), self.named(floor));
-        if first(keys, seen, floor.place).is_some_and(|at| at <= Place::of(op.applied_at_ret)) {
+        if first(keys, seen, floor.place).is_some_and(|at| at <= LogPoint::of(op.applied_at_ret)) {
             return Violation::new("a read after the deadline saw the item", what);
         }
-        if first(keys, seen, Place::default()).is_some_and(|place| place < floor.place) {
+        if first(keys, seen, LogPoint::default()).is_some_and(|place| place < floor.place) {
             return Violation::new("a stale read", what);
         }
         let mut each = keys.chunks(1).zip(seen.chunks(1));
-        let torn =
-            keys.len() > 1 && each.all(|(key, seen)| first(key, seen, Place::default()).is_some());
+        let torn = keys.len() > 1
+            && each.all(|(key, seen)| first(key, seen, LogPoint::default()).is_some());
         Violation::new(if torn { "a torn snapshot" } else { "a read of nothing written" }, what)
     }
 }
