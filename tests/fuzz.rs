@@ -56,7 +56,7 @@ fn forwarded_requests() {
     fuzz("decode_requests", &corpus::batches(), 100_000, FIXED_BYTES, |input| {
         if let Ok(requests) = decode_requests(Bytes::copy_from_slice(input)) {
             let mut again = Vec::new();
-            encode_requests(&requests, &mut again);
+            encode_requests(&requests, model::version::NEWEST, &mut again);
             assert_eq!(decode_requests(again.into()), Ok(requests), "reads what it writes");
         }
     });
@@ -108,7 +108,7 @@ fn what_redis_clients_send() {
                 match codec.decode(&mut buffer) {
                     Parsed::Request(request) => {
                         let (requests, mut frame) = (vec![request], Vec::new());
-                        encode_requests(&requests, &mut frame);
+                        encode_requests(&requests, model::version::NEWEST, &mut frame);
                         assert_eq!(decode_requests(frame.into()), Ok(requests), "it is forwarded");
                     }
                     Parsed::Login(_) | Parsed::Shutdown { .. } => {}

@@ -170,11 +170,13 @@ pub(crate) fn batches() -> Vec<Vec<u8>> {
         while let common::protocol::Parsed::Request(request) = parser.next(&mut input) {
             requests.push(request);
         }
-        let mut out = Vec::new();
-        encode_requests(&requests, &mut out);
-        out
+        [model::version::COLLECTIONS, model::version::NEWEST].map(|version| {
+            let mut out = Vec::new();
+            encode_requests(&requests, version, &mut out);
+            out
+        })
     };
-    streams().into_iter().chain(txn_streams()).map(parse).collect()
+    streams().into_iter().chain(txn_streams()).flat_map(parse).collect()
 }
 
 pub(crate) fn forwards() -> Vec<Bytes> {

@@ -8,11 +8,13 @@
 //!
 //! Version 3 adds the effects of transactions with their replies, long keys, and the history in
 //! checkpoints. In version 4, effects may take several entries, writes name the keys that were read
-//! before them, and nodes send signs of progress, datagrams, and frames over 16 MiB.
+//! before them, and nodes send signs of progress, datagrams, and frames over 16 MiB. In version 5,
+//! a forwarded transaction names the version of its origin.
 //!
 //! # To change a format
 //!
-//! 1. Raise `NEWEST`, and keep reading what was there before.
+//! 1. Raise `NEWEST`, and keep reading what was there before. Give the version its bits in the
+//!    stamps of entries (`server/state/src/command.rs`), and a golden folder (`docs/testing.md`).
 //! 2. Write the new form only once the cluster's version has reached it. Then every server can read
 //!    it, also one that starts from a file or a snapshot. Messages in JSON may get new fields at
 //!    any time: old programs ignore them, and new programs need a default.
@@ -30,7 +32,7 @@ use serde::{Deserialize, Serialize};
 pub const OLDEST: u32 = 1;
 
 /// The newest version that this program speaks.
-pub const NEWEST: u32 = 4;
+pub const NEWEST: u32 = 5;
 
 /// The first version with transactions, databases and hashes.
 pub const TRANSACTIONS: u32 = 3;
@@ -43,6 +45,9 @@ pub const COLLECTIONS: u32 = 4;
 
 /// The first version in which a user can keep its old password beside a new one.
 pub const TWO_PASSWORDS: u32 = 4;
+
+/// The first version in which a forwarded transaction has its origin as a number, not as a bit.
+pub const NUMBERED_ORIGIN: u32 = 5;
 
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -21,7 +21,7 @@ use common::cluster::control::{Report, Role, ToLb, ToServer, Waiting};
 use common::cluster::discovery::ServerList;
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
 use model::limits::{SILENT_AFTER, UNSEEN_AFTER};
-use model::version::{LONG_WORK, TRANSACTIONS};
+use model::version::NEWEST;
 
 use crate::cluster::discovery::{self, View};
 use crate::cluster::events::{Events, Kind, Severity};
@@ -351,11 +351,11 @@ impl Balancer {
         self.routes = leading.as_ref().map_or_else(Routes::default, |leading| Routes {
             leader: leading.seen.and_then(|leader| leader.link),
             servers: leading.servers().into_iter().filter_map(|server| server.link).collect(),
-            lacks_transactions: leading
+            version: leading
                 .servers()
                 .iter()
-                .any(|it| it.report.newest_format < TRANSACTIONS),
-            lacks_long_work: leading.servers().iter().any(|it| it.report.newest_format < LONG_WORK),
+                .map(|it| it.report.newest_format)
+                .fold(NEWEST, u32::min),
         });
         if let Some(text) = text {
             self.leader = named;

@@ -46,6 +46,7 @@ use common::quic::{Lane, Link, SendError};
 use model::limits::{MAX_LARGE_BYTES, MAX_ROUTED_BYTES, SHARED_FROM_BYTES};
 use model::request::Left;
 use model::response::refusal::Refusal;
+use model::version::{LONG_WORK, TRANSACTIONS};
 
 use crate::cluster::registry::LinkId;
 use crate::config::Policy;
@@ -315,8 +316,9 @@ impl<W: Wire> Router<W> {
         if job.is_abandoned() {
             return self.give_up(job, Refusal::NoLeader);
         }
-        if (self.routes.lacks_transactions && job.has_transactions())
-            || (self.routes.lacks_long_work && job.needs_long_work())
+        let version = self.routes.version;
+        if (version < TRANSACTIONS && job.has_transactions())
+            || (version < LONG_WORK && job.needs_long_work())
         {
             return self.give_up(job, Refusal::NotUpgraded);
         }
@@ -342,12 +344,12 @@ impl<W: Wire> Router<W> {
         let sent = if job.bytes() > MAX_LARGE_BYTES.min(job.slice().len() * SHARED_FROM_BYTES) {
             let mut frame = Replies::default();
             forward::encode_requests_head(number, &ids, &mut frame.text);
-            forward::share_requests(job.slice(), &mut frame);
+            forward::share_requests(job.slice(), version, &mut frame);
             link.send_long(frame)
         } else {
             link.send(|out| {
                 forward::encode_requests_head(number, &ids, out);
-                encode_requests(job.slice(), out);
+                encode_requests(job.slice(), version, out);
             })
         };
         match sent {

@@ -1,19 +1,25 @@
 //! The servers that requests may go to.
 
+use model::version::NEWEST;
+
 use crate::cluster::registry::LinkId;
 
 /// The links that requests may go over.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Routes {
     /// The leader's own link, if it is open.
     pub(crate) leader: Option<LinkId>,
     /// The links of the followers and the leader, in a fixed order. Empty without a leader. Each of
     /// these servers passes on to the leader what only the leader can do.
     pub(crate) servers: Vec<LinkId>,
-    /// Whether one of these servers has a program without transactions.
-    pub(crate) lacks_transactions: bool,
-    /// Whether one has a program that takes only small transactions.
-    pub(crate) lacks_long_work: bool,
+    /// The newest version that all these servers speak.
+    pub(crate) version: u32,
+}
+
+impl Default for Routes {
+    fn default() -> Self {
+        Routes { leader: None, servers: Vec::new(), version: NEWEST }
+    }
 }
 
 impl Routes {

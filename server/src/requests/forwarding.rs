@@ -135,18 +135,29 @@ impl Forwarding {
         let number = self.sent.number();
         if let Some(session) = self.session.open(now.mono(), leader, number) {
             let mut requests = Replies::default();
-            forward::share_requests(&[forward::open_session(session)], &mut requests);
+            forward::share_requests(
+                &[forward::open_session(session)],
+                model::version::OLDEST,
+                &mut requests,
+            );
             let ids = WriteIds::default();
             self.outgoing.push(Forward { to: leader, number, ids, requests });
         }
     }
 
     /// Sends a batch to the leader.
-    pub(super) fn send(&mut self, now: Now, leader: NodeId, ids: WriteIds, mut job: Box<Job>) {
+    pub(super) fn send(
+        &mut self,
+        now: Now,
+        leader: NodeId,
+        version: u32,
+        ids: WriteIds,
+        mut job: Box<Job>,
+    ) {
         job.waits.send(&ids, now.mono());
         let mut requests =
             BytesMut::with_capacity(job.batch.bytes.min(MAX_BATCH_BYTES) + 64).into();
-        forward::share_requests(job.left(), &mut requests);
+        forward::share_requests(job.left(), version, &mut requests);
         let number = self.sent.number();
         self.sent.insert(number, leader, job);
         self.outgoing.push(Forward { to: leader, number, ids, requests });

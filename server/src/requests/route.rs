@@ -257,7 +257,7 @@ impl Driver {
         if job.persists() {
             job.deadline = now.mono() + job.batch.time_limit();
         }
-        self.forwarding.send(now, leader, ids, job);
+        self.forwarding.send(now, leader, self.versions.shared_with(leader), ids, job);
     }
 
     /// A sending of a batch has ended without replies. The batch went to the leader, or into this

@@ -9,6 +9,7 @@
 //!              bit 2: it has an offset; only from format 2 on
 //!              bit 3, with bit 1: the entry has format 3
 //!              bit 4, with bits 1 and 3: the entry has format 4
+//!              bit 5, with bits 1, 3 and 4: the entry has format 5
 //! reads      39 length:u32 key, at least one; only before an operation, from format 4 on
 //! action     an operation as in common/model/src/operation, or one of the cluster's own:
 //! check      32 algorithm:u8
@@ -137,10 +138,10 @@ impl<'a> Part<'a> {
 }
 
 const NAMED: u8 = 1;
-const FORMAT_2: u8 = 2;
 const OFFSET: u8 = 4;
-const FORMAT_3: u8 = 8;
-const FORMAT_4: u8 = 16;
+
+/// The bits that stand for each version, from 0 on. The last is the one that a rehearsal adds.
+const FORMATS: [u8; NEWEST as usize + 2] = [0, 0, 0x02, 0x0a, 0x1a, 0x3a, 0x3a | REHEARSED];
 
 const CHECK: u8 = 32;
 const VERDICT: u8 = 33;
@@ -220,11 +221,8 @@ impl<'a> Command<'a> {
     pub fn encode_stamp(&self, out: &mut impl BufMut) {
         let bit = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
         let kind = bit(self.id.is_some(), NAMED)
-            | bit(self.version >= 2, FORMAT_2)
-            | bit(self.version >= 3, FORMAT_3)
-            | bit(self.version >= 4, FORMAT_4)
             | bit(self.offset_ms != 0, OFFSET)
-            | bit(self.version > NEWEST, REHEARSED);
+            | FORMATS[self.version as usize];
         put_fields::<STAMP_BYTES>(out, |out| {
             out.put_u8(kind);
             out.put_u64_le(self.clock_ms);
@@ -358,13 +356,10 @@ fn take_stamp(bytes: &mut &[u8]) -> Result<(Stamp, Option<RequestId>), CommandEr
     if rehearses() {
         kind &= !REHEARSED;
     }
-    let version = match kind & !(NAMED | OFFSET) {
-        bits if bits == FORMAT_2 | FORMAT_3 | FORMAT_4 => 4,
-        bits if bits == FORMAT_2 | FORMAT_3 => 3,
-        FORMAT_2 => 2,
-        0 if kind & OFFSET == 0 => 1,
-        _ => return Err(CommandError::Stamp(kind)),
-    };
+    let format = kind & !(NAMED | OFFSET);
+    let version = (1..NEWEST + 1).rev().find(|version| FORMATS[*version as usize] == format);
+    let version =
+        version.filter(|it| *it > 1 || kind & OFFSET == 0).ok_or(CommandError::Stamp(kind))?;
     let clock_ms = bytes.try_get_u64_le().map_err(short)?;
     let offset_ms = if kind & OFFSET == 0 { 0 } else { bytes.try_get_u64_le().map_err(short)? };
     // Each command has one encoding.
@@ -383,4 +378,24 @@ fn take_stamp(bytes: &mut &[u8]) -> Result<(Stamp, Option<RequestId>), CommandEr
     }
     let done_below = sequence.checked_sub(behind).ok_or(CommandError::Behind(sequence, behind))?;
     Ok((stamp, Some(RequestId { session, sequence, done_below })))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_format_keeps_its_bits_and_others_are_refused() {
+        let kinds = [0x00, 0x02, 0x0a, 0x1a, 0x3a];
+        for (version, kind) in (1..).zip(kinds) {
+            let command = Command::new(Stamp { version, ..Stamp::from(7) }, None, Action::Clock);
+            let mut bytes = Vec::new();
+            command.encode(&mut bytes);
+            assert_eq!(bytes, [kind, 7, 0, 0, 0, 0, 0, 0, 0, CLOCK]);
+            assert_eq!(Command::decode(&bytes), Ok(command));
+        }
+        for kind in [OFFSET, 0x08, 0x22, 0x7a] {
+            assert_eq!(Command::decode(&[kind; 32]), Err(CommandError::Stamp(kind)));
+        }
+    }
 }

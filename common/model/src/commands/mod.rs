@@ -88,6 +88,7 @@ pub(crate) fn execute(
             draft.needs_room |= spec.needs_room();
             spec.run(rule, draft, words).unwrap_or_else(|error| error)
         }
+        Rule::Script(_) if spec.is_too_new(draft) => errors::not_upgraded(spec.name),
         Rule::Script(rule) => rule(draft, interpreter, words)?,
         Rule::Family(_) if words.len() > 1 => {
             errors::unknown_subcommand(spec.subcommands().map(|it| it.name), slices())

@@ -50,8 +50,8 @@ pub(super) const FULL_RIGHTS: Flags = 1 << 3;
 pub(super) const NO_SCRIPT: Flags = 1 << 4;
 /// See [`Spec::is_internal`].
 pub(super) const INTERNAL: Flags = 1 << 5;
-/// Programs of format 3 have it: see [`Spec::since`].
-pub(super) const FORMAT_3: Flags = 1 << 6;
+/// Programs of format 3 have it.
+pub(super) const FORMAT_3: Flags = since(TRANSACTIONS);
 /// See [`Spec::is_standalone`].
 pub(super) const STANDALONE: Flags = 1 << 7;
 /// Redis's `denyoom`: it may need more memory.
@@ -73,6 +73,14 @@ pub(super) const READ_ONLY: Flags = 1 << 15;
 /// It sends a message to the channel in its first argument. Redis does not call that a write.
 pub(super) const PUBLISHES: Flags = 1 << 24;
 
+/// The bits from here on hold a version.
+const SINCE_SHIFT: u32 = 56;
+
+/// The flag of a command that programs have from this format on. Only those of format 4 need none.
+pub(super) const fn since(version: u32) -> Flags {
+    (version as Flags) << SINCE_SHIFT
+}
+
 /// A line in the table of commands.
 #[derive(Debug)]
 pub struct Spec {
@@ -87,13 +95,15 @@ pub struct Spec {
     /// What a connection does with it. `None` if it goes to a server.
     pub verb: Option<Verb>,
     flags: Flags,
+    since: u32,
     pub(super) rule: Rule,
 }
 
 /// The lines of the table: name, arity, keys and rule.
 impl Spec {
     const fn new(name: &'static str, arity: i32, keys: &'static [Keys], rule: Rule) -> Spec {
-        Spec { name, arity, access: Access::Read, keys, verb: None, flags: 0, rule }
+        let since = COLLECTIONS;
+        Spec { name, arity, access: Access::Read, keys, verb: None, flags: 0, since, rule }
     }
 
     pub(super) const fn read(
@@ -150,6 +160,9 @@ impl Spec {
 
     pub(super) const fn with(mut self, flags: Flags) -> Spec {
         self.flags |= flags;
+        if flags >> SINCE_SHIFT != 0 {
+            self.since = (flags >> SINCE_SHIFT) as u32;
+        }
         self
     }
 }
@@ -158,7 +171,7 @@ impl Spec {
     /// The first format whose programs have it.
     #[inline]
     pub fn since(&self) -> u32 {
-        if self.has(FORMAT_3) { TRANSACTIONS } else { COLLECTIONS }
+        self.since
     }
 
     /// Its subcommands.
@@ -248,10 +261,16 @@ impl Spec {
         self.has(DENY_OOM) && !self.has(DRAINS)
     }
 
-    /// Runs its rule, unless a server might be unable to read the effects.
+    /// Whether a server might be unable to read its effects.
+    #[inline]
+    pub(super) fn is_too_new(&self, draft: &Draft<'_>) -> bool {
+        self.since > TRANSACTIONS && draft.is_logged && draft.version() < self.since
+    }
+
+    /// Runs its rule, unless it is too new for the cluster.
     #[inline]
     pub(super) fn run(&self, rule: PlainRule, draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-        if !self.has(FORMAT_3) && draft.is_logged && draft.version() < self.since() {
+        if self.is_too_new(draft) {
             return Err(not_upgraded(self.name));
         }
         draft.reply_bytes = 0;

@@ -143,6 +143,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+    use crate::commands::spec::{FAST, Rule, since};
 
     const HEAD: &str = "| for | commands |\n| --- | --- |\n";
 
@@ -197,5 +198,22 @@ mod tests {
             "the table of commands in docs/redis.md is stale: UPDATE_GOLDEN=1 cargo test -p \
              store-model the_manual"
         );
+    }
+
+    #[test]
+    fn a_command_can_name_any_format() {
+        for version in [3, 4, 5, 6, 255] {
+            let spec = Spec::family("new", &[]).with(FAST | since(version));
+            assert_eq!(spec.with(FAST).since(), version);
+        }
+    }
+
+    #[test]
+    fn released_formats_get_no_further_commands() {
+        let all = || Spec::with_internal().flat_map(|spec| spec.subcommands().chain([spec]));
+        let of_servers = || all().filter(|spec| !matches!(spec.rule, Rule::Connection));
+        let counts = [3, 4].map(|version| of_servers().filter(|it| it.since() == version).count());
+        assert_eq!(counts, [0, 0], "a new command needs the flag `since(version)`");
+        assert!(all().all(|spec| spec.since() <= crate::version::NEWEST));
     }
 }

@@ -207,6 +207,7 @@ impl Transaction {
     /// # Errors
     /// It does not even begin like a body.
     pub fn checked(
+        origin: u32,
         body: Bytes,
         needs: Needs,
         form: ReplyForm,
@@ -216,7 +217,7 @@ impl Transaction {
         Ok(Transaction {
             body,
             needs,
-            origin: NEWEST,
+            origin,
             may_block: false,
             form,
             max_value_bytes,

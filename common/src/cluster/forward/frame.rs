@@ -33,6 +33,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use model::operation::{OpenSession, Operation};
 use model::request::{Confirm, Left, Request, WriteIds};
+use model::version::OLDEST;
 
 use super::requests::encode_requests;
 use crate::protocol::memcached::result_of_write;
@@ -171,7 +172,7 @@ pub fn open_session(session: u64) -> Request {
 /// Encodes a [`ForwardFrame::Requests`] that opens `session`.
 pub fn encode_open_session(number: u64, session: u64, out: &mut impl BufMut) {
     encode_requests_head(number, &WriteIds::default(), out);
-    encode_requests(&[open_session(session)], out);
+    encode_requests(&[open_session(session)], OLDEST, out);
 }
 
 /// Encodes [`ForwardReply::Done`], or [`ForwardReply::DoneInPart`] if something is left.
@@ -294,7 +295,7 @@ mod tests {
             let encoded = frame(|out| {
                 encode_requests_head(7, &ids, out);
                 assert_eq!(out.len(), HEAD_BYTES);
-                encode_requests(&requests, out);
+                encode_requests(&requests, OLDEST, out);
             });
             match decode_forward(&encoded) {
                 Ok(ForwardFrame::Requests { number: 7, ids: decoded, requests: bytes }) => {

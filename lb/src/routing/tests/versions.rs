@@ -6,13 +6,13 @@ use super::*;
 
 #[test]
 fn no_transaction_is_sent_while_a_server_cannot_read_it() {
-    is_refused(1, |routes| routes.lacks_transactions = true);
-    is_refused(10_001, |routes| routes.lacks_long_work = true);
+    is_refused(1, TRANSACTIONS - 1);
+    is_refused(10_001, LONG_WORK - 1);
 }
 
-fn is_refused(commands: usize, make_older: fn(&mut Routes)) {
+fn is_refused(commands: usize, version: u32) {
     let mut world = World::new(Policy::Leader);
-    make_older(&mut world.router.routes);
+    world.router.routes.version = version;
     let mut builder = Builder::default();
     (0..commands).for_each(|_| builder.then(&["get", "k"]));
     let get = Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Resp2, 1).unwrap();

@@ -29,6 +29,11 @@ impl Versions {
         self.others.contains_key(&peer) && self.may_share(peer, version)
     }
 
+    /// The newest version that this program and that of a member are known to speak.
+    pub(crate) fn shared_with(&self, peer: NodeId) -> u32 {
+        self.others.get(&peer).map_or(OLDEST, |newest| self.own.min(*newest))
+    }
+
     /// Whether nothing is known against that.
     pub(crate) fn may_share(&self, peer: NodeId, version: u32) -> bool {
         self.own >= version && self.others.get(&peer).is_none_or(|newest| *newest >= version)

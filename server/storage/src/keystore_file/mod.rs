@@ -85,7 +85,7 @@ use state::keystore::Frozen;
 
 const MAGIC: &[u8; 8] = b"STOREKEY";
 /// The newest version.
-const VERSION: u32 = 4;
+const VERSION: u32 = model::version::NEWEST;
 const HEADER_BYTES: usize = 16;
 const BLOCK_HEADER_BYTES: usize = 12;
 

@@ -16,6 +16,8 @@
 //!              Bit 2: it is too large for version 3, and is not checked again. Then bits 3 to 6
 //!              say whether it needs the state, the interpreter, any key, to stand alone
 //!              Bit 7: a node of version 4 or later has taken it from its client
+//! transaction with origin   origin:u8, then as above, with bit 7 unused. The origin is the newest
+//!              version of the node that has taken it from its client. Since version 5
 //! replied    the bytes as a value. Since version 3
 //! stats      what as a value
 //! answered   close:u8, reply as a value
@@ -30,7 +32,7 @@ use model::limits::{MAX_BATCH_REQUESTS, SHARED_FROM_BYTES};
 use model::operation::{Operation, OperationError, check_packed, pack_key, put_fields};
 use model::request::{Confirm, Form, Keys, List, ListForm, Request};
 use model::transaction::{Needs, ReplyForm, Scope, Transaction, TransactionError};
-use model::version::{COLLECTIONS, NEWEST, TRANSACTIONS};
+use model::version::{COLLECTIONS, NEWEST, NUMBERED_ORIGIN, TRANSACTIONS};
 
 use crate::protocol::{Replies, memcached};
 
@@ -68,6 +70,7 @@ const GET_TYPED: u8 = 20;
 const CACHEDUMP: u8 = 21;
 const TRANSACTION: u8 = 22;
 const REPLIED: u8 = 23;
+const TRANSACTION_WITH_ORIGIN: u8 = 24;
 
 /// By their codes.
 const REPLY_FORMS: [ReplyForm; 3] = [ReplyForm::Packed, ReplyForm::Resp2, ReplyForm::Resp3];
@@ -113,29 +116,30 @@ pub enum DecodeError {
     ),
 }
 
-/// Writes a batch. Values must be shorter than 4 GiB, which the parser ensures.
-pub fn encode_requests(requests: &[Request], out: &mut impl BufMut) {
+/// Writes a batch for a receiver that speaks `version`. Values must be shorter than 4 GiB, which
+/// the parser ensures.
+pub fn encode_requests(requests: &[Request], version: u32, out: &mut impl BufMut) {
     out.put_u32_le(requests.len() as u32);
     for request in requests {
-        encode(request, out);
+        encode(request, version, out);
     }
 }
 
 /// Like [`encode_requests`], but the bodies of large transactions are not copied.
-pub fn share_requests(requests: &[Request], out: &mut Replies) {
+pub fn share_requests(requests: &[Request], version: u32, out: &mut Replies) {
     out.text.put_u32_le(requests.len() as u32);
     for request in requests {
         match request.transaction().filter(|it| it.body().len() >= SHARED_FROM_BYTES) {
             Some(large) => {
-                put_transaction_head(large, &mut out.text);
+                put_transaction_head(large, version, &mut out.text);
                 out.share(large.body().clone());
             }
-            None => encode(request, &mut out.text),
+            None => encode(request, version, &mut out.text),
         }
     }
 }
 
-fn encode(request: &Request, out: &mut impl BufMut) {
+fn encode(request: &Request, version: u32, out: &mut impl BufMut) {
     let quiet = if request.noreply() { QUIET } else { 0 };
     match request {
         Request::Get { keys, form } => {
@@ -189,7 +193,7 @@ fn encode(request: &Request, out: &mut impl BufMut) {
             }
         }
         Request::Transaction(transaction) => {
-            put_transaction_head(transaction, out);
+            put_transaction_head(transaction, version, out);
             out.put_slice(transaction.body());
         }
         Request::Replied(reply) => {
@@ -215,18 +219,22 @@ fn encode(request: &Request, out: &mut impl BufMut) {
 
 /// Writes all that comes before the bytes of the body.
 #[inline]
-fn put_transaction_head(transaction: &Transaction, out: &mut impl BufMut) {
+fn put_transaction_head(transaction: &Transaction, version: u32, out: &mut impl BufMut) {
     let Transaction { form, max_value_bytes, scope, .. } = transaction;
     let Needs { entry, long_work, state, interpreter, any_key, standalone } = transaction.needs();
     let mut bits = u8::from(scope.is_read_only) | u8::from(entry) << 1;
-    bits |= u8::from(transaction.origin() >= COLLECTIONS) << 7;
     if long_work {
         for (bit, is_set) in (2..).zip([long_work, state, interpreter, any_key, standalone]) {
             bits |= u8::from(is_set) << bit;
         }
     }
-    put_fields::<11>(out, |out| {
-        out.put_slice(&[TRANSACTION, *form as u8, bits]);
+    put_fields::<12>(out, |out| {
+        let origin = transaction.origin();
+        if version >= NUMBERED_ORIGIN {
+            out.put_slice(&[TRANSACTION_WITH_ORIGIN, origin as u8, *form as u8, bits]);
+        } else {
+            out.put_slice(&[TRANSACTION, *form as u8, bits | u8::from(origin >= COLLECTIONS) << 7]);
+        }
         out.put_u32_le(u32::try_from(*max_value_bytes).unwrap_or(u32::MAX));
         out.put_u32_le(scope.prefix.len() as u32);
     });
@@ -314,7 +322,9 @@ impl Decoder<'_> {
                 };
                 Request::List(memcached::list(prefix, after, count, form))
             }
-            TRANSACTION => Request::Transaction(self.transaction()?),
+            kind @ (TRANSACTION | TRANSACTION_WITH_ORIGIN) => {
+                Request::Transaction(self.transaction(kind)?)
+            }
             REPLIED => Request::Replied(self.value()?),
             VERSION => Request::Version,
             STATS => Request::Stats { what: self.value()? },
@@ -331,20 +341,26 @@ impl Decoder<'_> {
         })
     }
 
-    fn transaction(&mut self) -> Result<Transaction, DecodeError> {
-        let [form, bits, limit @ ..] = self.array::<6>()?;
+    fn transaction(&mut self, kind: u8) -> Result<Transaction, DecodeError> {
+        let (origin, [form, bits, limit @ ..]) = if kind == TRANSACTION {
+            let head = self.array::<6>()?;
+            (if head[1] >> 7 == 0 { TRANSACTIONS } else { COLLECTIONS }, head)
+        } else {
+            let [origin, head @ ..] = self.array::<7>()?;
+            // This node may relay it, and cannot vouch for commands that it does not know.
+            (NEWEST.min(origin.into()), head)
+        };
         let max_value_bytes = u32::from_le_bytes(limit) as usize;
         let (prefix, body) = (self.value()?, self.value()?);
         let form = REPLY_FORMS.get(usize::from(form)).ok_or(TransactionError::Malformed);
         let transaction = form.and_then(|form| {
             if bits & 4 == 0 {
-                let origin = if bits >> 7 == 0 { TRANSACTIONS } else { NEWEST };
                 return Transaction::of_origin(origin, body, *form, max_value_bytes);
             }
             let [entry, long_work, state, interpreter, any_key, standalone] =
                 [1, 2, 3, 4, 5, 6].map(|bit| bits >> bit & 1 != 0);
             let needs = Needs { entry, state, interpreter, any_key, standalone, long_work };
-            Transaction::checked(body, needs, *form, max_value_bytes)
+            Transaction::checked(origin, body, needs, *form, max_value_bytes)
         });
         let mut transaction =
             transaction.map_err(|why| DecodeError::Transaction(self.index, why))?;

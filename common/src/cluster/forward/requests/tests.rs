@@ -2,13 +2,14 @@ use bytes::BytesMut;
 use model::operation::strategies::operation;
 use model::operation::{Store, StoreVerb};
 use model::response::refusal::Refusal;
+use model::transaction::{Builder, Shape};
 use proptest::prelude::*;
 
 use super::*;
 
 fn encoded(requests: &[Request]) -> Bytes {
     let mut frame = BytesMut::new();
-    encode_requests(requests, &mut frame);
+    encode_requests(requests, NEWEST, &mut frame);
     frame.freeze()
 }
 
@@ -125,8 +126,6 @@ proptest! {
 
 #[test]
 fn a_large_transaction_is_not_copied_and_keeps_its_needs() {
-    use model::transaction::{Builder, Shape};
-
     for words in [&["get", "k"][..], &["set", "k", "v"], &["eval", "return 1", "0"], &["keys", "*"]]
     {
         let mut builder = Builder::default();
@@ -135,8 +134,50 @@ fn a_large_transaction_is_not_copied_and_keeps_its_needs() {
         assert!(large.needs().long_work);
         let requests = [Request::Transaction(large), Request::Quit];
         let mut frame = Replies::default();
-        share_requests(&requests, &mut frame);
+        share_requests(&requests, NEWEST, &mut frame);
         assert!(frame.own_bytes() < 1000);
         assert!(decode_requests(frame.into_text().freeze()).unwrap() == requests, "{words:?}");
+    }
+}
+
+/// A batch with one transaction of so many `GET`s, for a receiver of this version.
+fn forwarded(commands: usize, origin: u32, version: u32) -> Bytes {
+    let mut builder = Builder::default();
+    (0..commands).for_each(|_| builder.then(&["get", "k"]));
+    let body = builder.body(Shape::Exec, 0);
+    let mut transaction = Transaction::of_origin(origin, body, ReplyForm::Resp3, 9).unwrap();
+    transaction.scope = Scope { prefix: "k".into(), is_read_only: true };
+    let mut frame = Vec::new();
+    encode_requests(&[Request::Transaction(transaction)], version, &mut frame);
+    frame.into()
+}
+
+#[test]
+fn a_transaction_has_the_bytes_of_its_receivers_format() {
+    let rest = b"\x09\0\0\0\x01\0\0\0k\x0b\0\0\0\x01\0\0\0\x02\x03get\x01k";
+    for (origin, version, head) in [
+        (3, 3, &[22, 2, 0x01][..]),
+        (3, 4, &[22, 2, 0x01]),
+        (4, 4, &[22, 2, 0x81]),
+        (5, 3, &[22, 2, 0x81]),
+        (5, 4, &[22, 2, 0x81]),
+        (3, 5, &[24, 3, 2, 0x01]),
+        (5, 5, &[24, 5, 2, 0x01]),
+    ] {
+        let expected = Bytes::from([&[1, 0, 0, 0], head, rest].concat());
+        assert_eq!(forwarded(1, origin, version), expected, "from {origin} to {version}");
+    }
+    assert_eq!(forwarded(10_001, 5, 4)[4..7], [22, 2, 0x8d]);
+}
+
+#[test]
+fn an_origin_is_never_newer_than_a_node_on_its_way() {
+    for (origin, version, expected) in
+        [(3, 4, 3), (4, 4, 4), (5, 4, 4), (3, 5, 3), (4, 5, 4), (5, 5, 5), (255, 5, NEWEST)]
+    {
+        for commands in [1, 10_001] {
+            let requests = decode_requests(forwarded(commands, origin, version)).unwrap();
+            assert_eq!(requests[0].transaction().unwrap().origin(), expected);
+        }
     }
 }
