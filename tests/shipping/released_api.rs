@@ -15,6 +15,9 @@ mod b67f1a9_v0;
 #[path = "../released/1da5ec53/program.rs"]
 #[allow(clippy::all, clippy::redundant_clone, reason = "the program never changes")]
 mod release_1da5ec53;
+#[path = "../released/235719dd/program.rs"]
+#[allow(clippy::all, clippy::redundant_clone, reason = "the program never changes")]
+mod release_235719dd;
 
 use std::net::SocketAddr;
 
@@ -35,6 +38,7 @@ fn clients_for_each_release_use_a_cluster() {
     b67f1a9_v0::measure(lb, servers).unwrap();
     finish(a4e95f79::use_cluster(lb)).unwrap();
     finish(release_1da5ec53::use_cluster(lb)).unwrap();
+    finish(release_235719dd::use_cluster(lb)).unwrap();
 }
 
 #[test]

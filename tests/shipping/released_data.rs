@@ -21,6 +21,8 @@ use support::process::{Finished, Process};
 use support::resp::{Redis, command};
 use support::{eventually, releases};
 
+const LOGIN: Option<&str> = Some("AUTH admin admin-password");
+
 /// An unpacked archive, with a network for it.
 struct Stored {
     // Dropped in this order: the nodes end before their network.
@@ -108,10 +110,12 @@ impl Stored {
         }
     }
 
-    /// Asserts the replies that these parts of `redis/expected.json` have, at the Unix socket `lb`.
-    fn assert_replies(&self, login: Option<&str>, parts: &[&str]) {
-        let expected = fs::read(self.path("redis/expected.json")).unwrap();
-        let expected: Value = serde_json::from_slice(&expected).unwrap();
+    fn expected_in(&self, dir: &str) -> Value {
+        serde_json::from_slice(&fs::read(self.path(dir).join("expected.json")).unwrap()).unwrap()
+    }
+
+    /// Asserts the replies that these parts of an `expected.json` have, at the Unix socket `lb`.
+    fn assert_replies(&self, expected: &Value, login: Option<&str>, parts: &[&str]) {
         let mut client = eventually("the cluster serves", PATIENCE, || {
             let socket = UnixStream::connect(self.path("lb")).unwrap();
             socket.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -126,10 +130,20 @@ impl Stored {
             client.send(command(&words)).unwrap();
             let mut found = as_json(&mut &client.reply_with_bytes().unwrap().1[..]);
             if let (Value::Array(fields), true) = (&found, pair[1].is_object()) {
-                found =
-                    fields.chunks(2).map(|it| (it[0].as_str().unwrap(), it[1].clone())).collect();
+                let fields = fields.chunks(2).map(|it| (it[0].as_str().unwrap(), it[1].clone()));
+                found = fields.filter(|(name, _)| !name.starts_with("radix-tree-")).collect();
+            }
+            if let (Value::Array(all), b"SMEMBERS" | b"KEYS") = (&mut found, &words[0][..]) {
+                all.sort_by(|one, other| one.as_str().cmp(&other.as_str()));
             }
             assert_eq!(found, pair[1], "{}", pair[0]);
+        }
+    }
+
+    fn assert_settings(&self, expected: &Value, dir: &str) {
+        for (name, value) in expected["settings"].as_object().unwrap() {
+            let printed = self.types(&format!("store config get {name} --dir {dir}")).expect(0);
+            assert_eq!(printed.out.trim_end(), value, "{name}");
         }
     }
 
@@ -253,25 +267,77 @@ fn the_backup_of_each_release_is_restored() {
 
 #[test]
 fn what_redis_clients_have_stored_opens_from_a_folder_a_backup_and_a_dump() {
-    let login = Some("AUTH admin admin-password");
     for release in releases::ALL.iter().filter(|it| it.format >= model::version::TRANSACTIONS) {
         let Some(stored) = Stored::unpack(release.commit, "data.tar.gz") else { return };
+        let expected = stored.expected_in("redis");
         stored.types("store verify redis/store-data redis/items.backup").expect(0);
         // The second start reads what the first one has written.
         for _ in 0..2 {
             stored.types("store up --dir redis/store-data -s lb").expect(0);
-            stored.assert_replies(login, &["items", "cluster", "history"]);
+            stored.assert_replies(&expected, LOGIN, &["items", "cluster", "history"]);
             stored.types("store down --dir redis/store-data").expect(0);
         }
         stored.types("store restore redis/items.backup --dir restored").expect(0);
         stored.types("store up --servers 1 --dir restored -s lb").expect(0);
-        stored.assert_replies(login, &["items", "cluster"]);
+        stored.assert_replies(&expected, LOGIN, &["items", "cluster"]);
         stored.types("store down --dir restored").expect(0);
 
         stored.types("store up --servers 1 --dir loaded -s lb").expect(0);
         stored.types("client load redis/items.dump").expect(0);
-        stored.assert_replies(None, &["items"]);
+        stored.assert_replies(&expected, None, &["items"]);
     }
+}
+
+fn each_release_with_collections(test: impl Fn(&Stored, &Value)) {
+    for release in releases::ALL.iter().filter(|it| it.format >= model::version::COLLECTIONS) {
+        let Some(stored) = Stored::unpack(release.commit, "data.tar.gz") else { return };
+        test(&stored, &stored.expected_in("collections"));
+    }
+}
+
+#[test]
+fn collections_open_from_a_folder_and_take_further_writes() {
+    each_release_with_collections(|stored, expected| {
+        let dir = "collections/store-data";
+        // The second start reads what the first one has written.
+        for parts in
+            [&["items", "groups", "cluster", "history", "writes", "written"][..], &["written"]]
+        {
+            stored.types(&format!("store verify {dir} && store up --dir {dir} -s lb")).expect(0);
+            stored.assert_replies(expected, LOGIN, parts);
+            stored.assert_settings(expected, dir);
+            stored.types(&format!("store down --dir {dir}")).expect(0);
+        }
+    });
+}
+
+#[test]
+fn collections_are_restored_from_a_backup_and_from_a_scheduled_one_with_its_log() {
+    each_release_with_collections(|stored, expected| {
+        stored.types("store verify collections/items.backup").expect(0);
+        let all = ["items", "groups", "cluster", "writes", "written"];
+        for (source, dir, parts) in [
+            ("collections/items.backup", "restored", &all[..]),
+            ("--from collections/scheduled", "replayed", &["written"]),
+        ] {
+            stored.types(&format!("store restore {source} --dir {dir}")).expect(0);
+            stored.types(&format!("store up --servers 1 --dir {dir} -s lb")).expect(0);
+            stored.assert_replies(expected, LOGIN, parts);
+            stored.assert_settings(expected, dir);
+            stored.types(&format!("store down --dir {dir}")).expect(0);
+        }
+    });
+}
+
+#[test]
+fn collections_are_loaded_from_a_dump_and_from_the_payloads_of_dump() {
+    each_release_with_collections(|stored, expected| {
+        stored.types("store up --servers 1 --dir loaded -s lb").expect(0);
+        stored.types("client load collections/items.dump").expect(0);
+        stored.assert_replies(expected, None, &["items", "groups"]);
+        stored.types("store down --dir loaded && store up --servers 1 --dir empty -s lb").expect(0);
+        stored.assert_replies(expected, None, &["payloads", "items", "groups"]);
+    });
 }
 
 /// `tests/released/README.md` says what happened to this cluster.

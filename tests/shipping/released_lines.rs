@@ -139,6 +139,16 @@ fn the_options_of_1da5ec53() {
 }
 
 #[test]
+fn the_lines_of_235719dd() {
+    play("235719dd/lines.txt");
+}
+
+#[test]
+fn the_options_of_235719dd() {
+    play("235719dd/options.txt");
+}
+
+#[test]
 fn a_step_fails_for_another_code_or_a_missing_line() {
     let home = Background::new();
     let passes = |script: &str| run(&steps(script)[0], &home).is_ok();

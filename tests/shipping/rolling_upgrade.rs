@@ -3,6 +3,7 @@
 //! applied twice, and old and new servers agree on their data.
 
 mod collections;
+mod polls;
 mod redis_writer;
 mod users;
 
@@ -11,7 +12,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use model::version::{TRANSACTIONS, Versions};
+use model::version::{COLLECTIONS, TRANSACTIONS, Versions};
 use redis_writer::RedisWriter;
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
@@ -32,9 +33,10 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// The gate runs this test first, so that no other one waits for the build.
 #[test]
 fn the_releases_build() {
-    for old in ROLLING.into_iter().filter_map(Release::programs) {
+    for (release, version) in ROLLING.into_iter().zip(["0.1.0", "0.1.0", "0.4.0"]) {
+        let Some(old) = release.programs() else { return };
         for program in [old.store, old.client] {
-            run(&program, &std::env::temp_dir(), &["--version"]).expect(0).says("0.1.0");
+            run(&program, &std::env::temp_dir(), &["--version"]).expect(0).says(version);
         }
     }
 }
@@ -190,6 +192,10 @@ impl Upgrade<'_> {
 
     /// Asserts that a new server refuses the transactions that the release lacks, and says why.
     fn refuses_transactions(&self, server: &str) {
+        if self.from.format >= COLLECTIONS {
+            // Format 5 has no commands of its own.
+            return;
+        }
         if self.from.format >= TRANSACTIONS {
             return collections::are_refused(self.cluster.client_address(server));
         }
@@ -219,7 +225,7 @@ impl Upgrade<'_> {
         self.agree_in(self.from.format);
         self.restart("srv-2", NEW);
         self.restart("srv-1", NEW);
-        if self.from.format >= TRANSACTIONS {
+        if self.from.format == TRANSACTIONS {
             let server = self.cluster.client_address("srv-1");
             collections::pass_no_old_load_balancer(self.cluster.lb_client(), server);
         }
@@ -256,20 +262,31 @@ fn a_cluster_of_1da5ec53_is_upgraded_under_load_and_can_go_back() {
     upgrade(ROLLING[1]);
 }
 
-fn upgrade(from: Release) {
-    let Some(old) = from.programs().map(|programs| programs.prefix()) else { return };
+#[test]
+fn a_cluster_of_235719dd_is_upgraded_under_load_and_can_go_back() {
+    upgrade(ROLLING[2]);
+}
+
+fn start_cluster(old: &[String]) -> TestCluster {
     let mut cluster = TestCluster::empty(SERVERS.len());
-    cluster.start_lb_as(&old, "--http off");
+    cluster.start_lb_as(old, "--http off");
     for name in SERVERS {
         let ports = format!("--cport {} --sport {}", free_port(), free_port());
         let options = format!("{ports} --checkpoint-after 64k --dead-after 0");
-        cluster.start_server_as(&old, name, &options);
+        cluster.start_server_as(old, name, &options);
     }
     cluster.wait_for_servers(SERVERS.len());
+    cluster
+}
+
+fn upgrade(from: Release) {
+    let Some(old) = from.programs().map(|programs| programs.prefix()) else { return };
+    let cluster = start_cluster(&old);
     // The second writer's server leads at some times, and forwards at others.
     let addresses = [cluster.lb_client(), cluster.client_address("srv-2")];
     let redis_at = if from.format >= TRANSACTIONS { &addresses[..] } else { &[] };
-    let mut redis_writers = Vec::from_iter(redis_at.iter().copied().map(RedisWriter::new));
+    let mut redis_writers =
+        Vec::from_iter(redis_at.iter().copied().map(|at| RedisWriter::new(at, from.format)));
     let all_rounds = Vec::from_iter(addresses.iter().chain(redis_at).map(|_| AtomicU64::new(0)));
     let (rounds, redis_rounds) = all_rounds.split_at(addresses.len());
     let stop = AtomicBool::new(false);

@@ -10,7 +10,7 @@ use support::memcached::Connection;
 use support::resp::Redis;
 
 /// The first reply that is not one of a failover. The command must be harmless if it is repeated.
-fn answer(node: SocketAddr, words: &[&str]) -> String {
+pub(super) fn answer(node: SocketAddr, words: &[&str]) -> String {
     eventually("a leader answers", PATIENCE, || match Redis::open(node).unwrap().call(words) {
         reply if reply.contains("TRYAGAIN") || reply.contains("UNKNOWN") => Err(reply),
         reply => Ok(reply),

@@ -1,4 +1,5 @@
 //! A Redis client during an upgrade: transactions, a script that the release has loaded, and a watch.
+//! From format 4 on, each round also passes a job through a list.
 //!
 //! Its own node restarts, too, so a round may have no answer. Each has its own keys, and is never
 //! sent again.
@@ -14,6 +15,7 @@ const SCRIPT: &str = "return redis.call('HINCRBY', KEYS[1], 'field', 1)";
 
 pub(super) struct RedisWriter {
     address: SocketAddr,
+    has_lists: bool,
     sha: String,
     /// The last event that it has seen.
     event: String,
@@ -29,13 +31,14 @@ fn ask(client: &mut Redis, line: &str) -> Option<String> {
 }
 
 impl RedisWriter {
-    pub(super) fn new(address: SocketAddr) -> RedisWriter {
+    pub(super) fn new(address: SocketAddr, format: u32) -> RedisWriter {
         // A new cluster refuses scripts until its leader has met all members.
         let sha = eventually("the script is loaded", PATIENCE, || {
             let reply = Redis::open(address).unwrap().call(&["SCRIPT", "LOAD", SCRIPT]);
             if reply.starts_with('-') { Err(reply) } else { Ok(reply) }
         });
-        RedisWriter { address, sha, event: "0".to_owned(), acknowledged: Vec::new() }
+        let has_lists = format >= model::version::COLLECTIONS;
+        RedisWriter { address, has_lists, sha, event: "0".to_owned(), acknowledged: Vec::new() }
     }
 
     fn key(&self, round: usize) -> String {
@@ -72,6 +75,11 @@ impl RedisWriter {
             ask(&mut client, &format!("XREAD BLOCK 0 STREAMS changes:{key} {}", self.event))?;
         assert_eq!(events.matches("event, set").count(), 2, "{events}");
         self.event = events.split("[[").nth(2).unwrap().split(',').next().unwrap().to_owned();
+        if self.has_lists {
+            assert_eq!(ask(&mut client, &format!("RPUSH {key}list a b c"))?, ":3");
+            assert_eq!(ask(&mut client, &format!("BRPOP {key}list 0"))?, format!("[{key}list, c]"));
+            assert_eq!(ask(&mut client, &format!("LRANGE {key}list 0 -1"))?, "[a, b]");
+        }
         Some(client)
     }
 

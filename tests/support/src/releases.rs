@@ -27,14 +27,15 @@ pub struct Release {
 }
 
 /// All releases, oldest first.
-pub const ALL: [Release; 3] = [
+pub const ALL: [Release; 4] = [
     Release { commit: "b67f1a9", format: 0 },
     Release { commit: "a4e95f79", format: 1 },
     Release { commit: "1da5ec53", format: 3 },
+    Release { commit: "235719dd", format: 4 },
 ];
 
 /// The releases that this program must work with in one cluster.
-pub const ROLLING: [Release; 2] = [ALL[1], ALL[2]];
+pub const ROLLING: [Release; 3] = [ALL[1], ALL[2], ALL[3]];
 
 /// The paths of a release's programs.
 #[derive(Clone, Debug)]
