@@ -331,7 +331,7 @@ fn a_server_that_panics_begins_again() {
     // The first checkpoint needs a thread: the runtime panics without one.
     trio.errors().fail(&Fault { calls: &[Call::Thread], errno: EAGAIN, times: None, path: "" });
     if before.iter().flatten().any(|pid| has_thread_for_files(*pid)) {
-        support::deadline::missed("the start took so long that a server needs no new thread");
+        panic!("the start took so long that a server needs no new thread");
     }
     let load = load(&trio);
     eventually("all have panicked", PATIENCE, || {

@@ -8,6 +8,8 @@ use std::os::unix::net::UnixStream;
 use common::os::folder_lock::holder;
 use nix::sys::signal::Signal;
 use support::background::Background;
+use support::cluster::PATIENCE;
+use support::eventually;
 use support::memcached::Connection;
 use support::process::{Finished, client_program, run, signal};
 use support::wait_for_log;
@@ -71,7 +73,7 @@ fn a_trusted_proxy_names_its_client_and_logins_count_at_every_entrance() {
         let clients = proxied.ask_until("stats conns\r\n", "END").unwrap();
         assert!(clients.iter().any(|line| line.ends_with(&format!("tcp:{from}"))), "{clients:?}");
         // The log has ten such lines in a second, so some requests have none.
-        support::deadline::ready("the client in the log", || {
+        eventually("the client in the log", PATIENCE, || {
             proxied.get("color").unwrap();
             support::look_in_log(&home.home().join("lb-1"), &[&format!("client={from}")])
         });

@@ -4,6 +4,8 @@ use std::fs;
 
 use common::os::folder_lock::holder;
 use support::background::Background;
+use support::cluster::PATIENCE;
+use support::eventually;
 use support::load::Load;
 use support::memcached::Connection;
 use support::process::{command, finish, store_program};
@@ -107,7 +109,7 @@ fn a_node_of_a_supervisor_is_left_to_it() {
     let line = "addlb --foreground --cport 0 --sport 0 --http off --dir other";
     let mut lb = command(store_program(), home.cwd(), &line.split(' ').collect::<Vec<_>>());
     let mut lb = lb.stderr(std::process::Stdio::null()).spawn().unwrap();
-    support::deadline::ready("the load balancer", || {
+    eventually("the load balancer", PATIENCE, || {
         fs::metadata(dir.join("lb-1/settings.json")).map_err(|error| error.to_string())
     });
     let mut restart = command(store_program(), home.cwd(), &["restart", "--all"]);

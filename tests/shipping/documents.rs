@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use support::background::Background;
 use support::namespace::Namespace;
 use support::process::Finished;
-use support::{deadline, skipped};
+use support::skipped;
 
 /// The commands that are not played here, by their beginning, with the test that has them or the
 /// reason.
@@ -75,10 +75,7 @@ const INSTEAD: &[(&str, &str)] = &[
 /// Commands whose output is an example. Only the words of its first line are compared.
 const EXAMPLES: &[&str] = &["store status", "store addsrv", "client gets "];
 
-/// The exit code of `store` and `client` if the cluster is out of reach.
-const OUT_OF_REACH: i32 = 3;
-
-/// That of a shell for a program that is not installed.
+/// The exit code of a shell for a program that is not installed.
 const NOT_INSTALLED: i32 = 127;
 
 /// What `up` says about nodes that run already.
@@ -175,9 +172,6 @@ impl Reader {
         let found = lines.collect::<String>().replace('\r', "");
         let is_example = EXAMPLES.iter().any(|example| line.starts_with(example));
         let is_right = match shown.as_str() {
-            _ if done.code == OUT_OF_REACH => {
-                deadline::missed(format_args!("{page:?}: $ {line}\n{found}"))
-            }
             _ if done.code == NOT_INSTALLED => {
                 let what = format!("{} from `{line}` on", page.display());
                 skipped(&what, found.trim(), "Install that program");

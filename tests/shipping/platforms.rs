@@ -13,7 +13,7 @@ use support::cluster::{PATIENCE, TestCluster};
 use support::places::beside_another;
 use support::ports::free_port;
 use support::process::{command, finish};
-use support::{deadline, eventually, has, http};
+use support::{eventually, has, http};
 use tempfile::TempDir;
 
 /// A file of this repository.
@@ -75,7 +75,7 @@ fn kubernetes_accepts_the_manifests() {
         let words: Vec<_> = line.split_whitespace().collect();
         finish(command("kubectl", dir, &words).env("HOME", dir))
     };
-    deadline::ready("the API server is ready", || {
+    eventually("the API server is ready", PATIENCE, || {
         let log = || fs::read_to_string(dir.join("kube-apiserver.log")).unwrap();
         TcpStream::connect(api).map_err(|error| format!("{error}: {}", log()))?;
         let ready = kubectl("get --raw /readyz");

@@ -8,12 +8,14 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use support::cluster::PATIENCE;
 use support::cluster::TestCluster;
+use support::eventually;
+use support::has;
 use support::ports::free_port;
 use support::process::{Finished, client_program, run};
 use support::resp::Redis;
 use support::stock::Stock;
-use support::{deadline, has};
 
 /// In the year 2100, in milliseconds.
 const LATER_MS: u64 = 4_102_444_800_250;
@@ -169,7 +171,7 @@ impl Original {
         command.args(["--databases", "20", "--requirepass", "s3/cret"]);
         let original =
             Original(command.current_dir(dir).stdout(Stdio::null()).spawn().unwrap(), address);
-        deadline::ready("Redis answers", || {
+        eventually("Redis answers", PATIENCE, || {
             Redis::open(address).map(drop).map_err(|it| it.to_string())
         });
         original

@@ -12,7 +12,8 @@ use std::process::Stdio;
 
 use nix::sys::signal::Signal;
 use support::background::Background;
-use support::deadline::ready;
+use support::cluster::PATIENCE;
+use support::eventually;
 use support::memcached::Connection;
 use support::process::{command, run, signal, store_program};
 use support::releases::{ROLLING, Release};
@@ -30,7 +31,7 @@ fn at(home: &Background, port: u16) -> SocketAddr {
 
 /// Asks until the reply contains `wanted`.
 fn wait_for(client: &mut Redis, line: &str, wanted: &str) {
-    ready(wanted, || {
+    eventually(wanted, PATIENCE, || {
         let reply = client.ask(line);
         if reply.contains(wanted) { Ok(()) } else { Err(reply) }
     });

@@ -12,6 +12,7 @@ use super::ask_all;
 use support::background::Background;
 use support::certificates::write_certificates;
 use support::cluster::PATIENCE;
+use support::eventually;
 use support::http;
 use support::resp::Redis;
 
@@ -101,7 +102,7 @@ fn redis_clients_use_every_entrance_and_are_seen_there() {
     assert!(info.contains(" addr=192.0.2.9:4711 ") && info.contains(" user=shop "), "{info}");
     // The log has ten such lines in a second, so some requests have none.
     let lb = home.home().join("lb-1");
-    support::deadline::ready("the request in the log", || {
+    eventually("the request in the log", PATIENCE, || {
         proxied.expect(&[("HGET basket pears", "3")]);
         support::look_in_log(&lb, &["client=192.0.2.9:4711", "hget", "basket"])
     });

@@ -6,8 +6,9 @@ use std::process::Child;
 
 use tempfile::TempDir;
 
+use support::cluster::PATIENCE;
 use support::cluster::TestCluster;
-use support::deadline;
+use support::eventually;
 use support::memcached::Connection;
 use support::ports::free_port;
 use support::process::command;
@@ -49,7 +50,7 @@ impl Twemproxy {
         let log = dir.path().join("log");
         let proxy = Twemproxy { child, memcached, redis, _dir: dir };
         for address in [memcached, redis] {
-            deadline::ready("twemproxy listens", || {
+            eventually("twemproxy listens", PATIENCE, || {
                 let why = |error| format!("{error}: {:?}", fs::read_to_string(&log));
                 TcpStream::connect(address).map_err(why)
             });

@@ -7,8 +7,10 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
+use super::cluster::PATIENCE;
+use super::eventually;
 use super::ports::free_port;
-use super::{deadline, http, skipped};
+use super::{http, skipped};
 
 /// The password of the bucket's only user. It must not be seen anywhere.
 pub const SECRET: &str = "kept-to-itself";
@@ -55,14 +57,14 @@ impl Bucket {
             Err(error) => panic!("weed: {error}"),
         };
         let bucket = Bucket { child, command, dir, s3 };
-        deadline::ready("there is a bucket", || {
+        eventually("there is a bucket", PATIENCE, || {
             let request = format!(
                 "POST /buckets/backups/ HTTP/1.1\r\nHost: {files}\r\nContent-Length: 0\r\n\r\n"
             );
             let made = http::send(files, request.as_bytes()).map_err(|error| error.to_string())?;
             if made.status == 201 { Ok(()) } else { Err(format!("{made:?}")) }
         });
-        deadline::ready("it can be reached", || {
+        eventually("it can be reached", PATIENCE, || {
             http::get(s3, "/").map(drop).map_err(|error| bucket.log(&error.to_string()))
         });
         Some(bucket)

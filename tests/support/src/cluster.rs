@@ -12,7 +12,7 @@ use super::memcached::Connection;
 use super::places::{Places, alone, several, undisturbed};
 use super::ports::free_port;
 use super::process::{Finished, Process, client_program, is_stopped, run, signal, store_program};
-use super::{deadline, elections, eventually, settled};
+use super::{elections, eventually, settled};
 
 /// How long anything about a cluster may take. A debug build shares the machine with other tests.
 pub const PATIENCE: Duration = Duration::from_secs(if cfg!(debug_assertions) { 60 } else { 20 });
@@ -92,7 +92,7 @@ impl TestCluster {
             let ports = format!("--cport {} --sport {}", free_port(), free_port());
             self.start_server_with(&format!("srv-{number}"), &format!("{ports} {options}"));
         }
-        deadline::ready("a new cluster has a leader", || {
+        eventually("a new cluster has a leader", PATIENCE, || {
             assert!(self.servers.iter_mut().all(|one| one.ended().is_none()), "a server has ended");
             self.leader()
         });

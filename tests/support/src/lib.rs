@@ -11,7 +11,7 @@
 //! - **Servers are compared** only when they are [`settled`]: call `wait_until_level` first.
 //! - **Time.** Tests wait for conditions, with a generous bound. They assert only promised figures,
 //!   and those strictly only in a release build: `cargo test --release --test processes failover::`.
-//! - **Failures** are final, except for those of [`deadline`]. A node that panics fails its test.
+//! - **Failures** are final. A hang is a failure, and so is a node that panics.
 //! - **Programs beyond Rust** may be missing: ask [`has`] first, and add them to `.ci/install`.
 
 #![expect(missing_docs, reason = "only tests use this crate, and many names say all")]
@@ -21,7 +21,6 @@ pub mod bucket;
 pub mod certificates;
 pub mod cluster;
 pub mod collections;
-pub mod deadline;
 pub mod elections;
 pub mod errors;
 pub mod http;

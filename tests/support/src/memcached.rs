@@ -5,8 +5,6 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use super::deadline;
-
 /// Longer than the store ever takes to answer, so that a missing answer is
 /// told from a late one.
 pub const ANSWER: Duration = Duration::from_secs(5);
@@ -19,8 +17,7 @@ pub struct Connection {
 
 impl Connection {
     pub fn open(address: SocketAddr) -> io::Result<Self> {
-        let stream =
-            TcpStream::connect_timeout(&address, ANSWER).map_err(deadline::if_timed_out)?;
+        let stream = TcpStream::connect_timeout(&address, ANSWER)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(ANSWER))?;
         stream.set_write_timeout(Some(ANSWER))?;
@@ -42,26 +39,15 @@ impl Connection {
         String::from_utf8(line).map_err(|_| io::ErrorKind::InvalidData.into())
     }
 
-    /// Sends, and waits until the answer begins. One that breaks off later is wrong, not late.
-    fn request(&mut self, request: impl AsRef<[u8]>) -> io::Result<()> {
-        self.send(request)?;
-        loop {
-            match self.stream.fill_buf() {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                begun => return begun.map(drop).map_err(deadline::if_timed_out),
-            }
-        }
-    }
-
     /// Sends and reads one line.
     pub fn ask(&mut self, request: impl AsRef<[u8]>) -> io::Result<String> {
-        self.request(request)?;
+        self.send(request)?;
         self.line()
     }
 
     /// Sends and reads lines up to the given one, which is not returned.
     pub fn ask_until(&mut self, request: &str, last: &str) -> io::Result<Vec<String>> {
-        self.request(request)?;
+        self.send(request)?;
         let mut lines = Vec::new();
         loop {
             let line = self.line()?;

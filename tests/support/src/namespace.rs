@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use super::process::{Finished, command, finish};
+use super::process::{Finished, command, finish_in_time};
 use super::skipped;
 
 /// A way into a namespace: options of `unshare` and of `nsenter`, before the one for its kind.
@@ -57,7 +57,7 @@ impl Namespace {
     pub fn types(&self, dir: &Path, line: &str) -> Finished {
         let mut words: Vec<_> = self.prefix.iter().map(String::as_str).collect();
         words.extend(["sh", "-c", line]);
-        finish(command(words[0], dir, &words[1..]).env_remove("STORE_LB"))
+        finish_in_time(command(words[0], dir, &words[1..]).env_remove("STORE_LB"))
     }
 
     /// The process that holds it.

@@ -10,11 +10,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::cluster::PATIENCE;
+use super::eventually;
 pub use super::suite::{client_program, store_program};
-use super::{deadline, eventually};
-
-/// How long a process may take for any step of its start.
-const START: Duration = PATIENCE;
 
 /// A node; killed when dropped.
 #[derive(Debug)]
@@ -23,8 +20,6 @@ pub struct Process {
     log: PathBuf,
     child: Child,
     lines: Receiver<Value>,
-    /// Whether it began on a new folder, and has not got anywhere yet.
-    is_new: bool,
 }
 
 impl Process {
@@ -35,7 +30,6 @@ impl Process {
 
     /// [`Self::start`] with a command before `store` that becomes it.
     pub fn start_as(name: &str, prefix: &[String], args: &[String], log: &Path) -> Process {
-        let is_new = !log.parent().unwrap().exists();
         std::fs::create_dir_all(log.parent().unwrap()).unwrap();
         let stderr = File::options().append(true).create(true).open(log).unwrap();
         let store = [store_program().to_owned()];
@@ -58,7 +52,7 @@ impl Process {
                 }
             }
         });
-        Process { name: name.to_owned(), log: log.to_owned(), child, lines, is_new }
+        Process { name: name.to_owned(), log: log.to_owned(), child, lines }
     }
 
     pub fn pid(&self) -> u32 {
@@ -67,18 +61,14 @@ impl Process {
 
     /// The first announcement from now on that `wanted` takes.
     pub fn wait_for<T>(&mut self, what: &str, wanted: impl Fn(&Value) -> Option<T>) -> T {
-        let until = Instant::now() + START;
+        let until = Instant::now() + PATIENCE;
         loop {
             match self.lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
                 Ok(line) => {
                     if let Some(found) = wanted(&line) {
-                        self.is_new = false;
                         return found;
                     }
                     assert_ne!(line["kind"], "failed", "{} waits for {what}: {line}", self.name);
-                }
-                Err(RecvTimeoutError::Timeout) if self.is_new => {
-                    deadline::missed(format_args!("{} did not get to: {what}", self.name))
                 }
                 Err(_) => panic!("{} did not get to: {what}\n{}", self.name, self.log_text()),
             }
@@ -222,10 +212,25 @@ pub fn command(program: &str, dir: &Path, args: &[&str]) -> Command {
 
 /// Runs a command to its end.
 pub fn run(program: &str, dir: &Path, args: &[&str]) -> Finished {
-    finish(&mut command(program, dir, args))
+    finish_in_time(&mut command(program, dir, args))
 }
 
-/// [`run`], of a command that was made ready otherwise.
+/// Runs a command to its end. If it hangs, it is killed, and the test fails.
+pub fn finish_in_time(command: &mut Command) -> Finished {
+    let began = Instant::now();
+    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let pid = child.id();
+    let (sender, ended) = mpsc::channel();
+    std::thread::spawn(move || sender.send(child.wait_with_output()));
+    // Some commands give up by themselves after a minute, and then say why.
+    let Ok(output) = ended.recv_timeout(2 * PATIENCE) else {
+        signal(pid, nix::sys::signal::Signal::SIGKILL);
+        panic!("{command:?} hangs: {:?}", ended.recv_timeout(PATIENCE));
+    };
+    Finished::new(output.unwrap(), began.elapsed())
+}
+
+/// Runs a command that has streams of its own, or may take any time, such as a build.
 pub fn finish(command: &mut Command) -> Finished {
     let began = Instant::now();
     // The suggestions of `up` depend on `CARGO`.

@@ -7,9 +7,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use super::cluster::PATIENCE;
+use super::eventually;
 use super::memcached::Connection;
 use super::ports::free_port;
-use super::{deadline, skipped};
+use super::skipped;
 
 /// Killed when dropped.
 #[derive(Debug)]
@@ -62,7 +64,7 @@ impl Stock {
             Err(error) => panic!("{name}: {error}"),
         };
         let stock = Stock { child, address };
-        deadline::ready(&format!("{name} answers"), || {
+        eventually(&format!("{name} answers"), PATIENCE, || {
             TcpStream::connect(address).map(drop).map_err(|error| error.to_string())
         });
         Some(stock)
