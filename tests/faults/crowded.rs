@@ -7,10 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use support::Stop;
-use support::bound;
 use support::cluster::{PATIENCE, TestCluster};
 use support::pulse::Pulse;
+use support::{Stop, bound};
 
 /// Twice as many threads as processors are busy. They compete like processes, but none can outlive
 /// the test.

@@ -22,10 +22,6 @@ struct Watched {
     http: SocketAddr,
 }
 
-fn ports() -> String {
-    format!("--cport {} --sport {}", free_port(), free_port())
-}
-
 fn json(text: &str) -> Result<Value, String> {
     serde_json::from_str(text).map_err(|error| format!("{error}: {text}"))
 }
@@ -42,12 +38,7 @@ fn has(text: &str, part: &str) -> Result<(), String> {
 impl Watched {
     fn start(servers: usize, options: &str) -> Watched {
         let http = SocketAddr::from(([127, 0, 0, 1], free_port()));
-        let mut cluster = TestCluster::empty(servers);
-        cluster.start_lb_with(&format!("--http {http}"));
-        for number in 1..=servers {
-            cluster.start_server_with(&format!("srv-{number}"), &format!("{} {options}", ports()));
-        }
-        cluster.wait_for_servers(servers);
+        let cluster = TestCluster::start_nodes(servers, &format!("--http {http}"), options);
         // From then on, it takes changes of its settings.
         eventually("the cluster knows its size", PATIENCE, || {
             has(&cluster.store("status --json").out, &format!("\"wanted_voters\":{servers}"))

@@ -2,12 +2,12 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 
 use nix::sys::signal::Signal;
+use support::Running;
 use support::cluster::{PATIENCE, TestCluster};
-use support::eventually;
 use support::process::{client_program, command, signal};
 
 /// Several pages, and more than a command and its sockets hold.
@@ -32,31 +32,16 @@ fn client(cluster: &TestCluster, timeout: &str, words: &[&str]) -> Command {
     client
 }
 
-/// Killed when dropped.
-struct Running(Child);
-
-impl Running {
-    /// The exit code and the messages.
-    fn end(mut self) -> (Option<i32>, String) {
-        let status = eventually("it ends", PATIENCE, || {
-            self.0.try_wait().unwrap().ok_or_else(|| "it runs".to_owned())
-        });
-        (status.code(), std::io::read_to_string(self.0.stderr.take().unwrap()).unwrap())
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// The exit code and the messages.
+fn outcome(mut client: Running) -> (Option<i32>, String) {
+    (client.end().code(), std::io::read_to_string(client.stderr.take().unwrap()).unwrap())
 }
 
 /// The lines that a command prints, and its end. `fault` happens after the first line, while the
 /// command waits for its reader.
 fn printed(mut command: Command, fault: impl FnOnce()) -> (Vec<String>, (Option<i32>, String)) {
-    let mut running = Running(command.spawn().unwrap());
-    let mut output = BufReader::new(running.0.stdout.take().unwrap()).lines().map_while(Result::ok);
+    let mut running = Running::start(&mut command);
+    let mut output = BufReader::new(running.stdout.take().unwrap()).lines().map_while(Result::ok);
     let (sender, receiver) = mpsc::sync_channel(100);
     std::thread::spawn(move || output.try_for_each(|line| sender.send(line)));
     let next = || match receiver.recv_timeout(PATIENCE) {
@@ -66,7 +51,7 @@ fn printed(mut command: Command, fault: impl FnOnce()) -> (Vec<String>, (Option<
     let mut lines = Vec::from_iter(next());
     fault();
     lines.extend(std::iter::from_fn(next));
-    (lines, running.end())
+    (lines, outcome(running))
 }
 
 #[test]
@@ -76,8 +61,8 @@ fn long_commands_finish_across_failovers_and_never_hang() {
 
     let leader = cluster.wait_for_leader(PATIENCE);
     let mut load = client(&cluster, "60s", &["load", "-"]);
-    let mut load = Running(load.stdin(Stdio::piped()).spawn().unwrap());
-    let mut input = load.0.stdin.take().unwrap();
+    let mut load = Running::start(load.stdin(Stdio::piped()));
+    let mut input = load.stdin.take().unwrap();
     for n in 0..ITEMS {
         if n == ITEMS / 2 {
             cluster.kill9(&leader);
@@ -85,7 +70,7 @@ fn long_commands_finish_across_failovers_and_never_hang() {
         input.write_all((line(n) + "\n").as_bytes()).unwrap();
     }
     drop(input);
-    assert_eq!(load.end(), done);
+    assert_eq!(outcome(load), done);
     cluster.start_server(&leader);
 
     // A leader that stands still closes no connection.
@@ -106,7 +91,7 @@ fn long_commands_finish_across_failovers_and_never_hang() {
 
     let mut dump = client(&cluster, "60s", &["dump"]);
     let full = File::options().write(true).open("/dev/full").unwrap();
-    let (code, said) = Running(dump.stdout(full).spawn().unwrap()).end();
+    let (code, said) = outcome(Running::start(dump.stdout(full)));
     assert!(code == Some(2) && said.contains("No space left"), "{code:?} {said}");
 
     let dump = client(&cluster, "5s", &["dump"]);

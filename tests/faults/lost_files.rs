@@ -7,20 +7,13 @@ use std::path::{Path, PathBuf};
 
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
-use support::ports::free_port;
 
 const NAMES: [&str; 3] = ["srv-1", "srv-2", "srv-3"];
 
 /// Three servers that write checkpoints often and remove no members. Returns the leader and the two
 /// others.
 fn three() -> (TestCluster, String, [&'static str; 2]) {
-    let mut cluster = TestCluster::empty(3);
-    cluster.start_lb();
-    for name in NAMES {
-        let ports = format!("--cport {} --sport {}", free_port(), free_port());
-        let options = format!("{ports} --dead-after 0 --checkpoint-after 64k");
-        cluster.start_server_with(name, &options);
-    }
+    let cluster = TestCluster::start_with(3, "--dead-after 0 --checkpoint-after 64k");
     let leader = cluster.wait_for_servers(3);
     let mut others = NAMES.into_iter().filter(|name| *name != leader);
     let others = [others.next().unwrap(), others.next().unwrap()];

@@ -5,7 +5,7 @@
 use std::fs;
 use std::io::{self, PipeReader, PipeWriter, Write};
 use std::os::fd::{AsFd, AsRawFd};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
@@ -13,19 +13,20 @@ use nix::sys::signal::Signal;
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
 use support::errors::{Call, Errors, Fault};
-use support::eventually;
 use support::memcached::Connection;
 use support::ports::free_port;
 use support::process::{finish, signal, store_program};
+use support::{Running, eventually};
 
 /// What a new thread gets where there are too many.
 const EAGAIN: i32 = 11;
 
 /// A server that is a cluster by itself.
 struct Single {
+    // It ends before its folder goes.
+    child: Option<Running>,
     home: Background,
     port: u16,
-    child: Option<Child>,
 }
 
 impl Single {
@@ -62,7 +63,7 @@ impl Single {
     }
 
     fn start(&mut self, mut command: Command) {
-        self.child = Some(command.spawn().unwrap());
+        self.child = Some(Running::start(&mut command));
         eventually("it serves", PATIENCE, || {
             match self.connect().ask("set hello 0 0 1\r\n1\r\n") {
                 Ok(answer) if answer == "STORED" => Ok(()),
@@ -81,19 +82,8 @@ impl Single {
     fn stop(&mut self) {
         let mut child = self.child.take().expect("it was started");
         signal(child.id(), Signal::SIGTERM);
-        let status = eventually("it ends", PATIENCE, || {
-            child.try_wait().unwrap().ok_or_else(|| "it still runs".to_owned())
-        });
+        let status = child.end();
         assert!(status.success(), "{status}");
-    }
-}
-
-impl Drop for Single {
-    fn drop(&mut self) {
-        if let Some(child) = &mut self.child {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
     }
 }
 
@@ -126,10 +116,8 @@ fn a_log_that_takes_nothing_holds_nobody_up() {
         assert_eq!(client.set(&format!("key-{number}"), "x").unwrap(), "STORED");
     }
     // Another process may not use the folder. It cannot say so, and ends.
-    let mut second = second.spawn().unwrap();
-    let status = eventually("the second one ends", PATIENCE, || {
-        second.try_wait().unwrap().ok_or_else(|| "it still runs".to_owned())
-    });
+    let mut second = Running::start(&mut second);
+    let status = second.end();
     assert_eq!(status.code(), Some(1));
     single.stop();
     drop(reader);

@@ -88,12 +88,7 @@ fn an_operator_removes_servers_as_long_as_that_is_safe() {
 
 #[test]
 fn one_that_was_removed_comes_back_with_its_data() {
-    let mut cluster = TestCluster::empty(3);
-    cluster.start_lb();
-    for number in 1..=3 {
-        start_with(&mut cluster, &format!("srv-{number}"), "--dead-after 1s");
-    }
-    cluster.wait_for_servers(3);
+    let mut cluster = TestCluster::start_with(3, "--dead-after 1s");
     let leader = cluster.wait_for_leader(PATIENCE);
     assert_eq!(cluster.connect(&leader).set("before", "1").unwrap(), "STORED");
     let away = cluster.running().into_iter().find(|name| *name != leader).unwrap();
@@ -166,11 +161,7 @@ fn one_is_removed_and_brought_back_by_two_commands_in_a_row() {
 /// the server is not admitted again until it is started again.
 #[test]
 fn one_that_hangs_at_its_removal_stops_when_it_goes_on() {
-    let mut cluster = TestCluster::empty(4);
-    cluster.start_lb();
-    for number in 1..=4 {
-        start_with(&mut cluster, &format!("srv-{number}"), "--dead-after 0");
-    }
+    let mut cluster = TestCluster::start_with(4, "--dead-after 0");
     let all = ["srv-1", "srv-2", "srv-3", "srv-4"];
     cluster.wait_for_servers(4);
     cluster.wait_for_voters(&all);
@@ -206,12 +197,7 @@ fn one_that_hangs_at_its_removal_stops_when_it_goes_on() {
 /// The old membership on its disk has no current member.
 #[test]
 fn one_that_was_away_while_all_others_were_replaced_is_found_by_them() {
-    let mut cluster = TestCluster::empty(3);
-    cluster.start_lb();
-    for number in 1..=3 {
-        start_with(&mut cluster, &format!("srv-{number}"), "--dead-after 0");
-    }
-    cluster.wait_for_servers(3);
+    let mut cluster = TestCluster::start_with(3, "--dead-after 0");
     let id = |cluster: &TestCluster| cluster.stat("server.srv-1.id");
     let before = id(&cluster);
     cluster.stop("srv-1");
@@ -244,12 +230,7 @@ fn one_that_was_away_while_all_others_were_replaced_is_found_by_them() {
 /// A server that was lost, and another one of its name elsewhere.
 #[test]
 fn of_two_members_of_one_name_the_right_one_is_removed() {
-    let mut cluster = TestCluster::empty(3);
-    cluster.start_lb();
-    for number in 1..=3 {
-        start_with(&mut cluster, &format!("srv-{number}"), "--dead-after 0");
-    }
-    cluster.wait_for_servers(3);
+    let mut cluster = TestCluster::start_with(3, "--dead-after 0");
     let lost = cluster.stat("server.srv-3.id");
     cluster.kill9("srv-3");
     std::fs::remove_dir_all(cluster.home().join("srv-3")).unwrap();

@@ -72,15 +72,6 @@ fn count_natively(lb: SocketAddr, stop: Arc<AtomicBool>) -> JoinHandle<(u64, Too
     })
 }
 
-/// Kills the leader and brings it back.
-fn kill_leader(cluster: &mut TestCluster) {
-    let leader = cluster.wait_for_leader(PATIENCE);
-    cluster.kill9(&leader);
-    cluster.wait_for_leader(PATIENCE);
-    cluster.start_server(&leader);
-    cluster.wait_for_servers(3);
-}
-
 fn expect(cluster: &mut TestCluster, number: u64) {
     cluster.wait_until_level();
     for name in cluster.running() {
@@ -99,7 +90,7 @@ fn through_the_load_balancer() {
     std::thread::sleep(Duration::from_millis(300));
     while !counting.is_finished() {
         let killed = Instant::now();
-        kill_leader(&mut cluster);
+        cluster.fail_over();
         kills += 1;
         while killed.elapsed() < KILL_EVERY && !counting.is_finished() {
             std::thread::sleep(PAUSE);
@@ -121,7 +112,7 @@ fn by_the_client_library_at_the_leader() {
     let kills = incrs() / 50;
     for _ in 0..kills {
         std::thread::sleep(Duration::from_millis(300));
-        kill_leader(&mut cluster);
+        cluster.fail_over();
         assert!(!counting.is_finished(), "the client sees an error");
     }
     stop.store(true, Ordering::Relaxed);

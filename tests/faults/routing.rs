@@ -63,12 +63,7 @@ fn a_stock_client_gets_the_same_answers_as_from_the_leader() {
 #[test]
 fn reads_on_all_servers_see_every_write() {
     for policy in ["round-robin", "least-loaded"] {
-        let mut cluster = TestCluster::empty(3);
-        cluster.start_lb_with(&format!("--policy {policy}"));
-        for number in 1..=3 {
-            cluster.start_server(&format!("srv-{number}"));
-        }
-        cluster.wait_for_servers(3);
+        let mut cluster = TestCluster::start_nodes(3, &format!("--policy {policy}"), "");
         let mut writer = Connection::open(cluster.lb_client()).unwrap();
         let mut reader = Connection::open(cluster.lb_client()).unwrap();
         for round in 0..300 {

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use support::bound;
 use support::cluster::{PATIENCE, TestCluster};
 use support::errors::{Call, Errors, Fault};
 use support::memcached::Connection;
@@ -21,7 +20,7 @@ use support::ports::free_port;
 use support::process::signal;
 use support::pulse::Pulse;
 use support::trio::{SERVERS, Trio};
-use support::{eventually, onset};
+use support::{bound, eventually, onset};
 
 /// The message in a leader's log.
 const HANDED_OVER: &str = "handed over: this server is slow";
@@ -183,14 +182,8 @@ fn trial(servers: usize, is_follower: bool, pause: Option<Duration>) -> onset::F
 fn what_takes_long_is_logged_with_what_it_waited_for() {
     const PAUSE: Duration = Duration::from_millis(500);
     const OPTIONS: &str = "--log-slow 200ms --log-format json";
-    let mut cluster = TestCluster::empty(3);
-    cluster.start_lb_with(OPTIONS);
-    for number in 1..=3 {
-        let ports = format!("--cport {} --sport {}", free_port(), free_port());
-        let options = format!("{ports} --election-timeout 100s..200s {OPTIONS}");
-        cluster.start_server_with(&format!("srv-{number}"), &options);
-    }
-    cluster.wait_for_servers(3);
+    let mut cluster =
+        TestCluster::start_nodes(3, OPTIONS, &format!("--election-timeout 100s..200s {OPTIONS}"));
     // A first write waits at the load balancer, for the cluster's settings and for a session.
     let mut writer = Connection::open(cluster.lb_client()).unwrap();
     writer.send("delete held\r\n").unwrap();

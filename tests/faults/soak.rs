@@ -15,12 +15,11 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt, SeedableRng};
-use support::Stop;
 use support::cluster::{PATIENCE, TestCluster};
-use support::eventually;
 use support::memcached::Connection;
 use support::process::resident_kib;
 use support::stock::Stock;
+use support::{Stop, eventually};
 
 /// Almost the most that memcached stores.
 const LARGE_BYTES: usize = 1_000_000;

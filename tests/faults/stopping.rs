@@ -6,12 +6,11 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use support::bound;
 use support::cluster::{PATIENCE, TestCluster, progress};
-use support::eventually;
 use support::memcached::Connection;
 use support::ports::free_port;
 use support::process::{Process, signal};
+use support::{bound, eventually};
 
 /// What is promised.
 const WITHIN: Duration = Duration::from_secs(5);
@@ -45,13 +44,7 @@ fn ends(mut server: Process, when: &str) {
 /// was asked to stop.
 #[test]
 fn one_that_is_to_stop_does_not_come_back() {
-    let mut cluster = TestCluster::empty(3);
-    cluster.start_lb();
-    for number in 1..=3 {
-        let options = format!("{} --dead-after 1s", ports());
-        cluster.start_server_with(&format!("srv-{number}"), &options);
-    }
-    cluster.wait_for_servers(3);
+    let mut cluster = TestCluster::start_with(3, "--dead-after 1s");
     let all = ["srv-1", "srv-2", "srv-3"];
     for _ in 0..3 {
         let leader = cluster.wait_for_leader(PATIENCE);

@@ -3,20 +3,14 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use support::cluster::{PATIENCE, TestCluster};
-use support::eventually;
 use support::memcached::Connection;
-use support::ports::free_port;
 use support::resp::Redis;
+use support::{Stop, eventually};
 
 #[test]
 fn clients_on_workers_get_each_number_once() {
     let options = "--threads 3 --answer-within 10s";
-    let mut cluster = TestCluster::empty(3);
-    cluster.start_lb_with(options);
-    for name in ["srv-1", "srv-2", "srv-3"] {
-        let ports = format!("--cport {} --sport {}", free_port(), free_port());
-        cluster.start_server_with(name, &format!("{ports} {options}"));
-    }
+    let mut cluster = TestCluster::start_nodes(3, options, options);
     let (leader, lb) = (cluster.wait_for_servers(3), cluster.lb_client());
     let others = cluster.running().into_iter().filter(|name| *name != leader);
     let nodes: Vec<_> = others.map(|name| cluster.client_address(&name)).chain([lb]).collect();
@@ -36,7 +30,7 @@ fn clients_on_workers_get_each_number_once() {
         std::iter::from_fn(next).inspect(note).collect::<Vec<_>>()
     };
     let mut numbers: Vec<_> = std::thread::scope(|scope| {
-        let _stops = Stops(&stop);
+        let _stop = Stop(&stop);
         let clients: Vec<_> = (0..30).map(|client| scope.spawn(move || count(client))).collect();
         let count_on = || {
             let goal = highest.load(Relaxed) + 1000;
@@ -54,14 +48,5 @@ fn clients_on_workers_get_each_number_once() {
     for node in nodes {
         let stats = Connection::open(node).unwrap().ask_until("stats\r\n", "END").unwrap();
         assert!(stats.iter().any(|line| line == "STAT threads 3"), "{stats:?}");
-    }
-}
-
-/// Stops the clients if the test fails.
-struct Stops<'a>(&'a AtomicBool);
-
-impl Drop for Stops<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Relaxed);
     }
 }

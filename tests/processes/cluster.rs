@@ -7,13 +7,12 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use support::background::Background;
-use support::bound;
 use support::cluster::{PATIENCE, TestCluster};
-use support::eventually;
 use support::memcached::Connection;
 use support::places::alone;
 use support::ports::free_port;
 use support::process::{Process, client_program, is_alive, run, signal, store_program};
+use support::{bound, eventually};
 
 #[test]
 fn up_serves_and_down_leaves_no_process() {

@@ -4,16 +4,15 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use support::background::Background;
-use support::bound;
 use support::cluster::{PATIENCE, TestCluster};
-use support::eventually;
 use support::memcached::Connection;
 use support::process::{client_program, command, finish, run, signal, store_program};
+use support::{Running, bound, eventually};
 
 /// No command may take longer to say that it is in the wrong place.
 const SOON: Duration = Duration::from_secs(4);
@@ -193,8 +192,8 @@ fn a_host_with_servers_only_asks_their_load_balancer() {
 }
 
 /// Starts a command whose output is read; waits until it has printed `lines`.
-fn reading(command: &mut Command, lines: usize) -> (Child, BufReader<std::process::ChildStdout>) {
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+fn reading(command: &mut Command, lines: usize) -> (Running, BufReader<std::process::ChildStdout>) {
+    let mut child = Running::start(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
     let mut out = BufReader::new(child.stdout.take().unwrap());
     for _ in 0..lines {
         let mut line = String::new();
@@ -205,16 +204,12 @@ fn reading(command: &mut Command, lines: usize) -> (Child, BufReader<std::proces
 }
 
 /// Whether it ends soon, with this exit code. Only a failure of its own comes with a word.
-fn ends(mut child: Child, code: i32, what: &str) {
-    let began = Instant::now();
-    let status = eventually(&format!("{what} ends"), PATIENCE, || {
-        child.try_wait().unwrap().ok_or_else(|| "it still runs".to_owned())
-    });
+fn ends(mut child: Running, code: i32, what: &str) {
+    let status = child.end();
     let mut said = String::new();
     child.stderr.take().unwrap().read_to_string(&mut said).unwrap();
     let fails = (1..128).contains(&code);
     assert_eq!((status.code(), !said.is_empty()), (Some(code), fails), "{what}: {said}");
-    println!("{what} ended after {:?}", began.elapsed());
 }
 
 #[test]
@@ -292,14 +287,12 @@ fn a_process_that_is_not_of_this_system_gets_no_signal() {
     let home = Background::new();
     let folder = home.home().join("srv-1");
     std::fs::create_dir_all(&folder).unwrap();
-    let mut bystander = Command::new("sleep").arg("60").spawn().unwrap();
+    let mut bystander = Running::start(Command::new("sleep").arg("60"));
     std::fs::write(folder.join("lock"), format!("{:<10}\n", bystander.id())).unwrap();
     let lock = std::fs::File::open(folder.join("lock")).unwrap();
     lock.lock().unwrap();
     home.store("stop srv-1").expect(1).complains("runs in a container or on another host");
     assert_eq!(bystander.try_wait().unwrap(), None, "it was not meant");
-    bystander.kill().unwrap();
-    bystander.wait().unwrap();
     drop(lock);
 }
 
@@ -309,7 +302,7 @@ fn a_node_that_ends_slowly_is_waited_for_and_named() {
     let folder = home.home().join("srv-1");
     std::fs::create_dir_all(&folder).unwrap();
     let script = "trap '' TERM; exec 9>lock; flock 9; echo $$ >&9; while :; do sleep 0.1; done";
-    let mut node = Command::new("sh").args(["-c", script]).current_dir(&folder).spawn().unwrap();
+    let mut node = Running::start(Command::new("sh").args(["-c", script]).current_dir(&folder));
     eventually("it holds the folder", PATIENCE, || {
         common::os::folder_lock::holder(&folder).ok_or_else(|| "nobody does".to_owned())
     });
@@ -319,8 +312,7 @@ fn a_node_that_ends_slowly_is_waited_for_and_named() {
     BufReader::new(stop.stderr.take().unwrap()).read_line(&mut line).unwrap();
     let wanted = format!("store: waiting up to 10 s for the end of srv-1 (pid {})\n", node.id());
     assert_eq!(line, wanted);
-    node.kill().unwrap();
-    node.wait().unwrap();
+    node.kill9();
     let stopped = stop.wait_with_output().unwrap();
     assert!(stopped.status.success(), "{stopped:?}");
 }

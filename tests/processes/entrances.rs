@@ -9,10 +9,9 @@ use common::os::folder_lock::holder;
 use nix::sys::signal::Signal;
 use support::background::Background;
 use support::cluster::PATIENCE;
-use support::eventually;
 use support::memcached::Connection;
 use support::process::{Finished, client_program, run, signal};
-use support::wait_for_log;
+use support::{eventually, wait_for_log};
 
 fn client(home: &Background, line: &str) -> Finished {
     run(client_program(), home.cwd(), &line.split(' ').collect::<Vec<_>>())

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
-use support::ports::free_port;
 
 /// MiB of memory for items. A tenth of what the test stores fits.
 const LIMIT_MIB: usize = 4;
@@ -33,13 +32,7 @@ fn store(connection: &mut Connection, from: usize, to: usize) {
 
 #[test]
 fn a_full_cache_stores_on_and_keeps_what_is_in_use() {
-    let mut cluster = TestCluster::empty(3);
-    cluster.start_lb();
-    for name in ["srv-1", "srv-2", "srv-3"] {
-        let (client, peer) = (free_port(), free_port());
-        let options = format!("--cport {client} --sport {peer} -m {LIMIT_MIB} --evict lru");
-        cluster.start_server_with(name, &options);
-    }
+    let mut cluster = TestCluster::start_with(3, &format!("-m {LIMIT_MIB} --evict lru"));
     let leader = cluster.wait_for_servers(3);
     let mut lb = Connection::open(cluster.lb_client()).unwrap();
     store(&mut lb, 0, ITEMS);

@@ -5,10 +5,10 @@ use std::fs;
 use common::os::folder_lock::holder;
 use support::background::Background;
 use support::cluster::PATIENCE;
-use support::eventually;
 use support::load::Load;
 use support::memcached::Connection;
 use support::process::{command, finish, store_program};
+use support::{Running, eventually};
 
 const SERVERS: [&str; 3] = ["srv-1", "srv-2", "srv-3"];
 
@@ -108,15 +108,12 @@ fn a_node_of_a_supervisor_is_left_to_it() {
     let dir = home.cwd().join("other");
     let line = "addlb --foreground --cport 0 --sport 0 --http off --dir other";
     let mut lb = command(store_program(), home.cwd(), &line.split(' ').collect::<Vec<_>>());
-    let mut lb = lb.stderr(std::process::Stdio::null()).spawn().unwrap();
+    let mut lb = Running::start(lb.stderr(std::process::Stdio::null()));
     eventually("the load balancer", PATIENCE, || {
         fs::metadata(dir.join("lb-1/settings.json")).map_err(|error| error.to_string())
     });
     let mut restart = command(store_program(), home.cwd(), &["restart", "--all"]);
     let refused = finish(restart.env("STORE_DIR", &dir));
-    let runs = lb.try_wait().unwrap().is_none();
-    lb.kill().unwrap();
-    lb.wait().unwrap();
     refused.expect(1).complains("systemctl restart store-lb@lb-1");
-    assert!(runs);
+    assert_eq!(lb.try_wait().unwrap(), None);
 }

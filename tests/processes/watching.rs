@@ -11,7 +11,7 @@ mod leader_election;
 mod service_discovery;
 
 use std::os::unix::process::ExitStatusExt;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use client::transaction::{Found, Op, Transaction};
@@ -19,8 +19,8 @@ use client::watch::{Event, EventId, Update, Watch, WatchError, WatchOptions};
 use client::{Cluster, Lock, LockOptions, Options};
 use nix::sys::signal::Signal;
 use support::cluster::{PATIENCE, TestCluster};
-use support::eventually;
 use support::process::{Said, client_program, command, finish, signal};
+use support::{Running, eventually};
 use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
 
@@ -122,26 +122,10 @@ fn a_listing_and_its_events_are_exact_while_clients_write_and_leaders_die() {
     assert_eq!(number(library.run(mirror.sync()).unwrap().get(LAST)), written());
 }
 
-/// A client in the background. It is killed if the test fails.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-impl Running {
-    fn start(cluster: &TestCluster, words: &[&str]) -> (Running, Said) {
-        let mut child = client(cluster, words).stdout(Stdio::piped()).spawn().unwrap();
-        let said = Said::by(&mut child);
-        (Running(child), said)
-    }
-
-    fn end(&mut self) -> std::process::ExitStatus {
-        eventually("it ends", PATIENCE, || self.0.try_wait().unwrap().ok_or("it runs".to_owned()))
-    }
+fn start_client(cluster: &TestCluster, words: &[&str]) -> (Running, Said) {
+    let mut child = Running::start(client(cluster, words).stdout(Stdio::piped()));
+    let said = Said::by(&mut child);
+    (child, said)
 }
 
 fn client(cluster: &TestCluster, words: &[&str]) -> std::process::Command {
@@ -175,7 +159,7 @@ fn commands_locks_and_examples_use_watches() {
 
     // A waiter whose watch ends looks at intervals.
     let lock = library.run(Lock::acquire(&library.store, "job", for_long())).unwrap();
-    let (mut waiter, _) = Running::start(&cluster, &["lock", "job", "--", "true"]);
+    let (mut waiter, _) = start_client(&cluster, &["lock", "job", "--", "true"]);
     until_one_waits(&cluster);
     cluster.store("config set history-size 0").expect(0);
     let refused = library.run(library.store.watch("app/", WatchOptions::now()));
@@ -208,7 +192,7 @@ fn the_examples_run(library: &Library) {
 /// Returns an id that it has printed.
 fn the_command_prints_and_resumes(cluster: &TestCluster, library: &Library) -> EventId {
     library.write(3, [Op::set("app/a", "1")]);
-    let (mut watcher, said) = Running::start(cluster, &["watch", "app/", "--db", "3", "--list"]);
+    let (mut watcher, said) = start_client(cluster, &["watch", "app/", "--db", "3", "--list"]);
     assert_eq!(said.next().unwrap(), "- set app/a 1");
     let (listed, bookmark) = line(&said);
     assert_eq!(bookmark, "bookmark app/");
@@ -220,7 +204,7 @@ fn the_command_prints_and_resumes(cluster: &TestCluster, library: &Library) -> E
     library.write(3, [Op::command(["PEXPIRE", "app/h", "200"])]);
     assert!(line(&said).1.starts_with("deadline app/h 1"));
     assert_eq!(line(&said).1, "expire app/h");
-    signal(watcher.0.id(), Signal::SIGTERM);
+    signal(watcher.id(), Signal::SIGTERM);
     assert_eq!((watcher.end().signal(), said.next()), (Some(Signal::SIGTERM as i32), None));
 
     // It ends with its reader, although no further event comes.
@@ -250,7 +234,7 @@ fn until_one_waits(cluster: &TestCluster) {
 
 fn a_waiter_asks_for_the_lock_only_when_it_is_free(cluster: &TestCluster, library: &Library) {
     let lock = library.run(Lock::acquire(&library.store, "job", for_long())).unwrap();
-    let (mut waiter, said) = Running::start(cluster, &["lock", "job", "--", "echo", "mine"]);
+    let (mut waiter, said) = start_client(cluster, &["lock", "job", "--", "echo", "mine"]);
     until_one_waits(cluster);
     let gets = || cluster.connect("srv-1").stats().unwrap()["cmd_get"].clone();
     // Without a watch, it would look thirty times in this time.

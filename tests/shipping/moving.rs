@@ -3,7 +3,7 @@
 
 use std::io::{Read, Write};
 use std::net::SocketAddr;
-use std::process::{Child, ChildStdin, Stdio};
+use std::process::{ChildStdin, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
@@ -15,11 +15,11 @@ use support::memcached::Connection;
 use support::ports::free_port;
 use support::process::{Said, command, finish, signal, store_program};
 use support::stock::Stock;
-use support::{Stop, eventually};
+use support::{Running, Stop, eventually};
 
 /// A running `store migrate --serve`. Killed when dropped.
 struct Move {
-    child: Child,
+    child: Running,
     keys: ChildStdin,
     said: Said,
     at: SocketAddr,
@@ -40,7 +40,7 @@ impl Move {
             command.env("STORE_LOGIN", "users");
         }
         let command = command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().unwrap();
+        let mut child = Running::start(command);
         let (keys, said) = (child.stdin.take().unwrap(), Said::by(&mut child));
         Move { child, keys, said, at }
     }
@@ -64,13 +64,6 @@ impl Move {
             });
             self.said.wait_for("Switched");
         });
-    }
-}
-
-impl Drop for Move {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -6,14 +6,14 @@ mod alerts;
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
 use rcgen::KeyPair;
 use support::cluster::{PATIENCE, TestCluster};
 use support::places::beside_another;
 use support::ports::free_port;
 use support::process::{command, finish};
-use support::{eventually, has, http};
+use support::{Running, eventually, has, http};
 use tempfile::TempDir;
 
 /// A file of this repository.
@@ -21,22 +21,11 @@ fn ours(path: &str) -> String {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path).display().to_string()
 }
 
-/// A program that runs until this is dropped. Its log is in the folder.
-struct Daemon(Child);
-
-impl Daemon {
-    fn start(dir: &Path, program: &str, line: &str) -> Daemon {
-        let log = File::create(dir.join(format!("{program}.log"))).unwrap();
-        let mut command = command(program, dir, &line.split_whitespace().collect::<Vec<_>>());
-        Daemon(command.stdout(Stdio::null()).stderr(log).spawn().unwrap())
-    }
-}
-
-impl Drop for Daemon {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Starts a program, with its log in the folder.
+fn daemon(dir: &Path, program: &str, line: &str) -> Running {
+    let log = File::create(dir.join(format!("{program}.log"))).unwrap();
+    let mut command = command(program, dir, &line.split_whitespace().collect::<Vec<_>>());
+    Running::start(command.stdout(Stdio::null()).stderr(log))
 }
 
 #[test]
@@ -57,7 +46,7 @@ fn kubernetes_accepts_the_manifests() {
         "--data-dir data --listen-client-urls http://{data} --advertise-client-urls http://{data} \
          --listen-peer-urls http://{peers}"
     );
-    let _etcd = Daemon::start(dir, "etcd", &line);
+    let _etcd = daemon(dir, "etcd", &line);
     let line = format!(
         "--etcd-servers http://{data} --bind-address 127.0.0.1 --advertise-address 127.0.0.1 \
          --secure-port {} --cert-dir certificates --token-auth-file tokens \
@@ -66,7 +55,7 @@ fn kubernetes_accepts_the_manifests() {
          --service-cluster-ip-range 10.96.0.0/16",
         api.port()
     );
-    let _server = Daemon::start(dir, "kube-apiserver", &line);
+    let _server = daemon(dir, "kube-apiserver", &line);
     let kubectl = |line: &str| {
         let line = format!(
             "--server https://{api} --insecure-skip-tls-verify --token secret --kubeconfig /dev/null \

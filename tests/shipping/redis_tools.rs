@@ -4,14 +4,8 @@
 use support::collections;
 
 use std::fs;
-use std::net::SocketAddr;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
 
-use support::cluster::PATIENCE;
 use support::cluster::TestCluster;
-use support::eventually;
-use support::has;
 use support::ports::free_port;
 use support::process::{Finished, client_program, run};
 use support::resp::Redis;
@@ -160,75 +154,47 @@ fn hashes_that_the_cluster_evicts_do_not_count_as_loaded() {
     loaded.complains(&format!(" {gone} of the stored items are gone again"));
 }
 
-/// A real Redis with the password `s3/cret`. It is killed when this is dropped.
-struct Original(Child, SocketAddr);
-
-impl Original {
-    fn start(dir: &Path) -> Self {
-        let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
-        let mut command = Command::new("redis-server");
-        command.args(["--bind", "127.0.0.1", "--port", &address.port().to_string(), "--save", ""]);
-        command.args(["--databases", "20", "--requirepass", "s3/cret"]);
-        let original =
-            Original(command.current_dir(dir).stdout(Stdio::null()).spawn().unwrap(), address);
-        eventually("Redis answers", PATIENCE, || {
-            Redis::open(address).map(drop).map_err(|it| it.to_string())
-        });
-        original
-    }
-
-    /// Stores items of each kind. Returns the lines of those that can be copied.
-    fn fill(&self) -> String {
-        let (large, long) = ("x".repeat(70_000), "k".repeat(4097));
-        let mut commands = vec![
-            "AUTH s3/cret".to_owned(),
-            "ACL SETUSER reader on >w0rd ~* +@read +@connection".to_owned(),
-            format!("SET large {large}"),
-            format!("HSET large-hash f {large}"),
-            format!("SET {long} v"),
-            "RPUSH list a".to_owned(),
-            "ZADD sorted 1 a".to_owned(),
-            "SELECT 17".to_owned(),
-            "SET high v".to_owned(),
-            "SELECT 3".to_owned(),
-            "HSET user name Ada born 1815".to_owned(),
-            format!("PEXPIREAT user {LATER_MS}"),
-            "SELECT 0".to_owned(),
-        ];
-        let mut lines = format!(
-            "{{\"db\":3,\"key\":\"user\",\"hash\":{{\"name\":\"Ada\",\"born\":\"1815\"}},\
+/// Stores items of each kind. Returns the lines of those that can be copied.
+fn fill(original: &Stock) -> String {
+    let (large, long) = ("x".repeat(70_000), "k".repeat(4097));
+    let mut commands = vec![
+        "AUTH s3/cret".to_owned(),
+        "ACL SETUSER reader on >w0rd ~* +@read +@connection".to_owned(),
+        format!("SET large {large}"),
+        format!("HSET large-hash f {large}"),
+        format!("SET {long} v"),
+        "RPUSH list a".to_owned(),
+        "ZADD sorted 1 a".to_owned(),
+        "SELECT 17".to_owned(),
+        "SET high v".to_owned(),
+        "SELECT 3".to_owned(),
+        "HSET user name Ada born 1815".to_owned(),
+        format!("PEXPIREAT user {LATER_MS}"),
+        "SELECT 0".to_owned(),
+    ];
+    let mut lines = format!(
+        "{{\"db\":3,\"key\":\"user\",\"hash\":{{\"name\":\"Ada\",\"born\":\"1815\"}},\
              \"expires_ms\":{LATER_MS}}}\n"
-        );
-        lines +=
-            "{\"key\":\"list\",\"list\":[\"a\"]}\n{\"key\":\"sorted\",\"zset\":{\"a\":\"1\"}}\n";
-        for n in 0..1200 {
-            commands.push(format!("SET {n} v{n}"));
-            lines += &format!("{{\"key\":\"{n}\",\"value\":\"v{n}\"}}\n");
-        }
-        let mut redis = Redis::open(self.1).unwrap();
-        for command in commands {
-            let reply = redis.ask(&command);
-            assert!(!reply.starts_with('-'), "{reply}");
-        }
-        lines
+    );
+    lines += "{\"key\":\"list\",\"list\":[\"a\"]}\n{\"key\":\"sorted\",\"zset\":{\"a\":\"1\"}}\n";
+    for n in 0..1200 {
+        commands.push(format!("SET {n} v{n}"));
+        lines += &format!("{{\"key\":\"{n}\",\"value\":\"v{n}\"}}\n");
     }
-}
-
-impl Drop for Original {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+    let mut redis = Redis::open(original.address).unwrap();
+    for command in commands {
+        let reply = redis.ask(&command);
+        assert!(!reply.starts_with('-'), "{reply}");
     }
+    lines
 }
 
 #[test]
 fn a_redis_comes_over_and_what_is_left_is_counted() {
-    if !has(&["redis-server"], "a migration from Redis") {
-        return;
-    }
+    let options = ["--databases", "20", "--requirepass", "s3/cret"];
+    let Some(original) = Stock::start_redis(&options) else { return };
     let cluster = empty_cluster("-I 64k");
-    let original = Original::start(cluster.cwd());
-    let (items, at, lb) = (original.fill(), original.1, cluster.lb_client());
+    let (items, at, lb) = (fill(&original), original.address, cluster.lb_client());
     let migrate = |from: &str| {
         let ended = cluster.store(&format!("migrate --lb {lb} --from {from}"));
         assert!(!format!("{ended:?}").contains("cret"), "{ended:?}");

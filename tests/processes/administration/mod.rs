@@ -6,7 +6,7 @@ mod collections;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use rcgen::{CertificateParams, KeyPair};
 use support::cluster::{PATIENCE, TestCluster};
@@ -14,7 +14,7 @@ use support::http::{self, Answer};
 use support::memcached::Connection;
 use support::ports::free_port;
 use support::process::Said;
-use support::{eventually, has, wait_for_log};
+use support::{Running, eventually, has, wait_for_log};
 
 const TOKEN: &str = "0123456789abcdef";
 
@@ -291,7 +291,7 @@ const SITE: &str = "store.example.com";
 
 /// The proxy of the manual's example.
 struct Proxy {
-    nginx: Child,
+    _nginx: Running,
     port: u16,
 }
 
@@ -319,7 +319,7 @@ impl Proxy {
         fs::write(dir.join("nginx.conf"), config).unwrap();
         let mut nginx = Command::new("nginx");
         nginx.arg("-p").arg(dir).args(["-c", "nginx.conf", "-e", "error.log"]);
-        Proxy { nginx: nginx.spawn().unwrap(), port }
+        Proxy { _nginx: Running::start(&mut nginx), port }
     }
 
     /// A request by the site's name.
@@ -340,13 +340,6 @@ impl Proxy {
     fn ask(&self, path: &str, options: &[&str]) -> String {
         let output = self.curl(path, options).output().unwrap();
         String::from_utf8_lossy(&output.stdout).into_owned()
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        let _ = self.nginx.kill();
-        let _ = self.nginx.wait();
     }
 }
 

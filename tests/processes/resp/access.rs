@@ -1,33 +1,14 @@
 //! Users, TLS and the other ways to a port, and what operators see of Redis clients.
 
 use std::fs;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
-use std::sync::Arc;
 
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
-
-use super::ask_all;
 use support::background::Background;
-use support::certificates::write_certificates;
+use support::certificates::{with_tls, write_certificates};
 use support::cluster::PATIENCE;
-use support::eventually;
-use support::http;
-use support::resp::Redis;
-
-pub(super) fn with_tls(home: &Background, address: SocketAddr) -> Redis {
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(home.cwd().join("ca.pem")).unwrap()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = rustls::ClientConfig::builder_with_provider(provider);
-    let config = config.with_safe_default_protocol_versions().unwrap();
-    let config = Arc::new(config.with_root_certificates(roots).with_no_client_auth());
-    let session = rustls::ClientConnection::new(config, address.ip().into()).unwrap();
-    let socket = TcpStream::connect(address).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
-    Redis::over(rustls::StreamOwned::new(session, socket))
-}
+use support::resp::{Redis, ask_all};
+use support::{eventually, http};
 
 #[test]
 fn users_have_the_same_rights_as_in_memcacheds_protocol() {

@@ -2,10 +2,9 @@
 
 use std::net::SocketAddr;
 
-use super::{ask_all, nodes, pipeline};
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
-use support::resp::Redis;
+use support::resp::{Redis, ask_all, pipeline};
 
 fn wait_for_waiters(node: SocketAddr, count: usize) {
     let mut client = Redis::open(node).unwrap();
@@ -27,7 +26,7 @@ fn blocked(node: SocketAddr, lines: &str) -> Redis {
 fn waiters_are_served_at_every_node_and_outlast_a_lost_majority() {
     let mut cluster = TestCluster::start(3);
     let mut producer = Redis::open(cluster.lb_client()).unwrap();
-    for node in nodes(&cluster) {
+    for node in cluster.nodes() {
         each_command_waits(node, &mut producer);
         drop(blocked(node, "BLPOP left 0"));
         wait_for_waiters(node, 0);

@@ -7,14 +7,12 @@ use std::thread;
 
 use nix::sys::signal::Signal;
 
-use super::access::with_tls;
-use super::{ask_all, nodes, pipeline};
 use support::background::Background;
-use support::certificates::write_certificates;
+use support::certificates::{with_tls, write_certificates};
 use support::cluster::{PATIENCE, TestCluster};
 use support::ports::free_port;
 use support::process::signal;
-use support::resp::{Redis, command};
+use support::resp::{Redis, ask_all, command, pipeline};
 use support::{Stop, eventually};
 
 fn subscriber(node: SocketAddr, channel: &str) -> Redis {
@@ -70,7 +68,7 @@ fn each_message_comes_once_and_in_order_while_leaders_are_killed() {
         let stopping = Stop(&stop);
         for _ in 0..2 {
             receive(20);
-            super::failover::fail_over(&mut cluster);
+            cluster.fail_over();
         }
         drop(stopping);
         publisher.join().unwrap()
@@ -82,7 +80,7 @@ fn each_message_comes_once_and_in_order_while_leaders_are_killed() {
 #[test]
 fn a_silent_node_stops_counting_and_catches_up_from_restarted_servers() {
     let mut cluster = patient_cluster("--checkpoint-after 1m");
-    let [leader, _, lb] = nodes(&cluster);
+    let [leader, _, lb] = cluster.nodes();
     let mut listener = subscriber(lb, "n");
     let mut publisher = Redis::open(leader).unwrap();
     signal(cluster.lb_pid(), Signal::SIGSTOP);
@@ -111,7 +109,7 @@ fn a_silent_node_stops_counting_and_catches_up_from_restarted_servers() {
 #[test]
 fn messages_reach_the_subscribers_of_all_nodes() {
     let cluster = patient_cluster("--answer-within 10s");
-    let nodes = nodes(&cluster);
+    let nodes = cluster.nodes();
     let mut listeners = nodes.map(|node| subscriber(node, "news"));
     let mut client = Redis::open(nodes[2]).unwrap();
     let aborted = ask_all(&mut client, "WATCH a; SET a 1; MULTI; PUBLISH news never; EXEC");

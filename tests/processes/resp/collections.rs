@@ -2,10 +2,9 @@
 
 use std::net::SocketAddr;
 
-use super::{ask_all, pipeline};
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
-use support::resp::Redis;
+use support::resp::{Redis, ask_all, pipeline};
 use support::{eventually, wait_for_log};
 
 const MEMBERS_PER_COMMAND: usize = 2000;

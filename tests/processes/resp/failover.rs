@@ -4,22 +4,12 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
-use super::ask_all;
 use super::watch::executes;
 use support::cluster::{PATIENCE, TestCluster};
-use support::resp::{Redis, command};
+use support::resp::{Redis, ask_all, command};
 use support::{Stop, eventually};
 
 const CLIENTS: u64 = 4;
-
-/// Kills the leader, waits for the next one, and starts the server again.
-pub(super) fn fail_over(cluster: &mut TestCluster) {
-    let leader = cluster.wait_for_leader(PATIENCE);
-    cluster.kill9(&leader);
-    cluster.wait_for_leader(PATIENCE);
-    cluster.start_server(&leader);
-    cluster.wait_for_servers(3);
-}
 
 #[test]
 fn a_failover_is_only_a_pause() {
@@ -58,7 +48,7 @@ fn a_failover_is_only_a_pause() {
         };
         for _ in 0..2 {
             wait_for_load();
-            fail_over(&mut cluster);
+            cluster.fail_over();
         }
         wait_for_load();
     });

@@ -5,10 +5,9 @@ use std::thread;
 
 use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_TRANSACTION_BYTES};
 
-use super::{ask_all, pipeline};
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
-use support::resp::{Redis, command};
+use support::resp::{Redis, ask_all, command, pipeline};
 
 pub(super) fn large_requests_and_replies(node: SocketAddr) {
     let mut client = Redis::open(node).unwrap();

@@ -1,8 +1,7 @@
 //! Transactions, scripts and replies of the sizes that ordinary programs have.
 
-use super::{ask_all, nodes};
 use support::cluster::TestCluster;
-use support::resp::{Redis, command};
+use support::resp::{Redis, ask_all, command};
 
 /// Runs `each` for the numbers below `count` in one `MULTI`, and returns the reply to `EXEC`.
 fn multi(client: &mut Redis, count: usize, each: impl Fn(usize) -> String) -> String {
@@ -19,7 +18,7 @@ fn array(part: &str, count: usize) -> String {
 fn large_transactions_and_replies_pass_through_every_node() {
     let cluster = TestCluster::start(3);
     let value = "v".repeat(10_000);
-    for node in nodes(&cluster) {
+    for node in cluster.nodes() {
         let client = &mut Redis::open(node).unwrap();
         assert_eq!(multi(client, 500, |it| format!("SET k{it} {value}")), array("+OK", 500));
         let keys = (0..2000).map(|number| format!("k{}", number % 500));

@@ -2,16 +2,15 @@
 
 use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_FRAME_BYTES};
 
-use super::{ask_all, nodes};
 use support::cluster::TestCluster;
-use support::resp::Redis;
+use support::resp::{Redis, ask_all};
 
 #[test]
 fn more_than_a_frame_passes_a_follower_and_a_load_balancer() {
     let cluster = TestCluster::start(3);
     let keys = (0..=MAX_FRAME_BYTES / DEFAULT_MAX_VALUE_BYTES).map(|number| format!("k{number}"));
     let keys: Vec<_> = keys.collect();
-    let [_, follower, lb] = nodes(&cluster);
+    let [_, follower, lb] = cluster.nodes();
     for (node, letter) in [(follower, "f"), (lb, "l")] {
         let mut client = Redis::open(node).unwrap();
         let value = letter.repeat(DEFAULT_MAX_VALUE_BYTES);
@@ -33,7 +32,7 @@ fn forwarders_wait_for_a_script_that_outlasts_their_deadline() {
     let cluster = TestCluster::start(3);
     // This is processor time. On a busy machine, two scripts of 5 s could outlast the test's patience.
     cluster.store("config set script-time 3s").expect(0);
-    let [_, follower, lb] = nodes(&cluster);
+    let [_, follower, lb] = cluster.nodes();
     std::thread::scope(|scope| {
         for node in [follower, lb] {
             scope.spawn(move || {

@@ -16,33 +16,14 @@ mod xread;
 use std::net::SocketAddr;
 
 use model::transaction::{Builder, Condition, Reply, Shape, Test};
-use support::cluster::{PATIENCE, TestCluster};
+use support::cluster::TestCluster;
 use support::memcached::Connection;
-use support::resp::{Redis, command};
-
-/// The addresses of the leader, a follower and the load balancer.
-fn nodes(cluster: &TestCluster) -> [SocketAddr; 3] {
-    let leader = cluster.wait_for_leader(PATIENCE);
-    let follower = cluster.running().into_iter().find(|name| *name != leader).unwrap();
-    [cluster.client_address(&leader), cluster.client_address(&follower), cluster.lb_client()]
-}
-
-/// The commands of `lines`, which `;` separates, to be sent at once.
-fn pipeline(lines: &str) -> Vec<u8> {
-    let words = |line: &str| command(&line.split_whitespace().collect::<Vec<_>>());
-    lines.split(';').flat_map(words).collect()
-}
-
-/// Sends the commands of `lines` at once. Returns their replies, also separated by `;`.
-fn ask_all(client: &mut Redis, lines: &str) -> String {
-    client.send(pipeline(lines)).unwrap();
-    lines.split(';').map(|_| client.reply()).collect::<Vec<_>>().join("; ")
-}
+use support::resp::{Redis, ask_all, command};
 
 #[test]
 fn every_node_serves_redis_clients() {
     let cluster = TestCluster::start(3);
-    let nodes = nodes(&cluster);
+    let nodes = cluster.nodes();
     for (number, node) in nodes.into_iter().enumerate() {
         let other = nodes[(number + 1) % nodes.len()];
         Redis::open(node).unwrap().expect(&[("FLUSHALL", "+OK")]);

@@ -2,27 +2,16 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use super::{ask_all, pipeline};
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
 use support::ports::free_port;
 use support::process::Said;
-use support::resp::Redis;
-use support::{eventually, has, http};
+use support::resp::{Redis, ask_all, pipeline};
+use support::{Running, eventually, has, http};
 
 const EXPORTER: &str = "prometheus-redis-exporter";
-
-/// Killed when dropped.
-struct Tool(Child);
-
-impl Drop for Tool {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// A new client that has sent `lines`, and its id.
 fn sending(node: SocketAddr, lines: &str) -> (Redis, String) {
@@ -39,11 +28,7 @@ fn has_lines(text: &str, lines: &[&str]) -> Result<(), String> {
 
 #[test]
 fn tools_see_the_clients_of_their_node() {
-    let mut cluster = TestCluster::empty(1);
-    cluster.start_lb_with("--threads 2");
-    cluster.start_server("srv-1");
-    cluster.wait_for_leader(PATIENCE);
-    cluster.wait_for_servers(1);
+    let mut cluster = TestCluster::start_nodes(1, "--threads 2", "");
     let server = (cluster.client_address("srv-1"), cluster.server("srv-1").pid());
     for (node, pid) in [(cluster.lb_client(), cluster.lb_pid()), server] {
         let mut asker = Redis::open(node).unwrap();
@@ -102,8 +87,8 @@ fn redis_cli_shows_statistics(node: SocketAddr) {
     }
     let mut command = Command::new("stdbuf");
     command.args(["-oL", "redis-cli", "--stat", "-u", &format!("redis://{node}")]);
-    let mut tool = Tool(command.stdout(Stdio::piped()).spawn().unwrap());
-    let line = Said::by(&mut tool.0).wait_for("(+");
+    let mut tool = Running::start(command.stdout(Stdio::piped()));
+    let line = Said::by(&mut tool).wait_for("(+");
     let columns: Vec<_> = line.split_whitespace().collect();
     let ["2", _, "51", "20", requests, "(+0)", connections] = columns[..] else { panic!("{line}") };
     assert!([requests, connections].iter().all(|it| it.parse::<u64>().unwrap() > 50), "{line}");
@@ -121,7 +106,7 @@ fn the_exporter_has_no_complaint(cluster: &TestCluster, node: SocketAddr) {
     );
     let mut command = Command::new(EXPORTER);
     command.args(options.split(' ')).stderr(fs::File::create(&log).unwrap());
-    let _tool = Tool(command.spawn().unwrap());
+    let _tool = Running::start(&mut command);
     eventually("it listens", PATIENCE, || http::open(address).map_err(|it| it.to_string()));
     let metrics = http::plain(address, "GET /metrics").unwrap();
     let lines = [

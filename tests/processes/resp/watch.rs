@@ -2,10 +2,9 @@
 
 use std::net::SocketAddr;
 
-use super::ask_all;
 use support::cluster::PATIENCE;
 use support::eventually;
-use support::resp::Redis;
+use support::resp::{Redis, ask_all};
 
 /// Whether a transaction of this client runs.
 pub(super) fn executes(client: &mut Redis) -> bool {

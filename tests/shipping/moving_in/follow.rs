@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write, copy, read_to_string};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
@@ -11,14 +11,13 @@ use nix::sys::signal::Signal;
 use super::payloads::{ask_with, bulk};
 use super::{Original, VALKEY, assert_has, describe, emptied, fill, play, redis_server};
 use support::cluster::{PATIENCE, TestCluster};
-use support::collections;
-use support::eventually;
 use support::process::{Said, command, is_stopped, signal, store_program};
 use support::resp::Redis;
+use support::{Running, collections, eventually};
 
 /// A command that is in step. Killed when dropped.
 struct Following {
-    child: Child,
+    child: Running,
     said: Said,
 }
 
@@ -27,7 +26,7 @@ impl Following {
         let line = format!("migrate --follow --lb {} --from {from}", cluster.lb_client());
         let mut command = command(store_program(), cluster.cwd(), &Vec::from_iter(line.split(' ')));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().unwrap();
+        let mut child = Running::start(&mut command);
         let following = Following { said: Said::by(&mut child), child };
         following.said.wait_for("In step");
         following
@@ -47,8 +46,7 @@ impl Following {
 
     #[track_caller]
     fn ends(mut self, code: i32, texts: &[&str]) {
-        let ended = || self.child.try_wait().unwrap().ok_or_else(String::new);
-        let status = eventually("it ends", PATIENCE, ended);
+        let status = self.child.end();
         let said: String = std::iter::from_fn(|| self.said.next()).collect();
         let said = said + &read_to_string(self.child.stderr.take().unwrap()).unwrap();
         assert!(status.code() == Some(code) && texts.iter().all(|it| said.contains(it)), "{said}");
@@ -57,8 +55,7 @@ impl Following {
 
 impl Drop for Following {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.child.kill9();
         if let Some(Ok(complaints)) = self.child.stderr.take().map(read_to_string) {
             eprint!("{complaints}");
         }

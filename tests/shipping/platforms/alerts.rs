@@ -14,10 +14,10 @@ use support::cluster::PATIENCE;
 use support::places::beside_another;
 use support::ports::free_port;
 use support::process::{Process, command, finish, run, store_program};
-use support::{eventually, has, http};
+use support::{Running, eventually, has, http};
 use tempfile::TempDir;
 
-use super::Daemon;
+use super::daemon;
 
 const RULES: &str = "docs/monitoring/alerts.yml";
 
@@ -239,7 +239,7 @@ fn each_alert_fires_from_the_series_of_a_load_balancer_for_its_cluster_alone() {
 }
 
 /// Starts a Prometheus with the manual's configuration, and these load balancers as its targets.
-fn prometheus(dir: &Path, address: SocketAddr, targets: [SocketAddr; 2]) -> Daemon {
+fn prometheus(dir: &Path, address: SocketAddr, targets: [SocketAddr; 2]) -> Running {
     let manual = fs::read_to_string("docs/monitoring.md").unwrap();
     let config = manual.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
     let config = config.replace("192.168.1.10:5080", &targets[0].to_string());
@@ -254,7 +254,7 @@ fn prometheus(dir: &Path, address: SocketAddr, targets: [SocketAddr; 2]) -> Daem
     });
     fs::write(dir.join("alerts.yml"), shortened.collect::<String>()).unwrap();
     let files = "--config.file prometheus.yml --storage.tsdb.path series";
-    Daemon::start(dir, "prometheus", &format!("{files} --web.listen-address {address}"))
+    daemon(dir, "prometheus", &format!("{files} --web.listen-address {address}"))
 }
 
 #[test]

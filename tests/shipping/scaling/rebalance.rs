@@ -9,10 +9,9 @@ use rcgen::generate_simple_self_signed;
 use super::twemproxy::{Twemproxy, config};
 use super::{clusters, direct, json, rebalance, size};
 use support::cluster::{PATIENCE, TestCluster};
-use support::collections;
-use support::eventually;
 use support::process::{run, store_program};
 use support::resp::Redis;
+use support::{collections, eventually};
 
 /// Keys of all forms: with hash tags and parts of them, non-ASCII, binary, long and empty.
 fn keys(each: usize) -> Vec<Vec<u8>> {

@@ -2,17 +2,15 @@
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
-use std::process::Child;
 
 use tempfile::TempDir;
 
-use support::cluster::PATIENCE;
-use support::cluster::TestCluster;
-use support::eventually;
+use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
 use support::ports::free_port;
 use support::process::command;
 use support::resp::Redis;
+use support::{Running, eventually};
 
 const SHIPPED: &str = include_str!("../../../packaging/kubernetes-sharded/nutcracker.yml");
 
@@ -31,7 +29,7 @@ pub(super) fn config(clusters: &[TestCluster]) -> String {
 
 /// It runs until it is dropped.
 pub(super) struct Twemproxy {
-    child: Child,
+    _child: Running,
     memcached: SocketAddr,
     redis: SocketAddr,
     _dir: TempDir,
@@ -46,9 +44,9 @@ impl Twemproxy {
             .unwrap();
         let stats = format!("--stats-port={}", free_port());
         let args = ["--conf-file=yml", "--output=log", "--pid-file=pid", "-a127.0.0.1", &stats];
-        let child = command("nutcracker", dir.path(), &args).spawn().unwrap();
+        let child = Running::start(&mut command("nutcracker", dir.path(), &args));
         let log = dir.path().join("log");
-        let proxy = Twemproxy { child, memcached, redis, _dir: dir };
+        let proxy = Twemproxy { _child: child, memcached, redis, _dir: dir };
         for address in [memcached, redis] {
             eventually("twemproxy listens", PATIENCE, || {
                 let why = |error| format!("{error}: {:?}", fs::read_to_string(&log));
@@ -64,12 +62,5 @@ impl Twemproxy {
 
     pub(super) fn redis(&self) -> Redis {
         Redis::open(self.redis).unwrap()
-    }
-}
-
-impl Drop for Twemproxy {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -1,16 +1,14 @@
 //! A bucket of a service with the protocol of Amazon S3, where SeaweedFS is installed.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
 use super::cluster::PATIENCE;
-use super::eventually;
 use super::ports::free_port;
-use super::{http, skipped};
+use super::{Running, eventually, has, http};
 
 /// The password of the bucket's only user. It must not be seen anywhere.
 pub const SECRET: &str = "kept-to-itself";
@@ -18,7 +16,7 @@ pub const SECRET: &str = "kept-to-itself";
 /// The service. It ends when this is dropped.
 #[derive(Debug)]
 pub struct Bucket {
-    child: Child,
+    child: Running,
     command: Command,
     dir: TempDir,
     s3: SocketAddr,
@@ -27,6 +25,9 @@ pub struct Bucket {
 impl Bucket {
     /// Starts the service with the empty bucket `backups`. `None`, and a loud word, without one.
     pub fn start() -> Option<Bucket> {
+        if !has(&["weed"], "backups in a bucket") {
+            return None;
+        }
         let dir = TempDir::new().unwrap();
         let users = serde_json::json!({ "identities": [{
             "name": "store",
@@ -46,16 +47,7 @@ impl Bucket {
         command.args(["-master.telemetry=false", "-master.volumeSizeLimitMB=64"]);
         let log = fs::File::create(dir.path().join("log")).unwrap();
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        let child = match command.spawn() {
-            Ok(child) => child,
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                let remedy = "micromamba create -p DIR -c conda-forge seaweedfs, then add DIR/bin \
-                              to PATH";
-                skipped("backups in a bucket", error, remedy);
-                return None;
-            }
-            Err(error) => panic!("weed: {error}"),
-        };
+        let child = Running::start(&mut command);
         let bucket = Bucket { child, command, dir, s3 };
         eventually("there is a bucket", PATIENCE, || {
             let request = format!(
@@ -72,12 +64,11 @@ impl Bucket {
 
     /// The service is out of reach, until [`Self::go_on`].
     pub fn stop(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+        self.child.kill9();
     }
 
     pub fn go_on(&mut self) {
-        self.child = self.command.spawn().unwrap();
+        self.child = Running::start(&mut self.command);
     }
 
     fn log(&self, why: &str) -> String {
@@ -93,12 +84,5 @@ impl Bucket {
             ("AWS_ACCESS_KEY_ID", "store".to_owned()),
             ("AWS_SECRET_ACCESS_KEY", SECRET.to_owned()),
         ]
-    }
-}
-
-impl Drop for Bucket {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -1,10 +1,16 @@
 //! Certificates for tests of TLS.
 
 use std::fs;
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 
 use super::background::Background;
+use super::cluster::PATIENCE;
+use super::resp::Redis;
 
 /// The texts of an authority's certificate, of one that it has signed for `name`, and of its key.
 fn certificates(name: String) -> [String; 3] {
@@ -31,4 +37,18 @@ pub fn write_certificates(home: &Background) {
     ] {
         fs::write(home.cwd().join(name), text).unwrap();
     }
+}
+
+/// A connection that trusts the authority of [`write_certificates`].
+pub fn with_tls(home: &Background, address: SocketAddr) -> Redis {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(home.cwd().join("ca.pem")).unwrap()).unwrap();
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = rustls::ClientConfig::builder_with_provider(provider);
+    let config = config.with_safe_default_protocol_versions().unwrap();
+    let config = Arc::new(config.with_root_certificates(roots).with_no_client_auth());
+    let session = rustls::ClientConnection::new(config, address.ip().into()).unwrap();
+    let socket = TcpStream::connect(address).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    Redis::over(rustls::StreamOwned::new(session, socket))
 }

@@ -76,18 +76,24 @@ impl TestCluster {
     /// [`Self::start`] with further options for the servers.
     #[track_caller]
     pub fn start_with(servers: usize, options: &str) -> TestCluster {
-        TestCluster::empty(servers).serving(options)
+        TestCluster::start_nodes(servers, "", options)
+    }
+
+    /// [`Self::start`] with further options for the load balancer, and for the servers.
+    #[track_caller]
+    pub fn start_nodes(servers: usize, lb_options: &str, server_options: &str) -> TestCluster {
+        TestCluster::empty(servers).serving(lb_options, server_options)
     }
 
     /// [`Self::start_with`], and no other test runs meanwhile.
     #[track_caller]
     pub fn start_undisturbed(servers: usize, options: &str) -> TestCluster {
-        TestCluster::empty_at(undisturbed(), servers).serving(options)
+        TestCluster::empty_at(undisturbed(), servers).serving("", options)
     }
 
     /// Starts a load balancer and the expected servers.
-    fn serving(mut self, options: &str) -> TestCluster {
-        self.start_lb();
+    fn serving(mut self, lb_options: &str, options: &str) -> TestCluster {
+        self.start_lb_with(lb_options);
         for number in 1..=self.expect {
             let ports = format!("--cport {} --sport {}", free_port(), free_port());
             self.start_server_with(&format!("srv-{number}"), &format!("{ports} {options}"));
@@ -280,6 +286,22 @@ impl TestCluster {
                 other => Err(format!("{leader}: {other}")),
             }
         })
+    }
+
+    /// The addresses of the leader, a follower and the load balancer.
+    pub fn nodes(&self) -> [SocketAddr; 3] {
+        let leader = self.wait_for_leader(PATIENCE);
+        let follower = self.running().into_iter().find(|name| *name != leader).unwrap();
+        [self.client_address(&leader), self.client_address(&follower), self.lb_client()]
+    }
+
+    /// Kills the leader, waits for the next one, and starts the server again.
+    pub fn fail_over(&mut self) {
+        let leader = self.wait_for_leader(PATIENCE);
+        self.kill9(&leader);
+        self.wait_for_leader(PATIENCE);
+        self.start_server(&leader);
+        self.wait_for_servers(self.servers.len());
     }
 
     /// Stops all servers but the leader by `SIGSTOP`, also if leadership moves meanwhile. Returns

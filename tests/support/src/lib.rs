@@ -41,6 +41,7 @@ pub mod proxy;
 pub mod pulse;
 pub mod releases;
 pub mod resp;
+mod running;
 pub mod settled;
 pub mod small_disk;
 pub mod stock;
@@ -57,6 +58,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub use missing::{has, skipped};
+pub use running::Running;
 pub use suite::{root, scratch};
 pub use waiting::eventually;
 

@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::cluster::PATIENCE;
-use super::eventually;
 pub use super::suite::{client_program, store_program};
+use super::{Running, eventually};
 
 /// A node; killed when dropped.
 #[derive(Debug)]
 pub struct Process {
     pub name: String,
     log: PathBuf,
-    child: Child,
+    child: Running,
     lines: Receiver<Value>,
 }
 
@@ -34,13 +34,13 @@ impl Process {
         let stderr = File::options().append(true).create(true).open(log).unwrap();
         let store = [store_program().to_owned()];
         let mut words = prefix.iter().chain(&store).chain(args);
-        let mut child = Command::new(words.next().unwrap())
-            .args(words)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(stderr)
-            .spawn()
-            .unwrap();
+        let mut child = Running::start(
+            Command::new(words.next().unwrap())
+                .args(words)
+                .stdin(Stdio::null())
+                .stdout(Stdio::piped())
+                .stderr(stderr),
+        );
         let stdout = child.stdout.take().unwrap();
         let (sender, lines) = mpsc::channel();
         std::thread::spawn(move || {
@@ -77,17 +77,13 @@ impl Process {
 
     /// `kill -9`, and waits for the end.
     pub fn kill9(&mut self) {
-        let _ = self.child.kill();
-        self.child.wait().unwrap();
+        self.child.kill9();
     }
 
     /// SIGTERM, and waits for the end.
     pub fn terminate(&mut self) -> ExitStatus {
         signal(self.pid(), nix::sys::signal::Signal::SIGTERM);
-        let name = self.name.clone();
-        eventually(&format!("{name} ends on SIGTERM"), PATIENCE, || {
-            self.child.try_wait().unwrap().ok_or_else(|| "it still runs".to_owned())
-        })
+        self.wait_end(PATIENCE)
     }
 
     /// Whether it has ended, and how.
@@ -113,8 +109,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.child.kill9();
         if std::thread::panicking() {
             eprintln!("{}", self.log_text());
         } else {

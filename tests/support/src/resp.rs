@@ -118,3 +118,15 @@ impl Redis {
         }
     }
 }
+
+/// The commands of `lines`, which `;` separates, to be sent at once.
+pub fn pipeline(lines: &str) -> Vec<u8> {
+    let words = |line: &str| command(&line.split_whitespace().collect::<Vec<_>>());
+    lines.split(';').flat_map(words).collect()
+}
+
+/// Sends the commands of `lines` at once. Returns their replies, also separated by `;`.
+pub fn ask_all(client: &mut Redis, lines: &str) -> String {
+    client.send(pipeline(lines)).unwrap();
+    lines.split(';').map(|_| client.reply()).collect::<Vec<_>>().join("; ")
+}

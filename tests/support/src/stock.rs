@@ -1,22 +1,20 @@
 //! The original memcached and Redis, where they are installed.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use super::cluster::PATIENCE;
-use super::eventually;
 use super::memcached::Connection;
 use super::ports::free_port;
-use super::skipped;
+use super::{Running, eventually, has};
 
 /// Killed when dropped.
 #[derive(Debug)]
 pub struct Stock {
-    child: Child,
+    _child: Running,
     pub address: SocketAddr,
 }
 
@@ -51,19 +49,11 @@ impl Stock {
 
     fn spawn(command: &mut Command, address: SocketAddr) -> Option<Stock> {
         let name = command.get_program().display().to_string();
-        let child = match command.stderr(Stdio::null()).spawn() {
-            Ok(child) => child,
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                let remedy = match name.contains('/') {
-                    true => ".ci/install".to_owned(),
-                    false => format!("apt-get install {name}"),
-                };
-                skipped(&format!("a comparison with {name}"), error, &remedy);
-                return None;
-            }
-            Err(error) => panic!("{name}: {error}"),
-        };
-        let stock = Stock { child, address };
+        if !has(&[&name], &format!("a test with {name}")) {
+            return None;
+        }
+        let child = Running::start(command.stderr(Stdio::null()));
+        let stock = Stock { _child: child, address };
         eventually(&format!("{name} answers"), PATIENCE, || {
             TcpStream::connect(address).map(drop).map_err(|error| error.to_string())
         });
@@ -101,12 +91,5 @@ impl Stock {
             let sets: String = (first..items.min(first + 1000)).map(set).collect();
             assert_eq!(connection.ask(sets + "mn\r\n").unwrap(), "MN");
         }
-    }
-}
-
-impl Drop for Stock {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
-use super::{all_nodes, ask_all, entries, info_id, present, told, trio};
+use super::{all_nodes, entries, info_id, present, told, trio};
 use support::cluster::TestCluster;
 use support::memcached::Connection;
-use support::resp::{Redis, command};
+use support::resp::{Redis, ask_all, command};
 use support::stock::Stock;
 
 /// In the year 2100.

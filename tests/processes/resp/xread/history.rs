@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use super::{all_nodes, ask_all, entries, figure, info_id, present, told, trio, wait_for_figure};
+use super::{all_nodes, entries, figure, info_id, present, told, trio, wait_for_figure};
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
 use support::ports::free_port;
-use support::resp::Redis;
+use support::resp::{Redis, ask_all};
 use support::{eventually, wait_for_log};
 
 const READ_ALL: &str = "XREAD STREAMS changes:r/ 0";

@@ -9,15 +9,13 @@ use std::net::SocketAddr;
 
 use model::operation::EventId;
 
-use super::access::with_tls;
-use super::ask_all;
 use support::background::Background;
-use support::certificates::write_certificates;
+use support::certificates::{with_tls, write_certificates};
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
 use support::memcached::Connection;
 use support::ports::free_port;
-use support::resp::Redis;
+use support::resp::{Redis, ask_all};
 
 /// The entries in a reply: each id with its event, key, value and further fields, separated by
 /// blanks. No key or value may have a bracket or a comma.

@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 
-use super::{ask_all, entries, figure, present, told, trio, wait_for_figure};
+use super::{entries, figure, present, told, trio, wait_for_figure};
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
 use support::memcached::Connection;
 use support::process::resident_kib;
-use support::resp::Redis;
+use support::resp::{Redis, ask_all};
 
 fn blocked(node: SocketAddr, streams: &str) -> Redis {
     let mut client = Redis::open(node).unwrap();
