@@ -11,7 +11,7 @@ use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
 use support::stock::Stock;
-use support::{eventually, skipped};
+use support::{eventually, has};
 
 const PROTOCOLS: [&str; 2] = ["ascii", "binary"];
 
@@ -268,6 +268,10 @@ fn a_named_write_takes_effect_once_wherever_it_is_sent() {
 /// libmemcached's own test of servers: 27 requests of each protocol.
 #[test]
 fn libmemcached_finds_nothing_wrong() {
+    // Of these two, only the second tells the version of their package.
+    if !has(&["memccapable", "memcstat"], "the test of libmemcached-tools") {
+        return;
+    }
     let cluster = TestCluster::start(3);
     let leader = cluster.wait_for_leader(PATIENCE);
     let follower = cluster.running().into_iter().find(|name| *name != leader).unwrap();
@@ -275,14 +279,7 @@ fn libmemcached_finds_nothing_wrong() {
     for address in servers.into_iter().chain([cluster.lb_client()]) {
         let port = address.port().to_string();
         let run = Command::new("memccapable").args(["-h", "127.0.0.1", "-p", &port]).output();
-        let run = match run {
-            Ok(run) => run,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                skipped("memccapable", error, "apt-get install libmemcached-tools");
-                return;
-            }
-            Err(error) => panic!("memccapable: {error}"),
-        };
+        let run = run.unwrap();
         let said = String::from_utf8_lossy(&run.stdout);
         assert!(run.status.success() && said.contains("All tests passed"), "{address}: {said}");
     }

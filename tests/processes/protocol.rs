@@ -9,13 +9,12 @@
 use crate::differential::{self, mutated};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
 use support::process::resident_kib;
 use support::stock::Stock;
-use support::{eventually, skipped};
 
 /// Where an answer holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -217,7 +216,7 @@ impl Wire {
     fn open(address: SocketAddr) -> Wire {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_nodelay(true).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
         Wire(stream)
     }
 
@@ -292,22 +291,9 @@ fn check(address: SocketAddr, who: &str, is_ours: bool) {
     assert_eq!(without_tokens(&wire.dump(), DUMP), DUMP, "{who}");
 }
 
-/// A memcached 1.6.18. Others answer some invalid requests differently.
-fn stock() -> Option<Stock> {
-    let said = Command::new("memcached").arg("-V").output();
-    let version = said.map(|said| String::from_utf8_lossy(&said.stdout).trim().to_owned());
-    if let Ok(version) = version.as_deref()
-        && version != "memcached 1.6.18"
-    {
-        skipped("a comparison with memcached 1.6.18", version, "use Debian 12");
-        return None;
-    }
-    Stock::start()
-}
-
 #[test]
 fn every_command_and_flag_is_answered_as_by_memcached() {
-    if let Some(stock) = stock() {
+    if let Some(stock) = Stock::start() {
         check(stock.address, "memcached", false);
     }
     let cluster = TestCluster::start(3);
@@ -321,7 +307,7 @@ fn every_command_and_flag_is_answered_as_by_memcached() {
 /// `STORE_DIFFERENTIAL_SECONDS=60` goes on for a minute.
 #[test]
 fn random_requests_are_answered_as_by_memcached() {
-    let Some(stock) = stock() else { return };
+    let Some(stock) = Stock::start() else { return };
     let cluster = TestCluster::start(1);
     let leader = cluster.client_address(&cluster.wait_for_leader(PATIENCE));
     let seconds = std::env::var("STORE_DIFFERENTIAL_SECONDS");

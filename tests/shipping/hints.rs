@@ -124,11 +124,8 @@ fn beginners(shell: &Shell) {
 /// The advice opens a prompt, so a command is piped into it.
 fn redis_cli_reads(shell: &Shell, up: &Finished, line: &str) {
     assert!(advice(up).iter().any(|advised| advised == line), "{up:#?}");
-    match std::process::Command::new("redis-cli").arg("--version").output() {
-        Ok(_) => drop(shell.types(&format!("echo GET hello | {line}")).expect(0).says("world")),
-        Err(error) => {
-            support::skipped("the hint at redis-cli", error, "apt-get install redis-tools");
-        }
+    if support::has(&["redis-cli"], "the hint at redis-cli") {
+        shell.types(&format!("echo GET hello | {line}")).expect(0).says("world");
     }
 }
 

@@ -18,7 +18,7 @@ use support::places::alone;
 use support::ports::free_port;
 use support::process::{Process, finish, store_program};
 use support::small_disk::SmallDisk;
-use support::{eventually, http, skipped};
+use support::{eventually, http};
 use tempfile::TempDir;
 
 /// A supervisor, as `sd_notify(3)` describes it.
@@ -238,8 +238,7 @@ fn units(dir: &Path) -> Vec<PathBuf> {
 fn the_units_are_valid_and_give_away_little() {
     let dir = TempDir::new().unwrap();
     let units = units(dir.path());
-    if let Err(error) = Command::new("systemd-analyze").arg("--version").output() {
-        skipped("a check of the systemd units", error, "apt-get install systemd");
+    if !support::has(&["systemd-analyze"], "a check of the systemd units") {
         return;
     }
     let analyze = |words: &[&str]| {

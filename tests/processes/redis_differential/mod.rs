@@ -20,20 +20,12 @@ use std::time::{Duration, Instant};
 
 use generator::{KINDS_OF_ROUNDS, Round};
 use support::cluster::{PATIENCE, TestCluster};
-use support::resp::Redis;
 use support::stock::Stock;
 
 /// `None`, and a loud word, without Redis 7.4.
 fn start_redis() -> Option<Stock> {
     // Redis keeps the order of the fields in a small hash, if their values are short enough.
-    let redis = Stock::start_redis(&["--hash-max-listpack-value", "1000000"])?;
-    if !Redis::open(redis.address).unwrap().ask("info server").contains("redis_version:7.4.") {
-        let remedy = "Put the redis-server of Redis 7.4 first in the PATH, or run `.ci/install && \
-                      source .ci/path.sh`";
-        support::skipped("a comparison with Redis", "another version", remedy);
-        return None;
-    }
-    Some(redis)
+    Stock::start_redis(&["--hash-max-listpack-value", "1000000"])
 }
 
 fn further_time() -> Duration {

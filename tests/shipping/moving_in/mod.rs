@@ -1,6 +1,7 @@
 //! Moving in from real servers: their files, `DUMP` and `RESTORE`, and `store migrate --follow`.
 //!
-//! `STORE_TEST_REDIS` names another server for `--follow` (from Redis 6.2 on) and `DUMP` (7.4).
+//! `STORE_TEST_REDIS` is the absolute path of another server, for `--follow` (from Redis 6.2 on)
+//! and `DUMP` (7.4).
 
 mod files;
 mod follow;
@@ -16,7 +17,7 @@ use support::process::Finished;
 use support::resp::Redis;
 use support::stock::Stock;
 
-const VALKEY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/valkey/bin/valkey-server");
+const VALKEY: &str = "./target/valkey/bin/valkey-server";
 
 /// A real server, and a connection to it.
 struct Original {
