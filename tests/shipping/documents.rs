@@ -205,9 +205,7 @@ fn play(page: &Path, steps: &[Step]) {
 
 /// README.md and the pages of `docs/`.
 fn pages() -> Vec<PathBuf> {
-    let docs = fs::read_dir("docs").unwrap().map(|entry| entry.unwrap().path());
-    let mut pages: Vec<_> =
-        docs.filter(|path| path.extension().is_some_and(|e| e == "md")).collect();
+    let mut pages = support::tracked_files(":(glob)docs/*.md");
     // several_hosts.rs plays this one.
     pages.retain(|page| !page.ends_with("hosts.md"));
     pages.push("README.md".into());

@@ -2,7 +2,6 @@
 //! in their names, on default ports and on others.
 
 use std::cell::RefCell;
-use std::path::Path;
 
 use common::os::folder_lock::holder;
 use nix::sys::signal::Signal;
@@ -255,21 +254,12 @@ fn fixed_clusters(shell: &Shell) {
 
 /// The commands in messages of the source code, with `{...}` for inserted values.
 fn advised() -> Vec<String> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let rooms = ["src/bin/store", "server/src", "lb/src", "client/src", "common/src"];
-    let mut folders: Vec<_> = rooms.iter().map(|room| root.join(room)).collect();
     let mut found = Vec::new();
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).unwrap() {
-            let path = entry.unwrap().path();
-            let name = path.file_name().unwrap().to_string_lossy().into_owned();
-            match path.is_dir() {
-                true if name != "tests" => folders.push(path),
-                false if name.ends_with(".rs") && !name.ends_with("tests.rs") => {
-                    found.extend(advised_in(&std::fs::read_to_string(&path).unwrap()));
-                }
-                _ => {}
-            }
+    for path in rooms.iter().flat_map(|room| support::tracked_files(&format!("{room}/*.rs"))) {
+        let name = path.to_string_lossy();
+        if !name.contains("/tests/") && !name.ends_with("tests.rs") {
+            found.extend(advised_in(&std::fs::read_to_string(&path).unwrap()));
         }
     }
     found.retain(|advice| !MENTIONS.contains(&advice.as_str()));

@@ -124,10 +124,6 @@ fn the_log_beside_the_backups_leads_back_to_any_moment() {
 #[test]
 fn a_bucket_takes_backups_and_the_log() {
     let to = "s3://backups/of/store";
-    if !cfg!(feature = "s3") {
-        let line = format!("addsrv --backup-to {to}");
-        return drop(TestCluster::empty(1).store(&line).expect(2).complains("--features s3"));
-    }
     let Some(mut bucket) = Bucket::start() else { return };
     let mut cluster = TestCluster::empty(1);
     cluster.start_lb();
@@ -188,7 +184,7 @@ fn a_bucket_takes_backups_and_the_log() {
 
 #[test]
 fn a_bucket_that_cannot_be_used_is_explained() {
-    let Some(bucket) = cfg!(feature = "s3").then(Bucket::start).flatten() else { return };
+    let Some(bucket) = Bucket::start() else { return };
     let cluster = TestCluster::empty(1);
     for (to, variable, value, why) in [
         ("s3://backups/x", "AWS_ACCESS_KEY_ID", "nobody", "does not know this AWS_ACCESS_KEY_ID"),

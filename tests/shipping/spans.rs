@@ -65,7 +65,6 @@ fn after_a_slow_write(variables: &[&str]) -> TestCluster {
 }
 
 #[test]
-#[cfg(feature = "otlp")]
 fn passwords_reach_the_collector_but_not_the_log() {
     let (url, sent) = collector(401);
     let url = url.replace("//", "//me:hush%21@");
@@ -103,11 +102,6 @@ fn a_request_that_passes_three_nodes_is_one_trace() {
     let (url, sent) = collector(200);
     let prefix = vec!["env".to_owned(), format!("OTEL_EXPORTER_OTLP_ENDPOINT={url}")];
     let wired = Wired::start_as(prefix, "--log-slow 1ns");
-    if !cfg!(feature = "otlp") {
-        let log = std::fs::read_to_string(wired.cluster.home().join("lb-1/server.log")).unwrap();
-        assert!(log.contains("--features otlp"), "{log}");
-        return support::skipped("traces", "this build sends none", "Add `--features otlp`");
-    }
     let leader = wired.cut_leader();
     let relay = wired.lb_stat("relay");
     let mut client = Connection::open(wired.cluster.lb_client()).unwrap();
@@ -145,7 +139,6 @@ fn a_request_that_passes_three_nodes_is_one_trace() {
 }
 
 #[test]
-#[cfg(feature = "otlp")]
 fn spans_are_sent_again_only_if_the_collector_may_take_them_later() {
     for (status, is_repeated) in [(503, true), (429, true), (400, false)] {
         let (url, sent) = collector(status);

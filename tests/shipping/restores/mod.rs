@@ -1,10 +1,8 @@
 //! A restore gives the state that was asked for, or fails and leaves nothing.
 
-#[cfg(feature = "s3")]
 mod buckets;
 mod databases;
 mod folders;
-#[cfg_attr(not(feature = "s3"), allow(dead_code))]
 mod service;
 
 use std::collections::BTreeMap;

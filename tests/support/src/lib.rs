@@ -59,7 +59,7 @@ use std::time::Duration;
 
 pub use missing::{has, skipped};
 pub use running::Running;
-pub use suite::{root, scratch};
+pub use suite::{root, scratch, tracked_files};
 pub use waiting::eventually;
 
 /// Tells the threads of a scope to end when it is dropped. Without it, a test that fails within the

@@ -71,3 +71,11 @@ fn find(program: &str) -> Result<String, String> {
         Err(error) => Err(format!("{}: {error}", path.display())),
     }
 }
+
+/// The files that git tracks and that match a pattern, relative to [`root`]. So a test does not
+/// see a developer's own files.
+pub fn tracked_files(pattern: &str) -> Vec<PathBuf> {
+    let listed = crate::process::run("git", root(), &["ls-files", "-z", pattern]).expect(0).out;
+    assert!(!listed.is_empty(), "git tracks no {pattern}");
+    listed.split_terminator('\0').map(PathBuf::from).collect()
+}
