@@ -6,11 +6,19 @@
 //! STORE_PROGRAMS=target/release cargo test --workspace --test faults
 //! ```
 
+// `processes` runs these with long timeouts. Here they run with the default ones.
+#[path = "../processes/redis_failover.rs"]
+mod redis_failover;
+#[path = "../processes/restarts.rs"]
+mod restarts;
+
 mod balancers;
+mod channels;
 mod chaos;
 mod copies;
 mod crowded;
 mod disk_errors;
+mod failover;
 mod full_disk;
 mod gaps;
 mod greedy;
@@ -22,6 +30,8 @@ mod kill_loop;
 mod links;
 mod listing;
 mod locks;
+mod long_frames;
+mod long_requests;
 mod lost_files;
 mod machine;
 mod membership;
@@ -39,3 +49,4 @@ mod soak;
 mod stopping;
 mod threads;
 mod time;
+mod xread;

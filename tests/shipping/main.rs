@@ -21,6 +21,7 @@ mod redis_tools;
 mod released_api;
 mod released_data;
 mod released_lines;
+mod restarts;
 mod restores;
 mod rolling_upgrade;
 mod scaling;

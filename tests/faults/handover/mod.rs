@@ -15,8 +15,7 @@ use support::background::Background;
 use support::cluster::PATIENCE;
 use support::eventually;
 use support::memcached::Connection;
-use support::process::{command, run, signal, store_program};
-use support::releases::{ROLLING, Release};
+use support::process::{command, signal, store_program};
 use support::resp::Redis;
 
 /// One server and a load balancer. A slow answer on a crowded machine is no error.
@@ -134,17 +133,5 @@ fn clients_wait_at_the_socket_of_a_supervisor() {
         signal(lb.id(), Signal::SIGTERM);
         assert!(lb.wait().unwrap().success());
         assert_eq!(reply.unwrap().0, count);
-    }
-}
-
-#[test]
-fn a_node_of_an_earlier_release_is_stopped_and_started() {
-    for old in ROLLING.into_iter().filter_map(Release::programs) {
-        let home = Background::new();
-        let ip = home.lb.ip().to_string();
-        run(&old.store, home.cwd(), &["up", "--servers", "1", "--ip", &ip]).expect(0);
-        home.client("set kept 1").expect(0);
-        home.store("restart --all --force").expect(0).says("Restarted: srv-1, lb-1.");
-        home.client("get kept").expect(0).says("kept 1");
     }
 }

@@ -1,12 +1,10 @@
-//! The limits of size, of memory and of a script's time.
+//! The limits of size and of memory.
 
 use std::net::SocketAddr;
-use std::thread;
 
 use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_TRANSACTION_BYTES};
 
-use support::cluster::{PATIENCE, TestCluster};
-use support::memcached::Connection;
+use support::cluster::TestCluster;
 use support::resp::{Redis, ask_all, command, pipeline};
 
 pub(super) fn large_requests_and_replies(node: SocketAddr) {
@@ -49,31 +47,4 @@ fn the_memory_limit_decides_for_all_writes_or_none() {
     client.expect(&[("EXISTS n b c", ":0")]);
     let replies = ask_all(&mut client, "MULTI; COPY a b; COPY a c; DEL a; EXEC");
     assert!(replies.ends_with("[:1, :1, :1]"), "what it frees counts: {replies}");
-}
-
-#[test]
-fn endless_scripts_end_with_an_error_and_cause_no_election() {
-    let cluster = TestCluster::start_undisturbed(3, "");
-    cluster.store("config set script-time 2h").expect(2).complains("from 10ms to 60s");
-    // Together they take longer than a request's deadline.
-    cluster.store("config set script-time 300ms").expect(0);
-    let term = || {
-        let leader = cluster.client_address(&cluster.wait_for_leader(PATIENCE));
-        Connection::open(leader).unwrap().stats().unwrap()["raft_term"].clone()
-    };
-    let (before, lb) = (term(), cluster.lb_client());
-    let script = "redis.call('SET', 'begun', 1) while true do pcall(function() end) end";
-    thread::scope(|scope| {
-        for _ in 0..10 {
-            scope.spawn(|| {
-                let reply = Redis::open(lb).unwrap().call(&["EVAL", script, "0"]);
-                assert!(
-                    reply.starts_with("-ERR the script exceeded the time limit of 300ms"),
-                    "{reply}"
-                );
-            });
-        }
-    });
-    assert_eq!(term(), before);
-    Redis::open(lb).unwrap().expect(&[("EXISTS begun", ":0")]);
 }

@@ -4,21 +4,17 @@ mod access;
 mod blocking;
 mod channels;
 mod collections;
-mod failover;
 mod limits;
-mod long;
-mod long_frames;
 mod notifications;
 mod tools;
 mod watch;
-mod xread;
 
 use std::net::SocketAddr;
 
 use model::transaction::{Builder, Condition, Reply, Shape, Test};
 use support::cluster::TestCluster;
 use support::memcached::Connection;
-use support::resp::{Redis, ask_all, command};
+use support::resp::{Redis, ask_all};
 
 #[test]
 fn every_node_serves_redis_clients() {

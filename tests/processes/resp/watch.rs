@@ -4,16 +4,7 @@ use std::net::SocketAddr;
 
 use support::cluster::PATIENCE;
 use support::eventually;
-use support::resp::{Redis, ask_all};
-
-/// Whether a transaction of this client runs.
-pub(super) fn executes(client: &mut Redis) -> bool {
-    match &ask_all(client, "MULTI; SET done 1; EXEC")[..] {
-        "+OK; +QUEUED; [+OK]" => true,
-        "+OK; +QUEUED; nil" => false,
-        other => panic!("{other}"),
-    }
-}
+use support::resp::{Redis, ask_all, executes};
 
 pub(super) fn a_change_of_a_watched_key_aborts(node: SocketAddr, other: SocketAddr) {
     let (mut client, mut other) = (Redis::open(node).unwrap(), Redis::open(other).unwrap());

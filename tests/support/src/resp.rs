@@ -13,6 +13,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 use super::cluster::PATIENCE;
+use super::eventually;
 
 /// A socket of any kind, or TLS over one.
 pub trait Stream: Read + Write + Send {}
@@ -129,4 +130,28 @@ pub fn pipeline(lines: &str) -> Vec<u8> {
 pub fn ask_all(client: &mut Redis, lines: &str) -> String {
     client.send(pipeline(lines)).unwrap();
     lines.split(';').map(|_| client.reply()).collect::<Vec<_>>().join("; ")
+}
+
+/// Whether a transaction of this client runs.
+pub fn executes(client: &mut Redis) -> bool {
+    match &ask_all(client, "MULTI; SET done 1; EXEC")[..] {
+        "+OK; +QUEUED; [+OK]" => true,
+        "+OK; +QUEUED; nil" => false,
+        other => panic!("{other}"),
+    }
+}
+
+/// A new client that has subscribed to a channel.
+pub fn subscriber(node: SocketAddr, channel: &str) -> Redis {
+    let mut client = Redis::open(node).unwrap();
+    assert_eq!(client.call(&["SUBSCRIBE", channel]), format!("[subscribe, {channel}, :1]"));
+    client
+}
+
+/// Waits until a channel has this many subscribers.
+pub fn await_count(client: &mut Redis, channel: &str, count: usize) {
+    eventually("the count of subscribers", PATIENCE, || {
+        let reply = client.call(&["PUBSUB", "NUMSUB", channel]);
+        (reply == format!("[{channel}, :{count}]")).then_some(()).ok_or(reply)
+    });
 }

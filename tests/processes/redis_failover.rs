@@ -4,9 +4,8 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
-use super::watch::executes;
 use support::cluster::{PATIENCE, TestCluster};
-use support::resp::{Redis, ask_all, command};
+use support::resp::{Redis, ask_all, command, executes};
 use support::{Stop, eventually};
 
 const CLIENTS: u64 = 4;

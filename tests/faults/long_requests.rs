@@ -1,6 +1,7 @@
 //! Transactions, scripts and replies of the sizes that ordinary programs have.
 
-use support::cluster::TestCluster;
+use support::cluster::{PATIENCE, TestCluster};
+use support::memcached::Connection;
 use support::resp::{Redis, ask_all, command};
 
 /// Runs `each` for the numbers below `count` in one `MULTI`, and returns the reply to `EXEC`.
@@ -63,4 +64,31 @@ fn long_scripts_take_effect_and_outlast_a_restart() {
     let deletes = log.lines().filter(|line| line.ends_with("(delete)"));
     let indexes = Vec::from_iter(deletes.map(|line| line.split(' ').next()));
     assert_eq!((indexes.len(), indexes.first()), (10_000, indexes.last()));
+}
+
+#[test]
+fn endless_scripts_end_with_an_error_and_cause_no_election() {
+    let cluster = TestCluster::start_undisturbed(3, "");
+    cluster.store("config set script-time 2h").expect(2).complains("from 10ms to 60s");
+    // Together they take longer than a request's deadline.
+    cluster.store("config set script-time 300ms").expect(0);
+    let term = || {
+        let leader = cluster.client_address(&cluster.wait_for_leader(PATIENCE));
+        Connection::open(leader).unwrap().stats().unwrap()["raft_term"].clone()
+    };
+    let (before, lb) = (term(), cluster.lb_client());
+    let script = "redis.call('SET', 'begun', 1) while true do pcall(function() end) end";
+    std::thread::scope(|scope| {
+        for _ in 0..10 {
+            scope.spawn(|| {
+                let reply = Redis::open(lb).unwrap().call(&["EVAL", script, "0"]);
+                assert!(
+                    reply.starts_with("-ERR the script exceeded the time limit of 300ms"),
+                    "{reply}"
+                );
+            });
+        }
+    });
+    assert_eq!(term(), before);
+    Redis::open(lb).unwrap().expect(&[("EXISTS begun", ":0")]);
 }
