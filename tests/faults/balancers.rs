@@ -138,7 +138,7 @@ fn a_load_balancer_without_memory_founds_no_second_cluster() {
         let mut connection = Connection::open(lb).unwrap();
         assert_eq!(connection.get("before").unwrap().as_deref(), Some("before"));
     }
-    assert!(two.second.pid() > 0);
+    assert_eq!(two.second.ended(), None);
 }
 
 /// The members know only the load balancer that is down. Fresh servers also know another one, which

@@ -79,7 +79,7 @@ fn a_silent_node_stops_counting_and_catches_up_from_restarted_servers() {
 
 #[test]
 fn a_full_store_has_channels_and_disconnects_a_subscriber_that_does_not_read() {
-    let cluster = TestCluster::start_with(1, "--memory-limit 2m --answer-within 10s");
+    let cluster = TestCluster::start_with(1, "--memory-limit 2m");
     let server = cluster.client_address(&cluster.wait_for_leader(PATIENCE));
     let mut client = Redis::open(server).unwrap();
     let padding = "x".repeat(1_000_000);

@@ -5,12 +5,11 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::thread;
-use std::time::Duration;
 
 use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
 use support::memcached::Connection;
 use support::process::resident_kib;
-use support::{bound, eventually};
 
 const VALUE_BYTES: usize = 1 << 20;
 
@@ -19,7 +18,7 @@ const REQUESTS: usize = 60;
 
 /// A cluster with a large value under `k`.
 fn cluster() -> (TestCluster, String) {
-    let cluster = TestCluster::start(3);
+    let cluster = TestCluster::start_undisturbed(3, "");
     let leader = cluster.wait_for_leader(PATIENCE);
     let value = "v".repeat(VALUE_BYTES);
     assert_eq!(cluster.connect(&leader).set("k", &value).unwrap(), "STORED");
@@ -109,18 +108,9 @@ fn who_does_not_read_costs_the_others_nothing() {
         [address, cluster.lb_client()].into_iter().cycle().take(200).enumerate()
     {
         let value = number.to_string();
-        // It works at once, except without optimisation on a busy machine.
-        eventually("others are served", bound(Duration::ZERO), || {
-            let mut client = Connection::open(address).map_err(|error| error.to_string())?;
-            match client.set("other", &value).map_err(|error| error.to_string())?.as_str() {
-                "STORED" => {}
-                why => return Err(why.to_owned()),
-            }
-            match client.get("other").map_err(|error| error.to_string())? {
-                Some(found) if found == value => Ok(()),
-                other => Err(format!("{other:?}")),
-            }
-        });
+        let mut client = Connection::open(address).unwrap();
+        assert_eq!(client.set("other", &value).unwrap(), "STORED");
+        assert_eq!(client.get("other").unwrap(), Some(value));
     }
     // All are served as far as they read: the first bytes are there.
     for mut socket in &greedy {
@@ -130,9 +120,8 @@ fn who_does_not_read_costs_the_others_nothing() {
     assert!((1..VALUE_BYTES).contains(&unsent), "the kernel keeps {unsent} bytes for one of them");
     let grown = resident_kib(pid).saturating_sub(before) / 1024;
     assert!(grown < 100, "the leader has grown by {grown} MiB");
-    // On a busy machine, a leader without optimisation may be too slow, and hands over.
     let after = cluster.connect(&leader).stats().unwrap()["raft_term"].clone();
-    assert!(cfg!(debug_assertions) || after == term, "another server was elected");
+    assert_eq!(after, term, "another server was elected");
     drop(greedy);
     eventually("they are gone", PATIENCE, || {
         let stats = cluster.connect(&leader).stats().unwrap();

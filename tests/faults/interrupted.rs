@@ -8,7 +8,6 @@ use std::fs;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use support::background::Background;
@@ -39,7 +38,7 @@ fn at_each_step(
 /// Stops everything. No node may be left.
 fn down(home: &Background) {
     let down = home.store("down").expect(0);
-    eventually("nothing runs after `down`", Duration::from_secs(5), || {
+    eventually("nothing runs after `down`", PATIENCE, || {
         let left = home.processes();
         if left.is_empty() { Ok(()) } else { Err(format!("{left:?} after {down:?}")) }
     });

@@ -57,8 +57,7 @@ fn one_command_runs_at_a_time_while_leaders_are_killed() {
     let cwd = cluster.cwd().to_owned();
     let fighting: Vec<_> = (0..rivals)
         .map(|_| {
-            let mut each: Vec<_> =
-                (0..times).map(|_| lock(&cluster, "--ttl 60s --timeout 30s", ALONE)).collect();
+            let mut each: Vec<_> = (0..times).map(|_| lock(&cluster, "--ttl 60s", ALONE)).collect();
             thread::spawn(move || each.iter_mut().map(finish).collect::<Vec<_>>())
         })
         .collect();
@@ -123,7 +122,7 @@ fn the_command_gets_signals_and_gives_the_exit_code() {
     has(0).unwrap();
     signal(holder.id(), Signal::SIGTERM);
     assert_eq!(holder.wait().unwrap().code(), Some(143));
-    run(&cluster, "--wait 0 --timeout 20s", "true").expect(0);
+    run(&cluster, "--wait 0", "true").expect(0);
     assert_eq!(cluster.client("get job.lock").code, 1, "it is released");
 }
 
@@ -131,9 +130,9 @@ fn the_command_gets_signals_and_gives_the_exit_code() {
 fn a_lock_has_one_holder_while_everything_else_is_removed() {
     let mut cluster = TestCluster::start_with(1, "-m 1 --evict lru");
     let script = "echo $STORE_LOCK_TOKEN >> tokens; READY; while [ -e tokens ]; do sleep 0.1; done";
-    let (mut holder, _) = start(&cluster, "--ttl 10m --timeout 60s", script);
+    let (mut holder, _) = start(&cluster, "--ttl 10m", script);
     // The store may be electing its leader.
-    let ask = |cluster: &TestCluster, line: &str| cluster.client(&format!("--timeout 60s {line}"));
+    let ask = |cluster: &TestCluster, line: &str| cluster.client(line);
     let held = ask(&cluster, "gets job.lock").expect(0).out;
     let value = "x".repeat(10_000);
     let fill: String =
@@ -155,7 +154,7 @@ fn a_lock_has_one_holder_while_everything_else_is_removed() {
             }
             is_gone(&mut store)
         });
-        run(&cluster, "--wait 0 --timeout 60s", ALONE).expect(1).complains("is held by");
+        run(&cluster, "--wait 0", ALONE).expect(1).complains("is held by");
         assert_eq!(ask(&cluster, "gets job.lock").out, held, "{how}");
     }
     // The log has the same result when it is applied again.
@@ -165,7 +164,7 @@ fn a_lock_has_one_holder_while_everything_else_is_removed() {
     let first = tokens(cluster.cwd());
     fs::remove_file(cluster.cwd().join("tokens")).unwrap();
     assert_eq!(holder.wait().unwrap().code(), Some(0), "it has held the lock all the time");
-    run(&cluster, "--ttl 10m --wait 0 --timeout 60s", ALONE).expect(0);
+    run(&cluster, "--ttl 10m --wait 0", ALONE).expect(0);
     assert!(first < tokens(cluster.cwd()));
 }
 

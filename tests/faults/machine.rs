@@ -6,7 +6,6 @@ use std::fs;
 use std::io::{self, PipeReader, PipeWriter, Write};
 use std::os::fd::{AsFd, AsRawFd};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::signal::Signal;
@@ -228,7 +227,7 @@ fn a_log_that_was_moved_away_is_begun_anew() {
     let pid = common::os::folder_lock::holder(&folder).expect("it runs");
     fs::rename(folder.join("server.log"), folder.join("moved.log")).unwrap();
     signal(pid, Signal::SIGHUP);
-    eventually("a new log", Duration::from_secs(10), || {
+    eventually("a new log", PATIENCE, || {
         fs::metadata(folder.join("server.log")).map_err(|error| error.to_string())
     });
     home.store("down").expect(0);

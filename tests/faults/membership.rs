@@ -253,7 +253,7 @@ fn of_two_members_of_one_name_the_right_one_is_removed() {
     remove(&format!("#{lost}")).expect(0).says("is removed");
     voters(&cluster, "3");
     assert_eq!(cluster.connect("srv-3").set("k", "v").unwrap(), "STORED");
-    assert!(cluster.server("srv-3").pid() > 0);
+    assert_eq!(cluster.server("srv-3").ended(), None);
 }
 
 /// As with containers: no server is at its old address.

@@ -133,8 +133,7 @@ fn a_killed_leader_costs_a_pause_and_nothing_that_was_acknowledged() {
     let written = load.finish();
     let pause = written.longest_pause();
     println!("{} acknowledged, pause {pause:?}", written.acknowledged.len());
-    // Only requests that were pending when the leader died.
-    assert!(written.refused.len() <= 4, "{:?}", written.refused);
+    assert_eq!(written.refused, [""; 0]);
     assert!(pause < bound(Duration::from_millis(1500)), "{pause:?}");
     cluster.wait_until_level();
     written.assert_all_there(&mut Connection::open(cluster.lb_client()).unwrap());

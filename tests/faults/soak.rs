@@ -240,10 +240,8 @@ fn compare_with() -> Option<Stock> {
 fn bad_manners_cost_others_neither_answers_nor_a_leader() {
     let time = Duration::from_secs(setting("STORE_SOAK_SECONDS", 8) as u64);
     let count = setting("STORE_SOAK_CLIENTS", 200);
-    // The short test also passes without optimisation, on a busy machine.
     let is_short = std::env::var_os("STORE_SOAK_SECONDS").is_none();
-    let options = if is_short { "--election-timeout 2s..4s" } else { "" };
-    let mut cluster = TestCluster::start_undisturbed(3, options);
+    let mut cluster = TestCluster::start_undisturbed(3, "");
     let leader = cluster.wait_for_leader(PATIENCE);
     let (pid, address) = (cluster.server(&leader).pid(), cluster.client_address(&leader));
     let targets = [address, cluster.lb_client()];
@@ -278,8 +276,7 @@ fn bad_manners_cost_others_neither_answers_nor_a_leader() {
     );
     println!("long waits (from, for): {:.2?}", busy.long_waits);
     assert_eq!(busy.failures, [], "of a client that behaves well");
-    // On a busy machine, a leader without optimisation may be too slow, and hands over.
-    assert!(is_short || term(&cluster) == began_in, "another server was elected");
+    assert_eq!(term(&cluster), began_in, "another server was elected");
     assert!(after.0 < before.0 + 400, "the leader has grown from {before:?} to {after:?}");
     eventually("their files are closed", PATIENCE, || match usage(pid).1 {
         files if files <= before.1 + 10 => Ok(()),

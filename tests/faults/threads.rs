@@ -9,7 +9,7 @@ use support::{Stop, eventually};
 
 #[test]
 fn clients_on_workers_get_each_number_once() {
-    let options = "--threads 3 --answer-within 10s";
+    let options = "--threads 3";
     let mut cluster = TestCluster::start_nodes(3, options, options);
     let (leader, lb) = (cluster.wait_for_servers(3), cluster.lb_client());
     let others = cluster.running().into_iter().filter(|name| *name != leader);

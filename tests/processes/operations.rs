@@ -384,7 +384,7 @@ fn a_server_of_a_fixed_cluster_is_backed_up_too() {
         .spawn()
         .unwrap();
     let address = ([127, 0, 0, 1], port + 1000).into();
-    eventually("it serves", Duration::from_secs(10), || {
+    eventually("it serves", PATIENCE, || {
         let mut server = Connection::open(address).map_err(|error| error.to_string())?;
         match server.set("hello", "world").map_err(|error| error.to_string())?.as_str() {
             "STORED" => Ok(()),

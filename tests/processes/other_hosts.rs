@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use support::background::{Background, own_ip};
 use support::cluster::PATIENCE;
 use support::process::{Finished, command, finish, store_program};
-use support::{elections, eventually};
+use support::{eventually, timeouts};
 
 struct Hosts {
     home: Background,
@@ -34,7 +34,7 @@ impl Hosts {
     fn store(&self, host: u8, line: &str) -> Finished {
         let line = format!("{line} --dir host-{host}");
         let words: Vec<_> = line.split(' ').collect();
-        finish(command(store_program(), self.home.cwd(), &words).envs([elections::timeouts()]))
+        finish(command(store_program(), self.home.cwd(), &words).envs(timeouts::of_new_node()))
     }
 
     fn add(&self, host: u8, line: &str) -> Finished {

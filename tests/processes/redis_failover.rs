@@ -12,13 +12,7 @@ const CLIENTS: u64 = 4;
 
 #[test]
 fn a_failover_is_only_a_pause() {
-    let mut cluster = TestCluster::empty(3);
-    // An election takes longer on a busy machine.
-    cluster.start_lb_with("--answer-within 10s");
-    for name in ["srv-1", "srv-2", "srv-3"] {
-        cluster.start_server(name);
-    }
-    cluster.wait_for_servers(3);
+    let mut cluster = TestCluster::start(3);
     let lb = cluster.lb_client();
     let [mut kept, mut changed, mut queued] = [(); 3].map(|()| Redis::open(lb).unwrap());
     assert_eq!(ask_all(&mut kept, "MSET a 1 b 1 c 1; WATCH a"), "+OK; +OK");

@@ -236,7 +236,7 @@ fn a_server_of_another_cluster_is_refused() {
     // Nothing of it came here, or it was a server without data.
     let leader = cluster.wait_for_leader(PATIENCE);
     assert_eq!(cluster.connect(&leader).set("k", "v").unwrap(), "STORED");
-    assert!(cluster.server("srv-1").pid() > 0);
+    assert_eq!(cluster.server("srv-1").ended(), None);
 }
 
 /// Stops what runs on the folder of another cluster, however the test ends.

@@ -35,7 +35,7 @@ fn release(dir: &Path) -> PathBuf {
     fs::create_dir(&made).unwrap();
     let mut release = Command::new(Path::new(ROOT).join("packaging/release"));
     release.arg(Path::new(store_program()).parent().unwrap()).arg(&made);
-    // A debug build is large, and nobody keeps this archive.
+    // Compression takes time, and nobody keeps this archive.
     finish(release.env("COMPRESSION", "1")).expect(0).says("SHA256SUMS");
     made
 }

@@ -59,8 +59,6 @@ const INSTEAD: &[(&str, &str)] = &[
     ("cargo run --release --", "store"),
     ("kill -9 PID", r"kill -9 $(store status | sed -n '1s/.*(pid \([0-9]*\).*/\1/p')"),
     ("--cip B --sip B --join A:5001", "--cip 127.0.0.2 --sip 127.0.0.2 --join 127.0.0.1:5001"),
-    // A debug build on a busy machine hashes a first login for seconds.
-    ("client --login shop.login", "client --timeout 30s --login shop.login"),
     // So it prints as on a terminal.
     ("redis-cli -p ", "redis-cli --no-raw -p "),
     // A restored cluster has the same ports.

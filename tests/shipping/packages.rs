@@ -22,7 +22,7 @@ const INSTALLATION: &str = "the installation of the Debian package";
 fn package(sources: &Path, into: &Path, version: &str) -> PathBuf {
     let mut command = Command::new(sources.join("packaging/deb"));
     command.arg(Path::new(store_program()).parent().unwrap()).arg(into);
-    // A debug build is large, and nobody keeps this package.
+    // Compression takes time, and nobody keeps this package.
     let made = finish(command.env("VERSION", version).env("COMPRESSION", "1")).expect(0);
     PathBuf::from(made.out.trim())
 }

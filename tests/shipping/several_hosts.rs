@@ -99,8 +99,6 @@ fn three_hosts_get_tls_and_passwords_as_their_page_says() {
     };
     for step in super::documents::steps("docs/hosts.md".as_ref()) {
         let (line, names) = step.line.rsplit_once("# on ").expect("each command names its hosts");
-        // A debug build on a busy machine hashes a first login for seconds.
-        let line = &line.replace("--login", "--timeout 30s --login");
         for name in names.split(" and ") {
             types("ABC".find(name).unwrap(), line).expect(0);
         }

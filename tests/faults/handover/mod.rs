@@ -18,10 +18,10 @@ use support::memcached::Connection;
 use support::process::{command, signal, store_program};
 use support::resp::Redis;
 
-/// One server and a load balancer. A slow answer on a crowded machine is no error.
+/// One server and a load balancer.
 fn up(home: &Background, options: &str) {
     let ip = home.lb.ip();
-    home.store(format!("up --servers 1 --ip {ip} --answer-within 10s {options}").trim()).expect(0);
+    home.store(format!("up --servers 1 --ip {ip} {options}").trim()).expect(0);
 }
 
 fn at(home: &Background, port: u16) -> SocketAddr {

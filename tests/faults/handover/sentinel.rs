@@ -13,10 +13,7 @@ fn each_load_balancer_names_itself_until_it_stops() {
     let home = Background::new();
     let ip = home.lb.ip();
     up(&home, "--sentinel-port 26379");
-    home.store(
-        "addlb --name lb-2 --cport 5012 --sport 5011 --sentinel-port 26380 --answer-within 10s",
-    )
-    .expect(0);
+    home.store("addlb --name lb-2 --cport 5012 --sport 5011 --sentinel-port 26380").expect(0);
     let open = |port| Redis::open(at(&home, port)).unwrap();
     let mut second = open(26380);
     let mut subscriber = open(26379);

@@ -5,7 +5,6 @@ use std::fs;
 use super::{all_nodes, entries, figure, info_id, present, told, trio, wait_for_figure};
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
-use support::ports::free_port;
 use support::resp::{Redis, ask_all};
 use support::{eventually, wait_for_log};
 
@@ -92,8 +91,7 @@ fn a_new_server_gets_the_history(cluster: &mut TestCluster, client: &mut Redis) 
         let late = ["srv-1", "srv-2", "srv-3"].into_iter().find(|name| !is_compacted(name));
         late.map_or(Ok(()), |name| Err(format!("{name} has not")))
     });
-    let ports = format!("--cport {} --sport {}", free_port(), free_port());
-    cluster.start_server_with("srv-4", &format!("{ports} --answer-within 10s"));
+    cluster.start_server("srv-4");
     cluster.wait_for_servers(4);
     wait_for_log(&cluster.home().join("srv-4"), &["continuing with the snapshot"]);
     all_agree(cluster, &reply);

@@ -14,7 +14,6 @@ use support::certificates::{with_tls, write_certificates};
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
 use support::memcached::Connection;
-use support::ports::free_port;
 use support::resp::{Redis, ask_all};
 
 /// The entries in a reply: each id with its event, key, value and further fields, separated by
@@ -65,17 +64,9 @@ fn wait_for_figure(node: SocketAddr, name: &str, is_right: impl Fn(u64) -> bool)
     });
 }
 
-/// Three servers that stay voters, behind a load balancer that waits for slow elections.
+/// Three servers that stay voters.
 fn trio(options: &str) -> TestCluster {
-    let mut cluster = TestCluster::empty(3);
-    cluster.start_lb_with("--answer-within 10s");
-    for name in ["srv-1", "srv-2", "srv-3"] {
-        let ports = format!("--cport {} --sport {}", free_port(), free_port());
-        let patient = "--dead-after 0 --answer-within 10s";
-        cluster.start_server_with(name, &format!("{ports} {patient} {options}"));
-    }
-    cluster.wait_for_servers(3);
-    cluster
+    TestCluster::start_with(3, &format!("--dead-after 0 {options}"))
 }
 
 /// The addresses of the load balancer and of all servers that run.

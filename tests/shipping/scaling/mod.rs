@@ -22,8 +22,7 @@ fn clusters(servers: usize) -> Option<[TestCluster; 3]> {
     }
     let mut clusters = TestCluster::several_empty(servers);
     for cluster in &mut clusters {
-        // An election takes longer on a busy machine.
-        cluster.start_lb_with("--answer-within 10s");
+        cluster.start_lb();
         (1..=servers).for_each(|number| cluster.start_server(&format!("srv-{number}")));
     }
     for cluster in &clusters {

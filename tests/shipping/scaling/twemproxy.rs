@@ -16,8 +16,7 @@ const SHIPPED: &str = include_str!("../../../packaging/kubernetes-sharded/nutcra
 
 /// The shipped configuration for the first clusters of `a`, `b` and `c`.
 pub(super) fn config(clusters: &[TestCluster]) -> String {
-    // An election takes longer on a busy machine.
-    let mut text = SHIPPED.replace("timeout: 5000", "timeout: 30000");
+    let mut text = SHIPPED.to_owned();
     for (at, name) in ["a", "b", "c"].into_iter().enumerate() {
         let entry = clusters.get(at).map(|it| format!("    - {}:1 {name}\n", it.lb_client()));
         let shipped = format!("    - store-lb.store-{name}:5002:1 {name}\n");

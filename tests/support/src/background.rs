@@ -12,8 +12,8 @@ use tempfile::TempDir;
 use super::places::{Places, beside_another};
 use super::preload::library;
 use super::process::{
-    Finished, assert_no_panic, client_program, command, finish, is_alive, run, signal,
-    store_program,
+    Finished, assert_no_panic, client_program, command, finish, finish_in_time, is_alive, run,
+    signal, store_program,
 };
 
 /// The folder. When it is dropped, everything that runs on it is ended.
@@ -50,15 +50,17 @@ impl Background {
 
     /// Runs `store`; its data folder is the default one, in this folder.
     pub fn store(&self, line: &str) -> Finished {
-        run(store_program(), self.cwd(), &line.split_whitespace().collect::<Vec<_>>())
+        let mut store =
+            command(store_program(), self.cwd(), &line.split_whitespace().collect::<Vec<_>>());
+        if line.starts_with("up") && !self.home().exists() {
+            store.envs(super::timeouts::of_new_node());
+        }
+        finish_in_time(&mut store)
     }
 
     /// A cluster.
-    #[track_caller]
     pub fn up(&self, servers: usize) {
-        let args = ["up", "--servers", &servers.to_string(), "--ip", &self.lb.ip().to_string()];
-        finish(command(store_program(), self.cwd(), &args).envs([super::elections::timeouts()]))
-            .expect(0);
+        self.store(&format!("up --servers {servers} --ip {}", self.lb.ip())).expect(0);
     }
 
     /// Runs `client` against the load balancer.

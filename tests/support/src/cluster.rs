@@ -12,10 +12,10 @@ use super::memcached::Connection;
 use super::places::{Places, alone, several, undisturbed};
 use super::ports::free_port;
 use super::process::{Finished, Process, client_program, is_stopped, run, signal, store_program};
-use super::{elections, eventually, settled};
+use super::{eventually, settled};
 
-/// How long anything about a cluster may take. A debug build shares the machine with other tests.
-pub const PATIENCE: Duration = Duration::from_secs(if cfg!(debug_assertions) { 60 } else { 20 });
+/// After this time, a wait counts as a hang. It is not a promise about speed.
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The cluster; its processes and files are gone when it is dropped.
 #[derive(Debug)]
@@ -27,8 +27,6 @@ pub struct TestCluster {
     lb_client: u16,
     lb_server: u16,
     expect: usize,
-    /// The variable with the election timeouts of new servers.
-    timeouts: (&'static str, &'static str),
     _places: Places,
 }
 
@@ -38,13 +36,11 @@ fn words(line: &str) -> Vec<String> {
 
 impl TestCluster {
     /// No process yet.
-    #[track_caller]
     pub fn empty(expect: usize) -> TestCluster {
         TestCluster::empty_at(alone(), expect)
     }
 
     /// Several clusters without a process yet.
-    #[track_caller]
     pub fn several_empty<const N: usize>(expect: usize) -> [TestCluster; N] {
         let mut clusters = vec![TestCluster::empty_at(several(N), expect)];
         while clusters.len() < N {
@@ -53,7 +49,6 @@ impl TestCluster {
         clusters.try_into().unwrap()
     }
 
-    #[track_caller]
     fn empty_at(places: Places, expect: usize) -> TestCluster {
         TestCluster {
             _places: places,
@@ -63,30 +58,25 @@ impl TestCluster {
             lb_client: free_port(),
             lb_server: free_port(),
             expect,
-            timeouts: elections::timeouts(),
         }
     }
 
     /// A load balancer and servers with a leader.
-    #[track_caller]
     pub fn start(servers: usize) -> TestCluster {
         TestCluster::start_with(servers, "")
     }
 
     /// [`Self::start`] with further options for the servers.
-    #[track_caller]
     pub fn start_with(servers: usize, options: &str) -> TestCluster {
         TestCluster::start_nodes(servers, "", options)
     }
 
     /// [`Self::start`] with further options for the load balancer, and for the servers.
-    #[track_caller]
     pub fn start_nodes(servers: usize, lb_options: &str, server_options: &str) -> TestCluster {
         TestCluster::empty(servers).serving(lb_options, server_options)
     }
 
     /// [`Self::start_with`], and no other test runs meanwhile.
-    #[track_caller]
     pub fn start_undisturbed(servers: usize, options: &str) -> TestCluster {
         TestCluster::empty_at(undisturbed(), servers).serving("", options)
     }
@@ -214,13 +204,7 @@ impl TestCluster {
             self.home().display()
         ));
         let log = self.home().join(name).join("server.log");
-        let mut prefix = prefix.to_vec();
-        // A server that starts again has the default, as it may have to elect a leader.
-        if !log.exists() {
-            let (variable, value) = self.timeouts;
-            prefix.splice(..0, words(&format!("env {variable}={value}")));
-        }
-        let mut server = Process::start_as(name, &prefix, &args, &log);
+        let mut server = Process::start_as(name, prefix, &args, &log);
         server.wait_for("serving", |line| progress(line, "serving").then_some(()));
         self.servers.retain(|server| server.name != name);
         self.servers.push(server);

@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use super::memcached::ANSWER;
+use super::timeouts;
 
 /// An answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -47,8 +47,8 @@ pub fn plain(address: SocketAddr, request: &str) -> io::Result<String> {
 
 /// Opens a connection.
 pub fn open(address: SocketAddr) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&address, ANSWER)?;
-    stream.set_read_timeout(Some(2 * ANSWER))?;
+    let stream = TcpStream::connect_timeout(&address, timeouts::of_client())?;
+    stream.set_read_timeout(Some(2 * timeouts::of_client()))?;
     Ok(stream)
 }
 

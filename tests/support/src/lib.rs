@@ -5,9 +5,9 @@
 //! - **[`cluster::TestCluster`]** runs nodes in the foreground, and prints their logs if the test
 //!   fails. [`background::Background`] is a folder for nodes that `up`, `addlb` and `addsrv` leave
 //!   running.
-//! - **Clusters** run side by side, as they mostly wait; `places.rs` says how many. In a release
-//!   build, those whose latencies are judged run alone.
-//! - **Elections** take seconds of silence, except in the tests that `elections.rs` lists.
+//! - **Clusters** run side by side, as they mostly wait; `places.rs` says how many.
+//! - **Settings** are the default ones, unless an option is the subject of a test. [`timeouts`] has
+//!   the one exception.
 //! - **Servers are compared** only when they are [`settled`]: call `wait_until_level` first.
 //! - **Time.** Tests wait for conditions, with a generous bound. They assert only promised figures,
 //!   and those strictly only in a release build: `cargo test --release --test processes failover::`.
@@ -21,7 +21,6 @@ pub mod bucket;
 pub mod certificates;
 pub mod cluster;
 pub mod collections;
-pub mod elections;
 pub mod errors;
 pub mod http;
 pub mod journal;
@@ -48,6 +47,7 @@ pub mod stock;
 mod suite;
 pub mod terminal;
 pub mod terms;
+pub mod timeouts;
 pub mod trio;
 mod waiting;
 pub mod wired;

@@ -94,6 +94,11 @@ impl Written {
 
     /// Asserts that every acknowledged set can be read.
     pub fn assert_all_there(&self, server: &mut Connection) {
+        assert!(
+            !self.acknowledged.is_empty(),
+            "no set was acknowledged: {:?}",
+            self.refused.first()
+        );
         for chunk in self.acknowledged.chunks(100) {
             let keys: Vec<_> = chunk.iter().map(|(key, _)| key.as_str()).collect();
             let lines = server.ask_until(&format!("get {}\r\n", keys.join(" ")), "END").unwrap();

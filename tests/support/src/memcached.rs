@@ -5,8 +5,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Longer than the store ever takes to answer, so that a missing answer is
-/// told from a late one.
+/// The timeout that `docs/guarantees.md` recommends to clients.
 pub const ANSWER: Duration = Duration::from_secs(5);
 
 /// One connection.
@@ -17,10 +16,11 @@ pub struct Connection {
 
 impl Connection {
     pub fn open(address: SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&address, ANSWER)?;
+        let timeout = crate::timeouts::of_client();
+        let stream = TcpStream::connect_timeout(&address, timeout)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(ANSWER))?;
-        stream.set_write_timeout(Some(ANSWER))?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
         Ok(Connection { stream: BufReader::new(stream) })
     }
 

@@ -1,6 +1,5 @@
-//! How many clusters run side by side. Tests mostly wait: for processes, elections and timeouts. So
-//! in a debug build, which judges no latency, several clusters share the machine. In a release
-//! build a cluster whose latencies count has the machine to itself.
+//! How many clusters run side by side. Most tests wait for processes, elections and timeouts, so
+//! several share the machine. Those that need its full speed have it to themselves.
 
 use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 
@@ -8,7 +7,7 @@ use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 /// `.cargo/config.toml` bound it, too.
 static PLACES: LazyLock<usize> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    if cfg!(debug_assertions) { cores * 5 / 2 } else { cores.max(2) }
+    cores * 5 / 2
 });
 
 /// The queue for places: first come, first served. Otherwise a test that wants all of them could
@@ -63,11 +62,10 @@ impl Drop for Places {
 
 /// For a cluster whose latencies count: nothing runs beside it in a release build.
 pub fn alone() -> Places {
-    Places::wait_for(if cfg!(debug_assertions) { 1 } else { *PLACES })
+    Places::wait_for(1)
 }
 
-/// For a cluster that gets more load than it can bear beside another one. Nothing runs beside it in
-/// any build.
+/// For a cluster that gets more load than it can bear beside another one. Nothing runs beside it.
 pub fn undisturbed() -> Places {
     Places::wait_for(*PLACES)
 }

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::cluster::PATIENCE;
 pub use super::suite::{client_program, store_program};
-use super::{Running, eventually};
+use super::{Running, eventually, timeouts};
 
 /// A node; killed when dropped.
 #[derive(Debug)]
@@ -30,6 +30,8 @@ impl Process {
 
     /// [`Self::start`] with a command before `store` that becomes it.
     pub fn start_as(name: &str, prefix: &[String], args: &[String], log: &Path) -> Process {
+        let timeouts =
+            if log.exists() { timeouts::of_restarted_node() } else { timeouts::of_new_node() };
         std::fs::create_dir_all(log.parent().unwrap()).unwrap();
         let stderr = File::options().append(true).create(true).open(log).unwrap();
         let store = [store_program().to_owned()];
@@ -37,6 +39,7 @@ impl Process {
         let mut child = Running::start(
             Command::new(words.next().unwrap())
                 .args(words)
+                .envs(timeouts)
                 .stdin(Stdio::null())
                 .stdout(Stdio::piped())
                 .stderr(stderr),

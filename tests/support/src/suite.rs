@@ -7,24 +7,9 @@ use std::sync::LazyLock;
 /// This program: `target/PROFILE/deps/SUITE-HASH`.
 static TEST_PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| env::current_exe().unwrap());
 
-/// A test target that starts processes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Suite {
-    Processes,
-    Faults,
-    Shipping,
-}
-
-impl Suite {
-    pub(crate) fn current() -> Suite {
-        let file = TEST_PROGRAM.file_name().unwrap().to_string_lossy();
-        match file.split('-').next() {
-            Some("processes") => Suite::Processes,
-            Some("faults") => Suite::Faults,
-            Some("shipping") => Suite::Shipping,
-            _ => panic!("{file} is not a known suite"),
-        }
-    }
+/// Whether this is the suite `processes`, which must pass with any build on any machine.
+pub(crate) fn allows_slow_machines() -> bool {
+    TEST_PROGRAM.file_name().unwrap().to_string_lossy().starts_with("processes-")
 }
 
 /// The root of the repository.
@@ -58,7 +43,7 @@ fn profile_folder() -> &'static Path {
 fn find(program: &str) -> Result<String, String> {
     let folder = match env::var_os("STORE_PROGRAMS") {
         Some(folder) => root().join(folder),
-        None if profile_folder().ends_with("debug") && Suite::current() != Suite::Processes => {
+        None if profile_folder().ends_with("debug") && !allows_slow_machines() => {
             return Err("these tests need a release build. Run `cargo build-shipped`, and then \
                         the tests with STORE_PROGRAMS=target/release"
                 .to_owned());

@@ -19,13 +19,11 @@ pub struct Wired {
 }
 
 impl Wired {
-    #[track_caller]
     pub fn start() -> Wired {
         Wired::start_as(Vec::new(), "")
     }
 
     /// All nodes have these `options`, and a command before `store` that becomes it.
-    #[track_caller]
     pub fn start_as(prefix: Vec<String>, options: &'static str) -> Wired {
         let mut cluster = TestCluster::empty(3);
         cluster.start_lb_as(&prefix, options);
