@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use support::Stop;
 use support::cluster::{PATIENCE, TestCluster};
 use support::pulse::Pulse;
-use support::{Stop, bound};
 
 /// Twice as many threads as processors are busy. They compete like processes, but none can outlive
 /// the test.
@@ -55,7 +55,7 @@ fn a_crowd_deposes_no_leader_and_hides_no_death() {
         let beats = pulse.finish();
         println!("after `kill -9`, the next write took {:?}", beats.longest);
         assert!(calm.errors.is_empty() && beats.errors.is_empty(), "{calm:?} {beats:?}");
-        // By now, an election timeout may take 2 s.
-        assert!(beats.longest < bound(Duration::from_secs(1)), "{beats:?}");
+        let next = cluster.wait_for_leader(PATIENCE);
+        support::wait_for_log(&cluster.home().join(next), &["the leader's process is gone"]);
     });
 }

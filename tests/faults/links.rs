@@ -1,6 +1,6 @@
 //! Servers behind bad networks: where packets overtake each other, values of 100 kB and 1 MiB are
 //! stored in time, and a server that returns gets its snapshot. Clients of a leader that is cut
-//! off soon find the next one.
+//! off find the next one.
 //!
 //! Each server has a network namespace of its own. This needs root, `ip`, `nft` and
 //! `/dev/net/tun`.
@@ -11,37 +11,21 @@ use std::time::{Duration, Instant};
 use netpath::Path;
 use nix::sys::signal::Signal;
 use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
 use support::memcached::Connection;
 use support::network::Network;
 use support::process::signal;
+use support::terms::{leader_among, leadership};
 use support::trio::{SERVERS, Trio};
-use support::{bound, eventually};
 
 /// Clients that write to the leader when it is cut off.
 const CLIENTS: usize = 8;
 
-/// The server that leads, and its term.
-fn leadership(addresses: &[SocketAddr; SERVERS]) -> (usize, u64) {
-    eventually("a leader", PATIENCE, || {
-        let leads = |server: usize| {
-            let stats = Connection::open(addresses[server]).ok()?.stats().ok()?;
-            let term = stats.get("raft_term")?.parse().ok()?;
-            (stats.get("raft_role")? == "leader").then_some((server, term))
-        };
-        let leaders = (0..SERVERS).filter_map(leads);
-        leaders.max_by_key(|(_, term)| *term).ok_or_else(|| "nobody leads".to_owned())
-    })
-}
-
-/// The server that leads.
-fn leader(addresses: &[SocketAddr; SERVERS]) -> usize {
-    leadership(addresses).0
-}
-
 /// Sets a value at the server that leads now. Through a follower, it would cross one link in both
 /// directions, which is too slow on these paths: see "Network" in `docs/sizing.md`.
 fn set_at_leader(addresses: &[SocketAddr; SERVERS], key: &str, value: &str) -> Result<(), String> {
-    match Connection::open(addresses[leader(addresses)]).and_then(|mut it| it.set(key, value)) {
+    match Connection::open(addresses[leader_among(addresses)]).and_then(|mut it| it.set(key, value))
+    {
         Ok(answer) if answer == "STORED" => Ok(()),
         other => Err(format!("{other:?}")),
     }
@@ -79,7 +63,7 @@ fn a_snapshot_crosses_a_network_in_which_packets_overtake_each_other() {
     let switch = network.connect(path).expect("a switch");
     let mut trio = Trio::start_in(&network, [0, 1, 2].map(|host| switch.address(host)));
     let addresses = trio.addresses();
-    let away = (leader(&addresses) + 1) % SERVERS;
+    let away = (leader_among(&addresses) + 1) % SERVERS;
     trio.kill9(&[away]);
     let value = "v".repeat(100_000);
     for number in 0..60 {
@@ -100,7 +84,7 @@ fn a_snapshot_crosses_a_network_in_which_packets_overtake_each_other() {
 fn writes_go_on_when_a_path_begins_to_drop_only_datagrams() {
     let Some(network) = Network::create_or_skip(SERVERS, "a path that filters") else { return };
     let trio = Trio::start_in(&network, [0, 1, 2].map(|host| network.places()[host].ip));
-    let mut client = Connection::open(trio.addresses()[leader(&trio.addresses())]).unwrap();
+    let mut client = Connection::open(trio.addresses()[leader_among(&trio.addresses())]).unwrap();
     let term = |client: &mut Connection| client.stats().unwrap().remove("raft_term");
     for number in 0..200 {
         if number == 100 {
@@ -135,36 +119,38 @@ fn a_cluster_that_cannot_commit_says_so() {
 }
 
 /// Writes at the server `at` until that gives no answer or an error, then at the others,
-/// until one stores again; how long that took since the last success.
-fn find_next_leader(addresses: [SocketAddr; SERVERS], at: usize, key: &str) -> (String, Duration) {
+/// until one stores again. Returns that error.
+fn find_next_leader(addresses: [SocketAddr; SERVERS], at: usize, key: &str) -> String {
     let mut client = Connection::open(addresses[at]).unwrap();
-    let (mut last, mut server) = (Instant::now(), at);
+    let mut server = at;
     let said = loop {
         match client.set(key, "v").unwrap_or_else(|error| error.to_string()) {
-            answer if answer == "STORED" => last = Instant::now(),
+            answer if answer == "STORED" => {}
             answer => break answer,
         }
     };
-    loop {
+    eventually("another server stores", PATIENCE, || {
         server = (server + 1) % SERVERS;
         let stored = Connection::open(addresses[server]).and_then(|mut next| next.set(key, "v"));
-        if stored.is_ok_and(|answer| answer == "STORED") {
-            return (said, last.elapsed());
+        match stored {
+            Ok(answer) if answer == "STORED" => Ok(()),
+            other => Err(format!("{other:?}")),
         }
-    }
+    });
+    said
 }
 
 #[test]
-fn clients_of_a_leader_that_is_cut_off_find_the_next_one_soon() {
+fn clients_of_a_leader_that_is_cut_off_find_the_next_one() {
     let Some(network) = Network::create_or_skip(SERVERS, "a leader that is cut off") else {
         return;
     };
     let ips = [0, 1, 2].map(|place| network.places()[place].ip);
     let trio = Trio::start_in(&network, ips);
     let addresses = trio.addresses();
-    let mut pauses = Vec::new();
+    let mut cuts = 0;
     let mut moves = 0;
-    while pauses.len() < 3 * CLIENTS {
+    while cuts < 3 {
         let (led, term) = leadership(&addresses);
         let clients = (0..CLIENTS).map(|number| {
             let key = format!("key-{number}");
@@ -180,9 +166,9 @@ fn clients_of_a_leader_that_is_cut_off_find_the_next_one_soon() {
         let mut alone = Connection::open(addresses[led]).unwrap();
         // Alone, it keeps its term. With another one, it has lost its place before the cut.
         if alone.stats().unwrap()["raft_term"] == term.to_string() {
-            for (said, pause) in ended {
+            cuts += 1;
+            for said in ended {
                 assert_eq!(said, "SERVER_ERROR timeout, outcome unknown");
-                pauses.push(pause);
             }
         } else {
             moves += 1;
@@ -201,11 +187,4 @@ fn clients_of_a_leader_that_is_cut_off_find_the_next_one_soon() {
             other => Err(format!("{other:?}")),
         });
     }
-    pauses.sort();
-    let median = pauses[pauses.len() / 2];
-    println!(
-        "a leader that is cut off: the next one after {median:?}, at most {:?}",
-        pauses.last()
-    );
-    assert!(median < bound(Duration::from_millis(700)), "{median:?}");
 }

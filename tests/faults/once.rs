@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use support::bound;
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
 
@@ -24,51 +23,33 @@ fn incrs() -> u64 {
     std::env::var("STORE_INCRS").map_or(200, |text| text.parse().expect("a number"))
 }
 
-/// How long requests took.
-#[derive(Debug, Default)]
-struct Took {
-    /// The longest one.
-    longest: Duration,
-    /// The longest time between two answers.
-    gap: Duration,
-}
-
 /// Counts from `from` on; every answer has to be the next number.
-fn count(address: SocketAddr, from: u64, times: u64) -> JoinHandle<Took> {
+fn count(address: SocketAddr, from: u64, times: u64) -> JoinHandle<()> {
     std::thread::spawn(move || {
         let mut connection = Connection::open(address).unwrap();
-        let mut took = Took::default();
-        let mut answered = Instant::now();
         for number in from + 1..=from + times {
             let asked = Instant::now();
             let answer = connection.ask("incr n 1\r\n").unwrap();
             assert_eq!(answer, number.to_string(), "after {:?}", asked.elapsed());
-            took.longest = took.longest.max(asked.elapsed());
-            took.gap = took.gap.max(answered.elapsed());
-            answered = Instant::now();
             std::thread::sleep(PAUSE);
         }
-        took
     })
 }
 
 /// The same with the client library, at the leader itself and without a pause, so a write is always
 /// pending when a leader is killed. Returns the last number.
-fn count_natively(lb: SocketAddr, stop: Arc<AtomicBool>) -> JoinHandle<(u64, Took)> {
+fn count_natively(lb: SocketAddr, stop: Arc<AtomicBool>) -> JoinHandle<u64> {
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let cluster = client::Cluster::new(vec![lb], client::Options::default());
-        let mut took = Took::default();
         let mut number = 0;
         while !stop.load(Ordering::Relaxed) {
             number += 1;
             let asked = Instant::now();
             let answer = runtime.block_on(cluster.incr("n", 1));
             assert_eq!(answer, Ok(Some(number)), "after {:?}", asked.elapsed());
-            took.longest = took.longest.max(asked.elapsed());
         }
-        took.gap = took.longest;
-        (number, took)
+        number
     })
 }
 
@@ -96,10 +77,9 @@ fn through_the_load_balancer() {
             std::thread::sleep(PAUSE);
         }
     }
-    let took = counting.join().unwrap();
-    println!("{} incr, {kills} leaders killed: {took:?}", incrs());
+    counting.join().unwrap();
+    println!("{} incr, {kills} leaders killed", incrs());
     expect(&mut cluster, incrs());
-    assert!(took.longest < bound(Duration::from_secs(1)), "{took:?}");
 }
 
 #[test]
@@ -116,10 +96,9 @@ fn by_the_client_library_at_the_leader() {
         assert!(!counting.is_finished(), "the client sees an error");
     }
     stop.store(true, Ordering::Relaxed);
-    let (number, took) = counting.join().unwrap();
-    println!("{number} incr, {kills} leaders killed: {took:?}");
+    let number = counting.join().unwrap();
+    println!("{number} incr, {kills} leaders killed");
     expect(&mut cluster, number);
-    assert!(took.longest < bound(Duration::from_millis(1500)), "{took:?}");
 }
 
 #[test]
@@ -135,10 +114,8 @@ fn through_a_server_that_does_not_lead() {
         let counting = count(cluster.client_address(&other), round * each, each);
         std::thread::sleep(each as u32 * PAUSE / 4);
         cluster.kill9(&leader);
-        let took = counting.join().unwrap();
-        println!("{each} incr through {other}, {leader} killed: {took:?}");
-        let most = bound(Duration::from_secs(1));
-        assert!(took.longest < most, "{took:?}");
+        counting.join().unwrap();
+        println!("{each} incr through {other}, {leader} killed");
         cluster.start_server(&leader);
         cluster.wait_for_servers(3);
     }

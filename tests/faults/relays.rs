@@ -11,7 +11,7 @@ use support::cluster::PATIENCE;
 use support::load::Load;
 use support::memcached::Connection;
 use support::wired::Wired;
-use support::{bound, eventually, look_in_log};
+use support::{eventually, look_in_log};
 
 #[test]
 fn clients_of_a_load_balancer_that_does_not_see_the_leader_are_served() {
@@ -52,10 +52,8 @@ fn clients_of_a_load_balancer_that_does_not_see_the_leader_are_served() {
     });
     ask_for(Duration::from_millis(300));
     assert_eq!(wired.lb_stat("leader"), leader, "nobody else was elected");
-    // Until the link is given up, which takes a second.
     let written = load.finish();
     assert_eq!(written.refused, Vec::<String>::new());
-    assert!(written.longest_pause() < bound(Duration::from_millis(1_500)));
     written.assert_all_there(&mut client);
 }
 

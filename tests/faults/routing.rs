@@ -6,9 +6,9 @@
 use std::time::{Duration, Instant};
 
 use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
 use support::load::Load;
 use support::memcached::Connection;
-use support::{bound, eventually};
 
 /// Lines that a stock client sends in one go, and what must come back.
 const DIALOGUE: &[(&str, &[&str])] = &[
@@ -134,7 +134,6 @@ fn a_killed_leader_costs_a_pause_and_nothing_that_was_acknowledged() {
     let pause = written.longest_pause();
     println!("{} acknowledged, pause {pause:?}", written.acknowledged.len());
     assert_eq!(written.refused, [""; 0]);
-    assert!(pause < bound(Duration::from_millis(1500)), "{pause:?}");
     cluster.wait_until_level();
     written.assert_all_there(&mut Connection::open(cluster.lb_client()).unwrap());
 }
@@ -159,18 +158,14 @@ fn without_a_majority_requests_wait_and_then_are_told_so() {
     assert_eq!(answer, "SERVER_ERROR no leader, not executed");
     let took = asked.elapsed();
     assert!(took >= Duration::from_millis(1000), "it was parked only {took:?}");
-    assert!(took < bound(Duration::from_millis(2550)), "{took:?}");
 
-    // That holds for each request of a deep pipeline, too.
+    // Each request of a deep pipeline is told so, too.
     for address in [cluster.lb_client(), cluster.client_address(&leader)] {
         let mut client = Connection::open(address).unwrap();
-        let asked = Instant::now();
         client.send("mg k v\r\n".repeat(1024)).unwrap();
         for _ in 0..1024 {
             assert_eq!(client.line().unwrap(), "SERVER_ERROR no leader, not executed");
         }
-        let took = asked.elapsed();
-        assert!(took < bound(Duration::from_millis(2550)), "{took:?}");
     }
 
     // Waiting requests continue as soon as there is a leader.

@@ -1,26 +1,22 @@
 //! A leader that stands still for nine tenths of the time, or whose disk is slow or hangs, hands
-//! over once. No client waits for more than 3 s, and `status` names the cause. Slow requests and
-//! clients are logged with what they have waited for. The simulator judges the same in virtual
+//! over once. No client sees an error, and `status` names the cause. Slow requests and
+//! clients are logged with what they have waited for. The simulator checks the delays in virtual
 //! time: `tests/simulator/src/slow.rs`.
-//!
-//! `STORE_SLOW_SERVERS=all` also plays followers, and prints how long clients wait.
 
 use std::fs;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
+use std::thread::{self};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use support::cluster::{PATIENCE, TestCluster};
-use support::errors::{Call, Errors, Fault};
+use support::errors::{Call, Fault};
+use support::eventually;
 use support::memcached::Connection;
-use support::ports::free_port;
 use support::process::signal;
 use support::pulse::Pulse;
+use support::starved::Starved;
 use support::trio::{SERVERS, Trio};
-use support::{bound, eventually, onset};
 
 /// The message in a leader's log.
 const HANDED_OVER: &str = "handed over: this server is slow";
@@ -31,58 +27,15 @@ const SETTLED: Duration = Duration::from_secs(40);
 /// Writes after which nothing may have changed any more.
 const MORE: u64 = 100;
 
-/// Longest wait of a client for an answer.
-const BOUND: Duration = Duration::from_secs(3);
-
-/// Long and short pauses of a process that stands still.
-const PAUSES: [Duration; 2] = [Duration::from_millis(450), Duration::from_millis(90)];
-
-/// A process that stands still for nine tenths of the time.
-struct Starved {
-    pid: u32,
-    ends: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl Starved {
-    /// It stands still for `pause` each time.
-    fn new(pid: u32, pause: Duration) -> Starved {
-        let ends = Arc::new(AtomicBool::new(false));
-        let ended = Arc::clone(&ends);
-        let thread = thread::spawn(move || {
-            while !ended.load(Ordering::Relaxed) {
-                signal(pid, Signal::SIGSTOP);
-                thread::sleep(pause);
-                signal(pid, Signal::SIGCONT);
-                thread::sleep(pause / 9);
-            }
-        });
-        Starved { pid, ends, thread: Some(thread) }
-    }
-}
-
-impl Drop for Starved {
-    fn drop(&mut self) {
-        self.ends.store(true, Ordering::Relaxed);
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
-        signal(self.pid, Signal::SIGCONT);
-    }
-}
-
 /// The others would wait so long for a silent leader that only the leader itself can end its
 /// leadership.
 #[test]
 fn a_starved_leader_hands_over_and_is_named() {
     const PATIENT: &str = "--election-timeout 100s..200s";
-    if std::env::var("STORE_SLOW_SERVERS").is_ok_and(|which| which == "all") {
-        return measure();
-    }
     let mut cluster = TestCluster::start_with(3, PATIENT);
     let slow = cluster.wait_for_leader(PATIENCE);
     let pulse = Pulse::start(vec![cluster.lb_client()]);
-    let starved = Starved::new(cluster.server(&slow).pid(), PAUSES[0]);
+    let starved = Starved::new(cluster.server(&slow).pid(), Duration::from_millis(450));
     eventually("it hands over", SETTLED, || match cluster.server(&slow).log_text() {
         log if log.contains(HANDED_OVER) => Ok(()),
         log => Err(log),
@@ -100,7 +53,7 @@ fn a_starved_leader_hands_over_and_is_named() {
     });
     drop(starved);
     let beats = pulse.finish();
-    assert!(beats.errors.is_empty() && beats.longest < bound(BOUND), "{beats:?}");
+    assert!(beats.errors.is_empty(), "{beats:?}");
 }
 
 #[test]
@@ -137,44 +90,7 @@ fn slow_disk(sync_ms: i32) {
     pulse.wait_for(MORE);
     assert!(!leads(&leader), "it leads again");
     let beats = pulse.finish();
-    assert!(beats.errors.is_empty() && beats.longest < bound(BOUND), "{beats:?}");
-}
-
-/// Prints what a client of a healthy server waits when another one becomes slow.
-fn measure() {
-    println!("| slow | its trouble | {}", onset::COLUMNS);
-    for (role, servers) in [("leader", 3), ("follower", 3), ("leader", 5), ("follower", 5)] {
-        for (trouble, pause) in [
-            ("a sync takes 200 ms", None),
-            ("it stands still for 450 of 500 ms", Some(PAUSES[0])),
-            ("it stands still for 90 of 100 ms", Some(PAUSES[1])),
-        ] {
-            let trial = || trial(servers, role == "follower", pause);
-            onset::row(&format!("{role} of {servers}"), trouble, trial);
-        }
-    }
-}
-
-/// One server stands still for this `pause` again and again, or else its syncs are slow.
-fn trial(servers: usize, is_follower: bool, pause: Option<Duration>) -> onset::Figures {
-    let errors = Errors::new();
-    let mut cluster = TestCluster::empty(servers);
-    cluster.start_lb();
-    for number in 1..=servers {
-        let ports = format!("--cport {} --sport {}", free_port(), free_port());
-        cluster.start_server_as(&errors.prefix(), &format!("srv-{number}"), &ports);
-    }
-    let leader = cluster.wait_for_servers(servers);
-    let mut names = cluster.running();
-    names.sort_by_key(|name| *name != leader);
-    let slow = &names[usize::from(is_follower)];
-    onset::around(cluster.client_address(&names[2]), || {
-        if pause.is_none() {
-            let path = format!("/{slow}/");
-            errors.fail(&Fault { calls: &[Call::Sync], errno: -200, times: None, path: &path });
-        }
-        pause.map(|pause| Starved::new(cluster.server(slow).pid(), pause))
-    })
+    assert!(beats.errors.is_empty(), "{beats:?}");
 }
 
 /// The servers that do not lead stand still for a while, and a client for as long.

@@ -2,18 +2,14 @@
 //! snapshot, returns, leads, or reads a disk that hangs. So does a client's `shutdown`, if allowed.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use support::cluster::{PATIENCE, TestCluster, progress};
+use support::eventually;
 use support::memcached::Connection;
 use support::ports::free_port;
 use support::process::{Process, signal};
-use support::{bound, eventually};
-
-/// What is promised.
-const WITHIN: Duration = Duration::from_secs(5);
 
 /// Starts a server that is not waited for.
 fn begin(cluster: &TestCluster, name: &str, options: &str) -> Process {
@@ -29,15 +25,11 @@ fn ports() -> String {
 }
 
 fn ends(mut server: Process, when: &str) {
-    let began = Instant::now();
     let status = server.terminate();
     assert!(status.success(), "{when}: it ends with {status}\n{}", server.log_text());
-    assert!(
-        began.elapsed() < bound(WITHIN),
-        "{when}: after {:?}\n{}",
-        began.elapsed(),
-        server.log_text()
-    );
+    // A node that takes too long is ended by a timer, and says so.
+    let log = server.log_text();
+    assert!(!log.contains("ends at once"), "{when}: {log}");
 }
 
 /// The others have removed a server that hung, and would admit it again when it continues. But it
@@ -165,7 +157,7 @@ fn clients_end_nodes_that_allow_it() {
     assert_eq!(alice.ask("shutdown now\r\n").unwrap(), "CLIENT_ERROR invalid shutdown mode");
     assert_eq!(alice.ask("set last 0 0 1\r\nx\r\nshutdown graceful\r\n").unwrap(), "STORED");
     assert!(alice.is_closed());
-    let status = cluster.server(&leader).wait_end(bound(WITHIN));
+    let status = cluster.server(&leader).wait_end(PATIENCE);
     assert!(status.success(), "{status}");
     support::wait_for_log(&cluster.home().join(&leader), &["audit: shutdown", "from=127.0.0.1:"]);
     cluster.forget(&leader);

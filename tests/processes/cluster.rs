@@ -2,25 +2,21 @@
 //! the commands that it suggests; `up --demo`; `down`; nodes added by hand; a fixed cluster from
 //! both forms of `config.json`; a load balancer that returns. All servers end with the same files.
 
-use std::time::Duration;
-
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
 use support::memcached::Connection;
 use support::places::alone;
 use support::ports::free_port;
 use support::process::{Process, client_program, is_alive, run, signal, store_program};
-use support::{bound, eventually};
 
 #[test]
 fn up_serves_and_down_leaves_no_process() {
     let home = Background::new();
     let up = format!("up --ip {}", home.lb.ip());
-    let first = home.store(&up).expect(0).says("leads").says("STORED").says("client set");
-    println!("`up` on an empty folder, to its first set and get: {:?}", first.took);
-    assert!(first.took < bound(Duration::from_secs(3)), "{first:#?}");
+    home.store(&up).expect(0).says("leads").says("STORED").says("client set");
     let pids = home.pids();
     assert_eq!(pids.len(), 4, "a load balancer and three servers");
 

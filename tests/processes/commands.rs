@@ -7,7 +7,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use nix::pty::openpty;
 use nix::sys::signal::Signal;
@@ -16,7 +15,7 @@ use support::background::Background;
 use support::cluster::PATIENCE;
 use support::memcached::Connection;
 use support::process::{client_program, command, finish, run, signal, store_program};
-use support::{bound, eventually, skipped, wait_for_log};
+use support::{eventually, skipped, wait_for_log};
 
 /// A user that owns nothing.
 const NOBODY: u32 = 65534;
@@ -30,7 +29,7 @@ fn pid(home: &Background, name: &str) -> u32 {
 }
 
 #[test]
-fn a_wrong_key_is_told_at_once_and_changes_nothing() {
+fn a_wrong_key_is_told_and_changes_nothing() {
     let home = Background::new();
     home.up(2);
     home.store("stop srv-2").expect(0);
@@ -44,13 +43,11 @@ fn a_wrong_key_is_told_at_once_and_changes_nothing() {
     };
     // A new one is stopped again.
     let new = store("addsrv").expect(3);
-    assert!(new.took < bound(Duration::from_secs(3)), "{new:?}");
     let new = new.complains("has another cluster key than").complains("other.key");
     new.complains(&format!("load balancer {}", home.lb.ip())).complains("stopped again");
     wait_for_log(&home.home().join("lb-1"), &["WARN", "key"]);
     // So is a member, as its peers do not want it either.
     let member = store("addsrv --name srv-2 --cport 7022").expect(3);
-    assert!(member.took < bound(Duration::from_millis(3500)), "{member:?}");
     member.complains("has another cluster key than");
     assert_eq!(std::fs::read(settings(&home, "srv-2")).unwrap(), before);
 
@@ -94,7 +91,6 @@ fn a_member_serves_without_its_load_balancers() {
         for text in texts {
             started = started.says(text);
         }
-        assert!(started.took < bound(Duration::from_secs(4)), "{started:?}");
     };
     let lb = pid(&home, "lb-1");
     signal(lb, Signal::SIGSTOP);
@@ -158,8 +154,7 @@ fn what_does_not_end_is_named_and_keeps_nothing_else_from_ending() {
     let server = pid(&home, "srv-1");
     signal(server, Signal::SIGSTOP);
     for line in ["stop srv-1", "down"] {
-        let finished = home.store(line).expect(3).complains(&format!("suspended (pid {server})"));
-        assert!(finished.took < bound(Duration::from_secs(6)), "{finished:?}");
+        home.store(line).expect(3).complains(&format!("suspended (pid {server})"));
     }
     assert_eq!(home.pids(), [server], "the load balancer has ended");
     signal(server, Signal::SIGCONT);
@@ -388,7 +383,7 @@ fn a_new_name_beside_a_stopped_server_may_be_a_slip_of_the_hand() {
     home.store("down").expect(0);
 }
 
-/// Without permission, a command names the owner of the folder at once.
+/// Without permission, a command names the owner of the folder.
 #[test]
 fn another_user_is_told_whose_the_folder_is() {
     if !Uid::effective().is_root() {
@@ -409,10 +404,7 @@ fn another_user_is_told_whose_the_folder_is() {
         let mut command = Command::new(&program);
         command.args(line.split_whitespace()).current_dir(home.cwd()).uid(NOBODY).gid(NOBODY);
         let finished = finish(&mut command);
-        assert!(
-            finished.code > 0 && finished.took < bound(Duration::from_secs(3)),
-            "{finished:#?}"
-        );
+        assert!(finished.code > 0, "{finished:#?}");
         finished
     };
     let refused = |line: &str, text: &str| {

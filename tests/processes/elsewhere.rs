@@ -5,17 +5,13 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
 use support::process::{client_program, command, finish, run, signal, store_program};
-use support::{Running, bound, eventually};
-
-/// No command may take longer to say that it is in the wrong place.
-const SOON: Duration = Duration::from_secs(4);
+use support::{Running, eventually};
 
 fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
@@ -65,7 +61,7 @@ fn a_folder_that_is_not_there_is_an_error_and_is_not_made() {
     ];
     for (line, code, text) in lines {
         let finished = home.store(line).expect(code).complains(text);
-        assert!(finished.took < bound(SOON) && finished.out.is_empty(), "{finished:#?}");
+        assert!(finished.out.is_empty(), "{finished:#?}");
         // Without a reader those that only look have nothing to do; the others say the same.
         let only_looks = ["status", "log", "keystore", "verify"].contains(&words(line)[0]);
         let (reader, out) = std::io::pipe().unwrap();
@@ -132,7 +128,7 @@ fn another_system_is_called_what_it_is() {
         for line in ["status", "status --json", "backup a.backup", "removesrv srv-1", "transfer"] {
             let line = format!("{line} --lb {at}");
             let finished = home.store(&line).expect(3).complains(&at).complains(what);
-            assert!(finished.took < bound(SOON) && finished.out.is_empty(), "{finished:#?}");
+            assert!(finished.out.is_empty(), "{finished:#?}");
         }
         // The variable is used, too.
         let mut status = command(store_program(), home.cwd(), &["status"]);
@@ -141,7 +137,7 @@ fn another_system_is_called_what_it_is() {
             let line = format!("{line} --timeout 300ms --lb {at}");
             let finished =
                 run(client_program(), home.cwd(), &words(&line)).expect(3).complains(&at);
-            assert!(finished.took < bound(SOON) && finished.out.is_empty(), "{finished:#?}");
+            assert!(finished.out.is_empty(), "{finished:#?}");
         }
     };
     std::thread::scope(|scope| {

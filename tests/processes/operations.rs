@@ -6,7 +6,6 @@ use std::fs;
 use std::io::Read;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use serde_json::Value;
 use support::background::Background;
@@ -144,7 +143,6 @@ fn verify_says_what_is_well_and_what_is_not() {
 fn what_is_acknowledged_is_printed_at_once_on_every_server() {
     let cluster = TestCluster::start(3);
     let mut leader = cluster.connect(&cluster.wait_for_leader(PATIENCE));
-    let mut longest = Duration::ZERO;
     for round in 0..10 {
         let item = format!("key-{round} {round}\n");
         assert_eq!(leader.set(&format!("key-{round}"), &round.to_string()).unwrap(), "STORED");
@@ -153,10 +151,8 @@ fn what_is_acknowledged_is_printed_at_once_on_every_server() {
             let log = cluster.store(&format!("log {dir}")).expect(0);
             assert!(log.out.ends_with(&format!(" {item}")) && log.err.is_empty(), "{log:#?}");
             assert!(cluster.store(&format!("keystore {dir}")).expect(0).out.contains(&item));
-            longest = longest.max(log.took);
         }
     }
-    println!("the longest `store log` took {longest:?}");
 }
 
 #[test]

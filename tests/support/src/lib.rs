@@ -9,8 +9,8 @@
 //! - **Settings** are the default ones, unless an option is the subject of a test. [`timeouts`] has
 //!   the one exception.
 //! - **Servers are compared** only when they are [`settled`]: call `wait_until_level` first.
-//! - **Time.** Tests wait for conditions, with a generous bound. They assert only promised figures,
-//!   and those strictly only in a release build: `cargo test --release --test processes failover::`.
+//! - **Time.** Tests wait for conditions, and fail only if those never come. The simulator checks
+//!   promises about time, and `benches/pauses` measures them.
 //! - **Failures** are final. A hang is a failure, and so is a node that panics.
 //! - **Programs beyond Rust** may be missing: ask [`has`] first, and add them to `.ci/install`.
 
@@ -25,13 +25,13 @@ pub mod errors;
 pub mod http;
 pub mod journal;
 pub mod kubernetes;
+pub mod leader_loss;
 pub mod load;
 pub mod members;
 pub mod memcached;
 mod missing;
 pub mod namespace;
 pub mod network;
-pub mod onset;
 pub mod places;
 pub mod ports;
 pub mod preload;
@@ -43,6 +43,7 @@ pub mod resp;
 mod running;
 pub mod settled;
 pub mod small_disk;
+pub mod starved;
 pub mod stock;
 mod suite;
 pub mod terminal;

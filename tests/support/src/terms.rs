@@ -1,4 +1,4 @@
-//! Watches that no term ever has two leaders.
+//! Who leads in which term, as the servers say themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use super::cluster::PATIENCE;
+use super::eventually;
 use super::memcached::Connection;
 
 /// Between two samples.
@@ -79,4 +81,22 @@ fn sample(address: SocketAddr, stop: &AtomicBool) -> Samples {
         std::thread::sleep(next.saturating_duration_since(Instant::now()));
     }
     samples
+}
+
+/// The server that leads, and its term.
+pub fn leadership(addresses: &[SocketAddr]) -> (usize, u64) {
+    eventually("a leader", PATIENCE, || {
+        let leads = |server: usize| {
+            let stats = Connection::open(addresses[server]).ok()?.stats().ok()?;
+            let term = stats.get("raft_term")?.parse().ok()?;
+            (stats.get("raft_role")? == "leader").then_some((server, term))
+        };
+        let leaders = (0..addresses.len()).filter_map(leads);
+        leaders.max_by_key(|(_, term)| *term).ok_or_else(|| "nobody leads".to_owned())
+    })
+}
+
+/// The server that leads.
+pub fn leader_among(addresses: &[SocketAddr]) -> usize {
+    leadership(addresses).0
 }

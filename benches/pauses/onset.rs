@@ -4,21 +4,21 @@ use std::net::SocketAddr;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use super::load::Load;
-use super::memcached::Connection;
-use super::pulse::Pulse;
+use support::load::Load;
+use support::memcached::Connection;
+use support::pulse::Pulse;
 
 /// The columns of [`row`]. The last four are 99th percentiles. All times are in ms.
-pub const COLUMNS: &str =
+pub(crate) const COLUMNS: &str =
     "new leaders | the first after | before | 1st second | 2nd second | from 1 s on |";
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// One trial, by [`COLUMNS`].
-pub type Figures = [f64; 6];
+pub(crate) type Figures = [f64; 6];
 
 /// Five clients write at `healthy`, before and after `begin`. What it returns is kept until the end.
-pub fn around<T>(healthy: SocketAddr, begin: impl FnOnce() -> T) -> Figures {
+pub(crate) fn around<T>(healthy: SocketAddr, begin: impl FnOnce() -> T) -> Figures {
     let (pulse, load) = (Pulse::start(vec![healthy]), Load::at(healthy, 4, "load"));
     let mut server = Connection::open(healthy).unwrap();
     let mut leader = || server.stats().unwrap().remove("raft_leader").filter(|id| id != "0");
@@ -50,7 +50,7 @@ pub fn around<T>(healthy: SocketAddr, begin: impl FnOnce() -> T) -> Figures {
 }
 
 /// Prints a row with the medians of three trials.
-pub fn row(slow: &str, how: &str, mut trial: impl FnMut() -> Figures) {
+pub(crate) fn row(slow: &str, how: &str, mut trial: impl FnMut() -> Figures) {
     let trials = [(); 3].map(|()| trial());
     print!("| {slow} | {how} |");
     for column in 0..trials[0].len() {

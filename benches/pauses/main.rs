@@ -1,0 +1,31 @@
+//! How long clients and operators wait when a node fails or becomes slow. Each table takes up to a
+//! few minutes, on a machine that has no other work.
+//!
+//! ```text
+//! cargo bench --bench pauses -- failovers commands slow-servers slow-networks
+//! ```
+
+mod commands;
+mod failovers;
+mod onset;
+mod slow_networks;
+mod slow_servers;
+
+const TABLES: [(&str, fn()); 4] = [
+    ("failovers", failovers::measure),
+    ("commands", commands::measure),
+    ("slow-servers", slow_servers::measure),
+    ("slow-networks", slow_networks::measure),
+];
+
+fn main() {
+    let arguments: Vec<_> = std::env::args().collect();
+    let is_named = |name| arguments.iter().any(|argument| argument == name);
+    let chosen: Vec<_> = TABLES.into_iter().filter(|(name, _)| is_named(*name)).collect();
+    if chosen.is_empty() {
+        eprintln!("Name a table: {}", TABLES.map(|(name, _)| name).join(", "));
+    }
+    for (_, measure) in chosen {
+        measure();
+    }
+}

@@ -1,0 +1,63 @@
+//! Clients see no error when the leader is killed, freezes, stops or hands over. The simulator
+//! checks the length of their pause (`outages.rs`), and `benches/pauses` measures it.
+
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use support::cluster::{PATIENCE, TestCluster};
+use support::leader_loss::{Loss, Route, play};
+use support::process::signal;
+use support::wait_for_log;
+
+#[test]
+fn clients_of_a_load_balancer_see_no_error() {
+    let mut cluster = TestCluster::start(3);
+    for loss in [Loss::Killed, Loss::Frozen, Loss::Stopped, Loss::HandsOver] {
+        let beats = play(&mut cluster, loss, Route::LoadBalancer);
+        assert!(beats.errors.is_empty() && beats.broken == 0, "{loss:?}: {beats:?}");
+    }
+}
+
+#[test]
+fn clients_of_a_leader_that_hands_over_or_stops_see_no_error() {
+    let mut cluster = TestCluster::start(3);
+    let beats = play(&mut cluster, Loss::HandsOver, Route::Servers);
+    assert!(beats.errors.is_empty() && beats.broken == 0, "{beats:?}");
+    let beats = play(&mut cluster, Loss::Stopped, Route::Servers);
+    assert!(beats.errors.is_empty(), "{beats:?}");
+}
+
+/// The timeouts are so long that only the end of the connection can cause an election.
+#[test]
+fn the_end_of_a_process_is_noticed_and_silence_is_not_taken_for_it() {
+    const PATIENT: &str = "--election-timeout 100s..200s";
+    let mut cluster = TestCluster::start_with(3, PATIENT);
+    let leader = cluster.wait_for_leader(PATIENCE);
+    let others: Vec<_> = cluster.running().into_iter().filter(|name| *name != leader).collect();
+    let term = |cluster: &TestCluster, name: &str| {
+        cluster.connect(name).stats().unwrap()["raft_term"].parse::<u64>().unwrap()
+    };
+    let before = term(&cluster, &leader);
+    // Watched by both, and silent for as long as an election would take.
+    support::eventually("both watch", PATIENCE, || {
+        let stats = cluster.connect(&leader).stats().unwrap();
+        match &*stats["curr_connections"] {
+            "0" | "1" | "2" => Err(format!("{} connections", stats["curr_connections"])),
+            _ => Ok(()),
+        }
+    });
+    let pid = cluster.server(&leader).pid();
+    signal(pid, Signal::SIGSTOP);
+    std::thread::sleep(Duration::from_millis(500));
+    signal(pid, Signal::SIGCONT);
+    assert_eq!(cluster.wait_for_leader(PATIENCE), leader);
+    assert_eq!(term(&cluster, &others[0]), before, "it only stood still");
+
+    cluster.kill9(&leader);
+    let next = cluster.wait_for_leader(PATIENCE);
+    assert!(others.contains(&next));
+    assert_eq!(term(&cluster, &next), before + 1);
+    for name in &others {
+        wait_for_log(&cluster.home().join(name), &["the leader's process is gone"]);
+    }
+}
