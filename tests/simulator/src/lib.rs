@@ -134,6 +134,8 @@ mod nemesis;
 mod network;
 mod operator;
 mod oracle;
+#[cfg(test)]
+mod outages;
 mod paths;
 mod plan;
 mod process;

@@ -214,16 +214,18 @@ impl World {
 
     /// Plays until the end, or until a rule is broken.
     pub(crate) fn play(&mut self) {
-        while let Some((at, event)) = self.queue.pop() {
-            self.now = at;
-            self.out.watch.trace.now = at;
-            self.events += 1;
-            self.handle(event);
-            self.run_ports();
-            if self.out.watch.violation.is_some() || self.ending.is_over() {
-                return;
-            }
-        }
+        while self.step() {}
+    }
+
+    /// Plays the next event. Returns whether the run goes on.
+    pub(crate) fn step(&mut self) -> bool {
+        let Some((at, event)) = self.queue.pop() else { return false };
+        self.now = at;
+        self.out.watch.trace.now = at;
+        self.events += 1;
+        self.handle(event);
+        self.run_ports();
+        self.out.watch.violation.is_none() && !self.ending.is_over()
     }
 
     pub(crate) fn fail(&mut self, rule: &'static str, detail: impl Into<String>) {
