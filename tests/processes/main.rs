@@ -35,7 +35,6 @@ mod other_hosts;
 mod point_in_time;
 mod printed_collections;
 mod protocol;
-mod redis_differential;
 mod redis_failover;
 mod resp;
 mod restarts;

@@ -17,6 +17,7 @@ mod moving_in;
 mod names;
 mod packages;
 mod platforms;
+mod redis_differential;
 mod redis_tools;
 mod released_api;
 mod released_data;

@@ -9,33 +9,9 @@ pub(crate) mod mutated;
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::time::Duration;
 
-/// A small generator (xorshift64*).
-pub(crate) struct Dice(u64);
-
-impl Dice {
-    pub(crate) fn new(seed: u64) -> Self {
-        Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
-    }
-
-    /// A number below `bound`.
-    pub(crate) fn below(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        (self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 33) as usize % bound
-    }
-
-    pub(crate) fn pick<'a>(&mut self, words: &[&'a str]) -> &'a str {
-        words[self.below(words.len())]
-    }
-
-    /// Each of the words with one chance in three, in their order.
-    fn some(&mut self, words: &[&str]) -> String {
-        words.iter().filter(|_| self.below(3) == 0).map(|word| format!(" {word}")).collect()
-    }
-}
+use support::cluster::PATIENCE;
+use support::dice::Dice;
 
 const KEYS: &[&str] = &["a", "b", "c"];
 const NUMBERS: &[&str] = &["n1", "n2"];
@@ -220,7 +196,7 @@ fn without_cas(mut answer: Vec<u8>) -> Vec<u8> {
 pub(crate) fn exchange(address: SocketAddr, pieces: &[&[u8]]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_nodelay(true).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
     for piece in pieces {
         // After invalid bytes, the server may close the connection early.
         if stream.write_all(piece).is_err() {

@@ -21,6 +21,7 @@ pub mod bucket;
 pub mod certificates;
 pub mod cluster;
 pub mod collections;
+pub mod dice;
 pub mod errors;
 pub mod http;
 pub mod journal;

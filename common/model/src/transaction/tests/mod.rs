@@ -1,4 +1,4 @@
-//! What the comparison with Redis (tests/processes/redis_differential) cannot show: newer commands,
+//! What the comparison with Redis (tests/shipping/redis_differential) cannot show: newer commands,
 //! the flow of time, limits, scopes, and what the table promises about each command.
 
 mod bits;

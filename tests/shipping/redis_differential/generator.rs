@@ -7,7 +7,7 @@ use super::families::{self, keys, server};
 use super::family::Family;
 use super::sides::words;
 use super::template::Filler;
-use crate::differential::Dice;
+use support::dice::Dice;
 
 /// So many seeds in a row give each size of collections in each protocol.
 pub(super) const KINDS_OF_ROUNDS: u64 = 4;

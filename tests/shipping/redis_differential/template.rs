@@ -8,7 +8,7 @@
 //! No reply depends on how fast the test runs. A time is over or days away, and no two times that
 //! count from now are near each other.
 
-use crate::differential::Dice;
+use support::dice::Dice;
 
 /// Unix times that clients set are from this one on, in seconds. All others are far before it.
 pub(super) const FAR_UNIX_S: u64 = 4_000_000_000;
