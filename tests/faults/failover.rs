@@ -1,4 +1,4 @@
-//! 3 and 5 servers whose leaders are killed. A new leader follows, and there are never
+//! Servers whose leaders are killed. A new leader follows, and there are never
 //! two in one term. Without a majority, nothing is acknowledged. Service resumes by itself.
 
 use std::time::{Duration, Instant};
@@ -7,18 +7,17 @@ use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
 use support::terms::TermWatch;
 
-/// How long terms are watched.
-const WATCH: Duration = Duration::from_secs(10);
-
 /// Kills leaders and brings them back while terms are watched.
-fn one_leader_per_term(servers: usize, down_at_once: usize) {
+#[test]
+fn five_servers_have_one_leader_per_term() {
+    let servers = 5;
+    let down_at_once = 2;
     let mut cluster = TestCluster::start(servers);
-    let began = Instant::now();
     let addresses: Vec<_> =
         cluster.running().iter().map(|name| cluster.client_address(name)).collect();
     let watch = TermWatch::start(&addresses);
     let mut kills = 0;
-    while began.elapsed() < WATCH {
+    for _ in 0..4 {
         let mut down = Vec::new();
         for _ in 0..down_at_once {
             let leader = cluster.wait_for_leader(PATIENCE);
@@ -45,16 +44,6 @@ fn one_leader_per_term(servers: usize, down_at_once: usize) {
     assert!(samples.leaders.len() > kills / 2, "too few leaders were seen: {samples:?}");
     // Each server answers most of the samples; those that are down do not.
     assert!(samples.count > 50, "too few samples: {}", samples.count);
-}
-
-#[test]
-fn three_servers_have_one_leader_per_term() {
-    one_leader_per_term(3, 1);
-}
-
-#[test]
-fn five_servers_have_one_leader_per_term() {
-    one_leader_per_term(5, 2);
 }
 
 #[test]

@@ -51,15 +51,20 @@ fn play(client: &Client, key: &str) {
 }
 
 #[test]
-fn a_third_party_client_works_with_every_node() {
+fn every_node_serves_memcached_clients() {
     let cluster = TestCluster::start(3);
-    cluster.wait_for_leader(PATIENCE);
-    let servers = cluster.running().into_iter().map(|name| (cluster.client_address(&name), name));
-    let nodes: Vec<_> = servers.chain([(cluster.lb_client(), "lb".to_owned())]).collect();
-    for (node, protocol) in nodes.iter().flat_map(|node| PROTOCOLS.map(|protocol| (node, protocol)))
-    {
-        let (address, name) = node;
-        let client = third_party(*address, protocol);
+    a_third_party_client_works_with_every_node(&cluster);
+    a_write_to_any_server_is_read_from_every_server(&cluster);
+    answers_are_those_of_memcached_on_leader_and_follower(&cluster);
+    a_named_write_takes_effect_once_wherever_it_is_sent(&cluster);
+    libmemcached_finds_nothing_wrong(&cluster);
+    a_gat_of_large_items_is_answered_by_every_node(&cluster);
+}
+
+fn a_third_party_client_works_with_every_node(cluster: &TestCluster) {
+    let nodes = cluster.nodes().into_iter().zip(["leader", "follower", "lb"]);
+    for ((address, name), protocol) in nodes.flat_map(|node| PROTOCOLS.map(|it| (node, it))) {
+        let client = third_party(address, protocol);
         let key = format!("key-{name}");
         play(&client, &key);
         let is_gone = || match client.get::<String>(&key) {
@@ -126,10 +131,7 @@ fn a_third_party_client_takes_no_failed_read_for_a_miss() {
 }
 
 /// The items do not fit into one answer of the leader to another node.
-#[test]
-fn a_gat_of_large_items_is_answered_by_every_node() {
-    let cluster = TestCluster::start(3);
-    cluster.wait_for_leader(PATIENCE);
+fn a_gat_of_large_items_is_answered_by_every_node(cluster: &TestCluster) {
     let value = "v".repeat(DEFAULT_MAX_VALUE_BYTES);
     let mut lb = Connection::open(cluster.lb_client()).unwrap();
     let keys: Vec<_> = (0..17).map(|number| format!("large-{number}")).collect();
@@ -152,9 +154,7 @@ fn a_gat_of_large_items_is_answered_by_every_node() {
     }
 }
 
-#[test]
-fn a_write_to_any_server_is_read_from_every_server() {
-    let cluster = TestCluster::start(3);
+fn a_write_to_any_server_is_read_from_every_server(cluster: &TestCluster) {
     for writer in cluster.running() {
         assert_eq!(cluster.connect(&writer).set("shared", &writer).unwrap(), "STORED");
         for reader in cluster.running() {
@@ -205,9 +205,7 @@ const TRANSCRIPT: &[(&str, &str)] = &[
     ("set q 0 0 1 noreply\r\n1\r\ndelete a noreply\r\nget q a\r\n", "VALUE q 0 1\r\n1\r\nEND"),
 ];
 
-#[test]
-fn answers_are_those_of_memcached_on_leader_and_follower() {
-    let cluster = TestCluster::start(3);
+fn answers_are_those_of_memcached_on_leader_and_follower(cluster: &TestCluster) {
     for name in cluster.running() {
         let mut connection = cluster.connect(&name);
         for (request, answer) in TRANSCRIPT {
@@ -235,9 +233,7 @@ fn answers_are_those_of_memcached_on_leader_and_follower() {
     }
 }
 
-#[test]
-fn a_named_write_takes_effect_once_wherever_it_is_sent() {
-    let cluster = TestCluster::start(3);
+fn a_named_write_takes_effect_once_wherever_it_is_sent(cluster: &TestCluster) {
     let leader = cluster.wait_for_leader(PATIENCE);
     let mut addresses: Vec<_> =
         cluster.running().iter().map(|name| cluster.client_address(name)).collect();
@@ -266,17 +262,12 @@ fn a_named_write_takes_effect_once_wherever_it_is_sent() {
 }
 
 /// libmemcached's own test of servers: 27 requests of each protocol.
-#[test]
-fn libmemcached_finds_nothing_wrong() {
+fn libmemcached_finds_nothing_wrong(cluster: &TestCluster) {
     // Of these two, only the second tells the version of their package.
     if !has(&["memccapable", "memcstat"], "the test of libmemcached-tools") {
         return;
     }
-    let cluster = TestCluster::start(3);
-    let leader = cluster.wait_for_leader(PATIENCE);
-    let follower = cluster.running().into_iter().find(|name| *name != leader).unwrap();
-    let servers = [leader, follower].map(|name| cluster.client_address(&name));
-    for address in servers.into_iter().chain([cluster.lb_client()]) {
+    for address in cluster.nodes() {
         let port = address.port().to_string();
         let run = Command::new("memccapable").args(["-h", "127.0.0.1", "-p", &port]).output();
         let run = run.unwrap();
