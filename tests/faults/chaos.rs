@@ -12,10 +12,12 @@
 //! Faults last from 60 ms to 3.5 s and overlap. All are taken back, except a lost disk. Until all
 //! servers vote again, no other disk is lost and no server removed.
 //!
-//! Meanwhile, clients of every node send pipelined reads and writes, and note every request with
-//! its time. In the end all faults stop. Within seconds every node must store a value, and every
-//! server must vote. Then:
+//! Meanwhile, clients of every node send pipelined reads and writes to shared keys, in both
+//! protocols, and note every request with its time. The [workload](crate::workload) runs beside them.
+//! In the end all faults stop. Within seconds every node must store a value, and every server must
+//! vote. Then:
 //!
+//! - Every server holds exactly what the workload was told.
 //! - The history of each key is linearizable. After `outcome unknown` or a broken connection, a
 //!   write may take effect once, at any later time, or never. After `not executed` it must not.
 //! - No two increments of a counter got the same number, and a later one never got a lower number.
@@ -31,34 +33,30 @@
 //! As root, each node has a network namespace of its own, so that the network can be cut in any
 //! way. Otherwise the test leaves out that part, and says so.
 //!
-//! `STORE_CHAOS_SECONDS=600 STORE_CHAOS_SERVERS=5 STORE_CHAOS_SEED=7 cargo test --test faults
-//! chaos:: -- --nocapture` plays longer.
-
-use crate::nemesis;
+//! `STORE_CHAOS_SECONDS=600 STORE_CHAOS_SERVERS=5 STORE_CHAOS_SEED=7` plays longer.
+//! `STORE_CHAOS_OPTIONS='--reads lease --dead-after 2s'` gives the servers further options.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use nemesis::Nemesis;
-use nemesis::arena::{Arena, Topology};
-use nemesis::clients::{COUNTERS, Clients, Target};
-use nemesis::dice::Dice;
-use nemesis::history::{History, Op};
-use nemesis::log::Log;
-use nemesis::stalls::Stalls;
-use nemesis::verdict;
 use support::cluster::PATIENCE;
 use support::eventually;
 use support::memcached::Connection;
 use support::network::Network;
-use support::places::alone;
+use support::places::undisturbed;
+
+use crate::nemesis::Nemesis;
+use crate::nemesis::arena::{Arena, Life, Node, Topology};
+use crate::nemesis::clients::{COUNTERS, Clients, Target};
+use crate::nemesis::history::{History, Op};
+use crate::nemesis::log::Log;
+use crate::nemesis::stalls::Stalls;
+use crate::nemesis::verdict;
+use crate::options::{FREQUENT_CHECKPOINTS, variable};
+use crate::workload::Workload;
 
 /// Clients of each load balancer; a server has one.
 const CLIENTS_OF_LB: usize = 2;
-
-fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |value| value.parse().unwrap())
-}
 
 /// The parameters of a run.
 #[derive(Debug)]
@@ -70,20 +68,15 @@ struct Run {
 
 impl Run {
     fn from_environment() -> Run {
-        let seed = setting("STORE_CHAOS_SEED", 1);
-        // Small checkpoints, so that those who come back are sent some.
-        let mut dice = Dice::new(seed);
-        let dead_after = dice.pick(&["2s", "5s", "30s"]).unwrap();
-        let reads = dice.pick(&["index", "lease"]).unwrap();
+        let options = variable("STORE_CHAOS_OPTIONS", String::new());
         Run {
-            seed,
-            length: Duration::from_secs(setting("STORE_CHAOS_SECONDS", 15)),
+            seed: variable("STORE_CHAOS_SEED", 1),
+            length: Duration::from_secs(variable("STORE_CHAOS_SECONDS", 20)),
             topology: Topology {
-                lbs: setting("STORE_CHAOS_LBS", 2) as usize,
-                servers: setting("STORE_CHAOS_SERVERS", 3) as usize,
-                options: format!(
-                    "--dead-after {dead_after} --reads {reads} --checkpoint-after 256k"
-                ),
+                lbs: variable("STORE_CHAOS_LBS", 2),
+                servers: variable("STORE_CHAOS_SERVERS", 3),
+                // So servers that come back are sent snapshots.
+                options: format!("{FREQUENT_CHECKPOINTS} {options}"),
             },
         }
     }
@@ -122,11 +115,8 @@ fn targets(arena: &Arena) -> Vec<Target> {
     targets
 }
 
-/// Plays, and waits until the cluster has recovered. Returns the history and all problems.
-fn play(run: &Run, arena: &mut Arena, log: &mut Log, history: &Arc<History>) -> Vec<Op> {
-    let targets = targets(arena);
-    let stalls = Stalls::watch(history);
-    let clients = Clients::start(history, &targets, run.seed);
+/// Injects the faults, and waits until the cluster has recovered.
+fn break_and_heal(run: &Run, arena: &mut Arena, log: &mut Log) {
     Nemesis::new(arena, log, run.seed).play(run.length);
     match verdict::wait_for_service(arena, log) {
         Ok(took) => log.note(&format!("every node serves again after {took:?}")),
@@ -135,6 +125,31 @@ fn play(run: &Run, arena: &mut Arena, log: &mut Log, history: &Arc<History>) -> 
     match verdict::wait_until_whole(arena, log) {
         Ok(took) => log.note(&format!("every server votes again after {took:?}")),
         Err(why) => log.wrong(&why),
+    }
+}
+
+/// Plays the faults under the workload, and checks it at every server.
+fn play_workload(run: &Run, arena: &mut Arena, log: &mut Log) -> Result<(), String> {
+    let nodes: Vec<_> = arena.nodes[..arena.spare()].iter().map(Node::client_address).collect();
+    let mut workload = Workload::start(&nodes);
+    // Each writer adds a round after the faults.
+    let without_faults = workload.rounds() + nodes.len();
+    workload.during(|| break_and_heal(run, arena, log))?;
+    println!("{workload}");
+    if workload.rounds() == without_faults {
+        return Err("a kind of write was never acknowledged between the faults".to_owned());
+    }
+    let servers = arena.servers(Life::Runs).into_iter();
+    workload.check(&Vec::from_iter(servers.map(|number| arena.nodes[number].client_address())))
+}
+
+/// Plays the whole run. Returns the history, and notes all problems in the log.
+fn play(run: &Run, arena: &mut Arena, log: &mut Log, history: &Arc<History>) -> Vec<Op> {
+    let targets = targets(arena);
+    let stalls = Stalls::watch(history);
+    let clients = Clients::start(history, &targets, run.seed);
+    if let Err(why) = play_workload(run, arena, log) {
+        log.wrong(&why);
     }
     clients.finish();
     log.stalled(&stalls.finish());
@@ -156,7 +171,7 @@ fn play(run: &Run, arena: &mut Arena, log: &mut Log, history: &Arc<History>) -> 
 
 #[test]
 fn nothing_that_clients_were_told_is_untrue() {
-    let _alone = alone();
+    let _machine = undisturbed();
     let run = Run::from_environment();
     println!("{run:?}");
     let mut arena = start(&run);

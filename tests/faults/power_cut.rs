@@ -3,11 +3,10 @@
 //! `journal.c` records what the commands of a story and their nodes do to their files. From that,
 //! the test builds the disk as a power cut at one moment could leave it: everything that was
 //! synced, and any part of the rest. On that disk, `store up` must bring back a cluster that
-//! serves every value acknowledged before that moment.
+//! holds exactly what the [workload](crate::workload) was told until that moment.
 //!
-//! `STORE_POWER_CUTS=500 cargo test --test faults power_cut:: -- --nocapture` tries more
-//! moments of each story, `STORE_POWER_CUTS=all` all of them. `STORE_POWER_CUT_SEED` chooses
-//! others.
+//! `STORE_POWER_CUTS=500` tries more moments of each story, `STORE_POWER_CUTS=all` all of them.
+//! `STORE_POWER_CUT_SEED` chooses others.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -21,11 +20,11 @@ use support::journal::Journal;
 use support::memcached::Connection;
 use support::process::{Finished, run, store_program};
 
-/// Moments of each story that are looked at, unless told otherwise.
-const CUTS: usize = 16;
+use crate::options::variable;
+use crate::workload::{Ledger, ROUNDS_FOR_ALL_COMMANDS, Writer};
 
-/// Values that are set between two commands.
-const SETS: u64 = 5;
+/// Moments of each story that are looked at, unless told otherwise.
+const CUTS: usize = 20;
 
 /// A backup, and one of the values in it.
 const BACKUP: &str = "tests/golden_folders/v1/backup";
@@ -35,13 +34,40 @@ const RESTORED: (&str, &str) = ("count", "13");
 struct Story {
     home: Background,
     journal: Journal,
-    acknowledged: u64,
+    writer: Writer,
+    /// What the writer knew at each note of the journal.
+    ledgers: Vec<Ledger>,
+}
+
+/// A story that has ended.
+struct Recording {
+    journal: Vec<Op>,
+    ledgers: Vec<Ledger>,
+    lb: SocketAddr,
+}
+
+impl Recording {
+    /// Each operation, with what the writer knew then.
+    fn replay(&self) -> impl Iterator<Item = (&Op, &Ledger)> {
+        let mut note = 0;
+        self.journal.iter().map(move |op| {
+            if let Op::Note(number) = op {
+                note = *number as usize;
+            }
+            (op, &self.ledgers[note])
+        })
+    }
 }
 
 impl Story {
     fn begin() -> Story {
         let home = Background::new();
-        Story { journal: Journal::of(home.cwd()), home, acknowledged: 0 }
+        Story {
+            journal: Journal::of(home.cwd()),
+            writer: Writer::new(home.lb),
+            ledgers: vec![Ledger::default()],
+            home,
+        }
     }
 
     /// A command whose doing is written down.
@@ -53,23 +79,19 @@ impl Story {
         run(&prefix[0], self.home.cwd(), &words).expect(0)
     }
 
-    fn set_some(&mut self) {
-        let mut lb = Connection::open(self.home.lb).unwrap();
-        for _ in 0..SETS {
-            let number = self.acknowledged;
-            assert_eq!(lb.set(&key(number), &value(number)).unwrap(), "STORED");
-            self.journal.note(number);
-            self.acknowledged += 1;
+    fn write_rounds(&mut self, rounds: usize) {
+        let mut note = |ledger: &Ledger| {
+            self.journal.note(self.ledgers.len() as u64);
+            self.ledgers.push(ledger.clone());
+        };
+        for _ in 0..rounds {
+            self.writer.write_round(&mut note).unwrap();
         }
     }
-}
 
-fn key(number: u64) -> String {
-    format!("key-{number}")
-}
-
-fn value(number: u64) -> String {
-    format!("value {number}")
+    fn end(self) -> Recording {
+        Recording { journal: self.journal.read(), ledgers: self.ledgers, lb: self.home.lb }
+    }
 }
 
 /// A moment at which the power fails.
@@ -78,37 +100,42 @@ struct Cut {
     behind: String,
     choice: Choice,
     image: Image,
-    /// How many values were acknowledged before.
-    acknowledged: u64,
+    ledger: Ledger,
 }
 
-/// Moments at which the durable state changes: before each sync, and after each rename. A sample of
-/// `wanted`, spread over all of them.
-fn moments(journal: &[Op], wanted: usize, random: &mut SmallRng) -> BTreeSet<usize> {
-    let is_moment = |at: &usize| {
-        let next = journal.get(at + 1);
-        matches!(journal[*at], Op::Rename(..))
-            || matches!(next, None | Some(Op::Sync(_) | Op::SyncDir(_)))
-    };
-    let all: Vec<_> = (0..journal.len()).filter(is_moment).collect();
-    let parts = wanted.min(all.len());
-    let part = |number: usize| number * all.len() / parts;
-    let chosen: BTreeSet<_> =
-        (0..parts).map(|number| all[random.random_range(part(number)..part(number + 1))]).collect();
-    println!("{} operations, {} moments, {} looked at", journal.len(), all.len(), chosen.len());
+/// A sample of the moments at which the durable state changes: before a sync, and after a rename.
+/// Small writes have most of them, so the commands and the series get shares of their own.
+fn moments(recording: &Recording, wanted: usize, random: &mut SmallRng) -> BTreeSet<usize> {
+    let [mut in_commands, mut in_series, mut in_writes] = [const { Vec::new() }; 3];
+    for (at, (op, ledger)) in recording.replay().enumerate() {
+        let next = recording.journal.get(at + 1);
+        if matches!(op, Op::Rename(..)) || matches!(next, None | Some(Op::Sync(_) | Op::SyncDir(_)))
+        {
+            match ledger.is_writing() {
+                true if ledger.is_writing_series() => in_series.push(at),
+                true => in_writes.push(at),
+                false => in_commands.push(at),
+            }
+        }
+    }
+    let mut chosen = BTreeSet::new();
+    for (all, fifths) in [(in_commands, 3), (in_series, 1), (in_writes, 1)] {
+        assert!(!all.is_empty(), "the journal has missed the syncs");
+        let parts = (wanted.div_ceil(5) * fifths).min(all.len());
+        let start = |part: usize| part * all.len() / parts;
+        chosen
+            .extend((0..parts).map(|part| all[random.random_range(start(part)..start(part + 1))]));
+        println!("{parts} of {} moments", all.len());
+    }
     chosen
 }
 
 /// Each moment with one of the states that a power cut may leave there.
-fn cuts(journal: &[Op], wanted: usize, mut random: SmallRng) -> impl Iterator<Item = Cut> {
-    let chosen = moments(journal, wanted, &mut random);
+fn cuts(recording: &Recording, wanted: usize, mut random: SmallRng) -> impl Iterator<Item = Cut> {
+    let chosen = moments(recording, wanted, &mut random);
     let mut disk = Disk::default();
-    let mut acknowledged = 0;
-    journal.iter().enumerate().filter_map(move |(at, op)| {
+    recording.replay().enumerate().filter_map(move |(at, (op, ledger))| {
         disk.apply(op);
-        if let Op::Note(number) = op {
-            acknowledged = number + 1;
-        }
         if !chosen.contains(&at) {
             return None;
         }
@@ -120,36 +147,26 @@ fn cuts(journal: &[Op], wanted: usize, mut random: SmallRng) -> impl Iterator<It
         let choice = choices[random.random_range(0..choices.len())];
         let mut behind = format!("{at}: {op:?}");
         behind.truncate(100);
-        Some(Cut { behind, choice, image: disk.image(choice), acknowledged })
+        Some(Cut { behind, choice, image: disk.image(choice), ledger: ledger.clone() })
     })
 }
 
 /// Plays what follows on a power cut, at moments of the whole journal.
-fn check(journal: &[Op], lb: SocketAddr, recover: impl Fn(&Background) -> Result<(), String>) {
-    let number = |name| std::env::var(name).ok();
-    let wanted = number("STORE_POWER_CUTS").map_or(CUTS, |n| n.parse().unwrap_or(usize::MAX));
-    let seed = number("STORE_POWER_CUT_SEED").map_or(1, |seed| seed.parse().unwrap());
-    for cut in cuts(journal, wanted, SmallRng::seed_from_u64(seed)) {
+fn check(recording: &Recording, recover: impl Fn(&Background) -> Result<(), String>) {
+    let wanted = match std::env::var("STORE_POWER_CUTS").as_deref() {
+        Ok("all") => usize::MAX,
+        _ => variable("STORE_POWER_CUTS", CUTS),
+    };
+    let random = SmallRng::seed_from_u64(variable("STORE_POWER_CUT_SEED", 1));
+    for mut cut in cuts(recording, wanted, random) {
         let home = Background::new();
         cut.image.write(home.cwd());
-        let found = recover(&home).and_then(|()| has_all(lb, cut.acknowledged));
+        let found = recover(&home).and_then(|()| cut.ledger.check(&[recording.lb]));
         // In the loop, so that what the nodes say of themselves is printed.
         found.unwrap_or_else(|why| {
             panic!("power cut behind operation {}, {:?}: {why}", cut.behind, cut.choice)
         });
     }
-}
-
-/// Whether the cluster has every value that was acknowledged.
-fn has_all(lb: SocketAddr, acknowledged: u64) -> Result<(), String> {
-    let mut connection = Connection::open(lb).map_err(|error| error.to_string())?;
-    for number in 0..acknowledged {
-        let found = connection.get(&key(number)).map_err(|error| error.to_string())?;
-        if found.as_deref() != Some(&value(number)) {
-            return Err(format!("{} is {found:?} and was acknowledged", key(number)));
-        }
-    }
-    Ok(())
 }
 
 fn done(finished: &Finished) -> Result<(), String> {
@@ -164,17 +181,16 @@ fn a_cluster_comes_back_from_a_power_cut_at_any_moment() {
     let mut story = Story::begin();
     let up = format!("up --ip {}", story.home.lb.ip());
     story.store(&up);
-    story.set_some();
+    story.write_rounds(1);
     story.store("addsrv");
-    story.set_some();
+    story.write_rounds(1);
     story.store("backup everything");
     story.store("addlb --name lb-2 --cport 5004 --sport 5003");
     story.store("down");
     story.store("up");
-    story.set_some();
-    let (journal, lb) = (story.journal.read(), story.home.lb);
-    drop(story);
-    check(&journal, lb, |home| {
+    story.write_rounds(ROUNDS_FOR_ALL_COMMANDS - 2);
+    let recording = story.end();
+    check(&recording, |home| {
         // A backup is whole or not there.
         if home.cwd().join("everything").exists() {
             done(&home.store("verify everything"))?;
@@ -194,10 +210,9 @@ fn a_restore_that_a_power_cut_ends_is_done_again() {
     let up = format!("up --ip {}", story.home.lb.ip());
     story.store(&restore);
     story.store(&up);
-    story.set_some();
-    let (journal, lb) = (story.journal.read(), story.home.lb);
-    drop(story);
-    check(&journal, lb, |home| {
+    story.write_rounds(1);
+    let recording = story.end();
+    check(&recording, |home| {
         // A completed restore is not repeated.
         let restored = home.home().join("srv-1").exists();
         let again = home.store(&restore);
@@ -205,7 +220,7 @@ fn a_restore_that_a_power_cut_ends_is_done_again() {
             done(&again)?;
         }
         done(&home.store(&up))?;
-        let mut connection = Connection::open(lb).map_err(|error| error.to_string())?;
+        let mut connection = Connection::open(recording.lb).map_err(|error| error.to_string())?;
         match connection.get(RESTORED.0).map_err(|error| error.to_string())? {
             Some(value) if value == RESTORED.1 => Ok(()),
             other => Err(format!("{} is {other:?} and was in the backup", RESTORED.0)),

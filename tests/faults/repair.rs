@@ -1,6 +1,7 @@
 //! Servers that have lost their log or their identity join as new ones, and set aside what is
 //! left. `addsrv` says what a start repairs. No empty or torn file in a node's folder keeps `up`
-//! from bringing the cluster back.
+//! from bringing the cluster back. A repaired server holds all writes of the
+//! [workload](crate::workload).
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -8,7 +9,10 @@ use std::path::{Path, PathBuf};
 
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
+use support::memcached::Connection;
 use support::{eventually, wait_for_log};
+
+use crate::workload::Workload;
 
 fn follower(cluster: &TestCluster) -> String {
     let leader = cluster.wait_for_leader(PATIENCE);
@@ -25,19 +29,23 @@ fn joins_as_a_new_server(spoil: impl Fn(&std::path::Path)) {
     let mut cluster = TestCluster::start(3);
     let name = follower(&cluster);
     let id = stat(&cluster, &name, "raft_id").unwrap();
-    cluster.client("set key value").expect(0);
-    cluster.kill9(&name);
     let home = cluster.home().join(&name);
-    spoil(&home);
-    cluster.start_server(&name);
-    eventually("it is a voter again", PATIENCE, || {
-        match stat(&cluster, &name, "raft_role")?.as_str() {
-            "follower" | "leader" => Ok(()),
-            other => Err(other.to_owned()),
-        }
-    });
+    let nodes = [cluster.client_address(&name), cluster.lb_client()];
+    let mut workload = Workload::start(&nodes);
+    let repair = || {
+        cluster.kill9(&name);
+        spoil(&home);
+        cluster.start_server(&name);
+        eventually("it is a voter again", PATIENCE, || {
+            match stat(&cluster, &name, "raft_role")?.as_str() {
+                "follower" | "leader" => Ok(()),
+                other => Err(other.to_owned()),
+            }
+        });
+    };
+    workload.during(repair).unwrap();
     assert_ne!(stat(&cluster, &name, "raft_id").unwrap(), id, "it has another id");
-    assert_eq!(cluster.connect(&name).get("key").unwrap().as_deref(), Some("value"));
+    workload.check(&nodes).unwrap();
     assert!(home.join("damaged-1").is_dir(), "what was left is set aside");
     wait_for_log(&home, &["joins as a new server"]);
 }
@@ -56,13 +64,26 @@ fn a_server_without_its_identity_joins_as_a_new_one() {
     });
 }
 
+/// Writes a round, and checks the data of all three servers.
+#[track_caller]
+fn write_and_check(workload: &mut Workload, home: &Background) {
+    workload.write_round().unwrap();
+    let servers = eventually("all servers are in rotation", PATIENCE, || {
+        let servers = Connection::open(home.lb).unwrap().servers().unwrap();
+        if servers.len() == 3 { Ok(servers) } else { Err(format!("{servers:?}")) }
+    });
+    workload.check(&servers).unwrap();
+}
+
 #[test]
 fn a_command_that_starts_a_damaged_server_says_what_becomes_of_it() {
     let home = Background::new();
     home.up(3);
+    let mut workload = Workload::start(&[home.lb]);
     home.store("stop srv-2").expect(0);
     std::fs::remove_file(home.home().join("srv-2/keystore-file")).unwrap();
     home.store("addsrv --name srv-2").expect(0).says("repairs its files").says("keystore-file");
+    write_and_check(&mut workload, &home);
 }
 
 /// The files in `dir`, named from there.
@@ -92,7 +113,7 @@ fn cut(path: &Path, parts: usize) {
 fn no_empty_or_torn_file_keeps_up_from_bringing_the_cluster_back() {
     let home = Background::new();
     home.up(3);
-    home.client("set key value").expect(0);
+    let mut workload = Workload::start(&[home.lb]);
     home.store("down").expect(0);
     let [lb, one, other] = ["lb-1", "srv-1", "srv-2"].map(|name| home.home().join(name));
     let (of_lb, of_server) = (files(&lb), files(&one));
@@ -106,7 +127,7 @@ fn no_empty_or_torn_file_keeps_up_from_bringing_the_cluster_back() {
         }
         cut(&of_lb, if round < of_server.len() / 2 { 2 } else { 0 });
         home.store("up").expect(0);
-        home.client("get key").expect(0).says("value");
+        write_and_check(&mut workload, &home);
         home.store("down").expect(0);
     }
 }

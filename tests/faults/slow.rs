@@ -68,7 +68,7 @@ fn a_leader_whose_disk_hangs_hands_over_and_is_named() {
 
 /// Each sync of the leader takes this long from now on.
 fn slow_disk(sync_ms: i32) {
-    let trio = Trio::start_with_errors();
+    let trio = Trio::start_with_errors("");
     let stats = |number: usize| {
         let stats = Connection::open(trio.addresses()[number]).and_then(|mut open| open.stats());
         stats.unwrap()

@@ -6,13 +6,16 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 
 use nix::sys::signal::Signal;
-use tempfile::TempDir;
-
-use super::log::Log;
 use support::memcached::Connection;
 use support::network::Network;
 use support::ports::free_port;
 use support::process::{Process, signal};
+use tempfile::TempDir;
+
+use super::log::Log;
+
+/// The default of a machine with four cores. On one with two, a node would have no workers.
+const THREADS: usize = 3;
 
 /// The nodes of a cluster.
 #[derive(Clone, Debug)]
@@ -174,13 +177,11 @@ impl Arena {
         };
         let line = format!(
             "{command} --foreground --announce --dir {home} --name {name} --cip {ip} --sip {ip} \
-             --cport {client} --sport {peer}"
+             --cport {client} --sport {peer} --threads {THREADS}"
         );
         let words: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
         let log = self.dir.path().join("logs").join(name);
-        let mut prefix = node.prefix.clone();
-        prefix.extend(["env", "STORE_WORKERS_ONLY=1"].map(str::to_owned));
-        let process = Process::start_as(name, &prefix, &words, &log);
+        let process = Process::start_as(name, &node.prefix, &words, &log);
         let node = &mut self.nodes[number];
         (node.life, node.process) = (Life::Runs, Some(process));
         node.is_ending = false;

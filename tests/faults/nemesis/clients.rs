@@ -1,5 +1,5 @@
-//! Clients that send requests all the time. Each has a connection of its own to one node, and notes
-//! its requests and the answers.
+//! Clients that send requests all the time. Each has a pool of connections to one node, in both
+//! protocols, and notes its requests and the answers.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,12 +10,16 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::dice::Dice;
-use super::history::{Action, Answer, History, Op};
-use support::memcached::Connection;
+use super::history::{Action, Answer, History, Op, Protocol};
+use super::protocols::Connection;
 
 /// Keys are used for this long, then replaced. So the history of each key is short enough for the
 /// search, but longer than most faults.
 const GENERATION: Duration = Duration::from_secs(8);
+
+/// The connections of a client. A node keeps its first four on the thread of its loop, and gives the
+/// others to its workers.
+const POOL: usize = 8;
 
 /// Most requests that are sent at once.
 const PIPELINE: u64 = 4;
@@ -86,32 +90,39 @@ struct Client {
 
 impl Client {
     fn run(&mut self, stop: &AtomicBool) {
-        let mut connection = None;
+        let mut pool = Vec::new();
         while !stop.load(Ordering::Relaxed) {
-            let open = connection.take().map_or_else(|| Connection::open(self.target.address), Ok);
+            if pool.is_empty() {
+                pool = self.connect().unwrap_or_default();
+            }
             // Requests that could not be sent are not in the history.
-            if let Ok(mut open) = open
-                && self.batch(&mut open)
+            if let Some(connection) = pool.get_mut(self.dice.below(POOL as u64) as usize)
+                && !self.batch(connection)
             {
-                connection = Some(open);
+                pool.clear();
             }
             std::thread::sleep(Duration::from_micros(self.dice.below(PAUSE_US)));
         }
+    }
+
+    fn connect(&self) -> io::Result<Vec<Connection>> {
+        let protocols = [Protocol::Memcached, Protocol::Redis].into_iter().cycle().take(POOL);
+        protocols.map(|protocol| Connection::open(self.target.address, protocol)).collect()
     }
 
     /// Asks for some things at once; false: the connection is of no use any more.
     fn batch(&mut self, connection: &mut Connection) -> bool {
         let count = if self.dice.one_in(4) { 1 + self.dice.below(PIPELINE) } else { 1 };
         let asked: Vec<_> = (0..count).map(|_| self.choose()).collect();
-        let line: String = asked.iter().map(|(key, action)| encode(key, action)).collect();
+        let protocol = connection.protocol();
         self.batches += 1;
         let call = self.history.now();
-        let mut broken = connection.send(line).err().map(|error| error.to_string());
+        let mut broken = connection.send(&asked).err().map(|error| error.to_string());
         let mut ops = Vec::with_capacity(asked.len());
         for (key, action) in asked {
             let answer = match &broken {
                 Some(why) => Answer::Unknown(why.clone()),
-                None => read_answer(connection, &key, &action).unwrap_or_else(|error| {
+                None => connection.read_answer(&key, &action).unwrap_or_else(|error| {
                     broken = Some(error.to_string());
                     Answer::Unknown(error.to_string())
                 }),
@@ -120,7 +131,7 @@ impl Client {
                 self.tokens.insert(key.clone(), (value.clone(), *token));
             }
             let (client, batch, ret) = (self.number, self.batches, self.history.now());
-            ops.push(Op { client, batch, key, action, call, ret, answer });
+            ops.push(Op { client, batch, protocol, key, action, call, ret, answer });
         }
         self.history.add(ops);
         broken.is_none()
@@ -174,76 +185,4 @@ impl Client {
 /// Whether a key is written once, with its own name.
 pub(crate) fn is_written_once(key: &str) -> bool {
     key.starts_with('o')
-}
-
-fn encode(key: &str, action: &Action) -> String {
-    let store = |verb: &str, value: &str, token: &str| {
-        format!("{verb} {key} 0 0 {}{token}\r\n{value}\r\n", value.len())
-    };
-    match action {
-        Action::Get => format!("get {key}\r\n"),
-        Action::Gets => format!("gets {key}\r\n"),
-        Action::Set(value) => store("set", value, ""),
-        Action::Add(value) => store("add", value, ""),
-        Action::Append(value) => store("append", value, ""),
-        Action::Cas { value, token, .. } => store("cas", value, &format!(" {token}")),
-        Action::Delete => format!("delete {key}\r\n"),
-        Action::Incr(delta) => format!("incr {key} {delta}\r\n"),
-    }
-}
-
-fn error(line: String) -> Answer {
-    match line.as_str() {
-        "CLIENT_ERROR cannot increment or decrement non-numeric value" => Answer::NotANumber,
-        text if text.ends_with(", not executed") => Answer::NotExecuted(line),
-        text if text.ends_with(", outcome unknown") => Answer::Unknown(line),
-        _ => Answer::Unexpected(line),
-    }
-}
-
-/// Reads one answer.
-pub(crate) fn read_answer(
-    connection: &mut Connection,
-    key: &str,
-    action: &Action,
-) -> io::Result<Answer> {
-    let line = connection.line()?;
-    if action.is_read() {
-        return read_value(connection, line, key, action);
-    }
-    Ok(match line.as_str() {
-        "STORED" => Answer::Stored,
-        "NOT_STORED" => Answer::NotStored,
-        "EXISTS" => Answer::Exists,
-        "NOT_FOUND" => Answer::NotFound,
-        "DELETED" => Answer::Deleted,
-        text => match text.parse() {
-            Ok(number) => Answer::Number(number),
-            Err(_) => error(line),
-        },
-    })
-}
-
-fn read_value(
-    connection: &mut Connection,
-    line: String,
-    key: &str,
-    action: &Action,
-) -> io::Result<Answer> {
-    let words: Vec<_> = line.split(' ').collect();
-    match words.as_slice() {
-        ["END"] => Ok(Answer::Value(None)),
-        ["VALUE", name, "0", length, token @ ..] if *name == key => {
-            let value = connection.line()?;
-            let end = connection.line()?;
-            let token = token.first().and_then(|token| token.parse().ok());
-            match (end.as_str(), action, token) {
-                _ if length.parse() != Ok(value.len()) => Ok(Answer::Unexpected(line)),
-                ("END", Action::Get, None) => Ok(Answer::Value(Some(value))),
-                ("END", Action::Gets, Some(token)) => Ok(Answer::Token(value, token)),
-                _ => Ok(Answer::Unexpected(end)),
-            }
-        }
-        _ => Ok(error(line)),
-    }
 }

@@ -64,12 +64,19 @@ impl Answer {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Protocol {
+    Memcached,
+    Redis,
+}
+
 /// One request.
 #[derive(Clone, Debug)]
 pub(crate) struct Op {
     pub(crate) client: usize,
     /// Requests that were sent together have the same number.
     pub(crate) batch: u64,
+    pub(crate) protocol: Protocol,
     pub(crate) key: String,
     pub(crate) action: Action,
     pub(crate) call: Moment,
@@ -82,11 +89,12 @@ impl fmt::Display for Op {
         let millis = |moment: Moment| moment as f64 / 1e6;
         write!(
             f,
-            "{:>11.3} to {:>11.3} ms  client {:<2} batch {:<6} {}: {:?} -> {:?}",
+            "{:>11.3} to {:>11.3} ms  client {:<2} batch {:<6} {:?} {}: {:?} -> {:?}",
             millis(self.call),
             millis(self.ret),
             self.client,
             self.batch,
+            self.protocol,
             self.key,
             self.action,
             self.answer

@@ -13,6 +13,7 @@ pub(crate) mod log;
 pub(crate) mod model;
 mod model_tests;
 mod orders;
+mod protocols;
 pub(crate) mod stalls;
 pub(crate) mod verdict;
 

@@ -35,7 +35,6 @@ impl<'a> Key<'a> {
 
 /// The answer of the store to `action` if a key has the value `old`, and the new value. A cas token
 /// stands for the value that was read with it, because values of such keys are unique.
-/// of a key that cas is used on is ever written twice.
 fn step(old: Option<&str>, action: &Action) -> (Answer, Option<String>) {
     let keep = || old.map(str::to_owned);
     match (action, old) {

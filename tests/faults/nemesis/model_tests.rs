@@ -1,6 +1,6 @@
 //! The checks against histories that are known to be good or bad.
 
-use super::history::{Action, Answer, Op};
+use super::history::{Action, Answer, Op, Protocol};
 use super::model::{check, check_counter};
 
 /// On one key: what, from when, until when, what was answered.
@@ -8,6 +8,7 @@ fn history(ops: Vec<(Action, u64, u64, Answer)>) -> Vec<Op> {
     let op = |(number, (action, call, ret, answer)): (usize, _)| Op {
         client: number,
         batch: number as u64,
+        protocol: Protocol::Memcached,
         key: "k".to_owned(),
         action,
         call,

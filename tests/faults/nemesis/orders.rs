@@ -5,10 +5,11 @@ use std::io::Read;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use support::process::store_program;
+
 use super::arena::{Arena, Life};
 use super::dice::Dice;
 use super::log::Log;
-use support::process::store_program;
 
 /// A command ends by itself before that.
 const COMMAND: Duration = Duration::from_secs(10);

@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::arena::{Arena, Life};
-use super::clients::{COUNTERS, Target, is_written_once, read_answer};
-use super::history::{Action, Answer, History, Op};
-use super::log::{Fault, Log, STALL};
-use super::model::{check, check_counter};
 use support::cluster::PATIENCE;
 use support::memcached::Connection;
 use support::process::{run, store_program};
-use support::{bound, settled};
+use support::settled;
+
+use super::arena::{Arena, Life};
+use super::clients::{COUNTERS, Target, is_written_once};
+use super::history::{Action, Answer, History, Op, Protocol};
+use super::log::{Fault, Log, STALL};
+use super::model::{check, check_counter};
+use super::protocols::memcached::read_answer;
 
 /// Within which everybody serves again once everything is healed.
 const HEALED: Duration = Duration::from_secs(5);
@@ -39,7 +41,6 @@ fn start_ended(arena: &mut Arena, log: &mut Log) {
 /// Waits until every node stores again; how long it took.
 pub(crate) fn wait_for_service(arena: &mut Arena, log: &mut Log) -> Result<Duration, String> {
     let healed = Instant::now();
-    let within = bound(HEALED);
     for number in 0..arena.nodes.len() {
         while arena.nodes[number].is_there() {
             start_ended(arena, log);
@@ -48,9 +49,9 @@ pub(crate) fn wait_for_service(arena: &mut Arena, log: &mut Log) -> Result<Durat
                 .and_then(|mut connection| connection.set("service", &node.name));
             match stored {
                 Ok(answer) if answer == "STORED" => break,
-                other if healed.elapsed() > within => {
+                other if healed.elapsed() > HEALED => {
                     let name = &node.name;
-                    return Err(format!("{name} does not store {within:?} after: {other:?}"));
+                    return Err(format!("{name} does not store {HEALED:?} after: {other:?}"));
                 }
                 _ => std::thread::sleep(Duration::from_millis(10)),
             }
@@ -117,10 +118,10 @@ fn differences(arena: &Arena, servers: &[usize], printed: &[String]) -> String {
         let lines = |of: &str| -> Vec<String> { of.lines().map(str::to_owned).collect() };
         let (first, other) = (lines(&printed[0]), lines(other));
         for line in first.iter().filter(|line| !other.contains(line)).take(5) {
-            text.push_str(&format!("{} has, {} has not: {line}\n", name(0), name(place)));
+            text.push_str(&format!("{} has, {} has not: {line:.200}\n", name(0), name(place)));
         }
         for line in other.iter().filter(|line| !first.contains(line)).take(5) {
-            text.push_str(&format!("{} has, {} has not: {line}\n", name(place), name(0)));
+            text.push_str(&format!("{} has, {} has not: {line:.200}\n", name(place), name(0)));
         }
     }
     text
@@ -146,7 +147,8 @@ pub(crate) fn read_everything(arena: &Arena, history: &History, ops: &[Op]) -> R
                 }
                 let (client, batch, key) = (1000 + number, batch as u64, (*key).to_owned());
                 let ret = history.now();
-                Ok(Op { client, batch, key, action: Action::Get, call, ret, answer })
+                let protocol = Protocol::Memcached;
+                Ok(Op { client, batch, protocol, key, action: Action::Get, call, ret, answer })
             });
             history.add(read.collect::<Result<_, _>>()?);
         }
@@ -157,6 +159,11 @@ pub(crate) fn read_everything(arena: &Arena, history: &History, ops: &[Op]) -> R
 /// Every check of what clients were told; what is wrong.
 pub(crate) fn judge(ops: &[Op]) -> Vec<String> {
     let mut wrong = Vec::new();
+    for protocol in [Protocol::Memcached, Protocol::Redis] {
+        if !ops.iter().any(|op| op.protocol == protocol && op.answer == Answer::Stored) {
+            wrong.push(format!("no write by {protocol:?} was acknowledged"));
+        }
+    }
     for counter in COUNTERS {
         let of: Vec<_> = ops.iter().filter(|op| op.key == counter).collect();
         let last = of.iter().rev().find_map(|op| match &op.answer {
@@ -171,9 +178,9 @@ pub(crate) fn judge(ops: &[Op]) -> Vec<String> {
         }
     }
     // Those of a counter are too many to be searched, and are checked.
-    let (searched, _): (Vec<Op>, Vec<Op>) =
-        ops.iter().cloned().partition(|op| !COUNTERS.contains(&op.key.as_str()));
-    for op in searched.iter().filter(|op| matches!(op.answer, Answer::Unexpected(_))) {
+    let is_searched = |op: &&Op| !COUNTERS.contains(&op.key.as_str());
+    let searched: Vec<_> = ops.iter().filter(is_searched).cloned().collect();
+    for op in ops.iter().filter(|op| matches!(op.answer, Answer::Unexpected(_))) {
         wrong.push(format!("not what is promised:\n{op}"));
     }
     match check(&searched) {

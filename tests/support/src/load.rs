@@ -39,24 +39,6 @@ impl Load {
         Load::start_with(writers, keys, move || Connection::open(address))
     }
 
-    /// Starts one that writes a large value again and again, and remembers nothing.
-    pub fn bulk(address: SocketAddr) -> Load {
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
-        let writer = std::thread::spawn(move || {
-            let value = "x".repeat(64 * 1024);
-            while !stopped.load(Ordering::Relaxed) {
-                let Ok(mut server) = Connection::open(address) else {
-                    std::thread::sleep(Duration::from_millis(5));
-                    continue;
-                };
-                while !stopped.load(Ordering::Relaxed) && server.set("bulk", &value).is_ok() {}
-            }
-            Written::default()
-        });
-        Load { stop, writers: vec![writer] }
-    }
-
     fn start_with(
         writers: usize,
         keys: &'static str,

@@ -32,6 +32,7 @@ pub struct Fixed<const N: usize> {
     prefixes: [Vec<String>; N],
     disk: Option<SmallDisk>,
     errors: Option<Errors>,
+    options: &'static str,
     dir: TempDir,
     _places: Places,
 }
@@ -39,27 +40,37 @@ pub struct Fixed<const N: usize> {
 impl<const N: usize> Fixed<N> {
     /// Starts all of them and waits for a leader.
     pub fn start() -> Self {
-        Self::start_on(TempDir::new().unwrap(), None, None)
+        Self::start_with("")
+    }
+
+    /// [`Self::start`] with options for the servers.
+    pub fn start_with(options: &'static str) -> Self {
+        Self::start_on(TempDir::new().unwrap(), None, None, options)
     }
 
     /// All of them on one small disk; `None` where there can be none.
     pub fn start_on_small_disk(mebibytes: u32) -> Option<Self> {
         let dir = TempDir::new().unwrap();
         let disk = SmallDisk::mount(&dir.path().join("disk"), mebibytes)?;
-        Some(Self::start_on(dir, Some(disk), None))
+        Some(Self::start_on(dir, Some(disk), None, ""))
     }
 
     /// All of them under a library that makes calls of the file system fail.
-    pub fn start_with_errors() -> Self {
-        Self::start_on(TempDir::new().unwrap(), None, Some(Errors::new()))
+    pub fn start_with_errors(options: &'static str) -> Self {
+        Self::start_on(TempDir::new().unwrap(), None, Some(Errors::new()), options)
     }
 
-    fn start_on(dir: TempDir, disk: Option<SmallDisk>, errors: Option<Errors>) -> Self {
+    fn start_on(
+        dir: TempDir,
+        disk: Option<SmallDisk>,
+        errors: Option<Errors>,
+        options: &'static str,
+    ) -> Self {
         let mut prefix = disk.as_ref().map_or(&[][..], SmallDisk::prefix).to_vec();
         prefix.extend(errors.iter().flat_map(Errors::prefix));
         let local = || SocketAddr::from(([127, 0, 0, 1], free_port()));
         let sites = [0; N].map(|_| (prefix.clone(), local(), local()));
-        Self::start_at(sites, dir, disk, errors)
+        Self::start_at(sites, dir, disk, errors, options)
     }
 
     /// Each in its place of a network; `peers` are the addresses at which they are for
@@ -70,7 +81,7 @@ impl<const N: usize> Fixed<N> {
             let peer = SocketAddr::from((peers[number], free_port()));
             (prefix, SocketAddr::from((ip, free_port())), peer)
         };
-        Self::start_at(std::array::from_fn(site), TempDir::new().unwrap(), None, None)
+        Self::start_at(std::array::from_fn(site), TempDir::new().unwrap(), None, None, "")
     }
 
     /// `sites`: what stands before their commands, addresses for clients and peers.
@@ -79,6 +90,7 @@ impl<const N: usize> Fixed<N> {
         dir: TempDir,
         disk: Option<SmallDisk>,
         errors: Option<Errors>,
+        options: &'static str,
     ) -> Self {
         let peers = sites.each_ref().map(|(_, _, peer)| *peer);
         let mut fixed = Self {
@@ -88,6 +100,7 @@ impl<const N: usize> Fixed<N> {
             prefixes: sites.map(|(prefix, _, _)| prefix),
             disk,
             errors,
+            options,
             dir,
         };
         let member = |(number, client): (usize, &SocketAddr)| {
@@ -123,10 +136,7 @@ impl<const N: usize> Fixed<N> {
             "--folder".to_owned(),
             folder.display().to_string(),
         ];
-        if self.disk.is_none() {
-            // With this, every test also covers checkpoints and recycled segments.
-            args.extend(["--checkpoint-after", "256k"].map(str::to_owned));
-        }
+        args.extend(self.options.split_whitespace().map(str::to_owned));
         let name = format!("srv-{}", number + 1);
         let prefix = &self.prefixes[number];
         let log = self.dir.path().join(format!("{name}.log"));
@@ -215,7 +225,7 @@ impl<const N: usize> Fixed<N> {
         };
         let first = print(0);
         for number in 1..N {
-            assert_eq!(print(number), first, "the keystores of srv-1 and srv-{}", number + 1);
+            assert!(print(number) == first, "the keystores of srv-1 and srv-{} differ", number + 1);
         }
         first
     }
