@@ -17,7 +17,7 @@ use divan::Bencher;
 use divan::counter::ItemsCount;
 use store_raft_bench::{Cluster, Ours, RaftRs};
 
-const BATCHES: [u64; 3] = [64, 256, 1024];
+const BATCHES: [u64; 5] = [1, 16, 64, 256, 1024];
 
 /// Entries of one sample; a multiple of every batch.
 const ENTRIES: u64 = 256 * 1024;
