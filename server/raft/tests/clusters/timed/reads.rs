@@ -2,9 +2,8 @@
 //! before the read began.
 
 use raft::{Change, HardState, Message};
-use store_raft as raft;
 
-use crate::support::{World, alone, append, id, info, message, output};
+use super::support::{World, alone, append, id, info, message, output};
 
 const HEARTBEAT_US: u64 = 50_000;
 const TIMEOUT_MAX_US: u64 = 400_000;

@@ -2,9 +2,8 @@
 //! step. After the last fault, the cluster converges and serves.
 
 use raft::Change;
-use store_raft as raft;
 
-use crate::support::{self, Weather, World, id, info};
+use super::support::{self, Weather, World, id, info};
 
 /// A run that is determined by its seed.
 fn live(seed: u64) {

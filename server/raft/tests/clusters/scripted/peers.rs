@@ -7,11 +7,9 @@
 //! algorithm that trusts its members. But each replica must still not panic, and keep its own
 //! rules.
 
-mod golden;
-
 use std::sync::Arc;
 
-use golden::{Cluster, Cmd};
+use super::{Cluster, Cmd};
 use raft::{Body, Entry, Envelope, Membership, Message, NodeId, SnapshotMeta};
 
 /// A small generator (xorshift64*).

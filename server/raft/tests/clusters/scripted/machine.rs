@@ -7,7 +7,7 @@ use raft::{
     Time,
 };
 
-use super::disk::Disk;
+use crate::disk::Disk;
 
 /// A command: its name, and how big it pretends to be.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,9 +1,8 @@
 //! Changes of the membership.
 
 use raft::{Change, ChangeError, Membership, RoleKind};
-use store_raft as raft;
 
-use crate::support::{World, id, info, is_learner, role, voters};
+use super::support::{World, id, info, is_learner, role, voters};
 
 const HEARTBEAT_US: u64 = 50_000;
 const TIMEOUT_MAX_US: u64 = 400_000;

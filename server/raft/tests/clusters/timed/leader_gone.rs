@@ -1,9 +1,8 @@
 //! The leader's process ends, and other replicas notice it.
 
 use raft::RoleKind;
-use store_raft as raft;
 
-use crate::support::{World, id, role};
+use super::support::{World, id, role};
 
 const HEARTBEAT_US: u64 = 50_000;
 const TIMEOUT_MAX_US: u64 = 400_000;

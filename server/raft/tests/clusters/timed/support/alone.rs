@@ -6,7 +6,6 @@ use raft::{
     Body, Config, Entry, Envelope, HardState, Index, Membership, Message, Node, NodeId, Output,
     Restored, RoleKind, SnapshotMeta, Suffrage, Term,
 };
-use store_raft as raft;
 
 use super::{Cmd, World};
 

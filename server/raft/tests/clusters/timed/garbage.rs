@@ -5,9 +5,8 @@ use raft::{
     Body, Config, Entry, Envelope, HardState, Member, Membership, Message, Node, Output, Restored,
     SnapshotMeta, SnapshotTask, Suffrage,
 };
-use store_raft as raft;
 
-use crate::support::{Cmd, Dice, id, info};
+use super::support::{Cmd, Dice, id, info};
 
 /// A number that is mostly plausible, and sometimes absurd.
 fn number(dice: &mut Dice, around: u64) -> u64 {
@@ -180,7 +179,7 @@ fn nonsense_is_survived() {
 
 #[test]
 fn a_refused_message_is_counted_and_reported() {
-    let mut world = crate::support::World::new(1, 3, |_| {});
+    let mut world = super::support::World::new(1, 3, |_| {});
     world.campaign(1);
     world.settle_leader();
     let term = world.node(1).term();

@@ -5,6 +5,7 @@
 //! arrives is lost. Equal states are visited once. Clocks stand still unless an action advances
 //! one, and all election timeouts are equal, so nothing is random.
 
+mod scopes;
 mod world;
 
 use std::collections::HashSet;
@@ -12,44 +13,43 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use raft::invariants::Violation;
-use store_raft as raft;
 
-pub use world::{Action, Budget, State};
+pub(crate) use world::{Action, Budget, State};
 
 /// The scope to explore.
 #[derive(Clone, Debug)]
-pub struct Scope {
-    pub name: &'static str,
-    pub voters: u64,
-    pub learners: u64,
+pub(crate) struct Scope {
+    pub(crate) name: &'static str,
+    pub(crate) voters: u64,
+    pub(crate) learners: u64,
     /// Whether server 1 already leads at the beginning, and all have its first entry.
-    pub led: bool,
+    pub(crate) led: bool,
     /// How often each kind of action may be taken.
-    pub budget: Budget,
-    pub changes: Vec<raft::Change>,
-    pub depth: usize,
+    pub(crate) budget: Budget,
+    pub(crate) changes: Vec<raft::Change>,
+    pub(crate) depth: usize,
     /// Whether a disk reports syncs too early, which must be caught.
-    pub lying_disk: bool,
+    pub(crate) lying_disk: bool,
 }
 
 /// The result of an exploration.
 #[derive(Debug, Default)]
-pub struct Report {
+pub(crate) struct Report {
     /// Number of different states.
-    pub states: usize,
+    pub(crate) states: usize,
     /// Number of actions taken, including those that led to a known state.
-    pub steps: usize,
+    pub(crate) steps: usize,
     /// Length of the longest sequence of actions.
-    pub depth: usize,
+    pub(crate) depth: usize,
     /// Whether there was nothing left to explore.
-    pub complete: bool,
-    pub with_leader: usize,
+    pub(crate) complete: bool,
+    pub(crate) with_leader: usize,
     /// States in which two replicas lead, in different terms.
-    pub with_two_leaders: usize,
+    pub(crate) with_two_leaders: usize,
     /// States in which a replica knows that a new entry is committed.
-    pub with_commit: usize,
-    pub max_term: u64,
-    pub seconds: f64,
+    pub(crate) with_commit: usize,
+    pub(crate) max_term: u64,
+    pub(crate) seconds: f64,
 }
 
 impl Report {
@@ -86,7 +86,7 @@ fn story(path: Option<&Rc<Path>>) -> String {
 ///
 /// # Errors
 /// A violated rule, with the shortest way to it.
-pub fn explore(scope: &Scope) -> Result<Report, (Violation, String)> {
+pub(crate) fn explore(scope: &Scope) -> Result<Report, (Violation, String)> {
     let begin = Instant::now();
     let first = State::new(scope).map_err(|violation| (violation, String::new()))?;
     let mut report = Report::default();

@@ -1,15 +1,13 @@
 //! The cluster for the scripts in `tests/scripts`. Nothing happens by itself: each replica has its
 //! own clock, messages wait until they are delivered, and disks can be held.
 
-#![allow(unused_imports, dead_code, reason = "each test that drives a cluster uses a part of it")]
-
 mod cluster;
 mod command;
-#[path = "../../server/raft/tests/disk/mod.rs"]
-mod disk;
 mod machine;
+mod peers;
 mod print;
 mod raw;
+mod scripts;
 
-pub(crate) use cluster::Cluster;
-pub(crate) use machine::Cmd;
+use cluster::Cluster;
+use machine::Cmd;

@@ -2,19 +2,17 @@
 //! each, with what must happen.
 //!
 //! A script begins with its intent, as `#` lines. Then come blocks: commands
-//! (see `golden/command.rs`), a line `---`, and what they print, up to an
+//! (see `command.rs`), a line `---`, and what they print, up to an
 //! empty line. `ok` stands for nothing. The invariants of `raft::invariants`
 //! are checked all along. `UPDATE_SCRIPTS=1` writes what is printed now into
 //! the files; then read the difference.
-
-mod golden;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
-use golden::Cluster;
+use super::Cluster;
 
 /// The scripts, by name.
 fn scripts() -> Vec<PathBuf> {

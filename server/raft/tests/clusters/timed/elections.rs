@@ -1,9 +1,8 @@
 //! Elections, and when they must not happen.
 
 use raft::{Message, ProposeError, RoleKind, TransferError};
-use store_raft as raft;
 
-use crate::support::{World, id, role};
+use super::support::{World, id, role};
 
 const HEARTBEAT_US: u64 = 50_000;
 const TIMEOUT_MAX_US: u64 = 400_000;
@@ -188,7 +187,7 @@ fn leadership_is_handed_over() {
     let mut world = led();
     world.propose(1, 5).unwrap();
     world.with(1, |node, now| node.transfer(now, Some(id(3)))).unwrap();
-    let refused = world.with(1, |node, now| node.propose(now, crate::support::Cmd(6, 1)));
+    let refused = world.with(1, |node, now| node.propose(now, super::support::Cmd(6, 1)));
     assert_eq!(refused, Err(ProposeError::Transferring));
     let again = world.with(1, |node, now| node.transfer(now, Some(id(2))));
     assert_eq!(again, Err(TransferError::InProgress { to: id(3) }));

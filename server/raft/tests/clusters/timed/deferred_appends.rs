@@ -4,9 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use raft::{Index, Time};
-use store_raft as raft;
 
-use crate::support::{World, carries_entries, id};
+use super::support::{World, carries_entries, id};
 
 const HEARTBEAT_US: Time = 50_000;
 

@@ -1,9 +1,8 @@
 //! Servers that lost durable entries, and know where their log ended.
 
 use raft::{Entry, Event, HardState, Message, Node, NodeId, Position, Restored, RoleKind};
-use store_raft as raft;
 
-use crate::support::{Cmd, Dice, Weather, World, alone, append, command, id, message, output};
+use super::support::{Cmd, Dice, Weather, World, alone, append, command, id, message, output};
 
 /// Replica 1 of three, with two entries of term 1, now in term 4 and below a floor.
 fn below(floor: Position) -> Node<Cmd> {

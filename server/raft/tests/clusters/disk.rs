@@ -1,5 +1,4 @@
-//! What a replica's disk holds in tests: hard state, log and newest checkpoint. The clusters in
-//! memory share it, here and in `tests/golden`.
+//! What a replica's disk holds in tests: hard state, log and newest checkpoint.
 
 use raft::{
     Body, Entry, HardState, Index, Membership, Persist, Position, Restored, SnapshotMeta, Term,

@@ -4,9 +4,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use raft::{Envelope, HardState, Message, Node, SnapshotMeta, SnapshotTask};
-use store_raft as raft;
 
-use crate::support::{Cmd, World, alone, append, command, id, message, output};
+use super::support::{Cmd, World, alone, append, command, id, message, output};
 
 const HEARTBEAT_US: u64 = 50_000;
 

@@ -6,7 +6,7 @@
 //! found no violation:
 //!
 //! ```text
-//! EXPLORE=deep cargo test --release -p store-raft --test explore -- --nocapture
+//! EXPLORE=deep cargo test --release -p store-raft --test clusters explorer:: -- --nocapture
 //! ```
 //!
 //! | scope | budget | `cargo test`: depth, states | deep: depth, states, steps |
@@ -16,14 +16,8 @@
 //! | leader change with one entry | 1 hint, 1 proposal, 1 crash | 8: 5,835 | 12: 200,351, 612,965 |
 //! | removal of any of 3 | 1 hint, 1 change, 1 crash | 7: 6,718 | 10: 61,484, 165,401 |
 //! | promotion of a fourth voter | 1 hint, 1 change | 9: 7,797 | 13: 297,764, 1,155,863 |
-#![allow(dead_code, unreachable_pub, reason = "the explorer is a part of this test alone")]
 
-extern crate store_raft as raft;
-
-mod disk;
-mod explorer;
-
-use explorer::{Budget, Report, Scope, explore};
+use super::{Budget, Report, Scope, explore};
 use raft::{Change, NodeId};
 
 fn scope(name: &'static str, budget: Budget, shallow: usize, deep: usize) -> Scope {

@@ -6,7 +6,6 @@ use raft::{
     Body, Entry, Fetch, Index, Membership, Node, NodeId, Output, Persist, Restored, SnapshotMeta,
     SnapshotTask, Term,
 };
-use store_raft as raft;
 
 use super::{Cmd, World};
 use crate::disk::Disk;

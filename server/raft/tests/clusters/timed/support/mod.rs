@@ -10,7 +10,6 @@ use raft::invariants::Checker;
 use raft::{
     Config, Envelope, Event, Index, Membership, Message, Node, NodeId, Payload, Term, Time,
 };
-use store_raft as raft;
 
 pub(crate) use alone::*;
 pub(crate) use machine::{Machine, Work};

@@ -1,9 +1,8 @@
 //! All replicas remember dismissed servers.
 
 use raft::{Change, ChangeError, MAX_DISMISSED, Membership, NodeId};
-use store_raft as raft;
 
-use crate::support::{World, id, info, voters};
+use super::support::{World, id, info, voters};
 
 const HEARTBEAT_US: u64 = 50_000;
 

@@ -5,9 +5,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use raft::{Envelope, Message};
-use store_raft as raft;
 
-use crate::support::{Cmd, World, id};
+use super::support::{Cmd, World, id};
 
 const HEARTBEAT_US: u64 = 50_000;
 

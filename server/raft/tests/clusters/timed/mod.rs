@@ -1,12 +1,8 @@
 //! Whole clusters in memory: a test for each rule of the algorithm, and many short runs with
 //! faults.
 
-extern crate store_raft as raft;
-
 mod damage;
 mod deferred_appends;
-#[path = "../disk/mod.rs"]
-mod disk;
 mod dismissed;
 mod elections;
 mod faults;

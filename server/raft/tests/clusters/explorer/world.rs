@@ -11,14 +11,13 @@ use raft::{
     Change, Config, Entry, Envelope, HardState, Member, Membership, Node, NodeId, Output, Payload,
     Persist, SnapshotMeta, Suffrage, Time,
 };
-use store_raft as raft;
 
 use super::Scope;
 use crate::disk::restored;
 
 /// A command of one byte.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Cmd(u8);
+pub(crate) struct Cmd(u8);
 
 impl Payload for Cmd {
     fn size(&self) -> usize {
@@ -28,20 +27,20 @@ impl Payload for Cmd {
 
 /// How often each kind of action may still be taken.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Budget {
+pub(crate) struct Budget {
     /// Elections on request, which override stickiness.
-    pub hints: u8,
+    pub(crate) hints: u8,
     /// Steps of a clock to the next deadline of its replica.
-    pub timeouts: u8,
-    pub proposals: u8,
-    pub changes: u8,
-    pub crashes: u8,
-    pub duplicates: u8,
+    pub(crate) timeouts: u8,
+    pub(crate) proposals: u8,
+    pub(crate) changes: u8,
+    pub(crate) crashes: u8,
+    pub(crate) duplicates: u8,
 }
 
 /// An action.
 #[derive(Clone, Debug)]
-pub enum Action {
+pub(crate) enum Action {
     Deliver(Rc<Envelope<Cmd>>, u64),
     /// Delivers a message, and keeps a copy on its way.
     Duplicate(Rc<Envelope<Cmd>>, u64),
@@ -75,14 +74,14 @@ impl Replica {
 
 /// A state. States share the parts that did not change.
 #[derive(Clone)]
-pub struct State {
+pub(crate) struct State {
     replicas: BTreeMap<u64, (Rc<Replica>, u64)>,
     /// The messages on their way by fingerprint, each with its number of copies.
     wire: BTreeMap<u64, (Rc<Envelope<Cmd>>, u32)>,
     checker: Rc<Checker<Cmd>>,
     budget: Budget,
     first: Rc<Membership>,
-    pub start_commit: u64,
+    pub(crate) start_commit: u64,
 }
 
 /// Hashes the debug text of a value without building it.
@@ -121,7 +120,7 @@ fn membership(scope: &Scope) -> Membership {
 }
 
 impl State {
-    pub fn new(scope: &Scope) -> Result<State, Violation> {
+    pub(crate) fn new(scope: &Scope) -> Result<State, Violation> {
         let first = membership(scope);
         let ids: Vec<u64> = first.members.keys().map(|id| id.0).collect();
         let mut state = State {
@@ -155,11 +154,11 @@ impl State {
         Ok(state)
     }
 
-    pub fn cores(&self) -> impl Iterator<Item = &Node<Cmd>> {
+    pub(crate) fn cores(&self) -> impl Iterator<Item = &Node<Cmd>> {
         self.replicas.values().map(|(replica, _)| &replica.core)
     }
 
-    pub fn fingerprint(&self) -> u64 {
+    pub(crate) fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         for (_, fingerprint) in self.replicas.values() {
             hasher.write_u64(*fingerprint);
@@ -175,7 +174,7 @@ impl State {
     }
 
     /// All possible next actions.
-    pub fn actions(&self, scope: &Scope) -> Vec<Action> {
+    pub(crate) fn actions(&self, scope: &Scope) -> Vec<Action> {
         let mut actions = Vec::new();
         for (&message, (envelope, _)) in &self.wire {
             if self.budget.duplicates > 0 {
@@ -208,7 +207,7 @@ impl State {
     }
 
     /// The state after `action`.
-    pub fn after(&self, action: &Action, scope: &Scope) -> Result<State, Violation> {
+    pub(crate) fn after(&self, action: &Action, scope: &Scope) -> Result<State, Violation> {
         let mut state = self.clone();
         match action {
             Action::Deliver(envelope, message) | Action::Duplicate(envelope, message) => {

@@ -4,9 +4,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use raft::{Config, Envelope, HardState, Message, Output, PeerState, ProposeError};
-use store_raft as raft;
 
-use crate::support::{Cmd, World, alone, append, carries_entries, command, id, message, output};
+use super::support::{Cmd, World, alone, append, carries_entries, command, id, message, output};
 
 const HEARTBEAT_US: u64 = 50_000;
 
