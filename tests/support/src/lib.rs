@@ -57,7 +57,6 @@ pub mod wired;
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 pub use missing::{has, skipped};
 pub use running::Running;
@@ -72,12 +71,6 @@ impl Drop for Stop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
-}
-
-/// The longest time that something may take in a release build. A debug build on a busy machine
-/// only has to finish.
-pub fn bound(release: Duration) -> Duration {
-    if cfg!(debug_assertions) { cluster::PATIENCE } else { release }
 }
 
 /// Waits until a line in the log of the node in `folder` has all `texts`. Nodes write their log
