@@ -23,15 +23,18 @@
 //! [`Access::reload`] reads files that have changed. If a file cannot be read or understood, nothing
 //! changes. Connections stay, unless the new rules would not admit them (`gate.rs`).
 
+mod client_address;
 mod copy;
 mod expiries;
 mod gate;
 mod hashing;
 mod in_force;
+mod proxy;
 mod settings;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod unix_socket;
 mod users;
 
 use std::collections::HashSet;
@@ -39,6 +42,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use model::settings::ClusterSettings;
@@ -46,8 +50,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::watch;
 
-use super::ClientAddress;
-use super::request_side::LINGER;
 use crate::auth::cluster_key::ClusterKey;
 use crate::auth::unauthenticated::PendingAuth;
 use crate::input::text_file::{self, FileError};
@@ -63,11 +65,19 @@ use in_force::{InForce, Published};
 use tls::Tls;
 use users::Users;
 
+pub use client_address::ClientAddress;
 pub(super) use gate::{Gate, Review};
 pub use hashing::PasswordCheck;
+pub use proxy::{Proxies, ProxyPlace};
 pub use settings::copy_of_users;
 pub use tls::TlsFiles;
 pub(super) use tls::TlsSession;
+pub(super) use unix_socket::{BACKLOG, accept};
+pub use unix_socket::{UnixSocket, UnixSocketFile};
+
+/// A connection that was closed for an error goes on reading for this time. So its client sees the
+/// reply instead of a reset.
+pub(super) const LINGER: Duration = Duration::from_secs(1);
 
 /// The reason why a file that decides about access cannot be used.
 pub type AccessError = FileError;

@@ -9,9 +9,9 @@ use model::response::refusal::Refusal;
 use model::transaction::Transaction;
 
 use super::{Connection, Ending, Step};
-use crate::port::poller::Call;
-use crate::port::waiter::{Waiter, WaiterStep};
-use crate::port::{Counters, Finished, watch};
+use crate::port::batch::Finished;
+use crate::port::introspection::Counters;
+use crate::port::polls::{Call, Waiter, WaiterStep, watch};
 use crate::protocol::Codec;
 
 /// The waiter of a connection.

@@ -7,9 +7,9 @@ use model::request::{Kind, Request, WriteIds};
 
 use super::Ending;
 use super::inbox::Inbox;
-use crate::port::access::Gate;
-use crate::port::tools::Registration;
-use crate::port::{ClientAddress, PortConfig};
+use crate::port::access::{ClientAddress, Gate};
+use crate::port::config::PortConfig;
+use crate::port::introspection::Registration;
 use crate::protocol::{BatchEnd, Codec, Login, Notice, Parsed};
 use crate::telemetry::{audit, log_levels};
 

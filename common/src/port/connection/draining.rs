@@ -16,16 +16,27 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use model::request::waiter::Blocking;
+use serde::{Deserialize, Serialize};
 
 use super::pipeline::{UNSPLIT_BYTES, WITHHOLD};
 use super::{Connection, Ending, Step};
-use crate::port::DRAIN_WITHIN;
-use crate::port::moved::Resumed;
-use crate::protocol::{Codec, resp};
+use crate::port::config::DRAIN_WITHIN;
+use crate::protocol::{Codec, CodecState, resp};
 
 /// A client that trickles requests for so long without any reply does not wait for replies. Such
 /// clients repeat only what is unanswered.
 const TRICKLES_AFTER: Duration = Duration::from_millis(500);
+
+/// What the requests of a client have left in its connection. The next process reads it as JSON.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(in crate::port) struct Resumed {
+    pub(in crate::port) codec: CodecState,
+    /// Its name and its password. The next process checks them by its own rules.
+    credentials: Option<(Vec<u8>, Vec<u8>)>,
+    /// The input begins with a blocking command, which has so much time left.
+    wait_left: Option<Duration>,
+}
 
 pub(super) struct Draining {
     until: Duration,

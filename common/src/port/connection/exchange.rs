@@ -9,7 +9,9 @@ use model::response::refusal::Refusal;
 use model::transaction::Transaction;
 
 use super::{Connection, Ending, Step, needs_data};
-use crate::port::{Batch, Finish, Finished, INITIAL_BYTES, KEEP_BYTES, watch};
+use crate::port::batch::{Batch, Finish, Finished};
+use crate::port::config::{INITIAL_BYTES, KEEP_BYTES};
+use crate::port::polls::watch;
 use crate::protocol::{Codec, Notice, Protocol, Replies};
 
 /// What the origin of a batch has done with its replies.

@@ -17,7 +17,7 @@ use bytes::BytesMut;
 
 use super::slow_clients::GRACE_PERIOD;
 use super::{Connection, Ending, Inbox, Outbox, Pipeline, Written};
-use crate::port::{INITIAL_BYTES, KEEP_BYTES};
+use crate::port::config::{INITIAL_BYTES, KEEP_BYTES};
 use crate::protocol::{Codec, Replies};
 
 impl<C: Codec> Connection<C> {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 
-use crate::port::{INITIAL_BYTES, KEEP_BYTES};
+use crate::port::config::{INITIAL_BYTES, KEEP_BYTES};
 
 /// The codec's input, and the backlog behind it. The backlog is in chunks, so it is never moved as a
 /// whole, and frees its memory as it is decoded.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Connection;
-use crate::port::tools::{Load, Registration};
-use crate::port::{waiter, watch};
+use crate::port::introspection::{Load, Registration};
+use crate::port::polls::{unblocked, watch};
 use crate::protocol::{Codec, Protocol};
 use crate::telemetry::commands::Tally;
 
@@ -25,7 +25,7 @@ impl<C: Codec> Connection<C> {
     pub(in crate::port) fn handle_unblock(&mut self, now: Duration, as_error: bool) {
         self.unblock(as_error);
         if let Some(watch) = self.watch().filter(|_| self.is_parked) {
-            self.handle_watched(now, watch::encode(watch, &Ok(waiter::unblocked(as_error))));
+            self.handle_watched(now, watch::encode(watch, &Ok(unblocked(as_error))));
         }
     }
 

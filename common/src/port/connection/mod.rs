@@ -37,9 +37,9 @@ use std::time::Duration;
 use bytes::BytesMut;
 use model::request::{Kind, Request};
 
-use super::access::{Gate, PasswordCheck, Review};
-use super::channels::Dismissal;
-use super::{ClientAddress, PortConfig};
+use crate::port::access::{ClientAddress, Gate, PasswordCheck, Review};
+use crate::port::config::PortConfig;
+use crate::port::polls::channels::Dismissal;
 use crate::protocol::{Codec, Login, Protocol};
 use blocked::Blocked;
 use decoder::Decoder;
@@ -51,6 +51,7 @@ use pipeline::Pipeline;
 use slow_clients::HeldBytes;
 use subscribed::Subscribed;
 
+pub(super) use draining::Resumed;
 pub use exchange::Delivery;
 pub use outbox::Written;
 

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use bytes::BufMut;
 
-use crate::port::channels::Mail;
-use crate::port::reply_side::QUANTUM_BYTES;
-use crate::port::{INITIAL_BYTES, KEEP_BYTES};
+use crate::port::config::{INITIAL_BYTES, KEEP_BYTES, QUANTUM_BYTES};
+use crate::port::polls::channels::Mail;
 use crate::protocol::Replies;
 
 /// Shorter pieces of mail are copied.

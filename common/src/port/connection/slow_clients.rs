@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::port::{Counters, KEEP_BYTES};
+use crate::port::config::KEEP_BYTES;
+use crate::port::introspection::Counters;
 
 /// While memory is short, a client may take this long for the rest of a request, or for reading its
 /// replies.

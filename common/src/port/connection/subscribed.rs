@@ -9,8 +9,9 @@ use bytes::Bytes;
 use model::limits::MAX_UNREAD_MESSAGE_BYTES;
 
 use super::{Connection, Ending, Step};
-use crate::port::channels::{Change, Dismissal, Subscriber};
-use crate::port::{Counters, KEEP_BYTES};
+use crate::port::config::KEEP_BYTES;
+use crate::port::introspection::Counters;
+use crate::port::polls::channels::{Change, Dismissal, Subscriber};
 use crate::protocol::Codec;
 
 /// It counts as a subscriber of its port until this is dropped.

@@ -1,6 +1,7 @@
 //! Many large requests at once.
 
 use model::limits::MAX_LARGE_BYTES;
+use tokio::task::JoinSet;
 
 use super::*;
 

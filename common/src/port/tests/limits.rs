@@ -3,6 +3,7 @@
 use tempfile::TempDir;
 
 use super::*;
+use crate::auth::cluster_key::ClusterKey;
 
 const LOGIN: &str = "set any 0 0 12\r\nalice secret\r\n";
 

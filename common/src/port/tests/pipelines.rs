@@ -1,6 +1,6 @@
 //! Clients that write a whole pipeline before they read.
 
-use model::limits::MAX_BATCH_REQUESTS;
+use model::limits::{MAX_BATCH_REQUESTS, REQUEST_DEADLINE};
 use model::response::refusal::Refusal;
 use model::transaction::Reply;
 

@@ -1,0 +1,23 @@
+//! What a port tells about itself. None of it needs a leader.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `counters`, `usage` | the numbers, and the thread that measures the process |
+//! | `client`, `clients` | the connections: `CLIENT LIST`, `KILL` and `UNBLOCK` |
+//! | `slow_log`, `slow_requests` | slow requests: in the log, and for `SLOWLOG` and `LATENCY` |
+//! | `stats`, `info`, `node` | memcached's `stats`, and Redis's commands about the node |
+
+mod client;
+mod clients;
+mod counters;
+mod info;
+mod node;
+mod slow_log;
+mod slow_requests;
+pub mod stats;
+pub mod usage;
+
+pub(super) use client::{Active, Client, Load};
+pub use counters::Counters;
+pub(super) use node::Registration;
+pub use slow_log::{Sender, SlowLog};

@@ -1,0 +1,87 @@
+//! Answers the commands by which Redis's tools inspect a node.
+
+use std::sync::Arc;
+
+use model::commands::{NO_PERMISSION, Spec, help};
+use model::transaction::Reply;
+use tokio::net::TcpStream;
+use tokio_util::sync::CancellationToken;
+
+use super::client::Client;
+use super::counters::Counters;
+use super::info;
+use super::slow_requests::histograms;
+use crate::port::access::{Access, ClientAddress};
+use crate::protocol::{ClientState, Node};
+
+/// The port as the [`Node`] of one connection. The client is listed until it is dropped.
+#[derive(Debug)]
+pub(in crate::port) struct Registration {
+    pub(in crate::port) client: Arc<Client>,
+    counters: Arc<Counters>,
+    access: Arc<Access>,
+}
+
+impl Registration {
+    /// Lists the client of `socket`. Killing it cancels `stop`. It may have an `id` from another process.
+    pub(in crate::port) fn new(
+        socket: &TcpStream,
+        (address, id): (ClientAddress, Option<u64>),
+        stop: CancellationToken,
+        counters: Arc<Counters>,
+        access: Arc<Access>,
+    ) -> Arc<Self> {
+        let client =
+            counters.connections.add(|new| Client::new(id.unwrap_or(new), socket, address, stop));
+        Arc::new(Registration { client, counters, access })
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.counters.connections.remove(&self.client);
+    }
+}
+
+impl Node for Registration {
+    fn client_id(&self) -> u64 {
+        self.client.id
+    }
+
+    fn knows_users(&self) -> bool {
+        self.access.is_confirmed()
+    }
+
+    fn show(&self, state: ClientState) {
+        self.client.details().state = state;
+    }
+
+    fn answer(&self, spec: &Spec, arguments: &[&[u8]]) -> Reply {
+        let Counters { connections: clients, slow_requests: slow, commands, .. } = &*self.counters;
+        let user = self.client.user();
+        let answer = match spec.name {
+            "client|info" => Ok(Reply::Text(self.client.line().into())),
+            "client|list" => clients.list(&user, arguments),
+            "client|kill" => clients.kill(&self.client, arguments),
+            "client|unblock" => clients.unblock(&user, arguments),
+            "slowlog|get" => slow.get(&user, arguments),
+            "slowlog|len" => Ok(slow.count(&user)),
+            "slowlog|reset" | "latency|reset" if !user.has_all_rights() => Err(NO_PERMISSION),
+            "slowlog|reset" => Ok(slow.reset()),
+            "latency|reset" => Ok(slow.reset_spikes(arguments)),
+            "latency|latest" => Ok(slow.latest_spike()),
+            "latency|history" => Ok(slow.spikes(arguments)),
+            "latency|histogram" => Ok(histograms(commands, arguments)),
+            _ => Ok(help(spec.first_word())),
+        };
+        answer.unwrap_or_else(|error| error)
+    }
+
+    fn needs_server(&self, sections: &[&[u8]]) -> bool {
+        info::needs_server(sections)
+    }
+
+    fn complete_info(&self, sections: &[&[u8]], of_server: &str) -> String {
+        info::complete(&self.counters, sections, of_server)
+    }
+}

@@ -1,0 +1,181 @@
+//! The port for Sentinel's protocol. It has the TLS and the users of the client port.
+
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::tcp::OwnedWriteHalf;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::over_limit::OverLimit;
+use super::{ENTER_WITHIN, pause};
+use crate::auth::unauthenticated::{PendingAuth, UnauthenticatedTasks};
+use crate::os::handover;
+use crate::port::access::{BACKLOG, ClientAddress, Gate, Review, TlsSession};
+use crate::port::config::PortConfig;
+use crate::port::connection::FAILED_LOGIN_PAUSE;
+use crate::port::task::{QUIET, RequestSide};
+use crate::protocol::resp::{Sentinel, SentinelStep, SentinelView};
+use crate::protocol::{Login, Notice};
+
+/// What a sentinel says. Its clients wait while that is `None`.
+type Views = watch::Receiver<Option<SentinelView>>;
+
+/// Serves Sentinel's clients until the sender of `views` is gone. They still get its last view.
+pub async fn serve_sentinel(listener: TcpListener, mut config: PortConfig, mut views: Views) {
+    let _ = socket2::SockRef::from(&listener).listen(BACKLOG);
+    let listening = handover::listening(&listener);
+    let port = listener.local_addr().map_or(0, |at| at.port());
+    // Its clients are not those of the client port.
+    config.counters = Arc::default();
+    config.unix_socket = None;
+    let mut connections = JoinSet::new();
+    let mut over_limit = OverLimit::default();
+    let mut unauthenticated = UnauthenticatedTasks::default();
+    let mut warned = None;
+    for id in 1.. {
+        let is_for_successor = views.borrow().is_none() && handover::stays_open(port);
+        tokio::select! {
+            biased;
+            changed = views.changed() => if changed.is_err() { break },
+            Some(_) = connections.join_next() => {}
+            () = unauthenticated.end_late(ENTER_WITHIN) => {}
+            accepted = listener.accept(), if !is_for_successor => match accepted {
+                Ok((socket, from)) => {
+                    let is_full = connections.len() >= config.max_connections;
+                    if is_full && !(config.access.is_guarded() && unauthenticated.end_oldest()) {
+                        over_limit.add(socket, &config.counters);
+                        continue;
+                    }
+                    let client = (socket, from.into(), id);
+                    unauthenticated.add(|pending| {
+                        connections.spawn(serve_one(client, pending, config.clone(), views.clone()))
+                    });
+                }
+                Err(error) => pause(&error, &mut warned).await,
+            },
+        }
+    }
+    drop((listener, listening));
+    let _ = timeout(QUIET, async { while connections.join_next().await.is_some() {} }).await;
+}
+
+async fn serve_one(
+    (mut socket, from, id): (TcpStream, ClientAddress, u64),
+    pending_auth: PendingAuth,
+    config: PortConfig,
+    views: Views,
+) -> io::Result<()> {
+    let _ = socket.set_nodelay(true);
+    let mut input = BytesMut::new();
+    let Some(from) = config.proxies.client(from, &mut socket, &mut input).await else {
+        return Ok(());
+    };
+    // Neither the users nor the name are known before. Every client asks the next sentinel after a
+    // close, but not after an error.
+    timeout(config.answer_within, config.access.confirmed()).await?;
+    let (mut read, mut write) = socket.into_split();
+    let (tls, gate) =
+        config.access.admit(pending_auth, from, &mut read, &mut write, &mut input).await?;
+    let tls = tls.map(Arc::new);
+    let read = RequestSide::new(read, tls.clone(), config.counters.clone());
+    read.shorten_keepalive();
+    let mut client = Client { read, write, tls, gate, input, sentinel: Sentinel::new(id) };
+    client.serve(views, config.access.changes()).await?;
+    if let Some(tls) = &client.tls {
+        client.write.write_all(&tls.close_notify()).await?;
+    }
+    if !client.input.is_empty() {
+        client.read.linger(QUIET).await;
+    }
+    Ok(())
+}
+
+struct Client {
+    read: RequestSide,
+    write: OwnedWriteHalf,
+    tls: Option<Arc<TlsSession>>,
+    gate: Gate,
+    input: BytesMut,
+    sentinel: Sentinel,
+}
+
+impl Client {
+    async fn serve(&mut self, mut views: Views, mut rules: watch::Receiver<()>) -> io::Result<()> {
+        let mut master = None;
+        loop {
+            let view = views.wait_for(Option::is_some).await.ok().and_then(|view| view.clone());
+            let Some(view) = view else { return Ok(()) };
+            if !self.is_admitted().await {
+                return Ok(());
+            }
+            if let Some(old) = master.replace(view.master).filter(|old| *old != view.master) {
+                self.sentinel.handle_switch(old, &view);
+            }
+            if view.is_stopping {
+                return self.flush().await;
+            }
+            let step = self.sentinel.next(&mut self.input, &view);
+            self.flush().await?;
+            match step {
+                SentinelStep::Answered => {}
+                SentinelStep::Login(login) => self.log_in(&login).await,
+                SentinelStep::Close => return Ok(()),
+                SentinelStep::Read => tokio::select! {
+                    biased;
+                    read = poll_fn(|cx| self.read.poll_read(cx, &mut self.input, false, false)) => {
+                        if read? == 0 {
+                            return Ok(());
+                        }
+                    }
+                    changed = views.changed() => if changed.is_err() { return Ok(()) },
+                    _ = rules.changed() => {}
+                },
+            }
+        }
+    }
+
+    /// Applies the rules in force. Returns whether the client may stay.
+    async fn is_admitted(&mut self) -> bool {
+        while self.gate.is_outdated() {
+            match self.gate.review(false) {
+                Review::Admitted => {}
+                Review::NeedsHash => self.hash(None).await,
+                Review::Revoked => return false,
+            }
+        }
+        if self.gate.is_open() || self.gate.user().is_some() {
+            self.sentinel.admit(!self.gate.is_open());
+        }
+        true
+    }
+
+    async fn hash(&self, login: Option<&Login>) {
+        while let Some(check) = self.gate.password_check(login) {
+            check.run_in_turn().await;
+        }
+    }
+
+    async fn log_in(&mut self, login: &Login) {
+        let began = Instant::now();
+        self.hash(Some(login)).await;
+        let outcome = self.gate.log_in(login, false);
+        if outcome == Notice::LoginFailed {
+            sleep_until(began + FAILED_LOGIN_PAUSE).await;
+        }
+        self.sentinel.handle_login(outcome);
+    }
+
+    async fn flush(&mut self) -> io::Result<()> {
+        let mut out = self.sentinel.out.split();
+        if let Some(tls) = &self.tls {
+            out = tls.seal(&mut out, usize::MAX)?;
+        }
+        timeout(ENTER_WITHIN, self.write.write_all(&out)).await?
+    }
+}

@@ -1,0 +1,78 @@
+//! The task that runs a hub: it takes the requests to the service, and keeps the time.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::{Channels, HubRequest};
+use crate::port::batch::{Returning, Service};
+
+/// A port that stops has this long to tell the cluster that its subscribers are gone.
+const LEAVE_WITHIN: Duration = Duration::from_millis(200);
+
+/// The task ends when this is dropped.
+pub(in crate::port) struct Runner {
+    task: JoinSet<()>,
+    stop: CancellationToken,
+}
+
+impl Runner {
+    pub(in crate::port) fn start(
+        hub: Channels,
+        service: Arc<dyn Service>,
+        answer_within: Duration,
+    ) -> Runner {
+        let mut task = JoinSet::new();
+        let stop = CancellationToken::new();
+        task.spawn(run(hub, service, answer_within, stop.clone()));
+        Runner { task, stop }
+    }
+
+    /// Call it once the connections are closed.
+    pub(in crate::port) async fn stop(mut self) {
+        self.stop.cancel();
+        let _ = tokio::time::timeout(LEAVE_WITHIN, self.task.join_next()).await;
+    }
+}
+
+async fn run(
+    channels: Channels,
+    service: Arc<dyn Service>,
+    answer_within: Duration,
+    stop: CancellationToken,
+) {
+    let began = Instant::now();
+    let mut sent: Vec<(HubRequest, Returning)> = Vec::new();
+    let mut timer = pin!(tokio::time::sleep_until(began));
+    let mut stopped = pin!(stop.cancelled());
+    let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+    channels.hub().waker = waker;
+    poll_fn(|cx| {
+        let now = began.elapsed();
+        sent.retain_mut(|(request, back)| {
+            let Poll::Ready(finished) = Pin::new(back).poll(cx) else { return true };
+            channels.handle_answer(now, *request, finished);
+            false
+        });
+        while let Some((request, call)) = channels.poll(now) {
+            sent.retain(|(earlier, _)| *earlier != request);
+            sent.push((request, call.submit(&*service, answer_within)));
+            cx.waker().wake_by_ref();
+        }
+        if let Some(at) = channels.timeout() {
+            timer.as_mut().reset(began + at);
+            if at <= now || timer.as_mut().poll(cx).is_ready() {
+                cx.waker().wake_by_ref();
+            }
+        }
+        let is_idle = channels.hub().is_idle();
+        if is_idle { stopped.as_mut().poll(cx) } else { Poll::Pending }
+    })
+    .await;
+}

@@ -1,0 +1,13 @@
+//! The port's side of [long polls](model::request::poll). Watches, waiters and the hub of channels
+//! each decide what to ask next. A `Poller` sends it, and decodes its outcome.
+
+pub mod channels;
+mod poller;
+mod waiter;
+pub(super) mod watch;
+
+pub(super) use channels::runner::Runner;
+pub use poller::Call;
+pub(super) use waiter::unblocked;
+pub use waiter::{Waiter, WaiterStep};
+pub(super) use watch::{LastRead, Watcher};

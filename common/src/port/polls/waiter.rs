@@ -1,0 +1,261 @@
+//! One blocking command, from its arrival to its reply, without a socket or a clock.
+//! [`model::request::waiter`] has the messages.
+//!
+//! ```text
+//!            +-- not yet --+       +------- nil: another client was faster ----+
+//!            v             |       v                                           |
+//! begins --> poll ---------+---> poll -- ready --> attempt: the command runs --+--> its reply
+//!                                  +-- the time is up --> nil
+//! ```
+//!
+//! Invariants, which the simulator checks:
+//!
+//! - Only its reply ends an attempt. A timeout could drop an element that is already popped.
+//! - No attempt begins after [`Waiter::handle_close`], and none is sent again.
+//! - The lack of a leader is no error: the waiter asks again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::request::poll::{Answer, KeysPoll, PollKind, QueueTicket};
+use model::request::waiter::Blocking;
+use model::response::refusal::Refusal;
+use model::transaction::Reply;
+
+use super::poller::{Call, Outcome, Poller};
+use super::watch::encode;
+use crate::port::batch::Finished;
+use crate::protocol::Replies;
+use crate::protocol::resp::Popped;
+
+/// The leader answers at the timeout. If its answer is this late, the waiter times out by itself.
+const OVERDUE_AFTER: Duration = Duration::from_millis(50);
+
+/// The refusals that a failover may cause, or that lead to one. Nothing was executed.
+const TRANSIENT: [Refusal; 6] = [
+    Refusal::NoLeader,
+    Refusal::Busy,
+    Refusal::ShuttingDown,
+    Refusal::DiskFull,
+    Refusal::NotLogged,
+    Refusal::DataDiffer,
+];
+
+const UNBLOCKED: Reply = Reply::fixed_error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+
+/// The reply to a command that `CLIENT UNBLOCK` ends.
+pub(in crate::port) fn unblocked(as_error: bool) -> Reply {
+    if as_error { UNBLOCKED } else { Reply::NilArray }
+}
+
+/// What a [`Waiter`] needs next.
+#[derive(Debug)]
+pub enum WaiterStep {
+    /// Give this to the service, and poll again.
+    Call(Call),
+    /// Poll again after an answer, and at this time at the latest.
+    Wait(Option<Duration>),
+    /// It has ended, with this reply. After a close, there may be none.
+    Done(Option<Replies>),
+}
+
+#[derive(Debug)]
+enum State {
+    Polling,
+    /// It makes an attempt next.
+    Ready,
+    Attempting,
+    Done(Option<Replies>),
+}
+
+/// The state machine of one blocking command. Times count from any fixed moment.
+#[derive(Debug)]
+pub struct Waiter {
+    command: Blocking,
+    state: State,
+    poller: Poller,
+    ticket: Option<QueueTicket>,
+    /// The leader may keep a poll or an element for this ticket.
+    must_leave: bool,
+    /// Its keys were empty at some moment, so nil is a linearizable reply.
+    was_empty: bool,
+    has_waited: bool,
+    began: Duration,
+    answer_within: Duration,
+    /// While this lives, forwarders repeat the current call.
+    interest: Option<Arc<()>>,
+    /// It ends with this reply, or with none, unless the current attempt gets an element.
+    interrupted: Option<Option<Replies>>,
+}
+
+impl Waiter {
+    /// A waiter for this command. One that `is_eager` begins with an attempt, which saves a round
+    /// trip if there is an element, and costs an entry of the log if not.
+    pub fn new(now: Duration, command: Blocking, is_eager: bool, answer_within: Duration) -> Self {
+        Waiter {
+            command,
+            state: if is_eager { State::Ready } else { State::Polling },
+            poller: Poller::new(now, Some(PollKind::Keys)),
+            ticket: None,
+            must_leave: false,
+            was_empty: false,
+            has_waited: false,
+            began: now,
+            answer_within,
+            interest: None,
+            interrupted: None,
+        }
+    }
+
+    /// Its command, with the time that is left.
+    pub(in crate::port) fn rest(&self, now: Duration) -> Blocking {
+        let mut rest = self.command.clone();
+        rest.timeout = self.deadline().saturating_sub(now);
+        rest
+    }
+
+    /// Whether there was no element for it at first.
+    pub fn has_waited(&self) -> bool {
+        self.has_waited
+    }
+
+    /// Whether it has a place in the queues of its keys, and has to wait there.
+    pub fn is_queued(&self) -> bool {
+        self.has_waited && self.ticket.is_some()
+    }
+
+    /// Whether its command runs, or has run, so that it may have a reply that must not be lost.
+    pub fn has_run(&self) -> bool {
+        matches!(self.state, State::Attempting | State::Done(Some(_)))
+    }
+
+    /// Goes on as far as possible. It returns each call, and its reply, only once.
+    pub fn poll(&mut self, now: Duration) -> WaiterStep {
+        if !self.has_run() {
+            if let Some(reply) = self.interrupted.take() {
+                self.state = State::Done(reply);
+            } else if self.times_out_at().is_some_and(|at| now >= at) {
+                self.state = if self.was_empty { self.timed_out() } else { State::Ready };
+            }
+        }
+        // Behind an attempt, this reaches the leader when the element is taken.
+        if let (State::Attempting | State::Done(_), Some(ticket)) = (&self.state, self.ticket)
+            && std::mem::take(&mut self.must_leave)
+        {
+            let transaction = KeysPoll::leaving(&self.command, ticket);
+            return WaiterStep::Call(Call { transaction, interest: None });
+        }
+        let mut call = match &mut self.state {
+            State::Polling if self.poller.is_due(now) => {
+                self.must_leave = self.ticket.is_some();
+                // The first poll returns at once, so that the ticket outlasts its leader.
+                let wait = self.ticket.map_or(Duration::ZERO, |_| self.deadline() - now);
+                self.poller.send(KeysPoll::waiting(&self.command, self.ticket, wait))
+            }
+            State::Polling => {
+                return WaiterStep::Wait(self.poller.due_at().or(self.times_out_at()));
+            }
+            State::Ready => {
+                self.state = State::Attempting;
+                self.poller.send(self.command.transaction.clone())
+            }
+            State::Attempting => return WaiterStep::Wait(None),
+            State::Done(reply) => return WaiterStep::Done(reply.take()),
+        };
+        call.interest = Some(Arc::downgrade(self.interest.insert(Arc::new(()))));
+        WaiterStep::Call(call)
+    }
+
+    /// Takes the answer to the last call that [wants one](Call::wants_answer).
+    pub fn handle_answer(&mut self, now: Duration, finished: Finished) {
+        self.state = match self.state {
+            State::Attempting if finished.complete => self.attempted(now, finished.out),
+            State::Attempting if self.command.transaction.needs().entry => {
+                State::Done(Some(self.encode(&Err(Refusal::OutcomeUnknown))))
+            }
+            State::Attempting => self.refused(now),
+            State::Polling => self.polled(now, finished),
+            State::Ready | State::Done(_) => return,
+        };
+    }
+
+    /// The client has left, or may not go on. It still gets the reply of an attempt that was sent.
+    pub fn handle_close(&mut self) {
+        self.interest = None;
+        self.interrupted = Some(None);
+    }
+
+    /// `CLIENT UNBLOCK`: it ends as if its time were up, or with an error.
+    pub fn unblock(&mut self, as_error: bool) {
+        self.interrupt(Some(&Ok(unblocked(as_error))));
+    }
+
+    /// It ends with this answer, or with none, unless an attempt under way gets an element.
+    pub(in crate::port) fn interrupt(&mut self, answer: Option<&Result<Reply, Refusal>>) {
+        if self.interrupted.is_none() {
+            self.interrupted = Some(answer.map(|answer| self.encode(answer)));
+        }
+    }
+
+    fn polled(&mut self, now: Duration, finished: Finished) -> State {
+        let answer = match self.poller.handle_answer(now, finished) {
+            Outcome::Answered(Answer::Keys(answer)) => answer,
+            Outcome::Refused(why) if TRANSIENT.contains(&why) => return self.refused(now),
+            // The command itself gets a clearer error, as from a server of an earlier release.
+            _ if !self.was_empty => return State::Ready,
+            error => return State::Done(Some(self.encode(&error.into_result()))),
+        };
+        self.command.set_ids(&answer.ids);
+        self.ticket = Some(answer.ticket);
+        self.must_leave = answer.is_ready && self.command.transaction.needs().entry;
+        self.was_empty |= answer.was_empty;
+        self.has_waited |= !answer.is_ready;
+        if answer.is_ready { State::Ready } else { State::Polling }
+    }
+
+    fn attempted(&mut self, now: Duration, out: Replies) -> State {
+        match Popped::of(out) {
+            Popped::Nothing => {
+                self.was_empty = true;
+                self.has_waited = true;
+                self.poller.repeat(now);
+                State::Polling
+            }
+            Popped::Refused(why) if TRANSIENT.contains(&why) => self.refused(now),
+            Popped::Refused(why) => State::Done(Some(self.encode(&Err(why)))),
+            Popped::Replied(reply) => State::Done(Some(reply)),
+        }
+    }
+
+    /// However short its timeout is, it waits for a leader as long as any request.
+    fn refused(&mut self, now: Duration) -> State {
+        self.has_waited = true;
+        self.poller.back_off(now);
+        match now >= self.deadline().max(self.began + self.answer_within) {
+            true => self.timed_out(),
+            false => State::Polling,
+        }
+    }
+
+    fn deadline(&self) -> Duration {
+        self.began.saturating_add(self.command.timeout)
+    }
+
+    /// When it stops polling. It never does so before it has looked at its keys.
+    fn times_out_at(&self) -> Option<Duration> {
+        match (&self.state, self.poller.due_at()) {
+            _ if !self.was_empty && self.ticket.is_none() => None,
+            (State::Polling, Some(until)) => Some(self.deadline().max(until)),
+            (State::Polling, None) => self.deadline().checked_add(OVERDUE_AFTER),
+            (State::Ready | State::Attempting | State::Done(_), _) => None,
+        }
+    }
+
+    fn timed_out(&self) -> State {
+        State::Done(Some(self.encode(&Ok(Reply::NilArray))))
+    }
+
+    fn encode(&self, answer: &Result<Reply, Refusal>) -> Replies {
+        encode(&self.command.transaction, answer)
+    }
+}
