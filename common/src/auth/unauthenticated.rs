@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::future::pending;
 use std::iter;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,7 +15,14 @@ use tokio::time::{Instant, sleep_until};
 
 /// The task of a connection holds this until the other side has proved who it is.
 #[derive(Default)]
-pub(crate) struct PendingAuth(Arc<()>);
+pub(crate) struct PendingAuth(Arc<AtomicBool>);
+
+impl PendingAuth {
+    /// Says whether the other side waits for this process. Its time limit does not end it meanwhile.
+    pub(crate) fn set_waiting(&self, is_waiting: bool) {
+        self.0.store(is_waiting, Ordering::Relaxed);
+    }
+}
 
 /// The tasks of all unauthenticated connections, the oldest first, and of some that have since
 /// authenticated.
@@ -22,7 +30,7 @@ pub(crate) struct PendingAuth(Arc<()>);
 pub(crate) struct UnauthenticatedTasks(VecDeque<Entry>);
 
 struct Entry {
-    pending_auth: Weak<()>,
+    pending_auth: Weak<AtomicBool>,
     since: Instant,
     task: AbortHandle,
 }
@@ -65,11 +73,14 @@ impl UnauthenticatedTasks {
     }
 
     /// Waits until a connection has been unauthenticated for longer than `timeout`, and ends its
-    /// task.
+    /// task. One that is [waiting](PendingAuth::set_waiting) then gets another `timeout`.
     pub(crate) async fn end_late(&mut self, timeout: Duration) {
         while let Some(since) = self.0.front().map(|oldest| oldest.since) {
             sleep_until(since + timeout).await;
-            if self.0.pop_front().is_some_and(|oldest| oldest.end()) {
+            let Some(oldest) = self.0.pop_front() else { break };
+            if oldest.pending_auth.upgrade().is_some_and(|it| it.load(Ordering::Relaxed)) {
+                self.0.push_back(Entry { since: Instant::now(), ..oldest });
+            } else if oldest.end() {
                 return;
             }
         }

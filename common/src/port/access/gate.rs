@@ -31,6 +31,8 @@ pub(in crate::port) struct Gate {
     credentials: Option<(Vec<u8>, Vec<u8>)>,
     /// Held until the first login.
     pending_auth: Option<PendingAuth>,
+    /// A login has failed, so waiting for a hash no longer extends the time limit.
+    has_failed: bool,
     /// The client came in without a login, and stays only if the one under way succeeds.
     has_one_chance: bool,
     /// `None` for a client with the cluster key, which no change of the rules concerns.
@@ -127,13 +129,18 @@ impl Gate {
     }
 
     /// The hash that must be computed before the review under way, or else before this login.
+    /// The time limit for a login spares a client that waits for the hash of its first password.
     pub(in crate::port) fn password_check(&self, login: Option<&Login>) -> Option<PasswordCheck> {
         let users = self.users.as_ref()?;
         match (&self.credentials, login) {
             (Some((name, password)), _) if self.rights.is_none() => {
                 users.password_check(name, password)
             }
-            (_, Some(Login::Password { name, password })) => users.password_check(name, password),
+            (_, Some(Login::Password { name, password })) => {
+                let check = users.password_check(name, password)?;
+                self.pending_auth.iter().for_each(|it| it.set_waiting(!self.has_failed));
+                Some(check)
+            }
             _ => None,
         }
     }
@@ -191,6 +198,8 @@ impl Gate {
                 }
             },
         };
+        self.has_failed |= notice == Notice::LoginFailed;
+        self.pending_auth.iter().for_each(|it| it.set_waiting(false));
         if notice == Notice::LoggedOut || (notice == Notice::LoginFailed && failure_logs_out) {
             self.rights = None;
             self.credentials = None;

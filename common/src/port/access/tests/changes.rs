@@ -7,7 +7,9 @@ use model::settings::{
 };
 
 use super::*;
+use crate::auth::unauthenticated::UnauthenticatedTasks;
 use crate::cluster::ids::ClusterId;
+use crate::protocol::{Login, Notice};
 
 const LOGIN: &str = "set _ 0 0 6\r\napp pw\r\n";
 const SET: &str = "set a 0 0 1\r\n1\r\n";
@@ -110,4 +112,28 @@ fn users_that_are_not_hashed_yet_close_an_open_cluster_and_replace_no_copy() {
     assert!(set_users(&access, &[user("a", "1", true)]).adoptable(&options).is_empty());
     set_users(&access, &[UNHASHED_USERS.to_owned()]);
     assert!(access.closed().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_first_password_may_wait_for_its_hash_beyond_the_time_limit() {
+    const LIMIT: Duration = Duration::from_secs(10);
+    let login = |text: &'static str| Login::Password { name: "app".into(), password: text.into() };
+    for (first, notice) in [("pw", Notice::LoggedIn), ("guess", Notice::LoginFailed)] {
+        let access = Access::default();
+        set_users(&access, &[user("app", "pw", true)]);
+        let mut tasks = UnauthenticatedTasks::default();
+        let mut gate = Gate::default();
+        tasks.add(|pending_auth| {
+            gate = Gate::new(&access.in_force, pending_auth);
+            tokio::spawn(std::future::pending::<()>()).abort_handle()
+        });
+        let mut ends_within =
+            async |time| tokio::time::timeout(time, tasks.end_late(LIMIT)).await.is_ok();
+        let check = gate.password_check(Some(&login(first))).unwrap();
+        assert!(!ends_within(LIMIT * 7 / 2).await);
+        check.run();
+        assert_eq!(gate.log_in(&login(first), false), notice);
+        let _queued = gate.password_check(Some(&login("another guess")));
+        assert_eq!(ends_within(LIMIT).await, notice == Notice::LoginFailed);
+    }
 }
