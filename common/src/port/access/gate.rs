@@ -13,6 +13,7 @@
 
 use std::sync::Arc;
 
+use model::limits::MAX_LINE_BYTES;
 use model::request::Request;
 use model::transaction::Scope;
 
@@ -27,7 +28,7 @@ use crate::protocol::{Codec, Login, Notice, Unauthenticated};
 pub(in crate::port) struct Gate {
     users: Option<Arc<Users>>,
     rights: Option<Arc<Rights>>,
-    /// The name and the password of the login in force.
+    /// The name and the password of the login in force, or the last ones sent to an open port.
     credentials: Option<(Vec<u8>, Vec<u8>)>,
     /// Held until the first login.
     pending_auth: Option<PendingAuth>,
@@ -106,6 +107,8 @@ impl Gate {
     pub(in crate::port) fn review(&mut self, is_logging_in: bool) -> Review {
         let Some(rules) = self.rules.as_ref().map(|it| it.rules()) else { return Review::Admitted };
         let was_open = std::mem::replace(&mut self.users, rules.users).is_none();
+        // The login under way replaces a password that was sent while none was needed.
+        self.credentials.take_if(|_| was_open && is_logging_in);
         match (&self.users, &self.credentials) {
             _ if rules.closed.is_some() => return Review::Revoked,
             (None, _) => {
@@ -183,6 +186,13 @@ impl Gate {
     pub(in crate::port) fn log_in(&mut self, login: &Login, failure_logs_out: bool) -> Notice {
         let notice = match (login, &self.users) {
             (Login::End, _) => Notice::LoggedOut,
+            // This node may be about to learn of the first users. The review then checks it.
+            (Login::Password { name, password }, None)
+                if name.len() + password.len() <= MAX_LINE_BYTES =>
+            {
+                self.credentials = Some((name.to_vec(), password.to_vec()));
+                Notice::NoLogins
+            }
             (_, None) => Notice::NoLogins,
             (Login::Methods, _) => Notice::LoginMethods,
             (Login::Unsupported, _) => Notice::LoginFailed,

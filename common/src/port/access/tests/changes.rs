@@ -137,3 +137,16 @@ async fn only_the_first_password_may_wait_for_its_hash_beyond_the_time_limit() {
         assert_eq!(ends_within(LIMIT).await, notice == Notice::LoginFailed);
     }
 }
+
+#[tokio::test]
+async fn turning_logins_on_keeps_a_client_that_has_sent_the_right_password() {
+    let (running, access) = start(AccessFiles::default()).await;
+    let refused = "-WRONGPASS invalid username-password pair or user is disabled.\r\n";
+    let mut right = running.connect().await;
+    exchange(&mut right, "AUTH app pw\r\n", refused).await;
+    let mut wrong = running.connect().await;
+    exchange(&mut wrong, "AUTH app px\r\n", refused).await;
+    set_users(&access, &[user("app", "pw", false)]);
+    expect_end(&mut wrong).await;
+    exchange(&mut right, "PING\r\nSET a 1\r\n", "+PONG\r\n-NOPERM").await;
+}
