@@ -203,7 +203,9 @@ impl Waiter {
             Outcome::Refused(why) if TRANSIENT.contains(&why) => return self.refused(now),
             // The command itself gets a clearer error, as from a server of an earlier release.
             _ if !self.was_empty => return State::Ready,
-            error => return State::Done(Some(self.encode(&error.into_result()))),
+            error @ (Outcome::Answered(_) | Outcome::Replied(_) | Outcome::Refused(_)) => {
+                return State::Done(Some(self.encode(&error.into_result())));
+            }
         };
         self.command.set_ids(&answer.ids);
         self.ticket = Some(answer.ticket);

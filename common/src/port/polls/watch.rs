@@ -114,10 +114,9 @@ impl Watcher {
     }
 
     async fn events(&mut self, poll: &EventsPoll) -> Result<EventsAnswer, Outcome> {
-        match self.poll(poll).await {
-            Outcome::Answered(Answer::Events(answer)) => Ok(answer),
-            other => Err(other),
-        }
+        let outcome = self.poll(poll).await;
+        let Outcome::Answered(Answer::Events(answer)) = outcome else { return Err(outcome) };
+        Ok(answer)
     }
 
     /// Sends a poll. If a failover has used up its time, one that does not wait takes its place.

@@ -1,16 +1,12 @@
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use model::operation::{ItemView, Marks};
 use model::request::{Kind, Request};
-use model::response::refusal::Refusal;
 use model::response::{Found, Hit, Response};
-use model::transaction::Reply;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
@@ -19,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::protocol::memcached::VERSION_REPLY;
 
+pub(super) mod calls;
 mod large;
 mod limits;
 mod parts;
@@ -26,32 +23,11 @@ mod pipelines;
 mod resp;
 mod slow;
 mod tools;
-mod waiters;
 mod workers;
 
 use model::operation::{Operation, Outcome};
 
 use super::*;
-
-/// The batch of a [`return_channel`], which must be finished.
-fn returned(back: Returning) -> Finished {
-    match pin!(back).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(finished) => finished,
-        Poll::Pending => panic!("the batch is not finished"),
-    }
-}
-
-/// Answers a call as a service would.
-pub(super) fn finish(call: Call, answer: Result<Reply, Refusal>) -> Finished {
-    let (origin, back) = return_channel();
-    let mut batch = call.into_batch(origin);
-    match answer {
-        Ok(reply) => batch.responder(0).send(Response::Replied(&reply)),
-        Err(why) => batch.responder(0).send(Response::Refused(why)),
-    }
-    batch.finish();
-    returned(back)
-}
 
 /// A store in memory. It answers at once, or when the test lets it.
 #[derive(Default)]

@@ -4,6 +4,7 @@ use model::limits::{MAX_BATCH_REQUESTS, REQUEST_DEADLINE};
 use model::response::refusal::Refusal;
 use model::transaction::Reply;
 
+use super::calls::returned;
 use super::*;
 use crate::cluster::forward::Failure;
 use crate::port::connection::{Connection, Delivery, Ending, Step, Written};

@@ -130,7 +130,7 @@ impl Hub {
                 self.fail(Dismissal::NotUpgraded)
             }
             // The poller repeats it.
-            _ => {}
+            Outcome::Answered(_) | Outcome::Replied(_) | Outcome::Refused(_) => {}
         }
     }
 

@@ -8,7 +8,7 @@ use model::response::refusal::Refusal;
 use model::transaction::Reply;
 
 use super::*;
-use crate::port::tests::finish;
+use crate::port::tests::calls::finish;
 
 const PORT: &str = "0000000000000007";
 

@@ -1,9 +1,33 @@
-//! What a waiter makes of the reply to its pop.
+//! Calls without a service, and what a waiter makes of the reply to its pop.
+
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 
 use model::request::waiter::Blocking;
-use model::transaction::{Builder, ReplyForm, Shape, Transaction};
+use model::response::refusal::Refusal;
+use model::transaction::{Builder, Reply, ReplyForm, Shape, Transaction};
 
 use super::*;
+
+/// The batch of a [`return_channel`], which must be finished.
+pub(super) fn returned(back: Returning) -> Finished {
+    match pin!(back).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(finished) => finished,
+        Poll::Pending => panic!("the batch is not finished"),
+    }
+}
+
+/// Answers a call as a service would.
+pub(in crate::port) fn finish(call: Call, answer: Result<Reply, Refusal>) -> Finished {
+    let (origin, back) = return_channel();
+    let mut batch = call.into_batch(origin);
+    match answer {
+        Ok(reply) => batch.responder(0).send(Response::Replied(&reply)),
+        Err(why) => batch.responder(0).send(Response::Refused(why)),
+    }
+    batch.finish();
+    returned(back)
+}
 
 fn after_pop(form: ReplyForm, answer: Result<Reply, Refusal>) -> String {
     let mut builder = Builder::default();
