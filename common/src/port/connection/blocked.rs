@@ -11,7 +11,7 @@ use model::transaction::Transaction;
 use super::{Connection, Ending, Step};
 use crate::port::batch::Finished;
 use crate::port::introspection::Counters;
-use crate::port::polls::{Call, Waiter, WaiterStep, watch};
+use crate::port::polls::{Call, Waiter, WaiterStep, unblocked, watch};
 use crate::protocol::Codec;
 
 /// The waiter of a connection.
@@ -49,10 +49,13 @@ impl<C: Codec> Connection<C> {
         self.blocked.as_ref().is_some_and(|blocked| blocked.counters.is_some())
     }
 
-    /// See [`Waiter::unblock`].
-    pub fn unblock(&mut self, as_error: bool) {
+    /// `CLIENT UNBLOCK`, of a blocking command or a watch.
+    pub(in crate::port) fn handle_unblock(&mut self, now: Duration, as_error: bool) {
         if let Some(blocked) = &mut self.blocked {
             blocked.waiter.unblock(as_error);
+        }
+        if let Some(watch) = self.watch().filter(|_| self.is_parked) {
+            self.handle_watched(now, watch::encode(watch, &Ok(unblocked(as_error))));
         }
     }
 

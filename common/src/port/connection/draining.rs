@@ -38,6 +38,7 @@ pub(in crate::port) struct Resumed {
     wait_left: Option<Duration>,
 }
 
+#[derive(Default)]
 pub(super) struct Draining {
     until: Duration,
     /// There is a next process, and the socket has no TLS.
@@ -64,14 +65,7 @@ impl<C: Codec> Connection<C> {
     /// The port drains. After [`DRAIN_WITHIN`], the connection begins no further batch.
     pub(in crate::port) fn handle_drain(&mut self, now: Duration, may_move: bool) {
         self.draining.get_or_insert_with(|| {
-            Box::new(Draining {
-                until: now + DRAIN_WITHIN,
-                may_move,
-                silent_since: None,
-                first_read_at: None,
-                last_read_bytes: 0,
-                moved: None,
-            })
+            Box::new(Draining { until: now + DRAIN_WITHIN, may_move, ..Draining::default() })
         });
     }
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::Connection;
 use crate::port::introspection::{Load, Registration};
-use crate::port::polls::{unblocked, watch};
 use crate::protocol::{Codec, Protocol};
 use crate::telemetry::commands::Tally;
 
@@ -19,14 +18,6 @@ impl<C: Codec> Connection<C> {
     /// `CLIENT KILL`. It ends as if its port stopped, but begins no further batch.
     pub(in crate::port) fn handle_kill(&mut self, now: Duration) {
         self.stops_at = Some(*self.killed_at.get_or_insert(now));
-    }
-
-    /// `CLIENT UNBLOCK`, of a blocking command or a watch.
-    pub(in crate::port) fn handle_unblock(&mut self, now: Duration, as_error: bool) {
-        self.unblock(as_error);
-        if let Some(watch) = self.watch().filter(|_| self.is_parked) {
-            self.handle_watched(now, watch::encode(watch, &Ok(unblocked(as_error))));
-        }
     }
 
     /// Its commands that are not counted yet.

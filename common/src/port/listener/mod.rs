@@ -19,7 +19,7 @@ use crate::os::{handover, reload};
 use crate::port::access::{Access, BACKLOG, UnixSocket, accept};
 use crate::port::batch::Service;
 use crate::port::config::{DRAIN_WITHIN, PortConfig};
-use crate::port::polls::Runner;
+use crate::port::polls::run_hub;
 use crate::port::task::{Arrival, LargeRequests, Workers};
 use entry::serve_one;
 use over_limit::OverLimit;
@@ -29,6 +29,9 @@ pub use sentinel::serve_sentinel;
 
 /// After a shutdown, the service has this long to return the batches that it still has.
 const RETURN_WITHIN: Duration = Duration::from_secs(1);
+
+/// A port that stops has this long to tell the cluster that its subscribers are gone.
+const LEAVE_WITHIN: Duration = Duration::from_millis(200);
 
 /// A client must complete its TLS handshake and log in within this time, if the port requires it.
 const ENTER_WITHIN: Duration = Duration::from_secs(10);
@@ -77,7 +80,10 @@ impl Listener {
         let listening = handover::listening(&listener);
         let unix = config.unix_socket.take();
         let large = Arc::new(LargeRequests::new(config.max_buffer_bytes));
-        let hub = Runner::start(config.channels.clone(), service.clone(), config.answer_within);
+        let mut hub = JoinSet::new();
+        let closed = CancellationToken::new();
+        let channels = config.channels.clone();
+        hub.spawn(run_hub(channels, service.clone(), config.answer_within, closed.clone()));
         let workers = Workers::start(config.threads);
         let (mut connections, mut over_limit) = (JoinSet::new(), OverLimit::default());
         let mut unauthenticated = UnauthenticatedTasks::default();
@@ -127,7 +133,8 @@ impl Listener {
         if tokio::time::timeout(within, drained).await.is_err() {
             tracing::warn!("closed connections whose requests were not answered in time");
         }
-        hub.stop().await;
+        closed.cancel();
+        let _ = tokio::time::timeout(LEAVE_WITHIN, hub.join_next()).await;
     }
 }
 

@@ -6,7 +6,7 @@ mod poller;
 mod waiter;
 pub(super) mod watch;
 
-pub(super) use channels::runner::Runner;
+pub(super) use channels::runner::run_hub;
 pub use poller::Call;
 pub(super) use waiter::unblocked;
 pub use waiter::{Waiter, WaiterStep};

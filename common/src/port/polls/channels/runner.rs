@@ -6,42 +6,14 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{Channels, HubRequest};
 use crate::port::batch::{Returning, Service};
 
-/// A port that stops has this long to tell the cluster that its subscribers are gone.
-const LEAVE_WITHIN: Duration = Duration::from_millis(200);
-
-/// The task ends when this is dropped.
-pub(in crate::port) struct Runner {
-    task: JoinSet<()>,
-    stop: CancellationToken,
-}
-
-impl Runner {
-    pub(in crate::port) fn start(
-        hub: Channels,
-        service: Arc<dyn Service>,
-        answer_within: Duration,
-    ) -> Runner {
-        let mut task = JoinSet::new();
-        let stop = CancellationToken::new();
-        task.spawn(run(hub, service, answer_within, stop.clone()));
-        Runner { task, stop }
-    }
-
-    /// Call it once the connections are closed.
-    pub(in crate::port) async fn stop(mut self) {
-        self.stop.cancel();
-        let _ = tokio::time::timeout(LEAVE_WITHIN, self.task.join_next()).await;
-    }
-}
-
-async fn run(
+/// Runs until `stop` is cancelled and the hub is idle.
+pub(in crate::port) async fn run_hub(
     channels: Channels,
     service: Arc<dyn Service>,
     answer_within: Duration,
