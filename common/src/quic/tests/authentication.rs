@@ -1,5 +1,5 @@
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -218,17 +218,14 @@ async fn stalled_handshakes_keep_nobody_out() {
     let (a, b) = (endpoint("a"), endpoint("b"));
     let (client, _) = settings::sides(&super::key());
     let quinn = quinn::Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
-    let connected_beside_them = async || {
-        let began = Instant::now();
+    // Soon after this time, the stalled handshakes would end anyway.
+    super::within(HANDSHAKE_TIMEOUT * 9 / 10, async {
         let mut stalled = Vec::new();
         for _ in 0..MAX_HANDSHAKES {
             let connecting = quinn.connect_with(client.clone(), address(&b), "store").unwrap();
             stalled.push(connecting.await.unwrap());
         }
-        // Later, the places are free anyway, which a slow machine may take for this to show.
-        a.connect(address(&b)).await.is_ok() && began.elapsed() < HANDSHAKE_TIMEOUT
-    };
-    let until_connected = async { while !connected_beside_them().await {} };
-    let late = "DEADLINE OF THE HARNESS: this machine never filled all places within their time";
-    tokio::time::timeout(super::PATIENCE, until_connected).await.expect(late);
+        a.connect(address(&b)).await.unwrap();
+    })
+    .await;
 }

@@ -75,6 +75,27 @@ fn start(link: &Link) -> Events {
     Events(events)
 }
 
+/// Runs `work`, which must end within `limit` on this runtime's clock. That clock moves one
+/// millisecond for at least ten real ones. So each timer that `work` waits for counts in full,
+/// and a slow machine hardly counts.
+async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> T {
+    let clock = async {
+        for _ in 0..limit.as_millis() {
+            // While a blocking task runs, a paused clock does not jump to the next timer.
+            let wait = || std::thread::sleep(Duration::from_millis(10));
+            tokio::task::spawn_blocking(wait).await.unwrap();
+            tokio::time::advance(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::pause();
+    let done = tokio::select! {
+        done = work => done,
+        () = clock => panic!("it took more than {limit:?}"),
+    };
+    tokio::time::resume();
+    done
+}
+
 fn key() -> ClusterKey {
     ClusterKey::from_bytes([7; 32])
 }

@@ -6,34 +6,13 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{self, Instant};
 
-use super::{Endpoint, Events, Lane, accept, address, endpoint, hello, key, start};
+use super::{Endpoint, Events, Lane, accept, address, endpoint, hello, key, start, within};
 use crate::quic::{ConnectError, KEEP_ALIVE_INTERVAL, Link, SILENCE_LIMIT};
 
 /// What the product promises: a restarted peer is talked to again within 200 ms.
 const PROMISE: Duration = Duration::from_millis(200);
 
 const RESTARTED: &str = "the peer no longer knows the link: it was restarted";
-
-/// Runs `work`, which must end within [`PROMISE`] on this runtime's clock. That clock moves one
-/// millisecond for at least ten real ones. So each timer that the survivor waits for counts in full,
-/// and a slow machine hardly counts.
-async fn within_promise<T>(what: &str, work: impl Future<Output = T>) -> T {
-    let clock = async {
-        for _ in 0..PROMISE.as_millis() {
-            // While a blocking task runs, a paused clock does not jump to the next timer.
-            let wait = || std::thread::sleep(Duration::from_millis(10));
-            tokio::task::spawn_blocking(wait).await.unwrap();
-            time::advance(Duration::from_millis(1)).await;
-        }
-    };
-    time::pause();
-    let done = tokio::select! {
-        done = work => done,
-        () = clock => panic!("{what} took more than {PROMISE:?}"),
-    };
-    time::resume();
-    done
-}
 
 /// An endpoint that can die without a word: its runtime is dropped with all
 /// its tasks, so that nothing is sent any more.
@@ -110,7 +89,7 @@ async fn exchange(link: &Link, events: &mut Events) {
 
 /// The survivor's old link ends, and a new one works, together within the promise.
 async fn survive(survivor: &Endpoint, old: &Link, mut events: Events, peer: SocketAddr) {
-    within_promise("reconnecting", async {
+    within(PROMISE, async {
         old.send(Lane::Urgent, b"are you there?").unwrap();
         assert_eq!(events.closed().await, RESTARTED);
         let (link, _) = survivor.connect(peer).await.expect("the new process answers");
@@ -176,7 +155,7 @@ async fn all_peers_of_a_restarted_process_notice() {
     }
     process.kill();
     let process = Process::start(addr, None);
-    within_promise("noticing", async {
+    within(PROMISE, async {
         for (link, _) in &links {
             link.send(Lane::Urgent, b"are you there?").unwrap();
         }
@@ -210,7 +189,7 @@ async fn a_peer_that_was_down_for_long_is_reached_once_it_is_up() {
     // Down for longer than one connect lasts.
     time::timeout(Duration::from_millis(1300), &mut dialling).await.expect_err("it is down");
     let process = Process::start(addr, None);
-    assert!(within_promise("connecting", dialling).await > 0, "a connect has timed out");
+    assert!(within(PROMISE, dialling).await > 0, "a connect has timed out");
     process.kill();
 }
 
@@ -226,7 +205,7 @@ async fn a_peer_that_wakes_up_late_gets_one_link_of_many_attempts() {
     assert!(time::timeout(Duration::from_millis(450), &mut dialling).await.is_err());
     let late = Endpoint::new(socket, &key(), hello("late")).unwrap();
     let both = async { tokio::join!(dialling, accept(&late)) };
-    let (dialled, accepted) = within_promise("connecting", both).await;
+    let (dialled, accepted) = within(PROMISE, both).await;
     let (link, _) = dialled.unwrap();
     let (mut here, _there) = (start(&link), start(&accepted.0));
     accepted.0.send(Lane::Control, b"welcome").unwrap();
