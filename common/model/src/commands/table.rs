@@ -213,7 +213,7 @@ mod tests {
         let all = || Spec::with_internal().flat_map(|spec| spec.subcommands().chain([spec]));
         let of_servers = || all().filter(|spec| !matches!(spec.rule, Rule::Connection));
         let counts = [3, 4].map(|version| of_servers().filter(|it| it.since() == version).count());
-        assert_eq!(counts, [0, 0], "a new command needs the flag `since(version)`");
+        assert_eq!(counts, [89, 163], "a new command needs the flag `since(version)`");
         assert!(all().all(|spec| spec.since() <= crate::version::NEWEST));
     }
 }
