@@ -17,7 +17,7 @@ use state::keystore::{Keystore, KeystoreLimits};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// As in a server: see `SWEPT_SLOTS` in `server/src/requests/time/expiry.rs`.
+/// As in a server: see `SWEPT_SLOTS` in `server/src/requests/writes/expiry.rs`.
 const SLOTS: usize = 2 * 1024;
 
 /// Sets between two steps.

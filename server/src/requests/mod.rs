@@ -63,27 +63,16 @@
 //! answer was lost and the batch is sent again, no leader may refuse it like a new one, for example
 //! for lack of room. The leader either executes the batch, or lets the forwarder try again.
 
-mod actions;
-mod admission;
-mod answer;
-mod apply;
-mod channels;
-mod cluster;
+mod driver;
 mod forwarding;
-mod items;
 mod job;
-mod parts;
-mod prefetch;
-mod proposals;
+mod local;
+mod polls;
 mod reads;
-mod route;
-mod status;
 #[cfg(test)]
 mod tests;
-mod time;
 mod transactions;
-mod waiters;
-mod watches;
+mod writes;
 
 use std::time::Duration;
 
@@ -95,31 +84,33 @@ use raft::{Envelope, NodeId, Output, Time};
 use state::command::{Action, Payload};
 use state::keystore::{Keystore, Work};
 
-use admission::memory::Admission;
-use admission::obstacles::Obstacles;
-use apply::committed::Committed;
-use apply::integrity::Integrity;
-use channels::Channels;
-use cluster::versions::Versions;
+use driver::series::Unfinished;
 use forwarding::Forwarding;
 use job::Job;
-use proposals::Proposals;
+use local::cluster::versions::Versions;
+use local::committed::Committed;
+use local::health::Obstacles;
+use local::integrity::Integrity;
+use local::status::stats::Telemetry;
+use local::time::Clock;
+use polls::channels::Channels;
+use polls::waiters::Waiters;
+use polls::watches::Watches;
 use reads::Reads;
-use status::stats::Telemetry;
-use time::Clock;
-use time::expiry::Expiry;
 use transactions::Transactions;
-use waiters::Waiters;
-use watches::Watches;
+use writes::admission::Admission;
+use writes::expiry::Expiry;
+use writes::proposals::Proposals;
 
-pub use actions::Actions;
-pub use apply::integrity::{DigestReport, IntegrityFailure, IntegrityOptions};
-pub(crate) use cluster::members::records;
-pub use cluster::members::{Roster, info_bytes, info_of};
 pub use common::cluster::forward::Rejection;
+pub use driver::actions::Actions;
 pub use forwarding::{Forward, ForwardId, Forwarder, Refused};
-pub use status::stats::{ProcessInfo, Published};
-pub use transactions::{Ran, Task, Thresholds};
+pub(crate) use local::cluster::members::records;
+pub use local::cluster::members::{Roster, info_bytes, info_of};
+pub use local::integrity::{DigestReport, IntegrityFailure, IntegrityOptions};
+pub use local::status::stats::{ProcessInfo, Published};
+pub use transactions::long::Thresholds;
+pub use transactions::task::{Ran, Task};
 
 /// The budget of a turn for expiry, eviction, freeing and listings: a few milliseconds.
 const TURN_SLOTS: usize = 32 * 1024;
@@ -150,7 +141,7 @@ pub struct Driver {
     output: Output<Payload>,
     /// Entries for [`Driver::apply`].
     committed: Committed,
-    unfinished: Option<apply::series::Unfinished>,
+    unfinished: Option<Unfinished>,
     keystore: Keystore,
     /// The keystore is empty, because its state made room for that of a snapshot.
     awaits_state: bool,

@@ -1,9 +1,11 @@
 //! Reads that wait for their read index. The core confirms one index for all reads of a turn. Once
 //! this server has applied up to it, its data are current enough to answer them.
 
-pub(super) mod deadlines;
-pub(super) mod early;
-pub(super) mod lists;
+mod answer;
+mod expiry;
+mod lists;
+mod long;
+mod recalled;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,8 +14,8 @@ use raft::Index;
 
 use super::job::{Job, Jobs};
 use super::{Node, Now};
-use early::recalled::Recalled;
 use lists::Lists;
+use recalled::Recalled;
 
 /// A follower that is still behind its read index after this time leaves the reads to the leader.
 const CATCH_UP_WITHIN: Duration = Duration::from_millis(250);

@@ -5,10 +5,10 @@ use raft::{Body, Entry};
 use state::command::Payload;
 
 use super::*;
-use crate::requests::admission::memory::Admitted;
 use crate::requests::job::Job;
-use crate::requests::proposals::{Cost, Proposals};
 use crate::requests::reads::Reads;
+use crate::requests::writes::admission::Admitted;
+use crate::requests::writes::proposals::{Cost, Proposals};
 
 fn job(text: &str) -> Box<Job> {
     let origin = Arc::new(Answer::default());

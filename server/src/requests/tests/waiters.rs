@@ -242,7 +242,7 @@ fn a_pop_of_the_leaders_own_client_has_ids_for_the_next_leader() {
     world.expect(&["q a"; 3]);
     let last = world.cluster.last_index(1);
     let entry = world.cluster.driver(1).node().entry(last).unwrap();
-    let id = crate::requests::prefetch::decode(entry).unwrap().unwrap().id.unwrap();
+    let id = crate::requests::job::prefetch::decode(entry).unwrap().unwrap().id.unwrap();
     assert_eq!((id.sequence, id.done_below), (3, 3));
 }
 

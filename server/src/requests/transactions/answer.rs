@@ -9,14 +9,14 @@ use model::transaction::{Effects, REPLY_TOO_LARGE, ReplyForm};
 use raft::Index;
 use state::command::Command;
 
-use super::long::stored_by;
-use crate::requests::items::bytes_of;
+use super::task::stored_by;
 use crate::requests::job::Job;
+use crate::requests::job::items::bytes_of;
 use crate::requests::{Driver, Now};
 
 impl Driver {
     /// Answers the transaction at the cursor, whose entry was just applied, or skipped as a repeat.
-    pub(in crate::requests) fn answer_effects(
+    pub(crate) fn answer_effects(
         &mut self,
         job: &mut Job,
         (command, effects): (&Command<'_>, &Effects<'_>),
@@ -43,7 +43,7 @@ impl Driver {
 
     /// Notes that the entry at `index` was outdated. So are all later ones of its batch, which begins
     /// again there.
-    pub(in crate::requests) fn run_again(&mut self, now: Now, index: Index, job: Option<Box<Job>>) {
+    pub(crate) fn run_again(&mut self, now: Now, index: Index, job: Option<Box<Job>>) {
         // Those that were proposed with the same prediction say nothing about a new one.
         if index > self.transactions.mispredicted {
             self.transactions.mispredicted = self.node.last_index();
@@ -61,18 +61,18 @@ impl Driver {
 
     /// Counts a transaction that is answered with the reply of an earlier entry.
     #[cfg(any(test, feature = "simulation"))]
-    pub(in crate::requests) fn count_repeat(&mut self) {
+    pub(crate) fn count_repeat(&mut self) {
         self.transactions.seen.1 += 1;
     }
 
     /// Lets the batches that have waited for their turn ask again.
-    pub(in crate::requests) fn wake_transactions(&mut self, now: Now) {
+    pub(crate) fn wake_transactions(&mut self, now: Now) {
         self.transactions.pacing.wake(now.mono_us);
     }
 
     /// Returns a batch of confirmed reads if its transactions may run now.
     #[inline]
-    pub(in crate::requests) fn pace_reads(&mut self, now: Now, job: Box<Job>) -> Option<Box<Job>> {
+    pub(crate) fn pace_reads(&mut self, now: Now, job: Box<Job>) -> Option<Box<Job>> {
         if !job.has_transactions {
             return Some(job);
         }
@@ -93,7 +93,7 @@ impl Driver {
     /// Answers the transaction at the cursor, which only reads. If the batch has had enough replies
     /// or time, it leaves all remaining requests for later instead.
     /// Returns whether it has answered. It does not answer a [long](Job::is_at_long_read) one.
-    pub(in crate::requests) fn answer_reading(&mut self, job: &mut Job) -> bool {
+    pub(crate) fn answer_reading(&mut self, job: &mut Job) -> bool {
         let has_had_enough = job.has_many_replies() || self.transactions.pacing.is_spent(false);
         if has_had_enough && job.can_end_here() {
             job.batch.leave(Left { requests: job.left().len(), keys: 0 });

@@ -10,11 +10,11 @@
 //! | `pacing.rs` | transactions and scripts take turns with all other work |
 
 mod answer;
-mod long;
+pub(super) mod long;
 mod own;
 mod pacing;
-mod propose;
 mod prune;
+pub(super) mod task;
 
 use common::cluster::control::Trouble;
 use common::telemetry::counts::Counted;
@@ -24,14 +24,12 @@ use raft::{Index, Term, Time};
 use script::Scripts;
 use state::keystore::{Keystore, Lookahead, View};
 
-use super::admission::obstacles::Obstacles;
-use super::status::stats::Telemetry;
+use super::local::health::Obstacles;
+use super::local::status::stats::Telemetry;
 use super::{Driver, Node};
 use long::Long;
 use pacing::Pacing;
 use prune::Pruning;
-
-pub use long::{Ran, Task, Thresholds};
 
 /// What a server needs to run transactions.
 #[derive(Default)]

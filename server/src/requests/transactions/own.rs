@@ -11,13 +11,13 @@ use crate::requests::{Driver, Now};
 
 impl Driver {
     /// The stamp for such a transaction, if this leader can write now.
-    pub(in crate::requests) fn stamp_for_own_transaction(&mut self, now: Now) -> Option<Stamp> {
+    pub(crate) fn stamp_for_own_transaction(&mut self, now: Now) -> Option<Stamp> {
         let obstacle = self.obstacles.to_writes().or(self.obstacles.to_all());
         if obstacle.is_some() || self.holds_writes() { None } else { self.stamp(now) }
     }
 
     /// Runs a transaction that limits its own work. Returns whether its effects are proposed.
-    pub(in crate::requests) fn propose_own_transaction(
+    pub(crate) fn propose_own_transaction(
         &mut self,
         now: Now,
         stamp: Stamp,

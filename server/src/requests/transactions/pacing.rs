@@ -24,7 +24,7 @@ const MOST_DEBT_US: Time = 10_000;
 const LONG_US: Time = 2_000;
 
 #[derive(Default)]
-pub(super) struct Pacing {
+pub(crate) struct Pacing {
     /// The time of the last question.
     now: Time,
     /// When the debts are paid off: that of transactions without scripts, and that of the others.
@@ -35,7 +35,7 @@ pub(super) struct Pacing {
 
 impl Pacing {
     /// Whether a transaction may run now. If not, a turn is due when it may.
-    pub(super) fn allows(&mut self, now: Time, has_script: bool) -> bool {
+    pub(crate) fn allows(&mut self, now: Time, has_script: bool) -> bool {
         self.now = now;
         let (at, next) = (self.due_at(has_script), &mut self.next[usize::from(has_script)]);
         if at > now {
@@ -61,12 +61,12 @@ impl Pacing {
         *paid_at = self.now.max(*paid_at).saturating_add(if us >= LONG_US { 2 * us } else { us });
     }
 
-    pub(super) fn next(&self) -> Option<Time> {
+    pub(crate) fn next(&self) -> Option<Time> {
         self.next.into_iter().flatten().min()
     }
 
     /// All that wait are about to ask again.
-    pub(super) fn wake(&mut self, now: Time) {
+    pub(crate) fn wake(&mut self, now: Time) {
         (self.now, self.next) = (now, [None; 2]);
     }
 }

@@ -20,7 +20,7 @@ const DELAY_MS: u64 = 25;
 const MOST_HASHES: usize = 256;
 
 #[derive(Default)]
-pub(super) struct Pruning {
+pub(crate) struct Pruning {
     /// The entry of the last step.
     proposed: (Term, Index),
     /// When the next step is due. `None` while it waits for something else than time.
@@ -28,7 +28,7 @@ pub(super) struct Pruning {
 }
 
 impl Pruning {
-    pub(super) fn next(&self) -> Option<Time> {
+    pub(crate) fn next(&self) -> Option<Time> {
         self.due_at
     }
 }
@@ -36,7 +36,7 @@ impl Pruning {
 impl Driver {
     /// As a leader, proposes the next step if it is due.
     #[inline]
-    pub(in crate::requests) fn prune_hashes(&mut self, now: Now) {
+    pub(crate) fn prune_hashes(&mut self, now: Now) {
         let Pruning { proposed: (term, index), due_at } = &mut self.transactions.pruning;
         *due_at = None;
         if let Some(first_ms) = self.keystore.first_field_deadline_ms()

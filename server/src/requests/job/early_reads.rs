@@ -1,0 +1,72 @@
+//! Reads that stand before a write of their batch.
+//!
+//! A client sends `GET n` and `INCR n` together. The leader commits the write, and dies before it
+//! answers. The next leader gets the batch again, but the state that the read must see is gone.
+//!
+//! | the reads | what keeps their answers | in |
+//! | --- | --- | --- |
+//! | transactions with small replies | each gets an entry with its reply | this file |
+//! | other transactions | the forwarder: the write waits until it has their replies | this file |
+//! | memcached's | all servers keep the items, whose keys the write's entry names | `reads/recalled.rs` |
+
+use std::ops::Range;
+
+use model::request::{Left, Request};
+use model::transaction::{Done, Transaction};
+
+use super::Job;
+
+/// Most bytes of replies to reads in the entries that a batch proposes at once. Writing more takes
+/// longer than the further round that the batch needs otherwise.
+pub(crate) const MOST_LOGGED_BYTES: usize = 64 * 1024;
+
+/// The replies to reads in the entries that a batch proposes at once.
+#[derive(Default)]
+pub(crate) struct LoggedReads {
+    bytes: usize,
+}
+
+impl LoggedReads {
+    /// Whether the result of this transaction may enter the log. If not, it is a read, and nothing
+    /// behind it may be proposed before its reply has left.
+    #[inline]
+    pub(crate) fn admit(&mut self, transaction: &Transaction, done: &Done) -> bool {
+        if transaction.needs().entry {
+            return true;
+        }
+        self.bytes += done.reply.bytes();
+        !done.is_unfinished && self.bytes <= MOST_LOGGED_BYTES
+    }
+}
+
+impl Job {
+    /// Notes that all transactions at these positions have or need an entry.
+    pub(crate) fn log_reads(&mut self, positions: Range<usize>) {
+        for request in &mut self.batch.requests[positions] {
+            if let Request::Transaction(transaction) = request {
+                transaction.log();
+            }
+        }
+    }
+
+    /// The end of the transactions that can be proposed together. The last one writes.
+    ///
+    /// An exposed batch cannot leave its writes for later, because they would get other ids. So
+    /// all reads before them need an entry, whatever their size.
+    pub(crate) fn plan_entries(&mut self) -> usize {
+        let writes = self.entries().take_while(|(_, request)| request.transaction().is_some());
+        let end = writes.last().map_or(self.cursor, |(last, _)| last + 1);
+        if self.attempt.is_exposed() {
+            self.log_reads(self.cursor..end);
+        }
+        end
+    }
+
+    /// Leaves the next write for later, and everything behind it.
+    pub(crate) fn leave_writes(&mut self) {
+        let first = self.entries().next().map(|(position, _)| position);
+        if let Some(first) = first {
+            self.batch.leave(Left { requests: self.batch.requests.len() - first, keys: 0 });
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! The items that memcached's reads have seen before a write.
+//!
+//! The entry of the write names the keys of these reads. Each server that applies it keeps their
+//! items until the forwarder has its answer. So any next leader can repeat that answer, and no value
+//! enters the log.
+//!
+//! This is not part of the replicated state. A server lacks the items if it has since restarted or
+//! received a snapshot, or has had no room. Then it refuses the reads.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::limits::{MAX_KEY_BYTES, SESSION_TTL};
+use model::operation::{ItemView, pack_key, packed_keys};
+use model::request::Request;
+use model::response::{Found, Items, Missing};
+use state::command::{Command, RequestId};
+
+use crate::requests::job::Job;
+use crate::requests::job::items::answer_read;
+use crate::requests::{Driver, Now};
+
+/// Most bytes that are kept, including values that the keystore still has.
+const MOST_BYTES: usize = 64 * 1024 * 1024;
+
+/// The items before the unanswered writes of all sessions.
+#[derive(Default)]
+pub(crate) struct Recalled {
+    sessions: BTreeMap<u64, Session>,
+    bytes: usize,
+}
+
+#[derive(Default)]
+struct Session {
+    used_at: Duration,
+    /// By their sequences.
+    writes: BTreeMap<u64, Seen>,
+}
+
+/// An item without its bytes, and its value.
+type Kept = Result<(Found<'static>, Bytes), Missing>;
+
+/// What the reads before one write have seen.
+struct Seen {
+    packed_keys: Box<[u8]>,
+    items: Vec<Kept>,
+    bytes: usize,
+}
+
+impl Seen {
+    fn of(keys: &[u8], source: &impl Items) -> Self {
+        let mut bytes = size_of::<Seen>() + keys.len();
+        let mut items = Vec::with_capacity(packed_keys(keys).count());
+        for key in packed_keys(keys) {
+            bytes += size_of::<Kept>();
+            items.push(source.look(key, false).map(|Found { item, was_read, idle_s, ttl_s }| {
+                bytes += item.value.len();
+                (Found { item: item.without_bytes(), was_read, idle_s, ttl_s }, source.share(key))
+            }));
+        }
+        Seen { packed_keys: keys.into(), items, bytes }
+    }
+}
+
+/// The same, by key.
+struct Past<'a>(BTreeMap<&'a [u8], &'a Kept>);
+
+impl Items for Past<'_> {
+    fn look(&self, key: &[u8], _: bool) -> Result<Found<'_>, Missing> {
+        let (key, kept) = self.0.get_key_value(key).ok_or(Missing::Absent)?;
+        let (found, value) = kept.as_ref().map_err(|why| *why)?;
+        Ok(Found { item: ItemView { key, value, ..found.item }, ..*found })
+    }
+
+    fn share(&self, key: &[u8]) -> Bytes {
+        match self.0.get(key) {
+            Some(Ok((_, value))) => value.clone(),
+            Some(Err(_)) | None => Bytes::new(),
+        }
+    }
+}
+
+impl Recalled {
+    fn keep(&mut self, now: Duration, id: RequestId, seen: Seen) {
+        let session = self.sessions.entry(id.session).or_default();
+        session.used_at = now;
+        while let Some(first) = session.writes.first_entry()
+            && *first.key() < id.done_below
+        {
+            self.bytes -= first.remove().bytes;
+        }
+        self.bytes += seen.bytes;
+        self.bytes -= session.writes.insert(id.sequence, seen).map_or(0, |old| old.bytes);
+        while self.bytes > MOST_BYTES
+            && let Some((&id, oldest)) = self.sessions.iter_mut().min_by_key(|(_, it)| it.used_at)
+        {
+            match oldest.writes.pop_first() {
+                Some((_, seen)) => self.bytes -= seen.bytes,
+                None => drop(self.sessions.remove(&id)),
+            }
+        }
+    }
+
+    fn before(&self, id: RequestId) -> Option<Past<'_>> {
+        let seen = self.sessions.get(&id.session)?.writes.get(&id.sequence)?;
+        Some(Past(packed_keys(&seen.packed_keys).zip(&seen.items).collect()))
+    }
+
+    /// Frees what nobody can ask for any more.
+    pub(crate) fn tick(&mut self, now: Duration) {
+        for (_, session) in self.sessions.extract_if(.., |_, it| it.used_at + SESSION_TTL <= now) {
+            self.bytes -= session.writes.values().map(|seen| seen.bytes).sum::<usize>();
+        }
+    }
+}
+
+impl Job {
+    /// The position behind the last answered write. The replies to later reads have not left yet.
+    pub(crate) fn after_last_write(&self) -> usize {
+        let answered = &self.batch.requests[..self.cursor];
+        answered.iter().rposition(Request::is_write).map_or(0, |last| last + 1)
+    }
+
+    /// Packs the keys that the requests at these positions read.
+    pub(crate) fn pack_reads(&self, positions: Range<usize>, out: &mut Vec<u8>) {
+        let keys = self.batch.requests[positions].iter().flat_map(Request::keys_to_read);
+        keys.filter(|key| (1..=MAX_KEY_BYTES).contains(&key.len()))
+            .for_each(|key| pack_key(key, out));
+    }
+}
+
+impl Driver {
+    /// Keeps the items that were read before this write, which is about to be applied.
+    pub(crate) fn keep_early_reads(&mut self, now: Now, command: &Command<'_>) {
+        if let Some(id) = command.id.filter(|_| self.keystore.is_new(command)) {
+            self.reads.recalled.keep(now.mono(), id, Seen::of(command.reads, &self.keystore));
+        }
+    }
+
+    /// Answers the read at the cursor and those right behind it, as far as their items are kept. The
+    /// next write has taken effect earlier. Returns whether it has answered any.
+    #[cold]
+    pub(super) fn answer_recalled(&self, job: &mut Job) -> bool {
+        let write = job.entries().next().and_then(|(position, _)| job.id_of(position));
+        let Some(past) = write.and_then(|id| self.reads.recalled.before(id)) else { return false };
+        let first = job.cursor;
+        while let [read @ (Request::Get { .. } | Request::MetaGet { .. }), ..] = job.left()
+            && read.keys_to_read().all(|key| past.0.contains_key(key))
+        {
+            answer_read(&past, job.reply_limit(), &mut job.batch.responder(job.cursor));
+            job.pass();
+        }
+        job.cursor > first
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn items_go_when_they_are_answered_or_old_or_too_many() {
+        let mut recalled = Recalled::default();
+        let id = |session, sequence, done_below| RequestId { session, sequence, done_below };
+        let ids = [id(1, 1, 1), id(2, 1, 1), id(2, 2, 1), id(2, 3, 2), id(2, 4, 2)];
+        for (second, id) in (0..).zip(ids) {
+            let seen = Seen { packed_keys: [].into(), items: Vec::new(), bytes: MOST_BYTES / 3 };
+            recalled.keep(Duration::from_secs(second), id, seen);
+        }
+        assert_eq!(ids.map(|id| recalled.before(id).is_some()), [false, false, true, true, true]);
+        recalled.tick(2 * SESSION_TTL);
+        assert_eq!((recalled.bytes, recalled.sessions.len()), (0, 0));
+    }
+}
