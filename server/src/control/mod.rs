@@ -365,7 +365,7 @@ impl Replica {
     fn end_turn<D: Devices>(&mut self, now: Now, devices: &mut D) -> Turn {
         let Replica { driver, actions, reporter, shutdown, .. } = self;
         driver.end_turn();
-        if let Some(why) = driver.unreadable() {
+        if let Some(why) = driver.local.committed.unreadable() {
             shutdown.refuse(why.to_owned());
         }
         let Files { log, checkpoints, snapshots, .. } = &mut self.files;

@@ -68,7 +68,7 @@ impl Replica {
             Order::BackUp => {
                 Some(self.backups.back_up_now(now, &mut self.driver, &self.shutdown, devices))
             }
-            Order::ResetTime => Some(self.driver.reset_time(now)),
+            Order::ResetTime => Some(self.driver.local.reset_time(now)),
             Order::Configure { change } => Some(self.settings().configure(now, change)),
             Order::ReadSettings => Some(self.settings().read_settings()),
             Order::Remove { .. } | Order::Transfer { .. } | Order::Introduce { .. } => None,

@@ -64,7 +64,7 @@ impl Reporter {
             }
             Condition::Slow(trouble) => self.slow = trouble,
         }
-        driver.set_trouble(self.data.or(self.log).or(self.checkpoint).or(self.slow));
+        driver.local.obstacles.trouble = self.data.or(self.log).or(self.checkpoint).or(self.slow);
         self.report(now, driver, devices);
     }
 }

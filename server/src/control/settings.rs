@@ -152,7 +152,7 @@ impl SettingsHandler<'_> {
         match self.driver.node().leader() {
             Some(_) if self.driver.node().is_leader() => self.lead(now, devices),
             // No entry with settings is written while such a server is a member.
-            Some(leader) if self.driver.lacks_settings(leader) => {
+            Some(leader) if self.driver.local.lacks_settings(leader) => {
                 self.take_settings(now, Arc::default(), true, devices);
             }
             Some(leader) => self.tell_options(now, leader, devices),
@@ -193,7 +193,7 @@ impl SettingsHandler<'_> {
         let memory_bytes = limit.or(own_limits.memory_bytes).filter(|bytes| *bytes > 0);
         let policy = settings.get(EVICT).unwrap_or(own_limits.policy);
         let lease_reads = is(READS, "lease").unwrap_or(*own_lease_reads);
-        self.driver.set_rules(KeystoreLimits { memory_bytes, policy }, lease_reads);
+        self.driver.local.set_rules(KeystoreLimits { memory_bytes, policy }, lease_reads);
         let dead_after = settings.get(DEAD_AFTER).map(Duration::from_millis);
         self.members.set_dead_after(dead_after.unwrap_or(self.config.dead_after));
         let report =
@@ -249,7 +249,7 @@ impl SettingsHandler<'_> {
             return;
         }
         let mut is_decided = self.has_heard_a_majority();
-        if is_free && self.driver.version() >= SINCE_VERSION {
+        if is_free && self.driver.local.version() >= SINCE_VERSION {
             is_decided &= self.adoption().is_none_or(|change| self.propose(now, &change).is_ok());
             if let Some(change) = self.more_voters(now) {
                 // Otherwise the next call tries again.
@@ -279,7 +279,7 @@ impl SettingsHandler<'_> {
         let is_heard = |id: &NodeId| {
             *id == own
                 || self.in_force.leading.heard.contains_key(id)
-                || self.driver.lacks_settings(*id)
+                || self.driver.local.lacks_settings(*id)
         };
         2 * voters().filter(is_heard).count() > voters().count()
     }
@@ -324,7 +324,7 @@ impl SettingsHandler<'_> {
     }
 
     fn propose(&mut self, now: Now, change: &Change) -> Result<(), OrderOutcome> {
-        self.driver.configure(now, change)?;
+        self.driver.local.configure(now, change)?;
         audit(change);
         self.leading(now).proposed = Some((self.driver.node().last_index(), now.mono_us));
         Ok(())
@@ -357,7 +357,7 @@ impl SettingsHandler<'_> {
     pub(super) fn read_settings(&self) -> OrderOutcome {
         self.must_lead().err().unwrap_or_else(|| {
             let mut json = serde_json::json!(**self.driver.keystore().settings());
-            json["format"] = self.driver.version().into();
+            json["format"] = self.driver.local.version().into();
             OrderOutcome::Done(json.to_string())
         })
     }

@@ -344,7 +344,7 @@ impl World {
     fn ask_for_all(&mut self, client: usize, name: &str) -> (u64, Vec<Request>) {
         let when = self.when();
         let leader = self.leader().and_then(|leader| self.hosts[leader].driver());
-        let is_upgraded = leader.is_some_and(|driver| driver.version() >= TRANSACTIONS);
+        let is_upgraded = leader.is_some_and(|driver| driver.local.version() >= TRANSACTIONS);
         let is_full = leader.is_some_and(|driver| self.is_full_of_locks(driver.keystore()));
         if let Some(workload) = &self.clients.transactions
             && is_upgraded

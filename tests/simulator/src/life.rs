@@ -60,8 +60,11 @@ impl World {
         let interval_us = self.plan.check_interval;
         driver.ignore_the_clock();
         driver.set_thresholds(self.plan.thresholds());
-        self.plan.turn_slots().into_iter().for_each(|slots| driver.limit_work(slots));
-        driver.set_integrity(IntegrityOptions { interval_us, ..IntegrityOptions::default() });
+        self.plan
+            .turn_slots()
+            .into_iter()
+            .for_each(|slots| driver.keystore_mut().limit_work(slots));
+        driver.local.set_integrity(IntegrityOptions { interval_us, ..IntegrityOptions::default() });
         let at = &mut self.hosts[host];
         at.life += 1;
         at.paused = false;

@@ -94,7 +94,7 @@ impl Input {
             Input::Campaign => replica.driver_mut().node_mut().campaign(now.mono_us),
             Input::Transfer => {
                 // A server that does not lead any more refuses.
-                let _ = replica.driver_mut().transfer(now, None, HandOver::Operator);
+                let _ = replica.driver_mut().local.transfer(now, None, HandOver::Operator);
             }
             Input::Change(change) => {
                 // Refused while another change is under way, and then repeated.

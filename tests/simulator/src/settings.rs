@@ -57,7 +57,7 @@ impl World {
             let now = self.hosts[leader].clock.now(self.now);
             if let Some(process) = &mut self.hosts[leader].process {
                 // Nobody waits for the outcome.
-                let _ = process.replica.driver_mut().configure(now, &change);
+                let _ = process.replica.driver_mut().local.configure(now, &change);
             }
         }
         if let Some(leader) = self.leader().filter(|_| rng.chance(200)) {

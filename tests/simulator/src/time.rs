@@ -39,7 +39,7 @@ impl World {
         if let Some(leader) = self.leader().filter(|_| rng.chance(300)) {
             let now = self.hosts[leader].clock.now(self.now);
             if let Some(process) = &mut self.hosts[leader].process {
-                process.replica.driver_mut().reset_time(now);
+                process.replica.driver_mut().local.reset_time(now);
             }
         }
     }

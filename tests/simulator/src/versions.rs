@@ -65,7 +65,7 @@ impl World {
     /// Whether a new cluster still writes the oldest version, as no leader has met all its members.
     pub(crate) fn awaits_first_meeting(&self) -> bool {
         let mut drivers = self.hosts.iter().filter_map(|host| host.driver());
-        drivers.any(|driver| driver.node().is_leader() && driver.version() == OLDEST)
+        drivers.any(|driver| driver.node().is_leader() && driver.local.version() == OLDEST)
     }
 
     /// Checks the version in which a leader writes.
@@ -77,7 +77,7 @@ impl World {
         else {
             return;
         };
-        let version = driver.version();
+        let version = driver.local.version();
         let mut members = driver.node().membership().members.keys();
         if let Some(id) = members.find(|id| self.newest_of(**id) < version) {
             let what = format!("h{host} writes version {version}, which {id} cannot read");

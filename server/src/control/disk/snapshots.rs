@@ -195,7 +195,7 @@ impl Snapshots {
         driver: &mut Driver,
         shutdown: &mut Shutdown,
     ) {
-        if driver.awaits_state() {
+        if driver.local.awaits_state {
             let why =
                 "a snapshot was whole, but cannot be read, and the state has made room for it";
             return shutdown.end(NeedsRestart::memory_failed(why).into());

@@ -74,7 +74,7 @@ impl WriteErrors {
         let tried = self.handed_over.is_some_and(|at| elapsed(now, at) < HAND_OVER_EVERY);
         if status.commit > status.durable && !tried {
             self.handed_over = Some(now.mono_us);
-            match driver.transfer(now, None, HandOver::Trouble(trouble)) {
+            match driver.local.transfer(now, None, HandOver::Trouble(trouble)) {
                 Ok(()) => tracing::warn!("leadership is handed over: the log cannot be written"),
                 Err(error) => tracing::info!(%error, "leadership stays here"),
             }

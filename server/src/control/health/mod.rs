@@ -261,7 +261,7 @@ impl Health {
         }
         if let Some(trouble) = self.reason_to_hand_over(at)
             && let Some(better) = self.better_leader(at, trouble, driver)
-            && driver.transfer(now, Some(better), HandOver::Trouble(trouble)).is_ok()
+            && driver.local.transfer(now, Some(better), HandOver::Trouble(trouble)).is_ok()
         {
             self.may_hand_over_at = at + RETRY_AFTER_US;
             let (trouble, to) = (trouble.name(), better.0);

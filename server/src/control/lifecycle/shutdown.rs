@@ -123,7 +123,7 @@ impl Shutdown {
         // A server that must stop does not rejoin, even if it was told to just before.
         self.ending.take_if(|ending| matches!(ending, Ending::Rejoins(_)));
         // Requests are still taken meanwhile. This fails if the server does not lead, or is alone.
-        let transfer = driver.transfer(now, None, HandOver::Stop);
+        let transfer = driver.local.transfer(now, None, HandOver::Stop);
         if matches!(transfer, Ok(()) | Err(TransferError::InProgress { .. })) {
             tracing::info!("asked to stop: handing over first");
             self.hand_over_by = Some(after(now, HAND_OVER_WITHIN));

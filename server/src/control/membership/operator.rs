@@ -188,7 +188,7 @@ fn hand_over(driver: &mut Driver, now: Now, to: Option<&str>) -> OrderOutcome {
     if !status.membership.is_voter(to) {
         return OrderOutcome::Refused(format!("{name} is a learner: it can lead once it votes"));
     }
-    match driver.transfer(now, Some(to), HandOver::Operator) {
+    match driver.local.transfer(now, Some(to), HandOver::Operator) {
         Ok(()) => OrderOutcome::HandsOver(name),
         Err(raft::TransferError::InProgress { to }) => {
             OrderOutcome::Pending(format!("leadership goes to {}", name_of(driver, to)))

@@ -24,12 +24,12 @@ impl Forwarders {
 
     /// Tells of progress since the last call, if there was any.
     pub(crate) fn tell(&mut self, driver: &Driver, links: &mut impl Links) {
-        if std::mem::replace(&mut self.told, driver.progressed_at()) == self.told {
+        if std::mem::replace(&mut self.told, driver.local.progress.at) == self.told {
             return;
         }
         let mut tell =
             |to| links.say(to, Lane::Request, |out| out.extend_from_slice(PROGRESS_FRAME));
-        for peer in driver.followers_to_tell() {
+        for peer in driver.local.followers_to_tell() {
             tell(Forwarder::Peer(peer));
         }
         self.lbs.retain(|link| tell(Forwarder::LoadBalancer(*link)));

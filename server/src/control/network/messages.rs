@@ -65,7 +65,7 @@ impl Replica {
                     }
                     ForwardFrame::Digest { index, digest } => {
                         let report = DigestReport { index, digest };
-                        self.driver.handle_digest(now, from, report);
+                        self.driver.local.handle_digest(now, from, report);
                         Ok(())
                     }
                     ForwardFrame::Pace(pace) => {
@@ -77,7 +77,7 @@ impl Replica {
                         Ok(())
                     }
                     request => {
-                        let is_older = !self.driver.shares_long_work(from);
+                        let is_older = !self.driver.local.shares_long_work(from);
                         self.execute(now, Forwarder::Peer(from), is_older, request, devices)
                     }
                 }
@@ -107,7 +107,7 @@ impl Replica {
                 Err("nothing was asked".to_owned())
             }
             ForwardFrame::Progress => {
-                self.driver.note_progress(now);
+                self.driver.local.note_progress(now);
                 Ok(())
             }
             request => self.execute(now, Forwarder::LoadBalancer(link), is_older, request, devices),
@@ -218,7 +218,8 @@ impl Replica {
                 self.health.ponged(now, from, sent_us, majority_us, &self.driver, devices);
             }
             ToPeer::AskTime { .. } | ToPeer::Time { .. } => {
-                if let Some(answer) = self.driver.handle_time_message(now, from, &message) {
+                let (clock, context) = self.driver.local.clock();
+                if let Some(answer) = clock.message(now, context, from, &message) {
                     tell_peer(from, &answer, devices);
                 }
             }

@@ -310,11 +310,11 @@ fn the_old_state_makes_room_for_a_snapshot() {
     let (sender, old) = mpsc::channel();
     alone.input(Input::ReleaseState(sender));
     assert_eq!(old.recv().unwrap().applied(), 1);
-    assert!(alone.pass(SECOND).is_none() && alone.replica.driver().awaits_state());
+    assert!(alone.pass(SECOND).is_none() && alone.replica.driver().local.awaits_state);
     alone.input(arrived);
     alone.pass(SECOND);
     alone.input(Input::Placed);
-    assert!(alone.pass(SECOND).is_none() && !alone.replica.driver().awaits_state());
+    assert!(alone.pass(SECOND).is_none() && !alone.replica.driver().local.awaits_state);
     assert!(alone.replica.driver().keystore().applied() > 50, "and it goes on");
 }
 
@@ -328,7 +328,7 @@ fn the_old_state_stays_until_its_checkpoint_is_written() {
     let (sender, old) = mpsc::channel();
     alone.input(Input::ReleaseState(sender));
     alone.pass(SECOND);
-    assert!(alone.notes.hurries && !alone.replica.driver().awaits_state());
+    assert!(alone.notes.hurries && !alone.replica.driver().local.awaits_state);
     alone.input(Input::Checkpointed(Ok(1)));
     assert_eq!(old.recv().unwrap().applied(), 1);
 }

@@ -4,7 +4,7 @@ use common::cluster::control::ToPeer;
 use raft::{Envelope, Fetch, NodeId, Persist, SnapshotTask};
 use state::command::Payload;
 
-use crate::requests::forwarding::{Forward, Refused};
+use crate::requests::forwarding::messages::{Forward, Refused};
 use crate::requests::local::integrity::{DigestReport, IntegrityFailure};
 use crate::requests::transactions::task::Task;
 
@@ -15,7 +15,7 @@ pub struct Actions {
     pub log_is_busy: bool,
     /// Raft messages that may leave at once.
     pub send: Vec<Envelope<Payload>>,
-    /// A batch to append to the log-file. [`Driver::handle_synced`] follows once it is durable.
+    /// A batch to append to the log-file. `handle_synced` follows once it is durable.
     pub persist: Option<Persist<Payload>>,
     /// Requests for the leader to execute.
     pub forward: Vec<Forward>,
@@ -25,7 +25,7 @@ pub struct Actions {
     pub tell: Vec<(NodeId, ToPeer)>,
     /// Entries to read from the log-file and pass to the core.
     pub fetch: Vec<Fetch>,
-    /// Long transactions, each for a thread. [`Driver::handle_ran`] follows.
+    /// Long transactions, each for a thread. `handle_ran` follows.
     pub tasks: Vec<Task>,
     /// Snapshot chunks to read or write.
     pub snapshots: Vec<SnapshotTask>,

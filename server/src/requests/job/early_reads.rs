@@ -11,6 +11,8 @@
 
 use std::ops::Range;
 
+use model::limits::MAX_KEY_BYTES;
+use model::operation::pack_key;
 use model::request::{Left, Request};
 use model::transaction::{Done, Transaction};
 
@@ -63,10 +65,23 @@ impl Job {
     }
 
     /// Leaves the next write for later, and everything behind it.
-    pub(crate) fn leave_writes(&mut self) {
+    pub(crate) fn split_before_writes(&mut self) {
         let first = self.entries().next().map(|(position, _)| position);
         if let Some(first) = first {
             self.batch.leave(Left { requests: self.batch.requests.len() - first, keys: 0 });
         }
+    }
+
+    /// The position behind the last answered write. The replies to later reads have not left yet.
+    pub(crate) fn after_last_write(&self) -> usize {
+        let answered = &self.batch.requests[..self.cursor];
+        answered.iter().rposition(Request::is_write).map_or(0, |last| last + 1)
+    }
+
+    /// Packs the keys that the requests at these positions read.
+    pub(crate) fn pack_reads(&self, positions: Range<usize>, out: &mut Vec<u8>) {
+        let keys = self.batch.requests[positions].iter().flat_map(Request::keys_to_read);
+        keys.filter(|key| (1..=MAX_KEY_BYTES).contains(&key.len()))
+            .for_each(|key| pack_key(key, out));
     }
 }

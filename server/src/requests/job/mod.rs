@@ -8,7 +8,7 @@ mod split;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use common::cluster::forward::{Attempt, Failure, Pending, WriteIds};
 use common::cluster::status::CURRENT;
 use common::port::{Batch, Waits};
@@ -19,10 +19,10 @@ use model::request::{Keys, Kind, Left, Request};
 use model::response::refusal::Refusal;
 use model::response::{Items, Response};
 use model::transaction::{Reply, Transaction};
+use raft::NodeId;
 use state::command::RequestId;
 
-use super::forwarding::ForwardId;
-use split::{NoItems, too_much};
+use split::{NoItems, split_point};
 
 /// Batches in their order.
 pub(super) type Jobs = VecDeque<Box<Job>>;
@@ -34,7 +34,7 @@ pub(super) struct Job {
     pub(super) batch: Batch,
     /// Requests before this one are answered.
     pub(super) cursor: usize,
-    /// On the monotonic clock. Long work puts it off: see `admission/progress.rs`.
+    /// On the monotonic clock. Long work puts it off: see `local/health/progress.rs`.
     pub(super) deadline: Duration,
     /// The sender and its number, if the batch was forwarded to this server.
     pub(super) forwarded: Option<ForwardId>,
@@ -208,7 +208,7 @@ impl Job {
     }
 
     /// Forgets the refusals, since another server may have room for these writes.
-    pub(super) fn refuse_nothing(&mut self) {
+    pub(super) fn clear_refusals(&mut self) {
         self.refused.clear();
     }
 
@@ -227,7 +227,7 @@ impl Job {
     ///
     /// What is left gets new ids. So a write stays that an earlier sending may have executed, when
     /// values were smaller. Then values without room are answered by errors.
-    pub(super) fn leave_too_much(&mut self, items: &impl Items) {
+    pub(super) fn split_by_reply_size(&mut self, items: &impl Items) {
         // The replies to transactions are measured as they are made.
         let is_measured_later = self.has_transactions || self.is_cut_late;
         if self.forwarded.is_some() && !self.batch.has_rest() && !is_measured_later {
@@ -235,7 +235,7 @@ impl Job {
                 let at = self.batch.requests.len() - left.requests;
                 self.attempt.is_exposed() && self.batch.requests[at..].iter().any(Request::is_write)
             };
-            let cut = |part| too_much(self.left(), items, (part, MAX_FORWARDED_REPLY_BYTES));
+            let cut = |part| split_point(self.left(), items, (part, MAX_FORWARDED_REPLY_BYTES));
             // The second cut is further behind, perhaps behind the last write.
             let mut cuts = [REPLY_PART_BYTES, MAX_FORWARDED_REPLY_BYTES].into_iter().map_while(cut);
             if let Some(left) = cuts.find(|left| !may_be_done(left)) {
@@ -247,27 +247,27 @@ impl Job {
     /// Leaves the remaining requests for later if the batch is cut late, and its answer is large
     /// enough. Returns whether it did.
     #[inline]
-    pub(super) fn leave_if_enough(&mut self) -> bool {
+    pub(super) fn split_if_full(&mut self) -> bool {
         let has_enough = self.is_cut_late && self.has_many_replies() && !self.batch.has_rest();
         if has_enough {
-            self.batch.leave(Left { requests: self.left().len(), keys: 0 });
+            self.split_at_cursor();
         }
         has_enough
     }
 
     /// Leaves reads for later that would take too long at once. Nothing may stop the answer now: as
     /// long as a batch can go to another server, it must be whole.
-    pub(super) fn leave_too_many_keys(&mut self) {
+    pub(super) fn split_by_key_count(&mut self) {
         if !self.is_cut_late
             && !self.batch.has_rest()
-            && let Some(left) = too_much(self.left(), &NoItems, (usize::MAX, usize::MAX))
+            && let Some(left) = split_point(self.left(), &NoItems, (usize::MAX, usize::MAX))
         {
             self.batch.leave(left);
         }
     }
 
     /// Once the replies reach this size, no more values are written. Values may have grown since
-    /// [`Job::leave_too_much`].
+    /// [`Job::split_by_reply_size`].
     pub(super) fn reply_limit(&self) -> usize {
         match self.forwarded {
             Some(_) if self.batch.needs_one_frame => MAX_FORWARDED_REPLY_BYTES,
@@ -305,15 +305,26 @@ impl Job {
 
     /// Sends the replies so far. The remaining requests were not executed, and their sender sends
     /// them again.
-    pub(super) fn leave_rest(mut self: Box<Self>) {
-        let requests = self.left().len();
-        self.batch.leave(Left { requests, keys: 0 });
+    pub(super) fn finish_in_part(mut self: Box<Self>) {
+        self.split_at_cursor();
         self.finish();
     }
 
     /// Sends the replies to the client, or to the forwarder.
     pub(super) fn finish(self: Box<Self>) {
         self.batch.finish_after(self.waits);
+    }
+
+    /// Its request, if that is a single transaction.
+    #[inline]
+    pub(super) fn only_transaction(&self) -> Option<&Transaction> {
+        let [Request::Transaction(only)] = &self.batch.requests[..] else { return None };
+        Some(only)
+    }
+
+    /// Leaves the remaining requests for their sender to send again.
+    pub(super) fn split_at_cursor(&mut self) {
+        self.batch.leave(Left { requests: self.left().len(), keys: 0 });
     }
 
     /// Answers its only request.
@@ -369,5 +380,71 @@ impl Job {
         }
         self.batch.fail(self.cursor..self.batch.requests.len(), failure);
         self.finish();
+    }
+
+    /// Whether its next entry is that of a transaction.
+    pub(super) fn proposes_transactions(&self) -> bool {
+        self.has_transactions
+            && self.entries().next().is_some_and(|(_, it)| it.transaction().is_some())
+    }
+
+    /// Whether the request at the cursor has turned out to need more than a turn.
+    #[inline]
+    pub(super) fn is_at_long_read(&self) -> bool {
+        self.long_read == Some(self.cursor)
+    }
+
+    /// Answers the transaction at the cursor with the reply that its task has encoded.
+    pub(super) fn answer_encoded(&mut self, mut reply: Replies) {
+        if self.batch.out.is_empty() {
+            self.batch.out = reply;
+        } else {
+            while reply.has_remaining() {
+                self.batch.out.append(reply.copy_to_bytes(reply.chunk().len()));
+            }
+        }
+        self.pass();
+    }
+}
+
+/// The sender of a forwarded batch.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Forwarder {
+    /// Another server.
+    Peer(NodeId),
+    /// A load balancer, by the runtime's number for its link.
+    LoadBalancer(u64),
+}
+
+/// The sender's name for a batch that it forwarded to this server.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct ForwardId {
+    /// The sender.
+    pub from: Forwarder,
+    /// The sender's number for the batch.
+    pub number: u64,
+}
+
+/// Where a batch goes after a part of the driver has worked on it.
+#[must_use]
+pub(super) enum Step {
+    /// Nowhere: the part has answered it, or keeps it.
+    Done,
+    /// Its remaining requests are routed like new ones.
+    Route(Box<Job>),
+    /// To the leader.
+    Forward(Box<Job>),
+    /// Back to its forwarder, or among the parked batches: this attempt has not executed it.
+    Retry(Box<Job>),
+    /// It waits for the cluster's time, or for an entry that carries it.
+    AwaitTime(Box<Job>),
+    /// It waits for a later turn, or is refused as busy if its deadline is near.
+    Throttle(Box<Job>),
+}
+
+/// Moves the matching batches to the end of `taken`, in their order.
+pub(super) fn take_matching(jobs: &mut Jobs, matches: impl Fn(&Job) -> bool, taken: &mut Jobs) {
+    for job in std::mem::take(jobs) {
+        if matches(&job) { taken.push_back(job) } else { jobs.push_back(job) }
     }
 }

@@ -13,7 +13,7 @@ fn answer_bytes(items: &impl Items, key: &[u8]) -> usize {
     items.look(key, false).map_or(0, |found| bytes_of(&found))
 }
 
-/// No items at all. [`too_much`] then only counts keys.
+/// No items at all. [`split_point`] then only counts keys.
 pub(crate) struct NoItems;
 
 impl Items for NoItems {
@@ -28,7 +28,7 @@ impl Items for NoItems {
 
 /// Finds the requests that do not fit into an answer of about `room` bytes and [`MAX_KEYS`]. The
 /// first request may exceed the room; a `get` of several keys is then cut at `limit`.
-pub(super) fn too_much(
+pub(super) fn split_point(
     requests: &[Request],
     items: &impl Items,
     (room, limit): (usize, usize),
@@ -123,7 +123,7 @@ mod tests {
         };
         let requests: Vec<_> = (0..PREFETCH_KEYS + 8).map(get).collect();
         let items = Watched::default();
-        assert_eq!(too_much(&requests, &items, (1000, 1000)), None);
+        assert_eq!(split_point(&requests, &items, (1000, 1000)), None);
         let announced = items.announced.into_inner();
         assert_eq!(announced.iter().map(Vec::len).collect::<Vec<_>>(), [PREFETCH_KEYS, 8]);
         assert_eq!(announced.concat(), items.looked.into_inner());

@@ -20,8 +20,7 @@ use raft::{Index, NodeId, Time};
 use state::command::Action;
 use state::keystore::Keystore;
 
-use crate::requests::driver::actions::Actions;
-use crate::requests::{Node, Now};
+use super::{Node, Now};
 
 /// The version of the computation in [`Keystore::digest`](state::keystore::Keystore::digest).
 /// Increase it with every change there, since replicas of two versions would differ.
@@ -71,7 +70,7 @@ pub struct IntegrityFailure {
 
 #[derive(Default)]
 pub(crate) struct Integrity {
-    options: IntegrityOptions,
+    pub(crate) options: IntegrityOptions,
     /// This replica's digests, oldest first.
     noted: VecDeque<DigestReport>,
     /// Number of applied commands that no verdict covers yet.
@@ -88,27 +87,15 @@ pub(crate) struct Integrity {
     verdict: Option<DigestReport>,
     outgoing: Vec<(NodeId, DigestReport)>,
     failure: Option<IntegrityFailure>,
-    agreed_index: Index,
-    failures: u64,
-    disagreements: u64,
+    /// The newest check at which this replica agreed with the majority.
+    pub(crate) agreed_index: Index,
+    pub(crate) failures: u64,
+    pub(super) disagreements: u64,
     /// The newest check in which this server, as leader, found no majority.
     disagreed_index: Index,
 }
 
 impl Integrity {
-    /// The newest check at which this replica agreed with the majority.
-    pub(crate) fn agreed_index(&self) -> Index {
-        self.agreed_index
-    }
-
-    pub(crate) fn failures(&self) -> u64 {
-        self.failures
-    }
-
-    pub(crate) fn disagreements(&self) -> u64 {
-        self.disagreements
-    }
-
     /// Whether a check has found no majority, and no later one has.
     pub(crate) fn is_disputed(&self) -> bool {
         self.disagreed_index > self.verdict.map_or(0, |verdict| verdict.index)
@@ -129,16 +116,13 @@ impl Integrity {
         !self.outgoing.is_empty() || self.failure.is_some()
     }
 
-    pub(crate) fn flush(&mut self, actions: &mut Actions) {
-        actions.digests.append(&mut self.outgoing);
-        if let Some(failure) = self.failure.take() {
-            actions.integrity_failure.get_or_insert(failure);
-        }
-    }
-
-    /// Sets when integrity is checked.
-    pub(crate) fn set(&mut self, options: IntegrityOptions) {
-        self.options = options;
+    /// Moves the reports for the leader to `digests`. Returns a failure once.
+    pub(crate) fn flush(
+        &mut self,
+        digests: &mut Vec<(NodeId, DigestReport)>,
+    ) -> Option<IntegrityFailure> {
+        digests.append(&mut self.outgoing);
+        self.failure.take()
     }
 
     /// The check to propose now, if one is due.

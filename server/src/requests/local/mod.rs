@@ -1,8 +1,15 @@
-//! This server's replica.
+//! This server's copy of the log and the data, with its clock and its health. It holds no requests.
 
 pub(super) mod cluster;
-pub(super) mod committed;
-pub(super) mod health;
+mod committed;
+mod health;
 pub(super) mod integrity;
+mod node;
+mod orders;
+pub(super) mod state;
 pub(super) mod status;
+pub(super) mod telemetry;
 pub(super) mod time;
+
+pub use self::node::{Node, Now};
+pub use self::state::LocalState;

@@ -7,19 +7,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use common::cluster::forward::Ended;
 use model::collections::types::{Hash, Type};
 use model::commands::PORTS;
 use model::limits::REPLY_PART_BYTES;
 use model::operation::{CHANNELS_DB, EventId};
-use model::request::Request;
 use model::request::channels::{LEASE, dropping};
-use model::request::poll::{Answer, MessagesAnswer, MessagesPoll, Poll};
-use model::response::refusal::Refusal;
+use model::request::poll::{Answer, MessagesAnswer, MessagesPoll};
 use raft::{Term, Time};
 
-use crate::requests::job::Job;
-use crate::requests::{Driver, Now};
+use super::table::{Parked, Table};
+use crate::requests::job::{Job, Jobs};
+use crate::requests::local::{LocalState, Now};
+use crate::requests::transactions::Executor;
 
 /// A port is dropped after so many checks without a sign of it.
 const CHECKS_PER_LEASE: Time = 10;
@@ -32,17 +31,13 @@ const ANSWER_BYTES: usize = 4 * REPLY_PART_BYTES;
 
 #[derive(Default)]
 pub(crate) struct Channels {
-    /// In the order of their arrival.
-    polls: Vec<Waiting>,
-    has_left_some: bool,
+    /// Each poll's last message, by the number of its arrival.
+    table: Table<u64, EventId>,
+    arrivals: u64,
+    /// Whether the last turn has run out of time for answers.
+    is_behind: bool,
     leases: BTreeMap<Bytes, Lease>,
     next_check: Time,
-}
-
-struct Waiting {
-    job: Box<Job>,
-    after: EventId,
-    until: Time,
 }
 
 struct Lease {
@@ -53,94 +48,75 @@ struct Lease {
 }
 
 impl Channels {
-    /// When there is something to do, apart from new messages. Heartbeats bring turns for the checks.
+    /// When the next poll is due. Heartbeats bring turns for the checks of leases.
     #[inline]
-    pub(crate) fn next(&self) -> Option<Time> {
-        self.polls.first().map(|first| if self.has_left_some { 0 } else { first.until })
+    pub(crate) fn next(&self) -> Time {
+        self.table.next_deadline().map_or(Time::MAX, |(at, _)| if self.is_behind { 0 } else { at })
     }
 
-    /// Takes a batch of confirmed reads if it is the poll of a port.
-    #[inline]
-    pub(crate) fn take(&mut self, now: Now, job: Box<Job>) -> Option<Box<Job>> {
-        let [Request::Transaction(only)] = &job.batch.requests[..] else { return Some(job) };
-        let Some(Ok(poll)) = Poll::of(only) else { return Some(job) };
-        let wait = poll.wait();
-        let Poll::Messages(MessagesPoll { port, after }) = poll else { return Some(job) };
-        if let Some(lease) = self.leases.get_mut(&port) {
+    pub(crate) fn add(&mut self, job: Box<Job>, poll: &MessagesPoll, deadline: Time) {
+        if let Some(lease) = self.leases.get_mut(&poll.port) {
             lease.missed_checks = 0;
         }
-        let until = now.mono_us + wait.as_micros() as Time;
-        match self.polls.len() < MOST_POLLS {
-            true => self.polls.push(Waiting { job, after, until }),
-            false => job.give_up(Refusal::Busy),
-        }
-        None
+        let Some(job) = self.table.admit(job, MOST_POLLS) else { return };
+        self.arrivals += 1;
+        self.table.park(self.arrivals, Parked { job, poll: poll.after, deadline, bytes: 0 });
     }
-}
 
-impl Driver {
+    pub(crate) fn take_all(&mut self) -> Jobs {
+        std::mem::take(&mut self.table).into_jobs()
+    }
+
+    /// Answers the polls that are ready, and checks the leases if that is due.
     #[inline]
-    pub(crate) fn serve_channels(&mut self, now: Now) {
-        if !self.channels.polls.is_empty() {
-            self.answer_ports(now);
+    pub(crate) fn serve(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
+        if self.table.has_parked() {
+            self.answer_ready(now, local);
         }
-        if now.mono_us >= self.channels.next_check {
-            self.check_leases(now);
-        }
-    }
-
-    /// Gives all polls back to their senders, which ask again.
-    pub(crate) fn give_back_ports(&mut self, now: Now) {
-        for Waiting { job, .. } in std::mem::take(&mut self.channels.polls) {
-            self.ended(now, job, Ended::NotExecuted);
+        if now.mono_us >= self.next_check {
+            self.check_leases(now, local, executor);
         }
     }
 
-    fn answer_ports(&mut self, now: Now) {
-        let ring = self.keystore.ring();
-        // The next poll finds the new leader.
-        let is_deposed = !self.node.is_leader();
-        let is_due =
-            |it: &mut Waiting| it.after < ring.newest() || it.until <= now.mono_us || is_deposed;
+    fn answer_ready(&mut self, now: Now, local: &LocalState) {
+        let ring = local.keystore.ring();
+        // A deposed leader answers all polls, so that the next ones find the new leader.
+        let due_by = if local.node.is_leader() { now.mono_us } else { Time::MAX };
         let mut bytes = 0;
-        for Waiting { job, after, .. } in self.channels.polls.extract_if(.., is_due) {
-            // The poll is confirmed, so a place in the future is one of another log.
-            let is_known = after.revision <= self.keystore.applied();
+        for id in self.table.select(|it| it.poll < ring.newest() || it.deadline <= due_by) {
+            let Parked { job, poll: after, .. } = self.table.remove(id).expect("it is parked");
+            // The poll is confirmed, so a cursor in the future is one of another log.
+            let is_known = after.revision <= local.keystore.applied();
             let encoded = ring.read(after, ANSWER_BYTES).filter(|_| is_known).map(Bytes::from);
             bytes += encoded.as_ref().map_or(0, Bytes::len);
-            let cluster = self.telemetry.process.cluster.to_string().into();
-            job.finish_with(
-                &encoded
-                    .map_or(Answer::Missed, |encoded| {
-                        Answer::Messages(MessagesAnswer { encoded, cluster })
-                    })
-                    .into_reply(),
-            );
+            let cluster = local.process.cluster.to_string().into();
+            let messages = encoded.map(|encoded| MessagesAnswer { encoded, cluster });
+            job.finish_with(&messages.map_or(Answer::Missed, Answer::Messages).into_reply());
             if bytes >= ANSWER_BYTES {
                 break;
             }
         }
-        self.channels.has_left_some = bytes >= ANSWER_BYTES;
+        self.is_behind = bytes >= ANSWER_BYTES;
     }
 
     #[cold]
-    fn check_leases(&mut self, now: Now) {
-        self.channels.next_check = now.mono_us + LEASE.as_micros() as Time / CHECKS_PER_LEASE;
-        let mut old = std::mem::take(&mut self.channels.leases);
-        let ports = self.keystore.get_in(CHANNELS_DB, &PORTS).filter(|_| self.node.is_leader());
+    fn check_leases(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
+        self.next_check = now.mono_us + LEASE.as_micros() as Time / CHECKS_PER_LEASE;
+        let mut old = std::mem::take(&mut self.leases);
+        let ports = local.keystore.get_in(CHANNELS_DB, &PORTS).filter(|_| local.node.is_leader());
         let Some(ports) = ports.map(|item| Hash::of(item.collection())) else { return };
-        let term = self.node.term();
+        let term = local.node.term();
         for (port, value) in ports.fields() {
             let same = old.remove(port).filter(|it| it.term == term && it.value == value);
             let mut missed_checks = same.map_or(0, |it| it.missed_checks + 1);
             if missed_checks >= CHECKS_PER_LEASE
-                && let Some(stamp) = self.stamp_for_own_transaction(now)
-                && self.propose_own_transaction(now, stamp, &dropping(port, value))
+                && let Some(stamp) = local.stamp_for_own_transaction(now)
+                && executor.propose_own(now, local, stamp, &dropping(port, value))
             {
                 missed_checks = 0;
             }
             let lease = Lease { term, value: Bytes::copy_from_slice(value), missed_checks };
-            self.channels.leases.insert(Bytes::copy_from_slice(port), lease);
+            self.leases.insert(Bytes::copy_from_slice(port), lease);
         }
     }
 }

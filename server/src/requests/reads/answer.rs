@@ -1,129 +1,147 @@
-//! Answers the requests of a batch, in their order.
+//! Answers the requests of a batch that need no entry, in their order.
 
 use std::collections::BTreeSet;
 
-use model::operation::{Marks, Operation, Outcome};
+use model::operation::{Marks, Operation};
 use model::request::Request;
-use model::response::Response;
 use model::response::refusal::Refusal;
-use state::keystore::{AsWritten, PREFETCH_KEYS};
+use model::response::{Hit, Items as _, Response};
+use model::transaction::{REPLY_TOO_LARGE, ReplyForm};
+use state::keystore::PREFETCH_KEYS;
 
-use crate::requests::Driver;
-use crate::requests::job::items::{answer_read, answer_write};
+use super::recalled::Recalled;
+use crate::requests::job::items::{answer_read, bytes_of};
 use crate::requests::job::{Job, prefetch};
-use crate::requests::writes::expiry::SWEPT_SLOTS;
+use crate::requests::local::LocalState;
+use crate::requests::local::status::discovery::answer_discovery;
+use crate::requests::transactions::Executor;
 
-impl Driver {
-    /// The first reader of a stale item is asked to make a new value. To claim that task is a
-    /// write. Returns whether the batch has such a read, also of an item that the batch itself makes
-    /// stale before.
-    pub(crate) fn claim_stale(&self, job: &mut Job) -> bool {
-        let may_be_stale = self.keystore.may_be_stale();
-        let is_stale = |key: &[u8]| {
-            let marks = self.keystore.get(key).map(|item| item.marks);
-            marks == Some(Marks { stale: true, claimed: false })
-        };
-        let (mut claims, mut invalidated) = (false, BTreeSet::new());
-        for request in &mut job.batch.requests[job.cursor..] {
-            if let Request::Write { operation: Operation::Meta(meta), .. } = request {
-                if meta.terms.stale {
-                    invalidated.insert(meta.key().clone());
-                }
-            } else if let Request::MetaGet { key, claims: true, .. } = request
-                && (invalidated.contains(key) || (may_be_stale && is_stale(key)))
-            {
-                request.claim();
-                claims = true;
+/// The first reader of a stale item is asked to make a new value. To claim that task is a
+/// write. Returns whether the batch has such a read, also of an item that the batch itself makes
+/// stale before.
+pub(crate) fn claim_stale(local: &LocalState, job: &mut Job) -> bool {
+    let may_be_stale = local.keystore.may_be_stale();
+    let is_stale = |key: &[u8]| {
+        let marks = local.keystore.get(key).map(|item| item.marks);
+        marks == Some(Marks { stale: true, claimed: false })
+    };
+    let (mut claims, mut invalidated) = (false, BTreeSet::new());
+    for request in &mut job.batch.requests[job.cursor..] {
+        if let Request::Write { operation: Operation::Meta(meta), .. } = request {
+            if meta.terms.stale {
+                invalidated.insert(meta.key().clone());
             }
-        }
-        claims
-    }
-
-    /// Answers the write at the cursor after it was applied. `cas` is the token of the item that it
-    /// stored.
-    pub(crate) fn answer_write(&mut self, job: &mut Job, outcome: Outcome, cas: Option<u64>) {
-        let limit = job.reply_limit();
-        if job.cursor < job.batch.requests.len()
-            && let mut to = job.batch.responder(job.cursor)
-            && let Request::Write { operation, confirm } = to.request
+        } else if let Request::MetaGet { key, claims: true, .. } = request
+            && (invalidated.contains(key) || (may_be_stale && is_stale(key)))
         {
-            self.telemetry.counts.add_write(operation, confirm, outcome);
-            let lookups = answer_write(outcome, cas, &AsWritten(&self.keystore), limit, &mut to);
-            self.telemetry.counts.add_missing(&lookups);
+            request.claim();
+            claims = true;
+        }
+    }
+    claims
+}
+
+/// Answers requests from the cursor up to the next one that needs an entry or a thread. It also stops
+/// at `stats`, which is about all parts of the driver. Returns whether it has stopped there.
+///
+/// `past` is given if the write after these reads took effect earlier, so the state that they should
+/// see is gone. Unless their items were kept, they are refused: they must not see later writes.
+#[inline(always)]
+pub(crate) fn answer_each(
+    local: &mut LocalState,
+    executor: &mut Executor,
+    job: &mut Job,
+    past: Option<&Recalled>,
+) -> bool {
+    let is_past = past.is_some();
+    while job.cursor < job.batch.requests.len() && !job.split_if_full() {
+        if past.is_some_and(|past| past.answer_recalled(job)) {
+            continue;
+        }
+        let request = &job.batch.requests[job.cursor];
+        // The caller has done this for the first requests.
+        if job.cursor > 0 && job.cursor.is_multiple_of(PREFETCH_KEYS) {
+            prefetch::of_next_reads(&local.keystore, job);
+        }
+        let refusal = if request.is_write() { job.refusal() } else { None };
+        if !is_past && request.transaction().is_some_and(|it| !it.needs().entry) {
+            if job.is_at_long_read() {
+                break;
+            }
+            if answer_transaction(local, executor, job) {
+                job.pass();
+            }
+            continue;
+        }
+        let limit = job.reply_limit();
+        let to = &mut job.batch.responder(job.cursor);
+        match to.request {
+            Request::Transaction(transaction) if !transaction.needs().entry => {
+                to.send(Response::Refused(Refusal::NoLeader));
+            }
+            Request::Write { .. } | Request::Transaction(_) => match refusal {
+                Some(why) => to.send(Response::Refused(why)),
+                None => break,
+            },
+            Request::Get { .. } | Request::MetaGet { .. } if is_past => {
+                to.send(Response::Refused(Refusal::NoLeader));
+            }
+            Request::Get { .. } | Request::MetaGet { .. } => {
+                let lookups = answer_read(&local.keystore, limit, to);
+                local.telemetry.counts.add_read(to.request, &lookups);
+            }
+            // It has a batch of its own, and `reads/lists.rs` answers that.
+            Request::List(_) => to.send(Response::Unsupported),
+            Request::Stats { .. } => return true,
+            Request::Discover { elasticache } => answer_discovery(local, *elasticache, to),
+            Request::Version
+            | Request::Verbosity { .. }
+            | Request::Quit
+            | Request::Replied(_)
+            | Request::Answered { .. } => to.send(Response::Done),
         }
         job.pass();
-        job.applied();
     }
+    false
+}
 
-    /// Answers requests from the cursor up to the next one that needs an entry of its own.
-    pub(crate) fn answer_until_log(&mut self, job: &mut Job) {
-        self.answer_reads(job, false);
+/// Answers the transaction at the cursor, which only reads. If the batch has had enough replies
+/// or time, it leaves all remaining requests for later instead.
+/// Returns whether it has answered. It does not answer a [long](Job::is_at_long_read) one.
+fn answer_transaction(local: &mut LocalState, executor: &mut Executor, job: &mut Job) -> bool {
+    let has_had_enough = job.has_many_replies() || executor.pacing.is_spent(false);
+    if has_had_enough && job.can_end_here() {
+        job.split_at_cursor();
+        return false;
     }
-
-    /// Like [`Driver::answer_until_log`]. With `is_past`, the write after these reads took effect
-    /// earlier, so the state that they should see is gone. Unless their items were kept, they are
-    /// refused, since they must not see later writes.
-    #[inline]
-    pub(crate) fn answer_reads(&mut self, job: &mut Job, is_past: bool) {
-        let next = job.left().first().and_then(Request::transaction);
-        let awaits_entry = next.is_some_and(|it| it.needs().entry) && job.refusal().is_none();
-        if is_past || !awaits_entry {
-            self.answer_each(job, is_past);
+    let room = job.reply_room();
+    if answer_get(local, job, room.min(executor.thresholds.turn.reply_bytes)).is_some() {
+        return true;
+    }
+    if let Request::Transaction(transaction) = &job.batch.requests[job.cursor] {
+        let done = executor.run(local, transaction, local.keystore.present(), false);
+        if done.is_unfinished && (job.can_end_here() || !job.has_writes()) {
+            match job.can_end_here() {
+                true => job.split_at_cursor(),
+                false => job.long_read = Some(job.cursor),
+            }
+            return false;
         }
+        local.telemetry.counts.add_get(done.keys_read, done.hits);
+        let reply = if done.reply.bytes() <= room { done.reply } else { REPLY_TOO_LARGE };
+        job.batch.responder(job.cursor).send(Response::Replied(&reply));
     }
+    true
+}
 
-    fn answer_each(&mut self, job: &mut Job, is_past: bool) {
-        while job.cursor < job.batch.requests.len() && !job.leave_if_enough() {
-            if is_past && self.answer_recalled(job) {
-                continue;
-            }
-            let request = &job.batch.requests[job.cursor];
-            // The caller has done this for the first requests.
-            if job.cursor > 0 && job.cursor.is_multiple_of(PREFETCH_KEYS) {
-                prefetch::of_next_reads(&self.keystore, job);
-            }
-            let refusal = if request.is_write() { job.refusal() } else { None };
-            if !is_past && request.transaction().is_some_and(|it| !it.needs().entry) {
-                if job.is_at_long_read() {
-                    return;
-                }
-                if self.answer_reading(job) {
-                    job.pass();
-                }
-                continue;
-            }
-            let limit = job.reply_limit();
-            let to = &mut job.batch.responder(job.cursor);
-            match to.request {
-                Request::Transaction(transaction) if !transaction.needs().entry => {
-                    to.send(Response::Refused(Refusal::NoLeader));
-                }
-                Request::Write { .. } | Request::Transaction(_) => match refusal {
-                    Some(why) => to.send(Response::Refused(why)),
-                    None => return,
-                },
-                Request::Get { .. } | Request::MetaGet { .. } if is_past => {
-                    to.send(Response::Refused(Refusal::NoLeader));
-                }
-                Request::Get { .. } | Request::MetaGet { .. } => {
-                    let lookups = answer_read(&self.keystore, limit, to);
-                    self.telemetry.counts.add_read(to.request, &lookups);
-                }
-                // It has a batch of its own, and `reads/lists.rs` answers that.
-                Request::List(_) => to.send(Response::Unsupported),
-                Request::Stats { what } => {
-                    // So a few items that `mx` has just deleted are not counted.
-                    self.keystore.sweep(SWEPT_SLOTS);
-                    self.answer_stats(what, to);
-                }
-                Request::Discover { elasticache } => self.answer_discovery(*elasticache, to),
-                Request::Version
-                | Request::Verbosity { .. }
-                | Request::Quit
-                | Request::Replied(_)
-                | Request::Answered { .. } => to.send(Response::Done),
-            }
-            job.pass();
-        }
-    }
+/// Answers a `GET` of a plain item as memcached's `get` is answered: the value goes from the item
+/// to the replies. `None` for all else, which has to run as a transaction.
+#[inline]
+fn answer_get(local: &mut LocalState, job: &mut Job, room: usize) -> Option<()> {
+    let mut to = job.batch.responder(job.cursor);
+    let key = to.request.transaction().filter(|it| it.form != ReplyForm::Packed)?.key_of_get()?;
+    let found = &local.keystore.look(key, true).ok().filter(|found| bytes_of(found) <= room)?;
+    to.send(Response::Item(Hit { found, share: &|| local.keystore.share(key) }));
+    local.telemetry.counts.add_get(1, 1);
+    Some(())
 }

@@ -12,127 +12,113 @@
 //! In the last case, a write of the same key may be stuck in the log, and still give the item more
 //! time. Then the read waits for that write.
 
-use common::cluster::forward::Ended;
 use model::operation::{Target, packed_keys};
 use model::request::Request;
 use model::transaction::Transaction;
 use state::command::{Action, Command};
+use state::keystore::Keystore;
 
-use crate::requests::job::Job;
-use crate::requests::{Driver, Now};
+use crate::requests::job::{Job, Step};
+use crate::requests::local::{LocalState, Now};
 
 /// The log is stuck if an entry is not applied after this many milliseconds.
 const STUCK_AFTER_MS: u64 = 1000;
 
-impl Job {
-    /// Whether it may read items under other keys than those that it names.
-    fn lists(&self) -> bool {
-        matches!(self.left(), [Request::List(_)]) || self.reads_any_key()
+/// Returns a batch of confirmed reads if it can be answered now, and otherwise its next step.
+#[inline]
+pub(crate) fn check_expiry(
+    now: Now,
+    local: &mut LocalState,
+    mut job: Box<Job>,
+) -> Result<Box<Job>, Step> {
+    if !local.keystore.has_deadlines() {
+        return Ok(job);
     }
-
-    fn reads_any_key(&self) -> bool {
-        self.transactions().any(|transaction| transaction.needs().any_key || transaction.is_large())
+    let (clock, context) = local.clock();
+    let time_ms = match context.node.is_leader() {
+        // Later deadlines must not hold up a batch that has waited.
+        true => job.read_at_ms.or_else(|| clock.time_ms(now, context)),
+        false => clock.bound_ms(now, context),
+    };
+    if !reads_expiring(&local.keystore, &job, 0, time_ms.unwrap_or(u64::MAX)) {
+        return Ok(job);
     }
-
-    /// The keys that its reads name, each with its database.
-    fn named_keys(&self) -> impl Iterator<Item = (u8, &[u8])> {
-        let plain = self.keys_to_read().map(|key| (0, key));
-        plain.chain(self.transactions().flat_map(Transaction::keys))
+    if local.node.leader() != Some(local.node.id()) {
+        return Err(Step::Forward(job));
     }
+    let Some(time_ms) = time_ms else { return Err(Step::AwaitTime(job)) };
+    job.read_at_ms = Some(time_ms);
+    if !local.blocks_writes() && is_stuck(now, local) {
+        return without_the_log(local, job, time_ms);
+    }
+    if local.newest_stamp().clock_ms < time_ms {
+        local.propose_own(now, Action::Clock);
+    }
+    Err(Step::AwaitTime(job))
 }
 
-impl Driver {
-    /// Returns a batch of confirmed reads if it can be answered now.
-    #[inline]
-    pub(crate) fn mind_deadlines(&mut self, now: Now, mut job: Box<Job>) -> Option<Box<Job>> {
-        if !self.keystore.has_deadlines() {
-            return Some(job);
+/// Whether the batch reads an item or a field that ends after `after_ms`, and up to `until_ms`.
+fn reads_expiring(keystore: &Keystore, job: &Job, after_ms: u64, until_ms: u64) -> bool {
+    let ends = |(db, key)| {
+        keystore.end_of(db, key).is_some_and(|at| at > after_ms && at <= until_ms)
+            || keystore.next_field_end(db, key, after_ms).is_some_and(|at| at <= until_ms)
+    };
+    let lists = || matches!(job.left(), [Request::List(_)]);
+    keystore.may_expire_by(until_ms)
+        && after_ms < until_ms
+        && (lists() || reads_any_key(job) || named_keys(job).any(ends))
+}
+
+/// Whether its transactions may read other keys than those that they name.
+fn reads_any_key(job: &Job) -> bool {
+    job.transactions().any(|transaction| transaction.needs().any_key || transaction.is_large())
+}
+
+/// The keys that its reads name, each with its database.
+fn named_keys(job: &Job) -> impl Iterator<Item = (u8, &[u8])> {
+    let plain = job.keys_to_read().map(|key| (0, key));
+    plain.chain(job.transactions().flat_map(Transaction::keys))
+}
+
+/// The commands in this server's log that are not applied yet.
+fn unapplied(local: &LocalState) -> impl Iterator<Item = Command<'_>> {
+    let payloads = local.node.commands_after(local.keystore.applied());
+    payloads.filter_map(|payload| Command::decode(&payload.0).ok())
+}
+
+fn is_stuck(now: Now, local: &mut LocalState) -> bool {
+    let time_ms = local.stamp(now).map_or(0, |stamp| stamp.clock_ms);
+    let is_old = |oldest: Command<'_>| oldest.clock_ms + STUCK_AFTER_MS < time_ms;
+    local.obstacles.to_writes().is_some() || unapplied(local).next().is_some_and(is_old)
+}
+
+/// Returns the batch if the time that a majority was told is enough to answer it.
+fn without_the_log(local: &mut LocalState, job: Box<Job>, time_ms: u64) -> Result<Box<Job>, Step> {
+    let promised_ms = local.clock.promised_ms();
+    let matters = |db: u8, key: &[u8]| {
+        let ends = [local.keystore.end_of(db, key), local.keystore.next_field_end(db, key, 0)];
+        ends.into_iter().flatten().any(|at| at <= promised_ms)
+            && (reads_any_key(&job) || named_keys(&job).any(|read| read == (db, key)))
+    };
+    let may_prolong = |command: Command<'_>| match &command.action {
+        Action::Write(operation) => match operation.target() {
+            Target::Item(key) => matters(0, key),
+            Target::Items(keys) => packed_keys(keys).any(|key| matters(0, key)),
+            // It would replace a later flush.
+            Target::All(_) => true,
+            Target::Prefix(_) | Target::Session(_) => false,
+        },
+        Action::Effects(effects) => {
+            effects.flushes != 0 || effects.iter().any(|effect| matters(effect.db, effect.key))
         }
-        let (clock, context) = self.clock();
-        let time_ms = match context.node.is_leader() {
-            // Later deadlines must not hold up a batch that has waited.
-            true => job.read_at_ms.or_else(|| clock.time_ms(now, context)),
-            false => clock.bound_ms(now, context),
-        };
-        if !self.reads_what_ends(&job, 0, time_ms.unwrap_or(u64::MAX)) {
-            return Some(job);
-        }
-        match (self.node.leader(), time_ms) {
-            (None, _) => self.ended(now, job, Ended::NotExecuted),
-            (Some(leader), _) if leader != self.node.id() => self.hand_on(now, leader, job),
-            (Some(_), None) => self.reads.await_time(job),
-            (Some(_), Some(time_ms)) => {
-                job.read_at_ms = Some(time_ms);
-                if !self.holds_writes() && self.is_stuck(now) {
-                    return self.without_the_log(job, time_ms);
-                }
-                if self.newest_stamp().clock_ms < time_ms {
-                    self.propose_own(now, Action::Clock);
-                }
-                self.reads.await_time(job);
-            }
-        }
-        None
+        Action::Part(_) => true,
+        _ => false,
+    };
+    let is_too_early = reads_expiring(&local.keystore, &job, promised_ms, time_ms);
+    if is_too_early || unapplied(local).any(may_prolong) {
+        return Err(Step::AwaitTime(job));
     }
-
-    /// Whether the batch reads an item or a field that ends after `after_ms`, and up to `until_ms`.
-    fn reads_what_ends(&self, job: &Job, after_ms: u64, until_ms: u64) -> bool {
-        let ends = |(db, key)| {
-            self.keystore.end_of(db, key).is_some_and(|at| at > after_ms && at <= until_ms)
-                || self.keystore.next_field_end(db, key, after_ms).is_some_and(|at| at <= until_ms)
-        };
-        self.keystore.may_expire_by(until_ms)
-            && after_ms < until_ms
-            && (job.lists() || job.named_keys().any(ends))
-    }
-
-    /// The commands in this server's log that are not applied yet.
-    fn unapplied(&self) -> impl Iterator<Item = Command<'_>> {
-        let payloads = self.node.commands_after(self.keystore.applied());
-        payloads.filter_map(|payload| Command::decode(&payload.0).ok())
-    }
-
-    fn is_stuck(&mut self, now: Now) -> bool {
-        let time_ms = self.stamp(now).map_or(0, |stamp| stamp.clock_ms);
-        let is_old = |oldest: Command<'_>| oldest.clock_ms + STUCK_AFTER_MS < time_ms;
-        self.obstacles.to_writes().is_some() || self.unapplied().next().is_some_and(is_old)
-    }
-
-    /// Returns the batch if the time that a majority was told is enough to answer it.
-    fn without_the_log(&mut self, job: Box<Job>, time_ms: u64) -> Option<Box<Job>> {
-        let promised_ms = self.clock.promised_ms();
-        let matters = |db: u8, key: &[u8]| {
-            let ends = [self.keystore.end_of(db, key), self.keystore.next_field_end(db, key, 0)];
-            ends.into_iter().flatten().any(|at| at <= promised_ms)
-                && (job.reads_any_key() || job.named_keys().any(|read| read == (db, key)))
-        };
-        let may_prolong = |command: Command<'_>| match &command.action {
-            Action::Write(operation) => match operation.target() {
-                Target::Item(key) => matters(0, key),
-                Target::Items(keys) => packed_keys(keys).any(|key| matters(0, key)),
-                // It would replace a later flush.
-                Target::All(_) => true,
-                Target::Prefix(_) | Target::Session(_) => false,
-            },
-            Action::Effects(effects) => {
-                effects.flushes != 0 || effects.iter().any(|effect| matters(effect.db, effect.key))
-            }
-            Action::Part(_) => true,
-            _ => false,
-        };
-        if self.reads_what_ends(&job, promised_ms, time_ms) || self.unapplied().any(may_prolong) {
-            self.reads.await_time(job);
-            return None;
-        }
-        self.keystore.hide_until(promised_ms);
-        #[cfg(any(test, feature = "simulation"))]
-        self.reads.hidden_ms.replace(promised_ms);
-        Some(job)
-    }
-
-    /// The latest time by which this server has let reads miss without an entry.
-    #[cfg(any(test, feature = "simulation"))]
-    pub fn hidden_ms(&self) -> u64 {
-        self.reads.hidden_ms.unwrap_or(0)
-    }
+    local.keystore.hide_until(promised_ms);
+    local.telemetry.hidden_ms = promised_ms;
+    Ok(job)
 }

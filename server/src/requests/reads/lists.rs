@@ -15,8 +15,8 @@ use model::transaction::Reply;
 use raft::Time;
 use state::keystore::{ItemListing, Keystore, Listing, Page, Share, common_prefix, index_key};
 
-use crate::requests::Now;
 use crate::requests::job::{Job, Jobs};
+use crate::requests::local::Now;
 
 /// What is done at a time, for pages and for the index: a fraction of a millisecond of work.
 const SLOTS: usize = 4 * 1024;
@@ -35,8 +35,8 @@ const PERIOD_US: Time = 30_000_000;
 #[derive(Default)]
 pub(crate) struct Lists {
     waiting: VecDeque<Waiting>,
-    under_way: Option<(Waiting, Way)>,
-    went_on_at: Time,
+    under_way: Option<(Waiting, Scan)>,
+    advanced_at: Time,
     /// Whether the index is being built or freed.
     is_indexing: bool,
     /// When those who wait for the index get an empty page.
@@ -64,24 +64,24 @@ impl Waiting {
 }
 
 /// The progress of a listing, or of the items for a watch.
-enum Way {
+enum Scan {
     Page(Box<Listing>),
     Items(Box<ItemListing>),
 }
 
-impl Way {
+impl Scan {
     fn new(waiting: &Waiting, keystore: &Keystore) -> Option<Self> {
         Some(match &waiting.items {
-            Some(items) => Way::Items(Box::new(ItemListing::new(keystore, items.clone()))),
-            None => Way::Page(Box::new(Listing::new(keystore, list_of(&waiting.job)?.clone()))),
+            Some(items) => Scan::Items(Box::new(ItemListing::new(keystore, items.clone()))),
+            None => Scan::Page(Box::new(Listing::new(keystore, list_of(&waiting.job)?.clone()))),
         })
     }
 
     /// Does a piece. Returns whether the batch is answered.
-    fn go_on(&mut self, batch: &mut Batch, keystore: &mut Keystore, slots: usize) -> bool {
+    fn advance(&mut self, batch: &mut Batch, keystore: &mut Keystore, slots: usize) -> bool {
         match self {
-            Way::Page(listing) => listing.go_on(keystore, slots, &mut PageOf(batch)),
-            Way::Items(listing) => {
+            Scan::Page(listing) => listing.go_on(keystore, slots, &mut PageOf(batch)),
+            Scan::Items(listing) => {
                 let Some(page) = listing.go_on(keystore, slots) else { return false };
                 batch.responder(0).send(Response::Replied(&page.into_reply()));
                 true
@@ -92,8 +92,7 @@ impl Way {
 
 #[inline]
 fn items_of(job: &Job) -> Option<Result<ListItems, Reply>> {
-    let [Request::Transaction(transaction)] = &job.batch.requests[..] else { return None };
-    ListItems::of(transaction)
+    ListItems::of(job.only_transaction()?)
 }
 
 fn list_of(job: &Job) -> Option<&List> {
@@ -121,14 +120,13 @@ impl Page for PageOf<'_> {
 
 impl Lists {
     /// Takes a batch whose turn it is, if it asks for a listing.
-    pub(crate) fn take(&mut self, mut job: Box<Job>) -> Option<Box<Job>> {
+    pub(crate) fn take(&mut self, job: Box<Job>) -> Option<Box<Job>> {
         let (prefix, items) = match (list_of(&job), items_of(&job)) {
             (None, None) => return Some(job),
             (Some(list), _) => (index_key(0, &list.prefix), None),
             (None, Some(Ok(items))) => (index_key(items.db, &items.prefix), Some(items)),
             (None, Some(Err(error))) => {
-                job.batch.responder(0).send(Response::Replied(&error));
-                job.finish();
+                job.finish_with(&error);
                 return None;
             }
         };
@@ -154,7 +152,7 @@ impl Lists {
     pub(crate) fn next(&self) -> Option<Time> {
         match self.is_idle() && !self.is_indexing {
             true => self.period_ends_at,
-            false => Some(self.went_on_at + INTERVAL_US),
+            false => Some(self.advanced_at + INTERVAL_US),
         }
     }
 
@@ -163,11 +161,12 @@ impl Lists {
         if self.next().is_none_or(|at| at > now.mono_us) {
             return;
         }
-        self.went_on_at = now.mono_us;
+        self.advanced_at = now.mono_us;
         self.end_late(now);
         // A snapshot has replaced the keystore, and with it the index.
-        let is_lost = |way: &Way| matches!(way, Way::Items(_)) && keystore.index_prefix().is_none();
-        if let Some((waiting, _)) = self.under_way.take_if(|(_, way)| is_lost(way)) {
+        let is_lost =
+            |scan: &Scan| matches!(scan, Scan::Items(_)) && keystore.index_prefix().is_none();
+        if let Some((waiting, _)) = self.under_way.take_if(|(_, scan)| is_lost(scan)) {
             self.waiting.push_front(waiting);
         }
         if self.under_way.is_none() {
@@ -179,11 +178,11 @@ impl Lists {
         let is_last = self.under_way.is_some();
         let end = keystore.slots_left(Share::Background).saturating_sub(SLOTS);
         while let slots @ 1.. = keystore.slots_left(Share::Background).saturating_sub(end)
-            && let Some((mut waiting, mut way)) =
+            && let Some((mut waiting, mut scan)) =
                 self.under_way.take().or_else(|| self.begin(keystore))
         {
-            if !way.go_on(&mut waiting.job.batch, keystore, slots) {
-                self.under_way = Some((waiting, way));
+            if !scan.advance(&mut waiting.job.batch, keystore, slots) {
+                self.under_way = Some((waiting, scan));
                 return;
             }
             waiting.job.batch.finish();
@@ -194,10 +193,10 @@ impl Lists {
     }
 
     /// Begins the first page that need not wait.
-    fn begin(&mut self, keystore: &Keystore) -> Option<(Waiting, Way)> {
+    fn begin(&mut self, keystore: &Keystore) -> Option<(Waiting, Scan)> {
         let at = self.waiting.iter().position(|waiting| !waiting.waits_for_index(keystore))?;
         let waiting = self.waiting.remove(at)?;
-        Way::new(&waiting, keystore).map(|way| (waiting, way))
+        Scan::new(&waiting, keystore).map(|scan| (waiting, scan))
     }
 
     /// Ends late listings, which would only pile up: a forwarder no longer waits for them, and a watcher

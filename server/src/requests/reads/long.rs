@@ -2,38 +2,56 @@
 
 use common::protocol::Replies;
 
-use crate::requests::job::Job;
-use crate::requests::{Driver, Now};
+use crate::requests::job::{Job, Jobs, Step, take_matching};
+use crate::requests::local::LocalState;
+use crate::requests::transactions::Executor;
+use crate::requests::transactions::task::Ran;
 
-impl Job {
-    /// Whether the request at the cursor has turned out to need more than a turn.
-    #[inline]
-    pub(crate) fn is_at_long_read(&self) -> bool {
-        self.long_read == Some(self.cursor)
-    }
+/// One long read runs at a time. Further ones wait in their order.
+#[derive(Default)]
+pub(crate) struct LongReads {
+    /// The number of the task, and its batch unless that has ended.
+    running: Option<(u64, Option<Box<Job>>)>,
+    waiting: Jobs,
 }
 
-impl Driver {
-    /// Runs the transaction at the cursor of a confirmed batch, or lets it wait for the thread.
-    pub(crate) fn begin_long_read(&mut self, job: Box<Job>) {
-        if self.transactions.long.read.is_some() {
-            return self.transactions.long.waiting_reads.push_back(job);
-        }
-        let task = self.task(&job, job.cursor, self.keystore.present());
-        let long = &mut self.transactions.long;
-        long.read = Some((long.start(task), Some(job)));
+impl LongReads {
+    #[inline]
+    pub(crate) fn is_running(&self) -> bool {
+        self.running.is_some()
     }
 
-    pub(crate) fn end_long_read(&mut self, now: Now, job: Option<Box<Job>>, reply: Replies) {
-        // Their items may have expired meanwhile, so they take the way of all confirmed reads.
-        for waiting in self.transactions.long.waiting_reads.drain(..) {
-            self.reads.await_time(waiting);
+    /// Whether this is the result of the running read.
+    pub(crate) fn awaits(&self, ran: &Ran) -> bool {
+        self.running.as_ref().is_some_and(|(number, _)| *number == ran.number)
+    }
+
+    /// Runs the transaction at the cursor of a confirmed batch, or lets it wait for the thread.
+    pub(crate) fn begin(&mut self, local: &LocalState, executor: &mut Executor, job: Box<Job>) {
+        if self.is_running() {
+            return self.waiting.push_back(job);
         }
-        let Some(mut job) = job else { return };
+        let task = executor.task(local, &job, job.cursor, local.keystore.present());
+        self.running = Some((task.number, Some(job)));
+        executor.spawn(task);
+    }
+
+    /// Answers the running read. Those that have waited move to `deferred`, to be checked again like
+    /// all confirmed reads: their items may have expired meanwhile.
+    pub(crate) fn finish(&mut self, reply: Replies, deferred: &mut Jobs) -> Step {
+        deferred.append(&mut self.waiting);
+        let Some((_, Some(mut job))) = self.running.take() else { return Step::Done };
         job.answer_encoded(reply);
-        match job.left().is_empty() {
-            true => job.finish(),
-            false => self.route(now, job),
+        if !job.left().is_empty() {
+            return Step::Route(job);
         }
+        job.finish();
+        Step::Done
+    }
+
+    /// Moves the matching batches to `taken`.
+    pub(crate) fn take_if(&mut self, matches: impl Fn(&Job) -> bool, taken: &mut Jobs) {
+        taken.extend(self.running.as_mut().and_then(|(_, job)| job.take_if(|job| matches(job))));
+        take_matching(&mut self.waiting, matches, taken);
     }
 }

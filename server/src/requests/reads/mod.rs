@@ -1,8 +1,8 @@
 //! Reads that wait for their read index. The core confirms one index for all reads of a turn. Once
 //! this server has applied up to it, its data are current enough to answer them.
 
-mod answer;
-mod expiry;
+pub(super) mod answer;
+pub(super) mod expiry;
 mod lists;
 mod long;
 mod recalled;
@@ -10,11 +10,12 @@ mod recalled;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raft::Index;
+use raft::{Index, Time};
 
-use super::job::{Job, Jobs};
-use super::{Node, Now};
+use super::job::{Job, Jobs, take_matching};
+use super::local::{LocalState, Node, Now};
 use lists::Lists;
+use long::LongReads;
 use recalled::Recalled;
 
 /// A follower that is still behind its read index after this time leaves the reads to the leader.
@@ -28,14 +29,12 @@ pub(super) struct Reads {
     /// Groups in the order of their requests to the core.
     groups: VecDeque<Group>,
     last_request: u64,
-    /// Batches that wait for the cluster's time, or for an entry that carries it. Those without
-    /// writes have their read index.
-    awaiting_time: Jobs,
-    #[cfg(any(test, feature = "simulation"))]
-    pub(super) hidden_ms: Option<u64>,
     /// Reads that are answered in pieces.
     pub(super) lists: Lists,
+    pub(super) long: LongReads,
     pub(super) recalled: Recalled,
+    /// When the keystore was last told the time for reads.
+    timed_at: Time,
 }
 
 struct Group {
@@ -51,17 +50,6 @@ impl Reads {
     /// Adds a batch to the group of this turn.
     pub(super) fn push(&mut self, job: Box<Job>) {
         self.arrived.push_back(job);
-    }
-
-    /// Keeps a batch until [`Reads::take_awaiting_time`].
-    pub(super) fn await_time(&mut self, job: Box<Job>) {
-        self.awaiting_time.push_back(job);
-    }
-
-    /// Takes out the batches that wait for the time, if there are any.
-    #[inline]
-    pub(super) fn take_awaiting_time(&mut self) -> Option<Jobs> {
-        (!self.awaiting_time.is_empty()).then(|| std::mem::take(&mut self.awaiting_time))
     }
 
     /// Asks the core for a read index for all reads of this turn.
@@ -113,11 +101,7 @@ impl Reads {
     }
 
     pub(super) fn take_if(&mut self, matches: impl Fn(&Job) -> bool) -> Jobs {
-        let awaiting = std::mem::take(&mut self.awaiting_time).into_iter();
-        let (mut taken, others): (Jobs, _) = awaiting.partition(|job| matches(job));
-        self.awaiting_time = others;
-        taken.append(&mut self.take_from(|_| true, matches));
-        taken
+        self.take_from(|_| true, matches)
     }
 
     fn take_from(
@@ -127,10 +111,7 @@ impl Reads {
     ) -> Jobs {
         let mut taken = Jobs::new();
         for group in self.groups.iter_mut().filter(|group| is_chosen(group)) {
-            let jobs = std::mem::take(&mut group.jobs).into_iter();
-            let (mut matching, others) = jobs.partition(|job| matches(job));
-            taken.append(&mut matching);
-            group.jobs = others;
+            take_matching(&mut group.jobs, &matches, &mut taken);
         }
         self.groups.retain(|group| !group.jobs.is_empty());
         taken
@@ -138,11 +119,21 @@ impl Reads {
 
     /// Whether nobody waits for a read.
     pub(super) fn is_idle(&self) -> bool {
-        self.groups.is_empty() && self.awaiting_time.is_empty() && self.lists.is_idle()
+        self.groups.is_empty() && self.lists.is_idle() && !self.long.is_running()
     }
 
     /// The number of waiting groups.
     pub(super) fn len(&self) -> usize {
         self.groups.len()
+    }
+
+    /// Tells the keystore the time, once per turn. Replies have the milliseconds that items have left.
+    #[inline]
+    pub(super) fn refresh_time(&mut self, now: Now, local: &mut LocalState) {
+        if std::mem::replace(&mut self.timed_at, now.mono_us) != now.mono_us {
+            let (clock, context) = local.clock();
+            let time_ms = clock.estimate_ms(now, context);
+            local.keystore.see_time(time_ms);
+        }
     }
 }

@@ -8,19 +8,18 @@
 //! received a snapshot, or has had no room. Then it refuses the reads.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::limits::{MAX_KEY_BYTES, SESSION_TTL};
-use model::operation::{ItemView, pack_key, packed_keys};
+use model::limits::SESSION_TTL;
+use model::operation::{ItemView, packed_keys};
 use model::request::Request;
 use model::response::{Found, Items, Missing};
 use state::command::{Command, RequestId};
 
 use crate::requests::job::Job;
 use crate::requests::job::items::answer_read;
-use crate::requests::{Driver, Now};
+use crate::requests::local::{LocalState, Now};
 
 /// Most bytes that are kept, including values that the keystore still has.
 const MOST_BYTES: usize = 64 * 1024 * 1024;
@@ -114,28 +113,11 @@ impl Recalled {
             self.bytes -= session.writes.values().map(|seen| seen.bytes).sum::<usize>();
         }
     }
-}
 
-impl Job {
-    /// The position behind the last answered write. The replies to later reads have not left yet.
-    pub(crate) fn after_last_write(&self) -> usize {
-        let answered = &self.batch.requests[..self.cursor];
-        answered.iter().rposition(Request::is_write).map_or(0, |last| last + 1)
-    }
-
-    /// Packs the keys that the requests at these positions read.
-    pub(crate) fn pack_reads(&self, positions: Range<usize>, out: &mut Vec<u8>) {
-        let keys = self.batch.requests[positions].iter().flat_map(Request::keys_to_read);
-        keys.filter(|key| (1..=MAX_KEY_BYTES).contains(&key.len()))
-            .for_each(|key| pack_key(key, out));
-    }
-}
-
-impl Driver {
     /// Keeps the items that were read before this write, which is about to be applied.
-    pub(crate) fn keep_early_reads(&mut self, now: Now, command: &Command<'_>) {
-        if let Some(id) = command.id.filter(|_| self.keystore.is_new(command)) {
-            self.reads.recalled.keep(now.mono(), id, Seen::of(command.reads, &self.keystore));
+    pub(crate) fn keep_early_reads(&mut self, now: Now, local: &LocalState, command: &Command<'_>) {
+        if let Some(id) = command.id.filter(|_| local.keystore.is_new(command)) {
+            self.keep(now.mono(), id, Seen::of(command.reads, &local.keystore));
         }
     }
 
@@ -144,7 +126,7 @@ impl Driver {
     #[cold]
     pub(super) fn answer_recalled(&self, job: &mut Job) -> bool {
         let write = job.entries().next().and_then(|(position, _)| job.id_of(position));
-        let Some(past) = write.and_then(|id| self.reads.recalled.before(id)) else { return false };
+        let Some(past) = write.and_then(|id| self.before(id)) else { return false };
         let first = job.cursor;
         while let [read @ (Request::Get { .. } | Request::MetaGet { .. }), ..] = job.left()
             && read.keys_to_read().all(|key| past.0.contains_key(key))

@@ -120,10 +120,10 @@ fn a_leader_answers_half_of_its_clients_before_it_reads_again() {
     driver.handle_synced(now, actions.persist.take().unwrap().mark);
     driver.poll_actions(now, &mut actions, |_, _| {});
     for answered in [20, 36, 40] {
-        assert!(driver.has_more_to_apply());
+        assert!(driver.local.has_more_to_apply());
         driver.apply(now);
         answers[..answered].iter().for_each(|answer| answer.expect("STORED\r\n"));
         answers[answered..].iter().for_each(Answer::expect_none);
     }
-    assert!(!driver.has_more_to_apply());
+    assert!(!driver.local.has_more_to_apply());
 }

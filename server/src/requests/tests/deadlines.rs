@@ -10,7 +10,7 @@ const MISS: &str = "END\r\n";
 /// With a history, the leader would move the clock at each deadline, mostly before a read comes.
 fn without_history() -> Cluster {
     let mut cluster = Cluster::led(3);
-    (1..=3).for_each(|id| cluster.driver(id).limit_history(0));
+    (1..=3).for_each(|id| cluster.driver(id).keystore_mut().limit_history(0));
     cluster
 }
 
@@ -90,7 +90,7 @@ fn stuck() -> Cluster {
 #[test]
 fn items_expire_while_the_disks_are_full() {
     let mut cluster = stuck();
-    cluster.driver(1).set_trouble(Some(Trouble::DiskFull));
+    cluster.driver(1).local.obstacles.trouble = Some(Trouble::DiskFull);
     cluster.advance_ms(1_010);
     let first = cluster.play(1, "get k\r\n");
     first.expect_none();

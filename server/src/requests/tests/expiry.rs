@@ -18,10 +18,10 @@ fn an_item_expires_everywhere_though_nobody_writes() {
     }
     cluster.advance_ms(1_100);
     for server in 1..=3 {
-        assert_eq!(cluster.driver(server).keystore.len(), 0, "server {server}");
+        assert_eq!(cluster.driver(server).local.keystore.len(), 0, "server {server}");
         cluster.play(server, "get k\r\n").expect("END\r\n");
     }
-    assert_eq!(cluster.driver(1).keystore.dead(), 0, "its memory is given back");
+    assert_eq!(cluster.driver(1).local.keystore.dead(), 0, "its memory is given back");
 }
 
 #[test]
@@ -105,8 +105,8 @@ fn a_prefix_goes_at_once_and_leaves_what_comes() {
         let items =
             "VALUE user/1 0 1\r\n3\r\nVALUE user/2 0 1\r\n2\r\nVALUE users 0 1\r\n1\r\nEND\r\n";
         cluster.play(server, "get user/1 user/2 users\r\n").expect(items);
-        assert!(cluster.driver(server).keystore.is_settled(), "server {server}");
-        assert_eq!(cluster.driver(server).keystore.len(), 3, "server {server}");
+        assert!(cluster.driver(server).local.keystore.is_settled(), "server {server}");
+        assert_eq!(cluster.driver(server).local.keystore.len(), 3, "server {server}");
     }
 }
 
@@ -125,14 +125,14 @@ fn the_sweep_takes_its_time_unless_it_has_to_keep_up_with_writes() {
         if writes > 0 {
             cluster.play(1, &set("other", "1").repeat(writes));
         }
-        let before = cluster.driver(1).keystore.dead();
+        let before = cluster.driver(1).local.keystore.dead();
         cluster.advance_ms(10);
-        before - cluster.driver(1).keystore.dead()
+        before - cluster.driver(1).local.keystore.dead()
     };
     let (at_rest, busy, very_busy) = (freed_after(0), freed_after(100), freed_after(500));
     assert!((50..500).contains(&at_rest), "{at_rest}");
     assert!(busy > 2 * at_rest && busy > 100, "{busy} after 100 writes, {at_rest} after none");
     assert!(very_busy < 1_200, "a step is always short: {very_busy}");
     cluster.advance_ms(5_000);
-    assert_eq!(cluster.driver(1).keystore.dead(), 0);
+    assert_eq!(cluster.driver(1).local.keystore.dead(), 0);
 }

@@ -20,7 +20,7 @@ impl Cluster {
     }
 
     fn has_field_deadlines(&mut self, id: u64) -> bool {
-        self.driver(id).keystore.first_field_deadline_ms().is_some()
+        self.driver(id).local.keystore.first_field_deadline_ms().is_some()
     }
 }
 
@@ -70,7 +70,7 @@ fn the_leader_removes_expired_fields_in_steps_and_then_rests() {
     let steps = cluster.last_index(1) - before;
     assert!((8..12).contains(&steps), "{steps}");
     for id in 1..=3 {
-        assert!(cluster.driver(id).keystore.memory_bytes() < 300);
+        assert!(cluster.driver(id).local.keystore.memory_bytes() < 300);
     }
     assert!(!cluster.has_field_deadlines(1));
     cluster.command(3, "hkeys h; select 7; hkeys other").is("*3 *1 $5 stays +OK *1 $5 stays");
@@ -99,7 +99,7 @@ fn a_field_expires_while_the_disks_are_full() {
     let mut cluster = Cluster::led(3);
     cluster.command(1, TIMED);
     (1..=3).for_each(|server| cluster.slow_disk(server));
-    cluster.driver(1).set_trouble(Some(Trouble::DiskFull));
+    cluster.driver(1).local.obstacles.trouble = Some(Trouble::DiskFull);
     cluster.advance_ms(1_010);
     let read = cluster.command(1, "hkeys h");
     read.expect_none();

@@ -114,7 +114,7 @@ fn answers_with_a_number_that_nobody_waits_for_are_ignored() {
     let answer = cluster.play(3, &set("k", "v"));
     let now = cluster.now();
     // Two numbers went to the session and to the first write.
-    let number = (cluster.driver(3).telemetry.process.started_ms << 20) + 2;
+    let number = (cluster.driver(3).local.process.started_ms << 20) + 2;
     let driver = cluster.driver(3);
     for stale in [0, number, number + 2, u64::MAX] {
         driver.handle_forward_reply(

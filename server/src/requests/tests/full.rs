@@ -14,7 +14,7 @@ const ZERO: &str = "32ffbd4626940b1f6a9c77ba13acf5b2e95c350c";
 impl Cluster {
     /// Limits the memory of server 1 to what it uses, divided by `divisor`. Returns that limit.
     pub(super) fn make_full(&mut self, policy: EvictionPolicy, divisor: u64) -> u64 {
-        let keystore = &mut self.driver(1).keystore;
+        let keystore = &mut self.driver(1).local.keystore;
         let limit = keystore.memory_bytes() / divisor;
         keystore.set_limits(KeystoreLimits { memory_bytes: Some(limit), policy });
         limit
@@ -79,7 +79,7 @@ fn scripts_of_eval_evict_the_least_recently_used_ones_and_no_item() {
     }
     cluster.elect(2);
     cluster.command(2, &format!("script exists {loaded} {unused} {last}")).is("*3 :1 :0 :1");
-    let keystore = &cluster.driver(2).keystore;
+    let keystore = &cluster.driver(2).local.keystore;
     assert_eq!((keystore.len(), keystore.size(SCRIPTS_DB).items), (1, 501));
 }
 
@@ -92,7 +92,7 @@ fn asking_about_an_item_is_no_use_of_it() {
         cluster.make_full(EvictionPolicy::Lru, 1);
         cluster.command(1, command);
         cluster.command(1, "set c 1").is("+OK");
-        let is_evicted = cluster.driver(1).keystore.get(b"a").is_none();
+        let is_evicted = cluster.driver(1).local.keystore.get(b"a").is_none();
         assert_eq!(is_evicted, questions.contains(&command), "{command}");
     }
 }

@@ -33,7 +33,7 @@ fn agreed_index(cluster: &mut Cluster, id: u64) -> u64 {
 /// A bit of the item under `key` flips in the memory of one server, and it is
 /// written again: from then on the server is not like the others.
 fn rot(cluster: &mut Cluster, id: u64, key: &str) {
-    assert!(cluster.driver(id).rot(key.as_bytes()));
+    assert!(cluster.driver(id).keystore_mut().rot(key.as_bytes()));
     cluster.play(1, &set(key, "again")).expect("STORED\r\n");
 }
 
@@ -56,7 +56,7 @@ fn replicas_that_agree_say_so_and_nothing_is_checked_without_traffic() {
 fn commands_bring_a_check_forward() {
     let mut cluster = agreed(3);
     let options = IntegrityOptions { commands: 5, ..IntegrityOptions::default() };
-    cluster.driver(1).set_integrity(options);
+    cluster.driver(1).local.set_integrity(options);
     let before = agreed_index(&mut cluster, 2);
     for _ in 0..5 {
         cluster.play(1, &set("k", "1")).expect("STORED\r\n");
@@ -78,7 +78,7 @@ fn checks_go_on_while_prefixes_are_deleted_all_the_time() {
         cluster.play(1, &set("user/1", "value")).expect("STORED\r\n");
         cluster.play(2, "mx user/\r\n").expect("HD\r\n");
         cluster.advance_ms(10);
-        assert!(!cluster.driver(1).keystore.is_settled());
+        assert!(!cluster.driver(1).local.keystore.is_settled());
     }
     for id in 1..=3 {
         assert!(agreed_index(&mut cluster, id) > before, "server {id}");
@@ -134,7 +134,7 @@ fn a_server_that_is_away_does_not_keep_the_others_from_a_verdict() {
 fn without_a_majority_nobody_is_taken_out_and_it_is_counted() {
     let mut cluster = agreed(3);
     rot(&mut cluster, 1, "a");
-    assert!(cluster.driver(2).rot(b"b"));
+    assert!(cluster.driver(2).keystore_mut().rot(b"b"));
     cluster.play(1, &set("b", "again")).expect("STORED\r\n");
     cluster.advance_ms(INTERVAL_MS);
     for id in 1..=3 {

@@ -83,7 +83,7 @@ fn a_leader_that_was_deposed_and_elected_again_keeps_its_batches_apart() {
     while cluster.last_index(1) > lost_from {
         cluster.play_slowly(1);
     }
-    assert_eq!(cluster.driver(1).proposals.len(), 6, "nothing is decided yet");
+    assert_eq!(cluster.driver(1).writes.proposals.len(), 6, "nothing is decided yet");
     let now = cluster.now();
     cluster.driver(1).node_mut().campaign(now.mono_us);
     while !cluster.driver(1).node().is_leader() {
@@ -133,7 +133,7 @@ fn an_outcome_that_is_unknown_at_the_deadline_is_said_to_be_and_stays_so() {
     cluster.sync(1);
     answer.expect(&replies);
     cluster.play(1, "get k\r\n").expect(&hit("k", "v"));
-    assert_eq!(cluster.driver(1).proposals.len(), 0);
+    assert_eq!(cluster.driver(1).writes.proposals.len(), 0);
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn an_entry_that_loses_after_its_deadline_is_not_executed_again() {
     cluster.heal();
     cluster.advance_ms(200);
     cluster.play(1, "get n\r\n").expect(&hit("n", "0"));
-    assert_eq!(cluster.driver(1).proposals.len(), 0);
+    assert_eq!(cluster.driver(1).writes.proposals.len(), 0);
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn writes_wait_while_leadership_is_handed_over() {
     let mut cluster = Cluster::led(3);
     let now = cluster.now();
     let to = Some(NodeId(3));
-    cluster.driver(1).transfer(now, to, HandOver::Operator).expect("a candidate");
+    cluster.driver(1).local.transfer(now, to, HandOver::Operator).expect("a candidate");
     let answer = cluster.ask(1, &set("k", "v"));
     answer.expect_none();
     cluster.run();
@@ -229,7 +229,7 @@ fn a_new_leader_knows_why_it_was_elected() {
     let elected = |cluster: &mut Cluster, id| cluster.driver(id).report(0).elected;
     assert_eq!(elected(&mut cluster, 1), None, "nobody has led before");
     let (now, term) = (cluster.now(), cluster.driver(1).node().term());
-    cluster.driver(1).transfer(now, Some(NodeId(2)), HandOver::Operator).unwrap();
+    cluster.driver(1).local.transfer(now, Some(NodeId(2)), HandOver::Operator).unwrap();
     cluster.run();
     assert_eq!(elected(&mut cluster, 2), Some(Cause::HandOver(ServerId(1))));
     assert_eq!(cluster.driver(1).report(0).handed_over, Some((term, HandOver::Operator)));
@@ -276,7 +276,7 @@ fn a_new_leader_does_not_stamp_behind_what_its_log_holds_unapplied() {
     let last = cluster.last_index(2);
     cluster.ask(2, &set("k", "2")).expect_none();
     assert_eq!(cluster.last_index(2), last + 1);
-    assert!(cluster.driver(2).newest_stamp().clock_ms >= late);
+    assert!(cluster.driver(2).local.newest_stamp().clock_ms >= late);
 }
 
 #[test]

@@ -27,7 +27,7 @@ fn finish(cluster: &mut Cluster, id: u64) {
 fn reads_go_on_and_writes_wait_for_longer_than_their_deadline() {
     let mut cluster = led();
     cluster.slow_threads(1);
-    let term = cluster.driver(1).node.term();
+    let term = cluster.driver(1).local.node.term();
     let long = cluster.command(3, THREE);
     let later = [1, 2].map(|id| cluster.command(id, "incr a"));
     cluster.advance_ms(6000);
@@ -37,7 +37,7 @@ fn reads_go_on_and_writes_wait_for_longer_than_their_deadline() {
     long.is("*3 :1 :1 :1");
     later[0].is(":2");
     later[1].is(":3");
-    assert_eq!(cluster.driver(1).node.term(), term);
+    assert_eq!(cluster.driver(1).local.node.term(), term);
 }
 
 #[test]
@@ -109,7 +109,8 @@ fn the_large_reply_of_a_script_that_only_reads_stays_out_of_the_log() {
     cluster.command(3, &format!("{script}, setrange k 99999 x")).is("$-1 :100000");
     let before = cluster.last_index(1);
     assert!(cluster.command(3, script).text().unwrap().starts_with("$100000\r\n"));
-    let logged: usize = cluster.driver(1).node.commands_after(before).map(|it| it.0.len()).sum();
+    let logged: usize =
+        cluster.driver(1).local.node.commands_after(before).map(|it| it.0.len()).sum();
     assert!((1..100).contains(&logged), "{logged}");
 }
 

@@ -38,8 +38,8 @@ impl Cluster {
 fn a_mass_expiry_ends_no_watch_of_another_prefix() {
     let mut cluster = Cluster::led(3);
     for id in 1..=3 {
-        cluster.driver(id).limit_history(16 * 1024);
-        cluster.driver(id).limit_work(1000);
+        cluster.driver(id).keystore_mut().limit_history(16 * 1024);
+        cluster.driver(id).keystore_mut().limit_work(1000);
     }
     cluster.fill("cache/", 2000, (1, "1"));
     let place = cluster.place();
@@ -51,33 +51,33 @@ fn a_mass_expiry_ends_no_watch_of_another_prefix() {
     assert!(other.polled().through > place);
     for id in 1..=3 {
         cluster.poll(id, &["config/"], place).tells(&["set config/a"]);
-        assert_eq!(cluster.driver(id).keystore.len(), 1);
+        assert_eq!(cluster.driver(id).local.keystore.len(), 1);
     }
 }
 
 #[test]
 fn writes_go_on_while_a_lowered_limit_is_reached() {
     let mut cluster = Cluster::led(3);
-    (1..=3).for_each(|id| cluster.driver(id).limit_work(1000));
+    (1..=3).for_each(|id| cluster.driver(id).keystore_mut().limit_work(1000));
     cluster.fill("old/", 3000, (0, "1"));
     let limit = cluster.make_full(EvictionPolicy::Lru, 3);
     cluster.fill("new/", 500, (0, "1"));
-    assert!(cluster.driver(1).keystore.memory_bytes() > limit);
+    assert!(cluster.driver(1).local.keystore.memory_bytes() > limit);
     cluster.pass_ms(500);
-    let bytes = cluster.driver(1).keystore.memory_bytes();
+    let bytes = cluster.driver(1).local.keystore.memory_bytes();
     assert!((limit / 10 * 9..=limit).contains(&bytes), "{bytes} of {limit}");
-    assert_eq!(cluster.driver(1).admission.evictions.next(), None);
+    assert_eq!(cluster.driver(1).writes.admission.evictions.next(), None);
 }
 
 #[test]
 fn writes_cannot_outrun_the_eviction() {
     let (mut cluster, value) = (Cluster::led(1), "x".repeat(50_000));
     cluster.fill("old/", 100, (0, &value));
-    cluster.driver(1).limit_work(4);
+    cluster.driver(1).keystore_mut().limit_work(4);
     let limit = cluster.make_full(EvictionPolicy::Lru, 1);
     for round in 0..10 {
         cluster.fill(&format!("{round}/"), 10, (0, &value));
-        assert!(cluster.driver(1).keystore.memory_bytes() < limit + (2 << 20));
+        assert!(cluster.driver(1).local.keystore.memory_bytes() < limit + (2 << 20));
     }
 }
 

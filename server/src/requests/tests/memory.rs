@@ -19,7 +19,7 @@ fn with_room_for(items: u64) -> Cluster {
 fn limit(cluster: &mut Cluster, id: u64, memory_bytes: Option<u64>) {
     cluster
         .driver(id)
-        .keystore
+        .keystore_mut()
         .set_limits(KeystoreLimits { memory_bytes, ..KeystoreLimits::default() });
 }
 
@@ -35,7 +35,7 @@ fn a_store_beyond_the_limit_is_refused_and_not_proposed() {
     cluster.play(1, &ten("c")).expect(FULL);
     cluster.play(1, "set c 0 0 1 noreply\r\nx\r\nget c\r\n").expect("END\r\n");
     assert_eq!(cluster.last_index(1), before);
-    assert_eq!(cluster.driver(1).telemetry.counts.of(Counted::StoreNoMemory), 2);
+    assert_eq!(cluster.driver(1).local.telemetry.counts.of(Counted::StoreNoMemory), 2);
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn evicting(servers: u64, items: u64) -> Cluster {
     let memory_bytes = Some(items * (ITEM_OVERHEAD_BYTES + 11));
     cluster
         .driver(1)
-        .keystore
+        .keystore_mut()
         .set_limits(KeystoreLimits { memory_bytes, policy: EvictionPolicy::Lru });
     cluster
 }
@@ -153,7 +153,7 @@ fn evicted_room_is_given_away_once() {
     let stored = ["e", "f", "g"].map(|key| cluster.play(1, &ten(key)));
     (0..8).for_each(|_| cluster.play_slowly(1));
     stored.iter().for_each(|answer| answer.expect("STORED\r\n"));
-    assert_eq!(cluster.driver(1).keystore.len(), 4);
+    assert_eq!(cluster.driver(1).local.keystore.len(), 4);
 }
 
 #[test]

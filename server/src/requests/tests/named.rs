@@ -42,7 +42,7 @@ fn a_write_is_sent_to_every_server_and_takes_effect_once() {
     for server in [2, 3] {
         assert_eq!(cluster.take_sent(server, Kind::Open), 0, "the client's session is enough");
     }
-    assert_eq!(cluster.driver(1).keystore.sessions().len(), 1);
+    assert_eq!(cluster.driver(1).local.keystore.sessions().len(), 1);
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn a_session_is_opened_once_through_any_server() {
     cluster.hold(Kind::Reply);
     let answer = cluster.play(3, "session 8\r\n");
     cluster.play(1, "incr n 1 @8.1.1\r\n").expect("1\r\n");
-    assert_eq!(cluster.driver(1).keystore.sessions().len(), 4);
+    assert_eq!(cluster.driver(1).local.keystore.sessions().len(), 4);
     // Sessions end; the follower asks again what it got no answer to.
     cluster.outlive_sessions(1);
     cluster.release(0);

@@ -16,7 +16,7 @@ impl Cluster {
     fn notified(&mut self) -> Vec<String> {
         self.advance_ms(200);
         let rings = [1, 2, 3].map(|id| {
-            self.driver(id).keystore.ring().read(EventId::end_of(0), usize::MAX).unwrap()
+            self.driver(id).local.keystore.ring().read(EventId::end_of(0), usize::MAX).unwrap()
         });
         assert!(rings.iter().all(|ring| *ring == rings[0]));
         let events = Messages(&rings[0]).map(|message| {
@@ -74,7 +74,7 @@ fn the_options_of_servers_outrank_a_client() {
     cluster.command(1, "config set maxmemory-policy volatile-lru").is("+OK");
     let now = cluster.now();
     let adoption = Change::of(Source::Options, EVICT, Some("lru".to_owned()));
-    cluster.driver(1).configure(now, &adoption).unwrap();
+    cluster.driver(1).local.configure(now, &adoption).unwrap();
     let reply = cluster.command(1, "config set maxmemory-policy noeviction").text().unwrap();
     assert!(reply.contains("an operator has chosen 'allkeys-lru'"), "{reply}");
     cluster.command(1, "config set maxmemory-policy allkeys-lru").is("+OK");
@@ -106,8 +106,8 @@ fn memcacheds_writes_have_the_events_of_redis() {
 #[test]
 fn many_items_expire_once_whatever_the_history_and_the_budget_of_a_server() {
     let mut cluster = notifying("x");
-    cluster.driver(1).limit_history(0);
-    (1..=2).for_each(|id| cluster.driver(id).limit_work(1000));
+    cluster.driver(1).keystore_mut().limit_history(0);
+    (1..=2).for_each(|id| cluster.driver(id).keystore_mut().limit_work(1000));
     cluster.fill("k", 2000, (1, "1"));
     cluster.advance_ms(3000);
     assert_eq!(cluster.notified(), Vec::from_iter((0..2000).map(|n| format!("expired k{n:05}"))));

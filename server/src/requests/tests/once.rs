@@ -37,7 +37,7 @@ fn the_leader_dies_between_commit_and_answer() {
     let mut cluster = counting();
     cluster.hold(Kind::Reply);
     let answer = cluster.play(3, &["incr n 1 noreply\r\n", INCR].concat());
-    assert_eq!(cluster.driver(1).keystore.get(b"n").unwrap().value, b"2");
+    assert_eq!(cluster.driver(1).local.keystore.get(b"n").unwrap().value, b"2");
     answer.expect_none();
     fail_over(&mut cluster);
     answer.expect("2\r\n");
@@ -260,7 +260,7 @@ fn opens_that_come_again_and_late_bring_nothing_back() {
     // Each of them arrives twice, in front of the writes.
     cluster.release(2);
     answer.expect("1\r\n");
-    assert_eq!(cluster.driver(1).keystore.sessions().len(), 1);
+    assert_eq!(cluster.driver(1).local.keystore.sessions().len(), 1);
     cluster.outlive_sessions(1);
 
     cluster.hold(Kind::Open);
@@ -290,7 +290,7 @@ fn a_server_that_starts_again_has_another_session() {
     cluster.play(3, INCR).expect("1\r\n");
     cluster.driver(3).forwarding.session = Session::new(33);
     cluster.play(3, INCR).expect("2\r\n");
-    assert_eq!(cluster.driver(1).keystore.sessions().len(), 2);
+    assert_eq!(cluster.driver(1).local.keystore.sessions().len(), 2);
 }
 
 #[test]
@@ -328,7 +328,7 @@ fn replies_go_once_they_are_with_their_clients() {
     cluster.advance_ms(100);
     cluster.play(3, INCR).expect("100\r\n");
     for id in 1..=3 {
-        assert_eq!(cluster.driver(id).keystore.sessions().replies(), 1, "server {id}");
+        assert_eq!(cluster.driver(id).local.keystore.sessions().replies(), 1, "server {id}");
     }
 }
 
@@ -337,14 +337,14 @@ fn a_write_that_was_executed_is_not_refused_for_want_of_room() {
     let mut cluster = counting();
     cluster.hold(Kind::Reply);
     let answer = cluster.play(3, &set("k", "0123456789"));
-    let used = cluster.driver(1).keystore.memory_bytes();
+    let used = cluster.driver(1).local.keystore.memory_bytes();
     for id in 1..=3 {
         let limits = KeystoreLimits { memory_bytes: Some(used), ..KeystoreLimits::default() };
-        cluster.driver(id).keystore.set_limits(limits);
+        cluster.driver(id).local.keystore.set_limits(limits);
     }
     cluster.play(1, &set("j", "1")).expect("SERVER_ERROR out of memory storing object\r\n");
     let limits = KeystoreLimits { memory_bytes: Some(used / 2), ..KeystoreLimits::default() };
-    cluster.driver(1).keystore.set_limits(limits);
+    cluster.driver(1).local.keystore.set_limits(limits);
     cluster.break_link(3, 1);
     cluster.release(1);
     answer.expect("STORED\r\n");

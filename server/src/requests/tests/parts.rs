@@ -7,7 +7,7 @@ use state::command::Payload;
 use super::*;
 use crate::requests::job::Job;
 use crate::requests::reads::Reads;
-use crate::requests::writes::admission::Admitted;
+use crate::requests::writes::proposals::Admitted;
 use crate::requests::writes::proposals::{Cost, Proposals};
 
 fn job(text: &str) -> Box<Job> {
@@ -25,7 +25,7 @@ fn committed(index: u64, term: u64) -> Entry<Payload> {
 fn a_proposed_batch_is_taken_for_its_own_entries_and_lost_to_others() {
     let mut cluster = Cluster::led(1);
     let now = cluster.now();
-    let node = &mut cluster.driver(1).node;
+    let node = &mut cluster.driver(1).local.node;
     let (first, term) = (node.status().last_index + 1, node.term());
     let mut proposals = Proposals::default();
     for text in ["get k\r\ndelete a\r\ndelete b\r\n", "delete c\r\n", "delete d\r\n"] {
@@ -65,7 +65,7 @@ fn a_proposed_batch_is_taken_for_its_own_entries_and_lost_to_others() {
 fn reads_of_a_turn_share_an_index_and_are_answered_in_order() {
     let mut cluster = Cluster::led(1);
     let now = cluster.now();
-    let node = &mut cluster.driver(1).node;
+    let node = &mut cluster.driver(1).local.node;
     let mut reads = Reads::default();
     reads.ask(now, node);
     assert_eq!(reads.len(), 0, "nobody asks");

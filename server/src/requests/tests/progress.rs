@@ -10,7 +10,7 @@ impl Cluster {
     fn work_ms(&mut self, id: u64, time_ms: u64) {
         for _ in 0..time_ms.div_ceil(100) {
             let now = self.now();
-            self.driver(id).note_progress(now);
+            self.driver(id).local.note_progress(now);
             self.advance_ms(100);
         }
     }
@@ -62,7 +62,7 @@ fn an_older_peer_gets_no_progress_and_nothing_too_large() {
     let mut cluster = counting();
     cluster.driver(1).handle_link_up(NodeId(3), 3);
     cluster.driver(3).handle_link_up(NodeId(1), 3);
-    assert!(cluster.driver(1).followers_to_tell().eq([NodeId(2)]));
+    assert!(cluster.driver(1).local.followers_to_tell().eq([NodeId(2)]));
     let many = cluster.command(3, &vec!["del k"; 10_001].join("; "));
     assert!(many.text().unwrap().contains("finish the upgrade"));
     cluster.command(1, "setrange k 999999 x").is(":1000000");

@@ -185,7 +185,7 @@ fn a_barrier_is_reached_once_all_that_was_acknowledged_is_applied_here() {
     assert!(matches!(barrier.0.lock().unwrap().as_slice(), [ended] if !ended.complete));
     cluster.heal();
     cluster.advance_ms(1_000);
-    cluster.driver(3).set_trouble(Some(common::cluster::control::Trouble::DiskFull));
+    cluster.driver(3).local.obstacles.trouble = Some(common::cluster::control::Trouble::DiskFull);
     cluster.take_sent(3, Kind::Requests);
     cluster.play(3, "");
     assert_eq!(cluster.take_sent(3, Kind::Requests), 0);

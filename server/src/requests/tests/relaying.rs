@@ -100,10 +100,10 @@ fn a_session_that_ends_within_a_batch_gives_the_rest_back() {
         // The leader takes only the first write at once.
         let text = set("k", &"x".repeat(3_000)) + "get n\r\n" + &set("n", "1").repeat(writes_after);
         let answer = send(&mut cluster, to, 2, named(1, false), &text);
-        while cluster.driver(1).keystore.get(b"k").is_none() {
+        while cluster.driver(1).local.keystore.get(b"k").is_none() {
             cluster.play_slowly(2);
         }
-        cluster.driver(1).keystore.restore_sessions(Sessions::default());
+        cluster.driver(1).local.keystore.restore_sessions(Sessions::default());
         for _ in 0..20 {
             cluster.play_slowly(2);
             cluster.play_slowly(3);
@@ -111,8 +111,8 @@ fn a_session_that_ends_within_a_batch_gives_the_rest_back() {
         answer.expect("STORED\r\nEND\r\n");
         assert_eq!(answer.0.lock().unwrap()[0].left().requests, writes_after);
         assert_eq!(told(&mut cluster), []);
-        assert!(cluster.driver(1).keystore.get(b"n").is_none());
-        assert_eq!(cluster.driver(1).proposals.len(), 0);
+        assert!(cluster.driver(1).local.keystore.get(b"n").is_none());
+        assert_eq!(cluster.driver(1).writes.proposals.len(), 0);
     }
 }
 
@@ -182,7 +182,7 @@ fn a_leader_that_is_deposed_says_what_is_lost_and_hands_on_what_comes() {
 #[test]
 fn reads_of_a_server_whose_disk_is_full_are_relayed_for_load_balancers_only() {
     let mut cluster = opened();
-    cluster.driver(3).set_trouble(Some(Trouble::DiskFull));
+    cluster.driver(3).local.obstacles.trouble = Some(Trouble::DiskFull);
     send(&mut cluster, 3, 2, WriteIds::default(), "get n\r\n").expect("END\r\n");
     assert_eq!(cluster.take_sent(3, Kind::Requests), 1);
     let batch = Batch::new(requests("get n\r\n"), BytesMut::new(), 1, Arc::new(Answer::default()));

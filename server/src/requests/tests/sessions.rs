@@ -16,7 +16,7 @@ const SPARED_MS: u64 = 11_100;
 fn with_room_for(sessions: usize) -> Cluster {
     let mut cluster = Cluster::led(3);
     for id in 1..=3 {
-        cluster.driver(id).keystore.limit_sessions(Limits { sessions, ..Limits::default() });
+        cluster.driver(id).local.keystore.limit_sessions(Limits { sessions, ..Limits::default() });
     }
     cluster.play(1, &set("n", "0")).expect("STORED\r\n");
     cluster
@@ -115,7 +115,7 @@ fn sessions_outlast_a_pause_and_leave_room_once_they_have_ended() {
     cluster.play(1, &open([3])).expect(REFUSED);
     cluster.outlive_sessions(1);
     cluster.play(1, &open([3, 4, 5])).expect(&[&OK.repeat(2), REFUSED].concat());
-    assert_eq!(cluster.driver(1).keystore.sessions().len(), 2);
+    assert_eq!(cluster.driver(1).local.keystore.sessions().len(), 2);
 }
 
 #[test]
@@ -129,5 +129,5 @@ fn a_clock_that_is_far_behind_shows() {
     shows(&mut cluster, "0\r\n");
     leave_the_clock_ahead(&mut cluster);
     shows(&mut cluster, "3599");
-    assert_eq!(cluster.driver(2).trouble(), None);
+    assert_eq!(cluster.driver(2).local.trouble(), None);
 }

@@ -78,7 +78,7 @@ fn a_reset_is_for_the_server_that_was_asked_and_not_for_its_reports() {
         expect(&leader, name, value);
     }
     expect(&leader, "curr_items", "1");
-    assert_eq!(cluster.driver(1).telemetry.counts.writes(), 1, "metrics must not fall");
+    assert_eq!(cluster.driver(1).local.telemetry.counts.writes(), 1, "metrics must not fall");
     expect(&stats(&cluster.play(2, "stats\r\n")), "cmd_get", "1");
 }
 

@@ -28,9 +28,9 @@ fn expect_unix_time(cluster: &mut Cluster) {
 
 fn reset(cluster: &mut Cluster) -> OrderOutcome {
     let now = cluster.now_at(1);
-    cluster.driver(1).reset_time(now);
+    cluster.driver(1).local.reset_time(now);
     cluster.run();
-    cluster.driver(1).reset_time(now)
+    cluster.driver(1).local.reset_time(now)
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn a_new_leader_stamps_nothing_before_a_majority_has_told_its_clocks() {
     write.expect_none();
     cluster.release(1);
     write.expect("STORED\r\n");
-    assert!(cluster.driver(1).keystore.clock_ms().abs_diff(cluster.now().wall_ms) < 5);
+    assert!(cluster.driver(1).local.keystore.clock_ms().abs_diff(cluster.now().wall_ms) < 5);
 }
 
 #[test]
@@ -82,15 +82,15 @@ fn the_cluster_follows_a_majority_ahead_runs_on_and_is_reset() {
     (1..=3).for_each(|server| cluster.set_ahead(server, DAY_MS));
     cluster.advance_ms(300);
     cluster.play(1, &lives("k", 10));
-    assert!(cluster.driver(1).keystore.clock_ms() > cluster.now().wall_ms + 86_000_000);
+    assert!(cluster.driver(1).local.keystore.clock_ms() > cluster.now().wall_ms + 86_000_000);
     (1..=3).for_each(|server| cluster.set_ahead(server, 0));
     expect_a_ttl_to_run(&mut cluster);
-    assert!(cluster.driver(2).clock.behind_ms().abs_diff(86_400_000) < 100);
+    assert!(cluster.driver(2).local.clock.behind_ms().abs_diff(86_400_000) < 100);
 
     assert!(matches!(reset(&mut cluster), OrderOutcome::Done(_)));
     expect_a_ttl_to_run(&mut cluster);
     cluster.play(3, "mg k t\r\n").expect("HD t8\r\n");
-    assert!(cluster.driver(2).clock.behind_ms() < 100);
+    assert!(cluster.driver(2).local.clock.behind_ms() < 100);
     // The next leader goes on from there.
     cluster.isolate(1);
     cluster.advance_ms(2_000);
@@ -113,9 +113,9 @@ fn a_reset_needs_clocks_that_agree_and_changes_nothing_without_need() {
 fn format_2_begins_once_all_speak_it_and_then_stays() {
     let mut cluster = Cluster::led(3);
     let mut written_after = |newest| {
-        cluster.driver(1).meet(raft::NodeId(3), newest);
+        cluster.driver(1).local.meet(raft::NodeId(3), newest);
         cluster.play(1, &set("k", "1")).expect("STORED\r\n");
-        cluster.driver(1).keystore.stamp().version
+        cluster.driver(1).local.keystore.stamp().version
     };
     assert_eq!([1, 2, 1].map(&mut written_after), [1, 2, 2]);
 }

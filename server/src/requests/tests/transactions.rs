@@ -100,7 +100,7 @@ fn outdated_transactions_run_again_in_their_order() {
     let mut cluster = Cluster::led(3);
     for id in 1..=3 {
         let limits = sessions::Limits { sessions: 1, spared_us: 0, ..Default::default() };
-        cluster.driver(id).keystore.limit_sessions(limits);
+        cluster.driver(id).local.keystore.limit_sessions(limits);
     }
     cluster.play(1, &["session a\r\n", &set("n", "0")].concat()).expect("OK\r\nSTORED\r\n");
     // The leader does not foresee that a forwarder's session pushes out the client's.
@@ -127,10 +127,10 @@ fn outdated_transactions_run_again_in_their_order() {
 fn the_memory_limit_decides_for_all_or_nothing() {
     let mut cluster = Cluster::led(3);
     cluster.command(1, "set a 1").is("+OK");
-    let limit = 2 * cluster.driver(1).keystore.memory_bytes();
+    let limit = 2 * cluster.driver(1).local.keystore.memory_bytes();
     cluster
         .driver(1)
-        .keystore
+        .keystore_mut()
         .set_limits(KeystoreLimits { memory_bytes: Some(limit), ..KeystoreLimits::default() });
     let full = "-OOM command not allowed when used memory > 'maxmemory'.";
     cluster.command(3, "set a 2; set b 2; set c 2, mget a b").is(&format!("{full} *2 $1 1 $-1"));

@@ -250,10 +250,10 @@ fn a_pop_of_the_leaders_own_client_has_ids_for_the_next_leader() {
 fn a_waiter_outlasts_a_leader_that_cannot_write() {
     let mut world = World::new();
     world.command(1, "rpush q a");
-    world.cluster.driver(1).set_trouble(Some(Trouble::DiskFull));
+    world.cluster.driver(1).local.obstacles.trouble = Some(Trouble::DiskFull);
     world.block(1, "blpop q 0");
     world.expect(&["waits"]);
-    world.cluster.driver(1).set_trouble(None);
+    world.cluster.driver(1).local.obstacles.trouble = None;
     world.pass(SECOND);
     world.expect(&["q a"]);
 }

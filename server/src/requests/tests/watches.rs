@@ -67,7 +67,7 @@ fn an_event_wakes_the_polls_that_it_concerns_at_all_servers() {
         cluster.play(1, "mx a/\r\n");
         cluster.pass_ms(1);
         [longer, other].iter().for_each(|answer| answer.tells(&["delete-prefix a/"]));
-        assert_eq!(cluster.driver(id).watches.len(), 0);
+        assert_eq!(cluster.driver(id).polls.watches.len(), 0);
     }
 }
 
@@ -112,19 +112,19 @@ fn an_expiry_is_an_event_in_time_though_nobody_reads() {
 #[test]
 fn a_quiet_watch_gets_a_new_place_while_other_servers_still_have_its_old_one() {
     let mut cluster = Cluster::led(3);
-    (1..=3).for_each(|id| cluster.driver(id).limit_history(4096));
+    (1..=3).for_each(|id| cluster.driver(id).keystore_mut().limit_history(4096));
     let first = cluster.place();
     let (mut place, mut answer) = (first, cluster.poll(1, &["quiet/"], first));
     for _ in 0..200 {
         cluster.play(1, &set("other", "1"));
-        assert!(cluster.driver(2).keystore.history().oldest() <= place);
+        assert!(cluster.driver(2).local.keystore.history().oldest() <= place);
         if !answer.0.lock().unwrap().is_empty() {
             answer.tells(&[]);
             place = answer.polled().through;
             answer = cluster.poll(1, &["quiet/"], place);
         }
     }
-    let oldest = cluster.driver(1).keystore.history().oldest();
+    let oldest = cluster.driver(1).local.keystore.history().oldest();
     assert_eq!(TooOld::of(&cluster.poll(1, &["quiet/"], first).reply()), Some(TooOld { oldest }));
     cluster.poll(1, &["other"], oldest).polled();
 }
@@ -155,7 +155,7 @@ fn a_server_that_stops_gives_its_polls_back() {
 #[test]
 fn without_a_history_a_poll_is_told_so() {
     let mut cluster = Cluster::led(1);
-    cluster.driver(1).limit_history(0);
+    cluster.driver(1).keystore_mut().limit_history(0);
     let Reply::Error(text) = cluster.poll(1, &[""], EventId::default()).reply() else { panic!() };
     assert!(text.ends_with(b"raise the setting history-size"));
 }
@@ -163,7 +163,7 @@ fn without_a_history_a_poll_is_told_so() {
 #[test]
 fn a_crowd_of_quiet_watches_gets_its_bookmarks_in_time() {
     let mut cluster = Cluster::led(1);
-    cluster.driver(1).limit_history(16 * 1024);
+    cluster.driver(1).keystore_mut().limit_history(16 * 1024);
     let first = cluster.place();
     let mut crowd: Vec<_> = (0..500).map(|_| cluster.poll(1, &["quiet/"], first)).collect();
     let mut bookmarks = 0;

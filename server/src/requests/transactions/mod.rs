@@ -1,61 +1,147 @@
 //! Runs transactions: those that write at the leader, those that only read at any server.
 //! `model::transaction` has the idea.
 //!
-//! | file | contents |
-//! | --- | --- |
-//! | `propose.rs` | the leader runs a transaction on its lookahead, and proposes the effects |
-//! | `answer.rs` | the reply, once the effects are applied; transactions that only read |
-//! | `long/` | those that need more than a turn run on a thread |
-//! | `prune.rs` | the leader removes expired fields of hashes, by a transaction of its own |
-//! | `pacing.rs` | transactions and scripts take turns with all other work |
+//! A transaction first runs on the loop, within a turn's budget. If it needs more, it is *long*: that
+//! run is dropped, and it runs again as a [`Task`] on a thread, on a copy of the state.
 
-mod answer;
-pub(super) mod long;
-mod own;
 mod pacing;
-mod prune;
+pub(super) mod prune;
 pub(super) mod task;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use common::cluster::control::Trouble;
 use common::telemetry::counts::Counted;
+use model::limits::{DEFAULT_SCRIPT_TIME, MAX_SCRIPT_TIME};
 use model::operation::Stamp;
-use model::transaction::{Done, Facts, Transaction};
-use raft::{Index, Term, Time};
+use model::settings::SCRIPT_TIME;
+use model::transaction::{Budget, Done, Facts, Reply, Transaction};
+use model::version::TRANSACTIONS;
+use raft::{Index, Term};
 use script::Scripts;
+use state::command::Action;
 use state::keystore::{Keystore, Lookahead, View};
 
-use super::local::health::Obstacles;
-use super::local::status::stats::Telemetry;
-use super::{Driver, Node};
-use long::Long;
+use super::job::Job;
+use super::job::prefetch::decode;
+use super::local::{LocalState, Node, Now};
 use pacing::Pacing;
-use prune::Pruning;
+use task::Task;
 
-/// What a server needs to run transactions.
+/// Transactions wait while the lookahead has more memory.
+const MOST_LOOKAHEAD_BYTES: u64 = 64 * 1024 * 1024;
+
+/// Numbers the tasks. A server may start anew within its process, and then get an earlier result.
+static TASKS: AtomicU64 = AtomicU64::new(0);
+
+/// The sizes from which on a transaction is long, and its effects are a series.
+#[derive(Clone, Copy, Debug)]
+pub struct Thresholds {
+    /// The budget of a run on the loop.
+    pub turn: Budget,
+    /// The size of a part.
+    pub part_bytes: usize,
+}
+
+impl Default for Thresholds {
+    fn default() -> Self {
+        Thresholds { turn: Budget::TURN, part_bytes: 256 * 1024 }
+    }
+}
+
+/// The interpreter, and the state on which a leader runs writes.
 #[derive(Default)]
-pub(super) struct Transactions {
+pub(super) struct Executor {
+    /// The effects of the entries that are proposed and not applied yet.
     pub(super) lookahead: Lookahead,
     /// The term of the entries in the lookahead.
     term: Term,
     /// The end of the log when the lookahead last turned out to be wrong.
     mispredicted: Index,
-    scripts: Scripts,
-    pacing: Pacing,
-    pruning: Pruning,
-    pub(super) long: Long,
-    /// When the keystore was last told the time for reads.
-    timed_at: Time,
-    /// The buffer for encoded replies.
-    reply: Vec<u8>,
-    /// How many entries were outdated, and how many transactions were answered as repeats.
-    #[cfg(any(test, feature = "simulation"))]
-    seen: (u64, u64),
+    pub(super) scripts: Scripts,
+    pub(super) pacing: Pacing,
+    pub(super) thresholds: Thresholds,
+    /// Tasks for the loop to start.
+    pub(super) tasks: Vec<Task>,
+    /// The tasks whose result has not come yet, also the abandoned ones.
+    pub(super) running: usize,
 }
 
-impl Transactions {
-    /// When a batch that has to wait may go on, or hashes are to be pruned.
-    pub(super) fn next(&self) -> Option<Time> {
-        self.pacing.next().into_iter().chain(self.pruning.next()).min()
+impl Executor {
+    /// Runs a transaction at the time `now`, within a turn's budget.
+    /// With `looks_ahead`, it sees the proposed entries.
+    pub(super) fn run(
+        &mut self,
+        local: &LocalState,
+        transaction: &Transaction,
+        now: Stamp,
+        looks_ahead: bool,
+    ) -> Done {
+        let Executor { lookahead, scripts, pacing, thresholds, .. } = self;
+        let keystore = &local.keystore;
+        let facts = &|| facts(local);
+        let view = View { keystore, lookahead: looks_ahead.then_some(lookahead), now, facts };
+        let done = transaction.run(&view, scripts, thresholds.turn);
+        let script_time = transaction.needs().interpreter.then(|| scripts.take_time());
+        pacing.charge(done.work_bytes, script_time);
+        done
+    }
+
+    /// Runs a transaction without a client, which limits its own work.
+    /// Returns whether its effects are proposed.
+    pub(super) fn propose_own(
+        &mut self,
+        now: Now,
+        local: &mut LocalState,
+        stamp: Stamp,
+        transaction: &Transaction,
+    ) -> bool {
+        if !self.look_ahead(local) {
+            return false;
+        }
+        let Executor { lookahead, scripts, .. } = self;
+        let guard = Some(lookahead.guard());
+        let view = view_of(local, Some(lookahead), stamp);
+        // A turn's budget would refuse a field with a huge name.
+        let done =
+            transaction.run(&view, scripts, Budget::whole(stamp.version, DEFAULT_SCRIPT_TIME));
+        local.propose_stamped(now, stamp, Action::Effects(done.effects(guard, Reply::ENCODED_OK)))
+    }
+
+    /// Brings the lookahead to the end of the log. Returns false if that has to wait until more is
+    /// applied.
+    pub(super) fn look_ahead(&mut self, local: &LocalState) -> bool {
+        let LocalState { node, keystore, committed, .. } = local;
+        let lookahead = &mut self.lookahead;
+        if std::mem::replace(&mut self.term, node.term()) != node.term() {
+            lookahead.clear();
+        }
+        lookahead.follow(keystore, MOST_LOOKAHEAD_BYTES);
+        while lookahead.through() < node.last_index() && lookahead.bytes() <= MOST_LOOKAHEAD_BYTES {
+            let index = lookahead.through() + 1;
+            let Some(entry) = node.entry(index).or_else(|| committed.get(index)) else { break };
+            let Ok(command) = decode(entry).transpose() else { break };
+            // No guard notices if a write of an older format is skipped.
+            if command.is_some_and(|command| command.version < TRANSACTIONS) {
+                break;
+            }
+            // A series is too large to be held twice.
+            if command.is_some_and(|it| matches!(it.action, Action::Part(part) if part.is_last)) {
+                break;
+            }
+            lookahead.push(keystore, command.as_ref());
+        }
+        lookahead.through() == node.last_index()
+    }
+
+    /// Drops the lookahead, because the entry at `index` was computed from another state than it met.
+    pub(super) fn note_outdated(&mut self, index: Index, node: &Node) {
+        // Those that were proposed with the same prediction say nothing about a new one.
+        if index > self.mispredicted {
+            self.mispredicted = node.last_index();
+            self.lookahead.clear();
+        }
     }
 
     /// Frees the lookahead once all its entries are applied.
@@ -64,51 +150,64 @@ impl Transactions {
             self.lookahead.clear();
         }
     }
+
+    /// The task that runs the transaction at `position` on the applied state.
+    pub(super) fn task(
+        &self,
+        local: &LocalState,
+        job: &Job,
+        position: usize,
+        stamp: Stamp,
+    ) -> Task {
+        let transaction = job.batch.requests[position].transaction().expect("it has run before");
+        let whole = Budget::whole(stamp.version, script_time(local));
+        Task {
+            number: TASKS.fetch_add(1, Ordering::Relaxed),
+            is_exposed: job.attempt.is_exposed(),
+            transaction: transaction.clone(),
+            protocol: job.batch.protocol,
+            keystore: local.keystore.fork(),
+            lookahead: None,
+            stamp,
+            id: job.id_of(position),
+            facts: facts(local),
+            scripts: Scripts::default(),
+            budget: Budget { reply_bytes: whole.reply_bytes.min(job.reply_room()), ..whole },
+            part_bytes: self.thresholds.part_bytes,
+        }
+    }
+
+    /// Has the loop start a task.
+    pub(super) fn spawn(&mut self, task: Task) {
+        self.running += 1;
+        self.tasks.push(task);
+    }
 }
 
-impl Driver {
-    /// Runs a transaction at the time `now`, within a turn's budget.
-    /// With `looks_ahead`, it sees the proposed entries.
-    fn run(&mut self, transaction: &Transaction, now: Stamp, looks_ahead: bool) -> Done {
-        let Driver { transactions, keystore, telemetry, node, clock, obstacles, .. } = self;
-        let Transactions { lookahead, scripts, pacing, long, .. } = transactions;
-        let facts = &|| facts(node, keystore, telemetry, obstacles, clock.wall_ms());
-        let view = View { keystore, lookahead: looks_ahead.then_some(lookahead), now, facts };
-        let done = transaction.run(&view, scripts, long.thresholds.turn);
-        let script_time = transaction.needs().interpreter.then(|| scripts.take_time());
-        pacing.charge(done.work_bytes, script_time);
-        done
-    }
-
-    /// Limits scripts by their steps instead of their time, so that runs are repeatable.
-    #[cfg(any(test, feature = "simulation"))]
-    pub fn ignore_the_clock(&mut self) {
-        self.transactions.scripts.ignore_the_clock();
-        self.transactions.long.ignores_the_clock = true;
-    }
-
-    /// How many entries this server has found outdated, and how many transactions it has answered
-    /// with the reply of an earlier entry.
-    #[cfg(any(test, feature = "simulation"))]
-    pub fn outdated_and_repeated(&self) -> (u64, u64) {
-        self.transactions.seen
-    }
+/// The state at the time `now`, for work that asks nothing about the server itself.
+pub(super) fn view_of<'a>(
+    local: &'a LocalState,
+    lookahead: Option<&'a Lookahead>,
+    now: Stamp,
+) -> View<'a> {
+    View { keystore: &local.keystore, lookahead, now, facts: &Facts::default }
 }
 
-fn facts(
-    node: &Node,
-    keystore: &Keystore,
-    telemetry: &Telemetry,
-    obstacles: &Obstacles,
-    wall_ms: u64,
-) -> Facts {
-    let Telemetry { process, counts, .. } = telemetry;
+/// The time limit of a script.
+pub(super) fn script_time(local: &LocalState) -> Duration {
+    let set = local.keystore.settings().get(SCRIPT_TIME).map(Duration::from_millis);
+    set.unwrap_or(DEFAULT_SCRIPT_TIME).min(MAX_SCRIPT_TIME)
+}
+
+fn facts(local: &LocalState) -> Facts {
+    let LocalState { node, keystore, telemetry, obstacles, clock, process, .. } = local;
+    let counts = &telemetry.counts;
     Facts {
         server_name: process.info.name.clone(),
         cluster: process.cluster.to_string(),
         pid: process.pid,
         port: process.info.client.port(),
-        uptime_s: wall_ms.saturating_sub(process.started_ms) / 1000,
+        uptime_s: clock.wall_ms().saturating_sub(process.started_ms) / 1000,
         voters: node.membership().voters().count(),
         connections: process.counters.current_connections(),
         waiters: process.counters.waiters(),

@@ -45,7 +45,7 @@ impl Pacing {
     }
 
     /// Whether the transactions since the last question have used up the time.
-    pub(super) fn is_spent(&self, has_script: bool) -> bool {
+    pub(crate) fn is_spent(&self, has_script: bool) -> bool {
         self.due_at(has_script) > self.now
     }
 

@@ -10,7 +10,8 @@ use model::operation::Stamp;
 use model::transaction::{Builder, ReplyForm, Shape, Transaction};
 use raft::{Index, Term, Time};
 
-use crate::requests::{Driver, Now};
+use super::Executor;
+use crate::requests::local::{LocalState, Now};
 
 /// A step waits until a field has been expired for so long. Then it takes all that have expired
 /// since, and they share one sync.
@@ -31,32 +32,36 @@ impl Pruning {
     pub(crate) fn next(&self) -> Option<Time> {
         self.due_at
     }
-}
 
-impl Driver {
     /// As a leader, proposes the next step if it is due.
     #[inline]
-    pub(crate) fn prune_hashes(&mut self, now: Now) {
-        let Pruning { proposed: (term, index), due_at } = &mut self.transactions.pruning;
-        *due_at = None;
-        if let Some(first_ms) = self.keystore.first_field_deadline_ms()
-            && self.node.is_leader()
-            && (*term != self.node.term() || *index <= self.keystore.applied())
-            && let Some(stamp) = self.stamp_for_own_transaction(now)
+    pub(crate) fn prune(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
+        let (term, index) = self.proposed;
+        self.due_at = None;
+        if let Some(first_ms) = local.keystore.first_field_deadline_ms()
+            && local.node.is_leader()
+            && (term != local.node.term() || index <= local.keystore.applied())
+            && let Some(stamp) = local.stamp_for_own_transaction(now)
         {
             let wait_ms = match first_ms.saturating_add(DELAY_MS).saturating_sub(stamp.clock_ms) {
-                0 => self.prune_step(now, stamp),
+                0 => self.prune_step(now, local, executor, stamp),
                 left_ms => Some(left_ms),
             };
             let at = |wait_ms: u64| now.mono_us.saturating_add(wait_ms.saturating_mul(1000));
-            self.transactions.pruning.due_at = wait_ms.map(at);
+            self.due_at = wait_ms.map(at);
         }
     }
 
     /// Returns after how many milliseconds to try again, unless it has proposed an entry.
     #[cold]
-    fn prune_step(&mut self, now: Now, stamp: Stamp) -> Option<u64> {
-        let hashes = self.keystore.hashes_to_prune(stamp.clock_ms, MOST_HASHES);
+    fn prune_step(
+        &mut self,
+        now: Now,
+        local: &mut LocalState,
+        executor: &mut Executor,
+        stamp: Stamp,
+    ) -> Option<u64> {
+        let hashes = local.keystore.hashes_to_prune(stamp.clock_ms, MOST_HASHES);
         if hashes.is_empty() {
             return Some(1);
         }
@@ -69,10 +74,10 @@ impl Driver {
             Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Packed, MAX_ITEM_BYTES)
                 .expect("it is small and well-formed");
         // Even without effects, the entry brings the clock to the end of hashes that have expired.
-        if !self.propose_own_transaction(now, stamp, &transaction) {
+        if !executor.propose_own(now, local, stamp, &transaction) {
             return Some(DELAY_MS);
         }
-        self.transactions.pruning.proposed = (self.node.term(), self.node.last_index());
+        self.proposed = (local.node.term(), local.node.last_index());
         None
     }
 }

@@ -22,18 +22,18 @@ pub(crate) const NO_THREAD: Reply = Reply::fixed_error(
 pub struct Task {
     pub(crate) number: u64,
     pub(crate) transaction: Transaction,
-    pub(crate) protocol: Protocol,
-    pub(crate) keystore: Keystore,
+    pub(super) protocol: Protocol,
+    pub(super) keystore: Keystore,
     /// `None` if the transaction only reads.
     pub(crate) lookahead: Option<Lookahead>,
     pub(crate) stamp: Stamp,
     pub(crate) id: Option<RequestId>,
     /// Whether an earlier sending may have executed it.
-    pub(crate) is_exposed: bool,
-    pub(crate) facts: Facts,
+    pub(super) is_exposed: bool,
+    pub(super) facts: Facts,
     pub(crate) scripts: Scripts,
-    pub(crate) budget: Budget,
-    pub(crate) part_bytes: usize,
+    pub(super) budget: Budget,
+    pub(super) part_bytes: usize,
 }
 
 /// The result of a [`Task`].
@@ -122,7 +122,7 @@ pub(crate) fn is_large_read(done: &Done) -> bool {
 
 /// The number of items that effects store.
 #[inline]
-pub(super) fn stored_by(effects: &Effects<'_>) -> usize {
+pub(crate) fn stored_by(effects: &Effects<'_>) -> usize {
     effects
         .iter()
         .filter(|effect| {

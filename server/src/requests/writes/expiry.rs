@@ -6,14 +6,14 @@
 //! - as soon as a deadline has come, so that watchers learn of it; at most one each [`REPORT_EVERY_US`];
 //! - as soon as the step of a deadline has ended, so that the item no longer counts; at most one each
 //!   [`EXPIRY_STEP_MS`];
-//! - at once for a read of an item whose deadline has come (`reads/deadlines.rs`).
+//! - at once for a read of an item whose deadline has come (`reads/expiry.rs`).
 
 use model::operation::EXPIRY_STEP_MS;
 use raft::{Index, Time};
 use state::command::Action;
 use state::keystore::Keystore;
 
-use crate::requests::{Driver, Node, Now};
+use crate::requests::local::{LocalState, Node, Now};
 
 /// The least time between two entries that are only for events. Each costs all servers a sync.
 const REPORT_EVERY_US: Time = 25_000;
@@ -58,7 +58,7 @@ impl Expiry {
         moves
     }
 
-    /// When [`Driver::report_expiries`] has something to do.
+    /// When [`Expiry::report_expiries`] has something to do.
     #[inline]
     pub(crate) fn next_report(&self) -> Option<Time> {
         self.reports_at
@@ -77,28 +77,26 @@ impl Expiry {
     pub(crate) fn next_sweep(&self, keystore: &Keystore) -> Option<Time> {
         keystore.is_to_be_swept().then_some(self.swept_at + SWEEP_INTERVAL_US)
     }
-}
 
-impl Driver {
     /// As a leader, moves the clock if a deadline has come that no entry in its log has passed.
     #[inline]
-    pub(crate) fn report_expiries(&mut self, now: Now) {
-        self.expiry.reports_at = None;
-        if let Some(due_ms) = self.keystore.next_expiry_ms()
-            && self.node.is_leader()
-            && self.obstacles.to_writes().is_none()
-            && self.newest_stamp().clock_ms < due_ms
-            && let Some(stamp) = self.stamp(now)
+    pub(crate) fn report_expiries(&mut self, now: Now, local: &mut LocalState) {
+        self.reports_at = None;
+        if let Some(due_ms) = local.keystore.next_expiry_ms()
+            && local.node.is_leader()
+            && local.obstacles.to_writes().is_none()
+            && local.newest_stamp().clock_ms < due_ms
+            && let Some(stamp) = local.stamp(now)
         {
             let left_us = due_ms.saturating_sub(stamp.clock_ms).saturating_mul(1000);
-            let at = now.mono_us.saturating_add(left_us).max(self.expiry.rests_until);
+            let at = now.mono_us.saturating_add(left_us).max(self.rests_until);
             if at > now.mono_us {
-                self.expiry.reports_at = Some(at);
+                self.reports_at = Some(at);
                 return;
             }
-            self.expiry.rests_until = now.mono_us + REPORT_EVERY_US;
-            if !self.propose_stamped(now, stamp, Action::Clock) {
-                self.expiry.reports_at = Some(self.expiry.rests_until);
+            self.rests_until = now.mono_us + REPORT_EVERY_US;
+            if !local.propose_stamped(now, stamp, Action::Clock) {
+                self.reports_at = Some(self.rests_until);
             }
         }
     }

@@ -1,10 +1,17 @@
 //! A long transaction that needs the log: it runs, and then its entries are proposed a few at a
 //! time. Until the last of them, it is known not to be executed.
+//!
+//! ```text
+//! loop    first run | reads, heartbeats ... | part 0 | part 1 | last part | the writes that waited
+//! thread            | second run            |
+//! ```
+//!
+//! **Invariant.** From the copy of the state until its last entry, it holds the [`WriteLock`]. So its
+//! effects meet the state that they were computed from.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use common::cluster::forward::Ended;
 use common::telemetry::counts::Counted;
 use model::operation::Stamp;
 use model::transaction::{Effects, OUT_OF_MEMORY, Reply};
@@ -12,11 +19,14 @@ use raft::{Index, Term};
 use script::Scripts;
 use script::limits::Limits;
 use state::command::{Action, Command, Payload, RequestId};
+use state::keystore::Keystore;
 
-use super::proposals::{Cost, Span};
-use crate::requests::job::Job;
+use super::proposals::{Cost, Proposals, Span};
+use crate::requests::job::{Job, Jobs, Step, take_matching};
+use crate::requests::local::state::WriteLock;
+use crate::requests::local::{LocalState, Node, Now};
 use crate::requests::transactions::task::{NO_THREAD, Ran, Task, payload};
-use crate::requests::{Driver, Node, Now};
+use crate::requests::transactions::{Executor, script_time};
 
 /// Most parts that are not committed yet. A turn may have to write all of them to the disk.
 const WINDOW: Index = 8;
@@ -29,8 +39,8 @@ const GRACE: Duration = Duration::from_secs(10);
 /// No further script gets a thread while so many tasks run, most of which are then abandoned.
 const MOST_RUNNING: usize = 4;
 
-pub(crate) struct Write {
-    pub(crate) job: Box<Job>,
+struct Write {
+    job: Box<Job>,
     term: Term,
     stamp: Stamp,
     id: Option<RequestId>,
@@ -44,8 +54,8 @@ enum Stage {
 }
 
 impl Write {
-    pub(crate) fn may_propose(&self, node: &Node) -> bool {
-        matches!(self.stage, Stage::Proposing { was_refused: false, .. }) && has_room(node)
+    fn is_current(&self, node: &Node) -> bool {
+        node.is_leader() && self.term == node.term()
     }
 
     /// Gives it an entry with this error, and without effects. So a repeat gets the same reply.
@@ -63,150 +73,159 @@ fn has_room(node: &Node) -> bool {
     node.last_index() < node.commit() + WINDOW
 }
 
-impl Driver {
-    /// Whether other writes, evictions and the clock have to wait.
+/// The one long write that is under way, and the writes behind it.
+#[derive(Default)]
+pub(crate) struct LongWrites {
+    write: Option<Box<Write>>,
+    /// Batches that wait while the replica [blocks writes](LocalState::blocks_writes).
+    pub(crate) blocked: Jobs,
+    /// The interpreter for the next write, with the scripts that it has compiled.
+    scripts: Option<Scripts>,
+    pub(crate) ignores_the_clock: bool,
+}
+
+impl LongWrites {
     #[inline]
-    pub(crate) fn holds_writes(&self) -> bool {
-        self.transactions.long.write.is_some() || self.keystore.is_half_applied()
+    pub(crate) fn is_idle(&self) -> bool {
+        self.write.is_none() && self.blocked.is_empty()
     }
 
-    /// Keeps a batch for as long as [`Driver::holds_writes`].
-    pub(crate) fn hold(&mut self, job: Box<Job>) {
-        self.transactions.long.waiting_writes.push_back(job);
+    /// Whether there is something to do without any input.
+    #[inline]
+    pub(crate) fn is_due(&self, node: &Node) -> bool {
+        let Some(write) = &self.write else { return !self.blocked.is_empty() };
+        matches!(write.stage, Stage::Proposing { was_refused: false, .. }) && has_room(node)
     }
 
-    /// The stamp with which an entry of the cluster's own may be proposed now, if it may.
-    pub(crate) fn stamp_beside_long_write(
-        &self,
-        stamp: Stamp,
-        action: &Action<'_>,
-    ) -> Option<Stamp> {
-        let Some(write) = &self.transactions.long.write else { return Some(stamp) };
-        let changes_no_item = matches!(
-            action,
-            Action::Check { .. } | Action::Verdict { .. } | Action::Configure { .. }
-        );
-        let is_running =
-            matches!(write.stage, Stage::Running { .. }) && write.term == self.node.term();
-        (changes_no_item && is_running).then_some(write.stamp)
+    /// Keeps the write, which locks the log.
+    fn lock(&mut self, local: &mut LocalState, write: Box<Write>) {
+        let is_running = matches!(write.stage, Stage::Running { .. });
+        local.write_lock = Some(WriteLock { term: write.term, stamp: write.stamp, is_running });
+        self.write = Some(write);
     }
 
-    /// Runs the transaction at `position`. The lookahead must reach to the end of the log.
-    pub(super) fn begin_long_write(
+    /// Takes the write out, which unlocks the log.
+    fn unlock(&mut self, local: &mut LocalState) -> Option<Box<Write>> {
+        local.write_lock = None;
+        self.write.take()
+    }
+
+    /// Takes out the matching batches. Their remaining requests were not executed.
+    pub(crate) fn take_if(
+        &mut self,
+        local: &mut LocalState,
+        matches: impl Fn(&Job) -> bool,
+    ) -> Jobs {
+        let mut taken = Jobs::new();
+        if self.write.as_ref().is_some_and(|write| matches(&write.job)) {
+            taken.extend(self.unlock(local).map(|write| write.job));
+        }
+        take_matching(&mut self.blocked, matches, &mut taken);
+        taken
+    }
+
+    /// Starts the task of a batch. The lookahead must reach to the end of the log.
+    pub(crate) fn begin(
         &mut self,
         now: Now,
-        stamp: Stamp,
+        local: &mut LocalState,
+        executor: &mut Executor,
+        mut task: Task,
         job: Box<Job>,
-        position: usize,
     ) {
-        let task = self.task(&job, position, stamp);
-        let limits = Limits::whole(self.script_time());
-        let lookahead = std::mem::take(&mut self.transactions.lookahead);
-        let long = &mut self.transactions.long;
+        let Task { number, stamp, id, .. } = task;
+        let limits = Limits::whole(script_time(local));
+        let lookahead = std::mem::take(&mut executor.lookahead);
         let has_script = task.transaction.needs().interpreter;
-        let stalled_at = if has_script {
-            now.mono() + limits.time * STALLED_FACTOR + GRACE
-        } else {
-            Duration::MAX
-        };
-        let stage = Stage::Running { number: task.number, stalled_at };
-        let mut write = Write {
-            job,
-            term: self.node.term(),
-            stamp,
-            id: task.id,
-            guard: lookahead.guard(),
-            stage,
-        };
-        if has_script && long.running >= MOST_RUNNING {
+        let time_limit = limits.time * STALLED_FACTOR + GRACE;
+        let stalled_at = if has_script { now.mono() + time_limit } else { Duration::MAX };
+        let stage = Stage::Running { number, stalled_at };
+        let term = local.node.term();
+        let mut write = Write { job, term, stamp, id, guard: lookahead.guard(), stage };
+        if has_script && executor.running >= MOST_RUNNING {
             write.abort(&NO_THREAD);
         } else {
-            let kept = long.scripts.take().filter(|scripts| scripts.limits() == limits);
-            let mut scripts = kept.unwrap_or_else(|| Scripts::new(limits));
-            if long.ignores_the_clock {
-                scripts.ignore_the_clock();
+            let kept = self.scripts.take().filter(|scripts| scripts.limits() == limits);
+            task.lookahead = Some(lookahead);
+            task.scripts = kept.unwrap_or_else(|| Scripts::new(limits));
+            if self.ignores_the_clock {
+                task.scripts.ignore_the_clock();
             }
-            long.start(Task { lookahead: Some(lookahead), scripts, ..task });
+            executor.spawn(task);
         }
-        long.write = Some(Box::new(write));
+        self.lock(local, Box::new(write));
     }
 
-    /// Takes the result of a write, unless that was abandoned.
-    pub(crate) fn take_effects(&mut self, now: Now, ran: Ran) {
-        let long = &mut self.transactions.long;
-        long.scripts = Some(ran.scripts);
+    /// Takes the result of a task. `admit` makes room for the growth of the keystore, if it can.
+    pub(crate) fn handle_ran(
+        &mut self,
+        now: Now,
+        local: &mut LocalState,
+        ran: Ran,
+        admit: impl FnOnce(&mut Keystore, i64) -> bool,
+    ) {
+        self.scripts = Some(ran.scripts);
         let is_meant = |write: &mut Box<Write>| {
             matches!(write.stage, Stage::Running { number, .. } if number == ran.number)
-                && self.node.is_leader()
-                && write.term == self.node.term()
+                && write.is_current(&local.node)
         };
-        let Some(mut write) = long.write.take_if(is_meant) else { return };
+        let Some(mut write) = self.write.take_if(is_meant) else { return };
         if ran.entries.is_empty() {
             write.abort(&NO_THREAD);
-        } else if self.admit_growth(now, (ran.growth, ran.needs_room), 0) {
+        } else if admit(&mut local.keystore, ran.growth) || !ran.needs_room {
             if ran.entries.len() > 1 || ran.is_reply_unlogged {
                 write.job.encoded_reply = Some(Box::new(ran.reply));
-                self.telemetry.counts.add(Counted::TotalItems, ran.stored as u64);
+                local.telemetry.counts.add(Counted::TotalItems, ran.stored as u64);
             }
             let growth = ran.growth.max(0).unsigned_abs();
             write.stage = Stage::Proposing { entries: ran.entries, growth, was_refused: false };
         } else {
+            local.telemetry.count_out_of_memory(now, 1, &local.keystore);
             write.abort(&OUT_OF_MEMORY);
         }
-        self.transactions.long.write = Some(write);
+        self.lock(local, write);
     }
 
-    pub(crate) fn mind_long_write(&mut self, now: Now) {
-        if let Some(write) = self.transactions.long.write.take() {
-            self.transactions.long.write = self.go_on_writing(now, write);
-        }
-        if !self.holds_writes() {
-            // These come first, or one long write after the other would starve them.
-            self.evict(now);
-            for job in std::mem::take(&mut self.transactions.long.waiting_writes) {
-                self.route(now, job);
-            }
-        }
-    }
-
-    /// Returns the write unless its last entry is proposed, or it has ended.
-    fn go_on_writing(&mut self, now: Now, mut write: Box<Write>) -> Option<Box<Write>> {
-        if !self.node.is_leader() || write.term != self.node.term() {
-            self.ended(now, write.job, Ended::NotExecuted);
-            return None;
+    /// Checks on the running task, or proposes its next entries. The last one unlocks the log.
+    pub(crate) fn advance(
+        &mut self,
+        now: Now,
+        local: &mut LocalState,
+        proposals: &mut Proposals,
+    ) -> Step {
+        let Some(mut write) = self.unlock(local) else { return Step::Done };
+        if !write.is_current(&local.node) {
+            return Step::Retry(write.job);
         }
         match &mut write.stage {
             Stage::Running { stalled_at, .. } if now.mono() < *stalled_at => {
-                self.note_progress(now);
+                local.note_progress(now);
             }
             Stage::Running { .. } => {
                 tracing::warn!(
                     "a script has stalled: it has no effect, and its thread is abandoned"
                 );
-                write.abort(&Limits::whole(self.script_time()).too_slow());
+                write.abort(&Limits::whole(script_time(local)).too_slow());
             }
             Stage::Proposing { entries, growth, was_refused } => {
-                while has_room(&self.node)
+                while has_room(&local.node)
                     && let Some(entry) = entries.front()
                 {
-                    let proposed = self.node.propose(now.mono_us, entry.clone());
+                    let proposed = local.node.propose(now.mono_us, entry.clone());
                     *was_refused = proposed.is_err();
                     let Ok((index, term)) = proposed else { break };
                     entries.pop_front();
-                    self.note_progress(now);
+                    local.note_progress(now);
                     if entries.is_empty() {
                         let cost = Cost { growth: *growth, ..Cost::default() };
-                        self.proposals.wait(
-                            now,
-                            Span { first: index, last: index, term },
-                            write.job,
-                            cost,
-                        );
-                        return None;
+                        let span = Span { first: index, last: index, term };
+                        proposals.wait(now, span, write.job, cost);
+                        return Step::Done;
                     }
                 }
             }
         }
-        Some(write)
+        self.lock(local, write);
+        Step::Done
     }
 }

@@ -14,9 +14,8 @@ use model::version::LONG_WORK;
 use raft::{Entry, Index, Term};
 use state::command::{Command, Payload, STAMP_BYTES};
 
-use super::admission::Admitted;
 use crate::requests::job::{Job, Jobs};
-use crate::requests::{Node, Now};
+use crate::requests::local::{Node, Now};
 
 /// Entries are encoded into buffers of this size, and their payloads share them.
 const ENCODE_CHUNK_BYTES: usize = 64 * 1024;
@@ -31,6 +30,20 @@ pub(crate) struct Cost {
     pub(crate) growth: u64,
     /// New sessions.
     pub(crate) opens: usize,
+}
+
+/// The writes of a batch that are proposed now.
+pub(crate) struct Admitted {
+    pub(crate) cost: Cost,
+    /// The writes from this position on wait until the others are applied.
+    pub(crate) end: usize,
+}
+
+impl Admitted {
+    /// All writes of a batch, at this cost.
+    pub(crate) fn all(cost: Cost) -> Self {
+        Admitted { cost, end: usize::MAX }
+    }
 }
 
 /// Waiting batches, ascending by index. The entries of a batch are consecutive, because all are
@@ -55,9 +68,7 @@ pub(crate) struct Span {
 }
 
 struct Proposed {
-    first: Index,
-    last: Index,
-    term: Term,
+    span: Span,
     cost: Cost,
     /// `None` once the batch was answered in another way.
     job: Option<Box<Job>>,
@@ -103,13 +114,12 @@ impl Proposals {
     /// Keeps a batch until the entries that were just proposed for it are applied.
     #[inline(always)]
     pub(crate) fn wait(&mut self, now: Now, span: Span, mut job: Box<Job>, cost: Cost) {
-        let Span { first, last, term } = span;
         job.waits.begin(Wait::Majority, now.mono());
         // The new batch is not always the last. There may be batches from an earlier term after it:
         // their entries were truncated here but can still be committed.
-        let before = self.waiting.iter().rposition(|waiting| waiting.first < first);
+        let before = self.waiting.iter().rposition(|waiting| waiting.span.first < span.first);
         let at = before.map_or(0, |before| before + 1);
-        self.waiting.insert(at, Proposed { first, last, term, cost, job: Some(job) });
+        self.waiting.insert(at, Proposed { span, cost, job: Some(job) });
         self.cost.growth += cost.growth;
         self.cost.opens += cost.opens;
     }
@@ -141,8 +151,8 @@ impl Proposals {
     pub(crate) fn take_lost(&mut self, entry: &Entry<Payload>) -> Option<Box<Job>> {
         loop {
             let front = self.waiting.front()?;
-            let is_its_own = entry.index <= front.last && entry.term == front.term;
-            if entry.index < front.first || is_its_own {
+            let is_its_own = entry.index <= front.span.last && entry.term == front.span.term;
+            if entry.index < front.span.first || is_its_own {
                 return None;
             }
             if let Some(job) = self.pop_front()?.job {
@@ -154,9 +164,9 @@ impl Proposals {
     /// Takes the batch that waits for this committed entry, after all [lost](Proposals::take_lost)
     /// ones.
     pub(crate) fn take(&mut self, entry: &Entry<Payload>) -> Option<Box<Job>> {
-        let front = self.waiting.front_mut().filter(|front| entry.index >= front.first)?;
+        let front = self.waiting.front_mut().filter(|front| entry.index >= front.span.first)?;
         let job = front.job.take();
-        if job.is_none() && entry.index == front.last {
+        if job.is_none() && entry.index == front.span.last {
             self.pop_front();
         }
         job
@@ -166,7 +176,7 @@ impl Proposals {
     /// [taken](Proposals::take) for it. Returns the batch if this was its last entry.
     pub(crate) fn applied(&mut self, index: Index, mut job: Box<Job>) -> Option<Box<Job>> {
         match self.waiting.front_mut() {
-            Some(front) if index < front.last => {
+            Some(front) if index < front.span.last => {
                 front.job = Some(job);
                 None
             }
@@ -183,7 +193,7 @@ impl Proposals {
 
     /// Like [`Proposals::applied`], for a batch that waits for none of its later entries.
     pub(crate) fn abandon(&mut self, index: Index) {
-        if self.waiting.front().is_some_and(|front| front.last == index) {
+        if self.waiting.front().is_some_and(|front| front.span.last == index) {
             self.pop_front();
         }
     }
@@ -192,15 +202,15 @@ impl Proposals {
     /// entries may still be committed.
     pub(crate) fn take_if(&mut self, matches: impl Fn(Index, &Job) -> bool) -> Jobs {
         let mut taken = Jobs::new();
-        for Proposed { last, job, .. } in &mut self.waiting {
-            taken.extend(job.take_if(|job| matches(*last, job)));
+        for Proposed { span, job, .. } in &mut self.waiting {
+            taken.extend(job.take_if(|job| matches(span.last, job)));
         }
         taken
     }
 
     /// Takes out all batches whose first entry is at `index` or before.
     pub(crate) fn take_up_to(&mut self, index: Index) -> Jobs {
-        let count = self.waiting.partition_point(|waiting| waiting.first <= index);
+        let count = self.waiting.partition_point(|waiting| waiting.span.first <= index);
         (0..count).filter_map(|_| self.pop_front()?.job).collect()
     }
 

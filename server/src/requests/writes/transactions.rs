@@ -6,34 +6,30 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use common::cluster::forward::Ended;
-use common::telemetry::counts::Counted;
 use model::limits::REPLY_PART_BYTES;
 use model::operation::Stamp;
 use model::response::Prefetcher;
 use model::response::refusal::Refusal;
 use model::settings::Class;
-use model::transaction::{Done, Facts, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE, Transaction};
+use model::transaction::{Done, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE, Transaction};
 use model::version::TRANSACTIONS;
 use state::command::{Action, Command, RequestId};
-use state::keystore::View;
 use state::keystore::sessions::Known;
 
+use super::Writes;
 use super::proposals::{Cost, Span};
-use crate::requests::job::Job;
 use crate::requests::job::early_reads::LoggedReads;
-use crate::requests::job::prefetch::decode;
+use crate::requests::job::{Job, Step};
+use crate::requests::local::{LocalState, Now};
+use crate::requests::polls::waiters::Waiters;
 use crate::requests::transactions::task::is_large_read;
-use crate::requests::{Driver, Now};
+use crate::requests::transactions::{Executor, view_of};
 
 /// A batch that still has to wait this long before its deadline is refused as not executed.
 /// Otherwise, its outcome would count as unknown.
-const LAST_MOMENT: Duration = Duration::from_millis(300);
+pub(crate) const LAST_MOMENT: Duration = Duration::from_millis(300);
 
-/// Transactions wait while the lookahead has more memory.
-const MOST_LOOKAHEAD_BYTES: u64 = 64 * 1024 * 1024;
-
-/// The entries that a batch has got in one go.
+/// The entries that were proposed together for a batch.
 #[derive(Default)]
 struct Proposed {
     span: Option<Span>,
@@ -42,7 +38,7 @@ struct Proposed {
     end: usize,
 }
 
-/// Why it has got no more.
+/// Why the next transaction of a batch is not proposed now.
 enum Stop {
     /// All are proposed, or the next has to wait for its turn.
     Enough,
@@ -54,49 +50,54 @@ enum Stop {
     Long(usize),
 }
 
-impl Job {
-    /// Whether its next entry is that of a transaction.
-    pub(crate) fn proposes_transactions(&self) -> bool {
-        self.has_transactions
-            && self.entries().next().is_some_and(|(_, it)| it.transaction().is_some())
-    }
+/// What it takes to turn transactions into entries.
+pub(crate) struct Proposer<'a> {
+    pub(crate) local: &'a mut LocalState,
+    pub(crate) executor: &'a mut Executor,
+    pub(crate) writes: &'a mut Writes,
+    pub(crate) waiters: &'a mut Waiters,
 }
 
-impl Driver {
+impl Proposer<'_> {
     /// Proposes the next transactions of the batch. Those that have to wait follow when the last of
     /// these is answered.
-    pub(crate) fn propose_transactions(&mut self, now: Now, stamp: Stamp, mut job: Box<Job>) {
+    #[inline]
+    pub(crate) fn propose(&mut self, now: Now, stamp: Stamp, mut job: Box<Job>) -> Step {
         if stamp.version < TRANSACTIONS {
             return self.await_upgrade(now, job);
         }
         if job.is_done_in_part() {
             // The replies so far leave, and the rest comes again with the whole time of a request.
-            return job.leave_rest();
+            job.finish_in_part();
+            return Step::Done;
         }
         if job.cursor > 0 {
-            self.note_progress(now);
+            self.local.note_progress(now);
         }
         job.encoded_reply = None;
         let end = job.plan_entries();
         let mut proposed = Proposed { end: job.cursor, ..Proposed::default() };
         let stop = self.propose_each(now, stamp, (&job, end), &mut proposed);
         job.log_reads(job.cursor..proposed.end);
-        if self.transactions.pacing.next().is_some() {
-            self.note_progress(now);
+        if self.executor.pacing.next().is_some() {
+            self.local.note_progress(now);
         }
         if let Some(span) = proposed.span {
-            return self.proposals.wait(now, span, job, proposed.cost);
+            self.writes.proposals.wait(now, span, job, proposed.cost);
+            return Step::Done;
         }
         match stop {
-            Stop::Refused => self.ended(now, job, Ended::NotExecuted),
+            Stop::Refused => Step::Retry(job),
             Stop::LargeRead => {
-                job.leave_writes();
-                self.route(now, job);
+                job.split_before_writes();
+                Step::Route(job)
             }
-            Stop::Long(position) if self.look_ahead() => {
-                self.begin_long_write(now, stamp, job, position);
+            Stop::Long(position) if self.executor.look_ahead(self.local) => {
+                let task = self.executor.task(self.local, &job, position, stamp);
+                self.writes.long.begin(now, self.local, self.executor, task, job);
+                Step::Done
             }
-            Stop::Long(_) | Stop::Enough => self.defer(now, job),
+            Stop::Long(_) | Stop::Enough => Step::Throttle(job),
         }
     }
 
@@ -111,7 +112,7 @@ impl Driver {
     ) -> Stop {
         // If one entry is outdated, all later ones of the batch must be, so all have a guard or none.
         // The memory limit needs the sizes of what they replace.
-        let is_guarded = self.keystore.limits().memory_bytes.is_some()
+        let is_guarded = self.local.keystore.limits().memory_bytes.is_some()
             || self.notifications_need_state()
             || job.to_propose(end).any(|(_, transaction)| transaction.needs().state);
         let mut reads = LoggedReads::default();
@@ -121,15 +122,15 @@ impl Driver {
         for (position, transaction) in job.to_propose(end) {
             let Needs { interpreter, .. } = transaction.needs();
             let may_run = reply_bytes <= REPLY_PART_BYTES
-                && self.transactions.pacing.allows(now.mono_us, interpreter)
-                && (!is_guarded || self.look_ahead());
+                && self.executor.pacing.allows(now.mono_us, interpreter)
+                && (!is_guarded || self.executor.look_ahead(self.local));
             if !may_run {
                 break;
             }
             if is_guarded && end > job.cursor + 1 {
-                prefetcher.step(&self.keystore);
+                prefetcher.step(&self.local.keystore);
             }
-            let mut done = self.run(transaction, stamp, is_guarded);
+            let mut done = self.executor.run(self.local, transaction, stamp, is_guarded);
             if !reads.admit(transaction, &done) {
                 return Stop::LargeRead;
             }
@@ -137,22 +138,22 @@ impl Driver {
             if is_long && !self.is_repeat(stamp, job.id_of(position)) {
                 return Stop::Long(position);
             }
-            self.telemetry.counts.add_get(done.keys_read, done.hits);
+            self.local.telemetry.counts.add_get(done.keys_read, done.hits);
             if reply_bytes + done.reply.bytes() > job.reply_room() {
                 done.abort(REPLY_TOO_LARGE);
             }
             let growth = self.admit(now, stamp, &mut done, net_growth);
-            let guard = is_guarded.then(|| self.transactions.lookahead.guard());
-            let reply = &mut self.transactions.reply;
+            let guard = is_guarded.then(|| self.executor.lookahead.guard());
+            let reply = &mut self.writes.reply;
             reply.clear();
             done.reply.encode(reply);
             let effects = done.effects(guard, reply);
             let command = Command::new(stamp, job.id_of(position), Action::Effects(effects));
-            self.waiters.note(&command.action);
+            self.waiters.signal_keys(&command.action);
             let encode = |out: &mut BytesMut| command.encode(out);
-            let payload = self.proposals.payload(effects.encoded_bytes(), encode);
+            let payload = self.writes.proposals.payload(effects.encoded_bytes(), encode);
             reply.shrink_to(REPLY_PART_BYTES);
-            let Ok((index, term)) = self.node.propose(now.mono_us, payload) else {
+            let Ok((index, term)) = self.local.node.propose(now.mono_us, payload) else {
                 return Stop::Refused;
             };
             proposed.span.get_or_insert(Span { first: index, last: index, term }).last = index;
@@ -169,94 +170,44 @@ impl Driver {
     /// because an earlier leader may have acknowledged a change of `notify-keyspace-events` in them.
     #[inline]
     fn notifications_need_state(&self) -> bool {
-        self.keystore.keyspace_events().has(Class::New)
-            || self.node.least_term_at(self.keystore.applied()) != self.node.term()
+        self.local.keystore.keyspace_events().has(Class::New)
+            || self.local.node.least_term_at(self.local.keystore.applied())
+                != self.local.node.term()
     }
 
     /// Whether this write has taken effect. Its entry will be skipped then, whatever that holds.
     fn is_repeat(&self, stamp: Stamp, id: Option<RequestId>) -> bool {
-        let known = id.map(|id| self.keystore.look_up(id, stamp));
+        let known = id.map(|id| self.local.keystore.look_up(id, stamp));
         matches!(known, Some(Known::Applied(_)))
-    }
-
-    /// Keeps a batch until the next turn.
-    pub(crate) fn defer(&mut self, now: Now, job: Box<Job>) {
-        let last_moment = LAST_MOMENT.min(job.batch.time_limit() / 4);
-        match now.mono() + last_moment < self.forwarding.progress.deadline_of(&job) {
-            true => self.reads.await_time(job),
-            false => self.refuse_busy(now, job),
-        }
     }
 
     /// Handles transactions while a member may not be able to read their entries. One that this
     /// leader has not met yet is given a moment.
-    fn await_upgrade(&mut self, now: Now, mut job: Box<Job>) {
-        let mut members = self.node.membership().members.keys();
-        let may_come = members.all(|member| self.versions.may_share(*member, TRANSACTIONS));
+    fn await_upgrade(&self, now: Now, mut job: Box<Job>) -> Step {
+        let mut members = self.local.node.membership().members.keys();
+        let may_come = members.all(|member| self.local.versions.may_share(*member, TRANSACTIONS));
         if job.attempt.is_exposed() || (may_come && now.mono() + LAST_MOMENT < job.deadline) {
-            return self.defer(now, job);
+            return Step::Throttle(job);
         }
         job.refuse_writes(Refusal::NotUpgraded);
-        self.route(now, job);
-    }
-
-    /// Brings the lookahead to the end of the log. Returns false if that has to wait until more is
-    /// applied.
-    pub(crate) fn look_ahead(&mut self) -> bool {
-        let Driver { transactions, node, keystore, committed, .. } = self;
-        let lookahead = &mut transactions.lookahead;
-        if std::mem::replace(&mut transactions.term, node.term()) != node.term() {
-            lookahead.clear();
-        }
-        lookahead.follow(keystore, MOST_LOOKAHEAD_BYTES);
-        while lookahead.through() < node.last_index() && lookahead.bytes() <= MOST_LOOKAHEAD_BYTES {
-            let index = lookahead.through() + 1;
-            let Some(entry) = node.entry(index).or_else(|| committed.get(index)) else { break };
-            let Ok(command) = decode(entry).transpose() else { break };
-            // No guard notices if a write of an older format is skipped.
-            if command.is_some_and(|command| command.version < TRANSACTIONS) {
-                break;
-            }
-            // A series is too large to be held twice.
-            if command.is_some_and(|it| matches!(it.action, Action::Part(part) if part.is_last)) {
-                break;
-            }
-            lookahead.push(keystore, command.as_ref());
-        }
-        lookahead.through() == node.last_index()
+        Step::Route(job)
     }
 
     /// Makes room for the effects, or drops them all. Returns by how much they make the keystore
     /// grow. `earlier` is that of the entries before them in their batch.
     fn admit(&mut self, now: Now, stamp: Stamp, done: &mut Done, earlier: i64) -> i64 {
-        if self.keystore.limits().memory_bytes.is_none() {
+        if self.local.keystore.limits().memory_bytes.is_none() {
             return 0;
         }
-        let (keystore, lookahead) = (&self.keystore, Some(&self.transactions.lookahead));
-        let view = View { keystore, lookahead, now: stamp, facts: &Facts::default };
+        let view = view_of(self.local, Some(&self.executor.lookahead), stamp);
         let growth = view.growth_by(&done.effects(None, &[]));
-        if self.admit_growth(now, (growth, done.needs_room), earlier) {
+        let under_way = self.writes.proposals.cost().growth.cast_signed() + earlier;
+        let LocalState { keystore, telemetry, .. } = self.local;
+        if self.writes.admission.admit_effects(keystore, growth, under_way) || !done.needs_room {
             return growth;
         }
+        telemetry.count_out_of_memory(now, 1, keystore);
         done.abort(OUT_OF_MEMORY);
         0
-    }
-
-    /// Makes room for so many bytes, or counts the refusal. Without [`Done::needs_room`], there is none.
-    pub(super) fn admit_growth(
-        &mut self,
-        now: Now,
-        (growth, needs_room): (i64, bool),
-        earlier: i64,
-    ) -> bool {
-        let under_way = self.proposals.cost().growth.cast_signed() + earlier;
-        let has_room = self.keystore.limits().memory_bytes.is_none()
-            || self.admission.admit_effects(&mut self.keystore, growth, under_way)
-            || !needs_room;
-        if !has_room {
-            self.telemetry.counts.add(Counted::StoreNoMemory, 1);
-            self.telemetry.recent.refused(now.mono_us, &self.keystore);
-        }
-        has_room
     }
 }

@@ -129,7 +129,7 @@ impl Member {
 
     pub(crate) fn back_up(&mut self, now: Now, asker: Asker) {
         let driver = self.replica.driver();
-        if driver.awaits_state() {
+        if driver.local.awaits_state {
             return self.refuse_backup(&asker, "it is taking over a snapshot");
         }
         if driver.keystore().is_half_applied() {

@@ -64,7 +64,7 @@ impl Gate {
         self.noted = committed.iter().map(noted).collect();
     }
 
-    /// Takes the members to keep links with (`Driver::linked_members`). The membership in force has
+    /// Takes the members to keep links with (`Roster::linked`). The membership in force has
     /// not used the ids from `next_id` on. Returns the members whose last process must not keep its
     /// link, and why.
     pub fn set_members(

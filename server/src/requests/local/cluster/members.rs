@@ -9,7 +9,7 @@ use hashbrown::HashMap;
 use raft::{Change, NodeId, RoleKind};
 use serde::{Deserialize, Serialize};
 
-use crate::requests::Node;
+use crate::requests::local::Node;
 
 /// At most this many decoded records are remembered.
 const REMEMBERED: usize = 256;
@@ -86,24 +86,18 @@ impl Roster<'_> {
 
 /// The members of a membership, as load balancers are told of them.
 pub(crate) fn records(membership: &raft::Membership) -> Vec<MemberRecord> {
-    membership
-        .members
-        .iter()
-        .filter_map(|(id, member)| {
-            Some(MemberRecord {
-                id: ServerId(id.0),
-                voter: member.suffrage == raft::Suffrage::Voter,
-                info: info_of(&member.info)?,
-            })
-        })
-        .collect()
+    let records = membership.members.iter().filter_map(|(id, member)| {
+        record(*id, member.suffrage == raft::Suffrage::Voter, &member.info)
+    });
+    records.collect()
 }
 
 pub(crate) fn dismissed(membership: &raft::Membership) -> Vec<MemberRecord> {
-    let records = membership.dismissed.iter().filter_map(|(id, info)| {
-        Some(MemberRecord { id: ServerId(id.0), voter: false, info: info_of(info)? })
-    });
-    records.collect()
+    membership.dismissed.iter().filter_map(|(id, info)| record(*id, false, info)).collect()
+}
+
+fn record(id: NodeId, voter: bool, info: &Arc<[u8]>) -> Option<MemberRecord> {
+    Some(MemberRecord { id: ServerId(id.0), voter, info: info_of(info)? })
 }
 
 /// Encodes the `info` of a Raft member.

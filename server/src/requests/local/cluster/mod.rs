@@ -1,6 +1,5 @@
-//! What the driver knows of its cluster: the leader, the members, their versions and the settings.
+//! What a replica knows of its cluster: the leader, the members and their versions.
 
 pub(crate) mod leadership;
 pub(crate) mod members;
-mod settings;
 pub(crate) mod versions;

@@ -6,7 +6,7 @@ use model::operation::Stamp;
 use model::version::OLDEST;
 use raft::NodeId;
 
-use crate::requests::Node;
+use crate::requests::local::Node;
 
 /// The newest versions that this program and those of the other members speak.
 pub(crate) struct Versions {

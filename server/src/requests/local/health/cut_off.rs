@@ -23,7 +23,7 @@
 
 use raft::{NodeId, RoleKind, Term, Time};
 
-use crate::requests::{Node, Now};
+use crate::requests::local::{Node, Now};
 
 /// Whether, and since when, this server is cut off.
 #[derive(Debug, Default)]

@@ -7,7 +7,7 @@ use common::port::Responder;
 use model::response::Response;
 use raft::Membership;
 
-use crate::requests::Driver;
+use crate::requests::local::LocalState;
 use crate::requests::local::cluster::members::moves_of;
 
 /// In an earlier release, the first version of a load balancer was the Unix time of its start.
@@ -24,33 +24,26 @@ const STEP: u64 = 10_000;
 /// It is derived from the membership alone, so all servers agree on it. The index of the membership's
 /// entry cannot serve, as checkpoints do not keep it. Each id goes one way: learner, voter, removed.
 /// So the steps of all ids only ever grow, and between two steps, the moves do.
-fn list_version(membership: &Membership) -> u64 {
+pub(super) fn list_version(membership: &Membership) -> u64 {
     let removed = (membership.next_id - 1).saturating_sub(membership.members.len() as u64);
     let steps = membership.voters().count() as u64 + 2 * removed;
     let moves: u64 = membership.members.values().map(|member| moves_of(&member.info)).sum();
     FIRST_VERSION.saturating_add(steps.saturating_mul(STEP)).saturating_add(moves)
 }
 
-impl Driver {
-    /// The version of the committed voters; 0 while there are none.
-    pub(super) fn list_version(&self) -> u64 {
-        self.node.committed_membership().map_or(0, list_version)
+/// Answers `config get cluster`; or `get-servers` with the leader first, and with no server if
+/// there is no leader.
+pub(crate) fn answer_discovery(local: &LocalState, elasticache: bool, to: &mut Responder<'_>) {
+    if elasticache {
+        let version = local.node.committed_membership().map_or(0, list_version);
+        let voters = ServerList::of(version, &local.roster().committed());
+        return to.send(voters.response());
     }
-
-    /// Answers `config get cluster`; or `get-servers` with the leader first, and with no server if
-    /// there is no leader.
-    pub(crate) fn answer_discovery(&self, elasticache: bool, to: &mut Responder<'_>) {
-        if elasticache {
-            let voters = ServerList::of(self.list_version(), &self.roster().committed());
-            return to.send(voters.response());
-        }
-        let mut servers: Vec<SocketAddr> = Vec::new();
-        if let Some(leader) = self.node.leader() {
-            let members = self.roster().in_force();
-            let (first, rest): (Vec<_>, Vec<_>) =
-                members.iter().partition(|member| member.id.0 == leader.0);
-            servers.extend(first.iter().chain(&rest).map(|member| member.info.client));
-        }
-        to.send(Response::Servers(&servers));
+    let mut servers: Vec<SocketAddr> = Vec::new();
+    if let Some(leader) = local.node.leader() {
+        let mut members = local.roster().in_force();
+        members.sort_by_key(|member| member.id.0 != leader.0);
+        servers.extend(members.iter().map(|member| member.info.client));
     }
+    to.send(Response::Servers(&servers));
 }

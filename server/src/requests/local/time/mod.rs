@@ -18,7 +18,6 @@
 //! - A leader has no time until a majority has answered. Writes wait for that.
 
 mod poll;
-mod stamps;
 
 use std::collections::BTreeSet;
 
@@ -27,7 +26,7 @@ use model::operation::Stamp;
 use raft::{NodeId, Term, Time};
 
 use super::cluster::versions::Versions;
-use crate::requests::{Node, Now};
+use super::{Node, Now};
 use poll::{AGREE_MS, Poll, Reading, Voters};
 
 /// The first version in which servers answer [`ToPeer::AskTime`].
@@ -289,6 +288,11 @@ impl Clock {
     /// This machine's clock at the last tick.
     pub(crate) fn wall_ms(&self) -> u64 {
         self.compared.0
+    }
+
+    /// The cluster's time at the last tick, in Unix milliseconds.
+    pub(super) fn cluster_ms(&self) -> u64 {
+        self.compared.1
     }
 
     /// How far this machine's clock is behind the cluster's time.

@@ -12,18 +12,19 @@
 //! A load balancer that dies leaves many polls behind. So a late claim has all polls of its queue
 //! answered, and only the live waiters return.
 //!
-//! **Invariant.** If a queue has a waiter and more elements than claims, its key is in `changed`.
+//! **Invariant.** If a queue has a waiter and more elements than claims, its key is in `ready_keys`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use model::commands::{Demand, Want};
-use model::limits::{MAX_POLLS, MAX_POLLS_BYTES};
+use model::limits::MAX_POLLS;
 use model::operation::DATABASES;
 use model::request::poll::{Answer, KeysAnswer, QueueTicket};
 use raft::Time;
 
 use crate::requests::job::Job;
+use crate::requests::polls::table::{Parked, Table};
 
 /// A claim is late after this time, and ends after twice as long.
 const CLAIM_US: Time = 200_000;
@@ -32,27 +33,18 @@ const CLAIM_US: Time = 200_000;
 const STEPS: usize = 256;
 
 /// About the memory of a waiter's place in one queue.
-const PLACE_BYTES: usize = 128;
+const QUEUE_ENTRY_BYTES: usize = 128;
 
-/// A poll that waits.
+/// What a parked poll waits for.
 pub(super) struct Waiter {
-    pub(super) job: Box<Job>,
     pub(super) db: u8,
     pub(super) demand: Demand,
     /// Its answer, unless it is woken.
-    pub(super) turn: KeysAnswer,
-    pub(super) until: Time,
+    pub(super) answer: KeysAnswer,
 }
 
-impl Waiter {
-    fn bytes(&self) -> usize {
-        let body = self.job.waiter_poll().map_or(0, |poll| poll.body().len());
-        body + self.demand.wants.len() * PLACE_BYTES
-    }
-
-    fn answer(self, is_ready: bool) {
-        self.job.finish_with(&Answer::Keys(KeysAnswer { is_ready, ..self.turn }).into_reply());
-    }
+fn answer(Parked { job, poll, .. }: Parked<Waiter>, is_ready: bool) {
+    job.finish_with(&Answer::Keys(KeysAnswer { is_ready, ..poll.answer }).into_reply());
 }
 
 /// Elements that are meant for a woken waiter.
@@ -75,31 +67,21 @@ struct Queue {
     trusted_until: Time,
 }
 
-/// All queues. A ticket has a poll or a claim, with one timer.
+/// All queues. A ticket has a poll or a claim, never both.
 #[derive(Default)]
 pub(super) struct Queues {
     by_key: [BTreeMap<Bytes, BTreeMap<Want, Queue>>; DATABASES as usize],
-    waiters: BTreeMap<QueueTicket, Waiter>,
+    pub(super) table: Table<QueueTicket, Waiter>,
     claims: BTreeMap<QueueTicket, Claim>,
-    timers: BTreeSet<(Time, QueueTicket)>,
-    changed: BTreeSet<(u8, Bytes)>,
-    /// The size of all waiters.
-    bytes: usize,
+    claim_deadlines: BTreeSet<(Time, QueueTicket)>,
+    /// Keys that may have new elements for their waiters.
+    ready_keys: BTreeSet<(u8, Bytes)>,
 }
 
 impl Queues {
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
-        self.timers.is_empty()
-    }
-
-    pub(super) fn is_full(&self) -> bool {
-        self.timers.len() >= MAX_POLLS || self.bytes > MAX_POLLS_BYTES
-    }
-
-    #[inline]
-    pub(super) fn has_changes(&self) -> bool {
-        !self.changed.is_empty()
+    pub(super) fn has_ready_keys(&self) -> bool {
+        !self.ready_keys.is_empty()
     }
 
     #[inline]
@@ -107,57 +89,64 @@ impl Queues {
         !self.claims.is_empty()
     }
 
-    /// When the time of the next poll or claim is up.
+    /// The earliest deadline of a poll or a claim.
     #[inline]
-    pub(super) fn next_time(&self) -> Option<Time> {
-        self.timers.first().map(|(at, _)| *at)
+    pub(super) fn next_deadline(&self) -> Option<(Time, QueueTicket)> {
+        let Some(&claim) = self.claim_deadlines.first() else { return self.table.next_deadline() };
+        Some(self.table.next_deadline().map_or(claim, |poll| poll.min(claim)))
     }
 
     /// Notes that this key may have new elements.
-    pub(super) fn note_key(&mut self, db: u8, key: &[u8]) {
+    pub(super) fn signal_key_as_ready(&mut self, db: u8, key: &[u8]) {
         if let Some((key, _)) =
             self.by_key.get(usize::from(db)).and_then(|it| it.get_key_value(key))
         {
-            self.changed.insert((db, key.clone()));
+            self.ready_keys.insert((db, key.clone()));
         }
     }
 
     /// The same for all keys.
-    pub(super) fn note_all(&mut self) {
+    pub(super) fn signal_all_as_ready(&mut self) {
         for (db, keys) in (0..).zip(&self.by_key) {
-            self.changed.extend(keys.keys().map(|key| (db, key.clone())));
+            self.ready_keys.extend(keys.keys().map(|key| (db, key.clone())));
         }
     }
 
-    pub(super) fn insert(&mut self, waiter: Waiter) {
-        let ticket = waiter.turn.ticket;
+    /// Parks a poll in the queues of all its keys, if there is room.
+    pub(super) fn block_for_keys(&mut self, job: Box<Job>, waiter: Waiter, deadline: Time) {
+        let Some(job) = self.table.admit(job, MAX_POLLS - self.claims.len()) else { return };
+        let ticket = waiter.answer.ticket;
         self.remove(ticket);
         for (key, want) in &waiter.demand.wants {
             self.edit(waiter.db, key, want, |queue| queue.waiting.insert(ticket));
-            self.note_key(waiter.db, key);
+            self.signal_key_as_ready(waiter.db, key);
         }
-        self.bytes += waiter.bytes();
-        self.timers.insert((waiter.until, ticket));
-        self.waiters.insert(ticket, waiter);
+        let body = job.only_transaction().map_or(0, |poll| poll.body().len());
+        let bytes = body + waiter.demand.wants.len() * QUEUE_ENTRY_BYTES;
+        self.table.park(ticket, Parked { job, poll: waiter, deadline, bytes });
     }
 
     /// Answers the poll of this ticket, or ends its claim.
     pub(super) fn remove(&mut self, ticket: QueueTicket) {
-        if let Some(waiter) = self.take(ticket) {
-            waiter.answer(false);
+        if let Some(waiter) = self.unblock(ticket) {
+            answer(waiter, false);
         } else if let Some(Claim { db, key, want, count, until, .. }) = self.claims.remove(&ticket)
         {
-            self.timers.remove(&(until, ticket));
+            self.claim_deadlines.remove(&(until, ticket));
             self.edit(db, &key, &want, |queue| queue.claimed -= count);
-            self.note_key(db, &key);
+            self.signal_key_as_ready(db, &key);
         }
     }
 
-    /// Wakes waiters of the changed keys. `supply` counts the elements for a queue.
-    pub(super) fn wake(&mut self, now: Time, supply: impl Fn(u8, &Bytes, &Want) -> usize) {
+    /// Wakes waiters of the ready keys. `supply` counts the elements for a queue.
+    pub(super) fn serve_ready_keys(
+        &mut self,
+        now: Time,
+        supply: impl Fn(u8, &Bytes, &Want) -> usize,
+    ) {
         let mut steps = 0;
         while steps < STEPS
-            && let Some((db, key)) = self.changed.pop_first()
+            && let Some((db, key)) = self.ready_keys.pop_first()
         {
             steps += 1;
             let queues = self.by_key[usize::from(db)].get(&key).into_iter().flatten();
@@ -172,7 +161,7 @@ impl Queues {
                     elements -= claimed;
                     steps += 1;
                     if steps >= STEPS {
-                        return self.note_key(db, &key);
+                        return self.signal_key_as_ready(db, &key);
                     }
                 }
             }
@@ -187,24 +176,24 @@ impl Queues {
         elements: usize,
     ) -> Option<usize> {
         let ticket = *self.by_key[usize::from(db)].get(key)?.get(want)?.waiting.first()?;
-        let waiter = self.take(ticket)?;
-        let count = if want.takes() { waiter.demand.count.min(elements) } else { 0 };
+        let waiter = self.unblock(ticket)?;
+        let count = if want.takes() { waiter.poll.demand.count.min(elements) } else { 0 };
         if count > 0 {
             self.edit(db, key, want, |queue| queue.claimed += count);
             let until = now + CLAIM_US;
             let claim =
                 Claim { db, key: key.clone(), want: want.clone(), count, until, is_late: false };
-            self.timers.insert((until, ticket));
+            self.claim_deadlines.insert((until, ticket));
             self.claims.insert(ticket, claim);
         }
-        waiter.answer(true);
+        answer(waiter, true);
         Some(count)
     }
 
     /// Handles the polls and claims whose time is up.
     pub(super) fn expire(&mut self, now: Time) {
         for _ in 0..STEPS {
-            let Some(&(_, ticket)) = self.timers.first().filter(|(at, _)| *at <= now) else {
+            let Some((_, ticket)) = self.next_deadline().filter(|(at, _)| *at <= now) else {
                 return;
             };
             let Some(claim) = self.claims.get_mut(&ticket).filter(|claim| !claim.is_late) else {
@@ -212,31 +201,27 @@ impl Queues {
                 continue;
             };
             claim.is_late = true;
-            move_timer(&mut self.timers, ticket, &mut claim.until, now + CLAIM_US);
+            self.claim_deadlines.remove(&(claim.until, ticket));
+            claim.until = now + CLAIM_US;
+            self.claim_deadlines.insert((claim.until, ticket));
             let queues = self.by_key[usize::from(claim.db)].get_mut(&claim.key);
             let queue = queues.and_then(|queues| queues.get_mut(&claim.want));
             if let Some(queue) = queue.filter(|queue| queue.trusted_until <= now) {
                 queue.trusted_until = claim.until;
                 for ticket in &queue.waiting {
-                    let waiter = self.waiters.get_mut(ticket).expect("a queue has only waiters");
-                    move_timer(&mut self.timers, *ticket, &mut waiter.until, now);
+                    let waiter = self.table.remove(*ticket).expect("a queue has only waiters");
+                    self.table.park(*ticket, Parked { deadline: now, ..waiter });
                 }
             }
         }
     }
 
-    /// All polls, unanswered, in the order of their tickets.
-    pub(super) fn into_jobs(self) -> impl Iterator<Item = Box<Job>> {
-        self.waiters.into_values().map(|waiter| waiter.job)
-    }
-
-    fn take(&mut self, ticket: QueueTicket) -> Option<Waiter> {
-        let waiter = self.waiters.remove(&ticket)?;
-        for (key, want) in &waiter.demand.wants {
-            self.edit(waiter.db, key, want, |queue| queue.waiting.remove(&ticket));
+    /// Takes a poll out of the table, and out of all its queues.
+    fn unblock(&mut self, ticket: QueueTicket) -> Option<Parked<Waiter>> {
+        let waiter = self.table.remove(ticket)?;
+        for (key, want) in &waiter.poll.demand.wants {
+            self.edit(waiter.poll.db, key, want, |queue| queue.waiting.remove(&ticket));
         }
-        self.bytes -= waiter.bytes();
-        self.timers.remove(&(waiter.until, ticket));
         Some(waiter)
     }
 
@@ -251,17 +236,7 @@ impl Queues {
         }
         if queues.is_empty() {
             keys.remove(key);
-            self.changed.remove(&(db, key.clone()));
+            self.ready_keys.remove(&(db, key.clone()));
         }
     }
-}
-
-fn move_timer(
-    timers: &mut BTreeSet<(Time, QueueTicket)>,
-    ticket: QueueTicket,
-    at: &mut Time,
-    to: Time,
-) {
-    timers.remove(&(std::mem::replace(at, to), ticket));
-    timers.insert((to, ticket));
 }

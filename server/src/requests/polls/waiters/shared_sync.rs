@@ -11,7 +11,7 @@
 
 use raft::{Index, Time};
 
-use crate::requests::Node;
+use crate::requests::local::Node;
 
 /// The longest hold.
 const HOLD_US: Time = 1000;

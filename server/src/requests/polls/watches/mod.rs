@@ -5,34 +5,31 @@
 //!                             ^              | no event so far
 //!                             |              v
 //!                             +--------- waiting
-//!          an event of its prefix; its time is up; its place is at risk; another leader
+//!          an event of its prefix; its time is up; its cursor is at risk; another leader
 //! ```
 //!
 //! **Invariant.** No event up to [`Watches::seen`] concerns a poll that waits. So a poll goes on from
 //! there, and waiting costs nothing for each poll.
 //!
-//! A poll is answered before its place is too old, even without an event. If this server fails, the
-//! forwarder sends the same poll to another one, which must still have that place.
+//! A poll is answered before its cursor is too old, even without an event. If this server fails, the
+//! forwarder sends the same poll to another one, which must still have that cursor.
 
 mod waiting;
 
-use std::collections::VecDeque;
+use std::cell::LazyCell;
 
 use bytes::Bytes;
-use common::cluster::forward::Ended;
-use common::port::Batch;
-use model::limits::{MAX_POLLS, MAX_POLLS_BYTES};
+use model::limits::MAX_POLLS;
 use model::operation::EventId;
-use model::request::Request;
-use model::request::poll::{Answer, EventsAnswer, EventsPoll, Poll};
-use model::response::refusal::Refusal;
+use model::request::poll::{Answer, EventsAnswer, EventsPoll};
 use model::transaction::Reply;
 use raft::{NodeId, Time};
 use state::keystore::{Excerpt, Keystore};
 
+use super::table::Parked;
 use crate::requests::job::{Job, Jobs};
-use crate::requests::{Driver, Now};
-use waiting::Waiting;
+use crate::requests::local::{LocalState, Node, Now};
+use waiting::{Waiting, Watch};
 
 /// The work of one turn, as bytes that could be copied in that time. It is a fraction of a
 /// millisecond, so that watchers delay no write for longer.
@@ -52,32 +49,19 @@ const NO_HISTORY: Reply = Reply::fixed_error(
     "ERR this cluster keeps no history for watches: raise the setting history-size",
 );
 
-/// A poll with its progress.
-struct Watch {
-    job: Box<Job>,
-    poll: EventsPoll,
-    /// No event up to this place is left to deliver.
-    place: EventId,
-    /// It waits no longer than until then.
-    until: Time,
-}
-
 /// The polls at this server.
 #[derive(Default)]
 pub(crate) struct Watches {
-    ready: VecDeque<Watch>,
     waiting: Waiting,
-    /// The size of all of them.
-    bytes: usize,
     /// See the top of this file.
     seen: EventId,
-    /// Whether there are events after that place.
+    /// Whether there are events after that cursor.
     is_behind: bool,
-    /// No gap of the history up to this place concerns a poll that waits.
+    /// No gap of the history up to this cursor concerns a poll that waits.
     gaps_seen: EventId,
     /// The leader that the waiting polls rely on, and whether this server could follow it.
     source: (Option<NodeId>, bool),
-    /// Until then, a follower need not read again: see [`Driver::keep_up`].
+    /// Until then, a follower need not read again: see [`Watches::needs_read`].
     next_read: Time,
 }
 
@@ -85,62 +69,91 @@ impl Watches {
     /// The number of polls.
     #[inline]
     pub(crate) fn len(&self) -> usize {
-        self.ready.len() + self.waiting.len()
+        self.waiting.table.len()
     }
 
-    /// When there is something to do, apart from new events.
     #[inline]
-    pub(crate) fn next(&self) -> Option<Time> {
-        let next_time = || self.waiting.next_time().map(|at| if self.is_behind { 0 } else { at });
-        if self.ready.is_empty() { next_time() } else { Some(0) }
-    }
-
-    /// Takes a batch of confirmed reads if it is a poll.
-    #[inline]
-    pub(crate) fn take(&mut self, now: Now, mut job: Box<Job>) -> Option<Box<Job>> {
-        let [Request::Transaction(transaction)] = &job.batch.requests[..] else { return Some(job) };
-        match Poll::of(transaction) {
-            None | Some(Ok(Poll::Keys(_) | Poll::Messages(_))) => return Some(job),
-            Some(Err(error)) => job.finish_with(&error),
-            Some(Ok(_)) if self.len() >= MAX_POLLS || self.bytes > MAX_POLLS_BYTES => {
-                job.give_up(Refusal::Busy);
-            }
-            Some(Ok(Poll::Events(poll))) => {
-                job.batch.bytes = job.batch.bytes.max(transaction.body().len());
-                self.bytes += job.batch.bytes;
-                let wait_us = if poll.prefixes.is_empty() { 0 } else { poll.wait.as_micros() };
-                let (place, until) = (poll.after, now.mono_us + wait_us as Time);
-                self.ready.push_back(Watch { job, poll, place, until });
-            }
+    pub(crate) fn next(&self) -> Time {
+        match self.waiting.table.next_deadline() {
+            _ if self.waiting.table.has_ready() => 0,
+            Some(_) if self.is_behind => 0,
+            next => next.map_or(Time::MAX, |(at, _)| at),
         }
-        None
     }
 
-    /// Takes out all batches, unanswered.
-    pub(crate) fn take_all(&mut self) -> Jobs {
-        let Watches { ready, mut waiting, .. } = std::mem::take(self);
-        let all = ready.into_iter().chain(std::iter::from_fn(|| waiting.take_any()));
-        all.map(|watch| watch.job).collect()
+    pub(crate) fn add(&mut self, job: Box<Job>, request: EventsPoll, deadline: Time) {
+        let Some(mut job) = self.waiting.table.admit(job, MAX_POLLS) else { return };
+        let bytes = job.batch.bytes.max(job.only_transaction().map_or(0, |it| it.body().len()));
+        job.batch.bytes = bytes;
+        let deadline = if request.prefixes.is_empty() { 0 } else { deadline };
+        let poll = Watch { cursor: request.after, request };
+        self.waiting.table.push_ready(Parked { job, poll, deadline, bytes });
     }
 
-    /// Makes a poll ready for which no event up to `place` is left.
-    fn wake(&mut self, watch: Watch, place: EventId) {
-        self.ready.push_back(Watch { place: watch.place.max(place), ..watch });
+    pub(super) fn into_jobs(self) -> Jobs {
+        self.waiting.table.into_jobs()
     }
 
-    /// Has all polls answered that wait.
+    /// Answers polls, as many as one turn has time for.
+    pub(crate) fn serve(&mut self, now: Now, local: &LocalState) {
+        let keystore = &local.keystore;
+        self.is_behind = self.match_new_events(keystore);
+        if !self.is_behind {
+            self.seen = keystore.history_end();
+        }
+        // Their next polls are routed to a server that gets new events.
+        let source = (local.node.leader(), local.can_read());
+        if std::mem::replace(&mut self.source, source) != source {
+            self.wake_all();
+        }
+        let cluster = LazyCell::new(|| local.process.cluster.to_string().into());
+        let mut work = 0;
+        while work < TURN_BYTES
+            && let Some(watch) = self.waiting.table.pop_ready()
+        {
+            work += self.answer_or_park(now, watch, keystore, &cluster);
+        }
+        // A poll examines all events of the time for which it was ready, and one that is due returns
+        // at once. So these must not make a queue longer.
+        let is_busy = self.waiting.table.has_ready() || self.is_behind;
+        let at_risk = keystore.history().at_risk_before();
+        for _ in 0..if is_busy { 1 } else { DUE_PER_TURN } {
+            let Some(mut due) = self.waiting.take_due(now.mono_us, at_risk) else { break };
+            due.poll.cursor = due.poll.cursor.max(self.seen);
+            self.answer_or_park(now, due, keystore, &cluster);
+        }
+    }
+
+    /// Whether a follower with parked polls should ask for a read index now. For a heartbeat after each
+    /// read, the leader tells it at once when entries are committed.
+    pub(crate) fn needs_read(&mut self, now: Now, node: &Node) -> bool {
+        let follows = node.leader().is_some() && !node.is_leader();
+        let waits = self.waiting.table.has_parked() && node.last_index() > node.commit();
+        let is_due = follows && waits && now.mono_us >= self.next_read;
+        if is_due {
+            self.next_read = now.mono_us + node.config().heartbeat_us / 2;
+        }
+        is_due
+    }
+
+    fn wake(&mut self, mut watch: Parked<Watch>) {
+        watch.poll.cursor = watch.poll.cursor.max(self.seen);
+        self.waiting.table.push_ready(watch);
+    }
+
+    /// Wakes all polls, to be answered even without an event.
     fn wake_all(&mut self) {
-        while let Some(watch) = self.waiting.take_any() {
-            self.wake(Watch { until: 0, ..watch }, self.seen);
+        for watch in self.waiting.take_if(|_| true) {
+            self.wake(Parked { deadline: 0, ..watch });
         }
     }
 
     /// Wakes the polls that the new events concern. Returns whether some events are left for later.
-    fn see(&mut self, keystore: &Keystore) -> bool {
+    fn match_new_events(&mut self, keystore: &Keystore) -> bool {
         let history = keystore.history();
         for gap in history.gaps_after(std::mem::replace(&mut self.gaps_seen, history.newest())) {
-            for watch in self.waiting.take_in(gap) {
-                self.wake(watch, self.seen);
+            for watch in self.waiting.take_if(|poll| gap.concerns(poll)) {
+                self.wake(watch);
             }
         }
         let Ok(mut events) = history.events_after(self.seen) else {
@@ -148,111 +161,45 @@ impl Watches {
             return false;
         };
         for _ in 0..SEEN_PER_TURN {
-            let Some(event) = (self.waiting.len() > 0).then(|| events.next()).flatten() else {
-                return false;
-            };
+            let next = if self.waiting.table.has_parked() { events.next() } else { None };
+            let Some(event) = next else { return false };
             while let Some(watch) = self.waiting.take_concerned(event) {
-                self.wake(watch, self.seen);
+                self.wake(watch);
             }
             self.seen = event.id;
         }
         true
     }
 
-    /// Answers a poll that is ready, or lets it wait. Returns the work in bytes.
-    fn go_on(&mut self, now: Now, watch: Watch, keystore: &Keystore, cluster: &Bytes) -> usize {
-        let Watch { poll, place, until, .. } = &watch;
-        let (history, end) = (keystore.history(), keystore.history_end());
-        let place = if poll.prefixes.is_empty() { end } else { *place };
-        let (reply, work) = match keystore.excerpt(poll, place) {
-            _ if history.limit_bytes() == 0 => (NO_HISTORY, 0),
+    /// Reads the history for a poll. Returns the work in bytes.
+    fn answer_or_park(
+        &mut self,
+        now: Now,
+        mut watch: Parked<Watch>,
+        keystore: &Keystore,
+        cluster: &Bytes,
+    ) -> usize {
+        let Watch { request, cursor } = &mut watch.poll;
+        let from = if request.prefixes.is_empty() { keystore.history_end() } else { *cursor };
+        let (reply, work) = match keystore.excerpt(request, from) {
+            _ if keystore.history().limit_bytes() == 0 => (NO_HISTORY, 0),
             Err(too_old) => (Answer::TooOld(too_old).into_reply(), 0),
-            Ok(Excerpt { encoded, through, is_last, examined }) => {
-                let at_risk_before = history.at_risk_before();
+            Ok(Excerpt { encoded, through, is_last: is_current, examined }) => {
+                let at_risk_before = keystore.history().at_risk_before();
                 let work = examined * EXAMINED_BYTES + 2 * encoded.len();
-                let is_safe = poll.after >= at_risk_before;
-                if encoded.is_empty() && is_last && is_safe && now.mono_us < *until {
-                    self.waiting.insert(Watch { place: through, ..watch });
+                let is_safe = request.after >= at_risk_before;
+                if encoded.is_empty() && is_current && is_safe && now.mono_us < watch.deadline {
+                    *cursor = through;
+                    self.waiting.insert(watch);
                     return work + ANSWER_BYTES / 4;
                 }
-                let (encoded, is_current, cluster) = (encoded.into(), is_last, cluster.clone());
-                (
-                    Answer::Events(EventsAnswer {
-                        encoded,
-                        through,
-                        is_current,
-                        at_risk_before,
-                        cluster,
-                    })
-                    .into_reply(),
-                    work,
-                )
+                let encoded = encoded.into();
+                let cluster = cluster.clone();
+                let events = EventsAnswer { encoded, through, is_current, at_risk_before, cluster };
+                (Answer::Events(events).into_reply(), work)
             }
         };
-        self.bytes -= watch.job.batch.bytes;
         watch.job.finish_with(&reply);
         work + ANSWER_BYTES
-    }
-}
-
-impl Driver {
-    /// Answers polls, as many as one turn has time for.
-    #[inline]
-    pub(crate) fn serve_watches(&mut self, now: Now) {
-        if self.watches.len() > 0 {
-            self.serve_polls(now);
-        }
-    }
-
-    fn serve_polls(&mut self, now: Now) {
-        let source = (self.node.leader(), self.can_read());
-        let Driver { watches, keystore, telemetry, .. } = self;
-        watches.is_behind = watches.see(keystore);
-        if !watches.is_behind {
-            watches.seen = keystore.history_end();
-        }
-        // Their next polls find the way to a server that has the news.
-        if std::mem::replace(&mut watches.source, source) != source {
-            watches.wake_all();
-        }
-        let at_risk_before = keystore.history().at_risk_before();
-        let (mut work, mut cluster) = (0, None);
-        let mut go_on = |watches: &mut Watches, watch| {
-            let cluster =
-                cluster.get_or_insert_with(|| telemetry.process.cluster.to_string().into());
-            watches.go_on(now, watch, keystore, cluster)
-        };
-        while work < TURN_BYTES
-            && let Some(watch) = watches.ready.pop_front()
-        {
-            work += go_on(watches, watch);
-        }
-        // A poll examines all events of the time for which it was ready, and one that is due returns
-        // at once. So these must not make a queue longer.
-        for _ in 0..if watches.ready.is_empty() && !watches.is_behind { DUE_PER_TURN } else { 1 } {
-            let Some(watch) = watches.waiting.take_due(now.mono_us, at_risk_before) else { break };
-            let place = watch.place.max(watches.seen);
-            go_on(watches, Watch { place, ..watch });
-        }
-        self.keep_up(now);
-    }
-
-    /// Lets a follower with waiting polls learn at once when its last entries are committed. The
-    /// leader tells it so for a heartbeat after each read.
-    fn keep_up(&mut self, now: Now) {
-        let follows = self.node.leader().is_some() && !self.node.is_leader();
-        let waits = self.watches.waiting.len() > 0 && self.node.last_index() > self.node.commit();
-        if follows && waits && now.mono_us >= self.watches.next_read {
-            self.watches.next_read = now.mono_us + self.node.config().heartbeat_us / 2;
-            self.handle_client(now, Batch::unheard(Vec::new()));
-            self.reads.ask(now, &mut self.node);
-        }
-    }
-
-    /// Gives all polls back to their senders, which ask again.
-    pub(crate) fn give_back_watches(&mut self, now: Now) {
-        for job in self.watches.take_all() {
-            self.ended(now, job, Ended::NotExecuted);
-        }
     }
 }

@@ -9,8 +9,8 @@ impl Cluster {
     pub(super) fn tell_progress(&mut self, id: u64) {
         let now = self.now;
         let step = Duration::from_millis(STEP_MS);
-        if self.driver(id).progressed_at().is_some_and(|at| at + step >= now.mono()) {
-            for peer in self.driver(id).followers_to_tell().collect::<Vec<_>>() {
+        if self.driver(id).local.progress.at.is_some_and(|at| at + step >= now.mono()) {
+            for peer in self.driver(id).local.followers_to_tell().collect::<Vec<_>>() {
                 if !self.cut.contains(&(id, peer.0)) {
                     self.driver(peer.0).handle_progress(now, NodeId(id));
                 }
@@ -31,7 +31,7 @@ impl Cluster {
         self.set_wall_clock(wall_ms);
         let count = self.servers.len() as u64;
         for server in &mut self.servers {
-            (1..=count).for_each(|peer| server.driver.clock.meet(NodeId(peer)));
+            (1..=count).for_each(|peer| server.driver.local.clock.meet(NodeId(peer)));
         }
         self.run();
     }

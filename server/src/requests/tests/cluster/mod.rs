@@ -324,7 +324,7 @@ impl Cluster {
             let server = self.server(id);
             server.driver.poll_actions(now, &mut server.actions, |_, _| {});
             self.carry_out(id);
-            self.mind_threads(id);
+            self.tick_threads(id);
             let server = self.server(id);
             if server.writing.is_none()
                 && let Some(persist) = server.actions.persist.take()
@@ -339,7 +339,9 @@ impl Cluster {
             server.driver.apply(now);
             server.driver.end_turn();
             assert_eq!(server.driver.last_work().overdraft, 0, "server {id} exceeds its budget");
-            if !server.driver.has_output(&server.actions) && !server.driver.has_more_to_apply() {
+            if !server.driver.wants_poll(&server.actions)
+                && !server.driver.local.has_more_to_apply()
+            {
                 break;
             }
         }
@@ -425,7 +427,8 @@ impl Cluster {
         }
         if frame.kind == Kind::Time {
             let message = serde_json::from_slice(&frame.bytes).expect("a message");
-            let answer = server.driver.handle_time_message(now, from, &message);
+            let (clock, context) = server.driver.local.clock();
+            let answer = clock.message(now, context, from, &message);
             return server.actions.tell.extend(answer.map(|answer| (from, answer)));
         }
         match forward::decode_forward(&frame.bytes).expect("a request or its answer") {
@@ -436,14 +439,14 @@ impl Cluster {
                 let requests = decode_requests(requests).expect("requests");
                 let origin = Arc::new(ForwardOrigin { from, replies });
                 let mut batch = Batch::new(requests, BytesMut::new(), bytes, origin);
-                batch.needs_one_frame = !server.driver.shares_long_work(NodeId(frame.from));
+                batch.needs_one_frame = !server.driver.local.shares_long_work(NodeId(frame.from));
                 server.driver.handle_forwarded(now, from, ids, batch);
             }
             ForwardFrame::Reply { number, reply } => {
                 server.driver.handle_forward_reply(now, from, number, &reply);
             }
             ForwardFrame::Digest { index, digest } => {
-                server.driver.handle_digest(now, from, DigestReport { index, digest });
+                server.driver.local.handle_digest(now, from, DigestReport { index, digest });
             }
             other => panic!("a driver does not send {other:?}"),
         }
@@ -476,7 +479,7 @@ impl Server {
         let keystore = Keystore::new(KeystoreLimits::default());
         let mut driver = Driver::new(node, keystore, process);
         let peers = membership.members.keys().filter(|peer| peer.0 != id);
-        peers.for_each(|peer| driver.meet(*peer, NEWEST));
+        peers.for_each(|peer| driver.local.meet(*peer, NEWEST));
         Server {
             driver,
             actions: Actions::default(),

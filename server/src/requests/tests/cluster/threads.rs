@@ -18,11 +18,11 @@ impl Cluster {
         count
     }
 
-    pub(super) fn mind_threads(&mut self, id: u64) {
+    pub(super) fn tick_threads(&mut self, id: u64) {
         if !self.server(id).slow_threads {
             self.run_tasks(id);
         }
         let now = self.now_at(id);
-        self.driver(id).mind_long_work(now);
+        self.driver(id).advance_long_transactions(now);
     }
 }

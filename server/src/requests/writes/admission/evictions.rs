@@ -9,7 +9,8 @@ use raft::Time;
 use state::command::Action;
 use state::keystore::{Keystore, Share, Victims};
 
-use crate::requests::{Driver, Now};
+use crate::requests::local::{LocalState, Now};
+use crate::requests::writes::proposals::Cost;
 
 /// Writes wait while they owe more bytes. No more are saved up for them either.
 const MOST_DEBT_BYTES: i64 = 1 << 20;
@@ -68,7 +69,7 @@ impl Evictions {
     }
 
     /// Chooses further victims if that is due. Returns whether it has found some.
-    fn go_on(&mut self, now: Now, keystore: &mut Keystore) -> bool {
+    fn choose_if_due(&mut self, now: Now, keystore: &mut Keystore) -> bool {
         if self.next.is_some_and(|at| at > now.mono_us) {
             return false;
         }
@@ -90,45 +91,38 @@ impl Evictions {
     pub(crate) fn next(&self) -> Option<Time> {
         self.next
     }
-}
 
-impl Driver {
-    /// Goes on with evicting, and proposes the victims that were chosen since the last call.
+    /// Continues evicting, and proposes the victims that were chosen since the last call.
     #[inline]
-    pub(crate) fn evict(&mut self, now: Now) {
-        let Evictions { victims, balance, next } = &self.admission.evictions;
-        let is_under_way = !victims.is_empty() || *balance != 0 || next.is_some();
-        if is_under_way || self.keystore.excess_after(0) > 0 || self.keystore.has_too_many_scripts()
-        {
-            self.evict_more(now);
+    pub(crate) fn evict(&mut self, now: Now, local: &mut LocalState, under_way: Cost) {
+        let keystore = &local.keystore;
+        let has_begun = !self.victims.is_empty() || self.balance != 0 || self.next.is_some();
+        if has_begun || keystore.excess_after(0) > 0 || keystore.has_too_many_scripts() {
+            self.evict_more(now, local, under_way);
         }
     }
 
-    fn may_evict(&self) -> bool {
-        self.node.is_leader() && self.obstacles.to_writes().is_none()
-    }
-
-    fn evict_more(&mut self, now: Now) {
-        if self.holds_writes() {
-            self.admission.evictions.next = None;
+    fn evict_more(&mut self, now: Now, local: &mut LocalState, under_way: Cost) {
+        if local.blocks_writes() {
+            self.next = None;
             return;
         }
-        let may_evict = self.may_evict();
-        if may_evict && self.keystore.has_too_many_scripts() && self.version() >= LONG_WORK {
-            self.admission.evictions.victims.push(self.keystore.choose_scripts());
+        let may_evict = local.node.is_leader() && local.obstacles.to_writes().is_none();
+        if may_evict && local.keystore.has_too_many_scripts() && local.version() >= LONG_WORK {
+            self.victims.push(local.keystore.choose_scripts());
         }
-        let (evictions, keystore) = (&mut self.admission.evictions, &mut self.keystore);
-        let owed = (-evictions.balance).clamp(0, self.proposals.cost().growth.cast_signed());
+        let keystore = &mut local.keystore;
+        let owed = (-self.balance).clamp(0, under_way.growth.cast_signed());
         if may_evict && keystore.excess_after(owed) > 0 && keystore.may_find_victims() {
-            if evictions.go_on(now, keystore) && evictions.is_behind() {
-                self.note_progress(now);
+            if self.choose_if_due(now, keystore) && self.is_behind() {
+                local.note_progress(now);
             }
         } else {
-            (evictions.balance, evictions.next) = (0, None);
+            (self.balance, self.next) = (0, None);
         }
-        for Victims { up_to, keys, .. } in std::mem::take(&mut self.admission.evictions.victims) {
-            if !self.propose_own(now, Action::Evict { up_to, keys: &keys }) {
-                self.keystore.forget_victims();
+        for Victims { up_to, keys, .. } in std::mem::take(&mut self.victims) {
+            if !local.propose_own(now, Action::Evict { up_to, keys: &keys }) {
+                local.keystore.forget_victims();
             }
         }
     }

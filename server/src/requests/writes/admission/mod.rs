@@ -22,9 +22,9 @@ use state::keystore::sessions::Sessions;
 use state::keystore::{ITEM_OVERHEAD_BYTES, Keystore, KeystoreLimits, Share};
 
 use super::expiry::SWEPT_SLOTS;
-use super::proposals::Cost;
+use super::proposals::{Admitted, Cost};
 use crate::requests::job::Job;
-use crate::requests::{Node, Now};
+use crate::requests::local::{LocalState, Now};
 use evictions::Evictions;
 use session_activity::SessionActivity;
 
@@ -36,38 +36,21 @@ pub(crate) struct Admission {
     pub(crate) activity: SessionActivity,
 }
 
-/// What the limits mean for the writes of a batch.
-pub(crate) struct Admitted {
-    /// The cost of those that are proposed now.
-    pub(crate) cost: Cost,
-    /// The writes from this position on wait until those are applied.
-    pub(crate) end: usize,
-    /// How many stores were refused for want of memory.
-    pub(crate) without_memory: u64,
-}
-
-impl Admitted {
-    /// All writes of a batch, at this cost.
-    pub(crate) fn all(cost: Cost) -> Self {
-        Admitted { cost, end: usize::MAX, without_memory: 0 }
-    }
-}
-
 impl Admission {
     /// Refuses the writes of a batch that exceed a limit. What is `under_way` was proposed and is not
     /// applied yet: it counts as applied.
-    pub(crate) fn refuse(
+    pub(crate) fn admit(
         &mut self,
         now: Now,
-        node: &Node,
-        keystore: &mut Keystore,
+        local: &mut LocalState,
         under_way: Cost,
         job: &mut Job,
     ) -> Admitted {
+        let LocalState { node, keystore, telemetry, .. } = local;
         let mut cost = Cost::default();
         if job.writes().any(|(_, write)| opened_by(write).is_some()) {
-            let lately_behind = self.activity.lately_behind(now, node, keystore);
-            let is_spared = |last: u64| lately_behind.is_none_or(|behind| last > behind);
+            let idle_through = self.activity.idle_through(now, node, keystore);
+            let is_spared = |last: u64| idle_through.is_none_or(|idle| last > idle);
             let clock_ms =
                 keystore.session_clock_ms(Stamp { clock_ms: now.wall_ms, ..keystore.stamp() });
             cost.opens = refuse_sessions(clock_ms, keystore.sessions(), is_spared, under_way, job);
@@ -76,7 +59,9 @@ impl Admission {
         // A write that may have been executed before can no longer be refused.
         if keystore.limits().memory_bytes.is_some() && !job.attempt.is_exposed() {
             let refused = self.beyond_memory(keystore, under_way.growth, job, &mut admitted);
-            admitted.without_memory = refused.len() as u64;
+            if !refused.is_empty() {
+                telemetry.count_out_of_memory(now, refused.len() as u64, keystore);
+            }
             job.refuse(refused, Refusal::OutOfMemory);
         }
         admitted

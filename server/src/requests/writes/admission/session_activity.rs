@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use raft::{Index, Term, Time};
 use state::keystore::Keystore;
 
-use crate::requests::{Node, Now};
+use crate::requests::local::{Node, Now};
 
 /// The resolution: the measured span has so many steps.
 const STEPS: Time = 10;
@@ -45,7 +45,7 @@ impl SessionActivity {
 
     /// The index that separates recent from older uses: a session was used lately if its last use
     /// has a higher one. `None`: all sessions may have been used lately.
-    pub(crate) fn lately_behind(
+    pub(crate) fn idle_through(
         &mut self,
         now: Now,
         node: &Node,

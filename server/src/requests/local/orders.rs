@@ -1,20 +1,19 @@
-//! Changes of the cluster's settings, and the settings that the driver itself obeys.
+//! An operator's orders that become entries: a change of the settings, and a reset of the time.
 
 use common::cluster::control::OrderOutcome;
-use model::settings::{Change, MAX_USERS, SINCE_VERSION, USER};
-use raft::NodeId;
+use model::operation::Stamp;
+use model::settings::{Change, MAX_USERS, USER};
 use state::command::Action;
-use state::keystore::KeystoreLimits;
 
-use crate::requests::{Driver, Now};
+use super::{LocalState, Now};
 
-impl Driver {
+impl LocalState {
     /// As a leader, proposes a change of the settings.
     ///
     /// # Errors
     /// What an operator is told: the change must wait, or is refused.
     pub fn configure(&mut self, now: Now, change: &Change) -> Result<(), OrderOutcome> {
-        let name = self.process().info.name.clone();
+        let name = self.process.info.name.clone();
         let pending = |why: &str| Err(OrderOutcome::Pending(format!("{name} {why}")));
         let Some(stamp) = self.stamp(now) else { return pending("does not lead yet") };
         let needed = change.least_version();
@@ -46,19 +45,38 @@ impl Driver {
         }
     }
 
-    /// Whether a member is known to have a program without settings.
-    pub fn lacks_settings(&self, peer: NodeId) -> bool {
-        !self.versions.may_share(peer, SINCE_VERSION)
-    }
-
-    /// Sets the size of the history for the case that the cluster has no such setting.
-    pub fn limit_history(&mut self, bytes: u64) {
-        self.keystore.limit_history(bytes);
-    }
-
-    /// Obeys these settings from now on.
-    pub fn set_rules(&mut self, limits: KeystoreLimits, lease_reads: bool) {
-        self.keystore.set_limits(limits);
-        self.node.set_lease_reads(lease_reads);
+    /// As a leader, sets the cluster's time back to that of the voters' wall clocks. Each item keeps
+    /// the time that it has left.
+    pub fn reset_time(&mut self, now: Now) -> OrderOutcome {
+        if !self.node.is_leader() {
+            return OrderOutcome::Pending(format!("{} does not lead", self.process.info.name));
+        }
+        let pending = || OrderOutcome::Pending("the new time is being committed".to_owned());
+        if self.newest_stamp().offset_ms != self.keystore.stamp().offset_ms {
+            return pending();
+        }
+        let (clock, context) = self.clock();
+        let offset_ms = match clock.reset(now, context) {
+            Ok(Some(offset_ms)) => offset_ms,
+            Ok(None) => {
+                return OrderOutcome::Done(
+                    "The cluster has the time of its servers' clocks".into(),
+                );
+            }
+            Err(outcome) => return outcome,
+        };
+        let Some(stamp) = self.stamp(now) else { return pending() };
+        if stamp.version < 2 {
+            return OrderOutcome::Refused(
+                "a server has an older program, or was not seen since the upgrade: start all \
+                 servers with the new program first"
+                    .to_owned(),
+            );
+        }
+        if self.propose_stamped(now, Stamp { offset_ms, ..stamp }, Action::Clock) {
+            let by_ms = offset_ms - stamp.offset_ms;
+            tracing::warn!(by_ms, "the cluster's time is set back at an operator's request");
+        }
+        pending()
     }
 }

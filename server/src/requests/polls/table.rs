@@ -1,0 +1,97 @@
+//! The table in which polls are parked. It keeps their batches, their deadlines and their size.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use model::limits::MAX_POLLS_BYTES;
+use model::response::refusal::Refusal;
+use raft::Time;
+
+use crate::requests::job::{Job, Jobs};
+
+/// A poll, with the batch that gets its answer.
+pub(super) struct Parked<P> {
+    pub(super) job: Box<Job>,
+    pub(super) poll: P,
+    /// It is answered by this time, even if there is nothing new.
+    pub(super) deadline: Time,
+    /// Its share of [`MAX_POLLS_BYTES`].
+    pub(super) bytes: usize,
+}
+
+/// Parked polls, in the order of their ids.
+pub(super) struct Table<Id, P> {
+    polls: BTreeMap<Id, Parked<P>>,
+    deadlines: BTreeSet<(Time, Id)>,
+    /// Polls that were woken, and wait for a turn with time to answer them.
+    ready: VecDeque<Parked<P>>,
+    bytes: usize,
+}
+
+impl<Id: Ord, P> Default for Table<Id, P> {
+    fn default() -> Self {
+        Self { polls: [].into(), deadlines: [].into(), ready: [].into(), bytes: 0 }
+    }
+}
+
+impl<Id: Ord + Copy, P> Table<Id, P> {
+    /// The number of polls, parked or ready.
+    pub(super) fn len(&self) -> usize {
+        self.polls.len() + self.ready.len()
+    }
+
+    pub(super) fn has_parked(&self) -> bool {
+        !self.polls.is_empty()
+    }
+
+    pub(super) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Returns the batch of a new poll if there is room for it. Otherwise it is refused as busy.
+    pub(super) fn admit(&self, job: Box<Job>, most_polls: usize) -> Option<Box<Job>> {
+        if self.len() < most_polls && self.bytes <= MAX_POLLS_BYTES {
+            return Some(job);
+        }
+        job.give_up(Refusal::Busy);
+        None
+    }
+
+    /// Parks a poll under an id that is not in use.
+    pub(super) fn park(&mut self, id: Id, parked: Parked<P>) {
+        self.bytes += parked.bytes;
+        self.deadlines.insert((parked.deadline, id));
+        self.polls.insert(id, parked);
+    }
+
+    pub(super) fn remove(&mut self, id: Id) -> Option<Parked<P>> {
+        let parked = self.polls.remove(&id)?;
+        self.deadlines.remove(&(parked.deadline, id));
+        self.bytes -= parked.bytes;
+        Some(parked)
+    }
+
+    pub(super) fn push_ready(&mut self, woken: Parked<P>) {
+        self.bytes += woken.bytes;
+        self.ready.push_back(woken);
+    }
+
+    pub(super) fn pop_ready(&mut self) -> Option<Parked<P>> {
+        self.ready.pop_front().inspect(|woken| self.bytes -= woken.bytes)
+    }
+
+    /// The earliest deadline, and the poll that has it.
+    #[inline]
+    pub(super) fn next_deadline(&self) -> Option<(Time, Id)> {
+        self.deadlines.first().copied()
+    }
+
+    /// The ids of the parked polls that match.
+    pub(super) fn select(&self, matches: impl Fn(&Parked<P>) -> bool) -> Vec<Id> {
+        self.polls.iter().filter(|(_, parked)| matches(parked)).map(|(id, _)| *id).collect()
+    }
+
+    /// The batches of all polls, unanswered.
+    pub(super) fn into_jobs(self) -> Jobs {
+        self.ready.into_iter().chain(self.polls.into_values()).map(|it| it.job).collect()
+    }
+}
