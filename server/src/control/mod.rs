@@ -410,17 +410,11 @@ impl Replica {
         for task in self.actions.snapshots.drain(..) {
             self.files.snapshots.task(now, task, &self.driver, devices);
         }
+        let Replica { driver, reporter, shutdown, .. } = self;
         if let Some(failure) = self.actions.integrity_failure.take() {
-            self.divergence.data_differ(
-                now,
-                failure,
-                &mut self.driver,
-                &mut self.reporter,
-                devices,
-            );
+            self.divergence.data_differ(now, failure, driver, reporter, devices);
         }
         if let Some(leader) = self.actions.contradicted_by.take() {
-            let Replica { driver, reporter, shutdown, .. } = self;
             self.divergence.log_differs(now, leader, driver, reporter, shutdown, devices);
         }
     }

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use common::cluster::control::{Order, OrderOutcome, ToLb, ToPeer, ToServer};
 
-use super::membership::{hands_orders_to, not_handed_on};
+use super::membership::not_handed_on;
 use super::network::tell_peer;
 use super::{Devices, Replica};
 use crate::requests::Now;
@@ -22,7 +22,7 @@ impl Replica {
         order: ToServer,
         devices: &mut D,
     ) {
-        let answer = match hands_orders_to(&self.driver) {
+        let answer = match self.driver.local.other_leader() {
             Some(leader) => {
                 let refusal = not_handed_on(&self.driver, &order);
                 let order = ToPeer::Order { lb, order: Box::new(order) };

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use common::cluster::control::{MemberInfo, MemberRecord};
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
+use common::os::sync::locked;
 use common::quic::ClusterKey;
 use raft::NodeId;
 
@@ -147,14 +148,10 @@ impl Network {
         if !self.0.members.contains_key(&id) {
             return Err(StartError::NotAMember(id));
         }
-        if !self.running().insert(id) {
+        if !locked(&self.0.running).insert(id) {
             return Err(StartError::Running(id));
         }
         Ok(Seat { network: self.clone(), id })
-    }
-
-    fn running(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
-        self.0.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -166,7 +163,7 @@ pub(super) struct Seat {
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        self.network.running().remove(&self.id);
+        locked(&self.network.0.running).remove(&self.id);
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::sync::{Arc, Mutex};
 
+use common::os::sync::locked;
 use raft::Index;
 
 use super::StateMachine;
-use super::replies::{Replies, lock};
+use super::replies::Replies;
 
 /// Connects a state machine with its server.
 pub(super) struct Program<M: StateMachine> {
@@ -18,7 +19,7 @@ pub(super) struct Program<M: StateMachine> {
 impl<M: StateMachine> crate::Program for Program<M> {
     fn apply(&mut self, index: Index, mut command: &[u8]) {
         let caller = self.replies.take(&mut command);
-        let reply = lock(&self.machine).apply(index, command);
+        let reply = locked(&self.machine).apply(index, command);
         if let Some(caller) = caller {
             // The caller may have gone just now.
             let _ = caller.send(reply);
@@ -26,11 +27,11 @@ impl<M: StateMachine> crate::Program for Program<M> {
     }
 
     fn save(&self) -> Vec<u8> {
-        lock(&self.machine).snapshot()
+        locked(&self.machine).snapshot()
     }
 
     fn restore(&mut self, state: &[u8]) -> Result<(), String> {
-        lock(&self.machine).restore(state).map_err(|error| error.to_string())
+        locked(&self.machine).restore(state).map_err(|error| error.to_string())
     }
 
     fn checkpoint_after(&self) -> u64 {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use common::cluster::control::Report;
+use common::os::sync::locked;
 use common::port::{Batch, Finish, Finished, Service};
 use model::operation::{Operation, Store, StoreVerb};
 use model::request::{Confirm, Request};
@@ -16,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::config::{LONGEST_TIMEOUT, ReplicaConfig, State, Status};
 use super::error::{Failure, ProposeError, ReadError, StartError};
 use super::program::Program;
-use super::replies::{Replies, lock};
+use super::replies::Replies;
 use super::{MAX_COMMAND_BYTES, StateMachine};
 use crate::config::ServerConfig;
 use crate::{Embedded, Embedding};
@@ -225,7 +226,7 @@ impl<M: StateMachine> Replica<M> {
         query: impl FnOnce(&M) -> R + Send + 'static,
     ) -> Result<R, ReadError> {
         let machine = Arc::clone(&self.machine);
-        Ok(self.in_time(self.ask(requests, 0, false, move |_| query(&lock(&machine)))).await?)
+        Ok(self.in_time(self.ask(requests, 0, false, move |_| query(&locked(&machine)))).await?)
     }
 
     /// Gives the server a batch of requests. `take` gets the answer, on the replica's thread.
@@ -297,7 +298,7 @@ struct Caller<F>(Mutex<Option<F>>);
 
 impl<F: FnOnce(Finished) + Send> Finish for Caller<F> {
     fn finish(&self, finished: Finished) {
-        let take = lock(&self.0).take();
+        let take = locked(&self.0).take();
         if let Some(take) = take {
             take(finished);
         }

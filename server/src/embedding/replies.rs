@@ -1,9 +1,10 @@
 //! Commands on their way through the cluster, and the callers that wait for the replies.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use common::os::sync::locked;
 use tokio::sync::oneshot;
 
 /// The callers that wait at this replica.
@@ -36,7 +37,7 @@ impl<R> Replies<R> {
     /// Numbers a command. Its reply will come to the returned place.
     pub(super) fn expect(self: &Arc<Self>, command: &[u8]) -> (Bytes, Place<R>) {
         let (caller, reply) = oneshot::channel();
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = locked(&self.waiting);
         waiting.last_number += 1;
         let number = waiting.last_number;
         waiting.callers.insert(number, caller);
@@ -52,19 +53,14 @@ impl<R> Replies<R> {
     pub(super) fn take(&self, command: &mut &[u8]) -> Option<oneshot::Sender<R>> {
         let origin = command.try_get_u64_le().ok()?;
         let number = command.try_get_u64_le().ok()?;
-        if origin == self.origin { lock(&self.waiting).callers.remove(&number) } else { None }
+        if origin == self.origin { locked(&self.waiting).callers.remove(&number) } else { None }
     }
 }
 
 impl<R> Drop for Place<R> {
     fn drop(&mut self) {
-        lock(&self.replies.waiting).callers.remove(&self.number);
+        locked(&self.replies.waiting).callers.remove(&self.number);
     }
-}
-
-/// Locks `mutex`. What it guards stays as it is if the program panics.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -83,6 +79,6 @@ mod tests {
         assert_eq!(place.reply.try_recv(), Ok(7));
         assert!(here.take(&mut &abandoned[..]).is_none(), "nobody waits any more");
         drop(place);
-        assert!(lock(&here.waiting).callers.is_empty());
+        assert!(locked(&here.waiting).callers.is_empty());
     }
 }

@@ -3,12 +3,13 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
 use common::cluster::control::{Hello, Order};
 use common::cluster::forward;
+use common::os::sync::locked;
 use common::port::{Batch, Service};
 use common::quic::{Lane, Link};
 use raft::NodeId;
@@ -126,13 +127,9 @@ impl Arrival {
 }
 
 impl Inbox {
-    fn queues(&self) -> MutexGuard<'_, Queues> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn push(&self, event: impl Into<Arrival>) {
         let event = event.into();
-        let mut queues = self.queues();
+        let mut queues = locked(&self.queues);
         let was_empty = queues.first.is_empty() && queues.clients.is_empty();
         match event.client_work() {
             None => queues.first.push(event),
@@ -146,17 +143,14 @@ impl Inbox {
 
     /// Moves everything that has arrived into `events`, which must be empty.
     pub(crate) fn take(&self, events: &mut Vec<Arrival>) {
-        debug_assert!(events.is_empty());
-        let mut queues = self.queues();
-        std::mem::swap(&mut queues.first, events);
-        events.extend(queues.clients.drain(..));
+        self.take_share(&Share(usize::MAX), events);
     }
 
     /// As [`Inbox::take`], but of the clients' requests only a share. Returns whether some are left
     /// for the next round.
     pub(crate) fn take_share(&self, share: &Share, events: &mut Vec<Arrival>) -> bool {
         debug_assert!(events.is_empty());
-        let mut queues = self.queues();
+        let mut queues = locked(&self.queues);
         std::mem::swap(&mut queues.first, events);
         let mut work = 0;
         while work < share.0
@@ -174,7 +168,7 @@ impl Inbox {
         let is_kept = |event: &Arrival| {
             matches!(event, Arrival::Replica(Input::FromLb { .. }) | Arrival::Introduced(_))
         };
-        self.queues().first.retain(is_kept);
+        locked(&self.queues).first.retain(is_kept);
         // The task that was to be woken for these events has ended, so the next one must be.
         self.bell.notify_one();
     }
@@ -182,7 +176,7 @@ impl Inbox {
     /// Takes out the requests from load balancers.
     pub(crate) fn take_routed(&self) -> Vec<(LbLink, Bytes)> {
         let mut routed = Vec::new();
-        self.queues().clients.retain_mut(|event| match event {
+        locked(&self.queues).clients.retain_mut(|event| match event {
             Arrival::Routed { link, frame } => {
                 routed.push((link.clone(), std::mem::take(frame)));
                 false

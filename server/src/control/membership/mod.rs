@@ -33,7 +33,7 @@ use incarnations::HeardIncarnations;
 use replaced::{follows_a_voter, replaced};
 
 pub use incarnations::{reached, stale_here};
-pub use orders::{hands_orders_to, not_handed_on};
+pub use orders::not_handed_on;
 
 /// A server counts as present if it was heard within this time.
 const HEARD_LATELY: Duration = Duration::from_millis(1000);
@@ -263,36 +263,6 @@ pub struct Place {
     pub voters: Vec<MemberRecord>,
     /// Whether the server should campaign at once.
     pub campaign: bool,
-}
-
-/// A member's reaction to a place that a load balancer names.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Placed {
-    /// The cluster has removed this member and admitted its folder again. The server starts anew
-    /// under this id with all its data, and the leader sends what it lacks.
-    Rejoins(ServerId),
-    /// This is its own place, and the cluster has had no leader yet: it campaigns.
-    Campaigns,
-    /// This is its own place, and nothing changes.
-    Stays,
-    /// This place is another server's.
-    Refuses,
-}
-
-/// The reaction of a member of cluster `own` to `place`. Ids only grow, so a late message has no
-/// effect. A leader ignores a new id.
-pub fn placed(driver: &Driver, own: ClusterId, place: &Place) -> Placed {
-    let Place { cluster, id, ref voters, campaign } = *place;
-    let own_id = ServerId(driver.node().id().0);
-    if cluster == own && voters.is_empty() && id > own_id && !driver.node().is_leader() {
-        Placed::Rejoins(id)
-    } else if (cluster, id) != (own, own_id) {
-        Placed::Refuses
-    } else if campaign && driver.node().term() == 0 {
-        Placed::Campaigns
-    } else {
-        Placed::Stays
-    }
 }
 
 /// Whether a member of cluster `own` ends after a refusal by a load balancer.

@@ -1,7 +1,6 @@
 //! Orders from load balancers, which only the leader can carry out.
 
 use common::cluster::control::{Order, OrderOutcome, ToLb, ToServer};
-use raft::NodeId;
 
 use super::Members;
 use crate::requests::{Driver, Now};
@@ -21,12 +20,6 @@ impl Members {
             _ => None,
         }
     }
-}
-
-/// The server to pass orders to: the leader, if that is not this server. Load balancers that cannot
-/// reach the leader send their orders here.
-pub fn hands_orders_to(driver: &Driver) -> Option<NodeId> {
-    driver.node().leader().filter(|leader| *leader != driver.node().id())
 }
 
 /// The operator's answer for an order that could not be passed on.

@@ -4,7 +4,7 @@ use common::cluster::control::{MemberRecord, ToServer};
 use common::cluster::ids::ServerId;
 use raft::Index;
 
-use super::{Place, Placed, stale_here};
+use super::{Place, stale_here};
 use crate::control::lifecycle::shutdown::Shutdown;
 use crate::control::network::leader_watch::leader_to_watch;
 use crate::control::reporter::Reporter;
@@ -78,7 +78,7 @@ pub(crate) fn looked_up(
     super::note_moved(driver, now, members);
 }
 
-/// Takes a place in the cluster that a load balancer names for this server.
+/// Takes a load balancer's assignment for this member. Ids only grow, so a late one has no effect.
 pub(crate) fn take_place(
     now: Now,
     lb: impl std::fmt::Display,
@@ -87,16 +87,20 @@ pub(crate) fn take_place(
     driver: &mut Driver,
     shutdown: &mut Shutdown,
 ) {
-    match super::placed(driver, driver.process().cluster, place) {
-        Placed::Rejoins(_) if shutdown.has_begun() => {}
-        Placed::Rejoins(id) if !is_fixed => {
-            shutdown.end(Ending::Rejoins(id));
-        }
-        Placed::Rejoins(_) | Placed::Refuses => {
-            let (cluster, id) = (place.cluster, place.id);
-            tracing::warn!(%lb, %cluster, %id, "adoption refused: this server has a cluster");
-        }
-        Placed::Campaigns => driver.node_mut().campaign(now.mono_us),
-        Placed::Stays => {}
+    let Place { cluster, id, ref voters, campaign } = *place;
+    let own_id = ServerId(driver.node().id().0);
+    let is_own_cluster = cluster == driver.process().cluster;
+    // The cluster has removed this member and admitted its folder again. It starts anew under the new
+    // id with all its data. A leader ignores that.
+    let rejoins = is_own_cluster && voters.is_empty() && id > own_id && !driver.node().is_leader();
+    if rejoins && shutdown.has_begun() {
+        return;
+    }
+    if rejoins && !is_fixed {
+        shutdown.end(Ending::Rejoins(id));
+    } else if !is_own_cluster || id != own_id {
+        tracing::warn!(%lb, %cluster, %id, "adoption refused: this server has a cluster");
+    } else if campaign && driver.node().term() == 0 {
+        driver.node_mut().campaign(now.mono_us);
     }
 }

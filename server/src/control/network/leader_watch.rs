@@ -85,11 +85,10 @@ impl Watch {
 
 /// The leader to watch.
 pub(crate) fn leader_to_watch(driver: &Driver) -> Option<Leader> {
-    let node = driver.node();
-    let id = node.leader().filter(|id| *id != node.id())?;
+    let id = driver.local.other_leader()?;
     let client = driver.roster().info_of(id)?.client;
     let is_one_place = !client.ip().is_unspecified();
-    is_one_place.then_some(Leader { id, term: node.term(), client })
+    is_one_place.then_some(Leader { id, term: driver.node().term(), client })
 }
 
 /// The process that led in `term` has ended.

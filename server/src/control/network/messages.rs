@@ -55,38 +55,27 @@ impl Replica {
                 }
                 self.joining.hear(now, envelope.to, &envelope.message);
                 self.driver.handle_message(now, envelope);
-                Ok(())
             }
             Lane::Request | Lane::Large => {
                 match forward::decode_forward(frame).map_err(|error| error.to_string())? {
                     ForwardFrame::Reply { number, reply } => {
                         self.driver.handle_forward_reply(now, from, number, &reply);
-                        Ok(())
                     }
                     ForwardFrame::Digest { index, digest } => {
                         let report = DigestReport { index, digest };
                         self.driver.local.handle_digest(now, from, report);
-                        Ok(())
                     }
-                    ForwardFrame::Pace(pace) => {
-                        self.health.reported(now, from, pace);
-                        Ok(())
-                    }
-                    ForwardFrame::Progress => {
-                        self.driver.handle_progress(now, from);
-                        Ok(())
-                    }
+                    ForwardFrame::Pace(pace) => self.health.reported(now, from, pace),
+                    ForwardFrame::Progress => self.driver.handle_progress(now, from),
                     request => {
                         let is_older = !self.driver.local.shares_long_work(from);
-                        self.execute(now, Forwarder::Peer(from), is_older, request, devices)
+                        self.execute(now, Forwarder::Peer(from), is_older, request, devices)?;
                     }
                 }
             }
-            Lane::Control => {
-                self.peer_message(now, from, frame, devices);
-                Ok(())
-            }
+            Lane::Control => self.peer_message(now, from, frame, devices),
         }
+        Ok(())
     }
 
     /// Takes a frame from a load balancer on the request lane. The error says why it is refused.
@@ -162,8 +151,8 @@ impl Replica {
             }
             ToServer::Whereabouts { members } => devices.set_whereabouts(&members),
             ToServer::Adopt { cluster, id, voters, campaign } => {
-                let (place, is_fixed) =
-                    (Place { cluster, id, voters, campaign }, self.config.is_fixed);
+                let place = Place { cluster, id, voters, campaign };
+                let is_fixed = self.config.is_fixed;
                 take_place(now, lb, &place, is_fixed, &mut self.driver, &mut self.shutdown);
             }
             order @ (ToServer::Operate { .. } | ToServer::Admit { .. }) => {

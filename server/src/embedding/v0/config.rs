@@ -5,9 +5,10 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use common::os::sync::locked;
 use common::quic::ClusterKey;
 
 use super::{NodeId, Status};
@@ -103,7 +104,7 @@ impl Network {
     }
 
     pub(super) fn forgotten(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
-        self.forgotten.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.forgotten)
     }
 }
 

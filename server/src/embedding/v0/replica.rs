@@ -2,10 +2,11 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use common::os::sync::locked;
 use storage::files;
 use tokio::sync::{broadcast, watch};
 
@@ -29,12 +30,6 @@ struct Seen {
     applied: broadcast::Sender<Applied>,
 }
 
-impl Seen {
-    fn status(&self) -> MutexGuard<'_, Status> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// A state machine that announces the commands that it applies.
 struct Watched<M> {
     machine: M,
@@ -48,7 +43,7 @@ impl<M: StateMachine> StateMachine for Watched<M> {
         let reply = self.machine.apply(index, command);
         self.seen.applied_index.fetch_max(index, Ordering::AcqRel);
         if self.seen.applied.receiver_count() > 0 {
-            let (term, command) = (self.seen.status().term, Bytes::copy_from_slice(command));
+            let (term, command) = (locked(&self.seen.status).term, Bytes::copy_from_slice(command));
             // Fails if the last reader has gone just now.
             let _ = self.seen.applied.send(Applied { index, term, command });
         }
@@ -101,7 +96,7 @@ impl<M: StateMachine> Replica<M> {
                 network.forgotten().insert(id);
                 remove(dir);
             }
-            let before = std::mem::replace(&mut *shared.status(), status);
+            let before = std::mem::replace(&mut *locked(&shared.status), status);
             if let Some(observer) = observer.as_ref().filter(|_| before != status) {
                 observer(id, status);
             }

@@ -139,11 +139,6 @@ impl Member {
         let Some(meta) = driver.node().snapshot_meta(frozen.applied()) else {
             return self.refuse_backup(&asker, "it has just taken over a snapshot");
         };
-        let meta = CheckpointMeta {
-            index: frozen.applied(),
-            term: meta.term,
-            membership: meta.membership,
-        };
         let MemberInfo { name, .. } = &self.devices.resources.info;
         let (cluster, server) = (Some(driver.process().cluster), name.clone());
         let id = Some(common::cluster::ids::ServerId(driver.node().id().0));

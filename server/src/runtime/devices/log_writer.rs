@@ -5,10 +5,11 @@
 //! room. The driver meanwhile continues with everything that needs no disk.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, TryLockError, mpsc};
+use std::sync::{Arc, Mutex, TryLockError, mpsc};
 use std::time::{Duration, Instant};
 
 use common::os::files::folder_of;
+use common::os::sync::locked;
 use raft::{Index, Persist, Position, SnapshotMeta};
 use state::command::Payload;
 use storage::files;
@@ -99,7 +100,7 @@ impl Drop for LogWriter {
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
-        let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut log = locked(&self.log);
         if let Err(error) = log.note_commit(self.commit).and_then(|()| log.finish()) {
             tracing::debug!(%error, "the log ends without its mark");
         }
@@ -107,7 +108,7 @@ impl Drop for LogWriter {
 }
 
 fn write(log: &Mutex<LogFile>, persist: &Persist<Payload>, commit: Index) -> Result<(), LogError> {
-    let mut log = log.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut log = locked(log);
     log.append(persist.hard_state, &persist.entries, commit)?;
     log.sync()
 }
@@ -180,7 +181,7 @@ fn until_there_is_room(
 /// Removes the log before `first`. If there is no room to note that, the segments stay until the
 /// next time.
 fn compact(log: &Mutex<LogFile>, first: Index) -> Result<(), LogError> {
-    let mut log = log.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut log = locked(log);
     match log.compact(first) {
         Ok(first) => {
             tracing::debug!(first, "the log begins here");
@@ -207,7 +208,7 @@ fn place(side: &Path, path: &Path) -> Result<(), LogError> {
 /// Starts the log anew after a snapshot. If the process crashes before this, the log does not
 /// connect to the checkpoint. The next start recognises that and starts the log anew.
 fn restart(log: &Mutex<LogFile>, end: Position) -> Result<(), LogError> {
-    let mut log = log.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut log = locked(log);
     log.reset(end)?;
     log.sync()
 }

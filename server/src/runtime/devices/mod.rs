@@ -251,7 +251,7 @@ impl SnapshotStore for RealDevices {
 
     fn place_snapshot(&mut self, meta: &SnapshotMeta) {
         let path = self.resources.config.keystore_file.clone();
-        self.log.place(super::devices::snapshot_files::side_path(&path), path, meta.clone());
+        self.log.place(snapshot_files::side_path(&path), path, meta.clone());
     }
 
     fn remove_leftover(&mut self) {
@@ -282,27 +282,19 @@ impl BackupStore for RealDevices {
         if plan == self.resources.backups {
             return false;
         }
-        let look = |plan| {
-            super::devices::backup_writer::look(plan, self.cluster, false, &self.resources.inbox)
-        };
+        let look = |plan| backup_writer::look(plan, self.cluster, false, &self.resources.inbox);
         *known = plan.as_ref().map(look);
         self.resources.backups = plan;
         true
     }
 
     fn back_up(&mut self) {
-        super::devices::backup_writer::begin(&self.resources);
+        backup_writer::begin(&self.resources);
     }
 
     fn ship_log(&mut self, shipped: Option<Index>, commit: Index) {
         let reader = self.reader.clone();
-        super::devices::backup_writer::ship_log(
-            &self.resources,
-            self.cluster,
-            reader,
-            shipped,
-            commit,
-        );
+        backup_writer::ship_log(&self.resources, self.cluster, reader, shipped, commit);
     }
 }
 

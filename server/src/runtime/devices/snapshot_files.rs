@@ -16,10 +16,11 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use common::os::sync::locked;
 use raft::{Index, NodeId, SnapshotMeta};
 use state::keystore::Keystore;
 use storage::files::{self, File};
@@ -121,10 +122,9 @@ impl SnapshotFiles {
         let (path, inbox) = (self.path.clone(), Arc::clone(&self.inbox));
         let outgoing = Arc::clone(&self.outgoing);
         tokio::task::spawn_blocking(move || {
-            let locked = || outgoing.lock().unwrap_or_else(PoisonError::into_inner);
-            let open = locked().remove(&peer).filter(|open| open.meta.index == index);
+            let open = locked(&outgoing).remove(&peer).filter(|open| open.meta.index == index);
             let read = read_chunk(&path, open, index, offset).map(|(open, chunk)| {
-                locked().insert(peer, open);
+                locked(&outgoing).insert(peer, open);
                 chunk
             });
             let chunk = read.map_err(|error| match error.passes() {
@@ -137,7 +137,7 @@ impl SnapshotFiles {
 
     /// Closes the snapshot that was sent to `peer`.
     pub(crate) fn forget(&self, peer: NodeId) {
-        self.outgoing.lock().unwrap_or_else(PoisonError::into_inner).remove(&peer);
+        locked(&self.outgoing).remove(&peer);
     }
 
     /// Removes an abandoned snapshot. It only takes room, so if this fails, the next attempt is

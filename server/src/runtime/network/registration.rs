@@ -8,13 +8,14 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use common::cluster::control::{Hello, Party, Report, SentinelInfo, ToLb, ToServer};
 use common::cluster::forward::PROGRESS_FRAME;
 use common::os::dns::Remote;
+use common::os::sync::locked;
 use common::quic::{ConnectError, Endpoint, Lane, Link, Receive};
 use model::limits::REPORT_INTERVAL;
 use tokio::sync::{mpsc, watch};
@@ -105,7 +106,7 @@ struct LinkedLb {
 
 impl Linked {
     fn with<T>(&self, act: impl FnOnce(&mut Vec<LinkedLb>) -> T) -> T {
-        act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut locked(&self.0))
     }
 
     fn remove(&self, process: u64) {

@@ -277,7 +277,7 @@ fn encode_entry_head<'a>(entry: &'a Entry<Payload>, out: &mut impl BufMut) -> Op
         Body::Noop => (0, &[][..]),
         Body::Command(payload) => (1, &payload.0[..]),
         Body::Membership(members) => {
-            encode_membership(members, &mut membership);
+            put_membership(&mut membership, members);
             (2, &membership[..])
         }
     };
@@ -334,17 +334,12 @@ fn decode_entries(
 fn encode_meta(meta: &SnapshotMeta, out: &mut impl BufMut) {
     out.put_u64_le(meta.index);
     out.put_u64_le(meta.term);
-    encode_membership(&meta.membership, out);
+    put_membership(out, &meta.membership);
 }
 
 fn decode_meta(input: &mut Input<'_>) -> Result<SnapshotMeta> {
     let (index, term) = (input.u64()?, input.u64()?);
     Ok(SnapshotMeta { index, term, membership: decode_membership(input)? })
-}
-
-/// Appends a membership, as it is in the log-file.
-pub fn encode_membership(membership: &Membership, out: &mut impl BufMut) {
-    put_membership(out, membership);
 }
 
 fn decode_membership(input: &mut Input<'_>) -> Result<Membership> {
