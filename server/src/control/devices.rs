@@ -76,7 +76,7 @@ pub trait Peers {
 
     /// Closes the link to a removed server once the core no longer supplies it with entries. Called
     /// several times a second.
-    fn mind_links(&mut self, driver: &Driver);
+    fn prune_links(&mut self, driver: &Driver);
 
     /// Takes the members' addresses from a load balancer, and looks for them there.
     fn set_whereabouts(&mut self, members: &[(common::cluster::ids::ServerId, SocketAddr)]);

@@ -436,7 +436,7 @@ impl Replica {
         if !self.shutdown.takes_nothing() {
             self.members.mind(driver, now);
         }
-        devices.mind_links(driver);
+        devices.prune_links(driver);
         files.note_commit(driver, devices);
         files.write_errors.hand_over_if_stuck(now, driver);
         self.health.mind(now, driver, &files.log, reporter, devices);
@@ -449,7 +449,7 @@ impl Replica {
         if reporter.is_due(now) {
             reporter.report(now, driver, devices);
         }
-        files.mind_checkpoints(now, driver, devices);
+        files.tick_checkpoints(now, driver, devices);
     }
 
     /// Answers all forwarded batches, because this server starts anew. That may take long, and the

@@ -178,14 +178,14 @@ impl<M: StateMachine> Replica<M> {
         if command.len() > MAX_COMMAND_BYTES {
             return Err(ProposeError::TooLarge(command.len()));
         }
-        let (value, mut place) = self.replies.expect(&command);
+        let (value, mut pending) = self.replies.expect(&command);
         let (verb, key, bytes) = (StoreVerb::Set, Bytes::from_static(COMMAND), value.len());
         let operation = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
         let set = Request::Write { operation, confirm: Confirm::Outcome };
         let answer = self.ask(vec![set], bytes, stays_here, Finished::result_of_write);
         let outcome = async {
             match answer.await? {
-                Ok(()) => (&mut place.reply).await.ok().map(Ok),
+                Ok(()) => (&mut pending.reply).await.ok().map(Ok),
                 Err(why) if why.can_be_repeated() => Some(Err(ProposeError::NotExecuted)),
                 Err(_) => Some(Err(ProposeError::OutcomeUnknown)),
             }

@@ -21,8 +21,8 @@ struct Waiting<R> {
     callers: BTreeMap<u64, oneshot::Sender<R>>,
 }
 
-/// The place of a caller.
-pub(super) struct Place<R> {
+/// The reply that a caller waits for. Dropping it ends the wait.
+pub(super) struct PendingReply<R> {
     replies: Arc<Replies<R>>,
     number: u64,
     pub(super) reply: oneshot::Receiver<R>,
@@ -34,8 +34,8 @@ impl<R> Replies<R> {
         Replies { origin: rand::random(), waiting: Mutex::new(waiting) }
     }
 
-    /// Numbers a command. Its reply will come to the returned place.
-    pub(super) fn expect(self: &Arc<Self>, command: &[u8]) -> (Bytes, Place<R>) {
+    /// Numbers a command. Returns it, with the receiver of its reply.
+    pub(super) fn expect(self: &Arc<Self>, command: &[u8]) -> (Bytes, PendingReply<R>) {
         let (caller, reply) = oneshot::channel();
         let mut waiting = locked(&self.waiting);
         waiting.last_number += 1;
@@ -46,7 +46,7 @@ impl<R> Replies<R> {
         numbered.put_u64_le(self.origin);
         numbered.put_u64_le(number);
         numbered.put_slice(command);
-        (numbered.freeze(), Place { replies: Arc::clone(self), number, reply })
+        (numbered.freeze(), PendingReply { replies: Arc::clone(self), number, reply })
     }
 
     /// Takes the number off the front of `command`. Returns the caller, if it waits here.
@@ -57,7 +57,7 @@ impl<R> Replies<R> {
     }
 }
 
-impl<R> Drop for Place<R> {
+impl<R> Drop for PendingReply<R> {
     fn drop(&mut self) {
         locked(&self.replies.waiting).callers.remove(&self.number);
     }
@@ -70,15 +70,15 @@ mod tests {
     #[test]
     fn a_reply_finds_its_caller_at_the_replica_that_proposed() {
         let [here, there] = [(); 2].map(|()| Arc::new(Replies::<u8>::new()));
-        let (command, mut place) = here.expect(b"one");
+        let (command, mut pending) = here.expect(b"one");
         let (abandoned, _) = here.expect(b"two");
         let mut bytes = &command[..];
         assert!(there.take(&mut bytes).is_none());
         assert_eq!(bytes, b"one");
         here.take(&mut &command[..]).unwrap().send(7).unwrap();
-        assert_eq!(place.reply.try_recv(), Ok(7));
+        assert_eq!(pending.reply.try_recv(), Ok(7));
         assert!(here.take(&mut &abandoned[..]).is_none(), "nobody waits any more");
-        drop(place);
+        drop(pending);
         assert!(locked(&here.waiting).callers.is_empty());
     }
 }

@@ -77,12 +77,12 @@ fn hear(
         }
         Heard::Stops(why) => anyhow::bail!("load balancer {lb} {why}"),
         Heard::Dismissed(why) => Err(resources.removed(format!("load balancer {lb} {why}")).into()),
-        Heard::Joins(place) => {
-            let (cluster, id) = (place.cluster, place.id);
-            startup::adopt(resources, cluster, id, &place.voters)?;
-            tracing::info!(%cluster, %id, voters = place.voters.len(), "taken into a cluster");
-            if place.campaign {
-                resources.inbox.push(Input::FromLb { lb, message: place.to_message() });
+        Heard::Joins(assignment) => {
+            let (cluster, id) = (assignment.cluster, assignment.id);
+            startup::adopt(resources, cluster, id, &assignment.voters)?;
+            tracing::info!(%cluster, %id, voters = assignment.voters.len(), "taken into a cluster");
+            if assignment.campaign {
+                resources.inbox.push(Input::FromLb { lb, message: assignment.to_message() });
             }
             Ok(Some((cluster, id)))
         }

@@ -5,7 +5,7 @@ use common::cluster::ids::{ClusterId, ServerId};
 use common::quic::Lane;
 use raft::{Membership, NodeId};
 use server::control::lifecycle::pending_member::Heard;
-use server::control::membership::{self, Place};
+use server::control::membership::{self, Assignment};
 use server::control::{self};
 
 use crate::control::{address_of, is_removal};
@@ -62,13 +62,13 @@ impl World {
                 self.out.watch.trace.note(|| format!("h{host} dies when it is to join"));
                 self.crash(host, RESTART);
             }
-            Heard::Joins(place) => self.join(host, lb, place),
+            Heard::Joins(assignment) => self.join(host, lb, assignment),
             Heard::Registered { is_news: false, .. } | Heard::Nothing => {}
         }
     }
 
-    fn join(&mut self, host: usize, lb: usize, place: Place) {
-        let Place { cluster, id, ref voters, campaign } = place;
+    fn join(&mut self, host: usize, lb: usize, assignment: Assignment) {
+        let Assignment { cluster, id, ref voters, campaign } = assignment;
         self.out.watch.trace.note(|| format!("h{host} is {id} from now on"));
         let first = Membership::of_voters(
             voters.iter().map(|voter| (NodeId(voter.id.0), membership::info_bytes(&voter.info))),
@@ -76,7 +76,7 @@ impl World {
         self.adopt(host, cluster, NodeId(id.0), first);
         self.start(host);
         if campaign {
-            let Place { cluster, id, voters, campaign } = place;
+            let Assignment { cluster, id, voters, campaign } = assignment;
             let message =
                 common::cluster::control::ToServer::Adopt { cluster, id, voters, campaign };
             self.give(host, control::Input::FromLb { lb: address_of(lb), message });

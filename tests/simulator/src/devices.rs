@@ -99,7 +99,7 @@ impl Peers for VirtualDevices<'_> {
         Vec::new()
     }
 
-    fn mind_links(&mut self, _: &Driver) {}
+    fn prune_links(&mut self, _: &Driver) {}
 
     /// Servers do not move in the simulation.
     fn set_whereabouts(&mut self, _: &[(ServerId, SocketAddr)]) {}

@@ -51,7 +51,7 @@ impl Files {
     }
 
     /// Begins a checkpoint if one is due, and hurries one that something waits for.
-    pub(super) fn mind_checkpoints(
+    pub(super) fn tick_checkpoints(
         &mut self,
         now: Now,
         driver: &Driver,

@@ -16,7 +16,7 @@ use model::request::Request;
 use model::response::refusal::Refusal;
 use model::response::{Response, Statistics};
 
-use crate::control::membership::Place;
+use crate::control::membership::Assignment;
 
 /// The reaction to a load balancer's message.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,7 +36,7 @@ pub enum Heard {
     /// removed.
     Dismissed(String),
     /// The server becomes a member at this place.
-    Joins(Place),
+    Joins(Assignment),
     /// The message does not concern the server.
     Nothing,
 }
@@ -77,7 +77,7 @@ impl PendingMember {
                         "takes this server for folder {}, but it is {own}: nothing was changed",
                         voter.info.folder
                     )),
-                    _ => Heard::Joins(Place { cluster, id, voters, campaign }),
+                    _ => Heard::Joins(Assignment { cluster, id, voters, campaign }),
                 }
             }
             ToServer::Whereabouts { .. }
@@ -186,7 +186,7 @@ mod tests {
         assert!(matches!(heard(adopt(2, vec![voter(1), voter(2)])), Heard::Joins(_)));
         assert!(matches!(heard(adopt(9, Vec::new())), Heard::Joins(_)));
         let Heard::Stops(why) = heard(adopt(1, vec![voter(1), voter(2)])) else {
-            panic!("took the place of another folder");
+            panic!("took the assignment of another folder");
         };
         assert!(why.contains("nothing was changed"), "{why}");
         let admit = ToServer::Admit { info: info(3), incarnations: Vec::new() };

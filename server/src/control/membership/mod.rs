@@ -252,9 +252,9 @@ fn gone(
     voter.or_else(|| longest(false).filter(|_| there > voters / 2))
 }
 
-/// A server's place in a cluster, as named by a load balancer.
+/// The cluster and the id that a load balancer assigns to a server.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Place {
+pub struct Assignment {
     /// The cluster.
     pub cluster: ClusterId,
     /// The server's id in it.

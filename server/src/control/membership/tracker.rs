@@ -4,7 +4,7 @@ use common::cluster::control::{MemberRecord, ToServer};
 use common::cluster::ids::ServerId;
 use raft::Index;
 
-use super::{Place, stale_here};
+use super::{Assignment, stale_here};
 use crate::control::lifecycle::shutdown::Shutdown;
 use crate::control::network::leader_watch::leader_to_watch;
 use crate::control::reporter::Reporter;
@@ -57,10 +57,10 @@ impl Tracker {
     }
 }
 
-impl Place {
+impl Assignment {
     /// The message that carries this place.
     pub fn to_message(&self) -> ToServer {
-        let Place { cluster, id, ref voters, campaign } = *self;
+        let Assignment { cluster, id, ref voters, campaign } = *self;
         ToServer::Adopt { cluster, id, voters: voters.clone(), campaign }
     }
 }
@@ -79,15 +79,15 @@ pub(crate) fn looked_up(
 }
 
 /// Takes a load balancer's assignment for this member. Ids only grow, so a late one has no effect.
-pub(crate) fn take_place(
+pub(crate) fn handle_assignment(
     now: Now,
     lb: impl std::fmt::Display,
-    place: &Place,
+    assignment: &Assignment,
     is_fixed: bool,
     driver: &mut Driver,
     shutdown: &mut Shutdown,
 ) {
-    let Place { cluster, id, ref voters, campaign } = *place;
+    let Assignment { cluster, id, ref voters, campaign } = *assignment;
     let own_id = ServerId(driver.node().id().0);
     let is_own_cluster = cluster == driver.process().cluster;
     // The cluster has removed this member and admitted its folder again. It starts anew under the new

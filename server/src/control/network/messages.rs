@@ -15,8 +15,8 @@ use raft::NodeId;
 
 use super::{tell_peer, wire};
 use crate::config::Progress;
-use crate::control::membership::tracker::take_place;
-use crate::control::membership::{Place, stops_after_refusal};
+use crate::control::membership::tracker::handle_assignment;
+use crate::control::membership::{Assignment, stops_after_refusal};
 use crate::control::{Devices, Ending, Links, Replica};
 use crate::requests::{DigestReport, Driver, Forward, ForwardId, Forwarder, Now};
 
@@ -151,9 +151,16 @@ impl Replica {
             }
             ToServer::Whereabouts { members } => devices.set_whereabouts(&members),
             ToServer::Adopt { cluster, id, voters, campaign } => {
-                let place = Place { cluster, id, voters, campaign };
+                let assignment = Assignment { cluster, id, voters, campaign };
                 let is_fixed = self.config.is_fixed;
-                take_place(now, lb, &place, is_fixed, &mut self.driver, &mut self.shutdown);
+                handle_assignment(
+                    now,
+                    lb,
+                    &assignment,
+                    is_fixed,
+                    &mut self.driver,
+                    &mut self.shutdown,
+                );
             }
             order @ (ToServer::Operate { .. } | ToServer::Admit { .. }) => {
                 self.order(now, lb, order, devices);

@@ -71,7 +71,7 @@ impl Peers for Notes {
         Vec::new()
     }
 
-    fn mind_links(&mut self, _: &Driver) {}
+    fn prune_links(&mut self, _: &Driver) {}
 
     fn set_whereabouts(&mut self, _: &[(ServerId, SocketAddr)]) {}
 

@@ -137,7 +137,7 @@ impl Peers for RealDevices {
         self.transport.set_members(&driver.roster().linked(), next_id, &supplied(driver))
     }
 
-    fn mind_links(&mut self, driver: &Driver) {
+    fn prune_links(&mut self, driver: &Driver) {
         if self.transport.keeps_removed() {
             self.transport.let_go(&supplied(driver));
         }

@@ -167,7 +167,7 @@ impl Transport {
                 turned_away.push(id);
             }
         }
-        self.mind_diallers();
+        self.update_diallers();
         turned_away
     }
 
@@ -199,19 +199,19 @@ impl Transport {
     pub(crate) fn set_whereabouts(&mut self, members: &[(ServerId, SocketAddr)]) {
         let members = members.iter().map(|(id, at)| (NodeId(id.0), *at));
         self.whereabouts = members.filter(|(id, _)| self.addresses.contains_key(id)).collect();
-        self.mind_diallers();
+        self.update_diallers();
     }
 
-    fn mind_diallers(&mut self) {
+    fn update_diallers(&mut self) {
         let ids: Vec<_> = self.peers.keys().copied().collect();
         for id in ids {
-            self.mind_dialler(id, Duration::ZERO);
+            self.update_dialler(id, Duration::ZERO);
         }
     }
 
     /// Dials `peer` until there is a link, if that is this server's part. The first attempt comes
     /// after `pause` at the earliest.
-    fn mind_dialler(&mut self, id: NodeId, pause: Duration) {
+    fn update_dialler(&mut self, id: NodeId, pause: Duration) {
         let mut addresses = self.addresses.clone();
         addresses.extend(&self.whereabouts);
         let after = dials_after(self.me.id, id, &addresses);
@@ -278,7 +278,7 @@ impl Transport {
         match self.peers.get_mut(&from) {
             Some(peer) if peer.link.as_ref().is_some_and(|(number, _)| *number == link) => {
                 peer.link = None;
-                self.mind_dialler(from, REDIAL_PAUSE);
+                self.update_dialler(from, REDIAL_PAUSE);
                 true
             }
             _ => false,
@@ -290,7 +290,7 @@ impl Transport {
         let link = self.peers.get_mut(&peer).and_then(|peer| peer.link.take());
         if let Some((_, link)) = &link {
             link.close(why);
-            self.mind_dialler(peer, REDIAL_PAUSE);
+            self.update_dialler(peer, REDIAL_PAUSE);
         }
         link.is_some()
     }
