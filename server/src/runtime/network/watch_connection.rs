@@ -8,6 +8,7 @@
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use common::port::{OVER_LIMIT, WATCHING};
 use tokio::io::AsyncReadExt as _;
@@ -33,7 +34,7 @@ impl LeaderWatch {
         self.task = leader.map(|leader| {
             let inbox = Arc::clone(inbox);
             let watching = async move {
-                until_refused(leader.client).await;
+                until_refused(leader.client, sleep).await;
                 inbox.push(Input::LeaderGone { leader: leader.id, term: leader.term });
             };
             (leader, AbortOnDropHandle::new(tokio::spawn(watching)))
@@ -43,7 +44,7 @@ impl LeaderWatch {
 
 /// Returns when a connection to `address` was lost and the next one was refused. Otherwise it never
 /// returns.
-async fn until_refused(address: SocketAddr) {
+async fn until_refused<F: Future>(address: SocketAddr, sleep: impl Fn(Duration) -> F) {
     let mut watch = Watch::default();
     while let Some(pause) = watch.after(dial(address).await) {
         if !pause.is_zero() {
@@ -86,8 +87,6 @@ async fn until_closed(mut connection: TcpStream) {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::control::network::leader_watch::{FIRST_PAUSE, QUICK_DIALS, STEADY_AFTER};
 
@@ -110,7 +109,7 @@ mod tests {
     #[tokio::test]
     async fn a_process_that_is_gone_is_noticed_at_once() {
         let (listener, address) = listen().await;
-        let watching = tokio::spawn(until_refused(address));
+        let watching = tokio::spawn(until_refused(address, sleep));
         let (connection, _) = timeout(LONG, listener.accept()).await.unwrap().unwrap();
         assert!(!watching.is_finished());
         drop(listener);
@@ -121,7 +120,7 @@ mod tests {
     #[tokio::test]
     async fn a_lost_connection_alone_proves_nothing() {
         let (listener, address) = listen().await;
-        let watching = tokio::spawn(until_refused(address));
+        let watching = tokio::spawn(until_refused(address, sleep));
         let (connection, _) = timeout(LONG, listener.accept()).await.unwrap().unwrap();
         drop(connection);
         // It dials again, and goes on watching over the new connection.
@@ -136,24 +135,26 @@ mod tests {
     #[tokio::test]
     async fn a_process_in_the_middle_of_its_end_is_noticed_too() {
         let (listener, address) = listen().await;
-        let watching = tokio::spawn(until_refused(address));
-        let began = Instant::now();
+        let (record, pauses) = std::sync::mpsc::channel();
+        let watching = tokio::spawn(until_refused(address, move |pause| {
+            record.send(pause).unwrap();
+            sleep(pause)
+        }));
         for _ in 0..3 {
             let (connection, _) = timeout(LONG, listener.accept()).await.unwrap().unwrap();
             drop(connection);
         }
         drop(listener);
         timeout(LONG, watching).await.unwrap().unwrap();
-        // Without a pause between its attempts. A debug build may stand still meanwhile.
-        let within = if cfg!(debug_assertions) { LONG } else { FIRST_PAUSE };
-        assert!(began.elapsed() < within, "{:?}", began.elapsed());
+        let paused: Duration = pauses.try_iter().sum();
+        assert!(paused < FIRST_PAUSE, "it has paused for {paused:?} between its dials");
     }
 
     #[tokio::test]
     async fn an_address_that_was_never_reached_proves_nothing() {
         let (listener, address) = listen().await;
         drop(listener);
-        let watching = tokio::spawn(until_refused(address));
+        let watching = tokio::spawn(until_refused(address, sleep));
         tokio::time::sleep(A_WHILE).await;
         assert!(!watching.is_finished());
     }
@@ -169,7 +170,7 @@ mod tests {
         };
         let (inbox, ending) = (Arc::<Inbox>::default(), shutdown.clone());
         let leader = tokio::spawn(Listener::serve(listener, config, inbox, ending));
-        let watching = tokio::spawn(until_refused(address));
+        let watching = tokio::spawn(until_refused(address, sleep));
         tokio::time::sleep(2 * STEADY_AFTER).await;
         assert_eq!(counters.rejected_connections(), 1, "the first connection stays");
         shutdown.cancel();
@@ -180,7 +181,7 @@ mod tests {
     #[tokio::test]
     async fn being_turned_away_is_not_answered_with_a_storm() {
         let (listener, address) = listen().await;
-        let watching = tokio::spawn(until_refused(address));
+        let watching = tokio::spawn(until_refused(address, sleep));
         let mut turned_away = 0;
         let counting = async {
             loop {
