@@ -373,7 +373,7 @@ impl Replica {
         let has_changed = std::mem::take(&mut actions.changed);
         self.tracker.follow(now, has_changed, driver, reporter, shutdown, devices);
         if self.in_force.is_due(driver) {
-            self.settings().mind(now, devices);
+            self.settings().tick(now, devices);
         }
         self.shutdown.stop_if_handed_over(now, &mut self.driver, devices);
         match self.shutdown.ended(now, &self.driver, &self.files.log) {
@@ -434,16 +434,16 @@ impl Replica {
         driver.handle_tick(now);
         self.forwarders.tell(driver, devices);
         if !self.shutdown.takes_nothing() {
-            self.members.mind(driver, now);
+            self.members.tick(driver, now);
         }
         devices.prune_links(driver);
         files.note_commit(driver, devices);
         files.write_errors.hand_over_if_stuck(now, driver);
-        self.health.mind(now, driver, &files.log, reporter, devices);
-        self.settings().mind(now, devices);
+        self.health.tick(now, driver, &files.log, reporter, devices);
+        self.settings().tick(now, devices);
         let Replica { config, driver, files, in_force, reporter, shutdown, .. } = self;
         self.backups.follow_plan(driver, in_force, &mut files.log, config, devices);
-        self.backups.mind(now, driver, shutdown, devices);
+        self.backups.tick(now, driver, shutdown, devices);
         self.divergence.end_if_data_differ(now, driver, shutdown, devices);
         self.joining.look(now, driver, devices);
         if reporter.is_due(now) {

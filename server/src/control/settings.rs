@@ -109,7 +109,7 @@ impl InForce {
         std::mem::take(&mut self.has_changed)
     }
 
-    /// Whether [`SettingsHandler::mind`] has something to do that must not wait for the timer.
+    /// Whether [`SettingsHandler::tick`] has something to do that must not wait for the timer.
     #[inline]
     pub(super) fn is_due(&self, driver: &Driver) -> bool {
         !self.is_confirmed || driver.keystore().settings().version() > self.settings.version()
@@ -142,7 +142,7 @@ impl SettingsHandler<'_> {
     }
 
     /// Follows the applied settings, and talks about them as a leader or as a follower.
-    pub(super) fn mind(
+    pub(super) fn tick(
         &mut self,
         now: Now,
         devices: &mut (impl Links + ClientPort + LoadBalancers),
@@ -227,7 +227,7 @@ impl SettingsHandler<'_> {
         if self.driver.node().is_leader() {
             let heard = Heard { at: now.mono_us, options, confirmed, is_answered: false };
             self.leading(now).heard.insert(from, heard);
-            self.mind(now, devices);
+            self.tick(now, devices);
         }
     }
 

@@ -36,7 +36,7 @@ pub(crate) struct Shipping {
 
 impl Shipping {
     /// As the leader, has the newest entries added if that is due.
-    pub(super) fn mind(&mut self, now: Now, driver: &Driver, devices: &mut impl BackupStore) {
+    pub(super) fn tick(&mut self, now: Now, driver: &Driver, devices: &mut impl BackupStore) {
         let own = driver.published().backups.as_ref();
         let Some(own) = own.filter(|own| own.log_ms.is_some()) else { return };
         let every = SHIP_EVERY.min(Duration::from_secs(own.every_secs));

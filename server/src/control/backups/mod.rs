@@ -101,7 +101,7 @@ impl Backups {
     }
 
     /// As the leader, has a backup written if one is due. Otherwise tells the leader what there is.
-    pub(super) fn mind(
+    pub(super) fn tick(
         &mut self,
         now: Now,
         driver: &mut Driver,
@@ -123,7 +123,7 @@ impl Backups {
         if elapsed(now, since) < HEARD_AFTER {
             return;
         }
-        self.shipping.mind(now, driver, devices);
+        self.shipping.tick(now, driver, devices);
         self.note_writers(now, driver);
         let Some(newest_ms) = self.due_after(now, driver) else { return };
         let Some(chosen) = self.choose_for_backup(now, driver) else { return };

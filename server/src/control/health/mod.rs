@@ -232,7 +232,7 @@ impl Health {
 
     /// Tells the leader how this server fares. As the leader, hands over if it is slow and another
     /// server is not.
-    pub(super) fn mind(
+    pub(super) fn tick(
         &mut self,
         now: Now,
         driver: &mut Driver,

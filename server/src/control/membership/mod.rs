@@ -84,7 +84,7 @@ impl Members {
     }
 
     /// Promotes learners and removes members that are gone. Call it several times a second.
-    pub fn mind(&mut self, driver: &mut Driver, now: Now) {
+    pub fn tick(&mut self, driver: &mut Driver, now: Now) {
         if !driver.node().is_leader() {
             return;
         }

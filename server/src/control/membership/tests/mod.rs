@@ -285,7 +285,7 @@ fn whoever_was_removed_for_being_silent_comes_back_by_itself() {
     let _ = members.admit(&mut driver, NOW, &info, &[]);
     settle(&mut driver, &mut actions);
     let silent = Now { mono_us: NOW.mono_us + 700_000_000, ..NOW };
-    members.mind(&mut driver, silent);
+    members.tick(&mut driver, silent);
     let ids = |members: Vec<MemberRecord>| members.iter().map(|one| one.id.0).collect::<Vec<_>>();
     assert_eq!(ids(driver.roster().in_force()), [1]);
     assert_eq!(ids(driver.roster().linked()), [1, 2], "another leader may undo the removal");
@@ -314,25 +314,25 @@ fn the_leader_notes_its_own_run_and_newer_ones_of_its_peers_once() {
         driver.roster().in_force().iter().map(|member| member.info.incarnation).collect::<Vec<_>>()
     };
     assert_eq!(noted(&driver), [None, incarnation(2)], "an admission brings the incarnation along");
-    let mut mind = |driver: &mut Driver, members: &mut Members| {
+    let mut tick = |driver: &mut Driver, members: &mut Members| {
         let before = driver.node().status().last_index;
         for _ in 0..5 {
-            members.mind(driver, NOW);
+            members.tick(driver, NOW);
             settle(driver, &mut actions);
         }
         driver.node().status().last_index - before
     };
-    assert_eq!(mind(&mut driver, &mut members), 1);
+    assert_eq!(tick(&mut driver, &mut members), 1);
     assert_eq!(noted(&driver), [incarnation(4), incarnation(2)]);
     members.heard_incarnation(NodeId(2), incarnation(3));
     members.heard_incarnation(NodeId(9), incarnation(3));
-    assert_eq!(mind(&mut driver, &mut members), 1, "the stranger is no member");
+    assert_eq!(tick(&mut driver, &mut members), 1, "the stranger is no member");
     assert_eq!(noted(&driver), [incarnation(4), incarnation(3)]);
     for late in [incarnation(3), incarnation(2), None] {
         members.heard_incarnation(NodeId(2), late);
         let moved = MemberInfo { incarnation: late, ..info.clone() };
         let _ = members.admit(&mut driver, NOW, &moved, &[]);
-        assert_eq!(mind(&mut driver, &mut members), 0);
+        assert_eq!(tick(&mut driver, &mut members), 0);
     }
     assert_eq!(noted(&driver), [incarnation(4), incarnation(3)]);
 }
@@ -375,7 +375,7 @@ fn a_server_whose_log_knows_another_run_of_its_folder_is_stale() {
     let incarnation = |count, nonce| Incarnation { count, nonce };
     let (mut driver, mut actions) = leader_of(Some(incarnation(2, 5)));
     assert_eq!(stale_here(&driver, &[]), None);
-    Members::new(DEAD_AFTER).mind(&mut driver, NOW);
+    Members::new(DEAD_AFTER).tick(&mut driver, NOW);
     assert_eq!(driver.roster().in_force()[0].info.incarnation, Some(incarnation(2, 5)));
     assert_eq!(stale_here(&driver, &[incarnation(1, 4)]), None, "that may be taken back");
     settle(&mut driver, &mut actions);
@@ -409,7 +409,7 @@ fn the_leader_knows_how_far_a_disk_must_have_come() {
     // The leader's own log no longer has the last entry that the peer acknowledges.
     for count in 1..=3 {
         members.heard_incarnation(peer, incarnation(count));
-        members.mind(&mut driver, NOW);
+        members.tick(&mut driver, NOW);
         settle(&mut driver, &mut actions);
     }
     let last = driver.node().status().last_index;
@@ -420,7 +420,7 @@ fn the_leader_knows_how_far_a_disk_must_have_come() {
     driver.handle_message(NOW, raft::Envelope { from: peer, to: status.id, term, message });
     assert_eq!(members.acknowledged(&driver, peer), Some(at(3)));
     // Another server leads.
-    members.mind(&mut driver, NOW);
+    members.tick(&mut driver, NOW);
     let message = raft::Message::Heartbeat { commit: 0, read_round: 0, lease: false };
     driver
         .handle_message(NOW, raft::Envelope { from: peer, to: status.id, term: term + 1, message });
