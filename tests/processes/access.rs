@@ -28,14 +28,14 @@ fn a_cluster_with_users_and_tls_is_used_and_looked_after() {
     let reader = "--tls-ca ca.pem --login reader";
     home.client(&format!("{reader} get greeting")).expect(0).says("greeting hello");
     home.client(&format!("{reader} set greeting bye")).complains("not permitted");
-    home.client("--tls-ca ca.pem --timeout 1s get greeting").complains("unauthenticated");
+    home.client("--tls-ca ca.pem get greeting").complains("unauthenticated");
     let load =
         "bench --op mix --ratio 0.5 --requests 400 --keys 20 --value-size 100000 -c 4 --json";
     let report = home.client(&format!("{alice} {load}")).expect(0);
     report.says("\"errors\": {}").says("\"ops\": 400");
     let stranger = home.client(&format!("--tls-ca ca.pem --login wrong {load}")).expect(3);
     stranger.complains("the name or the password is wrong");
-    let wrong = home.client("--tls-ca ca.pem --login wrong --timeout 2s get greeting");
+    let wrong = home.client("--tls-ca ca.pem --login wrong get greeting");
     wrong.expect(3).complains("the store refuses the login").complains("the password is wrong");
     home.client("--login users --timeout 1s get greeting").expect(3);
 

@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 
 use support::background::{Background, own_ip};
 use support::cluster::PATIENCE;
-use support::process::{Finished, command, finish, store_program};
-use support::{eventually, timeouts};
+use support::eventually;
+use support::process::{Finished, run, store_program};
 
 struct Hosts {
     home: Background,
@@ -34,7 +34,7 @@ impl Hosts {
     fn store(&self, host: u8, line: &str) -> Finished {
         let line = format!("{line} --dir host-{host}");
         let words: Vec<_> = line.split(' ').collect();
-        finish(command(store_program(), self.home.cwd(), &words).envs(timeouts::of_new_node()))
+        run(store_program(), self.home.cwd(), &words)
     }
 
     fn add(&self, host: u8, line: &str) -> Finished {
