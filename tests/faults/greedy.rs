@@ -145,3 +145,29 @@ fn a_value_grows_up_to_its_limit() {
     assert_eq!(client.ask(&append).unwrap(), "NOT_STORED");
     assert_eq!(client.get("k").unwrap(), Some(part.repeat(2)));
 }
+
+/// The items do not fit into one answer of the leader to another node.
+#[test]
+fn a_gat_of_large_items_is_answered_by_every_node() {
+    let cluster = TestCluster::start(3);
+    let value = "v".repeat(VALUE_BYTES);
+    let mut lb = Connection::open(cluster.lb_client()).unwrap();
+    let keys: Vec<_> = (0..17).map(|number| format!("large-{number}")).collect();
+    for key in &keys {
+        assert_eq!(lb.set(key, &value).unwrap(), "STORED");
+    }
+    let servers = cluster.running().into_iter().map(|name| cluster.client_address(&name));
+    for (time, address) in (1..).zip(servers.chain([cluster.lb_client()])) {
+        let mut client = Connection::open(address).unwrap();
+        let asked = format!("gat {} {}\r\n", time * 1000, keys.join(" "));
+        let lines = client.ask_until(&asked, "END").unwrap();
+        assert_eq!(lines.len(), 2 * keys.len());
+        for (key, item) in keys.iter().zip(lines.chunks(2)) {
+            assert_eq!(item[0], format!("VALUE {key} 0 {}", value.len()));
+            assert!(item[1] == value, "{key}");
+            let left = client.ask(format!("mg {key} t\r\n")).unwrap();
+            let left: u32 = left.strip_prefix("HD t").unwrap().parse().unwrap();
+            assert!((time * 1000 - 999..=time * 1000).contains(&left), "{key}: {left}");
+        }
+    }
+}

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
 use support::leader_loss::{Loss, Route, play};
 use support::process::signal;
@@ -60,4 +61,18 @@ fn the_end_of_a_process_is_noticed_and_silence_is_not_taken_for_it() {
     for name in &others {
         wait_for_log(&cluster.home().join(name), &["the leader's process is gone"]);
     }
+}
+
+#[test]
+fn the_demo_kills_the_leader_and_brings_it_back() {
+    let home = Background::new();
+    let demo = home.store(&format!("up --demo --ip {}", home.lb.ip())).expect(0);
+    let demo = demo.says("The dashboard is at http://").says("The client saw no error");
+    let demo = demo.says("the longest wait was").says("is back, and catches up");
+    let demo = demo.says("taken: 0 lost, 0 repeated");
+    assert!(!demo.out.contains(" 0 jobs were pushed"), "{}", demo.out);
+    println!("{}", demo.out);
+    assert_eq!(home.pids().len(), 4, "all run again");
+    home.client("get demo:1000").expect(0).says("value");
+    home.store("down").expect(0);
 }

@@ -38,6 +38,7 @@ mod long_requests;
 mod lost_files;
 mod machine;
 mod membership;
+mod memcache_crate;
 mod nemesis;
 mod once;
 mod options;

@@ -1,5 +1,5 @@
 //! A whole cluster, as its first user meets it: `up` from an empty folder to the first `set`, with
-//! the commands that it suggests; `up --demo`; `down`; a fixed cluster from
+//! the commands that it suggests; `down`; a fixed cluster from
 //! both forms of `config.json`; a load balancer that returns. All servers end with the same files.
 
 use support::background::Background;
@@ -55,20 +55,6 @@ fn nodes_whose_folder_was_deleted_are_found_and_stopped() {
     home.store("down").expect(0).says("srv-1").says("Its folder was deleted before.");
     assert!(home.processes().is_empty());
     home.store(&up).expect(0);
-}
-
-#[test]
-fn the_demo_kills_the_leader_and_brings_it_back() {
-    let home = Background::new();
-    let demo = home.store(&format!("up --demo --ip {}", home.lb.ip())).expect(0);
-    let demo = demo.says("The dashboard is at http://").says("The client saw no error");
-    let demo = demo.says("the longest wait was").says("is back, and catches up");
-    let demo = demo.says("taken: 0 lost, 0 repeated");
-    assert!(!demo.out.contains(" 0 jobs were pushed"), "{}", demo.out);
-    println!("{}", demo.out);
-    assert_eq!(home.pids().len(), 4, "all run again");
-    home.client("get demo:1000").expect(0).says("value");
-    home.store("down").expect(0);
 }
 
 #[test]

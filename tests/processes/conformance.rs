@@ -1,157 +1,20 @@
-//! Third-party clients and our own at every server, in text and binary; libmemcached's own test;
-//! exact answers of leader and followers; large answers; numbered writes; our client at a real
-//! memcached, if one is installed.
+//! memcached's clients at every node: exact answers, numbered writes, and libmemcached's own test.
+//! Also our client at a real memcached, if one is installed.
 
-use std::net::SocketAddr;
 use std::process::Command;
-use std::sync::Arc;
 
-use memcache::{Client, CommandError, MemcacheError};
-use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use support::cluster::{PATIENCE, TestCluster};
+use support::has;
 use support::memcached::Connection;
 use support::stock::Stock;
-use support::{eventually, has};
-
-const PROTOCOLS: [&str; 2] = ["ascii", "binary"];
-
-/// The client of the crate `memcache`.
-fn third_party(address: SocketAddr, protocol: &str) -> Client {
-    Client::connect(format!("memcache://{address}?protocol={protocol}&timeout=10")).unwrap()
-}
-
-/// Plays all commands of the crate for keys, and checks each answer. `stats` is missing: in text, the
-/// crate reads only its first line.
-fn play(client: &Client, key: &str) {
-    let value = || client.get::<String>(key).unwrap();
-    client.set(key, "b", 1000).unwrap();
-    match client.add(key, "x", 0) {
-        // In text, the crate does not tell whether it was stored.
-        Ok(()) | Err(MemcacheError::CommandError(CommandError::KeyExists)) => {}
-        other => panic!("{key}: {other:?}"),
-    }
-    client.append(key, "c").unwrap();
-    client.prepend(key, "a").unwrap();
-    assert_eq!(value().as_deref(), Some("abc"), "{key}");
-    client.replace(key, "new", 0).unwrap();
-    assert_eq!(value().as_deref(), Some("new"), "{key}");
-    assert!(client.touch(key, 2000).unwrap(), "{key}");
-    assert_eq!(client.gets::<String>(&[key, "nothing"]).unwrap().len(), 1, "{key}");
-    let (_, _, token) = client.gets::<(Vec<u8>, u32, Option<u64>)>(&[key]).unwrap()[key];
-    assert!(client.cas(key, 41, 0, token.unwrap()).unwrap(), "{key}");
-    assert!(!client.cas(key, 3, 0, token.unwrap()).unwrap(), "{key}: an old token");
-    assert_eq!(client.increment(key, 1).unwrap(), 42, "{key}");
-    assert_eq!(client.decrement(key, 50).unwrap(), 0, "{key}");
-    assert!(client.delete(key).unwrap(), "{key}");
-    assert!(!client.delete(key).unwrap() && !client.touch(key, 1).unwrap(), "{key}");
-    assert_eq!(value(), None, "{key}");
-    client.add(key, 1, 0).unwrap();
-    assert_eq!(value().as_deref(), Some("1"), "{key}");
-    assert!(client.version().unwrap()[0].1.starts_with("1."), "{key}");
-}
 
 #[test]
 fn every_node_serves_memcached_clients() {
     let cluster = TestCluster::start(3);
-    a_third_party_client_works_with_every_node(&cluster);
     a_write_to_any_server_is_read_from_every_server(&cluster);
     answers_are_those_of_memcached_on_leader_and_follower(&cluster);
     a_named_write_takes_effect_once_wherever_it_is_sent(&cluster);
     libmemcached_finds_nothing_wrong(&cluster);
-    a_gat_of_large_items_is_answered_by_every_node(&cluster);
-}
-
-fn a_third_party_client_works_with_every_node(cluster: &TestCluster) {
-    let nodes = cluster.nodes().into_iter().zip(["leader", "follower", "lb"]);
-    for ((address, name), protocol) in nodes.flat_map(|node| PROTOCOLS.map(|it| (node, it))) {
-        let client = third_party(address, protocol);
-        let key = format!("key-{name}");
-        play(&client, &key);
-        let is_gone = || match client.get::<String>(&key) {
-            Ok(None) => Ok(()),
-            other => Err(format!("{name}: {other:?}")),
-        };
-        client.set(&key, "short", 1).unwrap();
-        eventually("the item expires", PATIENCE, is_gone);
-        client.set(&key, "long", 1000).unwrap();
-        client.flush_with_delay(1).unwrap();
-        eventually("the item is flushed", PATIENCE, is_gone);
-        client.set(&key, "long", 1000).unwrap();
-        client.flush().unwrap();
-        is_gone().unwrap();
-    }
-}
-
-/// No write is lost or takes effect twice: each answer is the one that a single client expects.
-#[test]
-fn a_third_party_client_sees_no_error_while_leaders_die() {
-    let mut cluster = TestCluster::start(3);
-    let lb = cluster.lb_client();
-    std::thread::scope(|scope| {
-        // Also gone if this thread panics.
-        let killing = Arc::new(());
-        let players = PROTOCOLS.map(|protocol| {
-            let killing = Arc::downgrade(&killing);
-            scope.spawn(move || {
-                let (client, counter) = (third_party(lb, protocol), format!("{protocol}-rounds"));
-                client.set(&counter, 0, 1000).unwrap();
-                let mut count = 0;
-                while killing.strong_count() > 0 {
-                    count += 1;
-                    play(&client, protocol);
-                    assert_eq!(client.increment(&counter, 1).unwrap(), count, "{protocol}");
-                }
-                println!("{protocol}: {count} rounds");
-            })
-        });
-        for _ in 0..5 {
-            let leader = cluster.wait_for_leader(PATIENCE);
-            cluster.kill9(&leader);
-            cluster.start_server(&leader);
-            cluster.wait_for_servers(3);
-        }
-        drop(killing);
-        players.into_iter().for_each(|player| player.join().unwrap());
-    });
-}
-
-#[test]
-fn a_third_party_client_takes_no_failed_read_for_a_miss() {
-    let mut cluster = TestCluster::start(3);
-    let leader = cluster.wait_for_leader(PATIENCE);
-    let clients = PROTOCOLS.map(|protocol| third_party(cluster.lb_client(), protocol));
-    clients[0].set("k", "v", 0).unwrap();
-    cluster.running().iter().filter(|name| **name != leader).for_each(|name| cluster.kill9(name));
-    std::thread::scope(|scope| {
-        for client in &clients {
-            scope.spawn(|| assert!(client.get::<String>("k").is_err()));
-            scope.spawn(|| assert!(client.gets::<String>(&["k", "j"]).is_err()));
-        }
-    });
-}
-
-/// The items do not fit into one answer of the leader to another node.
-fn a_gat_of_large_items_is_answered_by_every_node(cluster: &TestCluster) {
-    let value = "v".repeat(DEFAULT_MAX_VALUE_BYTES);
-    let mut lb = Connection::open(cluster.lb_client()).unwrap();
-    let keys: Vec<_> = (0..17).map(|number| format!("large-{number}")).collect();
-    for key in &keys {
-        assert_eq!(lb.set(key, &value).unwrap(), "STORED");
-    }
-    let servers = cluster.running().into_iter().map(|name| cluster.client_address(&name));
-    for (time, address) in (1..).zip(servers.chain([cluster.lb_client()])) {
-        let mut client = Connection::open(address).unwrap();
-        let asked = format!("gat {} {}\r\n", time * 1000, keys.join(" "));
-        let lines = client.ask_until(&asked, "END").unwrap();
-        assert_eq!(lines.len(), 2 * keys.len());
-        for (key, item) in keys.iter().zip(lines.chunks(2)) {
-            assert_eq!(item[0], format!("VALUE {key} 0 {}", value.len()));
-            assert!(item[1] == value, "{key}");
-            let left = client.ask(format!("mg {key} t\r\n")).unwrap();
-            let left: u32 = left.strip_prefix("HD t").unwrap().parse().unwrap();
-            assert!((time * 1000 - 999..=time * 1000).contains(&left), "{key}: {left}");
-        }
-    }
 }
 
 fn a_write_to_any_server_is_read_from_every_server(cluster: &TestCluster) {
