@@ -61,9 +61,12 @@ fn outage(plan: Plan, inflict: Inflict) -> Micros {
 #[track_caller]
 fn assert_outages_below(limit: Micros, routes: &[Route], inflict: Inflict) {
     for &route in routes {
-        for (seed, servers) in [(1, 3), (2, 3), (3, 5), (4, 5)] {
-            let outage = outage(plan(seed, servers, route), inflict);
-            println!("seed {seed}, {route:?}: {} ms", outage / MS);
+        for servers in [3, 5] {
+            // Only plain writes are counted, so clients must not spend their time on transactions.
+            let mut plans = (1..).map(|seed| plan(seed, servers, route));
+            let plan = plans.find(|plan| !plan.has_transactions()).expect("seeds do not end");
+            let outage = outage(plan, inflict);
+            println!("{servers} servers, {route:?}: {} ms", outage / MS);
             assert!(outage < limit, "the limit is {} ms", limit / MS);
         }
     }
