@@ -6,7 +6,7 @@ use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
 use support::memcached::Connection;
-use support::places::alone;
+use support::places::beside_another;
 use support::ports::free_port;
 use support::process::{Process, client_program, is_alive, run, store_program};
 
@@ -154,7 +154,7 @@ fn a_memory_limit_refuses_what_does_not_fit_and_is_kept_over_a_restart() {
 
 /// One server of a fixed cluster for each pid, on the same configuration.
 fn fixed_cluster(config: &str, clients: &[u16], shape: &str) {
-    let _alone = alone();
+    let _place = beside_another();
     let dir = tempfile::TempDir::new().unwrap();
     let file = dir.path().join("config.json");
     std::fs::write(&file, config).unwrap();

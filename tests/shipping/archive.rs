@@ -18,7 +18,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::Uid;
 use support::cluster::PATIENCE;
 use support::memcached::Connection;
-use support::places::alone;
+use support::places::beside_another;
 use support::ports::free_port;
 use support::process::{finish, signal, store_program};
 use support::{eventually, skipped};
@@ -163,7 +163,7 @@ fn a_release_runs_in_an_empty_container() {
     if !support::has(&["python3"], "the archive of a release") {
         return;
     }
-    let _alone = alone();
+    let _place = beside_another();
     let dir = TempDir::new().unwrap();
     let files = unpack(&release(dir.path()), dir.path());
     let image = Image::make(dir.path().join("image"), &files.join("bin"));

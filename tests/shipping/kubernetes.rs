@@ -8,7 +8,7 @@ use std::fs;
 use support::cluster::PATIENCE;
 use support::kubernetes::{Family, IPV4, IPV6, Kubernetes};
 use support::memcached::Connection;
-use support::places::alone;
+use support::places::beside_another;
 use support::pulse::Pulse;
 use support::{eventually, skipped};
 
@@ -86,7 +86,7 @@ fn applied(family: Family) -> Option<Kubernetes> {
 
 #[test]
 fn the_pods_become_ready_with_ipv6_and_have_a_memory_limit() {
-    let _alone = alone();
+    let _place = beside_another();
     let Some(cluster) = applied(IPV6) else { return };
     Kept(0).write(&cluster);
     eventually("the limit is in force", PATIENCE, || {
@@ -98,7 +98,7 @@ fn the_pods_become_ready_with_ipv6_and_have_a_memory_limit() {
 
 #[test]
 fn the_pods_are_replaced_scaled_and_lose_a_volume_while_clients_write() {
-    let _alone = alone();
+    let _place = beside_another();
     let Some(mut cluster) = applied(IPV4) else { return };
     let pulse = Pulse::start(vec![cluster.service(LBS)]);
     pulse.wait_for(10);

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use nix::unistd::Uid;
 use serde_json::Value;
-use support::places::alone;
+use support::places::beside_another;
 use support::process::{finish, store_program};
 use support::{releases, skipped};
 use tempfile::TempDir;
@@ -45,7 +45,7 @@ fn the_debian_package_is_installed_upgraded_and_purged() {
     }
     // The package of this release has no store.toml yet.
     let Some(released) = releases::ROLLING[0].source() else { return };
-    let _alone = alone();
+    let _place = beside_another();
     let dir = TempDir::new().unwrap();
     let old = package(&released, dir.path(), "0.0.1");
     let new = package(Path::new(ROOT), dir.path(), "0.0.2");

@@ -14,7 +14,7 @@ use nix::libc::{EIO, ENOSPC};
 use support::cluster::{PATIENCE, TestCluster};
 use support::errors::{Call, Errors, Fault};
 use support::memcached::Connection;
-use support::places::alone;
+use support::places::beside_another;
 use support::ports::free_port;
 use support::process::{Process, finish, store_program};
 use support::small_disk::SmallDisk;
@@ -84,7 +84,7 @@ impl Drop for Supervisor {
 
 #[test]
 fn systemd_learns_when_a_node_takes_clients_and_when_it_stops() {
-    let _alone = alone();
+    let _place = beside_another();
     let temp = TempDir::new().unwrap();
     let dir = temp.path();
     let of_lb = Supervisor::at(dir.join("socket").to_str().unwrap());

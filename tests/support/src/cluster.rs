@@ -9,7 +9,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::memcached::Connection;
-use super::places::{Places, alone, several, undisturbed};
+use super::places::{Places, beside_another, several, undisturbed};
 use super::ports::free_port;
 use super::process::{Finished, Process, client_program, is_stopped, run, signal, store_program};
 use super::{eventually, settled};
@@ -37,7 +37,7 @@ fn words(line: &str) -> Vec<String> {
 impl TestCluster {
     /// No process yet.
     pub fn empty(expect: usize) -> TestCluster {
-        TestCluster::empty_at(alone(), expect)
+        TestCluster::empty_at(beside_another(), expect)
     }
 
     /// Several clusters without a process yet.

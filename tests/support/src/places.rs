@@ -60,17 +60,12 @@ impl Drop for Places {
     }
 }
 
-/// For a cluster whose latencies count: nothing runs beside it in a release build.
-pub fn alone() -> Places {
-    Places::wait_for(1)
-}
-
 /// For a cluster that gets more load than it can bear beside another one. Nothing runs beside it.
 pub fn undisturbed() -> Places {
     Places::wait_for(*PLACES)
 }
 
-/// For a cluster that mostly waits for commands, and whose latencies do not count.
+/// For a cluster that mostly waits.
 pub fn beside_another() -> Places {
     Places::wait_for(1)
 }

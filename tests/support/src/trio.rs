@@ -10,7 +10,7 @@ use super::cluster::PATIENCE;
 use super::errors::Errors;
 use super::memcached::Connection;
 use super::network::{Network, Place};
-use super::places::{Places, alone};
+use super::places::{Places, beside_another};
 use super::ports::free_port;
 use super::process::{Process, run, store_program};
 use super::small_disk::SmallDisk;
@@ -94,7 +94,7 @@ impl<const N: usize> Fixed<N> {
     ) -> Self {
         let peers = sites.each_ref().map(|(_, _, peer)| *peer);
         let mut fixed = Self {
-            _places: alone(),
+            _places: beside_another(),
             servers: [const { None }; N],
             clients: sites.each_ref().map(|(_, client, _)| *client),
             prefixes: sites.map(|(prefix, _, _)| prefix),
