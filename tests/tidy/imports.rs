@@ -61,6 +61,28 @@ const ORDER: &[(&str, &[&str])] = &[
     ("embed/src/", &[]),
 ];
 
+/// The same for the rooms within the large rooms of the request path.
+const INNER_ORDER: &[(&str, &[&str])] = &[
+    (
+        "common/src/port/",
+        &["listener", "task", "connection", "config", "polls", "introspection", "access", "batch"],
+    ),
+    (
+        "server/src/requests/",
+        &["driver", "writes", "polls", "reads", "transactions", "forwarding", "local", "job"],
+    ),
+    (
+        "server/state/src/keystore/",
+        &["read", "machine", "checkpoint", "dataset", "feeds", "indexes", "sessions", "items"],
+    ),
+];
+
+/// Types that consist of parts, each with the one place of its own methods.
+const HOMES: [(&str, &str); 2] = [
+    ("impl Driver {", "server/src/requests/driver"),
+    ("impl Keystore {", "server/state/src/keystore/machine"),
+];
+
 /// Folders whose files import each other in no circle. A file that takes a name from its `mod.rs`
 /// imports that file.
 const WITHOUT_CIRCLES: [&str; 5] = [
@@ -218,6 +240,41 @@ fn files_form_no_circles() {
         found.extend(circles(needs));
     }
     assert_none("files that import each other in a circle", &found);
+}
+
+/// A folder's own `mod.rs` is above all its rooms.
+#[test]
+fn inner_rooms_are_few_and_import_only_what_is_below_them() {
+    let sources = sources();
+    let mut found = Vec::new();
+    for (folder, order) in INNER_ORDER {
+        assert!(order.len() < MAX_ROOMS, "{folder} has too many rooms");
+        let depth = |file: &str| {
+            let room = file[folder.len()..].split(['/', '.']).next().unwrap();
+            let depth = ["mod"].iter().chain(*order).position(|listed| *listed == room);
+            depth.unwrap_or_else(|| panic!("{folder}{room} is not in INNER_ORDER"))
+        };
+        let needs = file_needs(folder, &sources);
+        assert!(!needs.is_empty(), "{folder} has no files");
+        for (file, used) in needs {
+            let own = depth(&file);
+            let above = used.iter().filter(|other| depth(other) < own);
+            found.extend(above.map(|other| format!("{file} uses {other}")));
+        }
+    }
+    assert_none("imports against the INNER_ORDER above", &found);
+}
+
+#[test]
+fn a_type_of_parts_has_its_methods_in_one_place() {
+    let sources = sources();
+    for (head, home) in HOMES {
+        let files = sources.iter().filter(|(_, lines)| product(lines).any(|(_, it)| it == head));
+        let (at_home, elsewhere): (Vec<_>, Vec<_>) =
+            files.map(|(name, _)| name.clone()).partition(|name| name.starts_with(home));
+        assert!(!at_home.is_empty(), "{home} has no `{head}`");
+        assert_none(&format!("`{head}` outside of {home}"), &elsewhere);
+    }
 }
 
 #[test]
