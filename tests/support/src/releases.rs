@@ -109,10 +109,11 @@ impl Release {
         // Cargo files the crates of a workspace under the path of their wrapper. Without one, those
         // of the release would replace those under test, which have the same names.
         let wrapper = dir.join("rustc");
-        fs::write(&wrapper, "#!/bin/sh\nexec \"$@\" -C debuginfo=0\n").unwrap();
+        fs::write(&wrapper, "#!/bin/sh\nexec \"$@\"\n").unwrap();
         fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
         let mut cargo = Command::new(env!("CARGO"));
         cargo.current_dir(source).args(["build", "--locked", "--bin", "store", "--bin", "client"]);
+        cargo.arg("--config").arg(crate::root().join(".cargo/config.toml"));
         if ROLLING.contains(&self) {
             // With these, the dependencies get the same features as for the tests.
             cargo.args(["--workspace", "--test", "tidy"]);
