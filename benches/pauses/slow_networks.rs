@@ -40,6 +40,7 @@ fn rows<const N: usize>() {
                 let cluster = Fixed::<N>::start_in(
                     &network,
                     std::array::from_fn(|host| switch.address(host)),
+                    "",
                 );
                 let leader = leader_among(&cluster.addresses());
                 let slow = if role == "leader" { leader } else { (leader + 1) % N };

@@ -37,7 +37,7 @@ fn large_values_cross_a_network_in_which_packets_overtake_each_other() {
     let ms = Duration::from_millis;
     let path = Path { delay: ms(5), jitter: ms(45), mtu: 1500, ..Path::CLEAR };
     let switch = network.connect(path).expect("a switch");
-    let trio = Trio::start_in(&network, [0, 1, 2].map(|host| switch.address(host)));
+    let trio = Trio::start_in(&network, [0, 1, 2].map(|host| switch.address(host)), "");
     let addresses = trio.addresses();
     let value = "v".repeat(100_000);
     let mut took = Vec::new();
@@ -61,7 +61,11 @@ fn a_snapshot_crosses_a_network_in_which_packets_overtake_each_other() {
     let ms = Duration::from_millis;
     let path = Path { delay: ms(5), jitter: ms(20), lost_permille: 5, mtu: 1500, ..Path::CLEAR };
     let switch = network.connect(path).expect("a switch");
-    let mut trio = Trio::start_in(&network, [0, 1, 2].map(|host| switch.address(host)));
+    let mut trio = Trio::start_in(
+        &network,
+        [0, 1, 2].map(|host| switch.address(host)),
+        "--checkpoint-after 256k",
+    );
     let addresses = trio.addresses();
     let away = (leader_among(&addresses) + 1) % SERVERS;
     trio.kill9(&[away]);
@@ -83,7 +87,7 @@ fn a_snapshot_crosses_a_network_in_which_packets_overtake_each_other() {
 #[test]
 fn writes_go_on_when_a_path_begins_to_drop_only_datagrams() {
     let Some(network) = Network::create_or_skip(SERVERS, "a path that filters") else { return };
-    let trio = Trio::start_in(&network, [0, 1, 2].map(|host| network.places()[host].ip));
+    let trio = Trio::start_in(&network, [0, 1, 2].map(|host| network.places()[host].ip), "");
     let mut client = Connection::open(trio.addresses()[leader_among(&trio.addresses())]).unwrap();
     let term = |client: &mut Connection| client.stats().unwrap().remove("raft_term");
     for number in 0..200 {
@@ -146,7 +150,7 @@ fn clients_of_a_leader_that_is_cut_off_find_the_next_one() {
         return;
     };
     let ips = [0, 1, 2].map(|place| network.places()[place].ip);
-    let trio = Trio::start_in(&network, ips);
+    let trio = Trio::start_in(&network, ips, "");
     let addresses = trio.addresses();
     let mut cuts = 0;
     let mut moves = 0;

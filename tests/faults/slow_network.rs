@@ -25,7 +25,7 @@ fn stat(server: SocketAddr, name: &str) -> Result<String, String> {
 fn a_leader_with_a_slow_network_hands_over_and_is_named() {
     let Some(network) = Network::create_or_skip(SERVERS, "a slow network") else { return };
     let switch = network.connect(CLEAR).expect("a switch");
-    let trio = Trio::start_in(&network, [0, 1, 2].map(|host| switch.address(host)));
+    let trio = Trio::start_in(&network, [0, 1, 2].map(|host| switch.address(host)), "");
     let servers = trio.addresses();
     let slow = leader_among(&servers);
     let pulse = Pulse::start(vec![servers[(slow + 1) % SERVERS]]);

@@ -75,13 +75,13 @@ impl<const N: usize> Fixed<N> {
 
     /// Each in its place of a network; `peers` are the addresses at which they are for
     /// each other.
-    pub fn start_in(network: &Network, peers: [Ipv4Addr; N]) -> Self {
+    pub fn start_in(network: &Network, peers: [Ipv4Addr; N], options: &'static str) -> Self {
         let site = |number: usize| {
             let Place { ip, prefix } = network.places()[number].clone();
             let peer = SocketAddr::from((peers[number], free_port()));
             (prefix, SocketAddr::from((ip, free_port())), peer)
         };
-        Self::start_at(std::array::from_fn(site), TempDir::new().unwrap(), None, None, "")
+        Self::start_at(std::array::from_fn(site), TempDir::new().unwrap(), None, None, options)
     }
 
     /// `sites`: what stands before their commands, addresses for clients and peers.
