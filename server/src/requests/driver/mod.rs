@@ -174,7 +174,7 @@ impl Driver {
     }
 
     /// Makes smaller transactions long.
-    pub fn set_thresholds(&mut self, thresholds: super::Thresholds) {
+    pub fn set_thresholds(&mut self, thresholds: super::transactions::Thresholds) {
         self.executor.thresholds = thresholds;
     }
 
