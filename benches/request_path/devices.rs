@@ -95,7 +95,7 @@ impl Peers for Memory {
     fn set_members(&mut self, _: &Driver) -> Vec<NodeId> {
         Vec::new()
     }
-    fn mind_links(&mut self, _: &Driver) {}
+    fn prune_links(&mut self, _: &Driver) {}
     fn set_whereabouts(&mut self, _: &[(ServerId, SocketAddr)]) {}
     fn watch(&mut self, _: Option<Leader>) {}
 }
