@@ -9,7 +9,7 @@ use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use simulator::mutants::{self, Mutant, Workshop};
 use simulator::{
-    BUGS, Bug, CATCH_WITHIN, Counts, FaultSet, Hunt, JobCounts, Options, Report, Slow, Tally,
+    BUGS, Bug, CATCH_WITHIN, Counts, FaultSet, Hunt, JobCounts, Options, Report, SLOW, Slow, Tally,
     WatchCounts,
 };
 
@@ -68,6 +68,9 @@ struct Arguments {
     /// leader-network or leader-loss, or the same of a follower
     #[arg(long, value_name = "WHAT")]
     slow: Option<Slow>,
+    /// Play each kind of `--slow`, with three servers and with five
+    #[arg(long, conflicts_with_all = ["slow", "servers", "seed"])]
+    all_slow: bool,
     /// Play without faults and clients
     #[arg(long)]
     idle: bool,
@@ -129,6 +132,8 @@ fn simulate(arguments: &Arguments) -> Result<bool, String> {
     };
     if arguments.trace {
         return Ok(print_trace(options));
+    } else if arguments.all_slow {
+        return Ok(play_all_slow(options) != is_planted);
     }
     let single = arguments.seed.is_some() && !is_planted;
     let runs = match (arguments.runs, arguments.minutes) {
@@ -146,6 +151,21 @@ fn simulate(arguments: &Arguments) -> Result<bool, String> {
     }
     // A planted bug must be found.
     Ok(is_clean != is_planted)
+}
+
+/// Returns whether all runs had clients at work, and broke no rule.
+fn play_all_slow(options: Options) -> bool {
+    let mut is_clean = true;
+    for slow in SLOW {
+        for (servers, seed) in [(3, 1), (5, 3)] {
+            let options = Options { slow: Some(slow), servers: Some(servers), seed, ..options };
+            let Report { requests, violation, .. } = simulator::on_a_runner(options);
+            is_clean &= requests > 1_000 && violation.is_none();
+            let result = violation.map_or(format!("{requests} requests"), |it| it.to_string());
+            println!("--slow {} --servers {servers} --seed {seed}: {result}", slow.name());
+        }
+    }
+    is_clean
 }
 
 fn print_trace(options: Options) -> bool {

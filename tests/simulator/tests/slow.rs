@@ -1,23 +1,13 @@
 //! Servers that are slow, but alive: see `src/slow.rs`.
 
-use simulator::{Bug, Options, SLOW, Slow, on_a_runner};
+use simulator::{Bug, Options, Slow, on_a_runner};
 
+/// The gate plays all kinds, with `--all-slow`.
 #[test]
-fn slow_servers_cost_clients_nothing() {
-    let mut broken = Vec::new();
-    for slow in SLOW {
-        for (servers, seed) in [(3, 1), (5, 3)] {
-            let options =
-                Options { slow: Some(slow), servers: Some(servers), ..Options::of_seed(seed) };
-            let report = on_a_runner(options);
-            assert!(report.requests > 1_000, "{report:?}");
-            if let Some(violation) = report.violation {
-                let again = format!("--slow {} --servers {servers} --seed {seed}", slow.name());
-                broken.push(format!("cargo simulate {again}: {violation}"));
-            }
-        }
-    }
-    assert_eq!(broken, Vec::<String>::new());
+fn a_leader_with_a_slow_disk_costs_clients_nothing() {
+    let slow = Some("leader-disk".parse().unwrap());
+    let report = on_a_runner(Options { slow, servers: Some(3), ..Options::of_seed(1) });
+    assert!(report.requests > 1_000 && report.violation.is_none(), "{report:?}");
 }
 
 #[test]
