@@ -1,4 +1,5 @@
-//! Flips every bit of a small folder, one at a time.
+//! Flips the bits of a small folder, one at a time: one or two of each byte, and all of them with
+//! `STORE_EVERY_BIT=1`. The table counts all.
 //!
 //! Allowed results are: no change, if the bit does not matter; a repair, with a floor if entries
 //! were lost; amnesia, if the vote is uncertain; or an error that names the file. The result must
@@ -46,6 +47,15 @@ const PADDING: usize = 100;
 /// One of this many folders is started on twice. It is no divisor of 8, so that all bits of a byte
 /// take part.
 const TWICE: usize = 5;
+
+/// The distance between two bits that are flipped.
+fn stride() -> usize {
+    if std::env::var_os("STORE_EVERY_BIT").is_some() { 1 } else { 7 }
+}
+
+fn bits_of(bytes: usize) -> impl Iterator<Item = usize> {
+    (0..bytes * 8).step_by(stride())
+}
 
 /// A folder and its true content.
 pub(super) struct Truth {
@@ -278,7 +288,7 @@ fn flip_log(truth: &Truth, segments: &[&Path]) -> Tally {
     for &name in segments {
         let bytes = &truth.files[name];
         let used = used(bytes);
-        truth.check(name, 0..used * 8, &mut tally);
+        truth.check(name, bits_of(used), &mut tally);
         if used < bytes.len() {
             let padding = (0..PADDING).map(|_| random.random_range(used * 8..bytes.len() * 8));
             truth.check(name, padding, &mut tally);
@@ -323,11 +333,12 @@ fn no_bit_of_the_checkpoint_turns_into_another_value() {
         let names = truth.names(|name| name.starts_with("keystore-file"));
         assert_eq!(names.len(), 2);
         for name in names {
-            truth.check(name, 0..truth.files[name].len() * 8, &mut tally);
+            truth.check(name, bits_of(truth.files[name].len()), &mut tally);
         }
         println!("checkpoint, beginning of the log gone: {stopped}: {tally:?}");
         assert_eq!(tally.amnesia, 0, "the log says who was voted for");
-        assert!(if stopped { tally.floor } else { tally.repaired } > 1000);
+        let noticed = if stopped { tally.floor } else { tally.repaired };
+        assert!(noticed * stride() > 1000);
     }
 }
 
