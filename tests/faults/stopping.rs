@@ -108,12 +108,13 @@ fn each_step_of_a_start_can_be_the_last() {
     // A pipe without a writer behaves like a disk that never answers.
     let _ = std::fs::remove_file(&keystore);
     assert!(Command::new("mkfifo").arg(&keystore).status().unwrap().success());
-    let reads = joins();
+    let mut reads = joins();
     eventually("it has its folder", PATIENCE, || match common::os::folder_lock::holder(&dir) {
         Some(pid) if pid == reads.pid() => Ok(()),
         other => Err(format!("{other:?}")),
     });
-    ends(reads, "it reads its disk");
+    // Once it reads, only the timer can end it.
+    assert!(reads.terminate().success(), "{}", reads.log_text());
 
     let leader = cluster.wait_for_leader(PATIENCE);
     cluster.stop(&leader);
