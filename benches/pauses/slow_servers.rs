@@ -29,7 +29,7 @@ pub(crate) fn measure() {
 
 /// One server stands still for this `pause` again and again, or else its syncs are slow.
 fn trial(servers: usize, is_follower: bool, pause: Option<Duration>) -> onset::Figures {
-    let errors = Errors::new();
+    let errors = Errors::build();
     let mut cluster = TestCluster::empty(servers);
     cluster.start_lb();
     for number in 1..=servers {

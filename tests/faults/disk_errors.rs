@@ -253,7 +253,7 @@ fn wait_status(cluster: &Background, what: &str, says: bool) {
 
 #[test]
 fn a_new_server_that_cannot_start_says_why_and_ends() {
-    let (cluster, errors) = (Background::new(), Errors::new());
+    let (cluster, errors) = (Background::new(), Errors::build());
     let calls = [Call::Write];
     errors.fail(&Fault { calls: &calls, errno: ENOSPC, times: None, path: "/srv-1/identity" });
     up(&cluster, &errors)
@@ -265,7 +265,7 @@ fn a_new_server_that_cannot_start_says_why_and_ends() {
 
 #[test]
 fn one_that_has_served_says_what_it_waits_for_and_comes() {
-    let (cluster, errors) = (Background::new(), Errors::new());
+    let (cluster, errors) = (Background::new(), Errors::build());
     up(&cluster, &errors).expect(0);
     cluster.store("down").expect(0);
     let calls = [Call::Write];
@@ -282,7 +282,7 @@ fn one_that_has_served_says_what_it_waits_for_and_comes() {
 
 #[test]
 fn a_background_server_begins_again_until_it_is_stopped() {
-    let (cluster, errors) = (Background::new(), Errors::new());
+    let (cluster, errors) = (Background::new(), Errors::build());
     up(&cluster, &errors).expect(0);
     let folder = cluster.home().join("srv-1");
     let pid = common::os::folder_lock::holder(&folder);
@@ -316,7 +316,7 @@ fn a_background_server_begins_again_until_it_is_stopped() {
 
 #[test]
 fn one_that_is_removed_while_it_waits_to_restart_stays_out() {
-    let (cluster, errors) = (Background::new(), Errors::new());
+    let (cluster, errors) = (Background::new(), Errors::build());
     up(&cluster, &errors).expect(0);
     let folder = cluster.home().join("srv-1");
     let mut workload = Workload::start(&[cluster.lb]);

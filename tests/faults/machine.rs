@@ -144,7 +144,7 @@ fn logs_that_take_nothing_keep_no_cluster_from_electing() {
 #[test]
 fn a_log_that_takes_nothing_keeps_no_panic_from_its_restart() {
     let (reader, writer) = full_pipe();
-    let (mut single, errors) = (Single::new(), Errors::new());
+    let (mut single, errors) = (Single::new(), Errors::build());
     let mut command = single.command();
     let words = errors.prefix();
     command.stderr(writer).envs(words.iter().filter_map(|word| word.split_once('=')));

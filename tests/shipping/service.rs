@@ -134,7 +134,7 @@ fn wait_for_ready(address: SocketAddr, status: u16, text: &str) {
 #[test]
 fn a_server_is_ready_when_it_has_caught_up_and_can_write() {
     let mut cluster = TestCluster::start_with(3, "--dead-after 10m");
-    let (errors, supervisor) = (Errors::new(), Supervisor::new());
+    let (errors, supervisor) = (Errors::build(), Supervisor::new());
     let stat = |cluster: &TestCluster, server: &str, name: &str| -> u64 {
         cluster.connect(server).stats().unwrap()[name].parse().unwrap()
     };
@@ -196,7 +196,7 @@ fn a_server_that_starts_on_a_full_disk_is_not_ready() {
 #[test]
 fn a_restart_loop_fails_a_start_but_goes_on_after_it() {
     let mut cluster = TestCluster::start(1);
-    let (errors, mut supervisor) = (Errors::new(), Supervisor::new());
+    let (errors, mut supervisor) = (Errors::build(), Supervisor::new());
     cluster.stop("srv-1");
     errors.fail(&Fault { calls: &[Call::Sync], errno: EIO, times: None, path: "/srv-1/" });
     supervisor.prefix.extend(errors.prefix());

@@ -90,14 +90,14 @@ fn a_leader_that_stops_is_replaced_before_any_timeout() {
 #[test]
 fn a_transfer_ends_before_any_timeout() {
     assert_outages_below(ELECTION_TIMEOUT, BOTH, |world, leader| {
-        world.give(leader, Input::Transfer)
+        world.give(leader, Input::Transfer);
     });
 }
 
 #[test]
 fn a_frozen_leader_costs_less_than_a_second() {
     assert_outages_below(1_000 * MS, &[Route::LoadBalancer], |world, leader| {
-        world.pause(leader, LENGTH)
+        world.pause(leader, LENGTH);
     });
 }
 

@@ -51,7 +51,7 @@ pub struct Errors {
 }
 
 impl Errors {
-    pub fn new() -> Errors {
+    pub fn build() -> Errors {
         let dir = TempDir::new().unwrap();
         let path = dir.path().join("control");
         let control = File::options().read(true).write(true).create_new(true).open(path).unwrap();

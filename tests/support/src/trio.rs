@@ -57,7 +57,7 @@ impl<const N: usize> Fixed<N> {
 
     /// All of them under a library that makes calls of the file system fail.
     pub fn start_with_errors(options: &'static str) -> Self {
-        Self::start_on(TempDir::new().unwrap(), None, Some(Errors::new()), options)
+        Self::start_on(TempDir::new().unwrap(), None, Some(Errors::build()), options)
     }
 
     fn start_on(

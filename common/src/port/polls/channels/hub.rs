@@ -127,7 +127,7 @@ impl Hub {
             Outcome::Replied(_) | Outcome::Refused(Refusal::NotUpgraded)
                 if self.cursor.is_none() =>
             {
-                self.fail(Dismissal::NotUpgraded)
+                self.fail(Dismissal::NotUpgraded);
             }
             // The poller repeats it.
             Outcome::Answered(_) | Outcome::Replied(_) | Outcome::Refused(_) => {}

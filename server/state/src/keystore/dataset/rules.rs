@@ -154,7 +154,8 @@ pub(crate) trait WriteTarget {
                 self.store(Some(EventKind::Set), hash, head, NewValue::Whole(&value));
             }
             Edit::Hold => {
-                of.held.push(self.last_stored(at).and_then(Item::tree).cloned().unwrap_or_default())
+                of.held
+                    .push(self.last_stored(at).and_then(Item::tree).cloned().unwrap_or_default());
             }
             Edit::Splice(spliced) => self.splice(at, &spliced, of),
             Edit::Configure(value) => self.set_by_client(key, value),
