@@ -108,9 +108,7 @@ fn the_table_is_bounded() {
 
 /// A table with these limits for sessions and outcomes.
 fn table(sessions: usize, replies: usize) -> Sessions {
-    let mut table = Sessions::default();
-    table.limits = Limits { sessions, replies, ..Limits::default() };
-    table
+    Sessions { limits: Limits { sessions, replies, ..Limits::default() }, ..Sessions::default() }
 }
 
 /// The ids of the sessions in a table.

@@ -45,7 +45,7 @@ fn a_miss_has_the_same_reason_before_and_after_the_sweep() {
         set(&mut keystore, key.as_bytes(), b"v");
     }
     for key in [&b"expired"[..], b"replaced"] {
-        let at = HashedKey { db: 0, key: key, hash: keystore.hash(key) };
+        let at = HashedKey { db: 0, key, hash: keystore.hash(key) };
         keystore.data.mark(at, 1000, None);
     }
     assert!(keystore.look(b"expired", true).is_ok());
