@@ -16,6 +16,7 @@ use crate::port::access::{
 };
 use crate::port::introspection::Counters;
 use crate::port::polls::channels::Channels;
+use crate::port::polls::channels::pending::PendingSubscriptions;
 
 /// The initial size of buffers.
 pub(super) const INITIAL_BYTES: usize = 4 * 1024;
@@ -109,6 +110,8 @@ pub struct PortConfig {
     pub counters: Arc<Counters>,
     /// The hub of its subscribers.
     pub channels: Channels,
+    /// The subscriptions that have not taken effect yet.
+    pub pending_subscriptions: Arc<PendingSubscriptions>,
     /// At a shutdown, each connection goes on until it is idle, or moves to the next process. The
     /// service must work for [`DRAIN_WITHIN`] more.
     pub drains: bool,
@@ -150,6 +153,7 @@ impl PortConfig {
             max_pipeline_bytes: MAX_PIPELINE_BYTES,
             counters: Arc::default(),
             channels: Channels::default(),
+            pending_subscriptions: Arc::default(),
             drains: false,
         }
     }

@@ -1,5 +1,6 @@
 //! What a protocol must provide.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -89,6 +90,12 @@ pub trait Codec: Send + Sync + 'static {
     #[inline]
     fn take_change(&mut self) -> Option<Change> {
         None
+    }
+
+    /// The channels that the client subscribes to next: by the change that was not taken yet, and by
+    /// the commands with which its `undecoded` bytes begin.
+    fn next_channels(&self, _undecoded: BytesMut) -> BTreeSet<Bytes> {
+        BTreeSet::new()
     }
 
     /// Notes that the client has lost its subscriptions.

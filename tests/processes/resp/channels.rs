@@ -71,3 +71,18 @@ fn users_hear_only_their_prefix_and_are_never_idle() {
     assert!(shop.is_closed());
     admin.expect(&[("PING", "[pong, ]"), ("RESET", "+RESET")]);
 }
+
+#[test]
+fn a_publish_does_not_overtake_a_subscribe_that_its_node_has_read() {
+    let cluster = TestCluster::start(3);
+    for (number, node) in cluster.nodes().repeat(5).into_iter().enumerate() {
+        let [mut listener, mut client] = [(); 2].map(|()| Redis::open(node).unwrap());
+        let channel = format!("result-{number}");
+        // The second change begins only when the first has taken effect.
+        listener.send(pipeline(&format!("PING; SUBSCRIBE a; PING; SUBSCRIBE {channel}"))).unwrap();
+        assert_eq!(listener.reply(), "+PONG");
+        assert_eq!(client.call(&["PUBLISH", &channel, "done"]), ":1");
+        let [.., message] = [(); 4].map(|()| listener.reply());
+        assert_eq!(message, format!("[message, {channel}, done]"));
+    }
+}

@@ -60,6 +60,15 @@ impl Inbox {
         }
     }
 
+    /// A copy of the first few kilobytes that are not decoded yet.
+    pub(super) fn peek(&self) -> BytesMut {
+        let mut copy = BytesMut::new();
+        for chunk in std::iter::once(&self.input).chain(self.backlog.front()) {
+            copy.extend_from_slice(&chunk[..chunk.len().min(INITIAL_BYTES - copy.len())]);
+        }
+        copy
+    }
+
     /// Moves the first chunk of the backlog to the input.
     pub(super) fn refill(&mut self) {
         let Some(chunk) = self.backlog.pop_front() else { return };

@@ -30,16 +30,18 @@ mod pipeline;
 mod slow_clients;
 mod subscribed;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use model::request::{Kind, Request};
 
 use crate::port::access::{ClientAddress, Gate, PasswordCheck, Review};
 use crate::port::config::PortConfig;
 use crate::port::polls::channels::Dismissal;
+use crate::port::polls::channels::pending::PendingSubscription;
 use crate::protocol::{Codec, Login, Protocol};
 use blocked::Blocked;
 use decoder::Decoder;
@@ -115,6 +117,10 @@ pub struct Connection<C: Codec> {
     outbox: Outbox,
     held: HeldBytes,
     subscribed: Option<Box<Subscribed>>,
+    /// The channels that this client is subscribing to.
+    subscribing: BTreeMap<Bytes, PendingSubscription>,
+    /// The port's newest pending subscription when the batch was decoded, or 0.
+    behind_subscription: u64,
     waker: Waker,
     /// The cluster's settings are known to admit this client.
     is_confirmed: bool,
@@ -174,6 +180,8 @@ impl<C: Codec> Connection<C> {
             held: HeldBytes::new(config.counters.clone()),
             config,
             subscribed: None,
+            subscribing: BTreeMap::new(),
+            behind_subscription: 0,
             waker: Waker::noop().clone(),
             is_confirmed: false,
             is_parked: false,
@@ -232,6 +240,7 @@ impl<C: Codec> Connection<C> {
     pub fn decode(&mut self) {
         self.decoder.decode(&mut self.inbox, &self.config);
         self.decoder.codec.show_changes();
+        self.behind_subscription = self.config.pending_subscriptions.newest();
     }
 
     /// What [`Step::Hash`] waits for. `None` if another connection has done it meanwhile.
@@ -247,8 +256,12 @@ impl<C: Codec> Connection<C> {
     /// Makes one transition while the service has no batch. `None` if another may follow.
     #[inline]
     fn advance(&mut self, now: Duration) -> Option<Step> {
-        if self.is_subscribed() {
+        if self.is_subscribed()
+            || self.decoder.codec.has_subscriptions()
+            || !self.subscribing.is_empty()
+        {
             self.take_mail(now);
+            self.update_pending_subscriptions();
         }
         if self.blocked.is_some() {
             return self.advance_waiter(now);
@@ -317,6 +330,9 @@ impl<C: Codec> Connection<C> {
     #[inline]
     fn offer_batch(&mut self, now: Duration) -> Option<Step> {
         if self.paused_until.is_some_and(|until| !self.is_due(now, until)) {
+            return Some(Step::Wait);
+        }
+        if self.behind_subscription != 0 && self.awaits_subscription(now) {
             return Some(Step::Wait);
         }
         let is_refused = self.pipeline.refuses_rest();

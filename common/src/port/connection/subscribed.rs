@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::limits::MAX_UNREAD_MESSAGE_BYTES;
+use model::request::Request;
 
 use super::{Connection, Ending, Step};
 use crate::port::config::KEEP_BYTES;
@@ -76,6 +77,41 @@ impl<C: Codec> Connection<C> {
         }
         self.is_parked = true;
         Some(Step::Wait)
+    }
+
+    /// Tells the port which channels this client is subscribing to.
+    #[inline(never)]
+    pub(super) fn update_pending_subscriptions(&mut self) {
+        // Nobody must wait for a client that does not get on.
+        let is_blocked = self.blocked.is_some() || self.watch().is_some();
+        if self.ending.is_some() || is_blocked || (self.outbox.is_blocked && !self.may_run()) {
+            return self.subscribing.clear();
+        }
+        let next = self.decoder.codec.next_channels(self.inbox.peek());
+        if !self.is_changing_subscriptions() {
+            self.subscribing.retain(|channel, _| next.contains(channel));
+        }
+        let pending = &self.config.pending_subscriptions;
+        for channel in next {
+            self.subscribing.entry(channel).or_insert_with_key(|it| pending.add(it.clone()));
+        }
+    }
+
+    /// Whether the batch names a channel that another client began to subscribe to earlier. It waits
+    /// for that at most as long as for a leader.
+    #[cold]
+    pub(super) fn awaits_subscription(&mut self, now: Duration) -> bool {
+        let pending = &self.config.pending_subscriptions;
+        let blocks = |word| pending.blocks(word, self.behind_subscription, &self.waker);
+        let mut transactions = self.decoder.requests.iter().filter_map(Request::transaction);
+        // A client that others may wait for does not wait itself.
+        let waits = self.subscribing.is_empty()
+            && transactions.any(|it| it.parts().commands().flatten().any(blocks))
+            && !self.is_due(now, self.read_at + self.config.answer_within);
+        if !waits {
+            self.behind_subscription = 0;
+        }
+        waits
     }
 
     /// Moves the mail to the output.

@@ -65,8 +65,12 @@ struct Driven {
 
 impl Driven {
     fn idle() -> Self {
+        Driven::at(PortConfig::default())
+    }
+
+    fn at(port: PortConfig) -> Self {
         let client = ClientAddress::Unix { uid: None, pid: None };
-        let connection = Connection::new(Protocol::Resp, client, PortConfig::default());
+        let connection = Connection::new(Protocol::Resp, client, port);
         Driven { connection, now: Duration::ZERO, executed: 0 }
     }
 
@@ -251,4 +255,33 @@ fn a_drain_closes_between_pipelines_and_after_all_replies() {
     assert_eq!(drain(&[0, 200, 400, 500].map(|at| (at, "INCR n\r\n"))), (vec![(500, 4)], 500));
     assert_eq!(drain(&[(0, "MULTI\r\n"), (900, "EXEC\r\n")]), (vec![(0, 1), (900, 1)], 900));
     assert_eq!(drain(&[(0, "INCR n\r\nINC")]), (vec![(2000, 1)], 2000));
+}
+
+#[test]
+fn only_requests_that_name_its_channel_wait_for_an_earlier_subscription() {
+    let port = PortConfig::default();
+    let client = |requests: &str| {
+        let mut client = Driven::at(port.clone());
+        client.send(requests);
+        client.poll();
+        client
+    };
+    let mut subscriber = client("SUBSCRIBE first\r\n");
+    assert_eq!(client("GET first\r\n").poll(), Step::Wait);
+    subscriber.answer(Duration::ZERO, 0..0);
+    // These wait undecoded behind the first change.
+    subscriber.send("UNSUBSCRIBE first\r\n*2\r\n$9\r\nSUBSCRIBE\r\n$4\r\nnext\r\n");
+    assert_eq!(subscriber.poll(), Step::Wait);
+    assert!(matches!(client("GET other\r\n").poll(), Step::Call(_)));
+
+    let mut waiting = ["PUBLISH first x\r\n", "GET next\r\n", "MGET other next\r\n"].map(client);
+    assert!(waiting.iter_mut().all(|it| it.poll() == Step::Wait));
+    waiting[0].now = waiting[0].connection.timeout().unwrap();
+    assert!(matches!(waiting[0].poll(), Step::Call(_)), "its time is up");
+
+    let later = client("SUBSCRIBE next\r\n");
+    drop(subscriber);
+    assert!(waiting.iter_mut().all(|it| matches!(it.poll(), Step::Call(_))));
+    drop(later);
+    assert_eq!(port.pending_subscriptions.newest(), 0);
 }

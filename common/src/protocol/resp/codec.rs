@@ -1,5 +1,6 @@
 //! RESP as a [`Codec`].
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -135,6 +136,10 @@ impl Codec for Resp {
     #[inline]
     fn take_change(&mut self) -> Option<Change> {
         self.state.take_change()
+    }
+
+    fn next_channels(&self, undecoded: BytesMut) -> BTreeSet<Bytes> {
+        self.state.next_channels(undecoded)
     }
 
     fn forget_subscriptions(&mut self) {

@@ -16,7 +16,7 @@ use model::transaction::{Reply, ReplyForm};
 
 use super::dispatch::State;
 use super::encode::put_number;
-use super::parse::Command;
+use super::parse::{Command, Limits, Parser, Step};
 use super::scan;
 use crate::protocol::{Change, Topic};
 
@@ -226,6 +226,29 @@ impl State {
         let change = own.change.take().map(|change| Change { is_resp3: own.is_resp3, ..change });
         self.subscriptions.take_if(|own| own.bytes == 0);
         change
+    }
+
+    /// See [`Codec::next_channels`](crate::protocol::Codec::next_channels).
+    pub(super) fn next_channels(&self, mut undecoded: BytesMut) -> BTreeSet<Bytes> {
+        let change = self.subscriptions.as_ref().and_then(|own| own.change.as_ref());
+        let topics = change.into_iter().flat_map(|change| &change.topics);
+        let added = topics.filter(|(topic, adds)| **adds && topic.kind != TopicKind::Pattern);
+        let mut channels = BTreeSet::from_iter(added.map(|(topic, _)| topic.name.clone()));
+        let limits = Limits::after_login(undecoded.len());
+        let mut parser = Parser::default();
+        while parser.next(limits, &mut undecoded) == Ok(Step::Command) {
+            let command = parser.command(&undecoded);
+            match check(command.words()).ok().and_then(|spec| spec.verb) {
+                Some(Verb::Unsubscribe(_) | Verb::Ping | Verb::Subscribe(TopicKind::Pattern)) => {}
+                Some(Verb::Subscribe(kind)) => {
+                    let allowed = self.subscribing((kind, true), command);
+                    channels.extend(allowed.into_iter().flat_map(|it| it.names));
+                }
+                _ => break,
+            }
+            parser.remove(&mut undecoded);
+        }
+        channels
     }
 
     fn prefix(&self) -> Bytes {

@@ -18,10 +18,12 @@
 //! | `hub` | the cursor, and the requests to the leader |
 //! | `subscribers` | who has subscribed to what, and what the cluster must be told |
 //! | `fan_out` | messages become mail |
+//! | `pending` | requests that must not overtake a subscription |
 //! | `runner` | the task that connects the hub with a service and a clock |
 
 mod fan_out;
 mod hub;
+pub(in crate::port) mod pending;
 pub(super) mod runner;
 mod subscribers;
 #[cfg(test)]
