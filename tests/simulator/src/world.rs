@@ -374,6 +374,7 @@ impl World {
         if let Some((_, length)) = self.pause_on_send.take_if(|(at, _)| *at == host && sends) {
             self.pause_mid_question(host, length);
         }
+        self.crash_within_series(host);
         self.send_frames(host, id);
         if !self.out.errands.is_empty() {
             for errand in std::mem::take(&mut self.out.errands) {
@@ -394,7 +395,7 @@ impl World {
         self.check_history(host);
         self.check_digest(host);
         self.check_work(host);
-        self.crash_within_series(host);
+        self.check_series(host);
         self.settle_with_lbs(host);
         if let Some(ending) = self.out.ended.take() {
             self.ended(host, &ending);

@@ -2,7 +2,8 @@
 //! a series with a part for each change. Faults then meet every stage of them.
 
 use model::transaction::Budget;
-use server::requests::Thresholds;
+use raft::{Body, Index};
+use server::requests::{Driver, Thresholds};
 use state::command::{Action, Command};
 
 use crate::event::Event;
@@ -26,22 +27,46 @@ impl Plan {
     }
 }
 
+/// What the entry at `index` does, if it is a command that is still in memory.
+fn action_at(driver: &Driver, index: Index) -> Option<Action<'_>> {
+    let Body::Command(payload) = &driver.node().entry(index)?.body else { return None };
+    Some(Command::decode(&payload.0).ok()?.action)
+}
+
 impl World {
-    /// May crash a leader that has proposed only some parts of a series. That lasts so briefly that
-    /// a crash at a random time rarely meets it.
+    /// May crash a leader that is sending a series, so that only some of this turn's frames leave.
+    /// A crash at a random time rarely meets that moment.
     pub(crate) fn crash_within_series(&mut self, host: usize) {
-        if self.healed || !self.allowed.has(Fault::CrashLeader) {
+        if self.healed || !self.allowed.has(Fault::CrashLeader) || self.out.frames.is_empty() {
             return;
         }
-        let node = self.hosts[host].driver().map(|driver| driver.node());
-        let newest = node.filter(|node| node.is_leader()).and_then(|node| node.newest_command());
-        if let Some(Ok(command)) = newest.map(|payload| Command::decode(&payload.0))
-            && matches!(command.action, Action::Part(part) if !part.is_last)
+        if let Some(driver) = self.hosts[host].driver()
+            && let node = driver.node()
+            && node.is_leader()
+            && node.commit() < node.last_index()
+            && matches!(action_at(driver, node.last_index()), Some(Action::Part(_)))
             && let mut rng = Rng::new(self.plan.seed ^ self.fingerprint, 67)
-            && rng.chance(100)
+            && rng.chance(150)
         {
+            let sent = 1 + rng.below(self.out.frames.len() as u64 / 2 + 1);
+            self.out.frames.truncate(sent as usize);
             let down = rng.around(self.plan.fault_length);
             self.queue.push(self.now, Event::Crash { host, down });
+        }
+    }
+
+    /// A keystore keeps only the parts of the series that its last command belongs to. Older ones
+    /// rarely show in the data, as a repeated transaction mostly has the same parts.
+    pub(crate) fn check_series(&mut self, host: usize) {
+        let Some(driver) = self.hosts[host].driver() else { return };
+        let kept = driver.keystore().kept_parts();
+        let applied = driver.keystore().applied();
+        if kept > 0
+            && let Some(action) = action_at(driver, applied)
+            && !matches!(action, Action::Part(part) if part.number as usize + 1 == kept)
+        {
+            let what = format!("h{host} keeps {kept} parts after entry {applied}");
+            self.fail("any other command drops an unfinished series", what);
         }
     }
 }

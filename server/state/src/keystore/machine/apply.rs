@@ -275,6 +275,12 @@ impl Keystore {
         finished.map_or(Applied::Unfinished, |it| self.end_effects(it.id, &it.reply))
     }
 
+    /// The number of parts that wait for the rest of their series.
+    #[cfg(feature = "simulation")]
+    pub fn kept_parts(&self) -> usize {
+        if self.is_half_applied() { 0 } else { self.series.parts.len() }
+    }
+
     /// Whether the last entry is [unfinished](Applied::Unfinished).
     #[inline]
     pub fn is_half_applied(&self) -> bool {
