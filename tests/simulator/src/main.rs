@@ -38,9 +38,9 @@ struct Arguments {
     /// Play seeds for this time
     #[arg(long)]
     minutes: Option<f64>,
-    /// Plant a bug, and stop at the first seed that finds it. With several, separated by commas, or
-    /// `all`: look for each from five first seeds, and print a table. With `none`: play the
-    /// build that has the bugs, with all of them switched off
+    /// Plant a bug, and stop at the first seed that finds it. With several, separated by commas: print
+    /// a table. With `all`: look for each from five first seeds. With `none`: play the build that has
+    /// the bugs, with all of them switched off
     #[arg(long, value_name = "NAME")]
     bug: Option<String>,
     /// List the bugs that can be planted
@@ -111,7 +111,7 @@ fn simulate(arguments: &Arguments) -> Result<bool, String> {
         workshop()?.check()?;
         return Ok(true);
     } else if arguments.mutated == Some(Mutated::Row) {
-        return Ok(print_row(name, bug, arguments.jobs));
+        return Ok(print_row(name, bug, arguments.seed, arguments.jobs));
     } else if name == "all" || name.contains(',') {
         return print_table(name, arguments.jobs);
     } else if !name.is_empty() && bug.is_none() && arguments.mutated.is_none() {
@@ -350,29 +350,37 @@ fn run_mutant(
 fn print_table(names: &str, jobs: usize) -> Result<bool, String> {
     let mutants = Mutant::all(&mutants::root())?;
     let mutants = mutants.iter().map(|mutant| &*mutant.name);
+    let seed = (names != "all").then_some(FIRST_SEEDS[0]);
     let names: Vec<_> = match names {
         "all" => BUGS.iter().map(|(name, ..)| *name).chain(mutants).collect(),
         names => names.split(',').collect(),
     };
-    println!("| bug | median seeds | seeds from {FIRST_SEEDS:?} | found as |");
+    println!("| bug | median seeds | seeds from {:?} | found as |", first_seeds(seed));
     println!("| --- | --- | --- | --- |");
     let mut workshop = workshop()?;
     let mut all = true;
     for name in names {
         all &= match Bug::named(name) {
-            Some(bug) => print_row(name, Some(bug), jobs),
+            Some(bug) => print_row(name, Some(bug), seed, jobs),
             None => {
                 let arguments = ["--bug", name, "--mutated=row", "--jobs", &jobs.to_string()];
-                run_mutant(&mut workshop, name, arguments.map(OsString::from).into_iter())?
+                let seed = seed.map(|seed| OsString::from(format!("--seed={seed}")));
+                let arguments = arguments.map(OsString::from).into_iter().chain(seed);
+                run_mutant(&mut workshop, name, arguments)?
             }
         };
     }
     Ok(all)
 }
 
+/// This seed, or else all usual ones.
+fn first_seeds(seed: Option<u64>) -> Vec<u64> {
+    seed.map_or_else(|| FIRST_SEEDS.to_vec(), |seed| vec![seed])
+}
+
 /// Prints a row of the table. Returns whether the bug was found from each first seed.
-fn print_row(name: &str, bug: Option<Bug>, jobs: usize) -> bool {
-    let catch = simulator::catch(bug, &FIRST_SEEDS, jobs);
+fn print_row(name: &str, bug: Option<Bug>, seed: Option<u64>, jobs: usize) -> bool {
+    let catch = simulator::catch(bug, &first_seeds(seed), jobs);
     let count = |found: &Option<(u64, _, _)>| match found {
         Some((count, ..)) => count.to_string(),
         None => "-".to_owned(),
