@@ -9,6 +9,7 @@ mod users;
 
 use std::io;
 use std::net::SocketAddr;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use redis_writer::RedisWriter;
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
 use support::ports::free_port;
-use support::process::run;
+use support::process::finish;
 use support::releases::{ROLLING, Release};
 use support::resp::Redis;
 use support::{Stop, eventually, look_in_log, wait_for_log};
@@ -36,7 +37,7 @@ fn the_releases_build() {
     for (release, version) in ROLLING.into_iter().zip(["0.1.0", "0.1.0", "0.4.0"]) {
         let Some(old) = release.programs() else { return };
         for program in [old.store, old.client] {
-            run(&program, &std::env::temp_dir(), &["--version"]).expect(0).says(version);
+            finish(Command::new(program).arg("--version")).expect(0).says(version);
         }
     }
 }
