@@ -119,6 +119,14 @@ impl Release {
             cargo.args(["--workspace", "--test", "tidy"]);
             cargo.arg("--features=store/s3,store/otlp");
         }
+        // Cargo has set these for the test. The build script of `ring` watches them, so the next
+        // build of the tests would compile it again, and all that depends on it.
+        for (name, _) in std::env::vars_os() {
+            let begins_with = |prefix| name.to_string_lossy().starts_with(prefix);
+            if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"].into_iter().any(begins_with) {
+                cargo.env_remove(name);
+            }
+        }
         let shared = crate::scratch().parent().unwrap();
         cargo.env("CARGO_BUILD_BUILD_DIR", shared).env("CARGO_TARGET_DIR", dir);
         cargo.env("RUSTC_WORKSPACE_WRAPPER", wrapper).env("CARGO_INCREMENTAL", "0");
