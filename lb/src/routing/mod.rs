@@ -222,6 +222,11 @@ impl<W: Wire> Router<W> {
                 true => self.unpark(now),
                 false => self.leave(over),
             }
+            if let Some(why) = reply.refusal_of_all_writes() {
+                for job in self.parked.take_if(|job| job.is_write() && !job.attempt.is_exposed()) {
+                    self.give_up(job, why);
+                }
+            }
             return;
         }
         let Some(mut job) = self.sent.take(over, number) else { return };

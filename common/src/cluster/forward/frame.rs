@@ -33,6 +33,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use model::operation::{OpenSession, Operation};
 use model::request::{Confirm, Left, Request, WriteIds};
+use model::response::refusal::Refusal;
 use model::version::OLDEST;
 
 use super::requests::encode_requests;
@@ -103,6 +104,14 @@ impl ForwardReply {
     /// Whether the reply says that a session was opened.
     pub fn is_ok(&self) -> bool {
         matches!(self, ForwardReply::Done(replies) if result_of_write(replies).is_ok())
+    }
+
+    /// Why no session was opened, if the leader refuses all writes for that reason. It is also the
+    /// answer to the writes that wait for the session.
+    pub fn refusal_of_all_writes(&self) -> Option<Refusal> {
+        let ForwardReply::Done(replies) = self else { return None };
+        let why = result_of_write(replies).err()?;
+        matches!(why, Refusal::DiskFull | Refusal::NotLogged).then_some(why)
     }
 }
 

@@ -44,13 +44,18 @@ impl<J: Pending> ParkingLot<J> {
 
     /// Removes the batches that have reached their deadline.
     pub fn take_overdue(&mut self, now: Duration) -> VecDeque<J> {
-        if self.waiting.iter().all(|job| job.deadline() > now) {
+        self.take_if(|job| job.deadline() <= now)
+    }
+
+    /// Removes the matching batches.
+    pub fn take_if(&mut self, matches: impl Fn(&J) -> bool) -> VecDeque<J> {
+        if !self.waiting.iter().any(&matches) {
             return VecDeque::new();
         }
-        let (overdue, others) = self.take_all().into_iter().partition(|job| job.deadline() <= now);
+        let (taken, others) = self.take_all().into_iter().partition(matches);
         self.waiting = others;
         self.bytes = self.held_bytes();
-        overdue
+        taken
     }
 
     /// All batches. Their sizes must not change.

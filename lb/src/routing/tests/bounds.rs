@@ -61,3 +61,13 @@ fn writes_wait_while_too_many_are_unanswered() {
     world.pass(Duration::from_millis(50));
     assert_eq!(world.router.waiting().1, 0);
 }
+
+#[test]
+fn writes_without_a_session_learn_that_the_disk_is_full() {
+    const FULL: &str = "SERVER_ERROR disk full, not executed\r\n";
+    let mut world = World::new(Policy::Leader);
+    world.now += model::limits::SESSION_RENEWED_AFTER;
+    let client = world.ask("incr n 1\r\n");
+    world.open(0, done(FULL));
+    assert_eq!(client.answer().as_deref(), Some(FULL));
+}

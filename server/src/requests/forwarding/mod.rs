@@ -148,6 +148,11 @@ impl Forwarding {
             self.session.opened(now.mono(), reply.is_ok());
             // A refused session is not requested again at once.
             self.unpark |= reply.is_ok();
+            if let Some(why) = reply.refusal_of_all_writes() {
+                let writes =
+                    self.parked.take_if(|job| job.has_writes() && !job.attempt.is_exposed());
+                writes.into_iter().for_each(|job| job.give_up(why));
+            }
             return;
         }
         let Some(mut job) = self.sent.take(from, number) else { return };

@@ -132,3 +132,12 @@ fn a_read_waits_for_a_stuck_write_that_gives_the_item_more_time() {
     }
     read.expect(&hit("k", "x"));
 }
+
+#[test]
+fn a_follower_without_a_session_names_the_full_disk_of_its_leader() {
+    let mut cluster = Cluster::led(3);
+    cluster.driver(1).local.obstacles.trouble = Some(Trouble::DiskFull);
+    cluster.play(2, &set("a", "1")).is("SERVER_ERROR disk full, not executed");
+    cluster.driver(1).local.obstacles.trouble = None;
+    cluster.play(2, &set("a", "1")).is("STORED");
+}
