@@ -49,6 +49,9 @@ pub const TWO_PASSWORDS: u32 = 4;
 /// The first version in which a forwarded transaction has its origin as a number, not as a bit.
 pub const NUMBERED_ORIGIN: u32 = 5;
 
+/// The first version in which a follower tells its leader that it cannot write its log.
+pub const LOG_TROUBLE: u32 = 5;
+
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Versions {

@@ -438,7 +438,7 @@ impl Replica {
         }
         devices.prune_links(driver);
         files.note_commit(driver, devices);
-        files.write_errors.hand_over_if_stuck(now, driver);
+        files.write_errors.tick(now, driver, devices);
         self.health.tick(now, driver, &files.log, reporter, devices);
         self.settings().tick(now, devices);
         let Replica { config, driver, files, in_force, reporter, shutdown, .. } = self;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use model::settings::{ClusterSettings, Options};
 use serde::{Deserialize, Serialize};
 
-use super::{Backups, ToLb, ToServer};
+use super::{Backups, ToLb, ToServer, Trouble};
 
 /// Messages between servers on the same lane: settings, backups, pings, the time, and the orders of load
 /// balancers that cannot reach the leader themselves. A follower relays these to the leader. No
@@ -43,6 +43,11 @@ pub enum ToPeer {
     Backups(Backups),
     /// From the leader: write a scheduled backup now.
     BackUp,
+    /// For the leader, since version 5. It is repeated while the sender cannot write its log.
+    LogTrouble {
+        /// Why it cannot. `None` once it can again.
+        trouble: Option<Trouble>,
+    },
     /// Measures the network. The receiver answers with a [`ToPeer::Pong`].
     Ping {
         /// The sender's time in microseconds, for the pong.

@@ -207,6 +207,7 @@ impl Replica {
             }
             ToPeer::Backups(backups) => self.backups.told_of_backups(now, from, backups),
             ToPeer::BackUp => self.backups.begin_backup(&mut self.driver, &self.shutdown, devices),
+            ToPeer::LogTrouble { trouble } => self.files.write_errors.reported(now, from, trouble),
             ToPeer::Ping { sent_us, to_majority } => {
                 self.health.pinged(now, from, sent_us, to_majority, &self.driver, devices);
             }

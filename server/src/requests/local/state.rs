@@ -32,7 +32,7 @@ pub struct LocalState {
     pub(in crate::requests) write_lock: Option<WriteLock>,
     pub(in crate::requests) integrity: Integrity,
     pub(in crate::requests) clock: Clock,
-    pub(in crate::requests) versions: Versions,
+    pub(crate) versions: Versions,
     pub(crate) obstacles: Obstacles,
     pub(crate) progress: Progress,
     pub(in crate::requests) telemetry: Telemetry,

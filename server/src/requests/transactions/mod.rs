@@ -222,7 +222,7 @@ fn facts(local: &LocalState) -> Facts {
         evictions: counts.of(Counted::Evictions),
         expirations: keystore.expired(),
         mean_deadlines_ms: std::array::from_fn(|db| keystore.mean_deadline_ms(db)),
-        is_log_failing: obstacles.to_writes().is_some(),
+        is_log_failing: obstacles.to_commits().is_some(),
         is_checkpoint_failing: obstacles.trouble == Some(Trouble::NoCheckpoint),
         is_checkpointing: process.counters.is_checkpointing(),
         log_bytes: process.counters.log_bytes(),

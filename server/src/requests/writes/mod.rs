@@ -47,7 +47,7 @@ impl Writes {
         }
         job.split_by_reply_size(&local.keystore);
         claim_stale(local, &mut job);
-        if let Some(why) = local.obstacles.to_writes() {
+        if let Some(why) = local.obstacles.to_commits() {
             if job.attempt.is_exposed() {
                 return Err(Step::Retry(job));
             }

@@ -73,6 +73,24 @@ fn without_room_anywhere_writes_are_refused_and_reads_go_on() {
 }
 
 #[test]
+fn a_leader_with_room_refuses_writes_while_no_follower_has_any() {
+    let (trio, disks) = trio();
+    let leader = trio.leader();
+    let mut client = trio.connect(leader);
+    assert_eq!(client.set("key", "value"), "STORED");
+    let full = Vec::from_iter(others(leader).into_iter().map(|id| &disks[id as usize - 1]));
+    for disk in &full {
+        disk.quota(Some(disk.used()));
+    }
+    eventually("writes are refused", || client.set("large", &large(1)) == FULL);
+    assert_eq!(client.get("key"), "value");
+    full[0].quota(None);
+    eventually("one follower is enough", || client.set("key", "new") == "STORED");
+    full[1].quota(None);
+    trio.wait_until_level();
+}
+
+#[test]
 fn on_read_only_disks_writes_are_refused_and_reads_go_on() {
     let (trio, disks) = trio();
     let leader = trio.leader();

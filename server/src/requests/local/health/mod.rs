@@ -3,7 +3,7 @@
 //! | obstacle | refused |
 //! | --- | --- |
 //! | it stops, or its data differ from those of the others | everything |
-//! | its log cannot be written | writes, if it leads |
+//! | its log cannot be written, or those of too many followers | writes, if it leads |
 //! | it is cut off from the others | what would wait for a leader: see `cut_off.rs` |
 
 mod cut_off;
@@ -19,6 +19,8 @@ use cut_off::CutOff;
 pub(crate) struct Obstacles {
     pub(crate) stopping: bool,
     pub(crate) trouble: Option<Trouble>,
+    /// Why no majority can write its log, although this leader may.
+    pub(crate) of_followers: Option<Trouble>,
     pub(crate) cut_off: CutOff,
 }
 
@@ -34,20 +36,31 @@ impl Obstacles {
     /// The reply to writes while the log cannot be written. A write that is proposed now might wait
     /// there until its deadline.
     pub(crate) fn to_writes(&self) -> Option<Refusal> {
-        match self.trouble? {
-            Trouble::DiskFull | Trouble::OverQuota => Some(Refusal::DiskFull),
-            Trouble::ReadOnly
-            | Trouble::TooManyFiles
-            | Trouble::NoMemory
-            | Trouble::NoPermission
-            | Trouble::DiskFails => Some(Refusal::NotLogged),
-            Trouble::DataDiffer
-            | Trouble::NoCheckpoint
-            | Trouble::Repairing
-            | Trouble::SlowDisk
-            | Trouble::SlowCpu
-            | Trouble::SlowNetwork => None,
-        }
+        refusal_for(self.trouble?)
+    }
+
+    /// The reply to the writes of clients while this leader's log, or those of too many followers,
+    /// cannot be written.
+    #[inline]
+    pub(crate) fn to_commits(&self) -> Option<Refusal> {
+        self.to_writes().or_else(|| refusal_for(self.of_followers?))
+    }
+}
+
+fn refusal_for(trouble: Trouble) -> Option<Refusal> {
+    match trouble {
+        Trouble::DiskFull | Trouble::OverQuota => Some(Refusal::DiskFull),
+        Trouble::ReadOnly
+        | Trouble::TooManyFiles
+        | Trouble::NoMemory
+        | Trouble::NoPermission
+        | Trouble::DiskFails => Some(Refusal::NotLogged),
+        Trouble::DataDiffer
+        | Trouble::NoCheckpoint
+        | Trouble::Repairing
+        | Trouble::SlowDisk
+        | Trouble::SlowCpu
+        | Trouble::SlowNetwork => None,
     }
 }
 
