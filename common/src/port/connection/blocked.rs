@@ -46,7 +46,7 @@ impl<C: Codec> Connection<C> {
 
     /// Whether a blocking command waits for an element.
     pub fn is_waiting(&self) -> bool {
-        self.blocked.as_ref().is_some_and(|blocked| blocked.counters.is_some())
+        self.blocked.as_ref().is_some_and(|it| it.counters.is_some() && !it.waiter.is_ending())
     }
 
     /// `CLIENT UNBLOCK`, of a blocking command or a watch.

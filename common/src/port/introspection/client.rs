@@ -128,11 +128,12 @@ impl Client {
         self.details().user = User { name, scope: scope.unwrap_or_default() };
     }
 
-    /// An order to unblock lapses with the wait that it was meant for.
+    /// An order to unblock lapses with the wait that it was meant for. Until the connection takes
+    /// that order, it counts as unblocked.
     pub(in crate::port) fn set_load(&self, load: Load) {
         let mut details = self.details();
-        details.load = load;
         details.unblock.take_if(|_| !load.is_blocked);
+        details.load = Load { is_blocked: load.is_blocked && details.unblock.is_none(), ..load };
     }
 
     /// The order to end a wait, if there is one: whether with an error.

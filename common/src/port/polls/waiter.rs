@@ -124,6 +124,11 @@ impl Waiter {
         self.has_waited && self.ticket.is_some()
     }
 
+    /// Whether it will wait for no further element.
+    pub fn is_ending(&self) -> bool {
+        self.interrupted.is_some() || matches!(self.state, State::Done(_))
+    }
+
     /// Whether its command runs, or has run, so that it may have a reply that must not be lost.
     pub fn has_run(&self) -> bool {
         matches!(self.state, State::Attempting | State::Done(Some(_)))
