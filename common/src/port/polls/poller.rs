@@ -19,6 +19,9 @@ use crate::port::batch::{Batch, Finish, Finished, Returning, Service, return_cha
 /// The pause before a request that has failed is sent again.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
+/// While the cluster is busy, that pause doubles up to this time. Otherwise, repeats would keep it busy.
+const LONGEST_PAUSE: Duration = Duration::from_millis(800);
+
 /// A request that the port makes on behalf of its clients.
 #[derive(Debug)]
 pub struct Call {
@@ -83,11 +86,12 @@ pub(super) struct Poller {
     kind: Option<PollKind>,
     /// When to send next. `None` while a call is under way, or if no more is needed.
     due_at: Option<Duration>,
+    pause: Duration,
 }
 
 impl Poller {
     pub(super) fn new(now: Duration, kind: Option<PollKind>) -> Self {
-        Poller { kind, due_at: Some(now) }
+        Poller { kind, due_at: Some(now), pause: RETRY_AFTER }
     }
 
     pub(super) fn due_at(&self) -> Option<Duration> {
@@ -113,6 +117,10 @@ impl Poller {
             let answer = self.kind.and_then(|kind| Answer::of(kind, &reply));
             answer.map_or(Outcome::Replied(reply), Outcome::Answered)
         });
+        self.pause = match outcome {
+            Outcome::Refused(Refusal::Busy) => (2 * self.pause).min(LONGEST_PAUSE),
+            _ => RETRY_AFTER,
+        };
         match outcome {
             Outcome::Answered(_) => self.repeat(now),
             Outcome::Replied(_) | Outcome::Refused(_) => self.back_off(now),
@@ -125,7 +133,7 @@ impl Poller {
     }
 
     pub(super) fn back_off(&mut self, now: Duration) {
-        self.due_at = Some(now + RETRY_AFTER);
+        self.due_at = Some(now + self.pause);
     }
 
     pub(super) fn stop(&mut self) {

@@ -51,7 +51,7 @@ impl Polls {
         let deadline = now.mono_us + poll.as_ref().map_or(0, |it| it.wait().as_micros() as Time);
         match poll {
             Ok(Poll::Events(poll)) => self.watches.add(job, poll, deadline),
-            Ok(Poll::Keys(poll)) => self.waiters.add(local, job, poll, deadline),
+            Ok(Poll::Keys(poll)) => self.waiters.add(now, local, job, poll, deadline),
             Ok(Poll::Messages(poll)) => self.channels.add(job, &poll, deadline),
             Err(error) => job.finish_with(&error),
         }

@@ -47,6 +47,11 @@ impl<Id: Ord + Copy, P> Table<Id, P> {
         !self.ready.is_empty()
     }
 
+    /// The size of all polls.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Returns the batch of a new poll if there is room for it. Otherwise it is refused as busy.
     pub(super) fn admit(&self, job: Box<Job>, most_polls: usize) -> Option<Box<Job>> {
         if self.len() < most_polls && self.bytes <= MAX_POLLS_BYTES {

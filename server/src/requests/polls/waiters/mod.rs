@@ -5,6 +5,7 @@
 //! push in the log, so it cannot get an element that is never committed. A waiter that only reads is
 //! woken when the entry is applied.
 
+mod groups;
 mod queues;
 mod shared_sync;
 
@@ -12,6 +13,7 @@ use common::cluster::forward::Ended;
 use model::commands::Demand;
 use model::limits::MAX_ITEM_BYTES;
 use model::request::poll::{Answer, KeysAnswer, KeysPoll, QueueTicket, WaiterStage};
+use model::response::refusal::Refusal;
 use model::transaction::{Budget, Draft, Scope};
 use model::version::COLLECTIONS;
 use raft::Time;
@@ -22,7 +24,8 @@ use crate::requests::forwarding::Forwarding;
 use crate::requests::job::Job;
 use crate::requests::local::{LocalState, Node, Now};
 use crate::requests::transactions::{Executor, view_of};
-use queues::{Queues, Waiter};
+use groups::Wanted;
+use queues::Queues;
 use shared_sync::SharedSync;
 
 /// The waiters at this server.
@@ -67,6 +70,7 @@ impl Waiters {
     /// Takes a poll, which replaces the last poll or the claim of its ticket.
     pub(crate) fn add(
         &mut self,
+        now: Now,
         local: &LocalState,
         job: Box<Job>,
         poll: KeysPoll,
@@ -82,7 +86,19 @@ impl Waiters {
         if answer.is_ready || answer.was_empty {
             return job.finish_with(&Answer::Keys(answer).into_reply());
         }
-        self.queues.block_for_keys(job, Waiter { db, demand, answer }, deadline);
+        let wanted = Wanted::new(db, demand.wants);
+        if self.queues.has_room(&job, &wanted) {
+            let times = (now.mono_us, deadline);
+            return self.queues.block_for_keys(job, wanted, (demand.count, answer), times);
+        }
+        // Without a place in the queues, it still gets the elements that are there when it asks.
+        let is_ready = read(local, None, db, |draft| {
+            wanted.wants.iter().any(|(key, want)| want.supply(draft, key) > 0)
+        });
+        match is_ready {
+            true => job.finish_with(&Answer::Keys(KeysAnswer { is_ready, ..answer }).into_reply()),
+            false => job.give_up(Refusal::Busy),
+        }
     }
 
     /// Issues a ticket, and reads the keys of a new waiter.

@@ -10,19 +10,22 @@
 //! ```
 //!
 //! A load balancer that dies leaves many polls behind. So a late claim has all polls of its queue
-//! answered, and only the live waiters return.
+//! answered, and only the live waiters return. Claims are also late on an overloaded machine, and these
+//! *roll calls* would add to its load. So their rate is bounded.
 //!
 //! **Invariant.** If a queue has a waiter and more elements than claims, its key is in `ready_keys`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use model::commands::{Demand, Want};
-use model::limits::MAX_POLLS;
+use model::commands::Want;
+use model::limits::{MAX_POLLS, MAX_POLLS_BYTES};
 use model::operation::DATABASES;
 use model::request::poll::{Answer, KeysAnswer, QueueTicket};
 use raft::Time;
 
+use super::groups::{Group, GroupId, Groups, Wanted};
 use crate::requests::job::Job;
 use crate::requests::polls::table::{Parked, Table};
 
@@ -32,15 +35,29 @@ const CLAIM_US: Time = 200_000;
 /// Most keys that are examined, and most polls that are answered, in one go.
 const STEPS: usize = 256;
 
-/// About the memory of a waiter's place in one queue.
-const QUEUE_ENTRY_BYTES: usize = 128;
+/// Waiters are asked to poll again at this pace, and a second's worth of them at once.
+const ROLL_CALL_US_PER_POLL: Time = 1000;
+const ROLL_CALL_US_PER_KEY: Time = 10;
+const ROLL_CALL_AHEAD_US: Time = 1_000_000;
+
+/// A stream may expire without a signal. So the keys of a group are examined again this often.
+const EXAMINE_EVERY_US: Time = 1_000_000;
+
+/// Polls of up to this size have further room, so that waiters on many keys cannot crowd them out.
+const SMALL_POLL_BYTES: usize = 4 * 1024;
+const SMALL_POLLS_BYTES: usize = MAX_POLLS_BYTES / 4;
 
 /// What a parked poll waits for.
 pub(super) struct Waiter {
-    pub(super) db: u8,
-    pub(super) demand: Demand,
+    group: GroupId,
+    /// The most elements that it takes.
+    count: usize,
     /// Its answer, unless it is woken.
-    pub(super) answer: KeysAnswer,
+    answer: KeysAnswer,
+}
+
+fn bytes_of(job: &Job) -> usize {
+    job.only_transaction().map_or(0, |poll| poll.body().len())
 }
 
 fn answer(Parked { job, poll, .. }: Parked<Waiter>, is_ready: bool) {
@@ -60,7 +77,8 @@ struct Claim {
 /// The waiters that want the same of one key.
 #[derive(Default)]
 struct Queue {
-    waiting: BTreeSet<QueueTicket>,
+    /// Their groups, by rank.
+    waiting: BTreeSet<(QueueTicket, GroupId)>,
     /// The elements of all its claims.
     claimed: usize,
     /// Its waiters are not asked to poll again before this time.
@@ -72,6 +90,9 @@ struct Queue {
 pub(super) struct Queues {
     by_key: [BTreeMap<Bytes, BTreeMap<Want, Queue>>; DATABASES as usize],
     pub(super) table: Table<QueueTicket, Waiter>,
+    groups: Groups,
+    /// When the roll calls so far are over, at their pace.
+    roll_calls_until: Time,
     claims: BTreeMap<QueueTicket, Claim>,
     claim_deadlines: BTreeSet<(Time, QueueTicket)>,
     /// Keys that may have new elements for their waiters.
@@ -112,18 +133,40 @@ impl Queues {
         }
     }
 
-    /// Parks a poll in the queues of all its keys, if there is room.
-    pub(super) fn block_for_keys(&mut self, job: Box<Job>, waiter: Waiter, deadline: Time) {
-        let Some(job) = self.table.admit(job, MAX_POLLS - self.claims.len()) else { return };
-        let ticket = waiter.answer.ticket;
+    /// Whether one more poll may be parked.
+    pub(super) fn has_room(&self, job: &Job, wanted: &Wanted) -> bool {
+        let held = self.table.bytes() + self.groups.bytes();
+        let is_small = || bytes_of(job) + self.groups.bytes_for(wanted) <= SMALL_POLL_BYTES;
+        self.table.len() + self.claims.len() < MAX_POLLS
+            && (held <= MAX_POLLS_BYTES
+                || (held <= MAX_POLLS_BYTES + SMALL_POLLS_BYTES && is_small()))
+    }
+
+    /// Parks a poll that takes up to `count` elements in the queues of all its keys.
+    pub(super) fn block_for_keys(
+        &mut self,
+        job: Box<Job>,
+        wanted: Wanted,
+        (count, answer): (usize, KeysAnswer),
+        (now, deadline): (Time, Time),
+    ) {
+        let ticket = answer.ticket;
         self.remove(ticket);
-        for (key, want) in &waiter.demand.wants {
-            self.edit(waiter.db, key, want, |queue| queue.waiting.insert(ticket));
-            self.signal_key_as_ready(waiter.db, key);
+        let id = self.groups.id_for(wanted);
+        let group = self.groups.get(id);
+        group.waiting.insert(ticket);
+        if group.rank.is_none_or(|rank| ticket < rank) {
+            self.rank_anew(id);
         }
-        let body = job.only_transaction().map_or(0, |poll| poll.body().len());
-        let bytes = body + waiter.demand.wants.len() * QUEUE_ENTRY_BYTES;
-        self.table.park(ticket, Parked { job, poll: waiter, deadline, bytes });
+        let group = self.groups.get(id);
+        if now >= group.examine_from {
+            group.examine_from = now + EXAMINE_EVERY_US;
+            let Wanted { db, wants } = &*group.wanted;
+            self.ready_keys.extend(wants.iter().map(|(key, _)| (*db, key.clone())));
+        }
+        let bytes = bytes_of(&job);
+        let poll = Waiter { group: id, count, answer };
+        self.table.park(ticket, Parked { job, poll, deadline, bytes });
     }
 
     /// Answers the poll of this ticket, or ends its claim.
@@ -175,9 +218,15 @@ impl Queues {
         (db, key, want): (u8, &Bytes, &Want),
         elements: usize,
     ) -> Option<usize> {
-        let ticket = *self.by_key[usize::from(db)].get(key)?.get(want)?.waiting.first()?;
+        let ticket = loop {
+            let (rank, id) = *self.by_key[usize::from(db)].get(key)?.get(want)?.waiting.first()?;
+            if self.groups.get(id).waiting.contains(&rank) {
+                break rank;
+            }
+            self.rank_anew(id);
+        };
         let waiter = self.unblock(ticket)?;
-        let count = if want.takes() { waiter.poll.demand.count.min(elements) } else { 0 };
+        let count = if want.takes() { waiter.poll.count.min(elements) } else { 0 };
         if count > 0 {
             self.edit(db, key, want, |queue| queue.claimed += count);
             let until = now + CLAIM_US;
@@ -204,25 +253,56 @@ impl Queues {
             self.claim_deadlines.remove(&(claim.until, ticket));
             claim.until = now + CLAIM_US;
             self.claim_deadlines.insert((claim.until, ticket));
-            let queues = self.by_key[usize::from(claim.db)].get_mut(&claim.key);
-            let queue = queues.and_then(|queues| queues.get_mut(&claim.want));
-            if let Some(queue) = queue.filter(|queue| queue.trusted_until <= now) {
-                queue.trusted_until = claim.until;
-                for ticket in &queue.waiting {
-                    let waiter = self.table.remove(*ticket).expect("a queue has only waiters");
-                    self.table.park(*ticket, Parked { deadline: now, ..waiter });
-                }
+            let (db, key, want) = (claim.db, claim.key.clone(), claim.want.clone());
+            self.call_roll(now, (db, &key, &want));
+        }
+    }
+
+    /// Has all polls of a queue answered, unless that was done too recently.
+    fn call_roll(&mut self, now: Time, (db, key, want): (u8, &Bytes, &Want)) {
+        let queue = self.by_key[usize::from(db)].get_mut(key).and_then(|it| it.get_mut(want));
+        let may_call = self.roll_calls_until <= now + ROLL_CALL_AHEAD_US;
+        let Some(queue) = queue.filter(|it| may_call && it.trusted_until <= now) else { return };
+        queue.trusted_until = now + CLAIM_US;
+        self.roll_calls_until = self.roll_calls_until.max(now);
+        for (_, id) in &queue.waiting {
+            let Group { wanted, waiting, .. } = self.groups.get(*id);
+            let each_us = ROLL_CALL_US_PER_POLL + wanted.wants.len() as Time * ROLL_CALL_US_PER_KEY;
+            self.roll_calls_until += waiting.len() as Time * each_us;
+            for ticket in waiting.iter() {
+                let waiter = self.table.remove(*ticket).expect("a queue has only waiters");
+                self.table.park(*ticket, Parked { deadline: now, ..waiter });
             }
         }
     }
 
-    /// Takes a poll out of the table, and out of all its queues.
+    /// Takes a poll out of the table, and out of its group.
     fn unblock(&mut self, ticket: QueueTicket) -> Option<Parked<Waiter>> {
         let waiter = self.table.remove(ticket)?;
-        for (key, want) in &waiter.poll.demand.wants {
-            self.edit(waiter.poll.db, key, want, |queue| queue.waiting.remove(&ticket));
+        let id = waiter.poll.group;
+        let waiting = &mut self.groups.get(id).waiting;
+        waiting.remove(&ticket);
+        if waiting.is_empty() {
+            self.rank_anew(id);
+            self.groups.remove(id);
         }
         Some(waiter)
+    }
+
+    /// Moves a group to the place of its first waiter in all its queues. An empty one leaves them.
+    fn rank_anew(&mut self, id: GroupId) {
+        let group = self.groups.get(id);
+        let new = group.waiting.first().copied();
+        let old = std::mem::replace(&mut group.rank, new);
+        let wanted = Arc::clone(&group.wanted);
+        for (key, want) in &wanted.wants {
+            self.edit(wanted.db, key, want, |queue| {
+                if let Some(old) = old {
+                    queue.waiting.remove(&(old, id));
+                }
+                queue.waiting.extend(new.map(|new| (new, id)));
+            });
+        }
     }
 
     /// Changes a queue, which exists only while it has a waiter or a claim.
