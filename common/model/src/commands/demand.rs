@@ -11,6 +11,10 @@ use super::draft::Draft;
 /// those that overflow.
 pub(super) const FAR_FUTURE_MS: i64 = 1 << 42;
 
+/// A consumer that was last seen this long ago runs its `XREADGROUP` before it waits. Otherwise its
+/// `idle` would grow, and others would take it for dead.
+const SEEN_FOR_MS: u64 = 100;
+
 /// What a blocking command waits for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Demand {
@@ -46,12 +50,15 @@ impl Demand {
         Demand { wants, count, timeout, consumer: None }
     }
 
-    /// Whether the command must run even without elements: it would fail, or create its consumer.
+    /// Whether the command must run even without elements: it would fail, create its consumer, or
+    /// note that this is alive.
     pub fn must_run(&self, draft: &mut Draft<'_>) -> bool {
+        let now_ms = draft.now_ms().cast_unsigned();
         self.wants.iter().any(|(key, want)| match (want, &self.consumer) {
             (Want::Group(name), Some(consumer)) => {
                 let stream = draft.open::<Stream>(key).ok();
-                stream.and_then(|it| it.consumer(&it.group(name)?, consumer)).is_none()
+                let consumer = stream.and_then(|it| it.consumer(&it.group(name)?, consumer));
+                consumer.is_none_or(|it| now_ms.saturating_sub(it.seen_ms) >= SEEN_FOR_MS)
             }
             _ => want.elements(draft, key).is_none(),
         })

@@ -23,18 +23,25 @@ struct Client {
 struct World {
     cluster: Cluster,
     clients: Vec<Client>,
+    /// How many requests they have sent.
+    calls: usize,
+}
+
+impl Cluster {
+    fn waiter(&self, server: u64, line: &str) -> Client {
+        let command = Blocking::of(batch(line)[0].transaction().unwrap()).unwrap().unwrap();
+        let waiter = Waiter::new(self.now_at(server).mono(), command, false, REQUEST_DEADLINE);
+        Client { server, waiter, answer: Answer::default(), reply: None }
+    }
 }
 
 impl World {
     fn new() -> Self {
-        World { cluster: Cluster::led(3), clients: Vec::new() }
+        World { cluster: Cluster::led(3), clients: Vec::new(), calls: 0 }
     }
 
     fn block(&mut self, server: u64, line: &str) {
-        let command = Blocking::of(batch(line)[0].transaction().unwrap()).unwrap().unwrap();
-        let now = self.cluster.now_at(server).mono();
-        let waiter = Waiter::new(now, command, false, REQUEST_DEADLINE);
-        self.clients.push(Client { server, waiter, answer: Answer::default(), reply: None });
+        self.clients.push(self.cluster.waiter(server, line));
         self.run();
     }
 
@@ -64,6 +71,7 @@ impl World {
                     }
                     let batch = call.into_batch(Arc::new(answer));
                     self.cluster.driver(client.server).handle_client(now, batch);
+                    self.calls += 1;
                     has_sent = true;
                 }
                 WaiterStep::Done(reply) => {
@@ -147,6 +155,54 @@ fn idle_waiters_write_nothing_and_keep_their_timeouts() {
         world.expect(&expected);
     }
     assert_eq!(world.cluster.last_index(1), before);
+}
+
+#[test]
+fn a_consumer_that_only_waits_is_seen_at_each_command() {
+    let mut world = World::new();
+    world.command(1, "xgroup create s g $ mkstream");
+    for _ in 0..6 {
+        world.block(2, "xreadgroup group g c block 500 streams s >");
+        world.pass(SECOND / 2);
+        let info = world.command(1, "xinfo consumers s g").text().unwrap();
+        let idle = info.split("idle\r\n:").nth(1).and_then(|it| it.lines().next()).unwrap();
+        assert!(idle.parse::<u64>().unwrap() <= 510, "{idle}");
+    }
+}
+
+#[test]
+fn many_waiters_on_the_same_keys_leave_room_for_others_and_keep_their_order() {
+    let mut world = World::new();
+    let mut keys = Vec::from_iter((0..400).map(|number| format!("q{number}")));
+    world.block(1, "blpop q7 0");
+    for _ in 0..1300 {
+        keys.rotate_left(1);
+        world.clients.push(world.cluster.waiter(1, &format!("brpop {} 0", keys.join(" "))));
+    }
+    world.block(1, "blpop q7 own 0");
+    world.block(1, "blpop own 0");
+    let before = world.calls;
+    world.pass(SECOND);
+    assert_eq!(world.calls, before, "no poll is refused and repeated");
+    for (key, number) in [("q7", 0), ("q7", 1), ("own", 1301), ("q399", 2), ("own", 1302)] {
+        world.command(1, &format!("rpush {key} job"));
+        assert_eq!(world.clients[number].reply, Some(format!("{key} job")));
+    }
+}
+
+#[test]
+fn slow_pops_do_not_make_all_waiters_poll_again_and_again() {
+    let mut world = World::new();
+    (0..3000).for_each(|_| world.clients.push(world.cluster.waiter(1, "blpop q 0")));
+    world.run();
+    let before = world.calls;
+    // The first in the queue are slow, so each claim is late.
+    for _ in 0..8 {
+        world.clients.drain(..1);
+        world.cluster.command(1, "rpush q job");
+        world.pass(SECOND / 4);
+    }
+    assert!((2900..6100).contains(&(world.calls - before)), "{}", world.calls - before);
 }
 
 #[test]
