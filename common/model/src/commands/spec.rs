@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::arguments::is;
-use super::draft::{Aborted, Answer, CHANGES_PREFIX, Draft, Interpreter, Reply, Scope};
+use super::draft::{Aborted, Answer, CHANGES_PREFIX, Draft, Interpreter, Reply, Scope, may_hear};
 use super::errors::not_upgraded;
 use super::keys::{Keys, NO_KEY};
 use super::verb::Verb;
@@ -249,10 +249,20 @@ impl Spec {
             return false;
         }
         if self.has(PUBLISHES) {
-            return { words }.nth(1).is_none_or(|channel| channel.starts_with(prefix));
+            let mut arguments = words.skip(1);
+            let Some(channel) = arguments.next() else { return true };
+            // With a prefix like `_`, the channel may be that of a notification about another's key.
+            return channel.starts_with(prefix)
+                && may_hear(prefix, channel, arguments.next().unwrap_or(prefix));
         }
         let may_name = |key: &[u8]| key.starts_with(prefix) || self.names_history(key);
         prefix.is_empty() || !self.has(FULL_RIGHTS) && self.keys_of(words).all(may_name)
+    }
+
+    /// Whether it sends a message to the channel in its first argument.
+    #[inline]
+    pub fn publishes(&self) -> bool {
+        self.has(PUBLISHES)
     }
 
     /// Whether the memory limit may refuse it.

@@ -235,8 +235,12 @@ impl Rights {
             Request::List(list) => is_mine(&list.prefix),
             Request::Write { operation, .. } => self.writes && operation.stays_within(&self.prefix),
             Request::Transaction(transaction) => transaction.is_allowed(),
-            Request::Stats { .. }
-            | Request::Replied(_)
+            // It shows the addresses of all users' clients.
+            Request::Stats { what } => {
+                let first = what.split(|byte| *byte == b' ').find(|word| !word.is_empty());
+                self.prefix.is_empty() || first != Some(b"conns")
+            }
+            Request::Replied(_)
             | Request::Discover { .. }
             | Request::Version
             | Request::Verbosity { .. }
