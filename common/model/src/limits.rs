@@ -128,7 +128,10 @@ pub const MAX_AWAITED_BYTES: usize = 1024 * 1024;
 pub const MAX_CHANNEL_BYTES: usize = MAX_LONG_KEY_BYTES + 32;
 
 /// Each server keeps so many bytes of the newest messages, for ports that are behind.
-pub const MESSAGE_RING_BYTES: usize = 32 * 1024 * 1024;
+pub const MESSAGE_RING_BYTES: usize = MAX_ENTRY_MESSAGE_BYTES + 8 * 1024 * 1024;
+
+/// Most bytes of the messages of one entry. Those who subscribe to many further ones are disconnected.
+pub const MAX_ENTRY_MESSAGE_BYTES: usize = 32 * 1024 * 1024;
 
 /// A subscriber with more unread bytes is disconnected, as by Redis.
 pub const MAX_UNREAD_MESSAGE_BYTES: usize = 32 * 1024 * 1024;

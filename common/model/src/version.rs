@@ -52,6 +52,9 @@ pub const NUMBERED_ORIGIN: u32 = 5;
 /// The first version in which a follower tells its leader that it cannot write its log.
 pub const LOG_TROUBLE: u32 = 5;
 
+/// The first version in which the ring may [omit](crate::operation::Omission) messages.
+pub const OMISSIONS: u32 = 5;
+
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Versions {

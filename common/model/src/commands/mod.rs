@@ -42,7 +42,7 @@ pub use errors::{
 };
 pub use families::changes::{entry_fields, stream_prefix};
 pub use families::channels::check_channel;
-pub use families::channels::registry::PORTS;
+pub use families::channels::registry::{PORTS, subscriptions_key};
 pub use families::field_expiry::REMOVE_EXPIRED_FIELDS;
 pub use families::held_expiry::{RELEASE_EXPIRIES, held_ms};
 pub use families::info::REDIS_VERSION;

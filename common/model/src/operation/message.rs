@@ -17,7 +17,8 @@ pub enum Audience {
     /// The subscribers of its shard channel.
     Shard,
     /// The port that its channel names. It is a *receipt*: the payload is the number of a
-    /// registration that takes effect here, or empty if the leader has dropped the port.
+    /// registration that takes effect here, or empty if the leader has dropped the port. Without a
+    /// channel, it is an [`Omission`], and for all ports.
     Port,
 }
 
@@ -86,7 +87,43 @@ pub struct Message<'a> {
     pub payload: &'a [u8],
 }
 
-impl Message<'_> {
+/// It stands in the ring in place of messages of a burst. No port in the registry had subscribers for
+/// them, except those of the topics that it names: for these, there were too many.
+///
+/// ```text
+/// payload  (kind:u8 field:bytes)*
+/// ```
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Omission<'a>(&'a [u8]);
+
+impl<'a> Omission<'a> {
+    /// The payload of one that names these topics, by their [fields](TopicKind::field).
+    pub fn flooded(topics: &[(TopicKind, Vec<u8>)]) -> Vec<u8> {
+        let mut payload = Vec::new();
+        for (kind, field) in topics {
+            payload.put_u8(*kind as u8);
+            put_bytes(field, &mut payload);
+        }
+        payload
+    }
+
+    /// The topics that it names.
+    pub fn topics(self) -> impl Iterator<Item = (TopicKind, &'a [u8])> {
+        let mut rest = self.0;
+        std::iter::from_fn(move || {
+            let kind = TopicKind::ALL.get(usize::from(take_u8(&mut rest)?))?;
+            Some((*kind, take_bytes(&mut rest)?))
+        })
+    }
+}
+
+impl<'a> Message<'a> {
+    /// The omission that it is, if it is one.
+    pub fn omission(&self) -> Option<Omission<'a>> {
+        (self.audience == Audience::Port && self.channel.is_empty())
+            .then_some(Omission(self.payload))
+    }
+
     /// Appends the binary form.
     pub fn encode(&self, out: &mut impl BufMut) {
         put_number(self.id.revision, out);

@@ -77,7 +77,7 @@ pub use item::{
 };
 pub use item::{Change, ItemView, Marks, NewValue};
 pub use lock::{LOCK_SUFFIX, lock_holder, lock_value, migration_mark};
-pub use message::{Audience, Message, Messages, TopicKind};
+pub use message::{Audience, Message, Messages, Omission, TopicKind};
 pub use meta::{Meta, Plain, Terms};
 pub use outcome::Outcome;
 pub use refresh::Refresh;

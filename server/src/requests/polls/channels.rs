@@ -10,9 +10,10 @@ use bytes::Bytes;
 use model::collections::types::{Hash, Type};
 use model::commands::PORTS;
 use model::limits::REPLY_PART_BYTES;
-use model::operation::{CHANNELS_DB, EventId};
+use model::operation::{CHANNELS_DB, EventId, Messages};
 use model::request::channels::{LEASE, dropping};
 use model::request::poll::{Answer, MessagesAnswer, MessagesPoll};
+use model::version::OMISSIONS;
 use raft::{Term, Time};
 
 use super::table::{Parked, Table};
@@ -87,7 +88,11 @@ impl Channels {
             let Parked { job, poll: after, .. } = self.table.remove(id).expect("it is parked");
             // The poll is confirmed, so a cursor in the future is one of another log.
             let is_known = after.revision <= local.keystore.applied();
-            let encoded = ring.read(after, ANSWER_BYTES).filter(|_| is_known).map(Bytes::from);
+            // A port of an earlier release would overlook an omission.
+            let is_older = job.only_transaction().is_some_and(|it| it.origin() < OMISSIONS);
+            let misses = |it: &[u8]| is_older && Messages(it).any(|it| it.omission().is_some());
+            let encoded = ring.read(after, ANSWER_BYTES).filter(|it| is_known && !misses(it));
+            let encoded = encoded.map(Bytes::from);
             bytes += encoded.as_ref().map_or(0, Bytes::len);
             let cluster = local.process.cluster.to_string().into();
             let messages = encoded.map(|encoded| MessagesAnswer { encoded, cluster });

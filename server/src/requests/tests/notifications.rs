@@ -1,6 +1,6 @@
 //! `CONFIG SET`, and those keyspace notifications that no comparison with Redis can show.
 
-use model::operation::{EventId, Messages};
+use model::operation::{Audience, EventId, Messages};
 use model::settings::{Change, EVICT, EvictionPolicy, Source};
 
 use super::*;
@@ -25,6 +25,53 @@ impl Cluster {
         });
         events.collect()
     }
+}
+
+/// The ring of the leader: each run of messages by its channel, and omissions by their topics.
+fn runs(cluster: &mut Cluster) -> Vec<String> {
+    let ring = cluster.driver(1).local.keystore.ring().read(EventId::end_of(0), usize::MAX);
+    let ring = ring.expect("the ring has not overflowed");
+    let mut runs = Vec::from_iter(Messages(&ring).filter_map(|it| match it.omission() {
+        Some(omission) => {
+            let topics = omission.topics().map(|(_, field)| field.escape_ascii().to_string());
+            Some(format!("omitted[{}]", topics.collect::<String>()))
+        }
+        None => (it.audience != Audience::Port).then(|| it.channel.escape_ascii().to_string()),
+    }));
+    runs.dedup();
+    runs
+}
+
+#[test]
+fn a_burst_pushes_no_message_of_another_channel_out_of_the_ring() {
+    let large = "x".repeat(1_000_000);
+    for (channel, expected) in [
+        ("unheard", &["quiet", "unheard", "omitted[]", "quiet"][..]),
+        ("loud", &["quiet", "loud", "omitted[loud]", "omitted[]", "quiet"]),
+    ] {
+        let mut cluster = Cluster::led(1);
+        cluster.command(1, "channels.register port 1 all channels quiet 1 channels loud 1");
+        let burst = format!("publish {channel} {large}; ").repeat(45);
+        let answer = cluster.command(1, &format!("publish quiet a; {burst}publish quiet b"));
+        while answer.text().is_none() {
+            cluster.advance_ms(10);
+        }
+        assert_eq!(runs(&mut cluster), expected);
+    }
+}
+
+#[test]
+fn a_burst_of_expiries_keeps_only_the_notifications_that_have_subscribers() {
+    let mut cluster = Cluster::led(1);
+    cluster.command(1, "config set notify-keyspace-events Kx").is("+OK");
+    cluster.command(1, "channels.register port 1 all patterns \0*:watched 1");
+    let long = "k".repeat(4000);
+    for number in 0..1200 {
+        cluster.command(1, &format!("set {long}{number} v px 900"));
+    }
+    cluster.command(1, "set watched v px 900");
+    (0..20).for_each(|_| cluster.advance_ms(100));
+    assert!(runs(&mut cluster).ends_with(&["omitted[]".into(), "__keyspace@0__:watched".into()]));
 }
 
 #[test]

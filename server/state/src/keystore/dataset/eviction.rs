@@ -281,7 +281,7 @@ impl Eviction {
             }
             data.budget.extend(cost);
             data.remove(EventKind::Evict, hash, key);
-            data.feeds.notify(&data.keyspace.position, (Class::Evicted, "evicted"), (db, key));
+            data.feeds.notify(&data.keyspace, (Class::Evicted, "evicted"), (db, key));
         }
         evicted
     }

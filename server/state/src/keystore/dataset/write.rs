@@ -53,7 +53,8 @@ impl WriteTarget for Dataset {
     }
 
     fn publish(&mut self, audience: Audience, channel: &[u8], payload: &[u8]) {
-        self.feeds.ring.add(self.keyspace.position.applied, audience, channel, payload);
+        let entry = (&self.keyspace, self.keyspace.position.applied);
+        self.feeds.ring.add(entry, audience, channel, payload);
     }
 
     fn last_stored(&self, at: HashedKey<'_>) -> Option<&Item> {
@@ -174,7 +175,7 @@ impl Dataset {
         let stored_as = (*self.last_token() != last_token).then(|| event_of(operation));
         for (key, old_ms) in before {
             notify_change([old_ms, deadline_of(self, key)], stored_as, |class, event| {
-                self.feeds.notify(&self.keyspace.position, (class, event), (0, key));
+                self.feeds.notify(&self.keyspace, (class, event), (0, key));
             });
         }
         outcome

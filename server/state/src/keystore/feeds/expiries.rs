@@ -85,7 +85,7 @@ impl Expiries {
             } else if let Some(Reverse((_, db, ByKey(item)))) = self.found.pop() {
                 history.removed(EventKind::Expire, db, item.key());
                 if self.events.is_on() {
-                    notify_expired(self.events, &item, self.index, ring);
+                    notify_expired(self.events, &item, (keyspace, self.index), ring);
                 }
             } else {
                 break;

@@ -1,5 +1,6 @@
 //! What clients can follow: the [`History`] for watches, and the [`Ring`] for subscribers.
 
+mod burst;
 pub(super) mod expiries;
 pub(super) mod history;
 pub(super) mod notifications;
@@ -8,7 +9,7 @@ mod ring;
 use model::operation::{Audience, EventId, Stamp};
 use model::settings::{Class, KeyspaceEvents};
 
-use crate::keystore::items::{Garbage, Position, Share};
+use crate::keystore::items::{Garbage, Keyspace, Share};
 use expiries::{Expiries, ExpirySource, Prepared, SLOTS_PER_STEP};
 
 pub use history::{Excerpt, Gap, History};
@@ -33,10 +34,11 @@ impl Feeds {
 
     /// Publishes a notification of the current entry, if the settings ask for its class.
     #[inline]
-    pub(crate) fn notify(&mut self, at: &Position, event: (Class, &str), key: (u8, &[u8])) {
+    pub(crate) fn notify(&mut self, keyspace: &Keyspace, event: (Class, &str), key: (u8, &[u8])) {
         if self.keyspace_events.is_on() {
+            let at = &keyspace.position;
             self.keyspace_events.in_format(at.version).announce(event, key, &mut |to, payload| {
-                self.ring.add(at.applied, Audience::Channel, to, payload);
+                self.ring.add((keyspace, at.applied), Audience::Channel, to, payload);
             });
         }
     }

@@ -8,7 +8,7 @@ use model::operation::{Audience, Meta, Operation, Plain, StoreVerb};
 use model::settings::{Class, KeyspaceEvents};
 
 use super::ring::Ring;
-use crate::keystore::items::Item;
+use crate::keystore::items::{Item, Keyspace};
 
 /// Passes the notifications for one changed key to `notify`. `deadlines` are those of the old and
 /// the new item, where there is one.
@@ -57,11 +57,16 @@ pub(crate) fn event_of(operation: &Operation<&[u8]>) -> &'static str {
     }
 }
 
-/// Publishes that the entry at `index` has passed the deadline of an item.
-pub(crate) fn notify_expired(events: KeyspaceEvents, item: &Item, index: u64, ring: &mut Ring) {
+/// Publishes that the entry with this index has passed the deadline of an item.
+pub(crate) fn notify_expired(
+    events: KeyspaceEvents,
+    item: &Item,
+    entry: (&Keyspace, u64),
+    ring: &mut Ring,
+) {
     let mut notify = |class, event| {
         events.announce((class, event), (item.db(), item.key()), &mut |channel, payload| {
-            ring.add(index, Audience::Channel, channel, payload);
+            ring.add(entry, Audience::Channel, channel, payload);
         });
     };
     // A hash may have the deadline of its last field.

@@ -1,13 +1,17 @@
 //! The ring: the newest messages of all channels, which the ports follow.
 //!
-//! **Invariant.** It has every message after `oldest`, under the same id on all servers. Checkpoints
-//! include it. So a port can go on at any new leader, also at one that has just started.
+//! **Invariant.** It has every message after `oldest`, under the same id on all servers, or an omission
+//! in its place (`burst.rs`). Checkpoints include it. So a port can go on at any new leader, also at
+//! one that has just started.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use model::limits::MESSAGE_RING_BYTES;
 use model::operation::{Audience, EventId, Message, Messages};
+
+use super::burst::{Burst, Verdict};
+use crate::keystore::items::Keyspace;
 
 /// A chunk is complete with so many bytes. A read searches one chunk for its position.
 const CHUNK_BYTES: usize = 8 * 1024;
@@ -22,6 +26,9 @@ pub struct Ring {
     tail: Vec<u8>,
     oldest: EventId,
     newest: EventId,
+    burst: Burst,
+    /// Where the last message begins in the tail, if it is an omission that names no topic.
+    omission_at: Option<usize>,
 }
 
 impl Ring {
@@ -79,12 +86,35 @@ impl Ring {
 
     /// Adds a message of the entry at `index`.
     #[inline(never)]
-    pub(crate) fn add(&mut self, index: u64, audience: Audience, channel: &[u8], payload: &[u8]) {
+    pub(crate) fn add(
+        &mut self,
+        (keyspace, index): (&Keyspace, u64),
+        audience: Audience,
+        channel: &[u8],
+        payload: &[u8],
+    ) {
+        let message = Message { id: self.next_id(index), audience, channel, payload };
+        let omission = Message { audience: Audience::Port, channel: b"", payload: b"", ..message };
+        match self.burst.judge(keyspace, &message) {
+            Verdict::Keep => self.push(message),
+            Verdict::Replace(payload) => self.push(Message { payload: &payload, ..omission }),
+            // Consecutive omissions become one, under the last id.
+            Verdict::Omit => {
+                let at = self.omission_at.unwrap_or(self.tail.len());
+                self.tail.truncate(at);
+                self.push(omission);
+                self.omission_at = (!self.tail.is_empty()).then_some(at);
+            }
+        }
+    }
+
+    fn next_id(&self, index: u64) -> EventId {
         let number = if self.newest.revision == index { self.newest.number + 1 } else { 0 };
-        self.push(Message { id: EventId { revision: index, number }, audience, channel, payload });
+        EventId { revision: index, number }
     }
 
     fn push(&mut self, message: Message<'_>) {
+        self.omission_at = None;
         message.encode(&mut self.tail);
         self.newest = message.id;
         if self.tail.len() >= CHUNK_BYTES {
@@ -105,6 +135,11 @@ impl Ring {
 mod tests {
     use super::*;
 
+    fn publish(ring: &mut Ring, index: u64, payload: &[u8]) {
+        let id = ring.next_id(index);
+        ring.push(Message { id, audience: Audience::Channel, channel: b"news", payload });
+    }
+
     fn ids_after(ring: &Ring, after: EventId) -> Option<Vec<EventId>> {
         Some(Messages(&ring.read(after, usize::MAX)?).map(|message| message.id).collect())
     }
@@ -112,7 +147,7 @@ mod tests {
     #[test]
     fn a_read_goes_on_after_any_message_also_in_a_restored_ring() {
         let mut ring = Ring::default();
-        (0..100).for_each(|n| ring.add(1 + n / 7, Audience::Channel, b"news", &[0; 500]));
+        (0..100).for_each(|n| publish(&mut ring, 1 + n / 7, &[0; 500]));
         let mut restored = Ring::after(ring.oldest());
         assert!(ring.pieces().all(|piece| restored.restore(piece)));
         assert!(!restored.restore(ring.pieces().next().unwrap()), "ids only rise");
@@ -127,7 +162,7 @@ mod tests {
     fn a_full_ring_refuses_a_place_whose_next_message_is_gone() {
         let mut ring = Ring::default();
         let payload = vec![0; MESSAGE_RING_BYTES / 4];
-        (1..=5).for_each(|index| ring.add(index, Audience::Channel, b"news", &payload));
+        (1..=5).for_each(|index| publish(&mut ring, index, &payload));
         assert_eq!(ids_after(&ring, EventId::end_of(1)), None);
         assert_eq!(ids_after(&ring, EventId { revision: 2, number: 0 }).unwrap().len(), 3);
     }

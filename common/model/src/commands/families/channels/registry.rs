@@ -1,5 +1,5 @@
-//! The registry: how many subscribers each port has for each channel and pattern. It serves only the
-//! counts. Messages are kept whatever it says, so a port that was dropped misses none.
+//! The registry: how many subscribers each port has for each channel and pattern. It serves the
+//! counts. Except in a burst, messages are kept whatever it says, so a port that was dropped misses none.
 //!
 //! It consists of hashes in [`CHANNELS_DB`], which no flush and no memory limit concerns:
 //!
@@ -25,7 +25,7 @@ const MAX_PORT_BYTES: usize = 64;
 pub(super) fn tables(draft: &mut Draft<'_>, kind: TopicKind) -> Result<Vec<Open<Hash>>, Reply> {
     in_registry(draft, |draft| {
         let ports = draft.open::<Hash>(&PORTS)?;
-        let tables = ports.fields().map(|(port, _)| draft.open(&key_of(port, kind)));
+        let tables = ports.fields().map(|(port, _)| draft.open(&subscriptions_key(port, kind)));
         tables.filter(|table| table.as_ref().map_or(true, Open::exists)).collect()
     })
 }
@@ -38,7 +38,7 @@ pub(super) fn register(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let port = &words[1];
     let sequence = number(&words[2])?;
     let (counts, rest) = words[4..].as_chunks::<3>();
-    if !rest.is_empty() || port.len() > MAX_PORT_BYTES {
+    if !rest.is_empty() || !(1..=MAX_PORT_BYTES).contains(&port.len()) {
         return Err(SYNTAX_ERROR);
     }
     in_registry(draft, |draft| {
@@ -50,7 +50,7 @@ pub(super) fn register(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
             None => return Ok(Reply::Nil),
         }
         for kind in TopicKind::ALL {
-            let mut table = draft.open::<Hash>(&key_of(port, kind))?;
+            let mut table = draft.open::<Hash>(&subscriptions_key(port, kind))?;
             for [_, field, count] in counts.iter().filter(|[of, ..]| of == kind.name()) {
                 draft.step()?;
                 match count == "0" {
@@ -89,11 +89,12 @@ fn last_registration(value: &[u8]) -> Option<(i64, i64)> {
 
 fn clear(draft: &mut Draft<'_>, port: &[u8]) {
     for kind in TopicKind::ALL {
-        draft.remove(&key_of(port, kind));
+        draft.remove(&subscriptions_key(port, kind));
     }
 }
 
-fn key_of(port: &[u8], kind: TopicKind) -> Bytes {
+/// The key of a port's subscriptions of one kind.
+pub fn subscriptions_key(port: &[u8], kind: TopicKind) -> Bytes {
     [port, b":", kind.name().as_bytes()].concat().into()
 }
 
