@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::node::Node;
 use super::replies::Replies;
-use super::subscription::Change;
+use super::subscription::{Change, Topic};
 use crate::telemetry::commands::Tally;
 
 /// A protocol: bytes to [`Request`]s, and [`Response`]s to bytes.
@@ -92,9 +92,9 @@ pub trait Codec: Send + Sync + 'static {
         None
     }
 
-    /// The channels that the client subscribes to next: by the change that was not taken yet, and by
+    /// The topics that the client subscribes to next: by the change that was not taken yet, and by
     /// the commands with which its `undecoded` bytes begin.
-    fn next_channels(&self, _undecoded: BytesMut) -> BTreeSet<Bytes> {
+    fn next_topics(&self, _undecoded: BytesMut) -> BTreeSet<Topic> {
         BTreeSet::new()
     }
 
@@ -124,6 +124,9 @@ pub trait Codec: Send + Sync + 'static {
 
     /// Goes on from there.
     fn restore(&mut self, _state: CodecState) {}
+
+    /// Notes the subscriptions that the client has brought along, after [`Codec::restore`].
+    fn restore_subscriptions(&mut self, _topics: &mut dyn Iterator<Item = Topic>) {}
 
     /// What a request means if its client has not logged in: a login, or a request without effect
     /// that takes its place.

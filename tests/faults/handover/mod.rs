@@ -77,7 +77,8 @@ fn connections_outlast_a_restart_with_all_that_they_have_chosen() {
     for (client, outcome) in [(&mut kept, "[:1]"), (&mut changed, "nil")] {
         client.expect(&[("MULTI", "+OK"), ("INCR c", "+QUEUED"), ("EXEC", outcome)]);
     }
-    assert!(subscriber.is_closed());
+    silent.expect(&[("PUBLISH news still", ":1")]);
+    assert_eq!(subscriber.reply(), "[message, news, still]");
     assert!(bob.ask("GET b").starts_with("-NOPERM"));
     bob.expect(&[("INCR shop/n", ":1")]);
     assert_eq!(memcached.get("half").unwrap().as_deref(), Some("1"));

@@ -1,10 +1,12 @@
 //! Channels across the nodes of a cluster. `redis_differential` compares the replies.
 
-use std::fs;
+use std::net::SocketAddr;
+use std::{fs, thread};
 
 use support::background::Background;
 use support::certificates::{with_tls, write_certificates};
 use support::cluster::{PATIENCE, TestCluster};
+use support::memcached::Connection;
 use support::resp::{Redis, ask_all, await_count, command, pipeline, subscriber};
 
 #[test]
@@ -84,5 +86,103 @@ fn a_publish_does_not_overtake_a_subscribe_that_its_node_has_read() {
         assert_eq!(client.call(&["PUBLISH", &channel, "done"]), ":1");
         let [.., message] = [(); 4].map(|()| listener.reply());
         assert_eq!(message, format!("[message, {channel}, done]"));
+    }
+}
+
+#[test]
+fn a_publish_does_not_overtake_a_subscribe_that_its_node_has_only_received() {
+    let home = Background::new();
+    home.store(&format!("up --servers 1 --ip {} --threads 3", home.lb.ip())).expect(0);
+    // So many connections fill the loop's thread, and further ones go to workers.
+    let mut publishers = [(); 6].map(|()| Redis::open(home.lb).unwrap());
+    let script = "return redis.call('publish', 'result-' .. ARGV[1], 'done')";
+    for number in 0..120 {
+        let mut listener = Redis::open(home.lb).unwrap();
+        if number % 5 == 0 {
+            listener.expect(&[("PING", "+PONG")]);
+        }
+        let channel = format!("result-{number}");
+        let [subscribe, publish] = match number % 4 {
+            0 => ["SSUBSCRIBE", "SPUBLISH"],
+            1 => ["PSUBSCRIBE", "PUBLISH"],
+            _ => ["SUBSCRIBE", "PUBLISH"],
+        };
+        listener.send(command(&[subscribe, &channel])).unwrap();
+        let publisher = &mut publishers[number / 20];
+        let count = match number % 4 {
+            2 => publisher.call(&["EVAL", script, "0", &number.to_string()]),
+            _ => publisher.call(&[publish, &channel, "done"]),
+        };
+        assert_eq!(count, ":1", "{number}");
+        let [_, message] = [(); 2].map(|()| listener.reply());
+        assert!(message.ends_with(&format!("{channel}, done]")), "{message}");
+    }
+}
+
+#[test]
+fn subscribers_miss_and_repeat_no_message_when_their_load_balancer_restarts() {
+    let home = Background::new();
+    fs::write(home.cwd().join("users"), "default:pw\nshop:pw:shop/:rw\n").unwrap();
+    let up = format!("up --servers 1 --ip {} --auth-file users --threads 3", home.lb.ip());
+    home.store(&up).expect(0);
+    let log_in = |node, lines: &str| {
+        let mut client = Redis::open(node).unwrap();
+        assert!(!ask_all(&mut client, lines).contains("-ERR"));
+        client
+    };
+    let mut listeners = [
+        ("AUTH pw; SUBSCRIBE shop/n", "[message, shop/n"),
+        ("HELLO 3 AUTH default pw; SUBSCRIBE shop/n", ">[message, shop/n"),
+        ("AUTH shop pw; PSUBSCRIBE *", "[pmessage, *, shop/n"),
+    ]
+    .map(|(lines, start)| (log_in(home.lb, lines), start));
+    // The server goes on publishing while the load balancer is away.
+    let mut publisher = log_in(SocketAddr::new(home.lb.ip(), 7001), "AUTH pw");
+    let mut sent = 0;
+    thread::scope(|scope| {
+        let restarts = scope.spawn(|| {
+            for _ in 0..2 {
+                home.store("restart lb-1").expect(0);
+            }
+        });
+        while !restarts.is_finished() {
+            ask_all(&mut publisher, &format!("PUBLISH other x; PUBLISH shop/n {sent}"));
+            sent += 1;
+        }
+    });
+    for (listener, start) in &mut listeners {
+        for number in 0..sent {
+            assert_eq!(listener.reply(), format!("{start}, {number}]"));
+        }
+    }
+    let [(first, _), _, (shop, _)] = &mut listeners;
+    first.expect(&[("UNSUBSCRIBE", "[unsubscribe, shop/n, :0]")]);
+    await_count(&mut publisher, "shop/n", 1);
+
+    // The next process has its own rules.
+    fs::write(home.cwd().join("other"), "default:pw\nshop:pw:shop/own/:rw\n").unwrap();
+    home.store("restart lb-1 --auth-file other").expect(0);
+    assert!(shop.is_closed());
+}
+
+#[test]
+fn a_prefix_gives_no_way_to_the_notifications_or_addresses_of_others() {
+    let home = Background::new();
+    fs::write(home.cwd().join("users"), "default:pw\nlow:pw:_:rw\n").unwrap();
+    home.store(&format!("up --servers 1 --ip {} --auth-file users", home.lb.ip())).expect(0);
+    let mut low = Redis::open(home.lb).unwrap();
+    low.expect(&[("AUTH low pw", "+OK"), ("PUBLISH __keyspace@0__:_own del", ":0")]);
+    for line in [
+        "PUBLISH __keyspace@0__:other del",
+        "PUBLISH __keyevent@0__:del other",
+        "SPUBLISH __keyevent@0__:del other",
+        "EVAL return(redis.call('publish','__keyevent@0__:del','other')) 0",
+    ] {
+        assert!(low.ask(line).starts_with('-'), "{line}");
+    }
+    for (login, sees) in [("default pw", true), ("low pw", false)] {
+        let mut client = Connection::open(home.lb).unwrap();
+        assert_eq!(client.set("login", login).unwrap(), "STORED");
+        assert_eq!(client.ask("stats  conns\r\n").unwrap().contains(":addr"), sees);
     }
 }

@@ -52,6 +52,8 @@ pub struct Transaction {
     needs: Needs,
     origin: u32,
     may_block: bool,
+    /// Whether it has a `PUBLISH` or an `SPUBLISH`. Only the node of its client needs to know.
+    publishes: bool,
     /// The form of the answer.
     pub form: ReplyForm,
     /// The longest value that it may leave, in bytes. The port that receives it says so.
@@ -146,11 +148,13 @@ impl Transaction {
         let parts = Parts::of(&body).ok_or(TransactionError::Malformed)?;
         let (mut needs, mut commands, mut words) = (Needs::default(), 0, 0);
         let mut may_block = false;
+        let mut publishes = false;
         let conditions = parts.check(|command| {
             (commands, words) = (commands + 1, words + command.len());
             // Both sides must agree on which transactions are writes, because those are numbered.
             if let Some(spec) = Spec::of(command).filter(|spec| spec.since() <= origin) {
                 needs.add(spec, command, parts.shape);
+                publishes |= spec.publishes();
                 may_block = spec.may_block(command)
                     && parts.shape == Shape::Single
                     && form != ReplyForm::Packed;
@@ -168,6 +172,7 @@ impl Transaction {
             needs,
             origin,
             may_block,
+            publishes,
             form,
             max_value_bytes,
             scope: Scope::default(),
@@ -192,8 +197,16 @@ impl Transaction {
         let (mut needs, scope) = (Needs::default(), Scope::default());
         needs.add(spec, words.clone(), Shape::Single);
         let may_block = spec.may_block(words) && form != ReplyForm::Packed;
-        let new =
-            Transaction { body, needs, origin: NEWEST, may_block, form, max_value_bytes, scope };
+        let new = Transaction {
+            body,
+            needs,
+            origin: NEWEST,
+            may_block,
+            publishes: spec.publishes(),
+            form,
+            max_value_bytes,
+            scope,
+        };
         debug_assert_eq!(
             Transaction::new(new.body.clone(), form, max_value_bytes).as_ref(),
             Ok(&new)
@@ -219,6 +232,7 @@ impl Transaction {
             needs,
             origin,
             may_block: false,
+            publishes: false,
             form,
             max_value_bytes,
             scope: Scope::default(),
@@ -315,6 +329,12 @@ impl Transaction {
     #[inline]
     pub fn may_block(&self) -> bool {
         self.may_block
+    }
+
+    /// Whether it may send messages, by a command or by a script.
+    #[inline]
+    pub fn may_publish(&self) -> bool {
+        self.publishes || self.needs.interpreter
     }
 
     /// Whether it must run at the leader although it only reads. The cursor of a `SCAN` is valid at

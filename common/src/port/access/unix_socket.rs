@@ -3,7 +3,7 @@
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -128,6 +128,11 @@ fn remove_if_stale(path: &Path, address: &SockAddr) -> io::Result<()> {
 }
 
 impl UnixSocket {
+    /// The descriptor at which it listens.
+    pub(in crate::port) fn descriptor(&self) -> RawFd {
+        self.listener.as_raw_fd()
+    }
+
     /// Accepts a client. Its connection has the type of TCP connections, which only reads, writes and
     /// polls its descriptor. So one code serves both, and requests pay nothing for the choice.
     async fn accept(&self) -> io::Result<(TcpStream, ClientAddress)> {

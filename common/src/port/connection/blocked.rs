@@ -127,7 +127,7 @@ impl<C: Codec> Connection<C> {
                     _ if self.ending.is_some() => {}
                     Some(reply) => self.handle_watched(now, reply),
                     None if has_left || stops => {
-                        self.try_to_move(rest.as_ref());
+                        self.try_to_move(now, rest.as_ref());
                         return self.end(Ending::Orderly);
                     }
                     None => {}

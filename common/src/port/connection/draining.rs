@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::pipeline::{UNSPLIT_BYTES, WITHHOLD};
 use super::{Connection, Ending, Step};
 use crate::port::config::DRAIN_WITHIN;
+use crate::port::polls::channels::{Channels, Departure, Subscriber};
 use crate::protocol::{Codec, CodecState, resp};
 
 /// A client that trickles requests for so long without any reply does not wait for replies. Such
@@ -36,6 +37,18 @@ pub(in crate::port) struct Resumed {
     credentials: Option<(Vec<u8>, Vec<u8>)>,
     /// The input begins with a blocking command, which has so much time left.
     wait_left: Option<Duration>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    subscriptions: Option<Departure>,
+    /// It gathers the messages for these until the connection runs.
+    #[serde(skip)]
+    subscriber: Option<Subscriber>,
+}
+
+impl Resumed {
+    /// Gives its subscriptions to the hub of this process: see [`Channels::adopt`].
+    pub(in crate::port) fn subscribe(&mut self, channels: &Channels) {
+        self.subscriber = self.subscriptions.as_mut().map(|it| channels.adopt(it));
+    }
 }
 
 #[derive(Default)]
@@ -83,6 +96,9 @@ impl<C: Codec> Connection<C> {
     /// Goes on where the process before this one has stopped.
     pub(in crate::port) fn resume(&mut self, resumed: Resumed) {
         self.decoder.codec.restore(resumed.codec);
+        if let Some((departure, subscriber)) = resumed.subscriptions.zip(resumed.subscriber) {
+            self.resume_subscriptions(&departure, subscriber);
+        }
         self.wait_left = resumed.wait_left;
         // What that process has executed may be the start of the same pipeline.
         self.pipeline.batches = 1;
@@ -111,9 +127,7 @@ impl<C: Codec> Connection<C> {
 
     #[cold]
     pub(super) fn check_drain_deadline(&mut self, now: Duration) {
-        let Some(draining) = &mut self.draining else { return };
-        // A subscriber must notice that it may miss messages.
-        draining.may_move &= self.subscribed.is_none();
+        let Some(draining) = &self.draining else { return };
         let until = draining.until;
         if self.is_due(now, until) {
             self.stops_at = Some(now);
@@ -153,16 +167,23 @@ impl<C: Codec> Connection<C> {
     }
 
     /// Prepares the move, with a command that still `waits`. Returns whether the connection can move.
-    pub(super) fn try_to_move(&mut self, waits: Option<&Blocking>) -> bool {
-        let Some(draining) = self.draining.as_mut().filter(|it| it.may_move) else { return false };
-        let Some(codec) = self.decoder.codec.save() else { return false };
+    pub(super) fn try_to_move(&mut self, now: Duration, waits: Option<&Blocking>) -> bool {
+        let may_move = self.draining.as_ref().is_some_and(|it| it.may_move);
+        let Some(codec) = may_move.then(|| self.decoder.codec.save()).flatten() else {
+            return false;
+        };
+        let subscriptions = self.depart(now);
+        if self.is_subscribed() {
+            return false;
+        }
         let mut input = BytesMut::new();
         if let Some(words) = waits.and_then(|it| it.transaction.parts().commands().next()) {
             resp::put_command(words, &mut input);
         }
         let credentials = self.decoder.gate.credentials();
         let wait_left = waits.map(|it| it.timeout).or(self.wait_left);
-        draining.moved = Some((Resumed { codec, credentials, wait_left }, input));
+        let resumed = Resumed { codec, credentials, wait_left, subscriptions, subscriber: None };
+        self.draining.get_or_insert_default().moved = Some((resumed, input));
         true
     }
 }

@@ -97,7 +97,7 @@ impl<C: Codec> Connection<C> {
                 .with_items(config.items_in_an_answer());
         batch.breaks_on_error = breaks;
         batch.protocol = self.protocol;
-        if !self.is_confirmed || self.pipeline.refuses_rest() {
+        if !self.is_confirmed || self.pipeline.refuses_rest() || self.behind_subscription != 0 {
             refuse_data(&mut decoder.codec, &mut batch);
         }
         batch

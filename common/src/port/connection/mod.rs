@@ -35,14 +35,14 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use model::request::{Kind, Request};
 
 use crate::port::access::{ClientAddress, Gate, PasswordCheck, Review};
 use crate::port::config::PortConfig;
 use crate::port::polls::channels::Dismissal;
 use crate::port::polls::channels::pending::PendingSubscription;
-use crate::protocol::{Codec, Login, Protocol};
+use crate::protocol::{Codec, Login, Protocol, Topic};
 use blocked::Blocked;
 use decoder::Decoder;
 use draining::Draining;
@@ -117,9 +117,9 @@ pub struct Connection<C: Codec> {
     outbox: Outbox,
     held: HeldBytes,
     subscribed: Option<Box<Subscribed>>,
-    /// The channels that this client is subscribing to.
-    subscribing: BTreeMap<Bytes, PendingSubscription>,
-    /// The port's newest pending subscription when the batch was decoded, or 0.
+    /// The topics that this client is subscribing to.
+    subscribing: BTreeMap<Topic, PendingSubscription>,
+    /// The port's newest pending subscription when the batch was decoded, or 0 once it need not wait.
     behind_subscription: u64,
     waker: Waker,
     /// The cluster's settings are known to admit this client.
@@ -274,7 +274,7 @@ impl<C: Codec> Connection<C> {
         if self.decoder.gate.is_outdated() {
             return self.review();
         }
-        if self.draining.is_some() && self.is_between_batches() && self.try_to_move(None) {
+        if self.draining.is_some() && self.is_between_batches() && self.try_to_move(now, None) {
             return self.end(Ending::Orderly);
         }
         if self.stops_at.is_some_and(|at| !self.has_more() || self.is_due(now, at)) {

@@ -8,12 +8,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::limits::MAX_UNREAD_MESSAGE_BYTES;
 use model::request::Request;
+use model::transaction::Transaction;
 
 use super::{Connection, Ending, Step};
 use crate::port::config::KEEP_BYTES;
 use crate::port::introspection::Counters;
-use crate::port::polls::channels::{Change, Dismissal, Subscriber};
+use crate::port::polls::channels::{Change, Departure, Dismissal, Subscriber};
 use crate::protocol::Codec;
+
+/// The hub is in the middle of a message only for moments.
+const DEPART_AGAIN_AFTER: Duration = Duration::from_millis(1);
 
 /// It counts as a subscriber of its port until this is dropped.
 pub(super) struct Subscribed {
@@ -23,6 +27,16 @@ pub(super) struct Subscribed {
     prefix: Bytes,
     /// The number of commands that wait for a change, if one is under way.
     changing: Option<usize>,
+    /// False until this process has checked the rights of a client that has moved here.
+    is_admitted: bool,
+}
+
+impl Subscribed {
+    fn new(subscriber: Subscriber, prefix: Bytes, counters: &Arc<Counters>) -> Box<Self> {
+        counters.subscribers.add(1);
+        let counters = Arc::clone(counters);
+        Box::new(Subscribed { subscriber, counters, prefix, changing: None, is_admitted: true })
+    }
 }
 
 impl Drop for Subscribed {
@@ -34,6 +48,9 @@ impl Drop for Subscribed {
 impl<C: Codec> Connection<C> {
     /// `waker` is woken when messages have come, so that the connection is polled.
     pub fn set_waker(&mut self, waker: Waker) {
+        if let Some(subscribed) = &self.subscribed {
+            subscribed.subscriber.set_waker(waker.clone());
+        }
         self.waker = waker;
     }
 
@@ -55,13 +72,8 @@ impl<C: Codec> Connection<C> {
             return self.queue(now, change.replies.into());
         }
         let subscribed = self.subscribed.get_or_insert_with(|| {
-            self.config.counters.subscribers.add(1);
-            Box::new(Subscribed {
-                subscriber: self.config.channels.join(change.prefix.clone(), self.waker.clone()),
-                counters: self.config.counters.clone(),
-                prefix: change.prefix.clone(),
-                changing: None,
-            })
+            let subscriber = self.config.channels.join(change.prefix.clone(), self.waker.clone());
+            Subscribed::new(subscriber, change.prefix.clone(), &self.config.counters)
         });
         subscribed.changing = Some(change.commands);
         subscribed.subscriber.change(change);
@@ -79,7 +91,7 @@ impl<C: Codec> Connection<C> {
         Some(Step::Wait)
     }
 
-    /// Tells the port which channels this client is subscribing to.
+    /// Tells the port which topics this client is subscribing to.
     #[inline(never)]
     pub(super) fn update_pending_subscriptions(&mut self) {
         // Nobody must wait for a client that does not get on.
@@ -87,31 +99,81 @@ impl<C: Codec> Connection<C> {
         if self.ending.is_some() || is_blocked || (self.outbox.is_blocked && !self.may_run()) {
             return self.subscribing.clear();
         }
-        let next = self.decoder.codec.next_channels(self.inbox.peek());
+        let next = self.decoder.codec.next_topics(self.inbox.peek());
         if !self.is_changing_subscriptions() {
-            self.subscribing.retain(|channel, _| next.contains(channel));
+            self.subscribing.retain(|topic, _| next.contains(topic));
         }
         let pending = &self.config.pending_subscriptions;
-        for channel in next {
-            self.subscribing.entry(channel).or_insert_with_key(|it| pending.add(it.clone()));
+        for topic in next {
+            self.subscribing.entry(topic).or_insert_with_key(|it| pending.add(it));
         }
     }
 
-    /// Whether the batch names a channel that another client began to subscribe to earlier. It waits
-    /// for that at most as long as for a leader.
+    /// Whether the batch must wait for a subscription that another client began earlier. It does so at
+    /// most as long as for a leader. Then it is refused if it would publish.
     #[cold]
     pub(super) fn awaits_subscription(&mut self, now: Duration) -> bool {
+        // Others may wait for this client's own subscriptions, so it waits only for earlier ones.
+        let own = self.subscribing.values().map(|it| it.number - 1);
+        let newest = own.fold(self.behind_subscription, u64::min);
         let pending = &self.config.pending_subscriptions;
-        let blocks = |word| pending.blocks(word, self.behind_subscription, &self.waker);
         let mut transactions = self.decoder.requests.iter().filter_map(Request::transaction);
-        // A client that others may wait for does not wait itself.
-        let waits = self.subscribing.is_empty()
-            && transactions.any(|it| it.parts().commands().flatten().any(blocks))
-            && !self.is_due(now, self.read_at + self.config.answer_within);
-        if !waits {
+        let is_blocked = transactions.any(|it| pending.blocks(it, newest, &self.waker));
+        if is_blocked && !self.is_due(now, self.read_at + self.config.answer_within) {
+            return true;
+        }
+        if !is_blocked || !self.may_publish() {
             self.behind_subscription = 0;
         }
-        waits
+        false
+    }
+
+    /// Whether the next batch may send messages.
+    #[inline]
+    pub(in crate::port) fn may_publish(&self) -> bool {
+        self.decoder.requests.iter().filter_map(Request::transaction).any(Transaction::may_publish)
+    }
+
+    /// The other connections have read what they had received before this one's batch.
+    pub(in crate::port) fn handle_others_read(&mut self) {
+        self.behind_subscription = self.config.pending_subscriptions.newest();
+    }
+
+    /// Whether a subscription in the socket would be read soon, so that publishers can wait for that.
+    pub(in crate::port) fn reads_soon(&self) -> bool {
+        let is_blocked = self.blocked.is_some() || self.watch().is_some() || self.outbox.is_blocked;
+        if is_blocked || self.awaits_login() || self.undecoded_bytes() > KEEP_BYTES {
+            return false;
+        }
+        // The batch of a subscriber is usually its last `SUBSCRIBE`, which is back in a moment.
+        let is_sent = self.exchange.is_out || self.decoder.has_requests();
+        let waits = self.behind_subscription != 0 || self.may_publish();
+        let is_subscribing = is_sent && !waits && self.decoder.codec.has_subscriptions();
+        self.wants_input() || is_subscribing
+    }
+
+    /// Takes the subscriptions out of the hub, for the next process. If the client is still subscribed
+    /// afterwards, it cannot move yet.
+    pub(super) fn depart(&mut self, now: Duration) -> Option<Departure> {
+        let subscribed = self.subscribed.as_ref()?;
+        let is_settled = subscribed.is_admitted && subscribed.changing.is_none();
+        let Some((mail, departure)) = is_settled.then(|| subscribed.subscriber.depart())? else {
+            self.wake_at(now + DEPART_AGAIN_AFTER);
+            return None;
+        };
+        self.subscribed = None;
+        if !mail.pieces.is_empty() {
+            self.outbox.push_mail(now, mail, self.config.counters.replaced_bytes());
+        }
+        Some(departure)
+    }
+
+    /// Goes on with the subscriptions from the process before this one.
+    pub(super) fn resume_subscriptions(&mut self, departure: &Departure, subscriber: Subscriber) {
+        self.decoder.codec.restore_subscriptions(&mut departure.topics());
+        let mut subscribed = Subscribed::new(subscriber, departure.prefix(), &self.config.counters);
+        subscribed.is_admitted = false;
+        self.subscribed = Some(subscribed);
     }
 
     /// Moves the mail to the output.
@@ -124,16 +186,18 @@ impl<C: Codec> Connection<C> {
             return;
         }
         let gate = &self.decoder.gate;
-        if gate.is_outdated() {
+        // In this order: settings are in force before they count as confirmed.
+        if !(subscribed.is_admitted || self.config.access.is_confirmed()) || gate.is_outdated() {
             return;
         }
         let prefix = gate.user().map(|(_, it)| it.prefix).or(gate.is_open().then(Bytes::new));
         // Its patterns would go on with other messages, and it could not notice.
-        if prefix.is_some_and(|prefix| prefix != subscribed.prefix) {
+        if prefix.map_or(!subscribed.is_admitted, |prefix| prefix != subscribed.prefix) {
             self.subscribed = None;
             self.ending = Some(Ending::Revoked);
             return;
         }
+        subscribed.is_admitted = true;
         let mail = match subscribed.subscriber.take() {
             Ok(mail) => mail,
             Err(why) => return self.dismiss(now, why),
@@ -163,7 +227,7 @@ impl<C: Codec> Connection<C> {
             Dismissal::NotUpgraded | Dismissal::PortFull => {
                 self.ending = Some(Ending::Dismissed(why));
             }
-            Dismissal::Behind | Dismissal::PortBehind => {
+            Dismissal::Behind | Dismissal::PortBehind | Dismissal::Flooded => {
                 self.config.counters.cut_off_connections.add(1);
                 return self.abort(Ending::Dismissed(why));
             }

@@ -17,7 +17,7 @@ use crate::port::batch::Service;
 use crate::port::config::{INITIAL_BYTES, PortConfig};
 use crate::port::connection::{Connection, Resumed};
 use crate::port::introspection::{Counters, Registration};
-use crate::port::task::{Arrival, LargeRequests, ReplySide, RequestSide, Task};
+use crate::port::task::{Arrival, LargeRequests, Reader, ReplySide, RequestSide, Task};
 use crate::protocol::memcached::Memcached;
 use crate::protocol::resp::Resp;
 use crate::protocol::{Codec, CodecState, Protocol};
@@ -43,6 +43,7 @@ struct Entered {
 impl Entered {
     fn serve<C: Codec>(
         self,
+        reader: Option<Reader>,
         config: PortConfig,
         large: Arc<LargeRequests>,
         service: Arc<dyn Service>,
@@ -61,13 +62,13 @@ impl Entered {
         if let Some(resumed) = resumed {
             connection.resume(*resumed);
         }
-        Box::new(Task::new(read, link, connection, large, service)).serve(shutdown)
+        Box::new(Task::new((read, reader), link, connection, large, service)).serve(shutdown)
     }
 }
 
 /// Serves one client, until its connection ends.
 pub(super) async fn serve_one(
-    (mut socket, mut arrival): (TcpStream, Arrival),
+    (mut socket, mut arrival, mut reader): (TcpStream, Arrival, Reader),
     pending_auth: PendingAuth,
     mut config: PortConfig,
     large: Arc<LargeRequests>,
@@ -97,9 +98,11 @@ pub(super) async fn serve_one(
     config.counters.opened(client);
     let mut open = Open(config.counters.clone(), client);
     arrival.input.reserve(INITIAL_BYTES);
+    // Nobody waits for a client that has yet to prove who it is.
+    let is_trusted = !config.access.is_guarded();
     if arrival.id.is_none() {
         let named = config.proxies.client(client, &mut socket, &mut arrival.input);
-        match shutdown.run_until_cancelled(named).await {
+        match reader.during(is_trusted, shutdown.run_until_cancelled(named)).await {
             Some(Some(client)) => arrival.client = client,
             None if config.drains => return arrival.pass_on(socket),
             None | Some(None) => return,
@@ -107,12 +110,14 @@ pub(super) async fn serve_one(
     }
     let client = arrival.client;
     config.counters.renamed(std::mem::replace(&mut open.1, client), client);
-    let Some(entered) = enter((socket, arrival), pending_auth, &mut config, &shutdown).await else {
-        return;
-    };
+    let entering = enter((socket, arrival), pending_auth, &mut config, &shutdown);
+    let Some(entered) = reader.during(is_trusted, entering).await else { return };
+    let reader = Some(reader).filter(|_| entered.protocol == Protocol::Resp);
     let ends_process = match entered.protocol {
-        Protocol::Memcached => entered.serve::<Memcached>(config, large, service, shutdown).await,
-        Protocol::Resp => entered.serve::<Resp>(config, large, service, shutdown).await,
+        Protocol::Memcached => {
+            entered.serve::<Memcached>(reader, config, large, service, shutdown).await
+        }
+        Protocol::Resp => entered.serve::<Resp>(reader, config, large, service, shutdown).await,
     };
     if ends_process {
         audit::note("client", client, "shutdown");

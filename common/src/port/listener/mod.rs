@@ -5,6 +5,7 @@ mod over_limit;
 mod sentinel;
 
 use std::io;
+use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,7 +21,7 @@ use crate::port::access::{Access, BACKLOG, UnixSocket, accept};
 use crate::port::batch::Service;
 use crate::port::config::{DRAIN_WITHIN, PortConfig};
 use crate::port::polls::run_hub;
-use crate::port::task::{Arrival, LargeRequests, Workers};
+use crate::port::task::{Arrival, LargeRequests, Reader, Workers};
 use entry::serve_one;
 use over_limit::OverLimit;
 
@@ -83,6 +84,7 @@ impl Listener {
         let mut hub = JoinSet::new();
         let closed = CancellationToken::new();
         let channels = config.channels.clone();
+        let mut inherited = Arrival::inherited(&channels);
         hub.spawn(run_hub(channels, service.clone(), config.answer_within, closed.clone()));
         let workers = Workers::start(config.threads);
         let (mut connections, mut over_limit) = (JoinSet::new(), OverLimit::default());
@@ -93,7 +95,8 @@ impl Listener {
             let confirmed = tokio::time::timeout(config.answer_within, config.access.confirmed());
             shutdown.run_until_cancelled(confirmed).await;
         }
-        let mut inherited = Arrival::inherited();
+        let sockets = [Some(listener.as_raw_fd()), unix.as_deref().map(UnixSocket::descriptor)];
+        let mut reader = Reader::of_listeners(sockets.into_iter().flatten().collect());
         let rereading = reread(Arc::clone(&config.access));
         tokio::pin!(rereading);
         loop {
@@ -105,7 +108,7 @@ impl Listener {
                 () = &mut rereading => {}
                 _ = changes.changed() => publish_rules(&config, is_reachable),
                 () = unauthenticated.end_late(ENTER_WITHIN) => {}
-                accepted = next_client(&mut inherited, &listener, unix.as_deref()) => match accepted {
+                accepted = next_client(&mut inherited, &mut reader, &listener, unix.as_deref()) => match accepted {
                     Ok((socket, client)) => {
                         let is_full = connections.len() >= config.max_connections;
                         // Where everybody gets in, a client whose task has not begun yet may stay.
@@ -115,9 +118,10 @@ impl Listener {
                         }
                         let (config, large) = (config.clone(), large.clone());
                         let (service, shutdown) = (service.clone(), shutdown.child_token());
+                        let reader = reader.accepted(socket.as_raw_fd());
                         unauthenticated.add(|pending_auth| {
                             workers.spawn(&mut connections, socket, move |socket| {
-                                let client = (socket, client);
+                                let client = (socket, client, reader);
                                 serve_one(client, pending_auth, config, large, service, shutdown)
                             })
                         });
@@ -126,7 +130,7 @@ impl Listener {
                 },
             }
         }
-        drop((listener, listening, unix));
+        drop((reader, listener, listening, unix));
         inherited.into_iter().for_each(|(socket, arrival)| arrival.pass_on(socket));
         let within = RETURN_WITHIN + if config.drains { DRAIN_WITHIN } else { Duration::ZERO };
         let drained = async { while connections.join_next().await.is_some() {} };
@@ -141,13 +145,15 @@ impl Listener {
 /// The next client: one of the process before this one, or else a new one.
 async fn next_client(
     inherited: &mut Vec<(TcpStream, Arrival)>,
+    reader: &mut Reader,
     tcp: &TcpListener,
     unix: Option<&UnixSocket>,
 ) -> io::Result<(TcpStream, Arrival)> {
     if let Some(client) = inherited.pop() {
         return Ok(client);
     }
-    let (socket, client) = accept(tcp, unix).await?;
+    let accepted = reader.during(true, accept(tcp, unix)).await;
+    let (socket, client) = accepted.inspect_err(|_| reader.release())?;
     Ok((socket, Arrival::new(client)))
 }
 

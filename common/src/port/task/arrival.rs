@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 use crate::os::handover::{self, Passed};
 use crate::port::access::ClientAddress;
 use crate::port::connection::Resumed;
+use crate::port::polls::channels::Channels;
 
 /// What is known of a client before its task begins.
 #[derive(Serialize, Deserialize)]
@@ -41,12 +42,13 @@ impl Arrival {
         }
     }
 
-    /// The clients that the process before this one has left.
-    pub(in crate::port) fn inherited() -> Vec<(TcpStream, Arrival)> {
+    /// The clients that the process before this one has left. Their subscriptions go to `channels`.
+    pub(in crate::port) fn inherited(channels: &Channels) -> Vec<(TcpStream, Arrival)> {
         let read = |Passed { socket, state }| {
             let end = memchr::memchr(b'\n', &state)?;
             let arrival = serde_json::from_slice(&state[..end]).ok()?;
-            let arrival = Arrival { input: state[end + 1..].into(), ..arrival };
+            let mut arrival = Arrival { input: state[end + 1..].into(), ..arrival };
+            arrival.resumed.iter_mut().for_each(|resumed| resumed.subscribe(channels));
             Some((TcpStream::from_std(socket.into()).ok()?, arrival))
         };
         let passed = handover::take_arrived();

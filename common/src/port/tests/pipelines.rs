@@ -276,12 +276,41 @@ fn only_requests_that_name_its_channel_wait_for_an_earlier_subscription() {
 
     let mut waiting = ["PUBLISH first x\r\n", "GET next\r\n", "MGET other next\r\n"].map(client);
     assert!(waiting.iter_mut().all(|it| it.poll() == Step::Wait));
-    waiting[0].now = waiting[0].connection.timeout().unwrap();
-    assert!(matches!(waiting[0].poll(), Step::Call(_)), "its time is up");
+    let mut publisher = client("PUBLISH first x\r\n");
+    publisher.now = publisher.connection.timeout().unwrap();
+    publisher.answer(Duration::ZERO, 0..0);
+    assert_eq!(publisher.executed, 0, "its time is up, and it must not overtake");
 
     let later = client("SUBSCRIBE next\r\n");
     drop(subscriber);
     assert!(waiting.iter_mut().all(|it| matches!(it.poll(), Step::Call(_))));
     drop(later);
     assert_eq!(port.pending_subscriptions.newest(), 0);
+}
+
+#[test]
+fn whatever_may_publish_to_a_pending_subscription_waits_for_it() {
+    let multi = "MULTI\r\nPUBLISH news x\r\nEXEC";
+    let script = "EVAL source 0";
+    for (subscription, waiting, others) in [
+        ("SUBSCRIBE news", &[multi, script][..], &["PUBLISH other x", "SET k v"][..]),
+        ("PSUBSCRIBE n*", &["PUBLISH news x", multi, script], &["SET k v", "GET news"]),
+        ("SSUBSCRIBE news", &["SPUBLISH news x", script], &["SPUBLISH other x"]),
+        ("SUBSCRIBE __keyevent@0__:set", &["SET k v"], &["GET k"]),
+        ("SUBSCRIBE news", &["PUBLISH news x\r\nSUBSCRIBE replies"], &[]),
+    ] {
+        let port = PortConfig::default();
+        let client = |requests: &str| {
+            let mut client = Driven::at(port.clone());
+            client.send(&format!("{requests}\r\n"));
+            (client.poll(), client)
+        };
+        let _subscriber = client(subscription);
+        for request in waiting {
+            assert_eq!(client(request).0, Step::Wait, "{request} after {subscription}");
+        }
+        for request in others {
+            assert_ne!(client(request).0, Step::Wait, "{request} after {subscription}");
+        }
+    }
 }

@@ -16,10 +16,10 @@ use super::multi::Awaited;
 use super::parse::{Limits, Parser, Step};
 use super::tools::Replying;
 use super::{encode, scan};
-use crate::protocol::Change;
 use crate::protocol::codec::{BatchEnd, Codec, CodecState, Notice, Parsed, Unauthenticated};
 use crate::protocol::node::Node;
 use crate::protocol::replies::Replies;
+use crate::protocol::{Change, Topic};
 use crate::telemetry::commands::Tally;
 
 impl Codec for Resp {
@@ -138,8 +138,8 @@ impl Codec for Resp {
         self.state.take_change()
     }
 
-    fn next_channels(&self, undecoded: BytesMut) -> BTreeSet<Bytes> {
-        self.state.next_channels(undecoded)
+    fn next_topics(&self, undecoded: BytesMut) -> BTreeSet<Topic> {
+        self.state.next_topics(undecoded)
     }
 
     fn forget_subscriptions(&mut self) {
@@ -174,6 +174,10 @@ impl Codec for Resp {
         if let CodecState::Resp(saved) = state {
             self.restore_saved(saved);
         }
+    }
+
+    fn restore_subscriptions(&mut self, topics: &mut dyn Iterator<Item = Topic>) {
+        self.state.restore_subscriptions(topics);
     }
 
     /// Before the login, [`Resp::decode`] has answered all that is no login.

@@ -15,7 +15,8 @@ impl Resp {
     pub(super) fn saved(&mut self) -> Option<RespState> {
         let Resp { parser, state } = self;
         state.settle();
-        let is_plain = state.queue.is_none() && state.subscriptions.is_none();
+        let is_changing = state.subscriptions.as_ref().is_some_and(|it| it.is_changing());
+        let is_plain = state.queue.is_none() && !is_changing;
         (is_plain && !parser.is_skipping() && !state.tools.replying.skips()).then(|| RespState {
             is_resp3: state.profile.form == ReplyForm::Resp3,
             is_muted: state.tools.replying == Replying::Off,

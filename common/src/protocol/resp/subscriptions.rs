@@ -53,6 +53,11 @@ impl Subscriptions {
         self.change.as_ref().is_some_and(|change| !self.is_continued || is_long(change))
     }
 
+    /// Whether there is something that the port does not know yet.
+    pub(super) fn is_changing(&self) -> bool {
+        self.change.is_some()
+    }
+
     /// Looks whether `input` begins with a command that subscribes or unsubscribes.
     pub(super) fn peek(&mut self, input: &[u8]) {
         let start = input[..input.len().min(40)].strip_prefix(b"*").unwrap_or_default();
@@ -228,27 +233,36 @@ impl State {
         change
     }
 
-    /// See [`Codec::next_channels`](crate::protocol::Codec::next_channels).
-    pub(super) fn next_channels(&self, mut undecoded: BytesMut) -> BTreeSet<Bytes> {
+    pub(super) fn restore_subscriptions(&mut self, topics: impl Iterator<Item = Topic>) {
+        let own = self.subscriptions.get_or_insert_default();
+        topics.for_each(|topic| own.set(topic, true));
+        // The port knows them.
+        self.take_change();
+        self.show();
+    }
+
+    /// See [`Codec::next_topics`](crate::protocol::Codec::next_topics).
+    pub(super) fn next_topics(&self, mut undecoded: BytesMut) -> BTreeSet<Topic> {
         let change = self.subscriptions.as_ref().and_then(|own| own.change.as_ref());
         let topics = change.into_iter().flat_map(|change| &change.topics);
-        let added = topics.filter(|(topic, adds)| **adds && topic.kind != TopicKind::Pattern);
-        let mut channels = BTreeSet::from_iter(added.map(|(topic, _)| topic.name.clone()));
+        let added = topics.filter(|(_, adds)| **adds);
+        let mut next = BTreeSet::from_iter(added.map(|(topic, _)| topic.clone()));
         let limits = Limits::after_login(undecoded.len());
         let mut parser = Parser::default();
         while parser.next(limits, &mut undecoded) == Ok(Step::Command) {
             let command = parser.command(&undecoded);
             match check(command.words()).ok().and_then(|spec| spec.verb) {
-                Some(Verb::Unsubscribe(_) | Verb::Ping | Verb::Subscribe(TopicKind::Pattern)) => {}
+                Some(Verb::Unsubscribe(_) | Verb::Ping) => {}
                 Some(Verb::Subscribe(kind)) => {
                     let allowed = self.subscribing((kind, true), command);
-                    channels.extend(allowed.into_iter().flat_map(|it| it.names));
+                    let names = allowed.into_iter().flat_map(|it| it.names);
+                    next.extend(names.map(|name| Topic { kind, name }));
                 }
                 _ => break,
             }
             parser.remove(&mut undecoded);
         }
-        channels
+        next
     }
 
     fn prefix(&self) -> Bytes {

@@ -52,7 +52,9 @@ impl Subscribers {
         // A client on several routes gets all copies of one message before the next.
         let run = match routes.len() {
             0 => return work_bytes,
-            1 if from.is_none() && next_pattern.is_none() => take_run(first, later),
+            1 if from.is_none() && next_pattern.is_none() && first.id > self.latest_arrival => {
+                take_run(first, later)
+            }
             _ => vec![first],
         };
         let subject = subject(first.channel, first.payload);
@@ -60,7 +62,8 @@ impl Subscribers {
             let mut pieces: [Option<Bytes>; 2] = [None, None];
             for id in ids {
                 let client = &mut self.clients[*id];
-                if client.dismissal.is_none() && subject.starts_with(&client.prefix) {
+                let is_new = client.dismissal.is_none() && first.id > client.after;
+                if is_new && subject.starts_with(&client.prefix) {
                     let piece = pieces[usize::from(client.is_resp3)]
                         .get_or_insert_with(|| encode(&run, pattern, client.is_resp3));
                     client.post(piece.clone(), piece.len() / ids.len());

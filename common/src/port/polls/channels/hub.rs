@@ -11,10 +11,14 @@ use model::request::poll::{Answer, MessagesPoll, PollKind};
 use model::response::refusal::Refusal;
 use model::transaction::{Reply, Transaction};
 
+use super::departure::Departure;
 use super::fan_out::STEP_BYTES;
-use super::subscribers::{Dismissal, Subscribers};
+use super::subscribers::{Dismissal, Mail, Subscribers};
 use crate::port::batch::Finished;
 use crate::port::polls::poller::{Call, Outcome, Poller};
+
+/// The process before this one has sent fewer further registrations after a subscriber has left it.
+const REGISTRATIONS_IN_A_DRAIN: u64 = 1 << 24;
 
 /// The two requests of a hub.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,6 +35,7 @@ struct Registering {
     poller: Poller,
     /// Whether it has the last counts of the admitted changes.
     is_last: bool,
+    replaces: bool,
 }
 
 struct Cursor {
@@ -44,6 +49,23 @@ struct Cursor {
     poller: Poller,
 }
 
+impl Cursor {
+    fn new(now: Duration, after: EventId) -> Self {
+        let poller = Poller::new(now, Some(PollKind::Messages));
+        Cursor { after, undelivered: Bytes::new(), next_pattern: None, cluster: None, poller }
+    }
+
+    /// The place up to which all subscribers have their messages, unless one is half delivered.
+    fn delivered(&self) -> Option<EventId> {
+        let before = |EventId { revision, number }| match number {
+            0 => EventId::end_of(revision - 1),
+            _ => EventId { revision, number: number - 1 },
+        };
+        let next = Messages(&self.undelivered).next();
+        self.next_pattern.is_none().then(|| next.map_or(self.after, |it| before(it.id)))
+    }
+}
+
 pub(super) struct Hub {
     pub(super) subscribers: Subscribers,
     /// Wakes its owner.
@@ -53,6 +75,9 @@ pub(super) struct Hub {
     number: u64,
     /// Whether the cluster has the earlier counts, so that the next one carries only changes.
     is_registered: bool,
+    /// Whether the registry may lack subscriptions at the place of the cursor. The ring may then omit
+    /// their messages.
+    is_unlisted: bool,
     registering: Option<Registering>,
     cursor: Option<Cursor>,
 }
@@ -65,14 +90,53 @@ impl Hub {
             port,
             number: 0,
             is_registered: false,
+            is_unlisted: false,
             registering: None,
             cursor: None,
         }
     }
 
     /// Whether it has no subscribers, and the cluster knows that.
-    pub(super) fn is_idle(&self) -> bool {
+    fn is_idle(&self) -> bool {
+        self.is_done() && !self.subscribers.has_departed()
+    }
+
+    /// The same, except for the subscribers that the next process takes over.
+    pub(super) fn is_done(&self) -> bool {
         self.registering.is_none() && self.subscribers.is_empty()
+    }
+
+    pub(super) fn depart(&mut self, id: usize) -> Option<(Mail, Departure)> {
+        let cursor = self.cursor.as_ref()?;
+        let delivered = cursor.delivered()?;
+        let mail = self.subscribers.take_last(id)?;
+        let client = &self.subscribers.clients[id];
+        let after = delivered.max(client.after);
+        let mut departure = Departure {
+            port: self.port.to_vec(),
+            number: self.number,
+            cluster: cursor.cluster.as_deref().map(<[u8]>::to_vec),
+            is_unlisted: self.is_unlisted,
+            after: (after.revision, after.number),
+            prefix: client.prefix.to_vec(),
+            is_resp3: client.is_resp3,
+            names: Default::default(),
+        };
+        for topic in self.subscribers.depart(id) {
+            departure.names[topic.kind as usize].push(topic.name.into());
+        }
+        Some((mail, departure))
+    }
+
+    pub(super) fn adopt(&mut self, departure: &mut Departure) -> usize {
+        departure.number += REGISTRATIONS_IN_A_DRAIN;
+        self.number = self.number.max(departure.number);
+        self.port = Bytes::copy_from_slice(&departure.port);
+        self.is_unlisted |= departure.is_unlisted;
+        let cursor = self.cursor.get_or_insert(Cursor::new(Duration::ZERO, departure.after()));
+        cursor.after = cursor.after.min(departure.after());
+        cursor.cluster = cursor.cluster.take().or(departure.cluster.clone().map(Bytes::from));
+        self.subscribers.adopt(departure)
     }
 
     pub(super) fn poll(&mut self, now: Duration) -> Option<(HubRequest, Call)> {
@@ -115,13 +179,7 @@ impl Hub {
         match it.poller.handle_answer(now, finished) {
             Outcome::Replied(Reply::Integer(index)) => {
                 it.poller.stop();
-                self.cursor.get_or_insert(Cursor {
-                    after: EventId::end_of(index.unsigned_abs()),
-                    undelivered: Bytes::new(),
-                    next_pattern: None,
-                    cluster: None,
-                    poller: Poller::new(now, Some(PollKind::Messages)),
-                });
+                self.cursor.get_or_insert(Cursor::new(now, EventId::end_of(index.unsigned_abs())));
             }
             Outcome::Replied(Reply::Nil) => self.register_anew(),
             Outcome::Replied(_) | Outcome::Refused(Refusal::NotUpgraded)
@@ -144,6 +202,7 @@ impl Hub {
             transaction: registration.transaction(),
             poller: Poller::new(now, None),
             is_last: self.subscribers.is_clean(),
+            replaces,
         })
     }
 
@@ -164,6 +223,8 @@ impl Hub {
                 }
             } else if message.channel == self.port {
                 self.take_receipt(message.payload);
+            } else if let Some(omission) = message.omission() {
+                self.subscribers.handle_omission(message.id, omission, self.is_unlisted);
             }
         }
         if let Some(cursor) = &mut self.cursor {
@@ -174,11 +235,15 @@ impl Hub {
 
     fn take_receipt(&mut self, number: &[u8]) {
         if number.is_empty() {
+            self.is_unlisted = true;
             self.register_anew();
         } else if number == self.number.to_string().as_bytes()
-            && self.registering.take().is_some_and(|it| it.is_last)
+            && let Some(Registering { is_last, replaces, .. }) = self.registering.take()
         {
-            self.subscribers.confirm();
+            self.is_unlisted = !is_last && (self.is_unlisted || replaces);
+            if is_last {
+                self.subscribers.confirm();
+            }
         }
     }
 
@@ -197,6 +262,7 @@ impl Hub {
     /// Without polls, the leader soon drops what is left of this port.
     fn stop(&mut self) {
         self.is_registered = false;
+        self.is_unlisted = false;
         self.registering = None;
         self.cursor = None;
     }

@@ -11,6 +11,7 @@
 //!   [dismissed](Dismissal).
 //! - A change takes effect when the cursor passes the receipt of its registration. So a subscriber
 //!   gets every message that was published after its reply, and none from before its command.
+//! - Who may have wanted a message that the ring has omitted is dismissed, and nobody else.
 //! - Without subscribers, the hub sends nothing.
 //!
 //! | file | contents |
@@ -18,9 +19,11 @@
 //! | `hub` | the cursor, and the requests to the leader |
 //! | `subscribers` | who has subscribed to what, and what the cluster must be told |
 //! | `fan_out` | messages become mail |
+//! | `departure` | a subscriber that moves to the next process |
 //! | `pending` | requests that must not overtake a subscription |
 //! | `runner` | the task that connects the hub with a service and a clock |
 
+mod departure;
 mod fan_out;
 mod hub;
 pub(in crate::port) mod pending;
@@ -42,6 +45,7 @@ use crate::port::batch::Finished;
 use hub::Hub;
 
 pub use crate::protocol::{Change, Topic};
+pub use departure::Departure;
 pub use hub::HubRequest;
 pub use subscribers::{Dismissal, Mail};
 
@@ -58,6 +62,12 @@ impl Channels {
     /// Adds a client of a user with this prefix. `waker` is woken when it has mail.
     pub fn join(&self, prefix: Bytes, waker: Waker) -> Subscriber {
         Subscriber { id: self.hub().subscribers.join(prefix, waker), channels: self.clone() }
+    }
+
+    /// Adds a subscriber of the process before this one. All of them come before the first poll, and
+    /// before any other client. The departure stays valid for yet another process.
+    pub fn adopt(&self, departure: &mut Departure) -> Subscriber {
+        Subscriber { id: self.hub().adopt(departure), channels: self.clone() }
     }
 
     /// Delivers some messages, and returns the next request for the service, which needs a batch of
@@ -119,6 +129,17 @@ impl Subscriber {
     /// The subscriber was dropped.
     pub fn take(&self) -> Result<Mail, Dismissal> {
         self.channels.hub().subscribers.take(self.id)
+    }
+
+    /// From now on, `waker` is woken when it has mail.
+    pub fn set_waker(&self, waker: Waker) {
+        self.channels.hub().subscribers.clients[self.id].waker = Some(waker);
+    }
+
+    /// Takes its last mail, and leaves its subscriptions to the next process. `None` while a change or
+    /// a message is only half done, or if it was dismissed.
+    pub fn depart(&self) -> Option<(Mail, Departure)> {
+        self.channels.hub().depart(self.id)
     }
 }
 

@@ -1,20 +1,29 @@
 //! Subscriptions that a port has received, and that have not taken effect yet.
 //!
-//! redis-py does not wait for the reply to `SUBSCRIBE`. Celery subscribes to a task's result, and at
-//! once reads the key of the same name on another connection. If that read overtook the subscription,
-//! a result that came between the two would be missed by both.
+//! redis-py does not wait for the reply to `SUBSCRIBE`, and its users publish on another connection at
+//! once. Celery reads the key of the same name: if that read overtook the subscription, a result that
+//! came between the two would be missed by both.
 //!
-//! **Invariant.** A request that names a channel waits for the earlier pending subscriptions to it.
-//! It never waits for later ones, and no other request waits at all.
+//! | a request that | waits for the pending subscriptions to |
+//! | --- | --- |
+//! | has any word | the channel of that name |
+//! | publishes | patterns |
+//! | runs a script | anything |
+//! | writes | keyspace notifications |
+//!
+//! **Invariant.** It never waits for later ones, so no two connections wait for each other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Waker;
 
 use bytes::Bytes;
+use model::operation::TopicKind;
+use model::transaction::Transaction;
 
 use crate::os::sync::locked;
+use crate::protocol::Topic;
 
 /// Those of one port. They are numbered from 1, in the order of their arrival.
 #[derive(Default, Debug)]
@@ -27,25 +36,54 @@ pub struct PendingSubscriptions {
 #[derive(Default, Debug)]
 struct Table {
     arrivals: u64,
-    /// The connections that wait, by channel and by the number of the subscription.
-    waiting: BTreeMap<Bytes, BTreeMap<u64, Vec<Waker>>>,
+    /// The connections that wait for each.
+    waiting: BTreeMap<u64, Vec<Waker>>,
+    channels: BTreeMap<Bytes, BTreeSet<u64>>,
+    patterns: BTreeSet<u64>,
+    notifications: BTreeSet<u64>,
 }
 
 /// A subscription is pending until this is dropped.
 pub(in crate::port) struct PendingSubscription {
     all: Arc<PendingSubscriptions>,
-    channel: Bytes,
-    number: u64,
+    name: Bytes,
+    pub(in crate::port) number: u64,
+}
+
+impl Table {
+    /// A subscription with a number up to `newest` that a transaction must wait for.
+    fn obstacle(&self, transaction: &Transaction, newest: u64) -> Option<u64> {
+        if transaction.needs().interpreter {
+            return self.waiting.range(..=newest).next_back().map(|(number, _)| *number);
+        }
+        let unnamed = [
+            transaction.may_publish().then_some(&self.patterns),
+            transaction.needs().entry.then_some(&self.notifications),
+        ];
+        let words = transaction.parts().commands().flatten();
+        let named = words.filter_map(|word| self.channels.get(word));
+        let mut all = unnamed.into_iter().flatten().chain(named);
+        all.find_map(|numbers| numbers.range(..=newest).next_back().copied())
+    }
 }
 
 impl PendingSubscriptions {
-    pub(in crate::port) fn add(self: &Arc<Self>, channel: Bytes) -> PendingSubscription {
+    pub(in crate::port) fn add(self: &Arc<Self>, topic: &Topic) -> PendingSubscription {
+        let Topic { kind, name } = topic.clone();
+        let is_pattern = kind == TopicKind::Pattern;
         let mut table = locked(&self.table);
         table.arrivals += 1;
         let number = table.arrivals;
-        table.waiting.entry(channel.clone()).or_default().insert(number, Vec::new());
+        table.waiting.insert(number, Vec::new());
+        match is_pattern {
+            true => table.patterns.insert(number),
+            false => table.channels.entry(name.clone()).or_default().insert(number),
+        };
+        if name.starts_with(b"__key") || (is_pattern && name.starts_with(b"*")) {
+            table.notifications.insert(number);
+        }
         self.newest.store(number, Ordering::Release);
-        PendingSubscription { all: Arc::clone(self), channel, number }
+        PendingSubscription { all: Arc::clone(self), name, number }
     }
 
     /// The number of the last arrival, or 0 if nothing is pending.
@@ -54,14 +92,12 @@ impl PendingSubscriptions {
         self.newest.load(Ordering::Acquire)
     }
 
-    /// Whether a subscription to `channel` with a number up to `newest` is pending. If so, `waker` is
-    /// woken when that ends.
-    pub(in crate::port) fn blocks(&self, channel: &[u8], newest: u64, waker: &Waker) -> bool {
+    /// Whether a transaction must wait for a subscription with a number up to `newest`. If so, `waker`
+    /// is woken when that is no longer pending.
+    pub(in crate::port) fn blocks(&self, it: &Transaction, newest: u64, waker: &Waker) -> bool {
         let mut table = locked(&self.table);
-        let numbers = table.waiting.get_mut(channel);
-        let Some((_, wakers)) = numbers.and_then(|it| it.range_mut(..=newest).next_back()) else {
-            return false;
-        };
+        let Some(number) = table.obstacle(it, newest) else { return false };
+        let wakers = table.waiting.entry(number).or_default();
         if !wakers.iter().any(|other| other.will_wake(waker)) {
             wakers.push(waker.clone());
         }
@@ -72,10 +108,12 @@ impl PendingSubscriptions {
 impl Drop for PendingSubscription {
     fn drop(&mut self) {
         let mut table = locked(&self.all.table);
-        let numbers = table.waiting.get_mut(&self.channel).expect("it is pending");
-        let wakers = numbers.remove(&self.number);
-        if numbers.is_empty() {
-            table.waiting.remove(&self.channel);
+        let wakers = table.waiting.remove(&self.number);
+        table.patterns.remove(&self.number);
+        table.notifications.remove(&self.number);
+        let numbers = table.channels.get_mut(&self.name);
+        if numbers.is_some_and(|it| it.remove(&self.number) && it.is_empty()) {
+            table.channels.remove(&self.name);
         }
         if table.waiting.is_empty() {
             self.all.newest.store(0, Ordering::Release);

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Channels, HubRequest};
 use crate::port::batch::{Returning, Service};
 
-/// Runs until `stop` is cancelled and the hub is idle.
+/// Runs until `stop` is cancelled and the hub has nothing left to tell the cluster.
 pub(in crate::port) async fn run_hub(
     channels: Channels,
     service: Arc<dyn Service>,
@@ -43,8 +43,8 @@ pub(in crate::port) async fn run_hub(
                 cx.waker().wake_by_ref();
             }
         }
-        let is_idle = channels.hub().is_idle();
-        if is_idle { stopped.as_mut().poll(cx) } else { Poll::Pending }
+        let is_done = channels.hub().is_done();
+        if is_done { stopped.as_mut().poll(cx) } else { Poll::Pending }
     })
     .await;
 }

@@ -8,9 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
 
 use bytes::Bytes;
+use model::collections::packing::take_bytes;
 use model::limits::{MAX_PORT_SUBSCRIBED_BYTES, MAX_UNREAD_MESSAGE_BYTES};
-use model::operation::TopicKind;
+use model::operation::{EventId, Omission, TopicKind};
 
+use super::departure::Departure;
 use crate::protocol::{Change, Topic};
 
 /// Most counts of one registration. With usual names, the leader runs it within one turn.
@@ -27,6 +29,9 @@ pub enum Dismissal {
         "the cluster no longer has the next messages for this node: check the link between them"
     )]
     PortBehind,
+    /// The ring has omitted messages for it.
+    #[error("one transaction has published too much for it: publish less at once")]
+    Flooded,
     /// The subscriptions of its port have reached their bound.
     #[error("this node has too many subscriptions: use patterns, or more load balancers")]
     PortFull,
@@ -57,7 +62,9 @@ pub(super) struct Client {
     mail: Mail,
     unread_bytes: usize,
     pub(super) dismissal: Option<Dismissal>,
-    waker: Option<Waker>,
+    pub(super) waker: Option<Waker>,
+    /// The process before this one has given it the messages up to this place.
+    pub(super) after: EventId,
 }
 
 impl Client {
@@ -119,6 +126,10 @@ pub(super) struct Subscribers {
     counts: Counts,
     waiting: BTreeMap<usize, Change>,
     admitted: BTreeMap<usize, Change>,
+    /// The latest place of a client from the process before this one.
+    pub(super) latest_arrival: EventId,
+    /// The size of the subscriptions that the next process takes over. They still count.
+    departed_bytes: usize,
 }
 
 impl Subscribers {
@@ -157,6 +168,57 @@ impl Subscribers {
         self.free_ids.push(id);
     }
 
+    /// The mail of a client whose subscriptions are all in force.
+    pub(super) fn take_last(&mut self, id: usize) -> Option<Mail> {
+        let is_changing = self.waiting.contains_key(&id) || self.admitted.contains_key(&id);
+        if is_changing { None } else { self.take(id).ok() }
+    }
+
+    /// Ends the messages for a client, and returns its subscriptions.
+    pub(super) fn depart(&mut self, id: usize) -> BTreeSet<Topic> {
+        let topics = std::mem::take(&mut self.clients[id].topics);
+        for topic in &topics {
+            self.departed_bytes += topic.bytes();
+            self.route(id, topic.clone(), false);
+        }
+        topics
+    }
+
+    pub(super) fn adopt(&mut self, departure: &Departure) -> usize {
+        let id = self.join(departure.prefix(), Waker::noop().clone());
+        for topic in departure.topics() {
+            self.counts.add(&departure.prefix, &topic, 1);
+            self.route(id, topic.clone(), true);
+            self.clients[id].topics.insert(topic);
+        }
+        self.clients[id].is_resp3 = departure.is_resp3;
+        self.clients[id].after = departure.after();
+        self.latest_arrival = self.latest_arrival.max(departure.after());
+        id
+    }
+
+    /// Dismisses those who miss messages at this place. If the port `is_unlisted`, anybody may.
+    pub(super) fn handle_omission(&mut self, at: EventId, it: Omission<'_>, is_unlisted: bool) {
+        let Subscribers { clients, routes, .. } = self;
+        let mut dismiss = |ids: &BTreeSet<usize>, prefix: Option<&[u8]>, why| {
+            for id in ids {
+                let client = &mut clients[*id];
+                if at > client.after && prefix.is_none_or(|it| client.prefix == it) {
+                    client.dismiss(why);
+                }
+            }
+        };
+        for ids in routes.iter().filter(|_| is_unlisted).flat_map(BTreeMap::values) {
+            dismiss(ids, None, Dismissal::PortBehind);
+        }
+        for (kind, mut name) in it.topics() {
+            let prefix = if kind == TopicKind::Pattern { take_bytes(&mut name) } else { None };
+            if let Some(ids) = routes[kind as usize].get(name) {
+                dismiss(ids, prefix, Dismissal::Flooded);
+            }
+        }
+    }
+
     pub(super) fn dismiss_all(&mut self, why: Dismissal) {
         let Subscribers { mut clients, free_ids, .. } = std::mem::take(self);
         for client in &mut clients {
@@ -166,10 +228,14 @@ impl Subscribers {
         *self = Subscribers { clients, free_ids, ..Subscribers::default() };
     }
 
-    /// Whether there is no subscription, and nothing to register.
+    pub(super) fn has_departed(&self) -> bool {
+        self.departed_bytes > 0
+    }
+
+    /// Whether no client here has a subscription, and there is nothing to register.
     pub(super) fn is_empty(&self) -> bool {
         let has_changes = !self.waiting.is_empty() || !self.admitted.is_empty();
-        self.counts.all.is_empty() && self.is_clean() && !has_changes
+        self.counts.bytes == self.departed_bytes && self.is_clean() && !has_changes
     }
 
     pub(super) fn is_clean(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use model::limits::MAX_UNREAD_MESSAGE_BYTES;
-use model::operation::{Audience, EventId, Message, TopicKind};
+use model::operation::{Audience, EventId, Message, Omission, TopicKind};
 use model::request::poll::{Answer, MessagesAnswer, MessagesPoll, Poll};
 use model::response::refusal::Refusal;
 use model::transaction::Reply;
@@ -79,14 +79,15 @@ impl World {
         poll.after.revision
     }
 
-    /// The messages to [`PORT`] are receipts.
+    /// The messages to [`PORT`] are receipts, and those without a channel are omissions.
     fn deliver(&mut self, messages: &[(&str, &str)]) {
         let before = self.index;
         let mut encoded = Vec::new();
         for (channel, payload) in messages {
             self.index += 1;
             let id = EventId { revision: self.index, number: 0 };
-            let audience = if *channel == PORT { Audience::Port } else { Audience::Channel };
+            let audience =
+                if [PORT, ""].contains(channel) { Audience::Port } else { Audience::Channel };
             Message { id, audience, channel: channel.as_bytes(), payload: payload.as_bytes() }
                 .encode(&mut encoded);
         }
@@ -190,4 +191,50 @@ fn whoever_would_miss_a_message_is_dismissed() {
 
     world.answer_poll(Ok(Answer::Missed.into_reply()));
     assert_eq!(quick.take().unwrap_err(), Dismissal::PortBehind);
+}
+
+#[test]
+fn an_omission_dismisses_only_those_who_may_have_wanted_it() {
+    let mut world = World::new();
+    let [flooded, other] = ["a", "b"].map(|channel| world.subscribe("", &[channel]));
+    world.register();
+    let payload = Omission::flooded(&[(TopicKind::Channel, b"a".into())]);
+    world.deliver(&[(PORT, "1"), ("", ""), ("", str::from_utf8(&payload).unwrap()), ("b", "x")]);
+    assert_eq!(flooded.take().unwrap_err(), Dismissal::Flooded);
+    assert_eq!(read(&other), "ack b x");
+
+    world.deliver(&[(PORT, "")]);
+    world.register();
+    world.deliver(&[(PORT, "2"), ("", ""), ("b", "y")]);
+    assert_eq!(read(&other), "b y");
+    world.deliver(&[(PORT, ""), ("", "")]);
+    assert_eq!(other.take().unwrap_err(), Dismissal::PortBehind);
+}
+
+#[test]
+fn subscribers_go_on_in_the_next_process_each_from_its_own_place() {
+    let mut old = World::new();
+    let [early, late] = [(); 2].map(|()| old.subscribe("", &["a"]));
+    old.register();
+    assert!(early.depart().is_none(), "its change is under way");
+    old.deliver(&[(PORT, "1"), ("a", "x")]);
+    let mut next = World { channels: Channels::new(8), index: old.index, ..World::new() };
+    let (mail, first) = early.depart().unwrap();
+    assert!(mail.pieces.concat().ends_with(b"x\r\n"));
+    drop(early);
+    old.deliver(&[("a", "y")]);
+    assert_eq!(read(&late), "ack a x a y");
+    let (_, second) = late.depart().unwrap();
+    drop(late);
+    old.run();
+    assert!(old.registration.is_none() && old.channels.hub().is_done(), "they still count");
+
+    let [late, early] = [second, first].map(|departure| {
+        let json = serde_json::to_vec(&departure).unwrap();
+        next.channels.adopt(&mut serde_json::from_slice(&json).unwrap())
+    });
+    assert_eq!(next.register(), "16777218 all channels a 2");
+    assert_eq!(next.poll.as_ref().unwrap().1.port, PORT);
+    next.deliver(&[("a", "y"), ("a", "z"), (PORT, "16777218"), ("a", "w")]);
+    assert_eq!([read(&early), read(&late)], ["a y a z a w", "a z a w"]);
 }
