@@ -7,7 +7,7 @@ use model::transaction::ReplyForm;
 
 use super::finish::Phase;
 use super::nodes::{Due, Node};
-use super::{Context, DB, MS, Producer, Queue, Subscriber, Worker, numbers_in};
+use super::{Context, DB, MS, Number, Producer, Queue, Subscriber, Worker, numbers_in};
 use crate::answers::{is_refusal, take_line};
 use crate::event::Event;
 use crate::history::key_name;
@@ -120,13 +120,18 @@ impl World {
         }
         let mut context =
             Context { when: self.when(), phase, record: &mut self.clients.history.jobs };
+        let first = context.record.targets.len() as Number;
         let client = &mut self.jobs.clients[number];
         if let Some(node) = client.node
             && let Some(port) = self.jobs.ports.get_mut(&node)
             && let Some(sending) = client.next(&mut context)
         {
             self.out.watch.trace.note(|| format!("j{number} to {node}: {sending:?}"));
+            let has_commands = matches!(sending, Sending::Commands(_));
             port.send(number, sending, client.form);
+            if has_commands {
+                self.owe(node, &(first..self.clients.history.jobs.targets.len() as Number));
+            }
         }
     }
 

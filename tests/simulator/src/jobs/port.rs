@@ -145,6 +145,11 @@ impl Port {
         self.sockets.iter().any(|it| it.client == Some(client) && it.connection.is_waiting())
     }
 
+    /// Whether this client is connected here, and all that it has sent was read.
+    pub(super) fn has_read(&self, client: usize) -> bool {
+        self.sockets.iter().any(|it| it.client == Some(client) && it.input.is_empty())
+    }
+
     pub(super) fn send(&mut self, client: usize, sending: Sending, form: ReplyForm) {
         let Some(socket) = self.wake(client) else { return };
         match sending {

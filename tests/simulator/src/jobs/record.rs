@@ -35,6 +35,8 @@ pub(crate) struct Subscription {
     pub(crate) confirmed: Option<Index>,
     /// When its client asked for its end, if that was confirmed.
     pub(crate) ended: Option<Index>,
+    /// What was sent to its node between its command and the reply.
+    pub(crate) owed: Vec<Number>,
     pub(crate) messages: Vec<Number>,
 }
 

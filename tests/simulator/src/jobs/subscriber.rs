@@ -1,13 +1,17 @@
 //! A client that subscribes to a channel, a pattern or a shard channel, and later to another.
 
+use std::ops::Range;
+
 use raft::Index;
 
-use super::client::Sending;
+use super::client::{Role, Sending};
 use super::finish::Phase;
+use super::nodes::Node;
 use super::{CHANNELS, Context, Number, Record, Subscription, Target};
 use crate::oracle::Violation;
 use crate::rng::Rng;
 use crate::transactions::Value;
+use crate::world::World;
 
 #[derive(Default)]
 pub(super) struct Subscriber {
@@ -78,5 +82,21 @@ impl Subscriber {
         subscription.messages.push(message);
         record.counts.messages += 1;
         Ok(())
+    }
+}
+
+impl World {
+    /// A client has sent commands with these messages to a node. They must not overtake the
+    /// subscriptions that the node has read.
+    pub(super) fn owe(&mut self, node: Node, numbers: &Range<Number>) {
+        for (number, client) in self.jobs.clients.iter().enumerate() {
+            if let Role::Subscriber(Subscriber { current: Some(current) }) = &client.role
+                && self.jobs.ports.get(&node).is_some_and(|port| port.has_read(number))
+                && let subscription = &mut self.clients.history.jobs.subscriptions[current.place]
+                && subscription.confirmed.is_none()
+            {
+                subscription.owed.extend(numbers.clone());
+            }
+        }
     }
 }

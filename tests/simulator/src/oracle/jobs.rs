@@ -5,7 +5,7 @@
 //! - An element leaves its queue only in the reply of a pop, and is in one such reply at most.
 //! - That reply reaches one worker, unless a connection has ended while a pop was under way.
 //! - A subscriber gets a part of the log's messages without a gap. It begins between its command and
-//!   the reply.
+//!   the reply, and before all messages that were sent to its node after its command.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -150,7 +150,9 @@ impl Ledger {
             .iter()
             .filter(|(_, number)| it.targets.contains(&record.targets[*number as usize]))
             .skip_while(|(index, number)| {
-                *index <= confirmed && it.messages.first() != Some(number)
+                *index <= confirmed
+                    && it.messages.first() != Some(number)
+                    && !it.owed.contains(number)
             });
         let fail = |what| Err(Violation::new("a subscriber gets each message, in order", what));
         for got in &it.messages {
