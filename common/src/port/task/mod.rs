@@ -3,6 +3,7 @@
 
 mod arrival;
 mod large_requests;
+mod publish_order;
 mod reply_side;
 mod request_side;
 mod unread;
@@ -28,6 +29,7 @@ use crate::port::introspection::Load;
 use crate::port::polls::{LastRead, Watcher};
 use crate::protocol::{Codec, Replies};
 use large_requests::Permit;
+use publish_order::PublishOrder;
 
 pub(super) use arrival::Arrival;
 pub(super) use large_requests::LargeRequests;
@@ -74,10 +76,7 @@ pub(super) struct Task<C: Codec> {
     connection: Connection<C>,
     client: RequestSide,
     /// `None` in a protocol without channels.
-    reader: Option<Reader>,
-    /// The wait of a batch that publishes for what other connections have received, and whether it is over.
-    others: Awaited<()>,
-    have_others_read: bool,
+    order: Option<PublishOrder>,
     link: Arc<ReplySide<C>>,
     service: Arc<dyn Service>,
     large: Arc<LargeRequests>,
@@ -114,9 +113,7 @@ impl<C: Codec> Task<C> {
         Task {
             connection,
             client,
-            reader,
-            others: Awaited(None),
-            have_others_read: false,
+            order: reader.map(PublishOrder::new),
             link: Arc::new(link),
             service,
             large,
@@ -143,16 +140,14 @@ impl<C: Codec> Task<C> {
     pub(super) async fn serve(mut self: Box<Self>, shutdown: CancellationToken) -> bool {
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
         self.connection.set_waker(waker.clone());
-        self.reader.iter().for_each(|reader| reader.set_waker(&waker));
+        self.order.iter().for_each(|order| order.reader.set_waker(&waker));
         self.link.client().set_task(Arc::<ReplySide<C>>::downgrade(&self.link), waker.clone());
         let _subscription = self.connection.config.access.subscribe(waker);
         let mut stopped = pin!(shutdown.cancelled());
         let ending = loop {
             let turn = poll_fn(|cx| {
                 let now = self.link.now();
-                if let Some(reader) = &mut self.reader {
-                    reader.begin();
-                }
+                self.order.iter_mut().for_each(|order| order.reader.begin());
                 if stopped.as_mut().poll(cx).is_ready() {
                     match self.link.client().is_killed() {
                         true => self.connection.handle_kill(now),
@@ -161,9 +156,7 @@ impl<C: Codec> Task<C> {
                     }
                 }
                 let turn = self.turn(cx, now);
-                if let (Poll::Pending, Some(reader)) = (&turn, &self.reader) {
-                    reader.end();
-                }
+                self.order.iter().filter(|_| turn.is_pending()).for_each(|it| it.reader.end());
                 turn
             });
             match turn.await {
@@ -225,8 +218,7 @@ impl<C: Codec> Task<C> {
             if (self.connection.has_load() || self.load.is_some()) && self.show_load(now) {
                 continue;
             }
-            if self.reader.as_ref().is_some_and(Reader::is_marked) && self.read_for_others(cx, now)
-            {
+            if self.order.as_ref().is_some_and(PublishOrder::is_awaited) && self.read_now(cx, now) {
                 continue;
             }
             self.cancel_all_but(step);
@@ -275,35 +267,16 @@ impl<C: Codec> Task<C> {
         true
     }
 
-    /// Lets publishers go on once this client's subscriptions are pending. Returns true if it has read.
+    /// Reads for the sake of publishers that wait for this client. Returns whether there was something.
     #[cold]
-    fn read_for_others(&mut self, cx: &mut Context<'_>, now: Duration) -> bool {
+    fn read_now(&mut self, cx: &mut Context<'_>, now: Duration) -> bool {
         let reads_soon = self.connection.reads_soon();
         let has_read = reads_soon && self.read(cx, now).is_ready();
         if has_read {
             self.connection.poll(now);
         }
-        match &mut self.reader {
-            Some(reader) if reads_soon && !has_read => reader.release_if_idle(),
-            Some(reader) => reader.release(),
-            None => {}
-        }
+        self.order.iter_mut().for_each(|order| order.release(reads_soon && !has_read));
         has_read
-    }
-
-    /// Keeps a batch that publishes from overtaking a subscription that is not read yet. Only a thread
-    /// that is stuck makes it wait for long, and then it goes on after the time of a request.
-    #[inline(never)]
-    fn await_others(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.others.0.is_some() {
-            ready!(self.others.resume(cx));
-        } else if let Some(done) = self.reader.as_mut().and_then(Reader::await_others) {
-            let done = tokio::time::timeout(self.connection.config.answer_within, done);
-            ready!(self.others.poll(cx, || async { drop(done.await) }));
-        }
-        self.have_others_read = true;
-        self.connection.handle_others_read();
-        Poll::Ready(())
     }
 
     /// Drops the waits of other steps. They would stay in their queues, and block other clients.
@@ -315,15 +288,14 @@ impl<C: Codec> Task<C> {
 
     #[inline]
     fn call(&mut self, cx: &mut Context<'_>, now: Duration, bytes: usize) -> Poll<()> {
-        if self.reader.is_some() && !self.have_others_read && self.connection.may_publish() {
-            return self.await_others(cx);
+        if let Some(order) = self.order.as_mut().filter(|it| it.holds(&self.connection)) {
+            return order.await_others(cx, &mut self.connection);
         }
         if bytes > SMALL_BYTES {
             self.call_permit = ready!(self.to_call.poll(cx, || self.large.to_call(bytes)));
         }
         self.watch.0 = None;
-        self.others.0 = None;
-        self.have_others_read = false;
+        self.order.iter_mut().for_each(PublishOrder::handle_sent);
         let batch = self.connection.take_batch(now, self.link.clone());
         let requests = batch.requests.len() + batch.rest.requests.len();
         let may_write = self.connection.may_write_at_once();
