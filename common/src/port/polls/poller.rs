@@ -117,10 +117,8 @@ impl Poller {
             let answer = self.kind.and_then(|kind| Answer::of(kind, &reply));
             answer.map_or(Outcome::Replied(reply), Outcome::Answered)
         });
-        self.pause = match outcome {
-            Outcome::Refused(Refusal::Busy) => (2 * self.pause).min(LONGEST_PAUSE),
-            _ => RETRY_AFTER,
-        };
+        let is_busy = matches!(outcome, Outcome::Refused(Refusal::Busy));
+        self.pause = if is_busy { (2 * self.pause).min(LONGEST_PAUSE) } else { RETRY_AFTER };
         match outcome {
             Outcome::Answered(_) => self.repeat(now),
             Outcome::Replied(_) | Outcome::Refused(_) => self.back_off(now),
