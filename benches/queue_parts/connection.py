@@ -43,7 +43,7 @@ class Connection:
         if rest == "-1":
             return None
         if kind == "$":
-            return self.replies.read(int(rest) + 2)[:-2].decode()
+            return self.replies.read(int(rest) + 2)[:-2].decode(errors="replace")
         return [self.reply() for _ in range(int(rest))]
 
     def ask(self, *words: object) -> Reply:

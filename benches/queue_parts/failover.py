@@ -17,13 +17,10 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import NamedTuple
 
+from . import sentinels
 from .connection import Address, Connection, Failed
-from .systems import BALANCER, run, store, valkey, wait_for
+from .systems import BALANCER, dropping, store, wait_for
 from .tables import head, row
-
-# Each has a server and a sentinel. The first one has the primary.
-HOSTS = ["127.0.1.1", "127.0.1.2", "127.0.1.3"]
-PORT, SENTINEL_PORT = 6379, 26379
 
 
 class System(NamedTuple):
@@ -48,32 +45,13 @@ def our_cluster() -> Iterator[System]:
 
 @contextlib.contextmanager
 def valkey_with_sentinels(down_after_s: int) -> Iterator[System]:
-    first = (HOSTS[0], PORT)
-
-    def find() -> Address:
-        sentinel = Connection((HOSTS[1], SENTINEL_PORT))
-        return str(sentinel.ask_list("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "jobs")[0]), PORT
-
-    def knows_all(host: str) -> bool:
-        return Connection((host, SENTINEL_PORT)).info("master0").endswith("slaves=2,sentinels=3")
-
-    with contextlib.ExitStack() as stack:
-        pid = stack.enter_context(valkey(first, "repl-diskless-sync-delay 0"))
-        for host in HOSTS[1:]:
-            stack.enter_context(valkey((host, PORT), f"replicaof {HOSTS[0]} {PORT}"))
-        primary = Connection(first)
-        primary.ask("SET", "ready", "yes")
-        wait_for("the replicas", lambda: primary.ask("WAIT", 2, 100) == 2)
-        settings = [
-            f"sentinel monitor jobs {HOSTS[0]} {PORT} 2",
-            f"sentinel down-after-milliseconds jobs {down_after_s * 1000}",
-        ]
-        for host in HOSTS:
-            stack.enter_context(valkey((host, SENTINEL_PORT), *settings, is_sentinel=True))
-        wait_for("the sentinels", lambda: all(map(knows_all, HOSTS)))
-        ends = itertools.permutations([HOSTS[0], f"{HOSTS[1]}-{HOSTS[2]}"])
-        links = [f"ip saddr {source} ip daddr {target}" for source, target in ends]
-        yield System(find, pid, links, lambda: Connection(first).info("role") == "slave")
+    with sentinels.replicated_valkey(down_after_s) as (first, *_):
+        yield System(
+            lambda: sentinels.master(sentinels.SENTINELS[1]),
+            first.process.pid,
+            sentinels.LINKS_OF_FIRST,
+            lambda: Connection(first.address).info("role") == "slave",
+        )
 
 
 class Producer(threading.Thread):
@@ -107,12 +85,8 @@ def kill(system: System) -> None:
 
 
 def cut(seconds: int, system: System) -> None:
-    rules = "".join(f"{link} drop; " for link in system.links)
-    run("nft", f"table ip cut {{ chain input {{ type filter hook input priority 0; {rules}}}; }}")
-    try:
+    with dropping(system.links):
         time.sleep(seconds)
-    finally:
-        run("nft", "delete table ip cut")
     wait_for("a failover; a longer --cut may cause one", system.is_deposed)
 
 

@@ -4,19 +4,21 @@ import contextlib
 import ctypes
 import json
 import os
+import signal
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 from .connection import Address, Connection, Failed
 
 ROOT = Path(__file__).resolve().parents[2]
-STORE = os.environ.get("STORE", f"{ROOT}/target/release/store")
-CLIENT = os.environ.get("CLIENT", f"{ROOT}/target/release/client")
+PROGRAMS = os.environ.get("STORE_PROGRAMS", f"{ROOT}/target/release")
+STORE = os.environ.get("STORE", f"{PROGRAMS}/store")
+CLIENT = os.environ.get("CLIENT", f"{PROGRAMS}/client")
 VALKEY = os.environ.get("REDIS_SERVER", f"{ROOT}/target/valkey/bin/valkey-server")
 BALANCER = ("127.0.0.1", 5002)
 SINGLE_VALKEY = ("127.0.0.1", 6379)
@@ -57,6 +59,17 @@ def enter_own_network() -> None:
     run("ip", "link", "set", "lo", "up")
 
 
+@contextlib.contextmanager
+def dropping(links: Iterable[str]) -> Iterator[None]:
+    """Drops the packets that match one of these rules of nftables."""
+    rules = "".join(f"{link} drop; " for link in links)
+    run("nft", f"table ip cut {{ chain input {{ type filter hook input priority 0; {rules}}}; }}")
+    try:
+        yield
+    finally:
+        run("nft", "delete table ip cut")
+
+
 class Leader(NamedTuple):
     number: int
     pid: int
@@ -82,20 +95,35 @@ class Store(NamedTuple):
 
 
 @contextlib.contextmanager
-def store(program: str = STORE) -> Iterator[Store]:
+def store(program: str = STORE, options: Iterable[object] = ()) -> Iterator[Store]:
     with tempfile.TemporaryDirectory(prefix="bench.") as folder:
         cluster = Store(folder, program)
         try:
-            cluster.command("up", "-c", CONNECTIONS)
+            cluster.command("up", "-c", CONNECTIONS, *options)
             wait_for("the store", lambda: Connection(BALANCER).ask("DEL", "ready") == 0)
             yield cluster
         finally:
             cluster.command("down")
 
 
+class Valkey:
+    """A server or a sentinel. It keeps its folder from one start to the next."""
+
+    def __init__(self, address: Address, command: list[str]) -> None:
+        self.address = address
+        self.command = command
+        self.start()
+
+    def start(self) -> None:
+        self.process = subprocess.Popen(self.command, stdout=subprocess.DEVNULL)
+
+    def end(self, how: signal.Signals = signal.SIGKILL) -> None:
+        self.process.send_signal(how)
+        self.process.wait()
+
+
 @contextlib.contextmanager
-def valkey(address: Address, *settings: str, is_sentinel: bool = False) -> Iterator[int]:
-    """Yields the id of its process."""
+def valkey(address: Address, *settings: str, is_sentinel: bool = False) -> Iterator[Valkey]:
     host, port = address
     with tempfile.TemporaryDirectory(prefix="bench.") as folder:
         lines = [f"bind {host}", f"bind-source-addr {host}", f"port {port}", f'dir "{folder}"']
@@ -104,6 +132,9 @@ def valkey(address: Address, *settings: str, is_sentinel: bool = False) -> Itera
             lines += ['save ""', "appendonly yes", "appendfsync always"]
         file = Path(folder, "valkey.conf")
         file.write_text("\n".join(lines))
-        with background(VALKEY, file, *["--sentinel"] * is_sentinel) as process:
+        node = Valkey(address, [VALKEY, str(file), *["--sentinel"] * is_sentinel])
+        try:
             wait_for("Valkey", lambda: Connection(address).ask("PING"))
-            yield process.pid
+            yield node
+        finally:
+            node.end()

@@ -31,8 +31,8 @@ def measure(options: argparse.Namespace) -> None:
     for name, program in programs_of(options).items():
         with systems.store(program) as store:
             calls[name] = count(systems.BALANCER, store.pids())
-    with systems.valkey(systems.SINGLE_VALKEY) as pid:
-        calls["Valkey"] = count(systems.SINGLE_VALKEY, [pid])
+    with systems.valkey(systems.SINGLE_VALKEY) as valkey:
+        calls["Valkey"] = count(systems.SINGLE_VALKEY, [valkey.process.pid])
     head("system calls per request, all nodes together", *calls)
     for load in LOADS:
         row(load, *(f"{each[load]:.2f}" for each in calls.values()))

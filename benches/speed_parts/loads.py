@@ -68,8 +68,8 @@ def measure(options: argparse.Namespace) -> None:
     rounds = []
     for _ in range(options.rounds):
         rounds.append({name: at_store(program) for name, program in programs.items()})
-        with systems.valkey(systems.SINGLE_VALKEY) as pid:
-            rounds[-1]["Valkey"] = play(systems.SINGLE_VALKEY, [pid])
+        with systems.valkey(systems.SINGLE_VALKEY) as valkey:
+            rounds[-1]["Valkey"] = play(systems.SINGLE_VALKEY, [valkey.process.pid])
     for name in programs:
         head("per second", name, "Valkey", "ratio")
         for load in LOADS:
