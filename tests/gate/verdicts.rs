@@ -11,10 +11,11 @@ use tempfile::NamedTempFile;
 use crate::{ROOT, Repository, outcome};
 
 /// The programs that the gate calls.
-const STEPS: [&str; 18] = [
+const STEPS: [&str; 19] = [
     ".ci/install",
     ".ci/lint",
     "benches/instructions",
+    "benches/outages",
     "target/debug/simulator",
     "target/tools/bin/cargo",
     "target/tools/bin/git",
@@ -115,7 +116,8 @@ fn the_gate_calls_the_readme_s_command_strictly_and_on_its_own_build() {
 #[test]
 fn faults_and_real_clients_get_the_release_build() {
     let Some(gate) = Gate::new() else { return };
-    for step in ["cargo test --workspace --test faults", "tests/clients/run_queues"] {
+    let faults = "cargo test --workspace --test faults";
+    for step in [faults, "tests/clients/run_queues", "benches/outages --check"] {
         let run =
             gate.run(&[("STEP", step), ("FAULT", "[[ $STORE_PROGRAMS == */target/release ]]")]);
         assert!(run.is_green && run.times(step) == 1, "{run:#?}");
