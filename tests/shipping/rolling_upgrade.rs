@@ -200,12 +200,9 @@ impl Upgrade<'_> {
         if self.from.format >= TRANSACTIONS {
             return collections::are_refused(self.cluster.client_address(server));
         }
-        let mut client = Redis::open(self.cluster.client_address(server)).unwrap();
-        eventually("a transaction is refused", PATIENCE, || match client.ask("HSET early a 1") {
-            reply if reply.contains("finish the upgrade") => Ok(()),
-            reply if reply.contains("TRYAGAIN") || reply.contains("UNKNOWN") => Err(reply),
-            reply => panic!("{server} has answered {reply}"),
-        });
+        let words = ["HSET", "early", "a", "1"];
+        let reply = collections::answer(self.cluster.client_address(server), &words);
+        assert!(reply.contains("finish the upgrade"), "{server} has answered {reply}");
     }
 
     fn play(&mut self, old: &[String]) {

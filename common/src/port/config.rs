@@ -7,6 +7,7 @@ use std::time::Duration;
 use model::limits::{
     DEFAULT_MAX_BUFFER_BYTES, DEFAULT_MAX_CONNECTIONS, DEFAULT_MAX_VALUE_BYTES,
     MAX_FORWARDED_REPLY_BYTES, MAX_KEY_BYTES, MAX_PIPELINE_BYTES, REQUEST_DEADLINE,
+    SESSION_RENEWED_AFTER, SESSION_TTL,
 };
 
 use crate::auth::cluster_key::ClusterKey;
@@ -15,6 +16,7 @@ use crate::port::access::{
     Access, AccessError, AccessFiles, Proxies, ProxyPlace, UnixSocket, UnixSocketFile,
 };
 use crate::port::introspection::Counters;
+use crate::port::isolation::Isolation;
 use crate::port::polls::channels::Channels;
 use crate::port::polls::channels::pending::PendingSubscriptions;
 
@@ -25,6 +27,16 @@ pub const KEEP_BYTES: usize = 64 * 1024;
 
 /// The connections of a port that [drains](PortConfig::drains) may begin batches for this long.
 pub const DRAIN_WITHIN: Duration = Duration::from_secs(2);
+
+/// By default, a Redis client waits through an outage of up to this length. It ends before PHP's
+/// timeout of a minute.
+pub const MAX_PAUSE: Duration = Duration::from_secs(50);
+
+// A write that is repeated for so long does not outlive its session.
+const _: () = assert!(
+    SESSION_RENEWED_AFTER.as_secs() + MAX_PAUSE.as_secs() + 2 * REQUEST_DEADLINE.as_secs()
+        < SESSION_TTL.as_secs()
+);
 
 /// The most that is written to one client before it is the others' turn. It takes a fraction of a
 /// millisecond.
@@ -49,6 +61,8 @@ pub struct PortOptions {
     pub max_buffer_bytes: u64,
     /// The time limit for an answer. If there is none by then, the client gets an error.
     pub answer_within: Duration,
+    /// Redis's clients wait for up to this long instead, and then get only errors that they know.
+    pub max_pause: Option<Duration>,
     /// Requests that take longer are logged; `None` for none.
     pub log_slow: Option<Duration>,
     /// Clients may end this process by `shutdown`.
@@ -69,6 +83,7 @@ impl Default for PortOptions {
             idle_timeout: None,
             max_buffer_bytes: DEFAULT_MAX_BUFFER_BYTES,
             answer_within: REQUEST_DEADLINE,
+            max_pause: Some(MAX_PAUSE),
             log_slow: None,
             allow_shutdown: false,
             access: AccessFiles::default(),
@@ -96,6 +111,8 @@ pub struct PortConfig {
     pub max_buffer_bytes: u64,
     /// The time limit for an answer. If there is none by then, the client gets an error.
     pub answer_within: Duration,
+    /// Redis's clients wait for up to this long instead, and then get only errors that they know.
+    pub max_pause: Option<Duration>,
     /// Requests that take longer are logged; `None` for none.
     pub log_slow: Option<Duration>,
     /// Clients may end this process by `shutdown`.
@@ -108,6 +125,8 @@ pub struct PortConfig {
     pub max_pipeline_bytes: usize,
     /// The counters. Keep a clone to show them.
     pub counters: Arc<Counters>,
+    /// Whether its node has long been without a leader.
+    pub isolation: Isolation,
     /// The hub of its subscribers.
     pub channels: Channels,
     /// The subscriptions that have not taken effect yet.
@@ -146,12 +165,14 @@ impl PortConfig {
             idle_timeout: options.idle_timeout,
             max_buffer_bytes: options.max_buffer_bytes,
             answer_within: options.answer_within,
+            max_pause: options.max_pause,
             log_slow: options.log_slow,
             allow_shutdown: options.allow_shutdown,
             access: Arc::new(access),
             max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
             max_pipeline_bytes: MAX_PIPELINE_BYTES,
             counters: Arc::default(),
+            isolation: Isolation::default(),
             channels: Channels::default(),
             pending_subscriptions: Arc::default(),
             drains: false,

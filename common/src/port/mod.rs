@@ -25,6 +25,7 @@
 //! | `batch` | what a [`Service`] gets, and how it answers |
 //! | `access` | who a client is and what it may do: addresses, TLS, users |
 //! | `introspection` | counters, slow requests and the list of clients |
+//! | `isolation` | whether the node has long been without a leader |
 //! | `polls` | requests that wait: watches, blocking commands and subscriptions |
 //! | `config` | the options, and the state that all connections share |
 //! | [`connection`] | one connection, without a socket or a clock |
@@ -63,6 +64,7 @@ mod batch;
 mod config;
 pub mod connection;
 mod introspection;
+mod isolation;
 mod listener;
 mod polls;
 mod task;
@@ -76,8 +78,9 @@ pub use access::{
 pub use batch::{
     Batch, Finish, Finished, Responder, Rest, Returning, Service, Wait, Waits, return_channel,
 };
-pub use config::{DRAIN_WITHIN, KEEP_BYTES, PortConfig, PortOptions};
+pub use config::{DRAIN_WITHIN, KEEP_BYTES, MAX_PAUSE, PortConfig, PortOptions};
 pub use introspection::{Counters, Sender, SlowLog, stats, usage};
+pub use isolation::{Isolation, Reach};
 pub use listener::{Listener, OVER_LIMIT, WATCHING, serve_sentinel};
 pub use polls::channels;
 pub use polls::{Call, Waiter, WaiterStep};

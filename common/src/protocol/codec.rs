@@ -65,6 +65,17 @@ pub trait Codec: Send + Sync + 'static {
         false
     }
 
+    /// Whether the client is better served by a pause than by an error, during an outage.
+    #[inline]
+    fn may_pause(&self) -> bool {
+        false
+    }
+
+    /// The reply to the last batch, if that asks for a report that tools need in an outage.
+    fn info_without_cluster(&self) -> Option<Replies> {
+        None
+    }
+
     /// Whether the client wants no replies to this batch.
     #[inline]
     fn is_muted(&self) -> bool {

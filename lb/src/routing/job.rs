@@ -22,6 +22,8 @@ pub struct Job {
     /// Whether the slice contains writes.
     is_write: bool,
     deadline: Duration,
+    /// Until then its client waits through an outage.
+    paused_until: Duration,
     /// The ids of the slice's requests, and whether they were sent before.
     pub(super) attempt: Attempt,
     /// What the batch waits for, for the log of slow requests.
@@ -80,7 +82,18 @@ impl Job {
     /// Creates a job for a batch that has just arrived, to be answered by `deadline`.
     pub fn new(batch: Batch, deadline: Duration) -> Self {
         let (attempt, waits, lacks_room) = Default::default();
-        Job { batch, cursor: 0, end: 0, is_write: false, deadline, attempt, waits, lacks_room }
+        let paused_until = batch.overtime().map_or(Duration::ZERO, |more| deadline + more);
+        Job {
+            batch,
+            cursor: 0,
+            end: 0,
+            is_write: false,
+            deadline,
+            paused_until,
+            attempt,
+            waits,
+            lacks_room,
+        }
     }
 
     /// Answers the requests before the next slice that needs a server. `own` answers those that
@@ -158,6 +171,11 @@ impl Job {
     /// See [`Batch::needs_outcome`].
     pub(super) fn needs_outcome(&self) -> bool {
         self.batch.needs_outcome()
+    }
+
+    /// Whether the outcome of its writes is worth waiting for after its deadline.
+    pub(super) fn awaits_outcome(&self, now: Duration) -> bool {
+        self.needs_outcome() || (now < self.paused_until && self.is_write && !self.is_abandoned())
     }
 
     pub(super) fn is_write(&self) -> bool {

@@ -17,7 +17,8 @@
 //!   from a [`Session`] of this process.
 //! - **If there is no way to a server**, requests are parked, within bounds and until their
 //!   deadline.
-//! - **The pop of a waiter** is repeated until its outcome is known, or its client has left.
+//! - **The pop of a waiter** is repeated until its outcome is known, or its client has left. So are
+//!   the writes of a client that waits through an outage, for as long as it does.
 //! - **While a server reports progress** of long work, the deadlines of its requests begin anew.
 //!
 //! [`Router`] does no IO except queueing frames, and the caller tells it the time. Its inputs are
@@ -281,7 +282,7 @@ impl<W: Wire> Router<W> {
         self.renew_deadlines();
         for (over, job) in self.sent.take_overdue(now) {
             self.count_back(over, &job);
-            let how = if job.needs_outcome() { Ended::Lost } else { Ended::Overdue };
+            let how = if job.awaits_outcome(now) { Ended::Lost } else { Ended::Overdue };
             self.ended(now, job, how, None);
         }
         self.open_session(now);
@@ -327,7 +328,7 @@ impl<W: Wire> Router<W> {
         {
             return self.give_up(job, Refusal::NotUpgraded);
         }
-        if self.persists(&job) {
+        if self.persists(now, &job) {
             job.renew(now);
         }
         let mut ids = job.attempt.ids();
@@ -425,13 +426,13 @@ impl<W: Wire> Router<W> {
         }
     }
 
-    /// Whether a job waits for a leader however long that takes.
-    fn persists(&self, job: &Job) -> bool {
-        job.attempt.is_exposed() && job.needs_outcome() && self.stops_by.is_none()
+    /// Whether a job waits for a leader beyond its deadline.
+    fn persists(&self, now: Duration, job: &Job) -> bool {
+        job.attempt.is_exposed() && job.awaits_outcome(now) && self.stops_by.is_none()
     }
 
     fn is_overdue(&self, now: Duration, job: &Job) -> bool {
-        job.is_abandoned() || (job.deadline() <= now && !self.persists(job))
+        job.is_abandoned() || (job.deadline() <= now && !self.persists(now, job))
     }
 
     /// Answers a job whose time is up with what it has waited for.

@@ -4,6 +4,7 @@
 //! client port reads the balancer's state in between, on the tasks of its connections.
 
 mod client_port;
+mod reach;
 mod sentinel;
 
 use std::collections::{HashMap, VecDeque};
@@ -42,6 +43,7 @@ use crate::cluster::registry::LinkId;
 use crate::cluster::saved_state;
 use crate::config::LbConfig;
 use client_port::ClientPort;
+use reach::ReachWatch;
 use sentinel::Sentinel;
 
 /// The interval of the balancer's ticks. It is a small part of the second after which a server is
@@ -132,6 +134,7 @@ async fn serve(
     let _reporting = AbortOnDropHandle::new(tokio::spawn(web::report_start(node())));
     let rotating = key_rotation::follow(config.key_file, key, endpoint.clone(), access.clone());
     let _rotating = AbortOnDropHandle::new(tokio::spawn(rotating));
+    let reach = ReachWatch::new(&port_config);
     let port_config =
         tokio::spawn(Listener::serve(listener, port_config, port.clone(), shutdown.clone()));
     ready();
@@ -141,6 +144,7 @@ async fn serve(
         sentinel,
         balancer,
         port,
+        reach,
         started,
         dir: config.dir,
         access,
@@ -165,6 +169,7 @@ struct EventLoop {
     sentinel: Option<Sentinel>,
     balancer: Arc<Mutex<Balancer>>,
     port: Arc<ClientPort>,
+    reach: ReachWatch,
     started: Instant,
     dir: PathBuf,
     access: Arc<Access>,
@@ -274,6 +279,7 @@ impl EventLoop {
             if let Some(sentinel) = &mut self.sentinel {
                 sentinel.update(self.started.elapsed(), &balancer, &routes);
             }
+            self.reach.update(self.started.elapsed(), &routes, &balancer, self.sentinel.as_ref());
             let (settings, are_newest) = balancer.cluster_settings();
             self.access.set_settings(settings, are_newest);
             let cluster = balancer.cluster();

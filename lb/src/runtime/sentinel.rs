@@ -65,6 +65,14 @@ impl Sentinel {
         })
     }
 
+    pub(super) fn has_others(&self) -> bool {
+        !self.others.is_empty()
+    }
+
+    pub(super) fn names_no_master(&self) -> bool {
+        self.views.borrow().as_ref().is_some_and(|view| view.is_down)
+    }
+
     pub(super) fn address(&self) -> SocketAddr {
         self.own.sentinel
     }

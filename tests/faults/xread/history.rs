@@ -67,13 +67,7 @@ fn a_restored_or_recovered_cluster_refuses_the_ids_of_lost_writes() {
 #[track_caller]
 fn all_agree(cluster: &TestCluster, reply: &str) {
     for node in all_nodes(cluster) {
-        let mut client = Redis::open(node).unwrap();
-        // A server that has just started may not serve yet.
-        let seen = eventually("it serves", PATIENCE, || {
-            let seen = client.ask(READ_ALL);
-            if seen.starts_with("-TRYAGAIN") { Err(seen) } else { Ok(seen) }
-        });
-        assert_eq!(seen, reply, "at {node}");
+        assert_eq!(Redis::open(node).unwrap().ask(READ_ALL), reply, "at {node}");
     }
 }
 

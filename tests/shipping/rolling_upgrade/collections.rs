@@ -7,13 +7,13 @@ use model::transaction::{Builder, Shape};
 use support::cluster::PATIENCE;
 use support::eventually;
 use support::memcached::Connection;
-use support::resp::Redis;
+use support::resp::{Redis, is_of_outage};
 
 /// The first reply that is not one of a failover. The command must be harmless if it is repeated.
 pub(super) fn answer(node: SocketAddr, words: &[&str]) -> String {
-    eventually("a leader answers", PATIENCE, || match Redis::open(node).unwrap().call(words) {
-        reply if reply.contains("TRYAGAIN") || reply.contains("UNKNOWN") => Err(reply),
-        reply => Ok(reply),
+    eventually("a leader answers", PATIENCE, || match Redis::open(node).unwrap().try_call(words) {
+        Ok(reply) if is_of_outage(&reply) => Err(reply),
+        reply => reply.map_err(|error| error.to_string()),
     })
 }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use support::cluster::PATIENCE;
 use support::eventually;
-use support::resp::Redis;
+use support::resp::{Redis, is_of_outage};
 
 const SCRIPT: &str = "return redis.call('HINCRBY', KEYS[1], 'field', 1)";
 
@@ -27,7 +27,7 @@ pub(super) struct RedisWriter {
 fn ask(client: &mut Redis, line: &str) -> Option<String> {
     client.send(format!("{line}\r\n")).ok()?;
     let (reply, _) = client.reply_with_bytes().ok()?;
-    (!reply.starts_with("-TRYAGAIN") && !reply.starts_with("-UNKNOWN")).then_some(reply)
+    (!is_of_outage(&reply)).then_some(reply)
 }
 
 impl RedisWriter {

@@ -32,6 +32,11 @@ pub fn command(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
     bytes
 }
 
+/// Whether this is an error by which a node of any release reports that it has no leader.
+pub fn is_of_outage(reply: &str) -> bool {
+    ["-LOADING ", "-TRYAGAIN ", "-UNKNOWN "].iter().any(|code| reply.starts_with(code))
+}
+
 impl Redis {
     pub fn open(address: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(&address, PATIENCE)?;
@@ -68,6 +73,12 @@ impl Redis {
     pub fn call(&mut self, words: &[impl AsRef<[u8]>]) -> String {
         self.send(command(words)).expect("an open connection");
         self.reply()
+    }
+
+    /// [`Self::call`] over a connection that may close.
+    pub fn try_call(&mut self, words: &[impl AsRef<[u8]>]) -> io::Result<String> {
+        self.send(command(words))?;
+        Ok(self.reply_with_bytes()?.0)
     }
 
     /// [`Self::call`] for words without blanks in them.

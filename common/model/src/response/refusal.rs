@@ -44,6 +44,12 @@ pub enum Refusal {
 }
 
 impl Refusal {
+    /// Whether the request was not executed, for a reason that a working leader ends. A leader that
+    /// cannot write its log needs an operator.
+    pub fn is_outage(self) -> bool {
+        self.can_be_repeated() && !matches!(self, Refusal::DiskFull | Refusal::NotLogged)
+    }
+
     /// Whether the request was certainly not executed, and may succeed if it is sent again.
     pub fn can_be_repeated(self) -> bool {
         match self {

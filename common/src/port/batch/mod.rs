@@ -66,6 +66,9 @@ pub struct Batch {
     pub(super) breaks_on_error: bool,
     /// Set for the request of a waiter. It lives as long as that wants the request to be sent.
     pub(super) interest: Option<Weak<()>>,
+    /// Set if its client waits through an outage: something that lives until the client leaves, and
+    /// the time that it has left.
+    patience: Option<(Weak<()>, Duration)>,
     origin: Option<Arc<dyn Finish>>,
 }
 
@@ -186,6 +189,7 @@ impl Batch {
             rest: Rest::default(),
             breaks_on_error: false,
             interest: None,
+            patience: None,
             origin: Some(origin),
         }
     }
@@ -232,10 +236,25 @@ impl Batch {
         deadline.saturating_sub(self.waited)
     }
 
-    /// Whether it is the request of a waiter that has left. It must not be sent any more.
+    /// Whether it is the request of a waiter or a patient client that has left. It must not be sent any
+    /// more.
     #[inline]
     pub fn is_abandoned(&self) -> bool {
-        self.interest.as_ref().is_some_and(|interest| interest.strong_count() == 0)
+        let client = self.patience.as_ref().map(|(presence, _)| presence);
+        self.interest.as_ref().or(client).is_some_and(|interest| interest.strong_count() == 0)
+    }
+
+    /// For how long after its deadline it is repeated, if its writes may have been executed. Its
+    /// connection itself repeats what was certainly not.
+    #[inline]
+    pub fn overtime(&self) -> Option<Duration> {
+        self.patience.as_ref().map(|(_, left)| *left)
+    }
+
+    /// Says that its client waits for `overtime` more, while `presence` lives.
+    #[inline]
+    pub fn set_patience(&mut self, presence: &Arc<()>, overtime: Duration) {
+        self.patience = Some((Arc::downgrade(presence), overtime));
     }
 
     /// Whether it is the pop of a waiter that is still there. Once that may have been executed, it

@@ -74,7 +74,8 @@ impl<C: Codec> Connection<C> {
             Some(Err(error)) => self.handle_watched(now, watch::encode(transaction, &Ok(error))),
             Some(Ok(mut command)) => {
                 command.timeout = self.wait_left.take().unwrap_or(command.timeout);
-                let waiter = Waiter::new(now, command, self.is_eager, self.config.answer_within);
+                let waiter = Waiter::new(now, command, self.is_eager, self.config.answer_within)
+                    .pausing(self.max_pause());
                 self.blocked = Some(Box::new(Blocked { waiter, call: None, counters: None }));
             }
         }

@@ -157,12 +157,18 @@ impl<C: Codec> Connection<C> {
         self.draining.as_ref().is_some_and(|it| !it.may_move && self.pipeline.batches > 0)
     }
 
+    /// Whether the port drains, and the next process would take this connection.
+    pub(super) fn has_successor(&self) -> bool {
+        self.draining.as_ref().is_some_and(|it| it.may_move)
+    }
+
     /// Whether all that is left to do is in the input.
     pub(super) fn is_between_batches(&self) -> bool {
         !self.decoder.has_requests()
             && !self.decoder.codec.is_paused()
             && self.decoder.ending.is_none()
             && !self.pipeline.refuses_rest()
+            && !self.pause.refuses_rest()
             && !self.has_input_ended
     }
 

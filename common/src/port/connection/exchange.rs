@@ -12,6 +12,7 @@ use super::{Connection, Ending, Step, needs_data};
 use crate::port::batch::{Batch, Finish, Finished};
 use crate::port::config::{INITIAL_BYTES, KEEP_BYTES};
 use crate::port::polls::watch;
+use crate::protocol::resp::Refused;
 use crate::protocol::{Codec, Notice, Protocol, Replies};
 
 /// What the origin of a batch has done with its replies.
@@ -33,7 +34,7 @@ pub(super) struct Exchange {
     /// It begins with the second half of a request.
     pub(super) is_second_half: bool,
     /// It is what the service has left of an earlier one.
-    is_rest: bool,
+    pub(super) is_rest: bool,
     /// Its last request has no reply, so a failure may not show.
     is_silent: bool,
     /// The requests that earlier parts have answered.
@@ -41,7 +42,7 @@ pub(super) struct Exchange {
     /// The requests of this part.
     count: usize,
     /// When the service got it.
-    began: Duration,
+    pub(super) began: Duration,
     /// The node's count of replaced bytes at that time.
     replaced: u64,
     /// The buffer for the next replies.
@@ -100,6 +101,7 @@ impl<C: Codec> Connection<C> {
         if !self.is_confirmed || self.pipeline.refuses_rest() || self.behind_subscription != 0 {
             refuse_data(&mut decoder.codec, &mut batch);
         }
+        self.lend_patience(now, &mut batch);
         batch
     }
 
@@ -127,12 +129,23 @@ impl<C: Codec> Connection<C> {
     /// The batch is back.
     #[inline]
     pub fn handle_finished(&mut self, now: Duration, finished: Finished, delivery: Delivery) {
-        let Finished { mut requests, out, rest, complete, .. } = finished;
+        let Finished { mut requests, mut out, mut rest, complete, .. } = finished;
         self.exchange.is_out = false;
-        if !complete || self.ending.is_some() {
+        let goes_on = complete && self.ending.is_none();
+        if delivery == Delivery::HasRefusals {
+            if goes_on {
+                let Err(plain) = self.pause_refused(now, (&mut requests, &mut rest), out) else {
+                    return;
+                };
+                out = plain;
+            }
+            self.config.counters.failed(C::count_refusals_among(&out, requests.len()));
+        }
+        if !goes_on {
             self.ending.get_or_insert(Ending::Orderly);
             return;
         }
+        self.pause.end();
         self.exchange.is_rest = !rest.requests.is_empty();
         self.exchange.is_second_half = rest.is_halved;
         if self.exchange.is_rest {
@@ -160,14 +173,27 @@ impl<C: Codec> Connection<C> {
         only.transaction().filter(|it| it.is_standalone())
     }
 
-    /// The answer to a [`Step::Watch`], or the reply to a blocking command.
-    pub fn handle_watched(&mut self, now: Duration, out: Replies) {
+    /// Whether that step may wait for an event.
+    pub(super) fn is_watching(&self) -> bool {
+        self.watch().is_some_and(watch::may_wait)
+    }
+
+    /// The answer to a [`Step::Watch`], or the reply to a blocking command. These have had their pause.
+    pub fn handle_watched(&mut self, now: Duration, mut out: Replies) {
         let refusals = C::count_refusals_among(&out, 1);
-        self.config.counters.failed(refusals);
+        self.pause.end();
         self.exchange.began = now;
         self.exchange.replaced = self.config.counters.replaced_bytes();
         self.read_at = now;
         let requests = std::mem::take(&mut self.decoder.requests);
+        // A client that has sent too much behind its command has met no outage.
+        if refusals > 0 && self.max_pause().is_some() && self.may_read_ahead() {
+            match Refused::of(&requests, out) {
+                Ok(refused) => return self.give_up(now, refused),
+                Err(plain) => out = plain,
+            }
+        }
+        self.config.counters.failed(refusals);
         let delivery = if refusals > 0 { Delivery::HasRefusals } else { Delivery::Pending };
         self.deliver(now, &requests, out, delivery);
     }
@@ -218,6 +244,14 @@ impl<C: Codec> Connection<C> {
                 }
             }
             Delivery::Pending | Delivery::HasRefusals => self.queue(now, out),
+        }
+    }
+
+    /// Delivers replies whose refusals are as the client may see them.
+    pub(super) fn deliver_worded(&mut self, now: Duration, out: Replies) {
+        self.read_at = now;
+        if !out.is_empty() {
+            self.deliver(now, &[], out, Delivery::Pending);
         }
     }
 

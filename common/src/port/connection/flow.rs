@@ -24,7 +24,13 @@ impl<C: Codec> Connection<C> {
     /// Whether to read from the socket.
     #[inline]
     pub fn wants_input(&self) -> bool {
-        if self.exchange.is_out || self.has_input_ended {
+        if self.has_input_ended {
+            return false;
+        }
+        if self.pause.reads_on.is_some() {
+            return self.may_read_ahead();
+        }
+        if self.exchange.is_out {
             return false;
         }
         if self.ending.is_none() && self.may_run() && !self.is_parked {
@@ -44,12 +50,13 @@ impl<C: Codec> Connection<C> {
     pub fn handle_input(&mut self, now: Duration, bytes: usize) {
         let was_empty = self.inbox.is_starved() && self.inbox.input.len() == bytes;
         let was_idle = was_empty && !self.is_readable && !self.decoder.has_requests();
-        if was_idle && self.has_no_output() {
+        if was_idle && !self.exchange.is_out && self.has_no_output() {
             self.pipeline.end();
         }
         if let Some(draining) = &mut self.draining {
             draining.handle_input(now, bytes);
         }
+        self.pause.handle_input(now, bytes);
         self.pipeline.bytes += bytes;
         self.inbox.received(bytes);
         self.has_input_ended = bytes == 0;
@@ -211,6 +218,7 @@ impl<C: Codec> Connection<C> {
         self.inbox = Inbox::new(BytesMut::new());
         self.outbox = Outbox::default();
         self.pipeline = Pipeline::default();
+        self.pause.abandon();
         self.has_input_ended = true;
         self.ending = Some(ending);
     }

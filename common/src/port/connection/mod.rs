@@ -17,6 +17,7 @@
 //!   but it never hangs (`flow.rs`).
 //! - A batch leaves only with the rights that its user has at that moment.
 //! - No reply invites a client to repeat what may have been executed (`pipeline.rs`).
+//! - An outage is a pause for a Redis client, and no request is sent after it has left (`outage.rs`).
 
 mod blocked;
 mod decoder;
@@ -25,6 +26,7 @@ mod exchange;
 mod flow;
 mod inbox;
 mod listed;
+mod outage;
 mod outbox;
 mod pipeline;
 mod slow_clients;
@@ -48,6 +50,7 @@ use decoder::Decoder;
 use draining::Draining;
 use exchange::Exchange;
 use inbox::Inbox;
+use outage::Pause;
 use outbox::Outbox;
 use pipeline::Pipeline;
 use slow_clients::HeldBytes;
@@ -114,6 +117,7 @@ pub struct Connection<C: Codec> {
     /// How the codec frames the replies of the current batch.
     framing: Option<Arc<C::Framing>>,
     pipeline: Pipeline,
+    pause: Pause,
     outbox: Outbox,
     held: HeldBytes,
     subscribed: Option<Box<Subscribed>>,
@@ -176,6 +180,7 @@ impl<C: Codec> Connection<C> {
             exchange: Exchange::default(),
             framing: None,
             pipeline,
+            pause: Pause::new(&config),
             outbox: Outbox::default(),
             held: HeldBytes::new(config.counters.clone()),
             config,
@@ -208,6 +213,7 @@ impl<C: Codec> Connection<C> {
     pub fn poll(&mut self, now: Duration) -> Step {
         self.timeout = None;
         self.is_parked = false;
+        self.pause.reads_on = None;
         if self.pipeline.withheld_until.is_some() {
             self.release_withheld(now);
         }
@@ -215,7 +221,8 @@ impl<C: Codec> Connection<C> {
             self.check_drain_deadline(now);
         }
         loop {
-            let step = if self.exchange.is_out { Some(Step::Wait) } else { self.advance(now) };
+            let step =
+                if self.exchange.is_out { Some(self.await_batch(now)) } else { self.advance(now) };
             match step {
                 Some(step @ Step::Close(_)) => return step,
                 Some(step) if self.account_memory(now) => return step,
@@ -256,6 +263,9 @@ impl<C: Codec> Connection<C> {
     /// Makes one transition while the service has no batch. `None` if another may follow.
     #[inline]
     fn advance(&mut self, now: Duration) -> Option<Step> {
+        if self.config.isolation.period().is_some() {
+            self.check_isolation();
+        }
         if self.is_subscribed()
             || self.decoder.codec.has_subscriptions()
             || !self.subscribing.is_empty()
@@ -317,6 +327,10 @@ impl<C: Codec> Connection<C> {
 
     #[inline]
     fn await_input(&mut self, now: Duration) -> Option<Step> {
+        // Nothing marks the end of the pipeline that has got `LOADING`.
+        if self.pause.refuses_rest() {
+            return self.end(Ending::Lingering);
+        }
         if self.draining.is_some() && !self.has_input_ended {
             return self.await_end_of_drain(now);
         }
@@ -331,6 +345,11 @@ impl<C: Codec> Connection<C> {
     fn offer_batch(&mut self, now: Duration) -> Option<Step> {
         if self.paused_until.is_some_and(|until| !self.is_due(now, until)) {
             return Some(Step::Wait);
+        }
+        if self.may_hold_batch()
+            && let Some(held) = self.hold_batch(now)
+        {
+            return held;
         }
         if self.behind_subscription != 0 && self.awaits_subscription(now) {
             return Some(Step::Wait);
@@ -360,7 +379,7 @@ impl<C: Codec> Connection<C> {
         let is_password = matches!(self.decoder.login, Some(Login::Password { .. }));
         let lacks_users = !self.is_confirmed && self.decoder.gate.is_open();
         if is_password && lacks_users && self.protocol == Protocol::Resp {
-            let is_late = self.is_due(now, since + self.config.answer_within);
+            let is_late = self.has_waited_in_vain(now, since);
             return if is_late { self.end(Ending::Orderly) } else { Some(Step::Wait) };
         }
         if self.password_check().is_some() {

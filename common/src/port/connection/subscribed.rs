@@ -79,12 +79,16 @@ impl<C: Codec> Connection<C> {
         subscribed.subscriber.change(change);
     }
 
-    /// A change waits for a leader however long that takes. The connection reads on, to notice that its
+    /// A change waits for a leader to the end of a pause, or else however long that takes.
+    /// The connection reads on, to notice that its
     /// client leaves. One that has only closed its own half gets the time of a request.
     #[cold]
     pub(super) fn await_change(&mut self, now: Duration) -> Option<Step> {
         let cannot_read = self.has_input_ended || !self.may_read_ahead();
         if cannot_read && self.is_due(now, self.read_at + self.config.answer_within) {
+            return self.end(Ending::Orderly);
+        }
+        if self.max_pause().is_some_and(|most| self.is_due(now, self.read_at + most)) {
             return self.end(Ending::Orderly);
         }
         self.is_parked = true;

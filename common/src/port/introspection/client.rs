@@ -122,6 +122,11 @@ impl Client {
         self.task.get_or_init(|| (active, waker));
     }
 
+    /// Has its connection polled.
+    pub(super) fn wake(&self) {
+        self.task.get().into_iter().for_each(|(_, waker)| waker.wake_by_ref());
+    }
+
     pub(in crate::port) fn set_user(&self, user: Option<(&[u8], Scope)>) {
         let (name, scope) = user.unzip();
         let name = name.map(Bytes::copy_from_slice);

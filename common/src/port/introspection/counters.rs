@@ -157,6 +157,11 @@ const BATCHES: u64 = 256;
 const SYNCS: u64 = 16;
 
 impl Counters {
+    /// Has all connections of the port polled.
+    pub(in crate::port) fn wake_connections(&self) {
+        self.connections.all().iter().for_each(|client| client.wake());
+    }
+
     pub(in crate::port) fn logged_in(&self, succeeded: bool) {
         self.logins.add(1);
         self.failed_logins.add(u64::from(!succeeded));

@@ -69,6 +69,10 @@ pub(super) enum Outcome {
 }
 
 impl Outcome {
+    pub(super) fn is_outage(&self) -> bool {
+        matches!(self, Outcome::Refused(why) if why.is_outage())
+    }
+
     /// The outcome as a client gets it.
     pub(super) fn into_result(self) -> Result<Reply, Refusal> {
         match self {

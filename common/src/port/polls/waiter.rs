@@ -82,6 +82,8 @@ pub struct Waiter {
     has_waited: bool,
     began: Duration,
     answer_within: Duration,
+    /// How long it waits for a leader, if it may not answer nil for lack of one.
+    max_pause: Option<Duration>,
     /// While this lives, forwarders repeat the current call.
     interest: Option<Arc<()>>,
     /// It ends with this reply, or with none, unless the current attempt gets an element.
@@ -102,9 +104,16 @@ impl Waiter {
             has_waited: false,
             began: now,
             answer_within,
+            max_pause: None,
             interest: None,
             interrupted: None,
         }
+    }
+
+    /// The same for a client that waits through an outage of up to `max_pause`.
+    #[must_use]
+    pub fn pausing(self, max_pause: Option<Duration>) -> Self {
+        Waiter { max_pause, ..self }
     }
 
     /// Its command, with the time that is left.
@@ -178,7 +187,7 @@ impl Waiter {
             State::Attempting if self.command.transaction.needs().entry => {
                 State::Done(Some(self.encode(&Err(Refusal::OutcomeUnknown))))
             }
-            State::Attempting => self.refused(now),
+            State::Attempting => self.refused(now, Refusal::NoLeader),
             State::Polling => self.polled(now, finished),
             State::Ready | State::Done(_) => return,
         };
@@ -205,7 +214,7 @@ impl Waiter {
     fn polled(&mut self, now: Duration, finished: Finished) -> State {
         let answer = match self.poller.handle_answer(now, finished) {
             Outcome::Answered(Answer::Keys(answer)) => answer,
-            Outcome::Refused(why) if TRANSIENT.contains(&why) => return self.refused(now),
+            Outcome::Refused(why) if TRANSIENT.contains(&why) => return self.refused(now, why),
             // The command itself gets a clearer error, as from a server of an earlier release.
             _ if !self.was_empty => return State::Ready,
             error @ (Outcome::Answered(_) | Outcome::Replied(_) | Outcome::Refused(_)) => {
@@ -228,19 +237,23 @@ impl Waiter {
                 self.poller.repeat(now);
                 State::Polling
             }
-            Popped::Refused(why) if TRANSIENT.contains(&why) => self.refused(now),
+            Popped::Refused(why) if TRANSIENT.contains(&why) => self.refused(now, why),
             Popped::Refused(why) => State::Done(Some(self.encode(&Err(why)))),
             Popped::Replied(reply) => State::Done(Some(reply)),
         }
     }
 
-    /// However short its timeout is, it waits for a leader as long as any request.
-    fn refused(&mut self, now: Duration) -> State {
+    /// However short its timeout is, it waits for a leader as long as any request. One that pauses
+    /// answers nil only if it has found its keys empty.
+    fn refused(&mut self, now: Duration, why: Refusal) -> State {
         self.has_waited = true;
         self.poller.back_off(now);
-        match now >= self.deadline().max(self.began + self.answer_within) {
-            true => self.timed_out(),
-            false => State::Polling,
+        let max_pause = self.max_pause.filter(|_| !self.was_empty);
+        let patience = max_pause.filter(|_| why.is_outage()).unwrap_or(self.answer_within);
+        match max_pause {
+            _ if now < self.deadline().max(self.began + patience) => State::Polling,
+            Some(_) => State::Done(Some(self.encode(&Err(why)))),
+            None => self.timed_out(),
         }
     }
 

@@ -35,6 +35,8 @@ pub(in crate::port) type LastRead = Option<Box<(Xread, EventId)>>;
 pub(in crate::port) struct Watcher {
     service: Arc<dyn Service>,
     answer_within: Duration,
+    /// How long it repeats a request that an outage has refused.
+    max_pause: Duration,
     began: Instant,
     poller: Poller,
     last_read: LastRead,
@@ -53,11 +55,12 @@ pub(in crate::port) fn may_wait(transaction: &Transaction) -> bool {
 impl Watcher {
     pub(in crate::port) fn new(
         service: Arc<dyn Service>,
-        answer_within: Duration,
+        (answer_within, max_pause): (Duration, Option<Duration>),
         last_read: LastRead,
     ) -> Self {
         let poller = Poller::new(Duration::ZERO, None);
-        Watcher { service, answer_within, began: Instant::now(), poller, last_read }
+        let max_pause = max_pause.unwrap_or_default();
+        Watcher { service, answer_within, max_pause, began: Instant::now(), poller, last_read }
     }
 
     /// The reply for the client. One that sends polls itself gets their replies undecoded.
@@ -122,17 +125,29 @@ impl Watcher {
     /// Sends a poll. If a failover has used up its time, one that does not wait takes its place.
     async fn poll(&mut self, poll: &EventsPoll) -> Outcome {
         if !poll.wait.is_zero()
-            && let waiting = self.ask(poll.transaction())
+            && let waiting = self.ask_once(poll.transaction())
             && let Ok(answer) = tokio::time::timeout(poll.wait + OVERDUE_AFTER, waiting).await
             && answer != Outcome::Refused(Refusal::NoLeader)
+            && (self.max_pause.is_zero() || !answer.is_outage())
         {
             return answer;
         }
         self.ask(EventsPoll { wait: Duration::ZERO, ..poll.clone() }.transaction()).await
     }
 
-    /// Sends a transaction, unless there is an error in its place.
+    /// Sends a transaction, also again during an outage.
     async fn ask(&mut self, transaction: Result<Transaction, Reply>) -> Outcome {
+        let until = self.began.elapsed() + self.max_pause;
+        loop {
+            let outcome = self.ask_once(transaction.clone()).await;
+            let again = self.poller.due_at().filter(|at| outcome.is_outage() && *at < until);
+            let Some(again) = again else { return outcome };
+            tokio::time::sleep(again.saturating_sub(self.began.elapsed())).await;
+        }
+    }
+
+    /// Sends a transaction, unless there is an error in its place.
+    async fn ask_once(&mut self, transaction: Result<Transaction, Reply>) -> Outcome {
         let call = match transaction {
             Ok(transaction) => self.poller.send(transaction),
             Err(error) => return Outcome::Replied(error),

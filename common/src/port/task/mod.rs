@@ -296,8 +296,10 @@ impl<C: Codec> Task<C> {
         }
         self.watch.0 = None;
         self.order.iter_mut().for_each(PublishOrder::handle_sent);
+        let is_counted = self.connection.is_repeating();
         let batch = self.connection.take_batch(now, self.link.clone());
-        let requests = batch.requests.len() + batch.rest.requests.len();
+        let requests =
+            if is_counted { 0 } else { batch.requests.len() + batch.rest.requests.len() };
         let may_write = self.connection.may_write_at_once();
         self.link.begins(requests, self.connection.tally(), now, may_write);
         if self.is_on_worker {
@@ -345,7 +347,7 @@ impl<C: Codec> Task<C> {
         let (out, last_read) = ready!(self.watch.poll(cx, || {
             Watcher::new(
                 self.service.clone(),
-                self.connection.config.answer_within,
+                (self.connection.config.answer_within, self.connection.max_pause()),
                 self.last_read.take(),
             )
             .answer(transaction.clone())

@@ -18,6 +18,7 @@ use crate::protocol::memcached::VERSION_REPLY;
 pub(super) mod calls;
 mod large;
 mod limits;
+mod outages;
 mod parts;
 mod pipelines;
 mod resp;

@@ -57,18 +57,19 @@ async fn past_the_bound_of_a_connection_or_of_the_port_the_client_is_cut_off() {
 }
 
 /// A connection without a socket.
-struct Driven {
-    connection: Connection<Resp>,
-    now: Duration,
-    executed: usize,
+pub(super) struct Driven {
+    pub(super) connection: Connection<Resp>,
+    pub(super) now: Duration,
+    pub(super) executed: usize,
 }
 
 impl Driven {
+    /// At a port with `--answer-within`, which passes refusals on.
     fn idle() -> Self {
-        Driven::at(PortConfig::default())
+        Driven::at(PortConfig { max_pause: None, ..PortConfig::default() })
     }
 
-    fn at(port: PortConfig) -> Self {
+    pub(super) fn at(port: PortConfig) -> Self {
         let client = ClientAddress::Unix { uid: None, pid: None };
         let connection = Connection::new(Protocol::Resp, client, port);
         Driven { connection, now: Duration::ZERO, executed: 0 }
@@ -80,11 +81,11 @@ impl Driven {
         driven
     }
 
-    fn poll(&mut self) -> Step {
+    pub(super) fn poll(&mut self) -> Step {
         self.connection.poll(self.now)
     }
 
-    fn send(&mut self, requests: &str) {
+    pub(super) fn send(&mut self, requests: &str) {
         self.poll();
         self.receive(requests);
     }
@@ -97,7 +98,7 @@ impl Driven {
     }
 
     /// Answers the next batch `after` some time, and refuses the requests at some positions.
-    fn answer(&mut self, after: Duration, refused: std::ops::Range<usize>) {
+    pub(super) fn answer(&mut self, after: Duration, refused: std::ops::Range<usize>) {
         assert!(matches!(self.poll(), Step::Call(_)));
         let (origin, back) = return_channel();
         let mut batch = self.connection.take_batch(self.now, origin);
@@ -118,7 +119,7 @@ impl Driven {
     }
 
     /// Executes all that comes, and returns the replies that leave by now.
-    fn replies(&mut self) -> String {
+    pub(super) fn replies(&mut self) -> String {
         let mut text = String::new();
         loop {
             if let Step::Call(_) = self.poll() {

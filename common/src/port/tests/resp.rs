@@ -53,8 +53,8 @@ async fn a_watch_ends_its_batch_even_if_that_is_answered_in_parts() {
     let exec = batch.requests[1].transaction().expect("a transaction");
     let tests: Vec<_> = exec.parts().conditions().map(|it| format!("{:?}", it.test)).collect();
     assert_eq!(tests, ["Unchanged { since: 7, existed: true }"]);
-    answer(batch, &[Response::Refused(Refusal::NoLeader)]);
-    let replies = "*2\r\n:5\r\n:1\r\n+OK\r\n+OK\r\n-ERR no leader, not executed\r\n";
+    answer(batch, &[Response::Refused(Refusal::DiskFull)]);
+    let replies = "*2\r\n:5\r\n:1\r\n+OK\r\n+OK\r\n-MISCONF disk full, not executed\r\n";
     expect(&mut client, replies).await;
     assert_eq!(running.counters.errors(), 1);
 }

@@ -138,7 +138,11 @@ async fn replies_can_be_turned_off() {
         assert_eq!(ask(&running, &mut client, lines).await, replies, "{lines}");
     }
     let lines = "CLIENT REPLY SKIP;KEYS *;SET a 1";
-    let responses = [Response::Refused(Refusal::NoLeader), Response::Replied(&Reply::OK)];
+    let responses = [
+        Response::Refused(Refusal::NoLeader),
+        Response::Replied(&Reply::OK),
+        Response::Replied(&Reply::OK),
+    ];
     assert_eq!(ask_with(&running, &mut client, lines, &responses).await, "+OK");
 }
 
@@ -156,7 +160,8 @@ async fn info_has_the_fields_of_the_server_and_of_this_node() {
 
     let refused =
         ask_with(&running, &mut client, "INFO", &[Response::Refused(Refusal::NoLeader)]).await;
-    assert_eq!(refused, "-ERR no leader, not executed");
+    assert_has(&refused, &["redis_version:", "loading:1", "connected_clients:1"]);
+    assert!(!refused.contains("role:"), "{refused}");
     let own = "$84 # Clients connected_clients:1 maxclients:10 blocked_clients:0 pubsub_clients:0";
     assert_eq!(ask(&running, &mut client, "INFO CLIENTS").await, own);
     let many = format!("MULTI;{}EXEC", "INFO;".repeat(17));

@@ -107,6 +107,17 @@ impl Codec for Resp {
         self.state.tools.is_paused
     }
 
+    /// go-redis repeats a write after three seconds without its reply, and after a close. Only an early
+    /// error keeps it from counting twice.
+    #[inline]
+    fn may_pause(&self) -> bool {
+        !self.state.profile.library.starts_with(b"go-redis")
+    }
+
+    fn info_without_cluster(&self) -> Option<Replies> {
+        self.state.pending.as_ref()?.0.questions.info_without_cluster()
+    }
+
     #[inline]
     fn is_muted(&self) -> bool {
         self.state.tools.replying != Replying::On

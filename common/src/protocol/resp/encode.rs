@@ -6,6 +6,7 @@ use model::response::Response;
 use model::response::refusal::Refusal;
 use model::transaction::{OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, ReplyForm};
 
+use super::scan;
 use crate::protocol::memcached;
 use crate::protocol::replies::Replies;
 
@@ -16,6 +17,10 @@ pub(super) const OK: &[u8] = b"+OK\r\n";
 pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replies) {
     let form = request.transaction().map_or(ReplyForm::Resp2, |transaction| transaction.form);
     match response {
+        // A connection would take it for a refusal, and run the script again.
+        Response::Replied(Reply::Error(line)) if scan::own_refusal(line).is_some() => {
+            put_line(b'-', &[line, &b" (from a script)"[..]].concat(), &mut out.text);
+        }
         Response::Replied(reply) => put_reply(reply, form, out),
         Response::Refused(why) => put_reply(&refusal(why), form, out),
         Response::Done => {

@@ -22,6 +22,7 @@
 //! | `sentinel` | Sentinel's commands, for a port of their own |
 //! | `xread` | the streams of watches |
 //! | `encode`, `scan` | replies to bytes, and what the connection reads in these |
+//! | `refused` | refusals in the words of Redis |
 //!
 //! Source: Redis 7.2, compared with a running server.
 
@@ -35,6 +36,7 @@ mod multi;
 mod parse;
 mod profile;
 mod questions;
+mod refused;
 mod saved;
 mod scan;
 mod sentinel;
@@ -48,6 +50,7 @@ mod tests;
 pub(crate) use detect::{ARRAY, is_resp};
 pub use dispatch::Resp;
 pub use inline::quoted_byte;
+pub(crate) use refused::Refused;
 pub(crate) use saved::put_command;
 pub(crate) use scan::{Popped, are_writes_refused, has_failure, without_try_again};
 pub use sentinel::SentinelView;

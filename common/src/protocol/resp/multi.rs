@@ -164,7 +164,7 @@ impl Watches {
 #[derive(Clone, Debug)]
 pub struct Awaited {
     is_watch: bool,
-    questions: Questions,
+    pub(super) questions: Questions,
     /// Set if the reply is an array. For `WATCH`, it has the array's numbers.
     array: Arc<OnceLock<Vec<i64>>>,
     /// The place for an array that its client gets later, in another form.

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use model::commands::{Spec, Verb};
+use model::commands::{REDIS_VERSION, Spec, Verb};
 use model::transaction::{Reply, ReplyForm};
 
 use super::encode::put_reply;
@@ -72,6 +72,30 @@ impl Questions {
         Ok(())
     }
 
+    /// The reply to a single `INFO` that no server answers. It has no role, so that a proxy which checks
+    /// that takes another node.
+    pub(super) fn info_without_cluster(&self) -> Option<Replies> {
+        let is_info = |it: &&Question| it.place.is_none() && it.spec.verb == Some(Verb::Info);
+        let info = self.all.first().filter(is_info)?;
+        let is_named =
+            |name: &str| info.arguments.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+        let wants_all =
+            info.arguments.is_empty() || ["all", "default", "everything"].into_iter().any(is_named);
+        let server =
+            format!("# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\n");
+        let sections =
+            [("server", server.as_str()), ("persistence", "# Persistence\r\nloading:1\r\n")];
+        let wanted = sections.into_iter().filter(|(name, _)| wants_all || is_named(name));
+        let text = wanted.map(|(_, text)| text).collect::<Vec<_>>().join("\r\n");
+        let mut out = Replies::default();
+        // Until the users are known, nobody may see the node's own figures.
+        match info.node.knows_users() {
+            true => info.answer(text.as_bytes(), &mut out),
+            false => put_reply(&Reply::Text(text.into()), info.form(), &mut out),
+        }
+        Some(out)
+    }
+
     /// Puts the node's answers into the reply to the request, unless that has not run.
     pub(super) fn answer(&self, reply: &mut Replies) {
         let Some(first) = self.all.first() else { return };
@@ -102,7 +126,10 @@ impl Question {
         } else {
             self.node.answer(self.spec, &arguments)
         };
-        let form = if self.state.resp == 3 { ReplyForm::Resp3 } else { ReplyForm::Resp2 };
-        put_reply(&answer, form, out);
+        put_reply(&answer, self.form(), out);
+    }
+
+    fn form(&self) -> ReplyForm {
+        if self.state.resp == 3 { ReplyForm::Resp3 } else { ReplyForm::Resp2 }
     }
 }

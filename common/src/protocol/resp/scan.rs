@@ -36,6 +36,12 @@ fn is_try_again(line: &[u8]) -> bool {
     line.starts_with(TRY_AGAIN) && line.ends_with(b"not executed")
 }
 
+/// The refusal that has exactly this text as an error.
+pub(super) fn own_refusal(error: &[u8]) -> Option<Refusal> {
+    let text = error.strip_prefix(&TRY_AGAIN[1..]).or_else(|| error.strip_prefix(&UNKNOWN[1..]))?;
+    memcached::known_refusal(text)
+}
+
 /// Whether one of the replies says that the cluster could not answer.
 pub(crate) fn has_failure(replies: &Replies) -> bool {
     let mut has_failure = false;
@@ -121,7 +127,7 @@ pub(super) fn pass_on(mut bytes: usize, from: &mut Replies, to: &mut Replies) {
 }
 
 /// Visits the position and the first line of each reply, without its line end.
-fn visit_replies(replies: &Replies, visit: impl FnMut(usize, &[u8])) {
+pub(super) fn visit_replies(replies: &Replies, visit: impl FnMut(usize, &[u8])) {
     visit_first(replies, usize::MAX, visit);
 }
 

@@ -71,3 +71,32 @@ fn its_waiter_leaves_behind_it_even_if_it_waits_for_a_session() {
     let sent: Vec<_> = world.links[0].frames.borrow().iter().map(is_write).collect();
     assert_eq!(sent, [true, false]);
 }
+
+#[test]
+fn so_is_any_write_for_as_long_as_its_client_waits() {
+    for (outage_s, has_left, is_repeated) in
+        [(45, false, true), (45, true, false), (55, false, false)]
+    {
+        let mut world = World::new(Policy::Leader);
+        let (client, presence) = (Client::default(), Arc::new(()));
+        let requests = vec![Request::Transaction(blocking().transaction)];
+        let mut batch = Batch::new(requests, BytesMut::new(), 0, Arc::new(client.clone()));
+        batch.set_patience(&presence, common::port::MAX_PAUSE);
+        world.proceed(Some(Job::new(batch, world.now + REQUEST_DEADLINE)));
+        let first = world.only(0);
+        world.nobody_leads();
+        (0..outage_s).for_each(|_| world.pass(Duration::from_secs(1)));
+        let _presence = Some(presence).filter(|_| !has_left);
+        world.leads(1);
+        world.settle();
+        let repeated = Vec::from_iter(world.seen(1).iter().map(|it| it.ids));
+        assert_eq!(
+            repeated,
+            Vec::from_iter(is_repeated.then_some(WriteIds { again: true, ..first.ids }))
+        );
+        assert_eq!(
+            client.answer().map(|it| it.starts_with("-UNKNOWN")),
+            (!is_repeated).then_some(true)
+        );
+    }
+}

@@ -26,7 +26,7 @@ impl Driver {
         reads.recalled.tick(now.mono());
         let progress = local.progress;
         let is_late = |job: &Job| progress.deadline_of(job) <= now.mono();
-        let is_overdue = |job: &Job| is_late(job) && !job.batch.needs_outcome();
+        let is_overdue = |job: &Job| is_late(job) && !job.awaits_outcome(now.mono());
         let late_pops = forwarding.take_sent(|_, job| is_late(job) && !is_overdue(job));
         forwarding.all_ended(now, local, late_pops, Ended::Lost);
 
@@ -50,7 +50,7 @@ impl Driver {
         if local.obstacles.cut_off.is_certain(now, &local.node) {
             let parked = forwarding.parked.take_all();
             forwarding.give_up(now, local, parked, Refusal::NoLeader);
-            let proposed = writes.proposals.take_if(|_, job| !job.batch.needs_outcome());
+            let proposed = writes.proposals.take_if(|_, job| !job.awaits_outcome(now.mono()));
             forwarding.all_ended(now, local, proposed, Ended::Unanswered);
         }
     }

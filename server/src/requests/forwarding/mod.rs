@@ -123,7 +123,7 @@ impl Forwarding {
                 }
             },
         };
-        if job.persists() {
+        if job.persists(now.mono()) {
             job.deadline = now.mono() + job.batch.time_limit();
         }
         job.waits.send(&ids, now.mono());
@@ -233,7 +233,7 @@ impl Forwarding {
             || local.obstacles.cut_off.is_certain(now, &local.node);
         if local.obstacles.stopping {
             job.give_up(Refusal::ShuttingDown);
-        } else if is_hopeless && !job.persists() {
+        } else if is_hopeless && !job.persists(now.mono()) {
             job.give_up(Refusal::NoLeader);
         } else if let Err(job) = self.parked.park(job) {
             job.give_up(Refusal::Busy);
@@ -253,7 +253,7 @@ impl Forwarding {
     /// Refuses batches that were parked. Those that have to learn their outcome are parked again.
     pub(super) fn give_up(&mut self, now: Now, local: &LocalState, jobs: Jobs, why: Refusal) {
         for job in jobs {
-            if job.persists() { self.park(now, local, job) } else { job.give_up(why) }
+            if job.persists(now.mono()) { self.park(now, local, job) } else { job.give_up(why) }
         }
     }
 

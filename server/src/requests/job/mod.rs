@@ -36,6 +36,8 @@ pub(super) struct Job {
     pub(super) cursor: usize,
     /// On the monotonic clock. Long work puts it off: see `local/health/progress.rs`.
     pub(super) deadline: Duration,
+    /// Until then its client waits through an outage.
+    paused_until: Duration,
     /// The sender and its number, if the batch was forwarded to this server.
     pub(super) forwarded: Option<ForwardId>,
     /// The ids of the requests from the cursor on, and whether these were sent before.
@@ -86,6 +88,7 @@ impl Job {
         Box::new(Job {
             is_cut_late: forwarded.is_some() && batch.requests.iter().all(gets_one),
             has_transactions: batch.requests.iter().any(|request| request.transaction().is_some()),
+            paused_until: batch.overtime().map_or(Duration::ZERO, |more| deadline + more),
             batch,
             cursor: 0,
             deadline,
@@ -333,9 +336,16 @@ impl Job {
         self.finish();
     }
 
-    /// Whether it waits for a leader however long that takes: see [`Batch::needs_outcome`].
-    pub(super) fn persists(&self) -> bool {
-        self.attempt.is_exposed() && self.batch.needs_outcome()
+    /// Whether the outcome of its writes is worth waiting for after its deadline: see
+    /// [`Batch::needs_outcome`] and [`Batch::overtime`].
+    pub(super) fn awaits_outcome(&self, now: Duration) -> bool {
+        self.batch.needs_outcome()
+            || (now < self.paused_until && self.has_writes() && !self.batch.is_abandoned())
+    }
+
+    /// Whether it waits for a leader beyond its deadline.
+    pub(super) fn persists(&self, now: Duration) -> bool {
+        self.attempt.is_exposed() && self.awaits_outcome(now)
     }
 
     /// Refuses the request at the cursor and moves on to the next one.

@@ -44,6 +44,34 @@ fn what_was_proposed_may_yet_be_executed_and_is_never_called_not_executed() {
 }
 
 #[test]
+fn the_write_of_a_patient_client_stays_until_it_is_decided() {
+    // The first server is asked as the leader, or as its follower.
+    for (asked, is_replaced) in [(1, false), (1, true), (2, false)] {
+        let mut cluster = Cluster::led(3);
+        cluster.play(asked, &set("n", "0")).expect("STORED\r\n");
+        cluster.isolate(1);
+        cluster.isolate(2);
+        let presence = Arc::new(());
+        let answer = cluster.hand_over(asked, requests("incr n 1\r\n"), |batch| {
+            batch.set_patience(&presence, common::port::MAX_PAUSE);
+        });
+        cluster.advance_ms(10_000);
+        answer.expect_none();
+        cluster.heal();
+        if is_replaced {
+            cluster.isolate(1);
+            cluster.elect(2);
+            cluster.heal();
+        }
+        cluster.advance_ms(3000);
+        // Otherwise its connection sends it again.
+        let count = if answer.text().as_deref() == Some(NO_LEADER) { "0" } else { "1" };
+        answer.expect(if count == "0" { NO_LEADER } else { "1\r\n" });
+        cluster.play(3, "get n\r\n").expect(&hit("n", count));
+    }
+}
+
+#[test]
 fn a_short_silence_costs_no_request() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("n", "0")).expect("STORED\r\n");

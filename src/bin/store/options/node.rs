@@ -17,14 +17,15 @@ use clap::ValueHint::FilePath;
 use clap::builder::BoolishValueParser;
 use clap::{ArgAction, Args};
 use common::input;
-use common::port::{AccessFiles, PortOptions, TlsFiles, UnixSocketFile};
+use common::port::{AccessFiles, MAX_PAUSE, PortOptions, TlsFiles, UnixSocketFile};
 use lb::config::{LbConfig, Policy};
+use model::limits::REQUEST_DEADLINE;
 use model::settings::EvictionPolicy;
 use server::backup::repository::Location;
 use server::config::{BackupPlan, HttpAccess, ServerConfig};
 
 use super::port_values;
-use super::values::{self, HttpAddress};
+use super::values::{self, AnswerWithin, HttpAddress};
 use crate::output::{CommandResult, Failure};
 use crate::process::open_files;
 
@@ -246,9 +247,9 @@ pub(crate) struct ClientPort {
     #[arg(long, default_value = "1g", value_parser = input::size, value_name = "SIZE")]
     client_buffers: u64,
     /// Answer clients within this time, if need be with an error, unless they wait behind long work;
-    /// 100ms to 10s
-    #[arg(long, default_value = "2300ms", value_parser = values::answer_within, value_name = "TIME")]
-    answer_within: Duration,
+    /// 100ms to 10s. auto: 2300ms, but Redis's clients wait through an outage of up to 50s
+    #[arg(long, default_value = "auto", value_parser = values::answer_within, value_name = "TIME")]
+    answer_within: AnswerWithin,
     /// Log requests that take longer than this, with their keys; 0: never
     #[arg(long, default_value = "100ms", value_parser = input::duration, value_name = "TIME")]
     log_slow: Duration,
@@ -308,7 +309,8 @@ impl ClientPort {
             max_connections: self.max_connections,
             idle_timeout: Some(self.idle_timeout).filter(|idle| !idle.is_zero()),
             max_buffer_bytes: self.client_buffers,
-            answer_within: self.answer_within,
+            answer_within: self.answer_within.0.unwrap_or(REQUEST_DEADLINE),
+            max_pause: self.answer_within.0.is_none().then_some(MAX_PAUSE),
             log_slow: Some(self.log_slow).filter(|slow| !slow.is_zero()),
             allow_shutdown: self.enable_shutdown,
             unix_socket: named(&self.unix_socket)

@@ -75,11 +75,20 @@ pub(crate) fn parse_secret<T>(
     })
 }
 
-/// Parses the time limit for answers to clients.
-pub(crate) fn answer_within(text: &str) -> Result<Duration, String> {
+/// The time limit for answers to clients. `None` leaves it to the protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct AnswerWithin(pub(crate) Option<Duration>);
+
+/// Parses that limit, or `auto`.
+pub(crate) fn answer_within(text: &str) -> Result<AnswerWithin, String> {
+    if text == "auto" {
+        return Ok(AnswerWithin(None));
+    }
     match duration(text)? {
-        limit if (MIN_ANSWER_WITHIN..=MAX_REQUEST_DEADLINE).contains(&limit) => Ok(limit),
-        _ => Err(format!("`{text}` is out of bounds: from 100ms to 10s")),
+        limit if (MIN_ANSWER_WITHIN..=MAX_REQUEST_DEADLINE).contains(&limit) => {
+            Ok(AnswerWithin(Some(limit)))
+        }
+        _ => Err(format!("`{text}` is out of bounds: from 100ms to 10s, or auto")),
     }
 }
 
@@ -273,7 +282,8 @@ mod tests {
 
     #[test]
     fn answers_take_neither_no_time_nor_for_ever() {
-        assert_eq!(answer_within("400ms"), Ok(Duration::from_millis(400)));
+        assert_eq!(answer_within("400ms"), Ok(AnswerWithin(Some(Duration::from_millis(400)))));
+        assert_eq!(answer_within("auto"), Ok(AnswerWithin(None)));
         for bad in ["", "0", "99ms", "11s"] {
             assert!(answer_within(bad).is_err(), "{bad}");
         }

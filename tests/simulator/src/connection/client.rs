@@ -1,5 +1,5 @@
 //! A client that behaves like go-redis: it writes a whole pipeline, then reads all replies, and sends
-//! the pipeline again if the first one is `TRYAGAIN`.
+//! the pipeline again if the first one is `TRYAGAIN` or `LOADING`.
 
 use bytes::{Buf, BytesMut};
 use common::protocol::Protocol;
@@ -76,7 +76,8 @@ impl Client {
                     detail,
                 ));
             }
-            self.repeats |= self.answered == 0 && line.starts_with("-TRYAGAIN ");
+            let invites = line.starts_with("-TRYAGAIN ") || line.starts_with("-LOADING ");
+            self.repeats |= self.answered == 0 && invites;
             self.answered += 1;
             self.received.advance(end + 1);
         }

@@ -2,7 +2,8 @@
 //!
 //! Each seed plays one connection before its cluster. The socket has small buffers and splits writes
 //! into packets. The client pipelines, and pauses in reading. Meanwhile an operator adds other users,
-//! and makes the client's user read-only or removes it.
+//! and makes the client's user read-only or removes it. At a port that pauses in an outage, the client
+//! may give up.
 
 mod client;
 mod service;
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
 use common::port::connection::{Connection, Delivery, Ending, Step, Written};
-use common::port::{ClientAddress, Finish, Finished, PortConfig};
+use common::port::{ClientAddress, Finish, Finished, MAX_PAUSE, PortConfig};
 use common::protocol::memcached::Memcached;
 use common::protocol::resp::Resp;
 use common::protocol::{Codec, Protocol};
@@ -34,6 +35,9 @@ const PACKET_BYTES: usize = 600;
 
 /// A connection hangs if no byte and no batch has moved for this long.
 const HANGS_AFTER: Duration = Duration::from_secs(20);
+
+/// A client may give up after this time without a reply.
+const GIVES_UP_AFTER: Duration = Duration::from_secs(1);
 
 /// Plays the connection of a seed. Returns how it has ended, if that was before its client was done.
 pub(crate) fn play(seed: u64) -> Result<Option<Ending>, Violation> {
@@ -62,6 +66,7 @@ struct Scene<C: Codec> {
     connection: Connection<C>,
     client: Client,
     reads_from: Duration,
+    has_left: bool,
     service: Service,
     origin: Arc<Origin>,
     finished: Receiver<Finished>,
@@ -74,7 +79,9 @@ struct Scene<C: Codec> {
 impl<C: Codec> Scene<C> {
     fn new(protocol: Protocol, mut rng: Rng) -> Self {
         let max_pipeline_bytes = *rng.pick(&[4_000, 1 << 20, 1 << 20]);
-        let config = PortConfig { max_pipeline_bytes, ..PortConfig::default() };
+        let max_pause = *rng.pick(&[None, None, Some(GIVES_UP_AFTER), Some(MAX_PAUSE)]);
+        let max_pause = max_pause.filter(|_| protocol == Protocol::Resp);
+        let config = PortConfig { max_pipeline_bytes, max_pause, ..PortConfig::default() };
         let mut settings = ClusterSettings::default();
         set_user(&config, &mut settings, "app", Some(true));
         let address = ClientAddress::Unix { uid: None, pid: None };
@@ -87,6 +94,7 @@ impl<C: Codec> Scene<C> {
             settings,
             client: Client::new(protocol, rng.between(2, 8)),
             reads_from: Duration::ZERO,
+            has_left: false,
             service: Service::new(&mut rng),
             origin: Arc::new(Origin(sender)),
             finished,
@@ -122,6 +130,14 @@ impl<C: Codec> Scene<C> {
     }
 
     fn run_client(&mut self) -> Result<(), Violation> {
+        if self.has_left {
+            return Ok(());
+        }
+        if self.may_give_up() && self.rng.chance(3) {
+            self.has_left = true;
+            self.moved_at = self.now;
+            return Ok(());
+        }
         let room = (self.socket_bytes - self.requests.len()) / PACKET_BYTES;
         let packets = room.min(*self.rng.pick(&[1, 20]));
         let bytes = self.client.unsent.len().min(packets * PACKET_BYTES);
@@ -138,6 +154,16 @@ impl<C: Codec> Scene<C> {
             }
         }
         Ok(())
+    }
+
+    /// Whether the client has long waited for its batch, and nothing is in the way of its close.
+    fn may_give_up(&self) -> bool {
+        self.config.max_pause.is_some()
+            && self.service.delay(self.now) > Some(GIVES_UP_AFTER)
+            && self.now > self.moved_at + GIVES_UP_AFTER
+            && self.client.unsent.is_empty()
+            && self.requests.is_empty()
+            && self.connection.held_bytes() == 0
     }
 
     fn run_operator(&mut self) {
@@ -174,8 +200,15 @@ impl<C: Codec> Scene<C> {
 
     fn run_connection(&mut self) -> Result<Option<Ending>, Violation> {
         loop {
+            if self.connection.is_batch_out() && (self.has_left || !self.requests.is_empty()) {
+                self.connection.handle_readable();
+            }
             match self.connection.poll(self.now) {
                 Step::Close(ending) => return Ok(Some(ending)),
+                Step::Call(_) if self.has_left => {
+                    let rule = "no request is sent for a client that has given up";
+                    return Err(Violation::new(rule, format!("at {:?}", self.now)));
+                }
                 Step::Call(_) => {
                     let batch = self.connection.take_batch(self.now, self.origin.clone());
                     self.service.call(self.now, batch, &mut self.rng)?;
@@ -198,6 +231,9 @@ impl<C: Codec> Scene<C> {
     }
 
     fn write(&mut self) -> bool {
+        if self.has_left {
+            self.replies.clear();
+        }
         let room = self.socket_bytes - self.replies.len();
         let is_writable = room > 0 || !self.connection.is_blocked();
         let Some(out) = self.connection.output().filter(|_| is_writable) else { return false };
@@ -209,7 +245,7 @@ impl<C: Codec> Scene<C> {
 
     fn read(&mut self) -> bool {
         let bytes = self.requests.len();
-        let reads = bytes > 0 && self.connection.wants_input();
+        let reads = (bytes > 0 || self.has_left) && self.connection.wants_input();
         if reads {
             self.connection.input_buffer().put(self.requests.split());
             self.connection.handle_input(self.now, bytes);
@@ -219,14 +255,14 @@ impl<C: Codec> Scene<C> {
 
     fn judge(&self, ending: Ending) -> Result<Option<Ending>, Violation> {
         let is_right = match ending {
+            Ending::Orderly | Ending::Lingering if self.has_left => true,
+            Ending::Lingering => self.config.max_pause.is_some() && self.service.has_refused,
             Ending::Revoked => !self.service.may_read,
             // A refusal is up to four times as long as its request.
             Ending::OverItsBound => {
                 4 * self.client.pipeline_bytes() > self.config.max_pipeline_bytes
             }
-            Ending::Orderly | Ending::Lingering | Ending::OverPortsBound | Ending::Dismissed(_) => {
-                false
-            }
+            Ending::Orderly | Ending::OverPortsBound | Ending::Dismissed(_) => false,
         };
         let rule = "a connection is closed only for a reason";
         if is_right { Ok(Some(ending)) } else { Err(Violation::new(rule, format!("{ending:?}"))) }
@@ -253,7 +289,9 @@ mod tests {
         let play =
             |seed| play(seed).unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"));
         let endings: Vec<_> = (0..500).map(play).collect();
-        for ending in [None, Some(Ending::Revoked), Some(Ending::OverItsBound)] {
+        for ending in
+            [None, Some(Ending::Lingering), Some(Ending::Revoked), Some(Ending::OverItsBound)]
+        {
             assert!(endings.contains(&ending), "{ending:?}");
         }
     }

@@ -22,6 +22,9 @@ pub(super) struct Service {
     pub(super) value_bytes: usize,
     /// How many of a thousand batches meet a fault.
     faults: u64,
+    /// When the current batch came.
+    called_at: Duration,
+    pub(super) has_refused: bool,
 }
 
 impl Service {
@@ -33,11 +36,18 @@ impl Service {
             may_write: true,
             value_bytes: *rng.pick(&[0, 100]),
             faults: *rng.pick(&[0, 100, 400]),
+            called_at: Duration::ZERO,
+            has_refused: false,
         }
     }
 
     pub(super) fn has_written(&self, key: &str) -> bool {
         self.written.contains(key.as_bytes())
+    }
+
+    /// For how long it has had the current batch, if it has one.
+    pub(super) fn delay(&self, now: Duration) -> Option<Duration> {
+        self.batch.as_ref().map(|_| now - self.called_at)
     }
 
     pub(super) fn call(
@@ -60,6 +70,7 @@ impl Service {
             true => *rng.pick(&[(0, 1000), (0, 500), (2300, 1000), (2000, 0)]),
             false => (rng.below(20), 0),
         };
+        self.called_at = now;
         self.batch = Some((batch, now + Duration::from_millis(delay_ms), failures));
         Ok(())
     }
@@ -73,6 +84,9 @@ impl Service {
             batch
                 .leave(Left { requests: rng.below(batch.requests.len() as u64) as usize, keys: 0 });
         }
+        // Without a leader, all requests have the same fate.
+        let refusals = [Refusal::NoLeader, Refusal::Busy, Refusal::OutcomeUnknown];
+        let refusals = &refusals[..*rng.pick(&[1, 3, 3])];
         for position in 0..batch.requests.len() {
             let request = &batch.requests[position];
             let is_write = request.is_write();
@@ -80,8 +94,8 @@ impl Service {
                 batch.responder(position).send(Response::Done);
                 continue;
             };
-            let refusals = [Refusal::NoLeader, Refusal::Busy, Refusal::OutcomeUnknown];
-            let refusal = rng.chance(failures).then(|| *rng.pick(&refusals));
+            let refusal = rng.chance(failures).then(|| *rng.pick(refusals));
+            self.has_refused |= refusal.is_some();
             let is_executed = !refusal.is_some_and(Refusal::can_be_repeated);
             if is_write && is_executed && !self.written.insert(key.clone()) {
                 let rule = "no reply makes a client repeat what was executed";

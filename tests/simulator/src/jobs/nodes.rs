@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use common::port::Batch;
+use common::port::connection::Ending;
 use lb::routing::Job;
 use raft::NodeId;
 use server::control::Input;
@@ -141,6 +142,8 @@ impl World {
         match output {
             Output::Call(batch) => self.call(node, *batch),
             Output::Written(client, text) => self.receive(client, &text)?,
+            // That is how a client hears of an outage.
+            Output::Closed(client, Ending::Lingering) => self.hang_up(client),
             Output::Closed(client, ending) if self.takes_clients(node) => {
                 let what = format!("{node} closes that of j{client}: {ending:?}");
                 return Err(Violation::new("a connection is closed only for a reason", what));

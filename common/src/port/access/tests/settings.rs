@@ -66,7 +66,7 @@ async fn without_settings_a_request_fails_in_time() {
 async fn no_password_of_a_redis_client_is_refused_before_the_settings_are_known() {
     let (access, answer_within) = (Arc::<Access>::default(), Duration::from_millis(100));
     let config = PortConfig { access: Arc::clone(&access), answer_within, ..Default::default() };
-    let running = start_with(Memory::default(), config).await;
+    let running = start_with(Memory::default(), PortConfig { max_pause: None, ..config }).await;
     access.set_settings(&Arc::default(), false);
     let mut client = running.connect().await;
     exchange(&mut client, "GET a\r\n", "-TRYAGAIN no leader, not executed\r\n").await;

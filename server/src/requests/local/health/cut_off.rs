@@ -10,7 +10,7 @@
 //! | proposed | outcome unknown, since the others may have them |
 //!
 //! If the writes of a proposed batch have ids, its sender repeats it at the next leader, where it
-//! takes effect once.
+//! takes effect once. Those of a client that waits through an outage stay until they are decided.
 //!
 //! **When is it certain?** A leader steps down, in its own term, when it has heard no majority for
 //! the longest election timeout (CheckQuorum). By then the others had reason to elect. A silence of

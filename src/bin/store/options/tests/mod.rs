@@ -56,8 +56,9 @@ fn a_port_for_clients_gets_its_options() {
         read("store addsrv"),
         PortOptions { threads: 0, log_slow, ..PortOptions::default() }
     );
-    let within = read("store addsrv --answer-within 400ms").answer_within;
-    assert_eq!(within, Duration::from_millis(400));
+    let given = read("store addsrv --answer-within 400ms");
+    assert_eq!((given.answer_within, given.max_pause), (Duration::from_millis(400), None));
+    assert_eq!(read("store addsrv --answer-within auto"), read("store addsrv"));
 }
 
 #[test]

@@ -1,0 +1,102 @@
+//! Tells the client port when its clients should look for another load balancer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use common::port::{Counters, Isolation, MAX_PAUSE, PortConfig, Reach};
+
+use super::sentinel::Sentinel;
+use crate::balancer::Balancer;
+use crate::routing::Routes;
+
+/// After this time without a way to a leader, other load balancers are worth a try. An election is
+/// shorter.
+const ISOLATED_AFTER: Duration = Duration::from_secs(3);
+
+/// The other load balancers that this one knows of.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Others {
+    None,
+    /// Its clients may or may not have their addresses.
+    Plain,
+    /// They are sentinels, as this one is. So clients find them.
+    Sentinels,
+}
+
+pub(super) struct ReachWatch {
+    isolation: Isolation,
+    counters: Arc<Counters>,
+    had_leader_at: Duration,
+    /// As they were then.
+    others: Others,
+}
+
+impl ReachWatch {
+    pub(super) fn new(config: &PortConfig) -> Self {
+        ReachWatch {
+            isolation: config.isolation.clone(),
+            counters: config.counters.clone(),
+            had_leader_at: Duration::ZERO,
+            others: Others::None,
+        }
+    }
+
+    /// Takes what the balancer and its sentinel know now.
+    pub(super) fn update(
+        &mut self,
+        now: Duration,
+        routes: &Routes,
+        balancer: &Balancer,
+        sentinel: Option<&Sentinel>,
+    ) {
+        let reach = if routes.leader.is_some() || !routes.servers.is_empty() {
+            self.had_leader_at = now;
+            self.others = match sentinel.is_some_and(Sentinel::has_others) {
+                true => Others::Sentinels,
+                false if knows_others(balancer) => Others::Plain,
+                false => Others::None,
+            };
+            Reach::Leader
+        } else {
+            self.reach(now - self.had_leader_at, sentinel.is_some_and(Sentinel::names_no_master))
+        };
+        if self.isolation.set(reach, &self.counters) && reach != Reach::Leader {
+            let whom =
+                if reach == Reach::OthersMay { "clients" } else { "waiters and subscribers" };
+            tracing::info!("still no leader: Redis's {whom} are sent to look for another node");
+        }
+    }
+
+    fn reach(&self, without_leader: Duration, names_no_master: bool) -> Reach {
+        match self.others {
+            Others::Sentinels if names_no_master => Reach::OthersMay,
+            Others::Plain if without_leader >= ISOLATED_AFTER => Reach::Nothing,
+            // They would only come back, and a subscriber could miss messages meanwhile.
+            Others::None if without_leader >= MAX_PAUSE => Reach::Nothing,
+            Others::Sentinels | Others::Plain | Others::None => Reach::Leader,
+        }
+    }
+}
+
+fn knows_others(balancer: &Balancer) -> bool {
+    let mut sentinels = balancer.registry().iter().flat_map(|entry| &entry.report.sentinels);
+    sentinels.any(|it| it.client != balancer.settings().client)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_are_sent_away_the_sooner_the_better_they_can_find_another() {
+        for (others, expected) in [
+            (Others::None, [Reach::Leader, Reach::Leader, Reach::Nothing]),
+            (Others::Plain, [Reach::Leader, Reach::Nothing, Reach::Nothing]),
+            (Others::Sentinels, [Reach::Leader, Reach::OthersMay, Reach::OthersMay]),
+        ] {
+            let watch = ReachWatch { others, ..ReachWatch::new(&PortConfig::default()) };
+            let after = |s| watch.reach(Duration::from_secs(s), s >= 3);
+            assert_eq!([2, 3, 50].map(after), expected);
+        }
+    }
+}
