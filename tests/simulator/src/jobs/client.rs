@@ -118,6 +118,14 @@ impl World {
             let node = *client.node.insert(*client.rng.pick(&nodes));
             self.connect(number, node);
         }
+        if self.send_next(number) {
+            self.publish_at_once(number);
+        }
+    }
+
+    /// Lets a client send its next request. Returns whether it has one.
+    pub(super) fn send_next(&mut self, number: usize) -> bool {
+        let phase = self.jobs.finish.phase;
         let mut context =
             Context { when: self.when(), phase, record: &mut self.clients.history.jobs };
         let first = context.record.targets.len() as Number;
@@ -132,7 +140,9 @@ impl World {
             if has_commands {
                 self.owe(node, &(first..self.clients.history.jobs.targets.len() as Number));
             }
+            return true;
         }
+        false
     }
 
     /// Ends the connection of a client, if it has one.

@@ -20,17 +20,21 @@ pub(super) struct Producer {
     sent: Option<usize>,
     /// Whether its last request was a `WATCH`.
     watches: bool,
+    /// Where its next request publishes, if that is not left to chance.
+    pub(super) aim: Option<Target>,
 }
 
 impl Producer {
     pub(super) fn new(queues: Vec<Queue>, value_bytes: u64) -> Self {
-        Producer { queues, value_bytes, sent: None, watches: false }
+        Producer { queues, value_bytes, sent: None, watches: false, aim: None }
     }
 
     pub(super) fn next(&mut self, rng: &mut Rng, context: &mut Context<'_>) -> Option<Sending> {
         self.sent = None;
         let watches = std::mem::take(&mut self.watches);
+        let aim = self.aim.take();
         let targets = match context.phase {
+            Phase::Working if aim.is_some() => aim.into_iter().chain([self.target(rng)]).collect(),
             Phase::Working if !watches && rng.chance(100) => {
                 self.watches = true;
                 return Some(Sending::line(&format!("WATCH {}", name_of(self.queues[0]))));

@@ -86,6 +86,25 @@ impl Subscriber {
 }
 
 impl World {
+    /// If this client has just subscribed, the producers at its node publish to it, as users of redis-py do.
+    pub(super) fn publish_at_once(&mut self, number: usize) {
+        let client = &self.jobs.clients[number];
+        let Role::Subscriber(Subscriber { current: Some(current) }) = &client.role else { return };
+        let subscription = &self.clients.history.jobs.subscriptions[current.place];
+        let aim = subscription.confirmed.is_none().then_some(subscription.targets[0]);
+        let Some((node, aim)) = client.node.zip(aim) else { return };
+        self.run_ports();
+        for other in 0..self.jobs.clients.len() {
+            let client = &mut self.jobs.clients[other];
+            if let Role::Producer(producer) = &mut client.role
+                && client.node == Some(node)
+            {
+                producer.aim = Some(aim);
+                self.send_next(other);
+            }
+        }
+    }
+
     /// A client has sent commands with these messages to a node. They must not overtake the
     /// subscriptions that the node has read.
     pub(super) fn owe(&mut self, node: Node, numbers: &Range<Number>) {
