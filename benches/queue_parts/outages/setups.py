@@ -13,7 +13,9 @@ from ..connection import Address, Connection, Failed
 # By their ports for clients: the name, and the ports for servers and of the sentinel.
 BALANCERS = {5002: ("lb-1", 5001, 26379), 5012: ("lb-2", 5011, 26380)}
 SERVERS = ["srv-1", "srv-2", "srv-3"]
-DOWN_AFTER_S = 5
+# Far below the default of 30 s. It differs from the length of each outage: a failover that begins
+# just as the primary returns leaves two primaries for a while.
+DOWN_AFTER_S = 2
 
 
 class StoreSetup:
