@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ..connection import Failed
-from .setups import StoreSetup
+from .setups import StoreSetup, StoreWithOneBalancer
 from .trial import PATIENCE_S, Fault, Trial, trial
 from .workload import Workload
 
@@ -27,13 +27,18 @@ OUTAGE_S = 8
 class Case(NamedTuple):
     fault: Fault
     idle: tuple[str, ...] = ()
+    system: type[StoreSetup] = StoreSetup
 
 
+SERVERS = Fault("all servers down", lambda it: it.servers_down(), OUTAGE_S)
+FOLLOWERS = Fault("both followers down", lambda it: it.followers_down(), OUTAGE_S)
 CASES = {
-    "servers": Case(Fault("all servers down", lambda it: it.servers_down(), OUTAGE_S)),
-    "followers": Case(Fault("both followers down", lambda it: it.followers_down(), OUTAGE_S)),
-    "killed": Case(Fault("load balancer killed", lambda it: it.killed(), 3), FRAGILE),
+    "servers": Case(SERVERS, system=StoreWithOneBalancer),
+    "followers": Case(FOLLOWERS, system=StoreWithOneBalancer),
+    # Each of two load balancers sends its clients to the other.
+    "followers-two": Case(FOLLOWERS._replace(title="followers down, two load balancers"), FRAGILE),
     "cut-off": Case(Fault("load balancer cut off", lambda it: it.cut_off(), OUTAGE_S), FRAGILE),
+    "killed": Case(Fault("load balancer killed", lambda it: it.killed(), 3), FRAGILE),
     "stopped": Case(Fault("load balancer stopped", lambda it: it.stopped(), 3), FRAGILE),
     "restarted": Case(Fault("load balancer restarted", lambda it: it.restarted(), 1)),
 }
@@ -59,7 +64,7 @@ def require_jobs(run: Trial) -> None:
 
 def check(case: Case, names: list[str], logs: Path) -> list[str]:
     """A cell for each library."""
-    with trial(StoreSetup, names, logs, [*UNSCHEDULED, *case.idle]) as run:
+    with trial(case.system, names, logs, [*UNSCHEDULED, *case.idle]) as run:
         run.suffer(case.fault, case.idle)
         healed = time.monotonic()
         run.plan(1)

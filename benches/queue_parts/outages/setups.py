@@ -21,14 +21,17 @@ DOWN_AFTER_S = 2
 class StoreSetup:
     """Three servers and two load balancers. Faults hit the one that the sentinels name."""
 
-    sentinels = [("127.0.0.1", port) for _, _, port in BALANCERS.values()]
+    balancers = list(BALANCERS)
 
     def __init__(self, stack: contextlib.ExitStack) -> None:
-        (_, (_, _, first)), (cport, (name, sport, second)) = BALANCERS.items()
-        self.cluster = stack.enter_context(systems.store(options=["--sentinel-port", first]))
-        ports = ["--cport", cport, "--sport", sport, "--sentinel-port", second, "--http", "off"]
-        self.cluster.command("addlb", "--name", name, *ports)
-        systems.wait_for("the second load balancer", self.is_whole)
+        self.sentinels = [("127.0.0.1", BALANCERS[cport][2]) for cport in self.balancers]
+        options = ["--sentinel-port", self.sentinels[0][1]]
+        self.cluster = stack.enter_context(systems.store(options=options))
+        for cport in self.balancers[1:]:
+            name, sport, sentinel_port = BALANCERS[cport]
+            ports = ["--cport", cport, "--sport", sport, "--sentinel-port", sentinel_port]
+            self.cluster.command("addlb", "--name", name, *ports, "--http", "off")
+        systems.wait_for("the sentinels", self.is_whole)
         self.balancer, self.balancer_port, _ = BALANCERS[self.master()[1]]
 
     def master(self) -> Address:
@@ -81,6 +84,12 @@ class StoreSetup:
     def restarted(self) -> Iterator[None]:
         self.cluster.command("restart", self.balancer)
         yield
+
+
+class StoreWithOneBalancer(StoreSetup):
+    """It keeps its connections through an outage, as its clients have nowhere else to go."""
+
+    balancers = list(BALANCERS)[:1]
 
 
 class ValkeySetup:
