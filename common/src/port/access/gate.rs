@@ -9,6 +9,7 @@
 //! | have its user with the same rights | stays, also if the password has changed, as with Redis |
 //! | accept its name and password | stays, with the new rights |
 //! | still need the login that it has not made yet | stays |
+//! | begin to need a login, which is its next request | stays if that succeeds |
 //! | anything else | is closed |
 
 use std::sync::Arc;
@@ -101,6 +102,16 @@ impl Gate {
     #[inline]
     pub(in crate::port) fn is_outdated(&self) -> bool {
         self.rules.as_ref().is_some_and(|rules| rules.generation() != self.generation)
+    }
+
+    /// Whether logins were turned on since the last [`Gate::review`].
+    pub(in crate::port) fn is_open_no_longer(&self) -> bool {
+        self.is_open() && self.rules.as_ref().is_some_and(|it| it.rules().users.is_some())
+    }
+
+    /// Whether the client has sent a password that a review can check.
+    pub(in crate::port) fn has_password(&self) -> bool {
+        self.credentials.is_some()
     }
 
     /// Applies the rules in force to the client.

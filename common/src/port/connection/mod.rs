@@ -29,6 +29,7 @@ mod listed;
 mod outage;
 mod outbox;
 mod pipeline;
+mod review;
 mod slow_clients;
 mod subscribed;
 
@@ -40,7 +41,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use model::request::{Kind, Request};
 
-use crate::port::access::{ClientAddress, Gate, PasswordCheck, Review};
+use crate::port::access::{ClientAddress, Gate, PasswordCheck};
 use crate::port::config::PortConfig;
 use crate::port::polls::channels::Dismissal;
 use crate::port::polls::channels::pending::PendingSubscription;
@@ -53,12 +54,14 @@ use inbox::Inbox;
 use outage::Pause;
 use outbox::Outbox;
 use pipeline::Pipeline;
+use review::LastCall;
 use slow_clients::HeldBytes;
 use subscribed::Subscribed;
 
 pub(super) use draining::Resumed;
 pub use exchange::Delivery;
 pub use outbox::Written;
+pub(super) use review::LAST_CALL;
 
 /// The pause before the answer to a wrong password. It keeps clients from trying many over one
 /// connection, and hides whether there was a hash to check.
@@ -145,6 +148,7 @@ pub struct Connection<C: Codec> {
     active_at: Duration,
     /// When the current login was decoded.
     login_at: Option<Duration>,
+    last_call: Option<LastCall>,
     paused_until: Option<Duration>,
     draining: Option<Box<Draining>>,
     /// The time for the first blocking command, if another process has begun it.
@@ -198,6 +202,7 @@ impl<C: Codec> Connection<C> {
             read_at: Duration::ZERO,
             active_at: Duration::ZERO,
             login_at: None,
+            last_call: None,
             paused_until: None,
             draining: None,
             wait_left: None,
@@ -282,7 +287,7 @@ impl<C: Codec> Connection<C> {
         // In this order: settings are in force before they count as confirmed.
         self.is_confirmed = self.config.access.is_confirmed();
         if self.decoder.gate.is_outdated() {
-            return self.review();
+            return self.review_between_batches(now);
         }
         if self.draining.is_some() && self.is_between_batches() && self.try_to_move(now, None) {
             return self.end(Ending::Orderly);
@@ -388,22 +393,6 @@ impl<C: Codec> Connection<C> {
         self.login_at = None;
         self.paused_until = self.decoder.log_in(&self.config).then_some(since + FAILED_LOGIN_PAUSE);
         self.read_at = now;
-        None
-    }
-
-    /// Applies new rules to the client, and to its requests that have not run yet.
-    #[cold]
-    fn review(&mut self) -> Option<Step> {
-        match self.decoder.gate.review(self.decoder.login.is_some()) {
-            Review::NeedsHash => return Some(Step::Hash),
-            Review::Revoked => return self.end(Ending::Revoked),
-            Review::Admitted => self.decoder.check_again(&self.config),
-        }
-        // An error would look like a value behind the first ones, and has no place among write ids.
-        let needs_all = self.exchange.is_second_half || self.decoder.ids.session != 0;
-        if needs_all && !self.decoder.requests.iter().all(needs_data) {
-            return self.end(Ending::Revoked);
-        }
         None
     }
 

@@ -139,6 +139,34 @@ async fn only_the_first_password_may_wait_for_its_hash_beyond_the_time_limit() {
 }
 
 #[tokio::test]
+async fn turning_logins_on_keeps_a_client_whose_right_password_is_not_read_yet() {
+    let (running, access) = start(AccessFiles::default()).await;
+    let mut clients = Vec::new();
+    for _ in 0..4 {
+        let mut client = running.connect().await;
+        exchange(&mut client, "PING\r\n", "+PONG\r\n").await;
+        clients.push(client);
+    }
+    let [right, wrong, queued, none] = &mut clients[..] else { unreachable!() };
+    exchange(queued, "MULTI\r\n", "+OK\r\n").await;
+    // Nothing yields in between, so the port reads these only under the new rules.
+    for (client, line) in
+        [(&*right, "AUTH app pw"), (wrong, "AUTH app px"), (queued, "GET a"), (none, "GET a")]
+    {
+        client.try_write(format!("{line}\r\nPING\r\n").as_bytes()).unwrap();
+    }
+    set_users(&access, &[user("app", "pw", false)]);
+    exchange(right, "SET a 1\r\n", "+OK\r\n+PONG\r\n-NOPERM").await;
+    for (client, last) in [(wrong, "-WRONGPASS"), (queued, ""), (none, "")] {
+        let mut said = String::new();
+        // The end may be a reset.
+        let _ = client.read_to_string(&mut said).await;
+        assert_eq!(said.split(' ').next(), Some(last), "{said}");
+        assert!(!said.contains("PONG"));
+    }
+}
+
+#[tokio::test]
 async fn turning_logins_on_keeps_a_client_that_has_sent_the_right_password() {
     let (running, access) = start(AccessFiles::default()).await;
     let refused = "-WRONGPASS invalid username-password pair or user is disabled.\r\n";
