@@ -76,6 +76,7 @@ impl Endpoint {
             refusals: LimitedLog::default(),
             identity: watch::Sender::new(Identity::of(key, client)),
             hello: Mutex::new(Arc::new(hello)),
+            may_greet: tokio::sync::RwLock::default(),
         });
         let (sender, accepted) = mpsc::channel(accept::BACKLOG);
         tokio::spawn(accept::run(shared.clone(), sender));
@@ -106,6 +107,12 @@ impl Endpoint {
         let (client, server) = settings::sides(key);
         self.0.shared.quinn.set_server_config(Some(server));
         self.0.shared.identity.send_replace(Identity::of(key, client));
+    }
+
+    /// Sends no hello until `work` is done, so no link opens in either direction. Open ones go on.
+    pub async fn without_new_links(&self, work: impl Future<Output = ()>) {
+        let _held = self.0.shared.may_greet.write().await;
+        work.await;
     }
 
     /// Sets the hello for all later links.

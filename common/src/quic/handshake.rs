@@ -57,7 +57,7 @@ pub(super) async fn exchange(
     connection: Connection,
     shared: &Shared,
 ) -> Result<(Link, Hello), Setback> {
-    let ours = &*shared.hello();
+    let ours = &*shared.hello().await;
     let open = || async { connection.open_uni().await.map_err(Setback::Lost) };
     // The order is that of `Lane::ALL`, because the peer uses the first stream for control.
     let mut opening = pin!(async {

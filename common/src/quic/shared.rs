@@ -19,6 +19,8 @@ pub(super) struct Shared {
     pub(super) refusals: LimitedLog,
     pub(super) identity: watch::Sender<Arc<Identity>>,
     pub(super) hello: Mutex<Arc<Hello>>,
+    /// Handshakes wait while this is locked for writing.
+    pub(super) may_greet: tokio::sync::RwLock<()>,
 }
 
 /// What this side shows of the cluster key.
@@ -38,7 +40,8 @@ impl Identity {
 }
 
 impl Shared {
-    pub(super) fn hello(&self) -> Arc<Hello> {
+    pub(super) async fn hello(&self) -> Arc<Hello> {
+        let _allowed = self.may_greet.read().await;
         locked(&self.hello).clone()
     }
 

@@ -117,6 +117,10 @@ async fn serve(
     let mut resources = Resources::start(config, &key, peer, addresses, progress)?;
     resources.serve_clients(client, http, key)?;
     resources.tasks.push(spawn(stop_on(shutdown, Arc::clone(&resources.inbox))));
+    // Before it dials: the time for that would count against the load balancers' answers.
+    if let Some((cluster, _)) = resources.membership()? {
+        resources.hash_passwords(cluster).await;
+    }
     resources.register();
     loop {
         let (cluster, id, disk) = loop {
@@ -127,12 +131,12 @@ async fn serve(
                     None => return resources.end().await,
                 },
             };
+            resources.hash_passwords(cluster).await;
             match startup::open(&resources, id, storage::replay::streaming::NEWEST_BYTES)? {
                 Opened::Disk(disk) => break (cluster, id, *disk),
                 Opened::Amnesia(why) => resources.forget_itself(&why)?,
             }
         };
-        resources.access.prepare_options(cluster);
         let mut member = member::Member::start(resources, cluster, id, disk)?;
         resources = match member.serve().await {
             Ending::Rejoins(id) => member.rejoin(id)?,
@@ -212,6 +216,12 @@ impl Resources {
         let serving = Listener::serve(listener, port_config, service, self.port_config.clone());
         self.tasks.extend([spawn(serving), spawn(reporting), spawn(rotating)]);
         Ok(())
+    }
+
+    /// Hashes the passwords of its file of users, while its ports and links go on. No new link opens
+    /// meanwhile, because a member's hello must say how far its disk has come.
+    async fn hash_passwords(&self, cluster: ClusterId) {
+        self.endpoint.without_new_links(self.access.prepare_options(cluster)).await;
     }
 
     /// Starts one task for each load balancer, or one that looks the other servers up.

@@ -94,13 +94,16 @@ impl Access {
         Some(self.max_value_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
-    /// Hashes the passwords of a short file of users, so that [`Access::options`] has them.
-    /// This blocks, so it comes before a server's loop begins.
-    pub fn prepare_options(&self, cluster: ClusterId) {
-        if let Some(users) = &self.rules().users
-            && users.with_passwords().count() <= FEW_USERS
-        {
-            locked(&self.copier).copy(users, (cluster, &ClusterSettings::default()), || true);
+    /// Hashes the passwords of a short file of users on another thread, so that [`Access::options`]
+    /// has them. It does not yield if there is nothing to hash.
+    pub async fn prepare_options(self: &Arc<Self>, cluster: ClusterId) {
+        let settings = Arc::<ClusterSettings>::default();
+        let needs_hash = self.rules().users.as_ref().is_some_and(|users| {
+            users.with_passwords().count() <= FEW_USERS
+                && locked(&self.copier).copy(users, (cluster, &settings), || false).is_none()
+        });
+        if needs_hash {
+            self.hash_users(cluster, settings).await;
         }
     }
 
