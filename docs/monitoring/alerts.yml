@@ -98,6 +98,13 @@ groups:
         annotations:
           summary: "{{ $labels.node }} serves no clients."
 
+      - alert: StoreLbAway
+        expr: max by (job, cluster, node) (store_node_finding{id="lb-away"})
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The load balancer {{ $labels.node }} is down, or reaches no leader."
+
       # Also for the finding "server-away". Once the server is removed, StoreTooFewVoters follows.
       - alert: StoreServerAway
         expr: >-

@@ -79,6 +79,7 @@ pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: D
             vitals: counters.vitals(),
             routing,
         }),
+        load_balancers: balancer.lb_list().balancers.clone(),
         servers: status::servers(&heard, members, leader.map(|leader| &leader.report)),
     }
 }

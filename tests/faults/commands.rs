@@ -243,7 +243,7 @@ fn wrong_words_end_with_2_and_say_what_is_right() {
     }
     assert!(home.pids().is_empty());
     let commands = "up addlb addsrv run status stop down removesrv transfer log keystore verify \
-                    backup restore recover";
+                    backup restore recover removelb";
     for command in commands.split_whitespace() {
         let help = home.store(&format!("{command} --help")).expect(0).says("Usage: store");
         assert!(!help.out.contains("possible values"), "{help:?}");

@@ -38,6 +38,8 @@ const MENTIONS: &[&str] = &[
     "store addsrv --name {name} --existing",
     "store user set {name} --prefix PREFIX",
     "store user passwd {name} --drop-old",
+    // `handover/sentinel.rs` plays this.
+    "store removelb {name}",
     // `watch.rs` plays this.
     "client watch --list",
     // A line of the audit log, about Redis's command.

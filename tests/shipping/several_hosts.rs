@@ -123,7 +123,7 @@ fn three_hosts_get_tls_and_passwords_as_their_page_says() {
     types(0, &format!("{get} --login app.login")).expect(0).says("greeting hello");
     let sentinel = "REDISCLI_AUTH=$(cat password) redis-cli -h 10.0.0.2 -p 26379 --user app --tls \
                     --cacert ca.pem sentinel get-master-addr-by-name mymaster";
-    support::eventually("lb-2 names itself", support::cluster::PATIENCE, || {
+    support::eventually("lb-2 is the master", support::cluster::PATIENCE, || {
         match types(0, sentinel) {
             named if named.out == format!("{}\n5002\n", hosts.ip(1)) => Ok(()),
             other => Err(format!("{other:?}")),

@@ -223,6 +223,10 @@ pub const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A server leaves the rotation after this time without a report.
 pub const SILENT_AFTER: Duration = Duration::from_millis(1000);
 
+/// The leader misses a load balancer after this time without a report, and a load balancer that has
+/// reached no leader for so long names no master. An election is shorter.
+pub const LB_SILENT_AFTER: Duration = Duration::from_secs(3);
+
 /// A load balancer says that it cannot reach the leader once that has lasted this long. In a
 /// failover, followers name a leader that it does not hear for a moment.
 pub const UNSEEN_AFTER: Duration = Duration::from_secs(2);

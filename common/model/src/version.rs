@@ -55,6 +55,9 @@ pub const LOG_TROUBLE: u32 = 5;
 /// The first version in which the ring may [omit](crate::operation::Omission) messages.
 pub const OMISSIONS: u32 = 5;
 
+/// The first version in which the leader keeps a list of load balancers, and names their master.
+pub const LB_LIST: u32 = 5;
+
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Versions {

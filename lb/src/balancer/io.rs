@@ -72,6 +72,13 @@ pub enum Input {
         /// `Ok` if the saved state is durable, otherwise the reason why not.
         Result<(), String>,
     ),
+    /// The master's process seems to have ended, or has turned out to run.
+    MasterWatched {
+        /// Its address for clients.
+        client: SocketAddr,
+        /// Whether it seems to have ended.
+        is_gone: bool,
+    },
     /// Time has passed. Due several times per second.
     Tick,
 }

@@ -12,6 +12,7 @@
 //!    with the longest log is told to campaign.
 //! 4. Does a server have newer settings of the cluster?
 //! 5. Which servers should clients use ([`discovery`])?
+//! 6. Which load balancer should they use ([`Master`])?
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -38,6 +39,7 @@ mod formation;
 mod io;
 mod join;
 mod links;
+mod master;
 mod operator;
 mod persistence;
 mod rejoin;
@@ -47,11 +49,13 @@ mod tests;
 
 use failover::Failover;
 use links::{OpenLink, Phase};
+use master::Standing;
 use operator::Operators;
 use persistence::Persistence;
 use settings::KnownSettings;
 
 pub use io::{Input, Output, Settings};
+pub use master::Master;
 
 /// A server that is gone, and in no membership, is forgotten after this time.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
@@ -74,6 +78,7 @@ pub struct Balancer {
     operators: Operators,
     failover: Failover,
     known: KnownSettings,
+    standing: Standing,
     persistence: Persistence,
     liveness: Liveness,
     events: Events,
@@ -99,6 +104,7 @@ impl Balancer {
             operators: Operators::default(),
             failover: Failover::default(),
             known: KnownSettings::default(),
+            standing: Standing::default(),
             persistence: Persistence::new(saved),
             liveness: Liveness::default(),
             events: Events::default(),
@@ -190,6 +196,7 @@ impl Balancer {
             Input::Closed { link, reason } => self.closed(link, &reason),
             Input::Probed { folder, peer, result } => self.probed(folder, peer, result),
             Input::Persisted(result) => self.persisted(result),
+            Input::MasterWatched { client, is_gone } => self.master_watched(client, is_gone),
             Input::Tick => self.tick(),
         }
         self.form_cluster();
@@ -199,6 +206,7 @@ impl Balancer {
         self.replace_gone_leader();
         self.follow_settings();
         self.publish();
+        self.follow_master();
     }
 
     /// The next action to take. Call it after each input, until it returns `None`.

@@ -99,6 +99,10 @@ impl Balancer {
             let outcome = OrderOutcome::Pending("no server leads".to_owned());
             return self.send(from, ToServer::Operated(outcome));
         };
+        if matches!(wanted, Order::RemoveLb { .. }) && !self.standing.is_list_kept {
+            let why = "the leader is of an earlier release, and keeps no list of load balancers";
+            return self.send(from, ToServer::Operated(OrderOutcome::Refused(why.to_owned())));
+        }
         self.operators.next_number += 1;
         let number = self.operators.next_number;
         let asked = Asked { operator: from, over, at: self.now, wanted: wanted.clone() };
@@ -218,6 +222,7 @@ fn in_words(order: &Order) -> String {
         Order::Remove { server, force, only_look: _ } => {
             format!("removesrv {server}{}", if *force { " --force" } else { "" })
         }
+        Order::RemoveLb { name } => format!("removelb {name}"),
         Order::Transfer { to: None } => "transfer".to_owned(),
         Order::Transfer { to: Some(to) } => format!("transfer {to}"),
         Order::BackUp => "backup".to_owned(),

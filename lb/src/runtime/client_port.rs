@@ -51,6 +51,11 @@ impl ClientPort {
         ClientPort { balancer, router, policy, started, counters, port }
     }
 
+    /// Whether it can honour the cluster's settings, and so serves clients.
+    pub(crate) fn is_open(&self) -> bool {
+        self.counters.closed_because().is_none()
+    }
+
     fn now(&self) -> Duration {
         self.started.elapsed()
     }

@@ -4,6 +4,7 @@
 //! client port reads the balancer's state in between, on the tasks of its connections.
 
 mod client_port;
+mod master_watch;
 mod reach;
 mod sentinel;
 
@@ -16,11 +17,12 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use common::cluster::control::{Hello, OrderOutcome, Party, ToLb, ToServer};
+use common::cluster::control::{Hello, LbState, OrderOutcome, Party, ToLb, ToServer};
 use common::cluster::forward::{self, ForwardFrame};
 use common::cluster::ids::{ClusterId, FolderId};
 use common::cluster::status::NodeKind;
 use common::os::folder_lock::FolderLock;
+use common::os::handover;
 use common::os::sockets::Sockets;
 use common::os::sync::locked;
 use common::os::time::unix_ms;
@@ -56,6 +58,9 @@ const MAX_INPUTS: usize = 1024;
 
 /// Most administrators at the HTTP port that wait for the balancer.
 const MAX_ADMINISTRATORS: usize = 16;
+
+/// A load balancer that ends waits at most this long until the leader has heard that.
+const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 
 /// Runs a load balancer until `shutdown` is cancelled. Calls `ready` once it serves. Must be called
 /// within a runtime that has IO and time enabled.
@@ -139,9 +144,10 @@ async fn serve(
         tokio::spawn(Listener::serve(listener, port_config, port.clone(), shutdown.clone()));
     ready();
 
-    let (sender, inputs) = mpsc::channel(MAX_INPUTS);
+    let (sender, mut inputs) = mpsc::channel(MAX_INPUTS);
     let mut event_loop = EventLoop {
         sentinel,
+        state: LbState::Live,
         balancer,
         port,
         reach,
@@ -156,17 +162,15 @@ async fn serve(
         endpoint: endpoint.clone(),
         inputs: sender,
     };
-    let ended = event_loop.serve(inputs, administrators, &shutdown, port_config).await;
-    if let Some(sentinel) = event_loop.sentinel.take() {
-        sentinel.end().await;
-    }
-    drop(event_loop);
+    let ended = event_loop.serve(&mut inputs, administrators, &shutdown, port_config).await;
+    event_loop.leave(inputs).await;
     endpoint.close().await;
     ended.context("the client port broke down")
 }
 
 struct EventLoop {
     sentinel: Option<Sentinel>,
+    state: LbState,
     balancer: Arc<Mutex<Balancer>>,
     port: Arc<ClientPort>,
     reach: ReachWatch,
@@ -189,7 +193,7 @@ impl EventLoop {
     /// still arrive over the links.
     async fn serve(
         &mut self,
-        mut inputs: mpsc::Receiver<Input>,
+        inputs: &mut mpsc::Receiver<Input>,
         mut administrators: mpsc::Receiver<Administrator>,
         shutdown: &CancellationToken,
         mut port_config: JoinHandle<()>,
@@ -209,6 +213,7 @@ impl EventLoop {
                     stopping = true;
                     drained_at = Some(Instant::now() + DRAIN_WITHIN - TICK);
                     self.sentinel.iter_mut().for_each(Sentinel::handle_drain);
+                    self.announce_end(LbState::Draining);
                 }
                 Some(input) = inputs.recv() => self.handle(input),
                 Some(administrator) = administrators.recv() => self.administer(administrator),
@@ -228,6 +233,30 @@ impl EventLoop {
                     self.port.with_router(|now, router| router.handle_tick(now));
                 }
             }
+        }
+    }
+
+    /// Tells the servers how far the end has come, or that another process will follow.
+    fn announce_end(&mut self, state: LbState) {
+        let port = locked(&self.balancer).settings().client.port();
+        self.state = if handover::stays_open(port) { LbState::Restarting } else { state };
+        self.handle(Input::Tick);
+    }
+
+    /// The port has ended. The leader names the next master, and the sentinel's clients hear of it.
+    async fn leave(mut self, mut inputs: mpsc::Receiver<Input>) {
+        self.announce_end(LbState::Stopped);
+        let listed = async {
+            while locked(&self.balancer).awaits_listing()
+                && let Some(input) = inputs.recv().await
+            {
+                self.handle(input);
+            }
+        };
+        // Otherwise the leader finds it out by the silence.
+        let _ = tokio::time::timeout(LEAVE_WITHIN, listed).await;
+        if let Some(sentinel) = self.sentinel.take() {
+            sentinel.end().await;
         }
     }
 
@@ -273,11 +302,12 @@ impl EventLoop {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
             let mut balancer = locked(&self.balancer);
+            balancer.handle_state(self.state, self.sentinel.is_some() && self.port.is_open());
             balancer.handle_input(self.started.elapsed(), input);
             let outputs: Vec<_> = std::iter::from_fn(|| balancer.poll_output()).collect();
             let routes = balancer.routes();
             if let Some(sentinel) = &mut self.sentinel {
-                sentinel.update(self.started.elapsed(), &balancer, &routes);
+                sentinel.update(&balancer, &self.inputs);
             }
             self.reach.update(self.started.elapsed(), &routes, &balancer, self.sentinel.as_ref());
             let (settings, are_newest) = balancer.cluster_settings();

@@ -1,11 +1,10 @@
 //! What a load balancer tells Sentinel's clients.
 //!
-//! All load balancers serve the same data, so they need not agree on one master. Each names itself.
-//! Clients keep to the sentinel that has answered, so they move only when theirs fails, and never back.
+//! All sentinels name the [master](Master) that the leader has chosen.
 //!
 //! Some clients close their connections as soon as they hear of another master, and repeat what was
-//! under way. So a load balancer that stops says nothing until its client port has drained. Even then
-//! it answers no question: a client that kept it as its sentinel would move back after its next start.
+//! under way. So the master changes only once its client port has drained. Until then, no sentinel
+//! answers: the old master refuses new connections, and the next one must not be named yet.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,16 +16,12 @@ use common::os::handover;
 use common::port::{PortConfig, serve_sentinel};
 use common::protocol::resp::SentinelView;
 use model::settings::{SENTINEL_NAME, default_of};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::balancer::Balancer;
+use super::master_watch::MasterWatch;
+use crate::balancer::{Balancer, Input, Master};
 use crate::cluster::registry::Contact;
-use crate::routing::Routes;
-
-/// After so long without a way to a leader, clients are left to other sentinels. An election is
-/// shorter.
-const DOWN_AFTER: Duration = Duration::from_secs(3);
 
 /// Clients ask their sentinel right after the drain has closed their connections. A port that closed
 /// just then would reset their TLS handshakes, and redis-rb passes that error on to its program.
@@ -38,7 +33,10 @@ pub(super) struct Sentinel {
     port: AbortOnDropHandle<()>,
     name: String,
     others: BTreeSet<SentinelInfo>,
-    had_leader_at: Duration,
+    /// The master that it has named last.
+    named: SocketAddr,
+    epoch: u64,
+    master_watch: Option<MasterWatch>,
     is_draining: bool,
 }
 
@@ -60,7 +58,9 @@ impl Sentinel {
             port: AbortOnDropHandle::new(tokio::spawn(serving)),
             name: String::new(),
             others: BTreeSet::new(),
-            had_leader_at: Duration::ZERO,
+            named: client,
+            epoch: 0,
+            master_watch: None,
             is_draining: false,
         })
     }
@@ -77,37 +77,55 @@ impl Sentinel {
         self.own.sentinel
     }
 
-    /// Takes what the balancer knows now.
-    pub(super) fn update(&mut self, now: Duration, balancer: &Balancer, routes: &Routes) {
-        if routes.leader.is_some() || !routes.servers.is_empty() {
-            self.had_leader_at = now;
-        }
+    /// Takes what the balancer knows now. What it sees of the master goes to `inputs`.
+    pub(super) fn update(&mut self, balancer: &Balancer, inputs: &mpsc::Sender<Input>) {
         let name = balancer.cluster_settings().0.get(SENTINEL_NAME);
         self.name = name.unwrap_or_else(|| default_of(SENTINEL_NAME).to_owned());
-        let live = balancer.registry().iter().filter(|entry| entry.contact == Contact::Live);
-        let reported = live.flat_map(|entry| &entry.report.sentinels);
-        // One that serves only its own host is of no use to the clients of another.
-        let is_reached =
-            |at: SocketAddr| !at.ip().is_loopback() || self.own.client.ip().is_loopback();
-        let others = reported.filter(|it| it.client != self.own.client && is_reached(it.client));
-        self.others = others.copied().collect();
-        if !self.is_draining {
-            self.tell(Some(self.own.client).filter(|_| now < self.had_leader_at + DOWN_AFTER));
+        self.epoch = balancer.lb_list().epoch;
+        let live = || balancer.registry().iter().filter(|entry| entry.contact == Contact::Live);
+        // While it is cut off, it remembers that there are others.
+        if live().next().is_some() {
+            let reported = live().flat_map(|entry| &entry.report.sentinels);
+            // One that serves only its own host is of no use to the clients of another.
+            let is_reached =
+                |at: SocketAddr| !at.ip().is_loopback() || self.own.client.ip().is_loopback();
+            let others =
+                reported.filter(|it| it.client != self.own.client && is_reached(it.client));
+            self.others = others.copied().collect();
+        }
+        let to_watch = balancer.master_to_watch();
+        if self.master_watch.as_ref().map(|watch| watch.client) != to_watch {
+            let master = self.others.iter().find(|other| Some(other.client) == to_watch);
+            self.master_watch = master.map(|master| MasterWatch::start(*master, inputs.clone()));
+        }
+        if let Master::At(master) = balancer.master() {
+            self.named = master;
+        }
+        match balancer.master() {
+            _ if self.is_draining => {}
+            Master::At(_) => self.tell(false, false),
+            Master::Undecided => self.hold(),
+            // Lettuce ignores `s_down`. It asks the next sentinel only if this one turns it away.
+            Master::Unknown => self.tell(true, !self.others.is_empty()),
         }
     }
 
     /// The client port begins to drain.
     pub(super) fn handle_drain(&mut self) {
         self.is_draining = true;
-        self.views.send_replace(None);
+        self.hold();
     }
 
     /// The client port has drained. Its clients move, unless the next process waits for them.
-    pub(super) async fn end(self) {
+    pub(super) async fn end(mut self) {
         if handover::stays_open(self.own.client.port()) {
-            self.tell(Some(self.own.client));
+            self.tell(false, false);
         } else {
-            self.tell(self.others.first().map(|other| other.client));
+            // No leader has named another one. It would be the first, too.
+            if self.named == self.own.client {
+                self.named = self.others.first().map_or(self.named, |other| other.client);
+            }
+            self.tell(false, true);
             tokio::time::sleep(LISTENS_AFTER_DRAIN).await;
         }
         drop(self.views);
@@ -115,13 +133,19 @@ impl Sentinel {
         let _ = self.port.await;
     }
 
-    fn tell(&self, master: Option<SocketAddr>) {
+    /// Lets clients wait for the next view.
+    fn hold(&self) {
+        self.views.send_if_modified(|view| view.take().is_some());
+    }
+
+    fn tell(&self, is_down: bool, turns_away: bool) {
         let view = Some(SentinelView {
             name: self.name.clone(),
             own: self.own.sentinel,
-            master: master.unwrap_or(self.own.client),
-            is_down: master.is_none(),
-            is_stopping: self.is_draining && master != Some(self.own.client),
+            master: self.named,
+            epoch: self.epoch,
+            is_down,
+            turns_away,
             others: self.others.iter().map(|other| other.sentinel).collect(),
         });
         if *self.views.borrow() != view {

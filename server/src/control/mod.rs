@@ -40,7 +40,7 @@
 //! | --- | --- |
 //! | `disk/` | who writes a batch; checkpoints; snapshots; what to do while the disk takes no writes |
 //! | `network/` | who dials; the frames between servers; whether the leader's process has ended |
-//! | `membership/` | who is admitted, promoted and removed; this server's own place |
+//! | `membership/` | who is admitted, promoted and removed; this server's own place; the load balancers' master |
 //! | `lifecycle/` | the wait for a cluster; progress until the server votes; hand-over and stop |
 //! | `health/` | whether this server is slow, or its data differ from the others' |
 //! | `backups/` | who writes the next scheduled backup; when the log beside them is continued |
@@ -82,6 +82,7 @@ use health::divergence::Divergence;
 use lifecycle::joining::Joining;
 use lifecycle::shutdown::Shutdown;
 use membership::Members;
+use membership::balancers::Balancers;
 use membership::tracker::{self, Tracker};
 use network::forwarders::Forwarders;
 use network::leader_watch::leader_gone;
@@ -167,6 +168,7 @@ pub struct Replica {
     files: Files,
     members: Members,
     tracker: Tracker,
+    balancers: Balancers,
     in_force: InForce,
     health: Health,
     divergence: Divergence,
@@ -194,6 +196,7 @@ impl Replica {
                 false => Members::new(config.dead_after),
             },
             tracker: Tracker::default(),
+            balancers: Balancers::default(),
             in_force: InForce::new(&driver),
             health: Health::new(now),
             divergence: Divergence::default(),
@@ -436,6 +439,7 @@ impl Replica {
         if !self.shutdown.takes_nothing() {
             self.members.tick(driver, now);
         }
+        self.balancers.tick(now, driver, devices);
         devices.prune_links(driver);
         files.note_commit(driver, devices);
         files.write_errors.tick(now, driver, devices);

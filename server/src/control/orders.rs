@@ -68,6 +68,9 @@ impl Replica {
             Order::BackUp => {
                 Some(self.backups.back_up_now(now, &mut self.driver, &self.shutdown, devices))
             }
+            Order::RemoveLb { name } => {
+                Some(self.balancers.remove(name, &mut self.driver, devices))
+            }
             Order::ResetTime => Some(self.driver.local.reset_time(now)),
             Order::Configure { change } => Some(self.settings().configure(now, change)),
             Order::ReadSettings => Some(self.settings().read_settings()),

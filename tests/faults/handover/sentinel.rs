@@ -1,15 +1,22 @@
 //! Sentinel's protocol.
 
+use std::net::TcpStream;
 use std::{fs, thread};
+
+use common::os::folder_lock::holder;
+use nix::sys::signal::Signal;
 
 use super::{at, up, wait_for};
 use support::background::Background;
+use support::cluster::PATIENCE;
+use support::eventually;
+use support::process::signal;
 use support::resp::Redis;
 
 const ASK: &str = "SENTINEL get-master-addr-by-name mymaster";
 
 #[test]
-fn each_load_balancer_names_itself_until_it_stops() {
+fn all_sentinels_name_one_master_until_it_has_drained() {
     let home = Background::new();
     let ip = home.lb.ip();
     up(&home, "--sentinel-port 26379");
@@ -32,23 +39,35 @@ fn each_load_balancer_names_itself_until_it_stops() {
     // The open transaction makes the drain last, so a question arrives during it.
     let mut slow = open(5002);
     slow.ask("MULTI");
+    second.expect(&[(ASK, &format!("[{ip}, 5002]"))]);
+    let mut elsewhere = open(26380);
+    elsewhere.ask("SUBSCRIBE +switch-master");
     let mut asker = open(26379);
     let own = format!("[{ip}, 5002]");
+    let switch = format!("+switch-master, mymaster {ip} 5002 {ip} 5012]");
     thread::scope(|scope| {
         scope.spawn(|| {
             while asker.send(format!("{ASK}\r\n")).is_ok()
                 && let Ok((master, _)) = asker.reply_with_bytes()
             {
-                assert_eq!(master, own, "its client would move back after the next start");
+                assert_eq!(master, own, "a sentinel that stops leaves its clients to the others");
             }
+        });
+        scope.spawn(|| {
+            assert_eq!(elsewhere.reply(), format!("[message, {switch}"));
+            assert!(TcpStream::connect(home.lb).is_err() && slow.is_closed());
         });
         home.store("stop lb-1").expect(0);
     });
-    let switch = format!("+switch-master, mymaster {ip} 5002 {ip} 5012]");
     assert_eq!(resp2.reply(), format!("[message, {switch}"));
     assert_eq!(resp3.reply(), format!(">[pmessage, *, {switch}"));
+    assert!(!home.store("status").expect(0).out.contains("warning"), "it was stopped on purpose");
     home.store("start lb-1").expect(0);
-    second.expect(&[(ASK, &format!("[{ip}, 5012]"))]);
+    for sentinel in [&mut open(26379), &mut second] {
+        sentinel.expect(&[(ASK, &format!("[{ip}, 5012]"))]);
+    }
+    home.store("stop lb-1").expect(0);
+    wait_for(&mut second, "SENTINEL masters", "num-other-sentinels, 0");
 
     home.store("config set sentinel-name a,b").expect(2).complains("letters");
     home.store("config set sentinel-name jobs").expect(0);
@@ -60,6 +79,45 @@ fn each_load_balancer_names_itself_until_it_stops() {
     home.store("stop srv-1").expect(0);
     wait_for(&mut second, "SENTINEL master jobs", "flags, s_down,master");
     second.expect(&[("SENTINEL get-master-addr-by-name jobs", "nil")]);
+}
+
+#[test]
+fn a_killed_master_is_replaced_and_missed_until_it_is_removed() {
+    let home = Background::new();
+    let ip = home.lb.ip();
+    up(&home, "--sentinel-port 26379");
+    let open = |port| Redis::open(at(&home, port)).unwrap();
+    let kill = |node| signal(holder(&home.home().join(node)).unwrap(), Signal::SIGKILL);
+    open(26379).expect(&[(ASK, &format!("[{ip}, 5002]"))]);
+    let mut first = open(26379);
+    first.ask("SUBSCRIBE +sentinel");
+    home.store("addlb --name lb-2 --cport 5012 --sport 5011 --sentinel-port 26380").expect(0);
+    assert!(first.reply().ends_with(&format!("{ip} 26380 @ mymaster {ip} 5002]")));
+    // The servers forget all, and the load balancers tell them.
+    home.store("restart srv-1 --force").expect(0);
+    let mut subscriber = open(26380);
+    subscriber.ask("SUBSCRIBE +switch-master");
+    wait_for(&mut open(26380), "SENTINEL master mymaster", "config-epoch, 1,");
+    home.store("removelb lb-1").expect(1).complains("`store stop lb-1`");
+
+    kill("lb-1");
+    let switch = format!("[message, +switch-master, mymaster {ip} 5002 {ip} 5012]");
+    assert_eq!(subscriber.reply(), switch);
+    home.store("status").expect(0).says("lb-1 (silent), lb-2 (live, master)");
+    home.store("status --json").expect(0).says(r#""id":"lb-away""#).says(r#""well":false"#);
+    home.store("removelb lb-1").expect(0).says("lb-1 is removed");
+    eventually("it is not missed any more", PATIENCE, || {
+        let status = home.store("status --json").expect(0).out;
+        if status.contains(r#""well":true"#) { Ok(()) } else { Err(status) }
+    });
+
+    // Without a leader, a sentinel leaves new clients to the other one, and keeps its subscribers.
+    home.store("start lb-1").expect(0);
+    let mut asker = open(26380);
+    wait_for(&mut asker, "SENTINEL masters", "num-other-sentinels, 1");
+    kill("srv-1");
+    assert!(asker.is_closed());
+    assert!(subscriber.ask("PING").starts_with("[pong"));
 }
 
 #[test]

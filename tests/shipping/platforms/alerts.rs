@@ -56,6 +56,7 @@ const FINDINGS: &[(&str, &str)] = &[
     ("BackupFailing", "backup-failing"),
     ("CertificateExpired", "certificate-expired"),
     ("CertificateExpiring", "certificate-expiring"),
+    ("LbAway", "lb-away"),
     ("NodeClosed", "node-closed"),
     ("MemoryNearLimit", "memory-near-limit"),
     ("DiskNearlyFull", "disk-nearly-full"),

@@ -9,6 +9,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use common::cluster::control::LbState;
 use common::cluster::ids::{ClusterId, FolderId};
 use lb::Balancer;
 use lb::balancer::{Input, Output, Settings};
@@ -57,7 +58,7 @@ fn settings(plan: &Plan, lb: usize, life: u32) -> Settings {
     Settings {
         name: format!("lb-{}", lb + 1),
         pid: 0,
-        client: SocketAddr::from(([127, 0, 0, 1], 2)),
+        client: SocketAddr::from(([10, 0, 2, lb as u8 + 1], 5002)),
         peer: SocketAddr::from(([127, 0, 0, 1], 1)),
         http: None,
         expect: plan.servers,
@@ -86,7 +87,9 @@ impl World {
             }
         }
         let at = &mut self.lbs[lb];
-        at.balancer = Some(Balancer::new(settings(&self.plan, lb, life), at.disk.clone()));
+        let mut balancer = Balancer::new(settings(&self.plan, lb, life), at.disk.clone());
+        balancer.handle_state(LbState::Live, true);
+        at.balancer = Some(balancer);
         at.port = Some(ClientPort::new(&self.plan, lb, life));
         at.started_at = self.now;
         self.out.watch.trace.note(|| format!("lb-{} starts", lb + 1));

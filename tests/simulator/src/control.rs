@@ -104,6 +104,7 @@ impl World {
         }
         self.mind_operators();
         self.mind_steadiness();
+        self.check_master();
     }
 
     fn gets_through(&self, host: usize, lb: usize) -> bool {

@@ -132,12 +132,14 @@ impl World {
         }
         if self.now > self.ending.healed_at + RECOVERY {
             let unsettled = (!self.settings_have_spread()).then_some("the settings differ");
-            let why = self.what_is_missing().or(unsettled).unwrap_or("requests still fail");
+            let divided = (!self.sentinels_agree()).then_some("the sentinels name no one master");
+            let why =
+                self.what_is_missing().or(unsettled).or(divided).unwrap_or("requests still fail");
             return self.fail("the cluster recovers", format!("30 s after healing: {why}"));
         }
         self.finish_jobs();
         match &self.ending.stage {
-            Stage::Settling if self.what_is_missing().is_none() && self.settings_have_spread() => {
+            Stage::Settling if self.has_settled() => {
                 let batches = self.probe();
                 self.ending.stage = Stage::Probing(batches);
             }
@@ -185,6 +187,10 @@ impl World {
             }
             Stage::Settling | Stage::Probing(_) | Stage::Census(_) | Stage::Over => {}
         }
+    }
+
+    fn has_settled(&self) -> bool {
+        self.what_is_missing().is_none() && self.settings_have_spread() && self.sentinels_agree()
     }
 
     /// By now, all sessions have been unused for longer than they are protected.

@@ -3,6 +3,7 @@
 //! trace.
 
 mod backups;
+mod balancers;
 mod peer;
 mod queues;
 mod report;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::ids::{ClusterId, FolderId, ServerId};
 
 pub use backups::Backups;
+pub use balancers::{LbList, LbReport, LbState, ListedLb};
 pub use peer::ToPeer;
 pub use queues::Queue;
 pub use report::{
@@ -307,6 +309,11 @@ pub enum Order {
         /// operator's command then repeats its order with `#ID`, which never means another server.
         only_look: bool,
     },
+    /// Forget a silent load balancer. Since version 5.
+    RemoveLb {
+        /// Its name.
+        name: String,
+    },
     /// Hand leadership over to another server.
     Transfer {
         /// The new leader's name or id. The default is the voter that is furthest along.
@@ -414,6 +421,11 @@ pub enum ToServer {
     Operated(OrderOutcome),
     /// Send the settings whose version was in the report.
     AskSettings,
+    /// The sender's regular report, for a server that reports a list of load balancers.
+    LbReport {
+        /// The report.
+        report: Box<LbReport>,
+    },
     /// Register with this load balancer, too.
     RegisterWith {
         /// Its address for servers.

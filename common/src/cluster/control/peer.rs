@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use model::settings::{ClusterSettings, Options};
 use serde::{Deserialize, Serialize};
 
-use super::{Backups, ToLb, ToServer, Trouble};
+use super::{Backups, LbList, LbReport, ToLb, ToServer, Trouble};
 
 /// Messages between servers on the same lane: settings, backups, pings, the time, and the orders of load
 /// balancers that cannot reach the leader themselves. A follower relays these to the leader. No
@@ -47,6 +47,16 @@ pub enum ToPeer {
     LogTrouble {
         /// Why it cannot. `None` once it can again.
         trouble: Option<Trouble>,
+    },
+    /// For the leader, since version 5: the report of a load balancer that cannot reach it.
+    LbReport {
+        /// The report.
+        report: Box<LbReport>,
+    },
+    /// From the leader, since version 5.
+    LbList {
+        /// Its list of load balancers.
+        list: LbList,
     },
     /// Measures the network. The receiver answers with a [`ToPeer::Pong`].
     Ping {

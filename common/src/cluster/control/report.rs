@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use model::settings::SettingsReport;
 use serde::{Deserialize, Serialize};
 
-use super::{Backups, Incarnation, MemberInfo, MemberRecord, Queue, Role, Trouble};
+use super::{Backups, Incarnation, LbList, MemberInfo, MemberRecord, Queue, Role, Trouble};
 use crate::cluster::ids::{ClusterId, ServerId};
 use crate::telemetry::counts::Counts;
 use crate::telemetry::histogram::Durations;
@@ -123,6 +123,9 @@ pub struct Report {
     /// The sentinels among the load balancers that it has links to. So these learn of each other.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sentinels: Vec<SentinelInfo>,
+    /// The newest list of load balancers that it has seen. `None` if it, or its leader, keeps none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lb_list: Option<LbList>,
 }
 
 /// A load balancer that speaks Sentinel's protocol.
@@ -248,6 +251,7 @@ impl Report {
         Report {
             newest_format: model::version::NEWEST,
             sentinels: Vec::new(),
+            lb_list: None,
             info,
             member: None,
             role: Role::Fresh,

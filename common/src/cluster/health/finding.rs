@@ -76,6 +76,7 @@ kinds! {
     ServerAway "server-away" Warning None;
     ServerTrouble "server-trouble" Warning None;
     ServerBehind "server-behind" Warning None;
+    LbAway "lb-away" Warning None;
     LeaderRelayed "leader-relayed" Warning None;
     FewerVoters "fewer-voters" Warning None;
     StoreNearlyFull "store-nearly-full" Warning Some("memory");

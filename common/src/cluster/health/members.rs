@@ -1,9 +1,9 @@
-//! The leader, the voters, and each server's part in replication.
+//! The leader, the voters, each server's part in replication, and the load balancers.
 
 use model::limits::UNSEEN_AFTER;
 
 use super::finding::{Finding, Kind};
-use crate::cluster::control::Trouble;
+use crate::cluster::control::{LbState, ListedLb, Trouble};
 use crate::cluster::status::{Said, Server, State, Status, Vote};
 
 /// A leader of an earlier release does not say what it had committed some seconds ago. Then a server
@@ -26,8 +26,23 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
     let mut found: Vec<_> =
         members.filter_map(|(name, it)| Some(server(status, name, it)?.at(name))).collect();
     found.extend(unseen);
+    found.extend(status.load_balancers.iter().filter_map(|lb| lb_away(status, lb)));
     found.extend([fewer_voters(status), majority(status), data(status)].into_iter().flatten());
     found
+}
+
+/// The one that tells this status runs, although the leader may not have heard that yet.
+fn lb_away(status: &Status, lb: &ListedLb) -> Option<Finding> {
+    let ListedLb { name, client, state, .. } = lb;
+    let answers = status.lb.as_ref().is_some_and(|own| (&own.name, &own.client) == (name, client));
+    (*state == LbState::Silent && !answers).then(|| {
+        let cause = format!("the load balancer {name} at {client} is down, or reaches no leader");
+        let advice = format!(
+            "look at the end of its server.log, then start it: `store start {name}`; if it is gone \
+             for good: `store removelb {name}`"
+        );
+        Finding::new(Kind::LbAway, cause, advice).at(name)
+    })
 }
 
 fn no_cluster(status: &Status) -> Finding {

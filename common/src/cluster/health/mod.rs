@@ -11,7 +11,7 @@
 //!
 //! | file | judges |
 //! | --- | --- |
-//! | `members.rs` | the leader, the voters, and each server's part in replication |
+//! | `members.rs` | the leader, the voters, and each server's part in replication, load balancers |
 //! | `capacity.rs` | the memory limit, the memory of processes, connections |
 //! | `nodes.rs` | certificates, settings, open ports, versions |
 //! | `clocks.rs` | the cluster's time, and the nodes' clocks |

@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use model::settings::{Conflict, Shown, Source};
 
 use super::*;
-use crate::cluster::control::{Backups, MemberInfo, MemberRecord, Role, Trouble};
+use crate::cluster::control::{
+    Backups, LbList, LbState, ListedLb, MemberInfo, MemberRecord, Role, Trouble,
+};
 use crate::cluster::ids::{ClusterId, FolderId, ServerId};
 use crate::cluster::status::{Balancer, Vote};
 use crate::telemetry::vitals::{ClientCertificate, Vitals};
@@ -89,6 +91,20 @@ fn says(status: &Status, words: &[&str]) {
     let first = findings(status).remove(0);
     let text = format!("{} -> {}", first.cause, first.advice);
     assert!(words.iter().all(|word| text.contains(word)), "{text}");
+}
+
+#[test]
+fn another_load_balancer_that_is_silent() {
+    let with = |number: u64, state| {
+        let (name, client) = (format!("lb-{number}"), address(4992 + 10 * number));
+        let lb = ListedLb { name, client, state, may_be_master: false, is_master: false };
+        let list = LbList { balancers: vec![lb], ..LbList::default() };
+        three(|_, report| report.lb_list = Some(list.clone()))
+    };
+    assert_eq!(ids(&with(2, LbState::Silent)), ["lb-away lb-2"]);
+    says(&with(2, LbState::Silent), &["127.0.0.1:5012", "`store removelb lb-2`"]);
+    assert_eq!(ids(&with(2, LbState::Restarting)), WELL);
+    assert_eq!(ids(&with(1, LbState::Silent)), WELL, "it has answered");
 }
 
 #[test]

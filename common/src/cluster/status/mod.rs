@@ -17,7 +17,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::control::{
-    Backups, MemberInfo, MemberRecord, Queue, Report, Role, Trouble, WatchCounts, WrittenToDisk,
+    Backups, ListedLb, MemberInfo, MemberRecord, Queue, Report, Role, Trouble, WatchCounts,
+    WrittenToDisk,
 };
 use super::ids::{ClusterId, FolderId, ServerId};
 use crate::os::time::unix_ms;
@@ -53,6 +54,9 @@ pub struct Status {
     pub leader: Option<String>,
     /// The load balancer that made this status. `None` if it is made from the servers' own reports.
     pub lb: Option<Balancer>,
+    /// The load balancers that run or are missed, as the leader lists them.
+    #[serde(default)]
+    pub load_balancers: Vec<ListedLb>,
     /// The servers by name. If several have the same name, the live one keeps it, and the others are
     /// `NAME#ID`, as operators name them in orders.
     pub servers: BTreeMap<String, Server>,
@@ -330,6 +334,7 @@ impl Status {
             leader: record.map(|record| record.info.name.clone()),
             at_ms: unix_ms(),
             lb: None,
+            load_balancers: nodes::load_balancers(reports),
             servers: servers(&heard, members, reports.iter().find(leads)),
         }
     }

@@ -6,7 +6,7 @@ use model::settings::Conflict;
 use serde::{Deserialize, Serialize};
 
 use super::{Said, Server, Status, Vote};
-use crate::cluster::control::Report;
+use crate::cluster::control::{ListedLb, Report};
 use crate::telemetry::vitals::Vitals;
 
 /// What a server knows of its items, its clock and its place in the log.
@@ -48,6 +48,12 @@ impl Condition {
             data_disagree: driver.data_disagree,
         }
     }
+}
+
+/// The load balancers in the newest list that these servers report.
+pub(super) fn load_balancers(reports: &[Report]) -> Vec<ListedLb> {
+    let lists = reports.iter().filter_map(|report| report.lb_list.as_ref());
+    lists.max_by_key(|list| list.version).map_or_else(Vec::new, |list| list.balancers.clone())
 }
 
 /// What servers and load balancers report alike.

@@ -18,7 +18,7 @@ use crate::auth::unauthenticated::{PendingAuth, UnauthenticatedTasks};
 use crate::os::handover;
 use crate::port::access::{BACKLOG, ClientAddress, Gate, Review, TlsSession};
 use crate::port::config::PortConfig;
-use crate::port::connection::FAILED_LOGIN_PAUSE;
+use crate::port::connection::{FAILED_LOGIN_PAUSE, LAST_CALL};
 use crate::port::task::{QUIET, RequestSide};
 use crate::protocol::resp::{Sentinel, SentinelStep, SentinelView};
 use crate::protocol::{Login, Notice};
@@ -107,24 +107,24 @@ struct Client {
 
 impl Client {
     async fn serve(&mut self, mut views: Views, mut rules: watch::Receiver<()>) -> io::Result<()> {
-        let mut master = None;
+        let mut told = None;
         loop {
             let view = views.wait_for(Option::is_some).await.ok().and_then(|view| view.clone());
             let Some(view) = view else { return Ok(()) };
-            if !self.is_admitted().await {
+            if !self.is_admitted(&view).await {
                 return Ok(());
             }
-            if let Some(old) = master.replace(view.master).filter(|old| *old != view.master) {
-                self.sentinel.handle_switch(old, &view);
+            if let Some(old) = told.replace(view.clone()) {
+                self.sentinel.handle_change(&old, &view);
             }
-            if view.is_stopping {
+            if view.turns_away && !self.sentinel.is_subscribed() {
                 return self.flush().await;
             }
             let step = self.sentinel.next(&mut self.input, &view);
             self.flush().await?;
             match step {
-                SentinelStep::Answered => {}
                 SentinelStep::Login(login) => self.log_in(&login).await,
+                SentinelStep::Answered => {}
                 SentinelStep::Close => return Ok(()),
                 SentinelStep::Read => tokio::select! {
                     biased;
@@ -137,13 +137,17 @@ impl Client {
                     _ = rules.changed() => {}
                 },
             }
+            if self.gate.must_close_after_login() {
+                return self.flush().await;
+            }
         }
     }
 
     /// Applies the rules in force. Returns whether the client may stay.
-    async fn is_admitted(&mut self) -> bool {
+    async fn is_admitted(&mut self, view: &SentinelView) -> bool {
         while self.gate.is_outdated() {
-            match self.gate.review(false) {
+            let is_logging_in = self.gate.is_open_no_longer() && self.sends_login(view).await;
+            match self.gate.review(is_logging_in) {
                 Review::Admitted => {}
                 Review::NeedsHash => self.hash(None).await,
                 Review::Revoked => return false,
@@ -153,6 +157,17 @@ impl Client {
             self.sentinel.admit(!self.gate.is_open());
         }
         true
+    }
+
+    /// Whether the next command is a login. It may still be in the socket.
+    async fn sends_login(&mut self, view: &SentinelView) -> bool {
+        if self.input.is_empty() {
+            let read = poll_fn(|cx| self.read.poll_read(cx, &mut self.input, false, false));
+            // If the socket has failed, there is no login.
+            let _ = timeout(LAST_CALL, read).await;
+        }
+        let step = Sentinel::new(0).next(&mut self.input.clone(), view);
+        matches!(step, SentinelStep::Login(_))
     }
 
     async fn hash(&self, login: Option<&Login>) {

@@ -156,6 +156,7 @@ impl Churn {
         match message {
             ToServer::Refused { why, .. } => panic!("refused: {why}"),
             ToServer::Registered { .. }
+            | ToServer::LbReport { .. }
             | ToServer::AskSettings
             | ToServer::Campaign { .. }
             | ToServer::Operate { .. }

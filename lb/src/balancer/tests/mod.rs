@@ -15,6 +15,7 @@ mod contact;
 mod dismissed;
 mod joining;
 mod leader_gone;
+mod master;
 mod moved;
 mod refusals;
 mod rotation;

@@ -86,6 +86,7 @@ impl PendingMember {
             | ToServer::Operated(_)
             | ToServer::AskSettings
             | ToServer::RegisterWith { .. }
+            | ToServer::LbReport { .. }
             | ToServer::Campaign { .. } => Heard::Nothing,
         }
     }

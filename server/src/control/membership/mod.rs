@@ -20,6 +20,7 @@ use crate::requests::{Driver, Now};
 
 pub use crate::requests::{info_bytes, info_of};
 
+pub(super) mod balancers;
 pub mod gate;
 mod incarnations;
 mod operator;

@@ -33,6 +33,7 @@ impl Members {
             Order::Transfer { to } => hand_over(driver, now, to.as_deref()),
             // The replica or the load balancer carries these out.
             Order::BackUp
+            | Order::RemoveLb { .. }
             | Order::ResetTime
             | Order::Configure { .. }
             | Order::ReadSettings

@@ -26,7 +26,7 @@ impl Members {
 pub fn not_handed_on(driver: &Driver, order: &ToServer) -> Option<ToLb> {
     let ToServer::Operate { number, wanted, .. } = order else { return None };
     let what = match wanted {
-        Order::Remove { .. } => "removal",
+        Order::Remove { .. } | Order::RemoveLb { .. } => "removal",
         Order::Transfer { .. } => "transfer",
         Order::BackUp => "backup",
         Order::ResetTime => "reset of the time",

@@ -169,6 +169,9 @@ impl Replica {
                 let settings = Box::new(ClusterSettings::clone(self.in_force.settings()));
                 devices.tell_lb(lb, ToLb::Settings { settings });
             }
+            ToServer::LbReport { report } => {
+                self.balancers.handle_report(now, *report, &mut self.driver, devices);
+            }
             // Neither is for a replica.
             ToServer::Operated(_) | ToServer::RegisterWith { .. } => {}
             // The load balancer sees that the leader of `term` is gone, and that this server has the
@@ -208,6 +211,10 @@ impl Replica {
             ToPeer::Backups(backups) => self.backups.told_of_backups(now, from, backups),
             ToPeer::BackUp => self.backups.begin_backup(&mut self.driver, &self.shutdown, devices),
             ToPeer::LogTrouble { trouble } => self.files.write_errors.reported(now, from, trouble),
+            ToPeer::LbReport { report } => {
+                self.balancers.handle_report(now, *report, &mut self.driver, devices);
+            }
+            ToPeer::LbList { list } => self.balancers.handle_list(&list, &mut self.driver, devices),
             ToPeer::Ping { sent_us, to_majority } => {
                 self.health.pinged(now, from, sent_us, to_majority, &self.driver, devices);
             }

@@ -201,6 +201,11 @@ impl LocalState {
         self.versions.shares(peer, LONG_WORK)
     }
 
+    /// Whether this program and that of a member are known to keep a list of load balancers.
+    pub(crate) fn shares_lb_list(&self, peer: NodeId) -> bool {
+        self.versions.shares(peer, model::version::LB_LIST)
+    }
+
     /// Obeys these settings from now on.
     pub(crate) fn set_rules(&mut self, limits: KeystoreLimits, lease_reads: bool) {
         self.keystore.set_limits(limits);

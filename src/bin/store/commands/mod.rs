@@ -13,6 +13,7 @@ mod manual;
 mod migrate;
 mod rebalance;
 mod recover;
+mod removelb;
 mod removesrv;
 mod reset_time;
 mod restart;
@@ -47,6 +48,7 @@ pub(crate) fn dispatch(command: Command) -> CommandResult {
         Command::Down(args) => down::run(&args),
         Command::Removesrv(args) => removesrv::run(&args),
         Command::Transfer(args) => transfer::run(&args),
+        Command::Removelb(args) => removelb::run(&args),
         Command::ResetTime(args) => reset_time::run(&args),
         Command::Log(args) => log_and_keystore::log(&args),
         Command::Keystore(args) => log_and_keystore::keystore(&args),

@@ -1,11 +1,9 @@
 //! Redis Sentinel's protocol, as far as clients use it to find their master.
 //!
 //! Logins, `CLIENT` and subscriptions work as at the client port, by the same code. Source: a running
-//! Sentinel 7.4, and what redis-py, ioredis, go-redis and redis-rb ask of it.
+//! Sentinel 7.4, and what redis-py, ioredis, go-redis, redis-rb, Jedis, Lettuce and Redisson ask of it.
 
 mod view;
-
-use std::net::SocketAddr;
 
 use bytes::BytesMut;
 use model::commands::{self, Verb, glob, quoting, wrong_arity};
@@ -19,9 +17,6 @@ use super::subscriptions::{put_bulk, put_push};
 use crate::protocol::codec::{Codec, Login, Notice, Parsed};
 
 pub use view::SentinelView;
-
-/// The only channel with messages.
-const SWITCH_MASTER: &[u8] = b"+switch-master";
 
 /// The longest command after the login.
 const MAX_COMMAND_BYTES: usize = 4 * 1024;
@@ -90,21 +85,27 @@ impl Sentinel {
         self.put(&request);
     }
 
-    /// Tells a subscriber that the master is no longer at `old`.
-    pub(crate) fn handle_switch(&mut self, old: SocketAddr, view: &SentinelView) {
+    pub(crate) fn is_subscribed(&self) -> bool {
+        self.resp.state.subscription_counts().iter().any(|count| *count > 0)
+    }
+
+    /// Tells a subscriber what has changed since the view `old`.
+    pub(crate) fn handle_change(&mut self, old: &SentinelView, view: &SentinelView) {
         let Some(subscriptions) = &self.resp.state.subscriptions else { return };
         let [channels, patterns, _] = &subscriptions.names;
         let is_resp3 = self.resp.state.profile.form == ReplyForm::Resp3;
-        let text = view.switch_from(old);
         let mut push = |kind, parts: &[&[u8]]| {
             put_push(1 + parts.len(), kind, is_resp3, &mut self.out);
             parts.iter().for_each(|part| put_bulk(part, &mut self.out));
         };
-        if channels.contains(SWITCH_MASTER) {
-            push("message", &[SWITCH_MASTER, text.as_bytes()]);
-        }
-        for pattern in patterns.iter().filter(|it| glob::matches(it, SWITCH_MASTER)) {
-            push("pmessage", &[pattern, SWITCH_MASTER, text.as_bytes()]);
+        for (channel, text) in view.events_since(old) {
+            let channel = channel.as_bytes();
+            if channels.contains(channel) {
+                push("message", &[channel, text.as_bytes()]);
+            }
+            for pattern in patterns.iter().filter(|it| glob::matches(it, channel)) {
+                push("pmessage", &[pattern, channel, text.as_bytes()]);
+            }
         }
     }
 
@@ -132,9 +133,9 @@ fn handle(state: &mut State, command: Command<'_>, view: &SentinelView) -> Parse
             Reply::Array(vec![Reply::bulk("sentinel"), Reply::Array(vec![Reply::bulk(&view.name)])])
         }
         (.., Err(error)) => error,
-        (.., Ok(Some(Verb::Subscribe(_)))) if is_full => {
-            Reply::fixed_error("ERR too many subscriptions: only +switch-master has messages")
-        }
+        (.., Ok(Some(Verb::Subscribe(_)))) if is_full => Reply::fixed_error(
+            "ERR too many subscriptions: only +switch-master and +sentinel have messages",
+        ),
         (.., Ok(Some(Verb::Subscribe(_) | Verb::Unsubscribe(_) | Verb::Client)))
         | (b"auth" | b"hello" | b"ping" | b"quit" | b"reset", ..) => {
             let parsed = state.handle(command);

@@ -34,10 +34,12 @@ pub struct SentinelView {
     pub own: SocketAddr,
     /// Where clients should connect.
     pub master: SocketAddr,
+    /// How often a master was named.
+    pub epoch: u64,
     /// Whether they should ask another sentinel instead.
     pub is_down: bool,
-    /// Whether the sentinel stops. Then only its subscribers hear of `master`.
-    pub is_stopping: bool,
+    /// Whether it closes all connections but those of subscribers, so that clients ask another.
+    pub turns_away: bool,
     /// The other sentinels.
     pub others: Vec<SocketAddr>,
 }
@@ -87,7 +89,7 @@ impl SentinelView {
     fn master(&self) -> Reply {
         let more = [
             ("role-reported", "master"),
-            ("config-epoch", "0"),
+            ("config-epoch", &self.epoch.to_string()),
             ("num-slaves", "0"),
             ("num-other-sentinels", &self.others.len().to_string()),
             ("quorum", "1"),
@@ -119,9 +121,18 @@ impl SentinelView {
         Reply::Text(wanted.collect::<Vec<_>>().join("\r\n").into())
     }
 
-    /// The message of `+switch-master`.
-    pub(super) fn switch_from(&self, old: SocketAddr) -> String {
-        format!("{} {} {}", self.name, words(old).join(" "), words(self.master).join(" "))
+    /// What has happened since the view `old`, as channels and messages.
+    pub(super) fn events_since(&self, old: &SentinelView) -> Vec<(&'static str, String)> {
+        let (name, master) = (&self.name, words(self.master).join(" "));
+        let switch = (old.master != self.master).then(|| {
+            ("+switch-master", format!("{name} {} {master}", words(old.master).join(" ")))
+        });
+        // Lettuce then subscribes at the sentinels that were down when it started.
+        let joined = self.others.iter().filter(|at| !old.others.contains(at)).map(|at| {
+            let address = words(*at).join(" ");
+            ("+sentinel", format!("sentinel {} {address} @ {name} {master}", id(*at)))
+        });
+        switch.into_iter().chain(joined).collect()
     }
 }
 

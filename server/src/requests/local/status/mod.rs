@@ -95,6 +95,7 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
         closed: counters.closed_because(),
         newest_format: process.newest,
         sentinels: Vec::new(),
+        lb_list: published.lb_list.clone(),
     }
 }
 

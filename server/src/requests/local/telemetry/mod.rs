@@ -4,7 +4,7 @@ mod recent;
 
 use std::sync::Arc;
 
-use common::cluster::control::{Backups, MemberInfo};
+use common::cluster::control::{Backups, LbList, MemberInfo};
 use common::cluster::ids::ClusterId;
 use common::port::Counters;
 use common::telemetry::counts::{Counted, Counts};
@@ -40,6 +40,8 @@ pub struct ProcessInfo {
 pub struct Published {
     /// What this server knows of scheduled backups. `None`: it has no schedule.
     pub backups: Option<Backups>,
+    /// The list of load balancers, if one is kept.
+    pub lb_list: Option<LbList>,
     /// The settings in force.
     pub settings: SettingsReport,
     /// Whether this server was slow within the last seconds.

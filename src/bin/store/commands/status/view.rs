@@ -89,6 +89,13 @@ impl View {
         out.push_str(
             &lb.http.map_or("\n".to_owned(), |http| format!(", dashboard http://{http}\n")),
         );
+        if self.status.load_balancers.len() > 1 {
+            let each = self.status.load_balancers.iter().map(|lb| {
+                let state = format!("{:?}", lb.state).to_lowercase();
+                format!("{} ({state}{})", lb.name, if lb.is_master { ", master" } else { "" })
+            });
+            out.push_str(&format!("Load balancers: {}.\n", each.collect::<Vec<_>>().join(", ")));
+        }
         if let Some(backups) = backup_schedule::describe(&self.status) {
             out.push_str(&format!("Backups: {backups}.\n"));
         }

@@ -89,6 +89,19 @@ pub(crate) struct RemoveArgs {
     pub(crate) cluster: ClusterArgs,
 }
 
+/// `store removelb`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    store removelb lb-2\n\n\
+    This ends the finding `lb-away`. A load balancer that was stopped needs no removal.")]
+pub(crate) struct RemoveLbArgs {
+    /// Name of the load balancer
+    pub(crate) name: String,
+    /// The cluster.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+}
+
 /// `store transfer`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  store transfer\n  store transfer srv-2")]

@@ -84,6 +84,8 @@ pub(crate) enum Command {
     Down(DownArgs),
     /// Remove a server from the cluster
     Removesrv(RemoveArgs),
+    /// Have the cluster forget a load balancer that is gone
+    Removelb(RemoveLbArgs),
     /// Hand leadership to another server
     Transfer(TransferArgs),
     /// Set a cluster's time that is ahead back to that of its servers' clocks
@@ -142,6 +144,7 @@ impl Command {
             Command::Transfer(args) => Some(&args.cluster),
             Command::Config(args) => Some(&args.cluster),
             Command::User(args) => Some(&args.cluster),
+            Command::Removelb(args) => Some(&args.cluster),
             Command::ResetTime(args) => Some(args),
             Command::Migrate(args) => Some(&args.cluster),
             _ => None,
@@ -190,6 +193,7 @@ impl Command {
             | Command::Migrate(_)
             | Command::Config(_)
             | Command::User(_)
+            | Command::Removelb(_)
             | Command::ResetTime(_)
             | Command::Transfer(_) => &self.cluster()?.data_dir,
         };

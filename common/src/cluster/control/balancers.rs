@@ -1,0 +1,88 @@
+//! The cluster's list of its load balancers, and what each one reports for it.
+//!
+//! Only the leader changes the list. It is in no log: every server and load balancer keeps the newest
+//! version that it has seen, and passes it on. So it lasts while one node runs.
+
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+/// The load balancers that run or are missed, and the one that sentinels name.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct LbList {
+    /// The term of the last change, and the number of changes. The higher version is the newer.
+    pub version: (u64, u64),
+    /// How often a master was named.
+    pub epoch: u64,
+    /// The load balancers, by name. One that has stopped on purpose is not among them.
+    pub balancers: Vec<ListedLb>,
+}
+
+/// A load balancer in the list.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ListedLb {
+    /// Its name.
+    pub name: String,
+    /// Its TCP address for clients.
+    pub client: SocketAddr,
+    /// What it does.
+    pub state: LbState,
+    /// Whether sentinels may name it: it is one itself, and serves the clients of all of them.
+    pub may_be_master: bool,
+    /// Whether sentinels name it.
+    pub is_master: bool,
+}
+
+/// What a load balancer does.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LbState {
+    /// It serves clients.
+    #[default]
+    Live,
+    /// Its process ends, and its clients wait for the next one.
+    Restarting,
+    /// It refuses new clients, and closes the connections of the others.
+    Draining,
+    /// It has closed all connections, and ends.
+    Stopped,
+    /// The leader does not hear it.
+    Silent,
+}
+
+/// A load balancer's report to the servers.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LbReport {
+    /// The sender. It does not name itself the master.
+    pub own: ListedLb,
+    /// The newest list that it has seen.
+    pub list: LbList,
+    /// The master's address for clients, if the sender has seen its process end.
+    pub gone: Option<SocketAddr>,
+    /// Whether the receiver should pass this on, because the sender cannot reach the leader.
+    pub needs_relay: bool,
+}
+
+impl LbList {
+    /// Becomes `other` if that is newer. Returns whether it was.
+    pub fn merge(&mut self, other: &LbList) -> bool {
+        let is_newer = other.version > self.version;
+        if is_newer {
+            self.clone_from(other);
+        }
+        is_newer
+    }
+
+    /// The load balancer that sentinels name.
+    pub fn master(&self) -> Option<&ListedLb> {
+        self.balancers.iter().find(|lb| lb.is_master)
+    }
+}
+
+impl ListedLb {
+    /// Whether both are the same load balancer. Those of different hosts may share a name, or a
+    /// loopback address.
+    pub fn is(&self, other: &ListedLb) -> bool {
+        (&self.name, self.client) == (&other.name, other.client)
+    }
+}

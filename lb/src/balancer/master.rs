@@ -1,0 +1,192 @@
+//! This load balancer among the others: it reports to the servers, and learns the master from them.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use common::cluster::control::{LbList, LbReport, LbState, ListedLb, ToServer};
+use model::limits::{LB_SILENT_AFTER, REPORT_INTERVAL};
+
+use super::Balancer;
+use crate::cluster::events::Severity;
+use crate::cluster::registry::{Entry, LinkId};
+
+/// The longest wait for the leader to name a master. A drain is shorter.
+const UNDECIDED_FOR: Duration = Duration::from_secs(5);
+
+/// What a sentinel says of the master.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum Master {
+    /// Clients should connect there.
+    At(SocketAddr),
+    /// Clients should wait: the master drains or has ended, or the leader is about to name one.
+    #[default]
+    Undecided,
+    /// Clients should ask another sentinel, because this one reaches no leader.
+    Unknown,
+}
+
+/// What a load balancer knows of itself and the others.
+#[derive(Default, Debug)]
+pub(super) struct Standing {
+    state: LbState,
+    is_sentinel: bool,
+    list: LbList,
+    /// The leader that it has reached last keeps the list. Those of earlier releases do not.
+    pub(super) is_list_kept: bool,
+    /// The last report that showed a way to a leader.
+    had_leader_at: Duration,
+    /// The last time that it did not wait for a master.
+    decided_at: Duration,
+    /// When it has reported last, and over which link the leader was reached then.
+    reported: Option<(Duration, Option<LinkId>)>,
+    /// The master, if its process seems to have ended.
+    gone: Option<SocketAddr>,
+    master: Master,
+    /// The last address in `master`.
+    named: Option<SocketAddr>,
+}
+
+impl Balancer {
+    /// Takes what this load balancer does, and whether it serves as a sentinel. The servers hear of a
+    /// change with the next input.
+    pub fn handle_state(&mut self, state: LbState, is_sentinel: bool) {
+        let own = &mut self.standing;
+        if (own.state, own.is_sentinel) != (state, is_sentinel) {
+            (own.state, own.is_sentinel, own.reported) = (state, is_sentinel, None);
+        }
+    }
+
+    /// The newest list of load balancers that a server has reported.
+    pub fn lb_list(&self) -> &LbList {
+        &self.standing.list
+    }
+
+    /// What this load balancer's sentinel says.
+    pub fn master(&self) -> Master {
+        self.standing.master
+    }
+
+    /// Whether a leader can hear this load balancer, but does not list its state yet.
+    pub fn awaits_listing(&self) -> bool {
+        let own = self.own_listing();
+        let listed = self.standing.list.balancers.iter().find(|lb| lb.is(&own));
+        self.standing.is_list_kept
+            && self.link_to_leader().is_some()
+            && listed.map_or(LbState::Stopped, |lb| lb.state) != own.state
+    }
+
+    /// The master's address for clients, if it is another load balancer that should be running.
+    pub fn master_to_watch(&self) -> Option<SocketAddr> {
+        let master = self.standing.list.master().filter(|lb| lb.state == LbState::Live)?;
+        let follows_list = self.standing.is_list_kept && !self.serves_only_its_host();
+        (follows_list && master.client != self.settings.client).then_some(master.client)
+    }
+
+    pub(super) fn master_watched(&mut self, client: SocketAddr, is_gone: bool) {
+        self.standing.gone = is_gone.then_some(client);
+    }
+
+    /// Takes the list from the servers' reports, finds the master, and reports if that is due.
+    pub(super) fn follow_master(&mut self) {
+        let cluster = self.cluster();
+        let is_member = |entry: &&Entry| cluster.is_some_and(|id| entry.id_in(id).is_some());
+        let members = || self.registry.iter().filter(|entry| entry.is_live()).filter(is_member);
+        let to_leader = self.link_to_leader();
+        let (own, now) = (&mut self.standing, self.now);
+        let missed = missed(&own.list);
+        for list in members().filter_map(|entry| entry.report.lb_list.as_ref()) {
+            own.list.merge(list);
+        }
+        if let Some(way) = members().find(|entry| entry.link.is_some() && entry.link == to_leader) {
+            own.had_leader_at = own.had_leader_at.max(way.last_heard);
+            own.is_list_kept = way.report.lb_list.is_some();
+        }
+        if own.reported.is_none_or(|(at, way)| way != to_leader || now >= at + REPORT_INTERVAL) {
+            let listeners = members().filter(|entry| entry.report.lb_list.is_some());
+            let links: Vec<_> = listeners.filter_map(|entry| entry.link).collect();
+            own.reported = (!links.is_empty()).then_some((now, to_leader));
+            for link in links {
+                let needs_relay = Some(link) == to_leader;
+                let (own, list) = (self.own_listing(), self.standing.list.clone());
+                let report =
+                    Box::new(LbReport { own, list, gone: self.standing.gone, needs_relay });
+                self.send(link, ToServer::LbReport { report });
+            }
+        }
+        self.standing.gone = self.standing.gone.filter(|at| Some(*at) == self.master_to_watch());
+        self.log_missed(&missed);
+        self.name_master();
+    }
+
+    fn own_listing(&self) -> ListedLb {
+        ListedLb {
+            name: self.settings.name.clone(),
+            client: self.settings.client,
+            state: self.standing.state,
+            may_be_master: self.standing.is_sentinel && !self.serves_only_its_host(),
+            is_master: false,
+        }
+    }
+
+    /// Whether its clients are on loopback, while other load balancers may be on other hosts.
+    fn serves_only_its_host(&self) -> bool {
+        let members = self.cluster().map_or(&[][..], |cluster| self.registry.membership(cluster));
+        self.settings.client.ip().is_loopback()
+            && members.iter().any(|member| !member.info.peer.ip().is_loopback())
+    }
+
+    fn name_master(&mut self) {
+        let found = self.find_master();
+        let own = &mut self.standing;
+        if found != Master::Undecided {
+            own.decided_at = self.now;
+        }
+        let is_late = self.now >= own.decided_at + UNDECIDED_FOR;
+        own.master = if is_late { Master::At(self.settings.client) } else { found };
+        if let Master::At(master) = own.master
+            && own.named.replace(master).is_some_and(|before| before != master)
+            && own.is_sentinel
+        {
+            self.log(Severity::Info, format!("the master for Sentinel's clients is now {master}"));
+        }
+    }
+
+    fn find_master(&self) -> Master {
+        let Standing { list, is_list_kept, had_leader_at, named, gone, .. } = &self.standing;
+        let own = self.settings.client;
+        // The leader misses this load balancer at the same time, so no two masters are named for long.
+        if self.now >= *had_leader_at + LB_SILENT_AFTER {
+            return Master::Unknown;
+        }
+        if had_leader_at.is_zero() {
+            return Master::Undecided;
+        }
+        if self.serves_only_its_host() {
+            return Master::At(own);
+        }
+        if !is_list_kept {
+            let live = self.registry.iter().filter(|entry| entry.is_live());
+            let mut linked = live.flat_map(|entry| &entry.report.sentinels);
+            return Master::At(named.filter(|at| linked.any(|it| it.client == *at)).unwrap_or(own));
+        }
+        match list.master() {
+            Some(lb) if lb.client.ip().is_loopback() && !own.ip().is_loopback() => Master::At(own),
+            Some(lb) if lb.state != LbState::Draining && gone.is_none() => Master::At(lb.client),
+            _ => Master::Undecided,
+        }
+    }
+
+    /// Logs the other load balancers that have fallen silent, and were not missed `before`.
+    fn log_missed(&mut self, before: &[(String, SocketAddr)]) {
+        for (name, client) in missed(&self.standing.list) {
+            if client != self.settings.client && !before.contains(&(name.clone(), client)) {
+                self.log(Severity::Warning, format!("{name} at {client} is silent"));
+            }
+        }
+    }
+}
+
+fn missed(list: &LbList) -> Vec<(String, SocketAddr)> {
+    let silent = list.balancers.iter().filter(|lb| lb.state == LbState::Silent);
+    silent.map(|lb| (lb.name.clone(), lb.client)).collect()
+}

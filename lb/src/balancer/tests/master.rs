@@ -1,0 +1,110 @@
+//! What a sentinel says of the master, and what its load balancer reports.
+
+use common::cluster::control::{LbList, LbState, ListedLb, SentinelInfo};
+
+use super::*;
+
+fn at(port: u16) -> SocketAddr {
+    ([127, 0, 0, 1], port).into()
+}
+
+/// A list of this version, whose master has this port and state. This load balancer has port 1.
+fn list(changes: u64, port: u16, state: LbState) -> Option<LbList> {
+    let (name, client) = (format!("lb-{port}"), at(port));
+    let master = ListedLb { name, client, state, may_be_master: true, is_master: true };
+    Some(LbList { version: (1, changes), epoch: changes, balancers: vec![master] })
+}
+
+/// A sentinel, and a leader and a follower that report `list` to it.
+fn start(list: &Option<LbList>) -> (World, [Server; 2]) {
+    let mut world = World::new(3);
+    world.balancer.handle_state(LbState::Live, true);
+    world.now = Duration::from_millis(1);
+    let mut servers = [Server::leader(1, 1, &voters(3)), Server::follower(2, 1, &voters(3))];
+    for server in &mut servers {
+        server.report.leader = Some(ServerId(1));
+        server.report.lb_list.clone_from(list);
+        world.connect(server);
+    }
+    (world, servers)
+}
+
+/// For so many milliseconds, only these servers report. Returns what the sentinel says then.
+fn hear(world: &mut World, ms: u64, servers: &[Server]) -> Master {
+    for _ in 0..ms / 250 {
+        world.now += Duration::from_millis(250);
+        for server in servers {
+            world.report(server);
+        }
+        world.handle(Input::Tick);
+    }
+    world.balancer.master()
+}
+
+#[test]
+fn a_sentinel_names_the_master_of_the_newest_list_unless_that_drains() {
+    let (mut world, mut servers) = start(&list(1, 2, LbState::Live));
+    assert_eq!(world.balancer.master(), Master::At(at(2)));
+    for (list, master) in [
+        (list(2, 2, LbState::Restarting), Master::At(at(2))),
+        (list(3, 2, LbState::Draining), Master::Undecided),
+        (list(4, 3, LbState::Live), Master::At(at(3))),
+        (list(1, 2, LbState::Live), Master::At(at(3))),
+    ] {
+        servers[1].report.lb_list = list;
+        assert_eq!(hear(&mut world, 3_500, &servers), master);
+    }
+    servers[0].report.lb_list = Some(LbList { version: (2, 5), ..LbList::default() });
+    assert_eq!(hear(&mut world, 4_500, &servers), Master::Undecided);
+    assert_eq!(hear(&mut world, 500, &servers), Master::At(at(1)), "nobody waits for ever");
+}
+
+#[test]
+fn clients_wait_for_the_successor_of_a_master_that_was_seen_to_end() {
+    let (mut world, mut servers) = start(&list(1, 2, LbState::Live));
+    world.handle(Input::MasterWatched { client: at(2), is_gone: true });
+    assert_eq!(hear(&mut world, 250, &servers), Master::Undecided);
+    let last = world.sent.last().map(|(_, message)| message);
+    assert!(matches!(last, Some(ToServer::LbReport { report }) if report.gone == Some(at(2))));
+    servers[0].report.lb_list = list(2, 3, LbState::Live);
+    assert_eq!(hear(&mut world, 250, &servers), Master::At(at(3)));
+}
+
+#[test]
+fn one_that_is_cut_off_names_nobody_once_the_leader_misses_it() {
+    let (mut world, servers) = start(&list(1, 1, LbState::Live));
+    assert_eq!(hear(&mut world, 2_750, &[]), Master::At(at(1)));
+    assert_eq!(hear(&mut world, 250, &[]), Master::Unknown);
+    world.sent.clear();
+    assert_eq!(hear(&mut world, 5_000, &servers[1..]), Master::At(at(1)));
+    let relayed = world.sent.iter().filter(|(link, message)| {
+        *link == servers[1].link
+            && matches!(message, ToServer::LbReport { report } if report.needs_relay)
+    });
+    assert_eq!(relayed.count(), 20, "a follower passes its reports on");
+}
+
+#[test]
+fn under_a_leader_of_an_earlier_release_it_keeps_its_master_or_names_itself() {
+    let (mut world, servers) = start(&None);
+    assert_eq!(hear(&mut world, 500, &servers), Master::At(at(1)));
+    assert!(!world.sent.iter().any(|(_, it)| matches!(it, ToServer::LbReport { .. })));
+
+    let (mut world, mut servers) = start(&list(1, 2, LbState::Live));
+    servers[0].report.lb_list = None;
+    servers[0].report.sentinels = vec![SentinelInfo { client: at(2), sentinel: at(3) }];
+    assert_eq!(hear(&mut world, 9_000, &servers), Master::At(at(2)));
+    servers[0].report.sentinels.clear();
+    assert_eq!(hear(&mut world, 250, &servers), Master::At(at(1)));
+}
+
+#[test]
+fn one_on_loopback_in_a_cluster_of_several_hosts_stands_apart() {
+    let (mut world, mut servers) = start(&list(1, 2, LbState::Live));
+    for server in &mut servers {
+        server.report.members[2].info.peer = ([10, 0, 0, 3], 6003).into();
+    }
+    assert_eq!(hear(&mut world, 500, &servers), Master::At(at(1)));
+    let last = world.sent.last().map(|(_, message)| message);
+    assert!(matches!(last, Some(ToServer::LbReport { report }) if !report.own.may_be_master));
+}

@@ -1,0 +1,13 @@
+//! `store removelb`: has the cluster forget a load balancer that is gone for good.
+
+use common::cluster::control::Order;
+
+use crate::cluster::orders;
+use crate::options::command_line::RemoveLbArgs;
+use crate::output::{CommandResult, say};
+
+/// Runs `store removelb`.
+pub(crate) fn run(args: &RemoveLbArgs) -> CommandResult {
+    say!("{}.", orders::order(&args.cluster, &Order::RemoveLb { name: args.name.clone() })?);
+    Ok(())
+}
