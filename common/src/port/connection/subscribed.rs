@@ -123,7 +123,12 @@ impl<C: Codec> Connection<C> {
         let pending = &self.config.pending_subscriptions;
         let mut transactions = self.decoder.requests.iter().filter_map(Request::transaction);
         let is_blocked = transactions.any(|it| pending.blocks(it, newest, &self.waker));
-        if is_blocked && !self.is_due(now, self.read_at + self.config.answer_within) {
+        let waits = is_blocked
+            && !match self.may_publish() {
+                true => self.has_waited_in_vain(now, self.read_at),
+                false => self.is_due(now, self.read_at + self.config.answer_within),
+            };
+        if waits {
             return true;
         }
         if !is_blocked || !self.may_publish() {
