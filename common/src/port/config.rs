@@ -15,8 +15,7 @@ use crate::os::sync::locked;
 use crate::port::access::{
     Access, AccessError, AccessFiles, Proxies, ProxyPlace, UnixSocket, UnixSocketFile,
 };
-use crate::port::introspection::Counters;
-use crate::port::isolation::Isolation;
+use crate::port::introspection::{Counters, Isolation};
 use crate::port::polls::channels::Channels;
 use crate::port::polls::channels::pending::PendingSubscriptions;
 

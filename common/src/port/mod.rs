@@ -24,8 +24,7 @@
 //! | --- | --- |
 //! | `batch` | what a [`Service`] gets, and how it answers |
 //! | `access` | who a client is and what it may do: addresses, TLS, users |
-//! | `introspection` | counters, slow requests and the list of clients |
-//! | `isolation` | whether the node has long been without a leader |
+//! | `introspection` | counters, slow requests, the list of clients, and whether the node is isolated |
 //! | `polls` | requests that wait: watches, blocking commands and subscriptions |
 //! | `config` | the options, and the state that all connections share |
 //! | [`connection`] | one connection, without a socket or a clock |
@@ -64,7 +63,6 @@ mod batch;
 mod config;
 pub mod connection;
 mod introspection;
-mod isolation;
 mod listener;
 mod polls;
 mod task;
@@ -79,8 +77,7 @@ pub use batch::{
     Batch, Finish, Finished, Responder, Rest, Returning, Service, Wait, Waits, return_channel,
 };
 pub use config::{DRAIN_WITHIN, KEEP_BYTES, MAX_PAUSE, PortConfig, PortOptions};
-pub use introspection::{Counters, Sender, SlowLog, stats, usage};
-pub use isolation::{Isolation, Reach};
+pub use introspection::{Counters, Isolation, Reach, Sender, SlowLog, stats, usage};
 pub use listener::{Listener, OVER_LIMIT, WATCHING, serve_sentinel};
 pub use polls::channels;
 pub use polls::{Call, Waiter, WaiterStep};

@@ -28,7 +28,7 @@ use super::{Connection, Ending, Step, needs_data};
 use crate::cluster::forward::Failure;
 use crate::port::batch::{Batch, Rest};
 use crate::port::config::PortConfig;
-use crate::port::isolation::Reach;
+use crate::port::introspection::Reach;
 use crate::protocol::resp::{self, Refused};
 use crate::protocol::{Codec, Protocol, Replies};
 

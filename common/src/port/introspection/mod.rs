@@ -11,6 +11,7 @@ mod client;
 mod clients;
 mod counters;
 mod info;
+mod isolation;
 mod node;
 mod slow_log;
 mod slow_requests;
@@ -19,5 +20,6 @@ pub mod usage;
 
 pub(super) use client::{Active, Client, Load};
 pub use counters::Counters;
+pub use isolation::{Isolation, Reach};
 pub(super) use node::Registration;
 pub use slow_log::{Sender, SlowLog};

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::port::introspection::Counters;
+use super::counters::Counters;
 
 /// What a load balancer reaches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,7 +47,7 @@ impl Isolation {
     }
 
     #[inline]
-    pub(super) fn reach(&self) -> Reach {
+    pub(in crate::port) fn reach(&self) -> Reach {
         match self.period() {
             None => Reach::Leader,
             Some(_) if self.0.has_others.load(Ordering::Relaxed) => Reach::OthersMay,
@@ -57,7 +57,7 @@ impl Isolation {
 
     /// A number for the current time without a leader. `None` while there is one.
     #[inline]
-    pub(super) fn period(&self) -> Option<u64> {
+    pub(in crate::port) fn period(&self) -> Option<u64> {
         Some(self.0.changes.load(Ordering::Acquire)).filter(|changes| changes % 2 == 1)
     }
 }
