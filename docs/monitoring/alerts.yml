@@ -161,6 +161,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reaches the leader only through another server."
 
+      - alert: StorePopsInDoubt
+        expr: max by (job, cluster) (store_finding{id="pops-in-doubt"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: A node was lost while it delivered jobs, which the cluster keeps in doubt.
+
       - alert: StoreNearlyFull
         expr: max by (job, cluster) (store_finding{id="store-nearly-full"}) > 0
         for: 5m

@@ -244,3 +244,10 @@ const _: () = assert!(MAX_FRAME_BYTES > DEFAULT_MAX_VALUE_BYTES + 2 * MAX_BATCH_
 const _: () = assert!(MAX_PAGE_BYTES < MAX_FORWARDED_REPLY_BYTES);
 const _: () = assert!(MAX_LANE_QUEUE_BYTES >= 2 * MAX_FRAME_BYTES);
 const _: () = assert!(MAX_PARKED_BYTES > MAX_TRANSACTION_BYTES + MAX_BATCH_BYTES);
+
+/// Most pops in doubt that a cluster keeps. Beyond that, the leader drops the oldest. A node that dies
+/// leaves at most one for each of its busy workers.
+pub const MAX_IN_DOUBT_POPS: usize = 100_000;
+
+/// The same for their keys and elements, in bytes.
+pub const MAX_IN_DOUBT_BYTES: usize = 1024 * 1024 * 1024;

@@ -9,7 +9,7 @@
 //! Version 3 adds the effects of transactions with their replies, long keys, and the history in
 //! checkpoints. In version 4, effects may take several entries, writes name the keys that were read
 //! before them, and nodes send signs of progress, datagrams, and frames over 16 MiB. In version 5,
-//! a forwarded transaction names the version of its origin.
+//! a forwarded transaction names the version of its origin, and a blocking pop has a delivery tag.
 //!
 //! # To change a format
 //!
@@ -57,6 +57,10 @@ pub const OMISSIONS: u32 = 5;
 
 /// The first version in which the leader keeps a list of load balancers, and names their master.
 pub const LB_LIST: u32 = 5;
+
+/// The first version in which a blocking pop has a delivery tag, and its elements are kept until its
+/// node acknowledges it.
+pub const DELIVERY_TAGS: u32 = 5;
 
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -48,6 +48,7 @@ const FINDINGS: &[(&str, &str)] = &[
     ("WritesStalled", "writes-stalled"),
     ("Full", "store-full"),
     ("NearlyFull", "store-nearly-full"),
+    ("PopsInDoubt", "pops-in-doubt"),
     ("DataDisagree", "data-disagree"),
     ("TooFewVoters", "fewer-voters"),
     ("LeaderRelayed", "leader-relayed"),

@@ -11,6 +11,11 @@ use super::sides::{Side, words};
 /// Commands, the facts that only one side tells of them, and the reason.
 const DIFFERENCES: &[(&str, &str, &str)] = &[
     ("delifeq", "missing", "it is from Valkey"),
+    (
+        "indoubt indoubt|count indoubt|drop indoubt|help indoubt|list indoubt|return",
+        "missing",
+        "Redis keeps no pops in doubt",
+    ),
     ("script|flush", "+@write, +write", "read-only users may not run it"),
     ("exec", "+skip_slowlog", "the slow log has the transaction, not its commands"),
     ("wait", "+@blocking, +blocking", "it answers at once"),

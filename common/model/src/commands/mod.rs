@@ -46,6 +46,8 @@ pub use families::channels::registry::{PORTS, subscriptions_key};
 pub use families::field_expiry::REMOVE_EXPIRED_FIELDS;
 pub use families::held_expiry::{RELEASE_EXPIRIES, held_ms};
 pub use families::info::REDIS_VERSION;
+pub use families::unacked::pop::{IN_DOUBT_AFTER, Origin, UNACKED, UnackedPop};
+pub(crate) use families::unacked::table::keep as keep_unacked;
 pub use keys::Keys;
 pub use spec::{Access, Spec};
 pub use verb::Verb;

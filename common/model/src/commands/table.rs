@@ -39,6 +39,7 @@ static FAMILIES: &[(&str, &[Spec])] = &[
     ("keys", families::pages::COMMANDS),
     ("keys", families::payloads::COMMANDS),
     ("expiry", families::held_expiry::COMMANDS),
+    ("pops in doubt", families::unacked::COMMANDS),
 ];
 
 /// A name of up to this length fits into one number, together with its length.
@@ -151,6 +152,7 @@ mod tests {
     const NOTES: &[(&str, &str)] = &[
         ("| transactions |", "| [transactions](#transactions) |"),
         ("| channels |", "| [channels](channels.md) |"),
+        ("| pops in doubt |", "| [pops in doubt](queues.md#jobs-in-doubt) |"),
         ("| scripts |", "| [scripts](#scripts) |"),
         ("| streams |", "| streams, also those of [watches](watches.md) |"),
         ("`SET`", "`SET` (also with Valkey's `IFEQ`)"),

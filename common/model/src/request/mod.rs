@@ -7,6 +7,7 @@ pub mod channels;
 mod ids;
 mod list;
 pub mod poll;
+pub mod verdicts;
 pub mod waiter;
 pub mod watch;
 

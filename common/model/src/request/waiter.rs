@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::commands::{Demand, NO_PERMISSION, Spec};
+use crate::commands::{Demand, NO_PERMISSION, Origin, Spec};
 use crate::limits::{MAX_AWAITED_BYTES, MAX_AWAITED_KEYS};
 use crate::transaction::{Reply, ReplyForm, Transaction, Words, put_single};
 
@@ -38,6 +38,11 @@ impl Blocking {
             timeout,
             words,
         }))
+    }
+
+    /// Whether its reply has the only copy of its elements, so that it needs a delivery tag.
+    pub fn needs_ack(&self) -> bool {
+        Origin::of(&self.words).is_some()
     }
 
     /// Replaces the ids of an `XREAD` by [those of the leader](super::poll::KeysAnswer::ids).

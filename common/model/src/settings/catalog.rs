@@ -28,6 +28,8 @@ pub const SCRIPT_TIME: &str = "script-time";
 pub const NOTIFY_KEYSPACE_EVENTS: &str = "notify-keyspace-events";
 /// A pattern as for `SCAN`: the keys of lists and streams that reports may name. Empty for none.
 pub const PUBLIC_QUEUES: &str = "public-queues";
+/// The [`Prefixes`](super::Prefixes) of the keys whose pops in doubt return by themselves.
+pub const RETURN_IN_DOUBT: &str = "return-in-doubt";
 /// The name by which Sentinel's clients ask for their master.
 pub const SENTINEL_NAME: &str = "sentinel-name";
 /// `index` or `lease`.
@@ -68,7 +70,7 @@ const fn setting(name: &'static str, default: &'static str, unit: Unit) -> Setti
 }
 
 /// All settings, in the order in which they are shown.
-pub const ALL: [Setting; 17] = [
+pub const ALL: [Setting; 18] = [
     setting(AUTH_FILE, "", Unit::Users),
     setting(REQUIRE_TLS, "false", Unit::Text),
     setting(MEMORY_LIMIT, "0", Unit::Bytes),
@@ -78,6 +80,7 @@ pub const ALL: [Setting; 17] = [
     setting(SCRIPT_TIME, "5000", Unit::Milliseconds),
     setting(NOTIFY_KEYSPACE_EVENTS, "", Unit::Text),
     setting(PUBLIC_QUEUES, "", Unit::Text),
+    setting(RETURN_IN_DOUBT, "", Unit::Text),
     setting(SENTINEL_NAME, "mymaster", Unit::Text),
     setting(READS, "index", Unit::Text),
     setting(DEAD_AFTER, "30000", Unit::Milliseconds),

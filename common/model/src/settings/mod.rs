@@ -16,6 +16,7 @@
 mod catalog;
 mod eviction;
 mod keyspace_events;
+mod prefixes;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -29,10 +30,12 @@ use serde::{Deserialize, Serialize};
 pub use catalog::{
     ALL, AUTH_FILE, BACKUP_EVERY, BACKUP_TO, DEAD_AFTER, EVICT, HISTORY_SIZE, KEEP, KEEP_LOG,
     MAX_ITEM_SIZE, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES, READS, REQUIRE_TLS,
-    RequiredTls, SCRIPT_TIME, SENTINEL_NAME, Setting, VOTERS, default as default_of,
+    RETURN_IN_DOUBT, RequiredTls, SCRIPT_TIME, SENTINEL_NAME, Setting, VOTERS,
+    default as default_of,
 };
 pub use eviction::EvictionPolicy;
 pub use keyspace_events::{Class, KeyspaceEvents};
+pub use prefixes::Prefixes;
 pub use report::{Conflict, SettingsReport, Shown};
 pub use user::{MAX_USERS, PasswordHash, StoredUser, TOO_MANY_USERS, UNHASHED_USERS};
 

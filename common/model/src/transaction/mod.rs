@@ -60,6 +60,9 @@ pub struct Transaction {
     pub max_value_bytes: usize,
     /// What its client may do.
     pub scope: Scope,
+    /// For a blocking pop: the tag under which the cluster keeps its elements, until it gets a
+    /// [verdict](crate::request::verdicts). 0 for none.
+    pub delivery_tag: u64,
 }
 
 /// The form of the answer to a transaction.
@@ -176,6 +179,7 @@ impl Transaction {
             form,
             max_value_bytes,
             scope: Scope::default(),
+            delivery_tag: 0,
         })
     }
 
@@ -206,6 +210,7 @@ impl Transaction {
             form,
             max_value_bytes,
             scope,
+            delivery_tag: 0,
         };
         debug_assert_eq!(
             Transaction::new(new.body.clone(), form, max_value_bytes).as_ref(),
@@ -236,6 +241,7 @@ impl Transaction {
             form,
             max_value_bytes,
             scope: Scope::default(),
+            delivery_tag: 0,
         })
     }
 

@@ -124,6 +124,10 @@ impl Transaction {
             words.clear();
             words.extend(command.map(|word| self.body.slice_ref(word)));
             let reply = commands::execute(draft, interpreter, &words, self.origin)?;
+            if self.delivery_tag != 0 {
+                commands::keep_unacked(draft, self.delivery_tag, &words, &reply)
+                    .map_err(Aborted)?;
+            }
             draft.within_limits()?;
             bytes += reply.bytes();
             match shape {

@@ -212,6 +212,8 @@ pub struct DriverCounts {
     pub commit_stalled_secs: u64,
     /// Whether no majority had the same data in the last check that it knows of.
     pub data_disagree: bool,
+    /// The blocking pops that no node has acknowledged in time.
+    pub pops_in_doubt: u64,
     /// Its watches, and their history.
     pub watches: WatchCounts,
 }

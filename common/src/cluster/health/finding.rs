@@ -80,6 +80,7 @@ kinds! {
     LeaderRelayed "leader-relayed" Warning None;
     FewerVoters "fewer-voters" Warning None;
     StoreNearlyFull "store-nearly-full" Warning Some("memory");
+    PopsInDoubt "pops-in-doubt" Warning Some("queues");
     MemoryNearLimit "memory-near-limit" Warning None;
     DiskNearlyFull "disk-nearly-full" Warning None;
     ConnectionsNearLimit "connections-near-limit" Warning None;

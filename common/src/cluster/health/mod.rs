@@ -16,6 +16,7 @@
 //! | `nodes.rs` | certificates, settings, open ports, versions |
 //! | `clocks.rs` | the cluster's time, and the nodes' clocks |
 //! | `backups.rs` | scheduled backups |
+//! | `queues.rs` | pops in doubt |
 //!
 //! A new check needs a [`Kind`], a test, and a row in `docs/health.md`.
 
@@ -25,6 +26,7 @@ mod clocks;
 mod finding;
 mod members;
 mod nodes;
+mod queues;
 #[cfg(test)]
 mod tests;
 
@@ -37,7 +39,14 @@ pub use finding::{Finding, Kind, Severity};
 
 /// Everything that is wrong with the cluster or could be better, the worst first.
 pub fn findings(status: &Status) -> Vec<Finding> {
-    let checks = [members::check, capacity::check, nodes::check, clocks::check, backups::check];
+    let checks = [
+        members::check,
+        capacity::check,
+        nodes::check,
+        clocks::check,
+        backups::check,
+        queues::check,
+    ];
     let mut found: Vec<_> = checks.iter().flat_map(|check| check(status)).collect();
     found.iter_mut().for_each(|finding| name_host(status, finding));
     found.sort_by_key(|finding| Reverse(finding.severity));

@@ -31,6 +31,8 @@ pub struct Condition {
     pub commit_stalled_secs: u64,
     /// Whether no majority had the same data in the last check that it knows of.
     pub data_disagree: bool,
+    /// The blocking pops that no node has acknowledged in time.
+    pub pops_in_doubt: u64,
 }
 
 impl Condition {
@@ -46,6 +48,7 @@ impl Condition {
             earlier_commit_index: driver.earlier_commit_index,
             commit_stalled_secs: driver.commit_stalled_secs,
             data_disagree: driver.data_disagree,
+            pops_in_doubt: driver.pops_in_doubt,
         }
     }
 }

@@ -237,9 +237,10 @@ impl Driver {
                 self.reads.ask(now, &mut self.local.node);
             }
         }
-        let Driver { local, executor, polls, pruning, expiry, .. } = self;
+        let Driver { local, executor, polls, pruning, in_doubt, expiry, .. } = self;
         polls.channels.serve(now, local, executor);
         pruning.prune(now, local, executor);
+        in_doubt.tick(now, local, executor);
         expiry.report_expiries(now, local);
         local.process.counters.set_replaced_bytes(local.keystore.replaced_bytes());
     }

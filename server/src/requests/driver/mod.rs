@@ -23,6 +23,7 @@ use super::local::{LocalState, Node, Now};
 use super::polls::Polls;
 use super::reads::Reads;
 use super::transactions::Executor;
+use super::transactions::in_doubt::InDoubt;
 use super::transactions::prune::Pruning;
 use super::writes::Writes;
 use super::writes::expiry::Expiry;
@@ -38,6 +39,7 @@ pub struct Driver {
     pub(super) writes: Writes,
     expiry: Expiry,
     pruning: Pruning,
+    in_doubt: InDoubt,
     /// Batches that are tried again in each turn. Those without writes have their read index.
     deferred: Jobs,
     /// The entry that is half applied, and the batch that waits for it.
@@ -59,6 +61,7 @@ impl Driver {
             writes: Writes::default(),
             expiry: Expiry::default(),
             pruning: Pruning::default(),
+            in_doubt: InDoubt::default(),
             deferred: Jobs::new(),
             unfinished: None,
             output: Output::default(),

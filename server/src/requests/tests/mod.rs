@@ -11,6 +11,7 @@ mod expiry;
 mod fields;
 mod forwarding;
 mod full;
+mod in_doubt;
 mod integrity;
 mod large;
 mod leadership;

@@ -4,6 +4,7 @@
 //! A transaction first runs on the loop, within a turn's budget. If it needs more, it is *long*: that
 //! run is dropped, and it runs again as a [`Task`] on a thread, on a copy of the state.
 
+pub(super) mod in_doubt;
 mod pacing;
 pub(super) mod prune;
 pub(super) mod task;

@@ -14,8 +14,8 @@ use model::commands::glob::MAX_PATTERN_BYTES;
 use model::limits::MAX_SCRIPT_TIME;
 use model::settings::{
     ALL, AUTH_FILE, BACKUP_TO, Change, ClusterSettings, Conflict, KeyspaceEvents,
-    NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES, REQUIRE_TLS, RequiredTls, SCRIPT_TIME, SENTINEL_NAME,
-    SINCE_VERSION, Shown, Source, TOO_MANY_USERS, USER, VOTERS,
+    NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES, Prefixes, REQUIRE_TLS, RETURN_IN_DOUBT, RequiredTls,
+    SCRIPT_TIME, SENTINEL_NAME, SINCE_VERSION, Shown, Source, TOO_MANY_USERS, USER, VOTERS,
 };
 use serde_json::json;
 
@@ -76,7 +76,7 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
     let wrong = |why: &str| Failure::usage(format!("{name} cannot be {value:?}: {why}"));
     match name {
         USERS => Err(wrong("`store user add NAME` adds one")),
-        AUTH_FILE | BACKUP_TO | NOTIFY_KEYSPACE_EVENTS | PUBLIC_QUEUES
+        AUTH_FILE | BACKUP_TO | NOTIFY_KEYSPACE_EVENTS | PUBLIC_QUEUES | RETURN_IN_DOUBT
             if ["", "none"].contains(&&*value.trim().to_lowercase()) =>
         {
             Ok(String::new())
@@ -104,6 +104,7 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
             Err(wrong(&format!("a pattern has at most {MAX_PATTERN_BYTES} bytes")))
         }
         PUBLIC_QUEUES => Ok(value.to_owned()),
+        RETURN_IN_DOUBT => Ok(value.parse::<Prefixes>().map_err(wrong)?.to_string()),
         SENTINEL_NAME => {
             let is_plain = |char: char| char.is_ascii_alphanumeric() || ".-_".contains(char);
             match value.trim() {

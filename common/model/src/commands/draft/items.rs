@@ -147,6 +147,19 @@ impl<'a> Draft<'a> {
         std::mem::replace(&mut self.db, db)
     }
 
+    /// Does some work in another database.
+    pub fn within<T>(&mut self, db: u8, work: impl FnOnce(&mut Self) -> T) -> T {
+        let selected = self.select(db);
+        let result = work(self);
+        self.select(selected);
+        result
+    }
+
+    /// The expiry that the item under `key` had before this transaction, in Unix milliseconds.
+    pub fn stored_expiry_ms(&self, key: &[u8]) -> Option<i64> {
+        self.last_ms_before(self.stored(self.db, key)?.deadline_ms)
+    }
+
     /// The item under `key`.
     pub fn get(&mut self, key: &Bytes) -> Option<Item> {
         self.with_token(key).map(|(item, _)| item)

@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 
+use super::unacked;
 use crate::commands::arguments::{database, is, is_flush_mode};
 use crate::commands::draft::{Answer, Draft, Item, Reply};
 use crate::commands::errors::{SAME_OBJECT, SYNTAX_ERROR};
 use crate::commands::keys::{ALL_KEYS, NO_KEY, ONE_KEY, TWO_KEYS};
-use crate::commands::spec::{ANY_KEY, BLIND, DENY_OOM, FAST, FORMAT_3, FULL_RIGHTS, Spec};
+use crate::commands::spec::{ANY_KEY, DENY_OOM, FAST, FORMAT_3, FULL_RIGHTS, Spec};
 use crate::operation::DATABASES;
 use crate::settings::Class;
 
@@ -19,8 +20,8 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("rename", 3, TWO_KEYS, rename).with(FORMAT_3),
     Spec::write("renamenx", 3, TWO_KEYS, renamenx).with(FAST | FORMAT_3),
     Spec::write("copy", -3, TWO_KEYS, copy).with(ANY_KEY | DENY_OOM | FORMAT_3),
-    Spec::write("flushdb", -1, NO_KEY, flushdb).with(BLIND | FULL_RIGHTS | FORMAT_3),
-    Spec::write("flushall", -1, NO_KEY, flushall).with(BLIND | FULL_RIGHTS | FORMAT_3),
+    Spec::write("flushdb", -1, NO_KEY, flushdb).with(FULL_RIGHTS | FORMAT_3),
+    Spec::write("flushall", -1, NO_KEY, flushall).with(FULL_RIGHTS | FORMAT_3),
 ];
 
 const NO_SUCH_KEY: Reply = Reply::fixed_error("ERR no such key");
@@ -109,6 +110,7 @@ fn flush(draft: &mut Draft<'_>, words: &[Bytes], databases: std::ops::Range<u8>)
     if !is_flush_mode(&words[1..]) {
         return Err(SYNTAX_ERROR);
     }
+    unacked::table::forget(draft, &databases)?;
     databases.for_each(|db| draft.flush(db));
     Ok(Reply::OK)
 }

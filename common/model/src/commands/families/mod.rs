@@ -31,3 +31,4 @@ pub(super) mod streams;
 pub(super) mod strings;
 pub(super) mod subsequence;
 pub(super) mod tools;
+pub(super) mod unacked;

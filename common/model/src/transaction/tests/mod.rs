@@ -16,6 +16,7 @@ mod sets;
 mod sort;
 mod sorted_sets;
 mod streams;
+mod unacked;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -177,7 +177,7 @@ fn every_command_is_found_by_its_name() {
 
 #[test]
 fn plain_writes_are_blind() {
-    for line in ["set a b", "set a b EX 5", "setex a 5 b", "mset a b c d", "flushall"] {
+    for line in ["set a b", "set a b EX 5", "setex a 5 b", "mset a b c d"] {
         let words: Vec<_> = line.split(' ').collect();
         assert!(!Store::new().transaction(Shape::Single, &[&words]).needs().state, "{line}");
     }

@@ -16,8 +16,9 @@
 //!              Bit 2: it is too large for version 3, and is not checked again. Then bits 3 to 6
 //!              say whether it needs the state, the interpreter, any key, to stand alone
 //!              Bit 7: a node of version 4 or later has taken it from its client
-//! transaction with origin   origin:u8, then as above, with bit 7 unused. The origin is the newest
-//!              version of the node that has taken it from its client. Since version 5
+//! transaction with origin   origin:u8, then as above. The origin is the newest version of the node
+//!              that has taken it from its client. Bit 7: a delivery tag:u64 follows
+//!              max_value_bytes. Since version 5
 //! replied    the bytes as a value. Since version 3
 //! stats      what as a value
 //! answered   close:u8, reply as a value
@@ -32,7 +33,7 @@ use model::limits::{MAX_BATCH_REQUESTS, SHARED_FROM_BYTES};
 use model::operation::{Operation, OperationError, check_packed, pack_key, put_fields};
 use model::request::{Confirm, Form, Keys, List, ListForm, Request};
 use model::transaction::{Needs, ReplyForm, Scope, Transaction, TransactionError};
-use model::version::{COLLECTIONS, NEWEST, NUMBERED_ORIGIN, TRANSACTIONS};
+use model::version::{COLLECTIONS, DELIVERY_TAGS, NEWEST, NUMBERED_ORIGIN, TRANSACTIONS};
 
 use crate::protocol::{Replies, memcached};
 
@@ -228,14 +229,19 @@ fn put_transaction_head(transaction: &Transaction, version: u32, out: &mut impl 
             bits |= u8::from(is_set) << bit;
         }
     }
-    put_fields::<12>(out, |out| {
+    let has_tag = transaction.delivery_tag != 0 && version >= DELIVERY_TAGS;
+    put_fields::<20>(out, |out| {
         let origin = transaction.origin();
         if version >= NUMBERED_ORIGIN {
+            let bits = bits | u8::from(has_tag) << 7;
             out.put_slice(&[TRANSACTION_WITH_ORIGIN, origin as u8, *form as u8, bits]);
         } else {
             out.put_slice(&[TRANSACTION, *form as u8, bits | u8::from(origin >= COLLECTIONS) << 7]);
         }
         out.put_u32_le(u32::try_from(*max_value_bytes).unwrap_or(u32::MAX));
+        if has_tag {
+            out.put_u64_le(transaction.delivery_tag);
+        }
         out.put_u32_le(scope.prefix.len() as u32);
     });
     if !scope.prefix.is_empty() {
@@ -351,6 +357,8 @@ impl Decoder<'_> {
             (NEWEST.min(origin.into()), head)
         };
         let max_value_bytes = u32::from_le_bytes(limit) as usize;
+        let has_tag = kind == TRANSACTION_WITH_ORIGIN && bits >> 7 != 0;
+        let delivery_tag = if has_tag { u64::from_le_bytes(self.array()?) } else { 0 };
         let (prefix, body) = (self.value()?, self.value()?);
         let form = REPLY_FORMS.get(usize::from(form)).ok_or(TransactionError::Malformed);
         let transaction = form.and_then(|form| {
@@ -365,6 +373,7 @@ impl Decoder<'_> {
         let mut transaction =
             transaction.map_err(|why| DecodeError::Transaction(self.index, why))?;
         transaction.scope = Scope { prefix, is_read_only: bits & 1 != 0 };
+        transaction.delivery_tag = delivery_tag;
         if bits & 2 != 0 {
             transaction.log();
         }

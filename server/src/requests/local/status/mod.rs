@@ -89,6 +89,7 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
             earlier_commit_index: Some(local.telemetry.recent.earlier_commit()),
             commit_stalled_secs: local.telemetry.recent.commit_stalled_secs(),
             data_disagree: local.integrity.is_disputed(),
+            pops_in_doubt: local.telemetry.pops_in_doubt,
             watches: watch_counts(local, backlog),
         },
         settings: published.settings.clone(),

@@ -56,6 +56,8 @@ pub(crate) struct Telemetry {
     pub(super) counts_at_reset: Counts,
     /// The seconds since the last use of the item that was evicted last.
     pub(crate) evicted_idle_s: u64,
+    /// The blocking pops that no node has acknowledged in time.
+    pub(crate) pops_in_doubt: u64,
     pub(crate) published: Published,
     pub(crate) roles: RoleLog,
     pub(crate) succession: Succession,

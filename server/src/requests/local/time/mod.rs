@@ -291,7 +291,7 @@ impl Clock {
     }
 
     /// The cluster's time at the last tick, in Unix milliseconds.
-    pub(super) fn cluster_ms(&self) -> u64 {
+    pub(crate) fn cluster_ms(&self) -> u64 {
         self.compared.1
     }
 

@@ -23,7 +23,7 @@ const MAX_PORT_BYTES: usize = 64;
 
 /// The subscriptions of one kind, for each port that has any.
 pub(super) fn tables(draft: &mut Draft<'_>, kind: TopicKind) -> Result<Vec<Open<Hash>>, Reply> {
-    in_registry(draft, |draft| {
+    draft.within(CHANNELS_DB, |draft| {
         let ports = draft.open::<Hash>(&PORTS)?;
         let tables = ports.fields().map(|(port, _)| draft.open(&subscriptions_key(port, kind)));
         tables.filter(|table| table.as_ref().map_or(true, Open::exists)).collect()
@@ -41,7 +41,7 @@ pub(super) fn register(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if !rest.is_empty() || !(1..=MAX_PORT_BYTES).contains(&port.len()) {
         return Err(SYNTAX_ERROR);
     }
-    in_registry(draft, |draft| {
+    draft.within(CHANNELS_DB, |draft| {
         let mut ports = draft.open::<Hash>(&PORTS)?;
         match ports.get(port).and_then(last_registration) {
             Some((last, index)) if last >= sequence => return Ok(Reply::Integer(index)),
@@ -70,7 +70,7 @@ pub(super) fn register(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 /// `channels.drop PORT VALUE`: removes a port, unless it has registered since it had this value.
 pub(super) fn drop_port(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let port = &words[1];
-    in_registry(draft, |draft| {
+    draft.within(CHANNELS_DB, |draft| {
         let mut ports = draft.open::<Hash>(&PORTS)?;
         if ports.get(port) == Some(&words[2]) {
             ports.remove(port);
@@ -96,11 +96,4 @@ fn clear(draft: &mut Draft<'_>, port: &[u8]) {
 /// The key of a port's subscriptions of one kind.
 pub fn subscriptions_key(port: &[u8], kind: TopicKind) -> Bytes {
     [port, b":", kind.name().as_bytes()].concat().into()
-}
-
-fn in_registry<T>(draft: &mut Draft<'_>, work: impl FnOnce(&mut Draft<'_>) -> T) -> T {
-    let selected = draft.select(CHANNELS_DB);
-    let result = work(draft);
-    draft.select(selected);
-    result
 }

@@ -1,0 +1,109 @@
+//! Blocking pops with a delivery tag, their verdicts, and `INDOUBT`.
+
+use super::*;
+use crate::commands::IN_DOUBT_AFTER;
+use crate::request::verdicts::Verdicts;
+
+impl Store {
+    fn pop(&mut self, tag: u64, line: &str) -> String {
+        let words: Vec<_> = line.split(' ').collect();
+        let pop = Transaction { delivery_tag: tag, ..self.transaction(Shape::Single, &[&words]) };
+        show(&self.run(&pop).reply)
+    }
+
+    fn settle(&mut self, acked: &[u64], requeued: &[u64]) -> String {
+        let verdicts = Verdicts { acked: acked.into(), requeued: requeued.into() };
+        show(&self.run(&verdicts.transaction()).reply)
+    }
+
+    fn wait_for_doubt(&mut self) {
+        self.now_ms += IN_DOUBT_AFTER.as_millis() as u64;
+    }
+}
+
+#[test]
+fn each_kind_of_pop_is_undone_once() {
+    const STATE: &str = "lrange l 0 -1; zrange z 0 -1 withscores; pttl l; pttl z";
+    for line in [
+        "blpop none l 0",
+        "BRPOP l 0",
+        "blmpop 0 2 none l LEFT count 2",
+        "blmpop 0 1 l right count 9",
+        "bzpopmin z 0",
+        "bzpopmax z 0",
+        "bzmpop 0 1 z max count 9",
+    ] {
+        let mut store = Store::new();
+        store.ask("rpush l a b c; zadd z -inf a 0.1 b 1e300 c; expire l 50; expire z 70");
+        let before = store.ask(STATE);
+        let untagged = store.clone().ask(line);
+        assert_eq!(store.pop(7, line), untagged);
+        assert_ne!(store.ask(STATE), before, "{line}");
+        assert_eq!([store.settle(&[], &[7, 7]), store.settle(&[], &[7])], ["1", "0"], "{line}");
+        assert_eq!(store.ask(STATE), before, "{line}");
+        assert_eq!(store.items.len(), 2, "nothing else is left");
+    }
+}
+
+#[test]
+fn the_first_verdict_counts_and_a_list_gets_its_order_back() {
+    let mut store = Store::new();
+    store.ask("rpush l a b c d");
+    (1..=3).for_each(|tag| drop(store.pop(tag, "blpop l 0")));
+    assert_eq!([store.settle(&[2], &[1, 3]), store.settle(&[1], &[2])], ["3", "0"]);
+    store.play("lrange l 0 -1 -> [a, c, d]");
+}
+
+#[test]
+fn nothing_is_kept_without_a_loss_or_before_the_upgrade() {
+    let mut store = Store::new();
+    store.ask("rpush l a b; set s x");
+    for line in ["blpop none 0", "blpop s 0", "blmove l m left left 0"] {
+        store.pop(1, line);
+    }
+    store.version = 4;
+    assert_eq!(store.pop(1, "blpop l 0"), "[l, b]");
+    assert_eq!(store.items.len(), 2);
+}
+
+#[test]
+fn a_requeue_overwrites_nothing() {
+    let mut store = Store::new();
+    store.ask("rpush l a; zadd z 1 m; rpush short x; pexpire short 5");
+    for (tag, line) in (1..).zip(["blpop l 0", "bzpopmin z 0", "blpop short 0"]) {
+        store.pop(tag, line);
+    }
+    store.ask("set l text; zadd z 2 m");
+    store.wait_for_doubt();
+    assert_eq!(store.settle(&[], &[1, 2, 3]), "2");
+    store.play(
+        "get l; zscore z m; exists short; indoubt count -> [text, 2, 0, 1]
+         del l; indoubt return l; lrange l 0 -1 -> [1, 1, [a]]",
+    );
+}
+
+#[test]
+fn pops_in_doubt_are_listed_returned_and_dropped_by_the_rights_of_a_user() {
+    let mut store = Store::new();
+    store.ask("rpush shop/a 1 2; rpush mail 3; zadd shop/z 1.5 m");
+    for (tag, line) in (1..).zip(["blpop shop/a 0", "blpop mail 0", "bzpopmin shop/z 0"]) {
+        store.pop(tag, line);
+    }
+    store.play("indoubt count; indoubt return *; indoubt drop * -> [0, 0, 0]");
+    store.wait_for_doubt();
+    store.pop(4, "blpop shop/a 0");
+    store.play(
+        "indoubt count; indoubt count shop/* -> [3, 2]
+         indoubt list *z -> [[0000000000000003, 0, shop/z, 10000, [m, 1.5]]]
+         indoubt list a b -> ERR syntax error",
+    );
+    store.scope.prefix = "shop/".into();
+    store.play("indoubt count; indoubt drop *z; indoubt return * -> [2, 1, 1]");
+    store.scope.prefix.clear();
+    store.play(
+        "lrange shop/a 0 -1; exists shop/z; indoubt count -> [[1], 0, 1]
+         select 1; flushdb; indoubt count -> [OK, OK, 1]
+         flushall; indoubt count -> [OK, 0]",
+    );
+    assert!(store.items.is_empty());
+}
