@@ -43,6 +43,7 @@ mod nemesis;
 mod once;
 mod options;
 mod other_hosts;
+mod pops;
 mod power_cut;
 mod redis_crate;
 mod relays;

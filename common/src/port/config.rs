@@ -1,6 +1,7 @@
 //! A port's options, and the configuration that its connections share.
 
 use std::num::NonZero;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use crate::port::access::{
     Access, AccessError, AccessFiles, Proxies, ProxyPlace, UnixSocket, UnixSocketFile,
 };
 use crate::port::introspection::{Counters, Isolation};
+use crate::port::polls::Acks;
 use crate::port::polls::channels::Channels;
 use crate::port::polls::channels::pending::PendingSubscriptions;
 
@@ -126,6 +128,10 @@ pub struct PortConfig {
     pub counters: Arc<Counters>,
     /// Whether its node has long been without a leader.
     pub isolation: Isolation,
+    /// What has become of the replies to its blocking pops.
+    pub acks: Acks,
+    /// The node's folder, in which it leaves those of `acks` that it could not send.
+    pub dir: Option<Arc<Path>>,
     /// The hub of its subscribers.
     pub channels: Channels,
     /// The subscriptions that have not taken effect yet.
@@ -172,6 +178,8 @@ impl PortConfig {
             max_pipeline_bytes: MAX_PIPELINE_BYTES,
             counters: Arc::default(),
             isolation: Isolation::default(),
+            acks: Acks::default(),
+            dir: None,
             channels: Channels::default(),
             pending_subscriptions: Arc::default(),
             drains: false,

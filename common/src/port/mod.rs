@@ -80,4 +80,4 @@ pub use config::{DRAIN_WITHIN, KEEP_BYTES, MAX_PAUSE, PortConfig, PortOptions};
 pub use introspection::{Counters, Isolation, Reach, Sender, SlowLog, stats, usage};
 pub use listener::{Listener, OVER_LIMIT, WATCHING, serve_sentinel};
 pub use polls::channels;
-pub use polls::{Call, Waiter, WaiterStep};
+pub use polls::{Acks, Call, Unacked, Waiter, WaiterStep, unsent_acks};

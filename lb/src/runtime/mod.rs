@@ -96,7 +96,8 @@ async fn serve(
         TcpListener::from_std(sockets.client).context("cannot listen on the client socket")?;
     let (client, peer) = (sockets.client_address, sockets.peer_address);
     let port_config = PortConfig::new(&config.clients, &key, config.max_value_bytes)?;
-    let port_config = PortConfig { drains: true, ..port_config };
+    let port_config =
+        PortConfig { drains: true, dir: Some(config.dir.as_path().into()), ..port_config };
     let access = port_config.access.clone();
     access.set_settings(&Arc::default(), false);
     let sentinel = sockets.sentinel.map(|socket| Sentinel::start(socket, client, &port_config));

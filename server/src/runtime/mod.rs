@@ -201,7 +201,8 @@ impl Resources {
         let ServerConfig { clients, max_value_bytes, key_file, .. } = &self.config;
         let counters = Arc::clone(&self.counters);
         let port_config = PortConfig::new(clients, &key, *max_value_bytes)?;
-        let port_config = PortConfig { counters: Arc::clone(&counters), ..port_config };
+        let dir = Some(self.config.dir.as_path().into());
+        let port_config = PortConfig { counters: Arc::clone(&counters), dir, ..port_config };
         let access = Arc::clone(&port_config.access);
         access.set_settings(&Arc::default(), false);
         self.access = Arc::clone(&access);

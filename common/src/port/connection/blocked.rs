@@ -8,11 +8,12 @@ use model::request::waiter::Blocking;
 use model::response::refusal::Refusal;
 use model::transaction::Transaction;
 
+use super::pipeline::WITHHOLD;
 use super::{Connection, Ending, Step};
 use crate::port::batch::Finished;
 use crate::port::introspection::Counters;
-use crate::port::polls::{Call, Waiter, WaiterStep, unblocked, watch};
-use crate::protocol::Codec;
+use crate::port::polls::{Call, Unacked, Waiter, WaiterStep, unblocked, watch};
+use crate::protocol::{Codec, Replies};
 
 /// The waiter of a connection.
 pub(super) struct Blocked {
@@ -42,6 +43,12 @@ impl<C: Codec> Connection<C> {
         if let Some(blocked) = &mut self.blocked {
             blocked.waiter.handle_answer(now, finished);
         }
+    }
+
+    /// After the close: a pop whose reply was written after the client had ended its input. Only the
+    /// socket can tell whether the client was still reading.
+    pub fn take_unconfirmed(&mut self) -> Option<Unacked> {
+        self.outbox.unconfirmed.take()
     }
 
     /// Whether a blocking command waits for an element.
@@ -75,7 +82,8 @@ impl<C: Codec> Connection<C> {
             Some(Ok(mut command)) => {
                 command.timeout = self.wait_left.take().unwrap_or(command.timeout);
                 let waiter = Waiter::new(now, command, self.is_eager, self.config.answer_within)
-                    .pausing(self.max_pause());
+                    .pausing(self.max_pause())
+.acked_by(&self.config.acks);
                 self.blocked = Some(Box::new(Blocked { waiter, call: None, counters: None }));
             }
         }
@@ -84,7 +92,6 @@ impl<C: Codec> Connection<C> {
 
     /// Makes one transition while there is a waiter. `None` if another may follow.
     pub(super) fn advance_waiter(&mut self, now: Duration) -> Option<Step> {
-        let has_left = self.has_input_ended || self.ending.is_some();
         let stops = self.stops_at.is_some() || self.draining.is_some();
         let unblocks = self.drain_unblocks();
         let may_read = self.may_read_ahead();
@@ -93,6 +100,11 @@ impl<C: Codec> Connection<C> {
         if call.is_some() {
             return Some(Step::Ask);
         }
+        // Only a client that has closed right behind its command may still be reading. As at Redis, it
+        // gets an element that is there. That is safe if the pop can be undone.
+        let has_given_up = self.has_input_ended && self.active_at > waiter.began() + WITHHOLD;
+        let may_read_on = !has_given_up && !waiter.has_waited() && waiter.has_tags();
+        let has_left = (self.has_input_ended && !may_read_on) || self.ending.is_some();
         if has_left {
             waiter.handle_close();
         } else if unblocks {
@@ -122,11 +134,15 @@ impl<C: Codec> Connection<C> {
             WaiterStep::Done(reply) => {
                 self.is_eager = !waiter.has_waited();
                 let rest = stops.then(|| waiter.rest(now));
+                let unacked = waiter.take_unacked();
                 self.is_parked = false;
                 self.blocked = None;
                 match reply {
                     _ if self.ending.is_some() => {}
-                    Some(reply) => self.handle_watched(now, reply),
+                    Some(_) if has_given_up && unacked.is_some() => {
+                        return self.end(Ending::Orderly);
+                    }
+                    Some(reply) => self.reply_to_waiter(now, reply, unacked),
                     None if has_left || stops => {
                         self.try_to_move(now, rest.as_ref());
                         return self.end(Ending::Orderly);
@@ -135,6 +151,17 @@ impl<C: Codec> Connection<C> {
                 }
                 None
             }
+        }
+    }
+
+    fn reply_to_waiter(&mut self, now: Duration, reply: Replies, unacked: Option<Unacked>) {
+        let is_muted = self.decoder.codec.is_muted();
+        self.handle_watched(now, reply);
+        match unacked {
+            // Its client has asked for no reply.
+            Some(unacked) if is_muted => unacked.ack(),
+            Some(unacked) => self.outbox.ack_when_written(unacked, self.has_input_ended),
+            None => {}
         }
     }
 

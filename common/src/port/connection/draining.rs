@@ -76,7 +76,7 @@ impl Draining {
 
 impl<C: Codec> Connection<C> {
     /// The port drains. After [`DRAIN_WITHIN`], the connection begins no further batch.
-    pub(in crate::port) fn handle_drain(&mut self, now: Duration, may_move: bool) {
+    pub fn handle_drain(&mut self, now: Duration, may_move: bool) {
         self.draining.get_or_insert_with(|| {
             Box::new(Draining { until: now + DRAIN_WITHIN, may_move, ..Draining::default() })
         });

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::BufMut;
 
 use crate::port::config::{INITIAL_BYTES, KEEP_BYTES, QUANTUM_BYTES};
+use crate::port::polls::Unacked;
 use crate::port::polls::channels::Mail;
 use crate::protocol::Replies;
 
@@ -37,6 +38,10 @@ pub(super) struct Outbox {
     pub(super) since: Duration,
     /// When the socket last took something.
     pub(super) written_at: Duration,
+    /// The client has ended its input, so a write does not show that it is still there.
+    is_half_closed: bool,
+    /// A pop whose reply was written since.
+    pub(super) unconfirmed: Option<Unacked>,
 }
 
 struct Chunk {
@@ -44,6 +49,15 @@ struct Chunk {
     size: Size,
     /// The node's count of replaced bytes before these replies were made.
     replaced: u64,
+    /// The pop whose reply is the last of these. Nothing is added behind that, so its client cannot
+    /// have it before the whole chunk has left.
+    unacked: Option<Unacked>,
+}
+
+impl Chunk {
+    fn takes_more(&self, below_bytes: usize) -> bool {
+        self.size.replies < below_bytes && self.unacked.is_none()
+    }
 }
 
 /// Sizes in bytes. A chunk counts in full until all of it has left.
@@ -81,12 +95,20 @@ impl Outbox {
         self.newest_bytes = size.replies;
         // Otherwise each short reply would keep a whole buffer.
         let is_joined = self.chunks.len() > 1 && size.replies < INITIAL_BYTES;
-        match self.chunks.back_mut().filter(|last| is_joined && last.size.replies < KEEP_BYTES) {
+        match self.chunks.back_mut().filter(|last| is_joined && last.takes_more(KEEP_BYTES)) {
             Some(last) => {
                 last.replies.text.put(replies);
                 last.size.add(size);
             }
-            None => self.chunks.push_back(Chunk { replies, size, replaced }),
+            None => self.chunks.push_back(Chunk { replies, size, replaced, unacked: None }),
+        }
+    }
+
+    /// Notes that the last reply is that of a pop.
+    pub(super) fn ack_when_written(&mut self, unacked: Unacked, is_half_closed: bool) {
+        self.is_half_closed = is_half_closed;
+        if let Some(last) = self.chunks.back_mut() {
+            last.unacked = Some(unacked);
         }
     }
 
@@ -94,7 +116,7 @@ impl Outbox {
     /// requests, because no flood of them may keep a client from unsubscribing.
     pub(super) fn push_mail(&mut self, now: Duration, mail: Mail, replaced: u64) {
         for piece in mail.pieces {
-            if self.chunks.back().is_none_or(|last| last.size.replies >= QUANTUM_BYTES) {
+            if self.chunks.back().is_none_or(|last| !last.takes_more(QUANTUM_BYTES)) {
                 self.push(now, Replies::default(), 0, replaced);
             }
             let Some(last) = self.chunks.back_mut() else { continue };
@@ -136,7 +158,12 @@ impl Outbox {
         if how != Written::All {
             return None;
         }
-        let Chunk { size, .. } = self.chunks.pop_front()?;
+        let Chunk { size, unacked, .. } = self.chunks.pop_front()?;
+        match unacked {
+            Some(unacked) if self.is_half_closed => self.unconfirmed = Some(unacked),
+            Some(unacked) => unacked.ack(),
+            None => {}
+        }
         self.total.replies -= size.replies;
         self.total.own -= size.own;
         self.total.requests -= size.requests;

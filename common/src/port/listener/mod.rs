@@ -20,7 +20,7 @@ use crate::os::{handover, reload};
 use crate::port::access::{Access, BACKLOG, UnixSocket, accept};
 use crate::port::batch::Service;
 use crate::port::config::{DRAIN_WITHIN, PortConfig};
-use crate::port::polls::run_hub;
+use crate::port::polls::{leave_acks, run_hub, send_acks, unsent_acks};
 use crate::port::task::{Arrival, LargeRequests, Reader, Workers};
 use entry::serve_one;
 use over_limit::OverLimit;
@@ -31,7 +31,8 @@ pub use sentinel::serve_sentinel;
 /// After a shutdown, the service has this long to return the batches that it still has.
 const RETURN_WITHIN: Duration = Duration::from_secs(1);
 
-/// A port that stops has this long to tell the cluster that its subscribers are gone.
+/// A port that stops has this long to tell the cluster that its subscribers are gone, and what has
+/// become of its last pops.
 const LEAVE_WITHIN: Duration = Duration::from_millis(200);
 
 /// A client must complete its TLS handshake and log in within this time, if the port requires it.
@@ -81,11 +82,9 @@ impl Listener {
         let listening = handover::listening(&listener);
         let unix = config.unix_socket.take();
         let large = Arc::new(LargeRequests::new(config.max_buffer_bytes));
-        let mut hub = JoinSet::new();
         let closed = CancellationToken::new();
-        let channels = config.channels.clone();
-        let mut inherited = Arrival::inherited(&channels);
-        hub.spawn(run_hub(channels, service.clone(), config.answer_within, closed.clone()));
+        let mut inherited = Arrival::inherited(&config.channels);
+        let own_requests = spawn_own_requests(&config, &service, &closed);
         let workers = Workers::start(config.threads);
         let (mut connections, mut over_limit) = (JoinSet::new(), OverLimit::default());
         let mut unauthenticated = UnauthenticatedTasks::default();
@@ -136,10 +135,28 @@ impl Listener {
         let drained = async { while connections.join_next().await.is_some() {} };
         if tokio::time::timeout(within, drained).await.is_err() {
             tracing::warn!("closed connections whose requests were not answered in time");
+            connections.shutdown().await;
         }
         closed.cancel();
-        let _ = tokio::time::timeout(LEAVE_WITHIN, hub.join_next()).await;
+        let _ = tokio::time::timeout(LEAVE_WITHIN, own_requests.join_all()).await;
+        if let Some(dir) = &config.dir {
+            leave_acks(dir, &config.acks.unsent());
+        }
     }
+}
+
+/// Starts the tasks that send the port's own requests. They end once it is `closed`, and they are done.
+fn spawn_own_requests(
+    config: &PortConfig,
+    service: &Arc<dyn Service>,
+    closed: &CancellationToken,
+) -> JoinSet<()> {
+    let PortConfig { acks, channels, answer_within, dir, .. } = config;
+    dir.iter().for_each(|dir| acks.inherit(unsent_acks(dir)));
+    let mut tasks = JoinSet::new();
+    tasks.spawn(run_hub(channels.clone(), service.clone(), *answer_within, closed.clone()));
+    tasks.spawn(send_acks(acks.clone(), service.clone(), *answer_within, closed.clone()));
+    tasks
 }
 
 /// The next client: one of the process before this one, or else a new one.

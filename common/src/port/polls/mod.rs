@@ -1,11 +1,14 @@
 //! The port's side of [long polls](model::request::poll). Watches, waiters and the hub of channels
 //! each decide what to ask next. A `Poller` sends it, and decodes its outcome.
 
+mod acks;
 pub mod channels;
 mod poller;
 mod waiter;
 pub(super) mod watch;
 
+pub use acks::{Acks, Unacked, unsent_acks};
+pub(super) use acks::{leave_acks, send_acks};
 pub(super) use channels::runner::run_hub;
 pub use poller::Call;
 pub(super) use waiter::unblocked;

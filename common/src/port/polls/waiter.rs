@@ -12,6 +12,7 @@
 //!
 //! - Only its reply ends an attempt. A timeout could drop an element that is already popped.
 //! - No attempt begins after [`Waiter::handle_close`], and none is sent again.
+//! - If the outcome of an attempt is unknown, its elements are requeued, and the waiter goes on.
 //! - The lack of a leader is no error: the waiter asks again.
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use model::request::waiter::Blocking;
 use model::response::refusal::Refusal;
 use model::transaction::Reply;
 
+use super::acks::{Acks, Unacked};
 use super::poller::{Call, Outcome, Poller};
 use super::watch::encode;
 use crate::port::batch::Finished;
@@ -88,6 +90,10 @@ pub struct Waiter {
     interest: Option<Arc<()>>,
     /// It ends with this reply, or with none, unless the current attempt gets an element.
     interrupted: Option<Option<Replies>>,
+    /// Set if its attempts get delivery tags.
+    acks: Option<Acks>,
+    /// That of the current attempt, or of its reply.
+    unacked: Option<Unacked>,
 }
 
 impl Waiter {
@@ -107,6 +113,8 @@ impl Waiter {
             max_pause: None,
             interest: None,
             interrupted: None,
+            acks: None,
+            unacked: None,
         }
     }
 
@@ -114,6 +122,27 @@ impl Waiter {
     #[must_use]
     pub fn pausing(self, max_pause: Option<Duration>) -> Self {
         Waiter { max_pause, ..self }
+    }
+
+    /// The same waiter at a port with these `acks`. The cluster keeps what it pops until they say more.
+    #[must_use]
+    pub fn acked_by(self, acks: &Acks) -> Self {
+        Waiter { acks: self.command.needs_ack().then(|| acks.clone()), ..self }
+    }
+
+    /// What must travel with its reply, once it is [done](WaiterStep::Done).
+    pub fn take_unacked(&mut self) -> Option<Unacked> {
+        self.unacked.take()
+    }
+
+    /// Whether its attempts get delivery tags.
+    pub(in crate::port) fn has_tags(&self) -> bool {
+        self.acks.is_some()
+    }
+
+    /// When its command began.
+    pub(in crate::port) fn began(&self) -> Duration {
+        self.began
     }
 
     /// Its command, with the time that is left.
@@ -171,7 +200,10 @@ impl Waiter {
             }
             State::Ready => {
                 self.state = State::Attempting;
-                self.poller.send(self.command.transaction.clone())
+                self.unacked = self.acks.as_ref().map(Acks::begin);
+                let mut pop = self.command.transaction.clone();
+                pop.delivery_tag = self.unacked.as_ref().map_or(0, Unacked::tag);
+                self.poller.send(pop)
             }
             State::Attempting => return WaiterStep::Wait(None),
             State::Done(reply) => return WaiterStep::Done(reply.take()),
@@ -185,7 +217,7 @@ impl Waiter {
         self.state = match self.state {
             State::Attempting if finished.complete => self.attempted(now, finished.out),
             State::Attempting if self.command.transaction.needs().entry => {
-                State::Done(Some(self.encode(&Err(Refusal::OutcomeUnknown))))
+                self.unknown(now, self.encode(&Err(Refusal::OutcomeUnknown)))
             }
             State::Attempting => self.refused(now, Refusal::NoLeader),
             State::Polling => self.polled(now, finished),
@@ -230,7 +262,10 @@ impl Waiter {
     }
 
     fn attempted(&mut self, now: Duration, out: Replies) -> State {
-        match Popped::of(out) {
+        let popped = Popped::of(out);
+        let is_empty = matches!(popped, Popped::Nothing | Popped::Refused(_));
+        self.unacked.take_if(|_| is_empty).into_iter().for_each(Unacked::forget);
+        match popped {
             Popped::Nothing => {
                 self.was_empty = true;
                 self.has_waited = true;
@@ -239,7 +274,16 @@ impl Waiter {
             }
             Popped::Refused(why) if TRANSIENT.contains(&why) => self.refused(now, why),
             Popped::Refused(why) => State::Done(Some(self.encode(&Err(why)))),
+            Popped::Unknown(error) => self.unknown(now, error),
             Popped::Replied(reply) => State::Done(Some(reply)),
+        }
+    }
+
+    /// The attempt may have been executed. One with a tag is undone. Otherwise the client gets `error`.
+    fn unknown(&mut self, now: Duration, error: Replies) -> State {
+        match self.unacked.take() {
+            Some(_requeued) => self.refused(now, Refusal::NoLeader),
+            None => State::Done(Some(error)),
         }
     }
 

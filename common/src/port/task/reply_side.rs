@@ -225,7 +225,7 @@ impl<C> ReplySide<C> {
                 Err(error) => return Err(error),
             }
         }
-        Ok(Written::Part)
+        Ok(if out.is_empty() && self.sealed_bytes() == 0 { Written::All } else { Written::Part })
     }
 
     fn write_plain(&self, out: &mut Replies, most: usize) -> io::Result<usize> {

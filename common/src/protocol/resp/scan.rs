@@ -175,6 +175,8 @@ pub(crate) enum Popped {
     Nothing,
     /// It was not executed.
     Refused(Refusal),
+    /// It may have been executed.
+    Unknown(Replies),
     /// An element, or any other error.
     Replied(Replies),
 }
@@ -191,6 +193,9 @@ impl Popped {
         let line = text.trim_ascii_end();
         if let b"*-1" | b"$-1" | b"_" = line {
             return Popped::Nothing;
+        }
+        if line.starts_with(UNKNOWN) {
+            return Popped::Unknown(text.into());
         }
         let why = line.strip_prefix(TRY_AGAIN).and_then(memcached::known_refusal);
         why.map_or_else(|| Popped::Replied(text.into()), Popped::Refused)

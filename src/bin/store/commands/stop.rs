@@ -3,7 +3,7 @@
 use crate::data_dir::DataDir;
 use crate::data_dir::command_lock::CommandLock;
 use crate::options::command_line::StopArgs;
-use crate::output::{CommandResult, say};
+use crate::output::{CommandResult, complain, say};
 use crate::supervisor::stop::{self, Process};
 
 /// Runs the command.
@@ -20,5 +20,14 @@ pub(crate) fn run(args: &StopArgs) -> CommandResult {
     if found.is_none() {
         say!("{} does not run.", args.name);
     }
-    stop::end(found)
+    stop::end(found)?;
+    if let pops @ 1.. = common::port::unsent_acks(&data_dir.find(&args.name)?.dir).len() {
+        let name = &args.name;
+        complain!(
+            "store: warning: {name} could not tell the cluster whether its clients got their last \
+             blocking pops ({pops}). The cluster keeps their elements, until `store start {name}` \
+             or Redis's command `INDOUBT` settles them."
+        );
+    }
+    Ok(())
 }
