@@ -398,6 +398,7 @@ impl World {
     /// Checks the whole history.
     fn judge(&mut self) {
         self.end_jobs();
+        self.note_pops_in_doubt();
         self.note_histories();
         match self.verdict() {
             Ok(counts) => self.counts = counts,

@@ -1,6 +1,9 @@
 //! After the last fault, nobody may stay asleep. The clients keep their connections, and go through
 //! the [phases](Phase). Workers then have no timeouts, which would hide a lost wake-up.
 
+use model::collections::types::{Hash, Type};
+use model::commands::{UNACKED, UnackedPop};
+use model::operation::CHANNELS_DB;
 use model::version::COLLECTIONS;
 use raft::Term;
 
@@ -9,7 +12,7 @@ use super::producer::COUNTED;
 use super::{DB, MS, Number, Queue};
 use crate::history::key_name;
 use crate::queue::Micros;
-use crate::transactions::Value;
+use crate::transactions::{Value, number_in_value};
 use crate::world::World;
 
 /// While a leader stays, a client that is owed something gets it within this time. That is enough for
@@ -153,6 +156,32 @@ impl World {
                 self.hang_up(number);
             }
         }
+    }
+
+    /// Notes the pops that the cluster still keeps. None of them is that of a node which has lived on.
+    pub(crate) fn note_pops_in_doubt(&mut self) {
+        let count = self.out.watch.log.len() as u64;
+        let keystores =
+            self.members().filter_map(|host| Some(self.hosts[host].driver()?.keystore()));
+        let Some(keystore) =
+            keystores.filter(|it| it.applied() == count && !it.is_half_applied()).last()
+        else {
+            return;
+        };
+        let unacked = keystore.get_in(CHANNELS_DB, &UNACKED).map(|it| it.collection());
+        let unacked = Hash::of(unacked.unwrap_or_default());
+        let pops = Vec::from_iter(UnackedPop::all(&unacked));
+        let is_forgotten =
+            |pop: &&UnackedPop<'_>| self.jobs.ports.values().any(|it| it.is_done_with(pop.tag));
+        let has_old_nodes = self.upgrades();
+        if let Some(pop) = pops.iter().find(is_forgotten).filter(|_| !has_old_nodes) {
+            self.fail("only the loss of its node leaves a pop in doubt", format!("{pop:?}"));
+        }
+        let record = &mut self.clients.history.jobs;
+        let numbers = |pop: &UnackedPop<'_>| pop.parts().filter_map(number_in_value).collect();
+        record.in_doubt = Some(pops.iter().map(numbers).collect());
+        record.counts.in_doubt = pops.len() as u64;
+        record.has_old_nodes = has_old_nodes;
     }
 
     /// All clients leave.

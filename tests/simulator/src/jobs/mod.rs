@@ -13,8 +13,8 @@
 //! Each element and each message has a number of its own.
 //!
 //! These runs have all kinds of faults, but no other transactions and no watchers. A connection may
-//! end only with its client or its node, a waiter gets no nil before its time, and no pop begins
-//! after its close. At the end, `PUBLISH` must count exactly the connected subscribers.
+//! end only with its client or its node, a waiter gets no nil before its time, and no pop that
+//! cannot be undone begins after its close. At the end, `PUBLISH` must count exactly the connected subscribers.
 //!
 //! A waiter may get only two errors: a refusal during an upgrade, and an unknown outcome if its
 //! node stops or sessions end early.
@@ -29,6 +29,8 @@ mod subscriber;
 mod worker;
 
 use std::collections::BTreeMap;
+
+use model::request::verdicts::Verdicts;
 
 use crate::clients::When;
 use crate::faults::Fault;
@@ -46,7 +48,7 @@ use worker::Worker;
 
 pub(crate) use nodes::Due;
 pub use record::JobCounts;
-pub(crate) use record::{Fate, Number, Record, Subscription, Target, numbers_in};
+pub(crate) use record::{Broken, Fate, Number, Record, Subscription, Target, numbers_in};
 
 const MS: Micros = 1_000;
 
@@ -113,6 +115,8 @@ struct Context<'a> {
 pub(crate) struct Jobs {
     clients: Vec<Client>,
     ports: BTreeMap<Node, Port>,
+    /// What the last port of each node has left in its folder.
+    unsent: BTreeMap<Node, Verdicts>,
     /// The number of ports so far.
     opened: u64,
     /// Those that have a worker.

@@ -9,6 +9,7 @@ use lb::routing::Job;
 use raft::NodeId;
 use server::control::Input;
 
+use super::client::Role;
 use super::finish::Phase;
 use super::port::{Output, Port};
 use crate::control::micros;
@@ -93,7 +94,9 @@ impl World {
         let Some((life, _)) = self.state_of(node) else { return };
         let port = self.jobs.ports.entry(node).or_insert_with(|| {
             self.jobs.opened += 1;
-            Port::new(self.jobs.opened, life)
+            let port = Port::new(self.jobs.opened, life);
+            port.inherit(self.jobs.unsent.remove(&node).unwrap_or_default());
+            port
         });
         port.accept(client);
     }
@@ -114,11 +117,12 @@ impl World {
             let Some(port) = self.jobs.ports.get_mut(&node) else { return Ok(()) };
             let Some((_, stops)) = state.filter(|(life, _)| *life == port.life) else {
                 Vec::from_iter(port.clients()).into_iter().for_each(|it| self.hang_up(it));
-                self.jobs.ports.remove(&node);
+                let unsent = self.jobs.ports.remove(&node).map(Port::end);
+                self.jobs.unsent.insert(node, unsent.unwrap_or_default());
                 return Ok(());
             };
             if stops {
-                port.stop(now);
+                port.stop(now, matches!(node, Node::Lb(_)));
             }
             if matches!(node, Node::Host(host) if self.hosts[host].paused) {
                 return Ok(());
@@ -142,6 +146,11 @@ impl World {
         match output {
             Output::Call(batch) => self.call(node, *batch),
             Output::Written(client, text) => self.receive(client, &text)?,
+            Output::Unknown(client) => {
+                if let Role::Worker(worker) = &self.jobs.clients[client].role {
+                    worker.note_lost_reply(&mut self.clients.history.jobs);
+                }
+            }
             // That is how a client hears of an outage.
             Output::Closed(client, Ending::Lingering) => self.hang_up(client),
             Output::Closed(client, ending) if self.takes_clients(node) => {

@@ -11,11 +11,12 @@ use std::time::Duration;
 use bytes::{BufMut, BytesMut};
 use common::port::channels::{Channels, HubRequest};
 use common::port::connection::{Connection, Delivery, Ending, Step, Written};
-use common::port::{Batch, ClientAddress, Finish, Finished, PortConfig};
+use common::port::{Acks, Batch, ClientAddress, Finish, Finished, PortConfig};
 use common::protocol::resp::Resp;
 use common::protocol::{Codec, Protocol};
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use model::request::Request;
+use model::request::verdicts::Verdicts;
 use model::transaction::{Builder, ReplyForm, Shape, Transaction};
 
 use super::DB;
@@ -67,6 +68,8 @@ pub(super) enum Output {
     Call(Box<Batch>),
     /// Bytes for this client.
     Written(usize, BytesMut),
+    /// The outcome of this client's pop is unknown.
+    Unknown(usize),
     /// The connection of this client has ended.
     Closed(usize, Ending),
 }
@@ -103,19 +106,27 @@ pub(super) struct Port {
     hub_signal: Arc<Signal>,
     hub_requests: Vec<(HubRequest, Arc<Origin>)>,
     hub_timeout: Option<Duration>,
+    /// The high half of its delivery tags.
+    id: u64,
+    acks_request: Option<Arc<Origin>>,
     is_stopping: bool,
 }
 
 impl Port {
     pub(super) fn new(id: u64, life: u32) -> Self {
+        let hub_signal = Arc::<Signal>::default();
+        let acks = Acks::new(id << 32);
+        acks.set_waker(Arc::clone(&hub_signal).into());
         Port {
             life,
             queued_at: Micros::MAX,
-            config: PortConfig { channels: Channels::new(id), ..PortConfig::default() },
+            config: PortConfig { channels: Channels::new(id), acks, ..PortConfig::default() },
             sockets: Vec::new(),
-            hub_signal: Arc::default(),
+            hub_signal,
             hub_requests: Vec::new(),
             hub_timeout: None,
+            id,
+            acks_request: None,
             is_stopping: false,
         }
     }
@@ -181,10 +192,29 @@ impl Port {
         matches!(socket.out, Some((Purpose::Pop, _)))
     }
 
-    pub(super) fn stop(&mut self, now: Duration) {
+    /// Takes over the verdicts that the node's last process has left.
+    pub(super) fn inherit(&self, unsent: Verdicts) {
+        self.config.acks.inherit(unsent);
+    }
+
+    /// Its process ends. Returns the verdicts for the next one, of which a crash leaves none.
+    pub(super) fn end(self) -> Verdicts {
+        drop(self.sockets);
+        if self.is_stopping { self.config.acks.unsent() } else { Verdicts::default() }
+    }
+
+    /// Whether this tag is its own, and it has nothing more to say about any.
+    pub(super) fn is_done_with(&self, tag: u64) -> bool {
+        tag >> 32 == self.id && self.sockets.is_empty() && self.config.acks.unsent().is_empty()
+    }
+
+    pub(super) fn stop(&mut self, now: Duration, drains: bool) {
         if !std::mem::replace(&mut self.is_stopping, true) {
             for socket in &mut self.sockets {
-                socket.connection.handle_stop(now);
+                match drains {
+                    true => socket.connection.handle_drain(now, false),
+                    false => socket.connection.handle_stop(now),
+                }
                 socket.signal.wake_by_ref();
             }
         }
@@ -230,7 +260,15 @@ impl Port {
             self.hub_requests.push((request, Arc::clone(&origin)));
             out.push(Output::Call(call.into_batch(origin).into()));
         }
-        self.hub_timeout = hub.timeout();
+        let acks = &self.config.acks;
+        if let Some(finished) = self.acks_request.as_ref().and_then(|origin| origin.take()) {
+            acks.handle_answer(now, finished);
+        }
+        if let Some(call) = acks.poll(now) {
+            let origin = Arc::clone(self.acks_request.insert(Origin::new(&self.hub_signal)));
+            out.push(Output::Call(call.into_batch(origin).into()));
+        }
+        self.hub_timeout = hub.timeout().into_iter().chain(acks.timeout()).min();
     }
 }
 
@@ -263,6 +301,8 @@ impl Socket {
 
     fn close(&mut self, ending: Ending, out: &mut Vec<Output>) {
         self.is_closed = true;
+        // A client that has hung up resets its connection.
+        drop(self.connection.take_unconfirmed());
         out.extend(self.client.map(|client| Output::Closed(client, ending)));
     }
 
@@ -272,8 +312,13 @@ impl Socket {
         let origin = Origin::new(&self.signal);
         let batch = call.into_batch(origin.clone());
         let pops = batch.requests.iter().any(Request::is_write);
-        if pops && self.client.is_none() {
-            return Err(Violation::new("no pop begins after a close", format!("{batch:?}")));
+        let has_tag =
+            batch.requests.iter().filter_map(Request::transaction).any(|it| it.delivery_tag != 0);
+        if pops && !has_tag && self.client.is_none() {
+            return Err(Violation::new(
+                "no pop without a tag begins after a close",
+                format!("{batch:?}"),
+            ));
         }
         if wants_answer {
             self.out = Some((if pops { Purpose::Pop } else { Purpose::Poll }, origin));
@@ -303,6 +348,10 @@ impl Socket {
     fn hear(&mut self, now: Duration, out: &mut Vec<Output>) -> bool {
         let Some((purpose, origin)) = &self.out else { return false };
         let Some(finished) = origin.take() else { return false };
+        let is_unknown = !finished.complete || finished.out.text.starts_with(b"-UNKNOWN");
+        out.extend(
+            self.client.filter(|_| *purpose == Purpose::Pop && is_unknown).map(Output::Unknown),
+        );
         match purpose {
             Purpose::Poll | Purpose::Pop => self.connection.handle_answer(now, finished),
             Purpose::Batch if Resp::count_refusals(&finished.out) > 0 => {

@@ -40,6 +40,16 @@ pub(crate) struct Subscription {
     pub(crate) messages: Vec<Number>,
 }
 
+/// A pop that may have run, but could not be answered.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Broken {
+    pub(crate) queues: &'static [Queue],
+    /// The last index before it.
+    pub(crate) after: Index,
+    /// Whether it has left its element in another key, or pending.
+    pub(crate) is_reliable: bool,
+}
+
 /// See the top of this file.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Record {
@@ -51,8 +61,11 @@ pub(crate) struct Record {
     pub(crate) sent: Vec<(Range<Number>, Fate)>,
     /// The elements of each reply to a pop.
     pub(crate) popped: Vec<Vec<Number>>,
-    /// Pops that may have run, but could not be answered: their queues, and the last index before.
-    pub(crate) broken: Vec<(&'static [Queue], Index)>,
+    pub(crate) broken: Vec<Broken>,
+    /// The elements of each pop that the cluster keeps at the end. `None` if no replica has them all.
+    pub(crate) in_doubt: Option<Vec<Vec<Number>>>,
+    /// Whether a node of an earlier release may have dropped a delivery tag.
+    pub(crate) has_old_nodes: bool,
     pub(crate) subscriptions: Vec<Subscription>,
     pub(crate) counts: JobCounts,
 }
@@ -68,6 +81,8 @@ pub struct JobCounts {
     pub failovers: u64,
     /// Blocking commands whose time was up.
     pub timeouts: u64,
+    /// Pops that were in doubt at the end.
+    pub in_doubt: u64,
     /// Messages that subscribers have got.
     pub messages: u64,
     /// Transactions of producers that were aborted.
@@ -80,6 +95,7 @@ impl std::ops::AddAssign for JobCounts {
         self.elements += other.elements;
         self.failovers += other.failovers;
         self.timeouts += other.timeouts;
+        self.in_doubt += other.in_doubt;
         self.messages += other.messages;
         self.aborted += other.aborted;
     }

@@ -5,7 +5,7 @@ use raft::Index;
 
 use super::client::{Sending, name_of, words};
 use super::finish::Phase;
-use super::{Context, MS, Queue, Record, numbers_in};
+use super::{Broken, Context, MS, Queue, Record, numbers_in};
 use crate::oracle::Violation;
 use crate::queue::Micros;
 use crate::rng::Rng;
@@ -20,6 +20,8 @@ pub(super) struct Wait {
     /// The last entry before it.
     pub(super) after: Index,
     until: Option<Micros>,
+    /// See [`Broken::is_reliable`].
+    is_reliable: bool,
 }
 
 pub(super) struct Worker {
@@ -66,8 +68,10 @@ impl Worker {
         }
         let ms = if context.phase == Phase::Working { *rng.pick(&[0, 0, 1, 60, 900]) } else { 0 };
         let until = (ms > 0).then_some(context.when.at + ms * MS);
-        self.wait = Some(Wait { after: context.when.applied, until });
-        Sending::line(&self.command(ms, rng, context.phase))
+        let command = self.command(ms, rng, context.phase);
+        let is_reliable = self.queue.is_stream() || command.contains(ACTIVE);
+        self.wait = Some(Wait { after: context.when.applied, until, is_reliable });
+        Sending::line(&command)
     }
 
     fn command(&self, ms: u64, rng: &mut Rng, phase: Phase) -> String {
@@ -103,9 +107,6 @@ impl Worker {
         reply: &Value,
         context: &mut Context<'_>,
     ) -> Result<bool, Violation> {
-        if *reply == Value::error("UNKNOWN") {
-            self.break_off(true, context.record);
-        }
         self.has_group |= [Value::Ok, Value::error("BUSYGROUP")].contains(reply);
         let Some(wait) = self.wait.take().filter(|_| !matches!(reply, Value::Error(_))) else {
             return Ok(false);
@@ -134,9 +135,18 @@ impl Worker {
 
     /// It gets no reply to its request.
     pub(super) fn break_off(&mut self, may_have_run: bool, record: &mut Record) {
-        if let Some(wait) = self.wait.take().filter(|_| may_have_run) {
-            record.broken.push((self.queues(), wait.after));
+        // A pop with a tag may begin even after the close.
+        if may_have_run || self.wait.is_some_and(|wait| !wait.is_reliable) {
+            self.note_lost_reply(record);
         }
+        self.wait = None;
+    }
+
+    /// The reply to its pop will not come.
+    pub(super) fn note_lost_reply(&self, record: &mut Record) {
+        let broken =
+            |Wait { after, is_reliable, .. }| Broken { queues: self.queues(), after, is_reliable };
+        record.broken.extend(self.wait.map(broken));
     }
 }
 

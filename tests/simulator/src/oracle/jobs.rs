@@ -2,16 +2,19 @@
 //!
 //! - The elements and messages of a request are in one entry, or in none. They are there if it was
 //!   acknowledged, and are not if it was refused or aborted.
-//! - An element leaves its queue only in the reply of a pop, and is in one such reply at most.
-//! - That reply reaches one worker, unless a connection has ended while a pop was under way.
+//! - An element leaves its queue only in the reply of a pop, and only a requeue brings it back.
+//! - Each pop is delivered to one worker, or requeued, or kept in doubt. It is never both delivered and
+//!   requeued. Only the reply of a pop without a delivery tag may be lost, with its connection.
 //! - A subscriber gets a part of the log's messages without a gap. It begins between its command and
 //!   the reply, and before all messages that were sent to its node after its command.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use model::operation::Audience;
+use model::commands::UNACKED;
+use model::operation::{Audience, CHANNELS_DB};
 use model::transaction::{Edit, Effects};
+use model::version::DELIVERY_TAGS;
 use raft::Index;
 
 use super::model::Item;
@@ -29,9 +32,17 @@ pub(super) struct Ledger {
     /// The entry of each.
     added: BTreeMap<Number, Index>,
     messages: Vec<(Index, Number)>,
-    taken: BTreeSet<Number>,
-    /// The entries whose replies have elements, by those.
-    pops: BTreeMap<Vec<Number>, Index>,
+    /// The elements that are out of their queues, each with the entry of its pop.
+    taken: BTreeMap<Number, Index>,
+    /// The entries whose replies have elements, unless these were requeued.
+    pops: BTreeMap<Index, Pop>,
+}
+
+#[derive(Clone)]
+struct Pop {
+    numbers: Vec<Number>,
+    /// The format of its entry.
+    version: u32,
 }
 
 fn elements_of(item: Option<&Item>) -> BTreeSet<Number> {
@@ -44,7 +55,7 @@ impl Ledger {
     pub(super) fn note(
         &mut self,
         record: &Record,
-        (entry, effects): (&Entry, &Effects<'_>),
+        (entry, effects, version): (&Entry, &Effects<'_>, u32),
         model: &Model,
     ) -> Result<(), Violation> {
         let index = model.applied;
@@ -53,7 +64,15 @@ impl Ledger {
             let [old, new] =
                 [&model.items, &entry.items].map(|it| elements_of(it.get(&queue.key())));
             for number in new.difference(&old) {
-                self.add(record, (index, *number), |target| target == Target::Queue(queue))?;
+                let is_there = |target| target == Target::Queue(queue);
+                let has_verdict =
+                    effects.iter().any(|it| it.db == CHANNELS_DB && it.key == UNACKED);
+                match self.taken.remove(number).filter(|_| has_verdict) {
+                    Some(pop) if is_there(record.targets[*number as usize]) => {
+                        drop(self.pops.remove(&pop))
+                    }
+                    _ => self.add(record, (index, *number), is_there)?,
+                }
             }
             let mut gone = old.difference(&new).filter(|_| !queue.is_stream());
             if let Some(number) = gone.find(|number| !replied.contains(number)) {
@@ -74,12 +93,13 @@ impl Ledger {
             }
         }
         for number in &replied {
-            if !self.added.contains_key(number) || !self.taken.insert(*number) {
+            if !self.added.contains_key(number) || self.taken.insert(*number, index).is_some() {
                 let what = format!("entry {index} pops v{number}, which is not there");
                 return Err(Violation::new(ONE_WAITER, what));
             }
         }
-        self.pops.extend((!replied.is_empty()).then_some((replied, index)));
+        self.pops
+            .extend((!replied.is_empty()).then_some((index, Pop { numbers: replied, version })));
         Ok(())
     }
 
@@ -121,21 +141,28 @@ impl Ledger {
 
     fn check_pops(&self, record: &Record) -> Result<(), Violation> {
         let mut pops = self.pops.clone();
-        if let Some(numbers) = record.popped.iter().find(|numbers| pops.remove(*numbers).is_none())
-        {
+        let mut explain = |numbers: &Vec<Number>| {
+            let index = self.taken.get(numbers.first()?)?;
+            pops.remove(index).filter(|pop| pop.numbers == *numbers)
+        };
+        if let Some(numbers) = record.popped.iter().find(|numbers| explain(numbers).is_none()) {
             let what = format!("a worker has got {numbers:?} without an entry of its own");
             return Err(Violation::new(ONE_WAITER, what));
         }
+        let Some(in_doubt) = &record.in_doubt else { return Ok(()) };
+        pops.retain(|_, pop| !in_doubt.contains(&pop.numbers));
         // Each broken pop explains one later entry. Those of fewer queues are used up first.
         let mut broken = record.broken.clone();
-        broken.sort_by_key(|(queues, _)| queues.len());
-        for (index, numbers) in BTreeMap::from_iter(pops.iter().map(|(it, index)| (index, it))) {
+        broken.sort_by_key(|it| it.queues.len());
+        for (index, Pop { numbers, version }) in pops {
             let is_its = |it: &Queue| Target::Queue(*it) == record.targets[numbers[0] as usize];
-            let excuse =
-                broken.iter().position(|(of, after)| after < index && of.iter().any(is_its));
+            let lacks_tag = version < DELIVERY_TAGS || record.has_old_nodes;
+            let excuse = broken.iter().position(|it| {
+                (it.is_reliable || lacks_tag) && it.after < index && it.queues.iter().any(is_its)
+            });
             let Some(excuse) = excuse else {
-                let what = format!("entry {index} pops {numbers:?}");
-                return Err(Violation::new("a committed pop reaches its waiter", what));
+                let rule = "an element is in its queue, delivered, or kept in doubt";
+                return Err(Violation::new(rule, format!("entry {index} pops {numbers:?}")));
             };
             broken.remove(excuse);
         }

@@ -34,7 +34,11 @@ impl Replay<'_> {
         };
         let entry = Entry::new(effects, &self.model, self.clock_ms).ok_or_else(phantom)?;
         if self.history.jobs.is_kept {
-            self.ledger.note(&self.history.jobs, (&entry, effects), &self.model)?;
+            self.ledger.note(
+                &self.history.jobs,
+                (&entry, effects, command.version),
+                &self.model,
+            )?;
             entry.note_changes(effects, &self.model, &mut self.changes);
             entry.apply(&mut self.model);
             return Ok(());
