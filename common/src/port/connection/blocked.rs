@@ -83,7 +83,7 @@ impl<C: Codec> Connection<C> {
                 command.timeout = self.wait_left.take().unwrap_or(command.timeout);
                 let waiter = Waiter::new(now, command, self.is_eager, self.config.answer_within)
                     .pausing(self.max_pause())
-.acked_by(&self.config.acks);
+                    .acked_by(&self.config.acks);
                 self.blocked = Some(Box::new(Blocked { waiter, call: None, counters: None }));
             }
         }
