@@ -35,8 +35,7 @@ FOLLOWERS = Fault("both followers down", lambda it: it.followers_down(), OUTAGE_
 CASES = {
     "servers": Case(SERVERS, system=StoreWithOneBalancer),
     "followers": Case(FOLLOWERS, system=StoreWithOneBalancer),
-    # Each of two load balancers sends its clients to the other.
-    "followers-two": Case(FOLLOWERS._replace(title="followers down, two load balancers"), FRAGILE),
+    "followers-two": Case(FOLLOWERS._replace(title="followers down, two load balancers")),
     "cut-off": Case(Fault("load balancer cut off", lambda it: it.cut_off(), OUTAGE_S), FRAGILE),
     "killed": Case(Fault("load balancer killed", lambda it: it.killed(), 3), FRAGILE),
     "stopped": Case(Fault("load balancer stopped", lambda it: it.stopped(), 3), FRAGILE),

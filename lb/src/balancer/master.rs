@@ -82,6 +82,26 @@ impl Balancer {
         (follows_list && master.client != self.settings.client).then_some(master.client)
     }
 
+    /// The other load balancers that the leader has heard last.
+    pub fn other_balancers(&self) -> impl Iterator<Item = &ListedLb> {
+        let listed = self.standing.list.balancers.iter();
+        listed.filter(|lb| lb.state == LbState::Live && lb.client != self.settings.client)
+    }
+
+    /// While it reaches no leader: whether the others are no better off, as when a majority is down. They
+    /// all reach a server that it hears, so it would learn if a leader had missed it.
+    pub fn shares_outage(&self) -> bool {
+        let own = self.own_listing();
+        let listed = self.standing.list.balancers.iter().find(|lb| lb.is(&own));
+        let reaches_all = |entry: &Entry| {
+            let is_linked = |at| entry.report.sentinels.iter().any(|it| it.client == at);
+            self.other_balancers().all(|lb| !lb.may_be_master || is_linked(lb.client))
+        };
+        let mut members =
+            self.registry.iter().filter(|it| it.is_live() && it.report.member.is_some());
+        listed.is_some_and(|lb| lb.state != LbState::Silent) && members.any(reaches_all)
+    }
+
     pub(super) fn master_watched(&mut self, client: SocketAddr, is_gone: bool) {
         self.standing.gone = is_gone.then_some(client);
     }
@@ -155,7 +175,7 @@ impl Balancer {
         let Standing { list, is_list_kept, had_leader_at, named, gone, .. } = &self.standing;
         let own = self.settings.client;
         // The leader misses this load balancer at the same time, so no two masters are named for long.
-        if self.now >= *had_leader_at + LB_SILENT_AFTER {
+        if self.now >= *had_leader_at + LB_SILENT_AFTER && !self.shares_outage() {
             return Master::Unknown;
         }
         if had_leader_at.is_zero() {

@@ -53,12 +53,16 @@ impl ReachWatch {
             self.had_leader_at = now;
             self.others = match sentinel.is_some_and(Sentinel::has_others) {
                 true => Others::Sentinels,
-                false if knows_others(balancer) => Others::Plain,
+                false if balancer.other_balancers().next().is_some() => Others::Plain,
                 false => Others::None,
             };
             Reach::Leader
         } else {
-            self.reach(now - self.had_leader_at, sentinel.is_some_and(Sentinel::names_no_master))
+            let is_cut_off = match sentinel.filter(|_| self.others == Others::Sentinels) {
+                Some(sentinel) => sentinel.names_no_master(),
+                None => now >= self.had_leader_at + ISOLATED_AFTER && !balancer.shares_outage(),
+            };
+            self.reach(now - self.had_leader_at, is_cut_off)
         };
         if self.isolation.set(reach, &self.counters) && reach != Reach::Leader {
             let whom =
@@ -67,20 +71,15 @@ impl ReachWatch {
         }
     }
 
-    fn reach(&self, without_leader: Duration, names_no_master: bool) -> Reach {
+    fn reach(&self, without_leader: Duration, is_cut_off: bool) -> Reach {
         match self.others {
-            Others::Sentinels if names_no_master => Reach::OthersMay,
-            Others::Plain if without_leader >= ISOLATED_AFTER => Reach::Nothing,
-            // They would only come back, and a subscriber could miss messages meanwhile.
-            Others::None if without_leader >= MAX_PAUSE => Reach::Nothing,
+            Others::Sentinels if is_cut_off => Reach::OthersMay,
+            Others::Plain if is_cut_off => Reach::Nothing,
+            // Until then they would only come back, and a subscriber could miss messages meanwhile.
+            _ if without_leader >= MAX_PAUSE => Reach::Nothing,
             Others::Sentinels | Others::Plain | Others::None => Reach::Leader,
         }
     }
-}
-
-fn knows_others(balancer: &Balancer) -> bool {
-    let mut sentinels = balancer.registry().iter().flat_map(|entry| &entry.report.sentinels);
-    sentinels.any(|it| it.client != balancer.settings().client)
 }
 
 #[cfg(test)]
@@ -97,6 +96,8 @@ mod tests {
             let watch = ReachWatch { others, ..ReachWatch::new(&PortConfig::default()) };
             let after = |s| watch.reach(Duration::from_secs(s), s >= 3);
             assert_eq!([2, 3, 50].map(after), expected);
+            let shared = [3, 50].map(|s| watch.reach(Duration::from_secs(s), false));
+            assert_eq!(shared, [Reach::Leader, Reach::Nothing]);
         }
     }
 }

@@ -85,6 +85,28 @@ fn one_that_is_cut_off_names_nobody_once_the_leader_misses_it() {
 }
 
 #[test]
+fn without_a_majority_it_keeps_its_master_unless_another_may_be_better_off() {
+    let both = |changes, own_state| {
+        let mut both = list(changes, 1, own_state)?;
+        let other = list(changes, 2, LbState::Live)?.balancers.pop()?;
+        both.balancers.push(ListedLb { is_master: false, ..other });
+        Some(both)
+    };
+    let (mut world, [_, mut left]) = start(&both(1, LbState::Live));
+    left.report.leader = None;
+    for (list, is_linked, master) in [
+        (both(1, LbState::Live), true, Master::At(at(1))),
+        (both(1, LbState::Live), false, Master::Unknown),
+        (both(2, LbState::Silent), true, Master::Unknown),
+    ] {
+        left.report.lb_list = list;
+        let other = SentinelInfo { client: at(2), sentinel: at(3) };
+        left.report.sentinels = Vec::from_iter(is_linked.then_some(other));
+        assert_eq!(hear(&mut world, 10_000, std::slice::from_ref(&left)), master);
+    }
+}
+
+#[test]
 fn under_a_leader_of_an_earlier_release_it_keeps_its_master_or_names_itself() {
     let (mut world, servers) = start(&None);
     assert_eq!(hear(&mut world, 500, &servers), Master::At(at(1)));
