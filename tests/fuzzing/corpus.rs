@@ -247,6 +247,7 @@ fn report(cluster: ClusterId, record: &MemberRecord) -> Report {
         closed: None,
         vitals: Default::default(),
         longest: Vec::new(),
+        lb_list: None,
         driver: common::cluster::control::DriverCounts {
             refused_messages: 1,
             ..Default::default()

@@ -2,6 +2,7 @@
 //! on a connection to any node. While there are faults, it hangs up now and then.
 
 use bytes::Bytes;
+use common::port::MAX_PAUSE;
 use model::response::refusal::Refusal;
 use model::transaction::ReplyForm;
 
@@ -9,6 +10,7 @@ use super::finish::Phase;
 use super::nodes::{Due, Node};
 use super::{Context, DB, MS, Number, Producer, Queue, Subscriber, Worker, numbers_in};
 use crate::answers::{is_refusal, take_line};
+use crate::control::micros;
 use crate::event::Event;
 use crate::history::key_name;
 use crate::oracle::Violation;
@@ -61,7 +63,9 @@ pub(super) struct Client {
     has_greeted: bool,
     /// The number of replies that are still to come.
     pub(super) awaited: usize,
-    /// The phase in which it has sent its last request.
+    /// When it has sent its last request.
+    asked_at: Micros,
+    /// The phase in which it has sent that.
     phase: Phase,
     /// Whether it has got something of the last request of a producer.
     pub(super) is_done: bool,
@@ -77,6 +81,7 @@ impl Client {
             node: None,
             has_greeted: false,
             awaited: 0,
+            asked_at: 0,
             phase: Phase::Working,
             is_done: false,
         }
@@ -94,6 +99,7 @@ impl Client {
             Role::Subscriber(subscriber) => subscriber.next(&mut self.rng, context)?,
         };
         self.awaited = if let Sending::Commands(all) = &sending { all.len() } else { 1 };
+        self.asked_at = context.when.at;
         self.phase = context.phase;
         Some(sending)
     }
@@ -215,6 +221,20 @@ impl World {
             Role::Subscriber(subscriber) => subscriber.learn(reply, &mut context),
         }
         Ok(())
+    }
+
+    /// Whether its node may close its connection for an outage. To a waiter or a subscriber, only the
+    /// longest pause or the early end of a session is one.
+    pub(super) fn may_hear_of_outage(&self, number: usize) -> bool {
+        let client = &self.jobs.clients[number];
+        let listens = match &client.role {
+            Role::Worker(worker) => worker.wait.is_some(),
+            Role::Subscriber(_) => true,
+            Role::Producer(_) => false,
+        };
+        !listens
+            || self.plan.sessions.spare.is_some()
+            || self.now >= client.asked_at + micros(MAX_PAUSE)
     }
 
     /// A failover is no reason for an error to a waiter or a subscriber.

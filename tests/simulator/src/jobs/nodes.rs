@@ -151,8 +151,9 @@ impl World {
                     worker.note_lost_reply(&mut self.clients.history.jobs);
                 }
             }
-            // That is how a client hears of an outage.
-            Output::Closed(client, Ending::Lingering) => self.hang_up(client),
+            Output::Closed(client, Ending::Lingering) if self.may_hear_of_outage(client) => {
+                self.hang_up(client);
+            }
             Output::Closed(client, ending) if self.takes_clients(node) => {
                 let what = format!("{node} closes that of j{client}: {ending:?}");
                 return Err(Violation::new("a connection is closed only for a reason", what));

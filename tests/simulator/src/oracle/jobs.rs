@@ -69,7 +69,7 @@ impl Ledger {
                     effects.iter().any(|it| it.db == CHANNELS_DB && it.key == UNACKED);
                 match self.taken.remove(number).filter(|_| has_verdict) {
                     Some(pop) if is_there(record.targets[*number as usize]) => {
-                        drop(self.pops.remove(&pop))
+                        self.pops.remove(&pop);
                     }
                     _ => self.add(record, (index, *number), is_there)?,
                 }
