@@ -39,6 +39,7 @@ fn a_folder_that_is_not_there_is_an_error_and_is_not_made() {
         ("restart --all --dir nowhere", 2, "nowhere"),
         ("down --dir nowhere", 2, "there is no folder"),
         ("removesrv srv-1 --dir nowhere", 2, "nowhere"),
+        ("removelb lb-1 --dir nowhere", 2, "nowhere"),
         ("config set keep 3 --dir nowhere", 2, "is not a folder"),
         ("user list --dir nowhere", 2, "is not a folder"),
         ("transfer --dir nowhere", 2, "nowhere"),

@@ -62,7 +62,7 @@ fn tools_see_the_clients_of_their_node() {
     }
     let mut asker = Redis::open(cluster.lb_client()).unwrap();
     cluster.kill9("srv-1");
-    assert!(asker.ask("INFO").starts_with("-TRYAGAIN"));
+    has_lines(&asker.ask("INFO"), &["loading:1"]).unwrap();
     has_lines(&asker.ask("INFO clients"), &["blocked_clients:0"]).unwrap();
     assert!(asker.ask("SLOWLOG GET").contains("[INFO]"));
 }

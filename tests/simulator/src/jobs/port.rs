@@ -184,12 +184,13 @@ impl Port {
         }
     }
 
-    /// Closes a client's end. Returns whether a pop is under way.
+    /// Closes a client's end. Returns whether a pop is under way, or a drain may withhold its reply.
     pub(super) fn hang_up(&mut self, client: usize) -> bool {
+        let is_stopping = self.is_stopping;
         let Some(socket) = self.wake(client) else { return false };
         socket.client = None;
         socket.input.clear();
-        matches!(socket.out, Some((Purpose::Pop, _)))
+        matches!(socket.out, Some((Purpose::Pop, _))) || (is_stopping && !socket.is_closed)
     }
 
     /// Takes over the verdicts that the node's last process has left.
