@@ -24,7 +24,7 @@ struct Held {
 }
 
 /// Each worker pops from one of `keys`. The elements are the numbers of the workers.
-fn hold_pops(keys: &[&str]) -> Held {
+fn hold_pops(keys: &[&str], timeout: &str) -> Held {
     let home = Background::new();
     home.up(1);
     let mut script = Redis::open(home.lb).unwrap();
@@ -38,7 +38,7 @@ fn hold_pops(keys: &[&str]) -> Held {
     script.send(command(&["EVAL", "while true do end", "0"])).unwrap();
     wait_until_sent(home.lb, 1);
     for (number, worker) in workers.iter_mut().enumerate() {
-        worker.send(command(&["BLPOP", keys[number % keys.len()], "0"])).unwrap();
+        worker.send(command(&["BLPOP", keys[number % keys.len()], timeout])).unwrap();
     }
     wait_until_sent(home.lb, 9);
     Held { home, workers, _script: script }
@@ -71,7 +71,7 @@ fn wait_for_reply(client: &mut Redis, line: &str, wanted: &str) {
 
 #[test]
 fn the_elements_of_clients_that_are_gone_come_back() {
-    let Held { home, mut workers, _script } = hold_pops(&["jobs"]);
+    let Held { home, mut workers, _script } = hold_pops(&["jobs"], "0");
     workers.truncate(3);
     let mut client = Redis::open(home.lb).unwrap();
     for line in client.ask("CLIENT LIST").lines().filter(|line| line.contains(" cmd=blpop ")) {
@@ -80,6 +80,19 @@ fn the_elements_of_clients_that_are_gone_come_back() {
     }
     drop(workers);
     wait_for_reply(&mut after_pops(home.lb), "SORT jobs", ALL_JOBS);
+}
+
+#[test]
+fn a_late_reply_that_its_client_never_reads_comes_back() {
+    let Held { home, mut workers, _script } = hold_pops(&["jobs"], "0.1");
+    let mut client = after_pops(home.lb);
+    assert_eq!([workers[0].reply(), workers[1].reply()], ["[jobs, 0]", "[jobs, 1]"]);
+    workers[0].expect(&[("PING", "+PONG")]);
+    drop(workers);
+    wait_for_reply(&mut client, "SORT jobs", "[2, 3, 4, 5, 6, 7]");
+    assert_eq!(home.store("stop lb-1").expect(0).err, "");
+    home.store("start lb-1").expect(0);
+    Redis::open(home.lb).unwrap().expect(&[("LLEN jobs", ":6")]);
 }
 
 #[test]
@@ -105,7 +118,7 @@ fn a_client_that_ends_its_input_gets_its_element_once() {
 
 #[test]
 fn a_restart_of_the_load_balancer_costs_workers_nothing() {
-    let Held { home, mut workers, _script } = hold_pops(&["jobs"]);
+    let Held { home, mut workers, _script } = hold_pops(&["jobs"], "0");
     home.store("restart lb-1").expect(0);
     let mut replies: Vec<_> = workers.iter_mut().map(Redis::reply).collect();
     replies.sort();
@@ -115,7 +128,7 @@ fn a_restart_of_the_load_balancer_costs_workers_nothing() {
 
 #[test]
 fn a_stop_says_what_it_has_left_and_the_next_start_settles_it() {
-    let Held { home, workers: _workers, _script } = hold_pops(&["jobs"]);
+    let Held { home, workers: _workers, _script } = hold_pops(&["jobs"], "0");
     home.store("stop lb-1").expect(0).complains("their last blocking pops (8)");
     home.store("start lb-1").expect(0);
     wait_for_reply(&mut after_pops(home.lb), "SORT jobs", ALL_JOBS);
@@ -123,7 +136,7 @@ fn a_stop_says_what_it_has_left_and_the_next_start_settles_it() {
 
 #[test]
 fn the_pops_of_a_killed_load_balancer_are_kept_shown_and_returned() {
-    let Held { home, workers: _workers, _script } = hold_pops(&["queue:a", "tokens"]);
+    let Held { home, workers: _workers, _script } = hold_pops(&["queue:a", "tokens"], "0");
     signal(holder(&home.home().join("lb-1")).unwrap(), SIGKILL);
     eventually("it has ended", PATIENCE, || match holder(&home.home().join("lb-1")) {
         Some(pid) => Err(format!("{pid} runs")),

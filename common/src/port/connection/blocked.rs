@@ -8,12 +8,19 @@ use model::request::waiter::Blocking;
 use model::response::refusal::Refusal;
 use model::transaction::Transaction;
 
-use super::pipeline::WITHHOLD;
+use super::outage::HALF_CLOSE_WITHIN;
 use super::{Connection, Ending, Step};
 use crate::port::batch::Finished;
 use crate::port::introspection::Counters;
 use crate::port::polls::{Call, Unacked, Waiter, WaiterStep, unblocked, watch};
 use crate::protocol::{Codec, Replies};
+
+/// A reply is late if it comes this long after its command's timeout. Its client may have given up, and
+/// still keep the connection: Sidekiq 7 closes it a second later, which resets it.
+const LATE_AFTER: Duration = Duration::from_millis(250);
+
+/// A late reply counts as read once its client sends more, or has not reset the connection for so long.
+const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
 
 /// The waiter of a connection.
 pub(super) struct Blocked {
@@ -45,10 +52,20 @@ impl<C: Codec> Connection<C> {
         }
     }
 
-    /// After the close: a pop whose reply was written after the client had ended its input. Only the
-    /// socket can tell whether the client was still reading.
+    /// After the close: a pop whose reply was written to a client that has ended its input. Only the
+    /// socket can tell whether the client has read it.
     pub fn take_unconfirmed(&mut self) -> Option<Unacked> {
+        if !self.has_input_ended {
+            self.outbox.confirm();
+        }
         self.outbox.unconfirmed.take()
+    }
+
+    #[cold]
+    pub(super) fn await_confirmation(&mut self, now: Duration) {
+        if !self.has_input_ended && self.is_due(now, self.outbox.written_at + CONFIRMED_AFTER) {
+            self.outbox.confirm();
+        }
     }
 
     /// Whether a blocking command waits for an element.
@@ -102,7 +119,8 @@ impl<C: Codec> Connection<C> {
         }
         // Only a client that has closed right behind its command may still be reading. As at Redis, it
         // gets an element that is there. That is safe if the pop can be undone.
-        let has_given_up = self.has_input_ended && self.active_at > waiter.began() + WITHHOLD;
+        let has_given_up =
+            self.has_input_ended && self.active_at > waiter.began() + HALF_CLOSE_WITHIN;
         let may_read_on = !has_given_up && !waiter.has_waited() && waiter.has_tags();
         let has_left = (self.has_input_ended && !may_read_on) || self.ending.is_some();
         if has_left {
@@ -135,6 +153,7 @@ impl<C: Codec> Connection<C> {
                 self.is_eager = !waiter.has_waited();
                 let rest = stops.then(|| waiter.rest(now));
                 let unacked = waiter.take_unacked();
+                let is_late = now.saturating_sub(waiter.deadline()) > LATE_AFTER;
                 self.is_parked = false;
                 self.blocked = None;
                 match reply {
@@ -142,7 +161,7 @@ impl<C: Codec> Connection<C> {
                     Some(_) if has_given_up && unacked.is_some() => {
                         return self.end(Ending::Orderly);
                     }
-                    Some(reply) => self.reply_to_waiter(now, reply, unacked),
+                    Some(reply) => self.reply_to_waiter(now, reply, unacked, is_late),
                     None if has_left || stops => {
                         self.try_to_move(now, rest.as_ref());
                         return self.end(Ending::Orderly);
@@ -154,13 +173,19 @@ impl<C: Codec> Connection<C> {
         }
     }
 
-    fn reply_to_waiter(&mut self, now: Duration, reply: Replies, unacked: Option<Unacked>) {
+    fn reply_to_waiter(
+        &mut self,
+        now: Duration,
+        reply: Replies,
+        unacked: Option<Unacked>,
+        is_late: bool,
+    ) {
         let is_muted = self.decoder.codec.is_muted();
         self.handle_watched(now, reply);
         match unacked {
             // Its client has asked for no reply.
             Some(unacked) if is_muted => unacked.ack(),
-            Some(unacked) => self.outbox.ack_when_written(unacked, self.has_input_ended),
+            Some(unacked) => self.outbox.ack_when_written(unacked, is_late || self.has_input_ended),
             None => {}
         }
     }

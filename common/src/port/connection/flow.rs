@@ -57,6 +57,9 @@ impl<C: Codec> Connection<C> {
             draining.handle_input(now, bytes);
         }
         self.pause.handle_input(now, bytes);
+        if bytes > 0 {
+            self.outbox.confirm();
+        }
         self.pipeline.bytes += bytes;
         self.inbox.received(bytes);
         self.has_input_ended = bytes == 0;

@@ -225,6 +225,9 @@ impl<C: Codec> Connection<C> {
         if self.draining.is_some() {
             self.check_drain_deadline(now);
         }
+        if self.outbox.unconfirmed.is_some() {
+            self.await_confirmation(now);
+        }
         loop {
             let step =
                 if self.exchange.is_out { Some(self.await_batch(now)) } else { self.advance(now) };

@@ -43,7 +43,7 @@ const LONG_BACKLOG: (usize, Duration) = (1024 * 1024, Duration::from_secs(1));
 
 /// A client that closes its side within this time of its request has only said that it sends no more.
 /// One that closes later has given up.
-const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(250);
+pub(super) const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(250);
 
 /// What a connection knows about its client's patience.
 pub(super) struct Pause {

@@ -38,9 +38,9 @@ pub(super) struct Outbox {
     pub(super) since: Duration,
     /// When the socket last took something.
     pub(super) written_at: Duration,
-    /// The client has ended its input, so a write does not show that it is still there.
-    is_half_closed: bool,
-    /// A pop whose reply was written since.
+    /// The client of the last pop may have given up, so a write does not show that it reads the reply.
+    needs_confirmation: bool,
+    /// Such a pop, once its reply is written.
     pub(super) unconfirmed: Option<Unacked>,
 }
 
@@ -104,9 +104,17 @@ impl Outbox {
         }
     }
 
+    /// The client has the replies that were written.
+    #[inline]
+    pub(super) fn confirm(&mut self) {
+        if let Some(unacked) = self.unconfirmed.take() {
+            unacked.ack();
+        }
+    }
+
     /// Notes that the last reply is that of a pop.
-    pub(super) fn ack_when_written(&mut self, unacked: Unacked, is_half_closed: bool) {
-        self.is_half_closed = is_half_closed;
+    pub(super) fn ack_when_written(&mut self, unacked: Unacked, needs_confirmation: bool) {
+        self.needs_confirmation = needs_confirmation;
         if let Some(last) = self.chunks.back_mut() {
             last.unacked = Some(unacked);
         }
@@ -160,7 +168,10 @@ impl Outbox {
         }
         let Chunk { size, unacked, .. } = self.chunks.pop_front()?;
         match unacked {
-            Some(unacked) if self.is_half_closed => self.unconfirmed = Some(unacked),
+            Some(unacked) if self.needs_confirmation => {
+                self.confirm();
+                self.unconfirmed = Some(unacked);
+            }
             Some(unacked) => unacked.ack(),
             None => {}
         }

@@ -301,7 +301,8 @@ impl Waiter {
         }
     }
 
-    fn deadline(&self) -> Duration {
+    /// When its timeout ends.
+    pub(in crate::port) fn deadline(&self) -> Duration {
         self.began.saturating_add(self.command.timeout)
     }
 

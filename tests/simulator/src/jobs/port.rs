@@ -94,6 +94,7 @@ struct Socket {
     /// The batch whose answer counts.
     out: Option<(Purpose, Arc<Origin>)>,
     is_closed: bool,
+    is_reset: bool,
 }
 
 pub(super) struct Port {
@@ -144,6 +145,7 @@ impl Port {
             transaction: None,
             out: None,
             is_closed: false,
+            is_reset: false,
         });
     }
 
@@ -200,7 +202,7 @@ impl Port {
 
     /// Its process ends. Returns the verdicts for the next one, of which a crash leaves none.
     pub(super) fn end(self) -> Verdicts {
-        drop(self.sockets);
+        self.sockets.into_iter().for_each(|mut socket| socket.confirm());
         if self.is_stopping { self.config.acks.unsent() } else { Verdicts::default() }
     }
 
@@ -302,9 +304,15 @@ impl Socket {
 
     fn close(&mut self, ending: Ending, out: &mut Vec<Output>) {
         self.is_closed = true;
-        // A client that has hung up resets its connection.
-        drop(self.connection.take_unconfirmed());
+        self.confirm();
         out.extend(self.client.map(|client| Output::Closed(client, ending)));
+    }
+
+    /// Bytes for a client that has hung up reset its connection.
+    fn confirm(&mut self) {
+        if let Some(unacked) = self.connection.take_unconfirmed().filter(|_| !self.is_reset) {
+            unacked.ack();
+        }
     }
 
     fn ask(&mut self) -> Result<Output, Violation> {
@@ -331,6 +339,7 @@ impl Socket {
         let Some(replies) = self.connection.output() else { return false };
         let mut text = BytesMut::new();
         text.put(replies);
+        self.is_reset |= self.client.is_none();
         out.extend(self.client.map(|client| Output::Written(client, text)));
         self.connection.handle_written(now, Written::All);
         true
