@@ -118,6 +118,7 @@ impl Client {
                 self.sentinel.handle_change(&old, &view);
             }
             if view.turns_away && !self.sentinel.is_subscribed() {
+                self.deny_master(&view).await;
                 return self.flush().await;
             }
             let step = self.sentinel.next(&mut self.input, &view);
@@ -161,13 +162,30 @@ impl Client {
 
     /// Whether the next command is a login. It may still be in the socket.
     async fn sends_login(&mut self, view: &SentinelView) -> bool {
-        if self.input.is_empty() {
-            let read = poll_fn(|cx| self.read.poll_read(cx, &mut self.input, false, false));
-            // If the socket has failed, there is no login.
-            let _ = timeout(LAST_CALL, read).await;
-        }
+        self.read_last_call().await;
         let step = Sentinel::new(0).next(&mut self.input.clone(), view);
         matches!(step, SentinelStep::Login(_))
+    }
+
+    /// Tells a client that is turned away that there is no master, if it asks. After a close without a
+    /// reply, phpredis connects again, and waits a minute for the reply without asking again.
+    async fn deny_master(&mut self, view: &SentinelView) {
+        if view.is_down {
+            self.read_last_call().await;
+            let input = self.input.to_ascii_lowercase();
+            if memchr::memmem::find(&input, b"get-master-addr-by-name").is_some() {
+                self.sentinel.next(&mut self.input, view);
+            }
+        }
+    }
+
+    /// Waits a moment for a command that may be on its way.
+    async fn read_last_call(&mut self) {
+        if self.input.is_empty() {
+            let read = poll_fn(|cx| self.read.poll_read(cx, &mut self.input, false, false));
+            // If the socket has failed, there is no command.
+            let _ = timeout(LAST_CALL, read).await;
+        }
     }
 
     async fn hash(&self, login: Option<&Login>) {
