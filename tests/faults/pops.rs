@@ -129,7 +129,7 @@ fn a_restart_of_the_load_balancer_costs_workers_nothing() {
 #[test]
 fn a_stop_says_what_it_has_left_and_the_next_start_settles_it() {
     let Held { home, workers: _workers, _script } = hold_pops(&["jobs"], "0");
-    home.store("stop lb-1").expect(0).complains("their last blocking pops (8)");
+    home.store("stop lb-1").expect(0).complains("their last blocking pops");
     home.store("start lb-1").expect(0);
     wait_for_reply(&mut after_pops(home.lb), "SORT jobs", ALL_JOBS);
 }

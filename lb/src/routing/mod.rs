@@ -58,7 +58,7 @@ pub use routes::Routes;
 
 /// A load balancer that stops answers everything within this time, before its port closes the
 /// connections.
-const ANSWER_WITHIN: Duration = Duration::from_millis(900);
+const ANSWER_WITHIN: Duration = Duration::from_millis(600);
 
 /// A link that frames are sent over.
 pub trait Wire {
