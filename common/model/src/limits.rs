@@ -13,6 +13,12 @@ pub const MAX_LONG_KEY_BYTES: usize = 4 * 1024;
 /// some room.
 pub const MAX_ITEM_BYTES: usize = 8 * 1024 * 1024;
 
+/// Longest string of a Redis client, in bytes, as at Redis.
+pub const MAX_STRING_BYTES: usize = 512 * 1024 * 1024;
+
+/// Longest element of a collection, and longest message, in bytes.
+pub const MAX_ELEMENT_BYTES: usize = 128 * 1024 * 1024;
+
 /// The memory of an item besides its key and value: its header, the counters of its shared
 /// allocation, the allocator's rounding, and its slot in the table. It is a constant, so that it is
 /// equal on all replicas.

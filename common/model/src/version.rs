@@ -62,6 +62,9 @@ pub const LB_LIST: u32 = 5;
 /// node acknowledges it.
 pub const DELIVERY_TAGS: u32 = 5;
 
+/// The first version with strings in chunks, and with values beyond the item size.
+pub const LARGE_VALUES: u32 = 5;
+
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Versions {
