@@ -15,7 +15,7 @@ use common::protocol::memcached::Parser;
 use common::protocol::resp::Resp;
 use common::protocol::{BatchEnd, Codec, Parsed, Protocol, Replies};
 use common::quic::ClusterKey;
-use model::limits::MAX_TRANSACTION_BYTES;
+use model::limits::MAX_ITEM_BYTES;
 use model::operation::{Operation, Store, StoreVerb};
 use state::command::Command;
 use state::keystore::{Keystore, KeystoreLimits};
@@ -85,7 +85,7 @@ fn what_clients_send() {
         }
     };
     fuzz("memcached::Parser", &corpus::streams(), 50_000, fixed, parse);
-    let fixed = fixed + MAX_TRANSACTION_BYTES;
+    let fixed = fixed + MAX_ITEM_BYTES;
     fuzz("txn", &corpus::txn_streams(), 20_000, fixed, parse);
 }
 
@@ -93,7 +93,7 @@ fn what_clients_send() {
 /// server, which the codec reads, too.
 #[test]
 fn what_redis_clients_send() {
-    let fixed = FIXED_BYTES + MAX_TRANSACTION_BYTES;
+    let fixed = FIXED_BYTES + MAX_ITEM_BYTES;
     fuzz("resp::Resp", &corpus::resp_streams(), 30_000, fixed, |input| {
         let _ = Protocol::of_client(input);
         let replies = Replies::from(BytesMut::from(input));

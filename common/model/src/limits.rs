@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use crate::version::LARGE_VALUES;
+
 /// Longest key, in bytes (memcached `doc/protocol.txt`, "Keys").
 pub const MAX_KEY_BYTES: usize = 250;
 
@@ -19,6 +21,43 @@ pub const MAX_STRING_BYTES: usize = 512 * 1024 * 1024;
 /// Longest element of a collection, and longest message, in bytes.
 pub const MAX_ELEMENT_BYTES: usize = 128 * 1024 * 1024;
 
+/// The sizes that a client may use, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Sizes {
+    /// The *item size*: the longest value in memcached's commands, and in an event.
+    pub item: usize,
+    /// The longest string in a transaction.
+    pub string: usize,
+    /// The longest element or message.
+    pub element: usize,
+    /// The longest transaction.
+    pub transaction: usize,
+}
+
+impl Sizes {
+    /// Those of a port with this limit for values, in a cluster that writes this version. The limit is
+    /// `max-item-size` if that was set, and otherwise [`MAX_STRING_BYTES`].
+    #[inline]
+    pub const fn of(limit: usize, version: u32) -> Sizes {
+        let is_set = limit != MAX_STRING_BYTES;
+        let item = if is_set { limit } else { DEFAULT_MAX_VALUE_BYTES };
+        if is_set || version < LARGE_VALUES {
+            return Sizes {
+                item,
+                string: item,
+                element: item,
+                transaction: MAX_PLAIN_TRANSACTION_BYTES,
+            };
+        }
+        Sizes {
+            item,
+            string: limit,
+            element: MAX_ELEMENT_BYTES,
+            transaction: MAX_TRANSACTION_BYTES,
+        }
+    }
+}
+
 /// The memory of an item besides its key and value: its header, the counters of its shared
 /// allocation, the allocator's rounding, and its slot in the table. It is a constant, so that it is
 /// equal on all replicas.
@@ -30,11 +69,16 @@ pub const MAX_COMMANDS: usize = 1_000_000;
 /// Most words in all commands of a transaction, and its conditions.
 pub const MAX_WORDS: usize = 8 * MAX_COMMANDS;
 
-/// Most bytes of a transaction: 64 MiB of values, and some room for their keys and commands.
-pub const MAX_TRANSACTION_BYTES: usize = 65 * 1024 * 1024;
+/// Most bytes of a transaction, as Redis's `client-query-buffer-limit`.
+pub const MAX_TRANSACTION_BYTES: usize = 1024 * 1024 * 1024;
 
-/// Most bytes of the effects of a transaction with its reply. The log holds those.
-pub const MAX_EFFECTS_BYTES: usize = 128 * 1024 * 1024;
+/// The same without large values: 64 MiB, and some room for keys and commands. No batch counts for
+/// more in the queues of a node. A port has only one such batch under way: see [`MAX_LARGE_BYTES`].
+pub const MAX_PLAIN_TRANSACTION_BYTES: usize = 65 * 1024 * 1024;
+
+/// Most bytes of the effects of a transaction with its reply. The log holds those. A `GETSET` of the
+/// longest string fits.
+pub const MAX_EFFECTS_BYTES: usize = MAX_TRANSACTION_BYTES + MAX_TRANSACTION_BYTES / 4;
 
 /// Most bytes of the reply to a transaction that only reads: 512 MiB of values, and some room for
 /// what a protocol adds.
@@ -136,6 +180,9 @@ pub const MAX_CHANNEL_BYTES: usize = MAX_LONG_KEY_BYTES + 32;
 /// Each server keeps so many bytes of the newest messages, for ports that are behind.
 pub const MESSAGE_RING_BYTES: usize = MAX_ENTRY_MESSAGE_BYTES + 8 * 1024 * 1024;
 
+/// The ring, and each subscriber, has so much more room for messages above [`MAX_ITEM_BYTES`].
+pub const LARGE_MESSAGES_BYTES: usize = 4 * MAX_ELEMENT_BYTES;
+
 /// Most bytes of the messages of one entry. Those who subscribe to many further ones are disconnected.
 pub const MAX_ENTRY_MESSAGE_BYTES: usize = 32 * 1024 * 1024;
 
@@ -181,7 +228,7 @@ pub const LIST_DEADLINE: Duration = Duration::from_secs(15);
 /// Most batches that wait for a leader on one node. During an election, each connection has one, so
 /// this must be more than any usual limit of connections.
 pub const MAX_PARKED_BATCHES: usize = 65_536;
-/// Most bytes in the batches that wait for a leader on one server. The largest transaction fits.
+/// Most bytes in the batches that wait for a leader on one server.
 pub const MAX_PARKED_BYTES: usize = 128 * 1024 * 1024;
 
 /// Most bytes of requests on their way through one load balancer. Each of the default number of
@@ -206,8 +253,8 @@ pub const MAX_FRAME_BYTES: usize = 16 * 1024 * 1024;
 /// the frame is for short replies, of which each request has at most one.
 pub const MAX_FORWARDED_REPLY_BYTES: usize = MAX_FRAME_BYTES - MAX_BATCH_REQUESTS * 4096 - 64;
 
-/// Largest frame that travels in pieces. It has room for the largest reply, behind others.
-pub const MAX_LONG_FRAME_BYTES: usize = MAX_READ_REPLY_BYTES + 2 * MAX_FRAME_BYTES;
+/// Largest frame that travels in pieces. It has room for the largest transaction, behind others.
+pub const MAX_LONG_FRAME_BYTES: usize = MAX_TRANSACTION_BYTES + 2 * MAX_FRAME_BYTES;
 
 /// Most bytes of such frames that wait for one link.
 pub const MAX_LONG_QUEUE_BYTES: usize = 2 * MAX_LONG_FRAME_BYTES;
@@ -249,7 +296,7 @@ const _: () = assert!(MAX_LINE_BYTES > MAX_KEY_BYTES + 128);
 const _: () = assert!(MAX_FRAME_BYTES > DEFAULT_MAX_VALUE_BYTES + 2 * MAX_BATCH_BYTES);
 const _: () = assert!(MAX_PAGE_BYTES < MAX_FORWARDED_REPLY_BYTES);
 const _: () = assert!(MAX_LANE_QUEUE_BYTES >= 2 * MAX_FRAME_BYTES);
-const _: () = assert!(MAX_PARKED_BYTES > MAX_TRANSACTION_BYTES + MAX_BATCH_BYTES);
+const _: () = assert!(MAX_PARKED_BYTES > MAX_PLAIN_TRANSACTION_BYTES + MAX_BATCH_BYTES);
 
 /// Most pops in doubt that a cluster keeps. Beyond that, the leader drops the oldest. A node that dies
 /// leaves at most one for each of its busy workers.

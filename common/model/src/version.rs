@@ -9,7 +9,8 @@
 //! Version 3 adds the effects of transactions with their replies, long keys, and the history in
 //! checkpoints. In version 4, effects may take several entries, writes name the keys that were read
 //! before them, and nodes send signs of progress, datagrams, and frames over 16 MiB. In version 5,
-//! a forwarded transaction names the version of its origin, and a blocking pop has a delivery tag.
+//! a forwarded transaction names the version of its origin, a blocking pop has a delivery tag, and
+//! values may exceed the item size.
 //!
 //! # To change a format
 //!

@@ -101,8 +101,8 @@ pub struct PortConfig {
     pub threads: usize,
     /// Most connections. Further clients are told so, and closed.
     pub max_connections: usize,
-    /// The longest value in bytes, unless the cluster has a limit. Longer ones are refused, and their
-    /// data skipped.
+    /// The limit for values, unless the cluster has one: see [`Sizes::of`]. Longer ones are refused, and
+    /// their data skipped.
     pub max_value_bytes: usize,
     /// Who gets in, and what they may do.
     pub access: Arc<Access>,
@@ -143,20 +143,21 @@ pub struct PortConfig {
 
 impl PortConfig {
     /// Makes the configuration from `options`. Clients with `key` also get in. A Unix socket is bound
-    /// now, which needs a runtime.
+    /// now, which needs a runtime. `given` tells an item size that was set from the default.
     ///
     /// # Errors
     /// The file that cannot be read or understood.
     pub fn new(
         options: &PortOptions,
         key: &ClusterKey,
-        max_value_bytes: usize,
+        (item_size, given): (usize, &Options),
     ) -> Result<Self, AccessError> {
+        let is_set = item_size != DEFAULT_MAX_VALUE_BYTES || given.contains_key(MAX_ITEM_SIZE);
         let access = Access::load(options.access.clone(), key)?;
         let unix_socket = options.unix_socket.as_ref().map(UnixSocketFile::bind).transpose()?;
         Ok(PortConfig {
             unix_socket: unix_socket.map(Arc::new),
-            max_value_bytes,
+            max_value_bytes: if is_set { item_size } else { MAX_STRING_BYTES },
             ..PortConfig::of(options, access)
         })
     }
@@ -174,7 +175,7 @@ impl PortConfig {
             log_slow: options.log_slow,
             allow_shutdown: options.allow_shutdown,
             access: Arc::new(access),
-            max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
+            max_value_bytes: MAX_STRING_BYTES,
             max_pipeline_bytes: MAX_PIPELINE_BYTES,
             counters: Arc::default(),
             isolation: Isolation::default(),
@@ -204,9 +205,14 @@ impl PortConfig {
         self.access.max_value_bytes().unwrap_or(self.max_value_bytes)
     }
 
+    /// The longest value in memcached's commands.
+    pub(super) fn item_size(&self) -> usize {
+        Sizes::of(self.value_limit(), NEWEST).item
+    }
+
     /// So many items fit into an answer between servers, with their keys and the rest of their lines.
     pub(super) fn items_in_an_answer(&self) -> usize {
-        (MAX_FORWARDED_REPLY_BYTES / (self.value_limit() + 2 * MAX_KEY_BYTES)).max(1)
+        (MAX_FORWARDED_REPLY_BYTES / (self.item_size() + 2 * MAX_KEY_BYTES)).max(1)
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use model::limits::MAX_ITEM_BYTES;
 use model::request::{List, Request, WriteIds};
 use model::response::Response;
 use model::response::refusal::Refusal;
@@ -292,4 +293,13 @@ pub enum Notice {
     BadShutdown,
     /// The request is not passed on.
     Refused(Refusal),
+}
+
+/// Makes room in `input` for an announced request of so many `bytes`, so that it is not moved again
+/// and again. A client must send a part of a huge one before it gets all of that memory.
+pub(super) fn make_room(bytes: usize, input: &mut BytesMut) {
+    /// The last read then comes back short, which shows that the socket is empty.
+    const SLACK_BYTES: usize = 256;
+    let bytes = if input.len() < MAX_ITEM_BYTES / 2 { bytes.min(MAX_ITEM_BYTES) } else { bytes };
+    input.reserve(bytes - input.len() + SLACK_BYTES);
 }

@@ -135,12 +135,9 @@ impl Job {
         (self.end - self.cursor) as u64
     }
 
-    pub(super) fn has_transactions(&self) -> bool {
-        self.slice().iter().any(|request| request.transaction().is_some())
-    }
-
-    pub(super) fn needs_long_work(&self) -> bool {
-        self.slice().iter().filter_map(Request::transaction).any(|it| it.needs().long_work)
+    /// Whether a server of this version would take the slice for a malformed one.
+    pub(super) fn exceeds(&self, version: u32) -> bool {
+        self.slice().iter().filter_map(Request::transaction).any(|it| it.least_version() > version)
     }
 
     /// Whether the slice is a poll, which waits at its server on purpose.

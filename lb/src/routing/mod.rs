@@ -47,7 +47,7 @@ use common::quic::{Lane, Link, SendError};
 use model::limits::{MAX_LARGE_BYTES, MAX_ROUTED_BYTES, SHARED_FROM_BYTES};
 use model::request::Left;
 use model::response::refusal::Refusal;
-use model::version::{LONG_WORK, TRANSACTIONS};
+use model::version::LARGE_VALUES;
 
 use crate::cluster::registry::LinkId;
 use crate::config::Policy;
@@ -323,9 +323,7 @@ impl<W: Wire> Router<W> {
             return self.give_up(job, Refusal::NoLeader);
         }
         let version = self.routes.version;
-        if (version < TRANSACTIONS && job.has_transactions())
-            || (version < LONG_WORK && job.needs_long_work())
-        {
+        if version < LARGE_VALUES && job.exceeds(version) {
             return self.give_up(job, Refusal::NotUpgraded);
         }
         if self.persists(now, &job) {

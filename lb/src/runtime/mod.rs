@@ -95,7 +95,8 @@ async fn serve(
     let listener =
         TcpListener::from_std(sockets.client).context("cannot listen on the client socket")?;
     let (client, peer) = (sockets.client_address, sockets.peer_address);
-    let port_config = PortConfig::new(&config.clients, &key, config.max_value_bytes)?;
+    let port_config =
+        PortConfig::new(&config.clients, &key, (config.max_value_bytes, &config.options))?;
     let port_config =
         PortConfig { drains: true, dir: Some(config.dir.as_path().into()), ..port_config };
     let access = port_config.access.clone();

@@ -198,9 +198,9 @@ impl Resources {
         key: ClusterKey,
     ) -> anyhow::Result<()> {
         let listener = tokio::net::TcpListener::from_std(client)?;
-        let ServerConfig { clients, max_value_bytes, key_file, .. } = &self.config;
+        let ServerConfig { clients, max_value_bytes, key_file, options, .. } = &self.config;
         let counters = Arc::clone(&self.counters);
-        let port_config = PortConfig::new(clients, &key, *max_value_bytes)?;
+        let port_config = PortConfig::new(clients, &key, (*max_value_bytes, options))?;
         let dir = Some(self.config.dir.as_path().into());
         let port_config = PortConfig { counters: Arc::clone(&counters), dir, ..port_config };
         let access = Arc::clone(&port_config.access);

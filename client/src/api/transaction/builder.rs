@@ -1,7 +1,7 @@
 //! Collects a transaction, encodes its request, and reads its answer.
 
 use model::commands::Spec;
-use model::limits::{MAX_COMMANDS, MAX_ITEM_BYTES, MAX_TRANSACTION_BYTES, MAX_WORDS};
+use model::limits::{MAX_COMMANDS, MAX_STRING_BYTES, MAX_TRANSACTION_BYTES, MAX_WORDS};
 use model::operation::DATABASES;
 use model::transaction::{self, Builder, Reply, ReplyForm, Shape};
 
@@ -98,7 +98,7 @@ impl Transaction {
     pub(super) fn call(&self) -> Result<Call, TransactionError> {
         self.check()?;
         let body = self.body.body(Shape::Branch, self.db);
-        let checked = transaction::Transaction::new(body, ReplyForm::Packed, MAX_ITEM_BYTES)
+        let checked = transaction::Transaction::new(body, ReplyForm::Packed, MAX_STRING_BYTES)
             .map_err(|why| TransactionError::Invalid(why.to_string()))?;
         // A newer server may know a command that this client does not.
         let has_unknown = checked.parts().commands().any(|words| Spec::of(words).is_none());

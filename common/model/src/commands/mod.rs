@@ -50,6 +50,7 @@ pub use families::unacked::pop::{IN_DOUBT_AFTER, Origin, UNACKED, UnackedPop};
 pub(crate) use families::unacked::table::keep as keep_unacked;
 pub use keys::Keys;
 pub use spec::{Access, Spec};
+pub use table::longest_argument;
 pub use verb::Verb;
 
 /// The command of these words from a Redis client.

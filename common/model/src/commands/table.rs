@@ -2,7 +2,8 @@
 
 use super::arguments::is;
 use super::families;
-use super::spec::{Rule, Spec};
+use super::spec::{DENY_OOM, Rule, Spec};
+use crate::limits::Sizes;
 
 /// Each with its row in the manual's table. The most frequent commands come first: they get the
 /// slots that are tried first.
@@ -41,6 +42,19 @@ static FAMILIES: &[(&str, &[Spec])] = &[
     ("expiry", families::held_expiry::COMMANDS),
     ("pops in doubt", families::unacked::COMMANDS),
 ];
+
+/// The longest argument that the command with this name can store or publish. `None` if it does not
+/// keep its arguments as they are.
+pub fn longest_argument(name: &[u8], sizes: Sizes) -> Option<usize> {
+    let spec = Spec::named(name).filter(|spec| spec.has(DENY_OOM) || spec.publishes())?;
+    match FAMILIES.iter().find(|(_, specs)| specs.iter().any(|it| it.name == spec.name))?.0 {
+        "strings" => Some(sizes.string),
+        "hashes" | "lists" | "sets" | "sorted sets" | "geo" | "streams" | "channels" => {
+            Some(sizes.element)
+        }
+        _ => None,
+    }
+}
 
 /// A name of up to this length fits into one number, together with its length.
 const SHORT_NAME_BYTES: usize = size_of::<u128>() - 1;

@@ -261,7 +261,9 @@ impl ClusterSettings {
 
     /// Those `options` that the cluster would adopt from a majority of its voters.
     pub fn adoptable(&self, options: &Options) -> Options {
-        let open = self.differing(options).filter(|(name, _)| !self.is_by_operator(name));
+        // Even with its default value, this one limits Redis's clients only once it is set.
+        let size = options.get_key_value(MAX_ITEM_SIZE).filter(|(it, _)| self.entry(it).is_none());
+        let open = self.differing(options).chain(size).filter(|(it, _)| !self.is_by_operator(it));
         open.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 

@@ -30,8 +30,8 @@ mod tests;
 use bytes::Bytes;
 
 use crate::commands::{self, Access, Spec};
-use crate::limits::{MAX_COMMANDS, MAX_TRANSACTION_BYTES, MAX_WORDS};
-use crate::version::NEWEST;
+use crate::limits::{MAX_COMMANDS, MAX_PLAIN_TRANSACTION_BYTES, MAX_WORDS, Sizes};
+use crate::version::{LARGE_VALUES, LONG_WORK, NEWEST, TRANSACTIONS};
 
 pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
@@ -56,7 +56,7 @@ pub struct Transaction {
     publishes: bool,
     /// The form of the answer.
     pub form: ReplyForm,
-    /// The longest value that it may leave, in bytes. The port that receives it says so.
+    /// The limit for values of the port that has received it: see [`Sizes::of`].
     pub max_value_bytes: usize,
     /// What its client may do.
     pub scope: Scope,
@@ -89,7 +89,7 @@ pub struct Needs {
     pub any_key: bool,
     /// To be alone in its transaction: see [`Transaction::is_standalone`].
     pub standalone: bool,
-    /// A server that speaks [`LONG_WORK`](crate::version::LONG_WORK): it is too large for others.
+    /// A server that speaks [`LONG_WORK`]: it is too large for others.
     pub long_work: bool,
 }
 
@@ -166,9 +166,11 @@ impl Transaction {
         let conditions = conditions.ok_or(TransactionError::Malformed)?;
         (needs.state, words) = (needs.state || conditions > 0, words + conditions);
         needs.long_work = exceeds_format_3(commands, words, body.len(), max_value_bytes);
-        let most_bytes = MAX_TRANSACTION_BYTES;
-        if commands > MAX_COMMANDS || words > MAX_WORDS || body.len() > most_bytes {
-            return Err(TransactionError::TooLarge(most_bytes));
+        if needs.long_work {
+            let most_bytes = Sizes::of(max_value_bytes, origin).transaction;
+            if commands > MAX_COMMANDS || words > MAX_WORDS || body.len() > most_bytes {
+                return Err(TransactionError::TooLarge(most_bytes));
+            }
         }
         Ok(Transaction {
             body,
@@ -266,6 +268,15 @@ impl Transaction {
     #[inline]
     pub fn needs(&self) -> Needs {
         self.needs
+    }
+
+    /// The oldest version whose servers take a transaction of its size.
+    pub fn least_version(&self) -> u32 {
+        match self.needs.long_work {
+            false => TRANSACTIONS,
+            true if self.body.len() <= MAX_PLAIN_TRANSACTION_BYTES => LONG_WORK,
+            true => LARGE_VALUES,
+        }
     }
 
     /// Gives a transaction that only reads an entry, too. Then a repeat gets the same reply.
@@ -377,5 +388,5 @@ impl Transaction {
 fn exceeds_format_3(commands: usize, words: usize, bytes: usize, max_value_bytes: usize) -> bool {
     commands > 10_000
         || words > 100_000
-        || (bytes > 4 << 20 && bytes - (64 << 10) > max_value_bytes)
+        || (bytes > 4 << 20 && bytes - (64 << 10) > Sizes::of(max_value_bytes, TRANSACTIONS).item)
 }

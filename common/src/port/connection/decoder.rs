@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::limits::{MAX_BATCH_BYTES, MAX_BATCH_REQUESTS};
+use model::limits::{MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, MAX_PLAIN_TRANSACTION_BYTES};
 use model::request::{Kind, Request, WriteIds};
 
 use super::Ending;
@@ -206,7 +206,7 @@ impl<C: Codec> Decoder<C> {
         } else if let Request::Verbosity { level: Some(level), .. } = request {
             self.set_verbosity(level);
         }
-        self.bytes += bytes;
+        self.bytes += bytes.min(MAX_PLAIN_TRANSACTION_BYTES);
         self.requests.push(request);
         !is_long && self.ending.is_none()
     }

@@ -185,7 +185,7 @@ fn publish_rules(config: &PortConfig, is_reachable: bool) {
     }
     config.counters.open_to_all.set(is_open.into());
     config.counters.needs_login.set(config.access.needs_login().into());
-    config.counters.max_value_bytes.set(config.value_limit() as u64);
+    config.counters.max_value_bytes.set(config.item_size() as u64);
     *locked(&config.counters.closed_because) = config.access.closed();
 }
 

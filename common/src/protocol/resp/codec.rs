@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use model::commands::NO_PERMISSION;
-use model::limits::MAX_TRANSACTION_BYTES;
+use model::commands::draft::longer_than;
 use model::request::{List, Request, WriteIds};
 use model::response::Response;
 use model::transaction::{Reply, ReplyForm, Scope};
@@ -72,15 +72,16 @@ impl Codec for Resp {
         if state.pending.is_some() {
             state.settle();
         }
-        let limits = state
-            .max_value_bytes
-            .map_or(Limits::BEFORE_LOGIN, |_| Limits::after_login(MAX_TRANSACTION_BYTES));
+        let limits = state.max_value_bytes.map_or(Limits::BEFORE_LOGIN, Limits::after_login);
         let step =
             if state.tools.is_paused { Ok(Step::Command) } else { parser.next(limits, input) };
         let mut parsed = match step {
             Ok(Step::Incomplete) => return Parsed::Incomplete,
             Ok(Step::Command) => state.handle(parser.command(input)),
             Ok(Step::TooLarge) => Parsed::Request(state.refuse_large(parser.command(input))),
+            Ok(Step::LongerThan(most)) => {
+                Parsed::Request(state.refuse(parser.command(input), &longer_than(most as usize)))
+            }
             Err(error) => {
                 state.is_closed = true;
                 let mut request = state.reply(&error);

@@ -2,10 +2,11 @@
 
 use bytes::{Bytes, BytesMut};
 use model::commands::{self, NO_PERMISSION, NOT_IN_A_TRANSACTION, Spec, Verb, wrong_arity};
-use model::limits::{MAX_COMMANDS, MAX_TRANSACTION_BYTES, MAX_WORDS};
+use model::limits::{MAX_COMMANDS, MAX_WORDS, Sizes};
 use model::operation::TopicKind;
 use model::request::Request;
 use model::transaction::{Reply, Scope, Transaction, put_single};
+use model::version::NEWEST;
 
 use super::encode::replied;
 use super::login::{self, Greeting, HELLO_NEEDS_AUTH, NO_AUTH};
@@ -165,7 +166,7 @@ impl State {
     }
 
     /// Refuses a command. That aborts a `MULTI`, and a refused `EXEC` also ends it.
-    fn refuse(&mut self, command: Command<'_>, error: &Reply) -> Request {
+    pub(super) fn refuse(&mut self, command: Command<'_>, error: &Reply) -> Request {
         if let Some(queue) = &mut self.queue {
             queue.abort();
         }
@@ -257,10 +258,16 @@ impl State {
             .map_err(|_| self.too_large())
     }
 
+    /// The length of the longest transaction.
+    fn most_bytes(&self) -> usize {
+        Sizes::of(self.max_value_bytes.unwrap_or(0), NEWEST).transaction
+    }
+
     fn too_large(&self) -> Reply {
+        let most_bytes = self.most_bytes();
         Reply::error(format!(
             "ERR the command or transaction is too large, not executed: split it. The limits are \
-             {MAX_COMMANDS} commands, {MAX_WORDS} arguments and {MAX_TRANSACTION_BYTES} bytes"
+             {MAX_COMMANDS} commands, {MAX_WORDS} arguments and {most_bytes} bytes"
         ))
     }
 
@@ -274,7 +281,7 @@ impl State {
         {
             return Err(NO_PERMISSION);
         }
-        let most_bytes = MAX_TRANSACTION_BYTES;
+        let most_bytes = self.most_bytes();
         let queue = self.queue.as_mut().expect("only commands within MULTI are queued");
         let mut constant = Vec::new();
         let words = match verb {
@@ -332,7 +339,7 @@ impl State {
 
     fn watch(&mut self, command: Command<'_>) -> Result<Request, Reply> {
         let keys = command.arguments();
-        if !self.watches.have_room(&keys, MAX_TRANSACTION_BYTES) {
+        if !self.watches.have_room(&keys, self.most_bytes()) {
             return Err(self.too_large());
         }
         let words = [&[&b"item.watch"[..]], &keys[..]].concat();

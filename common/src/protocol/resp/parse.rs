@@ -12,12 +12,14 @@
 use std::ops::Range;
 
 use bytes::{Buf, BytesMut};
-use model::commands::integer;
-use model::limits::{MAX_LOGIN_BYTES, MAX_WORDS};
+use model::commands::{integer, longest_argument};
+use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_LOGIN_BYTES, MAX_STRING_BYTES, MAX_WORDS, Sizes};
 use model::transaction::Reply;
+use model::version::NEWEST;
 
 use super::detect::ARRAY;
 use super::inline;
+use crate::protocol::codec::make_room;
 
 /// The longest line with a count or a length. No valid number needs more.
 const MAX_HEADER_BYTES: usize = 32;
@@ -25,17 +27,15 @@ const MAX_HEADER_BYTES: usize = 32;
 /// The input gets room for all of a word from this length on.
 const LARGE_WORD_BYTES: usize = 4 * 1024;
 
-/// Extra room after a large word, for the options that may follow it.
-const READ_SLACK_BYTES: usize = 256;
-
 /// The list of words is used again unless it has grown above this length.
 const KEEP_WORDS: usize = 64;
 
 /// What a client may send.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// A longer command is refused and skipped.
+    /// A longer command is checked against the [`Sizes`] of `max_value_bytes`.
     command_bytes: usize,
+    max_value_bytes: usize,
     /// A longer line ends the connection.
     line_bytes: usize,
     awaits_login: bool,
@@ -45,13 +45,15 @@ impl Limits {
     /// There is room for `HELLO` with a user, a password and the client's name.
     pub(super) const BEFORE_LOGIN: Limits = Limits {
         command_bytes: 4 * MAX_LOGIN_BYTES,
+        max_value_bytes: 0,
         line_bytes: 4 * MAX_LOGIN_BYTES,
         awaits_login: true,
     };
 
     /// Lines are as long as with Redis.
-    pub(super) fn after_login(command_bytes: usize) -> Limits {
-        Limits { command_bytes, line_bytes: 64 * 1024, awaits_login: false }
+    pub(super) fn after_login(max_value_bytes: usize) -> Limits {
+        let command_bytes = DEFAULT_MAX_VALUE_BYTES;
+        Limits { command_bytes, max_value_bytes, line_bytes: 64 * 1024, awaits_login: false }
     }
 }
 
@@ -63,6 +65,8 @@ pub(super) enum Step {
     /// A command is over a limit. [`Parser::command`] has the words before it, which may be none.
     /// After [`Parser::remove`], the others are skipped.
     TooLarge,
+    /// Like [`Step::TooLarge`], because a value is longer than so many bytes.
+    LongerThan(u32),
     /// More bytes are needed.
     Incomplete,
 }
@@ -198,7 +202,7 @@ impl Parser {
             return Err(Reply::error(text.concat()));
         }
         let Some((length, bytes)) = header(rest) else { return Ok(Some(Step::Incomplete)) };
-        let length = length.filter(|length| (0..=512 * 1024 * 1024).contains(length));
+        let length = length.filter(|length| (0..=MAX_STRING_BYTES as i64).contains(length));
         let length = length.ok_or_else(|| invalid("invalid bulk length"))? as usize;
         if limits.awaits_login && length > 16 * 1024 {
             return Err(invalid("unauthenticated bulk length"));
@@ -210,14 +214,16 @@ impl Parser {
             return Ok(None);
         }
         // The name is read first, because a refusal means more for some commands.
-        if end > limits.command_bytes || (self.words.len() == 1 && self.left >= MAX_WORDS) {
+        if (end > limits.command_bytes || (self.words.len() == 1 && self.left >= MAX_WORDS))
+            && let Some(refusal) = self.refusal(limits, word.clone(), input)
+        {
             self.is_refused = true;
-            return Ok(Some(Step::TooLarge));
+            return Ok(Some(refusal));
         }
         if input.len() < end {
-            if length >= LARGE_WORD_BYTES && self.awaited_bytes != end {
+            if length >= LARGE_WORD_BYTES {
                 self.awaited_bytes = end;
-                input.reserve(end - input.len() + READ_SLACK_BYTES);
+                make_room(end, input);
             }
             return Ok(Some(Step::Incomplete));
         }
@@ -228,6 +234,18 @@ impl Parser {
         self.words.push(word);
         (self.at, self.left) = (end, self.left - 1);
         Ok((self.left == 0).then_some(Step::Command))
+    }
+
+    /// Why a long command may not go on with this word, if it may not.
+    #[cold]
+    fn refusal(&self, limits: Limits, word: Range<usize>, input: &[u8]) -> Option<Step> {
+        let sizes = Sizes::of(limits.max_value_bytes, NEWEST);
+        if limits.awaits_login || word.end > sizes.transaction || self.left >= MAX_WORDS {
+            return Some(Step::TooLarge);
+        }
+        let name = (word.len() > sizes.element).then(|| self.command(input).name())?;
+        let most = longest_argument(name, sizes).filter(|most| word.len() > *most)?;
+        Some(Step::LongerThan(most as u32))
     }
 
     /// An inline command, or an empty line.

@@ -8,7 +8,7 @@ use common::cluster::control::{ToLb, ToPeer, ToServer};
 use common::cluster::forward::{self, ForwardFrame};
 use common::port::Batch;
 use common::quic::Lane;
-use model::limits::MAX_LARGE_BYTES;
+use model::limits::{MAX_LARGE_BYTES, MAX_PLAIN_TRANSACTION_BYTES};
 use model::settings::ClusterSettings;
 use model::version::LONG_WORK;
 use raft::NodeId;
@@ -112,7 +112,7 @@ impl Replica {
         devices: &mut D,
     ) -> Result<(), String> {
         let ForwardFrame::Requests { number, ids, requests } = request else { return Ok(()) };
-        let bytes = requests.len();
+        let bytes = requests.len().min(MAX_PLAIN_TRANSACTION_BYTES);
         let (requests, encoded) =
             forward::decode_batch(requests).map_err(|error| error.to_string())?;
         let id = ForwardId { from, number };

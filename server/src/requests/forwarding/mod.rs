@@ -100,7 +100,8 @@ impl Forwarding {
         if job.has_transactions && !local.versions.may_share(leader, TRANSACTIONS) {
             return job.give_up(Refusal::NotUpgraded);
         }
-        if !local.shares_long_work(leader) && job.transactions().any(|it| it.needs().long_work) {
+        let version = local.versions.shared_with(leader);
+        if job.transactions().any(|it| it.least_version() > version.max(TRANSACTIONS)) {
             return job.give_up(Refusal::NotUpgraded);
         }
         let requests = job.left().len();
@@ -129,7 +130,7 @@ impl Forwarding {
         job.waits.send(&ids, now.mono());
         let capacity = job.batch.bytes.min(MAX_BATCH_BYTES) + 64;
         let mut requests = BytesMut::with_capacity(capacity).into();
-        forward::share_requests(job.left(), local.versions.shared_with(leader), &mut requests);
+        forward::share_requests(job.left(), version, &mut requests);
         let number = self.sent.number();
         self.sent.insert(number, leader, job);
         self.outgoing.push(Forward { to: leader, number, ids, requests });

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::limits::{DEFAULT_SCRIPT_TIME, MAX_EFFECTS_BYTES, MAX_READ_REPLY_BYTES};
-use crate::version::LONG_WORK;
+use crate::version::{LARGE_VALUES, LONG_WORK};
 
 const MIB: usize = 1024 * 1024;
 
@@ -44,9 +44,13 @@ impl Budget {
         let ms = script_time.max(DEFAULT_SCRIPT_TIME).as_millis() as usize;
         Budget {
             work_bytes: ms.saturating_mul(WORK_PER_MS),
-            draft_bytes: 512 * MIB,
+            draft_bytes: MAX_EFFECTS_BYTES,
             reply_bytes: MAX_READ_REPLY_BYTES,
-            effects_bytes: if version < LONG_WORK { ONE_ENTRY_BYTES } else { MAX_EFFECTS_BYTES },
+            effects_bytes: match version {
+                ..LONG_WORK => ONE_ENTRY_BYTES,
+                LONG_WORK => 128 * MIB,
+                LARGE_VALUES.. => MAX_EFFECTS_BYTES,
+            },
         }
     }
 }

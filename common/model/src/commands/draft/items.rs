@@ -10,7 +10,7 @@ use super::names::check_stream_name;
 use super::reply::{REPLY_TOO_LARGE, Reply};
 use super::scope::Scope;
 use super::source::{Aborted, HistorySummary, Size, Source, Stored};
-use crate::limits::MAX_LONG_KEY_BYTES;
+use crate::limits::Sizes;
 use crate::operation::{ItemType, ItemView, Stamp};
 use crate::settings::{Class, ClusterSettings, KeyspaceEvents};
 use crate::version::COLLECTIONS;
@@ -127,9 +127,10 @@ impl<'a> Draft<'a> {
         self.scope
     }
 
-    /// The longest value, in bytes.
-    pub fn max_value_bytes(&self) -> usize {
-        self.max_value_bytes
+    /// The sizes that its client may use.
+    #[inline]
+    pub fn sizes(&self) -> Sizes {
+        Sizes::of(self.max_value_bytes, self.now.version)
     }
 
     /// The limits of this run.
@@ -199,22 +200,6 @@ impl<'a> Draft<'a> {
             _ => self.source.cas_counter() + u64::from(token),
         };
         Some((item, cas))
-    }
-
-    /// Whether an item with this key and a value of this length can be stored.
-    ///
-    /// # Errors
-    /// The reply that says why not.
-    pub fn check(&self, key: &[u8], value_bytes: usize) -> Result<(), Reply> {
-        let most = self.max_value_bytes;
-        if key.len() > MAX_LONG_KEY_BYTES {
-            Err(Reply::error(format!("ERR the key is longer than {MAX_LONG_KEY_BYTES} bytes")))
-        } else if value_bytes > most {
-            let text = format!("ERR string exceeds maximum allowed size (max-item-size, {most})");
-            Err(Reply::error(text))
-        } else {
-            Ok(())
-        }
     }
 
     /// Stores an item with a new cas token. One that has expired already removes the old one.
@@ -388,14 +373,6 @@ impl<'a> Draft<'a> {
             self.reply_bytes = bytes;
         }
         self.spend(0)
-    }
-
-    /// Checks words that are to become elements of a collection.
-    ///
-    /// # Errors
-    /// One is longer than the item size.
-    pub fn check_elements(&self, words: &[impl AsRef<[u8]>]) -> Result<(), Reply> {
-        self.check(b"", words.iter().map(|word| word.as_ref().len()).max().unwrap_or(0))
     }
 
     /// The work so far: see [`Draft::charge`].

@@ -22,6 +22,7 @@ mod notifications;
 mod open;
 mod reply;
 mod scope;
+mod sizes;
 mod small_map;
 mod source;
 
@@ -34,6 +35,7 @@ pub use names::{CHANGES_PREFIX, check_stream_name};
 pub use open::Open;
 pub use reply::{Answer, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 pub use scope::Scope;
+pub use sizes::longer_than;
 pub use source::{
     Aborted, Call, Facts, HistorySummary, Interpreter, Measured, Script, Size, Source, Stored,
 };

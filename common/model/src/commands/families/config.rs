@@ -45,7 +45,7 @@ fn parameters(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
         ("maxmemory", setting(MEMORY_LIMIT).unwrap_or(facts.memory_limit_bytes.to_string())),
         ("maxmemory-policy", policy.redis_name().to_owned()),
         (NOTIFY_KEYSPACE_EVENTS, setting(NOTIFY_KEYSPACE_EVENTS).unwrap_or_default()),
-        ("proto-max-bulk-len", draft.max_value_bytes().to_string()),
+        ("proto-max-bulk-len", draft.max_string_bytes().to_string()),
         ("save", String::new()),
     ]
 }

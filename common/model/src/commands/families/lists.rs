@@ -256,8 +256,9 @@ fn brpoplpush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 fn move_element(draft: &mut Draft<'_>, words: &[Bytes], from: End, to: End) -> Answer {
     let mut source = draft.open::<List>(&words[1])?;
-    let first = source.walk(from, 1).next().map(|(_, element)| Bytes::copy_from_slice(element));
-    let Some(element) = first else { return Ok(Reply::Nil) };
+    let Some((_, element)) = source.walk(from, 1).next() else { return Ok(Reply::Nil) };
+    draft.spend(element.len())?;
+    let element = Bytes::copy_from_slice(element);
     source.remove_at(from, 1);
     if words[1] == words[2] {
         source.push(to, &[&element]);

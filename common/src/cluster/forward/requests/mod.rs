@@ -29,7 +29,7 @@
 //! the frame. All lengths are checked against the frame; the caller checks the limit for values.
 
 use bytes::{Buf, BufMut, Bytes};
-use model::limits::{MAX_BATCH_REQUESTS, SHARED_FROM_BYTES};
+use model::limits::{MAX_BATCH_REQUESTS, SHARED_FROM_BYTES, Sizes};
 use model::operation::{Operation, OperationError, check_packed, pack_key, put_fields};
 use model::request::{Confirm, Form, Keys, List, ListForm, Request};
 use model::transaction::{Needs, ReplyForm, Scope, Transaction, TransactionError};
@@ -238,7 +238,7 @@ fn put_transaction_head(transaction: &Transaction, version: u32, out: &mut impl 
         } else {
             out.put_slice(&[TRANSACTION, *form as u8, bits | u8::from(origin >= COLLECTIONS) << 7]);
         }
-        out.put_u32_le(u32::try_from(*max_value_bytes).unwrap_or(u32::MAX));
+        out.put_u32_le(Sizes::of(*max_value_bytes, version).string as u32);
         if has_tag {
             out.put_u64_le(transaction.delivery_tag);
         }

@@ -1,6 +1,7 @@
 //! Parses one command line.
 
 use bytes::{Buf, Bytes, BytesMut};
+use model::limits::Sizes;
 use model::operation::{
     Arithmetic, Delete, Delta, Fetch, Flush, OpenSession, Operation, StoreVerb, Touch, pack_key,
 };
@@ -27,7 +28,7 @@ enum Storage {
 /// Stores the ids of a write in `ids`.
 pub(super) fn parse_line(
     line_bytes: usize,
-    (max_value_bytes, awaits_login): (usize, bool),
+    (sizes, awaits_login): (&Sizes, bool),
     input: &mut BytesMut,
     ids: &mut Option<WriteIds>,
 ) -> Line {
@@ -54,14 +55,14 @@ pub(super) fn parse_line(
         b"gat" => return Line::Request(rest.get_and_touch(Fetch::Items)),
         b"gats" => return Line::Request(rest.get_and_touch(Fetch::ItemsWithCas)),
         b"mg" => return Line::Request(rest.meta_get()),
-        b"ms" => return rest.meta_set(max_value_bytes),
+        b"ms" => return rest.meta_set(sizes.item),
         b"md" => return Line::Request(rest.meta_delete()),
         b"ma" => return Line::Request(rest.meta_arithmetic()),
         b"mx" => return Line::Request(rest.meta_delete_prefix()),
         b"ml" => return Line::Request(rest.meta_list()),
         b"me" => return Line::Request(rest.meta_debug()),
         b"mn" => return Line::Request(rest.done(Request::answered(NO_OP, false))),
-        b"txn" => return rest.transaction(max_value_bytes, awaits_login),
+        b"txn" => return rest.transaction(sizes, awaits_login),
         b"flush_all" => return Line::Request(rest.flush()),
         b"session" => return Line::Request(rest.session()),
         b"verbosity" => return Line::Request(rest.verbosity()),
@@ -81,7 +82,7 @@ pub(super) fn parse_line(
         _ if rest.is_http() => return Line::Request(rest.hang_up()),
         _ => return Line::Request(rest.refuse(ERROR, false)),
     };
-    rest.storage(storage, max_value_bytes)
+    rest.storage(storage, sizes.item)
 }
 
 impl Rest<'_> {
@@ -270,7 +271,7 @@ impl Rest<'_> {
     }
 
     /// `txn <bytes> [token]`
-    fn transaction(&mut self, max_value_bytes: usize, awaits_login: bool) -> Line {
+    fn transaction(&mut self, sizes: &Sizes, awaits_login: bool) -> Line {
         let arguments: Arguments<1> = self.arguments();
         let length = signed(&self.line()[arguments.word(0)]);
         let Some(length) = length.filter(|length| LENGTHS.contains(length)) else {
@@ -281,10 +282,11 @@ impl Rest<'_> {
             BAD_WRITE_ID
         } else if arguments.count != 1 + usize::from(self.ids.is_some()) {
             BAD_FORMAT
-        } else if value_bytes > transaction::most_bytes(awaits_login) {
+        } else if value_bytes > transaction::most_bytes(sizes, awaits_login) {
             TOO_LARGE
         } else {
-            let line = TransactionLine { max_value_bytes, has_token: self.ids.is_some() };
+            let line =
+                TransactionLine { max_value_bytes: sizes.string, has_token: self.ids.is_some() };
             let command = Announced::Transaction(line);
             return Line::Block(Header { command, line_bytes: self.line_bytes, value_bytes });
         };

@@ -20,14 +20,16 @@ mod transaction;
 mod tests;
 
 use bytes::{Buf, BytesMut};
-use model::limits::{MAX_GET_LINE_BYTES, MAX_LINE_BYTES, MAX_LOGIN_BYTES};
+use model::limits::{MAX_GET_LINE_BYTES, MAX_LINE_BYTES, MAX_LOGIN_BYTES, Sizes};
 use model::request::{Request, WriteIds};
+use model::version::NEWEST;
 
 use self::block::{Header, Line};
 use self::line::parse_line;
 use super::binary::{Asked, Frames, REQUEST};
 use super::texts::LINE_TOO_LONG;
 use crate::protocol::codec::Parsed;
+use crate::protocol::codec::make_room;
 
 /// The first byte of a client that speaks TLS, which begins with a handshake record.
 pub const TLS_HANDSHAKE: u8 = 22;
@@ -35,13 +37,10 @@ pub const TLS_HANDSHAKE: u8 = 22;
 /// The first byte of a command that proves by TLS that it has the cluster key. The handshake follows.
 pub const PROVES_KEY: u8 = 1;
 
-/// Extra room after a data block.
-const READ_SLACK_BYTES: usize = 256;
-
 /// Converts a stream of bytes into requests. Each connection has its own parser.
 #[derive(Debug)]
 pub struct Parser {
-    max_value_bytes: usize,
+    sizes: Sizes,
     /// Whether the client still has to log in.
     awaits_login: bool,
     state: State,
@@ -68,11 +67,11 @@ enum State {
 }
 
 impl Parser {
-    /// Creates a parser that refuses values above `max_value_bytes`.
+    /// Creates a parser with this limit for values: see [`Sizes::of`].
     pub fn new(max_value_bytes: usize) -> Self {
         Parser {
             // The protocol does not allow greater lengths.
-            max_value_bytes: max_value_bytes.min(u32::MAX as usize),
+            sizes: Sizes::of(max_value_bytes.min(u32::MAX as usize), NEWEST),
             awaits_login: false,
             state: State::Line { scanned: 0 },
             fresh: true,
@@ -103,7 +102,7 @@ impl Parser {
     /// The client has logged in. From now on, it may send values of up to `max_value_bytes`.
     pub fn logged_in(&mut self, max_value_bytes: usize) {
         self.awaits_login = false;
-        self.max_value_bytes = max_value_bytes.min(u32::MAX as usize);
+        self.sizes = Sizes::of(max_value_bytes.min(u32::MAX as usize), NEWEST);
     }
 
     /// Takes the next request from the front of `input`.
@@ -123,7 +122,7 @@ impl Parser {
             self.fresh = false;
         }
         if let Some(frames) = &mut self.binary {
-            return frames.next(self.max_value_bytes, input);
+            return frames.next(self.sizes.item, input);
         }
         loop {
             match &mut self.state {
@@ -138,6 +137,7 @@ impl Parser {
                 }
                 State::Block(header) => {
                     if input.len() < header.request_bytes() {
+                        make_room(header.request_bytes(), input);
                         return Parsed::Incomplete;
                     }
                     let request = header.take(input);
@@ -161,7 +161,7 @@ impl Parser {
                         continue;
                     }
                     self.ids = None;
-                    let limits = (self.max_value_bytes, self.awaits_login);
+                    let limits = (&self.sizes, self.awaits_login);
                     match parse_line(line_bytes, limits, input, &mut self.ids) {
                         Line::Request(request) => return Parsed::Request(request),
                         Line::Shutdown { understood } => return Parsed::Shutdown { understood },
@@ -169,17 +169,7 @@ impl Parser {
                             self.state = State::Swallow { left: block_bytes };
                             return Parsed::Request(request);
                         }
-                        Line::Block(header) => {
-                            let missing = header.request_bytes().saturating_sub(input.len());
-                            if missing > 0 {
-                                // Reserves the whole length at once, so that a large value is not
-                                // moved again and again. Because of the extra room, the read that
-                                // completes the value comes back short, which shows that the socket
-                                // is empty.
-                                input.reserve(missing + READ_SLACK_BYTES);
-                            }
-                            self.state = State::Block(header);
-                        }
+                        Line::Block(header) => self.state = State::Block(header),
                     }
                 }
             }

@@ -5,7 +5,7 @@
 //! ```
 
 use bytes::Bytes;
-use model::limits::{MAX_LOGIN_BYTES, MAX_TRANSACTION_BYTES};
+use model::limits::{MAX_LOGIN_BYTES, Sizes};
 use model::request::Request;
 use model::transaction::{ReplyForm, Transaction, TransactionError};
 
@@ -20,8 +20,8 @@ pub(super) struct TransactionLine {
 }
 
 /// The longest body.
-pub(super) fn most_bytes(awaits_login: bool) -> usize {
-    if awaits_login { MAX_LOGIN_BYTES } else { MAX_TRANSACTION_BYTES }
+pub(super) fn most_bytes(sizes: &Sizes, awaits_login: bool) -> usize {
+    if awaits_login { MAX_LOGIN_BYTES } else { sizes.transaction }
 }
 
 impl TransactionLine {

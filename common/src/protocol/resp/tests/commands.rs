@@ -179,7 +179,7 @@ fn exec_fails_after_a_watch_that_was_refused() {
         ("MULTI\r\nEXEC", "+OK | Resp2 db0"),
     ]);
     // Too large to be read, and too large to be kept.
-    for (count, bytes) in [(1, model::limits::MAX_TRANSACTION_BYTES), (16_500, 4096)] {
+    for (count, bytes) in [(1, model::limits::MAX_PLAIN_TRANSACTION_BYTES), (16_500, 4096)] {
         let shown =
             connection.send(array(&[vec!["WATCH"], vec![&"k".repeat(bytes); count]].concat()));
         assert!(shown[0].contains("too large, not executed"));

@@ -1,6 +1,6 @@
 //! Bytes to commands, and the limits for them.
 
-use model::limits::{MAX_TRANSACTION_BYTES, MAX_WORDS};
+use model::limits::{MAX_ELEMENT_BYTES, MAX_PLAIN_TRANSACTION_BYTES, MAX_STRING_BYTES, MAX_WORDS};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -110,7 +110,7 @@ fn a_browser_is_not_answered() {
 
 #[test]
 fn a_word_over_the_limit_is_refused_at_once_and_skipped() {
-    let bytes = MAX_TRANSACTION_BYTES;
+    let bytes = MAX_PLAIN_TRANSACTION_BYTES;
     let mut connection = Connection::open();
     let shown = connection.send(format!("*4\r\n$3\r\nSET\r\n$1\r\nk\r\n${bytes}\r\n"));
     assert!(matches!(&shown[..], [error] if error.starts_with(TOO_LARGE)), "{shown:?}");
@@ -120,6 +120,29 @@ fn a_word_over_the_limit_is_refused_at_once_and_skipped() {
         assert!(connection.input.is_empty() && connection.input.capacity() < 64 * 1024);
     }
     assert_eq!(connection.send("\r\n$2\r\nNX\r\nECHO next\r\n"), ["$4 next"]);
+}
+
+#[test]
+fn a_value_is_judged_by_its_announced_length() {
+    for (limit, name, most, error) in [
+        (MAX_STRING_BYTES, "SET", MAX_STRING_BYTES, "invalid bulk length"),
+        (MAX_STRING_BYTES, "EVAL", MAX_STRING_BYTES, "invalid bulk length"),
+        (MAX_STRING_BYTES, "RPUSH", MAX_ELEMENT_BYTES, "longer than 128 MiB"),
+        (MAX_STRING_BYTES, "PUBLISH", MAX_ELEMENT_BYTES, "longer than 128 MiB"),
+        (2 << 20, "SET", 2 << 20, "max-item-size, 2097152"),
+        (2 << 20, "SADD", 2 << 20, "max-item-size, 2097152"),
+    ] {
+        let announce = |bytes: usize| {
+            let mut connection = Connection::open();
+            connection.codec.admit(limit);
+            let start = format!("*3\r\n${}\r\n{name}\r\n$1\r\nk\r\n${bytes}\r\n", name.len());
+            let shown = connection.send(start).concat();
+            assert!(connection.input.capacity() < 9 << 20, "{name}");
+            shown
+        };
+        assert_eq!(announce(most), "", "{name}");
+        assert!(announce(most + 1).contains(error), "{name}");
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! `txn`.
 
-use model::limits::{MAX_COMMANDS, MAX_TRANSACTION_BYTES};
+use model::limits::{MAX_COMMANDS, MAX_PLAIN_TRANSACTION_BYTES};
 use model::request::Kind;
 use model::transaction::{Builder, ReplyForm, Shape};
 
@@ -33,7 +33,7 @@ fn a_transaction_with_a_write_id_gets_an_entry_even_if_it_only_reads() {
 
 #[test]
 fn the_block_of_a_refused_transaction_is_skipped() {
-    let too_long = vec![b'\n'; MAX_TRANSACTION_BYTES + 1];
+    let too_long = vec![b'\n'; MAX_PLAIN_TRANSACTION_BYTES + 1];
     for (bytes, error) in [
         (txn(b"version", ""), BAD_FORMAT),
         (txn(&gets(1), " noreply"), BAD_FORMAT),
@@ -49,7 +49,7 @@ fn the_block_of_a_refused_transaction_is_skipped() {
 
 #[test]
 fn no_room_is_made_for_a_transaction_over_the_limit() {
-    let most = MAX_TRANSACTION_BYTES;
+    let most = MAX_PLAIN_TRANSACTION_BYTES;
     for (mut parser, most) in [(Parser::new(MAX_VALUE_BYTES), most), (Parser::before_login(), 1024)]
     {
         let mut input = BytesMut::from(&*format!("txn {}\r\n", most + 1));
