@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use model::limits::{
     DEFAULT_MAX_BUFFER_BYTES, DEFAULT_MAX_CONNECTIONS, DEFAULT_MAX_VALUE_BYTES,
-    MAX_FORWARDED_REPLY_BYTES, MAX_KEY_BYTES, MAX_PIPELINE_BYTES, REQUEST_DEADLINE,
-    SESSION_RENEWED_AFTER, SESSION_TTL,
+    MAX_FORWARDED_REPLY_BYTES, MAX_KEY_BYTES, MAX_PIPELINE_BYTES, MAX_STRING_BYTES,
+    REQUEST_DEADLINE, SESSION_RENEWED_AFTER, SESSION_TTL, Sizes,
 };
+use model::settings::{MAX_ITEM_SIZE, Options};
+use model::version::NEWEST;
 
 use crate::auth::cluster_key::ClusterKey;
 use crate::os::sync::locked;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::limits::{MAX_EFFECTS_BYTES, MAX_ITEM_BYTES, MAX_REPLY_DEPTH};
+use model::limits::{MAX_ITEM_BYTES, MAX_READ_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_STRING_BYTES};
 use model::transaction::{Aborted, REPLY_TOO_LARGE, Reply};
 use model::units::time::duration_text;
 
@@ -41,10 +41,10 @@ impl Limits {
     pub const fn whole(time: Duration) -> Limits {
         Limits {
             time,
-            memory_bytes: 512 * 1024 * 1024,
+            memory_bytes: 2 * MAX_STRING_BYTES,
             source_bytes: MAX_ITEM_BYTES,
             compiler_steps: 4_000_000_000,
-            reply_bytes: MAX_EFFECTS_BYTES,
+            reply_bytes: MAX_READ_REPLY_BYTES,
             interval: 128,
         }
     }

@@ -19,6 +19,8 @@
 //! configure  36 a `settings::Change` as JSON
 //! effects    37 those of a transaction, as in common/model/src/transaction; from format 3 on
 //! part       38 number:u32 is_last:u8 effects: see `keystore/dataset/series.rs`; from format 4 on
+//!              From format 5 on, all but the last may have a fragment in place of effects
+//! fragment   2 left:u32 bytes of one change; `left` counts those from here to its end
 //! format 0   48 operation
 //! ```
 //!
@@ -26,6 +28,7 @@
 //! client's server or load balancer has sent it.
 
 use bytes::{Buf, BufMut, Bytes};
+use model::limits::MAX_EFFECTS_BYTES;
 use model::operation::{
     Operation, OperationError, Stamp, check_any_packed, check_packed, put_fields,
 };
@@ -109,19 +112,67 @@ pub struct Part<'a> {
     pub number: u32,
     /// Whether it ends the series. Only the id, the guard and the flushes of that part count.
     pub is_last: bool,
-    /// Its effects, encoded. They have some of the changes, and a piece of the reply.
+    /// Its effects, encoded, with some of the changes and a piece of the reply. Or a [`Fragment`].
     encoded: &'a [u8],
 }
 
-impl<'a> Part<'a> {
-    /// `None` if these bytes are no [effects](Effects::encode).
-    pub fn new(number: u32, is_last: bool, encoded: &'a [u8]) -> Option<Self> {
-        Effects::decode(encoded).map(|_| Part { number, is_last, encoded })
+/// What one part of a series has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Piece<'a> {
+    /// Whole changes, and a piece of the reply.
+    Effects(Effects<'a>),
+    /// A piece of one change.
+    Fragment(Fragment<'a>),
+}
+
+/// A piece of one change that is too large for an entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Fragment<'a> {
+    /// The bytes of the change from this piece on.
+    pub left: usize,
+    /// The piece.
+    pub bytes: &'a [u8],
+}
+
+impl<'a> Fragment<'a> {
+    /// No effects begin with this byte.
+    const CODE: u8 = 2;
+
+    /// The pieces of a change, of at most this length.
+    pub fn all(change: &'a [u8], length: usize) -> impl Iterator<Item = Self> {
+        let fragment = move |(at, bytes)| Fragment { left: change.len() - at * length, bytes };
+        change.chunks(length).enumerate().map(fragment)
     }
 
-    /// Its share of the effects.
+    /// Appends the binary form.
+    pub fn encode(&self, out: &mut impl BufMut) {
+        out.put_u8(Self::CODE);
+        out.put_u32_le(self.left as u32);
+        out.put_slice(self.bytes);
+    }
+
+    /// `None` if these bytes of a part are no fragment.
+    pub fn decode(encoded: &'a [u8]) -> Option<Self> {
+        let mut bytes = encoded.strip_prefix(&[Self::CODE])?;
+        let left = bytes.try_get_u32_le().ok()? as usize;
+        (bytes.len()..=MAX_EFFECTS_BYTES).contains(&left).then_some(Fragment { left, bytes })
+    }
+}
+
+impl<'a> Part<'a> {
+    /// `None` if these bytes are neither [effects](Effects::encode) nor a fragment.
+    pub fn new(number: u32, is_last: bool, encoded: &'a [u8]) -> Option<Self> {
+        let is_fragment = !is_last && Fragment::decode(encoded).is_some();
+        let is_valid = is_fragment || Effects::decode(encoded).is_some();
+        is_valid.then_some(Part { number, is_last, encoded })
+    }
+
+    /// Its share of the effects. The changes of a fragment can be read only together with the others.
     pub fn effects(&self) -> Effects<'a> {
-        Effects::decode(self.encoded).expect("they were checked")
+        match Fragment::decode(self.encoded) {
+            Some(Fragment { bytes, .. }) => Effects { changes: bytes, ..Effects::default() },
+            None => Effects::decode(self.encoded).expect("they were checked"),
+        }
     }
 
     /// The binary form of these.

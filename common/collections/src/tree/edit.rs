@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use triomphe::Arc;
 
 use super::leaf::{self, FULL_BYTES};
@@ -11,12 +12,40 @@ use super::node::{
 use super::remains::Remains;
 use crate::entry::{Entries, Totals};
 
+/// Packed entries for a tree.
+#[derive(Default)]
+pub(super) struct Inserted<'a> {
+    pub(super) packed: &'a [u8],
+    /// The memory that they are in, if an entry that fills most of it may keep it.
+    pub(super) owner: Option<&'a Bytes>,
+}
+
+impl Inserted<'_> {
+    fn is_empty(&self) -> bool {
+        self.packed.is_empty()
+    }
+
+    /// As few leaves for them as possible, of about equal size.
+    pub(super) fn leaves(&self) -> Vec<Node> {
+        let mut rest = Entries(self.packed);
+        let next = || {
+            let even_bytes = rest.0.len() / rest.0.len().div_ceil(FULL_BYTES).max(1);
+            let part = rest.split_off_bytes(FULL_BYTES.min(even_bytes + even_bytes / 8));
+            match self.owner.filter(|owner| part.len() > FULL_BYTES.max(owner.len() / 8 * 7)) {
+                Some(owner) => Some(Node::large(owner.slice_ref(part))),
+                None => (!part.is_empty()).then(|| Node::leaf(&[part], Totals::of(part))),
+            }
+        };
+        std::iter::from_fn(next).collect()
+    }
+}
+
 /// Replaces the entries of these ranks in `node`. Some entry must be left in it. Returns the nodes that
 /// it has split off, which follow it.
 pub(super) fn splice(
     node: &mut Node,
     ranks: Range<usize>,
-    inserted: &[u8],
+    inserted: &Inserted<'_>,
     remains: &mut Remains,
 ) -> Vec<Node> {
     let Body::Branch(branch) = &mut node.body else {
@@ -74,7 +103,7 @@ fn regroup(node: &mut Node, change: impl FnOnce(&mut Vec<Node>)) -> Vec<Node> {
 fn splice_children(
     children: &mut Vec<Node>,
     ranks: Range<usize>,
-    inserted: &[u8],
+    inserted: &Inserted<'_>,
     remains: &mut Remains,
 ) {
     let (first, before) = child_at(children, ranks.start);
@@ -88,7 +117,7 @@ fn splice_children(
         }
         if left > 0 {
             // A node that only loses entries does not split.
-            splice(&mut children[next], 0..left, &[], remains);
+            splice(&mut children[next], 0..left, &Inserted::default(), remains);
         }
         remains.nodes.extend(children.drain(first + 1..next));
         end = first_len;
@@ -116,10 +145,10 @@ fn insert_and_merge(children: &mut Vec<Node>, changed: usize, more: Vec<Node>) {
     }
 }
 
-fn splice_leaf(node: &mut Node, ranks: Range<usize>, inserted: &[u8]) -> Vec<Node> {
-    let Body::Leaf(leaf) = &mut node.body else { unreachable!("it is a leaf") };
-    let used = node.totals.bytes;
-    let mut back = Entries(&leaf[..used]);
+fn splice_leaf(node: &mut Node, ranks: Range<usize>, new: &Inserted<'_>) -> Vec<Node> {
+    let Below::Entries(packed) = node.below() else { unreachable!("it is a leaf") };
+    let (used, inserted) = (packed.len(), new.packed);
+    let mut back = Entries(packed);
     let front = if ranks.start == node.totals.len {
         std::mem::take(&mut back.0)
     } else {
@@ -128,31 +157,28 @@ fn splice_leaf(node: &mut Node, ranks: Range<usize>, inserted: &[u8]) -> Vec<Nod
     };
     let removed = back.split_off(ranks.len());
     let mut parts = match (front, removed, back.0) {
-        _ if used - removed.len() + inserted.len() <= FULL_BYTES => {
-            node.totals = node.totals.minus(Totals::of(removed)).plus(Totals::of(inserted));
+        _ if used.max(used - removed.len() + inserted.len()) <= FULL_BYTES => {
             let old = front.len()..front.len() + removed.len();
+            node.totals = node.totals.minus(Totals::of(removed)).plus(Totals::of(inserted));
+            let Body::Leaf(leaf) = &mut node.body else { unreachable!("it is short") };
             leaf::replace(leaf, used, old, inserted);
             node.first = first_prefix(leaf);
             return Vec::new();
         }
         // Lists and streams grow at an end. Their leaves stay full.
-        (_, [], []) => return leaves(inserted),
-        ([], [], _) => leaves(inserted).into_iter().chain([node.clone()]).collect(),
+        (_, [], []) => return new.leaves(),
+        ([], [], _) => new.leaves().into_iter().chain([node.clone()]).collect(),
+        ([], _, []) => new.leaves(),
+        _ if new.owner.is_some() => [leaves(front), new.leaves(), leaves(back.0)].concat(),
         _ => leaves(&[front, inserted, back.0].concat()),
     };
     *node = parts.remove(0);
     parts
 }
 
-/// As few leaves for these entries as possible, of about equal size.
+/// Leaves with copies of these entries.
 pub(super) fn leaves(packed: &[u8]) -> Vec<Node> {
-    let mut rest = Entries(packed);
-    let next = || {
-        let even_bytes = rest.0.len() / rest.0.len().div_ceil(FULL_BYTES).max(1);
-        let part = rest.split_off_bytes(FULL_BYTES.min(even_bytes + even_bytes / 8));
-        (!part.is_empty()).then(|| Node::leaf(&[part], Totals::of(part)))
-    };
-    std::iter::from_fn(next).collect()
+    Inserted { packed, owner: None }.leaves()
 }
 
 /// As few branches for these nodes as possible, of about equal size.
@@ -178,7 +204,7 @@ fn width(node: &Node) -> usize {
 /// would not split again at once.
 fn can_merge(children: &[Node], left: usize) -> bool {
     let Some([one, other]) = children.get(left..left + 2) else { return false };
-    let full = if matches!(one.body, Body::Leaf(_)) { FULL_BYTES } else { MOST_CHILDREN };
+    let full = if matches!(one.body, Body::Branch(_)) { MOST_CHILDREN } else { FULL_BYTES };
     width(one) + width(other) <= full / 4 * 3
 }
 

@@ -21,8 +21,11 @@ mod remains;
 #[cfg(test)]
 mod tests;
 
+use bytes::Bytes;
+
 use crate::entry::{Entries, Totals};
 use crate::splice::Splice;
+use edit::Inserted;
 use node::{Below, Node};
 
 pub use leaf::LEAF_BYTES;
@@ -124,9 +127,15 @@ impl Tree {
     /// Applies a splice. Ranks behind the last entry, and bytes that are no entries, do not count.
     /// Whole subtrees that it removes go to `remains`.
     pub fn apply(&mut self, splice: Splice<'_>, remains: &mut Remains) {
+        self.apply_from(None, splice, remains);
+    }
+
+    /// Like [`Tree::apply`], for a splice that lies in `owner`. An entry that fills most of that is not
+    /// copied.
+    pub fn apply_from(&mut self, owner: Option<&Bytes>, splice: Splice<'_>, remains: &mut Remains) {
         let start = splice.at.min(self.len());
         let ranks = start..start.saturating_add(splice.removed).min(self.len());
-        let inserted = Entries(splice.inserted).split_off(usize::MAX);
+        let inserted = &Inserted { packed: Entries(splice.inserted).split_off(usize::MAX), owner };
         match self.root.take() {
             Some(mut root) if ranks.len() < root.totals.len => {
                 let mut more = edit::splice(&mut root, ranks, inserted, remains);
@@ -142,7 +151,7 @@ impl Tree {
             }
             root => {
                 remains.nodes.extend(root);
-                *self = Tree::of(inserted);
+                *self = Tree::above(inserted.leaves());
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use std::hint::black_box;
 
+use bytes::Bytes;
 use triomphe::{Arc, ThinArc};
 
 use super::leaf;
@@ -24,6 +25,8 @@ pub(super) struct Node {
 pub(super) enum Body {
     /// Packed entries of the length that the totals tell, then spare bytes.
     Leaf(Arc<[u8]>),
+    /// One large entry, in the memory in which it has arrived.
+    Large(Arc<Bytes>),
     /// Subtrees of equal height.
     Branch(Branch),
 }
@@ -43,6 +46,12 @@ impl Node {
         Node { totals, first: first_prefix(&leaf), body: Body::Leaf(leaf) }
     }
 
+    /// A leaf that shares this packed entry.
+    pub(super) fn large(entry: Bytes) -> Node {
+        let (totals, first) = (Totals::of(&entry), first_prefix(&entry));
+        Node { totals, first, body: Body::Large(Arc::new(entry)) }
+    }
+
     pub(super) fn branch(children: impl ExactSizeIterator<Item = Node>) -> Node {
         let branch = Branch::from_header_and_iter((), children);
         let first = branch.slice.first().map_or(0, |child| child.first);
@@ -53,6 +62,7 @@ impl Node {
     pub(super) fn below(&self) -> Below<'_> {
         match &self.body {
             Body::Leaf(leaf) => Below::Entries(&leaf[..self.totals.bytes]),
+            Body::Large(entry) => Below::Entries(entry),
             Body::Branch(branch) => Below::Children(&branch.slice),
         }
     }
@@ -62,6 +72,7 @@ impl Node {
     pub(super) fn is_shared(&self) -> bool {
         match &self.body {
             Body::Leaf(leaf) => !leaf.is_unique(),
+            Body::Large(entry) => !entry.is_unique(),
             Body::Branch(branch) => !branch.with_arc(Arc::is_unique),
         }
     }

@@ -172,3 +172,25 @@ fn no_splice_makes_it_panic() {
     tree.apply(Splice { at: usize::MAX, removed: usize::MAX, inserted }, &mut Remains::default());
     assert_eq!(tree, Tree::of(b"\x01a\x01b\x01c\x00"));
 }
+
+#[test]
+fn a_large_entry_stays_in_its_memory_wherever_it_goes() {
+    let mut large = Vec::new();
+    crate::Entry::new(b"k", &[7; 5000]).pack(&mut large);
+    let (owner, small) = (Bytes::from(large), [1, 2, 1, 3]);
+    for (len, at, removed) in [(0, 0, 0), (9, 0, 0), (9, 4, 2), (9, 9, 0), (2000, 700, 900)] {
+        let [mut tree, mut twin] = [(); 2].map(|()| Tree::of(&small.repeat(len)));
+        let splice = Splice { at, removed, inserted: &owner };
+        tree.apply_from(Some(&owner), splice, &mut Remains::default());
+        twin.apply(splice, &mut Remains::default());
+        // Its neighbours come, and then it is replaced.
+        for (at, removed) in [(at + 1, 0), (at, 0), (at + 1, 1)] {
+            assert!(tree.pieces().any(|piece| piece.as_ptr() == owner.as_ptr()));
+            for it in [&mut tree, &mut twin] {
+                it.apply(Splice { at, removed, inserted: &small }, &mut Remains::default());
+            }
+            assert_eq!(tree, twin);
+        }
+        assert!(owner.is_unique());
+    }
+}

@@ -126,11 +126,18 @@ impl<'a> Message<'a> {
 
     /// Appends the binary form.
     pub fn encode(&self, out: &mut impl BufMut) {
+        self.encode_head(out);
+        out.put_slice(self.payload);
+    }
+
+    /// Appends all of that before the bytes of the payload.
+    #[inline]
+    pub fn encode_head(&self, out: &mut impl BufMut) {
         put_number(self.id.revision, out);
         put_number(self.id.number.into(), out);
         out.put_u8(self.audience as u8);
         put_bytes(self.channel, out);
-        put_bytes(self.payload, out);
+        put_number(self.payload.len() as u64, out);
     }
 }
 

@@ -150,7 +150,7 @@ impl Finished {
     /// memcached's protocol, which nothing else in the port sees.
     pub(super) fn result_of_transaction(self) -> Result<Reply, Refusal> {
         match self.complete {
-            true => memcached::result_of_transaction(&self.out.into_text()),
+            true => memcached::result_of_transaction(self.out),
             false => Err(Refusal::NoLeader),
         }
     }

@@ -6,7 +6,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::limits::MAX_UNREAD_MESSAGE_BYTES;
+use model::limits::{LARGE_MESSAGES_BYTES, MAX_ITEM_BYTES, MAX_UNREAD_MESSAGE_BYTES};
 use model::request::Request;
 use model::transaction::Transaction;
 
@@ -29,13 +29,22 @@ pub(super) struct Subscribed {
     changing: Option<usize>,
     /// False until this process has checked the rights of a client that has moved here.
     is_admitted: bool,
+    /// The bytes of large messages that its client may not have read yet.
+    large_bytes: usize,
 }
 
 impl Subscribed {
     fn new(subscriber: Subscriber, prefix: Bytes, counters: &Arc<Counters>) -> Box<Self> {
         counters.subscribers.add(1);
         let counters = Arc::clone(counters);
-        Box::new(Subscribed { subscriber, counters, prefix, changing: None, is_admitted: true })
+        Box::new(Subscribed {
+            subscriber,
+            counters,
+            prefix,
+            changing: None,
+            is_admitted: true,
+            large_bytes: 0,
+        })
     }
 }
 
@@ -221,7 +230,13 @@ impl<C: Codec> Connection<C> {
         let counters = &self.config.counters;
         let most_bytes =
             if counters.is_over_budget() { KEEP_BYTES } else { MAX_UNREAD_MESSAGE_BYTES };
-        if self.outbox.bytes() > most_bytes {
+        let mut large_bytes = 0;
+        if let Some(subscribed) = &mut self.subscribed {
+            large_bytes = subscribed.large_bytes.min(self.outbox.bytes()).min(LARGE_MESSAGES_BYTES);
+            let large = mail.pieces.iter().map(Bytes::len).filter(|bytes| *bytes > MAX_ITEM_BYTES);
+            subscribed.large_bytes = large_bytes + large.sum::<usize>();
+        }
+        if self.outbox.bytes() > most_bytes + large_bytes {
             return self.dismiss(now, Dismissal::Behind);
         }
         self.outbox.push_mail(now, mail, counters.replaced_bytes());

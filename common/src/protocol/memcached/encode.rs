@@ -1,6 +1,7 @@
 //! Converts responses to bytes, in the form that their request asks for.
 
 use bytes::{BufMut, BytesMut};
+use model::limits::REPLY_PART_BYTES;
 use model::operation::{Fetch, MAX_DIGITS, Operation, Outcome, put_fields};
 use model::request::{Confirm, Form, Request};
 use model::response::refusal::Refusal;
@@ -31,7 +32,7 @@ pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
             }
         }
         Response::Written { outcome, cas, item } => written(request, outcome, cas, item, out),
-        Response::Replied(reply) => replied(reply, &mut out.text),
+        Response::Replied(reply) => replied(reply, out),
         Response::Listed { found, now_ms } => {
             if let Request::List(list) = request {
                 list::write_item(list, found, now_ms, &mut out.text);
@@ -135,12 +136,21 @@ fn written(
 }
 
 /// Answers `txn`: a line with the length, and a block with the reply.
-fn replied(reply: &Reply, out: &mut BytesMut) {
-    let mut block = Vec::new();
-    reply.encode(&mut block);
-    put_line(&format!("TXN {}", block.len()), out);
-    out.put_slice(&block);
-    out.put_slice(b"\r\n");
+fn replied(reply: &Reply, out: &mut Replies) {
+    let (mut block, mut large) = (Vec::new(), Vec::new());
+    reply.encode_with(&mut block, &mut |value, block| match value.len() > REPLY_PART_BYTES {
+        true => large.push((block.len(), value.clone())),
+        false => block.put_slice(value),
+    });
+    let bytes = block.len() + large.iter().map(|(_, value)| value.len()).sum::<usize>();
+    put_line(&format!("TXN {bytes}"), &mut out.text);
+    let mut from = 0;
+    for (at, value) in large {
+        out.text.put_slice(&block[std::mem::replace(&mut from, at)..at]);
+        out.append(value);
+    }
+    out.text.put_slice(&block[from..]);
+    out.text.put_slice(b"\r\n");
 }
 
 fn done(request: &Request, out: &mut BytesMut) {

@@ -6,6 +6,7 @@
 //! Only a receiver of encoded replies reads these lines: a client, or the node that a client has
 //! asked.
 
+use bytes::Buf;
 use model::response::refusal::Refusal;
 use model::transaction::Reply;
 
@@ -81,11 +82,14 @@ pub fn result_of_write(reply: &[u8]) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// As [`result_of_write`].
-pub fn result_of_transaction(reply: &[u8]) -> Result<Reply, Refusal> {
-    let block = reply.strip_prefix(b"TXN ").and_then(|rest| {
-        Reply::decode(rest[memchr::memchr(b'\n', rest)? + 1..].strip_suffix(b"\r\n")?)
-    });
-    block.ok_or_else(|| refusal_of_line(reply.trim_ascii_end()).unwrap_or(Refusal::OutcomeUnknown))
+pub fn result_of_transaction(mut reply: impl Buf) -> Result<Reply, Refusal> {
+    let line = reply.chunk().split_inclusive(|byte| *byte == b'\n').next().unwrap_or_default();
+    if !line.starts_with(b"TXN ") {
+        return Err(refusal_of_line(line.trim_ascii_end()).unwrap_or(Refusal::OutcomeUnknown));
+    }
+    reply.advance(line.len());
+    let block_bytes = reply.remaining().saturating_sub(b"\r\n".len());
+    Reply::decode_shared(reply.take(block_bytes)).ok_or(Refusal::OutcomeUnknown)
 }
 
 #[cfg(test)]

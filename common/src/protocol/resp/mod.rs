@@ -55,7 +55,7 @@ pub(crate) use saved::put_command;
 pub(crate) use scan::{Popped, are_writes_refused, has_failure, without_try_again};
 pub use sentinel::SentinelView;
 pub(crate) use sentinel::{Sentinel, SentinelStep};
-pub(crate) use subscriptions::put_message;
+pub(crate) use subscriptions::put_message_head;
 pub(crate) use xread::Xread;
 
 /// The answer to a connection above the limit. Clients know this text, and connect again.

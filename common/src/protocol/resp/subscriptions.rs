@@ -270,8 +270,8 @@ impl State {
     }
 }
 
-/// Appends a message as the subscribers of its channel get it, or those of a pattern.
-pub(crate) fn put_message(
+/// Appends a message up to its payload, for the subscribers of its channel or of a pattern.
+pub(crate) fn put_message_head(
     message: &Message<'_>,
     pattern: Option<&[u8]>,
     is_resp3: bool,
@@ -282,7 +282,8 @@ pub(crate) fn put_message(
         None if message.audience == Audience::Shard => put_push(3, "smessage", is_resp3, out),
         None => put_push(3, "message", is_resp3, out),
     }
-    pattern.into_iter().chain([message.channel, message.payload]).for_each(|it| put_bulk(it, out));
+    pattern.into_iter().chain([message.channel]).for_each(|it| put_bulk(it, out));
+    put_number(b'$', message.payload.len(), out);
 }
 
 pub(super) fn put_push(parts: usize, word: &str, is_resp3: bool, out: &mut BytesMut) {

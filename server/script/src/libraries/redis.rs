@@ -109,7 +109,8 @@ fn words(native: &Native<'_>, skipped: usize) -> Result<Option<Vec<Bytes>>> {
             _ => return Ok(None),
         };
         bytes += word.len();
-        native.allow(bytes)?;
+        // They may fill three quarters of the memory, so that the longest string fits.
+        native.allow(bytes / 3)?;
         words.push(word);
     }
     native.spend_bytes(bytes)?;

@@ -65,6 +65,9 @@ impl Driver {
     pub fn handle_tick(&mut self, now: Now) {
         self.handle_timeout(now);
         self.expire(now);
+        if let Some(batch) = self.in_doubt.long.take() {
+            self.handle_client(now, batch);
+        }
         let local = &mut self.local;
         let (clock, context) = local.clock();
         let time_ms = clock.tick(now, context);

@@ -92,7 +92,6 @@ impl Channels {
             let is_older = job.only_transaction().is_some_and(|it| it.origin() < OMISSIONS);
             let misses = |it: &[u8]| is_older && Messages(it).any(|it| it.omission().is_some());
             let encoded = ring.read(after, ANSWER_BYTES).filter(|it| is_known && !misses(it));
-            let encoded = encoded.map(Bytes::from);
             bytes += encoded.as_ref().map_or(0, Bytes::len);
             let cluster = local.process.cluster.to_string().into();
             let messages = encoded.map(|encoded| MessagesAnswer { encoded, cluster });

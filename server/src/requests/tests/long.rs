@@ -87,6 +87,28 @@ fn a_series_that_its_leader_has_not_finished_runs_again_at_the_next() {
 }
 
 #[test]
+fn changes_that_exceed_a_part_are_joined_from_their_fragments() {
+    let mut cluster = led();
+    for id in 1..=3 {
+        let turn = Budget { effects_bytes: 1000, ..Budget::TURN };
+        cluster.driver(id).set_thresholds(Thresholds { turn, part_bytes: 200 });
+    }
+    let value: String = (1000..2000).map(|number| number.to_string()).collect();
+    let before = cluster.last_index(1);
+    let long = cluster.command(3, &format!("incr a; rpush l x {value} y; publish news {value}"));
+    cluster.advance_ms(200);
+    long.is("*3 :1 :3 :0");
+    assert!(cluster.last_index(1) > before + 2 * 4000 / 200);
+    for id in 1..=3 {
+        cluster.command(id, "lrange l 0 -1").is(&format!("*3 $1 x $4000 {value} $1 y"));
+        let ring = cluster.driver(id).local.keystore.ring();
+        let encoded = ring.read(ring.oldest(), usize::MAX).unwrap();
+        let messages = model::operation::Messages(&encoded).map(|it| (it.channel, it.payload));
+        assert_eq!(Vec::from_iter(messages), [(&b"news"[..], value.as_bytes())]);
+    }
+}
+
+#[test]
 fn a_repeat_gets_the_reply_of_the_series_without_a_thread() {
     let mut cluster = led();
     cluster.command(3, "set a 5").is("+OK");

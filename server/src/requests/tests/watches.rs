@@ -33,7 +33,7 @@ impl Answer {
     #[track_caller]
     pub(super) fn reply(&self) -> Reply {
         let out = self.0.lock().unwrap().first().expect("it is answered").out.clone();
-        result_of_transaction(&out.into_text()).unwrap()
+        result_of_transaction(out).unwrap()
     }
 
     #[track_caller]

@@ -7,10 +7,12 @@
 
 use std::collections::VecDeque;
 
+use common::port::Batch;
 use model::collections::types::{Hash, Type};
 use model::commands::{IN_DOUBT_AFTER, UNACKED, UnackedPop};
-use model::limits::{MAX_IN_DOUBT_BYTES, MAX_IN_DOUBT_POPS, MAX_ITEM_BYTES};
+use model::limits::{MAX_IN_DOUBT_BYTES, MAX_IN_DOUBT_POPS};
 use model::operation::CHANNELS_DB;
+use model::request::Request;
 use model::request::verdicts::Verdicts;
 use model::settings::{Prefixes, RETURN_IN_DOUBT};
 use raft::{Index, Term, Time};
@@ -32,6 +34,8 @@ pub(crate) struct InDoubt {
     term: Term,
     /// The applied index at each of the last checks at which this leader could take writes.
     applied: VecDeque<Index>,
+    /// Verdicts whose elements are too large for a turn. They take the way of a client's write.
+    pub(crate) long: Option<Batch>,
 }
 
 impl InDoubt {
@@ -60,8 +64,11 @@ impl InDoubt {
         let Some(stamp) = local.stamp_for_own_transaction(now) else { return };
         let Some(before) = self.overdue_before(local) else { return };
         let overdue = UnackedPop::all(&unacked).filter(|pop| pop.revision < before);
-        let verdicts = decide(overdue.collect(), &local.keystore);
-        if verdicts.is_empty() || !executor.propose_own(now, local, stamp, &verdicts.transaction())
+        let (verdicts, bytes) = decide(overdue.collect(), &local.keystore);
+        if bytes > 2 * MOST_BYTES {
+            self.long = Some(Batch::unheard(vec![Request::Transaction(verdicts.transaction())]));
+        } else if verdicts.is_empty()
+            || !executor.propose_own(now, local, stamp, &verdicts.transaction())
         {
             return;
         }
@@ -88,16 +95,15 @@ impl InDoubt {
     }
 }
 
-/// The verdicts on pops whose nodes are silent.
-fn decide(mut overdue: Vec<UnackedPop<'_>>, keystore: &Keystore) -> Verdicts {
+/// The verdicts on pops whose nodes are silent, and the bytes that they put back.
+fn decide(mut overdue: Vec<UnackedPop<'_>>, keystore: &Keystore) -> (Verdicts, usize) {
     let prefixes: Prefixes = keystore.settings().get(RETURN_IN_DOUBT).unwrap_or_default();
-    // The effects must fit into one entry.
     let returns = |pop: &UnackedPop<'_>| {
         let has_its_type = || {
             let item = keystore.get_in(pop.db, pop.key);
             item.is_none_or(|item| item.item_type == pop.origin.item_type())
         };
-        prefixes.cover(pop.key) && pop.bytes() <= MAX_ITEM_BYTES + MOST_BYTES && has_its_type()
+        prefixes.cover(pop.key) && has_its_type()
     };
     overdue.sort_unstable_by_key(|pop| std::cmp::Reverse(pop.revision));
     let mut verdicts = Verdicts::default();
@@ -117,5 +123,5 @@ fn decide(mut overdue: Vec<UnackedPop<'_>>, keystore: &Keystore) -> Verdicts {
             verdicts.acked.push(pop.tag);
         }
     }
-    verdicts
+    (verdicts, returned_bytes)
 }

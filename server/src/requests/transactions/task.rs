@@ -9,7 +9,7 @@ use model::response::Response;
 use model::transaction::{Budget, Done, Edit, Effects, Facts, Reply, Spliced, Transaction};
 use model::version::LONG_WORK;
 use script::Scripts;
-use state::command::{Action, Command, Part, Payload, RequestId};
+use state::command::{Action, Command, Part, Payload, Piece, RequestId};
 use state::keystore::{Keystore, Lookahead, View};
 
 use crate::requests::job::early_reads::MOST_LOGGED_BYTES;
@@ -102,9 +102,13 @@ impl Task {
         if parts.len() == 1 || self.stamp.version < LONG_WORK {
             return [payload(&Command::new(self.stamp, self.id, Action::Effects(effects)))].into();
         }
-        let entry = |(number, effects): (u32, &Effects<'_>)| {
-            let mut encoded = Vec::with_capacity(effects.encoded_bytes());
-            effects.encode(&mut encoded);
+        let mut encoded = Vec::new();
+        let entry = |(number, piece): (u32, &Piece<'_>)| {
+            encoded.clear();
+            match piece {
+                Piece::Effects(effects) => effects.encode(&mut encoded),
+                Piece::Fragment(fragment) => fragment.encode(&mut encoded),
+            }
             let is_last = number as usize + 1 == parts.len();
             let part = Part::new(number, is_last, &encoded).expect("these are effects");
             payload(&Command::new(self.stamp, self.id.filter(|_| is_last), Action::Part(part)))

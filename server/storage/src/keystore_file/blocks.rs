@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes, BytesMut};
 use model::operation::EventId;
 
-use model::transaction::Effects;
+use state::command::Part;
 use state::keystore::sessions::Sessions;
 use state::keystore::{Alive, History, KeyHasher, Position, Ring, Sections, Sum};
 
@@ -170,7 +170,7 @@ impl<'a, R: Read> Blocks<'a, R> {
                     .filter(|id| ring.get_or_insert_with(|| Ring::after(*id)).restore(body))
                     .ok_or("these are no messages")?;
             }
-            PART if Effects::decode(body).is_none() => return Err("these are no effects"),
+            PART if Part::new(0, false, body).is_none() => return Err("these are no effects"),
             PART => parts.push(Bytes::copy_from_slice(body)),
             PROGRAM => self.program.extend_from_slice(body),
             POSITION => return Err("its position comes twice"),

@@ -10,10 +10,10 @@
 //!        11 array, 12 set, 13 map: count:number, so many replies, of a map twice as many
 //! ```
 
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 
 use crate::limits::MAX_REPLY_DEPTH;
-use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
+use collections::packing::{put_bytes, put_number, take_number};
 
 /// The reply of a command, or its error.
 pub type Answer = Result<Reply, Reply>;
@@ -149,9 +149,32 @@ impl Reply {
         }
     }
 
+    /// Like [`Reply::encode`], but `put_value` appends the bytes of bulk strings, and may share them.
+    pub fn encode_with<O: BufMut>(&self, out: &mut O, put_value: &mut impl FnMut(&Bytes, &mut O)) {
+        match self {
+            Reply::Bulk(bytes) => {
+                out.put_u8(6);
+                put_number(bytes.len() as u64, out);
+                put_value(bytes, out);
+            }
+            Reply::Array(parts) => {
+                out.put_u8(11);
+                put_number(parts.len() as u64, out);
+                parts.iter().for_each(|part| part.encode_with(out, put_value));
+            }
+            other => other.encode(out),
+        }
+    }
+
     /// Decodes the binary form. `None` if the bytes are not exactly one reply.
-    pub fn decode(mut bytes: &[u8]) -> Option<Reply> {
-        take(&mut bytes, 0).filter(|_| bytes.is_empty())
+    pub fn decode(bytes: &[u8]) -> Option<Reply> {
+        Reply::decode_shared(bytes)
+    }
+
+    /// Like [`Reply::decode`]. It shares the values with a buffer that can do that. Only values may
+    /// span two of its chunks.
+    pub fn decode_shared(mut bytes: impl Buf) -> Option<Reply> {
+        take(&mut bytes, 0).filter(|_| !bytes.has_remaining())
     }
 }
 
@@ -160,20 +183,30 @@ fn total_bytes<'a>(parts: impl Iterator<Item = &'a Reply>) -> usize {
     parts.map(Reply::bytes).sum()
 }
 
-fn take(input: &mut &[u8], depth: usize) -> Option<Reply> {
-    let bytes = |input: &mut &[u8]| take_bytes(input).map(Bytes::copy_from_slice);
-    // A transaction puts two arrays around the replies of its commands.
-    let part = |input: &mut &[u8]| (depth < MAX_REPLY_DEPTH + 2).then(|| take(input, depth + 1))?;
-    let parts = |input: &mut &[u8]| -> Option<Vec<Reply>> {
-        (0..take_length(input)?).map(|_| part(input)).collect()
+fn number(input: &mut impl Buf) -> Option<u64> {
+    let mut rest = input.chunk();
+    let number = take_number(&mut rest)?;
+    input.advance(input.chunk().len() - rest.len());
+    Some(number)
+}
+
+fn take<B: Buf>(input: &mut B, depth: usize) -> Option<Reply> {
+    let bytes = |input: &mut B| {
+        let length = usize::try_from(number(input)?).ok()?;
+        (length <= input.remaining()).then(|| input.copy_to_bytes(length))
     };
-    Some(match take_u8(input)? {
+    // A transaction puts two arrays around the replies of its commands.
+    let part = |input: &mut B| (depth < MAX_REPLY_DEPTH + 2).then(|| take(input, depth + 1))?;
+    let parts = |input: &mut B| -> Option<Vec<Reply>> {
+        (0..number(input)?).map(|_| part(input)).collect()
+    };
+    Some(match input.try_get_u8().ok()? {
         0 => Reply::OK,
         1 => Reply::Nil,
         2 => Reply::NilArray,
         code @ (3 | 4) => Reply::Boolean(code == 4),
         5 => {
-            let number = take_number(input)?;
+            let number = number(input)?;
             Reply::Integer((number >> 1).cast_signed() ^ -(number & 1).cast_signed())
         }
         6 => Reply::Bulk(bytes(input)?),
@@ -184,7 +217,7 @@ fn take(input: &mut &[u8], depth: usize) -> Option<Reply> {
         11 => parts(input).map(Reply::Array)?,
         12 => parts(input).map(Reply::Set)?,
         13 => {
-            let pairs = (0..take_length(input)?).map(|_| Some((part(input)?, part(input)?)));
+            let pairs = (0..number(input)?).map(|_| Some((part(input)?, part(input)?)));
             Reply::Map(pairs.collect::<Option<_>>()?)
         }
         _ => return None,

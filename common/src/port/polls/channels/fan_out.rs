@@ -4,10 +4,11 @@
 use bytes::{Bytes, BytesMut};
 use model::commands::draft::subject;
 use model::commands::glob;
+use model::limits::MAX_ITEM_BYTES;
 use model::operation::{Audience, Message, Messages};
 
 use super::subscribers::Subscribers;
-use crate::protocol::resp::put_message;
+use crate::protocol::resp::put_message_head;
 
 /// The work of one step of delivery, as bytes that could be copied in that time.
 pub(super) const STEP_BYTES: usize = 4 * 1024 * 1024;
@@ -26,6 +27,7 @@ impl Subscribers {
     /// If the patterns take more than a step, `next_pattern` says where to go on with the same message.
     pub(super) fn fan_out<'a>(
         &mut self,
+        encoded: &'a Bytes,
         first: Message<'a>,
         later: &mut Messages<'a>,
         next_pattern: &mut Option<Bytes>,
@@ -59,18 +61,18 @@ impl Subscribers {
         };
         let subject = subject(first.channel, first.payload);
         for (pattern, ids) in routes {
-            let mut pieces: [Option<Bytes>; 2] = [None, None];
+            let mut pieces: [Option<Vec<Bytes>>; 2] = [None, None];
             for id in ids {
                 let client = &mut self.clients[*id];
                 let is_new = client.dismissal.is_none() && first.id > client.after;
                 if is_new && subject.starts_with(&client.prefix) {
-                    let piece = pieces[usize::from(client.is_resp3)]
-                        .get_or_insert_with(|| encode(&run, pattern, client.is_resp3));
-                    client.post(piece.clone(), piece.len() / ids.len());
+                    let pieces = pieces[usize::from(client.is_resp3)]
+                        .get_or_insert_with(|| encode(encoded, &run, pattern, client.is_resp3));
+                    pieces.iter().for_each(|it| client.post(it.clone(), it.len() / ids.len()));
                 }
             }
             work_bytes += PIECE_BYTES * ids.len();
-            work_bytes += pieces.iter().flatten().map(Bytes::len).sum::<usize>();
+            work_bytes += pieces.iter().flatten().flatten().map(Bytes::len).sum::<usize>();
         }
         work_bytes
     }
@@ -88,10 +90,26 @@ fn take_run<'a>(first: Message<'a>, later: &mut Messages<'a>) -> Vec<Message<'a>
     run
 }
 
-fn encode(run: &[Message<'_>], pattern: Option<&[u8]>, is_resp3: bool) -> Bytes {
+/// The bytes for the subscribers. They share large payloads with the `encoded` messages.
+fn encode(
+    encoded: &Bytes,
+    run: &[Message<'_>],
+    pattern: Option<&[u8]>,
+    is_resp3: bool,
+) -> Vec<Bytes> {
     let added = FRAMING_BYTES + pattern.map_or(0, <[u8]>::len);
-    let bytes = run.iter().map(|it| added + it.channel.len() + it.payload.len()).sum();
-    let mut out = BytesMut::with_capacity(bytes);
-    run.iter().for_each(|message| put_message(message, pattern, is_resp3, &mut out));
-    out.freeze()
+    let is_large = |it: &Message<'_>| it.payload.len() > MAX_ITEM_BYTES;
+    let copied = run.iter().filter(|it| !is_large(it));
+    let bytes = copied.map(|it| added + it.channel.len() + it.payload.len()).sum();
+    let (mut pieces, mut out) = (Vec::new(), BytesMut::with_capacity(bytes));
+    for message in run {
+        put_message_head(message, pattern, is_resp3, &mut out);
+        match is_large(message) {
+            true => pieces.extend([out.split().freeze(), encoded.slice_ref(message.payload)]),
+            false => out.extend_from_slice(message.payload),
+        }
+        out.extend_from_slice(b"\r\n");
+    }
+    pieces.push(out.freeze());
+    pieces
 }

@@ -217,7 +217,8 @@ impl Hub {
             && let Some(message) = messages.next()
         {
             if message.audience != Audience::Port {
-                work_bytes += self.subscribers.fan_out(message, &mut messages, &mut next_pattern);
+                work_bytes +=
+                    self.subscribers.fan_out(&encoded, message, &mut messages, &mut next_pattern);
                 if next_pattern.is_some() {
                     messages = before;
                 }

@@ -9,7 +9,7 @@ use std::task::Waker;
 
 use bytes::Bytes;
 use model::collections::packing::take_bytes;
-use model::limits::{MAX_PORT_SUBSCRIBED_BYTES, MAX_UNREAD_MESSAGE_BYTES};
+use model::limits::{MAX_ITEM_BYTES, MAX_PORT_SUBSCRIBED_BYTES, MAX_UNREAD_MESSAGE_BYTES};
 use model::operation::{EventId, Omission, TopicKind};
 
 use super::departure::Departure;
@@ -77,7 +77,7 @@ impl Client {
             if self.mail.pieces.is_empty() {
                 self.wake();
             }
-            self.unread_bytes += piece.len();
+            self.unread_bytes += piece.len().min(MAX_ITEM_BYTES);
             self.mail.share_bytes += share_bytes;
             self.mail.pieces.push(piece);
         }

@@ -183,8 +183,11 @@ fn whoever_would_miss_a_message_is_dismissed() {
 
     let [slow, quick] = [(); 2].map(|()| world.subscribe("", &["a"]));
     assert_eq!(world.register(), "2 all channels a 2");
-    world.deliver(&[(PORT, "2"), ("a", &"x".repeat(MAX_UNREAD_MESSAGE_BYTES))]);
-    quick.take().unwrap();
+    world.deliver(&[(PORT, "2")]);
+    for _ in 0..8 {
+        world.deliver(&[("a", &"x".repeat(MAX_UNREAD_MESSAGE_BYTES / 8))]);
+        quick.take().unwrap();
+    }
     world.deliver(&[("a", "y")]);
     assert_eq!(slow.take().unwrap_err(), Dismissal::Behind);
     assert_eq!(read(&quick), "a y");

@@ -35,7 +35,7 @@ impl Digest {
         swept: usize,
     ) -> Self {
         let settings = encode_settings(settings).map_or(0, |json| xxh3_64(&json));
-        let tables = sessions.digest().wrapping_add(settings);
+        let tables = sessions.digest(keyspace.position.version).wrapping_add(settings);
         let tombstones = Arc::clone(&keyspace.tombstones);
         let until = if tombstones.is_empty() { swept } else { swept + SHARDS };
         Digest { position: keyspace.position, tables, tombstones, until }

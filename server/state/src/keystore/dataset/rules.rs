@@ -1,5 +1,6 @@
 //! What a write does to the items. The keystore and the lookahead both run this code, so they agree.
 
+use bytes::Bytes;
 use collections::{LEAF_BYTES, Remains, Tree};
 use model::operation::{
     Audience, Change, EventKind, ItemView, Marks, NewValue, Operation, Outcome, Stamp, Target,
@@ -18,12 +19,14 @@ pub(crate) struct EditContext {
     cas_counter: u64,
     /// See [`Edit::Hold`].
     held: Vec<Tree>,
+    /// The memory of the current change, if it has that to itself.
+    pub(super) owner: Option<Bytes>,
 }
 
 impl EditContext {
     #[inline]
     pub(crate) fn after(cas_counter: u64) -> Self {
-        EditContext { cas_counter, held: Vec::new() }
+        EditContext { cas_counter, held: Vec::new(), owner: None }
     }
 }
 
@@ -173,7 +176,7 @@ pub(crate) trait WriteTarget {
         };
         let mut tree = tree.unwrap_or_default();
         let mut remains = Remains::default();
-        splices.for_each(|splice| tree.apply(splice, &mut remains));
+        splices.for_each(|splice| tree.apply_from(of.owner.as_ref(), splice, &mut remains));
         self.dispose(remains, spliced);
         let HashedKey { db, key, hash } = at;
         let cas = self.take_token(of, token);

@@ -6,6 +6,9 @@
 //! entry 9  part 2, last    all three take effect, with the revision 9
 //! ```
 //!
+//! A large element or message is one change, and takes several parts as *fragments*. These are
+//! collected a part at a time. The tree or the ring then keeps that memory, so no turn copies all of it.
+//!
 //! **Invariants.**
 //!
 //! - A series takes effect with its last part, or not at all. Any other command drops the parts so
@@ -17,11 +20,14 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use model::transaction::Effects;
+use model::transaction::{Edit, Effect, Effects};
 
 use super::Dataset;
 use super::rules::EditContext;
-use crate::command::{Action, Command, RequestId};
+use crate::command::{Action, Command, Fragment, RequestId};
+
+/// The head of a message in the ring is at most so much longer than that of its change.
+const HEADROOM_BYTES: usize = 16;
 
 #[derive(Default)]
 pub(crate) struct Series {
@@ -34,6 +40,48 @@ pub(crate) struct Applying {
     pub(crate) id: Option<RequestId>,
     context: EditContext,
     pub(crate) reply: Vec<u8>,
+    /// Room for the head of a message, then the fragments so far of a change.
+    collected: Vec<u8>,
+}
+
+impl Applying {
+    fn apply(&mut self, effects: &Effects<'_>, data: &mut Dataset) {
+        for effect in effects.iter() {
+            let hash = data.keyspace.table.hash_in(effect.db, effect.key);
+            data.apply_effect(effect, hash, &mut self.context);
+        }
+    }
+
+    /// Takes a fragment, and applies its change if that is complete.
+    fn collect(&mut self, fragment: Fragment<'_>, data: &mut Dataset) {
+        if self.collected.is_empty() {
+            self.collected.reserve_exact(HEADROOM_BYTES + fragment.left);
+            self.collected.resize(HEADROOM_BYTES, 0);
+        }
+        self.collected.extend_from_slice(fragment.bytes);
+        if fragment.left > fragment.bytes.len() {
+            return;
+        }
+        let collected = std::mem::take(&mut self.collected);
+        let first = effects_in(&collected).iter().next();
+        if let Some(Effect { key, edit: Edit::Publish(audience, payload), .. }) = first {
+            let (channel, at) = (key.to_vec(), collected.len() - payload.len());
+            return data.feeds.ring.add_in_place(
+                &data.keyspace,
+                audience,
+                &channel,
+                (collected, at),
+            );
+        }
+        let owner = Bytes::from(collected);
+        self.context.owner = Some(owner.clone());
+        self.apply(&effects_in(&owner), data);
+        self.context.owner = None;
+    }
+}
+
+fn effects_in(collected: &[u8]) -> Effects<'_> {
+    Effects { changes: &collected[HEADROOM_BYTES..], ..Effects::default() }
 }
 
 impl Series {
@@ -48,7 +96,7 @@ impl Series {
 
     /// Begins to apply the parts, after the last one has come.
     pub(crate) fn commit(&mut self, id: Option<RequestId>, context: EditContext) {
-        self.applying = Some(Applying { id, context, reply: Vec::new() });
+        self.applying = Some(Applying { id, context, reply: Vec::new(), collected: Vec::new() });
     }
 
     #[inline]
@@ -60,10 +108,15 @@ impl Series {
     pub(crate) fn apply_next(&mut self, data: &mut Dataset) -> Option<Applying> {
         let applying = self.applying.as_mut().expect("an entry is unfinished");
         let encoded = self.parts.pop_front().expect("the last part finishes it");
+        if let Some(fragment) = Fragment::decode(&encoded) {
+            applying.collect(fragment, data);
+            return None;
+        }
         let effects = Effects::decode(&encoded).expect("they were checked");
-        for effect in effects.iter() {
-            let hash = data.keyspace.table.hash_in(effect.db, effect.key);
-            data.apply_effect(effect, hash, &mut applying.context);
+        applying.apply(&effects, data);
+        if applying.reply.is_empty() {
+            // The reply comes last, in pieces of one length.
+            applying.reply.reserve_exact(effects.reply.len() * (self.parts.len() + 1));
         }
         applying.reply.extend_from_slice(effects.reply);
         self.applying.take_if(|_| self.parts.is_empty())

@@ -15,7 +15,7 @@ use collections::packing::take_bytes;
 use collections::types::{Hash, Type};
 use model::commands::draft::may_hear;
 use model::commands::{PORTS, glob, subscriptions_key};
-use model::limits::MAX_ENTRY_MESSAGE_BYTES;
+use model::limits::{MAX_ENTRY_MESSAGE_BYTES, MAX_ITEM_BYTES};
 use model::operation::{Audience, CHANNELS_DB, Message, Omission, TopicKind};
 use model::version::OMISSIONS;
 
@@ -67,7 +67,8 @@ impl Burst {
             self.second = keyspace.clock_ms() / 1000;
             self.second_bytes = 0;
         }
-        let bytes = HEAD_BYTES + message.channel.len() + message.payload.len();
+        // A longer one makes its own room in the ring.
+        let bytes = HEAD_BYTES + message.channel.len() + message.payload.len().min(MAX_ITEM_BYTES);
         self.second_bytes += bytes;
         let is_calm =
             self.second_bytes <= CALM_BYTES && self.entry_bytes + bytes <= MAX_ENTRY_MESSAGE_BYTES;

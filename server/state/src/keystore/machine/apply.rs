@@ -27,7 +27,7 @@ use crate::keystore::dataset::rules::{EditContext, WriteTarget};
 use crate::keystore::dataset::{Dataset, Evicted};
 use crate::keystore::feeds::expiries::ExpirySource;
 use crate::keystore::items::{Hidden, Share, hash};
-use crate::keystore::sessions::{Known, uncounted_ms};
+use crate::keystore::sessions::{Body, Known, uncounted_ms};
 
 /// The result of [`Keystore::apply`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -242,11 +242,17 @@ impl Keystore {
 
     /// Records the reply of effects whose changes are applied.
     #[inline]
-    fn end_effects(&mut self, id: Option<RequestId>, reply: &[u8]) -> Applied {
-        let is_ok = reply == Reply::ENCODED_OK;
-        let (outcome, body) = if is_ok { (OK, &[][..]) } else { (Outcome::Replied, reply) };
+    fn end_effects(
+        &mut self,
+        id: Option<RequestId>,
+        reply: impl AsRef<[u8]> + Into<Body>,
+    ) -> Applied {
+        let is_ok = reply.as_ref() == Reply::ENCODED_OK;
+        let outcome = if is_ok { OK } else { Outcome::Replied };
         if let Some(id) = id {
+            let body = (!is_ok).then(|| reply.into());
             self.sessions.record_with(id, outcome, body, self.clock_ms(), self.applied());
+            self.sessions.limit_bodies(self.data.keyspace.position.version);
         }
         Applied::Done(outcome)
     }
@@ -272,7 +278,7 @@ impl Keystore {
     /// Applies the next part of an [unfinished](Applied::Unfinished) entry.
     pub fn apply_more(&mut self) -> Applied {
         let finished = self.series.apply_next(&mut self.data);
-        finished.map_or(Applied::Unfinished, |it| self.end_effects(it.id, &it.reply))
+        finished.map_or(Applied::Unfinished, |it| self.end_effects(it.id, it.reply))
     }
 
     /// The number of parts that wait for the rest of their series.
@@ -303,7 +309,7 @@ impl Keystore {
         match command.id.filter(|_| self.has_skipped()) {
             _ if outcome == OK => Some(Reply::OK),
             None => Reply::decode(effects.reply),
-            Some(id) => Reply::decode(self.sessions.reply_to(id)?),
+            Some(id) => Reply::decode_shared(self.sessions.reply_to(id)?),
         }
     }
 }

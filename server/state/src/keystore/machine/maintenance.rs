@@ -44,6 +44,7 @@ impl Keystore {
     /// Notes this server's estimate of the cluster's time.
     pub fn see_time(&mut self, time_ms: u64) {
         self.data.keyspace.seen_ms = time_ms;
+        self.data.feeds.ring.tick(time_ms);
     }
 
     /// Hides from reads what expires up to `until_ms`, until the next entry is applied. It is for a

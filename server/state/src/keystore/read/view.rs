@@ -10,9 +10,11 @@ use model::transaction::{
     BYTES_PER_ITEM, Edit, Effect, Effects, Facts, HistorySummary, Measured, Size, Source, Spliced,
     Stored,
 };
+use model::version::LARGE_VALUES;
 
 use super::lookahead::Lookahead;
 use super::unapplied::Keyed;
+use crate::command::{Fragment, Piece};
 use crate::keystore::dataset::rules::splice_work_bytes;
 use crate::keystore::items::{Item, Keyspace, SHARDS, hash};
 use crate::keystore::machine::Keystore;
@@ -22,6 +24,9 @@ const CURSOR_BITS: u32 = 53;
 
 /// Applying a part may take as long as copying it so many times.
 const WORK_PER_BYTE: usize = 4;
+
+/// A change that is longer than so many parts is cut into fragments.
+const MOST_PARTS: usize = 5;
 
 /// See the top of this file.
 pub struct View<'a> {
@@ -66,25 +71,36 @@ impl View<'_> {
         new.cast_signed() - old.cast_signed()
     }
 
-    /// Cuts effects into parts of about this size, each of which is quick to apply.
-    pub fn cut<'a>(&self, effects: &Effects<'a>, part_bytes: usize) -> Vec<Effects<'a>> {
+    /// Cuts effects into pieces of about this size, each of which is quick to apply.
+    pub fn cut<'a>(&self, effects: &Effects<'a>, part_bytes: usize) -> Vec<Piece<'a>> {
         let mut parts = Vec::new();
         let mut last = *effects;
         let (mut bytes, mut work_bytes) = (0, 0);
         for (effect, length) in effects.sized() {
-            if bytes >= part_bytes || work_bytes >= WORK_PER_BYTE * part_bytes {
-                parts.push(Effects { changes: &last.changes[..bytes], ..Effects::default() });
+            let is_large = length > MOST_PARTS * part_bytes && self.now.version >= LARGE_VALUES;
+            let is_full = bytes >= part_bytes || work_bytes >= WORK_PER_BYTE * part_bytes;
+            if is_full || (is_large && bytes > 0) {
+                let changes = &last.changes[..bytes];
+                parts.push(Piece::Effects(Effects { changes, ..Effects::default() }));
                 last.changes = &last.changes[bytes..];
                 (bytes, work_bytes) = (0, 0);
             }
-            bytes += length;
-            work_bytes += self.work_bytes(effect);
+            if is_large {
+                parts.extend(
+                    Fragment::all(&last.changes[..length], part_bytes).map(Piece::Fragment),
+                );
+                last.changes = &last.changes[length..];
+            } else {
+                bytes += length;
+                work_bytes += self.work_bytes(effect);
+            }
         }
         while last.reply.len() > part_bytes {
-            parts.push(Effects { reply: &last.reply[..part_bytes], ..Effects::default() });
+            let reply = &last.reply[..part_bytes];
+            parts.push(Piece::Effects(Effects { reply, ..Effects::default() }));
             last.reply = &last.reply[part_bytes..];
         }
-        parts.push(last);
+        parts.push(Piece::Effects(last));
         parts
     }
 

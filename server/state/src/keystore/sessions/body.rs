@@ -6,14 +6,16 @@ use std::sync::Arc;
 /// The longest reply that needs no allocation. Most replies are numbers.
 const SHORT_BYTES: usize = 22;
 
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Body {
+#[derive(Clone, Eq, Debug)]
+pub(crate) enum Body {
     Short {
         length: u8,
         bytes: [u8; SHORT_BYTES],
     },
     /// Frozen keystores share it.
     Long(Arc<[u8]>),
+    /// That of a series, which may be too long to be copied in one turn.
+    Collected(Arc<Vec<u8>>),
 }
 
 impl From<&[u8]> for Body {
@@ -26,6 +28,24 @@ impl From<&[u8]> for Body {
     }
 }
 
+impl From<Vec<u8>> for Body {
+    fn from(reply: Vec<u8>) -> Self {
+        Body::Collected(Arc::new(reply))
+    }
+}
+
+impl PartialEq for Body {
+    fn eq(&self, other: &Body) -> bool {
+        **self == **other
+    }
+}
+
+impl AsRef<[u8]> for Body {
+    fn as_ref(&self) -> &[u8] {
+        self
+    }
+}
+
 impl Deref for Body {
     type Target = [u8];
 
@@ -34,6 +54,7 @@ impl Deref for Body {
         match self {
             Body::Short { length, bytes } => &bytes[..usize::from(*length)],
             Body::Long(bytes) => bytes,
+            Body::Collected(bytes) => bytes,
         }
     }
 }

@@ -44,12 +44,13 @@ mod pauses;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut};
+use bytes::{Buf, BufMut, Bytes};
 use model::operation::Outcome;
+use model::version::LARGE_VALUES;
 
 use super::items::hash;
 use crate::command::RequestId;
-use body::Body;
+pub(crate) use body::Body;
 
 pub use pauses::LONGEST_PAUSE_MS;
 pub(crate) use pauses::uncounted_ms;
@@ -66,8 +67,15 @@ pub const MAX_REPLIES: usize = model::limits::MAX_UNANSWERED_WRITES as usize;
 /// Most outcomes of all sessions together.
 pub const MAX_ALL_REPLIES: usize = 1 << 20;
 
-/// Most memory for the replies to transactions in all sessions together, in bytes.
-pub const MAX_REPLY_BYTES: usize = 64 * 1024 * 1024;
+/// Most memory for the replies to transactions in all sessions together, in bytes. The longest
+/// string fits beside others.
+pub const MAX_REPLY_BYTES: usize = 640 * 1024 * 1024;
+
+/// The same before [`LARGE_VALUES`].
+const FORMAT_4_REPLY_BYTES: usize = 64 * 1024 * 1024;
+
+/// From [`LARGE_VALUES`] on, a digest leaves the replies out if they are longer. It must fit into a turn.
+const DIGESTED_BYTES: usize = 8 * 1024 * 1024;
 
 /// The memory of such a reply besides its bytes.
 const REPLY_OVERHEAD_BYTES: usize = 48;
@@ -219,21 +227,21 @@ impl Sessions {
 
     /// Records the outcome of a write that was just applied by the entry at `index`.
     pub fn record(&mut self, id: RequestId, outcome: Outcome, clock_ms: u64, index: u64) {
-        self.record_with(id, outcome, &[], clock_ms, index);
+        self.record_with(id, outcome, None, clock_ms, index);
     }
 
     /// The reply of a write whose outcome is [`Outcome::Replied`], unless it was dropped.
-    pub fn reply_to(&self, id: RequestId) -> Option<&[u8]> {
-        self.table.get(&id.session)?.session.body(id.sequence)
+    pub fn reply_to(&self, id: RequestId) -> Option<Bytes> {
+        self.table.get(&id.session)?.session.body(id.sequence).cloned().map(Bytes::from_owner)
     }
 
-    /// Like [`Sessions::record`]. `body` is the reply of a transaction, or empty.
+    /// Like [`Sessions::record`]. `body` is the reply of a transaction.
     #[inline]
     pub(super) fn record_with(
         &mut self,
         id: RequestId,
         outcome: Outcome,
-        body: &[u8],
+        body: Option<Body>,
         clock_ms: u64,
         index: u64,
     ) {
@@ -256,18 +264,25 @@ impl Sessions {
         while self.replies > self.limits.replies && self.table.len() > 1 {
             self.remove_oldest_but(id.session);
         }
-        if self.body_bytes > self.limits.reply_bytes {
-            self.drop_bodies();
+    }
+
+    /// Keeps the replies within the budget of this version.
+    #[inline]
+    pub(super) fn limit_bodies(&mut self, version: u32) {
+        let most = if version < LARGE_VALUES { FORMAT_4_REPLY_BYTES } else { usize::MAX };
+        let budget = self.limits.reply_bytes.min(most);
+        if self.body_bytes > budget {
+            self.drop_bodies(budget);
         }
     }
 
     /// Frees an eighth of the budget in advance, so that not every write has to look for the oldest.
     #[cold]
-    fn drop_bodies(&mut self) {
+    fn drop_bodies(&mut self, budget: usize) {
         let has_bodies = |slot: &&mut Slot| slot.session.body_bytes > 0;
         let mut slots: Vec<_> = self.table.values_mut().filter(has_bodies).collect();
         slots.sort_by_key(|slot| slot.used_index);
-        let most = self.limits.reply_bytes - self.limits.reply_bytes / 8;
+        let most = budget - budget / 8;
         for slot in slots {
             while self.body_bytes > most && slot.session.body_bytes > 0 {
                 self.body_bytes -= Arc::make_mut(&mut slot.session).drop_first_body();
@@ -321,18 +336,19 @@ impl Sessions {
     pub fn encode(&self, out: &mut impl BufMut) {
         out.put_u32_le(self.table.len() as u32);
         for (id, slot) in &self.table {
-            slot.encode(*id, out);
+            slot.encode(*id, true, out);
         }
     }
 
     /// A hash of the whole table. It begins with 0, and takes each session into account: the next
     /// value is the XXH3-64 of its bytes in [`Sessions::encode`], with the previous value as seed.
     /// The time grows with the number of outcomes.
-    pub(super) fn digest(&self) -> u64 {
+    pub(super) fn digest(&self, version: u32) -> u64 {
+        let with_bodies = version < LARGE_VALUES || self.body_bytes <= DIGESTED_BYTES;
         let mut bytes = Vec::new();
         self.table.iter().fold(0, |before, (id, slot)| {
             bytes.clear();
-            slot.encode(*id, &mut bytes);
+            slot.encode(*id, with_bodies, &mut bytes);
             hash::chained(&bytes, before)
         })
     }
@@ -357,7 +373,7 @@ impl Sessions {
 }
 
 impl Slot {
-    fn encode(&self, id: u64, out: &mut impl BufMut) {
+    fn encode(&self, id: u64, with_bodies: bool, out: &mut impl BufMut) {
         let Slot { used_index, session } = self;
         for number in [id, *used_index, session.used_ms, session.done_below] {
             out.put_u64_le(number);
@@ -367,9 +383,9 @@ impl Slot {
             out.put_u64_le(*sequence);
             reply.encode(out);
             if *reply == Outcome::Replied {
-                let body = session.body(*sequence).unwrap_or_default();
+                let body = session.body(*sequence).map_or(&[][..], |body| body);
                 out.put_u32_le(body.len() as u32);
-                out.put_slice(body);
+                out.put_slice(if with_bodies { body } else { &[] });
             }
         }
     }
@@ -381,15 +397,15 @@ impl Session {
         clock_ms >= self.used_ms.saturating_add(USE_STEP_MS)
     }
 
-    fn insert(&mut self, sequence: u64, reply: Outcome, body: &[u8]) {
+    fn insert(&mut self, sequence: u64, reply: Outcome, body: Option<Body>) {
         insert_in_order(sequence, reply, &mut self.replies);
-        if !body.is_empty() {
-            insert_in_order(sequence, body.into(), &mut self.bodies);
+        if let Some(body) = body.filter(|body| !body.is_empty()) {
             self.body_bytes += REPLY_OVERHEAD_BYTES + body.len();
+            insert_in_order(sequence, body, &mut self.bodies);
         }
     }
 
-    fn body(&self, sequence: u64) -> Option<&[u8]> {
+    fn body(&self, sequence: u64) -> Option<&Body> {
         let at = self.bodies.binary_search_by_key(&sequence, |(sequence, _)| *sequence).ok()?;
         Some(&self.bodies[at].1)
     }
@@ -427,7 +443,7 @@ impl Session {
                 return None;
             }
             let length = if reply == Outcome::Replied { bytes.try_get_u32_le().ok()? } else { 0 };
-            session.insert(sequence, reply, bytes.split_off(..length as usize)?);
+            session.insert(sequence, reply, Some(bytes.split_off(..length as usize)?.into()));
         }
         Some(session)
     }
