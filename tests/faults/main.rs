@@ -28,6 +28,7 @@ mod health;
 mod interrupted;
 mod joining;
 mod kill_loop;
+mod large_values;
 mod leader_loss;
 mod links;
 mod listing;

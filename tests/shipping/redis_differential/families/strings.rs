@@ -39,19 +39,8 @@ pub(crate) const FAMILY: Family = Family {
         "incrbyfloat KEY FLOAT",
     ],
     contents: &["get KEY"],
-    other_texts: &[Difference {
-        reason: "the limit of a value has another name",
-        example: "setrange a 9223372036854775807 x",
-        ours: "-ERR string exceeds maximum allowed size (max-item-size",
-        redis: "-ERR string exceeds maximum allowed size (proto-max-bulk-len)",
-    }],
+    other_texts: &[],
     other_outcomes: &[
-        Difference {
-            reason: "an item has 1 MiB by default",
-            example: "setrange large 2000000 x",
-            ours: "-ERR string exceeds maximum allowed size",
-            redis: ":2000001",
-        },
         Difference {
             reason: "floats are decimal; Redis takes whatever C's strtold does",
             example: "incrbyfloat float 0x10",
