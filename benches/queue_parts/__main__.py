@@ -9,6 +9,7 @@ wake          from sending a push to the waiter's reply, beside a SET
 idle          sets per second with idle waiters, and without
 fanout        messages per second to the subscribers of one channel
 failover      jobs lost and seconds of outage for a kill and a cut, beside Valkey with Sentinel
+large         the longest string, element and message: time, memory, and the delay of reads
 backlog       a backlog drains, each job once. A tenth of it is due at the same moment
 backlog-full  the same, from a store at its memory limit
 
@@ -28,7 +29,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from . import failover, libraries, systems, waiting
+from . import failover, large, libraries, systems, waiting
 from .connection import Failed
 
 TIMED = {
@@ -37,6 +38,7 @@ TIMED = {
     "idle": waiting.idle,
     "fanout": waiting.fanout,
     "failover": failover.failover,
+    "large": large.large,
 }
 PARTS = {**TIMED, "backlog": libraries.backlog, "backlog-full": libraries.backlog_full}
 SIZES = {
@@ -47,6 +49,7 @@ SIZES = {
     "seconds": (4, "time of one measurement of `idle`"),
     "subscribers": (1000, "subscribers of `fanout`"),
     "messages": (5000, "messages of 50 publishers in a round; one publisher sends a 25th"),
+    "mib": (512, "length of the string of `large`; its element and its message have a quarter"),
     "cut": (15, "seconds of a cut"),
     "down-after": (5, "seconds after which a sentinel takes a silent primary for dead"),
     "backlog": (1_000_000, "jobs of a backlog; at least 6000 to reach the lowest memory limit"),
