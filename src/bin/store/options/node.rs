@@ -53,7 +53,7 @@ pub(crate) struct ServerOptions {
     /// The leader removes a voter after this time of silence, if two voters remain; 0: never
     #[arg(long, default_value = "30s", value_parser = input::duration, value_name = "TIME")]
     pub(super) dead_after: Duration,
-    /// Largest value, e.g. 512k or 2m; at most 8m
+    /// Largest value, e.g. 512k or 2m; at most 8m. It limits Redis's clients only if it is given
     #[arg(short = 'I', long, default_value = "1m", value_parser = values::item_size, value_name = "SIZE")]
     max_item_size: usize,
     /// Memory limit for items, e.g. 512m or 2g; a number alone counts MiB. 0: no limit
@@ -162,7 +162,7 @@ pub(crate) struct LbOptions {
     /// Which server answers reads: leader, round-robin or least-loaded
     #[arg(long, default_value = "leader")]
     policy: Policy,
-    /// Largest value, e.g. 512k or 2m; at most 8m. Give the servers the same
+    /// Largest value, e.g. 512k or 2m; at most 8m. It limits Redis's clients only if it is given. Give the servers the same
     #[arg(short = 'I', long, default_value = "1m", value_parser = values::item_size, value_name = "SIZE")]
     max_item_size: usize,
     /// Address to listen on, if it differs from the one that others use, e.g. 0.0.0.0
