@@ -33,7 +33,7 @@ const KEEP_WORDS: usize = 64;
 /// What a client may send.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// A longer command is checked against the [`Sizes`] of `max_value_bytes`.
+    /// A longer command is checked against the [`Sizes`] of `max_value_bytes`, or refused if that is 0.
     command_bytes: usize,
     max_value_bytes: usize,
     /// A longer line ends the connection.
@@ -54,6 +54,11 @@ impl Limits {
     pub(super) fn after_login(max_value_bytes: usize) -> Limits {
         let command_bytes = DEFAULT_MAX_VALUE_BYTES;
         Limits { command_bytes, max_value_bytes, line_bytes: 64 * 1024, awaits_login: false }
+    }
+
+    /// For a port that stores nothing.
+    pub(super) fn without_values(command_bytes: usize) -> Limits {
+        Limits { command_bytes, ..Limits::after_login(0) }
     }
 }
 
@@ -240,7 +245,7 @@ impl Parser {
     #[cold]
     fn refusal(&self, limits: Limits, word: Range<usize>, input: &[u8]) -> Option<Step> {
         let sizes = Sizes::of(limits.max_value_bytes, NEWEST);
-        if limits.awaits_login || word.end > sizes.transaction || self.left >= MAX_WORDS {
+        if sizes.string == 0 || word.end > sizes.transaction || self.left >= MAX_WORDS {
             return Some(Step::TooLarge);
         }
         let name = (word.len() > sizes.element).then(|| self.command(input).name())?;

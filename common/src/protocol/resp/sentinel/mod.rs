@@ -59,13 +59,15 @@ impl Sentinel {
     pub(crate) fn next(&mut self, input: &mut BytesMut, view: &SentinelView) -> SentinelStep {
         let limits = match self.resp.awaits_login() {
             true => Limits::BEFORE_LOGIN,
-            false => Limits::after_login(MAX_COMMAND_BYTES),
+            false => Limits::without_values(MAX_COMMAND_BYTES),
         };
         let Resp { parser, state } = &mut self.resp;
         let outcome = match parser.next(limits, input) {
             Ok(Step::Incomplete) => return SentinelStep::Read,
             Ok(Step::Command) => Ok(handle(state, parser.command(input), view)),
-            Ok(Step::TooLarge) => Err(Reply::fixed_error("ERR too long a command for a sentinel")),
+            Ok(Step::TooLarge | Step::LongerThan(_)) => {
+                Err(Reply::fixed_error("ERR too long a command for a sentinel"))
+            }
             Err(error) => Err(error),
         };
         match outcome {
