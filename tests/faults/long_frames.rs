@@ -37,7 +37,7 @@ fn forwarders_wait_for_a_script_that_outlasts_their_deadline() {
         for node in [follower, lb] {
             scope.spawn(move || {
                 let reply = Redis::open(node).unwrap().call(&["EVAL", "while true do end", "0"]);
-                assert!(reply.starts_with("-ERR") && reply.contains("script"), "{reply}");
+                assert!(reply.starts_with("-STORELIMIT the script"), "{reply}");
             });
         }
     });

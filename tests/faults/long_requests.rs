@@ -83,7 +83,7 @@ fn endless_scripts_end_with_an_error_and_cause_no_election() {
             scope.spawn(|| {
                 let reply = Redis::open(lb).unwrap().call(&["EVAL", script, "0"]);
                 assert!(
-                    reply.starts_with("-ERR the script exceeded the time limit of 300ms"),
+                    reply.starts_with("-STORELIMIT the script exceeded the time limit of 300ms"),
                     "{reply}"
                 );
             });

@@ -72,6 +72,11 @@ pub trait Codec: Send + Sync + 'static {
         false
     }
 
+    /// The replies to these requests, with the errors of limits in a form that this client notices.
+    fn word_limits(&self, _: &[Request], replies: Replies) -> Replies {
+        replies
+    }
+
     /// The reply to the last batch, if that asks for a report that tools need in an outage.
     fn info_without_cluster(&self) -> Option<Replies> {
         None

@@ -108,7 +108,9 @@ impl Scripts {
 fn failed(error: &mlua::Error, limits: &Limits) -> Aborted {
     match native::cause(error) {
         mlua::Error::MemoryError(_) => limits.error(limits::Limit::Memory),
-        other => Aborted(Reply::error(format!("ERR the script failed, not executed: {other}"))),
+        other => {
+            Aborted(Reply::error(format!("STORELIMIT the script failed, not executed: {other}")))
+        }
     }
 }
 

@@ -69,6 +69,9 @@ pub const MAX_CACHE_BYTES: usize = 2 * 1024 * 1024;
 /// open. Each takes room on the thread's stack.
 pub const MAX_NESTING: usize = 100;
 
+/// Most results of a function. mlua can refer to 8,000 values at a time.
+pub(crate) const MAX_RESULTS: usize = 7_000;
+
 /// A limit that a script has exceeded.
 #[derive(Clone, Debug)]
 pub(crate) enum Limit {
@@ -76,6 +79,8 @@ pub(crate) enum Limit {
     Memory,
     Source,
     Complexity,
+    Nesting,
+    Results,
     ReplyDepth,
     ReplySize,
     /// One of the transaction, which a command has met.
@@ -106,12 +111,21 @@ impl Limits {
             Limit::Complexity => {
                 ("the compiler's limit of branches and variables".to_owned(), "split it")
             }
+            Limit::Nesting => (
+                format!("the limit of {MAX_NESTING} nested tables or choices of a pattern"),
+                "use flatter data, or a simpler pattern",
+            ),
+            Limit::Results => {
+                (format!("the limit of {MAX_RESULTS} results of a function"), "unpack less at once")
+            }
             Limit::ReplyDepth => (
                 format!("the limit of {MAX_REPLY_DEPTH} nested tables in a reply"),
                 "return a flatter table",
             ),
             Limit::ReplySize => return Aborted(REPLY_TOO_LARGE),
         };
-        Aborted(Reply::error(format!("ERR the script exceeded {what}, not executed: {advice}")))
+        Aborted(Reply::error(format!(
+            "STORELIMIT the script exceeded {what}, not executed: {advice}"
+        )))
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use mlua::{Error, Function, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
 
-use crate::limits::{Limit, MAX_NESTING};
+use crate::limits::{Limit, MAX_NESTING, MAX_RESULTS};
 use crate::meter::{Meter, lift_memory_limit};
 use crate::numbers;
 
@@ -18,9 +18,6 @@ const STEPS_PER_CHECK: usize = 256;
 
 /// Copying so many bytes counts as a step.
 const BYTES_PER_STEP: usize = 256;
-
-/// Most results of a function. mlua can refer to 8,000 values at a time.
-const MAX_RESULTS: usize = 7_000;
 
 /// Work in Rust on behalf of a script.
 pub(crate) struct Native<'a> {
@@ -82,7 +79,7 @@ impl<'a> Native<'a> {
     /// Appends to the results of the function.
     pub(crate) fn add_result(&self, results: &mut MultiValue, value: Value) -> Result<()> {
         results.push_back(value);
-        if results.len() > MAX_RESULTS { Err(self.error("too many results")) } else { Ok(()) }
+        if results.len() > MAX_RESULTS { Err(self.meter.abort(Limit::Results)) } else { Ok(()) }
     }
 
     /// Visits the keys and values of a table.

@@ -120,5 +120,27 @@ function failure(Redis $c): void
     }
 }
 
+/** Each way to write must raise at a limit. The value makes a pipeline take several batches. */
+function limits(): void
+{
+    $key = str_repeat('k', 5000);
+    $script = "redis.call('incr', 'torn') redis.pcall('rpush', KEYS[1], ARGV[1])";
+    foreach (['v', str_repeat('v', 500000)] as $value) {
+        foreach ([
+            fn ($c) => $c->rPush($key, $value),
+            fn ($c) => $c->eval($script, [$key, $value], 1),
+            fn ($c) => $c->multi()->incr('torn')->rPush($key, $value)->exec(),
+            fn ($c) => $c->pipeline()->multi()->incr('torn')->rPush($key, $value)->exec()->exec(),
+        ] as $write) {
+            try {
+                say(json_encode($write(connect())));
+            } catch (RedisException $error) {
+                say(strtok($error->getMessage(), ' '));
+            }
+        }
+    }
+}
+
 $modes = ['session' => session(...), 'rounds' => rounds(...), 'cut' => cut(...), 'failure' => failure(...)];
+$modes['limits'] = limits(...);
 $modes[$mode]($name === 'phpredis' ? connect() : new Sessions());

@@ -193,7 +193,8 @@ fn bad_arguments(client: &mut Redis, node: SocketAddr) {
         ("MULTI; XREAD STREAMS changes:a 0; EXEC", "XREAD cannot be a part of a transaction"),
     ] {
         let reply = ask_all(client, line);
-        assert!(reply.contains("-ERR ") && reply.contains(error), "{line}: {reply}");
+        let is_error = reply.contains("-ERR ") || reply.contains("-STORELIMIT ");
+        assert!(is_error && reply.contains(error), "{line}: {reply}");
     }
     let Some(stock) = Stock::start_redis(&[]) else { return };
     let [mut ours, mut redis] = [node, stock.address].map(|it| Redis::open(it).unwrap());

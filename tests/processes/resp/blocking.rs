@@ -33,7 +33,11 @@ fn waiters_are_served_at_every_node_and_outlast_a_lost_majority() {
         producer.expect(&[("RPUSH left a", ":1"), ("LPOP left", "a")]);
     }
     let many_keys = format!("BLPOP {} 0", "k ".repeat(10_001));
-    assert!(producer.ask(&many_keys).starts_with("-ERR a blocking command has at most 10000 keys"));
+    assert!(
+        producer
+            .ask(&many_keys)
+            .starts_with("-STORELIMIT a blocking command has at most 10000 keys")
+    );
 
     let mut waiter = blocked(cluster.lb_client(), "BRPOP jobs 0");
     let names = cluster.running();

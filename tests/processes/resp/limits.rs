@@ -11,7 +11,7 @@ pub(super) fn large_requests_and_replies(node: SocketAddr) {
     let mut client = Redis::open(node).unwrap();
     let value = "v".repeat(DEFAULT_MAX_VALUE_BYTES);
     assert_eq!(client.call(&["SET", "large", &value]), "+OK");
-    assert!(client.call(&["SET", "large", &format!("{value}v")]).starts_with("-ERR"));
+    assert!(client.call(&["SET", "large", &format!("{value}v")]).starts_with("-STORELIMIT"));
 
     // A node that forwards this batch gets its replies in parts.
     client.send(pipeline("GET large; GET large; GET large; WATCH large; PING")).unwrap();
@@ -41,10 +41,30 @@ fn the_memory_limit_decides_for_all_writes_or_none() {
         ask_all(&mut client, "MULTI; INCR n; COPY a b; COPY a c; EXEC"),
     ];
     for refusal in refusals {
-        let wanted = "-OOM command not allowed when used memory > 'maxmemory'.";
+        let wanted = "OOM command not allowed when used memory > 'maxmemory'.";
         assert!(refusal.ends_with(wanted), "{refusal}");
     }
     client.expect(&[("EXISTS n b c", ":0")]);
     let replies = ask_all(&mut client, "MULTI; COPY a b; COPY a c; DEL a; EXEC");
     assert!(replies.ends_with("[:1, :1, :1]"), "what it frees counts: {replies}");
+}
+
+#[test]
+fn clients_notice_that_a_limit_has_dropped_their_transaction() {
+    const ERROR: &str = "STORELIMIT string exceeds maximum allowed size (max-item-size, 2048)";
+    let cluster = TestCluster::start_with(1, "--max-item-size 2k");
+    let mut client = Redis::open(cluster.lb_client()).unwrap();
+    let script = "redis.call('INCR', 'n') pcall(redis.pcall, 'SETRANGE', 'a', 2048, 'x') return 1";
+    assert_eq!(client.call(&["EVAL", script, "0"]), format!("-{ERROR}"));
+
+    let multi = "MULTI; INCR n; SETRANGE a 2048 x; EXEC; PING";
+    let aborted = format!("-EXECABORT Transaction discarded because of: {ERROR}");
+    assert_eq!(ask_all(&mut client, multi), format!("+OK; -{ERROR}; -{ERROR}; {aborted}; +PONG"));
+    ask_all(&mut client, "MULTI; INCR n; SELECT 1; SETRANGE a 2048 x");
+    assert_eq!(client.ask("EXEC"), format!("[-{ERROR}, -{ERROR}, -{ERROR}]"));
+    assert!(client.ask("CLIENT INFO").contains(" db=0 "));
+
+    client.expect(&[("CLIENT SETINFO lib-name ioredis", "+OK")]);
+    assert_eq!(ask_all(&mut client, multi), format!("+OK; +QUEUED; +QUEUED; -{ERROR}; +PONG"));
+    client.expect(&[("EXISTS n a", ":0")]);
 }

@@ -67,7 +67,7 @@ pub(crate) fn is_refusal(line: &[u8], why: Refusal) -> bool {
     let text = memcached::line_of(why).trim_start_matches("SERVER_ERROR").as_bytes();
     let code: &[u8] = match why {
         Refusal::OutcomeUnknown | Refusal::SessionOver => b"-UNKNOWN",
-        Refusal::NotUpgraded => b"-ERR",
+        Refusal::NotUpgraded => b"-STORELIMIT",
         _ => b"-TRYAGAIN",
     };
     line.strip_suffix(text).is_some_and(|first| first == b"SERVER_ERROR" || first == code)

@@ -24,7 +24,9 @@ pub fn describe(arguments: &[&[u8]]) -> Reply {
         (b"info", 1..=MAX_NAMES) => {
             Reply::Array(rest.iter().map(|name| named(name).map_or(Reply::Nil, info)).collect())
         }
-        (b"info", _) => Reply::error(format!("ERR ask for at most {MAX_NAMES} commands at once")),
+        (b"info", _) => {
+            Reply::error(format!("STORELIMIT ask for at most {MAX_NAMES} commands at once"))
+        }
         (b"list", _) => list(rest).unwrap_or_else(|error| error),
         (b"getkeys", _) => keys(rest, |key, _| key),
         (b"getkeysandflags", _) => {

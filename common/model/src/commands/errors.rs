@@ -72,7 +72,7 @@ fn quoted(word: &[u8]) -> &[u8] {
 #[cold]
 pub(super) fn not_upgraded(name: &str) -> Reply {
     Reply::error(format!(
-        "ERR '{name}' needs the new release on all servers, not executed: finish the upgrade"
+        "STORELIMIT '{name}' needs the new release on all servers, not executed: finish the upgrade"
     ))
 }
 
@@ -80,6 +80,6 @@ pub(super) fn not_upgraded(name: &str) -> Reply {
 #[cold]
 pub(super) fn through_older_node(name: &str) -> Reply {
     Reply::error(format!(
-        "ERR '{name}' has come through a node of an earlier release, not executed: upgrade that node"
+        "STORELIMIT '{name}' has come through a node of an earlier release, not executed: upgrade that node"
     ))
 }

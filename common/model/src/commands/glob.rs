@@ -25,7 +25,7 @@ const BYTES_PER_STEP: usize = 4;
 pub fn check(pattern: &[u8]) -> Result<(), Reply> {
     if pattern.len() > MAX_PATTERN_BYTES {
         return Err(Reply::error(format!(
-            "ERR the pattern is longer than {MAX_PATTERN_BYTES} bytes"
+            "STORELIMIT the pattern is longer than {MAX_PATTERN_BYTES} bytes"
         )));
     }
     Ok(())
@@ -37,7 +37,18 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
 }
 
 /// Like [`matches()`]. Adds its work to `work_bytes`, as the bytes that could be copied meanwhile.
-pub fn matches_counting(mut pattern: &[u8], mut text: &[u8], work_bytes: &mut usize) -> bool {
+pub fn matches_counting(pattern: &[u8], text: &[u8], work_bytes: &mut usize) -> bool {
+    matches_within(pattern, text, work_bytes, usize::MAX)
+}
+
+/// Like [`matches_counting`], for a text of any length. It gives up once `work_bytes` exceeds `most`.
+#[inline]
+pub fn matches_within(
+    mut pattern: &[u8],
+    mut text: &[u8],
+    work_bytes: &mut usize,
+    most: usize,
+) -> bool {
     if text.is_empty() || pattern.len() > MAX_PATTERN_BYTES {
         // As in Redis, `**` does not match an empty text.
         return matches!(pattern, b"" | b"*");
@@ -55,6 +66,7 @@ pub fn matches_counting(mut pattern: &[u8], mut text: &[u8], work_bytes: &mut us
                 *work_bytes += BYTES_PER_STEP * (pattern.len() - rest.len());
                 (pattern, text) = match retry {
                     _ if is_match => (rest, behind),
+                    _ if *work_bytes > most => return false,
                     Some((after_star, [_, later @ ..])) => *retry.insert((after_star, later)),
                     _ => return false,
                 };

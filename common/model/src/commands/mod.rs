@@ -6,6 +6,7 @@
 //! this:
 //!
 //! - If it fails, it has changed nothing. Only scripts are exempt, as in Redis.
+//! - For a limit that Redis lacks, its error has the code [`STORELIMIT`](draft::Reply::is_limit).
 //! - It checks the size of a value before it allocates one that is larger than its request.
 //! - It makes each part of a long reply with [`bulk`](draft::Draft::bulk).
 //! - It [charges](draft::Draft::charge) work that grows with a value, and leaves a long loop once the

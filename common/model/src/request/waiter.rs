@@ -78,7 +78,7 @@ pub(super) fn parse(
         || spec.keys_of(words).map(<[u8]>::len).sum::<usize>() > MAX_AWAITED_BYTES
     {
         return Some(Err(Reply::error(format!(
-            "ERR a blocking command has at most {MAX_AWAITED_KEYS} keys, with {MAX_AWAITED_BYTES} \
+            "STORELIMIT a blocking command has at most {MAX_AWAITED_KEYS} keys, with {MAX_AWAITED_BYTES} \
              bytes: spread them over several connections"
         ))));
     }

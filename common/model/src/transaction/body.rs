@@ -31,7 +31,8 @@ pub enum Shape {
     /// One command, and its reply.
     Single,
     /// `EXEC`: an array of the replies, or [`NilArray`](super::Reply::NilArray) if a condition is
-    /// not met. A command that fails does not undo the others.
+    /// not met. A command that fails does not undo the others, except at a
+    /// [limit](super::Reply::is_limit).
     Exec,
     /// An array of two: whether the conditions were met, as 1 or 0, and an array of the replies. If a
     /// command fails, its error is the reply, and the transaction has no effect.

@@ -15,7 +15,7 @@ pub const OUT_OF_MEMORY: Reply =
     Reply::fixed_error("OOM command not allowed when used memory > 'maxmemory'.");
 
 const TOO_MANY_CHANGES: Reply = Reply::fixed_error(
-    "ERR the changes and the reply of the transaction are too large, not executed: split it",
+    "STORELIMIT the changes and the reply of the transaction are too large, not executed: split it",
 );
 
 /// The result of a run.
@@ -73,7 +73,8 @@ impl Transaction {
         let (flushes, changes, needs_room) = (0, Vec::new(), draft.needs_room);
         let is_unfinished = result.is_err();
         let reply = result.unwrap_or_else(|Aborted(error)| error);
-        let is_undone = is_unfinished || (parts.shape == Shape::Branch && reply.is_error());
+        let is_undone = is_unfinished
+            || (reply.is_error() && (parts.shape == Shape::Branch || reply.is_limit()));
         let mut done = Done {
             reply,
             keys_read,
@@ -137,6 +138,7 @@ impl Transaction {
                 }
                 Shape::Single => return Ok(reply),
                 Shape::Branch if reply.is_error() => return Ok(reply),
+                Shape::Exec if reply.is_limit() => return Ok(reply),
                 Shape::Exec | Shape::Branch => replies.push(reply),
             }
         }

@@ -133,13 +133,15 @@ impl<C: Codec> Connection<C> {
         self.exchange.is_out = false;
         let goes_on = complete && self.ending.is_none();
         if delivery == Delivery::HasRefusals {
+            let refusals = C::count_refusals_among(&out, requests.len());
+            out = self.decoder.codec.word_limits(&requests, out);
             if goes_on {
                 let Err(plain) = self.pause_refused(now, (&mut requests, &mut rest), out) else {
                     return;
                 };
                 out = plain;
             }
-            self.config.counters.failed(C::count_refusals_among(&out, requests.len()));
+            self.config.counters.failed(refusals);
         }
         if !goes_on {
             self.ending.get_or_insert(Ending::Orderly);

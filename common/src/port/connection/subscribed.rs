@@ -256,7 +256,7 @@ impl<C: Codec> Connection<C> {
                 return self.abort(Ending::Dismissed(why));
             }
         }
-        let errors = format!("-ERR {why}\r\n").repeat(commands);
+        let errors = format!("-STORELIMIT {why}\r\n").repeat(commands);
         self.queue(now, bytes::BytesMut::from(errors.as_str()).into());
     }
 }

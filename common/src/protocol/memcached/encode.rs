@@ -137,6 +137,8 @@ fn written(
 
 /// Answers `txn`: a line with the length, and a block with the reply.
 fn replied(reply: &Reply, out: &mut Replies) {
+    let plain = reply.limit_as_plain_error();
+    let reply = plain.as_ref().unwrap_or(reply);
     let (mut block, mut large) = (Vec::new(), Vec::new());
     reply.encode_with(&mut block, &mut |value, block| match value.len() > REPLY_PART_BYTES {
         true => large.push((block.len(), value.clone())),

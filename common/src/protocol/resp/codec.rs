@@ -15,7 +15,7 @@ use super::login::{NO_AUTH, NO_PASSWORD, WRONG_PASSWORD};
 use super::multi::Awaited;
 use super::parse::{Limits, Parser, Step};
 use super::tools::Replying;
-use super::{encode, scan};
+use super::{dropped, encode, scan};
 use crate::protocol::codec::{BatchEnd, Codec, CodecState, Notice, Parsed, Unauthenticated};
 use crate::protocol::node::Node;
 use crate::protocol::replies::Replies;
@@ -113,6 +113,13 @@ impl Codec for Resp {
     #[inline]
     fn may_pause(&self) -> bool {
         !self.state.profile.library.starts_with(b"go-redis")
+    }
+
+    fn word_limits(&self, requests: &[Request], replies: Replies) -> Replies {
+        match self.state.profile.library.is_empty() {
+            true => dropped::spread_errors(requests, replies),
+            false => replies,
+        }
     }
 
     fn info_without_cluster(&self) -> Option<Replies> {

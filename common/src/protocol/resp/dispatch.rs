@@ -20,7 +20,7 @@ use crate::protocol::codec::{Login, Parsed};
 /// The size of the buffer that the bodies of small transactions share.
 const BODIES_BYTES: usize = 4 * 1024;
 
-const QUEUED: Bytes = Bytes::from_static(b"+QUEUED\r\n");
+pub(super) const QUEUED: Bytes = Bytes::from_static(b"+QUEUED\r\n");
 
 /// The codec of a connection that speaks RESP.
 #[derive(Debug)]
@@ -266,7 +266,7 @@ impl State {
     fn too_large(&self) -> Reply {
         let most_bytes = self.most_bytes();
         Reply::error(format!(
-            "ERR the command or transaction is too large, not executed: split it. The limits are \
+            "STORELIMIT the command or transaction is too large, not executed: split it. The limits are \
              {MAX_COMMANDS} commands, {MAX_WORDS} arguments and {most_bytes} bytes"
         ))
     }

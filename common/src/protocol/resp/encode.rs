@@ -70,7 +70,7 @@ pub(super) fn refusal(why: Refusal) -> Reply {
         | Refusal::SessionUnknown
         | Refusal::TooManySessions => "TRYAGAIN",
         Refusal::OutcomeUnknown | Refusal::SessionOver => "UNKNOWN",
-        Refusal::TooLarge | Refusal::NotUpgraded => "ERR",
+        Refusal::TooLarge | Refusal::NotUpgraded => "STORELIMIT",
         Refusal::OutOfMemory => return OUT_OF_MEMORY,
         Refusal::ReplyTooLarge => return REPLY_TOO_LARGE,
     };

@@ -22,13 +22,14 @@
 //! | `sentinel` | Sentinel's commands, for a port of their own |
 //! | `xread` | the streams of watches |
 //! | `encode`, `scan` | replies to bytes, and what the connection reads in these |
-//! | `refused` | refusals in the words of Redis |
+//! | `refused`, `dropped` | refusals in the words of Redis |
 //!
 //! Source: Redis 7.2, compared with a running server.
 
 mod codec;
 mod detect;
 mod dispatch;
+mod dropped;
 mod encode;
 mod inline;
 mod login;

@@ -60,7 +60,7 @@ impl Questions {
     ) -> Result<(), Reply> {
         if self.all.len() >= MAX_QUESTIONS || command.bytes() > MAX_QUESTION_BYTES {
             return Err(Reply::error(format!(
-                "ERR a command like INFO or CLIENT LIST may have {MAX_QUESTION_BYTES} bytes, and a \
+                "STORELIMIT a command like INFO or CLIENT LIST may have {MAX_QUESTION_BYTES} bytes, and a \
                  transaction {MAX_QUESTIONS} of them: split it"
             )));
         }

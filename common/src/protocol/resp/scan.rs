@@ -11,8 +11,11 @@ use crate::protocol::replies::Replies;
 const TRY_AGAIN: &[u8] = b"-TRYAGAIN ";
 const UNKNOWN: &[u8] = b"-UNKNOWN ";
 
+/// The starts of the errors for a transaction that a limit has dropped.
+pub(super) const LIMITS: [&[u8]; 2] = [b"-OOM ", b"-STORELIMIT "];
+
 /// The starts of the errors which say that the store has failed.
-const REFUSALS: [&[u8]; 3] = [TRY_AGAIN, UNKNOWN, b"-OOM "];
+const REFUSALS: [&[u8]; 4] = [TRY_AGAIN, UNKNOWN, LIMITS[0], LIMITS[1]];
 
 /// Whether `reply` begins with a refusal.
 pub(super) fn is_refusal(reply: &[u8]) -> bool {

@@ -167,7 +167,7 @@ impl State {
         let queued = self.queue.as_ref().map_or(0, |queue| queue.subscribing_bytes);
         if held + queued + bytes > MAX_SUBSCRIBED_BYTES {
             return Err(Reply::error(format!(
-                "ERR the subscriptions of this connection would take more than {} MiB, not \
+                "STORELIMIT the subscriptions of this connection would take more than {} MiB, not \
                  executed: unsubscribe, or use a pattern",
                 MAX_SUBSCRIBED_BYTES >> 20
             )));

@@ -3,9 +3,12 @@
 
 use mlua::{Error, Result, Table, Value};
 
-use crate::limits::MAX_NESTING;
+use crate::limits::{Limit, MAX_NESTING};
 use crate::native::{Library, Native, as_number, type_name};
 use crate::numbers;
+
+/// The depth at which Redis raises an error. Scripts may count on catching that.
+const TOO_DEEP_FOR_REDIS: usize = 1001;
 
 /// Bytes that are written as a backslash and a letter.
 const ESCAPES: [(u8, u8); 8] = [
@@ -23,7 +26,7 @@ pub(super) fn add(cjson: &Library<'_>) -> Result<()> {
     cjson.table.set("null", Value::NULL)?;
     cjson.add("encode", |native| {
         one_argument(native)?;
-        let mut encoder = Encoder { native, out: Vec::new() };
+        let mut encoder = Encoder { native, out: Vec::new(), open: Vec::new() };
         encoder.value(native.value(1), 0)?;
         native.new_string(encoder.out)
     })?;
@@ -50,6 +53,8 @@ fn one_argument(native: &Native<'_>) -> Result<()> {
 struct Encoder<'a> {
     native: &'a Native<'a>,
     out: Vec<u8>,
+    /// The addresses of the tables that are being written.
+    open: Vec<usize>,
 }
 
 impl Encoder<'_> {
@@ -89,11 +94,15 @@ impl Encoder<'_> {
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
-        if depth > MAX_NESTING {
-            return Err(self
-                .native
-                .error(format!("Cannot serialise, excessive nesting ({depth})")));
+        let address = table.to_pointer().addr();
+        self.open.truncate(depth - 1);
+        if self.open.contains(&address) {
+            let text = format!("Cannot serialise, excessive nesting ({TOO_DEEP_FOR_REDIS})");
+            return Err(self.native.error(text));
+        } else if depth > MAX_NESTING {
+            return Err(self.native.meter.abort(Limit::Nesting));
         }
+        self.open.push(address);
         let (entries, Some(length @ 1..=0x7fff_ffff)) = self.native.shape(table)? else {
             return self.object(table, depth);
         };
@@ -173,9 +182,7 @@ impl Decoder<'_> {
             other => return Err(self.unexpected("value", &other)),
         };
         if depth == MAX_NESTING {
-            let (depth, at) = (depth + 1, self.at);
-            let text = format!("Found too many nested data structures ({depth}) at character {at}");
-            return Err(self.native.error(text));
+            return Err(self.too_deep()?);
         }
         let (table, mut token) = (self.native.lua.create_table()?, self.token()?);
         if matches!(token, Token::Mark(mark) if mark == close) {
@@ -195,6 +202,24 @@ impl Decoder<'_> {
             };
         }
         Ok(Value::Table(table))
+    }
+
+    /// The error for the table that has just begun: that of Redis if it would refuse the text, too.
+    fn too_deep(&mut self) -> Result<Error> {
+        let mut depth = MAX_NESTING + 1;
+        while depth < TOO_DEEP_FOR_REDIS {
+            match self.token()? {
+                Token::Mark(b'[' | b'{') => depth += 1,
+                Token::Mark(b']' | b'}') => depth = depth.saturating_sub(1),
+                Token::Mark(_) | Token::Scalar(_) => {}
+                Token::End | Token::Invalid(_) => {
+                    return Ok(self.native.meter.abort(Limit::Nesting));
+                }
+            }
+        }
+        let at = self.at;
+        let text = format!("Found too many nested data structures ({depth}) at character {at}");
+        Ok(self.native.error(text))
     }
 
     /// Takes the colon, too.

@@ -2,7 +2,7 @@
 
 use mlua::{MultiValue, Result, Table, Value};
 
-use crate::limits::MAX_NESTING;
+use crate::limits::{Limit, MAX_NESTING};
 use crate::native::{Library, Native};
 
 /// A table that is nested more deeply is packed as nil, as in Redis.
@@ -176,7 +176,7 @@ impl<'a> Unpacker<'a> {
 
     fn table(&mut self, code: u8, depth: usize) -> Result<Value> {
         if depth > MAX_NESTING {
-            return Err(self.native.error("Too many nested tables in input."));
+            return Err(self.native.meter.abort(Limit::Nesting));
         }
         let (table, is_map) = (self.native.lua.create_table()?, matches!(code, ..0x90 | 0xde..));
         for index in 1..=self.length(code)? {

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use mlua::{MultiValue, Result, Value};
 
-use crate::limits::MAX_NESTING;
+use crate::limits::{Limit, MAX_NESTING};
 use crate::native::Native;
 
 /// Lua's limit.
@@ -91,7 +91,7 @@ impl<'a> Matcher<'a> {
         depth: usize,
     ) -> Result<Option<usize>> {
         if depth > MAX_NESTING {
-            return Err(self.native.error("pattern too complex"));
+            return Err(self.native.meter.abort(Limit::Nesting));
         }
         loop {
             self.native.spend(1)?;

@@ -63,7 +63,7 @@ const GREEDY: &[&str] = &[
 #[track_caller]
 fn assert_aborted(scripts: &mut Scripts, source: &str, limit: &str) {
     let found = run(scripts, source);
-    let is_right = found.starts_with("!-ERR") && found.contains(", not executed");
+    let is_right = found.starts_with("!-STORELIMIT") && found.contains(", not executed");
     assert!(is_right && found.contains(limit), "{source:.200}\n{found:.200}");
     assert_eq!(run(scripts, "return 1"), "1", "after {source:.200}");
 }
@@ -153,8 +153,8 @@ fn the_deepest_reply_can_be_decoded() {
 #[test]
 fn a_script_cannot_catch_the_abort_of_a_command() {
     check(
-        "redis.pcall('abort') return 1 => !-ERR too much, not executed
-        pcall(redis.call, 'abort') return 1 => !-ERR too much, not executed",
+        "redis.pcall('abort') return 1 => !-STORELIMIT too much, not executed
+        pcall(redis.call, 'abort') return 1 => !-STORELIMIT too much, not executed",
     );
 }
 
@@ -184,17 +184,25 @@ fn the_cache_of_compiled_scripts_is_bounded() {
 /// On half the stack that a thread has by default.
 #[test]
 fn deep_recursion_is_an_error() {
-    let deepest = r"
-        local t = {} t.t = t
-        local function down(n) if n > 0 then return select(2, pcall(down, n - 1)) end
-          pcall(cjson.encode, t) pcall(cjson.decode, ('['):rep(999))
-          pcall(cmsgpack.unpack, ('\145'):rep(999))
-          return select(2, pcall(string.find, ('a'):rep(999), ('a?'):rep(999)))
-        end
-        for n = 195, 200 do down(n) end
-        return down(190)";
+    let deepest = |call| {
+        format!(
+            "local t = {{}} for i = 1, 999 do t = {{t = t}} end
+            local function down(n) if n > 0 then return pcall(down, n - 1) end pcall({call}) end
+            for n = 200, 195, -1 do down(n) end down(190)"
+        )
+    };
+    assert_aborted(&mut scripts(), &(deepest("cjson.encode, t") + " down(0)"), "100 nested");
     let tests = move || {
-        assert!(run(&mut scripts(), deepest).contains("pattern too complex"));
+        // Each object counts as a call, so Lua's own limit comes first.
+        assert_eq!(run(&mut scripts(), &deepest("cjson.encode, t")), "nil");
+        for (call, limit) in [
+            ("cjson.decode, ('['):rep(999)", "100 nested"),
+            (r"cmsgpack.unpack, ('\145'):rep(1e5)", "100 nested"),
+            ("string.find, ('a'):rep(999), ('a?'):rep(999)", "100 nested"),
+            (r"cmsgpack.unpack, ('\144'):rep(1e4)", "7000 results"),
+        ] {
+            assert_aborted(&mut scripts(), &deepest(call), limit);
+        }
         check(
             "local function f() return 1 + f() end f() => -ERR user_script:1: stack overflow @1.
             local t = {} setmetatable(t, {__index=function() return t.x end}) return t.x

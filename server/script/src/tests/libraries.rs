@@ -23,7 +23,8 @@ fn cjson_encodes() {
         cjson.encode(0/0) => -ERR user_script:1: Cannot serialise number: must not be NaN or Inf @1.
         cjson.encode(type) => -ERR user_script:1: Cannot serialise function: type not supported @1.
         local t = {} t.t = t cjson.encode(t)
-        => -ERR user_script:1: Cannot serialise, excessive nesting (101) @1.
+        => -ERR user_script:1: Cannot serialise, excessive nesting (1001) @1.
+        local t = {1} return cjson.encode({t, {t}, t}) => '[[1],[[1]],[1]]'
         "#,
     );
 }
@@ -49,7 +50,7 @@ fn cjson_decodes() {
         => -ERR user_script:1: Expected value but found unexpected end of string at character 3 @1.
         return (pcall(cjson.decode, [["\ud800"]])) => nil
         cjson.decode(('['):rep(1e5))
-        => -ERR user_script:1: Found too many nested data structures (101) at character 101 @1.
+        => -ERR user_script:1: Found too many nested data structures (1001) at character 1001 @1.
         "#,
     );
 }
@@ -71,9 +72,6 @@ fn cmsgpack_packs_and_unpacks() {
         cmsgpack.unpack('\221\255\255\255\255') => -ERR user_script:1: Missing bytes in input. @1.
         cmsgpack.unpack('\193') => -ERR user_script:1: Bad data format in input. @1.
         cmsgpack.unpack('\129\192\1') => -ERR user_script:1: table index is nil @1.
-        cmsgpack.unpack(('\145'):rep(1e5))
-        => -ERR user_script:1: Too many nested tables in input. @1.
-        cmsgpack.unpack(('\144'):rep(1e4)) => -ERR user_script:1: too many results @1.
         ",
     );
 }

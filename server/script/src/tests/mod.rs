@@ -41,7 +41,7 @@ fn command(words: &[Bytes], _: bool) -> Result<Reply, Aborted> {
         b"incr" => Reply::Integer(42),
         b"hgetall" => Reply::Map(vec![(Reply::bulk("f"), Reply::bulk("v"))]),
         b"info" => Reply::Text("lines".into()),
-        b"abort" => return Err(Aborted(Reply::fixed_error("ERR too much, not executed"))),
+        b"abort" => return Err(Aborted(Reply::fixed_error("STORELIMIT too much, not executed"))),
         _ => Reply::fixed_error("WRONGTYPE no"),
     })
 }

@@ -68,5 +68,5 @@ fn an_older_peer_gets_no_progress_and_nothing_too_large() {
     cluster.command(1, "setrange k 999999 x").is(":1000000");
     let large = cluster.command(3, &format!("mget{}; scan 0", " k".repeat(17)));
     cluster.advance_ms(1000);
-    assert!(large.text().unwrap().starts_with("-ERR the reply is too large"));
+    assert!(large.text().unwrap().starts_with("-STORELIMIT the reply is too large"));
 }

@@ -15,7 +15,7 @@ use state::keystore::{Keystore, Lookahead, View};
 use crate::requests::job::early_reads::MOST_LOGGED_BYTES;
 
 pub(crate) const NO_THREAD: Reply = Reply::fixed_error(
-    "ERR no thread is free for a long transaction, not executed: see the server's log",
+    "STORELIMIT no thread is free for a long transaction, not executed: see the server's log",
 );
 
 /// A transaction with a copy of the state that it runs on.

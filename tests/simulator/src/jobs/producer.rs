@@ -66,7 +66,7 @@ impl Producer {
     /// Takes the last reply to its request. Returns whether that has taken effect.
     pub(super) fn learn(&mut self, reply: &Value, record: &mut Record) -> bool {
         let Some(sent) = self.sent.take() else { return false };
-        // An older format refuses each command of a transaction by itself.
+        // A refused `EXEC` may have an error for each command.
         let error = reply.parts().iter().find(|it| matches!(it, Value::Error(_)));
         let fate = match error.unwrap_or(reply) {
             Value::Error(code) if code == "UNKNOWN" => Fate::Unknown,

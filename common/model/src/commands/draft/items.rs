@@ -22,7 +22,7 @@ const CHANGE_BYTES: usize = 192;
 const BYTES_PER_PART: usize = 128;
 
 const TOO_MUCH_WORK: Reply = Reply::fixed_error(
-    "ERR the transaction or script reads or writes too much, not executed: split it",
+    "STORELIMIT the transaction or script reads or writes too much, not executed: split it",
 );
 
 /// See the top of this file. Keys are those of the [selected](Draft::select) database.

@@ -11,7 +11,7 @@ pub const CHANGES_PREFIX: &[u8] = b"changes:";
 /// It is such a name.
 pub fn check_stream_name(key: &[u8]) -> Result<(), Reply> {
     const RESERVED: Reply = Reply::fixed_error(
-        "ERR a stream named changes:PREFIX tells of the store's changes, and takes only XREAD and \
+        "STORELIMIT a stream named changes:PREFIX tells of the store's changes, and takes only XREAD and \
          XINFO STREAM without options: choose another name",
     );
     if key.starts_with(CHANGES_PREFIX) { Err(RESERVED) } else { Ok(()) }

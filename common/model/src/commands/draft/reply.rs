@@ -49,11 +49,14 @@ pub enum Reply {
 
 /// The reply to a transaction whose own would be too large.
 pub const REPLY_TOO_LARGE: Reply =
-    Reply::fixed_error("ERR the reply is too large, not executed: ask for less at once");
+    Reply::fixed_error("STORELIMIT the reply is too large, not executed: ask for less at once");
 
 /// The error for a command whose key has an item of another type.
 pub const WRONG_TYPE: Reply =
     Reply::fixed_error("WRONGTYPE Operation against a key holding the wrong kind of value");
+
+/// See [`Reply::is_limit`].
+const LIMIT_CODE: &[u8] = b"STORELIMIT ";
 
 /// What a protocol adds to each part of a reply, at most.
 const PART_BYTES: usize = 24;
@@ -95,6 +98,21 @@ impl Reply {
     /// Whether it is a [`Reply::Error`].
     pub fn is_error(&self) -> bool {
         matches!(self, Reply::Error(_))
+    }
+
+    /// Whether it tells of a limit that Redis lacks. Its whole transaction then has no effect: no
+    /// program for Redis expects that command to fail.
+    ///
+    /// These errors have a code of their own, because phpredis raises no exception for `ERR`.
+    #[inline]
+    pub fn is_limit(&self) -> bool {
+        matches!(self, Reply::Error(text) if text.starts_with(LIMIT_CODE))
+    }
+
+    /// Such an error with the code `ERR`, which is how programs on the client library know it.
+    pub fn limit_as_plain_error(&self) -> Option<Reply> {
+        let Reply::Error(text) = self else { return None };
+        Some(Reply::error([b"ERR ", text.strip_prefix(LIMIT_CODE)?].concat()))
     }
 
     /// The most bytes that it takes in any form.

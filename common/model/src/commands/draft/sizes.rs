@@ -4,6 +4,10 @@ use super::items::Draft;
 use super::reply::Reply;
 use crate::limits::{MAX_ELEMENT_BYTES, MAX_LONG_KEY_BYTES, MAX_STRING_BYTES};
 
+/// As at Redis, it fails only the command that would make a string so long.
+const TOO_LONG_FOR_REDIS: Reply =
+    Reply::fixed_error("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+
 impl Draft<'_> {
     /// The item size.
     pub fn max_value_bytes(&self) -> usize {
@@ -27,9 +31,15 @@ impl Draft<'_> {
     #[inline]
     pub fn check(&self, key: &[u8], value_bytes: usize) -> Result<(), Reply> {
         if key.len() > MAX_LONG_KEY_BYTES {
-            Err(Reply::error(format!("ERR the key is longer than {MAX_LONG_KEY_BYTES} bytes")))
+            Err(Reply::error(format!(
+                "STORELIMIT the key is longer than {MAX_LONG_KEY_BYTES} bytes"
+            )))
         } else if value_bytes > self.max_string_bytes() {
-            Err(longer_than(self.max_string_bytes()))
+            Err(if value_bytes > MAX_STRING_BYTES {
+                TOO_LONG_FOR_REDIS
+            } else {
+                longer_than(self.max_string_bytes())
+            })
         } else {
             Ok(())
         }
@@ -53,11 +63,13 @@ impl Draft<'_> {
 #[cold]
 pub fn longer_than(most: usize) -> Reply {
     Reply::error(match most {
-        MAX_STRING_BYTES => "ERR string exceeds maximum allowed size (proto-max-bulk-len)".into(),
+        MAX_STRING_BYTES => {
+            "STORELIMIT string exceeds maximum allowed size (proto-max-bulk-len)".into()
+        }
         MAX_ELEMENT_BYTES => format!(
-            "ERR the element or message is longer than {} MiB: store it as a string, and pass its key",
+            "STORELIMIT the element or message is longer than {} MiB: store it as a string, and pass its key",
             most >> 20
         ),
-        _ => format!("ERR string exceeds maximum allowed size (max-item-size, {most})"),
+        _ => format!("STORELIMIT string exceeds maximum allowed size (max-item-size, {most})"),
     })
 }

@@ -18,12 +18,12 @@ pub(crate) const COMMANDS: &[Spec] = &[
 ];
 
 pub(super) const NOT_ALONE: Reply = Reply::fixed_error(
-    "ERR XREAD cannot be a part of a transaction or script if it reads changes:PREFIX: send it by \
+    "STORELIMIT XREAD cannot be a part of a transaction or script if it reads changes:PREFIX: send it by \
      itself",
 );
 
 pub(super) const MIXED_STREAMS: Reply = Reply::fixed_error(
-    "ERR XREAD cannot read changes:PREFIX together with stored streams: send one for each kind",
+    "STORELIMIT XREAD cannot read changes:PREFIX together with stored streams: send one for each kind",
 );
 
 /// The prefix of the items that a stream with this name tells of.

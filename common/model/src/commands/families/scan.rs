@@ -23,9 +23,6 @@ const MOST_EXAMINED: usize = 20_000;
 /// A `SCAN` also ends after this much work, so that a costly pattern does not abort it.
 const MAX_SCAN_WORK_BYTES: usize = 16 * 1024 * 1024;
 
-/// Most steps of matching one field. Nothing can interrupt that.
-const MAX_MATCH_STEPS: usize = 32 * 1024 * 1024;
-
 /// What a command scans.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scanned {
@@ -69,13 +66,9 @@ impl<'a> Options<'a> {
     /// Whether the pattern matches an element of a collection.
     pub(super) fn wants(&self, draft: &mut Draft<'_>, element: &[u8]) -> Result<bool, Reply> {
         // An element can be much longer than a key, so even one match may be too much.
-        if element.len().saturating_mul(self.pattern.len()) > MAX_MATCH_STEPS {
-            return Err(Reply::fixed_error(
-                "ERR the pattern is too long for an element of this key",
-            ));
-        }
+        let most = draft.budget().work_bytes;
         let mut work_bytes = 16;
-        let is_match = glob::matches_counting(self.pattern, element, &mut work_bytes);
+        let is_match = glob::matches_within(self.pattern, element, &mut work_bytes, most);
         draft.spend(work_bytes).map(|()| is_match)
     }
 }

@@ -96,7 +96,8 @@ fn run(
         // The interpreter copies the words and the reply.
         let copied = words.iter().map(|word| word.len() + size_of::<Bytes>()).sum::<usize>();
         draft.charge(BYTES_PER_ITEM + copied + reply.bytes());
-        draft.within_limits().map(|()| reply)
+        draft.within_limits()?;
+        if reply.is_limit() { Err(Aborted(reply)) } else { Ok(reply) }
     });
     draft.select(selected);
     draft.is_resp3 = is_resp3;
@@ -179,7 +180,7 @@ fn load_text(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, text: &By
         interpreter.compile(loaded.sha(), &loaded.source)?;
         if !has_room(draft, text) {
             return Err(Reply::error(format!(
-                "ERR the loaded scripts would take more than {} MiB: remove them with SCRIPT FLUSH",
+                "STORELIMIT the loaded scripts would take more than {} MiB: remove them with SCRIPT FLUSH",
                 room_bytes(draft) >> 20
             )));
         }

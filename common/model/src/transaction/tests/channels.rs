@@ -37,5 +37,5 @@ fn a_transaction_that_is_undone_publishes_nothing() {
         assert_eq!(store.run(&transaction).has_effects(), has_effects);
     }
     store.version = 3;
-    store.play("publish a x -> ERR 'publish' needs the new release...");
+    store.play("publish a x -> STORELIMIT 'publish' needs the new release...");
 }

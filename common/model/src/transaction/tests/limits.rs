@@ -4,7 +4,7 @@ use super::*;
 use crate::commands::glob;
 use crate::limits::MAX_LONG_KEY_BYTES;
 
-const TOO_MUCH_WORK: &str = "ERR the transaction or script reads or writes too much";
+const TOO_MUCH_WORK: &str = "STORELIMIT the transaction or script reads or writes too much";
 
 #[test]
 fn nothing_grows_beyond_the_largest_value_or_key() {
@@ -14,20 +14,63 @@ fn nothing_grows_beyond_the_largest_value_or_key() {
     let long = "k".repeat(MAX_LONG_KEY_BYTES + 1);
     store.play(&format!(
         "set a 1234567; append a 8; hset h f 12345 -> [OK, 8, 1]
-         append a 9 -> ERR string exceeds maximum allowed size (max-item-size, 8)
-         set a 123456789 -> ERR string exceeds...
-         setrange a 8 x -> ERR string exceeds...
-         setrange b 9223372036854775807 x -> ERR string exceeds...
-         incrbyfloat a 0.5 -> ERR string exceeds...
-         hset h g 1 -> ERR string exceeds...
-         hincrby h f 99999 -> ERR string exceeds...
-         mset b 1 {long} 2 -> ERR the key is longer than 4096 bytes
-         rename a {long} -> ERR the key is longer...
+         append a 9 -> STORELIMIT string exceeds maximum allowed size (max-item-size, 8)
+         set a 123456789 -> STORELIMIT string exceeds...
+         setrange a 8 x -> STORELIMIT string exceeds...
+         setrange b 9223372036854775807 x -> ERR string exceeds maximum allowed size (proto-...
+         incrbyfloat a 0.5 -> STORELIMIT string exceeds...
+         hset h g 1 -> STORELIMIT string exceeds...
+         hincrby h f 99999 -> STORELIMIT string exceeds...
+         mset b 1 {long} 2 -> STORELIMIT the key is longer than 4096 bytes
+         rename a {long} -> STORELIMIT the key is longer...
          get {long}; del {long}; hdel {long} f -> [nil, 0, 0]
          mget a b; hgetall h -> [[12345678, nil], [f=12345]]
          set {} 1 -> OK",
         &long[1..]
     ));
+}
+
+#[test]
+fn a_limit_that_redis_lacks_drops_the_whole_transaction() {
+    let long = "k".repeat(2 * MAX_LONG_KEY_BYTES);
+    let large = "v".repeat(101);
+    let newest = crate::version::NEWEST;
+    for (version, refused) in [
+        (newest, format!("set a {large}")),
+        (newest, "setbit a 800 1".into()),
+        (newest, format!("hset h f {large}")),
+        (newest, format!("rpush l {large}")),
+        (newest, format!("xadd s * f {large}")),
+        (newest, format!("publish c {large}")),
+        (newest, format!("sadd {long} m")),
+        (newest, format!("publish {long} m")),
+        (newest, format!("keys {long}")),
+        (newest, "xadd changes:a * f v".into()),
+        (newest, "xread streams changes:a 0".into()),
+        (crate::version::TRANSACTIONS, "rpush l a".into()),
+    ] {
+        let mut store = Store { version, max_value_bytes: 100, ..Store::new() };
+        let script = format!("set within 1\n{refused}\nset later 1");
+        let eval = ["eval", &script, "0"];
+        let words: Vec<_> = refused.split(' ').collect();
+        for transaction in [
+            store.transaction(Shape::Single, &[&eval]),
+            store.transaction(Shape::Exec, &[&["incr", "n"], &words[..], &["incr", "m"]]),
+            store.transaction(Shape::Exec, &[&["incr", "n"], &eval[..]]),
+        ] {
+            let done = store.run(&transaction);
+            assert!(done.reply.is_limit() && !done.has_effects(), "{refused:.40}: {done:?}");
+        }
+    }
+}
+
+#[test]
+fn a_limit_that_redis_has_fails_only_its_command() {
+    Store::new().play(
+        "incr n; setrange a 536870912 x; incr n -> [1, ERR string exceeds maximum allowed size...
+         incr n; setbit a 4294967296 1; incr n -> [3, ERR bit offset is not an integer...
+         get n -> 4",
+    );
 }
 
 /// A command with these arguments for each number below `count`.
@@ -54,7 +97,9 @@ fn too_much_work_or_reply_has_no_effect() {
         let reply = store.ask(&[costly; 2000].join("; "));
         assert!(reply.starts_with(TOO_MUCH_WORK), "{costly}: {reply:.99}");
     }
-    assert!(store.ask(&repeated("mget", 99, |_| "a".into())).starts_with("ERR the reply is too"));
+    assert!(
+        store.ask(&repeated("mget", 99, |_| "a".into())).starts_with("STORELIMIT the reply is too")
+    );
     store.play("strlen a; dbsize -> [1000001, 1]");
 }
 
@@ -83,10 +128,10 @@ fn no_pattern_takes_long() {
     store.ask(&repeated("mset", 20, |n| format!("{n:02}{} v", &text[2..])));
     store.play(&format!(
         "keys {worst} -> {TOO_MUCH_WORK}...
-         keys {text} -> ERR the pattern is longer than 1024 bytes
-         scan 0 match {text} -> ERR the pattern is longer than 1024 bytes
+         keys {text} -> STORELIMIT the pattern is longer than 1024 bytes
+         scan 0 match {text} -> STORELIMIT the pattern is longer than 1024 bytes
          hset h {} v -> 1
-         hscan h 0 match {worst} -> ERR the pattern is too long for an element of this key",
+         hscan h 0 match {worst} -> {TOO_MUCH_WORK}...",
         text.repeat(10)
     ));
 }

@@ -101,6 +101,6 @@ fn select_ends_with_its_script() {
 fn a_script_that_reads_too_much_has_no_effect() {
     let mut store = Store::new();
     let script = "setrange a 1000000 x\n".to_owned() + &"get a\n".repeat(200);
-    assert!(store.eval("eval", &script).starts_with("ERR the transaction or script reads"));
+    assert!(store.eval("eval", &script).starts_with("STORELIMIT the transaction or script reads"));
     assert!(store.items.is_empty());
 }

@@ -93,7 +93,7 @@ fn huge_counts_for_sorted_sets_take_no_memory() {
     const MAX: i64 = i64::MAX;
     Store::new().play(&format!(
         "zadd z 1 a 2 b -> 2
-         zrandmember z -9999999999 withscores -> ERR the reply is too large...
+         zrandmember z -9999999999 withscores -> STORELIMIT the reply is too large...
          zrandmember z {MAX} -> [b, a]
          zunion {MAX} z -> ERR syntax error
          zrange z 0 9 byscore limit {MAX} {MAX} -> []
@@ -108,8 +108,8 @@ fn huge_counts_for_sorted_sets_take_no_memory() {
 fn a_refused_change_of_a_sorted_set_changes_nothing() {
     Store { max_value_bytes: 4, ..Store::new() }.play(
         "zadd z inf a; expire z 9 -> [1, 1]
-         zadd z 1 b 2 12345 -> ERR string exceeds...
-         geoadd z 1 1 b 2 2 12345 -> ERR string exceeds...
+         zadd z 1 b 2 12345 -> STORELIMIT string exceeds...
+         geoadd z 1 1 b 2 2 12345 -> STORELIMIT string exceeds...
          zincrby z -inf a -> ERR resulting score is not a number (NaN)
          zadd z 1 c; ttl z; zrange z 0 -1 withscores -> [1, 9, [c, 1, a, inf]]
          zunionstore z 1 z; ttl z -> [2, -1]",

@@ -87,7 +87,7 @@ fn effects_on_a_long_stream_are_a_few_short_splices() {
 
 #[test]
 fn no_stored_stream_has_the_name_of_changes() {
-    const RESERVED: &str = "ERR a stream named changes:PREFIX";
+    const RESERVED: &str = "STORELIMIT a stream named changes:PREFIX";
     let mut store = filled(1, "x");
     for line in [
         "xadd changes:a * a b",
@@ -102,8 +102,8 @@ fn no_stored_stream_has_the_name_of_changes() {
     store.play(
         "exists s changes:a -> 1
          set changes:a 1; xinfo stream changes:a -> [OK, [length=0, ...
-         ping; xread streams changes:a 0 -> [PONG, ERR XREAD cannot be a part of a transaction...
-         ping; xread streams s changes:a 0 0 -> [PONG, ERR XREAD cannot read changes:PREFIX tog...",
+         ping; xread streams changes:a 0 -> STORELIMIT XREAD cannot be a part of a transaction...
+         ping; xread streams s changes:a 0 0 -> STORELIMIT XREAD cannot read changes:PREFIX tog...",
     );
     assert!(single(&store, "xread count 1 streams changes:a 0").is_standalone());
     assert!(!single(&store, "xread streams s changes:a").is_standalone());
@@ -138,14 +138,14 @@ fn rights_cover_each_stream_that_a_command_names() {
 fn limits_refuse_a_command_without_a_trace() {
     let mut store = Store { max_value_bytes: 4, ..filled(1, "x") };
     store.play(
-        "xadd s * a 12345 -> ERR string exceeds maximum allowed size...
-         xgroup create s 12345 0 -> ERR string exceeds maximum allowed size...
+        "xadd s * a 12345 -> STORELIMIT string exceeds maximum allowed size...
+         xgroup create s 12345 0 -> STORELIMIT string exceeds maximum allowed size...
          xgroup create s g 0 -> OK
-         xreadgroup group g 12345 streams s > -> ERR string exceeds maximum allowed size...
+         xreadgroup group g 12345 streams s > -> STORELIMIT string exceeds maximum allowed size...
          xreadgroup group g c streams s missing > > -> NOGROUP No such key 'missing'...
          xlen s; xinfo consumers s g -> [1, []]
          xautoclaim s g c 0 - count 576460752303423487 -> [0-0, [], []]",
     );
     store.version = crate::version::TRANSACTIONS;
-    store.play("xadd new * a 1 -> ERR 'xadd' needs the new release on all servers...");
+    store.play("xadd new * a 1 -> STORELIMIT 'xadd' needs the new release on all servers...");
 }

@@ -92,7 +92,7 @@ fn command_tells_of_all_commands_that_clients_can_send() {
         ("COMMAND GETKEYS get a b", "-ERR Invalid number of arguments specified for command"),
         ("COMMAND GETKEYS ping a", "-ERR The command has no key arguments"),
         ("COMMAND GETKEYS nope a", "-ERR Invalid command specified"),
-        (&format!("COMMAND INFO{}", " get".repeat(1025)), "-ERR ask for at most 1024 ..."),
+        (&format!("COMMAND INFO{}", " get".repeat(1025)), "-STORELIMIT ask for at most 1024 ..."),
         ("item.get k", "-ERR unknown command ..."),
     ]);
     let count = connection.send("COMMAND COUNT\n").concat().replace(':', "*");

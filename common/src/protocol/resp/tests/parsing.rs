@@ -7,7 +7,7 @@ use proptest::test_runner::RngSeed;
 use super::*;
 use crate::protocol::Protocol;
 
-const TOO_LARGE: &str = "-ERR the command or transaction is too large, not executed";
+const TOO_LARGE: &str = "-STORELIMIT the command or transaction is too large, not executed";
 
 #[test]
 fn the_first_bytes_tell_the_protocol() {

@@ -22,7 +22,7 @@ use super::{Xread, put_bookmark, put_event};
 use crate::protocol::Replies;
 
 const TOO_MANY_ITEMS: Reply = Reply::fixed_error(
-    "ERR the items of this prefix are too large for one reply: list a longer prefix, or use `client \
+    "STORELIMIT the items of this prefix are too large for one reply: list a longer prefix, or use `client \
      watch --list`",
 );
 

@@ -51,7 +51,8 @@ const PUBSUB: &[Spec] = &[
 /// It is too long.
 pub fn check_channel(name: &[u8]) -> Result<(), Reply> {
     if name.len() > MAX_CHANNEL_BYTES {
-        let text = format!("ERR the channel's name is longer than {MAX_CHANNEL_BYTES} bytes");
+        let text =
+            format!("STORELIMIT the channel's name is longer than {MAX_CHANNEL_BYTES} bytes");
         return Err(Reply::error(text));
     }
     Ok(())

@@ -37,7 +37,7 @@ pub(super) fn item_of(draft: &mut Draft<'_>, payload: Payload<'_>) -> Result<Opt
     let is_empty = measure.bytes == 0;
     draft.spend(0)?;
     match read {
-        Ok(false) => draft.check(b"", usize::MAX)?,
+        Ok(false) => return Err(crate::commands::draft::longer_than(limit)),
         Ok(true) if !is_empty => {}
         Ok(true) | Err(_) => return Err(BAD_FORMAT),
     }
