@@ -96,7 +96,8 @@ spec:
           readinessProbe: {httpGet: {path: /ready, port: http}, periodSeconds: 2}
           # New connections stop coming before the process ends.
           lifecycle: {preStop: {sleep: {seconds: 5}}}
-          resources: {requests: {cpu: 250m, memory: 128Mi}, limits: {memory: 512Mi}}
+          # A quarter of the limit is for slow clients, and the rest for a value of 512 MiB on its way.
+          resources: {requests: {cpu: 250m, memory: 128Mi}, limits: {memory: 2Gi}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -168,7 +169,8 @@ spec:
           # Without a livenessProbe: a removed server answers nothing, and must not be restarted.
           readinessProbe: {httpGet: {path: /ready, port: http}, periodSeconds: 2, timeoutSeconds: 2}
           # 1.25 times the memory limit of the items, and 512 MiB: see docs/sizing.md.
-          resources: {requests: {cpu: 500m, memory: 1Gi}, limits: {memory: 1Gi}}
+          # The limit adds room for slow clients, and for a large value on its way.
+          resources: {requests: {cpu: 500m, memory: 1Gi}, limits: {memory: 3Gi}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -27,6 +27,7 @@ struct Held {
 fn hold_pops(keys: &[&str], timeout: &str) -> Held {
     let home = Background::new();
     home.up(1);
+    home.store("config set script-time 5s").expect(0);
     let mut script = Redis::open(home.lb).unwrap();
     let mut workers: Vec<_> = (0..8).map(|_| Redis::open(home.lb).unwrap()).collect();
     for (number, worker) in workers.iter_mut().enumerate() {

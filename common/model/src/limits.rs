@@ -84,9 +84,9 @@ pub const MAX_EFFECTS_BYTES: usize = MAX_TRANSACTION_BYTES + MAX_TRANSACTION_BYT
 /// what a protocol adds.
 pub const MAX_READ_REPLY_BYTES: usize = 520 * 1024 * 1024;
 
-/// Default for the processor time of the scripts in one transaction. After this time, Redis begins
-/// to refuse other clients.
-pub const DEFAULT_SCRIPT_TIME: Duration = Duration::from_secs(5);
+/// Default for the processor time of the scripts in one transaction. Redis ends no script by itself,
+/// and job libraries empty a whole queue in one.
+pub const DEFAULT_SCRIPT_TIME: Duration = MAX_SCRIPT_TIME;
 
 /// The most time that the setting may give them. A write must not outlive its session.
 pub const MAX_SCRIPT_TIME: Duration = Duration::from_secs(60);
@@ -198,16 +198,16 @@ pub const MAX_SUBSCRIBED_BYTES: usize = 64 * 1024 * 1024;
 /// Most bytes of the subscriptions of all connections of a port.
 pub const MAX_PORT_SUBSCRIBED_BYTES: usize = 4 * MAX_SUBSCRIBED_BYTES;
 
-/// Default for the client connections on one listener (memcached's `-c` is 1024).
-pub const DEFAULT_MAX_CONNECTIONS: usize = 4096;
+/// Default for the client connections on one listener, as at Redis.
+pub const DEFAULT_MAX_CONNECTIONS: usize = 10_000;
 
 /// Default for the memory that slow clients may take: unread replies and half-sent requests. It
-/// has room for the longest reply beside the longest pipeline.
+/// is lower for a process that may use less than four times as much.
 pub const DEFAULT_MAX_BUFFER_BYTES: u64 = 1024 * 1024 * 1024;
 
 /// Most bytes of waiting requests and unread replies of one connection, besides its newest replies.
-/// Many clients write a whole pipeline before they read.
-pub const MAX_PIPELINE_BYTES: usize = 256 * 1024 * 1024;
+/// Many clients write a whole pipeline before they read. Redis keeps as much of their requests.
+pub const MAX_PIPELINE_BYTES: usize = 1024 * 1024 * 1024;
 
 /// A proposed request waits this long for its outcome, unless an option says otherwise. A request has
 /// one deadline, so the time that it has waited for a leader counts too. It ends before most clients
@@ -260,7 +260,7 @@ pub const MAX_LONG_FRAME_BYTES: usize = MAX_TRANSACTION_BYTES + 2 * MAX_FRAME_BY
 pub const MAX_LONG_QUEUE_BYTES: usize = 2 * MAX_LONG_FRAME_BYTES;
 
 /// Most bytes that are queued on one lane of a link. Further frames are refused.
-pub const MAX_LANE_QUEUE_BYTES: usize = 32 * 1024 * 1024;
+pub const MAX_LANE_QUEUE_BYTES: usize = 44 * 1024 * 1024;
 
 /// Most addresses in a discovery answer. A load balancer that always listed all servers would be
 /// pointless.
@@ -291,7 +291,7 @@ const _: () = assert!(
     SESSION_RENEWED_AFTER.as_secs() + 4 * MAX_REQUEST_DEADLINE.as_secs() < SESSION_TTL.as_secs()
 );
 const _: () = assert!(MAX_UNANSWERED_WRITES > 16 * MAX_BATCH_REQUESTS as u64);
-const _: () = assert!(MAX_PARKED_BATCHES >= 16 * DEFAULT_MAX_CONNECTIONS);
+const _: () = assert!(MAX_PARKED_BATCHES >= 6 * DEFAULT_MAX_CONNECTIONS);
 const _: () = assert!(MAX_LINE_BYTES > MAX_KEY_BYTES + 128);
 const _: () = assert!(MAX_FRAME_BYTES > DEFAULT_MAX_VALUE_BYTES + 2 * MAX_BATCH_BYTES);
 const _: () = assert!(MAX_PAGE_BYTES < MAX_FORWARDED_REPLY_BYTES);

@@ -77,7 +77,7 @@ pub const ALL: [Setting; 18] = [
     setting(EVICT, "none", Unit::Text),
     setting(MAX_ITEM_SIZE, "1048576", Unit::Bytes),
     setting(HISTORY_SIZE, "33554432", Unit::Bytes),
-    setting(SCRIPT_TIME, "5000", Unit::Milliseconds),
+    setting(SCRIPT_TIME, "60000", Unit::Milliseconds),
     setting(NOTIFY_KEYSPACE_EVENTS, "", Unit::Text),
     setting(PUBLIC_QUEUES, "", Unit::Text),
     setting(RETURN_IN_DOUBT, "", Unit::Text),

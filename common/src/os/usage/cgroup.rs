@@ -41,11 +41,27 @@ const V2: Version = Version {
 /// Of this process's cgroup and those above it, the one that is nearest to its limit. `None`: none
 /// has a limit.
 pub(crate) fn memory() -> Option<Memory> {
-    fullest(&fs::read_to_string("/proc/self/cgroup").ok()?, Path::new("/sys/fs/cgroup"))
+    fullest(own_limits())
+}
+
+/// The lowest limit among them.
+pub(super) fn limit_bytes() -> Option<u64> {
+    own_limits().iter().map(|it| it.limit_bytes).min()
+}
+
+fn fullest(all: Vec<Memory>) -> Option<Memory> {
+    all.into_iter().max_by_key(|it| u128::from(it.used_bytes) * 1000 / u128::from(it.limit_bytes))
+}
+
+fn own_limits() -> Vec<Memory> {
+    limits(
+        &fs::read_to_string("/proc/self/cgroup").unwrap_or_default(),
+        Path::new("/sys/fs/cgroup"),
+    )
 }
 
 /// `own` has a line `ID:CONTROLLERS:PATH` for each hierarchy.
-fn fullest(own: &str, root: &Path) -> Option<Memory> {
+fn limits(own: &str, root: &Path) -> Vec<Memory> {
     let hierarchies = own.lines().filter_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         let is_v1 = controllers.split(',').any(|controller| controller == "memory");
@@ -56,7 +72,7 @@ fn fullest(own: &str, root: &Path) -> Option<Memory> {
     let all = hierarchies.flat_map(|(version, path)| {
         path.ancestors().filter_map(move |it| read(&root.join(version.mount).join(it), version))
     });
-    all.max_by_key(|it| u128::from(it.used_bytes) * 1000 / u128::from(it.limit_bytes))
+    all.collect()
 }
 
 fn read(dir: &Path, version: &Version) -> Option<Memory> {
@@ -86,7 +102,7 @@ mod tests {
     }
 
     fn found(own: &str, root: &Path) -> Option<(u64, u64)> {
-        fullest(own, root).map(|memory| (memory.used_bytes, memory.limit_bytes))
+        fullest(limits(own, root)).map(|memory| (memory.used_bytes, memory.limit_bytes))
     }
 
     #[test]

@@ -13,10 +13,19 @@ use nix::sys::time::TimeValLike as _;
 
 /// The memory that the system has given to this process; 0 if the system does not say.
 pub(crate) fn resident_bytes() -> u64 {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kibibytes = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-    kibibytes.unwrap_or(0) * 1024
+    size_in("/proc/self/status", "VmRSS:").unwrap_or(0)
+}
+
+/// The memory that this process may use: that of its machine, or less by its cgroup.
+pub fn usable_bytes() -> Option<u64> {
+    size_in("/proc/meminfo", "MemTotal:").into_iter().chain(cgroup::limit_bytes()).min()
+}
+
+/// The bytes in a line like `VmRSS: 12 kB`.
+fn size_in(file: &str, label: &str) -> Option<u64> {
+    let text = fs::read_to_string(file).ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix(label))?;
+    Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? * 1024)
 }
 
 /// The time that processors have spent on this process: in the program, and in the system for it.
@@ -61,6 +70,7 @@ mod tests {
     #[test]
     fn memory_and_files_are_measured() {
         assert!(resident_bytes() > 1 << 20, "{}", resident_bytes());
+        assert!(usable_bytes() > Some(resident_bytes()));
         let (user, system) = processor_times();
         assert!(user + system > Duration::ZERO);
         let is_counted = Path::new("/proc/thread-self/schedstat").exists();

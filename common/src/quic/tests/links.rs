@@ -62,7 +62,7 @@ async fn shared_frames_keep_their_order_among_copied_ones() {
     let whole = |number: usize| [part(number), part(number / 5)].concat();
     let (a, b) = (endpoint("a"), endpoint("b"));
     let (from, to) = pair(&a, &b).await;
-    for number in 0..75 {
+    for number in 0..100 {
         match number % 3 {
             0 => from.send(Lane::Large, &whole(number)).unwrap(),
             _ => from.send_shared(Lane::Large, part(number).chain(part(number / 5))).unwrap(),
@@ -73,7 +73,7 @@ async fn shared_frames_keep_their_order_among_copied_ones() {
     let no_room = from.send_shared(Lane::Large, &vec![0; MAX_FRAME_BYTES][..]);
     assert_eq!(no_room, Err(SendError::Full));
     let mut events = start(&to);
-    for number in 0..75 {
+    for number in 0..100 {
         assert!(events.frame().await == (Lane::Large, whole(number).into()), "{number}");
     }
     // What has left takes no room.

@@ -142,8 +142,8 @@ fn a_script_that_stalls_is_abandoned() {
     cluster.slow_threads(1);
     let script = cluster.command(1, "eval return(redis.call('incr','a')) 0");
     let later = cluster.command(1, "incr a");
-    cluster.advance_ms(30_100);
-    assert!(script.text().unwrap().contains("time limit of 5s, not executed"));
+    cluster.advance_ms(250_100);
+    assert!(script.text().unwrap().contains("time limit of 1m, not executed"));
     later.is(":1");
     finish(&mut cluster, 1);
     cluster.command(1, "get a").is("$1 1");

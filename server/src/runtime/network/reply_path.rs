@@ -209,16 +209,16 @@ mod tests {
     async fn a_small_answer_overtakes_more_large_ones_than_there_is_room_for() {
         let (to, from, _endpoints) = link().await;
         let (large, small) = (Bytes::from(vec![7; 1 << 20]), Bytes::from_static(b"STORED\r\n"));
-        for number in 0..40 {
+        for number in 0..50 {
             answer(&to, number, Left::default(), replies(&large));
         }
-        answer(&to, 40, Left::default(), replies(&small));
-        let answers = answers(&from, 41).await;
+        answer(&to, 50, Left::default(), replies(&small));
+        let answers = answers(&from, 51).await;
         // It may have to wait for what the lane has under way, but not for the queue.
-        let place = answers.iter().position(|(number, _)| *number == 40).unwrap();
+        let place = answers.iter().position(|(number, _)| *number == 50).unwrap();
         assert!(place <= 4, "{place} large answers came first");
         assert_eq!(answers[place].1, ForwardReply::Done(small));
         let whole = ForwardReply::Done(large);
-        assert_eq!(answers.iter().filter(|(_, reply)| *reply == whole).count(), 31);
+        assert_eq!(answers.iter().filter(|(_, reply)| *reply == whole).count(), 43);
     }
 }

@@ -234,7 +234,7 @@ impl HttpPort {
 #[derive(Args, Clone, PartialEq, Debug)]
 pub(crate) struct ClientPort {
     /// Most client connections at a time
-    #[arg(short = 'c', long, default_value = "4096", value_parser = values::count, value_name = "N")]
+    #[arg(short = 'c', long, default_value = "10000", value_parser = values::count, value_name = "N")]
     max_connections: usize,
     /// Threads for client connections, with the one of the node's loop; at most 64 count. 0: one
     /// less than the cores, at least 1 and at most 8
@@ -243,8 +243,9 @@ pub(crate) struct ClientPort {
     /// Close client connections after this time without a request; 0: never
     #[arg(long, default_value = "0", value_parser = input::duration, value_name = "TIME")]
     idle_timeout: Duration,
-    /// Memory limit for unread replies and half-sent requests, for all clients together
-    #[arg(long, default_value = "1g", value_parser = input::size, value_name = "SIZE")]
+    /// Memory limit for unread replies and half-sent requests, for all clients together. auto: a
+    /// quarter of the memory that the process may use, and at most 1g
+    #[arg(long, default_value = "auto", value_parser = port_values::buffers, value_name = "SIZE")]
     client_buffers: u64,
     /// Answer clients within this time, if need be with an error, unless they wait behind long work;
     /// 100ms to 10s. auto: 2300ms, but Redis's clients wait through an outage of up to 50s

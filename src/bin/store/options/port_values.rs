@@ -1,6 +1,9 @@
-//! Parsers for the options of the Unix socket and of the PROXY protocol.
+//! Parsers for the options of the port for clients: its buffers, Unix socket and proxies.
 
+use common::input::size;
+use common::os::usage::usable_bytes;
 use common::port::ProxyPlace;
+use model::limits::DEFAULT_MAX_BUFFER_BYTES;
 
 use super::values::HttpAddress;
 
@@ -42,5 +45,26 @@ mod tests {
         for bad in ["", "0", "444", "778", "1777", "rwx", "-1"] {
             assert!(mode(bad).unwrap_err().contains("770"), "{bad}");
         }
+    }
+}
+
+/// Parses the memory for the buffers of clients: a size, or `auto`.
+pub(crate) fn buffers(text: &str) -> Result<u64, String> {
+    if text == "auto" { Ok(buffers_within(usable_bytes())) } else { size(text) }
+}
+
+fn buffers_within(usable_bytes: Option<u64>) -> u64 {
+    (usable_bytes.unwrap_or(u64::MAX) / 4).min(DEFAULT_MAX_BUFFER_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buffers_follow_the_memory_unless_they_are_given() {
+        let found = [Some(512 << 20), Some(64 << 30), None].map(buffers_within);
+        assert_eq!(found, [128 << 20, DEFAULT_MAX_BUFFER_BYTES, DEFAULT_MAX_BUFFER_BYTES]);
+        assert_eq!(buffers("900g"), Ok(900 << 30));
     }
 }

@@ -31,7 +31,7 @@ pub(crate) fn raise_limit() -> Result<(), String> {
     }
     Err(format!(
         "this process may open only {limit} files, and a node needs {}: raise the limit, for \
-         example with ulimit -n 4096",
+         example with ulimit -n 16384",
         OWN + FEWEST_CLIENTS
     ))
 }

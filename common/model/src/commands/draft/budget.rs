@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::limits::{DEFAULT_SCRIPT_TIME, MAX_EFFECTS_BYTES, MAX_READ_REPLY_BYTES};
+use crate::limits::{MAX_EFFECTS_BYTES, MAX_READ_REPLY_BYTES};
 use crate::version::{LARGE_VALUES, LONG_WORK};
 
 const MIB: usize = 1024 * 1024;
@@ -41,7 +41,9 @@ impl Budget {
         /// Without parts, the effects must fit into one frame.
         const ONE_ENTRY_BYTES: usize = 15 * MIB;
         const WORK_PER_MS: usize = 4 * MIB;
-        let ms = script_time.max(DEFAULT_SCRIPT_TIME).as_millis() as usize;
+        /// A short time for scripts does not refuse plain commands.
+        const LEAST_TIME: Duration = Duration::from_secs(5);
+        let ms = script_time.max(LEAST_TIME).as_millis() as usize;
         Budget {
             work_bytes: ms.saturating_mul(WORK_PER_MS),
             draft_bytes: MAX_EFFECTS_BYTES,

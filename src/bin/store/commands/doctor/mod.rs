@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! ok       folder  /srv/store-data: it can be written, and only its owner can read it
-//! hint     files   srv-1 may open 1024 files, so it serves 896 clients at a time, not 4096
+//! hint     files   srv-1 may open 1024 files, so it serves 896 clients at a time, not 10000
 //!                  -> raise the limit ...
 //! PROBLEM  srv-2   srv-2 is down: it is silent
 //!                  -> look at the end of its server.log, then `store addsrv --name srv-2`

@@ -54,7 +54,12 @@ fn a_port_for_clients_gets_its_options() {
     let log_slow = Some(Duration::from_millis(100));
     assert_eq!(
         read("store addsrv"),
-        PortOptions { threads: 0, log_slow, ..PortOptions::default() }
+        PortOptions {
+            threads: 0,
+            log_slow,
+            max_buffer_bytes: super::port_values::buffers("auto").unwrap(),
+            ..PortOptions::default()
+        }
     );
     let given = read("store addsrv --answer-within 400ms");
     assert_eq!((given.answer_within, given.max_pause), (Duration::from_millis(400), None));
