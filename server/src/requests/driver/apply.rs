@@ -227,6 +227,10 @@ impl Driver {
         while let Some(jobs) = self.reads.take_confirmed(self.local.keystore.applied()) {
             self.answer_confirmed(now, jobs);
         }
+        if self.local.keystore.is_preparing() && !self.local.awaits_state {
+            let jobs = self.reads.take_overtaking(&self.local);
+            self.answer_confirmed(now, jobs);
+        }
         if !self.polls.waiters.is_empty() {
             self.polls.waiters.serve(now, &self.local, &mut self.executor, &mut self.forwarding);
         }

@@ -58,7 +58,7 @@ pub(crate) fn check_expiry(
 }
 
 /// Whether the batch reads an item or a field that ends after `after_ms`, and up to `until_ms`.
-fn reads_expiring(keystore: &Keystore, job: &Job, after_ms: u64, until_ms: u64) -> bool {
+pub(super) fn reads_expiring(keystore: &Keystore, job: &Job, after_ms: u64, until_ms: u64) -> bool {
     let ends = |(db, key)| {
         keystore.end_of(db, key).is_some_and(|at| at > after_ms && at <= until_ms)
             || keystore.next_field_end(db, key, after_ms).is_some_and(|at| at <= until_ms)
@@ -70,12 +70,12 @@ fn reads_expiring(keystore: &Keystore, job: &Job, after_ms: u64, until_ms: u64) 
 }
 
 /// Whether its transactions may read other keys than those that they name.
-fn reads_any_key(job: &Job) -> bool {
+pub(super) fn reads_any_key(job: &Job) -> bool {
     job.transactions().any(|transaction| transaction.needs().any_key || transaction.is_large())
 }
 
 /// The keys that its reads name, each with its database.
-fn named_keys(job: &Job) -> impl Iterator<Item = (u8, &[u8])> {
+pub(super) fn named_keys(job: &Job) -> impl Iterator<Item = (u8, &[u8])> {
     let plain = job.keys_to_read().map(|key| (0, key));
     plain.chain(job.transactions().flat_map(Transaction::keys))
 }

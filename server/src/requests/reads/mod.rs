@@ -5,6 +5,7 @@ pub(super) mod answer;
 pub(super) mod expiry;
 mod lists;
 mod long;
+mod overtaking;
 mod recalled;
 
 use std::collections::VecDeque;
@@ -16,6 +17,7 @@ use super::job::{Job, Jobs, take_matching};
 use super::local::{LocalState, Node, Now};
 use lists::Lists;
 use long::LongReads;
+use overtaking::Unapplied;
 use recalled::Recalled;
 
 /// A follower that is still behind its read index after this time leaves the reads to the leader.
@@ -43,6 +45,8 @@ struct Group {
     /// The read index, once the core has confirmed it. The group is served when this index is
     /// applied.
     index: Option<Index>,
+    /// Whether its reads had their chance to overtake a mass expiry.
+    is_sifted: bool,
     jobs: Jobs,
 }
 
@@ -57,7 +61,13 @@ impl Reads {
         if !self.arrived.is_empty() {
             self.last_request += 1;
             let (request, jobs) = (self.last_request, std::mem::take(&mut self.arrived));
-            self.groups.push_back(Group { request, asked_at: now.mono(), index: None, jobs });
+            self.groups.push_back(Group {
+                request,
+                asked_at: now.mono(),
+                index: None,
+                is_sifted: false,
+                jobs,
+            });
             node.read(now.mono_us, request);
         }
     }
@@ -80,6 +90,27 @@ impl Reads {
     pub(super) fn take_confirmed(&mut self, applied: Index) -> Option<Jobs> {
         self.groups.front()?.index.filter(|index| *index <= applied)?;
         self.groups.pop_front().map(|group| group.jobs)
+    }
+
+    /// Takes the confirmed reads that the entries up to their index do not concern.
+    #[cold]
+    pub(super) fn take_overtaking(&mut self, local: &LocalState) -> Jobs {
+        let mut taken = Jobs::new();
+        let mut unapplied = None;
+        for group in self.groups.iter_mut().filter(|group| !group.is_sifted) {
+            let Some(index) = group.index else { continue };
+            let unapplied = unapplied.get_or_insert_with(|| Unapplied::of(local));
+            if index <= unapplied.through {
+                group.is_sifted = true;
+                take_matching(
+                    &mut group.jobs,
+                    |job| unapplied.spares(&local.keystore, job),
+                    &mut taken,
+                );
+            }
+        }
+        self.groups.retain(|group| !group.jobs.is_empty());
+        taken
     }
 
     /// The number of batches in the next group, if that is confirmed.

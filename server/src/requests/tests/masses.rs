@@ -98,3 +98,39 @@ fn listings_for_watches_cost_what_they_list() {
     });
     assert!(ticks[1] <= 12 * (ticks[0] + 1), "{ticks:?}");
 }
+
+#[test]
+fn only_reads_that_it_concerns_wait_for_a_mass_expiry() {
+    let mut cluster = Cluster::led(3);
+    cluster.command(1, "mset other 1 changed 1 stored 1").is("+OK");
+    cluster.fill("cache/", 2000, (1, "1"));
+    for id in 1..=3 {
+        cluster.driver(id).keystore_mut().limit_work(8);
+        cluster.slow_apply(id);
+    }
+    while !cluster.driver(2).local.keystore.is_preparing() {
+        cluster.advance_ms(10);
+    }
+    cluster.command(1, "set changed 2");
+    cluster.play(1, &set("stored", "2"));
+    cluster.advance_ms(50);
+    let mut waiting = Vec::new();
+    for id in [1, 2] {
+        let other = cluster.command(id, "get other");
+        cluster.wait_for(&other);
+        other.is("$1 1");
+        for line in ["get changed", "get stored", "exists other cache/00000", "dbsize"] {
+            waiting.push(cluster.command(id, line));
+        }
+    }
+    cluster.command(1, "flushall");
+    cluster.advance_ms(50);
+    let flushed = cluster.command(1, "get other");
+    cluster.advance_ms(50);
+    assert!(cluster.driver(1).local.keystore.is_preparing());
+    flushed.expect_none();
+    waiting.iter().for_each(Answer::expect_none);
+    cluster.driver(1).keystore_mut().limit_work(1000);
+    cluster.wait_for(&flushed);
+    flushed.is("$-1");
+}

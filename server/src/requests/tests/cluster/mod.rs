@@ -81,6 +81,8 @@ struct Server {
     slow_disk: bool,
     /// Whether long transactions wait for [`Cluster::run_tasks`].
     slow_threads: bool,
+    /// Whether inputs come between the turns that apply a backlog.
+    slow_apply: bool,
     /// With the disk, while it is slow.
     writing: Option<DurableMark>,
     /// Whether forwarded requests are refused by the link.
@@ -340,7 +342,7 @@ impl Cluster {
             server.driver.end_turn();
             assert_eq!(server.driver.last_work().overdraft, 0, "server {id} exceeds its budget");
             if !server.driver.wants_poll(&server.actions)
-                && !server.driver.local.has_more_to_apply()
+                && (server.slow_apply || !server.driver.local.has_more_to_apply())
             {
                 break;
             }
@@ -486,6 +488,7 @@ impl Server {
             wall_ahead_ms: 0,
             slow_disk: false,
             slow_threads: false,
+            slow_apply: false,
             writing: None,
             no_link: false,
             failures: Vec::new(),

@@ -18,6 +18,11 @@ impl Cluster {
         count
     }
 
+    /// Lets inputs come between the turns in which a server applies a backlog.
+    pub(in crate::requests::tests) fn slow_apply(&mut self, id: u64) {
+        self.server(id).slow_apply = true;
+    }
+
     pub(super) fn tick_threads(&mut self, id: u64) {
         if !self.server(id).slow_threads {
             self.run_tasks(id);

@@ -41,6 +41,12 @@ impl Keystore {
         std::mem::take(&mut self.data.budget.work)
     }
 
+    /// Whether the next entry has so many expiries that [`Keystore::prepare`] takes several turns.
+    #[inline]
+    pub fn is_preparing(&self) -> bool {
+        self.data.feeds.prepared.is_some()
+    }
+
     /// Notes this server's estimate of the cluster's time.
     pub fn see_time(&mut self, time_ms: u64) {
         self.data.keyspace.seen_ms = time_ms;
