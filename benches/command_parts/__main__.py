@@ -1,0 +1,62 @@
+"""Measures what each of Redis's commands costs, beside one Valkey with `appendfsync always`.
+
+    cargo build --release
+    micromamba create -p target/valkey -c conda-forge valkey-server
+    benches/commands [PART...]
+
+every    each command on 200 and on 20,000 elements; it fails if one has no line in cases.txt
+strings  small changes of a string of 10 kB, and of one of 100 MB
+expiry   the longest GET through a load balancer, while 190,000 other keys expire at once
+
+The first two send pipelines to a single server. They list the processor time of all its threads for
+one call, as the least of the rounds, and the bytes that it logs. Freeing in the background does not
+count. The last column marks what costs over five times as much as at Valkey, or grows over three
+times as fast.
+
+STORE_PROGRAMS names another folder with `store`, and REDIS_SERVER another Valkey. It takes root,
+for a network namespace, and about two minutes. Leaves no process and no data.
+"""
+
+import argparse
+import os
+import shutil
+import signal
+import sys
+import tempfile
+
+from queue_parts import systems
+from queue_parts.connection import Failed
+
+from . import costs, expiry
+
+PARTS = {"every": costs.of_every_command, "strings": costs.of_strings, "expiry": expiry.measure}
+
+
+def main() -> None:
+    raw = argparse.RawDescriptionHelpFormatter
+    parser = argparse.ArgumentParser("benches/commands", description=__doc__, formatter_class=raw)
+    parser.add_argument("parts", nargs="*", metavar="PART", default=list(PARTS))
+    parser.add_argument("--rounds", type=int, default=3, help="turns of each system (3)")
+    parser.add_argument("--only", metavar="REGEX", default="", help="only the cases that begin so")
+    options = parser.parse_args()
+    if set(options.parts) - set(PARTS) or options.rounds < 1:
+        parser.error("unknown part, or no round; see --help")
+    for program in [systems.STORE, systems.VALKEY]:
+        if not shutil.which(program):
+            sys.exit(f"{program} is missing; see --help")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by SIGTERM"))
+    (systems.ROOT / "target").mkdir(exist_ok=True)
+    tempfile.tempdir = str(systems.ROOT / "target")
+    version = systems.run(systems.VALKEY, "--version").split()[:3]
+    print(f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.2f},", *version)
+    for part in options.parts:
+        print(f"\n{part}\n", flush=True)
+        systems.enter_own_network()
+        try:
+            PARTS[part](options)
+        except (Failed, OSError) as error:
+            sys.exit(f"FAILED: {error}")
+
+
+if __name__ == "__main__":
+    main()
