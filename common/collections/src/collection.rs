@@ -1,5 +1,6 @@
 //! A sequence of entries in either of its forms, as a command reads and changes it.
 
+use std::cmp::Ordering;
 use std::ops::Range as Ranks;
 
 use bytes::Bytes;
@@ -229,6 +230,41 @@ impl Collection {
         let ranks = self.search(key).map_or_else(|at| at..at, |(at, _)| at..at + 1);
         self.splice(ranks.clone(), [Entry { key, value }]);
         ranks.is_empty()
+    }
+
+    /// A search for keys that rise. It walks from one to the next if that is near.
+    pub fn seeker<'a>(&'a self) -> impl FnMut(&[u8]) -> Option<(usize, &'a [u8])> {
+        const MOST_STEPS: usize = 16;
+        let mut ahead = None;
+        move |key| {
+            let mut steps = 0;
+            loop {
+                let rest =
+                    ahead.get_or_insert_with(|| self.range(self.rank(key)..self.len).peekable());
+                let entry = *rest.peek()?;
+                match entry.key.cmp(key) {
+                    Ordering::Less if steps == MOST_STEPS => ahead = None,
+                    Ordering::Less => _ = rest.next(),
+                    Ordering::Equal => return Some((self.len - rest.len(), entry.value)),
+                    Ordering::Greater => return None,
+                }
+                steps += 1;
+            }
+        }
+    }
+
+    /// Removes these distinct keys, with one splice for each run of neighbours.
+    pub fn remove_keys(&mut self, mut keys: Vec<Vec<u8>>) {
+        if let [only] = &keys[..] {
+            self.remove(only);
+            return;
+        }
+        keys.sort_unstable();
+        let mut seek = self.seeker();
+        let ranks: Vec<_> = keys.iter().filter_map(move |key| Some(seek(key)?.0)).collect();
+        for run in ranks.chunk_by(|one, next| one + 1 == *next).rev() {
+            self.remove_range(run[0]..run[0] + run.len());
+        }
     }
 
     /// Removes `key`. Returns whether it was there.

@@ -246,9 +246,7 @@ impl SortedSet {
         }
         if !self.entries.is_packed() {
             let keys: Vec<_> = self.range(ranks.clone()).map(|it| member_key(it.0)).collect();
-            for key in keys {
-                self.entries.remove(&key);
-            }
+            self.entries.remove_keys(keys);
         }
         self.entries.remove_range(ranks);
     }

@@ -5,7 +5,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::id::{StreamId, numbers, ordered, put_ordered};
+use super::id::{StreamId, numbers, ordered, put_ordered, take_ordered};
 use super::log::Stream;
 use crate::entry::Entry;
 
@@ -171,15 +171,14 @@ impl Stream {
         self.insert(&group.key(CONSUMERS, name), &value);
     }
 
-    /// Removes a consumer. That takes one splice for each of its pending entries.
+    /// Removes a consumer. That takes up to one splice for each of its pending entries.
     pub fn remove_consumer(&mut self, group: &Group, name: &[u8]) {
         let Some(Consumer { number, .. }) = self.consumer(group, name) else { return };
         let owned = group.key_of(OWNED, number);
         let pending = group.pending_prefix(None);
         let key = |(id, _): (&[u8], _)| [&pending, id].concat();
-        for key in self.named(owned.clone()).map(key).collect::<Vec<_>>() {
-            self.all.remove(&key);
-        }
+        let keys = self.named(owned.clone()).map(key).collect();
+        self.all.remove_keys(keys);
         self.all.remove_range(self.all.section(&owned));
         self.all.remove(&group.key_of(NAMES, number));
         self.all.remove(&group.key(CONSUMERS, name));
@@ -216,6 +215,35 @@ impl Stream {
     /// The number of pending entries of a consumer, or of the whole group.
     pub fn pending_count(&self, group: &Group, consumer: Option<&Consumer>) -> usize {
         self.all.section(&group.pending_prefix(consumer)).len()
+    }
+
+    /// Like [`Stream::consumers`], each with the number of its pending entries. Only a consumer with
+    /// many of them costs a search.
+    pub fn consumers_with_counts(
+        &self,
+        group: &Group,
+    ) -> impl ExactSizeIterator<Item = (&[u8], Consumer, usize)> {
+        const MOST_WALKED: usize = 32;
+        let prefix = group.key(OWNED, &[]);
+        let mut owned = self.all.range(self.all.section(&prefix));
+        let mut counts: Vec<(u64, usize)> = Vec::new();
+        while let Some(entry) = owned.next() {
+            let owner = take_ordered(&mut entry.key.get(prefix.len()..).unwrap_or_default());
+            match counts.last_mut().filter(|(last, _)| *last == owner) {
+                None => counts.push((owner, 1)),
+                Some((_, count)) if *count < MOST_WALKED => *count += 1,
+                Some((_, count)) => {
+                    let ranks = self.all.section(&group.key_of(OWNED, owner));
+                    *count = ranks.len();
+                    let end = ranks.start + MOST_WALKED + 1 + owned.len();
+                    owned = self.all.range(ranks.end..end);
+                }
+            }
+        }
+        self.consumers(group).map(move |(name, consumer)| {
+            let found = counts.binary_search_by_key(&consumer.number, |(owner, _)| *owner);
+            (name, consumer, found.map_or(0, |at| counts[at].1))
+        })
     }
 
     /// The pending entry with this id.

@@ -39,3 +39,16 @@ fn a_transaction_that_is_undone_publishes_nothing() {
     store.version = 3;
     store.play("publish a x -> STORELIMIT 'publish' needs the new release...");
 }
+
+#[test]
+fn counting_many_patterns_takes_little_work() {
+    let mut store = Store::new();
+    let patterns: Vec<_> = (0..2000).map(|number| format!("patterns \0{number}* 1")).collect();
+    store.ask(&format!("channels.register p 1 all {}", patterns.join(" ")));
+    for (words, count) in
+        [(["info", "stats"], "pubsub_patterns:2000"), (["pubsub", "numpat"], "2000")]
+    {
+        let done = store.run(&store.transaction(Shape::Single, &[&words]));
+        assert!(show(&done.reply).contains(count) && done.work_bytes < 100_000, "{done:?}");
+    }
+}

@@ -149,3 +149,20 @@ fn limits_refuse_a_command_without_a_trace() {
     store.version = crate::version::TRANSACTIONS;
     store.play("xadd new * a 1 -> STORELIMIT 'xadd' needs the new release on all servers...");
 }
+
+#[test]
+fn a_summary_counts_for_few_and_many_entries_and_skips_idle_consumers() {
+    let mut store = filled(400, "x");
+    store.ask("xgroup create s g 0; xgroup create s later 0; xreadgroup group later c streams s >");
+    for (name, count) in [("e", 1), ("d", 32), ("c", 33), ("b", 100), ("e", 1), ("a", 34)] {
+        store.ask(&format!("xreadgroup group g {name} count {count} streams s >"));
+    }
+    let idle: Vec<_> = (0..3000).map(|n| format!("xgroup createconsumer s g idle{n}")).collect();
+    idle.chunks(500).for_each(|idle| drop(store.ask(&idle.join("; "))));
+    assert!(store.run(&single(&store, "xpending s g")).work_bytes < Budget::TURN.work_bytes / 10);
+    store.play(
+        "xpending s g -> [201, 1-0, 201-0, [[a, 34], [b, 100], [c, 33], [d, 32], [e, 2]]]
+         xgroup delconsumer s g e; xgroup delconsumer s g b -> [2, 100]
+         xpending s g -> [99, 2-0, 201-0, [[a, 34], [c, 33], [d, 32]]]",
+    );
+}

@@ -132,6 +132,9 @@ fn list(draft: &mut Draft<'_>, words: &[Bytes], kind: TopicKind) -> Answer {
 }
 
 fn numpat(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    if draft.scope().prefix.is_empty() {
+        return count_topics(draft, Pattern).map(Reply::count);
+    }
     let tables = registry::tables(draft, Pattern)?;
     let mut patterns = BTreeSet::new();
     for (mut pattern, _) in tables.iter().flat_map(|table| table.fields()) {
@@ -144,11 +147,14 @@ fn numpat(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::count(patterns.len()))
 }
 
-/// The number of names of this kind that anybody has subscribed to.
+/// The number of names of this kind that anybody has subscribed to. Monitors ask for it all the time.
+/// So among many, a name counts once for each port, and a pattern also for each prefix of its users.
 pub(super) fn count_topics(draft: &mut Draft<'_>, kind: TopicKind) -> Result<usize, Reply> {
+    const MOST_COMPARED: usize = 100;
     let tables = registry::tables(draft, kind)?;
-    if let ([only], Channel | Shard) = (&tables[..], kind) {
-        return Ok(only.len());
+    let registered = tables.iter().map(|table| table.len()).sum();
+    if registered > MOST_COMPARED {
+        return Ok(registered);
     }
     let mut names = BTreeSet::new();
     for (mut name, _) in tables.iter().flat_map(|table| table.fields()) {

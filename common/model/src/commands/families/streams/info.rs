@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use collections::types::{Consumer, Group, Stream};
 
+use super::pending::counted_consumers;
 use super::progress::Progress;
 use super::words::{
     ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, array, elapsed, entry_reply, help, id_reply, limit, now_ms,
@@ -167,10 +168,11 @@ fn consumers(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let stream = existing(draft, &words[2])?;
     let group = subcommand_group(&stream, words)?;
     let now_ms = now_ms(draft);
-    array(draft, stream.consumers(&group), |draft, (name, consumer)| {
+    let consumers = counted_consumers(draft, &stream, &group)?;
+    array(draft, consumers, |draft, (name, consumer, pending)| {
         let pairs = [
             ("name", draft.bulk(name)?),
-            ("pending", Reply::count(stream.pending_count(&group, Some(&consumer)))),
+            ("pending", Reply::count(pending)),
             ("idle", elapsed(consumer.seen_ms, now_ms)),
             ("inactive", consumer.active_ms.map_or(Reply::Integer(-1), |ms| elapsed(ms, now_ms))),
         ];

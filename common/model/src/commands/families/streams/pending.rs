@@ -74,14 +74,29 @@ fn summary(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     };
     let last = pending.next_back().unwrap_or(first);
     let mut owners = Vec::new();
-    for (name, consumer) in stream.consumers(&group) {
-        draft.spend(LOOKUP_BYTES)?;
-        if let owned @ 1.. = stream.pending_count(&group, Some(&consumer)) {
-            owners.push(Reply::Array(vec![draft.bulk(name)?, Reply::bulk(owned.to_string())]));
+    for (name, _, owned) in counted_consumers(draft, &stream, &group)? {
+        if owned > 0 {
+            owners.push(Reply::Array(vec![
+                draft.bulk(name)?,
+                Reply::bulk(itoa::Buffer::new().format(owned)),
+            ]));
         }
     }
     let [first, last] = [id_reply(draft, first.id)?, id_reply(draft, last.id)?];
     Ok(Reply::Array(vec![count, first, last, Reply::Array(owners)]))
+}
+
+/// The consumers of a group, each with the number of its pending entries.
+pub(super) fn counted_consumers<'s>(
+    draft: &mut Draft<'_>,
+    stream: &'s Stream,
+    group: &'s Group,
+) -> Result<impl ExactSizeIterator<Item = (&'s [u8], Consumer, usize)> + use<'s>, Reply> {
+    const STEP_BYTES: usize = 64;
+    let consumers = stream.consumers(group).len();
+    let counting =
+        (stream.pending_count(group, None) * STEP_BYTES).min(consumers * 2 * LOOKUP_BYTES);
+    draft.spend(consumers * STEP_BYTES + counting).map(|()| stream.consumers_with_counts(group))
 }
 
 /// Which pending entries a consumer takes, and what becomes of them.
