@@ -57,7 +57,7 @@ fn the_checkpoint_has_the_events_beside(version: &Path) {
     let checkpoint = storage::keystore_file::read(&version.join("srv-1/keystore-file"));
     let (keystore, _) = checkpoint.unwrap().unwrap();
     let events = keystore.history().pieces().flat_map(Events).map(|event| {
-        let Event { id, kind, db, key, item_type, value, flags, cas, deadline_ms } = event;
+        let Event { id, kind, db, key, item_type, value, flags, cas, deadline_ms, .. } = event;
         let (kind, key, value) = (kind.name(), key.escape_ascii(), value.escape_ascii());
         format!("{id} {kind} {db} {key} {item_type:?} {flags} {cas} {deadline_ms} \"{value}\"\n")
     });

@@ -9,7 +9,9 @@ use std::collections::HashSet;
 use std::time::{Duration, SystemTime};
 
 use common::input::expiry::LONGEST_RELATIVE_S;
+use common::protocol::memcached::refusal_of;
 use model::operation::{Delta, StoreVerb, unsigned};
+use model::response::refusal::Refusal;
 use tokio::time::Instant;
 
 use super::exit::Stop;
@@ -50,11 +52,13 @@ impl Database {
     /// Reads the items that exist, as one snapshot.
     pub(super) async fn get(&self, keys: &[Vec<u8>], with_tokens: bool) -> Result<Vec<Hit>, Stop> {
         if self.is_plain(keys).await? {
-            let hits = hits_of(match with_tokens {
-                true => self.cluster.gets(keys).await?,
-                false => self.cluster.get(keys).await?,
-            });
-            if !self.has_collection(&missing(keys, &hits)).await? {
+            let values = match with_tokens {
+                true => self.cluster.gets(keys).await,
+                false => self.cluster.get(keys).await,
+            };
+            if let Some(hits) = self.unless_too_long(values).await?
+                && !self.has_collection(&missing(keys, &hits)).await?
+            {
                 return Ok(hits);
             }
         }
@@ -65,8 +69,10 @@ impl Database {
     /// Reads the items that exist, and sets when they expire.
     pub(super) async fn gat(&self, keys: &[Vec<u8>], exptime: i64) -> Result<Vec<Hit>, Stop> {
         let mut hits = Vec::new();
-        if self.is_plain(keys).await? {
-            hits = hits_of(self.cluster.gat(exptime, keys).await?);
+        if self.is_plain(keys).await?
+            && let Some(plain) = self.unless_too_long(self.cluster.gat(exptime, keys).await).await?
+        {
+            hits = plain;
             if !self.has_collection(&missing(keys, &hits)).await? {
                 return Ok(hits);
             }
@@ -77,6 +83,20 @@ impl Database {
         hits.extend(found(&others, done.results));
         hits.sort_by_cached_key(|(key, _)| keys.iter().position(|asked| asked == key));
         Ok(hits)
+    }
+
+    /// The answer to a read of memcached. `None` if only a transaction can read so much.
+    async fn unless_too_long(
+        &self,
+        values: Result<Vec<Value>, Error>,
+    ) -> Result<Option<Vec<Hit>>, Stop> {
+        if let Err(Error::ServerError(text)) = &values
+            && refusal_of(text.as_bytes()) == Some(Refusal::ReplyTooLarge)
+            && self.has_transactions().await?
+        {
+            return Ok(None);
+        }
+        Ok(Some(hits_of(values?)))
     }
 
     /// Runs a storage command. `set`, `replace` and `cas` replace an item of any type.

@@ -31,7 +31,8 @@ pub(super) fn content_text(content: &Content) -> String {
             let fields = fields.iter().map(|(name, value)| [shown(name), shown(value)].join("="));
             fields.collect::<Vec<_>>().join(" ")
         }
-        Content::LargeHash
+        Content::LargeString
+        | Content::LargeHash
         | Content::List
         | Content::Set
         | Content::SortedSet

@@ -79,6 +79,11 @@ impl Journaled {
         Journaled { base: tree, deferred: None, origin, journal: None }
     }
 
+    /// Makes it a new tree with the same entries, which keeps no journal.
+    pub fn forget_origin(&mut self) {
+        *self = Journaled::new(self.tree().clone(), None);
+    }
+
     /// The entries.
     #[inline]
     pub fn tree(&self) -> &Tree {

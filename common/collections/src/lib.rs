@@ -1,4 +1,4 @@
-//! Lists, sets, sorted sets, hashes and streams. Pure: no IO, no clock, no protocol.
+//! Lists, sets, sorted sets, hashes, streams and long strings. Pure: no IO, no clock, no protocol.
 //!
 //! Each of them is a [`Collection`]: one sequence of [entries](Entry). A small one is packed into the
 //! value of its item. A large one is a [`Tree`]. The [`types`] decide what the entries mean:

@@ -60,11 +60,19 @@ impl Replies {
     #[inline]
     pub(super) fn put_value(&mut self, hit: Hit<'_>) {
         let value = hit.found.item.value;
-        if self.shares(value) {
+        if hit.found.item.tree.is_some() {
+            self.put_chunks(hit);
+        } else if self.shares(value) {
             self.share((hit.share)());
         } else {
             self.text.put_slice(value);
         }
+    }
+
+    /// Chunks are too small to be shared.
+    #[inline(never)]
+    fn put_chunks(&mut self, hit: Hit<'_>) {
+        self.append(hit.found.item.string().whole().into_owned().into());
     }
 
     /// Appends a value in the reply to a transaction. If nothing else holds it, as with the result

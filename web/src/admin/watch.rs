@@ -173,7 +173,8 @@ impl Changes {
         let key = event.key.to_vec();
         match event.kind {
             EventKind::Set => {
-                let bytes = (event.item_type == ItemType::String).then_some(event.value.len());
+                let has_value = event.item_type == ItemType::String && !event.omits_value;
+                let bytes = has_value.then_some(event.value.len());
                 let name = event.item_type.name();
                 self.keys.insert(key, json!({ "type": name, "bytes": bytes, "ttl_ms": ttl_ms }));
             }

@@ -70,6 +70,8 @@ pub enum Content {
     SortedSet,
     /// A stream.
     Stream,
+    /// In a watch, a string above the item size. [`Op::get`](super::Op::get) reads its value.
+    LargeString,
 }
 
 /// The reply to a Redis command. Booleans and doubles of scripts have the forms of RESP2.
@@ -152,7 +154,7 @@ impl Content {
 
     pub(crate) fn item_type(&self) -> ItemType {
         match self {
-            Content::String(_) => ItemType::String,
+            Content::String(_) | Content::LargeString => ItemType::String,
             Content::Hash(_) | Content::LargeHash => ItemType::Hash,
             Content::List => ItemType::List,
             Content::Set => ItemType::Set,

@@ -108,7 +108,7 @@ pub struct Event {
 }
 
 impl Event {
-    /// The new value, if a string was stored.
+    /// The new value, if a string within the item size was stored.
     pub fn value(&self) -> Option<&[u8]> {
         self.item.as_ref()?.value()
     }
@@ -126,7 +126,10 @@ impl Event {
         let deadline = Some(Duration::from_millis(event.deadline_ms)).filter(|at| !at.is_zero());
         let expires = deadline.and_then(|at| SystemTime::UNIX_EPOCH.checked_add(at));
         let item = (kind == EventKind::Set).then(|| Found {
-            content: Content::of(event.item_type, event.value),
+            content: match event.omits_value {
+                true => Content::LargeString,
+                false => Content::of(event.item_type, event.value),
+            },
             flags: event.flags,
             token: event.cas,
             expires,

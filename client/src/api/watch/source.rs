@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::limits::{LIST_DEADLINE, MAX_LONG_KEY_BYTES};
-use model::operation::DATABASES;
+use model::operation::{DATABASES, EventFormat};
 use model::request::poll::{EventsAnswer, EventsPoll};
 use model::request::watch::{ListItems, Page};
 use model::transaction::{Reply, Transaction};
@@ -55,7 +55,7 @@ impl Source {
             after,
             count,
             wait,
-            is_of_format_3: false,
+            format: EventFormat::V5,
         };
         let polled = self.ask(poll.transaction(), wait, EventsAnswer::of).await?;
         let mut ids = polled.events().map(|event| event.id);

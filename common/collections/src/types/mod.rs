@@ -7,6 +7,7 @@ mod list;
 mod set;
 mod sorted_set;
 mod stream;
+mod string;
 
 use crate::collection::Collection;
 
@@ -15,6 +16,7 @@ pub use list::{End, List};
 pub use set::Set;
 pub use sorted_set::{Scored, SortedSet};
 pub use stream::{Consumer, Group, Pending, Stream, StreamEntry, StreamId, StreamPart};
+pub use string::{CHUNK_BYTES, Chunks, StringView};
 
 /// A collection whose entries have a meaning. Without entries, it does not exist.
 pub trait Type: Sized {

@@ -9,12 +9,14 @@
 //! ```
 
 use bytes::BufMut;
+use collections::types::StringView;
 
 use super::codec::{self, Input, OperationError};
 use super::description::Description;
 use super::expiry::{Stamp, deadline_ms};
 use super::item::{Change, ItemView, Marks, NewValue};
 use super::outcome::Outcome;
+use crate::limits::MAX_ITEM_BYTES;
 
 pub(super) const INCR: u8 = 8;
 pub(super) const DECR: u8 = 9;
@@ -120,7 +122,9 @@ impl<B: AsRef<[u8]>> Arithmetic<B> {
             let marks = Marks::default();
             return (Change::Put { flags: 0, deadline_ms, marks, cas: None, value }, outcome);
         };
-        let Some(number) = unsigned(old.value) else {
+        let number =
+            if old.tree.is_none() { unsigned(old.value) } else { unsigned_in(old.string()) };
+        let Some(number) = number else {
             return (Change::Keep, Outcome::NonNumeric);
         };
         let number = match self.delta {
@@ -131,6 +135,12 @@ impl<B: AsRef<[u8]>> Arithmetic<B> {
         let value = NewValue::Number(number);
         (Change::Put { flags, deadline_ms, marks, cas: None, value }, Outcome::Number(number))
     }
+}
+
+/// A string that memcached's clients cannot read is no number for them.
+#[cold]
+fn unsigned_in(string: StringView<'_>) -> Option<u64> {
+    (string.len() <= MAX_ITEM_BYTES).then(|| unsigned(&string.whole()))?
 }
 
 /// Parses an unsigned number like memcached, which uses C's `strtoull`. White space and a sign may

@@ -7,7 +7,7 @@
 //!        flags:u32 cas:u64 deadline_ms:u64 key value
 //! ```
 //!
-//! Integers are little-endian.
+//! Integers are little-endian. The highest bit of `type` is [`Event::omits_value`], from format 5 on.
 
 use std::fmt;
 
@@ -128,6 +128,23 @@ pub struct Event<'a> {
     pub deadline_ms: u64,
     /// The whole new value of a string, or the packed fields of a hash within the item size. Else empty.
     pub value: &'a [u8],
+    /// Whether the item is a string above the item size, whose value is left out.
+    pub omits_value: bool,
+}
+
+/// The bit for [`Event::omits_value`].
+const OMITS_VALUE: u8 = 0x80;
+
+/// The events that a watcher can read.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum EventFormat {
+    /// Those of strings and hashes, with their values.
+    V3,
+    /// Also those of collections without their elements.
+    V4,
+    /// Also those of strings without their values.
+    #[default]
+    V5,
 }
 
 impl<'a> Event<'a> {
@@ -151,11 +168,18 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// The event for a watcher of format 3. A key that has an item which it cannot know is deleted for it.
+    /// The event for a watcher. A key that has an item which it cannot know is deleted for it.
     #[must_use]
-    pub fn in_format_3(self) -> Self {
+    pub fn in_format(self, format: EventFormat) -> Self {
         let has_no_fields = self.item_type == ItemType::Hash && self.value.is_empty();
-        match self.item_type.is_in_format_3() && !has_no_fields {
+        let is_known = match format {
+            EventFormat::V3 => {
+                self.item_type.is_in_format_3() && !has_no_fields && !self.omits_value
+            }
+            EventFormat::V4 => !self.omits_value,
+            EventFormat::V5 => true,
+        };
+        match is_known {
             true => self,
             false => Event { id: self.id, ..Event::new(EventKind::Delete, self.db, self.key) },
         }
@@ -171,7 +195,8 @@ impl<'a> Event<'a> {
     #[inline(always)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut header = [0; Event::HEADER_BYTES];
-        header[..3].copy_from_slice(&[self.kind as u8, self.db, self.item_type.code()]);
+        let code = self.item_type.code() | if self.omits_value { OMITS_VALUE } else { 0 };
+        header[..3].copy_from_slice(&[self.kind as u8, self.db, code]);
         header[3..5].copy_from_slice(&(self.key.len() as u16).to_le_bytes());
         header[5..9].copy_from_slice(&(self.value.len() as u32).to_le_bytes());
         header[9..17].copy_from_slice(&self.id.revision.to_le_bytes());
@@ -211,7 +236,8 @@ impl<'a> Iterator for Events<'a> {
         let event = Event {
             kind: *EventKind::ALL.get(usize::from(header[0]))?,
             db: header[1],
-            item_type: ItemType::of_code(header[2])?,
+            item_type: ItemType::of_code(header[2] & !OMITS_VALUE)?,
+            omits_value: header[2] & OMITS_VALUE != 0,
             key: rest.split_off(..usize::from(u16::from_le_bytes(field(header, 3))))?,
             value: rest.split_off(..u32::from_le_bytes(field(header, 5)) as usize)?,
             id: EventId {
@@ -254,6 +280,7 @@ mod tests {
             let event = Event {
                 id: EventId { revision: u64::MAX - 1, number: 3 },
                 item_type: ItemType::Hash,
+                omits_value: false,
                 flags: 5,
                 cas: 6,
                 deadline_ms: 7,

@@ -1,5 +1,6 @@
 //! An item, and its change by a write.
 
+use collections::types::StringView;
 use collections::{Collection, Tree};
 
 use crate::limits::MAX_KEY_BYTES;
@@ -93,13 +94,19 @@ pub struct ItemView<'a> {
     pub deadline_ms: u64,
     /// The marks for clients that renew cached values.
     pub marks: Marks,
-    /// Its value. That of a collection is its packed entries, or the totals of its tree.
+    /// The bytes of a string, or the packed entries of a collection. With a tree, the totals of that.
     pub value: &'a [u8],
-    /// The entries of a large collection.
+    /// The entries of a large collection, or the chunks of a string.
     pub tree: Option<&'a Tree>,
 }
 
-impl ItemView<'_> {
+impl<'a> ItemView<'a> {
+    /// The bytes of an item that is a string.
+    #[inline]
+    pub fn string(&self) -> StringView<'a> {
+        StringView::of_item(self.value, self.tree)
+    }
+
     /// The same fields, with an empty key and an empty value.
     pub fn without_bytes(self) -> ItemView<'static> {
         let ItemView { db, item_type, flags, cas, deadline_ms, marks, .. } = self;

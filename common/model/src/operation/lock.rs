@@ -52,7 +52,12 @@ impl ItemView<'_> {
         self.deadline_ms != 0
             && self.key.ends_with(LOCK_SUFFIX.as_bytes())
             && self.is_plain()
-            && lock_holder(self.value).is_some()
+            && self.has_holder()
+    }
+
+    fn has_holder(&self) -> bool {
+        let from = self.string().len().saturating_sub(BEFORE_ID.len() + ID_DIGITS);
+        lock_holder(&self.string().slice(from..usize::MAX)).is_some()
     }
 
     /// Whether the item may be evicted: it is a client's, and no lock or [`migration_mark`].

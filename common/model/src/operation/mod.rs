@@ -69,7 +69,7 @@ pub use codec::{any_packed_keys, check_any_packed, pack_any_key};
 pub use delete::Delete;
 pub use delete_prefix::DeletePrefix;
 pub use description::Description;
-pub use event::{Event, EventId, EventKind, Events, REVISION_OFFSET};
+pub use event::{Event, EventFormat, EventId, EventKind, Events, REVISION_OFFSET};
 pub use expiry::{EXPIRY_STEP_MS, Stamp, deadline_ms, step_of};
 pub use flush::Flush;
 pub use item::{

@@ -193,7 +193,7 @@ impl<'a> Store<&'a [u8]> {
             (Change::Put { flags, deadline_ms, marks, cas, value }, Outcome::Stored)
         };
         let concatenated = |old: ItemView<'_>, most: u32, value| {
-            if old.value.len() + self.value.len() > most as usize {
+            if old.string().len() + self.value.len() > most as usize {
                 return refused(Outcome::NotStored);
             }
             stored(old.flags, old.deadline_ms, value)

@@ -11,15 +11,15 @@
 //!
 //! Both requests are transactions of one internal command, which a server answers in steps.
 //!
-//! One event of an unknown type spoils a whole reply for a watcher of format 3. So later watchers write
-//! the command's name in upper case, which servers of any format accept. Those that do not get only
-//! [what they know](crate::operation::Event::in_format_3).
+//! One event of an unknown type spoils a whole reply. So a watcher gets only
+//! [what it knows](crate::operation::Event::in_format). It tells its format by the case of the command's
+//! name, which servers of any format accept: `changes` for 3, `CHANGES` for 4, `Changes` for 5.
 
 use bytes::{Bytes, BytesMut};
 
 use crate::commands::NO_PERMISSION;
 use crate::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_LONG_KEY_BYTES};
-use crate::operation::Events;
+use crate::operation::{EventFormat, Events};
 use crate::transaction::{Reply, ReplyForm, Scope, Transaction, Words, put_single};
 
 pub(super) const MALFORMED: Reply = Reply::fixed_error("ERR the request of a watch is malformed");
@@ -36,8 +36,8 @@ pub struct ListItems {
     pub prefix: Bytes,
     /// The last key of the page before.
     pub after: Option<Bytes>,
-    /// Whether the watcher knows only the types of format 3.
-    pub is_of_format_3: bool,
+    /// The events that the watcher can read.
+    pub format: EventFormat,
     /// Whether only keys and types are wanted. A server of format 3 sends the values all the same.
     pub skips_values: bool,
 }
@@ -46,8 +46,9 @@ impl ListItems {
     /// The listing that a transaction asks for, within its scope. `None` if it is none.
     pub fn of(transaction: &Transaction) -> Option<Result<ListItems, Reply>> {
         let words = transaction.standalone("changes.list")?;
-        let is_of_format_3 = is_of_format_3(words);
         let skips_values = { words }.next() == Some(WITHOUT_VALUES);
+        // Without values, the pages of formats 4 and 5 are the same.
+        let format = if skips_values { EventFormat::V5 } else { format_of(words) };
         let mut words = words.skip(1);
         let (prefix, after) = (words.next(), words.next().map(Bytes::copy_from_slice));
         let prefix = prefix.filter(|_| words.next().is_none()).ok_or(MALFORMED);
@@ -56,7 +57,7 @@ impl ListItems {
             db: transaction.parts().db,
             prefix,
             after,
-            is_of_format_3,
+            format,
             skips_values,
         }))
     }
@@ -67,9 +68,10 @@ impl ListItems {
     /// The reply if the prefix is far beyond its limit.
     pub fn transaction(&self) -> Result<Transaction, Reply> {
         let name = match self {
-            ListItems { is_of_format_3: true, .. } => b"changes.list",
+            ListItems { format: EventFormat::V3, .. } => b"changes.list",
             ListItems { skips_values: true, .. } => WITHOUT_VALUES,
-            ListItems { .. } => b"CHANGES.LIST",
+            ListItems { format: EventFormat::V4, .. } => b"CHANGES.LIST",
+            ListItems { format: EventFormat::V5, .. } => b"Changes.list",
         };
         let mut words = vec![name, &self.prefix];
         words.extend(self.after.as_deref());
@@ -124,9 +126,13 @@ pub fn narrow(prefix: &[u8], scope: &Scope) -> Result<Bytes, Reply> {
     scope.narrow(prefix).map(Bytes::copy_from_slice).ok_or(NO_PERMISSION)
 }
 
-/// Whether a watcher of format 3 has sent these words.
-pub(super) fn is_of_format_3(mut words: Words<'_>) -> bool {
-    words.next().is_some_and(|name| name.starts_with(b"c"))
+/// The format of the watcher that has sent these words.
+pub(super) fn format_of(mut words: Words<'_>) -> EventFormat {
+    match words.next() {
+        Some([b'c', ..]) => EventFormat::V3,
+        Some([b'C', b'h', ..]) => EventFormat::V5,
+        _ => EventFormat::V4,
+    }
 }
 
 /// # Errors

@@ -64,7 +64,7 @@ pub trait Items {
     /// There is no such item.
     fn look(&self, key: &[u8], reads: bool) -> Result<Found<'_>, Missing>;
 
-    /// The value under `key`, without a copy. It does not change when the item changes.
+    /// The [value](ItemView::value) under `key`, without a copy. It does not change when the item changes.
     fn share(&self, key: &[u8]) -> Bytes;
 
     /// Hears which keys will be looked up next, [`PREFETCH_KEYS`] at most. That may make it faster.

@@ -50,7 +50,7 @@ impl<'a> Condition<'a> {
             (Test::Exists, Some(_)) | (Test::Missing, None) => true,
             (Test::Token(token), Some(item)) => item.cas == token,
             (Test::Value(value), Some(item)) => {
-                item.item_type == ItemType::String && item.value == value
+                item.item_type == ItemType::String && item.string().equals(value)
             }
             (Test::Unchanged { since, existed }, Some(item)) => {
                 // A field may have expired since, although no entry has removed it yet.

@@ -89,7 +89,7 @@ fn item(request: &Request, hit: Hit<'_>, out: &mut Replies) {
     }
     let cas = (form == Form::LinesWithCas).then_some(item.cas);
     out.text.reserve(VALUE_LINE_BYTES + item.key.len());
-    write_value_line(&mut out.text, item.key, item.flags, cas, item.value.len());
+    write_value_line(&mut out.text, item.key, item.flags, cas, item.string().len());
     out.put_value(hit);
     out.text.put_slice(b"\r\n");
 }

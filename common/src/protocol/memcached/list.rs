@@ -88,7 +88,7 @@ pub(super) fn write_item(list: &List, found: &Found<'_>, now_ms: u64, out: &mut 
             out.put_slice(b"ITEM ");
             put_word(item.key, false, out);
             out.put_slice(b" [");
-            put_number(out, item.value.len());
+            put_number(out, item.string().len());
             out.put_slice(b" b; ");
             put_number(out, item.deadline_ms / 1000);
             out.put_slice(b" s]\r\n");

@@ -43,6 +43,11 @@ pub(super) fn has(flags: &[u8], letter: u8) -> bool {
     flags.windows(2).any(|pair| pair == [b' ', letter])
 }
 
+/// Whether an `mg` with these flags asks for the value of its item.
+pub fn asks_for_value(flags: &[u8]) -> bool {
+    has(flags, b'v')
+}
+
 /// Whether the client has the value already, by the token in its flag `C`.
 fn is_known(flags: &[u8], cas: u64) -> bool {
     let token = || words(flags).find_map(|word| word.strip_prefix(b"C"));
@@ -86,7 +91,7 @@ fn ttl(found: &Found<'_>) -> Told {
 /// The value of a flag for an item.
 fn tell(found: &Found<'_>, letter: u8) -> Option<Told> {
     Some(match letter {
-        b's' => Told::Number(found.item.value.len() as u64),
+        b's' => Told::Number(found.item.string().len() as u64),
         b't' => ttl(found),
         b'c' => Told::Number(found.item.cas),
         b'f' => Told::Number(found.item.flags.into()),
@@ -122,9 +127,9 @@ pub(super) fn write_item(
     out: &mut BytesMut,
 ) -> bool {
     let item = &found.item;
-    let with_value = has(flags, b'v') && !is_known(flags, item.cas);
+    let with_value = asks_for_value(flags) && !is_known(flags, item.cas);
     out.reserve(64 + flags.len() + key.len());
-    put_status(with_value.then_some(item.value.len()), out);
+    put_status(with_value.then_some(item.string().len()), out);
     put_flags(flags, key, |letter| tell(found, letter), out);
     for (is_so, flag) in
         [(item.marks.claimed && !wins, b" Z"), (item.marks.stale, b" X"), (wins, b" W")]
@@ -181,7 +186,7 @@ pub(super) fn put_rest(found: &Found<'_>, out: &mut BytesMut) {
     put_number(out, found.item.cas);
     out.put_slice(if found.was_read { b" fetch=yes" } else { b" fetch=no" });
     out.put_slice(b" cls=1 size=");
-    put_number(out, found.item.key.len() + found.item.value.len());
+    put_number(out, found.item.key.len() + found.item.string().len());
 }
 
 /// Answers a write, unless the answer is an item: see [`write_item`]. `is_new` says whether `found`
@@ -215,7 +220,7 @@ pub(super) fn write_outcome<B: AsRef<[u8]>>(
     let told = |letter| match letter {
         b'c' => Some(Told::Number(found.map_or(0, |found| found.item.cas))),
         b's' => {
-            let bytes = found.map_or(store.value.as_ref().len(), |found| found.item.value.len());
+            let bytes = found.map_or(store.value.as_ref().len(), |found| found.item.string().len());
             Some(Told::Number(bytes as u64))
         }
         _ => None,

@@ -20,6 +20,7 @@ mod words;
 pub use codec::Memcached;
 pub use ids::{write_open_session, write_token};
 pub(crate) use list::list;
+pub use meta::asks_for_value;
 pub(crate) use meta::meta_get;
 pub use parse::{PROVES_KEY, Parser, TLS_HANDSHAKE};
 pub(crate) use refusals::known_refusal;

@@ -29,7 +29,7 @@ pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
             }
         }
         Response::Item(hit) => {
-            put_number(b'$', hit.found.item.value.len(), &mut out.text);
+            put_number(b'$', hit.found.item.string().len(), &mut out.text);
             out.put_value(hit);
             out.text.extend_from_slice(b"\r\n");
         }

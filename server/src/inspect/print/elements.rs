@@ -13,7 +13,7 @@ use model::transaction::{Base, Spliced};
 
 /// Something that a collection has. Deadlines are Unix milliseconds.
 pub(super) enum Element<'a> {
-    /// An element of a list.
+    /// An element of a list, or a chunk of a string.
     Value(&'a [u8]),
     /// A member of a set, or of a sorted set.
     Member {
@@ -111,8 +111,7 @@ impl Elements<'_> {
     /// `None` for an entry of an index.
     fn in_tree<'e>(&self, entry: Entry<'e>, common_names: &'e [u8]) -> Option<Element<'e>> {
         Some(match self.item_type {
-            ItemType::String => return None,
-            ItemType::List => Element::Value(entry.value),
+            ItemType::String | ItemType::List => Element::Value(entry.value),
             ItemType::Set => Element::Member { member: Set::member_in(entry), score: None },
             ItemType::SortedSet => {
                 let (member, score) = SortedSet::member_in(entry)?;

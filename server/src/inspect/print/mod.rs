@@ -16,7 +16,7 @@
 //! | `8 greeting (append " world")`, `(prepend "> ")`, `(incr 5)`, `(decr 2)`, `(delete)` | other changes of an item |
 //! | `9 (touch 60 greeting count)` | these keys expire in 60 s |
 //! | `10 user:7 (hash name "Ada" age "36")` | a small collection with all its elements |
-//! | `10 jobs (edit list (at 0 remove 1) (at 900 insert 2 "a" "b"))` | a change of a large one |
+//! | `10 jobs (edit list (at 0 remove 1) (at 900 insert 2 "a" "b"))` | a change of a large one, or of the chunks of a long string |
 //! | `11 (db 3) count 42` | an item in another database than 0 |
 //! | `12 (script) SHA1 return 1` | a loaded script |
 //! | `12 (channels) news (publish "hello")` | a message. Other lines with `(channels)` count the subscribers of a node |

@@ -217,7 +217,7 @@ fn put_content(
     mut pass_on: impl FnMut(&mut Vec<u8>) -> io::Result<()>,
 ) -> io::Result<()> {
     if item.item_type == ItemType::String {
-        put_value(out, item.value);
+        put_value(out, &item.string().whole());
         return Ok(());
     }
     write!(out, "({}", item.item_type.name())?;

@@ -1,8 +1,10 @@
 //! Looks up the items that a request asks for, and responds with them.
 
 use common::port::Responder;
+use common::protocol::memcached::asks_for_value;
+use model::limits::MAX_ITEM_BYTES;
 use model::operation::{Fetch, Operation, Outcome};
-use model::request::{Keys, Request};
+use model::request::{Confirm, Keys, Request};
 use model::response::refusal::Refusal;
 use model::response::{Found, Hit, Items, Lookups, Prefetcher, Response};
 
@@ -11,7 +13,21 @@ const OVERHEAD_BYTES: usize = 64;
 
 /// The approximate length of an item in an answer.
 pub(crate) fn bytes_of(found: &Found<'_>) -> usize {
-    OVERHEAD_BYTES + found.item.key.len() + found.item.value.len()
+    OVERHEAD_BYTES + found.item.key.len() + found.item.string().len()
+}
+
+/// Whether memcached's clients can get its value. Copying a longer one would hold up the loop.
+#[inline]
+fn is_readable(found: &Found<'_>) -> bool {
+    found.item.tree.is_none() || found.item.string().len() <= MAX_ITEM_BYTES
+}
+
+/// Whether the answer to a meta command with these flags can have this item.
+fn fits(found: &Found<'_>, flags: &[u8], limit: usize, to: &Responder<'_>) -> bool {
+    match is_readable(found) {
+        true => to.has_room(found.item.string().len(), limit),
+        false => !asks_for_value(flags),
+    }
 }
 
 /// Answers a read of items by their keys. The replies of the batch may grow to `limit` bytes. A
@@ -51,7 +67,9 @@ pub(crate) fn answer_write(
     let key = operation.key().unwrap_or_default();
     let found = lookups.note(items.look(key, matches!(operation, Operation::Refresh(_))));
     let returned = found.filter(|_| outcome.returns_item());
-    if returned.is_some_and(|found| !to.has_room(found.item.value.len(), limit)) {
+    if let Confirm::Meta(flags) = confirm
+        && returned.is_some_and(|found| !fits(&found, flags, limit, to))
+    {
         to.send(Response::Refused(Refusal::ReplyTooLarge));
     } else {
         let share = &|| items.share(key);
@@ -70,9 +88,9 @@ fn answer_one(
     to: &mut Responder<'_>,
 ) -> Lookups {
     let mut lookups = Lookups::default();
-    let has_no_value = matches!(to.request, Request::MetaGet { debug: true, .. });
+    let Request::MetaGet { flags, debug, .. } = to.request else { return lookups };
     match &lookups.note(items.look(key, uses)) {
-        Some(found) if has_no_value || to.has_room(found.item.value.len(), limit) => {
+        Some(found) if *debug || fits(found, flags, limit, to) => {
             to.send(Response::Item(Hit { found, share: &|| items.share(key) }));
         }
         Some(_) => to.send(Response::Refused(Refusal::ReplyTooLarge)),
@@ -91,7 +109,7 @@ fn answer_keys<'k>(
     for key in keys {
         match &lookups.note(items.look(key, true)) {
             _ if !is_whole => {}
-            Some(found) if to.has_room(bytes_of(found), limit) => {
+            Some(found) if is_readable(found) && to.has_room(bytes_of(found), limit) => {
                 to.send(Response::Item(Hit { found, share: &|| items.share(key) }));
             }
             Some(_) => is_whole = false,

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use model::collections::Tree;
 use model::limits::SESSION_TTL;
 use model::operation::{ItemView, packed_keys};
 use model::request::Request;
@@ -38,8 +39,8 @@ struct Session {
     writes: BTreeMap<u64, Seen>,
 }
 
-/// An item without its bytes, and its value.
-type Kept = Result<(Found<'static>, Bytes), Missing>;
+/// An item without its bytes, its value, and its chunks.
+type Kept = Result<(Found<'static>, Bytes, Option<Box<Tree>>), Missing>;
 
 /// What the reads before one write have seen.
 struct Seen {
@@ -55,8 +56,9 @@ impl Seen {
         for key in packed_keys(keys) {
             bytes += size_of::<Kept>();
             items.push(source.look(key, false).map(|Found { item, was_read, idle_s, ttl_s }| {
-                bytes += item.value.len();
-                (Found { item: item.without_bytes(), was_read, idle_s, ttl_s }, source.share(key))
+                bytes += item.string().len();
+                let found = Found { item: item.without_bytes(), was_read, idle_s, ttl_s };
+                (found, source.share(key), item.tree.cloned().map(Box::new))
             }));
         }
         Seen { packed_keys: keys.into(), items, bytes }
@@ -69,13 +71,13 @@ struct Past<'a>(BTreeMap<&'a [u8], &'a Kept>);
 impl Items for Past<'_> {
     fn look(&self, key: &[u8], _: bool) -> Result<Found<'_>, Missing> {
         let (key, kept) = self.0.get_key_value(key).ok_or(Missing::Absent)?;
-        let (found, value) = kept.as_ref().map_err(|why| *why)?;
-        Ok(Found { item: ItemView { key, value, ..found.item }, ..*found })
+        let (found, value, tree) = kept.as_ref().map_err(|why| *why)?;
+        Ok(Found { item: ItemView { key, value, tree: tree.as_deref(), ..found.item }, ..*found })
     }
 
     fn share(&self, key: &[u8]) -> Bytes {
         match self.0.get(key) {
-            Some(Ok((_, value))) => value.clone(),
+            Some(Ok((_, value, _))) => value.clone(),
             Some(Err(_)) | None => Bytes::new(),
         }
     }

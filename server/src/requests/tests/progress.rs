@@ -20,9 +20,9 @@ impl Cluster {
 fn a_repeated_pipeline_may_take_longer_than_a_deadline() {
     const COUNT: usize = 250;
     let mut cluster = counting();
-    cluster.command(1, "setrange k 999999 x").is(":1000000");
+    cluster.command(1, &format!("set k {}x", "\0".repeat(999_999))).is("+OK");
     cluster.hold(Kind::Reply);
-    let slow = "setrange k 0 y; setrange k 0 z; incr n";
+    let slow = "bitpos k 1; bitpos k 1; incr n";
     let answer = cluster.hand_over(3, transactions::batch(&[slow; COUNT].join(", ")), |batch| {
         let whole = std::mem::replace(batch, common::port::Batch::unheard(Vec::new()));
         *batch = whole.within(std::time::Duration::from_millis(100));
@@ -32,7 +32,7 @@ fn a_repeated_pipeline_may_take_longer_than_a_deadline() {
     cluster.advance_ms(150);
     answer.expect_none();
     cluster.advance_ms(20_000);
-    let replies: Vec<_> = (1..=COUNT).map(|n| format!("*3 :1000000 :1000000 :{n}")).collect();
+    let replies: Vec<_> = (1..=COUNT).map(|n| format!("*3 :7999993 :7999993 :{n}")).collect();
     answer.is(&replies.join(" "));
 }
 

@@ -181,14 +181,14 @@ fn large_replies_leave_in_parts() {
 fn costly_transactions_take_turns_with_other_work() {
     let mut cluster = Cluster::led(3);
     cluster.command(1, "setrange k 999999 x").is(":1000000");
-    let long = ["setrange k 0 y"; 3].join("; ");
-    let answers = [(); 20].map(|()| cluster.submit(1, &long));
+    let long = "bitpos k 1; bitpos k 1; bitpos k 1; incr n";
+    let answers = [(); 20].map(|()| cluster.submit(1, long));
     let other = cluster.play(1, &set("other", "1"));
     other.expect("STORED\r\n");
     let answered = || answers.iter().filter(|answer| answer.text().is_some()).count();
     assert!((1..10).contains(&answered()), "{}", answered());
     cluster.advance_ms(500);
-    assert!(answers.iter().all(|answer| answer.text().unwrap().starts_with("*3\r\n")));
+    assert!(answers.iter().all(|answer| answer.text().unwrap().starts_with("*4\r\n")));
 }
 
 #[test]

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::collections::LEAF_BYTES;
-use model::operation::{EventId, EventKind, ItemType, StoreVerb};
+use model::operation::{EventFormat, EventId, EventKind, ItemType, StoreVerb};
 use model::request::poll::EventsPoll;
 use model::transaction::Reply;
 
@@ -258,7 +258,7 @@ impl World {
             after,
             count: 0,
             wait: SENTINEL_WAIT,
-            is_of_format_3: false,
+            format: EventFormat::V5,
         };
         self.send_question(SENTINEL, Question::Poll(poll), &Vec::from_iter(self.members()));
     }

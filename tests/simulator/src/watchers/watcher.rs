@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::operation::EventId;
+use model::operation::{EventFormat, EventId};
 use model::request::Request;
 use model::request::poll::{EventsAnswer, EventsPoll, TooOld};
 use model::request::watch::{ListItems, Page};
@@ -94,7 +94,7 @@ impl Watcher {
             after,
             count,
             wait,
-            is_of_format_3: false,
+            format: EventFormat::V5,
         })
     }
 

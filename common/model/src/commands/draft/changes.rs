@@ -1,12 +1,12 @@
 //! The items that a transaction has changed, and the effects that they become.
 
 use bytes::Bytes;
-use collections::types::{FieldDeadlines, Hash, Type};
+use collections::types::{Chunks, FieldDeadlines, Hash, StringView, Type};
 use collections::{Collection, Contents, Entries, Journaled, Splice, Splices};
 
 use super::effects::{Base, Edit, Effect, Put, Spliced};
 use super::small_map::SmallMap;
-use crate::operation::ItemType;
+use crate::operation::{DATABASES, ItemType};
 
 /// Values from this length on are logged as a change of the old one.
 const SPLICED_FROM: usize = 256;
@@ -18,6 +18,9 @@ const CHANGE_SPLICES: usize = 64;
 /// The usual fields of a [`Put`] take less, besides its key and its value.
 const PUT_FIELDS_BYTES: usize = 24;
 
+/// The fields of a change with one splice take less, besides its key and its entries.
+const SPLICE_FIELDS_BYTES: usize = 64;
+
 /// An item, as commands read and write it.
 #[derive(Clone, Debug)]
 pub struct Item {
@@ -25,7 +28,7 @@ pub struct Item {
     pub item_type: ItemType,
     /// Its value, or the entries of a packed collection.
     pub value: Bytes,
-    /// The entries of a large collection. The value means nothing then.
+    /// The entries of a large collection, or the chunks of a string. The value means nothing then.
     pub tree: Option<Box<Journaled>>,
     /// The flags of memcached's clients.
     pub flags: u32,
@@ -45,6 +48,12 @@ impl Item {
             Contents::Packed(packed) => Item::new(item_type, packed),
             Contents::Tree(tree) => Item { tree: Some(Box::new(tree)), ..Item::new(item_type, "") },
         }
+    }
+
+    /// The bytes of an item that is a string.
+    #[inline]
+    pub fn string(&self) -> StringView<'_> {
+        StringView::of_item(&self.value, self.tree.as_deref().map(Journaled::tree))
     }
 
     /// The entries of an item that is no string.
@@ -96,6 +105,8 @@ pub(super) struct Encoder<F> {
     pub(super) offset_ms: u64,
     /// Longer effects are refused, so no further tree is written then.
     pub(super) most_bytes: usize,
+    /// A longer string of a client is stored in chunks.
+    pub(super) most_flat_bytes: usize,
     /// The value that a key will have when the effects are applied, if that is known.
     pub(super) old_value: F,
 }
@@ -119,6 +130,14 @@ impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
                 Some(Changed { item, token: 0 }) => Edit::Deadline(self.deadline_of(item)),
                 Some(changed @ Changed { item: Item { tree: Some(tree), .. }, .. }) => {
                     self.encode_tree(place, changed, tree, &mut held, out);
+                    continue;
+                }
+                Some(changed @ Changed { item, .. })
+                    if item.value.len() > self.most_flat_bytes
+                        && item.item_type == ItemType::String
+                        && *db < DATABASES =>
+                {
+                    self.encode_in_chunks(place, changed, out);
                     continue;
                 }
                 Some(Changed { item, token }) => {
@@ -188,6 +207,36 @@ impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
             if spliced.is_last || out.len() > self.most_bytes {
                 return;
             }
+        }
+    }
+
+    /// Writes a string that is in one piece as a new tree, without building that.
+    #[inline(never)]
+    fn encode_in_chunks(
+        &self,
+        (db, key): &(u8, Bytes),
+        Changed { item, token }: &Changed,
+        out: &mut Vec<u8>,
+    ) {
+        let tree_bytes = Chunks::packed_bytes(item.value.len());
+        let pieces = Chunks::pack(&item.value);
+        let count = pieces.len();
+        out.reserve(tree_bytes + count * (SPLICE_FIELDS_BYTES + key.len()));
+        let mut encoded = Vec::new();
+        for (number, inserted) in pieces.enumerate() {
+            encoded.clear();
+            Splice { at: usize::MAX, removed: 0, inserted: &inserted }.encode(&mut encoded);
+            let spliced = Spliced {
+                deadline_ms: self.deadline_of(item),
+                item_type: item.item_type,
+                flags: item.flags,
+                token: *token,
+                base: if number == 0 { Base::Empty } else { Base::Own },
+                is_last: number + 1 == count,
+                tree_bytes,
+                splices: Splices(&encoded),
+            };
+            Effect { db: *db, key, edit: Edit::Splice(spliced) }.encode(out);
         }
     }
 

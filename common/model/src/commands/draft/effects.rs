@@ -21,6 +21,9 @@
 //! its name. A hold gets the tree even if these effects flush its database. Many splices of one
 //! tree take several changes in a row, each of which is quick to apply. Format 4 also adds
 //! messages and settings, which follow all other changes.
+//!
+//! Format 5 adds trees for strings. Where a base is a string in one piece, it stands for the tree of
+//! that string's chunks. So the first small change of a long string is a small entry, too.
 
 use bytes::BufMut;
 use collections::Splices;
@@ -76,7 +79,7 @@ pub enum Edit<'a> {
     Configure(&'a [u8]),
 }
 
-/// The new content of a large collection.
+/// The new content of a large collection, or of a string in chunks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Spliced<'a> {
     /// Its deadline.
@@ -293,7 +296,7 @@ impl<'a> Spliced<'a> {
     fn take(input: &mut &'a [u8]) -> Option<Self> {
         Some(Spliced {
             deadline_ms: take_number(input)?,
-            item_type: ItemType::of_code(take_u8(input)?).filter(|it| *it != ItemType::String)?,
+            item_type: ItemType::of_code(take_u8(input)?)?,
             flags: take_number(input)?.try_into().ok()?,
             token: take_number(input)?.try_into().ok().filter(|token| *token > 0)?,
             base: match take_length(input)? {

@@ -1,7 +1,7 @@
 //! The state as the commands of one transaction see it: the source, with their changes so far.
 
 use bytes::Bytes;
-use collections::types::FieldDeadlines;
+use collections::types::{FieldDeadlines, StringView};
 use collections::{Journaled, LEAF_BYTES};
 
 use super::budget::{BYTES_PER_ITEM, Budget};
@@ -252,7 +252,7 @@ impl<'a> Draft<'a> {
         for ((_, key), changed) in self.changed.iter_mut().filter(|((of, _), _)| *of == db) {
             changed.take_if(|Changed { item, .. }| {
                 let deadline_ms = item.expires_ms.map_or(0, |_| 1);
-                !is_lock((db, key), item.item_type, &item.value, deadline_ms)
+                !is_lock((db, key), item.item_type, item.string(), deadline_ms)
             });
             // The flush takes an item that only its new deadline makes a lock, so it is stored anew.
             if let Some(Changed { token: token @ 0, .. }) = changed
@@ -404,6 +404,7 @@ impl<'a> Draft<'a> {
             flushes: self.flushes,
             offset_ms: self.now.offset_ms,
             most_bytes: self.budget.effects_bytes,
+            most_flat_bytes: self.most_flat_bytes(),
             old_value,
         };
         encoder.encode(&self.changed, out);
@@ -423,7 +424,7 @@ impl<'a> Draft<'a> {
     }
 
     fn stays(&self, db: u8, key: &[u8], it: &Stored) -> bool {
-        !self.is_flushed(db) || is_lock((db, key), it.item_type, &it.value, it.deadline_ms)
+        !self.is_flushed(db) || is_lock((db, key), it.item_type, it.string(), it.deadline_ms)
     }
 
     pub(super) fn change_of(&self, db: u8, key: &Bytes) -> Option<Option<&Changed>> {
@@ -461,6 +462,16 @@ impl<'a> Draft<'a> {
     }
 }
 
-fn is_lock((db, key): (u8, &[u8]), item_type: ItemType, value: &[u8], deadline_ms: u64) -> bool {
-    ItemView { db, key, item_type, deadline_ms, value, ..ItemView::default() }.is_lock()
+/// See [`ItemView::is_lock`].
+fn is_lock(
+    (db, key): (u8, &[u8]),
+    item_type: ItemType,
+    string: StringView<'_>,
+    deadline_ms: u64,
+) -> bool {
+    let head = ItemView { db, key, item_type, deadline_ms, ..ItemView::default() };
+    match string {
+        StringView::Flat(value) => ItemView { value, ..head }.is_lock(),
+        StringView::Chunked(tree) => ItemView { tree: Some(tree), ..head }.is_lock(),
+    }
 }

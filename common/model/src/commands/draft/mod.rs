@@ -8,6 +8,7 @@
 //! | `cluster` | facts and settings |
 //! | `names` | the keys that no stream may have |
 //! | `open` | a collection of the draft, while a command uses it |
+//! | `strings` | reads and changes of strings, in one piece or in chunks |
 //! | `changes`, `small_map` | how the changes are kept, and become effects |
 //! | `effects`, `reply` | the results, in the forms that the log holds |
 
@@ -25,6 +26,7 @@ mod scope;
 mod sizes;
 mod small_map;
 mod source;
+mod strings;
 
 pub use budget::{BYTES_PER_ITEM, Budget};
 pub use changes::{Item, equal_ends};

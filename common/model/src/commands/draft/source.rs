@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use collections::Tree;
-use collections::types::FieldDeadlines;
+use collections::types::{FieldDeadlines, StringView};
 
 use super::reply::Reply;
 use crate::operation::{DATABASES, EventId, ItemType, Stamp};
@@ -13,9 +13,9 @@ use crate::settings::{ClusterSettings, EvictionPolicy, KeyspaceEvents};
 pub struct Stored {
     /// How its value is to be read.
     pub item_type: ItemType,
-    /// Its value. That of a collection is its packed entries, or the totals of its tree.
+    /// The bytes of a string, or the packed entries of a collection. With a tree, the totals of that.
     pub value: Bytes,
-    /// The entries of a large collection.
+    /// The entries of a large collection, or the chunks of a string.
     pub tree: Option<Box<Tree>>,
     /// The flags of memcached's clients.
     pub flags: u32,
@@ -28,6 +28,11 @@ pub struct Stored {
 }
 
 impl Stored {
+    /// The bytes of an item that is a string.
+    pub fn string(&self) -> StringView<'_> {
+        StringView::of_item(&self.value, self.tree.as_deref())
+    }
+
     /// The deadlines of its fields, if it is a hash that has any.
     #[inline]
     pub fn field_deadlines(&self) -> Option<FieldDeadlines<'_>> {

@@ -49,7 +49,7 @@ pub fn entry_fields(event: &Event<'_>, mut visit: impl FnMut([&[u8]; 2], &[u8]))
     if event.flags != 0 {
         visit([b"flags", b""], itoa::Buffer::new().format(event.flags).as_bytes());
     }
-    if is_collection {
+    if is_collection || event.omits_value {
         visit([b"type", b""], event.item_type.name().as_bytes());
         Entries(event.value).for_each(|field| visit([b"field:", field.key], field.value));
     }

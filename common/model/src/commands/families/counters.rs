@@ -20,6 +20,9 @@ pub(crate) const COMMANDS: &[Spec] = &[
 
 pub(super) const NOT_A_FLOAT: Reply = Reply::fixed_error("ERR value is not a valid float");
 
+/// No number has so many bytes, so the rest of a string need not be read.
+const TOO_LONG_FOR_A_FLOAT: usize = 8 * 1024;
+
 fn incr(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     add(draft, &words[1], 1)
 }
@@ -39,6 +42,9 @@ fn decrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 fn add(draft: &mut Draft<'_>, key: &Bytes, step: i64) -> Answer {
     let old = string(draft.get(key))?;
+    if old.as_ref().is_some_and(|old| old.tree.is_some()) {
+        return Err(NOT_AN_INTEGER);
+    }
     let sum = integer_sum(old.as_ref().map(|old| &old.value[..]), step, NOT_AN_INTEGER)?;
     let digits = Bytes::copy_from_slice(itoa::Buffer::new().format(sum).as_bytes());
     draft.put_as("incrby", key, changed(old, digits)).map(|()| Reply::Integer(sum))
@@ -47,7 +53,8 @@ fn add(draft: &mut Draft<'_>, key: &Bytes, step: i64) -> Answer {
 fn incrbyfloat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let old = string(draft.get(&words[1]))?;
     let step = float(draft, &words[2]).ok_or(NOT_A_FLOAT)?;
-    let sum = float_sum(draft, old.as_ref().map(|old| &old.value[..]), step, NOT_A_FLOAT)?;
+    let text = old.as_ref().map(|old| old.string().slice(0..TOO_LONG_FOR_A_FLOAT));
+    let sum = float_sum(draft, text.as_deref(), step, NOT_A_FLOAT)?;
     draft.put_as("incrbyfloat", &words[1], changed(old, sum.clone())).map(|()| Reply::Bulk(sum))
 }
 

@@ -20,19 +20,15 @@ fn move_item(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         return Err(SAME_OBJECT);
     }
     let Some(item) = draft.get(key) else { return Ok(Reply::Integer(0)) };
-    let selected = draft.select(db);
-    let is_free = draft.get(key).is_none();
-    let result = if is_free { draft.put(key, item) } else { Ok(()) };
-    draft.select(selected);
-    result?;
-    if is_free {
-        draft.remove(key);
-        draft.notify(Class::Generic, "move_from", key);
-        draft.select(db);
-        draft.notify(Class::Generic, "move_to", key);
-        draft.select(selected);
+    if draft.within(db, |draft| draft.get(key).is_some()) {
+        return Ok(Reply::Integer(0));
     }
-    Ok(Reply::count(is_free))
+    let item = draft.movable(key, item)?;
+    draft.within(db, |draft| draft.put(key, item))?;
+    draft.remove(key);
+    draft.notify(Class::Generic, "move_from", key);
+    draft.within(db, |draft| draft.notify(Class::Generic, "move_to", key));
+    Ok(Reply::Integer(1))
 }
 
 /// Scans from a random part of the table to the first one with keys that the client may see, and

@@ -60,7 +60,8 @@ fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 fn value_or_count(draft: &mut Draft<'_>, item: Item) -> Answer {
     Ok(Reply::count(match (item.item_type, &item.tree) {
-        (ItemType::String, _) | (ItemType::Hash, None) => return Ok(Reply::Bulk(item.value)),
+        (ItemType::String, _) => return draft.whole_string(item).map(Reply::Bulk),
+        (ItemType::Hash, None) => return Ok(Reply::Bulk(item.value)),
         (ItemType::Hash, Some(journaled)) => {
             let has_deadlines = FieldDeadlines::of(journaled.tree()).is_some();
             let mut hash = Hash::of(item.into_collection());

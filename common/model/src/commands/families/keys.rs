@@ -57,6 +57,7 @@ fn rename(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (from, to) = (&words[1], &words[2]);
     let item = draft.get(from).ok_or(NO_SUCH_KEY)?;
     if from != to {
+        let item = draft.movable(from, item)?;
         put_anew(draft, to, item)?;
         draft.remove(from);
         draft.notify(Class::Generic, "rename_from", from);
@@ -87,14 +88,15 @@ fn copy(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         return Err(SAME_OBJECT);
     }
     let Some(item) = draft.get(from) else { return Ok(Reply::Integer(0)) };
-    let selected = draft.select(db);
-    let copies = replaces || draft.get(to).is_none();
-    let result = match copies {
-        true => put_anew(draft, to, item).map(|()| draft.notify(Class::Generic, "copy_to", to)),
-        false => Ok(()),
-    };
-    draft.select(selected);
-    result.map(|()| Reply::count(copies))
+    if !replaces && draft.within(db, |draft| draft.get(to).is_some()) {
+        return Ok(Reply::Integer(0));
+    }
+    let item = draft.movable(from, item)?;
+    draft.within(db, |draft| {
+        put_anew(draft, to, item)?;
+        draft.notify(Class::Generic, "copy_to", to);
+        Ok(Reply::Integer(1))
+    })
 }
 
 fn flushdb(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -41,6 +41,7 @@ fn encoding(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 fn encoding_of(Item { item_type, value, tree, .. }: &Item) -> &'static str {
     let has_only_integers = || Entries(value).all(|member| integer(member.key).is_some());
     match item_type {
+        ItemType::String if tree.is_some() => "raw",
         ItemType::String if integer(value).is_some() => "int",
         ItemType::String if value.len() <= EMBEDDED_BYTES => "embstr",
         ItemType::String => "raw",
@@ -96,8 +97,10 @@ fn usage(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         }
     }
     let Some(item) = draft.peek(&words[2]) else { return Ok(Reply::Nil) };
-    let value_bytes = item.tree.map_or(item.value.len() as u64, |it| {
-        Totals::BYTES as u64 + it.tree().totals().memory_bytes()
-    });
+    let value_bytes = match &item.tree {
+        None => item.value.len() as u64,
+        Some(_) if item.item_type == ItemType::String => item.string().len() as u64,
+        Some(it) => Totals::BYTES as u64 + it.tree().totals().memory_bytes(),
+    };
     Ok(Reply::count(ITEM_OVERHEAD_BYTES + words[2].len() as u64 + value_bytes))
 }

@@ -66,7 +66,11 @@ impl<'a> Pattern<'a> {
         let key = Bytes::from(key);
         let Some(field) = field else {
             let string = draft.read(&key).filter(|item| item.item_type == ItemType::String);
-            return string.map(|string| copy(draft, &string.value)).transpose();
+            let value_of = |string: Item| match string.tree {
+                None => copy(draft, &string.value),
+                Some(_) => draft.whole_string(string),
+            };
+            return string.map(value_of).transpose();
         };
         let Ok(hash) = draft.open_to_read::<Hash>(&key) else { return Ok(None) };
         draft.spend(hash.lookup_bytes() + field.len())?;

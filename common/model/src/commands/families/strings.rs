@@ -2,6 +2,7 @@
 //! changes a value keeps both.
 
 use bytes::Bytes;
+use collections::types::StringView;
 
 use super::expiry::{self, Unit};
 use crate::commands::arguments::{is, number};
@@ -33,13 +34,14 @@ pub(crate) const COMMANDS: &[Spec] = &[
 ];
 
 fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    string(draft.read(&words[1])).map(value_or_nil)
+    string(draft.read(&words[1])).and_then(|item| value_or_nil(draft, item))
 }
 
 fn mget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (mut values, mut bytes) = (Vec::with_capacity(words.len() - 1), 0);
     for key in &words[1..] {
-        let value = value_or_nil(draft.read(key).filter(|it| it.item_type == ItemType::String));
+        let item = draft.read(key).filter(|it| it.item_type == ItemType::String);
+        let value = value_or_nil(draft, item)?;
         bytes += value.bytes();
         if bytes > MAX_READ_REPLY_BYTES {
             return Err(REPLY_TOO_LARGE);
@@ -56,12 +58,13 @@ fn strlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 fn getrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (first, last) = (number(&words[2])?, number(&words[3])?);
-    let value = string(draft.read(&words[1]))?.map(|item| item.value).unwrap_or_default();
-    let length = value.len() as i64;
+    let item = string(draft.read(&words[1]))?;
+    let length = value_of(&item).len() as i64;
     let place = |at: i64| if at < 0 { (length + at).max(0) } else { at };
     let (from, to) = (place(first), place(last).min(length - 1));
     let is_empty = from > to || first < 0 && first > last;
-    Ok(Reply::Bulk(if is_empty { Bytes::new() } else { value.slice(from as usize..=to as usize) }))
+    let Some(item) = item.filter(|_| !is_empty) else { return Ok(Reply::bulk("")) };
+    draft.substring(&item, from as usize..to as usize + 1).map(Reply::Bulk)
 }
 
 /// When `SET` stores its value.
@@ -147,7 +150,7 @@ fn set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         store(draft, key, value, expires_ms)?;
     }
     Ok(match stores {
-        _ if returns_old => value_or_nil(old),
+        _ if returns_old => value_or_nil(draft, old)?,
         true => Reply::OK,
         false => Reply::Nil,
     })
@@ -194,7 +197,7 @@ fn getex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         Some(Lifetime::Opposite) if item.expires_ms.is_some() => expiry::clear(draft, key),
         Some(Lifetime::Opposite) | None => {}
     }
-    Ok(Reply::Bulk(item.value))
+    draft.whole_string(item).map(Reply::Bulk)
 }
 
 fn mset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -213,10 +216,8 @@ fn msetnx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 fn append(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (key, more) = (&words[1], &words[2][..]);
     let old = string(draft.get(key))?;
-    let length = value_of(&old).len() + more.len();
-    draft.check(key, length)?;
-    let value = [value_of(&old), more].concat();
-    draft.put_as("append", key, changed(old, value)).map(|()| Reply::count(length))
+    let end = value_of(&old).len();
+    draft.edit_string("append", key, old, &[(end, more)]).map(Reply::count)
 }
 
 fn setrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -225,17 +226,11 @@ fn setrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         return Err(Reply::fixed_error("ERR offset is out of range"));
     }
     let old = string(draft.get(key))?;
-    let old_value = value_of(&old);
     if part.is_empty() {
-        return Ok(Reply::count(old_value.len()));
+        return Ok(Reply::count(value_of(&old).len()));
     }
-    let end = usize::try_from(offset).unwrap_or(usize::MAX).saturating_add(part.len());
-    let length = end.max(old_value.len());
-    draft.check(key, length)?;
-    let mut value = vec![0; length];
-    value[..old_value.len()].copy_from_slice(old_value);
-    value[end - part.len()..end].copy_from_slice(part);
-    draft.put_as("setrange", key, changed(old, value)).map(|()| Reply::count(length))
+    let at = usize::try_from(offset).unwrap_or(usize::MAX);
+    draft.edit_string("setrange", key, old, &[(at, part)]).map(Reply::count)
 }
 
 /// The item, unless it has another type than string.
@@ -249,8 +244,8 @@ pub(super) fn string(item: Option<Item>) -> Result<Option<Item>, Reply> {
 }
 
 /// The value of an item. That of a missing one is empty.
-pub(super) fn value_of(item: &Option<Item>) -> &[u8] {
-    item.as_ref().map_or(&[], |item| &item.value)
+pub(super) fn value_of(item: &Option<Item>) -> StringView<'_> {
+    item.as_ref().map_or(StringView::Flat(b""), Item::string)
 }
 
 /// The item with another value, or a new one.
@@ -259,13 +254,14 @@ pub(super) fn changed(old: Option<Item>, value: impl Into<Bytes>) -> Item {
     Item { flags, expires_ms, ..Item::new(ItemType::String, value) }
 }
 
-fn value_or_nil(item: Option<Item>) -> Reply {
-    item.map_or(Reply::Nil, |item| Reply::Bulk(item.value))
+#[inline]
+fn value_or_nil(draft: &mut Draft<'_>, item: Option<Item>) -> Answer {
+    item.map_or(Ok(Reply::Nil), |item| draft.whole_string(item).map(Reply::Bulk))
 }
 
 fn has_value(draft: &mut Draft<'_>, item: Option<&Item>, expected: &Bytes) -> bool {
     draft.charge(expected.len());
-    item.is_some_and(|item| item.value == expected)
+    item.is_some_and(|item| item.string().equals(expected))
 }
 
 fn store(

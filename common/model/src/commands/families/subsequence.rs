@@ -83,7 +83,8 @@ fn lcs(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     }
     let steps = first.len() * second.len().div_ceil(64) + first.len() + second.len();
     draft.spend(steps.saturating_mul(BYTES_PER_STEP))?;
-    let matches = matches(first, second);
+    let first = first.whole();
+    let matches = matches(&first, &second.whole());
     let length = Reply::count(matches.iter().map(|it| it.length).sum::<usize>());
     if options.wants_length {
         return Ok(length);

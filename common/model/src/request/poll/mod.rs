@@ -19,7 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::commands::Demand;
-use crate::operation::{Event, EventId, Events};
+use crate::operation::{Event, EventFormat, EventId, Events};
 
 /// The leader keeps a [`MessagesPoll`] for this long if there is no message.
 const MESSAGES_WAIT: Duration = Duration::from_secs(1);
@@ -95,8 +95,8 @@ pub struct EventsPoll {
     /// How long the server may wait for an event, up to
     /// [`MAX_POLL_WAIT`](crate::limits::MAX_POLL_WAIT). It may answer earlier.
     pub wait: Duration,
-    /// Whether the watcher knows only the types of format 3.
-    pub is_of_format_3: bool,
+    /// The events that the watcher can read.
+    pub format: EventFormat,
 }
 
 impl EventsPoll {

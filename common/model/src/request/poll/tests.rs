@@ -8,7 +8,7 @@ use crate::transaction::{Reply, ReplyForm, Transaction};
 
 fn poll(prefixes: &[&'static str]) -> EventsPoll {
     EventsPoll {
-        is_of_format_3: true,
+        format: EventFormat::V3,
         db: 3,
         prefixes: prefixes.iter().map(|prefix| Bytes::from(*prefix)).collect(),
         after: EventId::end_of(u64::MAX),
@@ -26,6 +26,7 @@ fn parse(transaction: &Transaction) -> Option<Result<EventsPoll, Reply>> {
 
 #[test]
 fn polls_have_their_released_words() {
+    use EventFormat::{V3, V4, V5};
     use PollKind::{Events, Keys, Messages};
     use WaiterStage::{Joins, Leaves, Waits};
     let body = transaction(0, &[b"brpop", b"jobs", b"0"]).unwrap().body().clone();
@@ -35,11 +36,12 @@ fn polls_have_their_released_words() {
     let ticket = QueueTicket { term: 2, number: 7 };
     let waiting = |ticket| KeysPoll::waiting(&pop, ticket, Duration::from_micros(4_001));
     let after = EventId { revision: 9, number: 1 };
-    let events = |is_of_format_3| EventsPoll { after, is_of_format_3, ..poll(&["a/"]) };
+    let events = |format| EventsPoll { after, format, ..poll(&["a/"]) };
     let messages = MessagesPoll { port: "p".into(), after };
     for (sent, text, kind, stage) in [
-        (events(true).transaction().unwrap(), "changes.poll 9-1 7 1500 a/", Events, None),
-        (events(false).transaction().unwrap(), "CHANGES.POLL 9-1 7 1500 a/", Events, None),
+        (events(V3).transaction().unwrap(), "changes.poll 9-1 7 1500 a/", Events, None),
+        (events(V5).transaction().unwrap(), "Changes.poll 9-1 7 1500 a/", Events, None),
+        (events(V4).transaction().unwrap(), "CHANGES.POLL 9-1 7 1500 a/", Events, None),
         (waiting(None), "waiters.poll 0 0 5 brpop jobs 0", Keys, Some(Joins)),
         (waiting(Some(ticket)), "waiters.poll 2 7 5 brpop jobs 0", Keys, Some(Waits)),
         (KeysPoll::leaving(&pop, ticket), "waiters.poll 2 7 0", Keys, Some(Leaves)),

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::commands::integer;
 use crate::limits::{MAX_POLL_WAIT, MAX_WATCHED_BYTES, MAX_WATCHED_PREFIXES};
-use crate::operation::{EventId, Messages};
+use crate::operation::{EventFormat, EventId, Messages};
 use crate::request::waiter::{self, Blocking};
 use crate::request::{channels, watch};
 use crate::transaction::Reply::{self, Array, Boolean, Bulk, Integer};
@@ -93,14 +93,19 @@ impl EventsPoll {
     pub fn transaction(&self) -> Result<Transaction, Reply> {
         let wait_ms = self.wait.min(MAX_POLL_WAIT).as_millis();
         let numbers = [self.after.to_string(), self.count.to_string(), wait_ms.to_string()];
-        let mut words = vec![if self.is_of_format_3 { EVENTS.as_bytes() } else { b"CHANGES.POLL" }];
+        let name = match self.format {
+            EventFormat::V3 => EVENTS,
+            EventFormat::V4 => "CHANGES.POLL",
+            EventFormat::V5 => "Changes.poll",
+        };
+        let mut words = vec![name.as_bytes()];
         words.extend(numbers.iter().map(String::as_bytes));
         words.extend(self.prefixes.iter().map(|prefix| &prefix[..]));
         watch::transaction(self.db, &words)
     }
 
     fn parse(transaction: &Transaction, words: Words<'_>) -> Result<Self, Reply> {
-        let is_of_format_3 = watch::is_of_format_3(words);
+        let format = watch::format_of(words);
         let mut words = words.skip(1);
         let after = words.next().and_then(EventId::parse).ok_or(watch::MALFORMED)?;
         let mut number = || u32::try_from(integer(words.next()?)?).ok();
@@ -116,7 +121,7 @@ impl EventsPoll {
             return Err(Reply::error(text));
         }
         let wait = Duration::from_millis(wait_ms.into()).min(MAX_POLL_WAIT);
-        Ok(EventsPoll { db: transaction.parts().db, prefixes, after, count, wait, is_of_format_3 })
+        Ok(EventsPoll { db: transaction.parts().db, prefixes, after, count, wait, format })
     }
 }
 

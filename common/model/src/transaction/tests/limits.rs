@@ -93,7 +93,7 @@ fn many_fields_of_a_large_hash_take_little_work() {
 fn too_much_work_or_reply_has_no_effect() {
     let mut store = Store::new();
     store.play("setrange a 1000000 x -> 1000001");
-    for costly in ["append a x", "copy a b replace", "incrbyfloat n 1e4900"] {
+    for costly in ["bitcount a", "bitop not b a", "incrbyfloat n 1e4900"] {
         let reply = store.ask(&[costly; 2000].join("; "));
         assert!(reply.starts_with(TOO_MUCH_WORK), "{costly}: {reply:.99}");
     }

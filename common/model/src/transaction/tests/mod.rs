@@ -16,11 +16,13 @@ mod sets;
 mod sort;
 mod sorted_sets;
 mod streams;
+mod strings;
 mod unacked;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
+use collections::types::Chunks;
 use collections::{Remains, Tree};
 
 use crate::limits::DEFAULT_MAX_VALUE_BYTES;
@@ -83,7 +85,7 @@ impl Store {
         let (effects, last_token) = (done.effects(None, &[]), self.cas_counter);
         let holds = effects.iter().filter(|effect| effect.edit == Edit::Hold);
         let held: Vec<_> =
-            holds.map(|it| self.items[&(it.db, it.key.to_vec())].tree.clone()).collect();
+            holds.map(|it| tree_of(&self.items[&(it.db, it.key.to_vec())])).collect();
         effects.flushed().for_each(|db| self.items.retain(|(of, _), _| *of != db));
         for effect in effects.iter().filter(|effect| effect.edit != Edit::Hold) {
             let place = (effect.db, effect.key.to_vec());
@@ -93,16 +95,16 @@ impl Store {
                 Edit::Deadline(deadline_ms) => Stored { deadline_ms, ..old.unwrap() },
                 Edit::Splice(spliced) => {
                     let mut tree = match spliced.base {
-                        Base::Empty => Box::new(Tree::default()),
-                        Base::Own => old.unwrap().tree.unwrap(),
-                        Base::Held(number) => held[number].clone().unwrap(),
+                        Base::Empty => Tree::default(),
+                        Base::Own => tree_of(&old.unwrap()),
+                        Base::Held(number) => held[number].clone(),
                     };
                     spliced.splices.for_each(|splice| tree.apply(splice, &mut Remains::default()));
                     assert!(!spliced.is_last || tree.totals().bytes == spliced.tree_bytes);
                     Stored {
                         item_type: spliced.item_type,
                         value: tree.totals().encode().to_vec().into(),
-                        tree: Some(tree),
+                        tree: Some(Box::new(tree)),
                         flags: spliced.flags,
                         deadline_ms: spliced.deadline_ms,
                         cas: last_token + u64::from(spliced.token),
@@ -159,6 +161,12 @@ impl Store {
     fn is_live(&self, item: &Stored) -> bool {
         item.deadline_ms == 0 || item.deadline_ms > self.now_ms
     }
+}
+
+/// The tree that an item stands for as the base of splices.
+fn tree_of(item: &Stored) -> Tree {
+    assert!(item.tree.is_some() || item.item_type == ItemType::String);
+    item.tree.as_deref().cloned().unwrap_or_else(|| Chunks::tree_of(&item.value))
 }
 
 impl Source for Store {

@@ -40,7 +40,7 @@ pub(in crate::protocol::memcached) fn put_item(item: &ItemView<'_>, out: &mut By
     fields.put_u8(ITEM);
     fields.put_u64_le(item.cas);
     fields.put_u32_le(item.flags);
-    fields.put_u32_le(item.value.len() as u32);
+    fields.put_u32_le(item.string().len() as u32);
     out.put_slice(&head);
 }
 

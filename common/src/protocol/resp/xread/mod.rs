@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use model::commands::{NOT_AN_INTEGER, SYNTAX_ERROR, entry_fields, integer, stream_prefix};
 use model::limits::{MAX_REPLY_BYTES, MAX_WATCHED_PREFIXES};
-use model::operation::{Event, EventId, Events};
+use model::operation::{Event, EventFormat, EventId, Events};
 use model::request::poll::{EventsAnswer, EventsPoll};
 use model::request::watch::{ListItems, narrow};
 use model::transaction::{REPLY_TOO_LARGE, Reply, ReplyForm, Transaction};
@@ -142,7 +142,7 @@ impl Xread {
     /// Its first poll, which does not wait.
     pub(crate) fn poll(&self) -> EventsPoll {
         EventsPoll {
-            is_of_format_3: false,
+            format: EventFormat::V5,
             db: self.db,
             prefixes: self.streams.iter().map(|stream| stream.prefix.clone()).collect(),
             after: self.streams.iter().map(Stream::after).min().unwrap_or_default(),

@@ -358,5 +358,9 @@ pub(super) fn item_line(out: &mut impl Write, item: ItemView<'_>, stamp: Stamp) 
         deadline_ms: Some(item.deadline_ms),
         ..Line::default()
     };
-    line.key(item.db, item.key).content(item, stamp).put(out)
+    let line = line.key(item.db, item.key);
+    if item.item_type == ItemType::String {
+        return line.value(&item.string().whole()).put(out);
+    }
+    line.content(item, stamp).put(out)
 }

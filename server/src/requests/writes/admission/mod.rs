@@ -96,7 +96,7 @@ impl Admission {
                 continue;
             };
             prefetcher.step(keystore);
-            let old = keystore.get(key).map(|item| item.value.len());
+            let old = keystore.get(key).map(|item| item.string().len());
             let new = write.value_bytes(old);
             may_free |= new < old;
             let Some(bytes) = new else { continue };

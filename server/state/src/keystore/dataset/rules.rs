@@ -1,17 +1,19 @@
 //! What a write does to the items. The keystore and the lookahead both run this code, so they agree.
 
 use bytes::Bytes;
-use collections::{LEAF_BYTES, Remains, Tree};
+use collections::types::Chunks;
+use collections::{Journaled, LEAF_BYTES, Remains, Splices, Tree};
+use model::limits::MAX_ITEM_BYTES;
 use model::operation::{
-    Audience, Change, EventKind, ItemView, Marks, NewValue, Operation, Outcome, Stamp, Target,
-    packed_keys,
+    Audience, Change, EventKind, ItemType, ItemView, Marks, NewValue, Operation, Outcome, Stamp,
+    Target, packed_keys,
 };
 use model::response::Prefetcher;
 use model::transaction::{Base, Edit, Effect, Put, Spliced};
-use model::version::COLLECTIONS;
+use model::version::{COLLECTIONS, LARGE_VALUES};
 
 use super::Dataset;
-use crate::keystore::items::{HashedKey, Item};
+use crate::keystore::items::{HashedKey, Item, detached};
 
 /// What the changes of one transaction share.
 pub(crate) struct EditContext {
@@ -63,15 +65,18 @@ pub(crate) trait WriteTarget {
     /// Takes a message. It changes no item.
     fn publish(&mut self, _: Audience, _channel: &[u8], _payload: &[u8]) {}
 
-    /// The tree of the item that `spliced` is about to change. If possible, the item gives it up, so
+    /// The tree of the item that `splices` are about to change. If possible, the item gives it up, so
     /// that it can change in place.
-    fn take_tree(&mut self, at: HashedKey<'_>, spliced: &Spliced<'_>) -> Option<Tree>;
+    fn take_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Option<Tree>;
 
     /// Changes a setting of the cluster.
     fn set_by_client(&mut self, name: &[u8], value: &[u8]);
 
-    /// Takes what `spliced` has cut out of a tree.
-    fn dispose(&mut self, remains: Remains, spliced: &Spliced<'_>);
+    /// Takes what `splices` have cut out of a tree.
+    fn dispose(&mut self, remains: Remains, splices: Splices<'_>);
+
+    /// Counts a string of this length that was copied into a tree.
+    fn note_copy(&mut self, bytes: usize);
 
     /// Executes an operation of memcached. `hash` is that of its only key.
     #[inline(always)]
@@ -124,17 +129,58 @@ pub(crate) trait WriteTarget {
                 let cas = cas.unwrap_or(*self.last_token());
                 let key = at.key;
                 let head = ItemView { key, flags, cas, deadline_ms, marks, ..ItemView::default() };
-                self.store(Some(EventKind::Set), at.hash, head, value);
+                match value {
+                    NewValue::Appended(more) if stamp.version >= LARGE_VALUES => {
+                        self.append(at, head, more);
+                    }
+                    _ => self.store(Some(EventKind::Set), at.hash, head, value),
+                }
             }
         }
         outcome
     }
 
+    /// Stores a string like `head`, with the old value and `more`.
+    #[inline(never)]
+    fn append(&mut self, at: HashedKey<'_>, head: ItemView<'_>, more: &[u8]) {
+        let event = Some(EventKind::Set);
+        let has_chosen_token = head.cas != *self.last_token();
+        let old = self.item(at).map(Item::view).unwrap_or_default();
+        let length = old.string().len();
+        // The history finds versions of chunks by their tokens, and a chosen one may not be unique.
+        if has_chosen_token && length <= MAX_ITEM_BYTES {
+            let value = [&old.string().whole(), more].concat();
+            return self.store(event, at.hash, head, NewValue::Whole(&value));
+        }
+        if more.is_empty() || length + more.len() < Chunks::LEAST_BYTES {
+            return self.store(event, at.hash, head, NewValue::Appended(more));
+        }
+        let mut chunks = Chunks(Journaled::new(self.shared_tree(at), Some(Default::default())));
+        chunks.write(length, more);
+        let mut encoded = Vec::new();
+        chunks.0.splices().for_each(|splice| splice.encode(&mut encoded));
+        drop(chunks);
+        let mut tree = self.own_tree(at, Splices(&encoded));
+        self.edit_tree(&mut tree, Splices(&encoded), None);
+        self.store_tree(event, at.hash, head, &tree);
+    }
+
     /// Gives an item another deadline, and maybe other marks, if there is one.
     fn mark(&mut self, at: HashedKey<'_>, deadline_ms: u64, marks: Option<Marks>) {
-        let Some(old) = self.item(at).map(|old| old.view().without_bytes()) else { return };
+        let Some(item) = self.item(at) else { return };
+        let old = item.view();
+        let is_long = old.value.len() >= detached::LEAST_BYTES
+            && old.item_type == ItemType::String
+            && item.tree().is_none();
+        let old = old.without_bytes();
         let event = (old.deadline_ms != deadline_ms).then_some(EventKind::Deadline);
         let head = ItemView { key: at.key, deadline_ms, marks: marks.unwrap_or(old.marks), ..old };
+        let may_detach = self.dataset().keyspace.position.version >= LARGE_VALUES;
+        if is_long && may_detach {
+            let tree = detached::tree_of(self.item(at).map_or(b"", |old| old.view().value));
+            self.note_copy(tree.totals().bytes);
+            return self.store_tree(event, at.hash, head, &tree);
+        }
         self.store(event, at.hash, head, NewValue::Appended(b""));
     }
 
@@ -156,10 +202,7 @@ pub(crate) trait WriteTarget {
                 let value = put.parts(self.item(at).map_or(b"", |old| old.view().value)).concat();
                 self.store(Some(EventKind::Set), hash, head, NewValue::Whole(&value));
             }
-            Edit::Hold => {
-                of.held
-                    .push(self.last_stored(at).and_then(Item::tree).cloned().unwrap_or_default());
-            }
+            Edit::Hold => of.held.push(self.shared_tree(at)),
             Edit::Splice(spliced) => self.splice(at, &spliced, of),
             Edit::Configure(value) => self.set_by_client(key, value),
             Edit::Publish(audience, payload) => self.publish(audience, key, payload),
@@ -169,21 +212,52 @@ pub(crate) trait WriteTarget {
     #[inline(never)]
     fn splice(&mut self, at: HashedKey<'_>, spliced: &Spliced<'_>, of: &mut EditContext) {
         let Spliced { deadline_ms, item_type, flags, token, base, is_last, splices, .. } = *spliced;
-        let tree = match base {
-            Base::Empty => None,
-            Base::Own => self.take_tree(at, spliced),
-            Base::Held(number) => of.held.get_mut(number).map(std::mem::take),
+        let mut tree = match base {
+            Base::Empty => Tree::default(),
+            Base::Own if item_type == ItemType::String => self.own_tree(at, splices),
+            Base::Own => self.take_tree(at, splices).unwrap_or_default(),
+            Base::Held(number) => of.held.get_mut(number).map(std::mem::take).unwrap_or_default(),
         };
-        let mut tree = tree.unwrap_or_default();
-        let mut remains = Remains::default();
-        splices.for_each(|splice| tree.apply_from(of.owner.as_ref(), splice, &mut remains));
-        self.dispose(remains, spliced);
+        self.edit_tree(&mut tree, splices, of.owner.as_ref());
         let HashedKey { db, key, hash } = at;
         let cas = self.take_token(of, token);
         let head = ItemView { db, key, item_type, flags, cas, deadline_ms, ..ItemView::default() };
+        self.store_tree(is_last.then_some(EventKind::Set), hash, head, &tree);
+    }
+
+    /// Applies splices to a tree. See [`Tree::apply_from`].
+    #[inline]
+    fn edit_tree(&mut self, tree: &mut Tree, splices: Splices<'_>, owner: Option<&Bytes>) {
+        let mut remains = Remains::default();
+        splices.for_each(|splice| tree.apply_from(owner, splice, &mut remains));
+        self.dispose(remains, splices);
+    }
+
+    /// Stores an item like `head` with this tree.
+    #[inline]
+    fn store_tree(&mut self, event: Option<EventKind>, hash: u64, head: ItemView<'_>, tree: &Tree) {
         let totals = NewValue::Whole(&tree.totals().encode());
-        let head = ItemView { tree: Some(&tree), ..head };
-        self.store(is_last.then_some(EventKind::Set), hash, head, totals);
+        self.store(event, hash, ItemView { tree: Some(tree), ..head }, totals);
+    }
+
+    /// A clone of an item's tree. For a string in one piece, the tree of its chunks.
+    #[inline(never)]
+    fn shared_tree(&mut self, at: HashedKey<'_>) -> Tree {
+        let old = self.last_stored(at).map(Item::view).unwrap_or_default();
+        if old.tree.is_some() || old.item_type != ItemType::String {
+            return old.tree.cloned().unwrap_or_default();
+        }
+        let tree = Chunks::tree_of(old.value);
+        self.note_copy(tree.totals().bytes);
+        tree
+    }
+
+    /// Like [`WriteTarget::take_tree`], for a string in any form.
+    fn own_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Tree {
+        match self.last_stored(at).and_then(|old| old.view().tree) {
+            Some(_) => self.take_tree(at, splices).unwrap_or_default(),
+            None => self.shared_tree(at),
+        }
     }
 
     #[inline]
@@ -195,6 +269,6 @@ pub(crate) trait WriteTarget {
 }
 
 /// Each splice copies a leaf, and hashes what it inserts.
-pub(crate) fn splice_work_bytes(spliced: &Spliced<'_>) -> usize {
-    spliced.splices.map(|splice| LEAF_BYTES + 2 * splice.inserted.len()).sum()
+pub(crate) fn splice_work_bytes(splices: Splices<'_>) -> usize {
+    splices.map(|splice| LEAF_BYTES + 2 * splice.inserted.len()).sum()
 }

@@ -36,7 +36,8 @@ impl Sweeper {
     #[inline(always)]
     pub(crate) fn retire(&mut self, item: &Item) {
         if item.is_shared() {
-            self.kept.fetch_add(item.encoded_bytes() as u64, Ordering::Relaxed);
+            let bytes = item.encoded_bytes() + item.detached_value().map_or(0, <[u8]>::len);
+            self.kept.fetch_add(bytes as u64, Ordering::Relaxed);
         }
         self.garbage.add_tree_of(item);
     }

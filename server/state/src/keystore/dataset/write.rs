@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use collections::{Remains, Tree};
+use collections::{Remains, Splices, Tree};
 use model::operation::{
     Audience, EventKind, ItemView, NewValue, Operation, Outcome, Stamp, Target, packed_keys,
     step_of,
 };
 use model::response::Missing;
-use model::transaction::{Edit, Effect, Spliced};
+use model::transaction::{Edit, Effect};
 
 use super::Dataset;
 use super::rules::{EditContext, WriteTarget, splice_work_bytes};
@@ -61,10 +61,10 @@ impl WriteTarget for Dataset {
         self.keyspace.table.get(at.hash, at.key)
     }
 
-    fn take_tree(&mut self, at: HashedKey<'_>, spliced: &Spliced<'_>) -> Option<Tree> {
+    fn take_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Option<Tree> {
         let item = self.keyspace.table.get_mut(at.hash, at.key)?;
         if self.feeds.history.needs(item) {
-            self.feeds.history.versions.expect(spliced);
+            self.feeds.history.versions.expect(splices);
             return item.tree().cloned();
         }
         item.take_tree()
@@ -77,10 +77,14 @@ impl WriteTarget for Dataset {
         self.apply_settings();
     }
 
-    fn dispose(&mut self, remains: Remains, spliced: &Spliced<'_>) {
-        self.budget.extend(splice_work_bytes(spliced) / BYTES_PER_SLOT);
+    fn dispose(&mut self, remains: Remains, splices: Splices<'_>) {
+        self.budget.extend(splice_work_bytes(splices) / BYTES_PER_SLOT);
         self.sweeper.kept.fetch_add(remains.kept_bytes as u64, Ordering::Relaxed);
         self.sweeper.garbage.add_remains(remains);
+    }
+
+    fn note_copy(&mut self, bytes: usize) {
+        self.budget.extend(2 * bytes / BYTES_PER_SLOT);
     }
 
     fn store(
@@ -134,8 +138,9 @@ impl WriteTarget for Dataset {
         }
         self.indexes.stored(hash, item, &head.item, old);
         if let Some(kind) = event {
-            let value = if let NewValue::Whole(value) = value { value } else { item.view().value };
-            self.feeds.history.stored((kind, head.with(value).item), stamp, was_shown);
+            let new =
+                if let NewValue::Whole(it) = value { head.with(it).item } else { item.view() };
+            self.feeds.history.stored((kind, new), stamp, was_shown);
         }
         let after = Sum::of(item);
         self.subtract_from_sums(was_alive, db, old.deadline_ms, before);

@@ -22,7 +22,7 @@ impl Layout {
     pub(super) const INDEX_AT: usize = 2;
     /// The longest header, and what [`Header::number`] writes behind it.
     const MAX_HEADER_BYTES: usize = 36;
-    /// The length of the last part of the header, which plain items lack.
+    /// The length of the last part of the header, which most plain items lack.
     pub(super) const EXTENSION_BYTES: usize = 4;
 
     #[inline]
@@ -93,7 +93,7 @@ impl Header {
             }
         }
         header.bytes[0] = layout;
-        if item.is_plain() {
+        if item.is_plain() && item.tree.is_none() {
             header.bytes[1] = item.key.len() as u8;
         } else {
             header.put(&[

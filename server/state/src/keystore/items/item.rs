@@ -10,10 +10,11 @@
 //! - `layout` says how the header continues, so that most items need 12 bytes for it: bits 0 to 2
 //!   are the length of `index` minus one, bits 3 to 5 that of `cas`. Bit 6 is set if there are flags
 //!   or marks, bit 7 if there is an `early_ms` or, where `deadline` is 0, a `deadline_ms`.
-//! - The first `klen` is 0 if the item is not [plain](ItemView::is_plain), which only format 3 has.
-//!   Then the header has the database, the type, and the length of the key.
+//! - The first `klen` is 0 if the item has a tree or is not [plain](ItemView::is_plain), from format 3
+//!   on. Then the header has the database, the type, and the length of the key.
 //! - The highest bit of `type` says that the item has a [`Tree`], which only format 4 has. Its value is
-//!   then the [`Totals`] of that tree, so the hash of these bytes covers all entries.
+//!   then the [`Totals`] of that tree, so the hash of these bytes covers all entries. From format 5 on, a
+//!   string may have one: with its chunks, or [detached].
 //! - `index` is that of the entry that stored the item; a flush removes items with a lower index
 //!   (see `expiry`).
 //! - Bit 0 of the marks is stale, bit 1 claimed.
@@ -34,9 +35,12 @@ use bytes::{BufMut, Bytes};
 use collections::types::FieldDeadlines;
 use collections::{Totals, Tree};
 use model::limits::{ITEM_OVERHEAD_BYTES, MAX_KEY_BYTES, MAX_LONG_KEY_BYTES};
-use model::operation::{CHANNELS_DB, EXPIRY_STEP_MS, ItemType, ItemView, Marks, NewValue, step_of};
+use model::operation::{
+    CHANNELS_DB, EXPIRY_STEP_MS, ItemType, ItemView, Marks, NewValue, is_plain_key, step_of,
+};
 use triomphe::{Arc, ThinArc};
 
+use super::detached;
 use super::hash::contents_of;
 use super::header::{CLAIMED, Header, Layout, ORIGIN_S, STALE, TREE};
 
@@ -96,12 +100,15 @@ impl Item {
         value: NewValue<'_>,
     ) -> Self {
         match (value, old) {
+            (NewValue::Appended([]), Some(old)) => {
+                let item = ItemView { value: old.inline_value(), tree: old.tree(), ..head.item };
+                Item::build(scratch, &Head { item, ..*head }, b"")
+            }
             (NewValue::Appended(more), Some(old)) => {
-                let item = ItemView { value: old.view().value, tree: old.tree(), ..head.item };
-                Item::build(scratch, &Head { item, ..*head }, more)
+                Item::build(scratch, &head.with(&old.view().string().whole()), more)
             }
             (NewValue::Prepended(more), Some(old)) => {
-                Item::build(scratch, &head.with(more), old.view().value)
+                Item::build(scratch, &head.with(more), &old.view().string().whole())
             }
             _ => Item::build(scratch, &head.with(whole(value, &mut itoa::Buffer::new())), b""),
         }
@@ -124,7 +131,7 @@ impl Item {
             (0, [db, code, low, high, rest @ ..]) => {
                 let key = usize::from(u16::from_le_bytes([*low, *high]));
                 let is_known = *db <= CHANNELS_DB && ItemType::of_code(code & !TREE).is_some();
-                let has_totals = *code != TREE && rest.len() == key + Totals::BYTES;
+                let has_totals = rest.len() == key + Totals::BYTES;
                 is_known
                     && key <= MAX_LONG_KEY_BYTES.min(rest.len())
                     && (code & TREE == 0 || has_totals)
@@ -139,7 +146,7 @@ impl Item {
         Item::of(0, self.0.header.header.deadline, Some(tree), self.bytes())
     }
 
-    /// The entries of a large collection.
+    /// The entries of a large collection or a long string.
     #[inline(always)]
     pub fn tree(&self) -> Option<&Tree> {
         self.0.header.header.tree.as_deref()
@@ -159,7 +166,7 @@ impl Item {
     /// What its bytes say about its tree, if it has one.
     #[inline(always)]
     pub fn totals(&self) -> Option<Totals> {
-        if self.is_plain() || self.bytes()[self.layout().extension_at() + 1] & TREE == 0 {
+        if self.has_short_header() || self.bytes()[self.layout().extension_at() + 1] & TREE == 0 {
             return None;
         }
         Totals::decode(self.bytes().last_chunk::<{ Totals::BYTES }>()?)
@@ -179,7 +186,19 @@ impl Item {
     /// Its memory, as in [`Keystore::memory_bytes`](crate::keystore::Keystore::memory_bytes).
     #[inline(always)]
     pub(crate) fn memory_bytes(&self) -> u64 {
-        self.head_bytes() + self.totals().map_or(0, Totals::memory_bytes)
+        match self.totals() {
+            None => self.head_bytes(),
+            Some(totals) => self.memory_bytes_with(totals),
+        }
+    }
+
+    /// A string counts the same in all its forms.
+    #[inline(never)]
+    fn memory_bytes_with(&self, totals: Totals) -> u64 {
+        if self.item_type() != ItemType::String {
+            return self.head_bytes() + totals.memory_bytes();
+        }
+        ITEM_OVERHEAD_BYTES + (self.key().len() + detached::string_bytes(totals)) as u64
     }
 
     /// The same without its tree.
@@ -263,17 +282,24 @@ impl Item {
     /// See [`ItemView::is_plain`].
     #[inline]
     pub(crate) fn is_plain(&self) -> bool {
+        self.has_short_header()
+            || (self.item_type() == ItemType::String && is_plain_key(self.db(), self.key()))
+    }
+
+    /// Whether it is plain, and has no tree.
+    #[inline]
+    pub(crate) fn has_short_header(&self) -> bool {
         self.bytes()[1] != 0
     }
 
     #[inline(always)]
     pub(crate) fn db(&self) -> u8 {
-        if self.is_plain() { 0 } else { self.bytes()[self.layout().extension_at()] }
+        if self.has_short_header() { 0 } else { self.bytes()[self.layout().extension_at()] }
     }
 
     #[inline]
     pub(crate) fn item_type(&self) -> ItemType {
-        if self.is_plain() {
+        if self.has_short_header() {
             return ItemType::String;
         }
         ItemType::of_code(self.bytes()[self.layout().extension_at() + 1] & !TREE)
@@ -323,14 +349,26 @@ impl Item {
         (before & 1 != 0, if before == 0 { 0 } else { idle_s.into() })
     }
 
-    /// Returns the value without a copy. It keeps the whole item alive.
+    /// The bytes behind its key.
+    #[inline]
+    fn inline_value(&self) -> &[u8] {
+        let (at, length) = self.key_place();
+        &self.bytes()[at + length..]
+    }
+
+    /// Its value, if that is [detached].
+    #[inline(always)]
+    pub(crate) fn detached_value(&self) -> Option<&[u8]> {
+        detached::value_in(self.tree().filter(|_| self.item_type() == ItemType::String)?)
+    }
+
+    /// Returns [`ItemView::value`] without a copy. It keeps the whole item alive.
     pub(crate) fn share_value(&self) -> Bytes {
         struct Value(Item);
 
         impl AsRef<[u8]> for Value {
             fn as_ref(&self) -> &[u8] {
-                let (at, length) = self.0.key_place();
-                &self.0.bytes()[at + length..]
+                self.0.detached_value().unwrap_or_else(|| self.0.inline_value())
             }
         }
 
@@ -357,6 +395,7 @@ impl Item {
                 (u32::from_le_bytes(fixed(&bytes[at..at + 4])), bytes[at + 4])
             }
         };
+        let (value, tree) = self.detached_value().map_or((value, self.tree()), |it| (it, None));
         ItemView {
             db: self.db(),
             key,
@@ -366,7 +405,7 @@ impl Item {
             deadline_ms: self.deadline_ms(),
             marks: Marks { stale: marks & STALE != 0, claimed: marks & CLAIMED != 0 },
             value,
-            tree: self.tree(),
+            tree,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Items in memory, the table that finds them, and the budget for work on many of them.
 
 mod budget;
+pub(super) mod detached;
 mod garbage;
 pub(super) mod hash;
 mod header;

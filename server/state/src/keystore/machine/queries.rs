@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use collections::Tree;
-use model::operation::{EXPIRY_STEP_MS, Event, EventId, ItemView, Stamp};
+use model::operation::{EXPIRY_STEP_MS, Event, EventFormat, EventId, ItemView, Stamp};
 use model::request::poll::{EventsPoll, TooOld};
 use model::response::{Found, Items, Missing};
 use model::settings::{ClusterSettings, KeyspaceEvents};
@@ -146,7 +146,7 @@ impl Keystore {
     /// Appends an event of the history as watchers get it. Returns the work as bytes, or `None` if its
     /// fields are no longer known.
     pub fn encode_event(&self, event: Event<'_>, out: &mut Vec<u8>) -> Option<usize> {
-        self.history().encode_event(&self.data.keyspace.table, event, out)
+        self.history().encode_event(&self.data.keyspace.table, event, EventFormat::V5, out)
     }
 
     /// When the replicated clock causes its next event, if watches or subscribers can see that.

@@ -19,11 +19,10 @@
 //! leaves that they change. So the lookahead of a busy key begins anew now and then, before it becomes
 //! a second copy.
 
-use collections::{Remains, Tree};
+use collections::{Remains, Splices, Tree};
 use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::{ALL_DATABASES, EventKind, ItemView, NewValue, Stamp, any_packed_keys};
 use model::settings::{ClusterSettings, KeyspaceEvents};
-use model::transaction::Spliced;
 
 use super::unapplied::{Changed, Keyed, Unapplied, WriteId};
 use crate::command::{Action, Command, change_of};
@@ -300,7 +299,7 @@ impl WriteTarget for Ahead<'_> {
         self.lookahead.flush_at_ms = at_ms;
     }
 
-    fn take_tree(&mut self, at: HashedKey<'_>, _: &Spliced<'_>) -> Option<Tree> {
+    fn take_tree(&mut self, at: HashedKey<'_>, _: Splices<'_>) -> Option<Tree> {
         match self.lookahead.changed[usize::from(at.db)].get_mut(at.key) {
             Some(Changed::Stored(item)) => item.take_tree(),
             Some(Changed::Removed(_)) => None,
@@ -312,7 +311,11 @@ impl WriteTarget for Ahead<'_> {
         self.lookahead.configure(self.keystore, |it, index| it.set_by_client(index, name, value));
     }
 
-    fn dispose(&mut self, remains: Remains, spliced: &Spliced<'_>) {
-        self.lookahead.copied_bytes += (remains.kept_bytes + spliced.splices.0.len()) as u64;
+    fn dispose(&mut self, remains: Remains, splices: Splices<'_>) {
+        self.lookahead.copied_bytes += (remains.kept_bytes + splices.0.len()) as u64;
+    }
+
+    fn note_copy(&mut self, bytes: usize) {
+        self.lookahead.copied_bytes += bytes as u64;
     }
 }

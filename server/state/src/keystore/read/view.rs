@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use collections::Totals;
+use collections::types::Chunks;
 use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::{DATABASES, ItemType, ItemView, SCRIPTS_DB, Stamp};
 use model::settings::{ClusterSettings, KeyspaceEvents};
@@ -55,6 +56,10 @@ impl View<'_> {
                 | Edit::Splice(Spliced { is_last: false, .. }) => {
                     continue;
                 }
+                Edit::Splice(Spliced { item_type: ItemType::String, tree_bytes, .. }) => {
+                    new +=
+                        ITEM_OVERHEAD_BYTES + (key.len() + Chunks::string_bytes(tree_bytes)) as u64;
+                }
                 Edit::Splice(Spliced { tree_bytes: bytes, .. }) => {
                     new += ITEM_OVERHEAD_BYTES + (key.len() + Totals::BYTES) as u64;
                     new += Totals { bytes, ..Totals::default() }.memory_bytes();
@@ -106,11 +111,11 @@ impl View<'_> {
 
     /// A short change can be much work: the old item and the new one are hashed.
     fn work_bytes(&self, Effect { db, key, edit }: Effect<'_>) -> usize {
-        let old_bytes = self.item(db, key).map_or(0, |item| item.encoded_bytes());
+        let old_bytes = self.item(db, key).map_or(0, |it| key.len() + it.view().value.len());
         let new_bytes = match edit {
-            Edit::Remove | Edit::Hold | Edit::Configure(_) => 0,
-            Edit::Splice(spliced) => splice_work_bytes(&spliced),
-            Edit::Deadline(_) => old_bytes,
+            Edit::Remove | Edit::Configure(_) => 0,
+            Edit::Splice(spliced) => splice_work_bytes(spliced.splices),
+            Edit::Deadline(_) | Edit::Hold => old_bytes,
             Edit::Put(put) => put.value_bytes(),
             Edit::Publish(_, payload) => payload.len(),
         };
@@ -152,8 +157,8 @@ impl View<'_> {
 
 #[inline(always)]
 fn stored(item: &Item) -> Stored {
-    let ItemView { item_type, flags, deadline_ms, cas, .. } = item.view();
-    let tree = item.tree().map(|tree| Box::new(tree.clone()));
+    let ItemView { item_type, flags, deadline_ms, cas, tree, .. } = item.view();
+    let tree = tree.map(|tree| Box::new(tree.clone()));
     let value = item.share_value();
     Stored { item_type, value, tree, flags, deadline_ms, cas, revision: item.index() }
 }

@@ -14,6 +14,7 @@ mod lookahead;
 mod marks;
 mod prefixes;
 mod restart;
+mod strings;
 mod table;
 mod trees;
 

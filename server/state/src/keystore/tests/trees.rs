@@ -4,7 +4,8 @@
 use std::collections::VecDeque;
 
 use collections::Entries;
-use model::operation::{Event, EventKind, Events, ItemType};
+use model::limits::MAX_STRING_BYTES;
+use model::operation::{Event, EventFormat, EventKind, Events, ItemType};
 use model::request::poll::EventsPoll;
 use model::transaction::{
     Aborted, Budget, Builder, Call, Done, Facts, Interpreter, Reply, ReplyForm, Script, Shape,
@@ -14,7 +15,8 @@ use model::transaction::{
 use super::restart::there_and_back;
 use super::*;
 
-const NOW: Stamp = Stamp { clock_ms: 1_800_000_000_000, offset_ms: 0, version: 4 };
+pub(super) const NOW: Stamp =
+    Stamp { clock_ms: 1_800_000_000_000, offset_ms: 0, version: model::version::NEWEST };
 
 pub(super) struct NoScripts;
 
@@ -28,27 +30,28 @@ impl Interpreter for NoScripts {
     }
 }
 
-fn view<'a>(keystore: &'a Keystore, lookahead: Option<&'a Lookahead>) -> View<'a> {
+pub(super) fn view<'a>(keystore: &'a Keystore, lookahead: Option<&'a Lookahead>) -> View<'a> {
     View { keystore, lookahead, now: NOW, facts: &Facts::default }
 }
 
 /// Runs commands with `; ` between them as in a `MULTI`.
-fn run(view: &View<'_>, line: &str) -> Done {
+pub(super) fn run(view: &View<'_>, line: &str) -> Done {
     let mut builder = Builder::default();
     line.split("; ").for_each(|it| builder.then(&Vec::from_iter(it.split(' '))));
-    let transaction = Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Resp2, 1 << 20);
+    let transaction =
+        Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Resp2, MAX_STRING_BYTES);
     let budget = Budget::whole(NOW.version, std::time::Duration::ZERO);
     let done = transaction.unwrap().run(view, &mut NoScripts, budget);
     assert!(!done.is_unfinished, "{:?}", done.reply);
     done
 }
 
-fn command(done: &Done) -> Command<'_> {
+pub(super) fn command(done: &Done) -> Command<'_> {
     Command::new(NOW, None, Action::Effects(done.effects(None, Reply::ENCODED_OK)))
 }
 
 /// Returns the length of the effects.
-fn apply(keystore: &mut Keystore, line: &str) -> usize {
+pub(super) fn apply(keystore: &mut Keystore, line: &str) -> usize {
     let done = run(&view(keystore, None), line);
     keystore.apply(keystore.applied() + 1, &command(&done));
     done.effects(None, &[]).changes.len()
@@ -58,7 +61,7 @@ fn repeated(beginning: &str, count: usize, each: impl Fn(usize) -> String) -> St
     (0..count).fold(beginning.to_owned(), |line, number| line + " " + &each(number))
 }
 
-fn keystore() -> Keystore {
+pub(super) fn keystore() -> Keystore {
     Keystore::seeded(KeystoreLimits::default(), 43)
 }
 
@@ -82,7 +85,7 @@ fn random_line(number: u64) -> String {
     }
 }
 
-fn events(keystore: &Keystore, poll: &EventsPoll) -> Vec<u8> {
+pub(super) fn events(keystore: &Keystore, poll: &EventsPoll) -> Vec<u8> {
     let (mut place, mut encoded) = (poll.after, Vec::new());
     loop {
         let excerpt = keystore.excerpt(poll, place).unwrap();
@@ -94,7 +97,7 @@ fn events(keystore: &Keystore, poll: &EventsPoll) -> Vec<u8> {
     }
 }
 
-fn watching(prefix: &'static str) -> EventsPoll {
+pub(super) fn watching(prefix: &'static str) -> EventsPoll {
     EventsPoll { prefixes: vec![prefix.into()], ..EventsPoll::default() }
 }
 
@@ -190,15 +193,15 @@ fn other_collections_have_no_value_and_are_deleted_for_watchers_of_format_3() {
     let mut keystore = keystore();
     let long = "v".repeat(600_000);
     apply(&mut keystore, &format!("rpush a 1; hset b f {long} g {long}; hset c f 1"));
-    let seen = |is_of_format_3| {
-        let encoded = events(&keystore, &EventsPoll { is_of_format_3, ..watching("") });
+    let seen = |format| {
+        let encoded = events(&keystore, &EventsPoll { format, ..watching("") });
         let told = |it: Event<'_>| (it.kind, it.item_type, it.value.len());
         Vec::from_iter(Events(&encoded).map(told))
     };
     let set = |item_type, bytes| (EventKind::Set, item_type, bytes);
     let (small, deleted) = (set(ItemType::Hash, 4), (EventKind::Delete, ItemType::String, 0));
-    assert_eq!(seen(false), [set(ItemType::List, 0), set(ItemType::Hash, 0), small]);
-    assert_eq!(seen(true), [deleted, deleted, small]);
+    assert_eq!(seen(EventFormat::V4), [set(ItemType::List, 0), set(ItemType::Hash, 0), small]);
+    assert_eq!(seen(EventFormat::V3), [deleted, deleted, small]);
 }
 
 #[test]

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use super::value::{bit_at, grown, offset, save, set_bit};
+use super::value::{Overlay, bit_at, offset, set_bit};
 use crate::commands::arguments::{integer, is, number};
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::families::strings::{string, value_of};
+use crate::commands::families::strings::string;
 
 /// An integer within a string. Its highest bit comes first.
 #[derive(Clone, Copy)]
@@ -29,6 +29,12 @@ enum Operation {
     Get,
     Set(i64, Overflow),
     Add(i64, Overflow),
+}
+
+impl Operation {
+    fn writes(self) -> bool {
+        !matches!(self, Operation::Get)
+    }
 }
 
 impl Field {
@@ -80,7 +86,20 @@ impl Field {
     }
 
     /// Returns the number for the reply. `None` if the operation has failed.
-    fn apply(self, operation: Operation, value: &mut [u8]) -> Option<i64> {
+    fn apply(self, operation: Operation, string: &mut Overlay) -> Option<i64> {
+        let from = (self.at / 8) as usize;
+        let within = Field { at: self.at % 8, ..self };
+        let bytes = &mut [0; 9][..=(within.last_bit() / 8) as usize];
+        string.read(from, bytes);
+        let number = within.apply_to(operation, bytes);
+        // As in Redis, the string grows even for an operation that fails.
+        if operation.writes() {
+            string.write(from, bytes);
+        }
+        number
+    }
+
+    fn apply_to(self, operation: Operation, value: &mut [u8]) -> Option<i64> {
         let old = self.read(value);
         let new = match operation {
             Operation::Get => return Some(old),
@@ -126,33 +145,23 @@ fn parse(draft: &mut Draft<'_>, mut words: &[Bytes]) -> Result<Vec<(Field, Opera
     }
 }
 
-/// The last bit that the operations may change.
-fn last_written(operations: &[(Field, Operation)]) -> Option<u64> {
-    let writes = operations.iter().filter(|(_, operation)| !matches!(operation, Operation::Get));
-    writes.map(|(field, _)| field.last_bit()).max()
-}
-
-fn read_all(draft: &mut Draft<'_>, key: &Bytes, operations: &[(Field, Operation)]) -> Answer {
-    let item = string(draft.read(key))?;
-    let numbers = operations.iter().map(|(field, _)| Reply::Integer(field.read(value_of(&item))));
-    Ok(Reply::Array(numbers.collect()))
-}
-
-/// As in Redis, the string grows even for an operation that fails.
-pub(super) fn bitfield(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (key, operations) = (&words[1], parse(draft, &words[2..])?);
-    let Some(last) = last_written(&operations) else { return read_all(draft, key, &operations) };
-    let old = string(draft.get(key))?;
-    let mut value = grown(draft, key, &old, last)?;
+fn run(draft: &mut Draft<'_>, key: &Bytes, operations: &[(Field, Operation)]) -> Answer {
+    let writes = operations.iter().any(|(_, operation)| operation.writes());
+    let mut value = Overlay::of(string(if writes { draft.get(key) } else { draft.read(key) })?);
     let numbers = operations.iter().map(|(field, operation)| field.apply(*operation, &mut value));
     let replies = numbers.map(|number| number.map_or(Reply::Nil, Reply::Integer)).collect();
-    save(draft, key, old, value).map(|()| Reply::Array(replies))
+    value.save(draft, key).map(|()| Reply::Array(replies))
+}
+
+pub(super) fn bitfield(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let operations = parse(draft, &words[2..])?;
+    run(draft, &words[1], &operations)
 }
 
 pub(super) fn bitfield_ro(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let operations = parse(draft, &words[2..])?;
-    if last_written(&operations).is_some() {
+    if operations.iter().any(|(_, operation)| operation.writes()) {
         return Err(Reply::fixed_error("ERR BITFIELD_RO only supports the GET subcommand"));
     }
-    read_all(draft, &words[1], &operations)
+    run(draft, &words[1], &operations)
 }

@@ -4,9 +4,10 @@
 mod fields;
 mod value;
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
+use collections::types::StringView;
 
 use super::strings::{string, value_of};
 use crate::commands::arguments::{integer, is, number};
@@ -15,7 +16,7 @@ use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::keys::{Keys, ONE_KEY};
 use crate::commands::spec::{DENY_OOM, FAST, Spec};
 use crate::operation::ItemType;
-use value::{bit_at, grown, offset, save, set_bit};
+use value::{bit_at, byte_at, offset, set_bit};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("setbit", 4, ONE_KEY, setbit).with(DENY_OOM),
@@ -32,15 +33,21 @@ fn setbit(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (key, at) = (&words[1], offset(&words[2], 1)?);
     let bit = integer(&words[3]).filter(|bit| matches!(bit, 0 | 1)).ok_or(NO_BIT)? == 1;
     let old = string(draft.get(key))?;
-    let mut value = grown(draft, key, &old, at)?;
-    let was = bit_at(&value, at);
-    set_bit(&mut value, at, bit);
-    save(draft, key, old, value).map(|()| Reply::count(was))
+    let old_byte = value_of(&old).at((at / 8) as usize);
+    let mut byte = [old_byte.unwrap_or(0)];
+    let was = bit_at(&byte, at % 8);
+    // As in Redis, `WATCH` sees no write if nothing changes.
+    if was != bit || old_byte.is_none() {
+        set_bit(&mut byte, at % 8, bit);
+        draft.edit_string("setbit", key, old, &[((at / 8) as usize, byte)])?;
+    }
+    Ok(Reply::count(was))
 }
 
 fn getbit(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let at = offset(&words[2], 1)?;
-    Ok(Reply::count(bit_at(value_of(&string(draft.read(&words[1]))?), at)))
+    let byte = byte_at(value_of(&string(draft.read(&words[1]))?), at);
+    Ok(Reply::count(bit_at(&[byte], at % 8)))
 }
 
 /// The number of bits in the unit of a range.
@@ -53,18 +60,22 @@ fn unit(word: Option<&Bytes>) -> Result<u64, Reply> {
 }
 
 /// The bits from one unit to another. Negative places count from the end. `None` if there are none.
-fn range(value: &[u8], first: i64, last: i64, unit: u64) -> Option<RangeInclusive<u64>> {
+fn range(value: StringView<'_>, first: i64, last: i64, unit: u64) -> Option<RangeInclusive<u64>> {
     let units = 8 * value.len() as u64 / unit;
     let place = |at: i64| u64::try_from(at).unwrap_or(units.saturating_add_signed(at));
     let (first, last) = (place(first), place(last).min(units.checked_sub(1)?));
     (first <= last).then(|| first * unit..=last * unit + unit - 1)
 }
 
-/// The bytes that hold these bits, and masks for the other bits of the first and of the last one.
-fn bytes_of<'v>(value: &'v [u8], bits: &RangeInclusive<u64>) -> (&'v [u8], u8, u8) {
-    let (first, last) = (*bits.start(), *bits.end());
-    let bytes = &value[(first / 8) as usize..=(last / 8) as usize];
-    (bytes, !(0xff >> (first % 8)), 0x7f >> (last % 8))
+/// The offsets of the bytes that hold these bits.
+fn bytes_of(bits: &RangeInclusive<u64>) -> Range<usize> {
+    (bits.start() / 8) as usize..(bits.end() / 8) as usize + 1
+}
+
+fn count_ones(bytes: &[u8]) -> u64 {
+    let (words, rest) = bytes.as_chunks();
+    let in_words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
+    in_words.chain(rest.iter().map(|byte| byte.count_ones())).map(u64::from).sum()
 }
 
 fn bitcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -77,13 +88,12 @@ fn bitcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let item = string(draft.read(&words[1]))?;
     let bits = range(value_of(&item), first, last, unit).filter(|_| first >= 0 || first <= last);
     let Some(bits) = bits else { return Ok(Reply::Integer(0)) };
-    let (bytes, before, behind) = bytes_of(value_of(&item), &bits);
-    draft.spend(bytes.len())?;
-    let ones = |byte: &u8| u64::from(byte.count_ones());
-    let (words, rest) = bytes.as_chunks();
-    let in_words = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones()));
-    let all: u64 = in_words.chain(rest.iter().map(ones)).sum();
-    Ok(Reply::count(all - ones(&(bytes[0] & before)) - ones(&(bytes[bytes.len() - 1] & behind))))
+    draft.spend(bytes_of(&bits).len())?;
+    let value = value_of(&item);
+    let all: u64 = value.parts(bytes_of(&bits)).map(count_ones).sum();
+    let before = byte_at(value, *bits.start()) & !(0xff >> (bits.start() % 8));
+    let behind = byte_at(value, *bits.end()) & 0x7f >> (bits.end() % 8);
+    Ok(Reply::count(all - count_ones(&[before, behind])))
 }
 
 fn bitpos(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -97,32 +107,33 @@ fn bitpos(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let first = words.get(3).map_or(Ok(0), |word| number(word))?;
     let unit = unit(words.get(5))?;
     let last = words.get(4).map(|word| number(word)).transpose()?;
-    let Some(Item { value, .. }) = string(draft.read(&words[1]))? else {
+    let Some(item) = string(draft.read(&words[1]))? else {
         return Ok(Reply::Integer(-i64::from(wanted)));
     };
-    let Some(bits) = range(&value, first, last.unwrap_or(-1), unit) else {
+    let value = item.string();
+    let Some(bits) = range(value, first, last.unwrap_or(-1), unit) else {
         return Ok(Reply::Integer(-1));
     };
     let behind = (!wanted && last.is_none()).then_some(bits.end() + 1);
-    Ok(find(draft, &value, bits, wanted)?.or(behind).map_or(Reply::Integer(-1), Reply::count))
+    Ok(find(draft, value, bits, wanted)?.or(behind).map_or(Reply::Integer(-1), Reply::count))
 }
 
 /// The first of these bits that is as wanted. Only the bytes up to it count as work.
 fn find(
     draft: &mut Draft<'_>,
-    value: &[u8],
+    value: StringView<'_>,
     bits: RangeInclusive<u64>,
     wanted: bool,
 ) -> Result<Option<u64>, Reply> {
     const PIECE_BYTES: usize = 256;
     let unwanted = [if wanted { 0 } else { 0xff }; PIECE_BYTES];
     let mut start = bits.start() / 8 * 8;
-    for piece in bytes_of(value, &bits).0.chunks(PIECE_BYTES) {
+    for piece in value.parts(bytes_of(&bits)).flat_map(|part| part.chunks(PIECE_BYTES)) {
         draft.spend(piece.len())?;
         let end = start + 8 * piece.len() as u64;
         if *piece != unwanted[..piece.len()] {
             let mut places = start.max(*bits.start())..end.min(bits.end() + 1);
-            if let Some(found) = places.find(|at| bit_at(value, *at) == wanted) {
+            if let Some(found) = places.find(|at| bit_at(piece, at - start) == wanted) {
                 return Ok(Some(found));
             }
         }
@@ -131,7 +142,7 @@ fn find(
     Ok(None)
 }
 
-/// Adds one source to the result so far, which is at least as long.
+/// Adds a part of a source to the same part of the result so far.
 type Combine = fn(&mut [u8], &[u8]);
 
 fn bitop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -141,7 +152,6 @@ fn bitop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (initial, combine): (u8, Combine) = match &words[1] {
         name if is(name, "and") => (0xff, |all, one| {
             all.iter_mut().zip(one).for_each(|(all, one)| *all &= one);
-            all[one.len()..].fill(0);
         }),
         name if is(name, "or") => {
             (0, |all, one| all.iter_mut().zip(one).for_each(|(all, one)| *all |= one))
@@ -153,10 +163,10 @@ fn bitop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     };
     let mut sources = Vec::new();
     for key in keys {
-        sources.push(string(draft.read(key))?.map(|item| item.value).unwrap_or_default());
+        sources.push(string(draft.read(key))?);
         draft.spend(0)?;
     }
-    let length = sources.iter().map(Bytes::len).max().unwrap_or(0);
+    let length = sources.iter().map(|source| value_of(source).len()).max().unwrap_or(0);
     if length == 0 {
         draft.delete(target);
         return Ok(Reply::Integer(0));
@@ -164,7 +174,16 @@ fn bitop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.check(target, length)?;
     draft.spend(length.saturating_mul(sources.len()))?;
     let mut result = vec![initial; length];
-    sources.iter().for_each(|source| combine(&mut result, source));
+    for source in &sources {
+        let mut at = 0;
+        for part in value_of(source).parts(0..length) {
+            combine(&mut result[at..], part);
+            at += part.len();
+        }
+        if is(&words[1], "and") {
+            result[at..].fill(0);
+        }
+    }
     draft.put_as("set", target, Item::new(ItemType::String, result)).map(|()| Reply::count(length))
 }
 

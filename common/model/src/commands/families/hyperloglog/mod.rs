@@ -27,8 +27,8 @@ const PASS_BYTES: usize = 4 * REGISTERS;
 /// The sketch in an item, or an empty one.
 fn sketch_of(draft: &mut Draft<'_>, item: &Option<Item>) -> Result<Sketch, Reply> {
     let Some(item) = item else { return Ok(Sketch::default()) };
-    draft.spend(item.value.len())?;
-    Sketch::of(&item.value)
+    draft.spend(item.string().len())?;
+    Sketch::of(&item.string().whole())
 }
 
 fn pfadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -15,8 +15,8 @@ pub(super) fn dump(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let Some(item) = draft.read(&words[1]) else { return Ok(Reply::Nil) };
     let payload = match item.item_type {
         ItemType::String => {
-            reserve(draft, item.value.len(), 1)?;
-            Writer::string(&item.value)
+            reserve(draft, item.string().len(), 1)?;
+            Writer::string(&item.string().whole())
         }
         ItemType::List => {
             let list = List::of(reserved(draft, item)?);

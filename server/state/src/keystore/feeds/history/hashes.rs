@@ -11,20 +11,21 @@
 //! When such a hash changes, its old *version* is kept as the undoing of that change. It is kept whole
 //! when the hash goes, and now and then, so that no chain gets long. Versions have as much room as the
 //! events. A watcher that needs a lost one is too old.
+//!
+//! All this also holds for a string in chunks that is within the item size.
 
 use std::borrow::Cow;
 
 use collections::packing::{put_number, take_length, take_number};
-use collections::types::{Hash, Type};
+use collections::types::{Hash, StringView, Type};
 use collections::{Collection, Entries, Entry, LEAF_BYTES, Remains, Splice, Splices, Tree};
 use model::commands::draft::equal_ends;
-use model::operation::{DATABASES, Event, ItemType, ItemView};
-use model::transaction::Spliced;
+use model::operation::{DATABASES, Event, EventFormat, ItemType, ItemView};
 
 use super::History;
 use crate::keystore::items::{Item, Table, hash};
 
-/// The value of a deferred event. It is no packed hash.
+/// The value of a deferred event. It is no packed hash. A string also has [`Event::omits_value`].
 const DEFERRED: &[u8] = &[0xff];
 
 /// The event of a hash up to this size has its fields.
@@ -41,7 +42,7 @@ const PACKED_UNDO: u8 = 2;
 /// Then splices.
 const TREE_UNDO: u8 = 3;
 
-/// Earlier versions of hashes.
+/// Earlier versions of hashes and strings.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Versions {
     /// By their tokens, big-endian. So the oldest come first.
@@ -54,8 +55,8 @@ pub(crate) struct Versions {
 
 impl Versions {
     /// Notes the change that the next version is replaced by.
-    pub(crate) fn expect(&mut self, spliced: &Spliced<'_>) {
-        self.expected = spliced.splices.0.to_vec();
+    pub(crate) fn expect(&mut self, splices: Splices<'_>) {
+        self.expected = splices.0.to_vec();
     }
 
     /// Drops the oldest versions if there are more bytes than these.
@@ -80,21 +81,21 @@ impl Versions {
     }
 }
 
-/// The value that watchers get for an item: that of a string, the packed fields of a hash that was
-/// within `most_hash_bytes` or is packed, and else nothing.
-pub(crate) fn event_value(item: ItemView<'_>, most_hash_bytes: usize) -> Cow<'_, [u8]> {
+/// The value that watchers get for an item: the bytes of a string or the packed fields of a hash,
+/// unless it is a tree above `most_bytes`, and else nothing.
+pub(crate) fn event_value(item: ItemView<'_>, most_bytes: usize) -> Cow<'_, [u8]> {
     match (item.item_type, item.tree) {
         (ItemType::String | ItemType::Hash, None) => item.value.into(),
-        _ if hash_bytes(item, most_hash_bytes).is_some() => {
-            Hash::of(item.collection()).to_packed().into()
-        }
-        _ => Cow::default(),
+        _ if deferrable_bytes(item, most_bytes).is_none() => Cow::default(),
+        (ItemType::String, _) => item.string().whole(),
+        _ => Hash::of(item.collection()).to_packed().into(),
     }
 }
 
-/// The size of a hash whose fields watchers get.
-fn hash_bytes(item: ItemView<'_>, most_bytes: usize) -> Option<usize> {
+/// The size of a hash, or of a string in chunks, whose value watchers get.
+fn deferrable_bytes(item: ItemView<'_>, most_bytes: usize) -> Option<usize> {
     match (item.item_type, item.tree) {
+        (ItemType::String, Some(_)) => Some(item.string().len()).filter(|it| *it <= most_bytes),
         (ItemType::Hash, None) => Some(item.value.len()),
         (ItemType::Hash, Some(_)) => {
             Some(Hash::of(item.collection()).packed_bytes()).filter(|bytes| *bytes <= most_bytes)
@@ -104,27 +105,29 @@ fn hash_bytes(item: ItemView<'_>, most_bytes: usize) -> Option<usize> {
 }
 
 impl History {
-    /// The value that it records for a collection.
+    /// The value that it records for a collection, or for a string in chunks.
     #[inline(never)]
     pub(super) fn recorded_value<'a>(&self, item: ItemView<'a>) -> Cow<'a, [u8]> {
-        if self.defers(item) { DEFERRED.into() } else { event_value(item, self.most_hash_bytes) }
+        if self.defers(item) { DEFERRED.into() } else { event_value(item, self.most_value_bytes) }
     }
 
     fn defers(&self, item: ItemView<'_>) -> bool {
         self.defers_hashes
-            && hash_bytes(item, self.most_hash_bytes).is_some_and(|bytes| bytes > SHORT_BYTES)
+            && deferrable_bytes(item, self.most_value_bytes)
+                .is_some_and(|bytes| bytes > SHORT_BYTES)
     }
 
     /// Whether it may have a deferred event of this item. Then it must [keep](History::keep_version)
     /// the item's version.
     #[inline(always)]
     pub(crate) fn needs(&self, item: &Item) -> bool {
-        !item.is_plain() && self.needs_other(item)
+        !item.has_short_header() && self.needs_other(item)
     }
 
     #[inline(never)]
     fn needs_other(&self, item: &Item) -> bool {
-        item.item_type() == ItemType::Hash
+        (item.item_type() == ItemType::Hash
+            || (item.item_type() == ItemType::String && item.tree().is_some()))
             && item.db() < DATABASES
             && self.limit_bytes > 0
             && self.revision_of(item.index()) >= self.oldest.revision
@@ -137,14 +140,19 @@ impl History {
     pub(crate) fn keep_version(&mut self, old: &Item, next: Option<&Item>, token: u64) -> usize {
         let (old, splices) = (old.view(), std::mem::take(&mut self.versions.expected));
         let most_bytes = usize::try_from(self.limit_bytes).unwrap_or(usize::MAX);
+        // A client of memcached may choose the old token for a new value, which is in one piece.
+        let has_lost_tree = old.tree.is_some() && next.is_some_and(|next| next.tree().is_none());
+        let is_same = old.cas == token && !has_lost_tree;
         // Further versions would only push out those of the same entry.
-        if old.cas == token || self.versions.added_bytes > most_bytes {
+        if is_same || self.versions.added_bytes > most_bytes {
             return 0;
         }
         let bytes = old.tree.map_or(old.value.len(), |tree| tree.totals().bytes);
         let chain = (bytes / WHOLE_BYTES_PER_CHANGE) as u64;
         let ends_chain = hash::chained(&old.cas.to_le_bytes(), 0).is_multiple_of(chain);
-        let next = next.map(Item::view).filter(|next| !ends_chain && self.defers(*next));
+        let next = next
+            .map(Item::view)
+            .filter(|next| !ends_chain && next.item_type == old.item_type && self.defers(*next));
         let version =
             next.and_then(|next| undo(old, next, Splices(&splices))).unwrap_or_else(|| {
                 match old.tree {
@@ -173,32 +181,33 @@ impl History {
     }
 
     /// Appends an event of the history as watchers get it. Returns the work as bytes, or `None` if its
-    /// fields are no longer known.
+    /// value is no longer known.
     pub(crate) fn encode_event(
         &self,
         table: &Table,
         event: Event<'_>,
+        format: EventFormat,
         out: &mut Vec<u8>,
     ) -> Option<usize> {
-        if event.item_type != ItemType::Hash || event.value != DEFERRED {
-            event.encode(out);
+        if !(event.item_type == ItemType::Hash || event.omits_value) || event.value != DEFERRED {
+            event.in_format(format).encode(out);
             return Some(0);
         }
-        let (value, undone) = self.fields_of(table, event)?;
-        Event { value: &value, ..event }.encode(out);
+        let (value, undone) = self.value_of(table, event)?;
+        Event { value: &value, omits_value: false, ..event }.encode(out);
         Some(4 * value.len() + undone * LEAF_BYTES)
     }
 
-    /// The packed fields of a deferred event, and the number of changes that were undone for them.
-    fn fields_of(&self, table: &Table, event: Event<'_>) -> Option<(Vec<u8>, usize)> {
-        let Event { db, key, cas: mut token, .. } = event;
+    /// The value of a deferred event, and the number of changes that were undone for it.
+    fn value_of(&self, table: &Table, event: Event<'_>) -> Option<(Vec<u8>, usize)> {
+        let Event { db, key, item_type, cas: mut token, .. } = event;
         // It may be flushed or expired, but it has left no version before it is swept.
-        let stored = table.get_in(db, key).map(Item::view);
+        let stored = table.get_in(db, key).map(Item::view).filter(|it| {
+            it.item_type == item_type && (item_type == ItemType::Hash || it.tree.is_some())
+        });
         let mut undos = Vec::new();
         let (mut packed, mut tree) = loop {
-            if let Some(item) =
-                stored.filter(|it| it.cas == token && it.item_type == ItemType::Hash)
-            {
+            if let Some(item) = stored.filter(|it| it.cas == token) {
                 break (item.value.to_vec(), item.tree.cloned());
             }
             match self.versions.by_token.search(&token.to_be_bytes()).ok()?.1.split_first()? {
@@ -219,7 +228,10 @@ impl History {
                 packed.splice(front..end, undo.iter().copied());
             }
         }
-        let of_tree = |tree: Tree| Hash::of(Collection::of_item(b"", Some(&tree))).to_packed();
+        let of_tree = |tree: Tree| match item_type {
+            ItemType::String => StringView::Chunked(&tree).whole().into_owned(),
+            _ => Hash::of(Collection::of_item(b"", Some(&tree))).to_packed(),
+        };
         Some((tree.map_or(packed, of_tree), undos.len()))
     }
 }

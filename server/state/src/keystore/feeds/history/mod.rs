@@ -65,8 +65,8 @@ pub struct History {
     pub(crate) versions: Versions,
     /// Whether the cluster's format has deferred events.
     pub(crate) defers_hashes: bool,
-    /// The event of a larger tree of fields has no value.
-    pub(crate) most_hash_bytes: usize,
+    /// The event of a larger tree of fields or chunks has no value.
+    pub(crate) most_value_bytes: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -87,7 +87,7 @@ impl History {
             newest: oldest,
             limit_bytes: DEFAULT_HISTORY_BYTES,
             own_limit_bytes: DEFAULT_HISTORY_BYTES,
-            most_hash_bytes: DEFAULT_MAX_VALUE_BYTES,
+            most_value_bytes: DEFAULT_MAX_VALUE_BYTES,
             ..History::default()
         }
     }
@@ -265,7 +265,7 @@ impl History {
             std::mem::replace(self, new).discard(garbage);
         }
         self.defers_hashes = at.version >= COLLECTIONS;
-        self.most_hash_bytes = settings.get(MAX_ITEM_SIZE).unwrap_or(DEFAULT_MAX_VALUE_BYTES);
+        self.most_value_bytes = settings.get(MAX_ITEM_SIZE).unwrap_or(DEFAULT_MAX_VALUE_BYTES);
         self.limit_bytes = settings.get(HISTORY_SIZE).unwrap_or(self.own_limit_bytes);
         garbage.add_remains(self.versions.trim(self.limit_bytes.try_into().unwrap_or(usize::MAX)));
         if self.bytes() > self.limit_bytes {

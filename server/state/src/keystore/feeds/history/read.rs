@@ -71,7 +71,7 @@ impl History {
         }
         [summary.first, summary.last] = [first, last].map(|event| {
             let mut encoded = Vec::new();
-            event.and_then(|event| self.encode_event(table, event, &mut encoded));
+            event.and_then(|event| self.encode_event(table, event, poll.format, &mut encoded));
             Bytes::from(encoded)
         });
         summary
@@ -111,10 +111,10 @@ impl History {
             }
             if poll.matches(event) {
                 wanted_revision = event.id.revision;
-                let event = if poll.is_of_format_3 { event.in_format_3() } else { event };
                 let before = encoded.len();
-                let work_bytes =
-                    self.encode_event(table, event, encoded).ok_or(TooOld { oldest: event.id })?;
+                let work_bytes = self
+                    .encode_event(table, event, poll.format, encoded)
+                    .ok_or(TooOld { oldest: event.id })?;
                 if count > 0 && encoded.len() > MAX_PAGE_BYTES {
                     encoded.truncate(before);
                     return Ok(excerpt);

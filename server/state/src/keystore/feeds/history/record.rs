@@ -21,9 +21,13 @@ impl History {
             if was_shown {
                 self.removed(EventKind::Expire, db, key);
             }
-        } else if item_type != ItemType::String && kind == EventKind::Set && db < DATABASES {
+        } else if (item_type != ItemType::String || item.tree.is_some())
+            && kind == EventKind::Set
+            && db < DATABASES
+        {
             let value = &self.recorded_value(item);
-            self.push_collection(Event { item_type, flags, cas, value, ..event });
+            let omits_value = item_type == ItemType::String;
+            self.push_collection(Event { item_type, flags, cas, value, omits_value, ..event });
         } else if db < DATABASES {
             let is_set = kind == EventKind::Set;
             self.push(if is_set { Event { item_type, flags, cas, value, ..event } } else { event });

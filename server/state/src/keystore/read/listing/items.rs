@@ -1,7 +1,7 @@
 //! A page of the items that a watch begins with: all types, with their values, as of one revision.
 
 use model::limits::MAX_PAGE_BYTES;
-use model::operation::{Event, EventId, EventKind, ItemView};
+use model::operation::{Event, EventId, EventKind, ItemType, ItemView};
 use model::request::watch::{ListItems, Page};
 
 use super::SLOTS_PER_PAGE;
@@ -23,7 +23,7 @@ pub struct ItemListing {
     frozen: Frozen,
     revision: u64,
     /// See [`event_value`].
-    most_hash_bytes: usize,
+    most_value_bytes: usize,
     cursor: Cursor,
     encoded: Vec<u8>,
 }
@@ -36,8 +36,8 @@ impl ItemListing {
         let cursor = Cursor::new(list.db, &list.prefix, list.after.as_deref());
         let frozen = keystore.freeze().without_hiding();
         let revision = keystore.history_end().revision;
-        let most_hash_bytes = keystore.data.feeds.history.most_hash_bytes;
-        ItemListing { list, frozen, revision, most_hash_bytes, cursor, encoded: Vec::new() }
+        let most_value_bytes = keystore.data.feeds.history.most_value_bytes;
+        ItemListing { list, frozen, revision, most_value_bytes, cursor, encoded: Vec::new() }
     }
 
     /// Continues for about as long as examining this many `slots` of the table takes. Returns the page
@@ -47,20 +47,23 @@ impl ItemListing {
         let (cost, has_more) = self.cursor.advance(data, &self.frozen, slots, |key, item, cost| {
             *cost += SLOTS_PER_KEY;
             let Some(item) = item else { return false };
-            let ItemView { db, item_type, flags, cas, deadline_ms, .. } = item.view();
+            let ItemView { db, item_type, flags, cas, deadline_ms, tree, .. } = item.view();
             let value =
-                (!self.list.skips_values).then(|| event_value(item.view(), self.most_hash_bytes));
+                (!self.list.skips_values).then(|| event_value(item.view(), self.most_value_bytes));
+            let has_chunks = item_type == ItemType::String && tree.is_some();
+            let omits_value = has_chunks && value.as_ref().is_some_and(|value| value.is_empty());
             let value = value.as_deref().unwrap_or_default();
             let deadline_ms = self.frozen.position().stamp().deadline_in_unix_ms(deadline_ms);
             let (id, kind) = (EventId::end_of(self.revision), EventKind::Set);
-            let event = Event { id, kind, db, key, item_type, flags, cas, deadline_ms, value };
-            if self.list.is_of_format_3 && event.in_format_3().kind != kind {
+            let event =
+                Event { id, kind, db, key, item_type, flags, cas, deadline_ms, value, omits_value };
+            if event.in_format(self.list.format).kind != kind {
                 return false;
             }
             let bytes = event.encoded_bytes();
             let is_full = self.encoded.len() + bytes > MAX_PAGE_BYTES && !self.encoded.is_empty();
             if !is_full {
-                *cost += bytes / BYTES_PER_SLOT * if item.tree().is_some() { 4 } else { 1 };
+                *cost += bytes / BYTES_PER_SLOT * if tree.is_some() { 4 } else { 1 };
                 event.encode(&mut self.encoded);
             }
             is_full

@@ -1,0 +1,130 @@
+//! Strings while a command reads or changes them.
+//!
+//! A string that is only set and read stays in one piece, which replies share. From format 5 on, it
+//! is cut into [`Chunks`] once that saves work:
+//!
+//! | when | from this length on |
+//! | --- | --- |
+//! | a command changes a part of it | 4 KiB |
+//! | it gets another key | 16 KiB |
+//! | it is set | above the item size, and above 1 MiB |
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use collections::LEAF_BYTES;
+use collections::types::Chunks;
+
+use super::changes::Item;
+use super::items::Draft;
+use super::reply::Reply;
+use crate::limits::DEFAULT_MAX_VALUE_BYTES;
+use crate::operation::ItemType;
+use crate::version::LARGE_VALUES;
+
+/// A shorter string is logged again when it gets another key.
+const LEAST_HELD_BYTES: usize = 16 * 1024;
+
+impl Draft<'_> {
+    /// All bytes of a string. A copy of chunks counts as a part of the reply before it takes memory.
+    ///
+    /// # Errors
+    /// As [`Draft::step`].
+    #[inline]
+    pub fn whole_string(&mut self, item: Item) -> Result<Bytes, Reply> {
+        match item.tree {
+            None => Ok(item.value),
+            Some(_) => self.substring(&item, 0..item.string().len()),
+        }
+    }
+
+    /// Like [`Draft::whole_string`], for a range within the string.
+    ///
+    /// # Errors
+    /// As [`Draft::step`].
+    pub fn substring(&mut self, item: &Item, range: Range<usize>) -> Result<Bytes, Reply> {
+        if item.tree.is_none() {
+            return Ok(item.value.slice(range));
+        }
+        self.reply_bytes += range.len();
+        self.spend(range.len())?;
+        Ok(item.string().slice(range).into_owned().into())
+    }
+
+    /// Writes some parts, each at its offset, into `old`: the string under `key`. That grows as
+    /// needed, and keeps its flags and its expiry. Returns its new length.
+    ///
+    /// # Errors
+    /// As [`Draft::put`] and [`Draft::step`].
+    pub fn edit_string(
+        &mut self,
+        event: &str,
+        key: &Bytes,
+        old: Option<Item>,
+        parts: &[(usize, impl AsRef<[u8]>)],
+    ) -> Result<usize, Reply> {
+        let parts = || parts.iter().map(|(at, part)| (*at, part.as_ref()));
+        let mut item = old.unwrap_or_else(|| Item::new(ItemType::String, ""));
+        let old_length = item.string().len();
+        let ends = parts().map(|(at, part)| at.saturating_add(part.len()));
+        let length = ends.fold(old_length, usize::max);
+        self.check(key, length)?;
+        if item.tree.is_none() && (length < Chunks::LEAST_BYTES || self.version() < LARGE_VALUES) {
+            let mut value = vec![0; length];
+            value[..old_length].copy_from_slice(&item.value);
+            parts().for_each(|(at, part)| value[at..][..part.len()].copy_from_slice(part));
+            item.value = value.into();
+        } else {
+            let written: usize = parts().map(|(_, part)| LEAF_BYTES + part.len()).sum();
+            self.spend(2 * (written + length - old_length))?;
+            let mut chunks = self.take_chunks(key, &mut item)?;
+            if length / 2 > old_length {
+                // Its journal would be almost a second copy.
+                chunks.0.forget_origin();
+            }
+            parts().for_each(|(at, part)| chunks.write(at, part));
+            item.tree = Some(Box::new(chunks.0));
+        }
+        self.put_as(event, key, item).map(|()| length)
+    }
+
+    /// The item under `key`, in a form that the log can give another key without its contents.
+    ///
+    /// # Errors
+    /// As [`Draft::step`].
+    pub fn movable(&mut self, key: &Bytes, mut item: Item) -> Result<Item, Reply> {
+        if item.item_type == ItemType::String
+            && item.value.len() >= LEAST_HELD_BYTES
+            && self.version() >= LARGE_VALUES
+            && self.has_stored_value(key)
+        {
+            item.tree = Some(Box::new(self.take_chunks(key, &mut item)?.0));
+        }
+        Ok(item)
+    }
+
+    /// A longer string is set in chunks.
+    #[inline]
+    pub(super) fn most_flat_bytes(&self) -> usize {
+        match self.version() {
+            LARGE_VALUES.. => self.max_value_bytes().max(DEFAULT_MAX_VALUE_BYTES),
+            _ => usize::MAX,
+        }
+    }
+
+    /// Takes the contents out of the string under `key`.
+    fn take_chunks(&mut self, key: &Bytes, item: &mut Item) -> Result<Chunks, Reply> {
+        let value = std::mem::take(&mut item.value);
+        if let Some(tree) = item.tree.take() {
+            return Ok(Chunks(*tree));
+        }
+        self.spend(2 * value.len())?;
+        let is_stored = !value.is_empty() && self.has_stored_value(key);
+        Ok(Chunks::new(&value, is_stored.then(|| (self.db(), key.clone()))))
+    }
+
+    /// Whether the item under `key` still has the value that it had before this transaction.
+    fn has_stored_value(&self, key: &Bytes) -> bool {
+        self.change_of(self.db(), key).flatten().is_none_or(|changed| changed.token == 0)
+    }
+}
