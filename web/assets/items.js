@@ -209,8 +209,7 @@ async function listPlain(prefix, cursor) {
  * @returns {Promise<Item>}
  */
 export async function read(listed) {
-  if (takesMetaCommands(listed)) return readPlain(listed.key);
-  const item = await find(listed);
+  const item = await (takesMetaCommands(listed) ? readPlain(listed.key) : find(listed));
   if (!item) throw new Error("This item is gone.");
   return item;
 }
@@ -236,13 +235,14 @@ export async function find({ db, key, cursors = [] }) {
 
 /**
  * @param {string} key
- * @returns {Promise<Item>}
+ * @returns {Promise<Item | null>}
  */
 async function readPlain(key) {
   const answer = await ask("/api/read", toBytes(`mg ${wordOf(key).join("")} v f t c`));
   const end = answer.indexOf(10) + 1;
   const line = toChars(answer.subarray(0, end - 2));
   const [kind, size, ...rest] = line.split(" ");
+  if (line.includes("out of memory writing")) return find({ db: 0, key }); // It is too long for `mg`.
   if (kind !== "VA") throw kind === "EN" ? new Error("This item is gone.") : refusal(line);
   const { f, c, t } = flagsOf(rest);
   const expires = performance.now() + secondsOf(t) * 1000;

@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use common::telemetry::audit;
 use model::commands::glob::MAX_PATTERN_BYTES;
+use model::limits::MAX_ITEM_BYTES;
 use model::operation::{ItemType, is_plain_key};
 use model::transaction::{Builder, Condition, Reply, Test};
 use serde::Deserialize;
@@ -132,6 +133,7 @@ async fn describe(
 /// An item, or `null`. A collection comes with a page of its elements.
 pub(super) async fn item(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
     let (Asked { db, cursor, count, .. }, key) = Asked::parse(&body)?;
+    check_length(&node, db, &key).await?;
     let mut questions = Builder::default();
     questions.then(&[&b"item.get"[..], &key]);
     questions.then(&[&b"pttl"[..], &key]);
@@ -159,6 +161,21 @@ pub(super) async fn item(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
     shown["cas"] = cas.cast_unsigned().to_string().into();
     shown["ttl_ms"] = (*ttl_ms).into();
     Ok(shown.to_string())
+}
+
+/// Refuses a string that would hold up this node and the browser.
+async fn check_length(node: &Node, db: u8, key: &[u8]) -> Result<(), Failure> {
+    let mut question = Builder::default();
+    question.then(&[b"strlen", key]);
+    match run(node, db, &question).await?.as_deref() {
+        Some(&[Reply::Integer(bytes)]) if bytes > MAX_ITEM_BYTES as i64 => Err((
+            StatusCode::UNPROCESSABLE_ENTITY,
+            format!(
+                "This string has {bytes} bytes, too many to show. Read it with `client get`.\n"
+            ),
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Creates, changes or deletes an item, unless somebody else has changed it.
