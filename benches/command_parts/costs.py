@@ -36,7 +36,7 @@ def of_every_command(options: Namespace) -> None:
 
 
 def of_strings(options: Namespace) -> None:
-    texts = ["setbit @string {n}0 1", "append @string {m}", "setrange @string {n} {m}"]
+    texts = ["setbit @string {n} 1", "append @string {m}", "setrange @string {n} {m}"]
     sizes = (10_000 // BYTES_PER_ELEMENT, 100_000_000 // BYTES_PER_ELEMENT)
     table(options, [Case(text, []) for text in texts], sizes, CALLS_PER_COPY)
 
