@@ -12,8 +12,8 @@ use crate::checksum::crc64;
 use crate::error::{Error, Result, require};
 use crate::piece::{Piece, Visitor};
 
-/// Most bytes of a packed node. Redis ends one at 8 KiB, unless a single element is larger.
-const MAX_NODE_BYTES: usize = 64 * 1024 * 1024;
+/// Most bytes of a packed node, as in Redis. That ends one at 8 KiB, unless one element is larger.
+const MAX_NODE_BYTES: usize = 1024 * 1024 * 1024;
 
 /// Three bytes of LZF stand for at most 264.
 const MAX_EXPANSION: u64 = 88;
@@ -95,9 +95,12 @@ impl<R: BufRead> Input<R> {
                 let length = self.number()?;
                 let longest = stored.saturating_mul(MAX_EXPANSION);
                 require((stored / 2..=longest).contains(&length), BAD_LZF)?;
-                let Some(stored) = self.raw(stored, length <= most as u64)? else {
-                    return Ok(None);
-                };
+                let is_checked = length <= most.max(MAX_NODE_BYTES) as u64;
+                let Some(stored) = self.raw(stored, is_checked)? else { return Ok(None) };
+                if length > most as u64 {
+                    let is_sound = runs(&stored, length as usize, |_| ()).is_some();
+                    return require(is_sound, BAD_LZF).map(|()| None);
+                }
                 expanding(length as usize)?;
                 return expand(&stored, length as usize).map(Some).ok_or(Error::Damaged(BAD_LZF));
             }
@@ -145,29 +148,52 @@ impl<R: BufRead> Input<R> {
     }
 }
 
-/// Decompresses LZF: runs of literal bytes, and references to earlier output.
-fn expand(mut stored: &[u8], length: usize) -> Option<Vec<u8>> {
-    let mut out = Vec::with_capacity(length);
+/// A step of LZF.
+enum Run<'a> {
+    Literal(&'a [u8]),
+    /// Repeats the output from an offset on, until it has the length `end`.
+    Reference {
+        from: usize,
+        end: usize,
+    },
+}
+
+/// Visits the steps of a compressed string. `None` unless they make exactly `length` bytes.
+fn runs(mut stored: &[u8], length: usize, mut visit: impl FnMut(Run<'_>)) -> Option<()> {
+    let mut end: usize = 0;
     while let Some(control) = stored.split_off_first().copied().map(usize::from) {
-        if control < 32 {
-            let literal = stored.split_off(..=control).filter(|it| out.len() + it.len() <= length);
-            out.extend_from_slice(literal?);
-            continue;
-        }
-        let mut next = || stored.split_off_first().copied().map(usize::from);
-        let count = 2 + if control >> 5 == 7 { 7 + next()? } else { control >> 5 };
-        let from = out.len().checked_sub(((control & 31) << 8) + next()? + 1)?;
-        let end = Some(out.len() + count).filter(|end| *end <= length)?;
-        // A reference may reach into its own output.
-        while out.len() < end {
-            out.extend_from_within(from..out.len().min(from + end - out.len()));
-        }
+        let run = if control < 32 {
+            end += control + 1;
+            Run::Literal(stored.split_off(..=control)?)
+        } else {
+            let mut next = || stored.split_off_first().copied().map(usize::from);
+            let count = 2 + if control >> 5 == 7 { 7 + next()? } else { control >> 5 };
+            let from = end.checked_sub(((control & 31) << 8) + next()? + 1)?;
+            end += count;
+            Run::Reference { from, end }
+        };
+        (end <= length).then(|| visit(run))?;
     }
-    (out.len() == length).then_some(out)
+    (end == length).then_some(())
+}
+
+fn expand(stored: &[u8], length: usize) -> Option<Vec<u8>> {
+    let mut out = Vec::with_capacity(length);
+    runs(stored, length, |run| match run {
+        Run::Literal(bytes) => out.extend_from_slice(bytes),
+        // A reference may reach into its own output.
+        Run::Reference { from, end } => {
+            while out.len() < end {
+                out.extend_from_within(from..out.len().min(from + end - out.len()));
+            }
+        }
+    })?;
+    Some(out)
 }
 
 /// The input while one value is read. After an element that is too large, the rest of the value is
-/// read without a visit, so that the next key can follow.
+/// read without a visit, so that the next key can follow. It is checked all the same: a pass that
+/// skips all values must find whatever would end a later one.
 pub(crate) struct Reading<'a, R> {
     pub(crate) input: &'a mut Input<R>,
     pub(crate) visitor: &'a mut dyn Visitor,
@@ -188,7 +214,7 @@ impl<R: BufRead> Reading<'_, R> {
     fn string(&mut self, most: usize) -> Result<Option<Vec<u8>>> {
         let string = self.input.announced_string(most, |bytes| self.visitor.expanding(bytes))?;
         self.fits &= string.is_some();
-        Ok(string.filter(|_| self.fits))
+        Ok(string)
     }
 
     pub(crate) fn visit(&mut self, piece: Piece<'_>) -> Result {

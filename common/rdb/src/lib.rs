@@ -26,3 +26,4 @@ pub use error::Error;
 pub use payload::{Payload, Writer};
 pub use piece::{Piece, ValueType, Visitor};
 pub use snapshot::{Key, Section, Snapshot};
+pub use stream::estimate_entries_read;

@@ -32,6 +32,7 @@ const BAD_PENDING: &str = "the pending entries of a stream do not fit its consum
 #[derive(Default)]
 struct Seen {
     count: u64,
+    first_id: Option<StreamId>,
     top_id: StreamId,
 }
 
@@ -47,22 +48,38 @@ pub(crate) fn read(value: &mut Reading<'_, impl BufRead>, version: u8) -> Result
             entries(value, Node::new(Packing::Listpack, &bytes)?, base, &mut seen)?;
         }
     }
-    let length = value.input.number()?;
+    // Redis loads a stream whose length is wrong, so only the entries count.
+    value.input.skip_numbers(1)?;
     let last_id = id(value.input)?;
     let (max_deleted_id, entries_added) = match version {
-        1 => (StreamId::MIN, length),
+        1 => (StreamId::MIN, 0),
         _ => (id(value.input).and_then(|_first| id(value.input))?, value.input.number()?),
     };
-    require(length == seen.count || !value.fits, BAD_ENTRIES)?;
+    let entries_added = entries_added.max(seen.count);
     require(seen.top_id.max(max_deleted_id) <= last_id, BAD_ENTRIES)?;
-    require((length..1 << 63).contains(&entries_added), BAD_ENTRIES)?;
+    require(entries_added < 1 << 63, BAD_ENTRIES)?;
+    let first_id = seen.first_id.unwrap_or_default();
     for _ in 0..value.input.number()? {
-        group(value, version)?;
+        group(value, version, |id| estimate_entries_read(seen.count, first_id, last_id, id))?;
     }
     if version >= 4 {
         skip_producers(value.input)?;
     }
     value.visit(Piece::Past { last_id, entries_added, max_deleted_id })
+}
+
+/// The `entries-read` that later servers give a group of Redis 5 or 6, which has got `read_id` of a
+/// stream with this length and these ids. It is known only at both ends of the stream.
+pub fn estimate_entries_read(
+    length: u64,
+    first_id: StreamId,
+    last_id: StreamId,
+    read_id: StreamId,
+) -> Option<u64> {
+    if length == 0 || read_id == last_id {
+        return Some(length);
+    }
+    (read_id <= first_id).then_some(u64::from(read_id == first_id))
 }
 
 fn id(input: &mut Input<impl BufRead>) -> Result<StreamId> {
@@ -102,7 +119,7 @@ fn entries(
             continue;
         }
         require(id > seen.top_id, BAD_ENTRIES)?;
-        *seen = Seen { count: seen.count + 1, top_id: id };
+        *seen = Seen { count: seen.count + 1, first_id: seen.first_id.or(Some(id)), top_id: id };
         let fields: Vec<_> = match is_common {
             true => names.iter().zip(&own).map(|(name, text)| [&**name, &**text]).collect(),
             false => own.as_chunks().0.iter().map(|[name, text]| [&**name, &**text]).collect(),
@@ -112,10 +129,14 @@ fn entries(
     require(!node.has_more()?, BAD_ENTRIES)
 }
 
-fn group(value: &mut Reading<'_, impl BufRead>, version: u8) -> Result {
+fn group(
+    value: &mut Reading<'_, impl BufRead>,
+    version: u8,
+    estimate: impl Fn(StreamId) -> Option<u64>,
+) -> Result {
     let name = value.element()?;
     let last_id = id(value.input)?;
-    let read = if version >= 2 { Some(value.input.number()?) } else { None };
+    let read = if version >= 2 { Some(value.input.number()?) } else { estimate(last_id) };
     let entries_read = read.filter(|read| read.cast_signed() >= 0);
     value.visit(Piece::Group { name: &name, last_id, entries_read })?;
     let mut pending = Vec::new();

@@ -170,7 +170,7 @@ fn row(value: &mut Reading<'_, impl BufRead>, row: Row, earliest_ms: Option<u64>
 fn node(value: &mut Reading<'_, impl BufRead>, packing: Packing, row: Row) -> Result {
     let Some(bytes) = value.node()? else { return Ok(()) };
     let mut node = Node::new(packing, &bytes)?;
-    while value.fits && node.has_more()? {
+    while node.has_more()? {
         let name = node.text()?;
         match row {
             Row::Member => value.visit(Piece::Member(&name)),

@@ -3,6 +3,7 @@
 //! `STORE_TEST_REDIS` is the absolute path of another server, for `--follow` (from Redis 6.2 on)
 //! and `DUMP` (7.4).
 
+mod encodings;
 mod files;
 mod follow;
 mod payloads;

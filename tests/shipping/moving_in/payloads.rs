@@ -34,7 +34,7 @@ fn carry(from: &mut Redis, to: &mut Redis) {
     }
 }
 
-fn sealed(body: &[u8]) -> Vec<u8> {
+pub(super) fn sealed(body: &[u8]) -> Vec<u8> {
     let checked = [body, &[11, 0]].concat();
     [&checked[..], &crc64(0, &checked).to_le_bytes()].concat()
 }
