@@ -9,6 +9,7 @@ use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
 use support::memcached::Connection;
 use support::ports::free_port;
+use support::resp::{Redis, subscriber};
 
 /// The items of a server's folder that a test stored.
 fn items(home: &Background, dir: &str) -> String {
@@ -126,4 +127,18 @@ fn items_keep_their_deadline_or_their_time_to_live() {
         item["deadline_ms"].as_u64().unwrap()
     };
     assert!(deadline_ms("--keep-ttl") > deadline_ms(""));
+}
+
+#[test]
+fn scripts_and_subscriptions_are_not_counted_as_items() {
+    let mut cluster = TestCluster::start(1);
+    let _subscriber = subscriber(cluster.lb_client(), "news");
+    let mut redis = Redis::open(cluster.lb_client()).unwrap();
+    assert_eq!(redis.ask("SCRIPT LOAD return").len(), 40);
+    redis.expect(&[("SET k v", "+OK")]);
+    cluster.store("backup a.backup").expect(0).complains("Backup of 1 items");
+    cluster.store("verify a.backup").expect(0).says(": 1 items");
+    cluster.store("restore a.backup --dir new").expect(0).says(": 1 items").says("holds 1 items");
+    cluster.stop("srv-1");
+    cluster.store(&format!("verify {}", cluster.home().display())).expect(0).says(" 1 items");
 }

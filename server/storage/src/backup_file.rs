@@ -15,7 +15,7 @@
 //!           16  .  text: what the backup is of, as JSON
 //!           .   4  CRC32C of everything before
 //! text      {"cluster", "server", "id", "index", "term", "clock_ms",
-//!           "items", "memory_bytes", "taken_ms", "program"}
+//!           "items", "hidden_items", "memory_bytes", "taken_ms", "program"}
 //! ```
 //! The keystore-file has a checksum for each block, and a footer with a digest of the whole. So a
 //! backup that was cut or changed is never loaded. It contains the membership of its cluster, which
@@ -60,8 +60,11 @@ pub struct BackupMeta {
     pub term: u64,
     /// The cluster's time at that entry, unix milliseconds.
     pub clock_ms: u64,
-    /// Items in it.
+    /// All items in it. People are told [`BackupMeta::visible_items`].
     pub items: u64,
+    /// Those that hold scripts, subscriptions and unacknowledged pops. Heads before format 5 lack it.
+    #[serde(default)]
+    pub hidden_items: u64,
     /// The memory of the items in bytes.
     pub memory_bytes: u64,
     /// When it was taken, unix milliseconds.
@@ -84,10 +87,16 @@ impl BackupMeta {
             term: meta.term,
             clock_ms: position.stamp().unix_ms(),
             items: position.sum.items,
+            hidden_items: frozen.hidden_items(),
             memory_bytes: position.sum.memory_bytes,
             taken_ms,
             program: env!("CARGO_PKG_VERSION").to_owned(),
         }
+    }
+
+    /// The number of the clients' items.
+    pub fn visible_items(&self) -> u64 {
+        self.items.saturating_sub(self.hidden_items)
     }
 
     /// The approximate length of the file, for a progress bar.
@@ -240,7 +249,19 @@ impl<R: Read> Opened<R> {
         if (about.index, about.term, about.items) != (meta.index, meta.term, items) {
             return Err(damaged(path, 0, "its head describes other contents"));
         }
+        let about = BackupMeta { hidden_items: items - keystore.len(), ..about };
         Ok(Backup { about, keystore, meta })
+    }
+
+    /// Like [`keystore_file::read_in_parts`].
+    pub fn read_in_parts(
+        self,
+        path: &Path,
+        visit: &mut dyn FnMut(&Keystore),
+    ) -> Result<(), KeystoreFileError> {
+        let read =
+            keystore_file::read_in_parts(path, self.rest, self.size - self.head_bytes, visit);
+        read.map(drop).map_err(|error| shifted(error, self.head_bytes))
     }
 }
 

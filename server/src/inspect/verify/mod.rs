@@ -301,11 +301,12 @@ fn checkpoint(path: &Path, range: Option<&Range>) -> Vec<Finding> {
         }
         Err(error) => return vec![Finding::new(path, Health::Unreadable, error.to_string())],
     };
-    let checked = keystore_file::examine(path, file.1, file.0);
-    let (Some(meta), true) = (checked.meta, checked.flaws.is_empty()) else {
-        return checked.flaws.iter().map(|flaw| keystore_finding(path, flaw)).collect();
+    let mut items = 0;
+    let read = keystore_file::read_in_parts(path, file.1, file.0, &mut |part| items += part.len());
+    let meta = match read {
+        Ok(meta) => meta,
+        Err(first) => return all_flaws(path, first),
     };
-    let items = checked.items;
     let what = format!("{items} items as of entry {} of term {}", meta.index, meta.term);
     vec![match range {
         Some(range) if range.first > meta.index + 1 => {
@@ -319,6 +320,14 @@ fn checkpoint(path: &Path, range: Option<&Range>) -> Vec<Finding> {
         }
         _ => Finding::new(path, Health::Well, what),
     }]
+}
+
+/// All damage in a checkpoint, after reading it has ended at the `first`.
+fn all_flaws(path: &Path, first: KeystoreFileError) -> Vec<Finding> {
+    let opened = File::open(path).and_then(|file| Ok((file.len()?, file)));
+    let flaws = opened.map(|(size, file)| keystore_file::examine(path, file, size).flaws);
+    let flaws = flaws.ok().filter(|flaws| !flaws.is_empty()).unwrap_or_else(|| vec![first]);
+    flaws.iter().map(|flaw| keystore_finding(path, flaw)).collect()
 }
 
 /// Checks the list of members for a server that lost its checkpoint. It is only a copy.
@@ -372,7 +381,7 @@ pub(crate) fn opened_backup<R: Read>(
         findings.push(Finding { offset: Some(0), ..Finding::new(path, Health::Damaged, what) });
     } else if findings.is_empty() {
         let cluster = about.cluster.map_or("an unknown cluster".to_owned(), |c| c.to_string());
-        let (items, index, term) = (about.items, about.index, about.term);
+        let (items, index, term) = (about.visible_items(), about.index, about.term);
         let what = format!(
             "backup of cluster {cluster}: {items} items as of entry {index} of term {term}"
         );

@@ -145,7 +145,7 @@ impl Member {
         let about = move |frozen: &Frozen, meta: &CheckpointMeta| {
             let about =
                 BackupMeta { cluster, server, id, ..BackupMeta::new(frozen, meta, unix_ms()) };
-            tracing::info!(index = about.index, items = about.items, "a backup begins");
+            tracing::info!(index = about.index, items = about.visible_items(), "a backup begins");
             about
         };
         match asker {

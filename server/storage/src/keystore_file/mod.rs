@@ -58,6 +58,7 @@ mod blocks;
 mod check;
 mod growth;
 mod members;
+mod parts;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -72,6 +73,7 @@ use crate::log_file::REJOIN;
 pub use check::{Checked, examine, verified_prefix, verify};
 pub use growth::Growth;
 pub use members::{MEMBERS, write_members};
+pub use parts::read_in_parts;
 pub use raft::SnapshotMeta as CheckpointMeta;
 pub use read::{load, read, read_from};
 pub use write::write_beside_log;

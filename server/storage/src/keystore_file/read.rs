@@ -25,7 +25,7 @@ const QUEUED_BLOCKS: usize = 32;
 
 /// The size of the smallest item with its length, in bytes. It limits the number of items in a
 /// file.
-const SMALLEST_ITEM_BYTES: u64 = 13;
+pub(super) const SMALLEST_ITEM_BYTES: u64 = 13;
 
 /// Reads the checkpoint at `path` when a server starts, and removes an unfinished one. `None` if
 /// there is none. What the disk cannot read counts as damaged.
@@ -137,12 +137,12 @@ fn read_items<R: Read>(
 
 /// Damage in a block.
 #[derive(Debug)]
-struct Flaw {
+pub(super) struct Flaw {
     offset: u64,
-    what: &'static str,
+    pub(super) what: &'static str,
 }
 
-fn restore(restorer: &mut Restorer, block: &Block) -> Result<(), Flaw> {
+pub(super) fn restore(restorer: &mut Restorer, block: &Block) -> Result<(), Flaw> {
     let mut take = || {
         if !block.is_whole() {
             return Err(BAD_CRC);

@@ -61,7 +61,7 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
     // This goes to standard error, because standard output may be the backup itself.
     complain!(
         "Backup of {} items as of entry {} (term {}, {}), from {}: {}{place}, {:.1} s.",
-        about.items,
+        about.visible_items(),
         about.index,
         about.term,
         time::shown(about.clock_ms),

@@ -28,6 +28,7 @@ pub struct Frozen {
     tombstones: Arc<Tombstones>,
     /// Whether the sums are exactly those of the visible items.
     is_settled: bool,
+    hidden_items: u64,
     /// The state besides the items.
     pub sections: Sections,
     hasher: KeyHasher,
@@ -60,6 +61,7 @@ impl Frozen {
             position: *position,
             tombstones: Arc::clone(tombstones),
             is_settled: tombstones.is_empty(),
+            hidden_items: position.sum.items.wrapping_sub(data.keyspace.len()),
             sections,
             hasher: table.hasher(),
             kept: Kept { before: counter.load(Ordering::Relaxed), counter },
@@ -92,6 +94,11 @@ impl Frozen {
     /// Number of items, including scripts and subscriptions.
     pub fn len(&self) -> u64 {
         self.position.sum.items
+    }
+
+    /// How many of these are not the clients' items.
+    pub fn hidden_items(&self) -> u64 {
+        self.hidden_items
     }
 
     /// Whether there are no items.

@@ -156,13 +156,14 @@ fn row(generation: &Generation) -> Vec<String> {
         backups.len().to_string(),
         date(backups.first()),
         date(backups.last()),
-        newest.map_or("?".to_owned(), |about| about.items.to_string()),
+        newest.map_or("?".to_owned(), |about| about.visible_items().to_string()),
     ]
 }
 
 /// Describes a backup that was read.
 pub(super) fn complete(file: &Path, read: Backup) -> State {
-    let BackupMeta { items, index, taken_ms, server, cluster, .. } = read.about;
+    let items = read.about.visible_items();
+    let BackupMeta { index, taken_ms, server, cluster, .. } = read.about;
     let cluster = cluster.map_or(String::new(), |cluster| format!(" of cluster {cluster}"));
     let taken = time::shown(taken_ms);
     say!(
