@@ -142,3 +142,48 @@ fn scripts_and_subscriptions_are_not_counted_as_items() {
     cluster.stop("srv-1");
     cluster.store(&format!("verify {}", cluster.home().display())).expect(0).says(" 1 items");
 }
+
+#[test]
+fn a_cluster_that_is_stopped_leaves_all_writes_beside_its_backups() {
+    let home = Background::new();
+    let place = home.cwd().join("backups");
+    let up = format!("up --ip {} --keep-log --backup-to {}", home.lb.ip(), place.display());
+    // The first stop does not wait for a backup.
+    for round in 1..=2 {
+        home.store(&up).expect(0);
+        if round == 2 {
+            await_backup(&place);
+        }
+        Redis::open(home.lb).unwrap().expect(&[("RPUSH jobs mail", &format!(":{round}"))]);
+        home.store("down").expect(0);
+        let restored = home.store(&format!("restore --from backups --dir new-{round}"));
+        restored.expect(0).says("holds 1 items").says("This reaches up to 20");
+        assert_eq!(items(&home, &format!("new-{round}/srv-1")).matches("mail").count(), round);
+    }
+    home.store("verify backups").expect(0);
+}
+
+fn await_backup(place: &Path) {
+    eventually("there is a backup", PATIENCE, || {
+        let mut files = std::fs::read_dir(place).into_iter().flatten().flatten();
+        let is_there = files.any(|file| file.path().extension() == Some("backup".as_ref()));
+        is_there.then_some(()).ok_or_else(|| "none".to_owned())
+    });
+}
+
+#[test]
+fn the_advice_just_after_a_flush_brings_all_items_back() {
+    let home = Background::new();
+    let place = home.cwd().join("backups");
+    let options = format!("--servers 1 --keep-log --backup-to {}", place.display());
+    home.store(&format!("up --ip {} {options}", home.lb.ip())).expect(0);
+    await_backup(&place);
+    let mut redis = Redis::open(home.lb).unwrap();
+    redis.expect(&[("MSET a 1 b 2 c 3 d 4", "+OK")]);
+    let role = redis.ask("ROLE");
+    let index = role.trim_matches(|it: char| !it.is_ascii_digit());
+    redis.expect(&[("FLUSHALL", "+OK")]);
+    let line = format!("restore --from backups --dir new --until {index}");
+    home.store(&line).expect(1).complains("add --log with").complains("which has 0 items");
+    home.store(&format!("{line} --log store-data/srv-1")).expect(0).says("holds 4 items");
+}

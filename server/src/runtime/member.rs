@@ -214,9 +214,10 @@ impl Member {
 
     /// Writes a last checkpoint and says goodbye.
     pub(super) async fn end(mut self, ending: Ending) -> anyhow::Result<()> {
+        let is_stopped = matches!(ending, Ending::Stopped);
         let ended = self.devices.resources.told(ending);
         self.devices.resources.refuse_routed().await;
-        self.close().end().await?;
+        self.close(is_stopped).end().await?;
         ended
     }
 
@@ -231,7 +232,7 @@ impl Member {
         self.replica.abandon(self.devices.resources.clock.now(), &mut self.devices);
         self.devices.resources.refuse_routed_so_far();
         self.devices.transport.close();
-        let mut resources = self.close();
+        let mut resources = self.close(false);
         tracing::info!(%before, %id, "was removed, and returns as a learner");
         (resources.progress)(Progress::Rejoins { before, id });
         let log = log_file::high_water(&resources.config.log_file)?;
@@ -242,10 +243,14 @@ impl Member {
     }
 
     /// Closes the files, after a last checkpoint.
-    fn close(self) -> Resources {
+    fn close(self, ships_log: bool) -> Resources {
         let Member { mut replica, mut devices, .. } = self;
         let checkpoint = replica.close(&mut devices);
+        let shipper = devices.shipper.clone();
         let resources = devices.close();
+        if ships_log {
+            shipper.ship_rest(&resources, replica.driver());
+        }
         if let Some((state, meta)) = checkpoint
             && let Err(error) = keystore_file::write(&resources.config.keystore_file, &state, &meta)
         {

@@ -1,10 +1,11 @@
 //! The log beside the backups, in excerpts. With it, a restore reaches any moment since the oldest
 //! backup.
 //!
-//! The leader adds what is new. Nothing is agreed on for that: committed entries are the same on
-//! every server, so excerpts of two leaders may overlap.
+//! The leader adds what is new, and so does each server that stops. Nothing is agreed on for that:
+//! committed entries are the same on every server, so excerpts may overlap.
 
 use std::io::{Read as _, Write as _};
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use anyhow::ensure;
@@ -32,7 +33,7 @@ type Entries = Vec<Entry<Payload>>;
 pub(super) struct Excerpt {
     pub(super) first: Index,
     pub(super) last: Index,
-    /// When it was written, in unix milliseconds.
+    /// When it was written, in unix milliseconds. See also [`Repository::ship_rest`].
     pub(super) written_ms: u64,
     pub(super) cluster: ClusterId,
 }
@@ -103,17 +104,61 @@ impl Repository {
         let has_gap = next < begin;
         next = next.max(begin);
         while next <= commit.min(end) {
-            let entries = log.read(next, commit.min(end), EXCERPT_BYTES)?;
-            let last = next + entries.len() as u64 - 1;
-            let excerpt = Excerpt { first: next, last, written_ms: now_ms, cluster };
-            self.put(&excerpt.name(), scratch, |side| {
-                let mut file = File::create(side)?;
-                file.write_all(&write_excerpt(&entries))?;
-                Ok(file.sync_all()?)
-            })?;
-            next = last + 1;
+            next = self.add_excerpt(scratch, cluster, log, next..=commit.min(end), now_ms)? + 1;
         }
         Ok(Shipped { last: next - 1, has_gap })
+    }
+
+    /// Like [`Repository::ship`], for a server that stops. Calls `progress` after each excerpt.
+    ///
+    /// Such a server may lag, and others may go on. So it dates excerpts by `clock_ms`, the time of
+    /// its last entry: a later date would tell a restore that nothing was written until then.
+    ///
+    /// # Errors
+    /// Also when it would leave a gap, which the next leader would not notice.
+    pub(crate) fn ship_rest(
+        &self,
+        scratch: &Path,
+        cluster: ClusterId,
+        log: &LogReader,
+        (commit, clock_ms): (Index, u64),
+        progress: impl Fn(),
+    ) -> anyhow::Result<()> {
+        let generations = self.generations_of(cluster, &self.names()?)?;
+        // Without a clock, there was no write.
+        let Some(own) = generations.last().filter(|_| clock_ms > 0) else { return Ok(()) };
+        let date_ms = clock_ms.max(own.proof().map_or(0, |first| first.taken_ms));
+        let (begin, end) = log.range();
+        ensure!(begin <= own.last() + 1, "the entries before {begin} are neither there nor here");
+        let mut next = own.excerpts.iter().map(|excerpt| excerpt.last + 1).fold(begin, Index::max);
+        while next <= commit.min(end) {
+            next = self.add_excerpt(scratch, cluster, log, next..=commit.min(end), date_ms)? + 1;
+            progress();
+        }
+        Ok(())
+    }
+
+    /// Adds as many of the `wanted` entries as fit into one excerpt. Returns the last of them.
+    fn add_excerpt(
+        &self,
+        scratch: &Path,
+        cluster: ClusterId,
+        log: &LogReader,
+        wanted: RangeInclusive<Index>,
+        written_ms: u64,
+    ) -> anyhow::Result<Index> {
+        let first = *wanted.start();
+        let entries = log.read(first, *wanted.end(), EXCERPT_BYTES)?;
+        let last = first + entries.len() as u64 - 1;
+        let name = Excerpt { first, last, written_ms, cluster }.name();
+        // Servers that stop together write the same excerpt.
+        let own_name = name.replace(SUFFIX, &format!("-{:08x}{SUFFIX}", rand::random::<u32>()));
+        self.put(&name, &self.files.side(&own_name, scratch), |side| {
+            let mut file = File::create(side)?;
+            file.write_all(&write_excerpt(&entries))?;
+            Ok(file.sync_all()?)
+        })?;
+        Ok(last)
     }
 
     pub(super) fn read_excerpt(&self, excerpt: &Excerpt) -> Result<Entries, KeystoreFileError> {

@@ -210,7 +210,7 @@ impl Repository {
     ) -> anyhow::Result<Kept> {
         let cluster = about.cluster.context("this server belongs to no cluster")?;
         let mut kept = Kept { taken_ms: about.taken_ms, cluster, bytes: 0 };
-        self.put(&kept.name(), scratch, |side| {
+        self.put(&kept.name(), &self.files.side(&kept.name(), scratch), |side| {
             kept.bytes = fill(side, frozen, meta, about)?;
             Ok(())
         })?;
@@ -221,21 +221,20 @@ impl Repository {
         Ok(kept)
     }
 
-    /// Adds a file that `fill` writes and syncs.
+    /// Adds a file that `fill` writes and syncs at `side`.
     fn put(
         &self,
         name: &str,
-        scratch: &Path,
+        side: &Path,
         fill: impl FnOnce(&Path) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let side = self.files.side(name, scratch);
-        let written = make_dirs(folder_of(&side))
+        let written = make_dirs(folder_of(side))
             .map_err(anyhow::Error::from)
-            .and_then(|()| fill(&side))
-            .and_then(|()| self.files.take(&side, name));
+            .and_then(|()| fill(side))
+            .and_then(|()| self.files.take(side, name));
         if written.is_err() {
             // A full disk must not also keep a part of a backup.
-            let _ = files::remove_all(&side);
+            let _ = files::remove_all(side);
         }
         written.with_context(|| format!("cannot write {}", self.location.path(name).display()))
     }

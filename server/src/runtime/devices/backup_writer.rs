@@ -11,11 +11,9 @@ use bytes::BytesMut;
 use common::cluster::control::{Backups, MemberInfo};
 use common::cluster::ids::ClusterId;
 use common::port::{Batch, Finish, Finished};
-use raft::Index;
 use state::keystore::Frozen;
 use storage::backup_file::BackupMeta;
 use storage::keystore_file::CheckpointMeta;
-use storage::log_file::LogReader;
 
 use crate::backup::repository::Repository;
 use crate::config::BackupPlan;
@@ -57,31 +55,6 @@ pub(crate) fn begin(resources: &Resources) {
             Ok(_) => inbox.push(Arrival::BackupAsked(Asker::Schedule)),
             Err(error) => inbox.push(Input::BackedUp(Err(noted(&error)))),
         }
-    });
-}
-
-/// Adds the entries of `log` up to `commit` to the log beside the backups. [`Input::Shipped`]
-/// follows.
-pub(crate) fn ship_log(
-    resources: &Resources,
-    cluster: ClusterId,
-    log: LogReader,
-    shipped: Option<Index>,
-    commit: Index,
-) {
-    let Some(plan) = resources.backups.clone() else { return };
-    let (dir, inbox) = (resources.config.dir.clone(), Arc::clone(&resources.inbox));
-    tokio::task::spawn_blocking(move || {
-        let continued = Repository::open(&plan.to).and_then(|repository| {
-            repository.ship(&dir, cluster, &log, shipped, commit, unix_ms())
-        });
-        if let Err(error) = &continued {
-            tracing::warn!(
-                error = format!("{error:#}"),
-                "the log beside the backups cannot be continued for now"
-            );
-        }
-        inbox.push(Input::Shipped(continued.ok()));
     });
 }
 

@@ -3,6 +3,7 @@
 pub(super) mod backup_writer;
 pub(super) mod checkpoint_writer;
 pub(super) mod clock;
+mod log_shipper;
 pub(super) mod log_writer;
 pub(super) mod snapshot_files;
 
@@ -36,6 +37,7 @@ use crate::control::{
 };
 use crate::requests::{Driver, ForwardId, Forwarder, Task};
 use checkpoint_writer::CheckpointWriter;
+use log_shipper::LogShipper;
 use log_writer::LogWriter;
 use snapshot_files::SnapshotFiles;
 
@@ -46,6 +48,7 @@ pub(super) struct RealDevices {
     watch: LeaderWatch,
     pub(super) log: LogWriter,
     reader: LogReader,
+    pub(super) shipper: LogShipper,
     checkpoints: CheckpointWriter,
     snapshots: SnapshotFiles,
     /// The last field, so that nothing writes to the folder any more when its lock is released.
@@ -67,6 +70,7 @@ impl RealDevices {
             lbs: LbLinks::default(),
             watch: LeaderWatch::default(),
             reader: log.reader(),
+            shipper: LogShipper::new(cluster, log.reader()),
             log: LogWriter::start(log, Arc::clone(&resources.inbox))?,
             checkpoints: CheckpointWriter::new(
                 keystore_file.clone(),
@@ -293,8 +297,7 @@ impl BackupStore for RealDevices {
     }
 
     fn ship_log(&mut self, shipped: Option<Index>, commit: Index) {
-        let reader = self.reader.clone();
-        backup_writer::ship_log(&self.resources, self.cluster, reader, shipped, commit);
+        self.shipper.ship(&self.resources, shipped, commit);
     }
 }
 

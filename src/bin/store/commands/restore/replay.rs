@@ -19,6 +19,10 @@ use crate::commands::server_files::Files;
 use crate::options::command_line::RestoreArgs;
 use crate::output::{CommandResult, Failure, complain, say, time};
 
+/// Advice for a restore that has used only the place of the backups.
+pub(super) const TRY_A_SERVER: &str =
+    "add --log with the folder of a server, such as store-data/srv-1, which may be running";
+
 /// How a replay has ended.
 pub(super) struct Outcome {
     /// It has got to `--until`, so nothing that it lacks can matter.
@@ -64,9 +68,14 @@ impl Outcome {
             complain!("store: this is older than {wanted}, as --allow-older permits: {lacks}");
             return Ok(());
         }
+        let advice = match args.log {
+            None => format!("For the missing entries, {TRY_A_SERVER}"),
+            Some(_) => "The log of another server may reach further".to_owned(),
+        };
         Err(Failure::refused(format!(
-            "cannot restore {wanted}: {lacks}. Nothing was restored. With --allow-older you get the \
-             state as of entry {index} ({at})"
+            "cannot restore {wanted}: {lacks}. Nothing was restored. {advice}. With --allow-older you \
+             get the state as of entry {index} ({at}), which has {} items",
+            state.keystore.len()
         )))
     }
 }

@@ -28,10 +28,16 @@ pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<St
     let repository = Repository::open_patiently(location)?;
     let generation = choose(&repository, location, args.cluster.as_deref())?;
     let mut damaged = Vec::new();
-    let Some((kept, read)) = newest(&repository, &generation, args.until, &mut damaged)? else {
-        return Err(none_is_intact(location, &generation, args, &damaged));
+    let (mut state, taken_ms) = match newest(&repository, &generation, args.until, &mut damaged)? {
+        Some((kept, read)) => (complete(&repository.path(kept), read), kept.taken_ms),
+        None if generation.backups.is_empty()
+            && repository.log_behind(&generation, 0).last() > 0 =>
+        {
+            say!("{location} has no backup, but the log from the first entry on.");
+            (State::empty(), 0)
+        }
+        None => return Err(none_is_intact(location, &generation, args, &damaged)),
     };
-    let mut state = complete(&repository.path(kept), read);
     let mut outcome = match &args.log {
         Some(dir) => replay::of_server(&mut state, Some(generation.cluster), dir, args)?,
         None => {
@@ -46,7 +52,7 @@ pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<St
         skip(&mut outcome, error, about.index <= index);
     }
     // Without its head, only the date says what a backup has.
-    for listed in generation.backups.iter().filter(|listed| listed.kept.taken_ms > kept.taken_ms) {
+    for listed in generation.backups.iter().filter(|listed| listed.kept.taken_ms > taken_ms) {
         let Err(error) = &listed.about else { continue };
         let is_passed = listed.kept.taken_ms / 1000 < unchanged_ms / 1000;
         if !is_damage(error) && !is_passed && !outcome.is_reached {
@@ -57,7 +63,12 @@ pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<St
     if outcome.lacks.is_empty() && args.log.is_none() && index < generation.last() {
         outcome.lacks.push(format!("there is no log from entry {} to the next backup", index + 1));
     }
+    let is_at_end = !outcome.is_reached && args.log.is_none();
     outcome.judge(&state, args)?;
+    if is_at_end {
+        let until = time::shown(unchanged_ms.max(state.keystore.stamp().unix_ms()));
+        say!("This reaches up to {until}. If there were later writes, {}.", replay::TRY_A_SERVER);
+    }
     Ok(state)
 }
 
