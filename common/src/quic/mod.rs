@@ -46,6 +46,7 @@
 //! - No migration to another address. If a peer's address changes, it is dialled again.
 
 mod accept;
+pub mod backups;
 mod datagrams;
 mod dial;
 mod endpoint;

@@ -6,14 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use common::quic::backups::link::{CHUNK_BYTES, DATA, MESSAGE, ToMember, ToOperator, WINDOW_BYTES};
 use common::quic::{Lane, Link, Receive};
 use common::telemetry::audit;
 use state::keystore::Frozen;
 use storage::backup_file::BackupMeta;
 use storage::keystore_file::{CheckpointMeta, WriteError};
 use tokio::sync::{Semaphore, mpsc};
-
-use super::link::{CHUNK_BYTES, DATA, MESSAGE, ToMember, ToOperator, WINDOW_BYTES};
 
 /// After this time without requests for more data, the backup ends, because the frozen keystore
 /// takes memory.
@@ -106,7 +105,7 @@ impl Asked {
         self.say(&ToOperator::Refused { why: why.to_owned(), again });
     }
 
-    fn say(&self, message: &ToOperator) {
+    fn say(&self, message: &ToOperator<BackupMeta>) {
         let json = serde_json::to_vec(message).unwrap_or_default();
         let sent = self.link.send_with(Lane::Bulk, |out| {
             out.put_u8(MESSAGE);

@@ -7,6 +7,7 @@ use std::sync::mpsc;
 
 use common::cluster::control::{Hello, Party};
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
+use common::quic::backups::{FetchError, fetch, link};
 use common::quic::{ClusterKey, Endpoint};
 use model::operation::{Operation, Store, StoreVerb};
 use raft::{Membership, NodeId};
@@ -164,11 +165,11 @@ fn a_backup_travels_over_a_link_with_back_pressure() {
     let path = dir.path().join("backup");
     let mut file = File::create(&path).unwrap();
     let mut most = 0;
-    let fetched = fetch(peer, &key, &mut file, |_, bytes| most = bytes).unwrap();
+    let fetched = fetch::<BackupMeta>(peer, &key, &mut file, |_, bytes| most = bytes).unwrap();
     assert_eq!(most, fetched.bytes);
     assert_eq!(fetched.bytes, fs::metadata(&path).unwrap().len());
     assert_eq!(contents(&read(&path).unwrap().keystore), contents(&keystore));
-    let refused = fetch(peer, &key, &mut Vec::new(), |_, _| ()).unwrap_err();
+    let refused = fetch::<BackupMeta>(peer, &key, &mut Vec::new(), |_, _| ()).unwrap_err();
     assert!(matches!(refused, FetchError::Refused { .. }), "{refused}");
     stop.cancel();
 }
@@ -177,7 +178,8 @@ fn a_backup_travels_over_a_link_with_back_pressure() {
 fn without_the_key_there_is_no_backup() {
     let (peer, stop) = served(ClusterKey::generate(), |asked| asked.refuse("no", false));
     let mut out = Vec::new();
-    let error = fetch(peer, &ClusterKey::generate(), &mut out, |_, _| ()).unwrap_err();
+    let error =
+        fetch::<BackupMeta>(peer, &ClusterKey::generate(), &mut out, |_, _| ()).unwrap_err();
     assert!(matches!(error, FetchError::Lost { .. }), "{error}");
     assert!(out.is_empty());
     stop.cancel();
@@ -203,7 +205,7 @@ fn an_output_that_fails_ends_the_backup() {
         let about = BackupMeta::new(&frozen, &meta_there, 5);
         tokio::spawn(asked.send(frozen, meta_there.clone(), about));
     });
-    let error = fetch(peer, &key, &mut Full, |_, _| ()).unwrap_err();
+    let error = fetch::<BackupMeta>(peer, &key, &mut Full, |_, _| ()).unwrap_err();
     assert!(matches!(error, FetchError::Output(_)), "{error}");
     stop.cancel();
 }

@@ -7,12 +7,16 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use common::cluster::control::Party;
-use common::quic::{ClusterKey, Endpoint, Lane, Link, Receive};
-use storage::backup_file::BackupMeta;
+use serde::de::DeserializeOwned;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::link::{DATA, MESSAGE, ToMember, ToOperator, WINDOW_BYTES};
+use crate::auth::cluster_key::ClusterKey;
+use crate::cluster::control::Party;
+use crate::quic::endpoint::Endpoint;
+use crate::quic::lanes::Lane;
+use crate::quic::link::Link;
+use crate::quic::read::Receive;
 
 /// A backup ends with an error after this time without data from the server.
 const SILENCE: Duration = Duration::from_secs(60);
@@ -57,9 +61,9 @@ pub enum FetchError {
 
 /// A backup that was written.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Fetched {
+pub struct Fetched<About> {
     /// The origin of the backup.
-    pub about: BackupMeta,
+    pub about: About,
     /// Its length.
     pub bytes: u64,
 }
@@ -75,12 +79,12 @@ enum FromServer {
 ///
 /// # Errors
 /// [`FetchError`]. The bytes written so far cannot be used then.
-pub fn fetch(
+pub fn fetch<About: DeserializeOwned>(
     peer: SocketAddr,
     key: &ClusterKey,
     out: &mut dyn Write,
-    mut progress: impl FnMut(&BackupMeta, u64),
-) -> Result<Fetched, FetchError> {
+    mut progress: impl FnMut(&About, u64),
+) -> Result<Fetched<About>, FetchError> {
     let lost = |why: String| FetchError::Lost { peer, why };
     let (events_in, events) = channel();
     let (asks, asks_out) = unbounded_channel();
@@ -109,19 +113,19 @@ pub fn fetch(
     }
 }
 
-enum Answer {
-    Whole(Fetched),
+enum Answer<About> {
+    Whole(Fetched<About>),
     /// A refusal that may be temporary.
     NotNow(String),
 }
 
-fn receive(
+fn receive<About: DeserializeOwned>(
     peer: SocketAddr,
     events: &Receiver<FromServer>,
     asks: &UnboundedSender<ToMember>,
     out: &mut dyn Write,
-    progress: &mut impl FnMut(&BackupMeta, u64),
-) -> Result<Answer, FetchError> {
+    progress: &mut impl FnMut(&About, u64),
+) -> Result<Answer<About>, FetchError> {
     let incomplete = |why: &str| FetchError::Incomplete { peer, why: why.to_owned() };
     let mut about = None;
     let (mut bytes, mut crc, mut room) = (0u64, 0, 0);

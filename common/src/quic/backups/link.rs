@@ -1,28 +1,27 @@
 //! The messages between an operator's command and a server during a backup.
 //!
-//! The operator sends JSON on [`Lane::Control`](common::quic::Lane::Control). The server answers on
-//! [`Lane::Bulk`](common::quic::Lane::Bulk), so data and messages stay in order. The first byte of a
+//! The operator sends JSON on [`Lane::Control`](crate::quic::Lane::Control). The server answers on
+//! [`Lane::Bulk`](crate::quic::Lane::Bulk), so data and messages stay in order. The first byte of a
 //! frame says which of the two it is. The server sends only as many bytes as the operator has asked
 //! for. So a slow operator delays only its own backup.
 
 use serde::{Deserialize, Serialize};
-use storage::backup_file::BackupMeta;
 
 /// A frame of data.
-pub(crate) const DATA: u8 = b'D';
+pub const DATA: u8 = b'D';
 /// A frame of JSON, a [`ToOperator`].
-pub(crate) const MESSAGE: u8 = b'M';
+pub const MESSAGE: u8 = b'M';
 
 /// Bytes of a backup in one frame.
-pub(crate) const CHUNK_BYTES: usize = 256 * 1024;
+pub const CHUNK_BYTES: usize = 256 * 1024;
 
 /// Most bytes that may be under way.
-pub(crate) const WINDOW_BYTES: usize = 4 * 1024 * 1024;
+pub const WINDOW_BYTES: usize = 4 * 1024 * 1024;
 
 /// Messages to the server.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "operation")]
-pub(crate) enum ToMember {
+pub enum ToMember {
     /// Asks for a backup. The server may send the first `room` bytes.
     Backup {
         /// In bytes.
@@ -38,11 +37,11 @@ pub(crate) enum ToMember {
 /// Messages from the server.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "operation")]
-pub(crate) enum ToOperator {
+pub enum ToOperator<About> {
     /// The backup begins.
     Begins {
         /// Its origin.
-        about: BackupMeta,
+        about: About,
     },
     /// The backup is complete.
     Done {
