@@ -10,6 +10,8 @@
 //! No length in the input is trusted. In memory are only one string or packed node, and the pending
 //! ids of one consumer group. The pieces of a stream are checked against each other. Members and
 //! names that come twice are left to the visitor, as finding them takes memory.
+//!
+//! A [`Value`] is written as a payload, or by a [`SnapshotWriter`].
 
 mod checksum;
 mod error;
@@ -20,10 +22,12 @@ mod piece;
 mod snapshot;
 mod stream;
 mod value;
+mod write;
 
 pub use checksum::crc64;
 pub use error::Error;
-pub use payload::{Payload, Writer};
+pub use payload::Payload;
 pub use piece::{Piece, ValueType, Visitor};
 pub use snapshot::{Key, Section, Snapshot};
 pub use stream::estimate_entries_read;
+pub use write::{Format, Outline, Record, SnapshotWriter, Value};

@@ -148,13 +148,24 @@ fn sign_extended(number: u64, bits: usize) -> i64 {
 }
 
 /// A listpack that is being written.
-#[derive(Default)]
 pub(crate) struct Listpack {
-    elements: Vec<u8>,
+    /// Room for the header, and the elements.
+    bytes: Vec<u8>,
     count: u16,
+    /// Whether an own length at one of the `BORDERS` has a leading zero.
+    pads: bool,
+    /// Whether it has such a length.
+    pub(crate) is_at_border: bool,
 }
 
+/// Redis 7 takes one more digit for these lengths than newer servers, and no form suits both.
+const BORDERS: [usize; 3] = [(1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1];
+
 impl Listpack {
+    pub(crate) fn new(pads: bool) -> Self {
+        Listpack { bytes: vec![0; 6], count: 0, pads, is_at_border: false }
+    }
+
     pub(crate) fn integer(&mut self, integer: u64) {
         let bytes = integer.to_le_bytes();
         match integer {
@@ -174,20 +185,22 @@ impl Listpack {
     }
 
     fn push(&mut self, encoding: &[u8], data: &[u8]) {
-        /// The lengths from which Redis 7 takes one more digit. Newer servers do so at the powers
-        /// of two, and no form suits both.
-        const BORDERS: [usize; 4] = [1 << 7, (1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1];
         let length = encoding.len() + data.len();
-        let top = BORDERS.partition_point(|border| *border <= length);
+        let is_at_border = BORDERS.contains(&length);
+        self.is_at_border |= is_at_border;
+        let top = length.ilog2() as usize / 7 + usize::from(is_at_border && self.pads);
         let digit = |at: usize| (length >> (7 * at)) as u8 & 127 | u8::from(at < top) << 7;
-        self.elements.extend_from_slice(encoding);
-        self.elements.extend_from_slice(data);
-        self.elements.extend((0..=top).rev().map(digit));
+        self.bytes.extend_from_slice(encoding);
+        self.bytes.extend_from_slice(data);
+        self.bytes.extend((0..=top).rev().map(digit));
         self.count = self.count.saturating_add(1);
     }
 
-    pub(crate) fn finish(self) -> Vec<u8> {
-        let size = (self.elements.len() as u32 + 7).to_le_bytes();
-        [&size[..], &self.count.to_le_bytes(), &self.elements, &[END]].concat()
+    pub(crate) fn finish(mut self) -> Vec<u8> {
+        self.bytes.push(END);
+        let size = self.bytes.len() as u32;
+        self.bytes[..4].copy_from_slice(&size.to_le_bytes());
+        self.bytes[4..6].copy_from_slice(&self.count.to_le_bytes());
+        self.bytes
     }
 }

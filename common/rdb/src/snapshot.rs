@@ -19,11 +19,11 @@ const MODULE_DATA: u8 = 247;
 const IDLE_TIME: u8 = 248;
 const FREQUENCY: u8 = 249;
 const AUXILIARY: u8 = 250;
-const DATABASE_SIZES: u8 = 251;
-const EXPIRY_MS: u8 = 252;
+pub(crate) const DATABASE_SIZES: u8 = 251;
+pub(crate) const EXPIRY_MS: u8 = 252;
 const EXPIRY_S: u8 = 253;
-const DATABASE: u8 = 254;
-const END: u8 = 255;
+pub(crate) const DATABASE: u8 = 254;
+pub(crate) const END: u8 = 255;
 
 /// Most bytes of a key or of an auxiliary field, which may be a script.
 const MAX_TEXT_BYTES: usize = 8 * 1024 * 1024;

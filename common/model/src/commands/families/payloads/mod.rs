@@ -1,7 +1,7 @@
 //! `DUMP` and `RESTORE`: one value in Redis's format.
 
 mod build;
-mod dump;
+pub(crate) mod dump;
 mod restore;
 
 use crate::commands::keys::ONE_KEY;
