@@ -66,6 +66,9 @@ pub const DELIVERY_TAGS: u32 = 5;
 /// The first version with strings in chunks, and with values beyond the item size.
 pub const LARGE_VALUES: u32 = 5;
 
+/// The first version whose servers send RDB files.
+pub const RDB_FILES: u32 = 5;
+
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Versions {

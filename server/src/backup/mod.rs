@@ -2,6 +2,7 @@
 //!
 //! [`storage::backup_file`] has their format, and [`common::quic::backups`] fetches them.
 
+pub mod rdb;
 pub mod repository;
 pub mod restore;
 mod revisions;

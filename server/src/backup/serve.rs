@@ -6,17 +6,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use common::quic::backups::link::{CHUNK_BYTES, DATA, MESSAGE, ToMember, ToOperator, WINDOW_BYTES};
+use common::quic::backups::link::{
+    CHUNK_BYTES, DATA, MESSAGE, ToMember, ToOperator, WINDOW_BYTES, Wanted,
+};
 use common::quic::{Lane, Link, Receive};
 use common::telemetry::audit;
+use model::rdb::{Format, Outline};
+use model::settings::RDB_FORMAT;
 use state::keystore::Frozen;
 use storage::backup_file::BackupMeta;
 use storage::keystore_file::{CheckpointMeta, WriteError};
 use tokio::sync::{Semaphore, mpsc};
 
+use super::rdb::{self, Items};
+
 /// After this time without requests for more data, the backup ends, because the frozen keystore
 /// takes memory.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// While an RDB file is measured, the operator hears of that so often.
+const MEASURING_EVERY: Duration = Duration::from_secs(5);
 
 /// Most chunks that wait between the encoding thread and the link.
 const CHUNKS_AHEAD: usize = 4;
@@ -25,6 +34,7 @@ const CHUNKS_AHEAD: usize = 4;
 #[derive(Clone)]
 pub(crate) struct Asked {
     link: Link,
+    wanted: Wanted,
     room: Arc<Semaphore>,
     /// Set after the first request. Each link gets one backup, unless it was refused.
     began: Arc<AtomicBool>,
@@ -40,7 +50,7 @@ pub(crate) fn listen(
 ) {
     let (room, began) = (Arc::new(Semaphore::new(0)), Arc::new(AtomicBool::new(false)));
     let receiver = OperatorReceiver {
-        asked: Asked { link: link.clone(), room, began },
+        asked: Asked { link: link.clone(), wanted: Wanted::Backup, room, began },
         who: who.to_owned(),
         tell: Box::new(asked),
         other: Box::new(other),
@@ -66,7 +76,13 @@ impl OperatorReceiver {
             return Ok(());
         }
         let message = serde_json::from_slice(frame).map_err(|error| error.to_string())?;
-        let (ToMember::Backup { room: bytes } | ToMember::More { bytes }) = message;
+        let (bytes, wanted) = match message {
+            ToMember::Backup { room } => (room, Some(Wanted::Backup)),
+            ToMember::Rdb { room, format } => {
+                (room, Some(Wanted::Rdb(format.as_deref().map(str::parse::<Format>).transpose()?)))
+            }
+            ToMember::More { bytes } => (bytes, None),
+        };
         let room = &self.asked.room;
         if bytes > WINDOW_BYTES as u64
             || room.available_permits() + bytes as usize > 2 * WINDOW_BYTES
@@ -74,11 +90,11 @@ impl OperatorReceiver {
             return Err(format!("room for {bytes} bytes more than may be under way"));
         }
         room.add_permits(bytes as usize);
-        if matches!(message, ToMember::Backup { .. })
+        if let Some(wanted) = wanted
             && !self.asked.began.swap(true, Ordering::Relaxed)
         {
             audit::note(&self.who, self.asked.link.remote(), "backup");
-            (self.tell)(self.asked.clone());
+            (self.tell)(Asked { wanted, ..self.asked.clone() });
         }
         Ok(())
     }
@@ -119,13 +135,25 @@ impl Asked {
     /// Sends a backup of `frozen`. A thread encodes it, only as fast as the operator reads it. The
     /// store continues to work meanwhile.
     pub(crate) async fn send(self, frozen: Frozen, meta: CheckpointMeta, about: BackupMeta) {
-        self.say(&ToOperator::Begins { about: about.clone() });
+        let (frozen, outline) = match self.wanted {
+            Wanted::Backup => (frozen, None),
+            Wanted::Rdb(format) => match self.measure(frozen, format).await {
+                Ok((frozen, outline)) => (frozen, Some(outline)),
+                Err(error) => return self.refuse(&error.to_string(), false),
+            },
+        };
+        self.say(&ToOperator::Begins {
+            about: about.clone(),
+            rdb: outline.as_ref().map(rdb::about),
+        });
         let (sender, mut chunks) = mpsc::channel::<Bytes>(CHUNKS_AHEAD);
         let encoding = tokio::task::spawn_blocking(move || {
-            let out = Chunks { sender, buffer: BytesMut::with_capacity(CHUNK_BYTES) };
-            Ok::<_, WriteError>(
-                storage::backup_file::write_to(out, &frozen, &meta, &about)?.flush()?,
-            )
+            let mut out = Chunks { sender, buffer: BytesMut::with_capacity(CHUNK_BYTES) };
+            match outline {
+                Some(outline) => Items::Frozen(&frozen).write(&outline, &mut out)?,
+                None => storage::backup_file::write_to(out, &frozen, &meta, &about)?.flush()?,
+            }
+            Ok::<_, WriteError>(())
         });
         let (mut bytes, mut crc32c) = (0u64, 0);
         while let Some(chunk) = chunks.recv().await {
@@ -143,6 +171,25 @@ impl Asked {
             }
             Ok(Err(error)) => self.refuse(&format!("it cannot be encoded: {error}"), false),
             Err(error) => self.refuse(&format!("it cannot be encoded: {error}"), false),
+        }
+    }
+
+    /// Makes the outline of an RDB file on a thread.
+    async fn measure(
+        &self,
+        frozen: Frozen,
+        format: Option<Format>,
+    ) -> io::Result<(Frozen, Outline)> {
+        let format = format.or_else(|| frozen.settings().get(RDB_FORMAT)).unwrap_or_default();
+        let mut measuring = tokio::task::spawn_blocking(move || {
+            let outline = Items::Frozen(&frozen).outline(format)?;
+            Ok((frozen.without_history(), outline))
+        });
+        loop {
+            match tokio::time::timeout(MEASURING_EVERY, &mut measuring).await {
+                Ok(measured) => return measured?,
+                Err(_) => self.say(&ToOperator::Measuring),
+            }
         }
     }
 

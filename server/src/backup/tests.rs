@@ -165,11 +165,15 @@ fn a_backup_travels_over_a_link_with_back_pressure() {
     let path = dir.path().join("backup");
     let mut file = File::create(&path).unwrap();
     let mut most = 0;
-    let fetched = fetch::<BackupMeta>(peer, &key, &mut file, |_, bytes| most = bytes).unwrap();
+    let fetched = fetch::<BackupMeta>(peer, &key, link::Wanted::Backup, &mut file, |so_far| {
+        most = so_far.bytes
+    })
+    .unwrap();
     assert_eq!(most, fetched.bytes);
     assert_eq!(fetched.bytes, fs::metadata(&path).unwrap().len());
     assert_eq!(contents(&read(&path).unwrap().keystore), contents(&keystore));
-    let refused = fetch::<BackupMeta>(peer, &key, &mut Vec::new(), |_, _| ()).unwrap_err();
+    let refused =
+        fetch::<BackupMeta>(peer, &key, link::Wanted::Backup, &mut Vec::new(), |_| ()).unwrap_err();
     assert!(matches!(refused, FetchError::Refused { .. }), "{refused}");
     stop.cancel();
 }
@@ -179,7 +183,8 @@ fn without_the_key_there_is_no_backup() {
     let (peer, stop) = served(ClusterKey::generate(), |asked| asked.refuse("no", false));
     let mut out = Vec::new();
     let error =
-        fetch::<BackupMeta>(peer, &ClusterKey::generate(), &mut out, |_, _| ()).unwrap_err();
+        fetch::<BackupMeta>(peer, &ClusterKey::generate(), link::Wanted::Backup, &mut out, |_| ())
+            .unwrap_err();
     assert!(matches!(error, FetchError::Lost { .. }), "{error}");
     assert!(out.is_empty());
     stop.cancel();
@@ -205,7 +210,8 @@ fn an_output_that_fails_ends_the_backup() {
         let about = BackupMeta::new(&frozen, &meta_there, 5);
         tokio::spawn(asked.send(frozen, meta_there.clone(), about));
     });
-    let error = fetch::<BackupMeta>(peer, &key, &mut Full, |_, _| ()).unwrap_err();
+    let error =
+        fetch::<BackupMeta>(peer, &key, link::Wanted::Backup, &mut Full, |_| ()).unwrap_err();
     assert!(matches!(error, FetchError::Output(_)), "{error}");
     stop.cancel();
 }

@@ -44,6 +44,8 @@ pub const BACKUP_EVERY: &str = "backup-every";
 pub const KEEP: &str = "keep";
 /// Whether the log is kept beside the backups.
 pub const KEEP_LOG: &str = "keep-log";
+/// The [`Format`](rdb::Format) of the file that `SYNC` sends.
+pub const RDB_FORMAT: &str = "rdb-format";
 /// How many voters the cluster should have.
 pub const VOTERS: &str = "voters";
 
@@ -70,7 +72,7 @@ const fn setting(name: &'static str, default: &'static str, unit: Unit) -> Setti
 }
 
 /// All settings, in the order in which they are shown.
-pub const ALL: [Setting; 18] = [
+pub const ALL: [Setting; 19] = [
     setting(AUTH_FILE, "", Unit::Users),
     setting(REQUIRE_TLS, "false", Unit::Text),
     setting(MEMORY_LIMIT, "0", Unit::Bytes),
@@ -88,6 +90,7 @@ pub const ALL: [Setting; 18] = [
     setting(BACKUP_EVERY, "3600000", Unit::Milliseconds),
     setting(KEEP, "24", Unit::Text),
     setting(KEEP_LOG, "false", Unit::Text),
+    setting(RDB_FORMAT, "redis", Unit::Text),
     setting(VOTERS, "", Unit::Text),
 ];
 

@@ -7,10 +7,11 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use model::version::RDB_FILES;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::link::{DATA, MESSAGE, ToMember, ToOperator, WINDOW_BYTES};
+use super::link::{AboutRdb, DATA, MESSAGE, ToMember, ToOperator, WINDOW_BYTES, Wanted};
 use crate::auth::cluster_key::ClusterKey;
 use crate::cluster::control::Party;
 use crate::quic::endpoint::Endpoint;
@@ -59,11 +60,13 @@ pub enum FetchError {
     Output(#[from] io::Error),
 }
 
-/// A backup that was written.
+/// A backup, as far as it was written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fetched<About> {
     /// The origin of the backup.
     pub about: About,
+    /// Set if it is an RDB file.
+    pub rdb: Option<AboutRdb>,
     /// Its length.
     pub bytes: u64,
 }
@@ -73,29 +76,34 @@ enum FromServer {
     Closed(String),
 }
 
-/// Asks the server at `peer` for a backup and writes it to `out`. Calls `progress` with the origin
-/// and the number of written bytes. The backup has everything that was acknowledged before this
-/// call. Blocks until it is complete.
+/// Asks the server at `peer` for a backup and writes it to `out`. Calls `progress` before the first
+/// write, and after each. The backup has everything that was acknowledged before this call. Blocks
+/// until it is complete.
 ///
 /// # Errors
 /// [`FetchError`]. The bytes written so far cannot be used then.
 pub fn fetch<About: DeserializeOwned>(
     peer: SocketAddr,
     key: &ClusterKey,
+    wanted: Wanted,
     out: &mut dyn Write,
-    mut progress: impl FnMut(&About, u64),
+    mut progress: impl FnMut(&Fetched<About>),
 ) -> Result<Fetched<About>, FetchError> {
     let lost = |why: String| FetchError::Lost { peer, why };
     let (events_in, events) = channel();
     let (asks, asks_out) = unbounded_channel();
     let key = key.clone();
     // This runs on its own thread, so that a slow disk does not look like a dead operator.
-    let thread = std::thread::spawn(move || converse(peer, &key, &events_in, asks_out));
+    let thread = std::thread::spawn(move || converse(peer, &key, wanted, &events_in, asks_out));
     let until = Instant::now() + LEADERLESS;
     let mut room = WINDOW_BYTES as u64;
     let result = loop {
+        let room = std::mem::take(&mut room);
         // If the link is gone, the next event says so.
-        let _ = asks.send(ToMember::Backup { room: std::mem::take(&mut room) });
+        let _ = asks.send(match wanted {
+            Wanted::Backup => ToMember::Backup { room },
+            Wanted::Rdb(format) => ToMember::Rdb { room, format: format.map(|it| it.to_string()) },
+        });
         match receive(peer, &events, &asks, out, &mut progress) {
             Ok(Answer::Whole(fetched)) => break Ok(fetched),
             Ok(Answer::NotNow(why)) if Instant::now() > until => {
@@ -124,11 +132,11 @@ fn receive<About: DeserializeOwned>(
     events: &Receiver<FromServer>,
     asks: &UnboundedSender<ToMember>,
     out: &mut dyn Write,
-    progress: &mut impl FnMut(&About, u64),
+    progress: &mut impl FnMut(&Fetched<About>),
 ) -> Result<Answer<About>, FetchError> {
     let incomplete = |why: &str| FetchError::Incomplete { peer, why: why.to_owned() };
-    let mut about = None;
-    let (mut bytes, mut crc, mut room) = (0u64, 0, 0);
+    let mut fetched: Option<Fetched<About>> = None;
+    let (mut crc, mut room) = (0, 0);
     loop {
         let frame = match events.recv_timeout(SILENCE) {
             Ok(FromServer::Frame(frame)) => frame,
@@ -141,14 +149,14 @@ fn receive<About: DeserializeOwned>(
                 return Err(FetchError::Lost { peer, why: "the link ended".to_owned() });
             }
         };
-        match (frame.first(), &about) {
-            (Some(&DATA), Some(about)) => {
+        match (frame.first(), &mut fetched) {
+            (Some(&DATA), Some(fetched)) => {
                 let data = &frame[1..];
                 out.write_all(data)?;
                 crc = crc32c::crc32c_append(crc, data);
-                bytes += data.len() as u64;
+                fetched.bytes += data.len() as u64;
                 room += data.len() as u64;
-                progress(about, bytes);
+                progress(fetched);
                 if room >= ROOM_STEP_BYTES {
                     // If the link is gone, the next event says so.
                     let _ = asks.send(ToMember::More { bytes: std::mem::take(&mut room) });
@@ -156,17 +164,20 @@ fn receive<About: DeserializeOwned>(
             }
             (Some(&MESSAGE), _) => {
                 match serde_json::from_slice(&frame[1..]) {
-                    Ok(ToOperator::Begins { about: begun }) => about = Some(begun),
+                    Ok(ToOperator::Measuring) => {}
+                    Ok(ToOperator::Begins { about, rdb }) => {
+                        progress(fetched.insert(Fetched { about, rdb, bytes: 0 }));
+                    }
                     Ok(ToOperator::Refused { why, again: true }) => return Ok(Answer::NotNow(why)),
                     Ok(ToOperator::Refused { why, again: false }) => {
                         return Err(FetchError::Refused { peer, why });
                     }
                     Ok(ToOperator::Done { bytes: sent, crc32c }) => {
-                        let about = about.ok_or_else(|| incomplete("it has no beginning"))?;
-                        if (sent, crc32c) != (bytes, crc) {
+                        let fetched = fetched.ok_or_else(|| incomplete("it has no beginning"))?;
+                        if (sent, crc32c) != (fetched.bytes, crc) {
                             return Err(incomplete("its checksum does not match"));
                         }
-                        return Ok(Answer::Whole(Fetched { about, bytes }));
+                        return Ok(Answer::Whole(fetched));
                     }
                     Err(error) => return Err(incomplete(&error.to_string())),
                 };
@@ -181,6 +192,7 @@ fn receive<About: DeserializeOwned>(
 fn converse(
     peer: SocketAddr,
     key: &ClusterKey,
+    wanted: Wanted,
     events: &Sender<FromServer>,
     asks: UnboundedReceiver<ToMember>,
 ) -> Result<(), String> {
@@ -193,6 +205,11 @@ fn converse(
         let endpoint = endpoint.map_err(|error| format!("no UDP socket: {error}"))?;
         let (link, hello) = endpoint.connect(peer).await.map_err(|error| error.to_string())?;
         let outcome = match hello.from {
+            Party::Member { .. }
+                if wanted != Wanted::Backup && hello.versions.newest < RDB_FILES =>
+            {
+                Err("its release writes no RDB files: upgrade it".to_owned())
+            }
             Party::Member { .. } => {
                 ask(&link, events.clone(), asks).await;
                 Ok(())

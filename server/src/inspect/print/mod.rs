@@ -265,7 +265,7 @@ pub fn print_keystore_file(
 }
 
 /// A hash whose fields all expire is stored with the last of their deadlines. Clients see its own.
-fn with_own_deadline(item: ItemView<'_>, stamp: Stamp) -> ItemView<'_> {
+pub(crate) fn with_own_deadline(item: ItemView<'_>, stamp: Stamp) -> ItemView<'_> {
     let deadlines =
         item.tree.filter(|_| item.item_type == ItemType::Hash).and_then(FieldDeadlines::of);
     let own_ms = deadlines.map(|deadlines| stamp.deadline_in_unix_ms(deadlines.item_ms()));

@@ -9,8 +9,11 @@ use common::input::Address;
 use common::os::files::{self, Disk, FileSystem as _, folder_of};
 use common::os::time::unix_ms;
 use common::quic::ClusterKey;
-use common::quic::backups::{self, FetchError, choose};
+use common::quic::backups::link::{AboutRdb, Wanted};
+use common::quic::backups::{self, FetchError, Fetched, choose};
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use model::rdb::Format;
+use server::backup::rdb::{self, Items};
 use storage::backup_file::{self, BackupMeta};
 use storage::identity::Folder;
 use storage::replay::State;
@@ -28,7 +31,12 @@ enum Source {
     Running { peers: Vec<SocketAddr>, key: PathBuf },
     /// The files of a stopped server.
     Stopped(Files),
+    /// A backup that is converted.
+    Backup(PathBuf, Format),
 }
+
+/// The origin of what was written, and more about it if it is an RDB file.
+type Written = (BackupMeta, Option<AboutRdb>);
 
 /// Runs the command.
 pub(crate) fn run(args: &BackupArgs) -> CommandResult {
@@ -47,19 +55,19 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
     }
     let source = source(args)?;
     let began = Instant::now();
-    let (about, bytes) = match to_stdout {
+    let ((about, rdb), bytes) = match to_stdout {
         true => {
             let mut out = Counted { out: io::stdout().lock(), bytes: 0 };
-            let about = write(&source, &mut out)?;
+            let about = write(&source, args.rdb, &mut out)?;
             (about, out.bytes)
         }
-        false => to_file(&source, &file)?,
+        false => to_file(&source, args.rdb, &file)?,
     };
     let place = if to_stdout { String::new() } else { format!(" in {}", file.display()) };
     // This goes to standard error, because standard output may be the backup itself.
     complain!(
         "Backup of {} items as of entry {} (term {}, {}), from {}: {}{place}, {:.1} s.",
-        about.visible_items(),
+        rdb.as_ref().map_or(about.visible_items(), |rdb| rdb.keys),
         about.index,
         about.term,
         time::shown(about.clock_ms),
@@ -67,6 +75,9 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
         HumanBytes(bytes),
         began.elapsed().as_secs_f64()
     );
+    if let Some(rdb) = rdb {
+        complain!("It is an RDB file for {}.", rdb.readers);
+    }
     Ok(())
 }
 
@@ -76,13 +87,17 @@ fn source(args: &BackupArgs) -> CommandResult<Source> {
         None => Ok(DataDir::at(dir)?.key_file()),
     };
     if let Some(from) = &args.from {
+        if let Some(format) = args.rdb.filter(|_| Path::new(from).is_file()) {
+            return Ok(Source::Backup(from.into(), format));
+        }
         let dir = &super::server_files::named(Path::new(from), &args.cluster.data_dir);
         let Some(files) = Files::of(dir)? else {
             let address = Address::parse(from).ok().filter(|address| address.port.is_some());
             let peers = address.and_then(|address| address.resolve(0).ok()).ok_or_else(|| {
                 Failure::usage(format!(
                     "--from {from} is neither a server's folder, such as store-data/srv-1, nor a \
-                     server's address for servers, such as 127.0.0.1:6001"
+                     server's address for servers, such as 127.0.0.1:6001. With --rdb, it may \
+                     be a backup"
                 ))
             })?;
             let key = key(args.cluster.data_dir.dir())?;
@@ -130,11 +145,11 @@ impl From<io::Error> for Trouble {
 }
 
 /// Writes the backup to a file, which is either complete or absent.
-fn to_file(source: &Source, path: &Path) -> CommandResult<(BackupMeta, u64)> {
+fn to_file(source: &Source, format: Option<Format>, path: &Path) -> CommandResult<(Written, u64)> {
     signals::remove_at_end(files::unfinished(path))?;
     let written = Disk::replace_with(path, |file| -> Result<_, Trouble> {
         let mut out = Counted { out: BufWriter::with_capacity(1 << 20, file), bytes: 0 };
-        let about = write(source, &mut out).map_err(Trouble::Source)?;
+        let about = write(source, format, &mut out).map_err(Trouble::Source)?;
         Ok((about, out.bytes))
     });
     written.map_err(|trouble| match trouble {
@@ -145,13 +160,22 @@ fn to_file(source: &Source, path: &Path) -> CommandResult<(BackupMeta, u64)> {
     })
 }
 
-fn write<W: Write>(source: &Source, out: &mut Counted<W>) -> CommandResult<BackupMeta> {
+fn write<W: Write>(
+    source: &Source,
+    format: Option<Format>,
+    out: &mut Counted<W>,
+) -> CommandResult<Written> {
     let bar = bar();
     let about = match source {
-        Source::Stopped(files) => of_files(files, out)?,
+        Source::Stopped(files) => of_files(files, format, out)?,
+        Source::Backup(path, format) => {
+            let about = backup_file::about(path).map_err(|it| Failure::refused(it.to_string()))?;
+            (about, Some(write_rdb(Items::Backup(path), *format, out)?))
+        }
         Source::Running { peers, key } => {
             let key = ClusterKey::load(key).map_err(|error| Failure::usage(error.to_string()))?;
-            fetch(peers, &key, out, &bar)?
+            let wanted = if format.is_some() { Wanted::Rdb(format) } else { Wanted::Backup };
+            fetch(peers, &key, wanted, out, &bar)?
         }
     };
     bar.finish_and_clear();
@@ -162,17 +186,19 @@ fn write<W: Write>(source: &Source, out: &mut Counted<W>) -> CommandResult<Backu
 fn fetch<W: Write>(
     peers: &[SocketAddr],
     key: &ClusterKey,
+    wanted: Wanted,
     out: &mut Counted<W>,
     bar: &ProgressBar,
-) -> CommandResult<BackupMeta> {
+) -> CommandResult<Written> {
     let mut errors = Vec::new();
     for &peer in peers {
-        let result = backups::fetch(peer, key, out, |about: &BackupMeta, bytes| {
-            bar.set_length(about.expected_bytes().max(bytes));
-            bar.set_position(bytes);
+        let result = backups::fetch(peer, key, wanted, out, |so_far: &Fetched<BackupMeta>| {
+            let expected = so_far.rdb.as_ref().map_or(so_far.about.expected_bytes(), |it| it.bytes);
+            bar.set_length(expected.max(so_far.bytes));
+            bar.set_position(so_far.bytes);
         });
         match result {
-            Ok(fetched) => return Ok(fetched.about),
+            Ok(fetched) => return Ok((fetched.about, fetched.rdb)),
             // The next server may succeed, as long as nothing was written.
             Err(error @ (FetchError::Lost { .. } | FetchError::Refused { .. }))
                 if out.bytes == 0 =>
@@ -190,7 +216,7 @@ fn fetch<W: Write>(
 }
 
 /// Makes a backup of the committed entries in a stopped server's files.
-fn of_files(files: &Files, out: &mut dyn Write) -> CommandResult<BackupMeta> {
+fn of_files(files: &Files, format: Option<Format>, out: &mut dyn Write) -> CommandResult<Written> {
     let refused = |error: String| Failure::refused(error);
     let state =
         State::of_files(&files.keystore, &files.log, 0).map_err(|e| refused(e.to_string()))?;
@@ -202,14 +228,25 @@ fn of_files(files: &Files, out: &mut dyn Write) -> CommandResult<BackupMeta> {
         (about.cluster, about.id) = (identity.cluster, identity.server);
         about.server = identity.name;
     }
-    backup_file::write_to(out, &frozen, &state.meta, &about)
-        .map_err(|error| Failure::usage(format!("cannot write the backup: {error}")))?;
+    let rdb = format.map(|format| write_rdb(Items::Frozen(&frozen), format, out)).transpose()?;
+    if rdb.is_none() {
+        backup_file::write_to(out, &frozen, &state.meta, &about)
+            .map_err(|error| Failure::usage(format!("cannot write the backup: {error}")))?;
+    }
     complain!(
         "{} does not run: the backup has the entries that it knew to be committed; other servers \
          may have more.",
         about.server
     );
-    Ok(about)
+    Ok((about, rdb))
+}
+
+fn write_rdb(items: Items<'_>, format: Format, out: &mut dyn Write) -> CommandResult<AboutRdb> {
+    let outline = items.outline(format).map_err(|error| Failure::refused(error.to_string()))?;
+    items
+        .write(&outline, out)
+        .map_err(|error| Failure::usage(format!("cannot write the RDB file: {error}")))?;
+    Ok(rdb::about(&outline))
 }
 
 /// The progress bar on standard error. It is only drawn on a terminal.

@@ -50,7 +50,7 @@ fn stored(matches: &ArgMatches, option: &str) -> Option<String> {
 mod tests {
     use model::settings::{
         BACKUP_TO, EVICT, KEEP_LOG, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES,
-        RETURN_IN_DOUBT, SCRIPT_TIME, SENTINEL_NAME, VOTERS,
+        RDB_FORMAT, RETURN_IN_DOUBT, SCRIPT_TIME, SENTINEL_NAME, VOTERS,
     };
     use server::config::BackupPlan;
 
@@ -66,6 +66,7 @@ mod tests {
                 NOTIFY_KEYSPACE_EVENTS,
                 PUBLIC_QUEUES,
                 REQUIRE_TLS,
+                RDB_FORMAT,
                 RETURN_IN_DOUBT,
                 SCRIPT_TIME,
                 SENTINEL_NAME,

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
+use model::rdb::Format;
 use server::backup::repository::Location;
 use server::backup::restore::Until;
 
@@ -84,7 +85,8 @@ pub(crate) struct VerifyArgs {
     store backup monday.backup --name srv-2 --lb 192.168.1.10\n  \
     store backup - | zstd > monday.backup.zst\n  \
     store backup monday.backup --from store-data/srv-1                     works if it is stopped\n  \
-    store backup monday.backup --from 127.0.0.1:6001 --key cluster.key     without a load balancer\n\n\
+    store backup monday.backup --from 127.0.0.1:6001 --key cluster.key     without a load balancer\n  \
+    store backup dump.rdb --rdb valkey --from monday.backup                converts a backup\n\n\
     The backup is a consistent snapshot. It has all writes that were acknowledged before the command\n\
     started. Check it with `store verify FILE`, use it with `store restore FILE`.")]
 pub(crate) struct BackupArgs {
@@ -96,12 +98,16 @@ pub(crate) struct BackupArgs {
     /// Server to take the backup from [default: the most up-to-date follower]
     #[arg(long, value_parser = values::node_name)]
     pub(crate) name: Option<String>,
-    /// Server to take the backup from, by its name or folder (running or not), or its address for servers
+    /// Server to take the backup from, by its name or folder (running or not), or its address for servers.
+    /// With --rdb, also a backup
     #[arg(long, value_name = "DIR|HOST:PORT", conflicts_with = "name")]
     pub(crate) from: Option<String>,
     /// The cluster key [default: cluster.key in the data folder]
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
+    /// Write an RDB file for redis, redis-7.0 or valkey instead
+    #[arg(long, value_name = "FORMAT")]
+    pub(crate) rdb: Option<Format>,
     /// Overwrite an existing file
     #[arg(long)]
     pub(crate) force: bool,
