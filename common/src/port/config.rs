@@ -18,6 +18,7 @@ use crate::os::sync::locked;
 use crate::port::access::{
     Access, AccessError, AccessFiles, Proxies, ProxyPlace, UnixSocket, UnixSocketFile,
 };
+use crate::port::batch::RdbSource;
 use crate::port::introspection::{Counters, Isolation};
 use crate::port::polls::Acks;
 use crate::port::polls::channels::Channels;
@@ -134,6 +135,8 @@ pub struct PortConfig {
     pub acks: Acks,
     /// The node's folder, in which it leaves those of `acks` that it could not send.
     pub dir: Option<Arc<Path>>,
+    /// Who answers `SYNC`.
+    pub rdb_source: Option<Arc<dyn RdbSource>>,
     /// The hub of its subscribers.
     pub channels: Channels,
     /// The subscriptions that have not taken effect yet.
@@ -183,6 +186,7 @@ impl PortConfig {
             isolation: Isolation::default(),
             acks: Acks::default(),
             dir: None,
+            rdb_source: None,
             channels: Channels::default(),
             pending_subscriptions: Arc::default(),
             drains: false,

@@ -74,7 +74,8 @@ pub use access::{
     UnixSocket, UnixSocketFile, copy_of_users,
 };
 pub use batch::{
-    Batch, Finish, Finished, Responder, Rest, Returning, Service, Wait, Waits, return_channel,
+    Batch, Finish, Finished, RdbSource, Responder, Rest, Returning, Service, Wait, Waits,
+    return_channel,
 };
 pub use config::{DRAIN_WITHIN, KEEP_BYTES, MAX_PAUSE, PortConfig, PortOptions};
 pub use introspection::{Counters, Isolation, Reach, Sender, SlowLog, stats, usage};

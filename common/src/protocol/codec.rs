@@ -97,6 +97,11 @@ pub trait Codec: Send + Sync + 'static {
         None
     }
 
+    /// Set if the client's last request asks for an RDB file.
+    fn wanted_rdb(&self) -> Option<RdbFraming> {
+        None
+    }
+
     /// Whether the client has subscriptions, or has asked to change them.
     #[inline]
     fn has_subscriptions(&self) -> bool {
@@ -248,6 +253,16 @@ pub enum BatchEnd {
     AwaitsReply,
     /// The connection closes after its reply.
     Closes,
+}
+
+/// How a client knows that it has a whole RDB file.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum RdbFraming {
+    /// `$LENGTH` comes before the file.
+    #[default]
+    Length,
+    /// `$EOF:MARK` comes before the file, and the mark behind it.
+    Mark,
 }
 
 /// What a client that has not logged in has sent.

@@ -19,7 +19,9 @@ use model::transaction::ReplyForm;
 use memcached::Memcached;
 use resp::Resp;
 
-pub use codec::{BatchEnd, Codec, CodecState, Login, Notice, Parsed, RespState, Unauthenticated};
+pub use codec::{
+    BatchEnd, Codec, CodecState, Login, Notice, Parsed, RdbFraming, RespState, Unauthenticated,
+};
 pub use node::{ClientState, Node};
 pub use replies::{Mark, Replies};
 pub use subscription::{Change, Topic};

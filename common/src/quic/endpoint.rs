@@ -31,6 +31,7 @@ pub struct Endpoint(Arc<Owner>);
 
 struct Owner {
     shared: Arc<Shared>,
+    key: Mutex<ClusterKey>,
     accepted: tokio::sync::Mutex<mpsc::Receiver<(Link, Hello)>>,
 }
 
@@ -80,7 +81,8 @@ impl Endpoint {
         });
         let (sender, accepted) = mpsc::channel(accept::BACKLOG);
         tokio::spawn(accept::run(shared.clone(), sender));
-        Ok(Self(Arc::new(Owner { shared, accepted: tokio::sync::Mutex::new(accepted) })))
+        let key = Mutex::new(key.clone());
+        Ok(Self(Arc::new(Owner { shared, key, accepted: tokio::sync::Mutex::new(accepted) })))
     }
 
     /// The endpoint of a command, whose operator wants something from the node at `peer`. Must be
@@ -107,6 +109,12 @@ impl Endpoint {
         let (client, server) = settings::sides(key);
         self.0.shared.quinn.set_server_config(Some(server));
         self.0.shared.identity.send_replace(Identity::of(key, client));
+        *locked(&self.0.key) = key.clone();
+    }
+
+    /// The cluster key for new links.
+    pub(super) fn key(&self) -> ClusterKey {
+        locked(&self.0.key).clone()
     }
 
     /// Sends no hello until `work` is done, so no link opens in either direction. Open ones go on.

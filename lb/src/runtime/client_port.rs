@@ -4,12 +4,13 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use common::cluster::status::json_statistics;
+use common::cluster::status::{Status, json_statistics};
 use common::os::sync::locked;
 use common::os::time::unix_ms;
 use common::port::stats::{Stats, resets};
 use common::port::{Batch, Counters, Responder, Service};
-use common::quic::Link;
+use common::quic::backups::{RdbRelay, choose};
+use common::quic::{Endpoint, Link};
 use model::request::Request;
 use model::response::{Response, Statistics};
 use tokio::time::Instant;
@@ -54,6 +55,16 @@ impl ClientPort {
     /// Whether it can honour the cluster's settings, and so serves clients.
     pub(crate) fn is_open(&self) -> bool {
         self.counters.closed_because().is_none()
+    }
+
+    /// Answers `SYNC` from a follower if it can, as `store backup` does.
+    pub(crate) fn rdb_source(self: Arc<Self>, endpoint: Endpoint) -> Arc<RdbRelay> {
+        RdbRelay::new(endpoint, move || choose(&self.status(), None).unwrap_or_default())
+    }
+
+    fn status(&self) -> Status {
+        let routing = locked(&self.router).routing();
+        stats::status(&self.balancer(), &self.counters, routing, self.now())
     }
 
     fn now(&self) -> Duration {
@@ -109,10 +120,7 @@ impl ClientPort {
 
     fn stats(&self, what: &[u8], to: &mut Responder<'_>) {
         let now = self.started.elapsed();
-        let status = || {
-            let routing = locked(&self.router).routing();
-            stats::status(&self.balancer(), &self.counters, routing, now)
-        };
+        let status = || self.status();
         let values = match what {
             b"cluster" => stats::stats(&status()),
             b"connections" => stats::connections(&self.counters, locked(&self.router).routing()),

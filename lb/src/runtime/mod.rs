@@ -97,7 +97,7 @@ async fn serve(
     let (client, peer) = (sockets.client_address, sockets.peer_address);
     let port_config =
         PortConfig::new(&config.clients, &key, (config.max_value_bytes, &config.options))?;
-    let port_config =
+    let mut port_config =
         PortConfig { drains: true, dir: Some(config.dir.as_path().into()), ..port_config };
     let access = port_config.access.clone();
     access.set_settings(&Arc::default(), false);
@@ -129,9 +129,9 @@ async fn serve(
     let started = Instant::now();
 
     let counters = port_config.counters.clone();
-    let port = client.port();
-    let port = ClientPort::new(balancer.clone(), config.policy, started, counters, port);
+    let port = ClientPort::new(balancer.clone(), config.policy, started, counters, client.port());
     let port = Arc::new(port);
+    port_config.rdb_source = Some(port.clone().rdb_source(endpoint.clone()));
     usage::watch(vec![config.dir.clone()], &port_config.counters);
     let node = || Node::new(NodeKind::LoadBalancer, port.clone(), port_config.counters.clone());
     let (orders, administrators) = mpsc::channel(MAX_ADMINISTRATORS);

@@ -44,6 +44,7 @@ use common::os::dns::Remote;
 use common::os::sockets::Sockets;
 use common::os::time::unix_ms;
 use common::port::{Access, Counters, Listener, PortConfig, Service, usage};
+use common::quic::backups::RdbRelay;
 use common::quic::{ClusterKey, Endpoint, Link, key_rotation};
 use model::limits::PROBE_TIMEOUT;
 use storage::identity::Folder;
@@ -202,7 +203,8 @@ impl Resources {
         let counters = Arc::clone(&self.counters);
         let port_config = PortConfig::new(clients, &key, (*max_value_bytes, options))?;
         let dir = Some(self.config.dir.as_path().into());
-        let port_config = PortConfig { counters: Arc::clone(&counters), dir, ..port_config };
+        let mut port_config = PortConfig { counters: Arc::clone(&counters), dir, ..port_config };
+        port_config.rdb_source = Some(RdbRelay::of_server(self.endpoint.clone())?);
         let access = Arc::clone(&port_config.access);
         access.set_settings(&Arc::default(), false);
         self.access = Arc::clone(&access);

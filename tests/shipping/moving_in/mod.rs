@@ -1,4 +1,5 @@
 //! Moving in from real servers: their files, `DUMP` and `RESTORE`, and `store migrate --follow`.
+//! And moving out again.
 //!
 //! `STORE_TEST_REDIS` is the absolute path of another server, for `--follow` (from Redis 6.2 on)
 //! and `DUMP` (7.4).
@@ -8,6 +9,7 @@ mod files;
 mod follow;
 mod payloads;
 mod sources;
+mod way_back;
 
 use std::net::SocketAddr;
 

@@ -103,8 +103,10 @@ pub(super) fn flags(spec: &Spec) -> impl Iterator<Item = &'static str> {
         ("fast", spec.has(FAST)),
         ("no_auth", spec.has(NO_AUTH)),
         ("no_mandatory_keys", runs_script),
+        ("no_async_loading", spec.name == "sync"),
+        ("no_multi", spec.name == "sync"),
         ("movablekeys", spec.keys.iter().any(|keys| !matches!(keys, Keys::Range { .. }))),
-        ("allow_busy", spec.has(NO_AUTH) || is_among(spec, "discard multi unwatch watch")),
+        ("allow_busy", spec.has(NO_AUTH) || is_among(spec, "discard multi replconf unwatch watch")),
     ];
     let has_flags = !is_container(spec);
     flags.into_iter().filter(move |flag| flag.1 && has_flags).map(|flag| flag.0)
@@ -142,7 +144,10 @@ fn is_read_only(spec: &Spec) -> bool {
 
 fn is_admin(spec: &Spec) -> bool {
     !is_help(spec)
-        && is_among(spec, "client|kill client|list client|unblock config latency slowlog")
+        && is_among(
+            spec,
+            "client|kill client|list client|unblock config latency replconf slowlog sync",
+        )
 }
 
 fn is_for_channels(spec: &Spec) -> bool {
@@ -154,7 +159,7 @@ fn needs_no_data(spec: &Spec) -> bool {
     is_help(spec)
         || is_for_channels(spec)
         || is_among(spec, "config role time")
-        || spec.verb.is_some() && spec.name != "ping"
+        || spec.verb.is_some() && !is_among(spec, "ping sync")
 }
 
 fn is_help(spec: &Spec) -> bool {

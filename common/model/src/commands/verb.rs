@@ -20,11 +20,13 @@ pub enum Verb {
     Node,
     Ping,
     Quit,
+    Replconf,
     /// `CLIENT REPLY`.
     Reply,
     Reset,
     Select,
     Subscribe(TopicKind),
+    Sync,
     Unsubscribe(TopicKind),
     Unwatch,
     Watch,

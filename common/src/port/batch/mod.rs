@@ -1,5 +1,6 @@
 //! Batches: requests on their way to a service, and the replies on their way back.
 
+mod rdb;
 mod responder;
 mod waits;
 
@@ -20,6 +21,7 @@ use crate::cluster::forward::EncodedWrites;
 use crate::os::sync::locked;
 use crate::protocol::{Protocol, Replies, memcached};
 
+pub use rdb::RdbSource;
 pub use responder::Responder;
 pub use waits::{Wait, Waits};
 

@@ -29,6 +29,7 @@ mod listed;
 mod outage;
 mod outbox;
 mod pipeline;
+mod rdb;
 mod review;
 mod slow_clients;
 mod subscribed;
@@ -54,6 +55,7 @@ use inbox::Inbox;
 use outage::Pause;
 use outbox::Outbox;
 use pipeline::Pipeline;
+use rdb::Transfer;
 use review::LastCall;
 use slow_clients::HeldBytes;
 use subscribed::Subscribed;
@@ -134,6 +136,7 @@ pub struct Connection<C: Codec> {
     /// A watch, a blocking command or a subscription waits. The connection reads on meanwhile.
     is_parked: bool,
     blocked: Option<Box<Blocked>>,
+    transfer: Option<Box<Transfer>>,
     /// The last blocking command did not have to wait, so the next probably need not either.
     is_eager: bool,
     /// The socket has bytes that were not read yet.
@@ -195,6 +198,7 @@ impl<C: Codec> Connection<C> {
             is_confirmed: false,
             is_parked: false,
             blocked: None,
+            transfer: None,
             is_eager: false,
             is_readable: false,
             has_input_ended: false,
@@ -317,7 +321,7 @@ impl<C: Codec> Connection<C> {
             return self.offer_batch(now);
         }
         if let Some(ending) = self.decoder.ending {
-            return self.end(ending);
+            return self.end_after_rdb(now, ending);
         }
         if self.inbox.is_starved() {
             return self.await_input(now);

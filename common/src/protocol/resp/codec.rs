@@ -19,7 +19,7 @@ use super::{dropped, encode, scan};
 use crate::protocol::codec::{BatchEnd, Codec, CodecState, Notice, Parsed, Unauthenticated};
 use crate::protocol::node::Node;
 use crate::protocol::replies::Replies;
-use crate::protocol::{Change, Topic};
+use crate::protocol::{Change, RdbFraming, Topic};
 use crate::telemetry::commands::Tally;
 
 impl Codec for Resp {
@@ -129,6 +129,10 @@ impl Codec for Resp {
     #[inline]
     fn is_muted(&self) -> bool {
         self.state.tools.replying != Replying::On
+    }
+
+    fn wanted_rdb(&self) -> Option<RdbFraming> {
+        self.state.tools.syncing.wanted()
     }
 
     fn end_muted_batch(&mut self) {

@@ -216,6 +216,8 @@ impl State {
                 return self.enqueue(Some(verb), command);
             }
             (Verb::Info | Verb::Node, _) => return self.ask_node(verb, command),
+            (Verb::Replconf, _) => self.replconf(command)?,
+            (Verb::Sync, _) => return self.sync(),
             (Verb::Reply, _) => self.set_replying(command)?,
             (_, false) => answer(verb, command, &mut self.profile),
             (_, true) => return self.enqueue(Some(verb), command),

@@ -42,6 +42,7 @@ mod saved;
 mod scan;
 mod sentinel;
 mod subscriptions;
+mod sync;
 mod tools;
 mod xread;
 

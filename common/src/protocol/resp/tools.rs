@@ -13,6 +13,7 @@ use super::encode::refusal;
 use super::multi::{Awaited, Queue};
 use super::parse::Command;
 use super::questions::Questions;
+use super::sync::Syncing;
 use crate::protocol::node::{ClientState, Node};
 use crate::telemetry::commands::Tally;
 
@@ -25,6 +26,7 @@ pub(super) struct Tools {
     /// A command is parsed, and waits for the next batch.
     pub(super) is_paused: bool,
     pub(super) replying: Replying,
+    pub(super) syncing: Syncing,
 }
 
 /// The mode of `CLIENT REPLY`.

@@ -4,6 +4,8 @@
 mod choice;
 mod fetch;
 pub mod link;
+mod relay;
 
 pub use choice::choose;
 pub use fetch::{FetchError, Fetched, fetch};
+pub use relay::RdbRelay;

@@ -1,4 +1,4 @@
-//! What monitoring tools ask of a node. The node of the client's connection answers.
+//! What tools ask of a node. The node of the client's connection answers.
 
 use crate::commands::keys::NO_KEY;
 use crate::commands::spec::{FORMAT_3, Spec};
@@ -7,6 +7,8 @@ use crate::commands::verb::Verb;
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::family("slowlog", SLOWLOG).with(FORMAT_3),
     Spec::family("latency", LATENCY).with(FORMAT_3),
+    Spec::connection("sync", 1, NO_KEY, Verb::Sync),
+    Spec::connection("replconf", -1, NO_KEY, Verb::Replconf),
 ];
 
 const SLOWLOG: &[Spec] = &[
