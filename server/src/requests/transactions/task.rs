@@ -129,6 +129,7 @@ pub(crate) fn is_large_read(done: &Done) -> bool {
 pub(crate) fn stored_by(effects: &Effects<'_>) -> usize {
     effects
         .iter()
+        .filter(|effect| effect.db < model::operation::DATABASES)
         .filter(|effect| {
             matches!(effect.edit, Edit::Put(_) | Edit::Splice(Spliced { is_last: true, .. }))
         })
