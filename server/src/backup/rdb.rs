@@ -71,7 +71,7 @@ fn each_of(frozen: &Frozen, visit: Visit<'_>) -> io::Result<()> {
     let stamp = frozen.position().stamp();
     for item in frozen.items().filter(|item| item.db < DATABASES) {
         let value = match item.item_type {
-            ItemType::String => Value::String(item.value),
+            ItemType::String => Value::String(item.string()),
             other => rdb_value(other, item.collection(), stamp.clock_ms, stamp.offset_ms + 1),
         };
         let expires_ms = with_own_deadline(item, stamp).deadline_ms.checked_sub(1);

@@ -95,9 +95,9 @@ fn options_and_bad_payloads_get_the_replies_of_redis() {
     for body in [&b"\x01\x80\xff\xff\xff\xff\x01a"[..], b"\x00\xc3\x02\x80\xff\xff\xff\xff\x00a"] {
         assert_eq!(ask_with(&mut ours, "RESTORE n 0 _", &sealed(body)), "-ERR Bad data format");
     }
-    // A list of 200 MiB, compressed to 2 MiB.
+    // A list of 1.4 GB, compressed to 16 MB.
     let element = [&b"\xc3\x6a\x32\x80\x00\x0e\x80\x81\x00a"[..], &b"\xe0\xff\x00".repeat(3600)];
-    let bomb = [&b"\x01\x40\xdc"[..], &element.concat().repeat(220)].concat();
+    let bomb = [&b"\x01\x45\xdc"[..], &element.concat().repeat(1500)].concat();
     let reply = ask_with(&mut ours, "RESTORE n 0 _", &sealed(&bomb));
     assert!(reply.contains("writes too much"), "{reply}");
 }

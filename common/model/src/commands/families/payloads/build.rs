@@ -7,7 +7,7 @@ use bytes::Bytes;
 use collections::types::{Consumer, End, Group, Hash, List, Set, SortedSet, Stream, Type};
 use rdb::{Error, Payload, Piece, ValueType, Visitor};
 
-use crate::commands::draft::{BYTES_PER_ITEM, Draft, Item, Reply};
+use crate::commands::draft::{BYTES_PER_ITEM, Draft, Item, Reply, longer_than};
 use crate::commands::families::field_expiry::LATEST_MS;
 use crate::operation::ItemType;
 
@@ -31,13 +31,14 @@ pub(super) fn item_of(draft: &mut Draft<'_>, payload: Payload<'_>) -> Result<Opt
             )));
         }
     };
-    let limit = draft.max_value_bytes();
+    let is_string = matches!(value, Value::String(_));
+    let limit = if is_string { draft.max_string_bytes() } else { draft.max_element_bytes() };
     let mut measure = Measure { draft, bytes: 0 };
     let read = payload.value(limit, &mut measure);
     let is_empty = measure.bytes == 0;
     draft.spend(0)?;
     match read {
-        Ok(false) => return Err(crate::commands::draft::longer_than(limit)),
+        Ok(false) => return Err(longer_than(limit)),
         Ok(true) if !is_empty => {}
         Ok(true) | Err(_) => return Err(BAD_FORMAT),
     }
