@@ -135,7 +135,7 @@ fn scripts_and_subscriptions_are_not_counted_as_items() {
     let _subscriber = subscriber(cluster.lb_client(), "news");
     let mut redis = Redis::open(cluster.lb_client()).unwrap();
     assert_eq!(redis.ask("SCRIPT LOAD return").len(), 40);
-    redis.expect(&[("SET k v", "+OK")]);
+    redis.expect(&[("FLUSHALL", "+OK"), ("SET k v", "+OK")]);
     cluster.store("backup a.backup").expect(0).complains("Backup of 1 items");
     cluster.store("verify a.backup").expect(0).says(": 1 items");
     cluster.store("restore a.backup --dir new").expect(0).says(": 1 items").says("holds 1 items");

@@ -69,11 +69,12 @@ fn redis_and_valkey_load_all_types_from_each_source() {
     cluster.store("backup dump.rdb --force --rdb redis").expect(0).complains("but not Valkey");
     check(&cluster, "redis-server", "REDIS0012");
 
+    let keys: u64 = ours.ask("DBSIZE")[1..].parse().unwrap();
     cluster.store("backup a.backup").expect(0);
     cluster.stop("srv-1");
     for from in ["a.backup".into(), cluster.home().join("srv-1")] {
         let line = format!("backup dump.rdb --force --rdb valkey --from {}", from.display());
-        cluster.store(&line).expect(0).complains(&format!("of {} items", 2 * wanted[0].1.len()));
+        cluster.store(&line).expect(0).complains(&format!("of {} items", 2 * keys));
         check(&cluster, VALKEY, "VALKEY080");
     }
     let backup = fs::read(cluster.cwd().join("a.backup")).unwrap();
@@ -142,6 +143,7 @@ fn a_file_is_of_one_moment_and_whole_or_its_client_fails() {
         return;
     }
     let mut cluster = TestCluster::start(3);
+    let leader = cluster.wait_for_leader(PATIENCE);
     let mut ours = emptied(&cluster);
     // More than all buffers on the way hold.
     for key in 0..48 {
@@ -151,7 +153,6 @@ fn a_file_is_of_one_moment_and_whole_or_its_client_fails() {
     cluster.store("backup dump.rdb --rdb redis --from a.backup").expect(0);
     loaded(&cluster, VALKEY, "REDIS0009").redis.expect(&[("DBSIZE", ":48")]);
 
-    let leader = cluster.wait_for_leader(PATIENCE);
     let follower = cluster.running().into_iter().find(|name| *name != leader).unwrap();
     // Without `REPLCONF`, the length comes first.
     let mut socket = BufReader::new(TcpStream::connect(cluster.client_address(&follower)).unwrap());

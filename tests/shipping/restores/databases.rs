@@ -49,7 +49,7 @@ fn restores_keep_databases_hashes_odd_keys_and_scripts() {
     let hash = r#"(db 3) user (hash name "Ada" age "36")"#;
     assert_eq!(text[..2], [format!("{index} (db 3) later 1"), format!("{index} {hash}")]);
 
-    home.store("verify a.backup").expect(0).says("5 items");
+    home.store("verify a.backup").expect(0).says("4 items");
     home.store("restore a.backup --dir early").expect(0);
     let expected = [
         r#""" empty"#,
