@@ -39,12 +39,23 @@ fn murmur_64a(bytes: &[u8], seed: u64) -> u64 {
 pub(super) fn count(registers: &Registers) -> u64 {
     const ALPHA: f64 = 0.5 / std::f64::consts::LN_2;
     const ALL: f64 = REGISTERS as f64;
-    let mut histogram = [0_u32; 64];
-    registers.iter().for_each(|rank| histogram[usize::from(*rank)] += 1);
+    let histogram = histogram(registers);
     let having = |rank: usize| f64::from(histogram[rank]);
     let saturated = ALL * tau((ALL - having(RANK_BITS + 1)) / ALL);
     let sum = (1..=RANK_BITS).rfold(saturated, |sum, rank| (sum + having(rank)) * 0.5);
     (ALPHA * ALL * ALL / (sum + ALL * sigma(having(0) / ALL))).round() as u64
+}
+
+/// The number of registers with each rank.
+fn histogram(registers: &Registers) -> [u32; 64] {
+    // With a single table, each count would wait for the one before.
+    let mut tables = [[0_u32; 64]; 8];
+    for ranks in registers.as_chunks::<8>().0.iter().filter(|ranks| **ranks != [0; 8]) {
+        tables.iter_mut().zip(ranks).for_each(|(table, rank)| table[usize::from(rank % 64)] += 1);
+    }
+    let mut sums: [u32; 64] = std::array::from_fn(|rank| tables.iter().map(|it| it[rank]).sum());
+    sums[0] = REGISTERS as u32 - sums[1..].iter().sum::<u32>();
+    sums
 }
 
 /// The paper's correction for the share of registers that are empty.

@@ -68,18 +68,21 @@ fn pfmerge(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.spend(2 * PASS_BYTES)?;
     target.merge_into(&mut own)?;
     let mut union = own;
+    let mut is_dense = target.is_dense();
     for key in &words[2..] {
         let item = string(draft.read(key))?;
         let source = sketch_of(draft, &item)?;
         draft.spend(PASS_BYTES)?;
         source.merge_into(&mut union)?;
-        if source.is_dense() {
-            target.make_dense()?;
-        }
+        is_dense |= source.is_dense();
     }
-    for register in (0..REGISTERS).filter(|register| union[*register] > own[*register]) {
-        draft.spend(target.raise_bytes())?;
-        target.raise(register, union[register])?;
+    if is_dense {
+        target.set_dense(&union);
+    } else {
+        for register in (0..REGISTERS).filter(|register| union[*register] > own[*register]) {
+            draft.spend(target.raise_bytes())?;
+            target.raise(register, union[register])?;
+        }
     }
     draft.put_as("pfadd", &words[1], changed(old, target.into_changed())).map(|()| Reply::OK)
 }

@@ -55,6 +55,14 @@ impl Run {
     }
 }
 
+/// The ranks of eight dense registers.
+fn unpack([a, b, c, d, e, f]: [u8; 6]) -> [u8; 8] {
+    let all = u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
+    let fours = all & 0xff_ffff | all >> 24 << 32;
+    let pairs = fours & 0x0000_0fff_0000_0fff | fours << 4 & 0x0fff_0000_0fff_0000;
+    (pairs & 0x003f_003f_003f_003f | pairs << 2 & 0x3f00_3f00_3f00_3f00).to_le_bytes()
+}
+
 /// See the top of this file. Only its header is known to be valid.
 pub(super) struct Sketch(Vec<u8>);
 
@@ -116,29 +124,43 @@ impl Sketch {
     /// Raises each register of `union` to its own.
     pub(super) fn merge_into(&self, union: &mut Registers) -> Result<(), Reply> {
         if self.is_dense() {
-            let raise = |(at, rank): (usize, &mut u8)| *rank = self.dense_rank(at).max(*rank);
-            union.iter_mut().enumerate().for_each(raise);
+            let (groups, _) = self.0[HEADER_BYTES..].as_chunks();
+            let mut own = [[0; 8]; REGISTERS / 8];
+            own.iter_mut().zip(groups).for_each(|(ranks, group)| *ranks = unpack(*group));
+            union
+                .iter_mut()
+                .zip(own.as_flattened())
+                .for_each(|(rank, own)| *rank = (*own).max(*rank));
             return Ok(());
         }
         let (mut at, mut rest) = (HEADER_BYTES, &mut union[..]);
         while let Some((run, next)) = self.run_at(at) {
             let covered = rest.split_off_mut(..run.length).ok_or(CORRUPT)?;
-            covered.iter_mut().for_each(|rank| *rank = run.rank.max(*rank));
+            if run.rank > 0 {
+                covered.iter_mut().for_each(|rank| *rank = run.rank.max(*rank));
+            }
             at = next;
         }
         if rest.is_empty() { Ok(()) } else { Err(CORRUPT) }
     }
 
-    pub(super) fn make_dense(&mut self) -> Result<(), Reply> {
+    fn make_dense(&mut self) -> Result<(), Reply> {
         if !self.is_dense() {
             let mut registers = [0; REGISTERS];
             self.merge_into(&mut registers)?;
-            self.0.truncate(HEADER_BYTES);
-            self.0.resize(DENSE_BYTES, 0);
-            self.0[IS_SPARSE_AT] = 0;
-            registers.into_iter().enumerate().for_each(|(at, rank)| self.set_dense_rank(at, rank));
+            self.set_dense(&registers);
         }
         Ok(())
+    }
+
+    /// Becomes dense, with these registers.
+    pub(super) fn set_dense(&mut self, registers: &Registers) {
+        self.0.resize(DENSE_BYTES, 0);
+        self.0[IS_SPARSE_AT] = 0;
+        let (groups, _) = self.0[HEADER_BYTES..].as_chunks_mut();
+        for (group, [a, b, c, d]) in groups.iter_mut().zip(registers.as_chunks().0) {
+            *group = [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
+        }
     }
 
     /// The three bytes that a dense register shares with three others, as their place and as a
@@ -218,5 +240,21 @@ impl Sketch {
                 None => at = next,
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_dense_registers_at_once_are_as_each_by_itself() {
+        let registers: Registers = std::array::from_fn(|at| (at % 67 % 64) as u8);
+        let mut sketch = Sketch::default();
+        sketch.set_dense(&registers);
+        assert!((0..REGISTERS).all(|at| sketch.dense_rank(at) == registers[at]));
+        let mut union = [5; REGISTERS];
+        sketch.merge_into(&mut union).unwrap();
+        assert!(union == registers.map(|rank| rank.max(5)));
     }
 }
