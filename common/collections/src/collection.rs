@@ -142,11 +142,15 @@ impl Collection {
         if count == 0 && ranks.is_empty() {
             return;
         }
+        let appends = ranks.start == self.len;
         self.len = self.len - ranks.len() + count;
         match &mut self.contents {
             Contents::Packed(packed) => {
                 let mut back = Entries(packed);
-                let front = back.split_off(ranks.start);
+                let front = match appends {
+                    true => std::mem::take(&mut back.0),
+                    false => back.split_off(ranks.start),
+                };
                 back.split_off(ranks.len());
                 *packed = [front, &inserted, back.0].concat().into();
                 self.work_bytes += 64 + packed.len();

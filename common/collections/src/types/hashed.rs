@@ -18,7 +18,12 @@ pub(super) const HEAD_BYTES: usize = 5;
 
 /// The key of a member.
 pub(super) fn key(section: u8, member: &[u8]) -> Vec<u8> {
-    [&head(section, (xxh3_64(member) >> 32) as u32), member].concat()
+    [&head(section, hash(member)), member].concat()
+}
+
+/// What members are sorted by first.
+pub(super) fn hash(member: &[u8]) -> u32 {
+    (xxh3_64(member) >> 32) as u32
 }
 
 /// The member of a key.

@@ -114,6 +114,35 @@ impl Set {
         self.rank(member).is_some()
     }
 
+    /// [`Set::contains`] for members of `other`, in their order there. All trees have the same order, so
+    /// one of about the same size needs no searches.
+    pub fn finder_for<'a>(&'a self, other: &Set) -> impl FnMut(&[u8]) -> bool + use<'a> {
+        let are_trees = !self.entries.is_packed() && !other.entries.is_packed();
+        let walks = are_trees && self.len() / 8 <= other.len();
+        let mut seek = self.entries.seeker();
+        move |member| match walks {
+            true => seek(&hashed::key(MEMBERS, member)).is_some(),
+            false => self.contains(member),
+        }
+    }
+
+    /// These members without repeats. A few get the order of a packed set to which they were added in
+    /// turn, and many that of a tree.
+    pub fn distinct(members: Vec<&[u8]>) -> Vec<&[u8]> {
+        let with_hash = |(at, member)| (hashed::hash(member), member, at);
+        let mut all: Vec<(u32, &[u8], usize)> =
+            members.into_iter().enumerate().map(with_hash).collect();
+        // The members of a tree are sorted already, and this sort merges such runs.
+        all.sort_by_key(|&(hash, member, _)| (hash, member));
+        all.dedup_by_key(|&mut (hash, member, _)| (hash, member));
+        if all.len() <= MOST_PACKED_INTEGERS {
+            all.sort_unstable_by_key(|&(.., at)| at);
+        }
+        let mut members: Vec<_> = all.into_iter().map(|(_, member, _)| member).collect();
+        Set::arrange(&mut members);
+        members
+    }
+
     /// Adds a member. Returns whether it is new.
     pub fn insert(&mut self, member: &[u8]) -> bool {
         if !self.entries.is_packed() {

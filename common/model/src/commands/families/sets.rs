@@ -191,10 +191,12 @@ fn visit_common<'s>(
     let mut sets: Vec<_> = sets.iter().collect();
     sets.sort_by_key(|set| set.len());
     let [smallest, others @ ..] = &sets[..] else { return Ok(()) };
+    let mut others: Vec<_> = others.iter().map(|it| (it, it.finder_for(smallest))).collect();
     'members: for member in smallest.members() {
         draft.spend(BYTES_PER_ITEM + member.len())?;
-        for other in others {
-            if !contains(draft, other, member)? {
+        for (other, has) in &mut others {
+            draft.spend(other.lookup_bytes() + member.len())?;
+            if !has(member) {
                 continue 'members;
             }
         }
@@ -215,16 +217,20 @@ fn intersection<'s>(draft: &mut Draft<'_>, sets: &'s [Open<Set>]) -> Result<Memb
 }
 
 fn union<'s>(draft: &mut Draft<'_>, sets: &'s [Open<Set>]) -> Result<Members<'s>, Reply> {
-    let mut seen = BTreeSet::new();
     let mut members = Vec::new();
-    for member in sets.iter().flat_map(|set| set.members()) {
-        draft.spend(BYTES_PER_ITEM + member.len())?;
-        if seen.insert(member) {
+    let mut distinct = 0;
+    for set in sets {
+        for member in set.members() {
+            draft.spend(BYTES_PER_ITEM + member.len())?;
             members.push(member);
         }
+        // Many sets with the same members must not fill the memory.
+        if members.len() > 4 * distinct.max(set.len()).max(1024) {
+            members = Set::distinct(members);
+            distinct = members.len();
+        }
     }
-    Set::arrange(&mut members);
-    Ok(members)
+    Ok(Set::distinct(members))
 }
 
 /// The members of `first` that no other set has. Each other set costs its own size or that of the
@@ -241,10 +247,12 @@ fn difference<'s>(
         excluded.insert(member);
     }
     let mut members = Vec::new();
+    let mut large: Vec<_> = large.iter().map(|it| (it, it.finder_for(first))).collect();
     'members: for member in first.members() {
         draft.spend(BYTES_PER_ITEM + member.len())?;
-        for other in &large {
-            if contains(draft, other, member)? {
+        for (other, has) in &mut large {
+            draft.spend(other.lookup_bytes() + member.len())?;
+            if has(member) {
                 continue 'members;
             }
         }

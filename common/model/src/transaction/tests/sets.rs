@@ -156,3 +156,27 @@ fn a_refused_change_of_a_set_loses_no_member() {
          sunionstore t s; ttl t; smembers t -> [2, -1, [1234, 5678]]"
     ));
 }
+
+#[test]
+fn trees_of_any_sizes_combine_like_plain_sets() {
+    let mut store = Store::new();
+    let sets = [1, 2, 7, 11, 100].map(|step| {
+        let members: std::collections::BTreeSet<_> =
+            (0..1500).step_by(step).map(|n| format!("m{}", n + step)).collect();
+        store.ask(&format!("sadd {step} {}", Vec::from_iter(members.clone()).join(" ")));
+        (step, members)
+    });
+    for ((a, one), (b, other)) in
+        sets.iter().flat_map(|it| sets.iter().map(move |other| (it, other)))
+    {
+        for (name, right) in
+            [("sinter", one & other), ("sdiff", one - other), ("sunion", one | other)]
+        {
+            let reply = store.ask(&format!("{name} {a} {b} {b} {b} {b}"));
+            let mut found: Vec<_> =
+                reply.split(['[', ']', ',', ' ']).filter(|it| !it.is_empty()).collect();
+            found.sort_unstable();
+            assert_eq!(found, Vec::from_iter(right), "{name} {a} {b}");
+        }
+    }
+}
