@@ -3,22 +3,21 @@
 import time
 from argparse import Namespace
 
-from queue_parts.connection import Address, Connection, Failed, check
+from queue_parts.connection import Address, Connection, check
 from queue_parts.tables import Figures, beside_valkey
 
 KEYS = 190_000
-STORING_S = 4
 FILL = "for n = ARGV[1], ARGV[1] + 999 do redis.call('SET', 'key:'..n, n, 'PXAT', ARGV[2]) end"
 
 
-def longest_read(address: Address) -> Figures:
+def longest_read(address: Address, storing_s: float = 3) -> Figures:
     connection = Connection(address)
     connection.ask("SET", "other", "1")
-    deadline = time.time() + STORING_S
+    deadline = time.time() + storing_s
     for first in range(0, KEYS, 1000):
         connection.ask("EVAL", FILL, 0, first, int(deadline * 1000))
     if (left := deadline - 0.1 - time.time()) < 0:
-        raise Failed(f"storing the keys has taken over {STORING_S} s")
+        return longest_read(address, 2 * storing_s)
     time.sleep(left)
     longest = 0.0
     while (began := time.time()) < deadline + 1.5:
