@@ -1,6 +1,8 @@
 //! Turns the replies of a Redis into keys and elements.
 
+use model::collections::types::StreamId;
 use model::operation::ItemType;
+use model::rdb::estimate_entries_read;
 
 use super::link::{Reply, SourceError};
 use crate::transfer::element::{Consumer, Element, Group, Past, Pending, StreamEntry};
@@ -69,18 +71,40 @@ pub(super) fn stream(info: &[Reply]) -> Option<StreamInfo> {
     };
     Some(StreamInfo {
         entries: entries(parts(named(info, "entries")?)?)?,
-        groups: parts(named(info, "groups")?)?.iter().map(group).collect::<Option<_>>()?,
+        groups: parts(named(info, "groups")?)?
+            .iter()
+            .map(|it| group(it, info))
+            .collect::<Option<_>>()?,
         past: Element::Past(past),
     })
 }
 
-fn group(info: &Reply) -> Option<GroupInfo> {
+/// A group's count. Before Redis 7, it is the one that later servers would give it.
+fn entries_read(group: &[Reply], stream: &[Reply]) -> Option<u64> {
+    if let Some(read) = named(group, "entries-read") {
+        return number(read);
+    }
+    let id = |reply: &Reply| {
+        let id = word(reply)?;
+        let (ms, sequence) = id.split_once('-')?;
+        Some(StreamId { ms: ms.parse().ok()?, sequence: sequence.parse().ok()? })
+    };
+    let first = parts(named(stream, "entries")?)?.first();
+    estimate_entries_read(
+        number(named(stream, "length")?)?,
+        first.and_then(|entry| id(parts(entry)?.first()?)).unwrap_or_default(),
+        id(named(stream, "last-generated-id")?)?,
+        id(named(group, "last-delivered-id")?)?,
+    )
+}
+
+fn group(info: &Reply, stream: &[Reply]) -> Option<GroupInfo> {
     let info = parts(info)?;
     let name = text(named(info, "name")?)?;
     let mut with_consumers = vec![Element::Group(Group {
         name: name.clone(),
         last_id: word(named(info, "last-delivered-id")?)?,
-        entries_read: named(info, "entries-read").and_then(number),
+        entries_read: entries_read(info, stream),
     })];
     for consumer in parts(named(info, "consumers")?)? {
         let consumer = parts(consumer)?;
@@ -144,4 +168,24 @@ fn word(reply: &Reply) -> Option<String> {
 /// `None` also for a negative number.
 fn number(reply: &Reply) -> Option<u64> {
     if let Reply::Integer(number) = reply { (*number).try_into().ok() } else { None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_of_redis_6_gets_a_count_at_both_ends_of_its_stream() {
+        let bytes = |text: &str| Reply::Bytes(text.into());
+        let stream = [
+            [bytes("length"), Reply::Integer(3)],
+            [bytes("last-generated-id"), bytes("4-0")],
+            [bytes("entries"), Reply::Array(vec![Reply::Array(vec![bytes("2-0")])])],
+        ];
+        let stream = stream.as_flattened();
+        let read = |id| entries_read(&[bytes("last-delivered-id"), bytes(id)], stream);
+        assert_eq!(["0-0", "2-0", "3-0", "4-0"].map(read), [Some(0), Some(1), None, Some(3)]);
+        let unknown = [bytes("last-delivered-id"), bytes("4-0"), bytes("entries-read"), Reply::Nil];
+        assert_eq!(entries_read(&unknown, stream), None);
+    }
 }
