@@ -22,8 +22,8 @@ const ORDER: &[(&str, &[&str])] = &[
             "settings",
             "units",
             "operation",
-            "version",
             "limits",
+            "version",
         ],
     ),
     (
