@@ -92,3 +92,21 @@ fn endless_scripts_end_with_an_error_and_cause_no_election() {
     assert_eq!(term(), before);
     Redis::open(lb).unwrap().expect(&[("EXISTS begun", ":0")]);
 }
+
+#[test]
+fn any_node_kills_an_endless_script() {
+    let cluster = TestCluster::start(3);
+    let mut client = Redis::open(cluster.lb_client()).unwrap();
+    let script = "redis.call('SET', 'begun', 1) while true do pcall(function() end) end";
+    for node in cluster.nodes() {
+        let mut killer = Redis::open(node).unwrap();
+        assert!(killer.ask("SCRIPT KILL").starts_with("-NOTBUSY"));
+        client.send(support::resp::command(&["EVAL", script, "0"])).unwrap();
+        support::eventually("the script runs", PATIENCE, || {
+            let reply = killer.ask("SCRIPT KILL");
+            (reply == "+OK").then_some(()).ok_or(reply)
+        });
+        assert!(client.reply().contains("Script killed"));
+        client.expect(&[("EXISTS begun", ":0")]);
+    }
+}

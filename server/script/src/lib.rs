@@ -35,7 +35,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::transaction::{Aborted, Call, Interpreter, Reply, Script};
+use model::transaction::{Aborted, Call, Interpreter, KillSwitch, Reply, Script};
 
 use limits::Limits;
 use machine::Machine;
@@ -60,6 +60,13 @@ impl Scripts {
     /// Its limits.
     pub fn limits(&self) -> Limits {
         self.meter.limits
+    }
+
+    /// A new switch for the next transaction.
+    pub fn kill_switch(&mut self) -> KillSwitch {
+        let switch = KillSwitch::default();
+        self.meter.set_kill_switch(switch.clone());
+        switch
     }
 
     /// Ends a transaction. Returns the processor time of its scripts.

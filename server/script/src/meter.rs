@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mlua::{HookTriggers, Lua, Result, VmState};
-use model::transaction::Aborted;
+use model::transaction::{Aborted, KillSwitch};
 
 use crate::clock::Clock;
 use crate::limits::{Limit, Limits, MAX_CACHE_BYTES};
@@ -31,6 +31,7 @@ pub(crate) struct Meter {
 #[derive(Default)]
 struct Readings {
     clock: Clock,
+    kill_switch: KillSwitch,
     /// Why the script must end. Once it is set, every check fails.
     aborted: Option<Limit>,
     /// The memory that the Lua state may have during this run.
@@ -57,6 +58,9 @@ impl Readings {
     }
 
     fn spend(&mut self, steps: usize, used_bytes: usize, limits: &Limits) -> Result<()> {
+        if self.kill_switch.is_on() {
+            return Err(self.abort(Aborted(KillSwitch::REPLY)));
+        }
         if self.aborted.is_some() || self.clock.is_up(steps, limits.time) {
             return Err(self.abort(Limit::Time));
         }
@@ -74,6 +78,10 @@ impl Meter {
 
     fn readings(&self) -> MutexGuard<'_, Readings> {
         self.readings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_kill_switch(&self, switch: KillSwitch) {
+        self.readings().kill_switch = switch;
     }
 
     pub(crate) fn ignore_the_clock(&self) {

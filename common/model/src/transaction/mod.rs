@@ -35,8 +35,8 @@ use crate::version::{LARGE_VALUES, LONG_WORK, NEWEST, TRANSACTIONS};
 
 pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
-    HistorySummary, Interpreter, Item, Measured, Put, REPLY_TOO_LARGE, Reply, Scope, Script, Size,
-    Source, Spliced, Stored,
+    HistorySummary, Interpreter, Item, KillSwitch, Measured, Put, REPLY_TOO_LARGE, Reply, Scope,
+    Script, Size, Source, Spliced, Stored,
 };
 pub use body::{Builder, Commands, Parts, Shape, Words, put_single};
 pub use condition::{Condition, Test};
@@ -355,10 +355,13 @@ impl Transaction {
     }
 
     /// Whether it must run at the leader although it only reads. The cursor of a `SCAN` is valid at
-    /// one server.
-    pub fn has_cursor(&self) -> bool {
+    /// one server, and only the leader has a script to kill.
+    pub fn needs_leader(&self) -> bool {
         let is_scan = |words| Spec::of(words).is_some_and(|spec| spec.name == "scan");
-        self.needs.any_key && (self.needs.long_work || self.parts().commands().any(is_scan))
+        match self.needs.any_key {
+            true => self.needs.long_work || self.parts().commands().any(is_scan),
+            false => self.key_of_get().is_none() && self.single("script").is_some(),
+        }
     }
 
     /// The keys that its conditions and commands name, each with its database.

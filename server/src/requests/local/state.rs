@@ -4,6 +4,7 @@ use bytes::BytesMut;
 use common::cluster::control::{HandOver, Trouble};
 use model::operation::Stamp;
 use model::settings::SINCE_VERSION;
+use model::transaction::KillSwitch;
 use model::version::LONG_WORK;
 use raft::{Index, NodeId, Term, TransferError};
 use state::command::{Action, Command, Payload};
@@ -30,6 +31,8 @@ pub struct LocalState {
     /// The keystore is empty, because its state made room for that of a snapshot.
     pub(crate) awaits_state: bool,
     pub(in crate::requests) write_lock: Option<WriteLock>,
+    /// That of the script which holds the lock.
+    pub(in crate::requests) running_script: Option<KillSwitch>,
     pub(in crate::requests) integrity: Integrity,
     pub(in crate::requests) clock: Clock,
     pub(crate) versions: Versions,
@@ -56,6 +59,7 @@ impl LocalState {
             keystore,
             awaits_state: false,
             write_lock: None,
+            running_script: None,
             integrity: Integrity::default(),
             clock: Clock::default(),
             versions: Versions::new(process.newest),

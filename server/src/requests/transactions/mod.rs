@@ -227,5 +227,6 @@ fn facts(local: &LocalState) -> Facts {
         is_checkpoint_failing: obstacles.trouble == Some(Trouble::NoCheckpoint),
         is_checkpointing: process.counters.is_checkpointing(),
         log_bytes: process.counters.log_bytes(),
+        running_script: local.running_script.clone(),
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use common::telemetry::counts::Counted;
 use model::operation::Stamp;
-use model::transaction::{Effects, OUT_OF_MEMORY, Reply};
+use model::transaction::{Effects, KillSwitch, OUT_OF_MEMORY, Reply};
 use raft::{Index, Term};
 use script::Scripts;
 use script::limits::Limits;
@@ -46,6 +46,7 @@ struct Write {
     id: Option<RequestId>,
     guard: u64,
     stage: Stage,
+    script: Option<KillSwitch>,
 }
 
 enum Stage {
@@ -101,12 +102,14 @@ impl LongWrites {
     fn lock(&mut self, local: &mut LocalState, write: Box<Write>) {
         let is_running = matches!(write.stage, Stage::Running { .. });
         local.write_lock = Some(WriteLock { term: write.term, stamp: write.stamp, is_running });
+        local.running_script = write.script.clone().filter(|_| is_running);
         self.write = Some(write);
     }
 
     /// Takes the write out, which unlocks the log.
     fn unlock(&mut self, local: &mut LocalState) -> Option<Box<Write>> {
         local.write_lock = None;
+        local.running_script = None;
         self.write.take()
     }
 
@@ -141,13 +144,15 @@ impl LongWrites {
         let stalled_at = if has_script { now.mono() + time_limit } else { Duration::MAX };
         let stage = Stage::Running { number, stalled_at };
         let term = local.node.term();
-        let mut write = Write { job, term, stamp, id, guard: lookahead.guard(), stage };
+        let mut write =
+            Write { job, term, stamp, id, guard: lookahead.guard(), stage, script: None };
         if has_script && executor.running >= MOST_RUNNING {
             write.abort(&NO_THREAD);
         } else {
             let kept = self.scripts.take().filter(|scripts| scripts.limits() == limits);
             task.lookahead = Some(lookahead);
             task.scripts = kept.unwrap_or_else(|| Scripts::new(limits));
+            write.script = has_script.then(|| task.scripts.kill_switch());
             if self.ignores_the_clock {
                 task.scripts.ignore_the_clock();
             }
@@ -172,6 +177,8 @@ impl LongWrites {
         let Some(mut write) = self.write.take_if(is_meant) else { return };
         if ran.entries.is_empty() {
             write.abort(&NO_THREAD);
+        } else if write.script.as_ref().is_some_and(KillSwitch::is_on) {
+            write.abort(&KillSwitch::REPLY);
         } else if admit(&mut local.keystore, ran.growth) || !ran.needs_room {
             if ran.entries.len() > 1 || ran.is_reply_unlogged {
                 write.job.encoded_reply = Some(Box::new(ran.reply));

@@ -39,5 +39,6 @@ pub use reply::{Answer, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 pub use scope::Scope;
 pub use sizes::longer_than;
 pub use source::{
-    Aborted, Call, Facts, HistorySummary, Interpreter, Measured, Script, Size, Source, Stored,
+    Aborted, Call, Facts, HistorySummary, Interpreter, KillSwitch, Measured, Script, Size, Source,
+    Stored,
 };

@@ -1,5 +1,8 @@
 //! What a transaction reads: the items, facts about the cluster, and the interpreter of scripts.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use bytes::Bytes;
 use collections::Tree;
 use collections::types::{FieldDeadlines, StringView};
@@ -166,7 +169,7 @@ pub struct Size {
 }
 
 /// Facts about the server that runs a transaction, and about its cluster.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, Default, Debug)]
 #[allow(missing_docs, reason = "the names say it")]
 pub struct Facts {
     pub server_name: String,
@@ -195,6 +198,28 @@ pub struct Facts {
     pub is_checkpoint_failing: bool,
     pub is_checkpointing: bool,
     pub log_bytes: u64,
+    /// That of the script which holds up the writes, if there is one.
+    pub running_script: Option<KillSwitch>,
+}
+
+/// Ends a script from another thread. Its clones are the same switch.
+#[derive(Clone, Default, Debug)]
+pub struct KillSwitch(Arc<AtomicBool>);
+
+impl KillSwitch {
+    /// The reply to the script.
+    pub const REPLY: Reply = Reply::fixed_error("ERR Script killed by user with SCRIPT KILL...");
+
+    /// Ends the script.
+    pub fn turn_on(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the script must end.
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 /// A script with its arguments.

@@ -16,7 +16,7 @@ use crate::commands::errors::quoting;
 use crate::commands::keys::{Keys, NO_KEY};
 use crate::commands::spec::{
     ANY_KEY, Access, BLIND, FORMAT_3, FULL_RIGHTS, NO_SCRIPT, PUBLISHES, READ_ONLY, Rule, Spec,
-    WRITES_IN_REDIS,
+    WRITES_IN_REDIS, since,
 };
 use crate::limits::MAX_SCRIPTS_BYTES;
 use crate::operation::{CACHED_SCRIPT, ItemType, SCRIPTS_DB};
@@ -33,6 +33,7 @@ const SCRIPT: &[Spec] = &[
     Spec::script("script|load", 3, NO_KEY, load).with(FORMAT_3),
     Spec::read("script|exists", -3, NO_KEY, exists).with(NO_SCRIPT | ANY_KEY | FORMAT_3),
     Spec::write("script|flush", -2, NO_KEY, flush).with(NO_SCRIPT | BLIND | FULL_RIGHTS | FORMAT_3),
+    Spec::read("script|kill", 2, NO_KEY, kill).with(NO_SCRIPT | FULL_RIGHTS | since(5)),
 ];
 
 const SHA_DIGITS: usize = 40;
@@ -50,6 +51,16 @@ type Run = Result<Reply, Aborted>;
 enum Named {
     ByText,
     BySha,
+}
+
+/// A script has no effect until its end, so even one that has written can be killed.
+fn kill(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    if draft.scope().is_read_only {
+        return Err(crate::commands::NO_PERMISSION);
+    }
+    let script = draft.facts().running_script;
+    script.ok_or(Reply::fixed_error("NOTBUSY No scripts in execution right now."))?.turn_on();
+    Ok(Reply::OK)
 }
 
 fn eval(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {

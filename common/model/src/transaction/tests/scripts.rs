@@ -65,7 +65,7 @@ fn a_script_calls_only_what_it_may() {
             "[ERR Unknown Redis command called from script: this store lacks 'fcall']",
         ),
         ("item.get my/a", "[ERR Unknown Redis command"),
-        ("script kill", "[ERR Unknown Redis command"),
+        ("script nothing", "[ERR Unknown Redis command"),
         ("get", "[ERR Wrong number of args"),
         ("eval ping 0", "[ERR This Redis command is not allowed"),
         ("script flush", "[ERR This Redis command is not allowed"),
