@@ -95,10 +95,7 @@ async fn serve(
     let listener =
         TcpListener::from_std(sockets.client).context("cannot listen on the client socket")?;
     let (client, peer) = (sockets.client_address, sockets.peer_address);
-    let port_config =
-        PortConfig::new(&config.clients, &key, (config.max_value_bytes, &config.options))?;
-    let mut port_config =
-        PortConfig { drains: true, dir: Some(config.dir.as_path().into()), ..port_config };
+    let mut port_config = port_config(&config, &key)?;
     let access = port_config.access.clone();
     access.set_settings(&Arc::default(), false);
     let sentinel = sockets.sentinel.map(|socket| Sentinel::start(socket, client, &port_config));
@@ -470,4 +467,9 @@ impl Receive for Receiver {
             tokio::spawn(async move { inputs.send(input).await });
         }
     }
+}
+
+fn port_config(config: &LbConfig, key: &ClusterKey) -> anyhow::Result<PortConfig> {
+    let port = PortConfig::new(&config.clients, key, (config.max_value_bytes, &config.options))?;
+    Ok(PortConfig { drains: true, dir: Some(config.dir.as_path().into()), ..port })
 }

@@ -106,7 +106,10 @@ pub(super) fn flags(spec: &Spec) -> impl Iterator<Item = &'static str> {
         ("no_async_loading", spec.name == "sync"),
         ("no_multi", spec.name == "sync"),
         ("movablekeys", spec.keys.iter().any(|keys| !matches!(keys, Keys::Range { .. }))),
-        ("allow_busy", spec.has(NO_AUTH) || is_among(spec, "discard multi replconf unwatch watch")),
+        (
+            "allow_busy",
+            spec.has(NO_AUTH) || is_among(spec, "discard multi replconf script|kill unwatch watch"),
+        ),
     ];
     let has_flags = !is_container(spec);
     flags.into_iter().filter(move |flag| flag.1 && has_flags).map(|flag| flag.0)
