@@ -74,7 +74,8 @@ pub(super) fn load(
     json: bool,
     console: &mut Console<'_>,
 ) -> Result<u8, Stop> {
-    let limit = cluster.options().max_value_bytes * 2;
+    // JSON takes up to six bytes for one, and smaller elements may share the line.
+    let limit = cluster.options().max_value_bytes.saturating_mul(7);
     let (mut file, size);
     let (name, input): (_, &mut dyn BufRead) = match args.file.as_os_str() == "-" {
         true => {

@@ -30,7 +30,7 @@ pub(crate) enum Element {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct StreamEntry {
-    pub(super) id: String,
+    pub(crate) id: String,
     pub(super) fields: Pairs<Text>,
 }
 
@@ -81,7 +81,7 @@ impl Element {
     }
 
     /// Its names and values.
-    pub(super) fn texts(&self) -> Vec<&Text> {
+    pub(crate) fn texts(&self) -> Vec<&Text> {
         match self {
             Element::Member(one) | Element::Scored(one, _) => vec![one],
             Element::Field(name, value, _) => vec![name, value],

@@ -12,24 +12,29 @@
 //!
 //! These functions carry plain items: strings in database 0, under keys that meta commands can name.
 //! `dump` and `load` also carry all others, by transactions, and so do [`redis`] and
-//! [`rebalance`]. A large collection travels in parts:
+//! [`rebalance`]. They share one pipeline, in which a large item travels in parts:
 //!
 //! ```text
-//! pages -> whole (a spool, until all pages are read) -> parts -> staging (a temporary key)
+//! a cluster    pages ----------+                     +-> digest           check, compare
+//! a Redis      redis::pages ---+-> whole -> outlet --+-> lines            dump
+//! an RDB file  redis::snapshot +   (a spool)         +-> write, staging   load, migrate, rebalance
 //! ```
 //!
 //! The items are not a snapshot: each one is as it was when it was read. Those that clients have
 //! invalidated count as absent.
 
 mod batch;
+mod digest;
 mod element;
 mod entry;
 mod evictions;
 mod fetch;
+mod keys;
 pub mod lines;
 mod listing;
 mod metadump;
 mod mirror;
+mod outlet;
 mod pages;
 mod parts;
 mod progress;
@@ -48,14 +53,17 @@ mod written;
 
 pub(crate) use batch::{Batch, WAITING};
 pub use batch::{Batches, channel};
+pub(crate) use element::Element;
 pub use entry::{Entry, now};
 pub(crate) use evictions::{Copied, MemoryStats};
 pub(crate) use mirror::mirror;
+pub(crate) use pages::Page;
 pub use progress::Progress;
 pub(crate) use progress::bar;
 pub(crate) use read::read_records;
 pub use read::{Which, count, read};
-pub(crate) use record::Record;
+pub(crate) use record::{Contents, Record};
+pub(crate) use whole::PART_BYTES;
 pub(crate) use write::write_records;
 pub use write::{write, write_and_check};
 pub use written::{Refused, Written};

@@ -1,15 +1,17 @@
 //! Reads items of any type from a cluster, by `item.get` and `item.page`.
 //!
-//! The pages of a collection fit together if they have the same cas token. Tokens and cursors are
-//! valid at every server, so a failover is only a pause.
+//! The pages of an item fit together if they have the same cas token. Tokens and cursors are valid
+//! at every server, so a failover is only a pause.
 
+use common::os::time::unix_ms;
 use model::collections::Entries;
 use model::operation::ItemType;
 
+use super::digest::{CLOCK_SKEW_MS, Digest};
 use super::element::{Consumer, Element, Group, Past, Pending, StreamEntry};
 use super::record::{Contents, Extended};
 use super::text::{Pairs, Text};
-use super::whole::{Gathered, PART_BYTES, Whole};
+use super::whole::{Gathered, PART_BYTES, Purpose, STRING_PART_BYTES, Whole};
 use crate::api::cluster::Cluster;
 use crate::api::transaction::{Op, Output, Reply, Transaction, TransactionError};
 
@@ -19,7 +21,10 @@ const PAGE_BYTES: [usize; 4] = [2 * PART_BYTES, 2 * PART_BYTES, 8 * PART_BYTES, 
 /// Most bytes of the first pages of several collections together.
 const FIRST_PAGES_BYTES: usize = 8 * PART_BYTES;
 
-/// Why a collection is not copied.
+/// A longer value is read alone.
+const SMALL_BYTES: usize = 4 * PART_BYTES;
+
+/// Why an item is not copied.
 pub(super) const KEEPS_CHANGING: &str = "clients keep changing it; stop them";
 
 /// What a read has found under a key.
@@ -27,24 +32,30 @@ pub(super) enum Seen {
     Missing,
     /// An item with its cas token.
     Item(Box<Whole>, u64),
-    /// A collection that has not come whole.
-    Unfinished,
+    /// An item that has not come whole.
+    Unfinished(ItemType),
 }
 
 /// A reply to `item.get` or `item.page`.
-struct Page {
-    item_type: ItemType,
-    /// Bytes, the number of elements, or some of the elements.
-    value: Reply,
+pub(crate) struct Page {
+    pub(crate) item_type: ItemType,
+    /// `None` if the reply has only their size.
+    pub(crate) contents: Option<Contents>,
     /// The item without its contents.
     head: Extended,
-    token: u64,
-    next: Option<Vec<u8>>,
+    pub(crate) token: u64,
+    pub(crate) next: Option<Vec<u8>>,
 }
 
 impl Page {
+    /// The operation that reads a page of a collection.
+    pub(crate) fn ask(key: &[u8], bytes: usize, cursor: Option<&[u8]>) -> Op {
+        let bytes = bytes.to_string();
+        Op::command([b"item.page", key, bytes.as_bytes()].into_iter().chain(cursor))
+    }
+
     /// `None` if there is no item.
-    fn of(db: u8, key: &[u8], output: Output) -> Result<Option<Page>, TransactionError> {
+    pub(crate) fn of(db: u8, key: &[u8], output: Output) -> Result<Option<Page>, TransactionError> {
         let read = |mut parts: Vec<Reply>| {
             let next = parts.drain(parts.len().min(5)..).next().and_then(text).map(|it| it.0);
             let [name, value, flags, token, expires_ms] = parts.try_into().ok()?;
@@ -56,7 +67,11 @@ impl Page {
                 expires_ms: number(&expires_ms),
                 ..Extended::new(db, key.to_vec())
             };
-            Some(Page { item_type, value, head, token: token.cast_unsigned(), next })
+            let contents = match value {
+                Reply::Integer(_) => None,
+                value => Some(contents(item_type, value)?),
+            };
+            Some(Page { item_type, contents, head, token: token.cast_unsigned(), next })
         };
         match output {
             Output::Reply(Reply::Nil) => Ok(None),
@@ -66,86 +81,129 @@ impl Page {
             _ => Err(TransactionError::misfit()),
         }
     }
+}
 
-    /// The item, if this reply has all of it.
-    fn into_seen(self) -> Result<Seen, TransactionError> {
-        let contents = match self.value {
-            Reply::Bytes(value) if self.item_type == ItemType::String => Contents::String(value),
-            Reply::Bytes(packed) => {
-                let field = |(name, value): (&[u8], &[u8])| {
-                    Element::Field(Text(name.to_vec()), Text(value.to_vec()), None)
-                };
-                Contents::Collection(ItemType::Hash, Entries(&packed).pairs().map(field).collect())
+/// Reads the items of one database.
+#[derive(Clone, Copy)]
+pub(super) struct Items<'a> {
+    pub(super) store: &'a Cluster,
+    pub(super) db: u8,
+    pub(super) purpose: Purpose,
+}
+
+impl Items<'_> {
+    /// The items under these keys, with the contents of strings and hashes of up to `bytes`.
+    pub(super) async fn heads(
+        self,
+        keys: &[Vec<u8>],
+        bytes: usize,
+    ) -> Result<Vec<Option<Page>>, TransactionError> {
+        let results = match self.run(keys.iter().map(|key| get(key, bytes)).collect()).await {
+            // An earlier release takes no bound, and has no values that need one.
+            Err(TransactionError::Failed(why)) if why.contains("wrong number of arguments") => {
+                self.run(keys.iter().map(|key| Op::command([b"item.get", &key[..]])).collect())
+                    .await
             }
-            Reply::Array(_) if self.next.is_none() => {
-                let mut gathered = Gathered::new(self.item_type);
-                gathered.extend(elements(self.item_type, self.value)?)?;
-                return Ok(Seen::Item(gathered.finish(self.head)?.into(), self.token));
-            }
-            _ => return Ok(Seen::Unfinished),
+            results => results,
         };
-        Ok(Seen::Item(Whole::of(Extended { contents, ..self.head }).into(), self.token))
+        keys.iter().zip(results?).map(|(key, output)| Page::of(self.db, key, output)).collect()
     }
-}
 
-/// Reads the items under these keys, except for large collections.
-pub(super) async fn read_small(
-    store: &Cluster,
-    db: u8,
-    keys: &[Vec<u8>],
-) -> Result<Vec<Seen>, TransactionError> {
-    let seen =
-        |key: &[u8], output| Page::of(db, key, output)?.map_or(Ok(Seen::Missing), Page::into_seen);
-    // Strings and small hashes come first, and only by `item.get`, which format 3 has, too.
-    let gets = keys.iter().map(|key| Op::command([b"item.get", &key[..]]));
-    let results = store.transact(&Transaction::in_database(db).then(gets)).await?.results;
-    let all = keys.iter().zip(results).map(|(key, output)| seen(key, output));
-    let mut all = all.collect::<Result<Vec<_>, _>>()?;
-    let open: Vec<_> = (0..all.len()).filter(|at| matches!(all[*at], Seen::Unfinished)).collect();
-    if let Some(bytes) = FIRST_PAGES_BYTES.checked_div(open.len()) {
-        let pages = open.iter().map(|at| page(&keys[*at], bytes.min(PART_BYTES), None));
-        let results = store.transact(&Transaction::in_database(db).then(pages)).await?.results;
-        for (at, output) in open.into_iter().zip(results) {
-            all[at] = seen(&keys[at], output)?;
-        }
-    }
-    Ok(all)
-}
-
-/// Reads a collection of any size. It stays [unfinished](Seen::Unfinished) if it keeps changing.
-pub(super) async fn read_large(
-    store: &Cluster,
-    db: u8,
-    key: &[u8],
-) -> Result<Seen, TransactionError> {
-    'attempts: for bytes in PAGE_BYTES {
-        let (mut so_far, mut cursor) = (None, None);
-        loop {
-            let read = Transaction::in_database(db).then([page(key, bytes, cursor.as_deref())]);
-            let output = store.transact(&read).await?.results.pop();
-            let output = output.ok_or_else(TransactionError::misfit)?;
-            let Some(page) = Page::of(db, key, output)? else { return Ok(Seen::Missing) };
-            let (token, mut gathered) =
-                so_far.take().unwrap_or_else(|| (page.token, Gathered::new(page.item_type)));
-            if token != page.token {
-                continue 'attempts;
+    /// Reads the items under these keys, except for large ones.
+    pub(super) async fn read_small(self, keys: &[Vec<u8>]) -> Result<Vec<Seen>, TransactionError> {
+        // Format 3 has no pages, and needs none.
+        let mut all = self.heads(keys, SMALL_BYTES).await?;
+        let is_open = |it: &Page| it.contents.is_none() && it.item_type != ItemType::String;
+        let open =
+            Vec::from_iter((0..all.len()).filter(|at| all[*at].as_ref().is_some_and(is_open)));
+        if let Some(bytes) = FIRST_PAGES_BYTES.checked_div(open.len()) {
+            let pages = open.iter().map(|at| Page::ask(&keys[*at], bytes.min(PART_BYTES), None));
+            for (output, at) in self.run(pages.collect()).await?.into_iter().zip(open) {
+                all[at] = Page::of(self.db, &keys[at], output)?;
             }
-            gathered.extend(elements(page.item_type, page.value)?)?;
-            match page.next {
-                // Its last fields have expired.
-                None if gathered.is_empty() => return Ok(Seen::Missing),
-                None => return Ok(Seen::Item(gathered.finish(page.head)?.into(), token)),
-                next => cursor = next,
-            }
-            so_far = Some((token, gathered));
         }
+        let seen = |page| match page {
+            None => Ok(Seen::Missing),
+            Some(Page { item_type, contents: Some(all), head, token, next: None }) => {
+                let mut gathered = Gathered::new(item_type, self.purpose);
+                gathered.add(all)?;
+                Ok(gathered.finish(head)?.map_or(Seen::Missing, |it| Seen::Item(it.into(), token)))
+            }
+            Some(page) => Ok(Seen::Unfinished(page.item_type)),
+        };
+        all.into_iter().map(seen).collect()
     }
-    Ok(Seen::Unfinished)
+
+    /// Reads an item that is [unfinished](Seen::Unfinished). It stays so if it keeps changing.
+    ///
+    /// The removal of expired fields changes the token of a hash, too. Such a hash counts if two
+    /// passes differ only by those.
+    pub(super) async fn finish(self, key: &[u8], seen: Seen) -> Result<Seen, TransactionError> {
+        let Seen::Unfinished(item_type) = seen else { return Ok(seen) };
+        let mut before: Option<Digest> = None;
+        'attempts: for bytes in PAGE_BYTES {
+            let mut gathered = Gathered::new(item_type, self.purpose);
+            let (mut first_token, mut cursor) = (None, None);
+            for number in 0.. {
+                let page = match item_type {
+                    ItemType::String => self.page_of_string(key, number).await?,
+                    _ => {
+                        let read = vec![Page::ask(key, bytes, cursor.as_deref())];
+                        Page::of(self.db, key, self.run(read).await?.swap_remove(0))?
+                    }
+                };
+                let Some(page) = page else { return Ok(Seen::Missing) };
+                let token = *first_token.get_or_insert(page.token);
+                if page.item_type != item_type || token != page.token && item_type != ItemType::Hash
+                {
+                    continue 'attempts;
+                }
+                gathered.add(page.contents.ok_or_else(TransactionError::misfit)?)?;
+                cursor = page.next;
+                if cursor.is_some() {
+                    continue;
+                }
+                let is_same =
+                    |it: &Digest| it.equals_at(&gathered.digest, unix_ms() + CLOCK_SKEW_MS);
+                if token != page.token && !before.as_ref().is_some_and(is_same) {
+                    break;
+                }
+                let whole = gathered.finish(page.head)?;
+                return Ok(whole.map_or(Seen::Missing, |it| Seen::Item(it.into(), token)));
+            }
+            before = Some(gathered.digest).filter(|it| !it.expiring.is_empty());
+        }
+        Ok(seen)
+    }
+
+    async fn page_of_string(
+        self,
+        key: &[u8],
+        number: usize,
+    ) -> Result<Option<Page>, TransactionError> {
+        let first = number * STRING_PART_BYTES;
+        let [first, last] = [first, first + STRING_PART_BYTES - 1].map(|at| at.to_string());
+        let range = Op::command([b"getrange", key, first.as_bytes(), last.as_bytes()]);
+        let results = <[_; 2]>::try_from(self.run(vec![get(key, 0), range]).await?);
+        let Ok([head, Output::Reply(Reply::Bytes(bytes))]) = results else {
+            return Err(TransactionError::misfit());
+        };
+        let next = (bytes.len() == STRING_PART_BYTES).then(Vec::new);
+        let contents = Some(Contents::String(bytes));
+        Ok(Page::of(self.db, key, head)?.map(|page| Page { contents, next, ..page }))
+    }
+
+    async fn run(self, operations: Vec<Op>) -> Result<Vec<Output>, TransactionError> {
+        Ok(self.store.transact(&Transaction::in_database(self.db).then(operations)).await?.results)
+    }
 }
 
-/// An operation whose result has the [token](token_in) of a collection.
-pub(super) fn ask_token(key: &[u8]) -> Op {
-    page(key, 0, None)
+/// An operation whose result has the [token](token_in) of a collection or a very large string.
+pub(super) fn ask_token(item: &Extended) -> Op {
+    match item.contents {
+        Contents::String(_) => get(&item.key, 0),
+        Contents::Collection(..) => Page::ask(&item.key, 0, None),
+    }
 }
 
 /// The cas token in the result of [`ask_token`], or of storing a value.
@@ -156,15 +214,24 @@ pub(super) fn token_in(output: Output) -> Option<u64> {
     }
 }
 
-fn page(key: &[u8], bytes: usize, cursor: Option<&[u8]>) -> Op {
-    let bytes = bytes.to_string();
-    Op::command([b"item.page", key, bytes.as_bytes()].into_iter().chain(cursor))
+fn get(key: &[u8], most_bytes: usize) -> Op {
+    Op::command([b"item.get", key, most_bytes.to_string().as_bytes()])
 }
 
-fn elements(item_type: ItemType, page: Reply) -> Result<Vec<Element>, TransactionError> {
-    let Reply::Array(all) = page else { return Err(TransactionError::misfit()) };
-    let all: Option<_> = all.into_iter().map(|parts| element(item_type, parts)).collect();
-    all.ok_or_else(TransactionError::misfit)
+fn contents(item_type: ItemType, value: Reply) -> Option<Contents> {
+    let field =
+        |(name, value): (&[u8], &[u8])| Element::Field(Text(name.into()), Text(value.into()), None);
+    let elements = match value {
+        Reply::Bytes(value) if item_type == ItemType::String => {
+            return Some(Contents::String(value));
+        }
+        Reply::Bytes(packed) => Entries(&packed).pairs().map(field).collect(),
+        Reply::Array(all) => {
+            all.into_iter().map(|it| element(item_type, it)).collect::<Option<_>>()?
+        }
+        _ => return None,
+    };
+    Some(Contents::Collection(item_type, elements))
 }
 
 fn element(item_type: ItemType, parts: Reply) -> Option<Element> {
@@ -227,33 +294,55 @@ mod tests {
 
     /// A page of a list with one element.
     fn page(element: &str, token: i64, is_last: bool) -> Act {
-        let mut parts =
-            vec![Raw::bulk("list"), Raw::Array(vec![Raw::Array(vec![Raw::bulk(element)])])];
+        page_of("list", vec![Raw::bulk(element)], token, is_last)
+    }
+
+    fn page_of(name: &str, element: Vec<Raw>, token: i64, is_last: bool) -> Act {
+        let mut parts = vec![Raw::bulk(name), Raw::Array(vec![Raw::Array(element)])];
         parts.extend([0, token, -1].map(Raw::Integer));
         parts.push(if is_last { Raw::Nil } else { Raw::bulk("next") });
         met([Raw::Array(parts)])
     }
 
-    async fn read(acts: Vec<Act>) -> Seen {
+    async fn read(item_type: ItemType, acts: Vec<Act>) -> Seen {
         let mut acts = acts.into_iter();
         let store = Fake::start(move |_, body| match commands_of(body).is_empty() {
             true => met([]),
             false => acts.next().unwrap(),
         });
         let cluster = Cluster::with_servers(vec![store.address], Options::default());
-        read_large(&cluster, 0, b"k").await.unwrap()
+        let items = Items { store: &cluster, db: 0, purpose: Purpose::Copy };
+        items.finish(b"k", Seen::Unfinished(item_type)).await.unwrap()
     }
 
     #[tokio::test]
     async fn only_pages_with_equal_tokens_are_joined() {
         let torn = || [page("old", 1, false), page("new", 2, true)];
         let whole = [page("a", 2, false), Act::Close, page("b", 2, true)];
-        let Seen::Item(item, 2) = read(torn().into_iter().chain(whole).collect()).await else {
+        let Seen::Item(item, 2) =
+            read(ItemType::List, torn().into_iter().chain(whole).collect()).await
+        else {
             panic!("the second attempt has not counted");
         };
         let elements = ["a", "b"].map(|it| Element::Member(Text(it.into())));
         assert_eq!(item.last.contents, Contents::Collection(ItemType::List, elements.into()));
         let always = PAGE_BYTES.iter().flat_map(|_| torn());
-        assert!(matches!(read(always.collect()).await, Seen::Unfinished));
+        assert!(matches!(read(ItemType::List, always.collect()).await, Seen::Unfinished(_)));
+    }
+
+    #[tokio::test]
+    async fn passes_over_a_hash_may_differ_only_by_expired_fields() {
+        let field = |name: &str, at_ms| vec![Raw::bulk(name), Raw::bulk("v"), Raw::Integer(at_ms)];
+        for (at_ms, counts) in [(5, true), (1 << 50, false), (-1, false)] {
+            let pass = |name| {
+                [
+                    page_of("hash", field(name, at_ms), 1, false),
+                    page_of("hash", field("z", -1), 2, true),
+                ]
+            };
+            let seen =
+                read(ItemType::Hash, ["a", "b", "c", "d"].into_iter().flat_map(pass).collect());
+            assert_eq!(matches!(seen.await, Seen::Item(_, 1)), counts, "{at_ms}");
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Stores the collections that come in parts. Each counts once, and as stored only if it is whole.
+//! Stores the items that come in parts. Each counts once, and as stored only if it is whole.
 
 use std::collections::HashMap;
 
@@ -6,13 +6,13 @@ use common::os::time::unix_ms;
 
 use super::evictions::Copied;
 use super::record::{Extended, Part, exist};
-use super::staging::{Staging, VANISHED};
+use super::staging::Staging;
 use super::written::Written;
 use crate::api::cluster::Cluster;
 use crate::api::transaction::{Condition, Transaction, TransactionError};
 use crate::error::Error;
 
-/// The collections whose last parts have not come yet, by database and key.
+/// The items whose last parts have not come yet, by database and key.
 pub(super) struct Unfinished<'a> {
     store: &'a Cluster,
     /// Whether existing items stay.
@@ -22,19 +22,18 @@ pub(super) struct Unfinished<'a> {
 }
 
 struct Load {
-    /// `None` if the collection is counted already. Its further parts are skipped.
+    /// `None` if the item is counted already. Its further parts are skipped.
     staging: Option<Staging>,
     next: Part,
     /// The line of its latest part.
     line: u64,
 }
 
-/// What has become of a collection.
+/// What has become of an item.
 enum Outcome {
     Stored,
     Kept,
     Expired,
-    Vanished,
 }
 
 impl<'a> Unfinished<'a> {
@@ -42,7 +41,7 @@ impl<'a> Unfinished<'a> {
         Unfinished { store, keep, copied, loads: HashMap::new() }
     }
 
-    /// Takes a part of a collection.
+    /// Takes a part of an item.
     pub(super) async fn add(
         &mut self,
         item: &Extended,
@@ -69,7 +68,6 @@ impl<'a> Unfinished<'a> {
             && let Some(ended) = self.store_part(open, item, part).await.transpose()
         {
             self.count(item, ended, written)?;
-            open.discard(self.store).await?;
             staging = None;
         }
         if part.number < part.parts {
@@ -79,7 +77,7 @@ impl<'a> Unfinished<'a> {
         Ok(())
     }
 
-    /// Refuses the collections that still lack parts.
+    /// Refuses the items that still lack parts.
     pub(super) async fn end(mut self, written: &mut Written) -> Result<(), Error> {
         for ((_, key), load) in std::mem::take(&mut self.loads) {
             self.give_up(&key, load, written).await?;
@@ -95,25 +93,19 @@ impl<'a> Unfinished<'a> {
         part: Part,
     ) -> Result<Option<Outcome>, TransactionError> {
         if item.has_expired(unix_ms()) {
-            return Ok(Some(Outcome::Expired));
-        } else if self.keep && part.number == 1 && self.exists(item).await? {
+            return staging.discard(self.store).await.map(|()| Some(Outcome::Expired));
+        } else if self.keep
+            && part.number == 1
+            && exist(self.store, &[(item.db, &item.key)]).await? == [true]
+        {
             return Ok(Some(Outcome::Kept));
-        } else if !staging.add(self.store, item).await? {
-            return Ok(Some(Outcome::Vanished));
         } else if part.number < part.parts {
-            return Ok(None);
+            return staging.add(self.store, item).await.map(|()| None);
         }
         let free = self.keep.then(|| Condition::missing(&item.key));
-        let finish = staging.finish(Transaction::in_database(item.db).when(free), item);
-        Ok(Some(match self.store.transact(&finish).await?.is_met {
-            true => Outcome::Stored,
-            false if self.keep && self.exists(item).await? => Outcome::Kept,
-            false => Outcome::Vanished,
-        }))
-    }
-
-    async fn exists(&self, item: &Extended) -> Result<bool, Error> {
-        Ok(exist(self.store, &[(item.db, &item.key)]).await? == [true])
+        let conditions = Transaction::in_database(item.db).when(free);
+        let done = staging.finish(self.store, item, conditions, None).await?;
+        Ok(Some(if done.is_met { Outcome::Stored } else { Outcome::Kept }))
     }
 
     fn count(
@@ -129,9 +121,6 @@ impl<'a> Unfinished<'a> {
             }
             Ok(Outcome::Kept) => written.kept += 1,
             Ok(Outcome::Expired) => written.expired += 1,
-            Ok(Outcome::Vanished) => {
-                written.refuse_key(&item.key, item.line, Error::ClientError(VANISHED.into()));
-            }
             Err(error) if error.is_refusal() => written.refuse_key(&item.key, item.line, error),
             Err(error) => return Err(error),
         }

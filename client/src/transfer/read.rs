@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::limits::MAX_ITEM_BYTES;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
@@ -11,6 +12,7 @@ use super::fetch::fetch;
 use super::listing::Listing;
 use super::record::Record;
 use super::scan::read_extended;
+use super::staging::is_staging;
 use super::support::has_transactions;
 use super::written::Written;
 use crate::api::cluster::Cluster;
@@ -33,7 +35,7 @@ pub enum Which {
     Keys(Vec<Vec<u8>>),
 }
 
-/// What to do about keys that no meta command can carry.
+/// What to do about items that no meta command can carry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OddKeys {
     Refuse,
@@ -57,7 +59,7 @@ pub async fn count(cluster: &Cluster) -> Result<Option<u64>, Error> {
 /// # Errors
 /// The store cannot be reached, or does not list its keys. The items sent before are valid.
 pub async fn read(from: &Cluster, which: Which, out: Batches) -> Result<Written, Error> {
-    read_plain(from, which, OddKeys::Refuse, out).await
+    Ok(read_plain(from, which, OddKeys::Refuse, out).await?.0)
 }
 
 /// As [`read()`], for the items of all types and databases whose keys begin with `prefix`.
@@ -68,46 +70,54 @@ pub(crate) async fn read_records(
 ) -> Result<Written, Error> {
     let which = Which::Listed { prefix: prefix.to_vec() };
     if !has_transactions(from).await? {
-        return read_plain(from, which, OddKeys::Refuse, out).await;
+        return Ok(read_plain(from, which, OddKeys::Refuse, out).await?.0);
     }
-    let mut unread = read_plain(from, which, OddKeys::Skip, out.clone()).await?;
-    unread.add(read_extended(from, prefix, &out).await?);
-    Ok(unread)
+    let (_, large) = read_plain(from, which, OddKeys::Skip, out.clone()).await?;
+    read_extended(from, prefix, large, out).await
 }
 
+/// Returns the items whose keys cannot be named, and the keys of those that are skipped as too large.
 async fn read_plain<T: From<Entry> + Send + 'static>(
     from: &Cluster,
     which: Which,
     odd_keys: OddKeys,
     out: mpsc::Sender<Vec<T>>,
-) -> Result<Written, Error> {
-    let (keys, batches) = mpsc::channel(WAITING);
+) -> Result<(Written, Vec<Vec<u8>>), Error> {
+    let (keys, batches) = mpsc::channel::<Vec<Listed>>(WAITING);
     let batches = Arc::new(Mutex::new(batches));
     let mut tasks = JoinSet::new();
     let cluster = from.clone();
-    tasks.spawn(async move {
-        let unread = list(&cluster, which, keys).await?;
-        Ok(if odd_keys == OddKeys::Skip { Written::default() } else { unread })
-    });
+    tasks.spawn(async move { Ok((list(&cluster, which, keys).await?, Vec::new())) });
     for _ in 0..LANES {
         let (cluster, batches, out) = (from.clone(), batches.clone(), out.clone());
         tasks.spawn(async move {
+            let mut large = Vec::new();
             loop {
-                let Some(keys) = batches.lock().await.recv().await else { break };
+                let Some(mut keys) = batches.lock().await.recv().await else { break };
+                if odd_keys == OddKeys::Skip {
+                    keys.retain(|it| !is_staging(&it.key));
+                    large.extend(
+                        keys.extract_if(.., |it| it.bytes > MAX_ITEM_BYTES).map(|it| it.key),
+                    );
+                }
                 let items = fetch(&cluster, keys).await?;
                 if out.send(items.into_iter().map(T::from).collect()).await.is_err() {
                     break;
                 }
             }
-            Ok(Written::default())
+            Ok((Written::default(), large))
         });
     }
     // Only the tasks keep the channels open. So the listing ends when nobody takes its keys.
     drop((out, batches));
     let mut unread = Written::default();
+    let mut large = Vec::new();
     while let Some(ended) = tasks.join_next().await {
         match ended.expect("these tasks do not panic, and nobody cancels them") {
-            Ok(written) => unread.add(written),
+            Ok((written, keys)) => {
+                unread.add(written);
+                large.extend(keys);
+            }
             Err(error) => {
                 // The runtime may not run again. Then `out` would stay open for ever.
                 tasks.shutdown().await;
@@ -115,7 +125,7 @@ async fn read_plain<T: From<Entry> + Send + 'static>(
             }
         }
     }
-    Ok(unread)
+    Ok((unread, large))
 }
 
 /// Sends the items to read. Returns those whose keys no meta command can carry, as refused ones.

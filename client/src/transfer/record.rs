@@ -30,7 +30,7 @@ pub(crate) struct Extended {
     pub(crate) db: u8,
     pub(crate) key: Vec<u8>,
     pub(crate) contents: Contents,
-    /// Which part of a collection the contents are. `None` if they are all.
+    /// Which part of the item the contents are. `None` if they are all.
     pub(crate) part: Option<Part>,
     pub(crate) flags: u32,
     /// Expiry in milliseconds since 1970; `None` for never.
@@ -52,9 +52,27 @@ pub(crate) struct Part {
     pub(crate) parts: u64,
 }
 
+impl Contents {
+    pub(super) fn item_type(&self) -> ItemType {
+        match self {
+            Contents::String(_) => ItemType::String,
+            Contents::Collection(item_type, _) => *item_type,
+        }
+    }
+}
+
 impl From<Entry> for Record {
     fn from(entry: Entry) -> Self {
         Record::Plain(entry)
+    }
+}
+
+impl From<Entry> for Extended {
+    fn from(Entry { key, value, flags, expires, line }: Entry) -> Self {
+        // This is the last millisecond in which it exists.
+        let expires_ms = expires.map(|at| at.saturating_mul(1000).saturating_sub(1));
+        let contents = Contents::String(value);
+        Extended { contents, flags, expires_ms, line, ..Extended::new(0, key) }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Builds a collection that comes in parts under a key of its own, and renames it at the end.
+//! Builds an item that comes in parts under a key of its own, and renames it at the end.
 //!
 //! So no client sees a part of it under its key, and the item before it stays until then. The
 //! temporary key begins like the final one, because a user's rights depend on that. It expires, so
@@ -13,7 +13,8 @@ use super::element::{self, Element};
 use super::record::{Contents, Extended};
 use super::text::Text;
 use crate::api::cluster::Cluster;
-use crate::api::transaction::{Condition, Expiry, Op, Transaction, TransactionError};
+use crate::api::transaction::{Condition, Done, Expiry, Op, Output, Transaction, TransactionError};
+use crate::error::Error;
 
 /// In a temporary key, this and a random number follow the final key.
 const MARK: &str = ":store-loading-";
@@ -22,11 +23,11 @@ const DIGITS: usize = 16;
 /// The longest time between two parts.
 const LIFETIME: Duration = Duration::from_secs(5 * 60);
 
-/// Why a collection is not stored.
-pub(super) const VANISHED: &str =
+/// Why an item is not stored.
+const VANISHED: &str =
     "its first parts were evicted or deleted, or have expired, before the last one came";
 
-/// Whether a key is that of an unfinished collection.
+/// Whether a key is that of an unfinished item.
 pub(super) fn is_staging(key: &[u8]) -> bool {
     let number = key.split_last_chunk::<DIGITS>().filter(|(key, _)| key.ends_with(MARK.as_bytes()));
     number.is_some_and(|(_, digits)| digits.iter().all(u8::is_ascii_hexdigit))
@@ -52,39 +53,58 @@ impl Staging {
         }
     }
 
-    /// Adds the next part. Returns `false` if the earlier ones have [vanished](VANISHED).
+    /// Adds the next part. After a refusal, nothing is left.
     pub(super) async fn add(
         &mut self,
         store: &Cluster,
         part: &Extended,
-    ) -> Result<bool, TransactionError> {
-        let Contents::Collection(item_type, elements) = &part.contents else { return Ok(false) };
-        let transaction = Transaction::in_database(self.db);
-        let transaction = match item_type {
-            _ if self.has_begun => transaction.when([Condition::exists(&self.key)]),
-            ItemType::Hash => {
-                let field = Element::Field(Text(self.suffix.clone()), Text(Vec::new()), None);
-                let contents = Contents::Collection(ItemType::Hash, vec![field]);
-                let empty = Extended::new(self.db, self.key.clone());
-                transaction.then(Extended { contents, flags: part.flags, ..empty }.put())
+    ) -> Result<(), TransactionError> {
+        let key = &self.key;
+        let operations = match &part.contents {
+            contents if !self.has_begun => {
+                let mut contents = contents.clone();
+                if let Contents::Collection(ItemType::Hash, fields) = &mut contents {
+                    fields.push(Element::Field(Text(self.suffix.clone()), Text(Vec::new()), None));
+                }
+                Extended { contents, flags: part.flags, ..Extended::new(self.db, key.clone()) }
+                    .put()
             }
-            _ => transaction.then(element::begin(&self.key, *item_type)),
+            Contents::String(bytes) => vec![Op::command([b"append", &key[..], bytes])],
+            Contents::Collection(item_type, elements) => element::add(key, *item_type, elements),
         };
+        let renew = Op::touch(key, Expiry::In(LIFETIME));
+        self.run(store, Transaction::in_database(self.db).then(operations).then([renew])).await?;
         self.has_begun = true;
-        let transaction = transaction
-            .then(element::add(&self.key, *item_type, elements))
-            .then([Op::touch(&self.key, Expiry::In(LIFETIME))]);
-        Ok(store.transact(&transaction).await?.is_met)
+        Ok(())
     }
 
-    /// Adds to a transaction what gives the collection the key and the expiry of `item`.
-    pub(super) fn finish(&self, transaction: Transaction, item: &Extended) -> Transaction {
-        let is_hash = matches!(item.contents, Contents::Collection(ItemType::Hash, _));
-        transaction
-            .when([Condition::exists(&self.key)])
-            .then([Op::command([b"rename", &self.key[..], &item.key])])
-            .then([Op::touch(&item.key, item.expiry())])
-            .then(is_hash.then(|| Op::hash_delete(&item.key, &self.suffix)))
+    /// Adds the last part, and gives the item its key and its expiry if `conditions` are met.
+    /// `then` runs in the same step.
+    pub(super) async fn finish(
+        &mut self,
+        store: &Cluster,
+        last: &Extended,
+        conditions: Transaction,
+        then: Option<Op>,
+    ) -> Result<Done, TransactionError> {
+        self.add(store, last).await?;
+        let is_hash = last.contents.item_type() == ItemType::Hash;
+        let finish = conditions
+            .then([Op::command([b"rename", &self.key[..], &last.key])])
+            .then([Op::touch(&last.key, last.expiry())])
+            .then(is_hash.then(|| Op::hash_delete(&last.key, &self.suffix)));
+        self.run(store, finish.then(then)).await
+    }
+
+    /// Runs a step if the earlier parts are still there. Unless it takes effect, they are deleted.
+    async fn run(&self, store: &Cluster, step: Transaction) -> Result<Done, TransactionError> {
+        let step = step.when(self.has_begun.then(|| Condition::exists(&self.key)));
+        match store.transact(&step.otherwise([Op::delete(&self.key)])).await {
+            Ok(done) if done.is_met || done.results == [Output::Existed(true)] => Ok(done),
+            Ok(_) => Err(Error::ClientError(VANISHED.into()).into()),
+            Err(TransactionError::Store(error)) if !error.is_refusal() => Err(error.into()),
+            Err(refusal) => self.discard(store).await.and(Err(refusal)),
+        }
     }
 
     /// Deletes what was added.

@@ -1,118 +1,110 @@
-//! Gathers a collection from its pages, and cuts it into parts.
+//! Gathers an item from the pages of any source, and cuts it into parts.
 //!
-//! Only the last page shows whether the collection has changed meanwhile. So no part is passed on
-//! before: they wait in a spool. That also keeps a slow receiver from prolonging the reading.
+//! Only the last page shows whether the item has changed meanwhile. So no part is passed on before:
+//! they wait in a spool. That also keeps a slow receiver from prolonging the reading.
 
-use std::collections::HashSet;
-use std::hash::{BuildHasher, Hash, RandomState};
-use std::sync::LazyLock;
+use std::mem::take;
 
+use model::limits::MAX_ITEM_BYTES;
 use model::operation::ItemType;
-use tokio::sync::mpsc;
 
+use super::digest::Digest;
 use super::element::Element;
 use super::lines;
-use super::record::{Contents, Extended, Part, Record};
+use super::record::{Contents, Extended, Part};
 use super::spool::{Spool, Spooled, spool_failed};
 use crate::error::Error;
 
-/// A part ends once it has so many bytes.
-pub(super) const PART_BYTES: usize = 256 * 1024;
+/// A part of a collection ends once it has so many bytes.
+pub(crate) const PART_BYTES: usize = 256 * 1024;
 
-/// Tells whether two items have the same contents. It ignores the order of a hash or a set, and
-/// when the consumers of a stream have done something.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(super) struct Digest {
-    sums: [u64; 2],
-    elements: u64,
+/// The size of all parts of a string but the last. Any string of an earlier release is one part.
+pub(super) const STRING_PART_BYTES: usize = MAX_ITEM_BYTES;
+
+/// What items are read for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Purpose {
+    Copy,
+    /// Only their sizes and digests count, so they need no temporary file.
+    Measure,
 }
 
-impl Digest {
-    fn add(&mut self, item_type: ItemType, element: &Element) {
-        match element {
-            Element::Consumer(it) => self.add_value((&it.group, &it.name)),
-            Element::Pending(it) => {
-                self.add_value((&it.group, &it.id, &it.consumer, it.deliveries));
-            }
-            _ if item_type == ItemType::List => self.add_value((self.elements, element)),
-            _ => self.add_value((item_type.code(), element)),
-        }
-    }
-
-    fn add_value(&mut self, value: impl Hash) {
-        static HASHERS: LazyLock<[RandomState; 2]> = LazyLock::new(Default::default);
-        for (sum, hasher) in self.sums.iter_mut().zip(&*HASHERS) {
-            *sum = sum.wrapping_add(hasher.hash_one(&value));
-        }
-        self.elements += 1;
-    }
-}
-
-/// The elements of a collection so far.
+/// The contents of an item so far.
 pub(super) struct Gathered {
-    item_type: ItemType,
-    earlier: Spool,
-    earlier_parts: u64,
-    last: Vec<Element>,
+    purpose: Purpose,
+    earlier: Option<Spool>,
+    parts: u64,
+    last: Contents,
     last_bytes: usize,
     bytes: usize,
     pub(super) digest: Digest,
 }
 
 impl Gathered {
-    pub(super) fn new(item_type: ItemType) -> Self {
-        Gathered {
-            item_type,
-            earlier: Spool::new(),
-            earlier_parts: 0,
-            last: Vec::new(),
-            last_bytes: 0,
-            bytes: 0,
-            digest: Digest::default(),
-        }
+    pub(super) fn new(item_type: ItemType, purpose: Purpose) -> Self {
+        let last = match item_type {
+            ItemType::String => Contents::String(Vec::new()),
+            _ => Contents::Collection(item_type, Vec::new()),
+        };
+        let digest = Digest::default();
+        Gathered { purpose, earlier: None, parts: 1, last, last_bytes: 0, bytes: 0, digest }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.last.is_empty()
-    }
-
-    pub(super) fn extend(
-        &mut self,
-        elements: impl IntoIterator<Item = Element>,
-    ) -> Result<(), Error> {
-        for element in elements {
-            if self.last_bytes >= PART_BYTES {
-                let line = lines::print_contents(&self.take_part());
-                line.and_then(|line| self.earlier.push_bytes(&line)).map_err(spool_failed)?;
-                self.earlier_parts += 1;
+    /// Adds a page. That of a string has at most [`STRING_PART_BYTES`], and only the last has less.
+    pub(super) fn add(&mut self, page: Contents) -> Result<(), Error> {
+        match page {
+            Contents::Collection(_, all) => all.into_iter().try_for_each(|it| self.push(it))?,
+            Contents::String(bytes) if bytes.is_empty() && self.bytes > 0 => {}
+            Contents::String(bytes) => {
+                self.make_room(bytes.len())?;
+                self.digest.add_bytes(&bytes);
+                self.last = Contents::String(bytes);
             }
-            let bytes = element.bytes();
-            self.last_bytes += bytes;
-            self.bytes += bytes;
-            self.digest.add(self.item_type, &element);
-            self.last.push(element);
         }
         Ok(())
     }
 
-    /// The item that has these contents, and all else from `head`.
-    pub(super) fn finish(mut self, head: Extended) -> Result<Whole, Error> {
-        let parts = self.earlier_parts + 1;
-        let part = (parts > 1).then_some(Part { number: parts, parts });
-        let last = Extended { contents: self.take_part(), part, ..head };
-        let earlier = Some((self.earlier.read().map_err(spool_failed)?, 0));
-        Ok(Whole { last, digest: self.digest, bytes: self.bytes, earlier })
+    /// Adds an element to a collection.
+    pub(super) fn push(&mut self, element: Element) -> Result<(), Error> {
+        self.make_room(element.bytes())?;
+        if let Contents::Collection(item_type, elements) = &mut self.last {
+            self.digest.add_element(*item_type, &element);
+            elements.push(element);
+        }
+        Ok(())
     }
 
-    fn take_part(&mut self) -> Contents {
-        let mut elements = std::mem::take(&mut self.last);
-        self.last_bytes = 0;
-        if self.item_type == ItemType::Hash {
-            // `HSCAN` may return a field twice.
-            let mut names = HashSet::new();
-            elements.retain(|field| names.insert(field.texts()[0].clone()));
+    /// Counts further bytes, and begins a new part for them if the last one is full.
+    fn make_room(&mut self, bytes: usize) -> Result<(), Error> {
+        if self.last_bytes >= PART_BYTES {
+            let part = match &mut self.last {
+                Contents::String(bytes) => Contents::String(take(bytes)),
+                Contents::Collection(item_type, all) => Contents::Collection(*item_type, take(all)),
+            };
+            if self.purpose == Purpose::Copy {
+                let spool = self.earlier.get_or_insert_with(Spool::new);
+                let packed = match part {
+                    Contents::String(bytes) => Ok(bytes),
+                    Contents::Collection(..) => lines::print_contents(&part),
+                };
+                packed.and_then(|packed| spool.push_bytes(&packed)).map_err(spool_failed)?;
+            }
+            self.parts += 1;
+            self.last_bytes = 0;
         }
-        Contents::Collection(self.item_type, elements)
+        self.last_bytes += bytes;
+        self.bytes += bytes;
+        Ok(())
+    }
+
+    /// The item that has these contents, and all else from `head`. An empty collection is none.
+    pub(super) fn finish(self, head: Extended) -> Result<Option<Whole>, Error> {
+        let Gathered { parts, digest, bytes, .. } = self;
+        let exists = bytes > 0 || self.last.item_type() == ItemType::String;
+        let part = (parts > 1).then_some(Part { number: parts, parts });
+        let last = Extended { contents: self.last, part, ..head };
+        let earlier = self.earlier.map(Spool::read).transpose().map_err(spool_failed)?;
+        Ok(exists.then_some(Whole { last, digest, bytes, earlier, taken: 0 }))
     }
 }
 
@@ -123,39 +115,21 @@ pub(super) struct Whole {
     pub(super) digest: Digest,
     pub(super) bytes: usize,
     /// The other parts, and how many of them were taken.
-    earlier: Option<(Spooled, u64)>,
+    earlier: Option<Spooled>,
+    taken: u64,
 }
 
 impl Whole {
-    /// An item in one part.
-    pub(super) fn of(item: Extended) -> Self {
-        let mut digest = Digest::default();
-        match &item.contents {
-            Contents::String(value) => digest.add_value(value),
-            Contents::Collection(item_type, all) => {
-                all.iter().for_each(|element| digest.add(*item_type, element));
-            }
-        }
-        Whole { digest, bytes: item.bytes(), last: item, earlier: None }
-    }
-
     /// Takes the next of the parts before the last one.
     pub(super) fn next_earlier(&mut self) -> Result<Option<Extended>, Error> {
-        let Some((spooled, number)) = &mut self.earlier else { return Ok(None) };
-        let Some(line) = spooled.next_bytes().map_err(spool_failed)? else { return Ok(None) };
-        let contents =
-            lines::parse_contents(&line).map_err(|cause| Error::ListingBroken { cause })?;
-        *number += 1;
-        let part = self.last.part.map(|last| Part { number: *number, ..last });
+        let Some(spooled) = &mut self.earlier else { return Ok(None) };
+        let Some(packed) = spooled.next_bytes().map_err(spool_failed)? else { return Ok(None) };
+        let contents = match self.last.contents.item_type() {
+            ItemType::String => Contents::String(packed),
+            _ => lines::parse_contents(&packed).map_err(|cause| Error::ListingBroken { cause })?,
+        };
+        self.taken += 1;
+        let part = self.last.part.map(|last| Part { number: self.taken, ..last });
         Ok(Some(Extended { key: self.last.key.clone(), contents, part, ..self.last }))
-    }
-
-    /// Sends all parts. If the receiver is gone, it reports the reason.
-    pub(super) async fn send(mut self, out: &mpsc::Sender<Vec<Record>>) -> Result<(), Error> {
-        while let Some(part) = self.next_earlier()?.filter(|_| !out.is_closed()) {
-            let _ = out.send(vec![Record::Extended(part)]).await;
-        }
-        let _ = out.send(vec![Record::Extended(self.last)]).await;
-        Ok(())
     }
 }

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 
 use common::os::time::unix_ms;
+use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use model::operation::StoreVerb;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -145,6 +146,15 @@ async fn store(
     written.expired += (all - records.len()) as u64;
     if existing == Existing::KeepAnyType {
         written.kept += drop_existing(cluster, &mut records).await?;
+    }
+    for record in &mut records {
+        // A dump has the large strings of Redis's clients, which meta commands could not store.
+        if let Record::Plain(entry @ Entry { line: 1.., .. }) = record
+            && entry.value.len() > DEFAULT_MAX_VALUE_BYTES
+            && has_transactions(cluster).await == Ok(true)
+        {
+            *record = Record::Extended(std::mem::take(entry).into());
+        }
     }
     while !records.is_empty() {
         let (mut entries, mut items) = (Vec::new(), Vec::new());

@@ -20,8 +20,8 @@ pub(super) enum Score {
 #[derive(Serialize, Deserialize, Default)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Stream {
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    entries: Vec<StreamEntry>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) entries: Option<Vec<StreamEntry>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     groups: Vec<Group>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -70,7 +70,7 @@ impl Sorted {
                 self.expiries.extend(expires_ms.map(|at_ms| (name.clone(), at_ms)));
                 self.fields.push((name, value));
             }
-            Element::Entry(entry) => self.stream.entries.push(entry),
+            Element::Entry(entry) => self.stream.entries.get_or_insert_default().push(entry),
             Element::Group(group) => self.stream.groups.push(group),
             Element::Consumer(consumer) => self.stream.consumers.push(consumer),
             Element::Pending(pending) => self.stream.pending.push(pending),
@@ -130,7 +130,7 @@ pub(super) fn of_stream(stream: Stream) -> Result<Vec<Element>, String> {
         return Err("`entries_added` and `max_deleted_id` need a `last_id`".into());
     }
     let past = stream.last_id.map(|last_id| Past { last_id, entries_added, max_deleted_id });
-    let mut elements: Vec<_> = stream.entries.into_iter().map(Element::Entry).collect();
+    let mut elements: Vec<_> = stream.entries.into_iter().flatten().map(Element::Entry).collect();
     elements.extend(stream.groups.into_iter().map(Element::Group));
     elements.extend(stream.consumers.into_iter().map(Element::Consumer));
     elements.extend(stream.pending.into_iter().map(Element::Pending));

@@ -113,6 +113,21 @@ impl<'a> Line<'a> {
         line
     }
 
+    /// A page of a collection whose number of parts is not known.
+    pub(crate) fn of_page(
+        key: &'a [u8],
+        page: &'a Contents,
+        part: Option<u64>,
+        cas: Option<u64>,
+    ) -> Self {
+        let (key, key_base64) = texts(key);
+        let mut line = Line::of_contents(page);
+        for stream in [&mut line.stream, &mut line.stream_base64].into_iter().flatten() {
+            stream.entries.get_or_insert_default();
+        }
+        Line { key, key_base64, part, cas, field_expires_ms: None, ..line }
+    }
+
     fn of_contents(contents: &'a Contents) -> Self {
         let mut line = Line::default();
         match contents {
@@ -195,7 +210,6 @@ impl<'a> Line<'a> {
     fn part(&self) -> Result<Option<Part>, String> {
         match (self.part, self.parts) {
             (None, None) => Ok(None),
-            _ if self.is_string() => Err("only a collection has `part` and `parts`".into()),
             (Some(number), Some(parts)) if (1..=parts).contains(&number) => {
                 Ok(Some(Part { number, parts }))
             }
@@ -249,7 +263,7 @@ impl<'a> Line<'a> {
         of_fields.try_for_each(|(_, at)| check("field_expires_ms", "milliseconds", 1000, *at))
     }
 
-    fn write(&self, mut out: impl Write) -> io::Result<()> {
+    pub(crate) fn write(&self, mut out: impl Write) -> io::Result<()> {
         serde_json::to_writer(&mut out, self)?;
         out.write_all(b"\n")
     }

@@ -35,6 +35,7 @@ fn items_of_all_types_and_databases_keep_their_lines() {
         (r#"{"key":"a","part":2,"parts":3,"list":["x","","x"],"expires_ms":1}"#, false),
         (r#"{"key":"a","set_base64":["/w==","YQ=="]}"#, false),
         (r#"{"key":"a","zset":{"x":"-inf","y":"0.1"}}"#, false),
+        (r#"{"key":"a","part":1,"parts":2,"value":"x","flags":7}"#, false),
         (r#"{"key":"a","stream":{}}"#, false),
         (r#"{"key":"a","stream":{"entries":[{"id":"1-0","fields":{"f":"","f":""}}]}}"#, false),
         (r#"{"key":"a","stream_base64":{"groups":[{"name":"/w==","last_id":"0"}]}}"#, false),
@@ -63,7 +64,6 @@ fn items_of_all_types_and_databases_keep_their_lines() {
         (r#""stream":{"entry":[]}"#, "unknown field `entry`"),
         (r#""list":["a"],"part":1"#, "from 1 to `parts`"),
         (r#""list":["a"],"part":3,"parts":2"#, "from 1 to `parts`"),
-        (r#""value":"","part":1,"parts":2"#, "only a collection"),
         (r#""value":"","expires":1,"expires_ms":1"#, "both `expires` and"),
     ] {
         let said = parse_record(format!(r#"{{"key":"k",{members}}}"#).as_bytes(), 1).unwrap_err();

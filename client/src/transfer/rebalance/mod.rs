@@ -6,12 +6,9 @@
 mod mover;
 mod plan;
 
-use std::collections::HashSet;
-use std::hash::{BuildHasher, RandomState};
-
 use super::evictions::Copied;
+use super::keys::{Keys, Known};
 use super::progress::Progress;
-use super::scan::scan_page;
 use crate::api::transaction::{Op, Transaction};
 use crate::error::Error;
 use mover::Mover;
@@ -96,41 +93,33 @@ impl Plan {
         Ok(())
     }
 
-    fn scans(&self) -> impl Iterator<Item = Scan> {
-        (0..self.clusters.len()).flat_map(|at| {
+    fn scans(&self) -> impl Iterator<Item = Scan<'_>> {
+        (0..self.clusters.len()).flat_map(move |at| {
             self.databases.iter().map(move |&db| {
-                let (seen, hashers) = Default::default();
-                Scan { at, db, cursor: Some(b"0".to_vec()), seen, hashers }
+                let keys = Keys::new(&self.clusters[at].1, db);
+                Scan { at, db, keys, known: Known::default() }
             })
         })
     }
 }
 
 /// Lists the misplaced keys in one database of one cluster, each once.
-struct Scan {
+struct Scan<'a> {
     at: usize,
     db: u8,
-    /// `None` at the end.
-    cursor: Option<Vec<u8>>,
-    /// Hashes of 128 bits of the keys so far. At a new leader, `SCAN` begins anew.
-    seen: HashSet<[u64; 2]>,
-    hashers: [RandomState; 2],
+    keys: Keys<'a>,
+    known: Known,
 }
 
-impl Scan {
+impl Scan<'_> {
     async fn next(
         &mut self,
         plan: &Plan,
         owner: &impl Fn(&[u8]) -> usize,
     ) -> Result<Option<Vec<Vec<u8>>>, RebalanceError> {
-        let Some(cursor) = self.cursor.take() else { return Ok(None) };
-        let page = scan_page(&plan.clusters[self.at].1, self.db, &cursor, b"*", &[]).await;
-        let (next, mut keys) = page.map_err(plan.blame(self.at))?;
-        self.cursor = Some(next).filter(|next| next != b"0");
-        keys.retain(|key| {
-            owner(key) != self.at
-                && self.seen.insert(self.hashers.each_ref().map(|it| it.hash_one(key)))
-        });
+        let page = self.keys.next().await.map_err(plan.blame(self.at))?;
+        let Some(mut keys) = page else { return Ok(None) };
+        keys.retain(|key| owner(key) != self.at && self.known.insert(key));
         Ok(Some(keys))
     }
 }

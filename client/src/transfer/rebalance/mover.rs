@@ -10,7 +10,7 @@
 //! condition fails, each half of the keys begins anew. An interruption after step 2 leaves two equal
 //! items, and the next run deletes the original.
 //!
-//! A large collection moves alone. Its parts are staged before step 2, which renames them.
+//! A large item moves alone. Its parts are staged before step 2, which renames them.
 
 use std::collections::HashMap;
 
@@ -18,19 +18,16 @@ use common::os::time::unix_ms;
 
 use super::plan::{Plan, Prefer, RebalanceError, Report};
 use crate::api::transaction::{Condition, Done, Op, Output, Transaction, TransactionError};
-use crate::error::Error;
+use crate::transfer::digest::CLOCK_SKEW_MS;
 use crate::transfer::evictions::Copied;
-use crate::transfer::pages::{KEEPS_CHANGING, Seen, ask_token, read_large, read_small, token_in};
+use crate::transfer::pages::{Items, KEEPS_CHANGING, Seen, ask_token, token_in};
 use crate::transfer::record::expiry_at;
 use crate::transfer::scan::keys_at_once;
-use crate::transfer::staging::{Staging, VANISHED};
-use crate::transfer::whole::Whole;
+use crate::transfer::staging::Staging;
+use crate::transfer::whole::{Purpose, Whole};
 
 /// How often a single item is tried while clients change it.
 const ATTEMPTS: usize = 8;
-
-/// The clocks of two clusters and of this machine may differ by this much.
-const CLOCK_SKEW_MS: u64 = 2000;
 
 /// The error of a transaction, with the index of its cluster.
 type Failed = (usize, TransactionError);
@@ -132,7 +129,7 @@ impl<'a> Mover<'a> {
     }
 
     /// Takes the three steps. Returns `false`, and counts nothing, if an item has changed
-    /// meanwhile, or a large collection is not alone.
+    /// meanwhile, or a large item is not alone.
     async fn attempt(&mut self, keys: &[Vec<u8>], report: &mut Report) -> Result<bool, Failed> {
         let Some(originals) = self.read(self.from, keys).await? else { return Ok(false) };
         let Some(owned) = self.read(self.to, keys).await? else { return Ok(false) };
@@ -154,22 +151,24 @@ impl<'a> Mover<'a> {
         Ok(true)
     }
 
-    /// Step 1 in one cluster. `None` if a large collection is not alone, or keeps changing.
+    /// Step 1 in one cluster. `None` if a large item is not alone, or keeps changing.
     async fn read(
         &self,
         at: usize,
         keys: &[Vec<u8>],
     ) -> Result<Option<Vec<Option<Found>>>, Failed> {
-        let store = &self.plan.clusters[at].1;
-        let mut all = read_small(store, self.db, keys).await.map_err(|error| (at, error))?;
-        if let ([key], [seen @ Seen::Unfinished]) = (keys, &mut all[..]) {
-            *seen = read_large(store, self.db, key).await.map_err(|error| (at, error))?;
+        let is_copied = at == self.from && !self.plan.is_dry_run;
+        let purpose = if is_copied { Purpose::Copy } else { Purpose::Measure };
+        let items = Items { store: &self.plan.clusters[at].1, db: self.db, purpose };
+        let mut all = items.read_small(keys).await.map_err(|error| (at, error))?;
+        if let [key] = keys {
+            all = vec![items.finish(key, all.remove(0)).await.map_err(|error| (at, error))?];
         }
         let found = |seen| match seen {
             Seen::Missing => Some(None),
             Seen::Item(whole, _) if whole.last.part.is_some() && keys.len() > 1 => None,
             Seen::Item(whole, token) => Some(Some((whole, token))),
-            Seen::Unfinished => None,
+            Seen::Unfinished(_) => None,
         };
         Ok(all.into_iter().map(found).collect())
     }
@@ -186,14 +185,14 @@ impl<'a> Mover<'a> {
         if let [large] = &mut wanted[..]
             && large.last.part.is_some()
         {
-            return self.copy_large(copy, large).await;
+            return self.copy_large(copy, large).await.map_err(|error| (self.to, error));
         }
         // For each item, the index of the result that has its token.
         let (mut count, mut tokens_at) = (0, Vec::new());
         for Whole { last: item, .. } in &wanted {
             let mut operations = item.put();
             if operations.len() > 1 {
-                operations.push(ask_token(&item.key));
+                operations.push(ask_token(item));
             }
             count += operations.len();
             tokens_at.push(count - 1);
@@ -206,27 +205,19 @@ impl<'a> Mover<'a> {
         Ok(copied.is_met)
     }
 
-    async fn copy_large(&mut self, copy: Transaction, large: &mut Whole) -> Result<bool, Failed> {
+    async fn copy_large(
+        &mut self,
+        copy: Transaction,
+        large: &mut Whole,
+    ) -> Result<bool, TransactionError> {
         let store = &self.plan.clusters[self.to].1;
         let mut staging = Staging::new(&large.last);
-        let copied = async {
-            let mut is_there = true;
-            while is_there && let Some(part) = large.next_earlier()? {
-                is_there = staging.add(store, &part).await?;
-            }
-            if !(is_there && staging.add(store, &large.last).await?) {
-                return Err(Error::ClientError(VANISHED.into()).into());
-            }
-            let finish = staging.finish(copy, &large.last).then([ask_token(&large.last.key)]);
-            store.transact(&finish).await
-        };
-        let copied = copied.await;
-        match &copied {
-            Ok(done) if done.is_met => self.note_copy(large, done.results.last()),
-            Err(TransactionError::Store(error)) if !error.is_refusal() => {}
-            _ => staging.discard(store).await.map_err(|error| (self.to, error))?,
+        while let Some(part) = large.next_earlier()? {
+            staging.add(store, &part).await?;
         }
-        copied.map(|done| done.is_met).map_err(|error| (self.to, error))
+        let done = staging.finish(store, &large.last, copy, Some(ask_token(&large.last))).await?;
+        self.note_copy(large, done.results.last().filter(|_| done.is_met));
+        Ok(done.is_met)
     }
 
     fn note_copy(&mut self, whole: &Whole, result: Option<&Output>) {
@@ -318,8 +309,8 @@ impl<'a> Mover<'a> {
 }
 
 fn are_equal(one: &Whole, other: &Whole) -> bool {
-    let [one, other] = [one, other].map(|it| (it.digest, it.last.flags, it.last.expires_ms));
-    one == other
+    (one.last.flags, one.last.expires_ms) == (other.last.flags, other.last.expires_ms)
+        && one.digest.equals_at(&other.digest, unix_ms())
 }
 
 /// Whether other keys would fare no better than these.

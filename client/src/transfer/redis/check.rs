@@ -5,14 +5,14 @@ use model::commands::Spec;
 use model::commands::draft::CHANGES_PREFIX;
 use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::ItemType;
-use tokio::sync::mpsc;
 
 use super::info::{Info, count_in};
 use super::left::{Left, place};
 use super::report::CopyError;
 use crate::api::cluster::Cluster;
 use crate::transfer::evictions::MemoryStats;
-use crate::transfer::record::{Contents, Record};
+use crate::transfer::outlet::Wholes;
+use crate::transfer::whole::Whole;
 
 /// The commands of operators and replicas, and those whose refusal clients expect.
 const OF_OPERATORS: &str = "acl bgrewriteaof bgsave client|capa client|no-evict client|pause \
@@ -44,28 +44,21 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    pub(super) async fn of(
-        mut batches: mpsc::Receiver<Vec<Record>>,
-        progress: impl Fn(u64),
-    ) -> Self {
+    pub(super) async fn of(mut batches: Wholes, progress: impl Fn(u64)) -> Self {
         let mut survey = Survey::default();
         while let Some(batch) = batches.recv().await {
-            let before = survey.items;
-            batch.iter().for_each(|record| survey.add(record));
-            progress(survey.items - before);
+            batch.iter().for_each(|whole| survey.add(whole));
+            progress(batch.len() as u64);
         }
         survey
     }
 
-    fn add(&mut self, record: &Record) {
-        let Record::Extended(item) = record else { return };
-        let is_of = |wanted| matches!(item.contents, Contents::Collection(it, _) if it == wanted);
+    fn add(&mut self, Whole { last: item, bytes, .. }: &Whole) {
+        let is_of = |wanted| item.contents.item_type() == wanted;
+        self.items += 1;
         // A large sorted set has each member in two indexes.
-        self.bytes += (item.bytes() as u64) << u8::from(is_of(ItemType::SortedSet));
-        if record.ends_item() {
-            self.items += 1;
-            self.bytes += ITEM_OVERHEAD_BYTES + item.key.len() as u64;
-        }
+        self.bytes += (*bytes as u64) << u8::from(is_of(ItemType::SortedSet));
+        self.bytes += ITEM_OVERHEAD_BYTES + item.key.len() as u64;
         if is_of(ItemType::Stream) && item.key.starts_with(CHANGES_PREFIX) {
             self.reserved = Some(place(item.db, &item.key));
         }

@@ -1,25 +1,19 @@
 //! Compares the items of a Redis with those of a cluster. It reads both by ordinary commands, so it
 //! does not depend on the reading of snapshots or on the replication.
-//!
-//! It leaves out what a Redis does not replicate: the count that a HyperLogLog has cached, consumers
-//! without pending entries, and the times and counters of deliveries.
 
-use std::hash::{BuildHasher, Hash, RandomState};
 use std::time::Duration;
 
 use common::os::time::unix_ms;
-use model::operation::ItemType;
-use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::left::place;
 use super::reader::Reader;
 use super::report::CopyError;
+use super::target::Limit;
 use crate::api::cluster::Cluster;
-use crate::transfer::batch::WAITING;
-use crate::transfer::element::Element;
-use crate::transfer::pages::{Seen, read_large, read_small};
-use crate::transfer::record::{Contents, Extended, Record};
+use crate::transfer::outlet::{Outlet, Wholes};
+use crate::transfer::pages::{Items, Seen};
+use crate::transfer::whole::{Purpose, Whole};
 
 /// Expiries count as equal within this time. Those of the Redis are read as remaining times.
 const TOLERANCE_MS: u64 = 5000;
@@ -51,8 +45,7 @@ impl Comparison {
 
 pub(super) struct Comparer<'a> {
     pub(super) cluster: &'a Cluster,
-    /// The item size of the cluster.
-    pub(super) limit: usize,
+    pub(super) limit: Limit,
     /// What the cluster has in place of an expiry.
     pub(super) expiry_here: fn(u64) -> u64,
     /// What is tolerated besides [`TOLERANCE_MS`].
@@ -62,49 +55,28 @@ pub(super) struct Comparer<'a> {
 
 impl Comparer<'_> {
     pub(super) async fn run(&self, reader: &mut Reader) -> Result<Comparison, CopyError> {
-        let (out, batches) = mpsc::channel(WAITING);
+        let (out, batches) = Outlet::new(Purpose::Measure);
         let (left, comparison) = tokio::join!(reader.read(self.limit, out), self.take(batches));
         let mut comparison = comparison?;
         left?.lines().into_iter().for_each(|line| comparison.note(line));
         Ok(comparison)
     }
 
-    async fn take(
-        &self,
-        mut batches: mpsc::Receiver<Vec<Record>>,
-    ) -> Result<Comparison, CopyError> {
+    async fn take(&self, mut batches: Wholes) -> Result<Comparison, CopyError> {
         let began = Instant::now();
-        let hasher = RandomState::new();
         let mut comparison = Comparison::default();
-        let mut unfinished = None;
         while let Some(batch) = batches.recv().await {
+            // A batch has items of one database.
+            let Some(db) = batch.first().map(|it| it.last.db) else { continue };
             if self.time_limit.is_some_and(|limit| began.elapsed() >= limit) {
                 return Ok(Comparison { is_sample: true, ..comparison });
             }
-            // A batch has items of one database, or one part of a collection.
-            let db = batch.first().map_or(0, Record::db);
-            let soon_ms = self.soon_ms();
-            let (mut keys, mut wanted) = (Vec::new(), Vec::new());
-            for record in batch {
-                let ends_item = record.ends_item();
-                let Record::Extended(item) = record else { continue };
-                let summary = unfinished.get_or_insert_with(|| Summary::new(&hasher, soon_ms));
-                summary.add(&item, self.expiry_here);
-                if ends_item {
-                    wanted.extend(unfinished.take());
-                    keys.push(item.key);
-                }
-            }
-            if keys.is_empty() {
-                continue;
-            }
-            let all = read_small(self.cluster, db, &keys).await?;
-            for ((key, wanted), mut seen) in keys.iter().zip(wanted).zip(all) {
-                if let Seen::Unfinished = seen {
-                    seen = read_large(self.cluster, db, key).await?;
-                }
+            let items = Items { store: self.cluster, db, purpose: Purpose::Measure };
+            let keys = Vec::from_iter(batch.iter().map(|it| it.last.key.clone()));
+            for (wanted, seen) in batch.iter().zip(items.read_small(&keys).await?) {
+                let key = &wanted.last.key;
                 comparison.items += 1;
-                if let Some(what) = self.difference(&wanted, seen)? {
+                if let Some(what) = self.difference(wanted, items.finish(key, seen).await?) {
                     comparison.note(format!("{} {what}", place(db, key)));
                 }
             }
@@ -112,84 +84,31 @@ impl Comparer<'_> {
         Ok(comparison)
     }
 
-    /// What expires before this time may be gone on one side.
-    fn soon_ms(&self) -> u64 {
-        (self.expiry_here)(unix_ms() + TOLERANCE_MS + self.slack_ms)
-    }
-
-    fn difference(&self, wanted: &Summary<'_>, seen: Seen) -> Result<Option<&str>, CopyError> {
-        let Seen::Item(mut whole, _) = seen else {
-            let ends = wanted.expires_ms.is_some_and(|at_ms| at_ms < self.soon_ms());
-            return Ok((wanted.elements > 0 && !ends).then_some("is missing in the cluster"));
-        };
-        let mut found = Summary::new(wanted.hasher, wanted.soon_ms);
-        while let Some(part) = whole.next_earlier()? {
-            found.add(&part, |at_ms| at_ms);
-        }
-        found.add(&whole.last, |at_ms| at_ms);
+    fn difference(&self, wanted: &Whole, seen: Seen) -> Option<&'static str> {
+        let here = self.expiry_here;
         let tolerance_ms = TOLERANCE_MS + self.slack_ms;
-        let key_gap_ms = wanted.expires_ms.unwrap_or(0).abs_diff(found.expires_ms.unwrap_or(0));
-        let field_gap_ms = wanted.fields_ms.abs_diff(found.fields_ms) / found.elements.max(1);
-        Ok(if wanted.sum != found.sum {
-            Some("has another value")
-        } else {
-            (field_gap_ms.max(key_gap_ms.into()) > tolerance_ms.into()).then_some("has another TTL")
-        })
-    }
-}
-
-/// What is compared of an item.
-struct Summary<'a> {
-    hasher: &'a RandomState,
-    /// Fields that expire before this time are left out.
-    soon_ms: u64,
-    elements: u128,
-    /// The sum of their hashes.
-    sum: u64,
-    expires_ms: Option<u64>,
-    /// The sum of the expiries of its fields.
-    fields_ms: u128,
-}
-
-impl<'a> Summary<'a> {
-    fn new(hasher: &'a RandomState, soon_ms: u64) -> Self {
-        Summary { hasher, soon_ms, elements: 0, sum: 0, expires_ms: None, fields_ms: 0 }
-    }
-
-    fn add(&mut self, part: &Extended, expiry: fn(u64) -> u64) {
-        self.expires_ms = part.expires_ms.map(expiry);
-        let (item_type, elements) = match &part.contents {
-            Contents::String(value) if value.starts_with(b"HYLL") && value.len() > 16 => {
-                return self.hash(("sketch", &value[..8], &value[16..]));
+        // What expires before this time may be gone on one side.
+        let soon_ms = unix_ms() + tolerance_ms;
+        let found = match seen {
+            Seen::Item(found, _) => found,
+            Seen::Unfinished(_) => return Some("keeps changing in the cluster"),
+            Seen::Missing => {
+                let mut ends = wanted.last.expires_ms.into_iter().chain(wanted.digest.end_ms());
+                return ends.all(|at_ms| at_ms > soon_ms).then_some("is missing in the cluster");
             }
-            Contents::String(value) => return self.hash(("string", value)),
-            Contents::Collection(item_type, elements) => (*item_type, elements),
         };
-        for element in elements {
-            match element {
-                _ if item_type == ItemType::List => self.hash(("list", self.elements, element)),
-                Element::Member(_) | Element::Entry(_) | Element::Field(.., None) => {
-                    self.hash(element);
-                }
-                // Versions write the same score in several ways. The sum makes -0 a 0.
-                Element::Scored(member, score) => {
-                    let score = score.parse::<f64>().map(|score| (score + 0.0).to_bits());
-                    self.hash(("score", member, score.ok()));
-                }
-                Element::Field(name, value, Some(at_ms)) if expiry(*at_ms) >= self.soon_ms => {
-                    self.fields_ms += u128::from(expiry(*at_ms));
-                    self.hash(("expiring", name, value));
-                }
-                Element::Field(..) | Element::Consumer(_) => {}
-                Element::Group(it) => self.hash(("group", &it.name, &it.last_id)),
-                Element::Pending(it) => self.hash(("pending", &it.group, &it.id, &it.consumer)),
-                Element::Past(it) => self.hash(("past", &it.last_id)),
-            }
+        let [theirs, ours] = [&wanted.digest, &found.digest];
+        if theirs.sum != ours.sum
+            || theirs.outliving(soon_ms).any(|(field, _)| !ours.expiring.contains_key(field))
+            || ours.outliving(here(soon_ms)).any(|(field, _)| !theirs.expiring.contains_key(field))
+        {
+            return Some("has another value");
         }
-    }
-
-    fn hash(&mut self, element: impl Hash) {
-        self.sum = self.sum.wrapping_add(self.hasher.hash_one(element));
-        self.elements += 1;
+        let of_key =
+            wanted.last.expires_ms.map_or(0, here).abs_diff(found.last.expires_ms.unwrap_or(0));
+        let gap =
+            |(field, at_ms): (_, &u64)| Some(ours.expiring.get(field)?.abs_diff(here(*at_ms)));
+        let gap_ms = theirs.expiring.iter().filter_map(gap).fold(of_key, u64::max);
+        (gap_ms > tolerance_ms).then_some("has another TTL")
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use common::input::size_text;
-use model::limits::MAX_LONG_KEY_BYTES;
+use model::limits::{MAX_ITEM_BYTES, MAX_LONG_KEY_BYTES};
 use model::operation::DATABASES;
 
 use crate::transfer::pages::KEEPS_CHANGING;
@@ -50,7 +50,8 @@ impl Left {
             let why = match reason {
                 Reason::OtherType => "the store lacks this type".to_owned(),
                 Reason::TooLarge(limit) => {
-                    format!("larger than the cluster's max-item-size, {}", size_text(*limit as u64))
+                    let name = if *limit > MAX_ITEM_BYTES { "limit" } else { "max-item-size" };
+                    format!("larger than the cluster's {name}, {}", size_text(*limit as u64))
                 }
                 Reason::LongKey => format!("the key has more than {MAX_LONG_KEY_BYTES} bytes"),
                 Reason::OldRedis => "copying a stream needs Redis 6 or later".to_owned(),

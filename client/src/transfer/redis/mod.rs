@@ -5,7 +5,7 @@
 //! | `url` | where the Redis is |
 //! | `link` | the connection to it |
 //! | `reader` | lists its keys, and reads their items |
-//! | `pages` | reads a large collection |
+//! | `pages` | reads one item |
 //! | `replies` | turns its replies into elements |
 //! | `queue` | the same connection for the queue of `store up --demo` |
 //! | `left` | counts what is not copied |
@@ -13,6 +13,7 @@
 //! | `snapshot`, `pieces` | read an RDB file |
 //! | `follow` | follows its writes as a replica |
 //! | `check`, `compare` | what would not work, and what differs afterwards |
+//! | `target` | the limits of the cluster |
 //! | `report` | how a copying has ended |
 
 mod check;
@@ -28,21 +29,20 @@ mod reader;
 mod replies;
 mod report;
 mod snapshot;
+mod target;
 mod url;
 
 use std::time::Instant;
 
-use tokio::sync::mpsc;
-
-use super::batch::WAITING;
-use super::write::write_records;
+use super::outlet::Outlet;
+use super::whole::Purpose;
 use crate::api::cluster::Cluster;
 use crate::connection::access::Access;
 use check::Survey;
 use compare::Comparer;
 use info::Info;
 use reader::Reader;
-use report::item_limit;
+use target::Limit;
 
 pub use check::Forecast;
 pub use compare::Comparison;
@@ -93,12 +93,10 @@ impl Source {
         keep: bool,
         progress: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Report, CopyError> {
-        let limit = item_limit(to).await?;
-        let (out, batches) = mpsc::channel(WAITING);
-        let (left, written) =
-            tokio::join!(self.reader.read(limit, out), write_records(to, batches, keep, progress));
-        let (written, evicted) = written?;
-        let mut report = Report { written, evicted, left: left?, flaw: None };
+        let limit = Limit::of(to).await?;
+        let (out, wholes) = Outlet::new(Purpose::Copy);
+        let reading = async { Ok(self.reader.read(limit, out).await?) };
+        let mut report = Report::of_copy(reading, wholes, to, keep, progress).await?;
         if report.is_whole() {
             report.flaw = self.flaw_of_copy(to, limit, keep).await?;
         }
@@ -115,8 +113,8 @@ impl Source {
         progress: impl Fn(u64),
     ) -> Result<Forecast, CopyError> {
         let usage = Info::ask(&mut self.reader.link, &[b"all"]).await?;
-        let (out, batches) = mpsc::channel(WAITING);
-        let read = self.reader.read(item_limit(to).await?, out);
+        let (out, batches) = Outlet::new(Purpose::Measure);
+        let read = self.reader.read(Limit::of(to).await?, out);
         let (left, survey) = tokio::join!(read, Survey::of(batches, progress));
         let mut forecast = survey.forecast(left?, to).await?;
         forecast.add_usage(&usage);
@@ -128,7 +126,7 @@ impl Source {
     async fn flaw_of_copy(
         self,
         cluster: &Cluster,
-        limit: usize,
+        limit: Limit,
         keep: bool,
     ) -> Result<Option<String>, CopyError> {
         let before = self.reader.info.clone();

@@ -1,7 +1,8 @@
-//! Reads a collection of a Redis page by page, so that a huge one does not stop it.
+//! Reads an item of a Redis page by page, so that a huge one does not stop it.
 //!
-//! Redis has no token that tells of a change, and `WATCH` misses those of consumer groups. So a
-//! collection that takes several requests is read until two passes find the same.
+//! Redis has no token that tells of a change, and `WATCH` misses those of consumer groups. So an
+//! item that takes several requests is read until two passes find the same, except for the fields
+//! that have expired since.
 
 use common::os::time::unix_ms;
 use model::collections::types::StreamId;
@@ -11,15 +12,36 @@ use super::left::Reason;
 use super::link::{Link, Reply, SourceError};
 use super::replies::{self, MAX_PAGE_BYTES, elements, values};
 use crate::error::Error;
+use crate::transfer::digest::{CLOCK_SKEW_MS, Digest};
 use crate::transfer::element::Element;
+use crate::transfer::keys::Known;
+use crate::transfer::record::Contents;
 use crate::transfer::text::Text;
-use crate::transfer::whole::Gathered;
+use crate::transfer::whole::{Gathered, Purpose, STRING_PART_BYTES};
 
-/// The elements that one request asks for at first.
-pub(super) const PAGE_ELEMENTS: usize = 512;
+/// The elements that one request asks for in each pass. What fits into one page cannot be torn.
+const PASSES: [usize; 4] = [512, 512, 16 * 512, 128 * 512];
 
-/// The same in each pass. A collection that fits into one page cannot be torn.
-const PASSES: [usize; 4] = [PAGE_ELEMENTS, PAGE_ELEMENTS, 16 * PAGE_ELEMENTS, 128 * PAGE_ELEMENTS];
+/// Most bytes of a page that cannot be made smaller. `HSCAN` and `SSCAN` may return several of the
+/// largest elements where one is asked for.
+const MAX_LEAST_PAGE_BYTES: usize = 16 * MAX_PAGE_BYTES;
+
+/// The request that reads all of an item of this length, if it is small: the name, and the words
+/// after the key. These go in a pipeline.
+pub(super) fn only_page(
+    item_type: ItemType,
+    length: usize,
+) -> Option<(&'static str, &'static [&'static [u8]])> {
+    match item_type {
+        ItemType::String if length <= STRING_PART_BYTES => Some(("GET", &[])),
+        _ if length > PASSES[0] => None,
+        ItemType::Hash => Some(("HGETALL", &[])),
+        ItemType::List => Some(("LRANGE", &[b"0", b"-1"])),
+        ItemType::Set => Some(("SMEMBERS", &[])),
+        ItemType::SortedSet => Some(("ZRANGE", &[b"0", b"-1", b"WITHSCORES"])),
+        ItemType::String | ItemType::Stream => None,
+    }
+}
 
 /// Why a pass ends early.
 pub(super) enum Stop {
@@ -27,6 +49,23 @@ pub(super) enum Stop {
     Left(Reason),
     PageTooLarge,
     Failed(SourceError),
+}
+
+impl Stop {
+    /// For a reply that has no value. An item may be gone, or have changed since it was listed.
+    pub(super) fn of(reply: Reply, command: &str) -> Stop {
+        match reply {
+            Reply::TooLarge => Stop::PageTooLarge,
+            Reply::Nil => Stop::Gone,
+            Reply::Error(text) if text == "ERR no such key" => Stop::Gone,
+            Reply::Error(text) if text.starts_with("WRONGTYPE") => Stop::Left(Reason::Changed),
+            Reply::Error(text) if text.starts_with("NOGROUP") => Stop::Left(Reason::KeepsChanging),
+            Reply::Error(text) if text.starts_with("ERR") && command == "XINFO STREAM" => {
+                Stop::Left(Reason::OldRedis)
+            }
+            other => other.unexpected(command).into(),
+        }
+    }
 }
 
 impl From<SourceError> for Stop {
@@ -41,15 +80,18 @@ impl From<Error> for Stop {
     }
 }
 
-/// A collection that is being read.
+/// An item that is being read.
 pub(super) struct Pages<'a> {
     pub(super) link: &'a mut Link,
     pub(super) key: &'a [u8],
     pub(super) item_type: ItemType,
     /// Whether fields of hashes may expire.
     pub(super) fields_expire: bool,
-    /// The size of the largest element that the cluster takes.
+    /// The size of the largest string or element that the cluster takes.
     pub(super) limit: usize,
+    /// By how much the clock of the Redis differs, as far as that is known.
+    pub(super) skew_ms: u64,
+    pub(super) purpose: Purpose,
 }
 
 struct Pass<'p, 'a> {
@@ -60,16 +102,34 @@ struct Pass<'p, 'a> {
 }
 
 impl Pages<'_> {
-    /// The collection as it was at one moment.
+    /// Takes the pending reply to the request for its [only page](only_page).
+    pub(super) async fn receive(mut self, name: &str) -> Result<Gathered, Stop> {
+        let is_string = self.item_type == ItemType::String;
+        let most_bytes = if is_string { self.limit.min(STRING_PART_BYTES) } else { MAX_PAGE_BYTES };
+        let reply = self.link.receive(most_bytes).await?;
+        let mut pass = Pass::new(&mut self, usize::MAX);
+        match reply {
+            Reply::Bytes(value) if is_string => pass.gathered.add(Contents::String(value))?,
+            Reply::Array(parts) if !is_string => {
+                pass.add(elements(pass.pages.item_type, values(parts, name)?))?;
+            }
+            other => return Err(Stop::of(other, name)),
+        }
+        Ok(pass.gathered)
+    }
+
+    /// The item as it was at one moment.
     pub(super) async fn read(mut self) -> Result<Gathered, Stop> {
         let (mut before, mut most, mut passes) = (None, usize::MAX, &PASSES[..]);
         while let [count, later @ ..] = passes {
-            let (count, gathered) = (most.min(*count), Gathered::new(self.item_type));
-            let mut pass = Pass { pages: &mut self, count, requests: 0, gathered };
+            let count = most.min(*count);
+            let mut pass = Pass::new(&mut self, count);
             match pass.run().await {
                 Err(Stop::PageTooLarge) if count > 1 => most = count.div_ceil(8),
                 Err(stop) => return Err(stop),
-                Ok(()) if pass.requests == 1 || before == Some(pass.gathered.digest) => {
+                Ok(())
+                    if pass.requests == 1 || before.as_ref().is_some_and(|it| pass.repeats(it)) =>
+                {
                     return Ok(pass.gathered);
                 }
                 Ok(()) => (before, passes) = (Some(pass.gathered.digest), later),
@@ -79,14 +139,23 @@ impl Pages<'_> {
     }
 }
 
-impl Pass<'_, '_> {
+impl<'p, 'a> Pass<'p, 'a> {
+    fn new(pages: &'p mut Pages<'a>, count: usize) -> Self {
+        Pass { gathered: Gathered::new(pages.item_type, pages.purpose), pages, count, requests: 0 }
+    }
+
+    fn repeats(&self, before: &Digest) -> bool {
+        before.equals_at(&self.gathered.digest, unix_ms() + self.pages.skew_ms + CLOCK_SKEW_MS)
+    }
+
     async fn run(&mut self) -> Result<(), Stop> {
         match self.pages.item_type {
             ItemType::List => self.by_ranks("LRANGE", &[]).await,
             ItemType::SortedSet => self.by_ranks("ZRANGE", &[b"WITHSCORES"]).await,
             ItemType::Set => self.by_cursor("SSCAN").await,
             ItemType::Stream => self.stream().await,
-            ItemType::Hash | ItemType::String => self.by_cursor("HSCAN").await,
+            ItemType::Hash => self.by_cursor("HSCAN").await,
+            ItemType::String => self.string().await,
         }
     }
 
@@ -96,31 +165,46 @@ impl Pass<'_, '_> {
         words.push(self.pages.key);
         words.extend(rest);
         self.requests += 1;
-        match self.pages.link.ask(&words, MAX_PAGE_BYTES).await? {
+        let most_bytes = if self.count == 1 { MAX_LEAST_PAGE_BYTES } else { MAX_PAGE_BYTES };
+        match self.pages.link.ask(&words, most_bytes).await? {
             Reply::Array(parts) => Ok(parts),
-            Reply::TooLarge => Err(Stop::PageTooLarge),
-            Reply::Nil => Err(Stop::Gone),
-            Reply::Error(text) if text == "ERR no such key" => Err(Stop::Gone),
-            Reply::Error(text) if text.starts_with("WRONGTYPE") => Err(Stop::Left(Reason::Changed)),
-            Reply::Error(text) if text.starts_with("NOGROUP") => {
-                Err(Stop::Left(Reason::KeepsChanging))
-            }
-            Reply::Error(text) if text.starts_with("ERR") && name == "XINFO STREAM" => {
-                Err(Stop::Left(Reason::OldRedis))
-            }
-            other => Err(other.unexpected(name).into()),
+            other => Err(Stop::of(other, name)),
         }
     }
 
     /// Returns whether the elements are a full page, after which there may be another.
     fn add(&mut self, elements: Vec<Element>) -> Result<bool, Stop> {
         let limit = self.pages.limit;
-        if !replies::fit(&elements, limit) {
+        if elements.iter().flat_map(Element::texts).any(|text| text.len() > limit) {
             return Err(Stop::Left(Reason::TooLarge(limit)));
         }
         let is_full = elements.len() >= self.count;
-        self.gathered.extend(elements)?;
+        self.gathered.add(Contents::Collection(self.pages.item_type, elements))?;
         Ok(is_full)
+    }
+
+    async fn string(&mut self) -> Result<(), Stop> {
+        let Pages { key, limit, .. } = *self.pages;
+        for at in (0..).step_by(STRING_PART_BYTES) {
+            let [first, last] = [at, at + STRING_PART_BYTES - 1].map(|at| at.to_string());
+            let words = [b"GETRANGE", key, first.as_bytes(), last.as_bytes()];
+            self.requests += 1;
+            let bytes = match self.pages.link.ask(&words, STRING_PART_BYTES).await? {
+                Reply::Bytes(bytes) if at + bytes.len() > limit => {
+                    Err(Stop::Left(Reason::TooLarge(limit)))
+                }
+                // It was long, and this is also the reply for a missing key.
+                Reply::Bytes(bytes) if at + bytes.len() == 0 => Err(Stop::Gone),
+                Reply::Bytes(bytes) => Ok(bytes),
+                other => Err(Stop::of(other, "GETRANGE")),
+            }?;
+            let is_full = bytes.len() == STRING_PART_BYTES;
+            self.gathered.add(Contents::String(bytes))?;
+            if !is_full {
+                break;
+            }
+        }
+        Ok(())
     }
 
     async fn by_ranks(&mut self, name: &str, options: &[&[u8]]) -> Result<(), Stop> {
@@ -137,10 +221,13 @@ impl Pass<'_, '_> {
 
     async fn by_cursor(&mut self, name: &str) -> Result<(), Stop> {
         let (mut cursor, count) = (b"0".to_vec(), self.count.to_string());
+        let mut known = Known::default();
         loop {
             let reply = self.ask(name, &[&cursor, b"COUNT", count.as_bytes()]).await?;
             let (next, page) = replies::page(Reply::Array(reply), name)?;
             let mut page = elements(self.pages.item_type, page);
+            // Elements come twice while the table shrinks, as it does when fields expire.
+            page.retain(|element| known.insert(element.texts()[0]));
             if self.pages.item_type == ItemType::Hash && self.pages.fields_expire {
                 self.add_expiries(&mut page).await?;
             }

@@ -9,16 +9,17 @@ use std::collections::BTreeMap;
 use common::os::time::unix_ms;
 use model::limits::MAX_LONG_KEY_BYTES;
 use model::operation::{DATABASES, ItemType};
-use tokio::sync::mpsc;
 
 use super::info::{Info, count_in};
 use super::left::{Left, Reason};
 use super::link::{Link, Reply, SourceError};
-use super::pages::{PAGE_ELEMENTS, Pages, Stop};
-use super::replies::{MAX_PAGE_BYTES, elements, fit, page, values};
+use super::pages::{Pages, Stop, only_page};
+use super::replies::{MAX_PAGE_BYTES, page};
+use super::target::Limit;
 use crate::transfer::batch::Batch;
-use crate::transfer::record::{Contents, Extended, Record};
-use crate::transfer::whole::{Gathered, Whole};
+use crate::transfer::outlet::Outlet;
+use crate::transfer::record::Extended;
+use crate::transfer::whole::Gathered;
 
 /// The number of keys that one `SCAN` asks for.
 const SCAN_COUNT: &[u8] = b"500";
@@ -42,8 +43,8 @@ pub(super) struct Reader {
     left: Left,
     /// The current database.
     db: u8,
-    /// The size of the largest string or element that the cluster takes.
-    limit: usize,
+    limit: Limit,
+    skew_ms: u64,
 }
 
 /// Counts the keys that were read, by the binary digits of their TTLs.
@@ -88,19 +89,6 @@ impl Wanted {
             ItemType::Stream => "XLEN",
         }
     }
-
-    /// The command that reads all of it, and the words after the key. `None` if it needs pages.
-    fn command(&self, fields_expire: bool) -> Option<(&'static str, &'static [&'static [u8]])> {
-        match self.item_type {
-            ItemType::String => Some(("GET", &[])),
-            _ if self.length > PAGE_ELEMENTS => None,
-            ItemType::Hash if !fields_expire => Some(("HGETALL", &[])),
-            ItemType::List => Some(("LRANGE", &[b"0", b"-1"])),
-            ItemType::Set => Some(("SMEMBERS", &[])),
-            ItemType::SortedSet => Some(("ZRANGE", &[b"0", b"-1", b"WITHSCORES"])),
-            ItemType::Hash | ItemType::Stream => None,
-        }
-    }
 }
 
 impl Reader {
@@ -136,6 +124,7 @@ impl Reader {
         let keys = has_counts.then_some(keys);
         Ok(Reader {
             link,
+            skew_ms: info.skew_ms(),
             info,
             only,
             databases,
@@ -143,7 +132,7 @@ impl Reader {
             lifetimes: Lifetimes::default(),
             left,
             db: 0,
-            limit: 0,
+            limit: Limit(0),
         })
     }
 
@@ -166,12 +155,11 @@ impl Reader {
         self.databases.keys().map(in_database).fold(0, u64::saturating_add)
     }
 
-    /// Sends the items to `out`, until all are read or the receiver is gone. `limit` is the item
-    /// size.
+    /// Sends the items to `out`, until all are read or the receiver is gone.
     pub(super) async fn read(
         &mut self,
-        limit: usize,
-        out: mpsc::Sender<Vec<Record>>,
+        limit: Limit,
+        mut out: Outlet,
     ) -> Result<Left, SourceError> {
         self.limit = limit;
         for db in self.databases.keys().copied().collect::<Vec<_>>() {
@@ -184,13 +172,13 @@ impl Reader {
                 self.db = db;
             }
             let mut cursor = b"0".to_vec();
-            while !out.is_closed() {
+            while out.is_open() {
                 let reply = self
                     .link
                     .ask(&[b"SCAN", &cursor, b"COUNT", SCAN_COUNT], MAX_PAGE_BYTES)
                     .await?;
                 let (next, keys) = page(reply, "SCAN")?;
-                self.copy(keys, &out).await?;
+                self.copy(keys, &mut out).await?;
                 if next == b"0" {
                     break;
                 }
@@ -201,17 +189,13 @@ impl Reader {
     }
 
     /// Sends the items of one page, in groups of a limited size.
-    async fn copy(
-        &mut self,
-        keys: Vec<Vec<u8>>,
-        out: &mpsc::Sender<Vec<Record>>,
-    ) -> Result<(), SourceError> {
+    async fn copy(&mut self, keys: Vec<Vec<u8>>, out: &mut Outlet) -> Result<(), SourceError> {
         let wanted = self.with_types(keys).await?;
         let (mut group, mut groups) = (Batch::new(), Vec::new());
         for wanted in self.with_lengths(wanted).await? {
             let each = if wanted.item_type == ItemType::String { 1 } else { ELEMENT_BYTES };
             let bytes = wanted.length.saturating_mul(each);
-            groups.extend(group.push(wanted, bytes.min(self.limit)));
+            groups.extend(group.push(wanted, bytes.min(MAX_PAGE_BYTES)));
         }
         groups.push(group.take());
         for group in groups {
@@ -250,12 +234,14 @@ impl Reader {
         for wanted in all {
             match self.link.receive(0).await? {
                 Reply::Integer(length) => match usize::try_from(length) {
-                    Ok(length) if length <= self.limit || wanted.item_type != ItemType::String => {
+                    Ok(length)
+                        if length <= self.limit.0 || wanted.item_type != ItemType::String =>
+                    {
                         fitting.push(Wanted { length, ..wanted });
                     }
-                    _ => self.leave(Reason::TooLarge(self.limit), &wanted),
+                    _ => self.skip(Stop::PageTooLarge, &wanted)?,
                 },
-                other => self.skip(&other, wanted.length_command(), &wanted)?,
+                other => self.skip(Stop::of(other, wanted.length_command()), &wanted)?,
             }
         }
         Ok(fitting)
@@ -264,11 +250,13 @@ impl Reader {
     async fn copy_group(
         &mut self,
         group: Vec<Wanted>,
-        out: &mpsc::Sender<Vec<Record>>,
+        out: &mut Outlet,
     ) -> Result<(), SourceError> {
         let (mut asked, mut paged) = (Vec::new(), Vec::new());
         for wanted in group {
-            let Some((name, rest)) = wanted.command(self.databases[&self.db]) else {
+            let has_deadlines = wanted.item_type == ItemType::Hash && self.databases[&self.db];
+            let request = only_page(wanted.item_type, wanted.length).filter(|_| !has_deadlines);
+            let Some((name, rest)) = request else {
                 paged.push(wanted);
                 continue;
             };
@@ -276,111 +264,82 @@ impl Reader {
             self.link.push(&[b"PTTL", &wanted.key]);
             asked.push((wanted, name));
         }
-        // Counted from here, an item never lives longer than in the Redis.
-        let (asked_ms, mut batch) = (unix_ms(), Batch::new());
+        let asked_ms = unix_ms();
         self.link.send().await?;
         for (wanted, name) in asked {
-            let is_string = wanted.item_type == ItemType::String;
-            let most_bytes = if is_string { self.limit } else { MAX_PAGE_BYTES };
-            let reply = self.link.receive(most_bytes).await?;
-            let ttl = self.link.receive(0).await?;
-            let Some(head) = self.head(&wanted, &ttl, asked_ms)? else { continue };
-            match reply {
-                Reply::Bytes(value) if is_string => {
-                    let item = Extended { contents: Contents::String(value), ..head };
-                    put(Whole::of(item), &mut batch, out).await?;
+            match self.pages(&wanted, out).receive(name).await {
+                Ok(gathered) => {
+                    self.send(wanted.key, gathered, asked_ms, out).await?;
+                    continue;
                 }
-                Reply::Array(parts) if !is_string => {
-                    let all = elements(wanted.item_type, values(parts, name)?);
-                    if !fit(&all, self.limit) {
-                        self.leave(Reason::TooLarge(self.limit), &wanted);
-                    } else if !all.is_empty() {
-                        let mut gathered = Gathered::new(wanted.item_type);
-                        gathered.extend(all)?;
-                        put(gathered.finish(head)?, &mut batch, out).await?;
-                    }
-                }
-                Reply::TooLarge if !is_string => paged.push(wanted),
-                other => self.skip(&other, name, &wanted)?,
+                Err(Stop::PageTooLarge) => paged.push(wanted),
+                Err(stop) => self.skip(stop, &wanted)?,
             }
+            let _ttl = self.link.receive(0).await?;
         }
         // While replies are pending, nothing else can be asked. So these come one by one.
         for wanted in paged {
-            if let Some(whole) = self.read_pages(&wanted).await? {
-                put(whole, &mut batch, out).await?;
+            match self.pages(&wanted, out).read().await {
+                Ok(gathered) => {
+                    let asked_ms = unix_ms();
+                    self.link.push(&[b"PTTL", &wanted.key]);
+                    self.link.send().await?;
+                    self.send(wanted.key, gathered, asked_ms, out).await?;
+                }
+                Err(stop) => self.skip(stop, &wanted)?,
             }
         }
-        // If the receiver is gone, it has failed, and reports the reason.
-        let _ = out.send(batch.take()).await;
+        out.flush().await;
         Ok(())
     }
 
-    /// A collection of any size, unless it is left or gone.
-    async fn read_pages(&mut self, wanted: &Wanted) -> Result<Option<Whole>, SourceError> {
-        let Wanted { ref key, item_type, .. } = *wanted;
-        let (fields_expire, limit) = (self.databases[&self.db], self.limit);
-        let pages = Pages { link: &mut self.link, key, item_type, fields_expire, limit };
-        match pages.read().await {
-            Ok(gathered) if !gathered.is_empty() => {
-                let asked_ms = unix_ms();
-                let ttl = self.link.ask(&[b"PTTL", key], 0).await?;
-                let head = self.head(wanted, &ttl, asked_ms)?;
-                return Ok(head.map(|head| gathered.finish(head)).transpose()?);
-            }
-            Ok(_) | Err(Stop::Gone) => {}
-            Err(Stop::Left(reason)) => self.leave(reason, wanted),
-            Err(Stop::PageTooLarge) => self.leave(Reason::TooLarge(limit), wanted),
-            Err(Stop::Failed(error)) => return Err(error),
+    fn pages<'a>(&'a mut self, wanted: &'a Wanted, out: &Outlet) -> Pages<'a> {
+        Pages {
+            link: &mut self.link,
+            key: &wanted.key,
+            item_type: wanted.item_type,
+            fields_expire: self.databases[&self.db],
+            limit: self.limit.bytes(wanted.item_type),
+            skew_ms: self.skew_ms,
+            purpose: out.purpose,
         }
-        Ok(None)
     }
 
-    /// The item without its contents, unless it is gone. `ttl` is the reply to `PTTL`.
-    fn head(
+    /// Takes the pending reply to `PTTL`, and sends the item unless it is gone. Counted from
+    /// `asked_ms`, it never lives longer than in the Redis.
+    async fn send(
         &mut self,
-        wanted: &Wanted,
-        ttl: &Reply,
+        key: Vec<u8>,
+        gathered: Gathered,
         asked_ms: u64,
-    ) -> Result<Option<Extended>, SourceError> {
-        let expires_ms = match ttl {
-            Reply::Integer(-1) => None,
-            Reply::Integer(..0) => return Ok(None),
-            Reply::Integer(ms) => Some(asked_ms.saturating_add(ms.unsigned_abs())),
+        out: &mut Outlet,
+    ) -> Result<(), SourceError> {
+        let ttl_ms = match self.link.receive(0).await? {
+            Reply::Integer(ms @ -1..) => u64::try_from(ms).ok(),
+            Reply::Integer(_) => return Ok(()),
             other => return Err(other.unexpected("PTTL")),
         };
-        self.lifetimes.note(expires_ms.map(|at_ms| at_ms - asked_ms));
-        Ok(Some(Extended { expires_ms, ..Extended::new(self.db, wanted.key.clone()) }))
-    }
-
-    /// Handles a reply that has no value. An item may be gone, or have changed since it was listed.
-    fn skip(&mut self, reply: &Reply, command: &str, wanted: &Wanted) -> Result<(), SourceError> {
-        match reply {
-            Reply::Nil => {}
-            Reply::TooLarge => self.leave(Reason::TooLarge(self.limit), wanted),
-            Reply::Error(text) if text.starts_with("WRONGTYPE") => {
-                self.leave(Reason::Changed, wanted);
-            }
-            other => return Err(other.unexpected(command)),
+        let expires_ms = ttl_ms.map(|ms| asked_ms.saturating_add(ms));
+        if let Some(whole) =
+            gathered.finish(Extended { expires_ms, ..Extended::new(self.db, key) })?
+        {
+            // A hash also ends with its last field.
+            let fields_ms =
+                whole.digest.end_ms().map(|at_ms| at_ms.saturating_sub(asked_ms + self.skew_ms));
+            self.lifetimes.note(ttl_ms.into_iter().chain(fields_ms).min());
+            out.put(whole).await;
         }
         Ok(())
     }
 
-    fn leave(&mut self, reason: Reason, wanted: &Wanted) {
+    fn skip(&mut self, stop: Stop, wanted: &Wanted) -> Result<(), SourceError> {
+        let reason = match stop {
+            Stop::Gone => return Ok(()),
+            Stop::Left(reason) => reason,
+            Stop::PageTooLarge => Reason::TooLarge(self.limit.bytes(wanted.item_type)),
+            Stop::Failed(error) => return Err(error),
+        };
         self.left.note(reason, wanted.item_type.name().as_bytes(), self.db, &wanted.key);
+        Ok(())
     }
-}
-
-/// Adds an item to the batch, and sends that when it is full. Parts are sent at once.
-async fn put(
-    item: Whole,
-    batch: &mut Batch<Record>,
-    out: &mpsc::Sender<Vec<Record>>,
-) -> Result<(), SourceError> {
-    let bytes = item.last.key.len() + item.bytes;
-    if item.last.part.is_some() {
-        item.send(out).await?;
-    } else if let Some(full) = batch.push(Record::Extended(item.last), bytes) {
-        let _ = out.send(full).await;
-    }
-    Ok(())
 }

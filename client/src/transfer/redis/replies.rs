@@ -41,11 +41,6 @@ pub(super) fn elements(item_type: ItemType, values: Vec<Vec<u8>>) -> Vec<Element
     }
 }
 
-/// Whether no name or value is longer than `limit`.
-pub(super) fn fit(elements: &[Element], limit: usize) -> bool {
-    elements.iter().flat_map(Element::texts).all(|text| text.len() <= limit)
-}
-
 /// The reply to `XINFO STREAM FULL`.
 pub(super) struct StreamInfo {
     /// The first ones.

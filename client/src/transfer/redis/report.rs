@@ -1,12 +1,15 @@
 //! How a copying has ended.
 
-use model::limits::MAX_ITEM_BYTES;
+use tokio::sync::mpsc;
 
 use super::left::Left;
 use super::link::SourceError;
 use crate::api::cluster::Cluster;
-use crate::api::transaction::{Transaction, TransactionError};
+use crate::api::transaction::TransactionError;
 use crate::error::Error;
+use crate::transfer::batch::WAITING;
+use crate::transfer::outlet::{Wholes, send_parts};
+use crate::transfer::write::write_records;
 use crate::transfer::written::Written;
 
 /// The result of a copying.
@@ -24,6 +27,21 @@ pub struct Report {
 }
 
 impl Report {
+    /// Stores the items that `reading` sends to `wholes`.
+    pub(super) async fn of_copy(
+        reading: impl Future<Output = Result<Left, CopyError>>,
+        wholes: Wholes,
+        to: &Cluster,
+        keep: bool,
+        progress: impl Fn(u64) + Clone + Send + 'static,
+    ) -> Result<Report, CopyError> {
+        let (out, records) = mpsc::channel(WAITING);
+        let writing = write_records(to, records, keep, progress);
+        let (left, sent, written) = tokio::join!(reading, send_parts(wholes, out, |_| {}), writing);
+        let (written, evicted) = sent.and(written)?;
+        Ok(Report { written, evicted, left: left?, flaw: None })
+    }
+
     /// Whether the cluster has got everything.
     pub fn is_whole(&self) -> bool {
         self.written.refused + self.evicted + self.left.all() == 0 && self.flaw.is_none()
@@ -49,12 +67,4 @@ impl From<Error> for CopyError {
     fn from(error: Error) -> Self {
         CopyError::Store(error.into())
     }
-}
-
-/// The size of the largest string or element that a cluster takes. It must have transactions.
-pub(super) async fn item_limit(cluster: &Cluster) -> Result<usize, CopyError> {
-    cluster.transact(&Transaction::new()).await?;
-    let settings = cluster.stats("settings").await?;
-    let limit = settings.iter().find(|(name, _)| name == "item_size_max");
-    Ok(limit.and_then(|(_, bytes)| bytes.parse().ok()).unwrap_or(MAX_ITEM_BYTES))
 }

@@ -6,19 +6,19 @@ use std::io::{BufReader, Seek};
 use model::limits::{MAX_LONG_KEY_BYTES, MAX_SCRIPTS_BYTES};
 use model::operation::{DATABASES, ItemType};
 use model::rdb::{self, Key, Piece, Section, Snapshot, ValueType};
-use tokio::sync::mpsc;
+use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
 use super::check::{Forecast, Survey};
 use super::left::{Left, Reason};
 use super::pieces::Pieces;
-use super::report::{CopyError, Report, item_limit};
+use super::report::{CopyError, Report};
+use super::target::Limit;
 use crate::api::cluster::Cluster;
 use crate::error::Error;
-use crate::transfer::batch::{Batch, WAITING};
-use crate::transfer::record::{Contents, Extended, Record};
-use crate::transfer::whole::Gathered;
-use crate::transfer::write::write_records;
+use crate::transfer::outlet::Outlet;
+use crate::transfer::record::{Contents, Extended};
+use crate::transfer::whole::{Gathered, Purpose, STRING_PART_BYTES, Whole};
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
@@ -63,7 +63,7 @@ impl RdbFile {
         keep: bool,
         progress: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Report, CopyError> {
-        Loader::of_all(item_limit(to).await?).load(self.file, to, keep, progress).await
+        Loader::of_all(Limit::of(to).await?).load(self.file, to, keep, progress).await
     }
 
     /// As [`Source::check`](super::Source::check).
@@ -71,8 +71,8 @@ impl RdbFile {
     /// # Errors
     /// See [`CopyError`].
     pub async fn check(self, to: &Cluster, progress: impl Fn(u64)) -> Result<Forecast, CopyError> {
-        let (out, batches) = mpsc::channel(WAITING);
-        let read = Loader::of_all(item_limit(to).await?).read(self.file, out);
+        let (out, batches) = Outlet::new(Purpose::Measure);
+        let read = Loader::of_all(Limit::of(to).await?).read(self.file, out);
         let (rest, survey) = tokio::join!(read, Survey::of(batches, progress));
         survey.forecast(rest?.left, to).await
     }
@@ -101,8 +101,7 @@ impl<'a> Sections<'a> {
 /// What is taken from a snapshot, and how.
 #[derive(Clone, Copy)]
 pub(super) struct Loader {
-    /// The item size of the cluster.
-    pub(super) limit: usize,
+    pub(super) limit: Limit,
     /// The one database that is wanted.
     pub(super) only: Option<u8>,
     /// What the cluster gets in place of an expiry.
@@ -117,7 +116,7 @@ struct Rest {
 }
 
 impl Loader {
-    fn of_all(limit: usize) -> Loader {
+    fn of_all(limit: Limit) -> Loader {
         Loader { limit, only: None, expiry_here: |at_ms| at_ms }
     }
 
@@ -128,11 +127,14 @@ impl Loader {
         keep: bool,
         progress: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Report, CopyError> {
-        let (out, batches) = mpsc::channel(WAITING);
-        let (rest, written) =
-            tokio::join!(self.read(file, out), write_records(to, batches, keep, progress));
-        let (written, evicted) = written?;
-        let Rest { left, scripts } = rest?;
+        let (out, wholes) = Outlet::new(Purpose::Copy);
+        let mut scripts = Vec::new();
+        let reading = async {
+            let rest = self.read(file, out).await?;
+            scripts = rest.scripts;
+            Ok(rest.left)
+        };
+        let report = Report::of_copy(reading, wholes, to, keep, progress).await?;
         for script in scripts {
             // Loaded scripts are a cache: a client that gets `NOSCRIPT` sends its script again.
             match to.command([&b"script"[..], b"load", &script]).await.map_err(Error::from) {
@@ -140,36 +142,27 @@ impl Loader {
                 _ => {}
             }
         }
-        Ok(Report { written, evicted, left, flaw: None })
+        Ok(report)
     }
 
-    async fn read(self, file: File, out: mpsc::Sender<Vec<Record>>) -> Result<Rest, CopyError> {
-        let reading = spawn_blocking(move || self.read_blocking(&file, &out));
+    async fn read(self, file: File, out: Outlet) -> Result<Rest, CopyError> {
+        let reading = spawn_blocking(move || self.read_blocking(&file, out));
         reading.await.map_err(|error| CopyError::Unfit(error.to_string()))?
     }
 
-    /// If the receiver is gone, it has failed, and reports the reason.
-    fn read_blocking(
-        self,
-        file: &File,
-        out: &mpsc::Sender<Vec<Record>>,
-    ) -> Result<Rest, CopyError> {
+    fn read_blocking(self, file: &File, mut out: Outlet) -> Result<Rest, CopyError> {
         let mut sections = Sections::open(file)?;
         let mut rest = Rest::default();
-        let mut batch = Batch::new();
+        let runtime = Handle::current();
         let mut script_bytes = 0;
-        while let Some(section) = sections.next()?.filter(|_| !out.is_closed()) {
+        while let Some(section) = sections.next()?.filter(|_| out.is_open()) {
             match section {
                 Section::Key(key) if self.only.is_some_and(|db| key.db != u64::from(db)) => {}
                 Section::Key(key) => {
-                    let Some(item) = self.item(key, &mut sections, &mut rest.left, out)? else {
-                        continue;
-                    };
-                    let bytes = item.key.len() + item.bytes();
-                    let ends_parts = item.part.is_some();
-                    let full = batch.push(Record::Extended(item), bytes);
-                    if let Some(full) = full.or_else(|| ends_parts.then(|| batch.take())) {
-                        let _ = out.blocking_send(full);
+                    if let Some(item) =
+                        self.item(key, &mut sections, &mut rest.left, out.purpose)?
+                    {
+                        runtime.block_on(out.put(item));
                     }
                 }
                 Section::Auxiliary(name, script) if name == b"lua" => {
@@ -181,49 +174,38 @@ impl Loader {
                 Section::Functions => rest.left.libraries += 1,
             }
         }
-        let _ = out.blocking_send(batch.take());
+        runtime.block_on(out.flush());
         Ok(rest)
     }
 
-    /// Reads a value, unless it is left. Of a large collection, it sends all parts but the last.
+    /// Reads a value, unless it is left. Old versions have saved empty collections, which are none.
     fn item(
         self,
         key: Key,
         sections: &mut Sections<'_>,
         left: &mut Left,
-        out: &mpsc::Sender<Vec<Record>>,
-    ) -> Result<Option<Extended>, CopyError> {
-        let Some((item_type, mut head)) = self.head(key, left) else { return Ok(None) };
-        let mut gathered = (item_type != ItemType::String).then(|| Gathered::new(item_type));
+        purpose: Purpose,
+    ) -> Result<Option<Whole>, CopyError> {
+        let Some((item_type, head)) = self.head(key, left) else { return Ok(None) };
+        let limit = self.limit.bytes(item_type);
+        let mut gathered = Gathered::new(item_type, purpose);
         let mut pieces = Pieces::new(self.expiry_here);
         let mut spooled = Ok(());
-        let fits = sections.0.value(self.limit, &mut |piece: Piece<'_>| {
-            match &mut gathered {
-                Some(gathered) => spooled = gathered.extend([pieces.element(piece)]),
-                None => piece.for_each_text(|text| head.contents = Contents::String(text.into())),
-            }
+        let fits = sections.0.value(limit, &mut |piece: Piece<'_>| {
+            spooled = match piece {
+                Piece::Member(value) if item_type == ItemType::String => value
+                    .chunks(STRING_PART_BYTES)
+                    .try_for_each(|part| gathered.add(Contents::String(part.into()))),
+                piece => gathered.push(pieces.element(piece)),
+            };
             if spooled.is_ok() { Ok(()) } else { Err(rdb::Error::Stopped) }
         });
         spooled?;
         if !fits.map_err(|error| sections.failure(&error))? {
-            left.note(
-                Reason::TooLarge(self.limit),
-                item_type.name().as_bytes(),
-                head.db,
-                &head.key,
-            );
+            left.note(Reason::TooLarge(limit), item_type.name().as_bytes(), head.db, &head.key);
             return Ok(None);
         }
-        let mut whole = match gathered {
-            None => return Ok(Some(head)),
-            // Old versions have saved empty collections, which Redis skips, too.
-            Some(gathered) if gathered.is_empty() => return Ok(None),
-            Some(gathered) => gathered.finish(head)?,
-        };
-        while let Some(part) = whole.next_earlier()?.filter(|_| !out.is_closed()) {
-            let _ = out.blocking_send(vec![Record::Extended(part)]);
-        }
-        Ok(Some(whole.last))
+        Ok(gathered.finish(head)?)
     }
 
     /// The item without its contents, unless it is left.

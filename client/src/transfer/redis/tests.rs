@@ -1,8 +1,11 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
+use tokio::sync::mpsc;
+
 use super::*;
 use crate::transfer::lines::print_record;
+use crate::transfer::outlet::send_parts;
 
 /// A Redis for one connection. `answer` gets each command, with blanks between its words.
 fn fake(mut answer: impl FnMut(&str) -> String + Send + 'static) -> String {
@@ -92,7 +95,7 @@ async fn items_that_change_meanwhile_or_cannot_be_copied_are_counted() {
         }
         _ if command.starts_with("TYPE") => "+string".into(),
         "GET fits" | "GET expired" => bulk("0123456789"),
-        "GET grown" => bulk("0123456789a"),
+        "GET grown" | "GETRANGE grown 0 8388607" => bulk("0123456789a"),
         "GET gone" => "$-1".into(),
         "GET retyped" => "-WRONGTYPE no".into(),
         "HGETALL hash-wide" => array("a 0123456789a"),
@@ -100,8 +103,7 @@ async fn items_that_change_meanwhile_or_cannot_be_copied_are_counted() {
         "HSCAN hash-long 4 COUNT 512" => page("0", "a 1 b 2"),
         "HSCAN hash-timed 0 COUNT 512" => page("0", "a 1"),
         "HPEXPIRETIME hash-timed FIELDS 1 a" => "*1\r\n:5000".into(),
-        "HPEXPIRETIME hash-long FIELDS 1 a" => "*1\r\n:-1".into(),
-        "HPEXPIRETIME hash-long FIELDS 2 a b" => "*2\r\n:-1\r\n:-1".into(),
+        _ if command.starts_with("HPEXPIRETIME hash-long FIELDS 1") => "*1\r\n:-1".into(),
         "PTTL expired" | "PTTL gone" => ":-2".into(),
         _ if command.starts_with("PTTL") => ":-1".into(),
         _ => ":2".into(),
@@ -109,7 +111,9 @@ async fn items_that_change_meanwhile_or_cannot_be_copied_are_counted() {
     let mut source = open(&format!("redis://{address}")).await.unwrap();
     assert_eq!(source.keys(), Some(8));
     let (out, mut batches) = mpsc::channel(99);
-    let left = source.reader.read(10, out).await.unwrap();
+    let (outlet, wholes) = Outlet::new(Purpose::Copy);
+    let reading = source.reader.read(Limit(10), outlet);
+    let left = tokio::join!(reading, send_parts(wholes, out, |_| {})).0.unwrap();
     let mut read = Vec::new();
     for record in std::iter::from_fn(|| batches.try_recv().ok()).flatten() {
         print_record(&record, &mut read).unwrap();

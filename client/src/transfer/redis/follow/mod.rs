@@ -28,7 +28,8 @@ use super::info::Info;
 use super::link::{Link, Reply, SourceError};
 use super::reader::Reader;
 use super::replies::MAX_PAGE_BYTES;
-use super::report::{CopyError, item_limit};
+use super::report::CopyError;
+use super::target::Limit;
 use super::url::Url;
 use crate::api::cluster::Cluster;
 use crate::connection::access::Access;
@@ -111,7 +112,7 @@ impl Follower {
             url: url.clone(),
             access,
             cluster: to.clone(),
-            limit: item_limit(to).await?,
+            limit: Limit::of(to).await?,
             backlog: Backlog::default(),
             writing: Mutex::default(),
             state: watch::Sender::default(),
@@ -200,7 +201,11 @@ impl Follower {
             slack_ms: first.info.skew_ms() + late_ms,
             time_limit,
         };
-        let compared = async { tokio::join!(comparer.run(&mut reader), sleep(QUIET)).0 };
+        let compared = async {
+            // The deletions of what expires meanwhile wait, so the cluster's items stand still.
+            let _writing = self.shared.writing.lock().await;
+            tokio::join!(comparer.run(&mut reader), sleep(QUIET)).0
+        };
         let written = self.until(|state| state.last_write > first.offset);
         let mut comparison = tokio::select! {
             compared = compared => compared?,

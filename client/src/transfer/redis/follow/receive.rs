@@ -151,13 +151,16 @@ impl Replica<'_> {
         &mut self,
         wire: &mut Wire<impl AsyncBufRead + Unpin>,
     ) -> Result<Infallible, CopyError> {
-        const TOO_LARGE: &str = "the Redis has run a command or a transaction of more than 65 MiB";
+        let too_large = || {
+            let most = MAX_TRANSACTION_BYTES >> 20;
+            format!("the Redis has run a command or a transaction of more than {most} MiB")
+        };
         loop {
             let last_offset = wire.offset + MAX_TRANSACTION_BYTES as u64;
             let mut translator = self.translator;
             let mut commands = Vec::new();
             loop {
-                let words = wire.command(last_offset).await?.ok_or_else(|| TOO_LARGE.to_owned());
+                let words = wire.command(last_offset).await?.ok_or_else(too_large);
                 let ours = words.and_then(|words| translator.translate(words, unix_ms()));
                 commands.extend(ours.map_err(CopyError::Unfit)?);
                 if !translator.is_in_multi {

@@ -1,13 +1,14 @@
 //! Lets the items of the cluster expire again.
 
 use model::commands::RELEASE_EXPIRIES;
+use model::operation::ItemType;
 
 use super::shared::{Shared, databases};
 use crate::api::cluster::Cluster;
 use crate::api::transaction::Reply;
 use crate::error::Error;
+use crate::transfer::keys::Keys;
 use crate::transfer::redis::info::count_in;
-use crate::transfer::scan::scan_page;
 
 /// Releases the held expiries. Without `of_fields`, it skips the databases in which no key has one.
 pub(super) async fn release(shared: &Shared, of_fields: bool) -> Result<(), Error> {
@@ -18,9 +19,9 @@ pub(super) async fn release(shared: &Shared, of_fields: bool) -> Result<(), Erro
     for db in databases(shared.url.db) {
         match info.lines().find_map(|line| line.strip_prefix(&format!("db{db}:"))) {
             Some(counts) if count_in(counts, "expires") > 0 => {
-                sweep(&shared.cluster, db, &[]).await?;
+                sweep(&shared.cluster, db, None).await?;
             }
-            Some(_) if of_fields => sweep(&shared.cluster, db, &[b"type", b"hash"]).await?,
+            Some(_) if of_fields => sweep(&shared.cluster, db, Some(ItemType::Hash)).await?,
             _ => {}
         }
     }
@@ -28,13 +29,14 @@ pub(super) async fn release(shared: &Shared, of_fields: bool) -> Result<(), Erro
 }
 
 /// Lists each page while it releases the one before.
-async fn sweep(cluster: &Cluster, db: u8, filter: &[&[u8]]) -> Result<(), Error> {
-    let (mut cursor, mut keys) = scan_page(cluster, db, b"0", b"*", filter).await?;
-    while cursor != b"0" {
-        let next = scan_page(cluster, db, &cursor, b"*", filter);
-        (cursor, keys) = tokio::try_join!(next, release_keys(cluster, db, &keys))?.0;
+async fn sweep(cluster: &Cluster, db: u8, item_type: Option<ItemType>) -> Result<(), Error> {
+    let mut all = Keys::new(cluster, db);
+    all.item_type = item_type;
+    let mut page = all.next().await?;
+    while let Some(keys) = page {
+        page = tokio::try_join!(all.next(), release_keys(cluster, db, &keys))?.0;
     }
-    release_keys(cluster, db, &keys).await
+    Ok(())
 }
 
 /// Takes fewer keys at once if they are too much for a transaction.

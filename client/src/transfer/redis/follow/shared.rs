@@ -12,6 +12,7 @@ use crate::connection::access::Access;
 use crate::transfer::record::select;
 use crate::transfer::redis::link::{Link, SourceError};
 use crate::transfer::redis::report::{CopyError, Report};
+use crate::transfer::redis::target::Limit;
 use crate::transfer::redis::url::Url;
 
 /// What a follower tells while it works.
@@ -47,8 +48,7 @@ pub(super) struct Shared {
     pub(super) url: Url,
     pub(super) access: Access,
     pub(super) cluster: Cluster,
-    /// The item size of the cluster.
-    pub(super) limit: usize,
+    pub(super) limit: Limit,
     pub(super) backlog: Backlog,
     /// Locked while a transaction with units is under way.
     pub(super) writing: Mutex<()>,

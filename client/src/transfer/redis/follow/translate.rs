@@ -5,7 +5,7 @@
 //! a command only if it had an effect, so a condition on the whole command can be dropped.
 
 use model::commands::{Spec, held_ms, integer};
-use model::limits::MAX_ITEM_BYTES;
+use model::limits::MAX_ELEMENT_BYTES;
 use model::operation::DATABASES;
 use model::rdb::{Payload, Piece, ValueType};
 
@@ -208,7 +208,7 @@ fn restore(key: &[u8], bytes: &[u8]) -> Option<Vec<Words>> {
     let mut commands = vec![join(&[b"restore", key, b"0", bytes, b"replace"], &[])];
     let payload = Payload::open(bytes)?;
     if payload.value_type().ok()? == ValueType::Hash {
-        let read = payload.value(MAX_ITEM_BYTES, &mut |piece: Piece<'_>| {
+        let read = payload.value(MAX_ELEMENT_BYTES, &mut |piece: Piece<'_>| {
             if let Piece::Field(name, value, Some(at_ms)) = piece {
                 let lifetime = join(&[b"pxat", held_ms(at_ms).to_string().as_bytes()], &[]);
                 commands.extend(set_fields(key, &join(&[name, value], &[]), &lifetime));

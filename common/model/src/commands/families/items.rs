@@ -2,7 +2,7 @@
 //!
 //! | command | reply |
 //! | --- | --- |
-//! | `item.get KEY` | nil, or type, value, flags, cas token, expiry as Unix ms or -1 |
+//! | `item.get KEY [MOST]` | nil, or type, value, flags, cas token, expiry as Unix ms or -1 |
 //! | `item.put KEY TYPE VALUE FLAGS EXPIRES` | the new cas token; 0 if it has expired already |
 //! | `item.watch KEY...` | the revision, then for each key whether it has an item, as 1 or 0 |
 //! | `item.longest` | type, database, key and length of the longest lists and streams |
@@ -15,7 +15,8 @@
 //! `item.get` has the number of elements, as an integer,** for a list, a set, a sorted set or a
 //! stream, and for a hash that exceeds the item size or has fields with deadlines. Clients of
 //! format 3 take that for an error, so they cannot copy a part of an item for the whole.
-//! [`item.page`](super::pages) reads the elements.
+//! [`item.page`](super::pages) reads the elements. A string or a large hash of more than `MOST`
+//! bytes has its length there, too.
 
 use std::collections::BTreeSet;
 
@@ -23,9 +24,9 @@ use bytes::Bytes;
 use collections::Entries;
 use collections::types::{FieldDeadlines, Hash, List, Set, SortedSet, Stream, Type};
 
-use crate::commands::arguments::{is, number};
+use crate::commands::arguments::{count_from, is, number};
 use crate::commands::draft::{Answer, Draft, Item, Reply};
-use crate::commands::errors::{NOT_AN_INTEGER, quoting};
+use crate::commands::errors::{NOT_AN_INTEGER, SYNTAX_ERROR, quoting};
 use crate::commands::keys::{ALL_KEYS, NO_KEY, ONE_KEY};
 use crate::commands::spec::{BLIND, DENY_OOM, FORMAT_3, FULL_RIGHTS, INTERNAL, Spec};
 use crate::limits::MAX_REPLY_DEPTH;
@@ -33,7 +34,7 @@ use crate::operation::ItemType;
 use crate::version::COLLECTIONS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::read("item.get", 2, ONE_KEY, get).with(INTERNAL | FORMAT_3),
+    Spec::read("item.get", -2, ONE_KEY, get).with(INTERNAL | FORMAT_3),
     Spec::write("item.put", 6, ONE_KEY, put).with(INTERNAL | DENY_OOM | FORMAT_3),
     Spec::read("item.watch", -2, ALL_KEYS, watch).with(INTERNAL | FORMAT_3),
     Spec::read("item.longest", 1, NO_KEY, longest).with(INTERNAL | FULL_RIGHTS),
@@ -47,26 +48,32 @@ const MAX_ECHO_BYTES: usize = 256 * 1024;
 const FIELD_BYTES: usize = 16;
 
 fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let most_bytes = match &words[2..] {
+        [] => usize::MAX,
+        [most] => count_from(0, most, "ERR the size of a value must not be negative")?,
+        _ => return Err(SYNTAX_ERROR),
+    };
     let Some((item, cas)) = draft.with_token(&words[1]) else { return Ok(Reply::Nil) };
     let Item { item_type, flags, expires_ms, .. } = item;
     Ok(Reply::Array(vec![
         Reply::bulk(item_type.name()),
-        value_or_count(draft, item)?,
+        value_or_count(draft, item, most_bytes)?,
         Reply::Integer(flags.into()),
         Reply::Integer(cas.cast_signed()),
         Reply::Integer(expires_ms.unwrap_or(-1)),
     ]))
 }
 
-fn value_or_count(draft: &mut Draft<'_>, item: Item) -> Answer {
+fn value_or_count(draft: &mut Draft<'_>, item: Item, most_bytes: usize) -> Answer {
     Ok(Reply::count(match (item.item_type, &item.tree) {
+        (ItemType::String, _) if item.string().len() > most_bytes => item.string().len(),
         (ItemType::String, _) => return draft.whole_string(item).map(Reply::Bulk),
         (ItemType::Hash, None) => return Ok(Reply::Bulk(item.value)),
         (ItemType::Hash, Some(journaled)) => {
             let has_deadlines = FieldDeadlines::of(journaled.tree()).is_some();
             let mut hash = Hash::of(item.into_collection());
             hash.hide_expired(draft.passed_ms());
-            if !has_deadlines && hash.packed_bytes() <= draft.max_value_bytes() {
+            if !has_deadlines && hash.packed_bytes() <= draft.max_value_bytes().min(most_bytes) {
                 draft.spend(hash.packed_bytes() + FIELD_BYTES * hash.len())?;
                 return Ok(Reply::Bulk(hash.to_packed().into()));
             }

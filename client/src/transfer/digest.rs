@@ -1,0 +1,100 @@
+//! Tells whether two items have the same contents, without keeping those.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, Hash, RandomState};
+use std::sync::LazyLock;
+
+use model::operation::ItemType;
+
+use super::element::Element;
+
+/// The clocks of two stores and of this machine may differ by this much.
+pub(super) const CLOCK_SKEW_MS: u64 = 2000;
+
+/// A hash that stands for a value within this process.
+pub(super) fn fingerprint(value: impl Hash) -> u128 {
+    static HASHERS: LazyLock<[RandomState; 2]> = LazyLock::new(Default::default);
+    HASHERS.iter().fold(0, |all, hasher| all << 64 | u128::from(hasher.hash_one(&value)))
+}
+
+/// It ignores the order of a hash or a set, and when the consumers of a stream have done something.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Digest {
+    /// The sum of the fingerprints of all that is not below.
+    pub(super) sum: u128,
+    /// The same for what a Redis does not replicate: the count that a HyperLogLog has cached,
+    /// consumers without pending entries, and the counters of streams.
+    details: u128,
+    /// The fields that expire, with their deadlines. These go without any write.
+    pub(super) expiring: HashMap<u128, u64>,
+    count: u64,
+}
+
+impl Digest {
+    pub(super) fn add_element(&mut self, item_type: ItemType, element: &Element) {
+        match element {
+            _ if item_type == ItemType::List => self.add(("list", self.count, element)),
+            Element::Member(_) | Element::Entry(_) | Element::Field(.., None) => self.add(element),
+            Element::Field(name, value, Some(at_ms)) => {
+                self.expiring.insert(fingerprint((name, value)), *at_ms);
+            }
+            // Versions write the same score in several ways. The sum makes -0 a 0.
+            Element::Scored(member, score) => {
+                let score = score.parse::<f64>().map(|score| (score + 0.0).to_bits());
+                self.add(("score", member, score.ok()));
+            }
+            Element::Consumer(it) => self.add_detail((&it.group, &it.name)),
+            Element::Group(it) => {
+                self.add(("group", &it.name, &it.last_id));
+                self.add_detail(it);
+            }
+            Element::Pending(it) => {
+                self.add(("pending", &it.group, &it.id, &it.consumer));
+                self.add_detail((&it.group, &it.id, it.deliveries));
+            }
+            Element::Past(it) => {
+                self.add(("past", &it.last_id));
+                self.add_detail(it);
+            }
+        }
+    }
+
+    /// Adds the next part of a string.
+    pub(super) fn add_bytes(&mut self, bytes: &[u8]) {
+        if self.count == 0 && bytes.starts_with(b"HYLL") && bytes.len() > 16 {
+            self.add(("sketch", &bytes[..8], &bytes[16..]));
+            self.add_detail(&bytes[8..16]);
+        } else {
+            self.add(("string", self.count, bytes));
+        }
+    }
+
+    /// Whether both are equal once the fields are gone that expire by `now_ms`.
+    pub(super) fn equals_at(&self, other: &Digest, now_ms: u64) -> bool {
+        let is_within = |one: &Digest, other: &Digest| {
+            one.outliving(now_ms).all(|(field, at_ms)| other.expiring.get(field) == Some(at_ms))
+        };
+        (self.sum, self.details) == (other.sum, other.details)
+            && is_within(self, other)
+            && is_within(other, self)
+    }
+
+    /// When the last field expires, if they all do.
+    pub(super) fn end_ms(&self) -> Option<u64> {
+        self.expiring.values().copied().max().filter(|_| self.count == 0)
+    }
+
+    /// The fields that expire after this time.
+    pub(super) fn outliving(&self, unix_ms: u64) -> impl Iterator<Item = (&u128, &u64)> {
+        self.expiring.iter().filter(move |(_, at_ms)| **at_ms > unix_ms)
+    }
+
+    fn add(&mut self, value: impl Hash) {
+        self.sum = self.sum.wrapping_add(fingerprint(value));
+        self.count += 1;
+    }
+
+    fn add_detail(&mut self, value: impl Hash) {
+        self.details = self.details.wrapping_add(fingerprint(value));
+    }
+}

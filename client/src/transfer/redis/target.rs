@@ -1,0 +1,32 @@
+//! The cluster that gets the items of a Redis.
+
+use model::limits::MAX_ELEMENT_BYTES;
+use model::operation::ItemType;
+
+use super::report::CopyError;
+use crate::api::cluster::Cluster;
+use crate::api::transaction::{Reply, TransactionError, printable};
+
+/// The size of the largest string that a cluster takes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limit(pub(super) usize);
+
+impl Limit {
+    pub(super) async fn of(cluster: &Cluster) -> Result<Limit, CopyError> {
+        let bytes = parameter(cluster, "proto-max-bulk-len").await?.parse();
+        Ok(Limit(bytes.map_err(|_| TransactionError::misfit())?))
+    }
+
+    /// For a string, or for each element of a collection.
+    pub(super) fn bytes(self, item_type: ItemType) -> usize {
+        if item_type == ItemType::String { self.0 } else { self.0.min(MAX_ELEMENT_BYTES) }
+    }
+}
+
+/// What `CONFIG GET` tells. Empty if the cluster does not know the name.
+pub(super) async fn parameter(cluster: &Cluster, name: &str) -> Result<String, CopyError> {
+    let Reply::Map(pairs) = cluster.command(["config", "get", name]).await? else {
+        return Err(TransactionError::misfit().into());
+    };
+    Ok(if let [(_, Reply::Bytes(value))] = &pairs[..] { printable(value) } else { String::new() })
+}
