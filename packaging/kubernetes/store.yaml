@@ -105,7 +105,9 @@ spec:
           volumeMounts:
             - {name: key, mountPath: /key, readOnly: true}
             - {name: data, mountPath: /data}
+            - {name: tmp, mountPath: /tmp}
       volumes:
+        - {name: tmp, emptyDir: {}}
         - {name: key, secret: {secretName: store-key, defaultMode: 0440}}
         - {name: data, emptyDir: {}}
 ---
@@ -178,7 +180,9 @@ spec:
           volumeMounts:
             - {name: key, mountPath: /key, readOnly: true}
             - {name: data, mountPath: /data}
+            - {name: tmp, mountPath: /tmp}
       volumes:
+        - {name: tmp, emptyDir: {}}
         - {name: key, secret: {secretName: store-key, defaultMode: 0440}}
   volumeClaimTemplates:
     - metadata: {name: data}

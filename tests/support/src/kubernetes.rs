@@ -253,7 +253,8 @@ impl Kubernetes {
         let mut ended = self.pods.remove(pod).unwrap();
         assert!(ended.process.terminate().success(), "{}", ended.process.log_text());
         let mut volumes = list(&self.workload(&ended.workload)["template"]["spec"]["volumes"]);
-        let is_empty = volumes.any(|volume| !volume["emptyDir"].is_badvalue());
+        let is_empty =
+            volumes.any(|it| it["name"].as_str() == Some("data") && !it["emptyDir"].is_badvalue());
         if is_empty || self.loses_volume.iter().any(|lost| lost == pod) {
             self.loses_volume.retain(|lost| lost != pod);
             fs::remove_dir_all(self.dir.path().join(pod)).unwrap();
