@@ -168,6 +168,13 @@ groups:
         annotations:
           summary: A node was lost while it delivered jobs, which the cluster keeps in doubt.
 
+      - alert: StoreMoveUnfinished
+        expr: max by (job, cluster) (store_finding{id="move-unfinished"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: A move from a Redis has ended before its switch, so its items do not expire.
+
       - alert: StoreNearlyFull
         expr: max by (job, cluster) (store_finding{id="store-nearly-full"}) > 0
         for: 5m

@@ -63,6 +63,9 @@ pub const LB_LIST: u32 = 5;
 /// node acknowledges it.
 pub const DELIVERY_TAGS: u32 = 5;
 
+/// The first version in which the cluster remembers the moves and copies into it.
+pub const MOVES: u32 = 5;
+
 /// The first version with strings in chunks, and with values beyond the item size.
 pub const LARGE_VALUES: u32 = 5;
 

@@ -49,6 +49,7 @@ const FINDINGS: &[(&str, &str)] = &[
     ("Full", "store-full"),
     ("NearlyFull", "store-nearly-full"),
     ("PopsInDoubt", "pops-in-doubt"),
+    ("MoveUnfinished", "move-unfinished"),
     ("DataDisagree", "data-disagree"),
     ("TooFewVoters", "fewer-voters"),
     ("LeaderRelayed", "leader-relayed"),

@@ -47,6 +47,7 @@ pub use families::channels::registry::{PORTS, subscriptions_key};
 pub use families::field_expiry::REMOVE_EXPIRED_FIELDS;
 pub use families::held_expiry::{RELEASE_EXPIRIES, held_ms};
 pub use families::info::REDIS_VERSION;
+pub use families::moves::{HELD_BY_OTHER, HOLD_LEASE, HOLDS, abandoned_holds};
 pub use families::payloads::dump::rdb_value;
 pub use families::unacked::pop::{IN_DOUBT_AFTER, Origin, UNACKED, UnackedPop};
 pub(crate) use families::unacked::table::keep as keep_unacked;

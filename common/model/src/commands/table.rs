@@ -40,6 +40,7 @@ static FAMILIES: &[(&str, &[Spec])] = &[
     ("keys", families::pages::COMMANDS),
     ("keys", families::payloads::COMMANDS),
     ("expiry", families::held_expiry::COMMANDS),
+    ("expiry", families::moves::COMMANDS),
     ("pops in doubt", families::unacked::COMMANDS),
 ];
 

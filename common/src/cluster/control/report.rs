@@ -214,6 +214,8 @@ pub struct DriverCounts {
     pub data_disagree: bool,
     /// The blocking pops that no node has acknowledged in time.
     pub pops_in_doubt: u64,
+    /// The databases in which a move has ended without releasing the expiries, as bits.
+    pub unfinished_moves: u16,
     /// Its watches, and their history.
     pub watches: WatchCounts,
 }

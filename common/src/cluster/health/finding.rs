@@ -81,6 +81,7 @@ kinds! {
     FewerVoters "fewer-voters" Warning None;
     StoreNearlyFull "store-nearly-full" Warning Some("memory");
     PopsInDoubt "pops-in-doubt" Warning Some("queues");
+    MoveUnfinished "move-unfinished" Warning Some("data");
     MemoryNearLimit "memory-near-limit" Warning None;
     DiskNearlyFull "disk-nearly-full" Warning None;
     ConnectionsNearLimit "connections-near-limit" Warning None;

@@ -17,6 +17,7 @@
 //! | `clocks.rs` | the cluster's time, and the nodes' clocks |
 //! | `backups.rs` | scheduled backups |
 //! | `queues.rs` | pops in doubt |
+//! | `moves.rs` | unfinished moves from a Redis |
 //!
 //! A new check needs a [`Kind`], a test, and a row in `docs/health.md`.
 
@@ -25,6 +26,7 @@ mod capacity;
 mod clocks;
 mod finding;
 mod members;
+mod moves;
 mod nodes;
 mod queues;
 #[cfg(test)]
@@ -46,6 +48,7 @@ pub fn findings(status: &Status) -> Vec<Finding> {
         clocks::check,
         backups::check,
         queues::check,
+        moves::check,
     ];
     let mut found: Vec<_> = checks.iter().flat_map(|check| check(status)).collect();
     found.iter_mut().for_each(|finding| name_host(status, finding));

@@ -210,6 +210,10 @@ fn a_server_is_behind_if_it_lacks_what_was_committed_seconds_ago() {
 fn data_without_a_majority_are_critical() {
     assert_eq!(ids(&three_with(&[1], |it| it.driver.data_disagree = true)), ["data-disagree"]);
     assert_eq!(ids(&three_with(&[1, 2, 3], |it| it.driver.pops_in_doubt = 2)), ["pops-in-doubt"]);
+    assert_eq!(
+        ids(&three_with(&[1, 2, 3], |it| it.driver.unfinished_moves = 8)),
+        ["move-unfinished"]
+    );
 }
 
 #[test]

@@ -33,6 +33,8 @@ pub struct Condition {
     pub data_disagree: bool,
     /// The blocking pops that no node has acknowledged in time.
     pub pops_in_doubt: u64,
+    /// The databases in which a move has ended without releasing the expiries, as bits.
+    pub unfinished_moves: u16,
 }
 
 impl Condition {
@@ -49,6 +51,7 @@ impl Condition {
             commit_stalled_secs: driver.commit_stalled_secs,
             data_disagree: driver.data_disagree,
             pops_in_doubt: driver.pops_in_doubt,
+            unfinished_moves: driver.unfinished_moves,
         }
     }
 }

@@ -17,6 +17,11 @@ impl<'a> Draft<'a> {
         self.source.revision()
     }
 
+    /// The last cas token that was given before the transaction.
+    pub fn last_token(&self) -> u64 {
+        self.source.cas_counter()
+    }
+
     /// Facts about this server and its cluster.
     pub fn facts(&self) -> Facts {
         self.source.facts()

@@ -18,6 +18,7 @@ pub(super) mod info;
 pub(super) mod items;
 pub(super) mod keys;
 pub(super) mod lists;
+pub(super) mod moves;
 pub(super) mod objects;
 pub(super) mod pages;
 pub(super) mod payloads;

@@ -7,6 +7,7 @@ mod field_expiry;
 mod forms;
 mod limits;
 mod lists;
+mod moves;
 mod numbers;
 mod objects;
 mod properties;

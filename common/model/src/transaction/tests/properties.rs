@@ -63,6 +63,8 @@ const EXAMPLES: &[&str] = &[
     "lmpop 2 missing list right count 7",
     "lset list 1 7",
     "memory usage hash",
+    "move.hold take 7 1",
+    "move.note 1 7",
     "object encoding set",
     "stream.consumer stream 1 7 1 -1",
     "stream.pending stream 1 7 7 1 1",

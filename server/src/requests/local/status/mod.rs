@@ -9,6 +9,9 @@ use common::cluster::ids::ServerId;
 use common::cluster::status::{CURRENT, json_statistics};
 use common::port::Responder;
 use common::port::stats::{Stats, resets};
+use model::collections::types::{Hash, Type};
+use model::commands::{HOLDS, abandoned_holds};
+use model::operation::CHANNELS_DB;
 use model::response::{Response, Statistics};
 use model::settings::EvictionPolicy;
 
@@ -90,6 +93,12 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
             commit_stalled_secs: local.telemetry.recent.commit_stalled_secs(),
             data_disagree: local.integrity.is_disputed(),
             pops_in_doubt: local.telemetry.pops_in_doubt,
+            unfinished_moves: local.keystore.get_in(CHANNELS_DB, &HOLDS).map_or(0, |holds| {
+                abandoned_holds(
+                    &Hash::of(holds.collection()),
+                    local.clock.cluster_ms().cast_signed(),
+                )
+            }),
             watches: watch_counts(local, backlog),
         },
         settings: published.settings.clone(),

@@ -1,0 +1,108 @@
+//! What the cluster remembers of `store migrate`, which may be killed at any moment.
+//!
+//! | command | effect |
+//! | --- | --- |
+//! | `move.hold take ID DB...` | marks the expiries of these databases as [held](super::held_expiry) by `ID`, unless another holder is alive |
+//! | `move.hold renew ID DB...` | shows that the holder is alive. It fails if another one has taken over |
+//! | `move.hold end ID DB...` | the same, and removes the marks |
+//! | `move.note DB TEXT` | keeps a text about the copies into a database, for the next one |
+//! | `move.notes` | returns the latest cas token, then the text of each database |
+//!
+//! Marks and texts are two hashes in [`CHANNELS_DB`], with a field for each database.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use collections::types::Hash;
+
+use crate::commands::arguments::{is, number};
+use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::errors::SYNTAX_ERROR;
+use crate::commands::keys::NO_KEY;
+use crate::commands::spec::{ANY_KEY, FULL_RIGHTS, INTERNAL, Spec, since};
+use crate::operation::{CHANNELS_DB, DATABASES};
+use crate::version::MOVES;
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("move.hold", -4, NO_KEY, hold).with(FLAGS),
+    Spec::write("move.note", 3, NO_KEY, note).with(FLAGS),
+    Spec::read("move.notes", 1, NO_KEY, notes).with(FLAGS),
+];
+
+const FLAGS: u64 = ANY_KEY | INTERNAL | FULL_RIGHTS | since(MOVES);
+
+/// The key of the marks. Each is the holder's id and the Unix milliseconds of its renewal.
+pub static HOLDS: Bytes = Bytes::from_static(b"move-holds");
+static NOTES: Bytes = Bytes::from_static(b"move-notes");
+
+/// A holder counts as alive for so long after a renewal.
+pub const HOLD_LEASE: Duration = Duration::from_secs(5);
+
+/// The beginning of the error for a database that has another holder.
+pub const HELD_BY_OTHER: &str = "BUSY another `store migrate`";
+
+/// No memory limit concerns the texts.
+const MAX_NOTE_BYTES: usize = 2048;
+
+/// The databases whose holder is gone, as bits.
+pub fn abandoned_holds(holds: &Hash, now_ms: i64) -> u16 {
+    let abandoned =
+        (0..DATABASES).filter(|db| matches!(holder(holds, *db, now_ms), Some((_, false))));
+    abandoned.fold(0, |bits, db| bits | 1 << db)
+}
+
+/// Its id, and whether it is alive. The cluster's time may have been set back.
+fn holder(holds: &Hash, db: u8, now_ms: i64) -> Option<(i64, bool)> {
+    let ([id, renewed_ms], []) = holds.get(&[db])?.as_chunks() else { return None };
+    let silence = Duration::from_millis(now_ms.abs_diff(i64::from_be_bytes(*renewed_ms)));
+    Some((i64::from_be_bytes(*id), silence < HOLD_LEASE))
+}
+
+fn database(word: &Bytes) -> Result<u8, Reply> {
+    u8::try_from(number(word)?).ok().filter(|db| *db < DATABASES).ok_or(SYNTAX_ERROR)
+}
+
+fn hold(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let verb = ["take", "renew", "end"].into_iter().find(|verb| is(&words[1], verb));
+    let verb = verb.ok_or(SYNTAX_ERROR)?;
+    let id = number(&words[2])?;
+    let now_ms = draft.now_ms();
+    draft.within(CHANNELS_DB, |draft| {
+        let mut holds = draft.open::<Hash>(&HOLDS)?;
+        for word in &words[3..] {
+            draft.step()?;
+            let db = database(word)?;
+            match holder(&holds, db, now_ms) {
+                Some((holder, _)) if holder == id => {}
+                None | Some((_, false)) if verb == "take" => {}
+                _ => return Err(Reply::error(format!("{HELD_BY_OTHER} has taken database {db}"))),
+            }
+            match verb {
+                "end" => _ = holds.remove(&[db]),
+                _ => _ = holds.insert(&[db], [id, now_ms].map(i64::to_be_bytes).as_flattened()),
+            }
+        }
+        draft.save(holds).map(|()| Reply::OK)
+    })
+}
+
+fn note(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let db = database(&words[1])?;
+    if words[2].len() > MAX_NOTE_BYTES {
+        return Err(SYNTAX_ERROR);
+    }
+    draft.within(CHANNELS_DB, |draft| {
+        let mut notes = draft.open::<Hash>(&NOTES)?;
+        notes.insert(&[db], &words[2]);
+        draft.save(notes).map(|()| Reply::OK)
+    })
+}
+
+fn notes(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    let notes = draft.within(CHANNELS_DB, |draft| draft.open::<Hash>(&NOTES))?;
+    let mut parts = vec![Reply::Integer(draft.last_token().cast_signed())];
+    for db in 0..DATABASES {
+        parts.push(draft.bulk(notes.get(&[db]).unwrap_or_default())?);
+    }
+    Ok(Reply::Array(parts))
+}

@@ -1,0 +1,23 @@
+//! Items that do not expire, because `store migrate --follow` was killed.
+
+use super::finding::{Finding, Kind};
+use crate::cluster::status::Status;
+
+pub(super) fn check(status: &Status) -> Vec<Finding> {
+    let newest = status.live().map(|(.., said)| said).max_by_key(|said| said.applied_index);
+    let bits = newest.map_or(0, |said| said.condition.unfinished_moves);
+    let place = match bits.count_ones() {
+        0 => return Vec::new(),
+        1 => format!(" into database {}", bits.trailing_zeros()),
+        _ => String::new(),
+    };
+    let cause = format!(
+        "a move from a Redis{place} has ended before its switch: the copy may lack writes, and its \
+         items do not expire"
+    );
+    vec![Finding::new(
+        Kind::MoveUnfinished,
+        cause,
+        "let them expire again: `store migrate --repair`",
+    )]
+}
