@@ -34,6 +34,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("store migrate --from 10.0.0.5 ", "migrate.rs"),
     ("store migrate --from 10.0.0.5 --serve ", "moving.rs"),
     ("store migrate --from redis://10.0.0.5", "redis_tools.rs"),
+    ("store migrate --repair", "moving_in/follow.rs"),
     ("store migrate --from dump.rdb", "moving_in/files.rs"),
     ("redis-cli -p 5002 --stat", "resp/tools.rs"),
     ("redis_exporter ", "resp/tools.rs"),

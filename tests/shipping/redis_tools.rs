@@ -70,7 +70,7 @@ fn items() -> String {
 
 #[test]
 fn a_dump_has_all_types_and_databases() {
-    let cluster = empty_cluster("");
+    let cluster = empty_cluster("-I 512k");
     let (items, here) = (items(), cluster.cwd());
     // The last line with a key counts, and a refused one does not affect its neighbours.
     let large = "v".repeat((1 << 20) + 1);

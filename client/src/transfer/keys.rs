@@ -60,6 +60,10 @@ impl Known {
     pub(super) fn insert(&mut self, name: &[u8]) -> bool {
         self.0.insert(fingerprint(name))
     }
+
+    pub(super) fn contains(&self, name: &[u8]) -> bool {
+        self.0.contains(&fingerprint(name))
+    }
 }
 
 /// The databases that have items. All of them for a user who may not count the items of others.

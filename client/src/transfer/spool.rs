@@ -6,11 +6,13 @@ use std::io::{self, BufRead, BufReader, Cursor, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use common::os::usage::free_bytes;
+
 use crate::connection::protocol::Listed;
 use crate::error::Error;
 
 /// Most bytes in memory.
-const MEMORY_BYTES: usize = 1024 * 1024;
+pub(super) const MEMORY_BYTES: usize = 1024 * 1024;
 
 /// Each key follows three numbers of eight bytes: its item's size and expiry, and its length.
 #[derive(Debug)]
@@ -74,6 +76,21 @@ pub(super) fn nameless_file(folder: &Path) -> io::Result<File> {
     let file =
         OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
     fs::remove_file(&path).map(|()| file)
+}
+
+/// Fails unless the folder for temporary files can take so many bytes.
+pub(super) fn check_room(bytes: u64) -> io::Result<()> {
+    let folder = std::env::temp_dir();
+    let written = nameless_file(&folder).and_then(|mut file| file.write_all(b"\n"));
+    let fits = written.and_then(|()| match free_bytes(&folder).filter(|free| *free < bytes) {
+        Some(free) => Err(io::Error::other(format!(
+            "{} MiB are free, and up to {} MiB are needed",
+            free >> 20,
+            bytes.div_ceil(1 << 20)
+        ))),
+        None => Ok(()),
+    });
+    fits.map_err(|error| cannot_write(&folder, &error))
 }
 
 /// Adds the remedy to an error of such a file.

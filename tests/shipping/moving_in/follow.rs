@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 
 use super::payloads::{ask_with, bulk};
-use super::{Original, VALKEY, assert_has, describe, emptied, fill, play, redis_server};
+use super::{Original, VALKEY, assert_has, describe, emptied, fill, migrate, play, redis_server};
 use support::cluster::{PATIENCE, TestCluster};
 use support::process::{Said, command, is_stopped, signal, store_program};
 use support::resp::Redis;
@@ -24,7 +24,9 @@ struct Following {
 impl Following {
     fn start(cluster: &TestCluster, from: &str) -> Following {
         let line = format!("migrate --follow --lb {} --from {from}", cluster.lb_client());
-        let mut command = command(store_program(), cluster.cwd(), &Vec::from_iter(line.split(' ')));
+        // The tests themselves may run under `nohup`.
+        let words = ["--default-signal=HUP", store_program()].into_iter().chain(line.split(' '));
+        let mut command = command("env", cluster.cwd(), &Vec::from_iter(words));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = Running::start(&mut command);
         let following = Following { said: Said::by(&mut child), child };
@@ -246,7 +248,7 @@ fn a_late_renewal_counts_and_a_lost_backlog_means_a_new_copy() {
 #[test]
 fn anything_but_a_true_copy_fails_and_lets_items_expire_again() {
     let Some(mut original) = Original::start(&redis_server(), "") else { return };
-    let cluster = TestCluster::start(1);
+    let cluster = TestCluster::start_with(1, "-I 1500k");
     let url = original.url();
     play(&mut original.redis, "SET a 1 EX 900; RPUSH b 1 2; SET c 1; SET d 1");
     let fails = |texts: &[&str], cause: &mut dyn FnMut(&mut Following, &mut Redis)| {
@@ -261,9 +263,62 @@ fn anything_but_a_true_copy_fails_and_lets_items_expire_again() {
         play(ours, "LMOVE b b LEFT RIGHT; MOVE c 7; EXPIRE d 900");
         following.press_enter();
     });
-    fails(&["stopped"], &mut |following, _| signal(following.child.id(), Signal::SIGINT));
+    for end in [Signal::SIGINT, Signal::SIGHUP] {
+        fails(&["stopped", end.as_str()], &mut |following, _| signal(following.child.id(), end));
+    }
     fails(&["SWAPDB"], &mut |_, _| play(&mut original.redis, "SWAPDB 1 2"));
     fails(&["SETRANGE `c` in database 0", "max-item-size"], &mut |_, _| {
         play(&mut original.redis, "SETRANGE c 2000000 x");
     });
+}
+
+#[test]
+fn a_silent_move_is_a_finding_until_it_is_repaired_and_then_cannot_go_on() {
+    let Some(mut original) = Original::start("redis-server", "") else { return };
+    let cluster = TestCluster::start(1);
+    let mut ours = emptied(&cluster);
+    play(&mut original.redis, "SET lock 1 EX 900; HSET hash f v; HEXPIRE hash 900 FIELDS 1 f");
+    let store = |line| cluster.store(&format!("{line} --lb {}", cluster.lb_client()));
+    let wait_for_finding = |is_wanted| {
+        eventually("the finding comes or goes", PATIENCE, || {
+            let status = store("status --json").out;
+            if status.contains("move-unfinished") == is_wanted { Ok(()) } else { Err(status) }
+        });
+    };
+    let mut are_held = || {
+        ["TTL lock", "HTTL hash FIELDS 1 f"]
+            .map(|line| ours.ask(line).trim_matches(['[', ':', ']']).parse::<u64>().unwrap() > 900)
+    };
+    let following = Following::start(&cluster, &original.url());
+    store("migrate --repair").expect(1).complains("still runs");
+    assert_eq!(are_held(), [true; 2]);
+    wait_for_finding(false);
+    following.frozen(|| {
+        wait_for_finding(true);
+        store("migrate --repair").expect(0);
+        assert_eq!(are_held(), [false; 2]);
+        wait_for_finding(false);
+        play(&mut original.redis, "DEL lock");
+    });
+    following.ends(1, &["has taken database 0"]);
+    assert_eq!(are_held(), [false; 2]);
+    migrate(&cluster, &original.url()).expect(1).says("1 keys of an earlier copy, such as `lock`");
+}
+
+#[test]
+fn fields_that_expire_one_after_another_are_no_writes() {
+    const FILL: &str = "for n = 1, 2000 do
+        redis.call('hset', 'hash', n, string.rep('v', 400))
+        redis.call('hpexpire', 'hash', 3 * n, 'fields', 1, n)
+    end";
+    let Some(mut original) = Original::start("redis-server", "--hz 500") else { return };
+    let cluster = TestCluster::start(1);
+    let mut ours = emptied(&cluster);
+    play(&mut original.redis, "HSET hash lasting v");
+    assert_eq!(original.redis.call(&["EVAL", FILL, "0"]), "nil");
+    let mut following = Following::start(&cluster, &original.url());
+    following.press_enter();
+    following.ends(0, &["the same 1 items"]);
+    ours.expect(&[("HMGET hash 1 lasting", "[nil, v]")]);
+    migrate(&cluster, &original.url()).expect(0);
 }

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::{Original, emptied, migrate, play};
 use support::cluster::TestCluster;
 use support::ports::free_port;
+use support::process::{command, finish, store_program};
 
 #[test]
 fn no_rights_let_a_flawed_copy_succeed() {
@@ -68,7 +69,7 @@ fn no_rights_let_a_flawed_copy_succeed() {
 #[test]
 fn a_check_names_what_would_not_work_and_copies_nothing() {
     let Some(mut original) = Original::start("redis-server", "") else { return };
-    let cluster = TestCluster::start_with(1, "-m 2");
+    let cluster = TestCluster::start_with(1, "-m 2 -I 1500k");
     let mut ours = emptied(&cluster);
     let check = original.url() + " --check --follow";
     play(&mut original.redis, "SET a 1; XGROUP CREATE s g $ MKSTREAM; LASTSAVE");
@@ -86,6 +87,70 @@ fn a_check_names_what_would_not_work_and_copies_nothing() {
         .says("`changes:a`")
         .says("raise its memory limit");
     ours.expect(&[("DBSIZE", ":0")]);
+}
+
+#[test]
+fn a_check_names_all_obstacles_of_a_move_and_costs_no_snapshot() {
+    let cluster = TestCluster::start_with(1, "-m 64 --evict lru");
+    let lb = cluster.lb_client().to_string();
+    for (options, is_refused) in [
+        ("--rename-command PSYNC other", true),
+        ("--user default on nopass ~* +@all -psync", true),
+        ("", false),
+    ] {
+        let Some(mut original) = Original::start("redis-server", options) else { return };
+        play(&mut original.redis, "CONFIG SET notify-keyspace-events Ex; ACL SETUSER shop");
+        let words = ["migrate", "--check", "--follow", "--lb", &lb, "--from", &original.url()];
+        let mut check = command(store_program(), cluster.cwd(), &words);
+        let said = finish(check.env("TMPDIR", "missing"))
+            .expect(1)
+            .says("Problem: cannot write a temporary file in missing")
+            .says("needs it empty")
+            .says("Problem: it never evicts")
+            .says("Note: its users");
+        assert_eq!(said.out.contains("Problem: it refuses PSYNC"), is_refused, "{said:?}");
+        assert_eq!(said.out.contains("Problem: it publishes keyspace"), options.contains("rename"));
+        assert!(original.redis.ask("INFO stats").contains("sync_full:0"));
+        cluster.store(&format!("config set notify-keyspace-events AKE --lb {lb}")).expect(0);
+    }
+}
+
+#[test]
+fn keys_that_the_source_has_lost_fail_a_copy_and_other_data_do_not() {
+    let Some(mut original) = Original::start("redis-server", "") else { return };
+    let cluster = TestCluster::start(1);
+    let file = original.folder.path().join("dump.rdb").display().to_string();
+    for from in [original.url(), file] {
+        let copy = |options| migrate(&cluster, &format!("{from} {options}"));
+        let theirs = &mut original.redis;
+        let mut ours = emptied(&cluster);
+        play(&mut ours, "SET before 1");
+        assert_eq!(ours.call(&["SET", "a.lock", "me #0123456789abcdef", "EX", "900"]), "+OK");
+        play(theirs, "SELECT 3; RPUSH mails a; SELECT 0; SET stays 1; RPUSH jobs a; SAVE");
+        copy("").expect(0).says("Only in the cluster: 1 keys, such as `before` in database 0.");
+        play(&mut ours, "SET since 1");
+        copy("").expect(0).says("Only in the cluster: 2 keys,");
+
+        play(theirs, "LPOP jobs; SELECT 3; LPOP mails; SAVE");
+        for _ in 0..2 {
+            copy("")
+                .expect(1)
+                .says("1 keys of an earlier copy, such as `jobs` in database 0")
+                .says("`mails` in database 3")
+                .complains("--extra-keys remove-stale");
+            play(&mut ours, "SET since 2");
+        }
+        copy("--keep").expect(0);
+        copy("--extra-keys ignore").expect(0);
+        copy("--extra-keys remove-stale").expect(0).says("Removed: 1 keys of an earlier copy");
+        ours.expect(&[("EXISTS jobs", ":0"), ("EXISTS before since stays", ":3")]);
+        copy("--extra-keys remove").expect(0).says("Removed: 2 keys");
+        ours.expect(&[("DBSIZE", ":2"), ("EXISTS stays a.lock", ":2")]);
+        assert_eq!(copy("").expect(0).out, "1 items stored.\n");
+    }
+    // Another source adds to the first.
+    play(&mut original.redis, "FLUSHALL; SET other 1");
+    migrate(&cluster, &original.url()).expect(0).says("1 keys, such as `stays`");
 }
 
 #[test]

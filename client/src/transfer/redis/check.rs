@@ -1,4 +1,4 @@
-//! Finds out what would not work in the cluster, and writes nothing.
+//! Finds out what would not work in the cluster, and changes nothing.
 
 use common::input::size_text;
 use model::commands::Spec;
@@ -7,11 +7,14 @@ use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::ItemType;
 
 use super::info::{Info, count_in};
-use super::left::{Left, place};
+use super::left::{Left, place, shown};
 use super::report::CopyError;
 use crate::api::cluster::Cluster;
+use crate::api::transaction::{Condition, Op, Transaction};
+use crate::error::Error;
 use crate::transfer::evictions::MemoryStats;
 use crate::transfer::outlet::Wholes;
+use crate::transfer::spool::{MEMORY_BYTES, check_room};
 use crate::transfer::whole::Whole;
 
 /// The commands of operators and replicas, and those whose refusal clients expect.
@@ -41,6 +44,10 @@ pub(super) struct Survey {
     bytes: u64,
     /// A stream with a name that the cluster keeps for its watches.
     reserved: Option<String>,
+    /// The size of the largest item that needs a temporary file.
+    spooled_bytes: usize,
+    /// The least and the greatest key. A prefix that both have is that of all.
+    ends: Option<[Vec<u8>; 2]>,
 }
 
 impl Survey {
@@ -59,13 +66,22 @@ impl Survey {
         // A large sorted set has each member in two indexes.
         self.bytes += (*bytes as u64) << u8::from(is_of(ItemType::SortedSet));
         self.bytes += ITEM_OVERHEAD_BYTES + item.key.len() as u64;
+        // A spool has more than the bytes of the elements.
+        if item.part.is_some() && *bytes >= MEMORY_BYTES / 2 {
+            self.spooled_bytes = self.spooled_bytes.max(*bytes);
+        }
+        match self.ends.get_or_insert_with(|| [item.key.clone(), item.key.clone()]) {
+            [least, _] if item.key < *least => least.clone_from(&item.key),
+            [_, greatest] if item.key > *greatest => greatest.clone_from(&item.key),
+            _ => {}
+        }
         if is_of(ItemType::Stream) && item.key.starts_with(CHANGES_PREFIX) {
             self.reserved = Some(place(item.db, &item.key));
         }
     }
 
     pub(super) async fn forecast(self, left: Left, to: &Cluster) -> Result<Forecast, CopyError> {
-        let Survey { items, bytes, reserved } = self;
+        let Survey { items, bytes, reserved, spooled_bytes, ends } = self;
         let (lasting, changing) = left.split_changing();
         let mut problems = lasting.lines();
         problems.extend(reserved.map(|stream| {
@@ -74,6 +90,20 @@ impl Survey {
         if let Some(room) = MemoryStats::of(to).await?.room().filter(|room| *room < bytes) {
             let room = size_text(room);
             problems.push(format!("the cluster has room for {room}; raise its memory limit (-m)"));
+        }
+        if spooled_bytes > 0 {
+            problems.extend(check_room(spooled_bytes as u64).err().map(|error| error.to_string()));
+        }
+        for key in ends.iter().flatten() {
+            let never = Transaction::new().when([Condition::exists(key), Condition::missing(key)]);
+            match to.transact(&never.then([Op::delete(key)])).await.map_err(Error::from) {
+                Ok(_) => continue,
+                Err(error) if !error.is_refusal() => return Err(error.into()),
+                Err(why) => {
+                    problems.push(format!("the cluster refuses to write `{}`: {why}", shown(key)));
+                }
+            }
+            break;
         }
         let unmeasured = format!("{changing} keys have kept changing, and were not measured");
         let notes = Vec::from_iter((changing > 0).then_some(unmeasured));
@@ -107,10 +137,6 @@ impl Forecast {
                 "it has {scripts} loaded scripts; clients must send them again after NOSCRIPT, as \
                  they do after a restart"
             ));
-        }
-        if let Some(policy) = info.field("maxmemory_policy").filter(|it| *it != "noeviction") {
-            self.notes
-                .push(format!("it evicts by {policy}; the cluster does so only with --evict"));
         }
         if let skew_s @ 1.. = info.skew_ms() / 1000 {
             self.notes.push(format!("its clock differs by {skew_s} s, and so may the copied TTLs"));

@@ -9,6 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::url::Url;
+use crate::api::transaction::printable;
 use crate::connection::access::{Access, Stream};
 use crate::connection::protocol::{MAX_REPLY_LINE_BYTES, put_redis_command};
 use crate::error::Error;
@@ -85,6 +86,7 @@ pub(super) struct Link {
     stream: BufReader<Stream>,
     /// The requests that are not sent yet.
     output: Vec<u8>,
+    pub(super) has_logged_in: bool,
 }
 
 impl Link {
@@ -99,8 +101,11 @@ impl Link {
                 break;
             }
         }
-        let mut link =
-            Link { stream: BufReader::with_capacity(64 * 1024, stream?), output: Vec::new() };
+        let mut link = Link {
+            stream: BufReader::with_capacity(64 * 1024, stream?),
+            output: Vec::new(),
+            has_logged_in: false,
+        };
         let logins = url.login.clone().map_or_else(|| access.passwords(), |login| vec![login]);
         match link.log_in(&logins).await {
             Err(SourceError::Connection(why)) => Err(access.explain(io::Error::other(why)).into()),
@@ -132,6 +137,7 @@ impl Link {
                 .flatten()
                 .collect();
             if self.ask(&words, MAX_REPLY_LINE_BYTES).await? == Reply::Bytes(b"OK".to_vec()) {
+                self.has_logged_in = true;
                 return Ok(());
             }
         }
@@ -177,6 +183,19 @@ impl Link {
         self.push(words);
         self.send().await?;
         self.receive(most_bytes).await
+    }
+
+    /// As [`Link::ask`], for words with blanks between them, and a reply of a moderate size.
+    pub(super) async fn ask_line(&mut self, line: &str) -> Result<Reply, SourceError> {
+        self.ask(&Vec::from_iter(line.split(' ').map(str::as_bytes)), 1024 * 1024).await
+    }
+
+    /// What `CONFIG GET` tells, unless the Redis refuses that or does not know the name.
+    pub(super) async fn parameter(&mut self, name: &str) -> Result<Option<String>, SourceError> {
+        let Reply::Array(pair) = self.ask_line(&format!("CONFIG GET {name}")).await? else {
+            return Ok(None);
+        };
+        Ok(if let [_, Reply::Bytes(value)] = &pair[..] { Some(printable(value)) } else { None })
     }
 
     /// Reads a reply or a part of one. `room` becomes `None` when it is used up.

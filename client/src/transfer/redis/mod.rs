@@ -13,13 +13,17 @@
 //! | `snapshot`, `pieces` | read an RDB file |
 //! | `follow` | follows its writes as a replica |
 //! | `check`, `compare` | what would not work, and what differs afterwards |
+//! | `settings` | what would work in another way |
+//! | `extra`, `journal` | the keys that only the cluster has, and which of them earlier copies have brought |
 //! | `target` | the limits of the cluster |
 //! | `report` | how a copying has ended |
 
 mod check;
 mod compare;
+mod extra;
 mod follow;
 mod info;
+mod journal;
 mod left;
 mod link;
 mod pages;
@@ -28,6 +32,7 @@ mod queue;
 mod reader;
 mod replies;
 mod report;
+mod settings;
 mod snapshot;
 mod target;
 mod url;
@@ -40,13 +45,15 @@ use crate::api::cluster::Cluster;
 use crate::connection::access::Access;
 use check::Survey;
 use compare::Comparer;
+use extra::Sweeper;
 use info::Info;
 use reader::Reader;
 use target::Limit;
 
 pub use check::Forecast;
 pub use compare::Comparison;
-pub use follow::{Event, Follower, Lag};
+pub use extra::ExtraKeys;
+pub use follow::{Event, Follower, Lag, repair};
 pub use left::Left;
 pub use link::SourceError;
 #[doc(hidden)]
@@ -60,6 +67,8 @@ pub use url::Url;
 pub struct Source {
     reader: Reader,
     opened: Instant,
+    name: String,
+    extra_keys: ExtraKeys,
 }
 
 impl Source {
@@ -69,7 +78,16 @@ impl Source {
     /// The Redis cannot be reached, refuses, or has outdated data.
     pub async fn open(url: &Url, access: Access) -> Result<Self, SourceError> {
         let link = link::Link::open(url, access).await?;
-        Ok(Source { reader: Reader::new(link, url.db).await?, opened: Instant::now() })
+        let reader = Reader::new(link, url.db).await?;
+        let extra_keys = ExtraKeys::default();
+        Ok(Source { reader, opened: Instant::now(), name: url.to_string(), extra_keys })
+    }
+
+    /// Sets what a copy does about the keys that only the cluster has. One that keeps existing items
+    /// ignores them, and so does that of a node of a Redis Cluster.
+    #[must_use]
+    pub fn with_extra_keys(self, extra_keys: ExtraKeys) -> Self {
+        Source { extra_keys, ..self }
     }
 
     /// The number of keys of all types, if the Redis tells it.
@@ -94,13 +112,19 @@ impl Source {
         progress: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Report, CopyError> {
         let limit = Limit::of(to).await?;
+        let wish = if keep || self.is_cluster_node() { ExtraKeys::Ignore } else { self.extra_keys };
+        let mut sweeper = Sweeper::begin(to, &self.name, self.reader.only, wish).await?;
         let (out, wholes) = Outlet::new(Purpose::Copy);
         let reading = async { Ok(self.reader.read(limit, out).await?) };
-        let mut report = Report::of_copy(reading, wholes, to, keep, progress).await?;
-        if report.is_whole() {
-            report.flaw = self.flaw_of_copy(to, limit, keep).await?;
-        }
-        Ok(report)
+        let copied =
+            match Report::of_copy(reading, wholes, to, keep, |it| sweeper.note(it), progress).await
+            {
+                Ok(report) if report.is_whole() => {
+                    self.flaw_of_copy(to, limit, keep).await.map(|flaw| Report { flaw, ..report })
+                }
+                flawed => flawed,
+            };
+        sweeper.end(to, copied).await
     }
 
     /// Reads all items and the statistics of the commands, and says what would not work.
@@ -118,6 +142,7 @@ impl Source {
         let (left, survey) = tokio::join!(read, Survey::of(batches, progress));
         let mut forecast = survey.forecast(left?, to).await?;
         forecast.add_usage(&usage);
+        settings::compare(&mut self.reader.link, &usage, to, &mut forecast).await?;
         Ok(forecast)
     }
 

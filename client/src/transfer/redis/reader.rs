@@ -35,7 +35,7 @@ pub(super) struct Reader {
     pub(super) link: Link,
     /// What it has told at first.
     pub(super) info: Info,
-    only: Option<u8>,
+    pub(super) only: Option<u8>,
     /// The databases to read, and whether fields of hashes expire in each.
     databases: BTreeMap<u8, bool>,
     pub(super) keys: Option<u64>,

@@ -9,6 +9,7 @@ use crate::api::transaction::TransactionError;
 use crate::error::Error;
 use crate::transfer::batch::WAITING;
 use crate::transfer::outlet::{Wholes, send_parts};
+use crate::transfer::record::Extended;
 use crate::transfer::write::write_records;
 use crate::transfer::written::Written;
 
@@ -24,22 +25,25 @@ pub struct Report {
     pub left: Left,
     /// Why the copy is not whole or not current, apart from these counts.
     pub flaw: Option<String>,
+    /// Lines about the keys that only the cluster has, or had.
+    pub extra: Vec<String>,
 }
 
 impl Report {
-    /// Stores the items that `reading` sends to `wholes`.
+    /// Stores the items that `reading` sends to `wholes`, and shows each to `note`.
     pub(super) async fn of_copy(
         reading: impl Future<Output = Result<Left, CopyError>>,
         wholes: Wholes,
         to: &Cluster,
         keep: bool,
+        note: impl FnMut(&Extended),
         progress: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Report, CopyError> {
         let (out, records) = mpsc::channel(WAITING);
         let writing = write_records(to, records, keep, progress);
-        let (left, sent, written) = tokio::join!(reading, send_parts(wholes, out, |_| {}), writing);
+        let (left, sent, written) = tokio::join!(reading, send_parts(wholes, out, note), writing);
         let (written, evicted) = sent.and(written)?;
-        Ok(Report { written, evicted, left: left?, flaw: None })
+        Ok(Report { written, evicted, left: left?, flaw: None, extra: Vec::new() })
     }
 
     /// Whether the cluster has got everything.

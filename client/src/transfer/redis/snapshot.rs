@@ -10,6 +10,7 @@ use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
 use super::check::{Forecast, Survey};
+use super::extra::{ExtraKeys, Sweeper};
 use super::left::{Left, Reason};
 use super::pieces::Pieces;
 use super::report::{CopyError, Report};
@@ -27,6 +28,8 @@ const BUFFER_BYTES: usize = 256 * 1024;
 pub struct RdbFile {
     file: File,
     keys: u64,
+    name: String,
+    extra_keys: ExtraKeys,
 }
 
 impl RdbFile {
@@ -45,12 +48,19 @@ impl RdbFile {
             }
             keys += u64::from(matches!(section, Section::Key(_)));
         }
-        Ok(RdbFile { file, keys })
+        Ok(RdbFile { file, keys, name: String::new(), extra_keys: ExtraKeys::default() })
     }
 
     /// The number of its keys.
     pub fn keys(&self) -> u64 {
         self.keys
+    }
+
+    /// As [`Source::with_extra_keys`](super::Source::with_extra_keys). Files with the same `name`
+    /// count as the same source.
+    #[must_use]
+    pub fn with_extra_keys(self, extra_keys: ExtraKeys, name: &str) -> Self {
+        RdbFile { extra_keys, name: name.to_owned(), ..self }
     }
 
     /// As [`Source::copy`](super::Source::copy).
@@ -63,7 +73,11 @@ impl RdbFile {
         keep: bool,
         progress: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Report, CopyError> {
-        Loader::of_all(Limit::of(to).await?).load(self.file, to, keep, progress).await
+        let loader = Loader::of_all(Limit::of(to).await?);
+        let wish = if keep { ExtraKeys::Ignore } else { self.extra_keys };
+        let mut sweeper = Sweeper::begin(to, &self.name, None, wish).await?;
+        let copied = loader.load(self.file, to, keep, |item| sweeper.note(item), progress).await;
+        sweeper.end(to, copied).await
     }
 
     /// As [`Source::check`](super::Source::check).
@@ -125,6 +139,7 @@ impl Loader {
         file: File,
         to: &Cluster,
         keep: bool,
+        note: impl FnMut(&Extended),
         progress: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Report, CopyError> {
         let (out, wholes) = Outlet::new(Purpose::Copy);
@@ -134,7 +149,7 @@ impl Loader {
             scripts = rest.scripts;
             Ok(rest.left)
         };
-        let report = Report::of_copy(reading, wholes, to, keep, progress).await?;
+        let report = Report::of_copy(reading, wholes, to, keep, note, progress).await?;
         for script in scripts {
             // Loaded scripts are a cache: a client that gets `NOSCRIPT` sends its script again.
             match to.command([&b"script"[..], b"load", &script]).await.map_err(Error::from) {

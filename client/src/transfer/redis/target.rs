@@ -1,11 +1,14 @@
 //! The cluster that gets the items of a Redis.
 
+use std::ops::Range;
+
 use model::limits::MAX_ELEMENT_BYTES;
-use model::operation::ItemType;
+use model::operation::{DATABASES, ItemType};
 
 use super::report::CopyError;
 use crate::api::cluster::Cluster;
 use crate::api::transaction::{Reply, TransactionError, printable};
+use crate::error::Error;
 
 /// The size of the largest string that a cluster takes.
 #[derive(Clone, Copy, Debug)]
@@ -29,4 +32,21 @@ pub(super) async fn parameter(cluster: &Cluster, name: &str) -> Result<String, C
         return Err(TransactionError::misfit().into());
     };
     Ok(if let [(_, Reply::Bytes(value))] = &pairs[..] { printable(value) } else { String::new() })
+}
+
+/// The databases that are copied.
+pub(super) fn databases(only: Option<u8>) -> Range<u8> {
+    only.map_or(0..DATABASES, |db| db..db + 1)
+}
+
+/// `None` if the cluster's format lacks a command, or the user may not run it.
+pub(super) fn if_offered<T>(result: Result<T, TransactionError>) -> Result<Option<T>, CopyError> {
+    match result {
+        Err(
+            TransactionError::Failed(_)
+            | TransactionError::NotUpgraded
+            | TransactionError::Store(Error::ClientError(_)),
+        ) => Ok(None),
+        result => Ok(Some(result?)),
+    }
 }

@@ -47,7 +47,7 @@ pub fn waits_for_processor() -> (u64, Duration) {
 
 /// The room for ordinary users on the disk of `path`. Some file systems report no size at all.
 #[allow(clippy::useless_conversion, reason = "the types differ between systems")]
-pub(crate) fn free_bytes(path: &Path) -> Option<u64> {
+pub fn free_bytes(path: &Path) -> Option<u64> {
     let disk = statvfs(path).ok().filter(|disk| disk.blocks() > 0)?;
     Some(u64::from(disk.blocks_available()).saturating_mul(u64::from(disk.fragment_size())))
 }

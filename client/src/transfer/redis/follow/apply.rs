@@ -10,6 +10,7 @@ use std::io;
 use model::commands::held_ms;
 
 use super::backlog::{Unit, Waiting};
+use super::hold::taken_by_other;
 use super::shared::{Event, Shared};
 use crate::api::transaction::{Op, Transaction, TransactionError};
 use crate::transfer::batch::Batch;
@@ -21,6 +22,14 @@ use crate::transfer::spool::spool_failed;
 
 /// Applies until that is impossible.
 pub(super) async fn apply(
+    shared: &Shared,
+    progress: impl Fn(u64) + Clone + Send + 'static,
+) -> Result<Infallible, CopyError> {
+    shared.begin().await?;
+    shared.hold.during(take_backlog(shared, progress)).await
+}
+
+async fn take_backlog(
     shared: &Shared,
     progress: impl Fn(u64) + Clone + Send + 'static,
 ) -> Result<Infallible, CopyError> {
@@ -53,7 +62,7 @@ async fn load(
         shared.in_each("flushdb").await?;
     }
     let loader = Loader { limit: shared.limit, only: shared.url.db, expiry_here: held_ms };
-    let report = loader.load(file, &shared.cluster, false, progress).await?;
+    let report = loader.load(file, &shared.cluster, false, |_| {}, progress).await?;
     let why = match report.evicted {
         _ if report.is_whole() => None,
         0 => Some("not all items were copied"),
@@ -70,7 +79,9 @@ async fn run(shared: &Shared, units: &[Unit]) -> Result<(), CopyError> {
         match transact(shared, part).await {
             Ok(()) => shared.state.send_modify(|state| state.applied = Some(last.offset)),
             Err(TransactionError::Store(error)) if !error.is_refusal() => return Err(error.into()),
-            Err(error) if part.len() == 1 => return Err(refusal(last, &error)),
+            Err(error) if part.len() == 1 => {
+                return Err(taken_by_other(&error).unwrap_or_else(|| refusal(last, &error)));
+            }
             Err(_) => parts.extend(part.chunks(part.len().div_ceil(2)).rev()),
         }
     }
@@ -80,7 +91,7 @@ async fn run(shared: &Shared, units: &[Unit]) -> Result<(), CopyError> {
 async fn transact(shared: &Shared, units: &[Unit]) -> Result<(), TransactionError> {
     let Some(transaction) = transaction_of(units) else { return Ok(()) };
     let _writing = shared.writing.lock().await;
-    shared.cluster.transact(&transaction).await.map(drop)
+    shared.cluster.transact(&transaction.then(shared.hold.renewal())).await.map(drop)
 }
 
 fn transaction_of(units: &[Unit]) -> Option<Transaction> {

@@ -9,6 +9,8 @@
 
 mod apply;
 mod backlog;
+mod hold;
+mod obstacles;
 mod receive;
 mod release;
 mod shared;
@@ -18,26 +20,26 @@ mod wire;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::commands::{RELEASE_EXPIRIES, held_ms};
-use tokio::sync::{Mutex, mpsc, watch};
+use model::commands::held_ms;
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::check::Forecast;
 use super::compare::{Comparer, Comparison};
 use super::info::Info;
 use super::link::{Link, Reply, SourceError};
 use super::reader::Reader;
-use super::replies::MAX_PAGE_BYTES;
 use super::report::CopyError;
-use super::target::Limit;
+use super::target::databases;
 use super::url::Url;
 use crate::api::cluster::Cluster;
 use crate::connection::access::Access;
-use backlog::Backlog;
-use receive::NEEDED_RIGHTS;
+use obstacles::{check_primary, obstacles};
 use release::release;
-use shared::{Shared, State, databases};
+use shared::{Shared, State};
 
+pub use hold::repair;
 pub use shared::Event;
 
 /// The cluster is in step if it gets a write of the Redis within this time.
@@ -95,45 +97,42 @@ impl Follower {
         to: &Cluster,
     ) -> Result<(Self, mpsc::UnboundedReceiver<Event>), CopyError> {
         let mut link = Link::open(url, access.clone()).await?;
-        // No pattern but `*` matches a random key.
-        let probe = format!("TYPE {:x}", rand::random::<u128>());
-        for line in ["INFO", "REPLCONF capa eof", "SCAN 0", &probe] {
-            let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-            if let Reply::Error(text) = link.ask(&words, MAX_PAGE_BYTES).await?
-                && !["MOVED", "CLUSTERDOWN"].iter().any(|code| text.starts_with(code))
-            {
-                return Err(SourceError::Refused(format!("{text}; {NEEDED_RIGHTS}")).into());
-            }
+        let (shared, receiver) = Shared::new(url, access, to).await?;
+        if let Some(obstacle) = obstacles(&shared, &mut link, 0).await?.into_iter().next() {
+            return Err(obstacle);
         }
         let info = Info::ask(&mut link, &[]).await?;
-        check_primary(&info)?;
-        let (events, receiver) = mpsc::unbounded_channel();
-        let shared = Arc::new(Shared {
-            url: url.clone(),
-            access,
-            cluster: to.clone(),
-            limit: Limit::of(to).await?,
-            backlog: Backlog::default(),
-            writing: Mutex::default(),
-            state: watch::Sender::default(),
-            events,
-        });
-        if let Some((db, items)) = shared.in_each("dbsize").await?.iter().find(|size| size.1 > 0) {
-            return Err(CopyError::Unfit(format!(
-                "database {db} of the cluster has {items} items, and --follow needs it empty: remove \
-                 them with FLUSHDB, or follow another database alone, as in redis://HOST/3"
-            )));
-        }
-        // An earlier release refuses this, and so does a user without full rights.
-        to.command_in_database(url.db.unwrap_or(0), [RELEASE_EXPIRIES, ""]).await.map_err(
-            |error| {
-                let needs =
-                    "--follow needs this release on all nodes, and a user who may write any key";
-                CopyError::Unfit(format!("{needs}: {error}"))
-            },
-        )?;
         let keys = databases(url.db).map(|db| keys_in(&info, db)).fold(0, u64::saturating_add);
+        let shared = Arc::new(shared);
         Ok((Follower { shared, tasks: JoinSet::new(), link: Some(link), keys }, receiver))
+    }
+
+    /// Adds to the forecast of a copy all that would keep the Redis from being followed.
+    ///
+    /// # Errors
+    /// One side cannot be reached.
+    pub async fn check(
+        url: &Url,
+        access: Access,
+        to: &Cluster,
+        forecast: &mut Forecast,
+    ) -> Result<(), CopyError> {
+        let (shared, _) = Shared::new(url, access, to).await?;
+        let mut link = shared.connect().await?;
+        // A snapshot has all databases.
+        let all_bytes = Info::ask(&mut link, &[]).await?.number("used_memory_dataset");
+        let bytes = all_bytes.filter(|_| url.db.is_some()).unwrap_or(forecast.bytes);
+        let mut found = Vec::from_iter(
+            obstacles(&shared, &mut link, bytes).await?.iter().map(ToString::to_string),
+        );
+        if link.parameter("lua-replicate-commands").await?.as_deref() == Some("no") {
+            found.push(
+                "it sends scripts in place of their writes: set lua-replicate-commands".to_owned(),
+            );
+        }
+        found.retain(|problem| !forecast.problems.contains(problem));
+        forecast.problems.extend(found);
+        Ok(())
     }
 
     /// The number of keys that the Redis had at first.
@@ -223,12 +222,13 @@ impl Follower {
             }
         }
         if comparison.differences == 0 {
-            release(&self.shared, reader.has_expiring_fields()).await?;
+            release(&self.shared.cluster, self.shared.url.db, reader.has_expiring_fields()).await?;
             if self.level().await?.has_writes_since(&first) {
                 let why = "a client has written to the Redis after the comparison";
                 return Err(CopyError::Unfit(why.to_owned()));
             }
             self.stop().await;
+            self.shared.end(true).await?;
         }
         Ok(Some(comparison))
     }
@@ -239,7 +239,11 @@ impl Follower {
     /// The cluster cannot be reached.
     pub async fn abandon(mut self) -> Result<(), CopyError> {
         self.stop().await;
-        Ok(release(&self.shared, true).await?)
+        let Shared { hold, cluster, url, .. } = &*self.shared;
+        // A repair may have taken the mark away, and a snapshot may have come after that.
+        hold.take().await?;
+        hold.during(release(cluster, url.db, true)).await?;
+        self.shared.end(false).await
     }
 
     /// Lets a transaction end first, so that it cannot come after the writes of the programs.
@@ -300,18 +304,4 @@ fn keys_in(info: &Info, db: u8) -> u64 {
 fn offset_in(info: &Info) -> Result<u64, SourceError> {
     let offset = info.field("master_replid").and(info.number("master_repl_offset"));
     offset.ok_or_else(|| Reply::Nil.unexpected("INFO"))
-}
-
-/// Only a primary can tell that no write is missing.
-fn check_primary(info: &Info) -> Result<(), CopyError> {
-    if info.is_replica() {
-        let [host, port] = ["master_host", "master_port"].map(|it| info.field(it).unwrap_or("?"));
-        Err(CopyError::Unfit(format!("the Redis is a replica: follow its primary, {host}:{port}")))
-    } else if info.is_cluster_node() {
-        let why = "a node of a Redis Cluster cannot be followed: stop the writers, and copy each \
-                   primary with --shard";
-        Err(CopyError::Unfit(why.to_owned()))
-    } else {
-        Ok(info.check_current()?)
-    }
 }

@@ -15,7 +15,7 @@ use super::backlog::Unit;
 use super::shared::{Event, Shared};
 use super::translate::{Translator, may_be_expiry};
 use super::wire::{Wire, garbage};
-use crate::connection::protocol::{MAX_REPLY_LINE_BYTES, put_redis_command};
+use crate::connection::protocol::put_redis_command;
 use crate::transfer::redis::link::SourceError;
 use crate::transfer::redis::report::CopyError;
 
@@ -72,8 +72,7 @@ impl Replica<'_> {
         let mut link = self.shared.connect().await?;
         // Only Valkey knows `version`. Without it, it cannot send the expiries of fields.
         for line in ["REPLCONF capa eof capa psync2", "REPLCONF version 9.0.0"] {
-            let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-            link.ask(&words, MAX_REPLY_LINE_BYTES).await?;
+            link.ask_line(line).await?;
         }
         let history = self.shared.state.borrow().history.clone();
         match history.zip(self.offset) {

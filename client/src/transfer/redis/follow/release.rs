@@ -3,25 +3,29 @@
 use model::commands::RELEASE_EXPIRIES;
 use model::operation::ItemType;
 
-use super::shared::{Shared, databases};
 use crate::api::cluster::Cluster;
 use crate::api::transaction::Reply;
 use crate::error::Error;
 use crate::transfer::keys::Keys;
 use crate::transfer::redis::info::count_in;
+use crate::transfer::redis::target::databases;
 
 /// Releases the held expiries. Without `of_fields`, it skips the databases in which no key has one.
-pub(super) async fn release(shared: &Shared, of_fields: bool) -> Result<(), Error> {
-    let Reply::Bytes(info) = shared.cluster.command(["info", "keyspace"]).await? else {
+pub(super) async fn release(
+    cluster: &Cluster,
+    only: Option<u8>,
+    of_fields: bool,
+) -> Result<(), Error> {
+    let Reply::Bytes(info) = cluster.command(["info", "keyspace"]).await? else {
         return Err(Error::ListingBroken { cause: "the reply to INFO is no text".into() });
     };
     let info = String::from_utf8_lossy(&info);
-    for db in databases(shared.url.db) {
+    for db in databases(only) {
         match info.lines().find_map(|line| line.strip_prefix(&format!("db{db}:"))) {
             Some(counts) if count_in(counts, "expires") > 0 => {
-                sweep(&shared.cluster, db, None).await?;
+                sweep(cluster, db, None).await?;
             }
-            Some(_) if of_fields => sweep(&shared.cluster, db, Some(ItemType::Hash)).await?,
+            Some(_) if of_fields => sweep(cluster, db, Some(ItemType::Hash)).await?,
             _ => {}
         }
     }

@@ -1,18 +1,17 @@
 //! What the parts of a follower have in common.
 
-use std::ops::Range;
-
-use model::operation::DATABASES;
 use tokio::sync::{Mutex, mpsc, watch};
 
 use super::backlog::Backlog;
+use super::hold::Hold;
 use crate::api::cluster::Cluster;
 use crate::api::transaction::{Op, Transaction, TransactionError};
 use crate::connection::access::Access;
 use crate::transfer::record::select;
+use crate::transfer::redis::journal::Journal;
 use crate::transfer::redis::link::{Link, SourceError};
 use crate::transfer::redis::report::{CopyError, Report};
-use crate::transfer::redis::target::Limit;
+use crate::transfer::redis::target::{Limit, databases};
 use crate::transfer::redis::url::Url;
 
 /// What a follower tells while it works.
@@ -49,6 +48,8 @@ pub(super) struct Shared {
     pub(super) access: Access,
     pub(super) cluster: Cluster,
     pub(super) limit: Limit,
+    pub(super) hold: Hold,
+    journal: Mutex<Journal>,
     pub(super) backlog: Backlog,
     /// Locked while a transaction with units is under way.
     pub(super) writing: Mutex<()>,
@@ -57,6 +58,43 @@ pub(super) struct Shared {
 }
 
 impl Shared {
+    pub(super) async fn new(
+        url: &Url,
+        access: Access,
+        to: &Cluster,
+    ) -> Result<(Shared, mpsc::UnboundedReceiver<Event>), CopyError> {
+        let (events, receiver) = mpsc::unbounded_channel();
+        let shared = Shared {
+            url: url.clone(),
+            access,
+            cluster: to.clone(),
+            limit: Limit::of(to).await?,
+            hold: Hold::new(to, url.db),
+            journal: Mutex::default(),
+            backlog: Backlog::default(),
+            writing: Mutex::default(),
+            state: watch::Sender::default(),
+            events,
+        };
+        Ok((shared, receiver))
+    }
+
+    /// Tells the cluster of the move, before it gets any item.
+    pub(super) async fn begin(&self) -> Result<(), CopyError> {
+        let _writing = self.writing.lock().await;
+        self.hold.take().await?;
+        let journal = Journal::begin(&self.cluster, &self.url.to_string(), self.url.db).await?;
+        *self.journal.lock().await = journal;
+        Ok(())
+    }
+
+    /// Tells it of the end, once the expiries are released.
+    pub(super) async fn end(&self, is_whole: bool) -> Result<(), CopyError> {
+        self.hold.end().await?;
+        let journal = std::mem::take(&mut *self.journal.lock().await);
+        journal.end(&self.cluster, is_whole, &[]).await
+    }
+
     pub(super) async fn connect(&self) -> Result<Link, SourceError> {
         Link::open(&self.url, self.access.clone()).await
     }
@@ -73,13 +111,10 @@ impl Shared {
     /// Runs a command in each database that is followed. Returns each with the number in its reply.
     pub(super) async fn in_each(&self, command: &str) -> Result<Vec<(u8, u64)>, TransactionError> {
         let all = databases(self.url.db).flat_map(|db| [select(db), Op::command([command])]);
-        let done = self.cluster.transact(&Transaction::new().then(all)).await?;
-        let numbers = done.results.chunks(2).map(|pair| pair[1].number().unwrap_or(0));
+        let done =
+            self.cluster.transact(&Transaction::new().then(all).then(self.hold.renewal())).await?;
+        let numbers =
+            done.results.as_chunks::<2>().0.iter().map(|pair| pair[1].number().unwrap_or(0));
         Ok(databases(self.url.db).zip(numbers.map(i64::unsigned_abs)).collect())
     }
-}
-
-/// The databases that are followed.
-pub(super) fn databases(only: Option<u8>) -> Range<u8> {
-    only.map_or(0..DATABASES, |db| db..db + 1)
 }

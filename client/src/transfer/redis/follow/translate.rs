@@ -10,8 +10,8 @@ use model::operation::DATABASES;
 use model::rdb::{Payload, Piece, ValueType};
 
 use super::backlog::Words;
-use super::shared::databases;
 use crate::transfer::redis::left::shown;
+use crate::transfer::redis::target::databases;
 
 /// `HSETEX ... KEEPTTL`, which Redis 8 also sends for `HINCRBYFLOAT`.
 const SET_FIELDS_KEEPING_EXPIRY: &[u8] = b"\

@@ -29,6 +29,8 @@ pub(super) fn run(args: &MigrateArgs, path: &Path) -> CommandResult {
             &forecast.map_err(|error| failure(&name, error, "nothing was copied"))?,
         );
     }
+    let source = std::path::absolute(path).map_err(unreadable)?;
+    let file = file.with_extra_keys(args.extra_keys.unwrap_or_default(), &source.to_string_lossy());
     let copied = wait_for(file.copy(&to, args.keep, counter(&progress)))?;
     progress.finish();
     conclude(&copied.map_err(|error| failure(&name, error, STAY))?)

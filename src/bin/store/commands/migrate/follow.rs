@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use client::transfer::Progress;
-use client::transfer::redis::{Comparison, CopyError, Event, Follower, Lag, Url};
+use client::transfer::redis::{self, Comparison, CopyError, Event, Follower, Lag, Url};
 use client::{Access, Cluster};
+use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR2};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::sleep;
 
 use super::counter;
@@ -15,6 +16,7 @@ use super::outcome::{failure, failure_to_open, show_report};
 use super::serve::listen_for_enter;
 use crate::options::command_line::MigrateArgs;
 use crate::output::{CommandResult, complain, say};
+use crate::process::state;
 
 const MEASURE_EVERY: Duration = Duration::from_millis(500);
 const SHOW_EVERY: Duration = Duration::from_secs(5);
@@ -28,8 +30,18 @@ pub(super) async fn run(
     let prepared = Follower::prepare(url, source, to).await;
     let (mut follower, mut events) = prepared.map_err(|error| failure_to_open(url, error))?;
     let listen = |kind| signal(kind).context("cannot listen to signals");
-    let mut interrupt = listen(SignalKind::interrupt())?;
-    let mut terminate = listen(SignalKind::terminate())?;
+    let (sender, mut ends) = unbounded_channel();
+    // Under `nohup`, it outlasts its terminal.
+    for end in [SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR2]
+        .into_iter()
+        .filter(|end| *end != SIGHUP || !state::ignores(SIGHUP))
+    {
+        let mut signals = listen(SignalKind::from_raw(end as i32))?;
+        let sender = sender.clone();
+        tokio::spawn(
+            async move { while signals.recv().await.is_some() && sender.send(end).is_ok() {} },
+        );
+    }
     let switch = listen(SignalKind::user_defined1())?;
     say!("Copying {} keys from {url}, as its replica.", follower.keys());
     let progress = Progress::new("migrate", Some(follower.keys()));
@@ -39,19 +51,30 @@ pub(super) async fn run(
         biased;
         () = show_events(&mut events, &progress) => stopped(),
         ended = guide(&mut follower, switch, args.compare_for) => ended,
-        _ = interrupt.recv() => stopped(),
-        _ = terminate.recv() => stopped(),
+        Some(end) = ends.recv() => Err(CopyError::Unfit(format!("stopped by {end} before the switch"))),
     };
     progress.finish();
     let Err(error) = ended.and_then(|comparison| conclude(&comparison)) else { return Ok(()) };
     let is_released = tokio::select! {
         released = follower.abandon() => released.is_ok(),
-        _ = interrupt.recv() => false,
+        () = async { while ends.recv().await.is_some_and(|end| end != SIGINT) {} } => false,
     };
-    let copy = if is_released { "" } else { ", and its items do not expire" };
+    let copy = if is_released {
+        ""
+    } else {
+        ", and its items do not expire until `store migrate --repair`"
+    };
     let advice =
         format!("do not switch: the cluster has no true copy{copy}. A new attempt needs it empty");
     Err(failure(url, error, &advice))
+}
+
+/// `store migrate --repair`.
+pub(super) async fn repair(cluster: &Cluster) -> CommandResult {
+    let repaired = redis::repair(cluster).await;
+    repaired.map_err(|error| failure(&"", error, "not all items may expire yet"))?;
+    say!("All items expire at their times. A move that had no switch may lack writes.");
+    Ok(())
 }
 
 async fn show_events(events: &mut UnboundedReceiver<Event>, progress: &Progress) {

@@ -34,9 +34,10 @@ const ADVICE_SOURCE: &str = "--from-login names a file with its user, --from-tls
 
 /// Runs `store migrate`.
 pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
-    check_options(args)?;
+    let Some(from) = &args.from else { return wait_for(follow::repair(&target(args)?))? };
+    check_options(args, from)?;
     let source = source_access(args)?;
-    let memcached = match &args.from {
+    let memcached = match from {
         Source::Memcached(memcached) => memcached,
         Source::Redis(url) => return redis::run(args, url, source),
         Source::File(path) => return file::run(args, path),
@@ -60,15 +61,18 @@ pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
 }
 
 /// Refuses the options that are for another kind of source.
-fn check_options(args: &MigrateArgs) -> CommandResult {
+fn check_options(args: &MigrateArgs, from: &Source) -> CommandResult {
     let files = [&args.from_login, &args.from_tls_ca, &args.keys_from];
     let is_for_server = args.serve.is_some() || files.iter().any(|file| file.is_some());
-    Err(Failure::usage(match args.from {
+    Err(Failure::usage(match from {
+        Source::Memcached(_) if args.extra_keys.is_some() => {
+            "--extra-keys is for a Redis or an RDB file"
+        }
         Source::Memcached(_) if args.follow || args.check || args.shard => {
             "--follow, --check and --shard are for a Redis: write --from redis://HOST"
         }
         Source::File(_) if args.follow || args.shard || is_for_server => {
-            "--from names a file, which takes only --check and --keep"
+            "--from names a file, which takes only --check, --keep and --extra-keys"
         }
         _ => return Ok(()),
     }))

@@ -17,6 +17,9 @@ pub(super) fn show_report(report: &Report) {
     for line in report.left.lines() {
         say!("Left: {line}.");
     }
+    for line in &report.extra {
+        say!("{line}.");
+    }
 }
 
 /// Shows a report, and fails unless the copy is whole.

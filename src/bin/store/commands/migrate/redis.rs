@@ -30,6 +30,7 @@ async fn copy(args: &MigrateArgs, url: &Url, access: Access, to: &Cluster) -> Co
     let source = source.map_err(|error| failure_to_open(url, error.into()))?;
     let partial = partial(args, url, &source);
     let progress = Progress::new("migrate", source.keys());
+    let source = source.with_extra_keys(args.extra_keys.unwrap_or_default());
     let copied = source.copy(to, args.keep, counter(&progress)).await;
     progress.finish();
     conclude(&copied.map_err(|error| failure(url, error, STAY))?)?;
@@ -48,10 +49,10 @@ async fn check(
     let forecast = source.check(to, counter(&progress)).await;
     progress.finish();
     let mut forecast = forecast?;
-    forecast.problems.extend(match args.follow {
-        true => Follower::prepare(url, access, to).await.err().map(|error| error.to_string()),
-        false => partial,
-    });
+    match args.follow {
+        true => Follower::check(url, access, to, &mut forecast).await?,
+        false => forecast.problems.extend(partial),
+    }
     Ok(forecast)
 }
 

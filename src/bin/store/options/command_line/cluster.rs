@@ -135,7 +135,8 @@ pub(crate) struct TransferArgs {
 pub(crate) struct MigrateArgs {
     /// The memcached, a Redis as `redis://HOST[:PORT][/DB]`, or an RDB file
     #[arg(long, value_name = "HOST[:PORT]", value_parser = SourceParser)]
-    pub(crate) from: Source,
+    #[arg(required_unless_present = "repair")]
+    pub(crate) from: Option<Source>,
     /// Log in at the source as the first user in FILE, a line `name:password`
     #[arg(long, value_name = "FILE")]
     pub(crate) from_login: Option<PathBuf>,
@@ -154,6 +155,9 @@ pub(crate) struct MigrateArgs {
     /// Do not replace items that the cluster already has
     #[arg(long)]
     pub(crate) keep: bool,
+    /// What to do about keys that the cluster has, and the Redis or the file lacks [default: report]
+    #[arg(long, value_name = "WHAT", conflicts_with_all = ["keep", "shard", "follow"])]
+    pub(crate) extra_keys: Option<redis::ExtraKeys>,
     /// Follow the writes of the Redis as its replica, until you press Enter to switch
     #[arg(long, conflicts_with_all = ["keep", "shard"])]
     pub(crate) follow: bool,
@@ -166,6 +170,10 @@ pub(crate) struct MigrateArgs {
     /// Accept a node of a Redis Cluster, which has only a part of the keys
     #[arg(long)]
     pub(crate) shard: bool,
+    /// Copy nothing, and let items expire again after --follow was killed
+    #[arg(long, conflicts_with_all = ["from", "keep", "extra_keys", "follow", "check"])]
+    #[arg(conflicts_with_all = ["shard", "serve", "keys_from", "from_login", "from_tls_ca"])]
+    pub(crate) repair: bool,
     /// Serve the clients of the memcached here, and switch them to the cluster when you press Enter
     #[arg(long, value_name = "IP:PORT", value_parser = values::listen_at)]
     #[arg(conflicts_with_all = ["keys_from", "keep"])]

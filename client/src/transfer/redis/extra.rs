@@ -1,0 +1,165 @@
+//! Finds the keys that only the cluster has after a copy.
+//!
+//! Such a key is *stale* if an earlier copy has brought it, like a queue that the source has drained
+//! since. Then the cluster's data are wrong. Any other may be there on purpose.
+
+use std::collections::BTreeMap;
+
+use common::os::time::unix_ms;
+use model::operation::{LOCK_SUFFIX, lock_holder};
+
+use super::journal::Journal;
+use super::left::place;
+use super::report::{CopyError, Report};
+use super::target::databases;
+use crate::api::cluster::Cluster;
+use crate::api::transaction::{Op, Transaction};
+use crate::transfer::keys::{Keys, Known, databases_in_use};
+use crate::transfer::pages::{Items, Page};
+use crate::transfer::record::{Contents, Extended, MOST_KEYS};
+use crate::transfer::whole::Purpose;
+
+/// The value of a lock is shorter.
+const LOCK_BYTES: usize = 4096;
+
+/// What a copy does about the keys that only the cluster has.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, clap::ValueEnum)]
+#[non_exhaustive]
+pub enum ExtraKeys {
+    /// Count them, and fail if an earlier copy has brought any
+    #[default]
+    Report,
+    /// Do not look for them
+    Ignore,
+    /// Remove those that an earlier copy has brought
+    RemoveStale,
+    /// Remove them all
+    Remove,
+}
+
+/// Accompanies a copy.
+#[derive(Default)]
+pub(super) struct Sweeper {
+    wish: ExtraKeys,
+    journal: Journal,
+    /// The keys of the source, in the databases in which the cluster had any before.
+    copied: BTreeMap<u8, Known>,
+    /// The databases in which other clients have added keys meanwhile.
+    shared: Vec<u8>,
+}
+
+impl Sweeper {
+    pub(super) async fn begin(
+        to: &Cluster,
+        source: &str,
+        only: Option<u8>,
+        wish: ExtraKeys,
+    ) -> Result<Sweeper, CopyError> {
+        if wish == ExtraKeys::Ignore {
+            return Ok(Sweeper::default());
+        }
+        let in_use =
+            databases_in_use(to).await?.into_iter().filter(|db| databases(only).contains(db));
+        let copied = in_use.map(|db| (db, Known::default())).collect();
+        let journal = Journal::begin(to, source, only).await?;
+        if wish == ExtraKeys::RemoveStale && !journal.is_kept() {
+            let why = "to know its stale keys, the cluster needs this release on all servers, and a \
+                       user who may write any key";
+            return Err(CopyError::Unfit(why.to_owned()));
+        }
+        Ok(Sweeper { wish, journal, copied, shared: Vec::new() })
+    }
+
+    pub(super) fn note(&mut self, item: &Extended) {
+        if let Some(keys) = self.copied.get_mut(&item.db).filter(|_| !item.has_expired(unix_ms())) {
+            keys.insert(&item.key);
+        }
+    }
+
+    /// Completes the report. Only a whole copy shows which keys the source lacks.
+    pub(super) async fn end(
+        mut self,
+        to: &Cluster,
+        mut copied: Result<Report, CopyError>,
+    ) -> Result<Report, CopyError> {
+        match &mut copied {
+            Err(CopyError::Store(_)) => return copied,
+            Ok(report) if report.is_whole() => {
+                for (db, keys) in std::mem::take(&mut self.copied) {
+                    self.sweep(Items { store: to, db, purpose: Purpose::Measure }, &keys, report)
+                        .await?;
+                }
+            }
+            _ => {}
+        }
+        let ended =
+            self.journal.end(to, copied.as_ref().is_ok_and(Report::is_whole), &self.shared).await;
+        copied.and_then(|report| ended.map(|()| report))
+    }
+
+    async fn sweep(
+        &mut self,
+        items: Items<'_>,
+        copied: &Known,
+        report: &mut Report,
+    ) -> Result<(), CopyError> {
+        let Items { store, db, .. } = items;
+        // By whether they are stale: their number, and the first one.
+        let mut found = BTreeMap::new();
+        let mut is_shared = false;
+        let mut known = Known::default();
+        let mut all = Keys::new(store, db);
+        while let Some(mut keys) = all.next().await? {
+            keys.retain(|key| !copied.contains(key) && known.insert(key));
+            for keys in keys.chunks(MOST_KEYS) {
+                let mut deletions = Vec::new();
+                for (key, token) in keys.iter().zip(self.tokens(items, keys).await?) {
+                    let Some(token) = token else { continue };
+                    let is_stale = self.journal.is_of_earlier(db, token);
+                    is_shared |= self.journal.is_recent(token);
+                    found.entry(is_stale).or_insert_with(|| (0_u64, place(db, key))).0 += 1;
+                    deletions.extend(self.removes(is_stale).then(|| Op::delete(key)));
+                }
+                if !deletions.is_empty() {
+                    store.transact(&Transaction::in_database(db).then(deletions)).await?;
+                }
+            }
+        }
+        self.shared.extend(is_shared.then_some(db));
+        for (is_stale, (count, first)) in found {
+            let what = if self.removes(is_stale) { "Removed" } else { "Only in the cluster" };
+            let whose = if is_stale { " of an earlier copy" } else { "" };
+            report.extra.push(format!("{what}: {count} keys{whose}, such as {first}"));
+            if is_stale && !self.removes(is_stale) {
+                let flaw = "the cluster has keys of an earlier copy that the source no longer has: run \
+                            this again with `--extra-keys remove-stale`, or with `--extra-keys ignore`";
+                report.flaw = Some(flaw.to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    /// `None` for an item that is gone, or is a lock of `client lock`, which no flush removes either.
+    async fn tokens(
+        &self,
+        items: Items<'_>,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<Option<u64>>, CopyError> {
+        if !self.journal.is_kept() && self.wish == ExtraKeys::Report {
+            return Ok(vec![Some(0); keys.len()]);
+        }
+        let token = |(key, page): (&Vec<u8>, Option<Page>)| match page? {
+            Page { contents: Some(Contents::String(value)), .. }
+                if key.ends_with(LOCK_SUFFIX.as_bytes()) && lock_holder(&value).is_some() =>
+            {
+                None
+            }
+            page => Some(page.token),
+        };
+        Ok(keys.iter().zip(items.heads(keys, LOCK_BYTES).await?).map(token).collect())
+    }
+
+    fn removes(&self, is_stale: bool) -> bool {
+        self.wish == ExtraKeys::Remove || is_stale && self.wish == ExtraKeys::RemoveStale
+    }
+}

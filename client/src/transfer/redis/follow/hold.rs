@@ -1,0 +1,119 @@
+//! The mark by which a cluster knows that its expiries are held, and the repair if it stays behind.
+//!
+//! The holder renews it each second, and with each transaction. So one that was only frozen cannot
+//! apply its backlog after a repair.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use model::commands::{HELD_BY_OTHER, HOLD_LEASE, RELEASE_EXPIRIES};
+use tokio::time::{Instant, sleep};
+
+use super::release::release;
+use crate::api::cluster::Cluster;
+use crate::api::transaction::{Op, Transaction, TransactionError};
+use crate::transfer::redis::report::CopyError;
+use crate::transfer::redis::target::{databases, if_offered};
+
+const RENEW_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct Hold {
+    cluster: Cluster,
+    only: Option<u8>,
+    id: i64,
+    /// A cluster of format 4 has no marks.
+    is_marked: AtomicBool,
+}
+
+impl Hold {
+    pub(super) fn new(cluster: &Cluster, only: Option<u8>) -> Hold {
+        Hold { cluster: cluster.clone(), only, id: rand::random(), is_marked: false.into() }
+    }
+
+    /// Sets the mark. If another holder has it, this waits to see whether that one is alive.
+    pub(super) async fn take(&self) -> Result<(), CopyError> {
+        self.take_by(Instant::now() + HOLD_LEASE + RENEW_EVERY).await
+    }
+
+    async fn take_by(&self, deadline: Instant) -> Result<(), CopyError> {
+        loop {
+            let is_last = Instant::now() >= deadline;
+            match self.send("take").await {
+                Err(CopyError::Unfit(_)) if !is_last => sleep(RENEW_EVERY / 4).await,
+                Err(CopyError::Store(error)) => return if_offered::<()>(Err(error)).map(drop),
+                taken => return taken.map(|()| self.is_marked.store(true, Ordering::Relaxed)),
+            }
+        }
+    }
+
+    /// The operation that makes a transaction fail if the mark is lost.
+    pub(super) fn renewal(&self) -> Option<Op> {
+        self.is_marked.load(Ordering::Relaxed).then(|| self.operation("renew"))
+    }
+
+    /// Renews the mark until `work` is done, or the mark is lost.
+    pub(super) async fn during<T, E: Into<CopyError>>(
+        &self,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, CopyError> {
+        let renewing = async {
+            loop {
+                sleep(RENEW_EVERY).await;
+                // The work itself notices an outage, if that concerns it.
+                if let Err(lost @ CopyError::Unfit(_)) = self.send("renew").await {
+                    return lost;
+                }
+            }
+        };
+        tokio::select! {
+            done = work => done.map_err(Into::into),
+            lost = renewing, if self.is_marked.load(Ordering::Relaxed) => Err(lost),
+        }
+    }
+
+    pub(super) async fn end(&self) -> Result<(), CopyError> {
+        if self.is_marked.swap(false, Ordering::Relaxed) { self.send("end").await } else { Ok(()) }
+    }
+
+    async fn send(&self, verb: &str) -> Result<(), CopyError> {
+        let sent = self.cluster.transact(&Transaction::new().then([self.operation(verb)])).await;
+        sent.map(drop).map_err(|error| taken_by_other(&error).unwrap_or(error.into()))
+    }
+
+    fn operation(&self, verb: &str) -> Op {
+        let words = ["move.hold".to_owned(), verb.to_owned(), self.id.to_string()];
+        Op::command(words.into_iter().chain(databases(self.only).map(|db| db.to_string())))
+    }
+}
+
+/// The error of a move, if this one is about its mark.
+pub(super) fn taken_by_other(error: &TransactionError) -> Option<CopyError> {
+    let TransactionError::Failed(text) = error else { return None };
+    let (_code, why) = text.split_once(' ').filter(|_| text.starts_with(HELD_BY_OTHER))?;
+    Some(CopyError::Unfit(why.to_owned()))
+}
+
+/// Lets the items expire again that a [`Follower`](super::Follower) has left when it was killed.
+/// It examines all databases, because a follower of an earlier release has left no mark.
+///
+/// # Errors
+/// The cluster cannot be reached, or a follower still runs. Its databases then stay as they are.
+pub async fn repair(cluster: &Cluster) -> Result<(), CopyError> {
+    // A user with a prefix would repair only a part. This changes nothing, and is refused for those.
+    cluster.transact(&Transaction::new().otherwise([Op::command([RELEASE_EXPIRIES, ""])])).await?;
+    let deadline = Instant::now() + HOLD_LEASE + RENEW_EVERY;
+    let mut outcome = Ok(());
+    for db in databases(None).map(Some) {
+        let hold = Hold::new(cluster, db);
+        match hold.take_by(deadline).await {
+            Ok(()) => hold.during(release(cluster, db, true)).await?,
+            Err(CopyError::Unfit(why)) => {
+                outcome = outcome.and(Err(CopyError::Unfit(format!("{why}, and still runs"))));
+            }
+            Err(error) => return Err(error),
+        }
+        hold.end().await?;
+    }
+    outcome
+}

@@ -1,0 +1,90 @@
+//! Finds out why a Redis cannot be followed into a cluster, and changes neither.
+
+use model::commands::RELEASE_EXPIRIES;
+
+use super::receive::NEEDED_RIGHTS;
+use super::shared::Shared;
+use crate::transfer::redis::info::Info;
+use crate::transfer::redis::link::{Link, Reply, SourceError};
+use crate::transfer::redis::report::CopyError;
+use crate::transfer::spool::check_room;
+
+/// All that would fail. The snapshot has up to `bytes`.
+pub(super) async fn obstacles(
+    shared: &Shared,
+    link: &mut Link,
+    bytes: u64,
+) -> Result<Vec<CopyError>, CopyError> {
+    let mut found = Vec::new();
+    let refused = |why| CopyError::from(SourceError::Refused(format!("{why}; {NEEDED_RIGHTS}")));
+    // No pattern but `*` matches a random key.
+    let probe = format!("TYPE {:x}", rand::random::<u128>());
+    for line in ["INFO", "REPLCONF capa eof", "SCAN 0", &probe] {
+        if let Reply::Error(text) = link.ask_line(line).await?
+            && !["MOVED", "CLUSTERDOWN"].iter().any(|code| text.starts_with(code))
+        {
+            found.push(refused(text));
+        }
+    }
+    if let Ok(info) = Info::ask(link, &[]).await {
+        found.extend(match check_primary(&info) {
+            Ok(()) => refusal_of_psync(shared, &info).await?.map(refused),
+            Err(unfit) => Some(unfit),
+        });
+        if info.field("rdb_last_bgsave_status") == Some("err")
+            && link.parameter("repl-diskless-sync").await?.as_deref() == Some("no")
+        {
+            let why =
+                "the Redis cannot write snapshots: repair its disk, or set repl-diskless-sync";
+            found.push(CopyError::Unfit(why.to_owned()));
+        }
+    }
+    found.extend(check_room(bytes).err().map(|error| CopyError::Unfit(error.to_string())));
+    // An earlier release refuses this, and so does a user without full rights.
+    let release =
+        shared.cluster.command_in_database(shared.url.db.unwrap_or(0), [RELEASE_EXPIRIES, ""]);
+    let sizes = shared.in_each("dbsize").await;
+    let why = match sizes.as_ref().map(|all| all.iter().find(|size| size.1 > 0)) {
+        Ok(Some((db, items))) => Some(format!(
+            "database {db} of the cluster has {items} items, and --follow needs it empty: remove \
+             them with FLUSHDB, or follow another database alone, as in redis://HOST/3"
+        )),
+        _ => sizes.and(release.await).err().map(|error| {
+            format!("--follow needs this release on all nodes, and a user who may write any key: {error}")
+        }),
+    };
+    found.extend(why.map(CopyError::Unfit));
+    Ok(found)
+}
+
+/// Sends `PSYNC` in a way that costs the Redis no snapshot.
+async fn refusal_of_psync(shared: &Shared, info: &Info) -> Result<Option<String>, SourceError> {
+    let mut link = shared.connect().await?;
+    // Redis 6 answers a malformed offset with a snapshot, but checks a command as it queues it.
+    if !info.is_at_least("redis", [7, 0])
+        && matches!(link.ask_line("MULTI").await?, Reply::Error(_))
+    {
+        return Ok(None);
+    }
+    let why = match link.ask_line("PSYNC ? probe").await {
+        Ok(Reply::Error(text)) if !text.contains("not an integer") => text,
+        Ok(_) => return Ok(None),
+        // A proxy hangs up.
+        Err(error) => error.to_string(),
+    };
+    Ok(Some(format!("it refuses PSYNC: {why}")))
+}
+
+/// Only a primary can tell that no write is missing.
+pub(super) fn check_primary(info: &Info) -> Result<(), CopyError> {
+    if info.is_replica() {
+        let [host, port] = ["master_host", "master_port"].map(|it| info.field(it).unwrap_or("?"));
+        Err(CopyError::Unfit(format!("the Redis is a replica: follow its primary, {host}:{port}")))
+    } else if info.is_cluster_node() {
+        let why = "a node of a Redis Cluster cannot be followed: stop the writers, and copy each \
+                   primary with --shard";
+        Err(CopyError::Unfit(why.to_owned()))
+    } else {
+        Ok(info.check_current()?)
+    }
+}

@@ -1,0 +1,117 @@
+//! The cluster's notes about the copies into each of its databases.
+//!
+//! Cas tokens only grow. So the tokens from the beginning of a copy to its end tell its items from
+//! those that other clients have written before or since.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::report::CopyError;
+use super::target::{databases, if_offered};
+use crate::api::cluster::Cluster;
+use crate::api::transaction::{Op, Reply, Transaction, TransactionError, printable};
+
+/// So many copies, and so much of the end of a name, fit into a note.
+const MAX_COPIES: usize = 24;
+const MAX_NAME_BYTES: usize = 100;
+
+#[derive(Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+struct Note {
+    source: String,
+    /// Whether the last copy has succeeded.
+    is_whole: bool,
+    /// The first token of each copy that may have left keys, and the first one after it.
+    copies: Vec<(u64, Option<u64>)>,
+}
+
+/// The notes during a copy. There are none before format 5, or for a user with a prefix.
+#[derive(Default, Debug)]
+pub(super) struct Journal {
+    notes: BTreeMap<u8, Note>,
+    first_token: u64,
+}
+
+impl Journal {
+    /// Notes that a copy begins. The items of a whole copy from another source count as wanted.
+    pub(super) async fn begin(
+        to: &Cluster,
+        source: &str,
+        only: Option<u8>,
+    ) -> Result<Journal, CopyError> {
+        let Some((first_token, texts)) = if_offered(read(to).await)? else {
+            return Ok(Journal::default());
+        };
+        let source = printable(&source.as_bytes()[source.len().saturating_sub(MAX_NAME_BYTES)..]);
+        let mut journal = Journal { first_token, ..Journal::default() };
+        for db in databases(only) {
+            let Note { source: earlier, is_whole, mut copies } = match texts.get(usize::from(db)) {
+                Some(Reply::Bytes(text)) => serde_json::from_slice(text).unwrap_or_default(),
+                _ => Note::default(),
+            };
+            if is_whole && (earlier != source || source.is_empty()) {
+                copies.clear();
+            } else if copies.len() >= MAX_COPIES {
+                copies[0].1 = copies.remove(1).1;
+            }
+            // One that was killed has no end yet.
+            copies.iter_mut().for_each(|(_, end)| _ = end.get_or_insert(first_token));
+            copies.push((first_token, None));
+            journal.notes.insert(db, Note { source: source.clone(), is_whole: false, copies });
+        }
+        Ok(if_offered(journal.write(to).await)?.map(|()| journal).unwrap_or_default())
+    }
+
+    pub(super) fn is_kept(&self) -> bool {
+        !self.notes.is_empty()
+    }
+
+    /// Whether an item with this token was written during an earlier copy.
+    pub(super) fn is_of_earlier(&self, db: u8, token: u64) -> bool {
+        let mut copies = self.notes.get(&db).into_iter().flat_map(|note| &note.copies);
+        copies.any(|&(start, end)| end.is_some_and(|end| (start..end).contains(&token)))
+    }
+
+    /// Whether it was written during this one.
+    pub(super) fn is_recent(&self, token: u64) -> bool {
+        token >= self.first_token
+    }
+
+    /// Notes the end of the copy. In the `shared` databases, other clients have written meanwhile, so
+    /// its tokens prove nothing there.
+    pub(super) async fn end(
+        mut self,
+        to: &Cluster,
+        is_whole: bool,
+        shared: &[u8],
+    ) -> Result<(), CopyError> {
+        if !self.is_kept() {
+            return Ok(());
+        }
+        let (end, _) = read(to).await?;
+        for (db, note) in &mut self.notes {
+            note.is_whole = is_whole;
+            note.copies.retain(|(_, end)| end.is_some() && !is_whole);
+            note.copies.extend((!shared.contains(db)).then_some((self.first_token, Some(end))));
+        }
+        Ok(self.write(to).await?)
+    }
+
+    async fn write(&self, to: &Cluster) -> Result<(), TransactionError> {
+        let put = |(db, note): (&u8, &Note)| {
+            Op::command(["move.note", &db.to_string(), &serde_json::json!(note).to_string()])
+        };
+        to.transact(&Transaction::new().then(self.notes.iter().map(put))).await.map(drop)
+    }
+}
+
+/// The next token, and the note of each database.
+async fn read(cluster: &Cluster) -> Result<(u64, Vec<Reply>), TransactionError> {
+    if let Reply::Array(parts) = cluster.command(["move.notes"]).await?
+        && let [Reply::Integer(last), texts @ ..] = &parts[..]
+    {
+        return Ok((last.cast_unsigned().saturating_add(1), texts.to_vec()));
+    }
+    Err(TransactionError::misfit())
+}
