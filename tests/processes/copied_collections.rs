@@ -6,7 +6,7 @@ use std::io::Write;
 use std::process::Stdio;
 
 use support::cluster::{PATIENCE, TestCluster};
-use support::collections::{FILLED, LATER_MS, assert_copied, fill};
+use support::collections::{FILLED, LATER_MS, assert_copied, assert_large, fill, fill_large};
 use support::eventually;
 use support::process::{Finished, client_program, command};
 use support::resp::Redis;
@@ -68,6 +68,36 @@ fn dumps_and_backups_have_collections_of_any_size() {
     cluster.store(&format!("backup a.backup --lb {lb}")).expect(0).complains(&counted);
     cluster.store("verify a.backup").expect(0).says(&counted);
     cluster.store("restore a.backup --dir restored").expect(0).says(&counted);
+}
+
+#[test]
+fn dumps_have_values_beyond_the_item_size() {
+    let cluster = TestCluster::start(1);
+    fill_large(&mut emptied(&cluster));
+    let dumped = client(&cluster, "dump").expect(0).out;
+    for start in
+        [r#"{"key":"medium-string","value":"#, r#"{"key":"large-bitmap","part":2,"parts":2,"#]
+    {
+        assert!(dumped.lines().any(|line| line.starts_with(start)), "{start}");
+    }
+    let mut redis = emptied(&cluster);
+    load(&cluster, &dumped, "").expect(0).says("5 items stored");
+    assert_large(&mut redis);
+    assert!(
+        client(&cluster, "get large-string --value-only").expect(0).out
+            == redis.ask("GET large-string")
+    );
+
+    let value = "v".repeat(1_100_000);
+    let line =
+        format!("{{\"key\":\"k\",\"value\":\"{value}\",\"flags\":7,\"expires\":4102444800}}\n");
+    let parts = [1, 2].map(|number| part("p", number, 2, r#""value":"ab","flags":7"#));
+    load(&cluster, &(parts.concat() + &line), "").expect(0);
+    assert_eq!(
+        client(&cluster, "dump --prefix k").out.replace(&value, ""),
+        line.replace(&value, "")
+    );
+    client(&cluster, "dump --prefix p").says(r#""value":"abab","flags":7}"#);
 }
 
 fn part(key: &str, number: u32, parts: u32, member: &str) -> String {

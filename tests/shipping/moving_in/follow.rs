@@ -322,3 +322,27 @@ fn fields_that_expire_one_after_another_are_no_writes() {
     ours.expect(&[("HMGET hash 1 lasting", "[nil, v]")]);
     migrate(&cluster, &original.url()).expect(0);
 }
+
+#[test]
+fn values_beyond_the_item_size_arrive_in_each_way() {
+    let Some(mut original) = Original::start(&redis_server(), "") else { return };
+    let cluster = TestCluster::start(1);
+    collections::fill_large(&mut original.redis);
+    play(&mut original.redis, "SAVE");
+    for from in [original.url(), original.folder.path().join("dump.rdb").display().to_string()] {
+        let mut ours = emptied(&cluster);
+        migrate(&cluster, &format!("{from} --check")).expect(0).says("5 items");
+        migrate(&cluster, &from).expect(0).says("5 items stored");
+        collections::assert_large(&mut ours);
+    }
+    let mut ours = emptied(&cluster);
+    let mut following = Following::start(&cluster, &original.url());
+    play(&mut original.redis, "SELECT 1");
+    collections::fill_large(&mut original.redis);
+    following.press_enter();
+    following.ends(0, &["the same 10 items"]);
+    for select in ["SELECT 0", "SELECT 1"] {
+        play(&mut ours, select);
+        collections::assert_large(&mut ours);
+    }
+}

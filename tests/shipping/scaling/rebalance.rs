@@ -179,6 +179,11 @@ fn collections_move(clusters: &[TestCluster; 3]) {
     drain("--prefer misplaced").expect(0);
     a.expect(&[("LINDEX long-list 599", "new")]);
     assert_eq!(size(&clusters[0]), collections::FILLED as u64);
+
+    collections::fill_large(&mut b);
+    drain("").expect(0).says("5 of");
+    b.expect(&[("DBSIZE", ":0")]);
+    collections::assert_large(&mut a);
 }
 
 fn nothing_is_lost(clusters: &[TestCluster; 3]) {

@@ -73,3 +73,41 @@ pub fn assert_copied(original: &mut Redis, copy: &mut Redis) {
     }
     assert_eq!(copy.call(&[&b"LLEN"[..], b"\xff\n"]), ":2");
 }
+
+/// Stores five items with values beyond the item size. One string ends exactly with its second part.
+pub fn fill_large(redis: &mut Redis) {
+    let text = |mebibytes: usize| "0123456".repeat((mebibytes << 20) / 7);
+    let later_ms = LATER_MS.to_string();
+    for words in [
+        &["SET", "large-string", &text(10), "PXAT", &later_ms][..],
+        &["SET", "medium-string", &text(2)],
+        &["SETBIT", "large-bitmap", "134217727", "1"],
+        &["BITOP", "NOT", "large-bitmap", "large-bitmap"],
+        &["RPUSH", "large-element", "first", &text(10), "last"],
+        &["HSET", "large-field", "f", &text(9)],
+    ] {
+        let reply = redis.call(words);
+        assert!(!reply.starts_with('-'), "{}: {reply}", words[1]);
+    }
+}
+
+/// Asserts that the selected database has the items of [`fill_large`].
+#[track_caller]
+pub fn assert_large(redis: &mut Redis) {
+    for (line, mebibytes) in [
+        ("GET large-string", 10),
+        ("GET medium-string", 2),
+        ("LINDEX large-element 1", 10),
+        ("HGET large-field f", 9),
+    ] {
+        assert!(redis.ask(line) == "0123456".repeat((mebibytes << 20) / 7), "{line}");
+    }
+    redis.expect(&[
+        ("STRLEN large-bitmap", ":16777216"),
+        ("BITPOS large-bitmap 0", ":134217727"),
+        ("TTL large-bitmap", ":-1"),
+        ("LINDEX large-element 2", "last"),
+    ]);
+    let expires_ms: u64 = redis.ask("PEXPIRETIME large-string")[1..].parse().unwrap();
+    assert!(expires_ms.abs_diff(LATER_MS) < 60_000, "{expires_ms}");
+}
