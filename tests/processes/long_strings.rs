@@ -30,11 +30,11 @@ fn clients_of_memcached_see_them_as_plain_items() {
         ("mg huge s", "HD s8388609"),
         ("mg huge s T2000", "HD s8388609"),
         ("mg huge v", "SERVER_ERROR out of memory writing get response"),
-        ("get s huge", "SERVER_ERROR out of memory writing get response"),
     ] {
         assert_eq!(memcached.ask(format!("{request}\r\n")).unwrap(), answer, "{request}");
     }
-    // As after any `get` that has failed.
+    // As with any `get` that fails, there is no error that could be taken for a miss.
+    assert!(memcached.ask("get s huge\r\n").is_err());
     assert!(memcached.is_closed());
     let mut memcached = Connection::open(cluster.lb_client()).unwrap();
     let listed = memcached.ask_until("ml * s\r\n", "EN").unwrap();

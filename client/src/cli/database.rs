@@ -10,9 +10,10 @@ use std::time::{Duration, SystemTime};
 
 use common::input::expiry::LONGEST_RELATIVE_S;
 use common::protocol::memcached::refusal_of;
+use model::limits::MAX_ITEM_BYTES;
 use model::operation::{Delta, StoreVerb, unsigned};
 use model::response::refusal::Refusal;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::exit::Stop;
 use super::text::shown;
@@ -27,6 +28,9 @@ use crate::error::{Error, Tried};
 
 /// After this time, a store without transactions is asked again. It may have been upgraded.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+/// Most reads are answered sooner, and so take one request.
+const SUSPECT_LONG_AFTER: Duration = Duration::from_millis(300);
 
 /// A key with its item.
 pub(super) type Hit = (Vec<u8>, Found);
@@ -52,11 +56,17 @@ impl Database {
     /// Reads the items that exist, as one snapshot.
     pub(super) async fn get(&self, keys: &[Vec<u8>], with_tokens: bool) -> Result<Vec<Hit>, Stop> {
         if self.is_plain(keys).await? {
-            let values = match with_tokens {
-                true => self.cluster.gets(keys).await,
-                false => self.cluster.get(keys).await,
+            let values = async {
+                match with_tokens {
+                    true => self.cluster.gets(keys).await,
+                    false => self.cluster.get(keys).await,
+                }
             };
-            if let Some(hits) = self.unless_too_long(values).await?
+            let hits = tokio::select! {
+                values = values => self.unless_too_long(values).await?,
+                true = self.has_long_string(keys) => None,
+            };
+            if let Some(hits) = hits
                 && !self.has_collection(&missing(keys, &hits)).await?
             {
                 return Ok(hits);
@@ -83,6 +93,20 @@ impl Database {
         hits.extend(found(&others, done.results));
         hits.sort_by_cached_key(|(key, _)| keys.iter().position(|asked| asked == key));
         Ok(hits)
+    }
+
+    /// Whether a `get` that gets no answer asks for a string that it cannot carry. A server closes the
+    /// connection then, as it does in an outage.
+    async fn has_long_string(&self, keys: &[Vec<u8>]) -> bool {
+        sleep(SUSPECT_LONG_AFTER).await;
+        let lengths = keys.iter().map(|key| Op::command([b"item.get", &key[..], b"0"]));
+        let is_long = |output: &Output| {
+            let Output::Reply(Reply::Array(parts)) = output else { return false };
+            matches!(parts.get(1), Some(Reply::Integer(length)) if *length > MAX_ITEM_BYTES as i64)
+        };
+        self.run(self.begin().then(lengths))
+            .await
+            .is_ok_and(|done| done.results.iter().any(is_long))
     }
 
     /// The answer to a read of memcached. `None` if only a transaction can read so much.
